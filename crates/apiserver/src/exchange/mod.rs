@@ -5,6 +5,7 @@ pub(crate) mod body;
 pub(crate) mod conditional;
 pub(crate) mod content;
 pub(crate) mod continue_token;
+pub(crate) mod deletion_wait;
 pub(crate) mod finish;
 pub(crate) mod list_options;
 pub(crate) mod negotiate;

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use crate::connections::client_limit::{ClientLimit, Permit};
 use crate::connections::fairness;
+use crate::exchange::deletion_wait::Got;
 
 /// How long a client that watches may take nothing of what it is sent, before it is cut off.
 pub(crate) const WRITE_PATIENCE: Duration = Duration::from_secs(30);
@@ -50,6 +51,7 @@ pub(crate) struct Connection {
     next: AtomicU64,
     /// When something was begun or done last for its client.
     served: Mutex<Option<Instant>>,
+    got: Mutex<Option<Got>>,
 }
 
 impl Connection {
@@ -61,7 +63,13 @@ impl Connection {
             gave: Notify::new(),
             next: AtomicU64::new(0),
             served: Mutex::default(),
+            got: Mutex::default(),
         }
+    }
+
+    /// What `kubectl delete` has got over it last.
+    pub(crate) fn got(&self) -> MutexGuard<'_, Option<Got>> {
+        self.got.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether it carries a watch: then its client must take what it is sent.

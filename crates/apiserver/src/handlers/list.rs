@@ -7,6 +7,7 @@ use store::{Error, Revision};
 
 use crate::api::{ApiServer, Request};
 use crate::exchange::continue_token::{Continue, Token};
+use crate::exchange::deletion_wait;
 use crate::exchange::list_options::{ListOptions, Moment};
 use crate::exchange::negotiate::Shown;
 use crate::exchange::respond::{self, Answer};
@@ -28,8 +29,11 @@ const FORGOTTEN_LIST: &str = "The resourceVersion for the provided list is too o
 
 pub(crate) async fn list(api: &ApiServer, request: &Request, target: &Target) -> Result<Answer, Status> {
     let renderer = super::renderer(request, target, Shown::List)?;
-    let options = ListOptions::from_query(&request.query)?;
+    let mut options = ListOptions::from_query(&request.query)?;
     let selection = Selection::from_request(request, target)?;
+    if options.moment == Moment::Newest(None) {
+        options.moment = deletion_wait::moment(request, target, &selection).unwrap_or(options.moment);
+    }
     let (items, meta) = select(api, &options, target, &selection).await?;
     Ok(respond::json_bytes(StatusCode::OK, renderer.list(&items, &meta)?))
 }
@@ -44,10 +48,9 @@ pub(crate) async fn select(
     let asked = revision(api, options)?;
     if let Some(name) = selection.name()
         && target.has_place()
-        && asked.is_none()
         && options.continued().is_none()
     {
-        return select_one(api, target, selection, name).await;
+        return select_one(api, options, target, selection, name, asked).await;
     }
     let prefix = target.prefix();
     let step = match options.limit {
@@ -93,12 +96,23 @@ pub(crate) async fn select(
 
 async fn select_one(
     api: &ApiServer,
+    options: &ListOptions,
     target: &Target,
     selection: &Selection,
     name: &str,
+    asked: Option<Revision>,
 ) -> Result<(Vec<Stored>, ListMeta), Status> {
     let key = registry::key(target.kind, &target.namespace, name);
-    let (found, revision) = api.store().get(&key).await.map_err(|e| storage::refused(target, e))?;
+    let found = match asked {
+        None => api.store().get(&key).await,
+        // Of the keys that begin with it, it is the first.
+        Some(_) => api
+            .store()
+            .list(&key, None, 1, asked)
+            .await
+            .map(|page| (page.items.into_iter().find(|item| *item.key == key), page.revision)),
+    };
+    let (found, revision) = found.map_err(|error| refused(target, options, error))?;
     let mut items = Vec::new();
     if let Some(found) = found {
         let found = api.as_served(target.kind, found.into()).await?;

@@ -20,6 +20,7 @@ use self::lines::Lines;
 use super::list;
 use super::socket::{Handshake, Messages};
 use crate::api::{ApiServer, Request};
+use crate::exchange::deletion_wait;
 use crate::exchange::list_options::{ListOptions, Start, WatchOptions};
 use crate::exchange::negotiate::{self, MediaType, Shown};
 use crate::exchange::origin::WatchPermit;
@@ -47,7 +48,10 @@ pub(crate) async fn watch(api: &ApiServer, mut request: Request, target: &Target
     let permit = WatchPermit::take(api.watches(), &request.origin, &request.user.name)?;
     let socket = Handshake::from_request(&mut request)?;
     let as_stored = request.query.flag("asStored");
-    let listed = ListOptions { as_stored, ..ListOptions::EVERYTHING };
+    let mut listed = ListOptions { as_stored, ..ListOptions::EVERYTHING };
+    if options.start == Start::Initial(None) {
+        listed.moment = deletion_wait::moment(&request, target, &selection).unwrap_or(listed.moment);
+    }
     let (initial, revision) = begin(api, &options.start, target, (&selection, &listed)).await?;
     let changes = api.store().watch(&watched_prefix(target, &selection), revision);
     let lines = Lines { target: target.clone(), renderer, selection, columns_told: false, as_stored };
