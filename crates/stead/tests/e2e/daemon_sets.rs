@@ -59,6 +59,10 @@ fn a_daemon_set_comes_up_is_updated_and_rolled_back_and_stays_on_a_cordoned_node
     let pod = stead.run("get pods -l app=agent -o name").trim().to_owned();
     assert_eq!(stead.field(&pod, ".metadata.uid"), third, "it stays");
     stead.run(&format!("delete {pod}"));
+    // The set's status tells of the one that is gone for another moment.
+    let ready = r#"'{.status.conditions[?(@.type=="Ready")].status} {.metadata.uid}{"\n"}'"#;
+    let pods = stead.follow(&format!("get pods -l app=agent -w -o jsonpath={ready}"));
+    while !pods.line().starts_with("True ") {}
     let (fourth, _) = agent(&stead);
     assert_ne!(fourth, third, "and is replaced there");
     let why = stead.run("why ds/agent");
