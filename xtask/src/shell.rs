@@ -3,7 +3,9 @@
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use nix::sys::signal::{Signal, killpg};
@@ -79,6 +81,15 @@ impl Runner {
     ///
     /// When it fails, and when this process is asked to end meanwhile; then nothing of the group runs any more.
     pub(crate) fn run(&self, command: &mut Command) -> Result<()> {
+        self.run_watched(command, || Ok(Duration::MAX))
+    }
+
+    /// The same; `watch` answers when to ask it again, or why the program is to be ended.
+    pub(crate) fn run_watched(
+        &self,
+        command: &mut Command,
+        watch: impl Fn() -> Result<Duration> + Send,
+    ) -> Result<()> {
         let program = command.get_program().to_string_lossy().into_owned();
         let (mut child, group) = {
             let mut state = lock(&self.state);
@@ -91,9 +102,16 @@ impl Runner {
             state.running.push(group);
             (child, group)
         };
-        let status = child.wait();
+        let (runs, ended) = channel::<()>();
+        let (status, watched) = std::thread::scope(|scope| {
+            let watched = scope.spawn(move || watch_over(group, &ended, watch));
+            let status = child.wait();
+            drop(runs);
+            (status, watched.join().expect("watching does not panic"))
+        });
         let mut state = lock(&self.state);
         state.running.retain(|other| *other != group);
+        watched?;
         if let Some(signal) = state.interrupted {
             // What it started and did not end; nothing may be left.
             let _ = killpg(group, Signal::SIGKILL);
@@ -104,6 +122,19 @@ impl Runner {
             bail!("{program} failed ({status})");
         }
         Ok(())
+    }
+}
+
+/// Asks `watch` until the program has ended, and kills its group where that finds something.
+fn watch_over(group: Pid, ended: &Receiver<()>, watch: impl Fn() -> Result<Duration>) -> Result<()> {
+    loop {
+        let pause = watch().inspect_err(|_| {
+            // It may have ended by itself just now.
+            let _ = killpg(group, Signal::SIGKILL);
+        })?;
+        if ended.recv_timeout(pause) != Err(RecvTimeoutError::Timeout) {
+            return Ok(());
+        }
     }
 }
 

@@ -26,8 +26,25 @@ pub(super) struct Aside {
 impl Aside {
     /// Runs a program to its end; what it says goes into a file in `folder`.
     pub(super) fn run(runner: &Runner, name: &'static str, folder: &Path, command: &mut Command) -> Self {
+        Self::run_while_heard(runner, name, folder, command, Duration::MAX)
+    }
+
+    /// The same, but it is ended once it has said nothing for as long as `silence`.
+    pub(super) fn run_while_heard(
+        runner: &Runner,
+        name: &'static str,
+        folder: &Path,
+        command: &mut Command,
+        silence: Duration,
+    ) -> Self {
         let (log, start) = (folder.join(format!("{name}.log")), Instant::now());
-        let result = into(&log, command).and_then(|()| runner.run(command));
+        let left = || {
+            let silent =
+                fs::metadata(&log).and_then(|log| log.modified()).ok().and_then(|at| at.elapsed().ok());
+            let left = silence.checked_sub(silent.unwrap_or_default());
+            left.with_context(|| format!("it said nothing for {} s, and was ended", silence.as_secs()))
+        };
+        let result = into(&log, command).and_then(|()| runner.run_watched(command, left));
         Self { name, log, said: None, took: start.elapsed(), result, unsteady: Vec::new() }
     }
 
@@ -101,4 +118,18 @@ fn into(log: &Path, command: &mut Command) -> Result<()> {
     let same = file.try_clone().with_context(|| format!("cannot share {}", log.display()))?;
     command.stdout(file).stderr(same);
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_program_that_falls_silent_is_ended() {
+        let (runner, folder) = (Runner::new().unwrap(), tempfile::tempdir().unwrap());
+        let mut sleep = Command::new("sleep");
+        let aside =
+            Aside::run_while_heard(&runner, "a", folder.path(), sleep.arg("1000"), Duration::from_millis(10));
+        assert_eq!(aside.into_result().unwrap_err().to_string(), "it said nothing for 0 s, and was ended");
+    }
 }

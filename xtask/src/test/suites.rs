@@ -30,17 +30,19 @@ const PANIC_LINES: usize = 12;
 /// So many tests of one program may fail, and pass when they are run again alone, before the run counts as failed.
 const UNSTEADY: usize = 2;
 
+/// Tests that say nothing for so long wait for what never comes: none of them is as patient.
+const SILENCE: Duration = Duration::from_secs(20 * 60);
+
 /// Runs the end-to-end tests beside something else.
 pub(super) fn wait(runner: &Runner, surroundings: &Surroundings, program: &Program) -> Aside {
     let mut command = program.command();
     // Most wait most of the time.
     let at_once = std::thread::available_parallelism().map_or(1, usize::from) + 2;
     command.arg(format!("--test-threads={at_once}"));
-    let aside =
-        Aside::run(runner, "end-to-end tests", &surroundings.places.run, surroundings.of(&mut command));
+    let aside = surroundings.run(runner, "end-to-end tests", &mut command);
     let again =
         |failed: &[String]| again(runner, surroundings, "end-to-end tests again", program.command(), failed);
-    aside.explained(panics).or_again(|said| steady(said, again))
+    aside.explained(gist).or_again(|said| steady(said, again))
 }
 
 /// Whether the tests that failed pass when each is run again alone: then something beside them disturbed them, which
@@ -65,7 +67,7 @@ fn again(
     tests: &[String],
 ) -> bool {
     command.args(["--exact", "--test-threads=1"]).args(tests);
-    Aside::run(runner, name, &surroundings.places.run, surroundings.of(&mut command)).is_ok()
+    surroundings.run(runner, name, &mut command).is_ok()
 }
 
 /// A program that computed, and what became of it.
@@ -102,12 +104,12 @@ pub(super) fn compute(
             let name =
                 program.as_ref().map_or("what documentation shows", |program| &program.source).to_owned();
             let mut command = program.as_ref().map_or_else(documentation, computing);
-            let aside = Aside::run(runner, lane, &surroundings.places.run, surroundings.of(&mut command));
+            let aside = surroundings.run(runner, lane, &mut command);
             let again = |failed: &[String]| {
                 let command = program.as_ref().map(computing);
                 command.is_some_and(|command| again(runner, surroundings, lane_again, command, failed))
             };
-            let aside = aside.explained(panics).or_again(|said| steady(said, again)).remembered();
+            let aside = aside.explained(gist).or_again(|said| steady(said, again)).remembered();
             // Nobody waits for it any more after an interrupt.
             let _ = ended.send(Ended { name, took: start.elapsed(), aside });
         }
@@ -132,6 +134,19 @@ pub(super) fn tell(ended: Receiver<Ended>, unsteady: &mut Vec<String>) -> Result
         println!("-- {name}: {:.1} s", took.as_secs_f64());
     }
     if failed.is_empty() { Ok(()) } else { bail!("{}", failed.join("\n")) }
+}
+
+/// What the summary repeats of a program that failed.
+fn gist(said: &str) -> String {
+    panics(said) + &unfinished(said)
+}
+
+/// The tests that a program called slow and never named again, a line below the other.
+fn unfinished(said: &str) -> String {
+    let slow =
+        said.lines().filter_map(|line| line.strip_prefix("test ")?.split_once(" has been running for"));
+    let unfinished = slow.filter(|(test, _)| !said.contains(&format!("test {test} ... ")));
+    unfinished.map(|(test, _)| format!("\n  {test} did not end")).collect()
 }
 
 /// Who panicked, where and with which words, a line below the other; without the stack, which is above.
@@ -165,6 +180,11 @@ impl<'a> Surroundings<'a> {
         Ok(Self { places, clients, path })
     }
 
+    /// Runs a program with tests beside others.
+    fn run(&self, runner: &Runner, name: &'static str, command: &mut Command) -> Aside {
+        Aside::run_while_heard(runner, name, &self.places.run, self.of(command), SILENCE)
+    }
+
     pub(super) fn of<'c>(&self, command: &'c mut Command) -> &'c mut Command {
         command.env(IMAGES, &self.places.images).env(TEST_ROOT, &self.places.run);
         command
@@ -190,6 +210,13 @@ mod tests {
         assert_eq!(steady("    a::b\n", false), None, "it fails again");
         assert_eq!(steady("    a\n    b\n    c\n", true), None, "too many");
         assert_eq!(super::steady("killed", |_| true), None, "it did not come to its end");
+    }
+
+    #[test]
+    fn a_test_that_did_not_end_is_named() {
+        let said = "test a has been running for over 60 seconds\ntest b has been running for over 60 seconds\n\
+                    test a ... ok\ntest c ... ok\n";
+        assert_eq!(gist(said), "\n  b did not end");
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! A stead for one test, and the words to drive it.
 
+pub(crate) mod command;
 mod disk;
 mod followed;
 mod home;

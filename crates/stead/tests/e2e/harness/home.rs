@@ -20,8 +20,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::stead::{feed, succeeded};
-use super::{Client, PATIENCE, Stead, Timeline};
+use super::stead::succeeded;
+use super::{Client, PATIENCE, Stead, Timeline, command};
 
 /// The stead that runs now, as long as a test uses it.
 static SHARED: Mutex<Weak<Stead>> = Mutex::new(Weak::new());
@@ -194,7 +194,7 @@ impl Home {
     /// Runs somebody's program, who finds stead by its kubeconfig, with something to read. Answers with all that came
     /// of it.
     pub(crate) fn feed(&self, mut program: Command, input: &str) -> Output {
-        feed(program.env("KUBECONFIG", self.stead.kubeconfig()), input)
+        command::feed(program.env("KUBECONFIG", self.stead.kubeconfig()), input.as_bytes())
     }
 
     /// A command line of a client here, to be run as the test likes.

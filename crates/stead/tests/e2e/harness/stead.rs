@@ -1,14 +1,14 @@
 //! Starts, restarts and ends a stead.
 
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::Arc;
 
-use super::PATIENCE;
 use super::followed::Followed;
 use super::hosts::Host;
+use super::{PATIENCE, command};
 
 /// Tests run on a disk that is nearly full, too.
 const ON_A_FULL_DISK: [&str; 2] = ["--eviction-hard=", "--image-gc-high-threshold=100"];
@@ -212,7 +212,7 @@ impl Stead {
             "STEAD_IMAGES names the folder of the test images: run the tests with `cargo xtask test`",
         );
         let file = PathBuf::from(images).join(format!("{image}.tar"));
-        let output = self.command().args(["image", "import"]).arg(&file).output().expect("stead runs");
+        let output = command::run(self.command().args(["image", "import"]).arg(&file));
         succeeded(&output, &format!("import of {}", file.display()));
     }
 
@@ -312,7 +312,7 @@ impl Stead {
     /// Stops stead and its pods; the state stays.
     pub(crate) fn down(&mut self) {
         self.stop();
-        let output = self.command().arg("down").output().expect("stead runs");
+        let output = command::run(self.command().arg("down"));
         succeeded(&output, "down");
     }
 
@@ -333,12 +333,12 @@ impl Stead {
 
     /// Runs a command line and answers with all that came of it.
     pub(crate) fn try_run(&self, line: &str) -> Output {
-        self.client(line).stdin(Stdio::null()).output().expect("the client runs")
+        command::run(&mut self.client(line))
     }
 
     /// The same, in the words of another client.
     pub(crate) fn try_run_as(&self, client: Client, line: &str) -> Output {
-        self.client_of(client, line).stdin(Stdio::null()).output().expect("the client runs")
+        command::run(&mut self.client_of(client, line))
     }
 
     fn client(&self, line: &str) -> Command {
@@ -361,7 +361,7 @@ impl Stead {
 
     /// Runs a command line with something to read. Answers with all that came of it.
     pub(crate) fn feed(&self, line: &str, input: &str) -> Output {
-        feed(&mut self.client(line), input)
+        command::feed(&mut self.client(line), input.as_bytes())
     }
 
     /// Starts a command line that goes on (`-w`, `-f`), whose lines are read one after another.
@@ -440,10 +440,8 @@ impl Stead {
 
     /// For whoever reads a failure: the pods, the events and the containers' last words.
     fn tell_what_is_there(&self) {
-        let said = |line: &str| {
-            let output = self.command().args(words(line)).output();
-            output.map(|o| String::from_utf8_lossy(&o.stdout).into_owned()).unwrap_or_default()
-        };
+        let said =
+            |line: &str| String::from_utf8_lossy(&self.try_run_as(Client::Stead, line).stdout).into_owned();
         for line in ["get pods -A -o wide", "get events -A"] {
             eprintln!("--- stead {line}\n{}", said(line));
         }
@@ -471,7 +469,7 @@ impl Drop for Stead {
             host.leave_network();
             self.end_by_force();
         }
-        let down = self.command().args(["down", "--purge", "--yes"]).output();
+        let down = command::run(self.command().args(["down", "--purge", "--yes"]));
         self.end_by_force();
         let log = self.dir.with_extension("log");
         if std::thread::panicking() {
@@ -481,11 +479,10 @@ impl Drop for Stead {
             eprintln!("--- the end of {}'s log:\n{}", self.name, &text[from..]);
         }
         let _ = std::fs::remove_file(&log);
-        match down {
-            Ok(output) if output.status.success() => {}
-            other if std::thread::panicking() => eprintln!("stead down: {other:?}"),
-            Ok(output) => panic!("stead down: {}", String::from_utf8_lossy(&output.stderr)),
-            Err(error) => panic!("stead down: {error}"),
+        if !std::thread::panicking() {
+            succeeded(&down, "down");
+        } else if !down.status.success() {
+            eprintln!("stead down: {down:?}");
         }
     }
 }
@@ -517,15 +514,6 @@ fn choose(given: &[String], name: &str) -> Vec<String> {
     let rest = given.iter().filter(|flag| !chosen(flag.split('=').next().unwrap_or_default()));
     flags.extend(rest.cloned());
     flags
-}
-
-/// Runs a program with something to read.
-pub(super) fn feed(program: &mut Command, input: &str) -> Output {
-    let pipes = program.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut child = pipes.spawn().expect("the client runs");
-    // It may have ended without reading; what it says tells why.
-    let _ = child.stdin.take().expect("a pipe").write_all(input.as_bytes());
-    child.wait_with_output().expect("the client ends")
 }
 
 fn words(line: &str) -> Vec<String> {

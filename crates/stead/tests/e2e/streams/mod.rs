@@ -10,13 +10,12 @@ mod logs;
 mod port_forward;
 mod proxy;
 
-use std::io::Write;
-use std::process::{Output, Stdio};
+use std::process::Output;
 
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
-use crate::harness::{Client, Followed, Home, is_ready};
+use crate::harness::{Client, Followed, Home, command, is_ready};
 
 /// A client and how it speaks.
 #[derive(Clone, Copy, Debug)]
@@ -46,17 +45,7 @@ impl Way {
 
     /// Runs a command line with something to read, and answers with all that came of it.
     fn feed(self, home: &Home, line: &str, input: &[u8]) -> Output {
-        let mut command = self.command(home, line);
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut child = command.spawn().expect("the client runs");
-        let mut stdin = child.stdin.take().expect("a pipe");
-        std::thread::scope(|scope| {
-            scope.spawn(move || {
-                // A command that does not read to the end is seen by what it says.
-                let _ = stdin.write_all(input);
-            });
-            child.wait_with_output().expect("the client ends")
-        })
+        command::feed(&mut self.command(home, line), input)
     }
 
     fn follow(self, home: &Home, line: &str) -> Followed {

@@ -1,6 +1,6 @@
 //! Ports of this machine that lead into a pod.
 
-use std::io::Read;
+use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use kube::api::Api;
