@@ -248,7 +248,7 @@ impl Executor {
     fn would_orphan(&self, target: &ObjectRef) -> bool {
         let kind = registry::by_gvk(&target.api_version, &target.kind);
         let orphans = |kind: &registry::Kind| {
-            kind.strategy.garbage_collection() == GarbageCollectionPolicy::OrphanDependents
+            kind.semantics.garbage_collection == GarbageCollectionPolicy::OrphanDependents
         };
         kind.is_some_and(orphans) && {
             let held = self.informers.world().find(&target.kind, &target.namespace, &target.name);

@@ -13,6 +13,7 @@ use crate::custom::{Catalogue, CustomVersion};
 use crate::kinds::Allocations;
 use crate::parts::{Emptying, NoParts, PodParts};
 use crate::print;
+use crate::semantics::Semantics;
 
 /// Whether objects of a kind live inside namespaces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -108,6 +109,8 @@ pub struct Kind {
     /// Whether `metadata.generation` is kept: 1 on create, raised when anything but metadata and status
     /// changes.
     pub has_generation: bool,
+    /// Where it is unlike most kinds in what the API's verbs do.
+    pub semantics: Semantics,
     /// The rules of the kind.
     pub strategy: &'static dyn Strategy,
 }
@@ -134,6 +137,7 @@ pub(crate) const fn kind(
         ephemeral: false,
         late_status: false,
         has_generation: false,
+        semantics: Semantics::USUAL,
         strategy,
     }
 }
@@ -175,30 +179,18 @@ impl Kind {
     }
 }
 
-/// What becomes of the objects that a deleted one owns, when who deletes it does not say
-/// (upstream: `rest.GarbageCollectionPolicy`).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum GarbageCollectionPolicy {
-    /// They go afterwards.
-    DeleteDependents,
-    /// They stay.
-    OrphanDependents,
-    /// The garbage collector does not look at the kind: nobody owns anything through it.
-    Unsupported,
-}
-
 /// The other objects that an admission decision may look at; the handlers load what
 /// [`Strategy::admission_reads`] names.
 pub trait ClusterView {
     /// All objects of a kind, by plural, in all namespaces; empty for a kind that was not asked for.
     fn list(&self, plural: &str) -> Vec<&Value>;
     /// The addresses and node ports that are taken; none for a kind that does not
-    /// [allocate](Strategy::allocates) any.
+    /// [allocate](Semantics::allocates) any.
     fn allocations(&self) -> &Allocations {
         static NONE: LazyLock<Allocations> = LazyLock::new(Allocations::default);
         &NONE
     }
-    /// The kinds that there are, for a kind that [defines](Strategy::defines_kinds) others.
+    /// The kinds that there are, for a kind that [defines](Semantics::defines_kinds) others.
     fn catalogue(&self) -> &Catalogue {
         static BUILT_IN: LazyLock<Catalogue> = LazyLock::new(Catalogue::default);
         &BUILT_IN
@@ -232,18 +224,12 @@ pub struct Scale {
 /// The rules of one kind. The API's handlers call them in this order: `set_defaults` on every incoming
 /// object, then `prepare_for_create` or `prepare_for_update`, then `admit`, then the validation.
 ///
-/// What all kinds share is not here but in the handlers: names, namespaces, uid, creationTimestamp,
-/// resourceVersion, generation (raised when `spec` changes), deletion, and the JSON shape (unknown fields,
-/// wrong types), which the schema facts check.
+/// What needs no look at an object is in [`Semantics`]. What all kinds share is not here but in the handlers:
+/// names, namespaces, uid, creationTimestamp, resourceVersion, generation (raised when `spec` changes), deletion, and
+/// the JSON shape (unknown fields, wrong types), which the schema facts check.
 pub trait Strategy: Sync {
     /// Fills in defaults as upstream's `SetDefaults_*` does. Must be idempotent.
     fn set_defaults(&self, _object: &mut Value) {}
-
-    /// Whether the status that a client sends on create is kept, as upstream does for nodes, which tell
-    /// about themselves as they register.
-    fn keeps_status_on_create(&self) -> bool {
-        false
-    }
 
     /// Removes what a client may not set on create. By default `status` is dropped when the kind has a
     /// status subresource; the handlers do that.
@@ -269,32 +255,6 @@ pub trait Strategy: Sync {
     /// What is wrong with changing `old` to `new`: immutable fields. `validate(new)` runs as well.
     fn validate_update(&self, _new: &Value, _old: &Value) -> Vec<FieldError> {
         Vec::new()
-    }
-
-    /// Whether what is made of the object gets its annotations, so that a change of them raises the generation.
-    fn hands_annotations_on(&self) -> bool {
-        false
-    }
-
-    /// Whether a put may leave out which version it replaces (upstream: `AllowUnconditionalUpdate`).
-    fn allows_unconditional_update(&self) -> bool {
-        true
-    }
-
-    /// Whether a put makes what is not there (upstream: `AllowCreateOnUpdate`).
-    fn allows_create_on_update(&self) -> bool {
-        false
-    }
-
-    /// Fields that a write of the object leaves as they are, whatever it says of them, besides a status that has a
-    /// path of its own. Nobody comes to own them by it (upstream: `GetResetFields`).
-    fn kept_fields(&self) -> &'static [&'static str] {
-        &[]
-    }
-
-    /// Fields of the metadata that a write of `/status` leaves as they are, likewise.
-    fn metadata_kept_by_status(&self) -> &'static [&'static str] {
-        &["ownerReferences"]
     }
 
     /// Completes what a write of `/status` says.
@@ -331,11 +291,6 @@ pub trait Strategy: Sync {
         None
     }
 
-    /// The same of a deletion that does not say what becomes of what the object owns.
-    fn delete_warning(&self) -> Option<&'static str> {
-        None
-    }
-
     /// How names of this kind must look; the error's detail otherwise. Upstream's default is a DNS
     /// subdomain.
     fn validate_name(&self, name: &str) -> Result<(), String> {
@@ -364,27 +319,11 @@ pub trait Strategy: Sync {
         None
     }
 
-    /// Whether objects lie encrypted in the store.
-    fn is_sealed(&self) -> bool {
-        false
-    }
-
     /// The grace period in seconds that a delete of this object gives when the client names none; `None`
     /// for kinds whose objects go at once. For pods: `spec.terminationGracePeriodSeconds`, 0 when the pod
     /// is not bound to a node or has ended.
     fn default_grace_period(&self, _object: &Value) -> Option<i64> {
         None
-    }
-
-    /// Whether a delete is answered with the object that is gone, and not with a `Status` (upstream:
-    /// `ReturnDeletedObject`).
-    fn returns_deleted_object(&self) -> bool {
-        false
-    }
-
-    /// What becomes of the objects that this one owns (upstream: `DefaultGarbageCollectionPolicy`).
-    fn garbage_collection(&self) -> GarbageCollectionPolicy {
-        GarbageCollectionPolicy::DeleteDependents
     }
 
     /// What every request for the kind is answered with as a `Warning:`, when upstream wants people to use another.
@@ -396,18 +335,6 @@ pub trait Strategy: Sync {
     /// that names any.
     fn admission_reads(&self) -> &'static [&'static str] {
         &[]
-    }
-
-    /// Whether [`Strategy::admit`] gives addresses that no other object has. Handlers serialise the writes of such a
-    /// kind, too.
-    fn allocates(&self) -> bool {
-        false
-    }
-
-    /// Whether objects of this kind define kinds of their own. Handlers serialise their writes, too, and what a
-    /// definition has defined goes with it.
-    fn defines_kinds(&self) -> bool {
-        false
     }
 
     /// What the definition of this kind says, when it is a custom one.

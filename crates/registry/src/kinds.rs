@@ -9,6 +9,7 @@ mod config_map;
 mod controller_revision;
 mod custom_resource_definition;
 mod daemon_set;
+pub(crate) mod declared;
 mod deployment;
 mod endpoint_slice;
 mod endpoints;
@@ -33,7 +34,6 @@ mod service;
 mod service_account;
 mod stateful_set;
 mod storage_class;
-pub(crate) mod stored;
 mod volume_snapshot;
 mod volume_snapshot_class;
 mod volume_snapshot_content;
@@ -71,46 +71,46 @@ pub static KINDS: &[&Kind] = &[
     &volume_snapshot_class::KIND,
     &volume_snapshot_content::KIND,
     &replication_controller::KIND,
-    &stored::core::POD_TEMPLATE,
-    &stored::core::RESOURCE_QUOTA,
-    &stored::core::LIMIT_RANGE,
+    &declared::core::POD_TEMPLATE,
+    &declared::core::RESOURCE_QUOTA,
+    &declared::core::LIMIT_RANGE,
     &deployment::KIND,
     &replica_set::KIND,
     &daemon_set::KIND,
-    &stored::autoscaler::HORIZONTAL_POD_AUTOSCALER,
-    &stored::jobs::JOB,
-    &stored::jobs::CRON_JOB,
-    &stored::nodes::CERTIFICATE_SIGNING_REQUEST,
-    &stored::networking::NETWORK_POLICY,
-    &stored::networking::INGRESS,
-    &stored::networking::INGRESS_CLASS,
-    &stored::networking::IP_ADDRESS,
-    &stored::networking::SERVICE_CIDR,
+    &declared::autoscaler::HORIZONTAL_POD_AUTOSCALER,
+    &declared::jobs::JOB,
+    &declared::jobs::CRON_JOB,
+    &declared::nodes::CERTIFICATE_SIGNING_REQUEST,
+    &declared::networking::NETWORK_POLICY,
+    &declared::networking::INGRESS,
+    &declared::networking::INGRESS_CLASS,
+    &declared::networking::IP_ADDRESS,
+    &declared::networking::SERVICE_CIDR,
     &role::KIND,
     &role_binding::KIND,
     &cluster_role::KIND,
     &cluster_role_binding::KIND,
-    &stored::storage::CSI_DRIVER,
-    &stored::storage::CSI_NODE,
-    &stored::storage::CSI_STORAGE_CAPACITY,
-    &stored::storage::VOLUME_ATTACHMENT,
-    &stored::storage::VOLUME_ATTRIBUTES_CLASS,
-    &stored::admission::MUTATING_ADMISSION_POLICY,
-    &stored::admission::MUTATING_ADMISSION_POLICY_BINDING,
-    &stored::admission::MUTATING_WEBHOOK_CONFIGURATION,
-    &stored::admission::VALIDATING_ADMISSION_POLICY,
-    &stored::admission::VALIDATING_ADMISSION_POLICY_BINDING,
-    &stored::admission::VALIDATING_WEBHOOK_CONFIGURATION,
+    &declared::storage::CSI_DRIVER,
+    &declared::storage::CSI_NODE,
+    &declared::storage::CSI_STORAGE_CAPACITY,
+    &declared::storage::VOLUME_ATTACHMENT,
+    &declared::storage::VOLUME_ATTRIBUTES_CLASS,
+    &declared::admission::MUTATING_ADMISSION_POLICY,
+    &declared::admission::MUTATING_ADMISSION_POLICY_BINDING,
+    &declared::admission::MUTATING_WEBHOOK_CONFIGURATION,
+    &declared::admission::VALIDATING_ADMISSION_POLICY,
+    &declared::admission::VALIDATING_ADMISSION_POLICY_BINDING,
+    &declared::admission::VALIDATING_WEBHOOK_CONFIGURATION,
     &custom_resource_definition::KIND,
     &api_service::KIND,
     &priority_class::KIND,
-    &stored::nodes::RUNTIME_CLASS,
-    &stored::admission::FLOW_SCHEMA,
-    &stored::admission::PRIORITY_LEVEL_CONFIGURATION,
-    &stored::devices::DEVICE_CLASS,
-    &stored::devices::RESOURCE_CLAIM,
-    &stored::devices::RESOURCE_CLAIM_TEMPLATE,
-    &stored::devices::RESOURCE_SLICE,
+    &declared::nodes::RUNTIME_CLASS,
+    &declared::admission::FLOW_SCHEMA,
+    &declared::admission::PRIORITY_LEVEL_CONFIGURATION,
+    &declared::devices::DEVICE_CLASS,
+    &declared::devices::RESOURCE_CLAIM,
+    &declared::devices::RESOURCE_CLAIM_TEMPLATE,
+    &declared::devices::RESOURCE_SLICE,
 ];
 
 /// What evictions ask.

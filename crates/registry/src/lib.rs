@@ -29,13 +29,14 @@ pub mod policies;
 mod print;
 pub mod rbac;
 pub mod reviews;
+mod semantics;
 pub mod tokens;
 mod value;
 mod versions;
 
 pub use bootstrap::bootstrap_objects;
 pub use custom::{Catalogue, Conversion, CustomVersion, DEFINITIONS, Definition, version_rank};
-pub use kind::{ClusterView, Column, GarbageCollectionPolicy, Kind, Scale, Scope, Strategy, Subresource};
+pub use kind::{ClusterView, Column, Kind, Scale, Scope, Strategy, Subresource};
 pub use kinds::{ANSWERED, Allocations, KINDS, MEASURED, SCALE, Source};
 // What the API itself looks up.
 pub use kinds::{ENDPOINT_SLICE, NAMESPACE, NODE, POD, SECRET, SERVICE};
@@ -45,4 +46,5 @@ pub use lookup::{
 };
 pub use meta::{validate_object_meta, validate_object_meta_update};
 pub use parts::{Emptying, PodParts};
+pub use semantics::{GarbageCollectionPolicy, Semantics};
 pub use versions::{VERSIONS, Version};

@@ -2,8 +2,9 @@
 
 use std::sync::LazyLock;
 
-use crate::kind::{GarbageCollectionPolicy, Kind, Scope};
+use crate::kind::{Kind, Scope};
 use crate::kinds::{ANSWERED, KINDS, MEASURED, Source};
+use crate::semantics::GarbageCollectionPolicy;
 use crate::versions::VERSIONS;
 
 /// Every kind with a path: those that are stored, their second versions, and those that are answered.
@@ -68,8 +69,7 @@ pub struct Collected {
 
 /// Every kind whose objects can own others or be owned.
 pub static COLLECTED: LazyLock<Vec<Collected>> = LazyLock::new(|| {
-    let collected =
-        |kind: &&&Kind| kind.strategy.garbage_collection() != GarbageCollectionPolicy::Unsupported;
+    let collected = |kind: &&&Kind| kind.semantics.garbage_collection != GarbageCollectionPolicy::Unsupported;
     let named = |kind: &&Kind| Collected {
         // Made once, and as long-lived as the table.
         name: (kind.api_version().leak(), kind.kind),
@@ -86,7 +86,7 @@ pub fn storage_prefix(kind: &Kind) -> String {
 
 /// The storage prefixes of the kinds whose objects lie encrypted.
 pub fn sealed_prefixes() -> Vec<String> {
-    KINDS.iter().filter(|kind| kind.strategy.is_sealed()).map(|kind| storage_prefix(kind)).collect()
+    KINDS.iter().filter(|kind| kind.semantics.is_sealed).map(|kind| storage_prefix(kind)).collect()
 }
 
 /// The storage prefix of a kind's objects in one namespace: `/core/pods/default/`.

@@ -64,8 +64,8 @@ impl ApiServer {
         new: &mut Value,
         old: Option<&Value>,
     ) -> Result<Option<Turn>, Status> {
-        let (reads, allocates) = (kind.strategy.admission_reads(), kind.strategy.allocates());
-        let defines = kind.strategy.defines_kinds();
+        let (reads, allocates) = (kind.strategy.admission_reads(), kind.semantics.allocates);
+        let defines = kind.semantics.defines_kinds;
         if reads.is_empty() && !allocates && !defines {
             return Ok(None);
         }

@@ -31,7 +31,7 @@ pub(crate) async fn delete(api: &ApiServer, request: &Request, target: &Target) 
     let options = DeleteOptions::from_request(request)?;
     restriction::admit_end(api, &request.user, target, Operation::Delete, &options).await?;
     api.judge_deletion(target, &request.user, &options).await?;
-    let warning = target.kind.strategy.delete_warning().filter(|_| options.propagation.is_none());
+    let warning = target.kind.semantics.delete_warning.filter(|_| options.propagation.is_none());
     let mut warnings = Vec::new();
     match delete_object(api, target, &options, &mut warnings).await? {
         Outcome::Kept(stored) => {
@@ -40,7 +40,7 @@ pub(crate) async fn delete(api: &ApiServer, request: &Request, target: &Target) 
         }
         Outcome::Removed(stored) => {
             let mut gone = codec::decode(&stored)?;
-            if target.kind.strategy.returns_deleted_object() {
+            if target.kind.semantics.returns_deleted_object {
                 if target.kind.strategy.default_grace_period(&gone).is_some() && !gone.is_terminating() {
                     // So that nobody takes it for one that stays: upstream marks it before it goes.
                     life::mark_terminating(target.kind, &mut gone, api.clock().now(), 0);
@@ -190,7 +190,7 @@ fn plan(target: &Target, mut object: Value, options: &DeleteOptions, now: Timest
     let kind = target.kind;
     let grace = grace(kind.strategy.default_grace_period(&object), options.grace_period_seconds);
     let changed_finalizers =
-        apply_propagation(&mut object, kind.strategy.garbage_collection(), options.propagation);
+        apply_propagation(&mut object, kind.semantics.garbage_collection, options.propagation);
     let held = !life::finalizers(&object).is_empty() || kind.strategy.emptying().is_held(&object);
     if object.is_terminating() {
         // An unbounded wait never began, or what is left of it may only be shortened.

@@ -31,7 +31,7 @@ pub(crate) async fn put(
     let mut warnings = Vec::new();
     let sent = content::decode_kind(request, target.kind, options.field_validation, &mut warnings)?;
     check_name(target, &sent)?;
-    let may_make = part == Part::Main && target.kind.strategy.allows_create_on_update();
+    let may_make = part == Part::Main && target.kind.semantics.allows_create_on_update;
     let update = Update { target, part, dry_run: options.dry_run, author: &author, warnings: &mut warnings };
     let change = |_: &Value, _: &mut Vec<String>| Ok(sent.clone());
     match api.update(update, change).await {

@@ -209,7 +209,7 @@ impl ApiServer {
     /// deleted them. Whoever takes its finalizer off by hand does not wait for that, and no later definition of the
     /// same names is to find them.
     pub(crate) async fn forget_custom(&self, kind: &Kind, definition: &Value) -> Result<(), Status> {
-        if !kind.strategy.defines_kinds() || !life::may_go(kind, definition) {
+        if !kind.semantics.defines_kinds || !life::may_go(kind, definition) {
             return Ok(());
         }
         let said = |pointer: &str| definition.pointer(pointer).and_then(Value::as_str).unwrap_or_default();

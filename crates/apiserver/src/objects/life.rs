@@ -38,7 +38,7 @@ impl Part {
 
 /// Completes a new object before the strategy sees it.
 pub(crate) fn begin(kind: &Kind, object: &mut Value, namespace: &str, now: Timestamp, uid: String) {
-    if kind.has(Subresource::Status) && !kind.strategy.keeps_status_on_create() {
+    if kind.has(Subresource::Status) && !kind.semantics.keeps_status_on_create {
         let type_id = Schema::builtin().gvk(&kind.api_version(), kind.kind);
         remove(object, "status");
         if let Some(status) = type_id.and_then(normalize::first_status) {
@@ -69,7 +69,7 @@ pub(crate) fn carry_over(kind: &Kind, part: Part, new: &mut Value, old: &Value) 
     match part {
         Part::Main => {
             let status = kind.has(Subresource::Status).then_some("status");
-            kind.strategy.kept_fields().iter().copied().chain(status).for_each(|field| copy(new, old, field));
+            kind.semantics.kept_fields.iter().copied().chain(status).for_each(|field| copy(new, old, field));
         }
         Part::Given => {}
         Part::Status => keep_only_status(new, old),
@@ -82,7 +82,7 @@ pub(crate) fn carry_over(kind: &Kind, part: Part, new: &mut Value, old: &Value) 
     let mut kept = vec!["name", "namespace", "uid", "creationTimestamp", "deletionTimestamp"];
     kept.extend(["deletionGracePeriodSeconds", "generateName", "generation", "resourceVersion"]);
     if part == Part::Status {
-        kept.extend(kind.strategy.metadata_kept_by_status());
+        kept.extend(kind.semantics.metadata_kept_by_status);
     }
     for field in kept {
         match old.get("metadata").and_then(|m| m.get(field)) {
@@ -117,7 +117,7 @@ pub(crate) fn keep_only_written(kind: &Kind, part: Part, config: &mut Value) {
                     .retain(|name, _| matches!(name.as_str(), "apiVersion" | "kind" | "metadata" | "status"));
             }
             let meta = config.meta_mut();
-            kind.strategy.metadata_kept_by_status().iter().for_each(|field| drop(meta.remove(*field)));
+            kind.semantics.metadata_kept_by_status.iter().for_each(|field| drop(meta.remove(*field)));
         }
         Part::EphemeralContainers => keep_only_ephemeral_containers(config, &address(config)),
         Part::Resize => {
@@ -161,7 +161,7 @@ pub(crate) fn drop_double_owners(object: &mut Value) -> Option<String> {
 
 /// Raises the generation when anything but metadata and status changed, or annotations that the kind counts among them.
 pub(crate) fn raise_generation(kind: &Kind, new: &mut Value, old: &Value) {
-    let is_annotated = kind.strategy.hands_annotations_on()
+    let is_annotated = kind.semantics.hands_annotations_on
         && new["metadata"]["annotations"] != old["metadata"]["annotations"];
     if kind.has_generation && (is_annotated || !same_desire(kind, new, old)) {
         let generation = generation(old) + 1;

@@ -374,7 +374,7 @@ pub(crate) fn durability(kind: &Kind, part: Part) -> Durability {
 fn check_version(target: &Target, new: &Value, old: &Value) -> Result<(), Status> {
     let kind = target.kind;
     if matches!(new.resource_version(), "" | "0") {
-        if kind.strategy.allows_unconditional_update() {
+        if kind.semantics.allows_unconditional_update {
             return Ok(());
         }
         let path = Path::new("metadata").child("resourceVersion");

@@ -134,7 +134,7 @@ async fn clear_finalizers(api: &Harness, one: &str, events: &mut Vec<&str>) {
 
 /// Lets an object go that waits for its controller.
 async fn finalize(api: &Harness, kind: &Kind, one: &str, events: &mut Vec<&str>) {
-    if kind.strategy.defines_kinds() {
+    if kind.semantics.defines_kinds {
         events.push("MODIFIED");
         api.patch("merge", one, &json!({"metadata": {"finalizers": null}})).await.expect(200);
     }

@@ -7,6 +7,7 @@ use std::sync::{Arc, LazyLock, Mutex, PoisonError, RwLock};
 
 use super::version::CustomVersion;
 use crate::kind::{Kind, Scope, Subresource};
+use crate::semantics::Semantics;
 
 /// Kinds that nobody has, by their names.
 type Free = HashMap<Names, Vec<(&'static Kind, &'static Rules)>>;
@@ -108,6 +109,7 @@ fn make(names: &Names) -> (&'static Kind, &'static Rules) {
         ephemeral: false,
         late_status: false,
         has_generation: true,
+        semantics: Semantics { allows_unconditional_update: false, ..Semantics::USUAL },
         strategy: rules,
     };
     (Box::leak(Box::new(kind)), rules)

@@ -58,10 +58,6 @@ impl Strategy for Rules {
         errors
     }
 
-    fn allows_unconditional_update(&self) -> bool {
-        false
-    }
-
     fn create_warnings(&self, object: &Value) -> Vec<String> {
         self.update_warnings(object, &Value::Null)
     }

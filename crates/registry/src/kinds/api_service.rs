@@ -11,6 +11,7 @@ use crate::aggregation;
 use crate::check::{self, Errors};
 use crate::kind::{Column, Kind, Scope, Strategy, Subresource};
 use crate::print::{self, AGE, NAME, column};
+use crate::semantics::Semantics;
 use crate::value::{default_nonzero, is_empty, items, number, object, object_in, set, text, truth};
 
 /// The table's line.
@@ -27,6 +28,7 @@ pub(crate) static KIND: Kind = Kind {
     ephemeral: false,
     late_status: false,
     has_generation: false,
+    semantics: Semantics::USUAL,
     strategy: &Rules,
 };
 

@@ -10,6 +10,7 @@ use crate::check::{self, Errors};
 use crate::kind::{Column, Kind, Scope, Strategy};
 use crate::print::{self, NAME, column};
 use crate::rbac::GROUP;
+use crate::semantics::Semantics;
 use crate::value::{is_empty, items};
 
 /// The table's line.
@@ -26,6 +27,7 @@ pub(crate) static KIND: Kind = Kind {
     ephemeral: false,
     late_status: false,
     has_generation: false,
+    semantics: Semantics { allows_create_on_update: true, ..Semantics::USUAL },
     strategy: &Rules,
 };
 
@@ -50,10 +52,6 @@ impl Strategy for Rules {
             }
         }
         errors
-    }
-
-    fn allows_create_on_update(&self) -> bool {
-        true
     }
 
     fn validate_name(&self, name: &str) -> Result<(), String> {

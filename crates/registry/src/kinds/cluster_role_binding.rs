@@ -3,6 +3,7 @@
 use super::role_binding::Rules;
 use crate::kind::{Kind, Scope};
 use crate::rbac::GROUP;
+use crate::semantics::Semantics;
 
 /// The table's line.
 pub(crate) static KIND: Kind = Kind {
@@ -18,5 +19,6 @@ pub(crate) static KIND: Kind = Kind {
     ephemeral: false,
     late_status: false,
     has_generation: false,
+    semantics: Semantics { allows_create_on_update: true, ..Semantics::USUAL },
     strategy: &Rules { roles: &["ClusterRole"] },
 };

@@ -8,6 +8,7 @@ use serde_json::Value;
 use crate::check::{self, Errors};
 use crate::kind::{Column, Kind, Scope, Strategy};
 use crate::print::{self, AGE, NAME, column};
+use crate::semantics::Semantics;
 use crate::value::{entries, same, text};
 
 /// The table's line.
@@ -24,6 +25,7 @@ pub(crate) static KIND: Kind = Kind {
     ephemeral: false,
     late_status: false,
     has_generation: false,
+    semantics: Semantics::USUAL,
     strategy: &Rules,
 };
 

@@ -7,6 +7,7 @@ use serde_json::Value;
 use crate::check::{self, Errors};
 use crate::kind::{Column, Kind, Scope, Strategy};
 use crate::print::{self, AGE, NAME, NONE, column};
+use crate::semantics::Semantics;
 use crate::value::{items, number, text, truth};
 
 /// The table's line.
@@ -23,6 +24,7 @@ pub(crate) static KIND: Kind = Kind {
     ephemeral: false,
     late_status: false,
     has_generation: false,
+    semantics: Semantics::USUAL,
     strategy: &Rules,
 };
 

@@ -18,6 +18,7 @@ use crate::custom::{ESTABLISHED, condition};
 use crate::kind::{ClusterView, Column, Kind, Scope, Strategy, Subresource};
 use crate::parts::Emptying;
 use crate::print::{self, NAME, column, wide};
+use crate::semantics::Semantics;
 use crate::value::{default_to, items, list_in, object, object_in, set, text, truth};
 
 /// The table's line.
@@ -34,6 +35,7 @@ pub(crate) static KIND: Kind = Kind {
     ephemeral: false,
     late_status: false,
     has_generation: true,
+    semantics: Semantics { defines_kinds: true, allows_unconditional_update: false, ..Semantics::USUAL },
     strategy: &Rules,
 };
 
@@ -81,14 +83,6 @@ impl Strategy for Rules {
 
     fn prepare_for_create(&self, definition: &mut Value) {
         set(definition, "status", json!({}));
-    }
-
-    fn defines_kinds(&self) -> bool {
-        true
-    }
-
-    fn allows_unconditional_update(&self) -> bool {
-        false
     }
 
     fn admit(&self, new: &mut Value, _old: Option<&Value>, cluster: &dyn ClusterView) -> Result<(), Status> {

@@ -8,6 +8,7 @@ use super::replica_set::{self, CONTAINERS, IMAGES, ROLLING_UPDATE, SELECTOR};
 use crate::check::{self, Errors};
 use crate::kind::{Column, Kind, Scope, Strategy, Subresource};
 use crate::print::{self, AGE, NAME, column};
+use crate::semantics::Semantics;
 use crate::value::{default_to, number, object, object_in, same, text};
 
 /// The table's line.
@@ -24,6 +25,7 @@ pub(crate) static KIND: Kind = Kind {
     ephemeral: false,
     late_status: false,
     has_generation: true,
+    semantics: Semantics::USUAL,
     strategy: &Rules,
 };
 

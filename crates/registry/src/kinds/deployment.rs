@@ -9,6 +9,7 @@ use crate::check::{self, Errors};
 use crate::kind::{Column, Kind, Scale, Scope, Strategy, Subresource};
 use crate::pod_spec;
 use crate::print::{self, AGE, NAME, column};
+use crate::semantics::Semantics;
 use crate::value::{default_to, number, object, object_in, text};
 
 /// The table's line.
@@ -25,6 +26,12 @@ pub(crate) static KIND: Kind = Kind {
     ephemeral: false,
     late_status: false,
     has_generation: true,
+    semantics: Semantics {
+        // Its ReplicaSets get them.
+        hands_annotations_on: true,
+        metadata_kept_by_status: &["ownerReferences", "labels"],
+        ..Semantics::USUAL
+    },
     strategy: &Rules,
 };
 
@@ -60,11 +67,6 @@ impl Strategy for Rules {
         replica_set::default_template(spec);
     }
 
-    /// Its ReplicaSets get them.
-    fn hands_annotations_on(&self) -> bool {
-        true
-    }
-
     fn validate(&self, deployment: &Value) -> Vec<FieldError> {
         let (mut errors, path, spec) = (Errors::new(), Path::new("spec"), &deployment["spec"]);
         check::nonnegative(&mut errors, &path.child("replicas"), &spec["replicas"]);
@@ -97,10 +99,6 @@ impl Strategy for Rules {
         }
         replica_set::validate_collisions(&mut errors, status, &old["status"]);
         errors
-    }
-
-    fn metadata_kept_by_status(&self) -> &'static [&'static str] {
-        &["ownerReferences", "labels"]
     }
 
     fn is_retold(&self, new: &Value, old: &Value) -> bool {

@@ -12,6 +12,7 @@ use crate::check::{self, Errors};
 use crate::kind::{Column, Kind, Scope, Strategy};
 use crate::kinds::endpoints::{cut, validate_endpoint_ip};
 use crate::print::{self, AGE, NAME, UNSET, column};
+use crate::semantics::Semantics;
 use crate::value::{default_to, is_empty, items, objects_mut, text};
 
 /// The table's line.
@@ -28,6 +29,7 @@ pub static KIND: Kind = Kind {
     ephemeral: false,
     late_status: false,
     has_generation: true,
+    semantics: Semantics::USUAL,
     strategy: &Rules,
 };
 

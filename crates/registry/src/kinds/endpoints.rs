@@ -11,6 +11,7 @@ use serde_json::Value;
 use crate::check::{self, Errors};
 use crate::kind::{Column, Kind, Scope, Strategy};
 use crate::print::{self, AGE, NAME, NONE, column};
+use crate::semantics::Semantics;
 use crate::value::{default_to, is_empty, items, number, objects_mut, text};
 
 /// The table's line.
@@ -27,6 +28,7 @@ pub(crate) static KIND: Kind = Kind {
     ephemeral: false,
     late_status: false,
     has_generation: false,
+    semantics: Semantics { allows_create_on_update: true, ..Semantics::USUAL },
     strategy: &Rules,
 };
 
@@ -39,10 +41,6 @@ const COLUMNS: &[Column] = &[NAME, column("Endpoints", "string", "The addresses 
 struct Rules;
 
 impl Strategy for Rules {
-    fn allows_create_on_update(&self) -> bool {
-        true
-    }
-
     fn set_defaults(&self, endpoints: &mut Value) {
         let Some(endpoints) = endpoints.as_object_mut() else { return };
         for subset in objects_mut(endpoints, "subsets") {

@@ -7,8 +7,9 @@ use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 
 use crate::check::{self, Errors};
-use crate::kind::{Column, GarbageCollectionPolicy, Kind, Scope, Strategy};
+use crate::kind::{Column, Kind, Scope, Strategy};
 use crate::print::{self, NAME, UNKNOWN, column, wide};
+use crate::semantics::{GarbageCollectionPolicy, Semantics};
 use crate::value::{is_empty, number, text};
 
 /// The table's line.
@@ -25,6 +26,11 @@ pub(crate) static KIND: Kind = Kind {
     ephemeral: true,
     late_status: false,
     has_generation: false,
+    semantics: Semantics {
+        allows_create_on_update: true,
+        garbage_collection: GarbageCollectionPolicy::Unsupported,
+        ..Semantics::USUAL
+    },
     strategy: &Rules,
 };
 
@@ -48,10 +54,6 @@ const COLUMNS: &[Column] = &[
 struct Rules;
 
 impl Strategy for Rules {
-    fn allows_create_on_update(&self) -> bool {
-        true
-    }
-
     fn validate(&self, event: &Value) -> Vec<FieldError> {
         let mut errors = Vec::new();
         let about = text(&event["involvedObject"]["namespace"]);
@@ -76,10 +78,6 @@ impl Strategy for Rules {
         let seen = [&event["lastTimestamp"], &event["eventTime"], &event["metadata"]["creationTimestamp"]];
         let last = seen.into_iter().filter_map(|time| time::parse(text(time))).max()?;
         last.checked_add(TIME_TO_LIVE).ok()
-    }
-
-    fn garbage_collection(&self) -> GarbageCollectionPolicy {
-        GarbageCollectionPolicy::Unsupported
     }
 
     fn columns(&self) -> &'static [Column] {

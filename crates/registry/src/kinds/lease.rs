@@ -7,6 +7,7 @@ use serde_json::Value;
 use crate::check::{self, Errors};
 use crate::kind::{Column, Kind, Scope, Strategy};
 use crate::print::{self, AGE, NAME, column};
+use crate::semantics::Semantics;
 use crate::value::text;
 
 /// The table's line.
@@ -23,6 +24,12 @@ pub(crate) static KIND: Kind = Kind {
     ephemeral: true,
     late_status: false,
     has_generation: false,
+    semantics: Semantics {
+        allows_create_on_update: true,
+        // Somebody else may have taken it meanwhile.
+        allows_unconditional_update: false,
+        ..Semantics::USUAL
+    },
     strategy: &Rules,
 };
 
@@ -32,10 +39,6 @@ const COLUMNS: &[Column] = &[NAME, column("Holder", "string", "Who holds the lea
 struct Rules;
 
 impl Strategy for Rules {
-    fn allows_create_on_update(&self) -> bool {
-        true
-    }
-
     fn validate(&self, lease: &Value) -> Vec<FieldError> {
         let (mut errors, path, spec) = (Errors::new(), Path::new("spec"), &lease["spec"]);
         let seconds = &spec["leaseDurationSeconds"];
@@ -45,11 +48,6 @@ impl Strategy for Rules {
         }
         check::nonnegative(&mut errors, &path.child("leaseTransitions"), &spec["leaseTransitions"]);
         errors
-    }
-
-    /// Somebody else may have taken it meanwhile.
-    fn allows_unconditional_update(&self) -> bool {
-        false
     }
 
     fn columns(&self) -> &'static [Column] {

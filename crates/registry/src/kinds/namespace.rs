@@ -10,6 +10,7 @@ use crate::admission::pod_security;
 use crate::kind::{Column, Kind, Scope, Strategy, Subresource};
 use crate::parts::Emptying;
 use crate::print::{self, AGE, NAME, column};
+use crate::semantics::Semantics;
 use crate::value::{copy_to, default_to, is_empty, list_in, object, object_in, set, text};
 
 /// The table's line.
@@ -26,6 +27,7 @@ pub static KIND: Kind = Kind {
     ephemeral: false,
     late_status: false,
     has_generation: false,
+    semantics: Semantics { returns_deleted_object: true, ..Semantics::USUAL },
     strategy: &Rules,
 };
 
@@ -104,10 +106,6 @@ impl Strategy for Rules {
     /// A label: namespaces are part of DNS names.
     fn validate_name(&self, name: &str) -> Result<(), String> {
         names::dns1123_label(name)
-    }
-
-    fn returns_deleted_object(&self) -> bool {
-        true
     }
 
     fn columns(&self) -> &'static [Column] {

@@ -12,6 +12,7 @@ use crate::check::{self, Errors};
 use crate::kind::{Column, Kind, Scope, Strategy, Subresource};
 use crate::pod_spec::{TAINT_EFFECTS, canonical_quantities, validate_quantity};
 use crate::print::{self, AGE, NAME, NONE, UNKNOWN, column, wide};
+use crate::semantics::Semantics;
 use crate::value::{default_to, entries, is_empty, items, object, text, truth};
 
 /// The table's line.
@@ -28,6 +29,7 @@ pub static KIND: Kind = Kind {
     ephemeral: false,
     late_status: true,
     has_generation: false,
+    semantics: Semantics { keeps_status_on_create: true, ..Semantics::USUAL },
     strategy: &Rules,
 };
 
@@ -65,10 +67,6 @@ impl Strategy for Rules {
                 default_to(status, "allocatable", capacity);
             }
         }
-    }
-
-    fn keeps_status_on_create(&self) -> bool {
-        true
     }
 
     fn validate(&self, node: &Value) -> Vec<FieldError> {

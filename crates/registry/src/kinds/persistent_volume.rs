@@ -14,6 +14,7 @@ use crate::pod_spec::{
     self, canonical_quantities, default_storage, validate_host_path, validate_node_selector,
 };
 use crate::print::{self, AGE, NAME, UNSET, column, wide};
+use crate::semantics::Semantics;
 use crate::value::{default_to, entries, is_empty, items, object, same, set, text};
 
 /// The table's line.
@@ -30,6 +31,7 @@ pub(crate) static KIND: Kind = Kind {
     ephemeral: false,
     late_status: false,
     has_generation: false,
+    semantics: Semantics { returns_deleted_object: true, ..Semantics::USUAL },
     strategy: &Rules,
 };
 
@@ -158,10 +160,6 @@ impl Strategy for Rules {
             pod_spec::outdated_annotation(volume, annotation, since, field)
         }));
         warnings
-    }
-
-    fn returns_deleted_object(&self) -> bool {
-        true
     }
 
     fn columns(&self) -> &'static [Column] {

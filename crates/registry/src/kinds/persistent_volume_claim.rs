@@ -17,6 +17,7 @@ use crate::kinds::persistent_volume::{validate_access_modes, validate_storage_am
 use crate::meta::add_finalizer;
 use crate::pod_spec;
 use crate::print::{self, AGE, NAME, UNSET, column, wide};
+use crate::semantics::Semantics;
 use crate::value::{default_to, entries, is_empty, object, same, set, text};
 
 /// The table's line.
@@ -33,6 +34,7 @@ pub(crate) static KIND: Kind = Kind {
     ephemeral: false,
     late_status: false,
     has_generation: false,
+    semantics: Semantics { returns_deleted_object: true, ..Semantics::USUAL },
     strategy: &Rules,
 };
 
@@ -131,10 +133,6 @@ impl Strategy for Rules {
         let mut told = pod_spec::claim_spec_warnings(&Path::new("spec"), &claim["spec"]);
         told.extend(pod_spec::outdated_annotation(claim, BETA_CLASS_ANNOTATION, "v1.8", "storageClassName"));
         told
-    }
-
-    fn returns_deleted_object(&self) -> bool {
-        true
     }
 
     fn columns(&self) -> &'static [Column] {

@@ -18,6 +18,7 @@ use crate::kind::{ClusterView, Column, Kind, Scope, Strategy, Subresource};
 use crate::nodes::MIRROR_POD;
 use crate::parts::PodParts;
 use crate::pod_spec::{self, For};
+use crate::semantics::Semantics;
 use crate::value::{copy_to, default_to, is_empty, items, list_in, object, object_in, set, text, truth};
 
 /// The table's line.
@@ -45,6 +46,7 @@ pub static KIND: Kind = Kind {
     ephemeral: false,
     late_status: true,
     has_generation: true,
+    semantics: Semantics { returns_deleted_object: true, ..Semantics::USUAL },
     strategy: &Rules,
 };
 
@@ -190,10 +192,6 @@ impl Strategy for Rules {
 
     fn warnings(&self, pod: &Value) -> Vec<String> {
         pod_spec::pod_warnings(&Path::root(), pod)
-    }
-
-    fn returns_deleted_object(&self) -> bool {
-        true
     }
 
     fn columns(&self) -> &'static [Column] {

@@ -8,6 +8,7 @@ use serde_json::Value;
 use crate::check::{self, Errors};
 use crate::kind::{Column, Kind, Scope, Strategy, Subresource};
 use crate::print::{self, AGE, NAME, column};
+use crate::semantics::Semantics;
 use crate::value::number;
 
 /// The table's line.
@@ -25,6 +26,11 @@ pub(crate) static KIND: Kind = Kind {
     // All of it is counted anew from the pods.
     late_status: true,
     has_generation: true,
+    semantics: Semantics {
+        // An eviction may have spent some of it meanwhile.
+        allows_unconditional_update: false,
+        ..Semantics::USUAL
+    },
     strategy: &Rules,
 };
 
@@ -55,11 +61,6 @@ impl Strategy for Rules {
         let policies = &["AlwaysAllow", "IfHealthyBudget"];
         check::one_of_if_set(&mut errors, &path.child("unhealthyPodEvictionPolicy"), policy, policies);
         errors
-    }
-
-    /// An eviction may have spent some of it meanwhile.
-    fn allows_unconditional_update(&self) -> bool {
-        false
     }
 
     fn validate_status(&self, new: &Value, _old: &Value) -> Vec<FieldError> {

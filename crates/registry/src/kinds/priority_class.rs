@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use crate::check::{self, Errors};
 use crate::kind::{ClusterView, Column, Kind, Scope, Strategy};
 use crate::print::{self, AGE, NAME, column};
+use crate::semantics::Semantics;
 use crate::value::{default_to, number, text, truth};
 
 /// The table's line.
@@ -25,6 +26,7 @@ pub(crate) static KIND: Kind = Kind {
     ephemeral: false,
     late_status: false,
     has_generation: false,
+    semantics: Semantics::USUAL,
     strategy: &Rules,
 };
 

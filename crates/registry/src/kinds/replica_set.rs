@@ -9,6 +9,7 @@ use crate::check::{self, Errors};
 use crate::kind::{Column, Kind, Scale, Scope, Strategy, Subresource};
 use crate::pod_spec;
 use crate::print::{self, AGE, NAME, column, wide};
+use crate::semantics::Semantics;
 use crate::value::{default_object, default_to, is_empty, items, number, object, object_in, text};
 
 /// The table's line.
@@ -25,6 +26,7 @@ pub(crate) static KIND: Kind = Kind {
     ephemeral: false,
     late_status: false,
     has_generation: true,
+    semantics: Semantics::USUAL,
     strategy: &Rules,
 };
 

@@ -4,12 +4,13 @@ use apimachinery::field::{FieldError, Path};
 use jiff::Timestamp;
 use serde_json::Value;
 
+use super::declared::core::default_labels;
 use super::replica_set::{self, CONTAINERS, COUNTS, IMAGES, SELECTOR};
-use super::stored::core::default_labels;
 use crate::check::{self, Errors};
-use crate::kind::{Column, GarbageCollectionPolicy, Kind, Scale, Scope, Strategy, Subresource};
+use crate::kind::{Column, Kind, Scale, Scope, Strategy, Subresource};
 use crate::pod_spec;
 use crate::print::{self, AGE, NAME, column};
+use crate::semantics::{GarbageCollectionPolicy, Semantics};
 use crate::value::{default_to, entries, is_empty, number, object, text};
 
 /// The table's line.
@@ -26,6 +27,11 @@ pub(crate) static KIND: Kind = Kind {
     ephemeral: false,
     late_status: false,
     has_generation: true,
+    semantics: Semantics {
+        // As it was before there was a garbage collector.
+        garbage_collection: GarbageCollectionPolicy::OrphanDependents,
+        ..Semantics::USUAL
+    },
     strategy: &Rules,
 };
 
@@ -90,11 +96,6 @@ impl Strategy for Rules {
 
     fn warnings(&self, controller: &Value) -> Vec<String> {
         replica_set::template_warnings(controller)
-    }
-
-    /// As it was before there was a garbage collector.
-    fn garbage_collection(&self) -> GarbageCollectionPolicy {
-        GarbageCollectionPolicy::OrphanDependents
     }
 
     fn selectable_fields(&self, controller: &Value) -> Vec<(&'static str, String)> {

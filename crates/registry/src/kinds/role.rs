@@ -9,6 +9,7 @@ use super::cluster_role;
 use crate::check::Errors;
 use crate::kind::{Column, Kind, Scope, Strategy};
 use crate::rbac::GROUP;
+use crate::semantics::Semantics;
 
 /// The table's line.
 pub(crate) static KIND: Kind = Kind {
@@ -24,6 +25,7 @@ pub(crate) static KIND: Kind = Kind {
     ephemeral: false,
     late_status: false,
     has_generation: false,
+    semantics: Semantics { allows_create_on_update: true, ..Semantics::USUAL },
     strategy: &Rules,
 };
 
@@ -35,10 +37,6 @@ impl Strategy for Rules {
         let mut errors = Errors::new();
         cluster_role::check_rules(&mut errors, &role["rules"], true);
         errors
-    }
-
-    fn allows_create_on_update(&self) -> bool {
-        true
     }
 
     fn validate_name(&self, name: &str) -> Result<(), String> {

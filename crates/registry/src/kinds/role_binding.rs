@@ -9,6 +9,7 @@ use crate::check::{self, Errors};
 use crate::kind::{Column, Kind, Scope, Strategy};
 use crate::print::{self, AGE, NAME, column, wide};
 use crate::rbac::GROUP;
+use crate::semantics::Semantics;
 use crate::value::{default_to, is_empty, items, object, objects_mut, text};
 
 /// The table's line.
@@ -25,6 +26,7 @@ pub(crate) static KIND: Kind = Kind {
     ephemeral: false,
     late_status: false,
     has_generation: false,
+    semantics: Semantics { allows_create_on_update: true, ..Semantics::USUAL },
     strategy: &Rules { roles: &["ClusterRole", "Role"] },
 };
 
@@ -78,10 +80,6 @@ impl Strategy for Rules {
             return Vec::new();
         }
         vec![FieldError::invalid(&Path::new("roleRef"), new["roleRef"].clone(), "cannot change roleRef")]
-    }
-
-    fn allows_create_on_update(&self) -> bool {
-        true
     }
 
     fn validate_name(&self, name: &str) -> Result<(), String> {

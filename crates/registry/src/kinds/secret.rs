@@ -15,6 +15,7 @@ use crate::check::{self, Errors};
 use crate::kind::{ClusterView, Column, Kind, Scope, Strategy};
 use crate::kinds::config_map::{MAX_DATA_SIZE, decoded_length, validate_immutable};
 use crate::print::{self, AGE, NAME, column};
+use crate::semantics::Semantics;
 use crate::value::{default_to, entries, object_in, text};
 
 /// The table's line.
@@ -31,6 +32,7 @@ pub static KIND: Kind = Kind {
     ephemeral: false,
     late_status: false,
     has_generation: false,
+    semantics: Semantics { is_sealed: true, ..Semantics::USUAL },
     strategy: &Rules,
 };
 
@@ -124,10 +126,6 @@ impl Strategy for Rules {
             entries(&secret["data"]).count().into(),
             print::age(secret, now),
         ]
-    }
-
-    fn is_sealed(&self) -> bool {
-        true
     }
 
     fn selectable_fields(&self, secret: &Value) -> Vec<(&'static str, String)> {

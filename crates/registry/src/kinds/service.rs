@@ -13,6 +13,7 @@ use serde_json::{Map, Value, json};
 
 use crate::kind::{ClusterView, Column, Kind, Scope, Strategy, Subresource};
 use crate::print::{self, AGE, NAME, NONE, column, wide};
+use crate::semantics::Semantics;
 use crate::value::{default_to, is_empty, items, number, object, object_in, objects_mut, text};
 
 /// The table's line.
@@ -29,6 +30,12 @@ pub static KIND: Kind = Kind {
     ephemeral: false,
     late_status: false,
     has_generation: false,
+    semantics: Semantics {
+        allows_create_on_update: true,
+        returns_deleted_object: true,
+        allocates: true,
+        ..Semantics::USUAL
+    },
     strategy: &Rules,
 };
 
@@ -56,10 +63,6 @@ const COLUMNS: &[Column] = &[
 struct Rules;
 
 impl Strategy for Rules {
-    fn allows_create_on_update(&self) -> bool {
-        true
-    }
-
     /// Upstream: `GetWarningsForService`.
     fn warnings(&self, service: &Value) -> Vec<String> {
         let spec = &service["spec"];
@@ -158,10 +161,6 @@ impl Strategy for Rules {
         names::dns1123_label(name)
     }
 
-    fn returns_deleted_object(&self) -> bool {
-        true
-    }
-
     fn columns(&self) -> &'static [Column] {
         COLUMNS
     }
@@ -189,10 +188,6 @@ impl Strategy for Rules {
             ("spec.clusterIP", text(&spec["clusterIP"]).to_owned()),
             ("spec.type", text(&spec["type"]).to_owned()),
         ]
-    }
-
-    fn allocates(&self) -> bool {
-        true
     }
 
     fn admit(&self, new: &mut Value, old: Option<&Value>, cluster: &dyn ClusterView) -> Result<(), Status> {

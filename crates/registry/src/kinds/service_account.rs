@@ -5,6 +5,7 @@ use serde_json::Value;
 
 use crate::kind::{Column, Kind, Scope, Strategy, Subresource};
 use crate::print::{self, AGE, NAME, column};
+use crate::semantics::Semantics;
 use crate::value::items;
 
 /// The table's line.
@@ -21,6 +22,7 @@ pub(crate) static KIND: Kind = Kind {
     ephemeral: false,
     late_status: false,
     has_generation: false,
+    semantics: Semantics { returns_deleted_object: true, ..Semantics::USUAL },
     strategy: &Rules,
 };
 
@@ -30,10 +32,6 @@ const COLUMNS: &[Column] = &[NAME, column("Secrets", "string", "How many secrets
 struct Rules;
 
 impl Strategy for Rules {
-    fn returns_deleted_object(&self) -> bool {
-        true
-    }
-
     fn columns(&self) -> &'static [Column] {
         COLUMNS
     }

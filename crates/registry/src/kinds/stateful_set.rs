@@ -18,6 +18,7 @@ use crate::kind::{Column, Kind, Scale, Scope, Strategy, Subresource};
 use crate::kinds::persistent_volume_claim;
 use crate::pod_spec;
 use crate::print::{self, AGE, NAME, column, wide};
+use crate::semantics::Semantics;
 use crate::value::{
     default_object, default_to, entries, is_empty, items, number, object, object_in, objects_mut, text,
 };
@@ -36,6 +37,7 @@ pub(crate) static KIND: Kind = Kind {
     ephemeral: false,
     late_status: false,
     has_generation: true,
+    semantics: Semantics::USUAL,
     strategy: &Rules,
 };
 

@@ -10,6 +10,7 @@ use crate::bootstrap::{DEFAULT_CLASS_ANNOTATION, PROVISIONER};
 use crate::check::{self, Errors};
 use crate::kind::{Column, Kind, Scope, Strategy};
 use crate::print::{self, AGE, NAME, column};
+use crate::semantics::Semantics;
 use crate::value::{default_to, entries, same, text, truth};
 
 /// The table's line.
@@ -26,6 +27,7 @@ pub(crate) static KIND: Kind = Kind {
     ephemeral: false,
     late_status: false,
     has_generation: false,
+    semantics: Semantics { returns_deleted_object: true, ..Semantics::USUAL },
     strategy: &Rules,
 };
 
@@ -95,10 +97,6 @@ impl Strategy for Rules {
                  Pending unless something else answers for {other:?}"
             )],
         }
-    }
-
-    fn returns_deleted_object(&self) -> bool {
-        true
     }
 
     fn columns(&self) -> &'static [Column] {

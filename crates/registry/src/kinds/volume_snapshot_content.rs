@@ -9,6 +9,7 @@ use super::volume_snapshot_class::DELETION_POLICIES;
 use crate::check::{self, Errors};
 use crate::kind::{Column, Kind, Scope, Strategy, Subresource};
 use crate::print::{self, AGE, NAME, column};
+use crate::semantics::Semantics;
 use crate::value::{is_empty, truth};
 
 /// The table's line.
@@ -25,6 +26,7 @@ pub(crate) static KIND: Kind = Kind {
     ephemeral: false,
     late_status: false,
     has_generation: true,
+    semantics: Semantics::USUAL,
     strategy: &Rules,
 };
 

@@ -5,7 +5,7 @@ use serde_json::{Map, Value, json};
 
 use super::Version;
 use crate::kind::Kind;
-use crate::kinds::stored::autoscaler::HORIZONTAL_POD_AUTOSCALER as STORED;
+use crate::kinds::declared::autoscaler::HORIZONTAL_POD_AUTOSCALER as STORED;
 use crate::value::{is_empty, object_in};
 
 /// The table's line.

@@ -47,7 +47,7 @@ pub(crate) fn sample(plural: &str) -> Value {
 /// An object as it would be stored: with defaults, and prepared.
 pub(crate) fn created(kind: &Kind, mut object: Value) -> Value {
     let type_id = Schema::builtin().gvk(&kind.api_version(), kind.kind).expect("a known kind");
-    let is_fresh = kind.has(Subresource::Status) && !kind.strategy.keeps_status_on_create();
+    let is_fresh = kind.has(Subresource::Status) && !kind.semantics.keeps_status_on_create;
     if let Some(status) = normalize::first_status(type_id).filter(|_| is_fresh) {
         object["status"] = status;
     }

@@ -41,7 +41,7 @@ struct Held {
 impl Allocations {
     /// The prefixes of the keys of all objects that it is to be told of.
     pub fn prefixes() -> impl Iterator<Item = String> {
-        let allocate = crate::KINDS.iter().filter(|kind| kind.strategy.allocates());
+        let allocate = crate::KINDS.iter().filter(|kind| kind.semantics.allocates);
         allocate.map(|kind| crate::storage_prefix(kind)).chain(SAY_SO.map(str::to_owned))
     }
 

@@ -1,7 +1,7 @@
 //! Kinds that are declared as rows: what upstream's API server does with their objects is little enough for a table.
 //! Whether anybody acts on a kind is no matter of its declaration: that is the planners' to say (`planner::actors`).
 //!
-//! A row is a `Kind` made by [`kind`] and, where upstream does more than to store, a [`Stored`] that says what:
+//! A row is a `Kind` made by [`kind`] and, where upstream does more than to store, a [`Declared`] that says what:
 //! defaults, checks, columns.
 
 use apimachinery::field::{FieldError, Path};
@@ -11,8 +11,9 @@ use jiff::Timestamp;
 use serde_json::{Map, Value};
 
 use crate::check::{self, Errors};
-use crate::kind::{ClusterView, Column, GarbageCollectionPolicy, Kind, Strategy, Subresource, kind};
+use crate::kind::{ClusterView, Column, Kind, Strategy, Subresource, kind};
 use crate::print;
+use crate::semantics::Semantics;
 use crate::value::{is_empty, items};
 
 pub(crate) mod admission;
@@ -58,14 +59,25 @@ impl Kind {
         self
     }
 
+    const fn with_semantics(mut self, semantics: Semantics) -> Self {
+        self.semantics = semantics;
+        self
+    }
+
+    /// See [`Semantics::returns_deleted_object`].
+    const fn returning_deleted_objects(mut self) -> Self {
+        self.semantics.returns_deleted_object = true;
+        self
+    }
+
     /// With a status, and a generation that the status can speak of.
     const fn observed(self) -> Self {
         self.with_status().with_generation()
     }
 }
 
-/// What upstream does with objects of a kind besides storing them; [`Stored::PLAIN`] where that is nothing.
-struct Stored {
+/// What upstream does with objects of a kind besides storing them; [`Declared::PLAIN`] where that is nothing.
+struct Declared {
     name: fn(&str) -> Result<(), String>,
     defaults: fn(&mut Value),
     /// What the server fills in when the object is made, beside the defaults.
@@ -80,8 +92,6 @@ struct Stored {
     author: fn(&mut Value, &Value),
     /// What selectors may ask for besides the metadata.
     selectable: fn(&Value) -> Vec<(&'static str, String)>,
-    /// See [`Strategy::kept_fields`].
-    kept: &'static [&'static str],
     /// Fields that must be there, as paths with dots.
     required: &'static [&'static str],
     checks: fn(&mut Errors, &Value),
@@ -93,20 +103,15 @@ struct Stored {
     status_checks: fn(&mut Errors, &Value, &Value),
     /// See [`Strategy::create_warnings`].
     create_warnings: fn(&Value) -> Vec<String>,
-    /// See [`Strategy::delete_warning`].
-    delete_warning: Option<&'static str>,
     /// See [`Strategy::warnings`].
     warnings: fn(&Value) -> Vec<String>,
     /// Fields that never change, as paths with dots.
     immutable: &'static [&'static str],
     columns: &'static [Column],
     row: fn(&Value, Timestamp) -> Vec<Value>,
-    dependents: GarbageCollectionPolicy,
-    returns_deleted_object: bool,
-    creates_on_update: bool,
 }
 
-impl Stored {
+impl Declared {
     /// Names as upstream has most of them, DNS subdomains; a name and an age to show.
     const PLAIN: Self = Self {
         name: names::dns1123_subdomain,
@@ -117,25 +122,20 @@ impl Stored {
         complete: |_, _| {},
         author: |_, _| {},
         selectable: |_| Vec::new(),
-        kept: &[],
         required: &[],
         checks: |_, _| {},
         create_checks: |_, _| {},
         update_checks: |_, _, _| {},
         status_checks: |_, _, _| {},
         create_warnings: |_| Vec::new(),
-        delete_warning: None,
         warnings: |_| Vec::new(),
         immutable: &[],
         columns: print::NAME_AND_AGE,
         row: |object, now| vec![print::name(object), print::age(object, now)],
-        dependents: GarbageCollectionPolicy::DeleteDependents,
-        returns_deleted_object: false,
-        creates_on_update: false,
     };
 }
 
-impl Strategy for Stored {
+impl Strategy for Declared {
     fn set_defaults(&self, object: &mut Value) {
         (self.defaults)(object);
     }
@@ -164,10 +164,6 @@ impl Strategy for Stored {
         let mut errors = Errors::new();
         (self.status_checks)(&mut errors, new, old);
         errors
-    }
-
-    fn kept_fields(&self) -> &'static [&'static str] {
-        self.kept
     }
 
     fn selectable_fields(&self, object: &Value) -> Vec<(&'static str, String)> {
@@ -204,28 +200,12 @@ impl Strategy for Stored {
         (self.create_warnings)(object)
     }
 
-    fn delete_warning(&self) -> Option<&'static str> {
-        self.delete_warning
-    }
-
     fn warnings(&self, object: &Value) -> Vec<String> {
         (self.warnings)(object)
     }
 
     fn validate_name(&self, name: &str) -> Result<(), String> {
         (self.name)(name)
-    }
-
-    fn returns_deleted_object(&self) -> bool {
-        self.returns_deleted_object
-    }
-
-    fn allows_create_on_update(&self) -> bool {
-        self.creates_on_update
-    }
-
-    fn garbage_collection(&self) -> GarbageCollectionPolicy {
-        self.dependents
     }
 
     fn columns(&self) -> &'static [Column] {

@@ -9,7 +9,7 @@ use apimachinery::meta::ObjectExt;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::{Stored, joined, kind, network_policy};
+use super::{Declared, joined, kind, network_policy};
 use crate::check::{self, Errors};
 use crate::kind::Scope::{Cluster, Namespaced};
 use crate::kind::{ClusterView, Kind};
@@ -40,7 +40,7 @@ pub(crate) static NETWORK_POLICY: Kind = kind(
     "v1",
     ["NetworkPolicy", "networkpolicies", "networkpolicy"],
     Namespaced,
-    &Stored {
+    &Declared {
         defaults: default_policy,
         checks: network_policy::check,
         create_checks: |errors, policy| network_policy::check_new_ranges(errors, policy, &Value::Null),
@@ -51,7 +51,7 @@ pub(crate) static NETWORK_POLICY: Kind = kind(
             let selector = selector.map(|selector| selector.to_string()).unwrap_or_default();
             vec![print::name(policy), print::or_none(&selector), print::age(policy, now)]
         },
-        ..Stored::PLAIN
+        ..Declared::PLAIN
     },
 )
 .short(&["netpol"])
@@ -62,7 +62,7 @@ pub(crate) static INGRESS: Kind = kind(
     "v1",
     ["Ingress", "ingresses", "ingress"],
     Namespaced,
-    &Stored {
+    &Declared {
         reads: &[INGRESS_CLASSES],
         complete: choose_class,
         checks: check_ingress,
@@ -75,7 +75,7 @@ pub(crate) static INGRESS: Kind = kind(
             AGE,
         ],
         row: ingress_row,
-        ..Stored::PLAIN
+        ..Declared::PLAIN
     },
 )
 .short(&["ing"])
@@ -86,7 +86,7 @@ pub(crate) static INGRESS_CLASS: Kind = kind(
     "v1",
     ["IngressClass", INGRESS_CLASSES, "ingressclass"],
     Cluster,
-    &Stored {
+    &Declared {
         defaults: |class| {
             let spec = object(class, "spec").filter(|spec| spec.contains_key("parameters"));
             if let Some(parameters) = spec.and_then(|spec| crate::value::object_in(spec, "parameters")) {
@@ -114,7 +114,7 @@ pub(crate) static INGRESS_CLASS: Kind = kind(
             };
             vec![print::name(class), text(&spec["controller"]).into(), told.into(), print::age(class, now)]
         },
-        ..Stored::PLAIN
+        ..Declared::PLAIN
     },
 )
 .with_generation();
@@ -124,7 +124,7 @@ pub(crate) static IP_ADDRESS: Kind = kind(
     "v1",
     ["IPAddress", "ipaddresses", "ipaddress"],
     Cluster,
-    &Stored {
+    &Declared {
         name: ip_name,
         required: &["spec.parentRef", "spec.parentRef.resource", "spec.parentRef.name"],
         immutable: &["spec.parentRef"],
@@ -135,7 +135,7 @@ pub(crate) static IP_ADDRESS: Kind = kind(
             let words: Vec<&str> = words.into_iter().filter(|word| !word.is_empty()).collect();
             vec![print::name(address), words.join("/").into()]
         },
-        ..Stored::PLAIN
+        ..Declared::PLAIN
     },
 )
 .short(&["ip"]);
@@ -145,7 +145,7 @@ pub(crate) static SERVICE_CIDR: Kind = kind(
     "v1",
     ["ServiceCIDR", "servicecidrs", "servicecidr"],
     Cluster,
-    &Stored {
+    &Declared {
         required: &["spec.cidrs"],
         immutable: &["spec.cidrs"],
         checks: |errors, range| {
@@ -159,7 +159,7 @@ pub(crate) static SERVICE_CIDR: Kind = kind(
             let cidrs: Vec<&str> = items(&range["spec"]["cidrs"]).iter().map(text).collect();
             vec![print::name(range), cidrs.join(",").into(), print::age(range, now)]
         },
-        ..Stored::PLAIN
+        ..Declared::PLAIN
     },
 )
 .with_status();

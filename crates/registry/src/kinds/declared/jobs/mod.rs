@@ -14,12 +14,13 @@ use serde_json::{Map, Value, json};
 
 use super::super::replica_set::{self, CONTAINERS, IMAGES, SELECTOR};
 use super::core::{default_labels, default_template};
-use super::{Stored, kind};
-use crate::kind::GarbageCollectionPolicy::OrphanDependents;
+use super::{Declared, kind};
 use crate::kind::Kind;
 use crate::kind::Scope::Namespaced;
 use crate::pod_spec;
 use crate::print::{self, AGE, NAME, column};
+use crate::semantics::GarbageCollectionPolicy::OrphanDependents;
+use crate::semantics::Semantics;
 use crate::value::{
     default_object, default_to, items, number, object, object_in, objects_mut, set, text, truth,
 };
@@ -32,7 +33,7 @@ pub(crate) static JOB: Kind = kind(
     "v1",
     ["Job", "jobs", "job"],
     Namespaced,
-    &Stored {
+    &Declared {
         defaults: default_job,
         prepare: prepare_job,
         checks: |errors, job| {
@@ -55,14 +56,17 @@ pub(crate) static JOB: Kind = kind(
             SELECTOR,
         ],
         row: job_row,
-        dependents: OrphanDependents,
-        delete_warning: Some(
-            "child pods are preserved by default when jobs are deleted; set propagationPolicy=Background to remove them \
-             or set propagationPolicy=Orphan to suppress this warning",
-        ),
-        ..Stored::PLAIN
+        ..Declared::PLAIN
     },
 )
+.with_semantics(Semantics {
+    garbage_collection: OrphanDependents,
+    delete_warning: Some(
+        "child pods are preserved by default when jobs are deleted; set propagationPolicy=Background to remove them \
+         or set propagationPolicy=Orphan to suppress this warning",
+    ),
+    ..Semantics::USUAL
+})
 .observed()
 .with_late_status()
 .in_categories(ALL);
@@ -72,7 +76,7 @@ pub(crate) static CRON_JOB: Kind = kind(
     "v1",
     ["CronJob", "cronjobs", "cronjob"],
     Namespaced,
-    &Stored {
+    &Declared {
         name: cron_job_name,
         defaults: default_cron_job,
         checks: cron::check_cron_job,
@@ -94,7 +98,7 @@ pub(crate) static CRON_JOB: Kind = kind(
             SELECTOR,
         ],
         row: cron_job_row,
-        ..Stored::PLAIN
+        ..Declared::PLAIN
     },
 )
 .short(&["cj"])

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{Stored, kind};
+use super::{Declared, kind};
 use crate::kind::Kind;
 use crate::kind::Scope::{Cluster, Namespaced};
 use crate::print::{self, AGE, NAME, column};
@@ -10,21 +10,17 @@ use crate::value::{default_nonzero, default_to, is_empty, object_in, objects_mut
 
 const GROUP: &str = "resource.k8s.io";
 
-pub(crate) static DEVICE_CLASS: Kind = kind(
-    GROUP,
-    "v1",
-    ["DeviceClass", "deviceclasses", "deviceclass"],
-    Cluster,
-    &Stored { returns_deleted_object: true, ..Stored::PLAIN },
-)
-.with_generation();
+pub(crate) static DEVICE_CLASS: Kind =
+    kind(GROUP, "v1", ["DeviceClass", "deviceclasses", "deviceclass"], Cluster, &Declared::PLAIN)
+        .returning_deleted_objects()
+        .with_generation();
 
 pub(crate) static RESOURCE_CLAIM: Kind = kind(
     GROUP,
     "v1",
     ["ResourceClaim", "resourceclaims", "resourceclaim"],
     Namespaced,
-    &Stored {
+    &Declared {
         defaults: default_claim,
         immutable: &["spec"],
         columns: &[NAME, column("State", "string", "Whether the claim has its devices, and is in use."), AGE],
@@ -41,10 +37,10 @@ pub(crate) static RESOURCE_CLAIM: Kind = kind(
             }
             vec![print::name(claim), states.join(",").into(), print::age(claim, now)]
         },
-        returns_deleted_object: true,
-        ..Stored::PLAIN
+        ..Declared::PLAIN
     },
 )
+.returning_deleted_objects()
 .with_status();
 
 pub(crate) static RESOURCE_CLAIM_TEMPLATE: Kind = kind(
@@ -52,24 +48,24 @@ pub(crate) static RESOURCE_CLAIM_TEMPLATE: Kind = kind(
     "v1",
     ["ResourceClaimTemplate", "resourceclaimtemplates", "resourceclaimtemplate"],
     Namespaced,
-    &Stored {
+    &Declared {
         defaults: |template| {
             if let Some(claim) = template.get_mut("spec") {
                 default_claim(claim);
             }
         },
         immutable: &["spec"],
-        returns_deleted_object: true,
-        ..Stored::PLAIN
+        ..Declared::PLAIN
     },
-);
+)
+.returning_deleted_objects();
 
 pub(crate) static RESOURCE_SLICE: Kind = kind(
     GROUP,
     "v1",
     ["ResourceSlice", "resourceslices", "resourceslice"],
     Cluster,
-    &Stored {
+    &Declared {
         selectable: |slice| {
             let said = |field: &str| text(&slice["spec"][field]).to_owned();
             vec![("spec.nodeName", said("nodeName")), ("spec.driver", said("driver"))]
@@ -97,10 +93,10 @@ pub(crate) static RESOURCE_SLICE: Kind = kind(
                 print::age(slice, now),
             ]
         },
-        returns_deleted_object: true,
-        ..Stored::PLAIN
+        ..Declared::PLAIN
     },
 )
+.returning_deleted_objects()
 .with_generation();
 
 /// Upstream: `SetDefaults_ExactDeviceRequest`, `SetDefaults_DeviceSubRequest`, `SetDefaults_DeviceToleration`.

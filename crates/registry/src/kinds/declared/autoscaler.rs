@@ -5,7 +5,7 @@ mod checks;
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 
-use super::{Stored, kind};
+use super::{Declared, kind};
 use crate::kind::Kind;
 use crate::kind::Scope::Namespaced;
 use crate::print::{self, AGE, NAME, UNSET, column};
@@ -16,7 +16,7 @@ pub(crate) static HORIZONTAL_POD_AUTOSCALER: Kind = kind(
     "v2",
     ["HorizontalPodAutoscaler", "horizontalpodautoscalers", "horizontalpodautoscaler"],
     Namespaced,
-    &Stored {
+    &Declared {
         defaults: default_autoscaler,
         checks: checks::check_autoscaler,
         status_checks: |errors, autoscaler, _| checks::check_status(errors, autoscaler),
@@ -30,7 +30,7 @@ pub(crate) static HORIZONTAL_POD_AUTOSCALER: Kind = kind(
             AGE,
         ],
         row: autoscaler_row,
-        ..Stored::PLAIN
+        ..Declared::PLAIN
     },
 )
 .short(&["hpa"])

@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 
-use super::{Stored, each, kind, or_unset};
+use super::{Declared, each, kind, or_unset};
 use crate::admission::webhooks;
 use crate::kind::Kind;
 use crate::kind::Scope::Cluster;
@@ -25,7 +25,7 @@ pub(crate) static VALIDATING_WEBHOOK_CONFIGURATION: Kind = kind(
     "v1",
     ["ValidatingWebhookConfiguration", "validatingwebhookconfigurations", "validatingwebhookconfiguration"],
     Cluster,
-    &Stored { defaults: |object| each(object, "webhooks", default_webhook), ..WEBHOOKS },
+    &Declared { defaults: |object| each(object, "webhooks", default_webhook), ..WEBHOOKS },
 )
 .with_generation()
 .in_categories(API_EXTENSIONS);
@@ -35,7 +35,7 @@ pub(crate) static MUTATING_WEBHOOK_CONFIGURATION: Kind = kind(
     "v1",
     ["MutatingWebhookConfiguration", "mutatingwebhookconfigurations", "mutatingwebhookconfiguration"],
     Cluster,
-    &Stored {
+    &Declared {
         defaults: |object| {
             each(object, "webhooks", |webhook| {
                 default_webhook(webhook);
@@ -48,14 +48,14 @@ pub(crate) static MUTATING_WEBHOOK_CONFIGURATION: Kind = kind(
 .with_generation()
 .in_categories(API_EXTENSIONS);
 
-const WEBHOOKS: Stored = Stored {
+const WEBHOOKS: Declared = Declared {
     checks: webhooks::check_configuration,
     columns: &[NAME, column("Webhooks", "integer", "How many webhooks are called."), AGE],
     row: |object, now| {
         let webhooks = items(&object["webhooks"]).len();
         vec![print::name(object), webhooks.into(), print::age(object, now)]
     },
-    ..Stored::PLAIN
+    ..Declared::PLAIN
 };
 
 pub(crate) static VALIDATING_ADMISSION_POLICY: Kind = kind(
@@ -63,7 +63,7 @@ pub(crate) static VALIDATING_ADMISSION_POLICY: Kind = kind(
     "v1",
     ["ValidatingAdmissionPolicy", "validatingadmissionpolicies", "validatingadmissionpolicy"],
     Cluster,
-    &Stored {
+    &Declared {
         required: &["spec.matchConstraints"],
         columns: &[
             NAME,
@@ -95,7 +95,7 @@ pub(crate) static MUTATING_ADMISSION_POLICY: Kind = kind(
     "v1",
     ["MutatingAdmissionPolicy", "mutatingadmissionpolicies", "mutatingadmissionpolicy"],
     Cluster,
-    &Stored {
+    &Declared {
         required: &["spec.matchConstraints", "spec.mutations", "spec.reinvocationPolicy"],
         columns: &[
             NAME,
@@ -110,14 +110,14 @@ pub(crate) static MUTATING_ADMISSION_POLICY: Kind = kind(
 .with_generation()
 .in_categories(API_EXTENSIONS);
 
-const POLICIES: Stored = Stored {
+const POLICIES: Declared = Declared {
     defaults: |policy| {
         let Some(spec) = object(policy, "spec") else { return };
         default_to(spec, "failurePolicy", "Fail");
         default_matching(spec, "matchConstraints");
     },
     checks: policies::check_policy,
-    ..Stored::PLAIN
+    ..Declared::PLAIN
 };
 
 pub(crate) static VALIDATING_ADMISSION_POLICY_BINDING: Kind = kind(
@@ -129,7 +129,7 @@ pub(crate) static VALIDATING_ADMISSION_POLICY_BINDING: Kind = kind(
         "validatingadmissionpolicybinding",
     ],
     Cluster,
-    &Stored { required: &["spec.policyName", "spec.validationActions"], ..BINDINGS },
+    &Declared { required: &["spec.policyName", "spec.validationActions"], ..BINDINGS },
 )
 .with_generation()
 .in_categories(API_EXTENSIONS);
@@ -139,12 +139,12 @@ pub(crate) static MUTATING_ADMISSION_POLICY_BINDING: Kind = kind(
     "v1",
     ["MutatingAdmissionPolicyBinding", "mutatingadmissionpolicybindings", "mutatingadmissionpolicybinding"],
     Cluster,
-    &Stored { required: &["spec.policyName"], ..BINDINGS },
+    &Declared { required: &["spec.policyName"], ..BINDINGS },
 )
 .with_generation()
 .in_categories(API_EXTENSIONS);
 
-const BINDINGS: Stored = Stored {
+const BINDINGS: Declared = Declared {
     defaults: |binding| {
         if let Some(spec) = object(binding, "spec") {
             default_matching(spec, "matchResources");
@@ -167,7 +167,7 @@ const BINDINGS: Stored = Stored {
         };
         vec![print::name(binding), text(&spec["policyName"]).into(), told.into(), print::age(binding, now)]
     },
-    ..Stored::PLAIN
+    ..Declared::PLAIN
 };
 
 pub(crate) static FLOW_SCHEMA: Kind = kind(
@@ -175,7 +175,7 @@ pub(crate) static FLOW_SCHEMA: Kind = kind(
     "v1",
     ["FlowSchema", "flowschemas", "flowschema"],
     Cluster,
-    &Stored {
+    &Declared {
         defaults: |schema| {
             if let Some(spec) = object(schema, "spec") {
                 default_nonzero(spec, "matchingPrecedence", 1000);
@@ -191,7 +191,7 @@ pub(crate) static FLOW_SCHEMA: Kind = kind(
             column("MissingPL", "string", "Whether that level is missing."),
         ],
         row: flow_schema_row,
-        ..Stored::PLAIN
+        ..Declared::PLAIN
     },
 )
 .observed();
@@ -201,7 +201,7 @@ pub(crate) static PRIORITY_LEVEL_CONFIGURATION: Kind = kind(
     "v1",
     ["PriorityLevelConfiguration", "prioritylevelconfigurations", "prioritylevelconfiguration"],
     Cluster,
-    &Stored {
+    &Declared {
         defaults: default_level,
         required: &["spec.type"],
         columns: &[
@@ -214,7 +214,7 @@ pub(crate) static PRIORITY_LEVEL_CONFIGURATION: Kind = kind(
             AGE,
         ],
         row: level_row,
-        ..Stored::PLAIN
+        ..Declared::PLAIN
     },
 )
 .observed();

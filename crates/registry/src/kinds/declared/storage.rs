@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{Stored, kind, or_unset};
+use super::{Declared, kind, or_unset};
 use crate::kind::Kind;
 use crate::kind::Scope::{Cluster, Namespaced};
 use crate::print::{self, AGE, NAME, column};
@@ -15,7 +15,7 @@ pub(crate) static CSI_DRIVER: Kind = kind(
     "v1",
     ["CSIDriver", "csidrivers", "csidriver"],
     Cluster,
-    &Stored {
+    &Declared {
         defaults: default_driver,
         immutable: &["spec.attachRequired", "spec.volumeLifecycleModes"],
         columns: &[
@@ -46,33 +46,33 @@ pub(crate) static CSI_DRIVER: Kind = kind(
                 print::age(driver, now),
             ]
         },
-        returns_deleted_object: true,
-        ..Stored::PLAIN
+        ..Declared::PLAIN
     },
-);
+)
+.returning_deleted_objects();
 
 pub(crate) static CSI_NODE: Kind = kind(
     GROUP,
     "v1",
     ["CSINode", "csinodes", "csinode"],
     Cluster,
-    &Stored {
+    &Declared {
         columns: &[NAME, column("Drivers", "integer", "How many drivers the node has."), AGE],
         row: |node, now| {
             let drivers = items(&node["spec"]["drivers"]).len();
             vec![print::name(node), drivers.into(), print::age(node, now)]
         },
-        returns_deleted_object: true,
-        ..Stored::PLAIN
+        ..Declared::PLAIN
     },
-);
+)
+.returning_deleted_objects();
 
 pub(crate) static CSI_STORAGE_CAPACITY: Kind = kind(
     GROUP,
     "v1",
     ["CSIStorageCapacity", "csistoragecapacities", "csistoragecapacity"],
     Namespaced,
-    &Stored {
+    &Declared {
         required: &["storageClassName"],
         immutable: &["nodeTopology", "storageClassName"],
         columns: &[
@@ -81,7 +81,7 @@ pub(crate) static CSI_STORAGE_CAPACITY: Kind = kind(
             column("Capacity", "string", "How much room there is."),
         ],
         row: |room, _| vec![print::name(room), room["storageClassName"].clone(), or_unset(&room["capacity"])],
-        ..Stored::PLAIN
+        ..Declared::PLAIN
     },
 );
 
@@ -90,7 +90,7 @@ pub(crate) static VOLUME_ATTACHMENT: Kind = kind(
     "v1",
     ["VolumeAttachment", "volumeattachments", "volumeattachment"],
     Cluster,
-    &Stored {
+    &Declared {
         prepare: |attachment| set(attachment, "status", serde_json::json!({"attached": false})),
         required: &["spec.attacher", "spec.nodeName"],
         immutable: &["spec"],
@@ -113,10 +113,10 @@ pub(crate) static VOLUME_ATTACHMENT: Kind = kind(
                 print::age(attachment, now),
             ]
         },
-        returns_deleted_object: true,
-        ..Stored::PLAIN
+        ..Declared::PLAIN
     },
 )
+.returning_deleted_objects()
 .with_status();
 
 pub(crate) static VOLUME_ATTRIBUTES_CLASS: Kind = kind(
@@ -124,15 +124,15 @@ pub(crate) static VOLUME_ATTRIBUTES_CLASS: Kind = kind(
     "v1",
     ["VolumeAttributesClass", "volumeattributesclasses", "volumeattributesclass"],
     Cluster,
-    &Stored {
+    &Declared {
         required: &["driverName"],
         immutable: &["driverName", "parameters"],
         columns: &[NAME, column("DriverName", "string", "Which driver knows the parameters."), AGE],
         row: |class, now| vec![print::name(class), class["driverName"].clone(), print::age(class, now)],
-        returns_deleted_object: true,
-        ..Stored::PLAIN
+        ..Declared::PLAIN
     },
 )
+.returning_deleted_objects()
 .short(&["vac"]);
 
 /// Upstream: `SetDefaults_CSIDriver`.

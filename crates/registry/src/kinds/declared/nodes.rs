@@ -5,12 +5,13 @@ use apimachinery::names;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::{Stored, kind};
+use super::{Declared, kind};
 use crate::check::{self, Errors};
 use crate::kind::Scope::Cluster;
 use crate::kind::{Kind, Subresource};
 use crate::pod_spec::{canonical_quantities, validate_quantity, validate_tolerations};
 use crate::print::{self, AGE, NAME, column};
+use crate::semantics::Semantics;
 use crate::value::{copy_to, entries, items, object, set, text};
 
 pub(crate) static RUNTIME_CLASS: Kind = kind(
@@ -18,7 +19,7 @@ pub(crate) static RUNTIME_CLASS: Kind = kind(
     "v1",
     ["RuntimeClass", "runtimeclasses", "runtimeclass"],
     Cluster,
-    &Stored {
+    &Declared {
         defaults: |class| {
             if let Some(overhead) = class.get_mut("overhead").and_then(Value::as_object_mut) {
                 canonical_quantities(overhead, "podFixed");
@@ -29,7 +30,7 @@ pub(crate) static RUNTIME_CLASS: Kind = kind(
         checks: check_runtime_class,
         columns: &[NAME, column("Handler", "string", "What the runtime calls it."), AGE],
         row: |class, now| vec![print::name(class), text(&class["handler"]).into(), print::age(class, now)],
-        ..Stored::PLAIN
+        ..Declared::PLAIN
     },
 );
 
@@ -62,13 +63,12 @@ pub(crate) static CERTIFICATE_SIGNING_REQUEST: Kind = kind(
     "v1",
     ["CertificateSigningRequest", "certificatesigningrequests", "certificatesigningrequest"],
     Cluster,
-    &Stored {
+    &Declared {
         // Upstream asks nothing of the names.
         name: names::path_segment_name,
         prepare: |request| set(request, "status", json!({})),
         author: sign_request,
         selectable: |request| vec![("spec.signerName", text(&request["spec"]["signerName"]).to_owned())],
-        kept: &["spec"],
         required: &["spec.request", "spec.usages", "spec.signerName"],
         checks: |errors, request| check_conditions(errors, &request["status"]["conditions"]),
         status_checks: |errors, new, old| {
@@ -83,9 +83,10 @@ pub(crate) static CERTIFICATE_SIGNING_REQUEST: Kind = kind(
             column("Condition", "string", "What became of it."),
         ],
         row: certificate_row,
-        ..Stored::PLAIN
+        ..Declared::PLAIN
     },
 )
+.with_semantics(Semantics { kept_fields: &["spec"], ..Semantics::USUAL })
 .short(&["csr"])
 .with_parts(&[Subresource::Status, Subresource::Approval]);
 

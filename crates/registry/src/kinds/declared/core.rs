@@ -5,11 +5,12 @@ use jiff::Timestamp;
 use serde_json::{Map, Value};
 
 use super::super::replica_set;
-use super::{Stored, bounds, kind};
+use super::{Declared, bounds, kind};
 use crate::kind::Kind;
 use crate::kind::Scope::Namespaced;
 use crate::pod_spec;
 use crate::print::{self, AGE, NAME, column};
+use crate::semantics::Semantics;
 use crate::value::{entries, is_empty, object, text};
 
 pub(crate) static POD_TEMPLATE: Kind = kind(
@@ -17,7 +18,7 @@ pub(crate) static POD_TEMPLATE: Kind = kind(
     "v1",
     ["PodTemplate", "podtemplates", "podtemplate"],
     Namespaced,
-    &Stored {
+    &Declared {
         defaults: |template| default_template(template.as_object_mut()),
         checks: |errors, object| {
             pod_spec::validate_pod_template(errors, &Path::new("template"), &object["template"], &[]);
@@ -33,17 +34,17 @@ pub(crate) static POD_TEMPLATE: Kind = kind(
             let labels = print::labels(&object["template"]["metadata"]["labels"]);
             vec![print::name(object), names.into(), images.into(), labels.into()]
         },
-        returns_deleted_object: true,
-        ..Stored::PLAIN
+        ..Declared::PLAIN
     },
 )
+.returning_deleted_objects()
 .with_generation();
 pub(crate) static RESOURCE_QUOTA: Kind = kind(
     "",
     "v1",
     ["ResourceQuota", "resourcequotas", "resourcequota"],
     Namespaced,
-    &Stored {
+    &Declared {
         columns: &[
             NAME,
             column(
@@ -57,10 +58,10 @@ pub(crate) static RESOURCE_QUOTA: Kind = kind(
         row: quota_row,
         checks: bounds::check_quota,
         status_checks: bounds::check_quota_status,
-        returns_deleted_object: true,
-        ..Stored::PLAIN
+        ..Declared::PLAIN
     },
 )
+.returning_deleted_objects()
 .short(&["quota"])
 .with_status()
 .with_late_status();
@@ -69,13 +70,9 @@ pub(crate) static LIMIT_RANGE: Kind = kind(
     "v1",
     ["LimitRange", "limitranges", "limitrange"],
     Namespaced,
-    &Stored {
-        defaults: default_limits,
-        checks: bounds::check_limits,
-        creates_on_update: true,
-        ..Stored::PLAIN
-    },
+    &Declared { defaults: default_limits, checks: bounds::check_limits, ..Declared::PLAIN },
 )
+.with_semantics(Semantics { allows_create_on_update: true, ..Semantics::USUAL })
 .short(&["limits"]);
 
 /// Fills in the pod template under `template`.
