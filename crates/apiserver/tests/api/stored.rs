@@ -66,14 +66,14 @@ async fn what_stead_acts_on_is_not_warned_of() {
     assert!(says_so("ingresses.networking.k8s.io") && !says_so("statefulsets.apps"), "{idle:?}");
 }
 
-/// Who reads the page knows of which kinds the API warns.
+/// Who reads the page knows of which kinds the API warns, and why nothing acts on them.
 #[test]
 fn the_page_names_the_kinds_that_nothing_acts_on() {
-    const MARK: &str = "<!-- kinds that nothing acts on -->";
-    let page = include_str!("../../../../docs/why.md");
-    let list =
-        page.split_once(MARK).expect("the mark").1.trim_start().split("\n\n").next().unwrap_or_default();
-    let named: BTreeSet<&str> = list.split('`').skip(1).step_by(2).collect();
+    let page = include_str!("../../../../docs/COMPATIBILITY.md");
+    let section = page.split("\n## ").find(|section| section.starts_with("Kinds that are only stored"));
+    let items = section.expect("the section").lines().filter_map(|line| line.strip_prefix("- "));
+    let kinds = items.map(|item| item.split_once(": ").expect("a reason").0);
+    let named: BTreeSet<&str> = kinds.flat_map(|kinds| kinds.split('`').skip(1).step_by(2)).collect();
     assert_eq!(named, stored().map(|kind| kind.kind).collect());
 }
 
@@ -95,6 +95,10 @@ async fn an_object_of_any_kind_in_protobuf_is_what_it_is_in_json() {
 fn comparable(mut object: Value) -> Value {
     for field in ["uid", "creationTimestamp", "managedFields"] {
         object["metadata"].as_object_mut().expect("metadata").remove(field);
+    }
+    let conditions = object.pointer_mut("/status/conditions").and_then(Value::as_array_mut);
+    for condition in conditions.into_iter().flatten() {
+        condition["lastTransitionTime"].take();
     }
     let uids = ["/spec/selector/matchLabels", "/spec/template/metadata/labels"];
     for pointer in uids {
