@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use crate::examples::{self, Writer, missing, none_is_missing, until};
-use crate::harness::{Followed, PATIENCE, Stead, example};
+use crate::examples::{self, Writer, missing, none_is_missing};
+use crate::harness::{Followed, PATIENCE, Stead, example, until};
 use faults::{Fault, Kind, Missed, Undo};
 
 /// How long it goes on, in seconds.

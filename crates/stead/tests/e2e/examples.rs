@@ -25,12 +25,11 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::Instant;
 
 use serde::Deserialize;
 use serde_yaml_ng::Value;
 
-use crate::harness::{PATIENCE, Stead, example};
+use crate::harness::{PATIENCE, Stead, example, until};
 pub(crate) use writer::{Writer, missing, none_is_missing};
 
 /// Set when images come from a registry, as they do for users.
@@ -67,14 +66,6 @@ impl Example {
         // them.
         let patience = if is_online() { 20 * PATIENCE } else { 5 * PATIENCE };
         self.stead.run(&format!("rollout status statefulset/{set} --timeout={patience}s"));
-    }
-}
-
-/// Asks an application until it is as it should be; `what` says so in words, for whoever reads the failure.
-pub(crate) fn until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !is_so() {
-        assert!(start.elapsed().as_secs() < PATIENCE, "not within {PATIENCE} s: {what}");
     }
 }
 

@@ -10,6 +10,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc;
 
+use crate::harness::images::archive;
+use crate::harness::until;
 use crate::harness::{Client, Stead};
 
 /// A registry that stands for docker.io and has busybox under some names; dropping it ends it.
@@ -158,11 +160,6 @@ fn slow_way_to(registry: &str) -> (String, mpsc::Sender<()>) {
         }
     });
     (host, go_on)
-}
-
-fn archive(image: &str) -> PathBuf {
-    let images = std::env::var_os("STEAD_IMAGES").expect("STEAD_IMAGES names the folder of the test images");
-    Path::new(&images).join(format!("{image}.tar"))
 }
 
 fn unpack(archive: &Path, to: &Path) {
@@ -400,7 +397,7 @@ fn a_full_disk_costs_old_images_that_nobody_uses_and_a_registry_has() {
     stead.run("delete pod user");
     stead.stop();
     stead.up();
-    while !stead.run("image ls -o name").is_empty() {}
+    until("the image is collected", || stead.run("image ls -o name").is_empty());
 
     // One that was imported stays, whoever cleans up, until somebody means it, too.
     stead.run(&format!("image import '{}' --name private/app:1", archive("busybox").display()));

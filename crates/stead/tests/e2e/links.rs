@@ -1,8 +1,6 @@
 //! Pods of two machines: one set over both, whose members find each other by every way that Kubernetes has.
 
-use std::time::{Duration, Instant};
-
-use crate::harness::{Hosts, PATIENCE, Stead};
+use crate::harness::{Hosts, Stead, poll};
 
 /// A member on each machine, which serves its name; one way to both, and one for each; a policy that lets in clients
 /// and the machines, which stand for whoever comes by a port of another one.
@@ -49,14 +47,10 @@ fn idle(name: &str, labels: &str, node: &str) -> String {
 
 /// Asks for a page until `expected` has answered: rules and names follow a moment later.
 fn reaches(expected: &str, mut ask: impl FnMut() -> std::process::Output) {
-    let late = Instant::now() + Duration::from_secs(PATIENCE);
-    loop {
-        let output = ask();
-        if String::from_utf8_lossy(&output.stdout).trim() == expected {
-            return;
-        }
-        assert!(Instant::now() < late, "{expected} does not answer: {output:?}");
-    }
+    poll(|| match ask() {
+        output if String::from_utf8_lossy(&output.stdout).trim() == expected => Ok(()),
+        output => Err(format!("{expected} does not answer: {output:?}")),
+    });
 }
 
 #[test]

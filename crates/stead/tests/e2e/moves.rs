@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::process::{Command, Stdio};
 
-use crate::harness::{Hosts, REST, Stead};
+use crate::harness::{Hosts, REST, Stead, images};
 
 /// As people write it.
 const POSTGRES: &str = include_str!("../../../../examples/postgres/postgres.yaml");
@@ -198,8 +198,7 @@ fn volumes_for_one_pod_alone_are_copied_while_the_set_and_its_sidecar_run() {
         assert!(plan.contains(part), "{plan}");
     }
     assert!(plan.contains("the image busybox came from no registry: push it to one that https://"), "{plan}");
-    let images = std::env::var("STEAD_IMAGES").expect("the folder of the test images");
-    there.run(&format!("image import {images}/busybox.tar"));
+    there.run(&format!("image import {}", images::archive("busybox").display()));
     let plan = here.run(&line("db", "--to", &there, "--dry-run"));
     assert!(!plan.contains("registry"), "the other one has it now: {plan}");
 

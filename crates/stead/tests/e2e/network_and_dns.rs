@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, UdpSocket};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use hickory_proto::op::{Message, Query};
 use hickory_proto::rr::{Name, RData, RecordType};
 
-use crate::harness::{PATIENCE, Stead};
+use crate::harness::{PATIENCE, Stead, poll};
 
 /// A set of two web servers. Each says its name, and is ready when a file says so. `all` lists them whether
 /// they are ready or not.
@@ -90,12 +90,10 @@ fn ask(stead: &Stead, name: &str, kind: RecordType) -> BTreeSet<String> {
 /// Asks until the answer is this: endpoints, and names after them, follow the pods a moment later.
 fn answers(stead: &Stead, name: &str, kind: RecordType, expected: &[String]) {
     let expected: BTreeSet<String> = expected.iter().cloned().collect();
-    let late = Instant::now() + Duration::from_secs(PATIENCE);
-    let mut said = ask(stead, name, kind);
-    while said != expected {
-        assert!(Instant::now() < late, "{name} answers {said:?} and not {expected:?}");
-        said = ask(stead, name, kind);
-    }
+    poll(|| match ask(stead, name, kind) {
+        said if said == expected => Ok(()),
+        said => Err(format!("{name} answers {said:?} and not {expected:?}")),
+    });
 }
 
 #[test]

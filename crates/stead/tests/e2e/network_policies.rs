@@ -3,11 +3,11 @@
 use std::fs::File;
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpStream};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::sched::{CloneFlags, setns};
 
-use crate::harness::{Client, PATIENCE, REST, Stead, shim_of};
+use crate::harness::{Client, REST, Stead, shim_of, until};
 
 /// A namespace in which nobody may do anything but ask for names, and pods with `role: client` may reach the database.
 const POLICIES: &str = "
@@ -50,10 +50,7 @@ fn reaches(stead: &Stead, pod: &str) -> bool {
 
 /// Waits until that is so: policies follow a moment after the answer to a write.
 fn comes_to_reach(stead: &Stead, pod: &str, expected: bool) {
-    let late = Instant::now() + Duration::from_secs(PATIENCE);
-    while reaches(stead, pod) != expected {
-        assert!(Instant::now() < late, "{pod}: not {expected}");
-    }
+    until(&format!("{pod}: {expected}"), || reaches(stead, pod) == expected);
 }
 
 /// Connects from within the pod's network, without asking stead for anything.

@@ -4,7 +4,7 @@ use std::fs;
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
-use crate::harness::{Client, Hosts, Stead};
+use crate::harness::{Client, Hosts, Stead, until};
 
 /// Lets nobody in who was not called.
 const CLOSED: &str = "table inet closed { chain input { type filter hook input priority 0; \
@@ -84,5 +84,5 @@ fn pods_of_a_machine_that_only_calls_out_are_reached_as_if_they_ran_here() {
     let refusal = server.fails("logs far");
     assert!(refusal.contains("node b is not connected to this server"), "{refusal}");
     hosts[1].set_cable(true);
-    while !server.try_run("logs far").status.success() {}
+    until("it is connected again", || server.try_run("logs far").status.success());
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::harness::{Host, Hosts, Stead};
+use crate::harness::{Host, Hosts, Stead, poll_for, within};
 use crate::state::written_during;
 
 /// A set on machine `d`.
@@ -30,22 +30,20 @@ const TAKEN_OVER: Duration = Duration::from_secs(15);
 /// Writes something through this server, as soon as that is possible. How long it took.
 fn write(server: &Stead, name: &str) -> Duration {
     let begun = Instant::now();
-    while !server.try_run(&format!("create configmap {name}")).status.success() {
-        assert!(begun.elapsed() < TAKEN_OVER, "nobody has taken over");
-    }
+    within(TAKEN_OVER, "one takes over", || {
+        server.try_run(&format!("create configmap {name}")).status.success()
+    });
     begun.elapsed()
 }
 
 /// Waits until one of three servers can be lost: those who have just come have copied the state, and have a vote.
 fn until_one_can_be_lost(server: &Stead) {
-    let begun = Instant::now();
-    loop {
+    let well = "as a server it stands by for a (3 of 3 are well, and one can be lost)";
+    let said = poll_for(TAKEN_OVER * 4, || {
         let said = server.run("why node/b");
-        if said.contains("as a server it stands by for a (3 of 3 are well, and one can be lost)") {
-            return;
-        }
-        assert!(begun.elapsed() < TAKEN_OVER * 4, "three servers have three votes: {said}");
-    }
+        if said.contains(well) { Ok(()) } else { Err(said) }
+    });
+    said.expect("three servers have three votes");
 }
 
 /// Changes the key of Secrets while one server is stopped: nothing is encrypted with it before that one has it, too.
@@ -66,9 +64,10 @@ fn change_key(servers: [&Stead; 2], stopped: &mut Stead) {
                 assert!(begun.elapsed() < TAKEN_OVER * 4, "{}", String::from_utf8_lossy(&output.stderr));
             }
         });
-        while servers.iter().any(|server| keys(server).lines().count() < 2) {
-            assert!(begun.elapsed() < TAKEN_OVER && !changing.is_finished(), "those that run get it");
-        }
+        within(TAKEN_OVER, "those that run get it", || {
+            assert!(!changing.is_finished(), "it waits for the one that is stopped");
+            servers.iter().all(|server| keys(server).lines().count() >= 2)
+        });
         assert_eq!(keys(stopped), before);
         stopped.up();
         let said = changing.join().expect("it is changed");
@@ -77,11 +76,10 @@ fn change_key(servers: [&Stead; 2], stopped: &mut Stead) {
             "{said}"
         );
     });
-    let begun = Instant::now();
     let is_changed = |server: &Stead| keys(server).lines().count() == 1 && keys(server) != before;
-    while !(servers.into_iter().all(is_changed) && is_changed(stopped)) {
-        assert!(begun.elapsed() < TAKEN_OVER, "all forget the old one");
-    }
+    within(TAKEN_OVER, "all forget the old one", || {
+        servers.into_iter().all(is_changed) && is_changed(stopped)
+    });
     assert_eq!(stopped.field("secret login", ".data.password"), "c3dvcmRmaXNo");
 }
 

@@ -9,7 +9,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::harness::{PATIENCE, Stead};
+use crate::harness::{PATIENCE, Stead, poll, until};
 
 /// Three web servers that say their names. One that is asked to end goes on for a while, and says since when;
 /// one that is unready says so too, once it is known to be.
@@ -33,9 +33,10 @@ spec:
         - sh
         - -c
         - |
-          mkdir /www; hostname > /www/index.html; touch /tmp/ready
+          mkdir /www; hostname > /www/index.html
           trap 'cut -d" " -f1 /proc/uptime > /www/new; mv /www/new /www/index.html; sleep 0.5; exit 0' TERM
-          httpd -f -p 8080 -h /www & while :; do sleep 60 & wait $!; done
+          httpd -p 8080 -h /www; touch /tmp/ready # It goes into the background once it listens.
+          while :; do sleep 60 & wait $!; done
         readinessProbe: {periodSeconds: 1, failureThreshold: 1, exec: {command: [test, -e, /tmp/ready]}}
 ---
 apiVersion: v1
@@ -64,26 +65,17 @@ fn get(at: SocketAddr) -> std::io::Result<String> {
 
 /// Asks until somebody answers: rules follow services a moment later.
 fn reaches(at: impl Into<SocketAddr>) -> String {
-    let (at, late) = (at.into(), Instant::now() + Duration::from_secs(PATIENCE));
-    loop {
-        match get(at) {
-            Ok(body) => return body,
-            Err(error) => assert!(Instant::now() < late, "{at}: {error}"),
-        }
-    }
+    let at = at.into();
+    poll(|| get(at).map_err(|error| format!("{at}: {error}")))
 }
 
-/// Asks until it is one of the pods that answers: without rules, packets go wherever the machine's default
-/// route leads, and somebody may answer there.
-fn reaches_a_pod(at: impl Into<SocketAddr>) {
-    let (at, late) = (at.into(), Instant::now() + Duration::from_secs(PATIENCE));
-    loop {
-        let body = reaches(at);
-        if is_a_name(&body) {
-            return;
-        }
-        assert!(Instant::now() < late, "{at}: {body}");
-    }
+/// The address of a service, once the kernel leads it to pods: before that, what this machine sends there would go
+/// wherever its default route leads. A pod asks, to which the node refuses such addresses.
+fn cluster_ip(stead: &Stead, service: &str) -> Ipv4Addr {
+    let ip = stead.field(&format!("service {service}"), ".spec.clusterIP");
+    let ask = format!("exec web-0 -- timeout 1 wget -qO- http://{ip}/");
+    until(&format!("{service} answers"), || stead.try_run(&ask).status.success());
+    ip.parse().expect("an address")
 }
 
 /// A port that nobody has: other steads may run on this machine.
@@ -208,16 +200,14 @@ fn affinity_other_names_and_endpoints_made_by_hand() {
          {{apiVersion: v1, kind: Endpoints, metadata: {{name: by-hand}}, \
          subsets: [{{addresses: [{{ip: {pod}}}], ports: [{{port: 8080}}]}}]}}"
     ));
-    let address = |service: &str| -> Ipv4Addr {
-        stead.field(&format!("service {service}"), ".spec.clusterIP").parse().expect("an address")
-    };
-    let first = reaches((address("sticky"), 80));
-    let again: BTreeSet<String> = (0..20).map(|_| reaches((address("sticky"), 80))).collect();
+    let [sticky, web, by_hand] = ["sticky", "web", "by-hand"].map(|name| (cluster_ip(&stead, name), 80));
+    let first = reaches(sticky);
+    let again: BTreeSet<String> = (0..20).map(|_| reaches(sticky)).collect();
     assert_eq!(again, BTreeSet::from([first]));
-    let all: BTreeSet<String> = (0..40).map(|_| reaches((address("web"), 80))).collect();
+    let all: BTreeSet<String> = (0..40).map(|_| reaches(web)).collect();
     assert_eq!(all.len(), 3, "without affinity they take turns: {all:?}");
     assert!(is_a_name(stead.shell("web-0", "wget -qO- http://other/").trim()), "an alias");
-    assert_eq!(reaches((address("by-hand"), 80)), "web-2");
+    assert_eq!(reaches(by_hand), "web-2");
     assert!(stead.run("get endpointslices -l kubernetes.io/service-name=by-hand").contains(&pod));
 }
 
@@ -253,7 +243,7 @@ fn stream_of_connections(at: SocketAddr, stop: &AtomicBool) -> (usize, Vec<Strin
 #[test]
 fn no_new_connection_goes_to_a_pod_that_is_not_ready() {
     let stead = web("services-ready");
-    let ip: Ipv4Addr = stead.field("service web", ".spec.clusterIP").parse().expect("an address");
+    let ip = cluster_ip(&stead, "web");
     reaches((ip, 80));
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
@@ -294,7 +284,7 @@ fn rules_come_back_after_a_flush_and_are_gone_after_down() {
         "{{apiVersion: v1, kind: Service, metadata: {{name: outside}}, spec: {{type: NodePort, selector: {{app: web}}, \
          ports: [{{port: 80, targetPort: 8080, nodePort: {node_port}}}]}}}}"
     ));
-    let ip: Ipv4Addr = stead.field("service web", ".spec.clusterIP").parse().expect("an address");
+    let ip = cluster_ip(&stead, "web");
     let gateway: Ipv4Addr = stead.field("pod web-0", ".status.hostIP").parse().expect("an address");
     let bridge = firewall::interface_of(gateway).expect("the bridge");
     let ports = format!("v{}", bridge.strip_prefix("stead-").expect("stead's"));
@@ -304,9 +294,10 @@ fn rules_come_back_after_a_flush_and_are_gone_after_down() {
         // What a flush of the whole ruleset does to this one.
         firewall::delete_table(&bridge);
         let begun = Instant::now();
-        reaches_a_pod((ip, 80));
+        until("the table is back", || firewall::has_table(&bridge));
+        assert!(is_a_name(&reaches((cluster_ip(&stead, "web"), 80))));
         println!("back after {:?}", begun.elapsed());
-        reaches_a_pod((Ipv4Addr::LOCALHOST, node_port));
+        assert!(is_a_name(&reaches((Ipv4Addr::LOCALHOST, node_port))));
     }
     assert!(firewall::has_table(&bridge) && !firewall::interfaces(&ports).is_empty());
     stead.down();

@@ -1,8 +1,7 @@
 //! Two machines with kernels of their own, in QEMU: what their pods say to each other is encrypted on the way. The
 //! kernel that all other hosts share may have no WireGuard.
 
-use crate::examples::until;
-use crate::harness::{Hosts, Machine, Stead};
+use crate::harness::{Hosts, Machine, Stead, until};
 
 const IMAGES: [&str; 1] = ["busybox"];
 

@@ -15,8 +15,8 @@ use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 
 use super::{SECONDS, SEED, encrypted, number, power, recovers};
-use crate::examples::{self, Writer, missing, until};
-use crate::harness::{Followed, Hosts, Stead, example, kill_all_of};
+use crate::examples::{self, Writer, missing};
+use crate::harness::{Followed, Hosts, Stead, example, kill_all_of, until};
 
 /// How many machines there are, with the one that has the API: that one loses no more than its stead.
 const MACHINES: &str = "STEAD_CHAOS_MACHINES";

@@ -1,8 +1,8 @@
 //! One of three servers is a machine with a kernel of its own, in QEMU, and loses its power in the middle of writes:
 //! what its disk had not synced is gone.
 
-use crate::examples::{self, Writer, missing, until};
-use crate::harness::{Hosts, Machine, PATIENCE, Stead};
+use crate::examples::{self, Writer, missing};
+use crate::harness::{Hosts, Machine, PATIENCE, Stead, until};
 
 /// What the example etcd runs.
 const IMAGES: [&str; 2] = ["mirrored-coreos-etcd", "busybox"];

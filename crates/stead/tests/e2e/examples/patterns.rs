@@ -5,12 +5,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Mutex;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use regex::Regex;
 
 use super::{images, is_online};
-use crate::harness::Stead;
+use crate::harness::{Stead, poll_for};
 
 /// When it is set, what differs is written down.
 const WRITE: &str = "STEAD_WRITE_PAGES";
@@ -103,15 +103,12 @@ fn run(path: &Path) {
 
 /// What a command prints; one that only looks may look again until it is what the page says.
 fn ask(stead: &Stead, command: &str, written: &[&str]) -> String {
-    let start = Instant::now();
     let looks = Regex::new(LOOKS).expect("a pattern").is_match(command);
-    loop {
+    let said = poll_for(if looks { PATIENCE } else { Duration::ZERO }, || {
         let said = shell(stead, command);
-        let lines: Vec<&str> = said.lines().collect();
-        if !looks || is_same(written, &lines) || start.elapsed() > PATIENCE {
-            return said;
-        }
-    }
+        if is_same(written, &said.lines().collect::<Vec<_>>()) { Ok(said) } else { Err(said) }
+    });
+    said.unwrap_or_else(|last| last)
 }
 
 /// What a reader sees who runs a command in the project's folder.

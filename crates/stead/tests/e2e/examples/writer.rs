@@ -28,8 +28,9 @@ impl<'a> Writer<'a> {
     }
 
     fn start_where(stead: &'a Stead, pod: &str, image: &str, write: &str, overrides: &str) -> Self {
+        // Without a pause it would take a processor for itself, and its server another.
         let each = format!(
-            "trap exit TERM; n=1; while :; do if {write} >/dev/null; then echo $n; n=$((n+1)); else echo again $n; sleep 0.1; fi; done"
+            "trap exit TERM; n=1; while :; do if {write} >/dev/null; then echo $n; n=$((n+1)); sleep 0.03; else echo again $n; sleep 0.1; fi; done"
         );
         stead.run(&format!(
             "run {pod} --image={image} --restart=Never --overrides '{overrides}' --command -- sh -c '{each}'"

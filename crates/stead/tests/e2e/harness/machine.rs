@@ -95,12 +95,11 @@ impl Machine {
         for program in ["/sbin/mkfs.ext4", "/sbin/resize2fs"] {
             copy_program(Path::new(program), &files);
         }
-        let archives = PathBuf::from(std::env::var_os("STEAD_IMAGES").expect("STEAD_IMAGES"));
         for image in images {
             // Here, where it takes a moment: an emulated machine unpacks for a minute.
             let mut import = Command::new(env!("CARGO_BIN_EXE_stead"));
             import.arg("--data-dir").arg(files.join("var/lib/stead")).args(["image", "import"]);
-            run(import.arg(archives.join(format!("{image}.tar"))));
+            run(import.arg(super::images::archive(image)));
         }
         fs::write(files.join("etc/passwd"), "root:x:0:0::/:/bin/sh\n").expect("users");
         let words = [

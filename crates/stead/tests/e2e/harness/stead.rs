@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::followed::Followed;
 use super::hosts::Host;
-use super::{PATIENCE, command};
+use super::{PATIENCE, command, images};
 
 /// Tests run on a disk that is nearly full, too.
 const ON_A_FULL_DISK: [&str; 2] = ["--eviction-hard=", "--image-gc-high-threshold=100"];
@@ -208,10 +208,8 @@ impl Stead {
     }
 
     fn import(&self, image: &str) {
-        let images = std::env::var_os("STEAD_IMAGES").expect(
-            "STEAD_IMAGES names the folder of the test images: run the tests with `cargo xtask test`",
-        );
-        let file = PathBuf::from(images).join(format!("{image}.tar"));
+        images::link_layers(image, &self.dir);
+        let file = images::archive(image);
         let output = command::run(self.command().args(["image", "import"]).arg(&file));
         succeeded(&output, &format!("import of {}", file.display()));
     }

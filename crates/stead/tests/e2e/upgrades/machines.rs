@@ -18,7 +18,7 @@ use kube::api::PostParams;
 use kube::config::Kubeconfig;
 use serde_json::{Value, json};
 
-use crate::harness::{Hosts, REST, Stead, client_of};
+use crate::harness::{Hosts, REST, Stead, client_of, within};
 
 /// Names the program that all machines begin with.
 const OLDER: &str = "STEAD_TEST_OLDER";
@@ -120,12 +120,9 @@ fn is_refused(error: &kube::Error) -> bool {
 /// Waits until all of three servers have a vote in etcd: those who have just come get it when they have caught up. The
 /// first one leads, and its log tells, also that of an older release.
 fn have_votes(first: &Stead) {
-    let (log, begun) = (first.dir().with_extension("log"), Instant::now());
+    let log = first.dir().with_extension("log");
     let votes = || std::fs::read_to_string(&log).expect("a log").matches("Promote(").count();
-    while votes() < 2 {
-        assert!(begun.elapsed() < 2 * WAITS, "three servers have three votes");
-        std::thread::yield_now();
-    }
+    within(2 * WAITS, "three servers have three votes", || votes() >= 2);
 }
 
 /// The container of each replica.

@@ -1,12 +1,11 @@
 //! Volumes with a file system of their own, and those that are block devices.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
 use super::{bound, path, user};
-use crate::harness::{PATIENCE, Stead};
+use crate::harness::{Stead, until};
 
 /// A class of images.
 fn image_class(name: &str, fs_type: &str) -> String {
@@ -35,10 +34,7 @@ fn loops_below(dir: &Path) -> Vec<String> {
 /// Waits until no loop device has a file below a folder: who looks through all of them, as another stead does, keeps
 /// each for a moment.
 fn gives_all_loops_back(dir: &Path) {
-    let late = Instant::now() + Duration::from_secs(PATIENCE);
-    while !loops_below(dir).is_empty() {
-        assert!(Instant::now() < late, "{:?} stay", loops_below(dir));
-    }
+    until("all loop devices are given back", || loops_below(dir).is_empty());
 }
 
 /// Kilobytes of the file system at `/data` of a pod.

@@ -1,7 +1,7 @@
 //! Snapshots of volumes, and volumes that are made from them.
 
 use super::{bound, claim, path, user};
-use crate::harness::{Client, Stead};
+use crate::harness::{Client, Stead, until};
 
 /// As people write it.
 const MANIFEST: &str = include_str!("../../../../../examples/postgres/postgres.yaml");
@@ -34,12 +34,12 @@ fn a_snapshot_of_postgresql_at_work_restores_to_a_server_with_every_transaction_
     let count = |pod: &str| -> u64 {
         sql(&stead, pod, "select count(*) from pgbench_history").parse().expect("a number")
     };
-    while count("postgres-0") < 100 {}
+    until("there are transactions", || count("postgres-0") >= 100);
     let acknowledged = count("postgres-0");
     stead.run("volume snapshot data-postgres-0 --name first");
     // The server goes on, and no probe has taken it for dead.
     let after = count("postgres-0");
-    while count("postgres-0") == after {}
+    until("there are more", || count("postgres-0") != after);
     // A set of another name finds its claim filled.
     stead.run("volume restore first data-copy-0");
     let copy = one.replace("name: postgres\n", "name: copy\n").replace("app: postgres", "app: copy");
