@@ -1,4 +1,4 @@
-//! The tests: run in three lanes, each program as soon as it is built. The end-to-end tests wait for containers most of
+//! The tests: run in four lanes, each program as soon as it is built. The end-to-end tests wait for containers most of
 //! the time, and all others compute: beside each other they take little longer than either alone.
 
 use std::path::PathBuf;
@@ -78,8 +78,8 @@ pub(super) struct Ended {
 }
 
 /// Runs the programs that compute as they come, whatever becomes of some, and then what documentation shows, which
-/// cargo builds when it has built the others. Two at a time: each has threads of its own, but few keep them all busy to
-/// the end. `ended` hears of each.
+/// cargo builds when it has built the others. Three at a time: each has threads of its own, but few keep them all busy to
+/// the end, and some wait for etcd or the disk. `ended` hears of each.
 pub(super) fn compute(
     runner: &Runner,
     surroundings: &Surroundings,
@@ -116,6 +116,7 @@ pub(super) fn compute(
     };
     std::thread::scope(|scope| {
         scope.spawn(|| run("tests", "tests again"));
+        scope.spawn(|| run("more tests", "more tests again"));
         run("other tests", "other tests again");
     });
 }
