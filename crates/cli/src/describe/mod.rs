@@ -68,6 +68,7 @@ pub(crate) fn describe(subject: &Subject, show_events: bool, now: Timestamp) -> 
         (Some("v1"), Some("Node")) => node::write(&mut lines, object, &subject.pods, subject.lease.as_ref()),
         (Some("v1"), Some("ConfigMap")) => small::config_map(&mut lines, object),
         (Some("v1"), Some("Secret")) => small::secret(&mut lines, object),
+        (Some("scheduling.k8s.io/v1"), Some("PriorityClass")) => small::priority_class(&mut lines, object),
         (Some("v1"), Some("Namespace")) => {
             small::namespace(&mut lines, object);
             bounds::of_namespace(&mut lines, object, &subject.quotas, &subject.limit_ranges);

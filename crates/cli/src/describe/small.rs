@@ -1,4 +1,4 @@
-//! `describe` of config maps, secrets and namespaces.
+//! `describe` of config maps, secrets, namespaces and priority classes.
 
 use apimachinery::meta::ObjectExt;
 use base64::Engine as _;
@@ -42,6 +42,15 @@ pub(super) fn secret(lines: &mut Lines, object: &Value) {
 pub(super) fn namespace(lines: &mut Lines, object: &Value) {
     head(lines, object);
     lines.field(0, "Status", at(object, "/status/phase"));
+}
+
+pub(super) fn priority_class(lines: &mut Lines, object: &Value) {
+    lines.field(0, "Name", object.name());
+    lines.field(0, "Value", object["value"].as_i64().unwrap_or(0).to_string());
+    lines.field(0, "GlobalDefault", (object["globalDefault"] == true).to_string());
+    lines.field(0, "PreemptionPolicy", at(object, "/preemptionPolicy"));
+    lines.field(0, "Description", at(object, "/description"));
+    lines.annotations(0, object);
 }
 
 /// How many bytes a text in base64 stands for.

@@ -267,6 +267,16 @@ fn a_secret_tells_sizes_only() {
 }
 
 #[test]
+fn a_priority_class_is_told_as_kubectl_tells_it() {
+    let told = text(
+        json!({"apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass", "metadata": {"name": "high"},
+        "value": 1000, "preemptionPolicy": "Never"}),
+    );
+    let start = "Name:              high\nValue:             1000\nGlobalDefault:     false\nPreemptionPolicy:  Never\n";
+    assert!(told.starts_with(start), "{told}");
+}
+
+#[test]
 fn a_node_tells_what_its_pods_were_promised() {
     let subject = Subject {
         object: json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n1", "labels": {"node-role.kubernetes.io/control-plane": ""}},

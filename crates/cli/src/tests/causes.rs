@@ -110,6 +110,43 @@ async fn a_kind_that_nothing_waits_for_has_nothing_to_explain() {
     assert!(told.contains(", pod, pvc, ") && told.ends_with(", node or pv\n"), "{told}");
 }
 
+const RULES: &str = "\
+{apiVersion: v1, kind: LimitRange, metadata: {name: small}, spec: {limits: [
+  {type: Container, max: {cpu: '1', memory: 1Gi}, defaultRequest: {cpu: 100m}},
+  {type: PersistentVolumeClaim, min: {storage: 1Gi}}]}}
+---
+{apiVersion: scheduling.k8s.io/v1, kind: PriorityClass, metadata: {name: high}, value: 1000}
+---
+{apiVersion: node.k8s.io/v1, kind: RuntimeClass, metadata: {name: dear}, handler: runc, overhead: {podFixed: {cpu: 100m}}}
+---
+{apiVersion: node.k8s.io/v1, kind: RuntimeClass, metadata: {name: boxed}, handler: runsc}
+---
+{apiVersion: v1, kind: Namespace, metadata: {name: shop, labels: {
+  pod-security.kubernetes.io/enforce: baseline, pod-security.kubernetes.io/audit: privileged}}}
+";
+
+#[tokio::test]
+async fn why_says_what_rules_do_to_others() {
+    let stead = Stead::start().await;
+    stead.ok(&format!("create -f {}", stead.manifest("rules.yaml", RULES).display())).await;
+    let mut told = String::new();
+    for what in ["limits/small", "pc/high", "runtimeclass/dear", "runtimeclass/boxed", "ns/shop"] {
+        told += &stead.ok(&format!("why {what}")).await;
+    }
+    insta::assert_snapshot!(told, @r#"
+    limitrange/small applies to what is created in its namespace
+    └ a container may have at most cpu 1 and memory 1Gi
+    └ a container requests cpu 100m and memory 1Gi where it says nothing
+    └ a container is limited to cpu 1 and memory 1Gi where it says nothing
+    └ a PVC must request at least storage 1Gi
+    priorityclass/high gives its pods the priority 1000: where there is no room, they preempt pods of a lower one
+    runtimeclass/dear runs its pods as all others are run, and adds cpu 100m to what each requests
+    runtimeclass/boxed asks for the handler runsc, which stead lacks: its pods do not start
+    → leave out spec.runtimeClassName, or name a RuntimeClass with the handler runc
+    namespace/shop is Active and waits for nothing; it refuses pods that violate the Pod Security Standard baseline
+    "#);
+}
+
 #[tokio::test]
 async fn why_passes_no_warnings_on_about_what_it_reads_by_itself() {
     let stead = with_pod().await;

@@ -22,6 +22,7 @@ mod owner;
 mod pod;
 mod probe;
 mod references;
+mod rules;
 mod service;
 mod set;
 mod step;
@@ -242,11 +243,11 @@ impl<'w> Walk<'w> {
         causes.extend(held.map(|held| Cause::new(format!("{spoken} is being deleted")).because([held])));
         match causes.len() {
             0 if !is_acted_on(version, kind) => self.stored(kind, namespace, name),
-            0 => {
+            0 => self.rule(kind, &spoken).unwrap_or_else(|| {
                 let standing = own().find_map(|planner| planner.standing(self.world, &object, self.now));
                 let standing = standing.unwrap_or_else(|| "exists and waits for nothing".to_owned());
                 Cause::well(format!("{spoken} {standing}"))
-            }
+            }),
             1 => causes.remove(0),
             _ => Cause::new(format!("{spoken} waits")).because(causes),
         }

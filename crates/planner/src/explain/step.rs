@@ -9,6 +9,9 @@ use crate::plan::{Action, Plan};
 
 /// Events about what became of making an object.
 const CREATED: &[&str] = &["FailedCreate", "SuccessfulCreate"];
+/// How they begin where a refusal does not say which object it was (upstream: `controller_utils.go`): the last of them
+/// counts, whichever it was about.
+const NAMELESS: [&str; 2] = ["Error creating", "Created "];
 /// Events about what became of deleting one.
 const DELETED: &[&str] = &["FailedDelete", "SuccessfulDelete"];
 
@@ -16,9 +19,12 @@ impl Walk<'_> {
     /// The first step of an object's plan. One that is due all the time was tried, and refused: the event says by whom.
     pub(super) fn next_step(&self, kind: &str, namespace: &str, name: &str, plan: &Plan) -> Option<Cause> {
         let (step, object, outcomes) = plan.actions.iter().find_map(step)?;
-        // Of what gets its name from the API, a refusal names none.
-        let is_about_it =
-            |event: &Event| object.is_empty() || message(event).split([' ', ':']).any(|word| word == object);
+        let is_about_it = |event: &Event| {
+            let said = message(event);
+            NAMELESS.iter().any(|start| said.starts_with(start))
+                || object.is_empty()
+                || said.split([' ', ':']).any(|word| word == object)
+        };
         let last = self.event_that(kind, namespace, name, outcomes, is_about_it);
         let refused = last.filter(|event| event.reason.as_deref().is_some_and(|r| r.starts_with("Failed")));
         let cause = Cause::new(format!("{}/{name} is about to {step}", kind.to_lowercase()));

@@ -83,7 +83,14 @@ impl Planner for NamespacePlanner {
     fn standing(&self, _world: &World, object: &Object, _now: Timestamp) -> Option<String> {
         let Object::Namespace(namespace) = object else { return None };
         let phase = namespace.status.as_ref()?.phase.as_deref()?;
-        Some(format!("is {phase} and waits for nothing"))
+        let modes = [("enforce", "refuses"), ("warn", "warns of"), ("audit", "logs")];
+        let standards = modes.into_iter().filter_map(|(mode, does)| {
+            let level =
+                namespace.metadata.labels.as_ref()?.get(&format!("pod-security.kubernetes.io/{mode}"))?;
+            (level != "privileged")
+                .then(|| format!("; it {does} pods that violate the Pod Security Standard {level}"))
+        });
+        Some(format!("is {phase} and waits for nothing{}", standards.collect::<String>()))
     }
 
     fn plan(&self, world: &World, key: &Key, now: Timestamp) -> Plan {

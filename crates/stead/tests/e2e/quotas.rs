@@ -1,7 +1,8 @@
 //! What a namespace allows, with real containers: quotas, limits, and the standard for its pods.
 
-use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{LimitRange, Namespace, Pod, ResourceQuota};
+use k8s_openapi::api::apps::v1::{DaemonSet, StatefulSet};
+use k8s_openapi::api::batch::v1::Job;
+use k8s_openapi::api::core::v1::{Event, LimitRange, Namespace, Pod, ResourceQuota};
 use kube::api::{Api, Patch, PatchParams};
 use serde_json::{Value, json};
 
@@ -80,6 +81,24 @@ fn a_namespace_does_not_run_what_its_standard_forbids() {
             message.contains("violates PodSecurity \"baseline:latest\": host namespaces (hostPID=true)")
         })
     });
+    // Their events do not say which pod was refused.
+    let template = json!({"metadata": {"labels": {"app": "agent"}}, "spec": {"hostPID": true,
+        "containers": [{"name": "main", "image": "busybox", "command": ["sh", "-c", REST]}]}});
+    let mut job = json!({"metadata": {"name": "job"}, "spec": {"template": template}});
+    job["spec"]["template"]["spec"]["restartPolicy"] = "Never".into();
+    home.create::<Job>(job);
+    home.create::<DaemonSet>(json!({"metadata": {"name": "agent"},
+        "spec": {"selector": {"matchLabels": {"app": "agent"}}, "template": template}}));
+    for (kind, name) in [("job", "job"), ("ds", "agent")] {
+        home.until("the refusal is told", |events: &Objects<Event>| {
+            let mut about =
+                events.values().filter(|event| event.involved_object.name.as_deref() == Some(name));
+            about.any(|event| event.reason.as_deref() == Some("FailedCreate"))
+        });
+        let why = home.stead(&format!("why {kind}/{name}"));
+        assert!(why.contains("violates PodSecurity") && why.contains("enforce=privileged"), "{why}");
+        home.run(&format!("delete {kind} {name}"));
+    }
     assert_eq!(home.run("get pods -o name"), "");
     label("privileged");
     home.until("it may", |pods: &Objects<Pod>| ready(pods) == ["spy-0"]);
