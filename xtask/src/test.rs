@@ -64,7 +64,10 @@ pub(crate) fn run() -> Result<()> {
         let mut unsteady = Vec::new();
         report.step(runner, "tests", || match surroundings.wait() {
             Ok(_) if !is_built => bail!("not all were built"),
-            Ok(_) => suites::tell(ended, &mut unsteady),
+            Ok(surroundings) => {
+                let shown = suites::documentation(runner, surroundings);
+                suites::tell(ended.into_iter().chain([shown]), &mut unsteady)
+            }
             Err(error) => bail!("{error:#}"),
         });
         report.unsteady(&unsteady);

@@ -77,9 +77,8 @@ pub(super) struct Ended {
     aside: Aside,
 }
 
-/// Runs the programs that compute as they come, whatever becomes of some, and then what documentation shows, which
-/// cargo builds when it has built the others. Three at a time: each has threads of its own, but few keep them all busy to
-/// the end, and some wait for etcd or the disk. `ended` hears of each.
+/// Runs the programs that compute as they come, whatever becomes of some. Three at a time: each has threads of its own,
+/// but few keep them all busy to the end, and some wait for etcd or the disk. `ended` hears of each.
 pub(super) fn compute(
     runner: &Runner,
     surroundings: &Surroundings,
@@ -91,27 +90,17 @@ pub(super) fn compute(
         command.args(["-n", NICE]).arg(&program.path).current_dir(&program.folder);
         command
     };
-    let documentation = || {
-        let mut command = cargo_with_clippy();
-        command.args(["test", "--workspace", "--locked", "--no-fail-fast", "--doc"]);
-        command
-    };
-    let left = Mutex::new(programs.into_iter().map(Some).chain([None]));
-    let next = || left.lock().expect("no lane panics").next();
+    let left = Mutex::new(programs);
+    let next = || left.lock().expect("no lane panics").recv().ok();
     let run = |lane: &'static str, lane_again: &'static str| {
         while let Some(program) = next() {
             let start = Instant::now();
-            let name =
-                program.as_ref().map_or("what documentation shows", |program| &program.source).to_owned();
-            let mut command = program.as_ref().map_or_else(documentation, computing);
-            let aside = surroundings.run(runner, lane, &mut command);
-            let again = |failed: &[String]| {
-                let command = program.as_ref().map(computing);
-                command.is_some_and(|command| again(runner, surroundings, lane_again, command, failed))
-            };
+            let aside = surroundings.run(runner, lane, &mut computing(&program));
+            let again =
+                |failed: &[String]| again(runner, surroundings, lane_again, computing(&program), failed);
             let aside = aside.explained(gist).or_again(|said| steady(said, again)).remembered();
             // Nobody waits for it any more after an interrupt.
-            let _ = ended.send(Ended { name, took: start.elapsed(), aside });
+            let _ = ended.send(Ended { name: program.source, took: start.elapsed(), aside });
         }
     };
     std::thread::scope(|scope| {
@@ -121,12 +110,20 @@ pub(super) fn compute(
     });
 }
 
+/// Runs what documentation shows, which cargo builds when it has built the others.
+pub(super) fn documentation(runner: &Runner, surroundings: &Surroundings) -> Ended {
+    let (mut command, start) = (cargo_with_clippy(), Instant::now());
+    command.args(["test", "--workspace", "--locked", "--no-fail-fast", "--doc"]);
+    let aside = surroundings.run(runner, "documentation", &mut command).explained(gist);
+    Ended { name: "what documentation shows".to_owned(), took: start.elapsed(), aside }
+}
+
 /// Prints what programs that computed said, as they end. Tests that passed at their second try go to `unsteady`.
 ///
 /// # Errors
 ///
 /// When a program failed; all that did are named.
-pub(super) fn tell(ended: Receiver<Ended>, unsteady: &mut Vec<String>) -> Result<()> {
+pub(super) fn tell(ended: impl Iterator<Item = Ended>, unsteady: &mut Vec<String>) -> Result<()> {
     let mut failed = Vec::new();
     for Ended { name, took, aside } in ended {
         println!("\n-- {name}");

@@ -13,7 +13,8 @@ const UNFINISHED: &[(&[&str], &str)] = &[
 const SLEEPS: &[&[&str]] = &[&["thread", ":", ":", "sleep"], &["time", ":", ":", "sleep"]];
 
 /// Helpers that wait for something that no event tells of, bounded, for all tests of their crate.
-const POLLING_HELPERS: &[&str] = &["crates/runtime/tests/common/mod.rs"];
+const POLLING_HELPERS: &[&str] =
+    &["crates/runtime/tests/common/mod.rs", "crates/stead/tests/e2e/harness/poll.rs"];
 
 /// Every such place in a file.
 pub(crate) fn check(source: &Source) -> Vec<Finding> {

@@ -1,14 +1,13 @@
-//! The images of tests. Each is unpacked once: the steads that run it have links to those files.
+//! The images of tests. Each layer is unpacked once: the steads that run it have links to those files.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Mutex, PoisonError};
 
+use super::command;
 use super::stead::succeeded;
-use super::{command, root};
 
 /// Where a data directory has what is unpacked.
 const LAYERS: &str = "images/layers/sha256";
@@ -22,30 +21,36 @@ pub(crate) fn archive(image: &str) -> PathBuf {
 
 /// Puts the layers of an image into a data directory, where that is on the same disk: an import finds them there.
 pub(super) fn link_layers(image: &str, dir: &Path) {
-    let (unpacked, layers) = (unpacked(image), dir.join(LAYERS));
+    let archive = archive(image);
+    let (unpacked, layers) = (archive.with_file_name("unpacked"), dir.join(LAYERS));
+    // Who needs the same layer waits for it, and does not unpack it, too.
+    static TURN: Mutex<()> = Mutex::new(());
+    let turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut import = Command::new(env!("CARGO_BIN_EXE_stead"));
+    run(import
+        .env_remove("KUBECONFIG")
+        .arg("--data-dir")
+        .arg(&unpacked)
+        .args(["image", "import"])
+        .arg(&archive));
+    drop(turn);
     fs::create_dir_all(&layers).expect("a folder");
     let disk = |path: &Path| fs::metadata(path).expect("a folder").dev();
-    if disk(&unpacked) == disk(&layers) {
-        let all = fs::read_dir(&unpacked).expect("layers").map(|layer| layer.expect("a layer"));
-        for layer in all.filter(|layer| !layers.join(layer.file_name()).exists()) {
-            succeeded(&command::run(Command::new("cp").arg("-al").arg(layer.path()).arg(&layers)), "cp");
+    if disk(&unpacked) != disk(&layers) {
+        return;
+    }
+    // These archives hold layers uncompressed, and so under the digests that they are unpacked under.
+    let files = run(Command::new("tar").arg("-tf").arg(&archive));
+    for digest in files.lines().filter_map(|file| file.strip_prefix("blobs/sha256/")) {
+        let layer = unpacked.join(LAYERS).join(digest);
+        if layer.is_dir() && !layers.join(digest).exists() {
+            run(Command::new("cp").arg("-al").arg(layer).arg(&layers));
         }
     }
 }
 
-/// The folder with the layers of an image.
-fn unpacked(image: &str) -> PathBuf {
-    static ALL: Mutex<BTreeMap<String, Arc<OnceLock<()>>>> = Mutex::new(BTreeMap::new());
-    let mut all = ALL.lock().unwrap_or_else(PoisonError::into_inner);
-    let once = Arc::clone(all.entry(image.to_owned()).or_default());
-    drop(all);
-    let dir = root().join("unpacked").join(image);
-    once.get_or_init(|| unpack(image, &dir));
-    dir.join(LAYERS)
-}
-
-fn unpack(image: &str, dir: &Path) {
-    let mut import = Command::new(env!("CARGO_BIN_EXE_stead"));
-    import.env_remove("KUBECONFIG").arg("--data-dir").arg(dir).args(["image", "import"]).arg(archive(image));
-    succeeded(&command::run(&mut import), &format!("import of {image}"));
+fn run(program: &mut Command) -> String {
+    let output = command::run(program);
+    succeeded(&output, &format!("{program:?}"));
+    String::from_utf8_lossy(&output.stdout).into_owned()
 }
