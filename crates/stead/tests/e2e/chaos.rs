@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use crate::examples::{self, Writer, missing, none_is_missing};
+use crate::examples::{self, Writer, answer, missing, none_is_missing};
 use crate::harness::{Followed, PATIENCE, Stead, example, until};
 use faults::{Fault, Kind, Missed, Undo};
 
@@ -71,14 +71,14 @@ static APPLICATIONS: [Application; 3] = [
         set: "postgres",
         writer: ("postgres:14", POSTGRES),
         leave: |_, _| true,
-        held: |stead, pod| stead.shell(pod, "psql -U postgres -qtAc \"select w from written\""),
+        held: |stead, pod| answer(stead, pod, "psql -U postgres -qtAc \"select w from written\""),
     },
     Application {
         manifest: "redis/redis.yaml",
         set: "redis",
         writer: ("redis:7", "timeout 5 redis-cli -e -h redis-0.redis sadd written w$n 2>&1"),
         leave: |_, _| true,
-        held: |stead, pod| stead.shell(pod, "redis-cli smembers written"),
+        held: |stead, pod| answer(stead, pod, "redis-cli -e smembers written"),
     },
 ];
 

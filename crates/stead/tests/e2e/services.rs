@@ -279,7 +279,8 @@ fn no_new_connection_goes_to_a_pod_that_is_not_ready() {
 #[test]
 fn rules_come_back_after_a_flush_and_are_gone_after_down() {
     let mut stead = web("services-flush");
-    let node_port = free_port(30_000..32_000);
+    // None that another test had a moment ago: its closed connections keep a port taken for a minute.
+    let node_port = free_port(32_000..32_700);
     stead.apply(&format!(
         "{{apiVersion: v1, kind: Service, metadata: {{name: outside}}, spec: {{type: NodePort, selector: {{app: web}}, \
          ports: [{{port: 80, targetPort: 8080, nodePort: {node_port}}}]}}}}"

@@ -1,15 +1,16 @@
 //! Three members of etcd, which make a quorum, lose it, and find it again.
 
-use super::{Example, Writer, none_is_missing, until};
+use super::{Example, Writer, answer, none_is_missing, until};
 use crate::harness::Stead;
 
 /// Writes `$n` through etcd's JSON gateway.
 pub(crate) const WRITE: &str = "timeout 1 wget -q -O - --post-data \
     \"{\\\"key\\\":\\\"$(printf w$n | base64)\\\",\\\"value\\\":\\\"\\\"}\" http://etcd-client:2379/v3/kv/put";
 
-/// All that was written, asked from a member.
+/// All that was written, asked from a member. One that has just come back may still count as Ready while it finds out
+/// who leads.
 pub(crate) fn held(stead: &Stead, member: &str) -> String {
-    stead.run(&format!("exec {member} -- etcdctl get w --prefix --keys-only"))
+    answer(stead, member, "etcdctl get w --prefix --keys-only")
 }
 
 /// Takes a member that is to go for good out of the cluster, as README.md says. Answers whether it is out: who has not
