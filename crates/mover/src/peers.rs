@@ -3,6 +3,7 @@
 
 use std::collections::HashSet;
 use std::fmt::Display;
+use std::ops::Range;
 
 use apimachinery::meta::ObjectExt;
 use serde_json::{Value, json};
@@ -62,15 +63,28 @@ pub fn host_and_port(address: &str, port: impl Display) -> String {
     if address.contains(':') { format!("[{address}]:{port}") } else { format!("{address}:{port}") }
 }
 
-/// Addresses and ports at which the set's pods can be reached, one port of each pod.
-pub fn addresses(slices: &[Value], set: &str) -> Vec<String> {
+/// Whether somebody listens at an endpoint. `ready` alone does not say: a Service that publishes addresses that are not
+/// ready calls all of them that.
+fn answers(endpoint: &Value) -> bool {
+    let conditions = &endpoint["conditions"];
+    conditions["ready"] != false && conditions["serving"] != false && conditions["terminating"] != true
+}
+
+/// Addresses and ports at which the set's pods of these ordinals can be reached, one port of each pod. Slices still
+/// tell of a pod for a while after the set has given it up.
+pub fn addresses(slices: &[Value], set: &str, ordinals: &Range<i64>) -> Vec<String> {
+    let stays = |endpoint: &Value| {
+        let name = endpoint["targetRef"]["name"].as_str().unwrap_or_default();
+        let ordinal = name.rsplit_once('-').and_then(|(_, ordinal)| ordinal.parse().ok());
+        ordinal.is_some_and(|ordinal| ordinals.contains(&ordinal))
+    };
     let (mut known, mut found) = (HashSet::new(), Vec::new());
     for slice in slices.iter().filter(|slice| slice.label(ANNOTATION).is_none()) {
         let ports = slice["ports"].as_array().into_iter().flatten();
         let mut tcp = ports.filter(|port| port["protocol"].as_str().unwrap_or("TCP") == "TCP");
         let Some(port) = tcp.find_map(|port| port["port"].as_i64()) else { continue };
         let members = slice["endpoints"].as_array().into_iter().flatten();
-        for member in members.filter(|e| is_member(e, set) && e["conditions"]["ready"] != false) {
+        for member in members.filter(|e| is_member(e, set) && stays(e) && answers(e)) {
             let Some(address) = member["addresses"][0].as_str() else { continue };
             if known.insert(address) {
                 found.push(host_and_port(address, port));
@@ -98,8 +112,19 @@ mod tests {
         let wanted = json!([{"addresses": ["10.0.0.2"], "hostname": "db-2", "conditions": {"ready": true}}]);
         assert_eq!(made["endpoints"], wanted);
         assert_eq!(made["ports"], slice["ports"]);
-        assert_eq!(addresses(&[slice.clone(), slice.clone(), made.clone()], "db"), ["10.0.0.2:7"]);
+        assert_eq!(addresses(&[slice.clone(), slice.clone(), made.clone()], "db", &(0..3)), ["10.0.0.2:7"]);
         assert_eq!(mirrored(&made, "db", "old"), None, "what came from here does not come back");
         assert_eq!(mirrored(&slice, "none", "new"), None);
+    }
+
+    #[test]
+    fn nobody_is_expected_to_answer_who_begins_or_ends() {
+        let endpoint = |ordinal: u8, serving: bool, terminating: bool| {
+            json!({"addresses": [format!("10.0.0.{ordinal}")], "targetRef": {"kind": "Pod", "name": format!("db-{ordinal}")},
+                "conditions": {"ready": true, "serving": serving, "terminating": terminating}})
+        };
+        let slice = json!({"ports": [{"port": 7}], "endpoints": [
+            endpoint(1, true, false), endpoint(2, false, false), endpoint(3, true, true), endpoint(4, true, false)]});
+        assert_eq!(addresses(&[slice], "db", &(1..4)), ["10.0.0.1:7"]);
     }
 }

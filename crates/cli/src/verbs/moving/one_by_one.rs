@@ -65,7 +65,7 @@ impl Steps<'_> {
         self.remove_copiers().await?;
         if way == Way::There {
             self.check_images().await?;
-            self.check_ways().await?;
+            self.check_ways(halves).await?;
         }
         let peers = Peers::new(self.old, self.new, self.survey);
         peers.introduce().await?;
@@ -224,7 +224,7 @@ impl Steps<'_> {
     }
 
     /// Whether pods of both places reach each other, and those that move the ones that are still here.
-    async fn check_ways(&self) -> Result<(), Error> {
+    async fn check_ways(&self, halves: Halves) -> Result<(), Error> {
         let pod_at = |place: &Place, at: Where<'_>| {
             let namespace = &place.session.namespace;
             let mut pod = copying_pod(&self.survey.set, namespace, 0, &[], self.image, at, &self.run);
@@ -245,7 +245,7 @@ impl Steps<'_> {
         there.meet(&here).await?.map_err(|why| refuse(self.old, self.new, why))?;
         here.meet(&there).await?.map_err(|why| refuse(self.new, self.old, why))?;
         let slices = self.old.list("endpointslices").await?;
-        for address in addresses(&slices, &self.old.set) {
+        for address in addresses(&slices, &self.old.set, &(halves.start..halves.start + halves.old)) {
             let met = there.reach(&address).await?;
             met.map_err(|why| refuse(self.new, self.old, format!("{address}: {why}")))?;
         }
