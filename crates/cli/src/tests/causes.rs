@@ -112,7 +112,7 @@ async fn a_kind_that_nothing_waits_for_has_nothing_to_explain() {
 
 const RULES: &str = "\
 {apiVersion: v1, kind: LimitRange, metadata: {name: small}, spec: {limits: [
-  {type: Container, max: {cpu: '1', memory: 1Gi}, defaultRequest: {cpu: 100m}},
+  {type: Container, maxLimitRequestRatio: {cpu: 10}, max: {cpu: '1', memory: 1Gi}, defaultRequest: {cpu: 100m}},
   {type: PersistentVolumeClaim, min: {storage: 1Gi}}]}}
 ---
 {apiVersion: scheduling.k8s.io/v1, kind: PriorityClass, metadata: {name: high}, value: 1000}
@@ -138,6 +138,7 @@ async fn why_says_what_rules_do_to_others() {
     └ a container may have at most cpu 1 and memory 1Gi
     └ a container requests cpu 100m and memory 1Gi where it says nothing
     └ a container is limited to cpu 1 and memory 1Gi where it says nothing
+    └ a container's limit of cpu may be at most 10 times its request
     └ a PVC must request at least storage 1Gi
     priorityclass/high gives its pods the priority 1000: where there is no room, they preempt pods of a lower one
     runtimeclass/dear runs its pods as all others are run, and adds cpu 100m to what each requests

@@ -25,7 +25,6 @@ fn limit_range(spoken: &str, range: &Value) -> Cause {
         ("max", "may have at most", ""),
         ("defaultRequest", "requests", " where it says nothing"),
         ("default", "is limited to", " where it says nothing"),
-        ("maxLimitRequestRatio", "may have limits of at most", " times its requests"),
     ];
     let mut rules = Vec::new();
     for limits in range["spec"]["limits"].as_array().into_iter().flatten() {
@@ -38,6 +37,11 @@ fn limit_range(spoken: &str, range: &Value) -> Cause {
                 amounts(&limits[field]).map(|all| Cause::well(format!("a {who} {does} {all}{when}"))),
             );
         }
+        let ratios = limits["maxLimitRequestRatio"].as_object().into_iter().flatten();
+        rules.extend(ratios.map(|(name, ratio)| {
+            let ratio = ratio.as_str().unwrap_or_default();
+            Cause::well(format!("a {who}'s limit of {name} may be at most {ratio} times its request"))
+        }));
     }
     match rules.is_empty() {
         true => Cause::well(format!("{spoken} limits nothing")),
