@@ -41,21 +41,11 @@ export async function open(address, options = {}) {
   return { browser, context, page, complaints };
 }
 
-/**
- * Sends an object to the API as the page does: from the page, with its cookie. Chromium breaks requests off whenever the
- * machine gets or loses an address, as it does with each pod of other tests: then it is sent again, and may be there.
- */
+/** Sends an object to the API as the page does: from the page, with its cookie. */
 export async function create(page, path, object) {
   const said = await page.evaluate(async ([to, body]) => {
-    const request = { method: "POST", headers: { "content-type": "application/json" }, body };
-    for (let attempt = 1; ; attempt += 1) {
-      try {
-        const answer = await fetch(to, request);
-        return answer.ok || (attempt > 1 && answer.status === 409) ? "" : await answer.text();
-      } catch (error) {
-        if (attempt === 10) throw error;
-      }
-    }
+    const answer = await fetch(to, { method: "POST", headers: { "content-type": "application/json" }, body });
+    return answer.ok ? "" : await answer.text();
   }, [path, JSON.stringify(object)]);
   if (said !== "") throw new Error(`${path} refuses: ${said}`);
 }

@@ -182,6 +182,7 @@ try {
   }
   assert.deepEqual(complaints, []);
 } catch (error) {
+  console.error(String(error));
   const picture = process.env.STEAD_TEST_ROOT ?? ".";
   await page.screenshot({ path: `${picture}/page.png` });
   console.error(`what the page says:\n${await page.locator("body").innerText()}\n${complaints.join("\n")}`);

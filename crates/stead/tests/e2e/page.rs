@@ -2,38 +2,42 @@
 //! need.
 
 use std::path::Path;
-use std::process::Command;
 
-use k8s_openapi::api::apps::v1::StatefulSet;
 use serde_json::json;
 
-use crate::harness::{Client, Followed, Home, REST, root};
+use crate::harness::{Hosts, REST, Stead, command, root};
 
-/// Plays a story of the page that is served, and answers with what it said.
-fn play(story: &str, served: &Followed) {
+/// Plays a story of the page that `stead ui` serves with these flags. It and the browser are on the second host, whose
+/// network never changes: Chromium breaks requests off whenever its machine gets or loses an address.
+fn play(story: &str, hosts: &Hosts, stead: &Stead, flags: &str) {
+    let kubeconfig = std::fs::read_to_string(stead.kubeconfig()).expect("a kubeconfig");
+    let desk = hosts.reach(1, &kubeconfig);
+    let served = desk.follow(&format!("ui --no-browser --listen=127.0.0.1:0 {flags}"));
     let ui = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../ui");
-    let mut node = Command::new("node");
-    node.arg(ui.join("test/browser").join(story)).arg(served.line()).current_dir(&ui);
+    let mut node = hosts[1].command("node");
+    node.arg(ui.join("test/browser").join(story)).arg(served.line());
     // Where it leaves a picture when it fails.
-    let output = node.env("STEAD_TEST_ROOT", root()).output().expect("node runs");
+    let output = command::run(node.env("STEAD_TEST_ROOT", root()));
     let said = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success(), "{story}: {said}{}", String::from_utf8_lossy(&output.stderr));
+    assert!(output.status.success(), "{story}: {}{said}", String::from_utf8_lossy(&output.stderr));
     println!("{said}");
 }
 
 #[test]
 fn a_set_lives_on_the_page() {
-    let home = Home::new("page");
-    let line = "ui --no-browser --listen=127.0.0.1:0";
-    play("story.mjs", &Followed::new(line, home.client_of(Client::Stead, line)));
+    let hosts = Hosts::new(2);
+    play("story.mjs", &hosts, &hosts.up(0, &["busybox"], &[]), "");
 }
 
 #[test]
 fn whoever_may_only_read_sees_no_buttons_and_is_told_why_a_pod_waits() {
-    let home = Home::new("page-reader");
-    home.run("create rolebinding reader --clusterrole=view --user=jane");
+    let hosts = Hosts::new(2);
+    let stead = hosts.up(0, &["busybox"], &[]);
+    stead.run("create rolebinding reader --clusterrole=view --user=jane");
     for (name, memory) in [("web", "1Mi"), ("heavy", "1Ei")] {
-        home.create::<StatefulSet>(json!({
+        let set = json!({
+            "apiVersion": "apps/v1",
+            "kind": "StatefulSet",
             "metadata": {"name": name},
             "spec": {
                 "selector": {"matchLabels": {"app": name}},
@@ -45,8 +49,8 @@ fn whoever_may_only_read_sees_no_buttons_and_is_told_why_a_pod_waits() {
                     }]},
                 },
             },
-        }));
+        });
+        stead.apply(&set.to_string());
     }
-    let line = "ui --no-browser --listen=127.0.0.1:0 --as=jane";
-    play("reader.mjs", &Followed::new(line, home.client_of(Client::Stead, line)));
+    play("reader.mjs", &hosts, &stead, "--as=jane");
 }
