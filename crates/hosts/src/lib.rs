@@ -11,10 +11,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
 /// What a host does first. Mounts below a folder that others use are let go here: they would be held for as long as
-/// this host lives.
+/// this host lives. One whose folder is removed meanwhile is gone by itself.
 const HOST: &str = r#"
 echo "$1" > /proc/sys/kernel/hostname
-awk -v below="$2/" 'index($5, below) == 1 { print $5 }' /proc/self/mountinfo | tac | xargs -r umount -l
+awk -v below="$2/" 'index($5, below) == 1 { print $5 }' /proc/self/mountinfo | tac | xargs -r umount -l 2>/dev/null || :
 mkdir -p /run/stead
 mount -t tmpfs run /run/stead
 "#;

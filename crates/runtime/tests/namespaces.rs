@@ -31,13 +31,19 @@ fn sharing(machine: &Machine, processes: Processes) -> SandboxConfig {
     SandboxConfig { processes, ..machine.sandbox("a") }
 }
 
+/// A command that waits for long, and that no other test on this machine runs.
+fn sleeper(seconds: u32) -> String {
+    format!("sleep {seconds}.{}", std::process::id())
+}
+
 /// Processes of the machine by their command line, without those that end.
-fn processes(word: &str) -> Vec<i32> {
+fn processes(command: &str) -> Vec<i32> {
+    let wanted = command.replace(' ', "\0") + "\0";
     let entries = fs::read_dir("/proc").unwrap().flatten();
     let pids = entries.filter_map(|e| e.file_name().to_str()?.parse::<i32>().ok());
     let named = |pid: &i32| {
         let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-        String::from_utf8_lossy(&line).contains(word)
+        line == wanted.as_bytes()
     };
     pids.filter(named).collect()
 }
@@ -48,8 +54,9 @@ async fn containers_that_share_processes_see_each_other_and_end_alone() {
     let runtime = machine.daemon();
     runtime.run_pod_sandbox(sharing(&machine, Processes::Pod)).await.unwrap();
     // What it leaves behind is nobody's zombie, and ends with it.
-    start(&runtime, machine.shell("c.0", &format!("(sleep 4711 &); {FOREVER}"))).await;
-    until("its child runs", || processes("sleep\u{0}4711").len() == 1).await;
+    let child = sleeper(4711);
+    start(&runtime, machine.shell("c.0", &format!("({child} &); {FOREVER}"))).await;
+    until("its child runs", || processes(&child).len() == 1).await;
     let mut looks = machine.shell(
         "d.0",
         "cat /proc/1/comm; test $$ = 1 || echo not the first; \
@@ -61,7 +68,7 @@ async fn containers_that_share_processes_see_each_other_and_end_alone() {
 
     runtime.signal_container("a-uid", "c.0", libc::SIGKILL).await.unwrap();
     wait_exit(&*runtime, "a-uid", "c.0").await;
-    assert_eq!(processes("sleep\u{0}4711"), [0; 0], "what it left is gone before its end is told");
+    assert_eq!(processes(&child), [0; 0], "what it left is gone before its end is told");
     assert_eq!(says(&machine, &runtime, machine.shell("e.0", "echo still here")).await, "still here\n");
     runtime.remove_pod_sandbox("a-uid").await.unwrap();
     assert!(machine.shims().is_empty(), "nor is the process that they shared left");
@@ -88,13 +95,13 @@ async fn a_pod_may_see_the_processes_of_the_machine_and_ends_only_its_own() {
     let runtime = machine.daemon();
     runtime.run_pod_sandbox(sharing(&machine, Processes::Host)).await.unwrap();
     let me = std::process::id();
-    let script = format!("test -d /proc/{me} && echo seen; (sleep 4712 &); {FOREVER}");
+    let child = sleeper(4712);
+    let script = format!("test -d /proc/{me} && echo seen; ({child} &); {FOREVER}");
     start(&runtime, machine.shell("c.0", &script)).await;
-    until("it has looked", || machine.log("c.0").contains("seen") && processes("sleep\u{0}4712").len() == 1)
-        .await;
+    until("it has looked", || machine.log("c.0").contains("seen") && processes(&child).len() == 1).await;
     runtime.signal_container("a-uid", "c.0", libc::SIGKILL).await.unwrap();
     wait_exit(&*runtime, "a-uid", "c.0").await;
-    assert_eq!(processes("sleep\u{0}4712"), [0; 0]);
+    assert_eq!(processes(&child), [0; 0]);
     runtime.remove_pod_sandbox("a-uid").await.unwrap();
 }
 

@@ -33,7 +33,6 @@ async fn nothing_is_left_of_a_removed_sandbox() {
     let machine = Machine::new();
     let runtime = machine.daemon();
     let mounts = || fs::read_to_string("/proc/self/mountinfo").unwrap();
-    let before = mounts();
     running(&machine, &runtime, FOREVER).await;
     until("only the shim is left of what has made the container", || machine.shims().len() == 1).await;
     assert!(!mounts().contains(machine.path("pods").to_str().unwrap()), "mounts are the container's own");
@@ -43,8 +42,7 @@ async fn nothing_is_left_of_a_removed_sandbox() {
     let left: Vec<_> = fs::read_dir(machine.path("pods")).unwrap().map(|e| e.unwrap().file_name()).collect();
     assert_eq!(left, [".mountpoints"], "the layer that all containers share");
     assert_eq!(fs::read_dir(machine.path("run")).unwrap().count(), 0);
-    let own = |text: &str| text.lines().filter(|l| l.contains("stead-rt-")).count();
-    assert_eq!(own(&mounts()), own(&before));
+    assert!(!mounts().contains(machine.path("").to_str().unwrap()));
 }
 
 #[tokio::test]

@@ -14,6 +14,8 @@ use crate::{cargo, root};
 
 /// The tests that wait more than they compute.
 const WAITING: &str = "crates/stead/tests/e2e/main.rs";
+/// The tests that wait for real containers, too, and also look at how long that takes.
+const TIMED: &str = "crates/runtime/tests/main.rs";
 /// The compiler gives way to them (`nice`): a test that waits for something also looks at how long that takes.
 const NICE: &str = "5";
 
@@ -31,6 +33,11 @@ impl Program {
     /// Whether it is the one that waits more than it computes: the end-to-end tests.
     pub(super) fn waits(&self) -> bool {
         self.source == WAITING
+    }
+
+    /// Whether it may be kept waiting for the processor for as long as others want that.
+    pub(super) fn gives_way(&self) -> bool {
+        self.source != TIMED
     }
 
     /// Runs it in its package's folder, as cargo would.

@@ -87,7 +87,8 @@ pub(super) fn compute(
 ) {
     let computing = |program: &Program| {
         let mut command = Command::new("nice");
-        command.args(["-n", NICE]).arg(&program.path).current_dir(&program.folder);
+        let nice = if program.gives_way() { NICE } else { "0" };
+        command.args(["-n", nice]).arg(&program.path).current_dir(&program.folder);
         command
     };
     let left = Mutex::new(programs);

@@ -11,13 +11,18 @@ const AGENT: &str = r#"{"apiVersion": "apps/v1", "kind": "DaemonSet", "metadata"
             "containers": [{"name": "main", "image": "busybox", "imagePullPolicy": "Never",
                 "env": [{"name": "VERSION", "value": "1"}], "command": ["sleep", "infinity"]}]}}}}"#;
 
-/// The set's pod once there is one that is Ready and none beside it, and which version it runs.
+/// The set's only pod. The one before it may be listed still: the next is made as soon as its containers have ended.
+fn only_pod(stead: &Stead) -> String {
+    let pods = stead.run("get pods -l app=agent --field-selector status.phase=Running -o name");
+    assert_eq!(pods.lines().count(), 1, "{pods}");
+    pods.trim().to_owned()
+}
+
+/// The set's pod once it is Ready, and which version it runs.
 fn agent(stead: &Stead) -> (String, String) {
     let said = stead.run("rollout status ds/agent --timeout=60s");
     assert!(said.ends_with("daemon set \"agent\" successfully rolled out\n"), "{said}");
-    let pods = stead.run("get pods -l app=agent -o name");
-    let pod = pods.trim().to_owned();
-    assert_eq!(pods.lines().count(), 1, "{pods}");
+    let pod = only_pod(stead);
     let version = stead.shell(&pod, "echo $VERSION");
     (stead.field(&pod, ".metadata.uid"), version.trim().to_owned())
 }
@@ -56,7 +61,7 @@ fn a_daemon_set_comes_up_is_updated_and_rolled_back_and_stays_on_a_cordoned_node
         let told = String::from_utf8_lossy(&said.stderr).into_owned();
         assert!(said.status.success() && told.contains("ignoring DaemonSet-managed Pods"), "{told}");
     }
-    let pod = stead.run("get pods -l app=agent -o name").trim().to_owned();
+    let pod = only_pod(&stead);
     assert_eq!(stead.field(&pod, ".metadata.uid"), third, "it stays");
     stead.run(&format!("delete {pod}"));
     // The set's status tells of the one that is gone for another moment.
