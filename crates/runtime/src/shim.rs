@@ -19,7 +19,9 @@ mod fork_server;
 mod freeze;
 mod inside;
 mod log;
+mod mount_namespace;
 mod obstacle;
+mod overlay;
 mod own_program;
 mod pause;
 mod place;
@@ -70,8 +72,8 @@ pub fn main(args: &[OsString]) -> ExitCode {
 
 /// The life of one shim.
 fn live(newborn: Newborn) -> ExitCode {
-    let Newborn { dir, record, hierarchies, told } = newborn;
-    let surroundings = setup::set_up(&dir, record, hierarchies);
+    let Newborn { dir, record, hierarchies, empty, told } = newborn;
+    let surroundings = setup::set_up(&dir, record, hierarchies, empty);
     let reported = setup::report(told, surroundings.as_ref().map(|_| ()));
     let (Ok(surroundings), Ok(())) = (surroundings, reported) else { return ExitCode::FAILURE };
     match server::Shim::new(&dir, surroundings).serve() {

@@ -113,6 +113,23 @@ async fn a_working_directory_is_none_of_the_machine_s_folders() {
 }
 
 #[tokio::test]
+async fn who_breaks_out_of_the_root_finds_the_container_again() {
+    let machine = Machine::new();
+    let runtime = machine.daemon();
+    runtime.run_pod_sandbox(machine.sandbox("a")).await.unwrap();
+    // Its root becomes a folder that the shell is not in: then no root stops `..` on the way up from the shell's.
+    let script = "mkdir -p /jail/bin /jail/proc && busybox cp /bin/busybox /jail/bin/ && \
+                  mount -t proc proc /jail/proc && busybox chroot /jail busybox ls /proc/1/cwd/../../../../; true";
+    let mut config = machine.shell("c.0", script);
+    config.security.privileged = true;
+    runtime.create_container("a-uid", config).await.unwrap();
+    runtime.start_container("a-uid", "c.0").await.unwrap();
+    wait_exit(&*runtime, "a-uid", "c.0").await;
+    assert_eq!(machine.log("c.0"), "bin\ndev\netc\njail\nproc\nroot\nsys\ntmp\n");
+    runtime.remove_pod_sandbox("a-uid").await.unwrap();
+}
+
+#[tokio::test]
 async fn a_sysctl_s_name_leads_to_no_other_file() {
     const CORE_PATTERN: &str = "/proc/sys/kernel/core_pattern";
     let before = fs::read_to_string(CORE_PATTERN).unwrap();

@@ -109,6 +109,20 @@ async fn a_container_sees_what_the_machine_mounts_later_only_where_it_asks_for_t
 }
 
 #[tokio::test]
+async fn what_is_mounted_in_a_private_volume_stays_in_the_container() {
+    let machine = Machine::new();
+    let runtime = machine.daemon();
+    let shared = Mounted::shared(machine.path("volume"));
+    let script = "mount -t tmpfs -o size=64k tmpfs /volume/below && touch /volume/below/made; \
+                  grep -c -e shared: -e master: /proc/self/mountinfo; true";
+    let mut config = machine.shell("c.0", script);
+    config.security.privileged = true;
+    config.mounts = vec![volume(&shared.0, Propagation::Private)];
+    assert_eq!(says(&machine, &runtime, config).await, "0\n");
+    assert!(!shared.0.join("below/made").exists());
+}
+
+#[tokio::test]
 async fn a_volume_whose_later_mounts_nobody_is_told_of_serves_all_the_same() {
     let machine = Machine::new();
     let runtime = machine.daemon();

@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
 use super::channel::receive;
+use super::mount_namespace::MountNamespace;
 use super::protocol::{Fault, Order};
 use super::server::REST;
 use super::title::Title;
@@ -28,6 +29,8 @@ pub(super) struct Newborn {
     pub(super) record: SandboxRecord,
     /// The machine's cgroups.
     pub(super) hierarchies: Hierarchies,
+    /// Mounts with nothing in them.
+    pub(super) empty: MountNamespace,
     /// Where it tells how it went.
     pub(super) told: OwnedFd,
 }
@@ -38,6 +41,8 @@ pub(super) fn serve(title: &Title) -> io::Result<Option<Newborn>> {
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o022));
     std::env::set_current_dir("/")?;
     sys::ignore_children();
+    let empty = MountNamespace::empty()
+        .map_err(|e| io::Error::new(e.kind(), format!("making a mount namespace: {e}")))?;
     let mut buffer = vec![0; ORDER_LIMIT];
     loop {
         if is_quiet()? {
@@ -54,8 +59,8 @@ pub(super) fn serve(title: &Title) -> io::Result<Option<Newborn>> {
                 sys::heed_children();
                 // The socket is not ours.
                 setup::let_go_of_streams()?;
-                sys::close_others(&[told.as_raw_fd()])?;
-                return Ok(Some(Newborn { dir: order.dir, record, hierarchies, told }));
+                sys::close_others(&[told.as_raw_fd(), empty.as_raw_fd()])?;
+                return Ok(Some(Newborn { dir: order.dir, record, hierarchies, empty, told }));
             }
             Ok(None) => {}
             Err(e) => setup::report(told, Err(&Fault::system("forking a shim", e)))?,

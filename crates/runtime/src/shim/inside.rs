@@ -10,13 +10,12 @@ use std::path::Path;
 
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, ResolveFlags, fstat, openat2, statat, symlinkat};
 use rustix::io::Errno;
-use rustix::mount::{
-    FsMountFlags, FsOpenFlags, MountAttrFlags, MountPropagationFlags, OpenTreeFlags, UnmountFlags,
-    fsconfig_create, fsconfig_set_flag, fsconfig_set_string, fsmount, fsopen, open_tree, unmount,
-};
+use rustix::mount::{MountAttrFlags, MountPropagationFlags, OpenTreeFlags, open_tree};
 
-use super::rootfs::{Volume, tree_at};
-use super::{devices, place, sys};
+use super::devices::{self, Node};
+use super::rootfs::{Volume, new, private_tree_at};
+use super::shared_memory::SharedMemory;
+use super::{place, sys};
 use crate::cgroup::{Hierarchies, at};
 use crate::{ContainerConfig, Propagation};
 
@@ -53,6 +52,53 @@ const INERT: MountAttrFlags = MountAttrFlags::MOUNT_ATTR_NOSUID
     .union(MountAttrFlags::MOUNT_ATTR_NODEV)
     .union(MountAttrFlags::MOUNT_ATTR_NOEXEC);
 
+/// What a container gets of the machine besides its volumes: taken while that is in reach.
+pub(super) struct Supplies {
+    cgroups: Cgroups,
+    shared_memory: OwnedFd,
+    devices: Vec<Node>,
+    /// The machine's `/dev/null`, where the container mounts something of its own in that place.
+    null: Option<OwnedFd>,
+}
+
+/// The container's own groups.
+enum Cgroups {
+    /// There is only version 2.
+    Unified(Option<OwnedFd>),
+    /// By the names of their controllers.
+    V1(Vec<(String, OwnedFd)>),
+}
+
+impl Supplies {
+    /// Takes them for a container with this cgroup, of a pod with this memory.
+    pub(super) fn take(
+        config: &ContainerConfig,
+        hierarchies: &Hierarchies,
+        cgroup: &str,
+        shared_memory: &SharedMemory,
+    ) -> io::Result<Self> {
+        let tree = |path: &Path| private_tree_at(path, OpenTreeFlags::empty());
+        let cgroups = if hierarchies.unified() {
+            Cgroups::Unified(hierarchies.v2_dir(cgroup).as_deref().map(tree).transpose()?)
+        } else {
+            let controllers = hierarchies.own_v1().flat_map(|hierarchy| &hierarchy.controllers);
+            let dirs = controllers.filter_map(|name| Some((name, hierarchies.v1_dir(name, cgroup)?)));
+            Cgroups::V1(dirs.map(|(name, dir)| Ok((name.clone(), tree(&dir)?))).collect::<io::Result<_>>()?)
+        };
+        Ok(Self {
+            cgroups,
+            shared_memory: shared_memory.tree()?,
+            devices: devices::nodes(config, brings(config, "/dev"))?,
+            null: brings(config, "/dev/null").then(|| tree(Path::new("/dev/null"))).transpose()?,
+        })
+    }
+}
+
+/// Whether a container mounts something of its own there, or above.
+fn brings(config: &ContainerConfig, path: &str) -> bool {
+    config.mounts.iter().any(|own| Path::new(path).starts_with(&own.destination))
+}
+
 /// A container whose file systems are being put together, in mounts of its own.
 pub(super) struct Inside<'a> {
     /// Its root.
@@ -61,19 +107,19 @@ pub(super) struct Inside<'a> {
 }
 
 impl Inside<'_> {
-    /// Mounts what the kernel tells, and `/dev`. `cgroup` is the container's own, `shared_memory` the pod's.
-    pub(super) fn furnish(
-        &self,
-        hierarchies: &Hierarchies,
-        cgroup: &str,
-        shared_memory: &OwnedFd,
-    ) -> io::Result<()> {
+    /// Mounts the root over that of this process, which is empty.
+    pub(super) fn place_root(&self) -> io::Result<()> {
+        place::cover(&root()?, self.root)
+    }
+
+    /// Mounts what the kernel tells, and `/dev`.
+    pub(super) fn furnish(&self, supplies: &Supplies) -> io::Result<()> {
         for name in ["dev", "proc", "sys"] {
             self.is_no_link(name)?;
         }
         let privileged = self.config.security.privileged;
         let access = if privileged { MountAttrFlags::empty() } else { MountAttrFlags::MOUNT_ATTR_RDONLY };
-        self.mount("/proc", "proc", &[], INERT)?;
+        let proc = self.mount("/proc", "proc", &[], INERT)?;
         let fresh = MountAttrFlags::MOUNT_ATTR_NOSUID | MountAttrFlags::MOUNT_ATTR_STRICTATIME;
         let dev = self.mount("/dev", "tmpfs", &[("mode", "755"), ("size", "65536k")], fresh)?;
         let terminals = [("ptmxmode", "0666"), ("mode", "0620"), ("gid", "5")];
@@ -81,27 +127,21 @@ impl Inside<'_> {
         self.mount("/dev/pts", "devpts", &terminals, for_terminals)?;
         self.mount("/dev/mqueue", "mqueue", &[], INERT)?;
         self.mount("/sys", "sysfs", &[], INERT | access)?;
-        if !self.brings("/sys/fs/cgroup") {
-            self.mount_cgroups(hierarchies, cgroup, access)?;
+        if !brings(self.config, "/sys/fs/cgroup") {
+            self.mount_cgroups(&supplies.cgroups, access)?;
         }
-        if !self.brings("/dev/shm") {
-            sys::change_mount(shared_memory, false, INERT, MountPropagationFlags::empty())?;
-            place::put(self.root, shared_memory, Path::new("/dev/shm"))?;
+        if !brings(self.config, "/dev/shm") {
+            sys::change_mount(&supplies.shared_memory, false, INERT, MountPropagationFlags::empty())?;
+            place::put(self.root, &supplies.shared_memory, Path::new("/dev/shm"))?;
         }
         let umask = nix::sys::stat::umask(nix::sys::stat::Mode::empty());
-        let nodes = devices::nodes(self.config, dev.is_none())?;
-        nodes.iter().try_for_each(|node| node.make(self.root))?;
+        supplies.devices.iter().try_for_each(|node| node.make(self.root))?;
         nix::sys::stat::umask(umask);
         let Some(dev) = dev else { return Ok(()) };
-        if Path::new("/proc/kcore").exists() {
+        if proc.is_some_and(|proc| statat(proc, "kcore", AtFlags::empty()).is_ok()) {
             symlinkat("/proc/kcore", &dev, "kcore")?;
         }
         Ok(LINKS.iter().try_for_each(|(name, to)| symlinkat(*to, &dev, *name))?)
-    }
-
-    /// Whether the container mounts something of its own there, or above.
-    fn brings(&self, path: &str) -> bool {
-        self.config.mounts.iter().any(|own| Path::new(path).starts_with(&own.destination))
     }
 
     /// The image cannot say that one of the kernel's file systems lies elsewhere, for instance in a volume.
@@ -122,7 +162,7 @@ impl Inside<'_> {
         options: &[(&str, &str)],
         attributes: MountAttrFlags,
     ) -> io::Result<Option<OwnedFd>> {
-        if self.brings(to) {
+        if brings(self.config, to) {
             return Ok(None);
         }
         let made = new(kind, options, attributes)?;
@@ -131,30 +171,19 @@ impl Inside<'_> {
     }
 
     /// The container's own groups, where programs look for them: of version 1 each controller by its name.
-    fn mount_cgroups(
-        &self,
-        hierarchies: &Hierarchies,
-        cgroup: &str,
-        access: MountAttrFlags,
-    ) -> io::Result<()> {
+    fn mount_cgroups(&self, cgroups: &Cgroups, access: MountAttrFlags) -> io::Result<()> {
         let here = Path::new("/sys/fs/cgroup");
-        let group = |dir: &Path| {
-            let tree = tree_at(dir, OpenTreeFlags::empty())?;
-            sys::change_mount(&tree, false, INERT | access, MountPropagationFlags::empty())?;
-            Ok::<_, io::Error>(tree)
+        let put = |below: &OwnedFd, group: &OwnedFd, path: &Path| {
+            sys::change_mount(group, false, INERT | access, MountPropagationFlags::empty())?;
+            place::put(below, group, path)
         };
-        if hierarchies.unified() {
-            return match hierarchies.v2_dir(cgroup) {
-                Some(dir) => place::put(self.root, &group(&dir)?, here),
-                None => Ok(()),
-            };
-        }
+        let groups = match cgroups {
+            Cgroups::Unified(group) => return group.iter().try_for_each(|group| put(self.root, group, here)),
+            Cgroups::V1(groups) => groups,
+        };
         let all = new("tmpfs", &[("mode", "755")], INERT)?;
         place::put(self.root, &all, here)?;
-        for controller in hierarchies.own_v1().flat_map(|hierarchy| &hierarchy.controllers) {
-            let Some(dir) = hierarchies.v1_dir(controller, cgroup) else { continue };
-            place::put(&all, &group(&dir)?, Path::new(controller))?;
-        }
+        groups.iter().try_for_each(|(controller, group)| put(&all, group, Path::new(controller)))?;
         // It had to be writable to take them.
         sys::change_mount(&all, false, access, MountPropagationFlags::empty())
     }
@@ -178,10 +207,10 @@ impl Inside<'_> {
     }
 
     /// Does what has to wait until everything is mounted.
-    pub(super) fn finish(&self) -> io::Result<()> {
+    pub(super) fn finish(&self, supplies: Supplies) -> io::Result<()> {
         let ContainerConfig { cwd, security, .. } = self.config;
         if !security.privileged {
-            self.hide()?;
+            self.hide(supplies.null)?;
         }
         // As runc does.
         place::make_folder(self.root, cwd).map_err(|e| at(cwd, &e))?;
@@ -192,13 +221,11 @@ impl Inside<'_> {
         Ok(())
     }
 
-    /// Makes the container's root that of this process, for good: nothing else of the machine is in reach afterwards.
+    /// Makes the container's root that of this process. Who breaks out of it finds nothing: it is the root of its
+    /// namespace, too, and only an empty folder lies below it.
     pub(super) fn enter(&self) -> io::Result<()> {
         rustix::process::fchdir(self.root)?;
-        // See pivot_root(2): the old root lies over the new one for a moment.
-        nix::unistd::pivot_root(".", ".")?;
-        unmount(".", UnmountFlags::DETACH)?;
-        std::env::set_current_dir("/")?;
+        nix::unistd::chroot(".")?;
         if self.config.mounts.iter().any(|mount| mount.propagation == Propagation::Bidirectional) {
             // Such a container finds that its mounts are told to others, as runc makes it.
             sys::change_mount(self.root, false, MountAttrFlags::empty(), MountPropagationFlags::SHARED)?;
@@ -207,7 +234,7 @@ impl Inside<'_> {
     }
 
     /// Hides what is not for containers, and closes what they may only read.
-    fn hide(&self) -> io::Result<()> {
+    fn hide(&self, null_of_machine: Option<OwnedFd>) -> io::Result<()> {
         let clone =
             OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC | OpenTreeFlags::AT_EMPTY_PATH;
         let closed = INERT | MountAttrFlags::MOUNT_ATTR_RDONLY;
@@ -219,8 +246,9 @@ impl Inside<'_> {
         }
         let null = match self.find_exactly("/dev/null")? {
             Some(null) if is_null(&null)? => open_tree(&null, "", clone)?,
-            // The container brings a /dev of its own.
-            _ => tree_at(Path::new("/dev/null"), OpenTreeFlags::empty())?,
+            _ => {
+                null_of_machine.ok_or_else(|| io::Error::other("/dev/null is not the device of that name"))?
+            }
         };
         let (mut null, mut empty) = (Cover::New(null), Cover::None);
         for path in MASKED {
@@ -273,24 +301,6 @@ impl Cover {
             }
         }
     }
-}
-
-/// A new file system without a place.
-fn new(kind: &str, options: &[(&str, &str)], attributes: MountAttrFlags) -> io::Result<OwnedFd> {
-    let make = || -> Result<OwnedFd, Errno> {
-        let system = fsopen(kind, FsOpenFlags::FSOPEN_CLOEXEC)?;
-        // What lists of mounts call it.
-        fsconfig_set_string(&system, "source", kind)?;
-        for (name, value) in options {
-            match *value {
-                "" => fsconfig_set_flag(&system, *name)?,
-                value => fsconfig_set_string(&system, *name, value)?,
-            }
-        }
-        fsconfig_create(&system)?;
-        fsmount(&system, FsMountFlags::FSMOUNT_CLOEXEC, attributes)
-    };
-    make().map_err(|e| io::Error::new(io::Error::from(e).kind(), format!("mounting {kind}: {e}")))
 }
 
 /// The root of the container that this process is in.

@@ -8,18 +8,18 @@ use std::os::fd::OwnedFd;
 
 use nix::sys::prctl;
 use nix::sys::signal::Signal;
-use rustix::mount::{MountFlags, mount_remount};
 
-use super::{rootfs, sys};
+use super::mount_namespace::MountNamespace;
+use super::sys;
 
 /// The user that upstream's image of it names.
 const NOBODY: u32 = 65535;
 
 /// Starts it in the shim's own cgroup; answers with its number. It ends with the shim.
-pub(super) fn start() -> io::Result<i32> {
+pub(super) fn start(empty: &MountNamespace) -> io::Result<i32> {
     match sys::fork_into(None, sys::Family::New)? {
         sys::Fork::Parent(pid) => Ok(pid),
-        sys::Fork::Child => match hold() {
+        sys::Fork::Child => match hold(empty) {
             Ok(()) => loop {
                 nix::unistd::pause();
             },
@@ -31,11 +31,14 @@ pub(super) fn start() -> io::Result<i32> {
     }
 }
 
-fn hold() -> io::Result<()> {
+fn hold(empty: &MountNamespace) -> io::Result<()> {
     // Orphans of all containers are its children.
     sys::ignore_children();
+    let null: OwnedFd = File::options().read(true).write(true).open("/dev/null")?.into();
+    empty.enter_copy()?;
+    (0..=2).try_for_each(|stream| sys::redirect(&null, stream))?;
+    drop(null);
     sys::close_others(&[])?;
-    empty_root()?;
     sys::become_user(NOBODY, NOBODY, &[])?;
     prctl::set_no_new_privs()?;
     prctl::set_dumpable(false)?;
@@ -43,14 +46,4 @@ fn hold() -> io::Result<()> {
     // After the change of user, which would undo it.
     prctl::set_pdeathsig(Signal::SIGKILL)?;
     Ok(())
-}
-
-/// Changes the root for an empty one.
-fn empty_root() -> io::Result<()> {
-    let null: OwnedFd = File::options().read(true).write(true).open("/dev/null")?.into();
-    let flags = MountFlags::NODEV | MountFlags::NOSUID | MountFlags::NOEXEC;
-    rootfs::enter_private_mounts()?;
-    rootfs::become_alone(flags, c"size=4k,mode=555")?;
-    mount_remount("/", flags | MountFlags::RDONLY, "")?;
-    (0..=2).try_for_each(|stream| sys::redirect(&null, stream))
 }

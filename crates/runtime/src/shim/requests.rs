@@ -101,6 +101,7 @@ impl Shim {
             dir: &dir,
             hostname: &self.record.config.hostname,
             shared_memory: &self.shared_memory,
+            empty: &self.empty,
         };
         let worker = worker::create(&place, pids, &theirs).map_err(|e| Fault::system("forking", e))?;
         let phase = Phase::Creating(worker, gate);
@@ -129,8 +130,8 @@ impl Shim {
         if let Some(pid) = self.pause.filter(|pid| !is_ending(*pid)) {
             return Ok(pid);
         }
-        let pid =
-            pause::start().map_err(|e| Fault::system("making the process that the containers share", e))?;
+        let pid = pause::start(&self.empty)
+            .map_err(|e| Fault::system("making the process that the containers share", e))?;
         self.pause = Some(pid);
         Ok(pid)
     }
@@ -203,6 +204,7 @@ impl Shim {
             dir: &dir,
             hostname: &self.record.config.hostname,
             shared_memory: &self.shared_memory,
+            empty: &self.empty,
         };
         let work = ExecWork { argv, stdio: [input?, output?, errors?], tty, init };
         let worker = worker::exec(&place, &work)?;

@@ -1,41 +1,23 @@
-//! The root of a container and its volumes, in a copy of the machine's mounts that is the container's own.
+//! The root of a container and its volumes, as mounts that have no place yet.
 //!
-//! It is copied at the moment when the container is made, so every volume is there that was mounted by then, and what
-//! is mounted in it is gone with the last process of the container: nothing is left behind, whoever dies.
+//! They are taken from the machine at the moment when the container is made, and get their places in a namespace that
+//! is the container's own: they are gone with its last process, and nothing is left behind, whoever dies.
 
-use std::ffi::{CStr, CString};
 use std::fs;
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
-use nix::sched::CloneFlags;
-use rustix::fs::{CWD, Mode, OFlags};
+use rustix::fs::{CWD, OFlags};
+use rustix::io::Errno;
 use rustix::mount::{
-    MountFlags, MountPropagationFlags, OpenTreeFlags, UnmountFlags, mount, mount_change, open_tree, unmount,
+    FsMountFlags, FsOpenFlags, MountAttrFlags, MountPropagationFlags, OpenTreeFlags, fsconfig_create,
+    fsconfig_set_flag, fsconfig_set_string, fsmount, fsopen, open_tree,
 };
 
-use super::place;
+use super::{overlay, place, sys};
 use crate::cgroup::at;
 use crate::{ContainerConfig, Mount, Propagation, mountpoints};
-
-/// Leaves the machine's mount namespace for a copy that nothing flows into or out of.
-pub(super) fn enter_private_mounts() -> io::Result<()> {
-    nix::sched::unshare(CloneFlags::CLONE_NEWNS)?;
-    Ok(mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)?)
-}
-
-/// Lets go of all mounts, which are a copy of its own, for a single new one: an empty file system in memory, with these
-/// options.
-pub(super) fn become_alone(flags: MountFlags, options: &CStr) -> io::Result<()> {
-    /// Where it is mounted before it becomes the root; any folder of the machine will do.
-    const PLACE: &str = "/proc";
-    mount("tmpfs", PLACE, "tmpfs", flags, Some(options))?;
-    std::env::set_current_dir(PLACE)?;
-    nix::unistd::pivot_root(".", ".")?;
-    unmount(".", UnmountFlags::DETACH)?;
-    std::env::set_current_dir("/")
-}
 
 /// A volume, as a mount that has no place yet.
 pub(super) struct Volume {
@@ -46,88 +28,65 @@ pub(super) struct Volume {
 
 impl Volume {
     fn new(mount: Mount, tree: OwnedFd) -> Self {
-        let source = named(&tree).into();
+        let source = path_of(&tree);
         Self { mount: Mount { source, ..mount }, tree }
     }
 }
 
-/// Whose volumes are to be had.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Following {
-    /// Those that hear of the machine's mounts. They are taken from the machine's own namespace: what is copied from a
-    /// private one hears of nothing.
-    Host,
-    /// All others.
-    Nobody,
-}
-
 /// The volumes of the container in `dir`.
-pub(super) fn volumes(dir: &Path, mounts: &[Mount], following: Following) -> io::Result<Vec<Volume>> {
-    let is_wanted = |mount: &&Mount| {
-        let is_private = mount.propagation == Propagation::Private || !mount.layers.is_empty();
-        is_private == (following == Following::Nobody)
-    };
+pub(super) fn volumes(dir: &Path, mounts: &[Mount]) -> io::Result<Vec<Volume>> {
     let volume = |mount: &Mount| {
-        let tree = match mount.layers.as_slice() {
-            [] => tree_at(&mount.source, OpenTreeFlags::AT_RECURSIVE)?,
-            layers => image_tree(&dir.join("image"), layers, &mount.source)?,
+        let tree = match (mount.layers.as_slice(), mount.propagation) {
+            ([], Propagation::Private) => private_tree_at(&mount.source, OpenTreeFlags::AT_RECURSIVE)?,
+            ([], _) => tree_at(&mount.source, OpenTreeFlags::AT_RECURSIVE)?,
+            (layers, _) => overlay::part(&dir.join("image"), layers, &mount.source)?,
         };
         Ok(Volume::new(mount.clone(), tree))
     };
-    mounts.iter().filter(is_wanted).map(volume).collect()
+    mounts.iter().map(volume).collect()
 }
 
-/// What an image has at `part`, as a mount without a place; `place` becomes an empty folder to mount it on meanwhile.
-fn image_tree(place: &Path, layers: &[PathBuf], part: &Path) -> io::Result<OwnedFd> {
-    fs::create_dir_all(place).map_err(|e| at(place, &e))?;
-    // There must be two at least.
-    let lower = layers.iter().map(PathBuf::as_path).rev().chain([place]);
-    let lower = lower.map(open_layer).collect::<io::Result<Vec<_>>>()?;
-    let flags = MountFlags::RDONLY | MountFlags::NOEXEC | MountFlags::NODEV | MountFlags::NOSUID;
-    let options = CString::new(format!("lowerdir={}", joined(&lower)))?;
-    mount("overlay", place, "overlay", flags, Some(options.as_c_str())).map_err(|e| at(place, &e.into()))?;
-    let root = open_layer(place)?;
-    let found = place::find(&root, part, OFlags::PATH);
-    let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
-    let tree = found.and_then(|found| open_tree(&found, "", flags | OpenTreeFlags::AT_EMPTY_PATH));
-    unmount(place, UnmountFlags::DETACH)?;
-    tree.map_err(|e| io::Error::other(format!("{} in the image: {e}", part.display())))
+/// The root of the container in `dir`: its image, writable, above the common [`mountpoints`].
+pub(super) fn root(dir: &Path, config: &ContainerConfig) -> io::Result<OwnedFd> {
+    let lowest = mountpoints::below(dir, &config.mounts);
+    let layers: Vec<&Path> = config.layers.iter().rev().chain(&lowest).map(PathBuf::as_path).collect();
+    overlay::writable(dir, &layers)
 }
 
-/// A copy of what is mounted at a path.
+/// A copy of what is mounted at a path. Where the machine shares that, each hears what is mounted in the other.
 pub(super) fn tree_at(path: &Path, flags: OpenTreeFlags) -> io::Result<OwnedFd> {
     let flags = flags | OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
     open_tree(CWD, path, flags).map_err(|e| at(path, &e.into()))
 }
 
-/// Mounts `layers` (bottom first) as one, writable, above the common [`mountpoints`]; answers with it. Until it is the
-/// process's root, it lies over `dir`, the container's folder.
-///
-/// Layers are named by descriptors: mount(2) takes a page of options, which is enough for some 200 of them
-/// that way (images have at most 127), and needs none of the newer calls that Linux 6.1 does not have.
-pub(super) fn mount_overlay(dir: &Path, layers: &[PathBuf]) -> io::Result<OwnedFd> {
-    let lowest = mountpoints::below(dir);
-    let lower = layers.iter().rev().chain(&lowest);
-    let lower = lower.map(|layer| open_layer(layer)).collect::<io::Result<Vec<_>>>()?;
-    let (upper, work) = (open_layer(&dir.join("upper"))?, open_layer(&dir.join("work"))?);
-    let options = format!("lowerdir={},upperdir={},workdir={}", joined(&lower), named(&upper), named(&work));
-    let options = CString::new(options)?;
-    mount("overlay", dir, "overlay", MountFlags::empty(), Some(options.as_c_str()))
-        .map_err(|e| at(dir, &e.into()))?;
-    open_layer(dir)
+/// The same, but nothing flows into it or out of it.
+pub(super) fn private_tree_at(path: &Path, flags: OpenTreeFlags) -> io::Result<OwnedFd> {
+    let tree = tree_at(path, flags)?;
+    sys::change_mount(&tree, true, MountAttrFlags::empty(), MountPropagationFlags::PRIVATE)?;
+    Ok(tree)
 }
 
-fn open_layer(path: &Path) -> io::Result<OwnedFd> {
-    let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
-    rustix::fs::open(path, flags, Mode::empty()).map_err(|e| at(path, &e.into()))
+/// A new file system without a place.
+pub(super) fn new(kind: &str, options: &[(&str, &str)], attributes: MountAttrFlags) -> io::Result<OwnedFd> {
+    let make = || -> Result<OwnedFd, Errno> {
+        let system = fsopen(kind, FsOpenFlags::FSOPEN_CLOEXEC)?;
+        // What lists of mounts call it.
+        fsconfig_set_string(&system, "source", kind)?;
+        for (name, value) in options {
+            match *value {
+                "" => fsconfig_set_flag(&system, *name)?,
+                value => fsconfig_set_string(&system, *name, value)?,
+            }
+        }
+        fsconfig_create(&system)?;
+        fsmount(&system, FsMountFlags::FSMOUNT_CLOEXEC, attributes)
+    };
+    make().map_err(|e| io::Error::new(io::Error::from(e).kind(), format!("mounting {kind}: {e}")))
 }
 
-fn named(layer: &OwnedFd) -> String {
-    format!("/proc/self/fd/{}", layer.as_raw_fd())
-}
-
-fn joined(layers: &[OwnedFd]) -> String {
-    layers.iter().map(named).collect::<Vec<_>>().join(":")
+/// A path to what is open, where there is the machine's `/proc`.
+pub(super) fn path_of(tree: &OwnedFd) -> PathBuf {
+    format!("/proc/self/fd/{}", tree.as_raw_fd()).into()
 }
 
 /// The home folder of `uid` in the container's own /etc/passwd, if it says so. Read here, because a C library
@@ -182,6 +141,6 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir(dir.path().join("etc")).unwrap();
         std::os::unix::fs::symlink("../../../../../../etc/passwd", dir.path().join("etc/passwd")).unwrap();
-        assert_eq!(home(&open_layer(dir.path()).unwrap(), 0), None);
+        assert_eq!(home(&fs::File::open(dir.path()).unwrap().into(), 0), None);
     }
 }

@@ -15,6 +15,7 @@ use super::attach::{Attachment, Taps};
 use super::connection::{Connection, Incoming};
 use super::container::{Container, Phase};
 use super::exec::Exec;
+use super::mount_namespace::MountNamespace;
 use super::protocol::Reply;
 use super::reaper::{self, Early, Exit};
 use super::setup::Surroundings;
@@ -35,6 +36,8 @@ pub(super) struct Shim {
     pub(super) record: SandboxRecord,
     pub(super) hierarchies: Hierarchies,
     pub(super) shared_memory: SharedMemory,
+    /// What the mounts of its containers begin with.
+    pub(super) empty: MountNamespace,
     listener: UnixListener,
     signals: SignalFd,
     pub(super) connections: BTreeMap<u64, Connection>,
@@ -75,12 +78,13 @@ enum Event {
 impl Shim {
     /// A shim without containers.
     pub(super) fn new(dir: &Path, surroundings: Surroundings) -> Self {
-        let Surroundings { record, hierarchies, listener, signals, shared_memory } = surroundings;
+        let Surroundings { record, hierarchies, listener, signals, shared_memory, empty } = surroundings;
         Self {
             dir: dir.to_owned(),
             record,
             hierarchies,
             shared_memory,
+            empty,
             listener,
             signals,
             connections: BTreeMap::new(),

@@ -15,6 +15,7 @@ use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType};
 use nix::unistd;
 
+use super::mount_namespace::MountNamespace;
 use super::protocol::Fault;
 use super::shared_memory::SharedMemory;
 use super::sys;
@@ -34,6 +35,8 @@ pub(super) struct Surroundings {
     pub(super) signals: SignalFd,
     /// The pod's.
     pub(super) shared_memory: SharedMemory,
+    /// Mounts with nothing in them.
+    pub(super) empty: MountNamespace,
 }
 
 /// Makes this process the shim of the sandbox in `dir`.
@@ -41,6 +44,7 @@ pub(super) fn set_up(
     dir: &Path,
     record: SandboxRecord,
     hierarchies: Hierarchies,
+    empty: MountNamespace,
 ) -> Result<Surroundings, Fault> {
     let fault = |doing: &'static str| move |e: io::Error| Fault::system(doing, e);
     match sys::leave_keyring() {
@@ -60,13 +64,13 @@ pub(super) fn set_up(
         .map_err(|e| Fault::system("taking signals", e))?;
     enter_namespaces(&record)?;
     let shared_memory =
-        SharedMemory::new(record.config.host_ipc).map_err(fault("making the pod's shared memory"))?;
+        SharedMemory::new(&empty, record.config.host_ipc).map_err(fault("making the pod's shared memory"))?;
     // A leftover of a shim that died; the daemon made sure that it did.
     let _ = fs::remove_file(&record.socket);
     let listener = UnixListener::bind(&record.socket)
         .and_then(|listener| listener.set_nonblocking(true).map(|()| listener))
         .map_err(|e| Fault::system(format!("listening on {}", record.socket.display()), e))?;
-    Ok(Surroundings { record, hierarchies, listener, signals, shared_memory })
+    Ok(Surroundings { record, hierarchies, listener, signals, shared_memory, empty })
 }
 
 /// Tells the daemon, which reads `told` to its end, how it went.

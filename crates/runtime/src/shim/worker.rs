@@ -18,10 +18,11 @@ use super::channel::{receive, send};
 use super::ending::is_ending;
 use super::environment::{add_unless_there, complete_env};
 use super::executor::{Launcher, Program};
-use super::inside::{self, Inside};
+use super::inside::{self, Inside, Supplies};
+use super::mount_namespace::MountNamespace;
 use super::obstacle::obstacle;
 use super::protocol::{Fault, STDIO};
-use super::rootfs::{self, Following, Volume};
+use super::rootfs::{self, Volume};
 use super::shared_memory::SharedMemory;
 use super::sys::{self, Family};
 use super::terminal::Terminal;
@@ -71,6 +72,8 @@ pub(super) struct Place<'a> {
     pub(super) hostname: &'a str,
     /// The pod's.
     pub(super) shared_memory: &'a SharedMemory,
+    /// What a container's mounts begin with.
+    pub(super) empty: &'a MountNamespace,
 }
 
 /// The ends of a new container's descriptors that are its own.
@@ -120,8 +123,8 @@ impl Worker {
 pub(super) fn create(place: &Place<'_>, pids: Pids, fds: &CreateFds) -> io::Result<Worker> {
     let streams = fds.output.iter().flatten().chain(&fds.input);
     let mut keep: Vec<_> = streams.map(AsRawFd::as_raw_fd).collect();
-    keep.extend([fds.gate.as_raw_fd(), fds.status.as_raw_fd()]);
-    keep.extend(place.shared_memory.fd().map(AsRawFd::as_raw_fd));
+    keep.extend([fds.gate.as_raw_fd(), fds.status.as_raw_fd(), place.empty.as_raw_fd()]);
+    keep.extend(place.shared_memory.fd());
     let target = match pids {
         Pids::Of(pid) => Some(open(pid)?),
         Pids::Own | Pids::Host => None,
@@ -249,26 +252,30 @@ fn make_container(place: &Place<'_>, fds: &CreateFds) -> Result<(Launcher, Progr
 /// Mounts everything that the container sees, in mounts of its own; answers with its root.
 fn mount(place: &Place<'_>, config: &ContainerConfig) -> Result<OwnedFd, Fault> {
     let mounting = |e: io::Error| Fault::system("mounting the container's root file system", e);
-    let prepare = || -> io::Result<(OwnedFd, Vec<Volume>)> {
-        let mut volumes = rootfs::volumes(place.dir, &config.mounts, Following::Host)?;
-        rootfs::enter_private_mounts()?;
+    let machine = MountNamespace::current().map_err(mounting)?;
+    let prepare = || -> io::Result<(OwnedFd, Vec<Volume>, Supplies)> {
+        let mut volumes = rootfs::volumes(place.dir, &config.mounts)?;
+        let supplies = Supplies::take(config, place.hierarchies, place.cgroup, place.shared_memory)?;
+        let root = rootfs::root(place.dir, config)?;
+        place.empty.enter_copy()?;
         if place.hierarchies.unified() {
             nix::sched::unshare(CloneFlags::CLONE_NEWCGROUP)?;
         }
-        volumes.extend(rootfs::volumes(place.dir, &config.mounts, Following::Nobody)?);
-        let root = rootfs::mount_overlay(place.dir, &config.layers)?;
-        volumes.extend(rootfs::image_volumes(&root, config)?);
         let inside = Inside { root: &root, config };
-        inside.furnish(place.hierarchies, place.cgroup, &place.shared_memory.tree()?)?;
-        Ok((root, volumes))
+        inside.place_root()?;
+        volumes.extend(rootfs::image_volumes(&root, config)?);
+        inside.furnish(&supplies)?;
+        Ok((root, volumes, supplies))
     };
-    let (root, volumes) = prepare().map_err(mounting)?;
+    let (root, volumes, supplies) = prepare().map_err(mounting)?;
     let inside = Inside { root: &root, config };
-    let mounts: Vec<Mount> = volumes.iter().map(|volume| volume.mount.clone()).collect();
-    inside
-        .mount_volumes(&volumes)
-        .map_err(|e| obstacle(place.dir, &mounts).unwrap_or_else(|| mounting(e)))?;
-    inside.finish().map_err(mounting)?;
+    inside.mount_volumes(&volumes).map_err(|e| {
+        let mounts: Vec<Mount> = volumes.iter().map(|volume| volume.mount.clone()).collect();
+        // No container comes of it: this process only says why, and ends.
+        let found = machine.enter().ok().and_then(|()| obstacle(&rootfs::path_of(&root), &mounts));
+        found.unwrap_or_else(|| mounting(e))
+    })?;
+    inside.finish(supplies).map_err(mounting)?;
     Ok(root)
 }
 
