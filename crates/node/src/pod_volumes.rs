@@ -4,8 +4,9 @@
 //! `messages/`. A claim's data lives elsewhere and is only mounted into containers.
 
 use std::collections::{HashMap, HashSet};
+use std::hash::{BuildHasher, RandomState};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use k8s_openapi::api::core::v1::{Container, Pod, Volume};
 use planner::pod_actions::ContainerId;
@@ -73,8 +74,9 @@ pub(crate) struct PodMount {
     pub(crate) read_only: bool,
     /// It is a block device, for `volumeDevices`.
     pub(crate) is_device: bool,
-    /// It shows Secrets, ConfigMaps or the pod itself, and nothing else can be made there.
-    pub(crate) is_projected: bool,
+    /// It shows Secrets, ConfigMaps or the pod itself, and nothing else can be made there: the [`digest`] of the files
+    /// that were written last.
+    pub(crate) projected: Option<u64>,
     /// The image that it shows. It has no path then: it is mounted for each container.
     pub(crate) image: Option<String>,
 }
@@ -124,7 +126,7 @@ fn set_up_all(
     for (name, source) in planned {
         let disk = |error| SetUpError::Disk { volume: name.clone(), source: error };
         let own = |path: &Path| if in_use { Ok(()) } else { own(pod, path) };
-        let is_projected = matches!(source, Source::Files { .. });
+        let projected = digest(&source);
         let (path, read_only) = match source {
             Source::EmptyDir { memory, size_limit } => {
                 let path = dir.join(&name);
@@ -173,9 +175,18 @@ fn set_up_all(
                 (path, read_only)
             }
         };
-        mounts.insert(name, PodMount { path, read_only, is_projected, ..PodMount::default() });
+        mounts.insert(name, PodMount { path, read_only, projected, ..PodMount::default() });
     }
     Ok(mounts)
+}
+
+/// What tells one set of files from another, where a volume is made of files.
+fn digest(source: &Source) -> Option<u64> {
+    static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+    match source {
+        Source::Files { files, .. } => Some(HASHER.hash_one(files)),
+        _ => None,
+    }
 }
 
 fn fs_group(pod: &Pod) -> Option<u32> {
@@ -219,11 +230,15 @@ fn check_host_path(volume: &str, path: &Path, kind: &str) -> Result<(), SetUpErr
 }
 
 /// Writes the files that show Secrets, ConfigMaps and the pod itself again, where they have changed. What keeps one
-/// volume from that does not keep the others.
+/// volume from that does not keep the others. `mounts` is told what was written.
 ///
 /// # Errors
 /// The first failure. That a claim is going is none: the pod has it still.
-pub(crate) async fn refresh_files(host: &Arc<Host>, pod: &Arc<Pod>) -> Result<(), SetUpError> {
+pub(crate) async fn refresh_files(
+    host: &Arc<Host>,
+    pod: &Arc<Pod>,
+    mounts: &mut PodMounts,
+) -> Result<(), SetUpError> {
     let (tokens, mut failure) = match host.tokens.of(&host.client, pod).await {
         Ok(tokens) => (tokens, None),
         Err(missing) => (PodTokens::default(), Some(missing.into())),
@@ -233,8 +248,15 @@ pub(crate) async fn refresh_files(host: &Arc<Host>, pod: &Arc<Pod>) -> Result<()
     for planned in plan(host, pod, no_claims, &tokens, true) {
         let written = match planned {
             Ok((name, source @ Source::Files { .. })) => {
+                let Some(mount) = mounts.get_mut(&name) else { continue };
+                if mount.projected == digest(&source) {
+                    continue;
+                }
+                // Should writing fail, nobody knows what is there.
+                mount.projected = Some(0);
                 let (host, pod) = (Arc::clone(host), Arc::clone(pod));
-                blocking(move || set_up_all(&host, &pod, vec![(name, source)], true)).await.map(drop)
+                let written = blocking(move || set_up_all(&host, &pod, vec![(name, source)], true));
+                written.await.map(|written| mounts.extend(written))
             }
             Ok(_) => Ok(()),
             Err(missing) => Err(missing.into()),
@@ -424,7 +446,7 @@ fn image_layers(host: &Host, image: &str) -> Result<Vec<PathBuf>, String> {
 }
 
 fn bind_part(volume: &PodMount, part: &str, place: &Path) -> std::io::Result<PathBuf> {
-    if volume.is_projected && !volume.path.join(part).exists() {
+    if volume.projected.is_some() && !volume.path.join(part).exists() {
         sub_path::empty(place)
     } else {
         sub_path::bind(&volume.path, part, place)
@@ -437,7 +459,7 @@ pub(crate) fn missing_parts(container: &Container, volumes: &PodMounts) -> Vec<S
     let asked = container.volume_mounts.iter().flatten();
     let missing = asked.filter_map(|mount| {
         let part = mount.sub_path.as_deref().filter(|part| !part.is_empty())?;
-        let volume = volumes.get(&mount.name).filter(|volume| volume.is_projected)?;
+        let volume = volumes.get(&mount.name).filter(|volume| volume.projected.is_some())?;
         if volume.path.join(part).exists() {
             return None;
         }

@@ -134,6 +134,12 @@ impl Hierarchies {
         self.v2.as_deref().map(|mount| below(mount, path))
     }
 
+    /// Whether there may be processes in `path`. Where version 2 is mounted, each is born there, and that group is
+    /// removed last.
+    pub(crate) fn may_have(&self, path: &str) -> bool {
+        self.v2_dir(path).is_none_or(|dir| dir.try_exists().unwrap_or(true))
+    }
+
     /// As earlier steads took them: with groups of each pod in every hierarchy.
     pub(crate) fn unshared(mut self) -> Self {
         self.v1.iter_mut().for_each(|hierarchy| hierarchy.is_shared = false);

@@ -233,7 +233,9 @@ impl Inner {
     fn make(&self, sandbox: &Sandbox) -> Result<(), Error> {
         let Sandbox { dir, record, hierarchies, .. } = sandbox;
         let doing = || format!("making the sandbox of pod {}", sandbox.pod());
-        launch::end_processes(hierarchies, record)?;
+        if [record.shim_cgroup(), record.pod_cgroup()].iter().any(|cgroup| hierarchies.may_have(cgroup)) {
+            launch::end_processes(hierarchies, record)?;
+        }
         let prepare = || -> io::Result<()> {
             fs::create_dir_all(dir.join("containers"))?;
             record::write(&sandbox_file(dir), record)?;

@@ -21,7 +21,7 @@ const DATA_NEW: &str = "..data_tmp";
 const PATH_MAX: usize = 4096;
 
 /// A file to be.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ProjectedFile {
     /// Relative to the volume: `postgresql.conf` or `tls/server.key`.
     pub path: String,

@@ -4,6 +4,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Duration;
 
 use rustix::buffer::spare_capacity;
+use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 use rustix::net::{
     AddressFamily, Protocol, RecvFlags, SendFlags, SocketFlags, SocketType, bind, getsockname, netlink, recv,
@@ -87,23 +88,19 @@ impl Socket {
 
     /// Links, addresses and routes of another network namespace.
     ///
-    /// A thread enters the namespace, opens the socket and ends; no other thread ever changes its own.
+    /// This thread enters it for as long as opening a socket takes.
     pub(crate) fn route_in(netns: BorrowedFd<'_>) -> Result<Socket, NetlinkError> {
-        std::thread::scope(|scope| {
-            let opened = std::thread::Builder::new().name("netns".into()).spawn_scoped(scope, || {
-                move_into_link_name_space(netns, Some(LinkNameSpaceType::Network)).map_err(|errno| {
-                    NetlinkError::new("cannot enter the network namespace of the pod", errno)
-                })?;
-                Socket::route()
-            });
-            match opened {
-                Ok(thread) => thread.join().expect("opening a socket does not panic"),
-                Err(error) => {
-                    let errno = Errno::from_io_error(&error).unwrap_or(Errno::AGAIN);
-                    Err(NetlinkError::new("cannot start a thread to enter a network namespace", errno))
-                }
-            }
-        })
+        let failed = |errno| NetlinkError::new("cannot enter the network namespace of the pod", errno);
+        let enter = |netns| move_into_link_name_space(netns, Some(LinkNameSpaceType::Network));
+        let flags = OFlags::RDONLY | OFlags::CLOEXEC;
+        let home = rustix::fs::open("/proc/thread-self/ns/net", flags, Mode::empty()).map_err(failed)?;
+        enter(netns).map_err(failed)?;
+        let opened = Socket::route();
+        if enter(home.as_fd()).is_err() {
+            // Whatever this thread is given next would be done in the pod's network. Pods run on without stead.
+            std::process::abort();
+        }
+        opened
     }
 
     /// nf_tables of the caller's network namespace.

@@ -91,9 +91,6 @@ impl Worker {
     ) -> Result<(), String> {
         let (sandbox, name) = (&self.handle.uid, runtime_id(id));
         let (runtime, operations) = (&self.host.runtime, &self.host.operations);
-        if let Some(dir) = config.log_path.parent() {
-            tokio::fs::create_dir_all(dir).await.map_err(|e| format!("{}: {e}", dir.display()))?;
-        }
         let create = operations.time("create_container", runtime.create_container(sandbox, config));
         create.await.map_err(|e| e.to_string())?;
         let told =

@@ -3,6 +3,7 @@
 use std::fs;
 use std::io;
 use std::path::Path;
+use std::sync::OnceLock;
 
 use super::{Hierarchies, at};
 use crate::Resources;
@@ -91,12 +92,13 @@ impl Hierarchies {
     }
 }
 
-/// How many processes and threads there can be on the machine.
+/// How many processes and threads there could be on the machine when that was first asked.
 pub fn machine_pids() -> i64 {
+    static MOST: OnceLock<i64> = OnceLock::new();
     let read =
         |name: &str| fs::read_to_string(Path::new("/proc/sys/kernel").join(name)).ok()?.trim().parse().ok();
     // What every kernel has at the least.
-    ["pid_max", "threads-max"].into_iter().filter_map(read).min().unwrap_or(32_768)
+    *MOST.get_or_init(|| ["pid_max", "threads-max"].into_iter().filter_map(read).min().unwrap_or(32_768))
 }
 
 /// Memory, and memory and swap together: no swap, as containerd does. The second file is there only with swap

@@ -401,7 +401,7 @@ impl Sandbox {
         if self.connect().await.is_err() {
             return false;
         }
-        !self.is_alive() || (self.record.fence.is_some() && self.states().await.is_ok())
+        !self.is_alive() || (self.record.fence.is_some() && self.ask(&Request::State).await.is_ok())
     }
 
     /// Where its containers write.
@@ -426,6 +426,10 @@ impl Sandbox {
 
     /// What the shim says, or, when it is gone, what is on disk.
     async fn states(&self) -> Result<BTreeMap<String, ContainerState>, Error> {
+        // It is told of none that is not known here.
+        if lock(&self.containers).is_empty() {
+            return Ok(BTreeMap::new());
+        }
         if let Some(Reply::State(states)) = self.ask(&Request::State).await? {
             return Ok(states);
         }
