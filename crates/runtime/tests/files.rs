@@ -127,6 +127,17 @@ async fn writes_to_the_root_do_not_reach_the_image() {
 }
 
 #[tokio::test]
+async fn nobody_waits_for_the_disk_on_behalf_of_a_root_that_goes_with_its_container() {
+    let machine = Machine::new();
+    let config = machine.shell(
+        "c.0",
+        "echo kept > /own && sync /own && cat /own; grep ' / / .* - overlay ' /proc/self/mountinfo",
+    );
+    let said = says(&machine, &machine.daemon(), config).await;
+    assert!(said.starts_with("kept\n") && said.contains("volatile"), "{said}");
+}
+
+#[tokio::test]
 async fn an_ordinary_container_finds_these_mounts() {
     let machine = Machine::new();
     let runtime = machine.daemon();
