@@ -1,7 +1,7 @@
 //! The layers of an image as one file system, which has no place yet.
 //!
-//! Layers are named by the numbers of descriptors, as `/proc/self/fd` has them: the kernel takes few letters of options,
-//! and Linux 6.1 does not take layers one by one.
+//! Layers are named by the numbers of descriptors, as `/proc/self/fd` has them: the kernel takes few letters of
+//! options, and Linux 6.1 does not take layers one by one.
 
 use std::ffi::CString;
 use std::fs;
