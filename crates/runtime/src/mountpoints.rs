@@ -2,39 +2,27 @@
 //!
 //! Without it these are made in every container's own layer, which copies /etc up first: six new
 //! files on the disk for each start. An image that brings its own, or hides them, is not changed by it. (Docker
-//! has an "init" layer for the same purpose.) Containers with a service account's token, which are most, get a layer
-//! that has the place for it, too; others must not find that.
+//! has an "init" layer for the same purpose.)
 
 use std::fs::{self, File, Permissions};
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use crate::Mount;
 use crate::cgroup::at;
 
 const NAME: &str = ".mountpoints";
 const FOLDERS: [&str; 5] = ["", "dev", "etc", "proc", "sys"];
 const FILES: [&str; 3] = ["etc/hostname", "etc/hosts", "etc/resolv.conf"];
 
-const NAME_WITH_TOKEN: &str = ".mountpoints-token";
-/// Where the token is mounted, and where that leads in most images.
-const TOKEN: [&str; 2] =
-    ["var/run/secrets/kubernetes.io/serviceaccount", "run/secrets/kubernetes.io/serviceaccount"];
-
-/// Makes the layers below `root`, the folder of all sandboxes. No sandbox's id begins with a dot.
+/// Makes the layer below `root`, the folder of all sandboxes. No sandbox's id begins with a dot.
 pub(crate) fn make(root: &Path) -> io::Result<()> {
-    make_layer(&root.join(NAME), &[])?;
-    make_layer(&root.join(NAME_WITH_TOKEN), &TOKEN)
-}
-
-fn make_layer(layer: &Path, more: &[&str]) -> io::Result<()> {
+    let layer = root.join(NAME);
     let put = |path: &Path, mode: u32, made: io::Result<()>| {
         // Whatever our umask is: containers see this.
         made.and_then(|()| fs::set_permissions(path, Permissions::from_mode(mode))).map_err(|e| at(path, &e))
     };
-    let folders = FOLDERS.iter().chain(more).flat_map(|folder| Path::new(folder).ancestors());
-    for folder in folders.map(|name| layer.join(name)) {
+    for folder in FOLDERS.map(|name| layer.join(name)) {
         put(&folder, 0o755, fs::create_dir_all(&folder))?;
     }
     for file in FILES.map(|name| layer.join(name)) {
@@ -43,12 +31,10 @@ fn make_layer(layer: &Path, more: &[&str]) -> io::Result<()> {
     Ok(())
 }
 
-/// The layer for the container whose folder is `container`, with these mounts; none when nobody made it.
-pub(crate) fn below(container: &Path, mounts: &[Mount]) -> Option<PathBuf> {
-    let is_token = |mount: &Mount| mount.destination.strip_prefix("/") == Ok(Path::new(TOKEN[0]));
-    let name = if mounts.iter().any(is_token) { NAME_WITH_TOKEN } else { NAME };
+/// The layer for the container whose folder is `container`; none when nobody made it.
+pub(crate) fn below(container: &Path) -> Option<PathBuf> {
     // <root>/<sandbox>/containers/<id>
-    let layer = container.ancestors().nth(3)?.join(name);
+    let layer = container.ancestors().nth(3)?.join(NAME);
     layer.is_dir().then_some(layer)
 }
 
@@ -61,11 +47,11 @@ mod tests {
     fn containers_find_the_layer_that_was_made_and_it_holds_nothing() {
         let root = tempfile::tempdir().unwrap();
         let container = container_dir(&root.path().join("pod"), "db.0");
-        assert_eq!(below(&container, &[]), None);
+        assert_eq!(below(&container), None);
         for _ in 0..2 {
             make(root.path()).unwrap();
         }
-        let layer = below(&container, &[]).unwrap();
+        let layer = below(&container).unwrap();
         for name in FILES {
             let meta = fs::metadata(layer.join(name)).unwrap();
             assert_eq!((meta.len(), meta.permissions().mode() & 0o777), (0, 0o644), "{name}");
@@ -73,9 +59,5 @@ mod tests {
         for name in FOLDERS {
             assert_eq!(fs::metadata(layer.join(name)).unwrap().permissions().mode() & 0o777, 0o755, "{name}");
         }
-        assert!(!layer.join("var").exists());
-        let token = Mount { destination: Path::new("/").join(TOKEN[0]), ..Mount::default() };
-        let layer = below(&container, &[token]).unwrap();
-        assert!(TOKEN.iter().chain(&FILES).all(|name| layer.join(name).exists()));
     }
 }

@@ -39,9 +39,8 @@ async fn nothing_is_left_of_a_removed_sandbox() {
     runtime.remove_pod_sandbox("a-uid").await.unwrap();
     assert!(machine.shims().is_empty());
     assert_eq!(machine.cgroups(), Vec::<std::path::PathBuf>::new());
-    let left = fs::read_dir(machine.path("pods")).unwrap().map(|e| e.unwrap().file_name());
-    let shared = [".mountpoints".into(), ".mountpoints-token".into()];
-    assert_eq!(left.collect::<std::collections::BTreeSet<_>>(), shared.into(), "what all containers share");
+    let left: Vec<_> = fs::read_dir(machine.path("pods")).unwrap().map(|e| e.unwrap().file_name()).collect();
+    assert_eq!(left, [".mountpoints"], "the layer that all containers share");
     assert_eq!(fs::read_dir(machine.path("run")).unwrap().count(), 0);
     assert!(!mounts().contains(machine.path("").to_str().unwrap()));
 }

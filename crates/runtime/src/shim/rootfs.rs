@@ -48,7 +48,7 @@ pub(super) fn volumes(dir: &Path, mounts: &[Mount]) -> io::Result<Vec<Volume>> {
 
 /// The root of the container in `dir`: its image, writable, above the common [`mountpoints`].
 pub(super) fn root(dir: &Path, config: &ContainerConfig) -> io::Result<OwnedFd> {
-    let lowest = mountpoints::below(dir, &config.mounts);
+    let lowest = mountpoints::below(dir);
     let layers: Vec<&Path> = config.layers.iter().rev().chain(&lowest).map(PathBuf::as_path).collect();
     overlay::writable(dir, &layers)
 }
