@@ -65,8 +65,12 @@ const OF_ONE_POD: [&str; 2] = ["statefulset.kubernetes.io/pod-name", "apps.kuber
 
 /// Whether this is the name of a pod of the set: the set's own and an ordinal.
 pub(crate) fn names_pod_of(name: &Value, set: &str) -> bool {
-    let ordinal = name.as_str().and_then(|name| name.strip_prefix(set)?.strip_prefix('-'));
-    ordinal.is_some_and(|ordinal| ordinal.parse::<u32>().is_ok())
+    ordinal_in(name, set).is_some()
+}
+
+/// The ordinal in a name, if that is of a pod of the set.
+pub(crate) fn ordinal_in(name: &Value, set: &str) -> Option<u32> {
+    name.as_str()?.strip_prefix(set)?.strip_prefix('-')?.parse().ok()
 }
 
 /// Whether a service leads to one pod of the set, such as the one that takes writes.

@@ -74,9 +74,8 @@ fn answers(endpoint: &Value) -> bool {
 /// tell of a pod for a while after the set has given it up.
 pub fn addresses(slices: &[Value], set: &str, ordinals: &Range<i64>) -> Vec<String> {
     let stays = |endpoint: &Value| {
-        let name = endpoint["targetRef"]["name"].as_str().unwrap_or_default();
-        let ordinal = name.rsplit_once('-').and_then(|(_, ordinal)| ordinal.parse().ok());
-        ordinal.is_some_and(|ordinal| ordinals.contains(&ordinal))
+        let ordinal = crate::belongings::ordinal_in(&endpoint["targetRef"]["name"], set);
+        ordinal.is_some_and(|ordinal| ordinals.contains(&ordinal.into()))
     };
     let (mut known, mut found) = (HashSet::new(), Vec::new());
     for slice in slices.iter().filter(|slice| slice.label(ANNOTATION).is_none()) {
