@@ -148,3 +148,13 @@ async fn a_seccomp_profile_of_its_own_forbids_what_it_says_also_in_exec() {
     assert!(matches!(all[0].state, ContainerState::Running { .. }) && all.len() == 1);
     runtime.remove_pod_sandbox("a-uid").await.unwrap();
 }
+
+#[tokio::test]
+async fn a_pod_is_told_when_no_mount_namespace_can_be_made() {
+    let machine = Machine::new();
+    let without = ["--bounding-set=-sys_admin", "--inh-caps=-sys_admin"];
+    let runtime =
+        machine.daemon_with(&["/usr/bin/setpriv", without[0], without[1], env!("CARGO_BIN_EXE_stead-shim")]);
+    let refused = runtime.run_pod_sandbox(machine.sandbox("a")).await.unwrap_err().to_string();
+    assert!(refused.starts_with("making a mount namespace: Operation not permitted"), "{refused}");
+}

@@ -41,9 +41,16 @@ pub(super) fn serve(title: &Title) -> io::Result<Option<Newborn>> {
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o022));
     std::env::set_current_dir("/")?;
     sys::ignore_children();
-    let empty = MountNamespace::empty()
-        .map_err(|e| io::Error::new(e.kind(), format!("making a mount namespace: {e}")))?;
     let mut buffer = vec![0; ORDER_LIMIT];
+    let empty = match MountNamespace::empty() {
+        Ok(empty) => empty,
+        // The pod that this process was started for is told why; for the next one another process tries.
+        Err(e) => {
+            let (_, mut fds) = receive(rustix::stdio::stdin(), &mut buffer)?;
+            let fault = Fault::system("making a mount namespace", e);
+            return fds.pop().map_or(Ok(()), |told| setup::report(told, Err(&fault))).map(|()| None);
+        }
+    };
     loop {
         if is_quiet()? {
             crate::unmap_program();

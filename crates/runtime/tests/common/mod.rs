@@ -30,11 +30,16 @@ impl Machine {
 
     /// A daemon over this machine; a second one is a restarted daemon.
     pub fn daemon(&self) -> Arc<Oci> {
+        self.daemon_with(&[env!("CARGO_BIN_EXE_stead-shim")])
+    }
+
+    /// The same, whose shims are started by this command.
+    pub fn daemon_with(&self, shim_command: &[&str]) -> Arc<Oci> {
         Oci::new(OciConfig {
             root: self.path("pods"),
             run_dir: self.path("run"),
             cgroup_root: self.cgroup_root(),
-            shim_command: vec![OsString::from(env!("CARGO_BIN_EXE_stead-shim"))],
+            shim_command: shim_command.iter().map(OsString::from).collect(),
         })
     }
 
