@@ -13,7 +13,7 @@ use rustix::io::Errno;
 use rustix::mount::{MountAttrFlags, MountPropagationFlags, OpenTreeFlags, open_tree};
 
 use super::devices::{self, Node};
-use super::rootfs::{Volume, new, private_tree_at};
+use super::rootfs::{Volume, file_system, private_tree_at};
 use super::shared_memory::SharedMemory;
 use super::{place, sys};
 use crate::cgroup::{Hierarchies, at};
@@ -165,7 +165,7 @@ impl Inside<'_> {
         if brings(self.config, to) {
             return Ok(None);
         }
-        let made = new(kind, options, attributes)?;
+        let made = file_system(kind, options, attributes)?;
         place::put(self.root, &made, Path::new(to))?;
         Ok(Some(made))
     }
@@ -181,7 +181,7 @@ impl Inside<'_> {
             Cgroups::Unified(group) => return group.iter().try_for_each(|group| put(self.root, group, here)),
             Cgroups::V1(groups) => groups,
         };
-        let all = new("tmpfs", &[("mode", "755")], INERT)?;
+        let all = file_system("tmpfs", &[("mode", "755")], INERT)?;
         place::put(self.root, &all, here)?;
         groups.iter().try_for_each(|(controller, group)| put(&all, group, Path::new(controller)))?;
         // It had to be writable to take them.
@@ -255,7 +255,7 @@ impl Inside<'_> {
             let Some(place) = self.find_exactly(path)? else { continue };
             let is_folder = FileType::from_raw_mode(fstat(&place)?.st_mode) == FileType::Directory;
             if is_folder && matches!(empty, Cover::None) {
-                empty = Cover::New(new("tmpfs", &[("ro", "")], MountAttrFlags::MOUNT_ATTR_RDONLY)?);
+                empty = Cover::New(file_system("tmpfs", &[("ro", "")], MountAttrFlags::MOUNT_ATTR_RDONLY)?);
             }
             let cover = if is_folder { &mut empty } else { &mut null };
             cover.put(&place)?;

@@ -31,7 +31,7 @@ pub(super) fn writable(dir: &Path, layers: &[&Path]) -> io::Result<OwnedFd> {
         let options = [("lowerdir", &**lower), ("upperdir", upper), ("workdir", work), ("volatile", "")];
         let made = among_descriptors(|| {
             if are_few {
-                return rootfs::new("overlay", &options, MountAttrFlags::empty());
+                return rootfs::file_system("overlay", &options, MountAttrFlags::empty());
             }
             mount_at(dir, MountFlags::empty(), &options)?;
             rootfs::tree_at(dir, OpenTreeFlags::empty())

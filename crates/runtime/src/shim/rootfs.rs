@@ -67,7 +67,11 @@ pub(super) fn private_tree_at(path: &Path, flags: OpenTreeFlags) -> io::Result<O
 }
 
 /// A new file system without a place.
-pub(super) fn new(kind: &str, options: &[(&str, &str)], attributes: MountAttrFlags) -> io::Result<OwnedFd> {
+pub(super) fn file_system(
+    kind: &str,
+    options: &[(&str, &str)],
+    attributes: MountAttrFlags,
+) -> io::Result<OwnedFd> {
     let make = || -> Result<OwnedFd, Errno> {
         let system = fsopen(kind, FsOpenFlags::FSOPEN_CLOEXEC)?;
         // What lists of mounts call it.
