@@ -29,6 +29,9 @@ impl Off {
         if is_ready(&node) {
             self.ask(session, &node).await?;
         }
+        // They are counted first: with the taint they go at once.
+        let pods = Url::new("/api/v1/pods").with("fieldSelector", format!("spec.nodeName={name}"));
+        let pods = session.api.get(&pods).await?["items"].as_array().map_or(0, Vec::len);
         // What was looked at is what is changed: a node that speaks up now has the last word.
         let node = session.api.get(&url).await?;
         if is_ready(&node) {
@@ -41,8 +44,6 @@ impl Off {
         let patch =
             json!({"metadata": {"resourceVersion": node.resource_version()}, "spec": {"taints": taints}});
         session.api.patch(&url, PatchType::Merge, &patch).await?;
-        let pods = Url::new("/api/v1/pods").with("fieldSelector", format!("spec.nodeName={name}"));
-        let pods = session.api.get(&pods).await?["items"].as_array().map_or(0, Vec::len);
         let given_up =
             if pods == 1 { "1 pod is given up".to_owned() } else { format!("{pods} pods are given up") };
         session.say(format!("node/{name} is off: {given_up}; the node takes pods again when its stead runs"))
