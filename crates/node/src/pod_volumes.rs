@@ -74,9 +74,10 @@ pub(crate) struct PodMount {
     pub(crate) read_only: bool,
     /// It is a block device, for `volumeDevices`.
     pub(crate) is_device: bool,
-    /// It shows Secrets, ConfigMaps or the pod itself, and nothing else can be made there: the [`digest`] of the files
-    /// that were written last.
-    pub(crate) projected: Option<u64>,
+    /// It shows Secrets, ConfigMaps or the pod itself, and nothing else can be made there.
+    pub(crate) is_projected: bool,
+    /// The [`digest`] of the files that it shows, where it is known what those are.
+    pub(crate) written: Option<u64>,
     /// The image that it shows. It has no path then: it is mounted for each container.
     pub(crate) image: Option<String>,
 }
@@ -126,7 +127,7 @@ fn set_up_all(
     for (name, source) in planned {
         let disk = |error| SetUpError::Disk { volume: name.clone(), source: error };
         let own = |path: &Path| if in_use { Ok(()) } else { own(pod, path) };
-        let projected = digest(&source);
+        let written = digest(&source);
         let (path, read_only) = match source {
             Source::EmptyDir { memory, size_limit } => {
                 let path = dir.join(&name);
@@ -175,7 +176,10 @@ fn set_up_all(
                 (path, read_only)
             }
         };
-        mounts.insert(name, PodMount { path, read_only, projected, ..PodMount::default() });
+        mounts.insert(
+            name,
+            PodMount { path, read_only, is_projected: written.is_some(), written, ..PodMount::default() },
+        );
     }
     Ok(mounts)
 }
@@ -249,11 +253,11 @@ pub(crate) async fn refresh_files(
         let written = match planned {
             Ok((name, source @ Source::Files { .. })) => {
                 let Some(mount) = mounts.get_mut(&name) else { continue };
-                if mount.projected == digest(&source) {
+                if mount.written == digest(&source) {
                     continue;
                 }
                 // Should writing fail, nobody knows what is there.
-                mount.projected = Some(0);
+                mount.written = None;
                 let (host, pod) = (Arc::clone(host), Arc::clone(pod));
                 let written = blocking(move || set_up_all(&host, &pod, vec![(name, source)], true));
                 written.await.map(|written| mounts.extend(written))
@@ -446,7 +450,7 @@ fn image_layers(host: &Host, image: &str) -> Result<Vec<PathBuf>, String> {
 }
 
 fn bind_part(volume: &PodMount, part: &str, place: &Path) -> std::io::Result<PathBuf> {
-    if volume.projected.is_some() && !volume.path.join(part).exists() {
+    if volume.is_projected && !volume.path.join(part).exists() {
         sub_path::empty(place)
     } else {
         sub_path::bind(&volume.path, part, place)
@@ -459,7 +463,7 @@ pub(crate) fn missing_parts(container: &Container, volumes: &PodMounts) -> Vec<S
     let asked = container.volume_mounts.iter().flatten();
     let missing = asked.filter_map(|mount| {
         let part = mount.sub_path.as_deref().filter(|part| !part.is_empty())?;
-        let volume = volumes.get(&mount.name).filter(|volume| volume.projected.is_some())?;
+        let volume = volumes.get(&mount.name).filter(|volume| volume.is_projected)?;
         if volume.path.join(part).exists() {
             return None;
         }
