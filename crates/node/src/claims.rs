@@ -2,8 +2,8 @@
 //! has Failed, may have processes yet, and they write.
 
 use k8s_openapi::api::core::v1::Pod;
+use planner::claimed_volumes;
 use planner::pod_actions::is_terminal;
-use planner::{World, claimed_volumes};
 use runtime::{Error, Runtime, SandboxConfig};
 
 use crate::container_config::kept;
@@ -14,15 +14,6 @@ use crate::volume_plan::Missing;
 pub(crate) fn volume(host: &Host, namespace: &str, claim: &str) -> Option<String> {
     let world = host.informers.world();
     world.claims.get(namespace, claim)?.spec.as_ref()?.volume_name.clone()
-}
-
-/// Whether a claim of the pod has its volume, and its status does not say so yet. The scheduler does not wait for that.
-pub(crate) fn is_being_bound(world: &World, pod: &Pod) -> bool {
-    let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
-    claimed_volumes(pod).filter_map(|(_, claim)| world.claims.get(namespace, &claim)).any(|claim| {
-        let phase = claim.status.as_ref().and_then(|status| status.phase.as_deref()).unwrap_or("Pending");
-        phase == "Pending" && claim.spec.as_ref().is_some_and(|spec| spec.volume_name.is_some())
-    })
 }
 
 /// The names of the pod's claims, as they are kept with its sandbox. None has a comma in it.

@@ -48,7 +48,6 @@ impl Worker {
         let pod = self.handle.pod();
         // What containers do with the owners of their files is theirs, once one of them has run.
         let in_use = self.handle.has_run();
-        let is_early = claims::is_being_bound(&self.host.informers.world(), &pod);
         let free = if in_use { Ok(()) } else { claims::check(&self.host, &pod).await };
         let outcome = match free {
             Ok(()) => pod_volumes::prepare(&self.host, &pod, in_use).await,
@@ -64,14 +63,7 @@ impl Worker {
             Err(error) => {
                 let (reason, message) = (error.reason().to_owned(), error.to_string());
                 state.volumes = Volumes::Waiting { reason, message };
-                state.mount_failure = Some(match &state.mount_failure {
-                    // That takes a moment for many a new pod, and is no news unless it lasts.
-                    None if is_early => Refusal { why: String::new(), retry_at: after(RETRY) },
-                    Some(untold) if is_early && untold.why.is_empty() && now() < untold.retry_at => {
-                        untold.clone()
-                    }
-                    before => self.refused(&error, before.as_ref()),
-                });
+                state.mount_failure = Some(self.refused(&error, state.mount_failure.as_ref()));
             }
         }
         drop(state);

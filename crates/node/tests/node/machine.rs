@@ -405,15 +405,9 @@ impl Machine {
             let volume: PersistentVolume = serde_json::from_value(volume).unwrap();
             let volumes: Api<PersistentVolume> = Api::all(self.client("test"));
             volumes.create(&PostParams::default(), &volume).await.unwrap();
+            let bound = Patch::Merge(json!({"status": {"phase": "Bound"}}));
+            claims.patch_status(name, &PatchParams::default(), &bound).await.unwrap();
         });
-        self.set_claim_phase(name, "Bound");
-    }
-
-    pub(crate) fn set_claim_phase(&self, name: &str, phase: &str) {
-        let (claims, status) = (self.all::<PersistentVolumeClaim>(), json!({"status": {"phase": phase}}));
-        self.test
-            .block_on(claims.patch_status(name, &PatchParams::default(), &Patch::Merge(status)))
-            .unwrap();
     }
 
     /// Deletes a claim; while a pod has it, it stays and is being deleted.

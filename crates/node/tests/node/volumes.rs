@@ -119,20 +119,6 @@ fn what_was_made_before_a_pod_is_there_for_it_though_the_node_has_not_heard_of_i
 }
 
 #[test]
-fn a_claim_whose_status_is_a_moment_behind_is_no_warning() {
-    let machine = Machine::start();
-    let folder = tempfile::tempdir().unwrap();
-    machine.bind_volume("data", &json!({"hostPath": {"path": folder.path()}}));
-    machine.set_claim_phase("data", "Pending");
-    machine.create("db", &pod_with("data"));
-    machine.pod_until("db", |pod| pod.status.as_ref().is_some_and(|status| status.start_time.is_some()));
-    machine.set_claim_phase("data", "Bound");
-    // Events are written in their order.
-    machine.event("db", "Started");
-    assert_eq!(machine.events("db", "FailedMount"), Vec::<String>::new());
-}
-
-#[test]
 fn files_are_kept_current_though_another_volume_of_the_pod_is_going_also_by_the_next_stead() {
     let mut machine = Machine::start();
     let folder = tempfile::tempdir().unwrap();

@@ -98,12 +98,12 @@ fn place(pod: &Pod, node: &Node, claims: &PodClaims<'_>, plan: &mut Plan) {
         let patch = json!({"metadata": {"annotations": {SELECTED_NODE: node_name}}});
         plan.actions.push(guarded_patch(claim, patch));
     }
-    if let Some(claim) = claims.delayed.first() {
+    if let Some(claim) = claims.awaited() {
         let message = format!(
             "PVC {} gets its volume on node {node_name} before the pod goes there",
             name(&claim.metadata)
         );
-        plan.wait(pod, *claim, reasons::VOLUME_BINDING, message);
+        plan.wait(pod, claim, reasons::VOLUME_BINDING, message);
         return;
     }
     plan.actions.push(Action::Bind { pod: object_ref(pod), node: node_name.to_owned() });

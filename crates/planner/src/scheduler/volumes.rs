@@ -34,9 +34,18 @@ impl PodClaims<'_> {
         self.delayed.iter().find_map(|claim| annotation(&claim.metadata, SELECTED_NODE))
     }
 
+    /// A claim that the pod has to wait for once its node is chosen: one that gets its volume there, or has it and does
+    /// not say so yet. A node mounts none that is Pending, and would warn of it.
+    pub(super) fn awaited(&self) -> Option<&PersistentVolumeClaim> {
+        let is_pending = |claim: &&&PersistentVolumeClaim| {
+            claim.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Pending")
+        };
+        self.delayed.first().or_else(|| self.bound.iter().find(is_pending)).copied()
+    }
+
     /// Whether all have their volumes, and none of them is for one pod alone.
     pub(super) fn are_ready_for_many(&self) -> bool {
-        self.delayed.is_empty() && !self.bound.iter().any(|claim| is_for_one_pod(claim))
+        self.awaited().is_none() && !self.bound.iter().any(|claim| is_for_one_pod(claim))
     }
 }
 

@@ -305,6 +305,29 @@ fn a_node_without_volumes_for_two_claims_is_counted_once() {
     assert_eq!(place(by_hand, json!({"volumes": volumes})), expect);
 }
 
+#[test]
+fn a_pod_goes_to_its_node_once_its_claim_says_that_it_is_bound_and_without_a_warning() {
+    let volume =
+        json!({"metadata": {"name": "pv-1"}, "spec": {"claimRef": {"name": "data", "namespace": "default"}}});
+    let mounting = json!({"volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]});
+    let with = |phase: &str| {
+        let claim = json!({"metadata": {"name": "data", "namespace": "default",
+                "annotations": {"pv.kubernetes.io/bind-completed": "yes"}},
+            "spec": {"volumeName": "pv-1"}, "status": {"phase": phase}});
+        world(&[("PersistentVolume", volume.clone()), ("PersistentVolumeClaim", claim)])
+    };
+    let plan = |phase: &str| {
+        let mut world = with(phase);
+        world.apply(PLACED, pod("app", mounting.clone())).unwrap();
+        Scheduler.plan(&world, &Key::new("", ""), Timestamp::UNIX_EPOCH)
+    };
+    let early = plan("Pending");
+    assert_eq!(early.actions, []);
+    assert_eq!((early.waiting_on[0].reason, &*early.waiting_on[0].on.name), ("VolumeBinding", "data"));
+    assert_eq!(reserved(&mut with("Pending"), &newcomer(mounting.clone())), None);
+    assert!(matches!(plan("Bound").actions[..], [Action::Bind { .. }, Action::Record { .. }]));
+}
+
 /// A world with a node of 4 cpus and these objects.
 fn world(objects: &[(&'static str, Value)]) -> World {
     let mut world = World::default();
