@@ -135,8 +135,6 @@ pub(super) fn file(path: &Path) -> Result<Opener, OpenError> {
     let open = move |builder: &Builder| builder.create_with_backend(FileBackend::new(file.try_clone()?)?);
     let open_journal = move || {
         let file = open_file(&journal)?;
-        // The database is given up for a moment after a failure, and its lock with it.
-        file.try_lock().map_err(|_| io::Error::other("another process has its journal"))?;
         Ok(Box::new(PastCache::new(file, &journal)?) as Box<dyn StorageBackend>)
     };
     Ok(Opener {

@@ -17,13 +17,24 @@ pub(super) struct PastCache {
     cached: FileBackend,
     /// `None` where the file system cannot do that.
     direct: Option<File>,
+    locked: File,
 }
 
 impl PastCache {
-    /// Writes past the cache to `file`, which is the one at `path`.
+    /// Writes past the cache to `file`, which is the one at `path`, and nobody else's meanwhile.
     pub(super) fn new(file: File, path: &Path) -> io::Result<Self> {
+        let locked = file.try_clone()?;
+        // The database is given up for a moment after a failure, and its lock with it.
+        locked.try_lock().map_err(|_| io::Error::other("another process has its journal"))?;
         let direct = OpenOptions::new().write(true).custom_flags(libc::O_DIRECT).open(path).ok();
-        Ok(Self { cached: FileBackend::new(file).map_err(io::Error::other)?, direct })
+        Ok(Self { cached: FileBackend::new(file).map_err(io::Error::other)?, direct, locked })
+    }
+}
+
+impl Drop for PastCache {
+    /// Gives up the file's lock. To close it is not enough: a process that another thread is starting has it open, too.
+    fn drop(&mut self) {
+        let _ = self.locked.unlock();
     }
 }
 
@@ -55,5 +66,20 @@ impl StorageBackend for PastCache {
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => self.cached.write(offset, data),
             written => written,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn its_lock_goes_with_it_though_the_file_was_handed_down() {
+        let (file, path) = tempfile::NamedTempFile::new().unwrap().into_parts();
+        let _inherited = file.try_clone().unwrap();
+        let (ours, next) = (PastCache::new(file, &path).unwrap(), File::open(&path).unwrap());
+        assert!(next.try_lock().is_err());
+        drop(ours);
+        next.try_lock().unwrap();
     }
 }
