@@ -49,9 +49,8 @@ pub(super) fn pack(files: &[File], release: &Release, scratch: &Path, out: &Path
     let package = out.join(format!("stead_{}_{architecture}.deb", release.version));
     let mut dpkg = Command::new("dpkg-deb");
     // Debian 11 cannot read the compression that newer ones prefer.
-    dpkg.args(["--root-owner-group", "-Zxz", if release.is_small { "-z9" } else { "-z0" }, "--build"])
-        .arg(&tree)
-        .arg(&package);
+    let compression = if release.is_small { ["-Zxz", "-z9"] } else { ["-Zgzip", "-z1"] };
+    dpkg.arg("--root-owner-group").args(compression).arg("--build").arg(&tree).arg(&package);
     shell::output(dpkg.env("SOURCE_DATE_EPOCH", release.time.to_string()))?;
     Ok(package)
 }
