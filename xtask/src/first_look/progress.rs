@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 const BETWEEN_LINES: Duration = Duration::from_secs(15);
 /// How much of the time has gone when that much of the crates is done, in percent: the large ones come last.
 /// (`cargo build --timings`)
-const COURSE: [(f64, f64); 6] =
-    [(0.0, 0.0), (20.0, 15.0), (40.0, 28.0), (60.0, 42.0), (80.0, 59.0), (100.0, 100.0)];
+const COURSE: [(f64, f64); 7] =
+    [(0.0, 0.0), (20.0, 10.0), (40.0, 25.0), (60.0, 37.0), (80.0, 54.0), (98.0, 76.0), (100.0, 100.0)];
 /// Before that, the past says little about the future, in percent of the time.
 const SOON: f64 = 4.0;
 
@@ -180,7 +180,8 @@ mod tests {
     fn the_time_left_follows_from_the_time_gone() {
         let at = |done, seconds| describe(Count { done, all: 100 }, Duration::from_secs(seconds));
         assert_eq!(at(2, 1), "building stead: 2 of 100 parts, a few minutes on two processors");
-        assert_eq!(at(80, 110), "building stead: 80 of 100 parts, about 1 min 10 s left");
+        assert_eq!(at(80, 110), "building stead: 80 of 100 parts, about 1 min 30 s left");
+        assert_eq!(at(98, 165), "building stead: 98 of 100 parts, about 52 s left");
         assert_eq!(at(100, 200), "building stead: 100 of 100 parts, about 1 s left");
     }
 }
