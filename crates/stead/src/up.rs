@@ -128,8 +128,8 @@ pub(crate) fn run(up: &Up, invitation: Option<&Invitation>, data_dir: &Path) -> 
     instance.refuse_half_restored()?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
-        // As the main thread has. Without optimisation a server's futures come near the usual 2 MiB; only what is used
-        // takes memory.
+        // As the main thread has. The usual 2 MiB are too few for one of several servers as .ci/run builds it; only
+        // what is used takes memory.
         .thread_stack_size(8 << 20)
         .on_thread_park(memory::before_sleep)
         .enable_all()
