@@ -31,8 +31,7 @@ fn on_each_host(mib: u64, test: impl Fn(&Volumes, &Path, bool) + Send + Sync) {
             let volumes = Volumes::open(&mount.join("volumes")).unwrap();
             test(&volumes, &mount.join("volumes"), shares);
             volumes.close_all().unwrap();
-            // A loop device keeps its file while anybody has it open, as other tests do who look for their own.
-            run(Command::new("umount").arg("--lazy").arg(&mount));
+            run(Command::new("umount").arg(&mount));
         });
     }
 }

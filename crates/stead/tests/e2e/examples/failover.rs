@@ -1,7 +1,13 @@
 //! What applications have in common that elect who takes writes.
 
+use std::time::Duration;
+
 use super::{Writer, until};
 use crate::harness::Stead;
+
+/// Writes may wait for another server so long, on a machine that is busy with other tests. `cargo xtask examples`
+/// prints how long they do on a quiet one.
+const AT_MOST: Duration = Duration::from_secs(30);
 
 /// Whether new pods find a node.
 pub(crate) fn let_pods_start(stead: &Stead, may_start: bool) {
@@ -11,7 +17,7 @@ pub(crate) fn let_pods_start(stead: &Stead, may_start: bool) {
 }
 
 /// Kills the pod that takes writes while somebody writes, and keeps it from coming back until another one takes them.
-/// Answers with its name. How long writes waited is for `cargo xtask examples` to print, on a quiet machine.
+/// Answers with its name.
 pub(crate) fn lose_primary(stead: &Stead, writer: &Writer<'_>, primary: impl Fn() -> String) -> String {
     let lost = primary();
     let_pods_start(stead, false);
@@ -25,5 +31,6 @@ pub(crate) fn lose_primary(stead: &Stead, writer: &Writer<'_>, primary: impl Fn(
         "measured: {lost} was killed and kept away, and writes waited for {:.1} s",
         silence.as_secs_f64()
     );
+    assert!(silence < AT_MOST, "{silence:?}");
     lost
 }
