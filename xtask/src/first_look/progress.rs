@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 /// Where no terminal can be written over, one line follows the other this slowly.
 const BETWEEN_LINES: Duration = Duration::from_secs(15);
 /// How much of the time has gone when that much of the crates is done, in percent: the large ones come last.
-/// (`cargo build --timings`)
+/// (By the times at which `cargo xtask demo` says its lines, on two processors.)
 const COURSE: [(f64, f64); 7] =
     [(0.0, 0.0), (20.0, 10.0), (40.0, 25.0), (60.0, 37.0), (80.0, 54.0), (98.0, 76.0), (100.0, 100.0)];
 /// Before that, the past says little about the future, in percent of the time.
