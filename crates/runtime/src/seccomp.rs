@@ -209,7 +209,7 @@ mod tests {
         let all: Vec<String> = syscalls::BY_CAPABILITY.iter().map(|(name, _)| (*name).to_owned()).collect();
         for capabilities in [&[], &*all] {
             let length = default_profile(capabilities).unwrap().len();
-            assert!(length < 1000, "{length} instructions for the kernel to go through");
+            assert!(length < 400, "{length} instructions for the kernel to go through");
         }
     }
 }

@@ -1,12 +1,12 @@
 //! Answers to system calls as one BPF program for seccomp(2).
 //!
 //! The kernel runs through the program for each call that there is whenever a container starts, to remember which are
-//! always allowed (`seccomp_cache_prepare`), and for the others whenever they are made. So calls that follow each other
-//! and have the same answer share a comparison.
+//! always allowed (`seccomp_cache_prepare`), and for the others whenever they are made. It compiles the program each
+//! time, too. So it is a binary search, in which calls that follow each other and have the same answer count as one.
 
 use std::collections::BTreeMap;
 
-use libc::{BPF_ABS, BPF_JA, BPF_JEQ, BPF_JGE, BPF_JGT, BPF_JMP, BPF_JSET, BPF_K, BPF_LD, BPF_RET, BPF_W};
+use libc::{BPF_ABS, BPF_JA, BPF_JEQ, BPF_JGE, BPF_JMP, BPF_JSET, BPF_K, BPF_LD, BPF_RET, BPF_W};
 use seccompiler::{BpfProgram, sock_filter};
 
 /// Where `struct seccomp_data` has the number of the call, whose numbers these are, and the arguments.
@@ -58,36 +58,70 @@ pub(super) fn program(tables: &[Table]) -> BpfProgram {
 }
 
 fn section(answers: &BTreeMap<u32, Answer>) -> Vec<sock_filter> {
-    let mut code = vec![load(NUMBER)];
-    for (number, answer) in answers {
-        if let Answer::AllowedIf(argument, what) = answer {
-            let check = check(*argument, what);
-            code.push(jump(BPF_JEQ, *number, 0, length(&check)));
-            code.extend(check);
-        }
-    }
-    for (first, last, answer) in ranges(answers) {
-        code.extend([jump(BPF_JGT, last, 3, 0), jump(BPF_JGE, first, 0, 1), answer, refuse(libc::EPERM)]);
-    }
-    code.push(refuse(libc::EPERM));
-    code
+    let mut code = Backwards::default();
+    // Its first comparison is written last.
+    code.search(&rows(answers));
+    code.0.push(load(NUMBER));
+    code.0.reverse();
+    code.0
 }
 
-/// The calls whose answer does not depend on arguments: the first and the last of each row of them.
-fn ranges(answers: &BTreeMap<u32, Answer>) -> Vec<(u32, u32, sock_filter)> {
-    let mut ranges: Vec<(u32, u32, sock_filter)> = Vec::new();
+/// Calls that follow each other and have the same answer, by the first of them. Without one they are not permitted.
+type Row<'a> = (u32, Option<&'a Answer>);
+
+/// The rows of all numbers that there are.
+fn rows(answers: &BTreeMap<u32, Answer>) -> Vec<Row<'_>> {
+    let mut rows: Vec<Row<'_>> = vec![(0, None)];
     for (number, answer) in answers {
-        let answer = match answer {
-            Answer::Allowed => allow(),
-            Answer::Missing => refuse(libc::ENOSYS),
-            Answer::AllowedIf(..) => continue,
+        rows.pop_if(|(first, _)| first == number);
+        if rows.last().is_none_or(|(_, same)| *same != Some(answer)) {
+            rows.push((*number, Some(answer)));
+        }
+        rows.extend(number.checked_add(1).map(|next| (next, None)));
+    }
+    rows
+}
+
+/// Code that is written from its end, since jumps only go forward. Places in it are counted from there.
+#[derive(Default)]
+struct Backwards(Vec<sock_filter>);
+
+impl Backwards {
+    /// A binary search among the rows; answers with where it begins.
+    fn search(&mut self, rows: &[Row<'_>]) -> usize {
+        if let [(_, answer)] = rows {
+            return self.answer(*answer);
+        }
+        let (low, high) = rows.split_at(rows.len() / 2);
+        let places = [self.search(high), self.search(low)].map(|place| self.within_reach(place));
+        let [if_high, if_low] = places.map(|place| length(&self.0[place + 1..]));
+        self.put([jump(BPF_JGE, high[0].0, if_high, if_low)])
+    }
+
+    /// Where a call gets its answer. One that does not look at arguments stands once.
+    fn answer(&mut self, answer: Option<&Answer>) -> usize {
+        let said = match answer {
+            Some(Answer::AllowedIf(argument, what)) => return self.put(check(*argument, what)),
+            Some(Answer::Allowed) => allow(),
+            Some(Answer::Missing) => refuse(libc::ENOSYS),
+            None => refuse(libc::EPERM),
         };
-        match ranges.last_mut() {
-            Some((_, last, same)) if *last + 1 == *number && *same == answer => *last = *number,
-            _ => ranges.push((*number, *number, answer)),
+        self.0.iter().rposition(|there| *there == said).unwrap_or_else(|| self.put([said]))
+    }
+
+    /// A place that leads to this one, and that a comparison can jump to: also over one more of the kind.
+    fn within_reach(&mut self, place: usize) -> usize {
+        match self.0.len() - place - 1 {
+            near if near < usize::from(u8::MAX) => place,
+            far => self.put([statement(BPF_JMP | BPF_JA, u32::try_from(far).unwrap_or(u32::MAX))]),
         }
     }
-    ranges
+
+    /// Puts code in front of what is there; answers with where it begins.
+    fn put(&mut self, code: impl IntoIterator<Item = sock_filter, IntoIter: DoubleEndedIterator>) -> usize {
+        self.0.extend(code.into_iter().rev());
+        self.0.len() - 1
+    }
 }
 
 fn check(argument: u32, what: &Argument) -> Vec<sock_filter> {
@@ -107,7 +141,7 @@ fn check(argument: u32, what: &Argument) -> Vec<sock_filter> {
 }
 
 fn length(code: &[sock_filter]) -> u8 {
-    u8::try_from(code.len()).expect("a check of one argument is short")
+    u8::try_from(code.len()).expect("it is within the reach of a jump")
 }
 
 fn statement(code: u32, k: u32) -> sock_filter {
@@ -155,11 +189,54 @@ pub(super) fn run(program: &BpfProgram, architecture: u32, number: u32, argument
                 continue;
             }
             _ if code == BPF_JMP | BPF_JEQ | BPF_K => held == k,
-            _ if code == BPF_JMP | BPF_JGT | BPF_K => held > k,
             _ if code == BPF_JMP | BPF_JGE | BPF_K => held >= k,
             _ if code == BPF_JMP | BPF_JSET | BPF_K => held & k != 0,
             _ => panic!("no such instruction: {code:#x}"),
         };
         at += usize::from(if is_true { jt } else { jf });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ARCH: u32 = 7;
+
+    /// The answer to each call below 3,000 is drawn; `stays` in a hundred have that of the one before.
+    fn drawn(seed: u64, stays: u64) -> BTreeMap<u32, Answer> {
+        let checked = Answer::AllowedIf(1, Argument::OneOf(&[5]));
+        let kinds = [None, Some(Answer::Allowed), Some(Answer::Missing), Some(checked)];
+        let (mut state, mut kind) = (seed, 0);
+        let mut draw = |below: u64| {
+            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            (state >> 33) % below
+        };
+        let answer = |number| {
+            if draw(100) >= stays {
+                kind = usize::try_from(draw(4)).unwrap();
+            }
+            Some((number, kinds[kind].clone()?))
+        };
+        (0..3000).chain([u32::MAX]).filter_map(answer).collect()
+    }
+
+    #[test]
+    fn each_call_gets_the_answer_of_the_table_however_far_the_jumps_are() {
+        for (seed, stays) in [(1, 0), (2, 50), (3, 80), (4, 90), (5, 99), (6, 100)] {
+            let answers = drawn(seed, stays);
+            let program = program(&[Table { architecture: ARCH, answers: answers.clone() }]);
+            for number in (0..3010).chain([1 << 30, u32::MAX - 1, u32::MAX]) {
+                let wanted = match answers.get(&number) {
+                    Some(Answer::Allowed) => [allow(), allow()],
+                    Some(Answer::Missing) => [refuse(libc::ENOSYS), refuse(libc::ENOSYS)],
+                    Some(Answer::AllowedIf(..)) => [allow(), refuse(libc::EPERM)],
+                    None => [refuse(libc::EPERM), refuse(libc::EPERM)],
+                };
+                let found = [5, 6].map(|argument| run(&program, ARCH, number, [0, argument]));
+                assert_eq!(found, wanted.map(|answer| answer.k), "call {number} of seed {seed}");
+            }
+            assert_eq!(run(&program, ARCH + 1, 0, [0, 0]), libc::SECCOMP_RET_KILL_PROCESS);
+        }
     }
 }
