@@ -25,6 +25,11 @@ const REMEMBERED: usize = 4096;
 const LONGEST_NAME: usize = 253;
 /// A count that goes on is written this often.
 const COUNT_EVERY: Duration = Duration::from_secs(1);
+/// How long events that only say that all goes well wait for others. A pod starts sooner when nothing is written of its
+/// steps between them. No longer: who has waited for a pod, and then asks for its events, is to find them.
+const GATHER: Duration = Duration::from_millis(10);
+/// So many do not wait for more.
+const GATHERED: usize = 64;
 /// Events of one object, type and reason that are told each by itself; upstream tells 10.
 const ALIKE: u32 = 100;
 /// Those within this time are alike; upstream says the same.
@@ -42,7 +47,7 @@ struct Entry {
     at: Timestamp,
 }
 
-/// Writes events in the background, in order. Cheap to clone.
+/// Writes events in the background, in order: a warning at once, others within [`GATHER`]. Cheap to clone.
 #[derive(Clone)]
 pub struct Recorder {
     queue: mpsc::Sender<Entry>,
@@ -129,7 +134,11 @@ impl Writer {
                 biased;
                 () = pause => self.tell_late().await,
                 entry = entries.recv() => match entry {
-                    Some(entry) => self.tell(entry).await,
+                    Some(first) => {
+                        for entry in gather(first, &mut entries).await {
+                            self.tell(entry).await;
+                        }
+                    }
                     None => break,
                 },
             }
@@ -233,6 +242,23 @@ impl Writer {
         self.last = at.max(self.last + 1);
         self.last
     }
+}
+
+/// An event and those that follow it, until there is a warning among them or it has waited long enough.
+async fn gather(first: Entry, entries: &mut mpsc::Receiver<Entry>) -> Vec<Entry> {
+    let is_warning = |entry: &Entry| entry.event_type == EventType::Warning;
+    let mut gathered = vec![first];
+    let more = async {
+        while !gathered.iter().any(is_warning) && gathered.len() < GATHERED {
+            let room = GATHERED - gathered.len();
+            if entries.recv_many(&mut gathered, room).await == 0 {
+                break;
+            }
+        }
+    };
+    // Those that have come are written either way.
+    let _ = tokio::time::timeout(GATHER, more).await;
+    gathered
 }
 
 fn tell_loss(entry: &Entry, error: &kube::Error) {

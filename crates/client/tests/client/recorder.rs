@@ -117,3 +117,24 @@ async fn an_object_with_the_longest_of_names_has_events_too() {
     assert!(name.len() <= 253 && name.starts_with('b'), "{name}");
     assert_eq!(asked.body["involvedObject"]["name"], longest);
 }
+
+#[tokio::test(start_paused = true)]
+async fn what_goes_well_is_told_a_moment_later_and_a_warning_at_once_after_all_before_it() {
+    let mut api = Fake::new(accept);
+    let recorder = Recorder::new(api.client.clone(), "kubelet", "here", clock());
+    let start = tokio::time::Instant::now();
+    recorder.record(&about("db-0"), EventType::Normal, "Pulled", "");
+    assert_eq!(api.next().await.body["reason"], "Pulled");
+    assert_eq!(start.elapsed().as_millis(), 10);
+
+    recorder.record(&about("db-0"), EventType::Normal, "Created", "");
+    recorder.record(&about("db-0"), EventType::Warning, "Failed", "");
+    assert_eq!(api.next().await.body["reason"], "Created");
+    assert_eq!(api.next().await.body["reason"], "Failed");
+    assert_eq!(start.elapsed().as_millis(), 10);
+
+    recorder.record(&about("db-0"), EventType::Normal, "Killing", "");
+    drop(recorder);
+    assert_eq!(api.next().await.body["reason"], "Killing");
+    assert_eq!(start.elapsed().as_millis(), 10, "the last ones wait for nobody");
+}
