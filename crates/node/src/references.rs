@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{Container, Pod, Volume};
-use planner::{ObjectRef, World, claimed_volumes};
+use planner::{ObjectRef, World, claim_phase, claimed_volumes};
 
 use crate::pull_secrets;
 
@@ -23,7 +23,7 @@ pub(crate) fn unsure(world: &World, pod: &Pod, all: bool) -> Vec<ObjectRef> {
     let files = files.map(|(kind, name)| object(kind, namespace, name));
     let claims = claimed_volumes(pod).filter(|(_, claim)| {
         let known = world.claims.get(namespace, claim);
-        known.is_none_or(|known| known.status.as_ref().and_then(|s| s.phase.as_deref()) != Some("Bound"))
+        known.is_none_or(|known| claim_phase(known) != Some("Bound"))
     });
     let claims = claims.map(|(_, claim)| object("PersistentVolumeClaim", namespace, &claim));
     let class = pod.spec.as_ref().and_then(|spec| spec.runtime_class_name.as_deref());

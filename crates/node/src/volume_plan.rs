@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{
     PersistentVolumeClaim, Pod, SecretVolumeSource, ServiceAccountTokenProjection, Volume, VolumeProjection,
 };
 use planner::volume_binder::provisioner::is_ours;
-use planner::{World, ephemeral_volume};
+use planner::{World, claim_phase, ephemeral_volume};
 use volumes::ProjectedFile;
 
 use crate::downward;
@@ -160,7 +160,7 @@ fn claimed(world: &World, pod: &Pod, name: &str, read_only: bool, in_use: bool) 
     if claim.metadata.deletion_timestamp.is_some() && !in_use {
         return Err(format!("persistentvolumeclaim \"{name}\" is being deleted"));
     }
-    let phase = claim.status.as_ref().and_then(|s| s.phase.as_deref()).unwrap_or("Pending");
+    let phase = claim_phase(claim).unwrap_or("Pending");
     let volume = claim.spec.as_ref().and_then(|s| s.volume_name.as_deref()).unwrap_or_default();
     if phase != "Bound" || volume.is_empty() {
         return Err(format!("persistentvolumeclaim \"{name}\" is {phase}, not Bound"));

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::phases::{claim_phase, volume_phase};
 use crate::pods::phase;
 use crate::world::World;
 
@@ -12,8 +13,8 @@ pub fn pods_by_phase(world: &World) -> BTreeMap<String, usize> {
 
 /// How many claims and volumes there are, by kind and phase.
 pub fn volumes_by_phase(world: &World) -> BTreeMap<(&'static str, String), usize> {
-    let claims = world.claims.iter().map(|claim| claim.status.as_ref().and_then(|s| s.phase.as_deref()));
-    let volumes = world.volumes.iter().map(|volume| volume.status.as_ref().and_then(|s| s.phase.as_deref()));
+    let claims = world.claims.iter().map(|claim| claim_phase(claim));
+    let volumes = world.volumes.iter().map(|volume| volume_phase(volume));
     let claims = counted(claims.map(Option::unwrap_or_default));
     let volumes = counted(volumes.map(Option::unwrap_or_default));
     let named = |kind| move |(phase, count)| ((kind, phase), count);

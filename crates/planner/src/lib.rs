@@ -54,6 +54,7 @@ pub mod node_pressure;
 pub mod nodes;
 mod numbers;
 mod objects;
+mod phases;
 pub mod plan;
 pub mod pod_actions;
 pub mod pod_gc;
@@ -79,6 +80,7 @@ pub mod world;
 use jiff::Timestamp;
 
 pub use actors::is_acted_on;
+pub use phases::claim_phase;
 pub use plan::{Action, EventType, ObjectRef, Plan, Refusal, Waiting};
 pub use pods::{claimed_volumes, container_of, field_path};
 pub use world::{Change, Key, KindName, Object, World};

@@ -7,6 +7,7 @@ use super::{Cause, Walk, create, flag, held_by_others};
 use crate::Planner;
 use crate::ephemeral_volume;
 use crate::objects::{annotation, controller_of, has_finalizer, is_terminating, name, namespace};
+use crate::phases::claim_phase;
 use crate::plan::Waiting;
 use crate::pods::{claim_names, claimed_volumes};
 use crate::scheduler::SELECTED_NODE;
@@ -114,7 +115,7 @@ impl Walk<'_> {
 
     /// What those have said of a claim who can see its volume and class.
     fn claim_by_its_events(&self, claim: &PersistentVolumeClaim, ns: &str, claim_name: &str) -> Cause {
-        let phase = claim.status.as_ref().and_then(|status| status.phase.as_deref());
+        let phase = claim_phase(claim);
         if phase == Some("Bound") {
             let volume = volume_name(claim).unwrap_or_default();
             return Cause::well(format!("pvc/{claim_name} is bound to volume {volume}"));

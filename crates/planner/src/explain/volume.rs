@@ -4,6 +4,7 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 
 use super::{Cause, Walk};
 use crate::objects::{is_terminating, name};
+use crate::phases::volume_phase;
 use crate::volume_binder::matching::{Mismatch, capacity, claimant, class_name, mismatch, requested};
 
 /// At most so many volumes are told of; the others are counted.
@@ -48,7 +49,7 @@ impl Walk<'_> {
 /// Why the claim cannot have the volume.
 fn misfit(volume: &PersistentVolume, claim: &PersistentVolumeClaim, node: Option<&Node>) -> Option<Cause> {
     let volume_name = name(&volume.metadata);
-    let phase = volume.status.as_ref().and_then(|status| status.phase.as_deref());
+    let phase = volume_phase(volume);
     if is_terminating(&volume.metadata) {
         return Some(Cause::new(format!("volume {volume_name} is being deleted")));
     }

@@ -16,6 +16,7 @@ use crate::numbers::time;
 use crate::objects::{guarded_patch, name, namespace, status_patch};
 use crate::plan::{Action, EventType, ObjectRef, Plan};
 use crate::pods::{UNSCHEDULABLE_PATIENCE, condition};
+use crate::volume_binder::matching::volume_name;
 use crate::world::{World, object_ref};
 
 /// Finds a node for the pod, makes room for it on one, or says why there is none.
@@ -99,10 +100,11 @@ fn place(pod: &Pod, node: &Node, claims: &PodClaims<'_>, plan: &mut Plan) {
         plan.actions.push(guarded_patch(claim, patch));
     }
     if let Some(claim) = claims.awaited() {
-        let message = format!(
-            "PVC {} gets its volume on node {node_name} before the pod goes there",
-            name(&claim.metadata)
-        );
+        let claim_name = name(&claim.metadata);
+        let message = match volume_name(claim) {
+            Some(volume) => format!("PVC {claim_name} has volume {volume}, and is not said to be Bound yet"),
+            None => format!("PVC {claim_name} gets its volume on node {node_name} before the pod goes there"),
+        };
         plan.wait(pod, claim, reasons::VOLUME_BINDING, message);
         return;
     }

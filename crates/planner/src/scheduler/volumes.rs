@@ -10,6 +10,7 @@ use super::affinity::selects;
 use super::refusals::Refusal;
 use crate::ephemeral_volume::{self, is_left_over, is_made_for};
 use crate::objects::{annotation, guarded_patch, is_terminating, name, namespace, uid};
+use crate::phases::claim_phase;
 use crate::plan::Plan;
 use crate::pods::{claim_names, claimed_volumes, is_terminal, node_name};
 use crate::volume_binder::matching::{best_volume, class_name, is_bound, volume_name, volume_of};
@@ -37,9 +38,7 @@ impl PodClaims<'_> {
     /// A claim that the pod has to wait for once its node is chosen: one that gets its volume there, or has it and does
     /// not say so yet. A node mounts none that is Pending, and would warn of it.
     pub(super) fn awaited(&self) -> Option<&PersistentVolumeClaim> {
-        let is_pending = |claim: &&&PersistentVolumeClaim| {
-            claim.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Pending")
-        };
+        let is_pending = |claim: &&&PersistentVolumeClaim| claim_phase(claim) == Some("Pending");
         self.delayed.first().or_else(|| self.bound.iter().find(is_pending)).copied()
     }
 

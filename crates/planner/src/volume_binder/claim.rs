@@ -9,6 +9,7 @@ use super::matching::{best_volume, class_name, is_reserved_for, reserved_volume,
 use super::source::{self, Lack};
 use super::{BIND_COMPLETED, BOUND_BY_CONTROLLER, parameters, provisioner, reasons};
 use crate::objects::{annotation, guarded_patch, is_terminating, name, namespace, status_patch};
+use crate::phases::{claim_phase, volume_phase};
 use crate::plan::{EventType, Plan};
 use crate::scheduler::{SELECTED_NODE, waits_for_consumer};
 use crate::world::{World, object_ref};
@@ -183,7 +184,7 @@ fn bind(volume: &PersistentVolume, claim: &PersistentVolumeClaim, plan: &mut Pla
         }
         plan.actions.push(guarded_patch(volume, patch));
     }
-    if volume.status.as_ref().and_then(|status| status.phase.as_deref()) != Some("Bound") {
+    if volume_phase(volume) != Some("Bound") {
         plan.actions.push(status_patch(volume, &json!({"phase": "Bound"})));
     }
     let wanted = name(&volume.metadata);
@@ -240,7 +241,7 @@ fn do_plan_bound(world: &World, claim: &PersistentVolumeClaim, plan: &mut Plan) 
 
 fn lose(claim: &PersistentVolumeClaim, event: &str, message: &str, plan: &mut Plan) {
     plan.wait(claim, claim, reasons::CLAIM_LOST, message.to_owned());
-    if claim.status.as_ref().and_then(|status| status.phase.as_deref()) != Some("Lost") {
+    if claim_phase(claim) != Some("Lost") {
         plan.actions.push(status_patch(claim, &json!({"phase": "Lost"})));
         plan.record(&object_ref(claim), EventType::Warning, event, message.to_owned());
     }

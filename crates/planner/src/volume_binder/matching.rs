@@ -5,6 +5,7 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 
 use super::{BIND_COMPLETED, source};
 use crate::objects::{annotation, is_terminating, name, namespace, selector};
+use crate::phases::volume_phase;
 use crate::scheduler::selects;
 use crate::world::World;
 
@@ -80,7 +81,7 @@ pub(crate) fn reserved_volume<'w>(
 }
 
 fn is_free(volume: &PersistentVolume) -> bool {
-    let phase = volume.status.as_ref().and_then(|status| status.phase.as_deref());
+    let phase = volume_phase(volume);
     let taken = volume.spec.as_ref().is_some_and(|spec| spec.claim_ref.is_some());
     !taken && phase == Some("Available") && !is_terminating(&volume.metadata)
 }

@@ -20,6 +20,7 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 
 use crate::Planner;
 use crate::objects::{is_terminating, name, namespace};
+use crate::phases::volume_phase;
 use crate::plan::Plan;
 use crate::world::{Key, KindName, Object, World};
 use matching::{claimant, is_bound, volume_name};
@@ -112,7 +113,7 @@ impl Planner for VolumeBinder {
 
     fn standing(&self, _world: &World, object: &Object, _now: Timestamp) -> Option<String> {
         let Object::PersistentVolume(volume) = object else { return None };
-        let phase = volume.status.as_ref()?.phase.as_deref()?;
+        let phase = volume_phase(volume)?;
         Some(match (phase, claimant(volume)) {
             ("Bound", Some(claim)) => format!("is bound to {claim}"),
             ("Released", Some(claim)) => {

@@ -6,6 +6,7 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use super::matching::volume_name;
 use super::reasons;
 use crate::objects::{has_finalizer, is_terminating, name, namespace, remove_finalizer};
+use crate::phases::volume_phase;
 use crate::plan::Plan;
 use crate::pods::{claim_names, is_terminal, node_name};
 use crate::world::World;
@@ -65,7 +66,7 @@ pub(super) fn do_plan_volume(world: &World, volume: &PersistentVolume, plan: &mu
     let reference = volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref());
     let claim = reference.and_then(|r| world.claims.get(r.namespace.as_deref()?, r.name.as_deref()?));
     let bound = claim.filter(|claim| volume_name(claim) == volume.metadata.name.as_deref());
-    let phase = volume.status.as_ref().and_then(|status| status.phase.as_deref());
+    let phase = volume_phase(volume);
     match bound {
         Some(claim) => {
             let message = format!(

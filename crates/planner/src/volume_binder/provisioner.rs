@@ -18,6 +18,7 @@ use super::matching::{best_volume, class_name, is_bound, requested, volume_name,
 use super::parameters::{Backing, Parameters, unsupported};
 use super::{protection, source};
 use crate::objects::{annotation, is_terminating, label, name, uid};
+use crate::phases::volume_phase;
 use crate::plan::ObjectRef;
 use crate::scheduler::{SELECTED_NODE, selects};
 use crate::snapshot;
@@ -289,7 +290,7 @@ fn may_be_deleted(world: &World, volume: &PersistentVolume, node: &Node) -> bool
     let in_use = successor.is_none() && protection::user(world, ns, claim_name).is_some();
     spec.persistent_volume_reclaim_policy.as_deref() == Some("Delete")
         && is_ours(volume)
-        && volume.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Released")
+        && volume_phase(volume) == Some("Released")
         && claim_gone
         && !in_use
         && is_on(volume, node)

@@ -8,6 +8,7 @@ use super::BOUND_BY_CONTROLLER;
 use super::matching::volume_name;
 use super::provisioner::PROVISIONED_BY;
 use crate::objects::{annotation, guarded_patch, name, status_patch};
+use crate::phases::volume_phase;
 use crate::plan::{Action, ObjectRef, Plan};
 use crate::world::World;
 
@@ -22,7 +23,7 @@ pub(super) fn do_plan_volume(world: &World, volume: &PersistentVolume, plan: &mu
     };
     match claim_of(world, reference, uid) {
         None => {
-            if phase(volume) != "Released" {
+            if volume_phase(volume) != Some("Released") {
                 plan.actions.push(Action::ExpectGone(claim_reference(reference, uid)));
                 set_phase(volume, "Released", plan);
             }
@@ -69,12 +70,8 @@ fn do_plan_misbound(volume: &PersistentVolume, plan: &mut Plan) {
     }
 }
 
-fn phase(volume: &PersistentVolume) -> &str {
-    volume.status.as_ref().and_then(|status| status.phase.as_deref()).unwrap_or_default()
-}
-
 fn set_phase(volume: &PersistentVolume, wanted: &str, plan: &mut Plan) {
-    if phase(volume) != wanted {
+    if volume_phase(volume) != Some(wanted) {
         plan.actions.push(status_patch(volume, &json!({"phase": wanted})));
     }
 }

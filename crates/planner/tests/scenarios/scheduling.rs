@@ -324,6 +324,7 @@ fn a_pod_goes_to_its_node_once_its_claim_says_that_it_is_bound_and_without_a_war
     let early = plan("Pending");
     assert_eq!(early.actions, []);
     assert_eq!((early.waiting_on[0].reason, &*early.waiting_on[0].on.name), ("VolumeBinding", "data"));
+    assert_eq!(early.waiting_on[0].message, "PVC data has volume pv-1, and is not said to be Bound yet");
     assert_eq!(reserved(&mut with("Pending"), &newcomer(mounting.clone())), None);
     assert!(matches!(plan("Bound").actions[..], [Action::Bind { .. }, Action::Record { .. }]));
 }
