@@ -16,7 +16,7 @@ use crate::shipped::Compiler;
 use crate::{bench, images, root};
 
 /// What the bench does: the control plane, one request after the other, and real containers.
-const PARTS: &str = "api,scale,start,sets";
+const PARTS: &str = "api,scale,start,sets,jobs";
 
 /// Makes the profile for the Rust that is installed; those for others go.
 pub(crate) fn run() -> Result<()> {
@@ -32,7 +32,9 @@ pub(crate) fn run() -> Result<()> {
         fs::remove_dir_all(&counts).with_context(|| format!("cannot clear {}", counts.display()))?;
     }
     let flags = [format!("-Cprofile-generate={}", counts.display())];
-    runner.run(compiler.build(&flags).arg("--target-dir").arg(&dir))?;
+    // Functions are counted before they are optimised together, so the time for that is saved.
+    let mut build = compiler.build(&flags);
+    runner.run(build.args(["--config", "profile.shipped.lto=false", "--target-dir"]).arg(&dir))?;
     let stead = dir.join(&compiler.host).join("shipped/stead");
     let mut bench = bench::program(&runner)?;
     bench.args(["--only", PARTS, "--runs", "2", "--stead"]).arg(stead);

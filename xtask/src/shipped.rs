@@ -5,6 +5,8 @@
 //! release's. With another one, stead is built without: the same program, but slower, and larger in memory. What has
 //! been written since the profile was made is compiled as ever. `cargo xtask profile` makes it anew.
 
+mod fit;
+
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -23,6 +25,11 @@ const ALONE: [&str; 2] = ["-Ctarget-feature=+crt-static", "-Crelocation-model=st
 /// Where stead lies when it has been built.
 pub(crate) fn program() -> PathBuf {
     root().join("target/stead")
+}
+
+/// What runs the compiler so that functions keep their names when dependencies change.
+fn lasting_names() -> PathBuf {
+    root().join("xtask/lasting-names.sh")
 }
 
 /// The Rust that builds.
@@ -62,6 +69,7 @@ impl Compiler {
             "--target",
             &self.host,
         ]);
+        command.env("RUSTC_WRAPPER", lasting_names());
         // A name in the profile does not depend on them.
         command.arg("--config").arg(format!("target.{}.rustflags={flags:?}", self.host));
         command
@@ -72,9 +80,10 @@ impl Compiler {
 pub(crate) fn build(run: impl FnOnce(&mut Command) -> Result<()>) -> Result<()> {
     let compiler = Compiler::installed()?;
     let profile = compiler.profile();
-    let mut flags = if profile.is_file() {
+    let unpacked = profile.is_file().then(|| unpack(&profile)).transpose();
+    let unpacked = unpacked.with_context(|| format!("cannot unpack {}", profile.display()))?;
+    let mut flags = if let Some(profile) = &unpacked {
         // What has changed since is no cause for alarm.
-        let profile = unpack(&profile).with_context(|| format!("cannot unpack {}", profile.display()))?;
         vec![format!("-Cprofile-use={}", profile.display()), "-Cllvm-args=-no-pgo-warn-mismatch".to_owned()]
     } else {
         println!(
@@ -87,6 +96,9 @@ pub(crate) fn build(run: impl FnOnce(&mut Command) -> Result<()>) -> Result<()> 
     // `stead version` says so.
     run(compiler.build(&flags).env("STEAD_BUILD", "shipped"))?;
     let built = root().join("target").join(&compiler.host).join("shipped/stead");
+    if let Some(profile) = &unpacked {
+        println!("{}", fit::told(&fs::read(profile)?, &fs::read(&built)?));
+    }
     // It may run: it is replaced, not written to.
     let new = program().with_extension("new");
     fs::copy(&built, &new).with_context(|| format!("cannot copy {}", built.display()))?;
@@ -105,4 +117,31 @@ fn unpack(packed: &Path) -> io::Result<PathBuf> {
         fs::rename(new, &unpacked)?;
     }
     Ok(unpacked)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The symbols of a crate of one function, which cargo gives this `metadata`.
+    fn symbols(version: [&str; 3], metadata: &str) -> Vec<Vec<u8>> {
+        let dir = tempfile::tempdir().unwrap();
+        let (source, object) = (dir.path().join("lib.rs"), dir.path().join("lib.o"));
+        fs::write(&source, "pub fn often() {}").unwrap();
+        let mut rustc = Command::new(lasting_names());
+        rustc.args(["rustc", "--crate-type=lib", "--emit=obj", "-C", &format!("metadata={metadata}")]);
+        rustc.args(["--target", &Compiler::installed().unwrap().host, "-o"]).args([&object, &source]);
+        rustc.env("CARGO_MANIFEST_DIR", dir.path()).env("CARGO_PKG_VERSION", version.join("."));
+        rustc.env("CARGO_PKG_VERSION_MAJOR", version[0]).env("CARGO_PKG_VERSION_MINOR", version[1]);
+        shell::run(&mut rustc).unwrap();
+        fit::symbols(&fs::read(object).unwrap()).map(<[u8]>::to_vec).collect()
+    }
+
+    #[test]
+    fn functions_keep_their_names_unless_the_crate_may_be_there_twice() {
+        let first = symbols(["0", "3", "1"], "with these dependencies");
+        assert!(!first.is_empty());
+        assert_eq!(symbols(["0", "3", "2"], "with others"), first);
+        assert_ne!(symbols(["0", "4", "0"], "with these dependencies"), first);
+    }
 }
