@@ -8,8 +8,16 @@ use std::time::{Duration, Instant};
 const BETWEEN_LINES: Duration = Duration::from_secs(15);
 /// How much of the time has gone when that much of the crates is done, in percent: the large ones come last.
 /// (By the times at which `cargo xtask demo` says its lines, on two processors.)
-const COURSE: [(f64, f64); 7] =
-    [(0.0, 0.0), (20.0, 10.0), (40.0, 25.0), (60.0, 37.0), (80.0, 54.0), (98.0, 76.0), (100.0, 100.0)];
+const COURSE: [(f64, f64); 8] = [
+    (0.0, 0.0),
+    (20.0, 10.0),
+    (40.0, 25.0),
+    (60.0, 37.0),
+    (80.0, 54.0),
+    (98.0, 76.0),
+    (99.8, 84.0),
+    (100.0, 100.0),
+];
 /// Before that, the past says little about the future, in percent of the time.
 const SOON: f64 = 4.0;
 
@@ -182,6 +190,8 @@ mod tests {
         assert_eq!(at(2, 1), "building stead: 2 of 100 parts, a few minutes on two processors");
         assert_eq!(at(80, 110), "building stead: 80 of 100 parts, about 1 min 30 s left");
         assert_eq!(at(98, 165), "building stead: 98 of 100 parts, about 52 s left");
+        let last = describe(Count { done: 348, all: 349 }, Duration::from_secs(170));
+        assert_eq!(last, "building stead: 348 of 349 parts, about 33 s left");
         assert_eq!(at(100, 200), "building stead: 100 of 100 parts, about 1 s left");
     }
 }
