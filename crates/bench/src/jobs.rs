@@ -29,7 +29,7 @@ pub(crate) async fn measure(place: &Place, count: usize, runs: u32, report: &mut
     let what = format!("{count} Jobs of one real pod each");
     let rows = [
         report.row(format!("{what}: created → all complete"), Unit::Seconds, Goal::NONE),
-        report.row("  complete a second", Unit::PerSecond, Goal { kubernetes: None, goal: Some(100.0) }),
+        report.row("  complete a second", Unit::PerSecond, Goal::own(100.0)),
         report.row("  stead's CPU for each", Unit::Milliseconds, Goal::NONE),
         report.row(
             "  the machine's CPU for each, with all that runs in pods",

@@ -134,7 +134,7 @@ async fn lost_leader(place: &Place, report: &mut Report) -> Result<()> {
     while second.ask(&["create", "configmap", "written"]).is_err() {
         ensure!(start.elapsed() < PATIENCE, "no other server leads");
     }
-    let goal = Goal { kubernetes: None, goal: Some(3.0) };
+    let goal = Goal::own(3.0);
     let row =
         report.row("three servers, the leader is killed → a write through another one", Unit::Seconds, goal);
     report.add(row, start.elapsed().as_secs_f64());

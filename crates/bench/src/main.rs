@@ -244,7 +244,7 @@ async fn sets_of_three(daemon: &Daemon, runs: u32, report: &mut Report) -> Resul
 
 /// examples/web/web.yaml: volumes, a readiness probe, and 5 s of grace that its server lets pass.
 async fn the_manifest_as_it_stands(daemon: &Daemon, runs: u32, report: &mut Report) -> Result<()> {
-    let goal = Goal { kubernetes: None, goal: Some(0.3) };
+    let goal = Goal::own(0.3);
     let rows = [
         report.row("web.yaml, 3 replicas: created → all Ready", Unit::Seconds, goal),
         report.row("web.yaml: rolling update (3 × 5 s are grace)", Unit::Seconds, Goal::NONE),

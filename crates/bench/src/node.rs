@@ -37,7 +37,8 @@ pub(crate) async fn measure(place: &Place, runs: u32, report: &mut Report) -> Re
             let client = daemon.client().await?;
             let set =
                 SetRun::create(&client, &format!("many-{size}-{run}"), &Shape::bare(size, true)).await?;
-            let row = report.row(format!("pods Ready a second, {size} at once"), Unit::PerSecond, Goal::NONE);
+            let goal = if size == 1 { Goal::NONE } else { Goal::own(100.0) };
+            let row = report.row(format!("pods Ready a second, {size} at once"), Unit::PerSecond, goal);
             report.add(row, f64::from(size) / set.ready_after.as_secs_f64());
             set.remove().await?;
         }
@@ -53,7 +54,7 @@ async fn steps(daemon: &Daemon, run: u32, report: &mut Report) -> Result<()> {
     let before = Operations::read(&client).await?;
     let steps = Steps::watch(&client, shape.replicas()).await?;
     let set = SetRun::create(&client, &format!("steps-{run}"), &shape).await?;
-    steps.finish(WHOSE, report).await?;
+    steps.finish(WHOSE, Goal::own(15.0), report).await?;
     Operations::read(&client).await?.tell_since(&before, WHOSE, report);
     set.remove().await
 }

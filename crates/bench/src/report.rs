@@ -41,6 +41,11 @@ pub(crate) struct Goal {
 impl Goal {
     /// Nothing to compare with.
     pub(crate) const NONE: Self = Self { kubernetes: None, goal: None };
+
+    /// A goal, without a figure of Kubernetes.
+    pub(crate) const fn own(goal: f64) -> Self {
+        Self { kubernetes: None, goal: Some(goal) }
+    }
 }
 
 /// A row of a report.

@@ -67,7 +67,7 @@ async fn in_order(daemon: &Daemon, run: u32, report: &mut Report) -> Result<()> 
     let shape = Shape::bare(ORDERED, false).on_nodes(fake_nodes::LABEL);
     let set = SetRun::create(&client, &format!("ordered-{run}"), &shape).await?;
     report.add(row, set.ready_after.as_secs_f64());
-    steps.finish("one of these 200", report).await?;
+    steps.finish("one of these 200", Goal::NONE, report).await?;
     set.remove().await
 }
 

@@ -19,7 +19,7 @@ const SERVICES: usize = 1000;
 
 /// Makes a thousand Services in front of one pod, and a thousand more, one request after the other.
 pub(crate) async fn measure(daemon: &Daemon, runs: u32, report: &mut Report) -> Result<()> {
-    let first = Goal { kubernetes: None, goal: Some(0.5) };
+    let first = Goal::own(0.5);
     let rows = [
         report.row(format!("{SERVICES} Services in front of a pod: stead's CPU"), Unit::Seconds, first),
         report.row(format!("  {SERVICES} more of them"), Unit::Seconds, Goal::NONE),

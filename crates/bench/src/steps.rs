@@ -44,24 +44,31 @@ impl Steps {
         Ok(Self { watching: tokio::spawn(watching) })
     }
 
-    /// The median of each step, once all pods have taken all of them. `whose` names them.
-    pub(crate) async fn finish(self, whose: &str, report: &mut Report) -> Result<()> {
+    /// The median of each step, once all pods have taken all of them. `whose` names them; `start` is the goal
+    /// from bound to Ready.
+    pub(crate) async fn finish(self, whose: &str, start: Goal, report: &mut Report) -> Result<()> {
         let pods = self.watching.await??;
-        let steps: [(&str, Vec<f64>); 3] = [
+        let steps: [(&str, Goal, Vec<f64>); 3] = [
             (
                 "it is made → it is bound to a node",
+                Goal::NONE,
                 pods.iter().filter_map(|at| between(at[0], at[1])).collect(),
             ),
-            ("it is bound → it is Ready", pods.iter().filter_map(|at| between(at[1], at[2])).collect()),
+            (
+                "it is bound → it is Ready",
+                start,
+                pods.iter().filter_map(|at| between(at[1], at[2])).collect(),
+            ),
             (
                 "it is Ready → the next one is made",
+                Goal::NONE,
                 pods.windows(2).filter_map(|two| between(two[0][2], two[1][0])).collect(),
             ),
         ];
-        for (step, mut times) in steps {
+        for (step, goal, mut times) in steps {
             times.sort_by(f64::total_cmp);
             let median = times.get(times.len() / 2).context("no pod was seen")?;
-            let row = report.row(format!("  {whose}: {step}"), Unit::Milliseconds, Goal::NONE);
+            let row = report.row(format!("  {whose}: {step}"), Unit::Milliseconds, goal);
             report.add(row, median * 1e3);
         }
         Ok(())
