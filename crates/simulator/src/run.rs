@@ -149,8 +149,12 @@ async fn controllers(sim: Arc<Sim>) {
                 Ok((id, ())) if id != newest => continue,
                 Ok(_) => {}
             }
-            sleep(sim.dice.millis(10, 10_000)).await;
-            break;
+            // A server that takes over meanwhile has the next ones: there are never two for one leader.
+            tokio::select! {
+                biased;
+                () = sim.taken_over.notified() => break,
+                () = sleep(sim.dice.millis(10, 10_000)) => break,
+            }
         }
     }
 }
