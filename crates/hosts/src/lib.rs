@@ -28,6 +28,13 @@ const TAP: &str = r#"ip tuntap add dev "$1" mode tap && ip link set dev "$1" mas
 /// The host's end of that.
 const PLUGGED: &str = r#"ip link set lo up && ip addr add "$1/24" dev eth0 && ip link set eth0 up &&
     ip route add default via 10.0.0.254"#;
+/// Waits until the bridge forwards what comes from a host (name). The kernel notices a cable a moment after it is in,
+/// and what is sent before that is lost (net/core/link_watch.c).
+const FORWARDS: &str = r#"for _ in $(seq 1000); do
+    case $(ip -details link show dev "$1") in *"state forwarding"*) exit ;; esac
+    sleep 0.01
+done
+echo "the bridge does not forward what comes from $1" >&2; exit 1"#;
 
 /// Namespaces, for as long as this lives. A process holds them that reads from us, and ends when we do.
 struct Namespaces {
@@ -146,7 +153,8 @@ impl Host {
     /// # Errors
     /// When the kernel refuses that.
     pub fn set_cable(&self, is_in: bool) -> io::Result<()> {
-        self.switch.run(r#"ip link set dev "$1" "$2""#, &[self.name(), if is_in { "up" } else { "down" }])
+        self.switch.run(r#"ip link set dev "$1" "$2""#, &[self.name(), if is_in { "up" } else { "down" }])?;
+        if is_in { self.switch.run(FORWARDS, &[self.name()]) } else { Ok(()) }
     }
 }
 
@@ -193,6 +201,7 @@ impl Hosts {
             let host = Host { place, namespaces, switch: Arc::clone(&switch) };
             switch.run(PLUG, &[host.name(), &host.process().to_string()])?;
             host.namespaces.run(PLUGGED, &[&host.address()])?;
+            switch.run(FORWARDS, &[host.name()])?;
             Ok(Arc::new(host))
         };
         let hosts = (1..=count).map(host).collect::<io::Result<_>>()?;
