@@ -180,7 +180,7 @@ fn understand(
             let source = target.src_path.strip_prefix(root).unwrap_or(&target.src_path).display().to_string();
             programs += 1;
             waiting.push(Program { source, folder, path });
-        } else {
+        } else if !target.src_path.starts_with(folder.join("examples")) {
             complete.insert(folder);
         }
         let is_ready =
@@ -250,6 +250,7 @@ mod tests {
             ready
         };
         assert_eq!(ready(&[&tests]), None);
+        assert_eq!(ready(&[&tests, &line("examples/pod.rs", false)]), None, "an example is not that program");
         assert_eq!(ready(&[&tests, &program]), Some(PathBuf::from("/w/tests/e2e/main.rs")));
         assert_eq!(ready(&[&program, &tests]), Some(PathBuf::from("/w/tests/e2e/main.rs")));
     }
