@@ -199,6 +199,8 @@ pub(super) fn run(program: &BpfProgram, architecture: u32, number: u32, argument
 
 #[cfg(test)]
 mod tests {
+    use apimachinery::inject::Random;
+
     use super::*;
 
     const ARCH: u32 = 7;
@@ -207,14 +209,10 @@ mod tests {
     fn drawn(seed: u64, stays: u64) -> BTreeMap<u32, Answer> {
         let checked = Answer::AllowedIf(1, Argument::OneOf(&[5]));
         let kinds = [None, Some(Answer::Allowed), Some(Answer::Missing), Some(checked)];
-        let (mut state, mut kind) = (seed, 0);
-        let mut draw = |below: u64| {
-            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-            (state >> 33) % below
-        };
+        let (random, mut kind) = (Random::seeded(seed), 0);
         let answer = |number| {
-            if draw(100) >= stays {
-                kind = usize::try_from(draw(4)).unwrap();
+            if random.below(100) >= stays {
+                kind = usize::try_from(random.below(4)).unwrap();
             }
             Some((number, kinds[kind].clone()?))
         };
