@@ -1,9 +1,11 @@
 //! `cargo xtask images`: container images from the machine's own Debian packages, for when no registry is in
 //! reach. See images/README.md.
 
+mod debian;
 mod layout;
 mod recipe;
 mod root;
+mod sources;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,9 +14,10 @@ use std::thread;
 
 use anyhow::{Context, Result, bail};
 
+use debian::Essentials;
+pub(crate) use debian::machine;
 use layout::Layout;
 use recipe::Recipe;
-pub(crate) use root::machine;
 
 /// Raised when what is built from an unchanged recipe changes.
 const BUILDER: &str = "2";
@@ -59,12 +62,13 @@ pub(crate) fn ensure(names: &[&str], out: &Path) -> Result<Vec<PathBuf>> {
     fs::create_dir_all(out).with_context(|| format!("cannot make {}", out.display()))?;
     let wanted = |recipe: &&Recipe| names.is_empty() || names.iter().any(|name| recipe.makes(name));
     let wanted: Vec<_> = recipes.iter().filter(wanted).collect();
-    ensure_roots(&wanted, &recipes, out)?;
-    wanted.into_iter().map(|recipe| build(recipe, &recipes, out)).collect()
+    let essentials = Essentials::default();
+    ensure_roots(&wanted, &recipes, &essentials, out)?;
+    wanted.into_iter().map(|recipe| build(recipe, &recipes, &essentials, out)).collect()
 }
 
 /// Makes the big layers that these recipes lack. What several share is made once.
-fn ensure_roots(wanted: &[&Recipe], all: &[Recipe], out: &Path) -> Result<()> {
+fn ensure_roots(wanted: &[&Recipe], all: &[Recipe], essentials: &Essentials, out: &Path) -> Result<()> {
     let mut bases = Vec::<&Recipe>::new();
     for recipe in wanted {
         let base = recipe.base(all)?;
@@ -72,12 +76,12 @@ fn ensure_roots(wanted: &[&Recipe], all: &[Recipe], out: &Path) -> Result<()> {
             bases.push(base);
         }
     }
-    root::prepare(&bases)?;
     let bases = Mutex::new(bases.into_iter());
     let next = || bases.lock().expect("no lane panics").next();
     let lane = || -> Result<()> {
         while let Some(base) = next() {
-            root::ensure(base, out).with_context(|| format!("cannot make the layer of {}", base.name))?;
+            root::ensure(base, essentials, out)
+                .with_context(|| format!("cannot make the layer of {}", base.name))?;
         }
         Ok(())
     };
@@ -91,13 +95,14 @@ fn ensure_roots(wanted: &[&Recipe], all: &[Recipe], out: &Path) -> Result<()> {
 pub(crate) fn layer(name: &str, out: &Path) -> Result<PathBuf> {
     let recipes = recipe::read_all(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../images"))?;
     let recipe = recipes.iter().find(|recipe| recipe.name == name);
-    root::ensure(recipe.with_context(|| format!("there is no recipe {name}"))?.base(&recipes)?, out)
+    let base = recipe.with_context(|| format!("there is no recipe {name}"))?.base(&recipes)?;
+    root::ensure(base, &Essentials::default(), out)
 }
 
 /// This machine's package sources as they would be on another release of its distribution, by file name.
 pub(crate) fn sources_of(suite: &str) -> Result<Vec<(&'static str, String)>> {
-    let own = root::suite()?;
-    let sources = root::sources(&own)?.into_iter();
+    let own = sources::suite()?;
+    let sources = sources::sources(&own)?.into_iter();
     Ok(sources.map(|(name, text)| (name, text.replace(&own, suite))).collect())
 }
 
@@ -111,7 +116,7 @@ fn key_file(recipe: &Recipe, out: &Path) -> PathBuf {
 }
 
 fn key(recipe: &Recipe, base: &Recipe) -> Result<String> {
-    Ok(format!("{BUILDER} {} {} {}", recipe.key, base.root_key(), root::suite()?))
+    Ok(format!("{BUILDER} {} {} {}", recipe.key, base.root_key(), sources::suite()?))
 }
 
 fn is_up_to_date(recipe: &Recipe, base: &Recipe, out: &Path) -> Result<bool> {
@@ -120,14 +125,15 @@ fn is_up_to_date(recipe: &Recipe, base: &Recipe, out: &Path) -> Result<bool> {
     Ok(archive(recipe, out).exists() && built.is_ok_and(|built| built == key))
 }
 
-fn build(recipe: &Recipe, all: &[Recipe], out: &Path) -> Result<PathBuf> {
+fn build(recipe: &Recipe, all: &[Recipe], essentials: &Essentials, out: &Path) -> Result<PathBuf> {
     let archive = archive(recipe, out);
     let base = recipe.base(all)?;
     if is_up_to_date(recipe, base, out)? {
         return Ok(archive);
     }
     eprintln!("building image {}", recipe.names().join(", "));
-    let root = root::ensure(base, out).with_context(|| format!("cannot build image {}", recipe.name))?;
+    let root =
+        root::ensure(base, essentials, out).with_context(|| format!("cannot build image {}", recipe.name))?;
     let write = || -> Result<()> {
         let unfinished = out.join(format!("{}.tar.new", recipe.name));
         let mut layout = Layout::create(&unfinished)?;
