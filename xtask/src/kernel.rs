@@ -2,7 +2,6 @@
 //! not this machine's, and whose plug can be pulled.
 
 use std::path::Path;
-use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
@@ -29,10 +28,10 @@ const QEMU: Need = Need {
 pub(crate) fn ensure(tools: &Path) -> Result<()> {
     // apt-cache knows what the last `apt-get update` has found.
     setup::ensure(&[])?;
-    let depends = shell::output(Command::new("apt-cache").args(["depends", "--important", PACKAGE]));
+    let depends = shell::output(setup::apt("apt-cache").args(["depends", "--important", PACKAGE]));
     let depends = depends.unwrap_or_default();
     let Some(package) = depends.lines().find_map(|line| line.trim().strip_prefix("Depends: ")) else {
-        if has_kernel(&std::fs::read_to_string("/etc/os-release").unwrap_or_default()) {
+        if emulator().is_some() {
             bail!(
                 "apt-cache does not know {PACKAGE}, which tests start machines of their own with, and Debian has it: \
                  run `apt-get update`, and look for the component main in apt's sources"
@@ -45,6 +44,11 @@ pub(crate) fn ensure(tools: &Path) -> Result<()> {
     let kernel = setup::unpack(package, "tests start it on machines of their own", tools)?;
     let kernel = kernel.canonicalize().with_context(|| format!("cannot look at {}", kernel.display()))?;
     link(&kernel, &tools.join("kernel"))
+}
+
+/// What the kernel runs in, where the distribution is known to have the kernel.
+pub(crate) fn emulator() -> Option<Need> {
+    has_kernel(&std::fs::read_to_string("/etc/os-release").unwrap_or_default()).then_some(QEMU)
 }
 
 /// Whether a distribution with this os-release(5) has the package.

@@ -48,6 +48,8 @@ enum Command {
     Upgrade(upgrade::Args),
     /// Build container images from Debian packages, for when no registry is in reach
     Images(images::Args),
+    /// Install the packages of Debian that the tests need
+    Tools,
     /// Fetch the clients of others that the tests hold stead against
     Clients,
     /// Fetch the kernel that tests start on machines of their own
@@ -79,6 +81,7 @@ fn main() -> ExitCode {
         Command::Chaos(args) => test::chaos::run(&args),
         Command::Upgrade(args) => upgrade::run(&args),
         Command::Images(args) => images::run(&args),
+        Command::Tools => test::install(),
         Command::Clients => clients::ensure(&root().join("target/tools")).map(drop),
         Command::Kernel => kernel::ensure(&root().join("target/tools")),
         Command::Package(args) => package::run(&args),

@@ -10,13 +10,11 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail};
 
-use crate::setup::{self, Need};
+use crate::setup::{self, NODE, NPM, Need};
 use crate::{root, shell};
 
-const NODE: Need = Need { program: "node", packages: &["nodejs"], why: "it builds and checks the page" };
-const NPM: Need = Need { program: "npm", packages: &["npm"], why: "it fetches what the page is built with" };
 /// The fonts are those that the page is seen with where nothing else is installed.
-const CHROMIUM: Need = Need {
+pub(crate) const CHROMIUM: Need = Need {
     program: "chromium",
     packages: &["chromium", "fonts-liberation"],
     why: "tests look at the page with a real browser",

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail};
 
-use crate::{cargo, shell};
+use crate::{cargo, root, shell};
 
 /// A program, and where it comes from.
 #[derive(Clone, Copy, Debug)]
@@ -53,6 +53,16 @@ pub(crate) const MKFS_EXT4: Need =
 pub(crate) const MKFS_XFS: Need =
     Need { program: "mkfs.xfs", packages: &["xfsprogs"], why: "tests make volumes with XFS" };
 
+/// For the page, and the JavaScript client.
+pub(crate) const NODE: Need = Need {
+    program: "node",
+    packages: &["nodejs"],
+    why: "it builds and checks the page, and tests drive stead with the JavaScript client",
+};
+/// For their modules.
+pub(crate) const NPM: Need =
+    Need { program: "npm", packages: &["npm"], why: "it fetches modules for Node.js" };
+
 /// For measuring disks.
 pub(crate) const FIO: Need =
     Need { program: "fio", packages: &["fio"], why: "the bench measures disks with it" };
@@ -85,10 +95,19 @@ pub(crate) fn ensure(needs: &[Need]) -> Result<()> {
     }
     println!("apt-get update, to know today's packages");
     apt_get(&["update", "-qq"], Path::new("/"))?;
-    missing.into_iter().try_for_each(install)
+    install(&missing)
 }
 
-/// The same for who builds stead, too.
+/// Installs the C compiler, if it is missing; else apt is not asked.
+///
+/// # Errors
+///
+/// See [`ensure`].
+pub(crate) fn ensure_compiler() -> Result<()> {
+    if shell::on_path(BUILD.program).is_some() { Ok(()) } else { ensure(&[BUILD]) }
+}
+
+/// As [`ensure`], for who builds stead, too.
 ///
 /// # Errors
 ///
@@ -97,15 +116,21 @@ pub(crate) fn ensure_to_build(needs: &[Need]) -> Result<()> {
     ensure(&[&[BUILD], needs].concat())
 }
 
-/// Installs the packages of a need, whether its program is there or not.
+/// Installs the packages of some needs, whether their programs are there or not. All in one go: each takes seconds
+/// besides what it installs.
 ///
 /// # Errors
 ///
 /// When apt-get fails.
-pub(crate) fn install(need: &Need) -> Result<()> {
-    println!("apt-get install {} ({})", need.packages.join(" "), need.why);
+pub(crate) fn install(needs: &[&Need]) -> Result<()> {
+    if needs.is_empty() {
+        return Ok(());
+    }
     let mut words = vec!["install", "-qq", "--yes", "--no-install-recommends"];
-    words.extend(need.packages);
+    for need in needs {
+        println!("apt-get install {} ({})", need.packages.join(" "), need.why);
+        words.extend(need.packages);
+    }
     apt_get(&words, Path::new("/"))
 }
 
@@ -178,8 +203,19 @@ fn knows_packages() -> bool {
     lists.map(|entry| entry.file_name()).any(|name| name.to_string_lossy().contains("_Packages"))
 }
 
+/// A program of apt's, with a place for its cache: images of Debian keep none, and it takes seconds to make.
+pub(crate) fn apt(program: &str) -> Command {
+    let (mut command, folder) = (Command::new(program), root().join("target/apt"));
+    if fs::create_dir_all(&folder).is_ok() {
+        for cache in ["pkgcache", "srcpkgcache"] {
+            command.arg(format!("--option=Dir::Cache::{cache}={}", folder.join(cache).display()));
+        }
+    }
+    command
+}
+
 fn apt_get(args: &[&str], folder: &Path) -> Result<()> {
-    let mut command = Command::new("apt-get");
+    let mut command = apt("apt-get");
     command.args(args).current_dir(folder).env("DEBIAN_FRONTEND", "noninteractive").stdin(Stdio::null());
     shell::run(&mut command).with_context(|| format!("apt-get {} failed", args[0]))
 }

@@ -14,10 +14,10 @@ use std::thread;
 
 use anyhow::{Context, Result, bail};
 
-use crate::setup::{self, BUSYBOX, IPROUTE2, MKFS_EXT4, MKFS_XFS, MMDEBSTRAP, NFTABLES};
+use crate::setup::{self, BUSYBOX, IPROUTE2, MKFS_EXT4, MKFS_XFS, MMDEBSTRAP, NFTABLES, NODE, NPM};
 use crate::shell::{self, Runner};
 use crate::sweep::{self, TEST_ROOT};
-use crate::{cargo, demo, root, tidy};
+use crate::{cargo, clients, demo, kernel, page, root, tidy};
 use beside::Aside;
 use compile::{Built, Program};
 use report::Report;
@@ -31,7 +31,7 @@ pub(crate) fn run() -> Result<()> {
     let places = Places::new()?;
     report.step(&runner, "setup", || {
         setup::ensure_components()?;
-        setup::ensure_to_build(&[MMDEBSTRAP, BUSYBOX, IPROUTE2, NFTABLES, MKFS_EXT4, MKFS_XFS])
+        setup::ensure_compiler()
     });
     let surroundings = OnceLock::new();
     let ((on_waiting, waiting), (on_computing, computing)) = (channel(), channel());
@@ -101,6 +101,14 @@ fn check_and_build(runner: &Runner, report: &mut Report, on_ready: impl FnMut(Pr
     built.is_some()
 }
 
+/// Installs all of Debian's packages that tests need.
+pub(crate) fn install() -> Result<()> {
+    let system = [MMDEBSTRAP, BUSYBOX, IPROUTE2, NFTABLES, MKFS_EXT4, MKFS_XFS];
+    let needs =
+        system.into_iter().chain([clients::PYTHON, NODE, NPM, page::CHROMIUM]).chain(kernel::emulator());
+    setup::ensure(&needs.collect::<Vec<_>>())
+}
+
 /// What tests need besides programs. Images wait for the network for a long time; of the others each may ask apt-get
 /// for something, and only one at a time can.
 fn fetch(runner: &Runner, places: &Places) -> Vec<Aside> {
@@ -108,10 +116,11 @@ fn fetch(runner: &Runner, places: &Places) -> Vec<Aside> {
         let mut command = std::process::Command::new(&places.xtask);
         Aside::run(runner, name, &places.run, command.current_dir(root()).arg(name))
     };
+    let installed = fetch("tools");
     thread::scope(|scope| {
         let images = scope.spawn(|| fetch("images"));
         let others = ["clients", "kernel", "page"].map(fetch);
-        std::iter::once(images.join().expect("fetching does not panic")).chain(others).collect()
+        [installed, images.join().expect("fetching does not panic")].into_iter().chain(others).collect()
     })
 }
 
