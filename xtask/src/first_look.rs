@@ -15,7 +15,7 @@ use progress::{Heard, Progress};
 
 /// Settings besides those of cargo's `dev` profile, which xtask was just built with: what both need is built once. What
 /// the tests want optimised because they run it for minutes, a first look does without.
-const QUICK: [&str; 7] = [
+const QUICK: [&str; 8] = [
     "profile.dev.debug=false",
     "profile.dev.incremental=false",
     "profile.dev.package.bytes.opt-level=0",
@@ -23,6 +23,7 @@ const QUICK: [&str; 7] = [
     "profile.dev.package.tokio.opt-level=0",
     "profile.dev.package.libmimalloc-sys.opt-level=1",
     "profile.dev.package.ring.opt-level=1",
+    "profile.dev.package.zstd-sys.opt-level=0",
 ];
 
 /// Where stead lies when it has been built.
