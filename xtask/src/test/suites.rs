@@ -186,6 +186,8 @@ impl<'a> Surroundings<'a> {
 
     pub(super) fn of<'c>(&self, command: &'c mut Command) -> &'c mut Command {
         command.env(IMAGES, &self.places.images).env(TEST_ROOT, &self.places.run);
+        // kubectl is run hundreds of times, and collects garbage several times over before it begins.
+        command.env("GOGC", "400");
         command
             .env(CLIENTS, &self.clients)
             .env(KERNEL, self.places.tools.join("kernel"))

@@ -20,6 +20,10 @@ use std::time::Instant;
 
 use search::{Small, Visited, search};
 
+/// Searching is mostly making and dropping small objects, which glibc's allocator does slowly.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 static STATES: AtomicUsize = AtomicUsize::new(0);
 static TRANSITIONS: AtomicUsize = AtomicUsize::new(0);
 

@@ -9,7 +9,7 @@ const ENCODED: &[u8] = b"aHVudGVyMi1odW50ZXIy";
 fn tells(stead: &Stead) -> bool {
     ["state.redb", "state.redb-journal"].iter().any(|file| {
         let bytes = std::fs::read(stead.dir().join(file)).expect("a file of the store");
-        [WORD, ENCODED].iter().any(|word| bytes.windows(word.len()).any(|window| window == *word))
+        [WORD, ENCODED].iter().any(|word| memchr::memmem::find(&bytes, word).is_some())
     })
 }
 

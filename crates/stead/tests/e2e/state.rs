@@ -24,7 +24,7 @@ fn tells(folder: &std::path::Path) -> bool {
             return tells(&path);
         }
         let bytes = std::fs::read(&path).unwrap_or_default();
-        WORDS.iter().any(|word| bytes.windows(word.len()).any(|window| window == *word))
+        WORDS.iter().any(|word| memchr::memmem::find(&bytes, word).is_some())
     })
 }
 
