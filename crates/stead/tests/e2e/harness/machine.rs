@@ -140,8 +140,7 @@ impl Machine {
         machine.arg(format!("id=disk,if=none,format=qcow2,cache=unsafe,file={}", self.layer().display()));
         machine.arg("-kernel").arg(&self.kernel);
         // Nobody spies on anybody there, and what keeps them from it makes each system call dear.
-        // The emulator translates a program anew for each address that it is loaded at.
-        let root = "root=/dev/nvme0n1 rw init=/init mitigations=off nopti norandmaps cryptomgr.notests";
+        let root = "root=/dev/nvme0n1 rw init=/init mitigations=off nopti cryptomgr.notests";
         machine.args(["-append", &format!("{root} console=ttyS0 quiet loglevel=0 panic=-1")]);
         let console = Followed::new("a machine", machine).with_patience(PATIENCE);
         let lines = std::iter::repeat_with(|| console.line()).take_while(|line| line != UP);
