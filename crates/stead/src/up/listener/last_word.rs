@@ -5,12 +5,14 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::io::InspectReader;
 use tokio_util::sync::CancellationToken;
 
-/// After so much silence an answer is complete, and the client has not gone on with its next question. The first one
-/// comes after a handshake, which ends with words of the server.
+/// So long after a connection began, the server's words may be no answer: TLS's session tickets and HTTP/2's settings
+/// cross the first question.
+const OPENING: Duration = Duration::from_secs(2);
+/// After so much silence an answer is complete, and the client has not gone on with its next question.
 const PAUSE: Duration = Duration::from_millis(100);
 /// Clients who ask without a pause get this one in the end.
 const SHORT_PAUSE: Duration = Duration::from_millis(5);
@@ -21,7 +23,10 @@ const SPEECH: Duration = Duration::from_secs(1);
 const LOOK_AGAIN: Duration = Duration::from_millis(2);
 
 /// See the module.
-pub(super) struct LastWord(Mutex<Word>);
+pub(super) struct LastWord {
+    word: Mutex<Word>,
+    began: Instant,
+}
 
 #[derive(Clone, Copy)]
 struct Word {
@@ -41,13 +46,13 @@ enum Side {
 impl Default for LastWord {
     fn default() -> Self {
         let now = Instant::now();
-        Self(Mutex::new(Word { side: Side::Client, since: now, at: now }))
+        Self { word: Mutex::new(Word { side: Side::Client, since: now, at: now }), began: now }
     }
 }
 
 impl LastWord {
     fn lock(&self) -> MutexGuard<'_, Word> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.word.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn note(&self, side: Side) {
@@ -70,6 +75,7 @@ impl LastWord {
     pub(super) async fn answers_all(&self, stop: &CancellationToken) {
         stop.cancelled().await;
         let told = Instant::now();
+        sleep_until(self.began + OPENING).await;
         loop {
             let Word { side, since, at } = *self.lock();
             let pause = if told.elapsed() < IN_THE_END { PAUSE } else { SHORT_PAUSE };
@@ -87,10 +93,10 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test]
-    async fn who_has_asked_is_answered_before_a_server_stops() {
+    /// What a client hears whose server is told to stop, and whose leader says `at_once`, and later its answer.
+    async fn heard(last: LastWord, at_once: &str) -> String {
         let ((mut client, near), (far, mut leader)) = (duplex(64), duplex(64));
-        let (last, stop) = (LastWord::default(), CancellationToken::new());
+        let stop = CancellationToken::new();
         let [mut near, mut far] = last.listen(near, far);
         client.write_all(b"question").await.unwrap();
         let passing = async {
@@ -103,6 +109,7 @@ mod tests {
         let answering = async {
             leader.read_exact(&mut [0; 8]).await.unwrap();
             stop.cancel();
+            leader.write_all(at_once.as_bytes()).await.unwrap();
             sleep(2 * PAUSE).await;
             leader.write_all(b"answer").await.unwrap();
         };
@@ -110,6 +117,17 @@ mod tests {
         drop((near, far));
         let mut answer = String::new();
         client.read_to_string(&mut answer).await.unwrap();
-        assert_eq!(answer, "answer");
+        answer
+    }
+
+    #[tokio::test]
+    async fn who_has_asked_is_answered_before_a_server_stops() {
+        let old = LastWord { began: Instant::now() - OPENING, ..LastWord::default() };
+        assert_eq!(heard(old, "").await, "answer");
+    }
+
+    #[tokio::test]
+    async fn what_a_server_says_to_every_new_connection_is_not_taken_for_the_answer() {
+        assert_eq!(heard(LastWord::default(), "ticket ").await, "ticket answer");
     }
 }
