@@ -224,11 +224,13 @@ impl Candidacy {
                 () = stop.cancelled() => Ended::Stopped,
                 ended = self.lead(&state, &running) => ended.map_or_else(Ended::Failed, Ended::Judged),
             };
-            self.switch.end_here();
             if let (Ended::Stopped, Some((api, _))) = (&ended, running.api.get()) {
                 api.say_farewell();
                 tokio::time::sleep(FAREWELL).await;
             }
+            // Not before: who has come in at the last moment would wait here for the next leader, and the server that
+            // has passed it on cuts it off when there is one.
+            self.switch.end_here();
             if let Ended::Lost(why) = ended {
                 tracing::warn!("this server leads no longer: {why:#}");
                 // Somebody else may write by now, so that nothing of what is known here may be told.
