@@ -9,11 +9,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Condvar, Mutex};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::SystemTime;
 
 use common::with_own_mounts;
-use nix::errno::Errno;
-use nix::mount::umount;
 use rustix::fs::{XattrFlags, lgetxattr, setxattr};
 use volumes::{Backing, FsType, Nobody, SnapshotOf, VolumeError, VolumeSpec, Volumes, Writers};
 
@@ -33,17 +31,8 @@ fn on_each_host(mib: u64, test: impl Fn(&Volumes, &Path, bool) + Send + Sync) {
             let volumes = Volumes::open(&mount.join("volumes")).unwrap();
             test(&volumes, &mount.join("volumes"), shares);
             volumes.close_all().unwrap();
-            unmount(&mount);
+            run(Command::new("umount").arg(&mount));
         });
-    }
-}
-
-/// That nothing keeps a file system. Who looks through all loop devices, as other tests and udev do, keeps each for a
-/// moment, and its image with it; nothing tells when that is over.
-fn unmount(mount: &Path) {
-    let late = Instant::now() + Duration::from_secs(60);
-    while let Err(errno) = umount(mount) {
-        assert!(errno == Errno::EBUSY && Instant::now() < late, "{}: {errno}", mount.display());
     }
 }
 
