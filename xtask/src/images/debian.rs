@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow};
 use tempfile::TempDir;
 
 use super::recipe::Debian;
 use super::root::{EPOCH, run};
 use super::sources::{suite, write_sources};
-use crate::shell;
+use crate::{setup, shell};
 
 /// Left out of every image: nobody reads them there.
 const EXCLUDED: [&str; 5] =
@@ -130,9 +130,7 @@ fn script(folder: &Path, text: &str) -> Result<PathBuf> {
 
 /// Installs mmdebstrap when it is missing, and says so.
 fn ensure_program() -> Result<()> {
-    if !nix::unistd::geteuid().is_root() {
-        bail!("images are installed with mmdebstrap, which needs root here: run it as root");
-    }
+    setup::need_root("cargo xtask images")?;
     if shell::on_path("mmdebstrap").is_some() {
         return Ok(());
     }
