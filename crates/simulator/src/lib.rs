@@ -38,6 +38,6 @@ pub use log::{Failure, Outcome};
 pub use run::{Extent, simulate, simulate_aloud, simulate_broken};
 pub use sabotage::Sabotage;
 
-/// As in stead: a run is mostly making and dropping small objects, which glibc's allocator does slowly.
+/// As in stead: a run makes and drops many small objects.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

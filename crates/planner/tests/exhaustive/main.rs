@@ -20,7 +20,7 @@ use std::time::Instant;
 
 use search::{Small, Visited, search};
 
-/// Searching is mostly making and dropping small objects, which glibc's allocator does slowly.
+/// As in stead: a search makes and drops many small objects.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
