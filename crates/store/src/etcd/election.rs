@@ -248,7 +248,12 @@ impl Drop for Election {
 impl Server {
     /// Asks for little that must be known soon: a member that hangs is left early.
     async fn ask(&self, method: &str, message: &Message) -> Result<Answer, Failure> {
-        if let Ok(answer) = timeout(ANSWERS_WITHIN, self.client.ask(method, message)).await {
+        self.soon(self.client.ask(method, message)).await
+    }
+
+    /// The same, for a question that is under way.
+    async fn soon(&self, answer: impl Future<Output = Result<Answer, Failure>>) -> Result<Answer, Failure> {
+        if let Ok(answer) = timeout(ANSWERS_WITHIN, answer).await {
             return answer;
         }
         self.client.leave_current().await;

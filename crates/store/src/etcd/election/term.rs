@@ -15,6 +15,9 @@ use crate::etcd::messages::{Done, TXN, Txn};
 /// How long a leader that reaches nobody goes on trying: etcd gets another leader within two seconds, and then all is
 /// as before. Reads wait meanwhile.
 const GIVES_UP_AFTER: Duration = Duration::from_secs(5);
+/// A beat without an answer is said once more after so long. While etcd changes its leader, as it does when a server
+/// is stopped, it drops writes without a word: waiting for them would use up most of the others' patience.
+const REPEATED_AFTER: Duration = Duration::from_millis(150);
 
 /// Whoever has it leads, until it is [over](Self::over). Dropped, it ends, and the others take some seconds to notice.
 pub struct Term {
@@ -117,7 +120,8 @@ async fn beat(server: Arc<Server>, validity: Validity) {
     loop {
         sleep(BEAT.saturating_sub(last.elapsed())).await;
         let began = Instant::now();
-        match server.ask(TXN, &txn).await.map(|answer| Done::read(answer.message).succeeded) {
+        let answer = server.soon(repeated(|| server.client.ask(TXN, &txn))).await;
+        match answer.map(|answer| Done::read(answer.message).succeeded) {
             Ok(true) => {
                 last = began;
                 validity.renew(began + TERM);
@@ -131,4 +135,39 @@ async fn beat(server: Arc<Server>, validity: Validity) {
         }
     }
     validity.end();
+}
+
+/// Whichever answer comes first, to a question that is asked again after [`REPEATED_AFTER`].
+async fn repeated<F: Future>(ask: impl Fn() -> F) -> F::Output {
+    let again = async {
+        sleep(REPEATED_AFTER).await;
+        ask().await
+    };
+    tokio::select! {
+        biased;
+        answer = ask() => answer,
+        answer = again => answer,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    /// When the answer is there and how many questions there were, if answers take so many milliseconds.
+    async fn answered(takes: [u64; 2]) -> (Duration, usize) {
+        let (asked, began) = (Cell::new(0), Instant::now());
+        repeated(|| sleep(Duration::from_millis(takes[asked.replace(asked.get() + 1)]))).await;
+        (began.elapsed(), asked.get())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_beat_that_is_dropped_is_repeated_and_one_that_is_slow_still_counts() {
+        let ms = Duration::from_millis;
+        assert_eq!(answered([10, 10]).await, (ms(10), 1));
+        assert_eq!(answered([60_000, 10]).await, (REPEATED_AFTER + ms(10), 2));
+        assert_eq!(answered([400, 400]).await, (ms(400), 2));
+    }
 }
