@@ -108,6 +108,25 @@ impl OwnMember {
         self.keeping.get_or_init(|| tokio::spawn(async move { member.keep(&election, &members).await }));
     }
 
+    /// Waits until it has caught up with the others, if it has a vote. Until then this server is answered by theirs,
+    /// and none of those can be spared.
+    pub(super) async fn caught_up(&self, options: &EtcdOptions) -> Result<()> {
+        let Running { instance, peers, .. } = &*self.member;
+        let endpoints = vec![own::endpoint_at(instance, &peers.socket)].into();
+        let (any, own) =
+            (Members::new(options)?, Members::new(&EtcdOptions { endpoints, ..options.clone() })?);
+        let is_voter = |member: &Member| !member.is_learner && member.peers.contains(&peers.peer);
+        // It loses its vote meanwhile if its data is lost.
+        while any.list().await.map_or(true, |list| list.iter().any(is_voter)) {
+            match timeout(AGAIN, own.list()).await {
+                Ok(Ok(_)) => break,
+                Ok(Err(_)) => tokio::time::sleep(AGAIN).await,
+                Err(_) => {}
+            }
+        }
+        Ok(())
+    }
+
     /// Ends its etcd, and waits for that.
     pub(super) async fn end(&self) {
         if let Some(keeping) = self.keeping.get() {

@@ -105,6 +105,16 @@ impl Reached {
         self.several.end().await;
     }
 
+    /// Waits until this server does its part in an etcd that the servers run, so that another one may be stopped.
+    pub(crate) async fn caught_up(&self) -> Result<()> {
+        let (parts, moved) = self.several.current();
+        let Some(own) = &parts.own else { return Ok(()) };
+        tokio::select! {
+            caught_up = own.caught_up(&parts.options) => caught_up,
+            () = moved => Ok(()),
+        }
+    }
+
     /// What moves with the state.
     pub(crate) fn several(&self) -> &Arc<Several> {
         &self.several
