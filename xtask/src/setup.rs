@@ -93,7 +93,7 @@ pub(crate) fn ensure(needs: &[Need]) -> Result<()> {
             programs.join(", ")
         );
     }
-    println!("apt-get update, to know today's packages");
+    eprintln!("apt-get update, to know today's packages");
     apt_get(&["update", "-qq"], Path::new("/"))?;
     install(&missing)
 }
@@ -116,22 +116,33 @@ pub(crate) fn ensure_to_build(needs: &[Need]) -> Result<()> {
     ensure(&[&[BUILD], needs].concat())
 }
 
-/// Installs the packages of some needs, whether their programs are there or not. All in one go: each takes seconds
-/// besides what it installs.
+/// Installs the packages of some needs, whether their programs are there or not.
 ///
 /// # Errors
 ///
-/// When apt-get fails.
+/// When apt-get fails for one of them; the others are installed then.
 pub(crate) fn install(needs: &[&Need]) -> Result<()> {
-    if needs.is_empty() {
+    for need in needs {
+        eprintln!("apt-get install {} ({})", need.packages.join(" "), need.why);
+    }
+    together_or_each(needs, |needs| {
+        let mut words = vec!["install", "-qq", "--yes", "--no-install-recommends"];
+        words.extend(needs.iter().flat_map(|need| need.packages));
+        apt_get(&words, Path::new("/"))
+    })
+}
+
+/// All in one go, since each takes seconds besides what it installs. But apt-get installs nothing if one is not there.
+fn together_or_each(needs: &[&Need], mut install: impl FnMut(&[&Need]) -> Result<()>) -> Result<()> {
+    if needs.is_empty() || needs.len() > 1 && install(needs).is_ok() {
         return Ok(());
     }
-    let mut words = vec!["install", "-qq", "--yes", "--no-install-recommends"];
-    for need in needs {
-        println!("apt-get install {} ({})", need.packages.join(" "), need.why);
-        words.extend(need.packages);
-    }
-    apt_get(&words, Path::new("/"))
+    let failed = |need: &&Need| {
+        let error = install(&[need]).err()?;
+        Some(format!("cannot install {}: {error:#}", need.packages.join(" ")))
+    };
+    let failed: Vec<_> = needs.iter().filter_map(failed).collect();
+    if failed.is_empty() { Ok(()) } else { bail!("{}", failed.join("\n")) }
 }
 
 /// Unpacks a package into a folder without installing it, so that no service of it is started; returns the folder.
@@ -217,5 +228,33 @@ pub(crate) fn apt(program: &str) -> Command {
 fn apt_get(args: &[&str], folder: &Path) -> Result<()> {
     let mut command = apt("apt-get");
     command.args(args).current_dir(folder).env("DEBIAN_FRONTEND", "noninteractive").stdin(Stdio::null());
-    shell::run(&mut command).with_context(|| format!("apt-get {} failed", args[0]))
+    // dpkg has three lines for each package, whatever apt-get is told: they are of use only when it fails.
+    let output = command.output().context("cannot start apt-get")?;
+    if !output.status.success() {
+        eprint!("{}", String::from_utf8_lossy(&output.stdout));
+        bail!("apt-get {} failed: {}", args[0], String::from_utf8_lossy(&output.stderr).trim());
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_package_that_is_not_there_is_named_and_keeps_no_other_from_being_installed() {
+        let tried = |needs: &[&Need]| {
+            let mut installed = Vec::new();
+            let outcome = together_or_each(needs, |needs| {
+                let programs: Vec<_> = needs.iter().map(|need| need.program).collect();
+                anyhow::ensure!(!programs.contains(&"fio"), "no such package");
+                installed.push(programs.join(" "));
+                Ok(())
+            });
+            (installed, outcome.map_err(|error| error.to_string()))
+        };
+        assert_eq!(tried(&[&NODE, &NPM]), (vec!["node npm".to_owned()], Ok(())));
+        let named = Err("cannot install fio: no such package".to_owned());
+        assert_eq!(tried(&[&NODE, &FIO, &NPM]), (vec!["node".to_owned(), "npm".to_owned()], named));
+    }
 }
