@@ -15,7 +15,7 @@ use anyhow::{Context, Result, bail};
 
 use crate::first_look::{self, Line};
 use crate::instance::Instance;
-use crate::setup::{self, MMDEBSTRAP};
+use crate::setup;
 use crate::{root, shell, sweep};
 use images::Making;
 use progress::Progress;
@@ -51,7 +51,8 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     if args.down {
         return stead.down();
     }
-    setup::ensure_to_build(&[MMDEBSTRAP])?;
+    // What makes images is installed with them, while the compiler is at work.
+    setup::ensure_compiler()?;
     let line = Arc::new(Line::new());
     let images = Making::begin(args.local_images, &line);
     if args.program.is_none() {

@@ -17,7 +17,9 @@ use anyhow::{Context, Result, bail};
 use debian::Essentials;
 pub(crate) use debian::machine;
 use layout::Layout;
-use recipe::Recipe;
+use recipe::{Recipe, Root};
+
+use crate::setup::{self, MMDEBSTRAP};
 
 /// Raised when what is built from an unchanged recipe changes.
 const BUILDER: &str = "2";
@@ -62,7 +64,7 @@ pub(crate) fn ensure(names: &[&str], out: &Path) -> Result<Vec<PathBuf>> {
     fs::create_dir_all(out).with_context(|| format!("cannot make {}", out.display()))?;
     let wanted = |recipe: &&Recipe| names.is_empty() || names.iter().any(|name| recipe.makes(name));
     let wanted: Vec<_> = recipes.iter().filter(wanted).collect();
-    let essentials = Essentials::default();
+    let essentials = Essentials::beside(out)?;
     ensure_roots(&wanted, &recipes, &essentials, out)?;
     wanted.into_iter().map(|recipe| build(recipe, &recipes, &essentials, out)).collect()
 }
@@ -76,6 +78,7 @@ fn ensure_roots(wanted: &[&Recipe], all: &[Recipe], essentials: &Essentials, out
             bases.push(base);
         }
     }
+    ensure_tools(&bases)?;
     let bases = Mutex::new(bases.into_iter());
     let next = || bases.lock().expect("no lane panics").next();
     let lane = || -> Result<()> {
@@ -96,7 +99,18 @@ pub(crate) fn layer(name: &str, out: &Path) -> Result<PathBuf> {
     let recipes = recipe::read_all(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../images"))?;
     let recipe = recipes.iter().find(|recipe| recipe.name == name);
     let base = recipe.with_context(|| format!("there is no recipe {name}"))?.base(&recipes)?;
-    root::ensure(base, &Essentials::default(), out)
+    ensure_tools(&[base])?;
+    root::ensure(base, &Essentials::beside(out)?, out)
+}
+
+/// Installs what the big layers of these recipes are made with.
+fn ensure_tools(bases: &[&Recipe]) -> Result<()> {
+    if bases.iter().any(|base| matches!(base.root, Root::Debian(_))) {
+        setup::need_root("cargo xtask images")?;
+        return setup::ensure(&[MMDEBSTRAP]);
+    }
+    // busybox is only downloaded, for which apt must know its packages.
+    if bases.is_empty() { Ok(()) } else { setup::ensure(&[]) }
 }
 
 /// This machine's package sources as they would be on another release of its distribution, by file name.

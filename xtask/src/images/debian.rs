@@ -8,12 +8,10 @@ use std::process::Command;
 use std::sync::OnceLock;
 
 use anyhow::{Context, Result, anyhow};
-use tempfile::TempDir;
 
 use super::recipe::Debian;
 use super::root::{EPOCH, run};
 use super::sources::{suite, write_sources};
-use crate::{setup, shell};
 
 /// Left out of every image: nobody reads them there.
 const EXCLUDED: [&str; 5] =
@@ -41,14 +39,21 @@ const CLEAN_UP: &str = "rm -rf \"$1\"/var/cache/debconf/* \"$1\"/var/log/* \"$1\
                         \"$1\"/var/cache/ldconfig/* \"$1\"/var/cache/apt/*";
 
 /// The packages that every Debian has. They are installed once, when the first root needs them.
-#[derive(Default)]
-pub(crate) struct Essentials(OnceLock<Result<TempDir>>);
+pub(crate) struct Essentials {
+    /// A root with them, and with apt's lists of all others.
+    root: PathBuf,
+    installed: OnceLock<Result<()>>,
+}
 
 impl Essentials {
+    /// They will be in the folder of the images, and under one name: what an interrupt leaves goes the next time.
+    pub(super) fn beside(images: &Path) -> Result<Self> {
+        Ok(Self { root: std::path::absolute(images.join("essentials"))?, installed: OnceLock::new() })
+    }
+
     /// Writes a root with them and with the packages of a recipe, as a tar archive.
     pub(super) fn with(&self, debian: &Debian, archive: &Path) -> Result<()> {
-        let essentials =
-            self.0.get_or_init(install_essentials).as_ref().map_err(|error| anyhow!("{error:#}"))?;
+        self.installed.get_or_init(|| self.install()).as_ref().map_err(|error| anyhow!("{error:#}"))?;
         eprintln!("installing {} with mmdebstrap (half a minute)", debian.packages.join(", "));
         let options = ["--variant=custom", "--skip=update,output/dev,cleanup/run,cleanup/apt"];
         // What goes well is not told: every package has a line or two.
@@ -66,25 +71,33 @@ impl Essentials {
             ("customize", CLEAN_UP),
         ];
         let mut command = mmdebstrap(&options);
-        command.env(ESSENTIALS, essentials.path().join("root")).env("SOURCE_DATE_EPOCH", EPOCH.to_string());
+        command.env(ESSENTIALS, &self.root).env("SOURCE_DATE_EPOCH", EPOCH.to_string());
         bootstrap(command, &hooks, archive).inspect_err(|_| {
             // What it has not finished is of no use; its scratch folder it removes itself.
             let _absent_is_fine = fs::remove_file(archive);
         })
     }
+
+    fn install(&self) -> Result<()> {
+        if self.root.exists() {
+            fs::remove_dir_all(&self.root)
+                .with_context(|| format!("cannot clear {}", self.root.display()))?;
+        }
+        eprintln!("installing Debian's essential packages with mmdebstrap (half a minute)");
+        let mut command = mmdebstrap(&["--variant=essential", "--skip=cleanup/run,cleanup/apt"]);
+        command.env("SOURCE_DATE_EPOCH", EPOCH.to_string());
+        let hooks = [("extract", &*exclude(EXCLUDED.into_iter())), ("extract", FOR_DPKG)];
+        bootstrap(command, &hooks, &self.root)
+    }
 }
 
-/// A folder whose `root` has the essential packages, and apt's lists of all others.
-fn install_essentials() -> Result<TempDir> {
-    ensure_program()?;
-    eprintln!("installing Debian's essential packages with mmdebstrap (half a minute)");
-    let folder = tempfile::tempdir().context("cannot make a folder")?;
-    // apt downloads as a user of its own.
-    fs::set_permissions(folder.path(), fs::Permissions::from_mode(0o755))?;
-    let mut command = mmdebstrap(&["--variant=essential", "--skip=cleanup/run,cleanup/apt"]);
-    command.env("SOURCE_DATE_EPOCH", EPOCH.to_string());
-    let hooks = [("extract", &*exclude(EXCLUDED.into_iter())), ("extract", FOR_DPKG)];
-    bootstrap(command, &hooks, &folder.path().join("root")).map(|()| folder)
+impl Drop for Essentials {
+    fn drop(&mut self) {
+        if self.installed.get().is_some() {
+            // What stays is cleared before the next ones are installed.
+            let _ = fs::remove_dir_all(&self.root);
+        }
+    }
 }
 
 /// A folder with this machine's Debian and these packages, separated by commas.
@@ -126,15 +139,4 @@ fn script(folder: &Path, text: &str) -> Result<PathBuf> {
     write!(file, "#!/bin/bash\nset -euo pipefail\n{text}")?;
     fs::set_permissions(&path, fs::Permissions::from_mode(0o755))?;
     Ok(path)
-}
-
-/// Installs mmdebstrap when it is missing, and says so.
-fn ensure_program() -> Result<()> {
-    setup::need_root("cargo xtask images")?;
-    if shell::on_path("mmdebstrap").is_some() {
-        return Ok(());
-    }
-    eprintln!("installing mmdebstrap with apt-get, to build images");
-    run(Command::new("apt-get").args(["install", "-qq", "--yes", "--no-install-recommends", "mmdebstrap"]))
-        .context("cannot install mmdebstrap: try apt-get update")
 }
