@@ -9,28 +9,39 @@ use apimachinery::status::Status;
 use apiserver::node_streams::{ContainerRef, ExecOptions, ExecSession, LogOptions, LogStream, NodeStreams};
 use apiserver::pki::Pki;
 use apiserver::{ApiServer, Config};
-use async_trait::async_trait;
+use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, stream};
 use jiff::Timestamp;
 
 struct Echo;
 
-#[async_trait]
 impl NodeStreams for Echo {
-    async fn logs(&self, container: &ContainerRef, options: LogOptions) -> Result<LogStream, Status> {
-        let line = format!("{container:?} {options:?}\n");
-        Ok(stream::iter([Ok(line.into())]).boxed())
+    fn logs<'a>(
+        &'a self,
+        container: &'a ContainerRef,
+        options: LogOptions,
+    ) -> BoxFuture<'a, Result<LogStream, Status>> {
+        Box::pin(async move {
+            let line = format!("{container:?} {options:?}\n");
+            Ok(stream::iter([Ok(line.into())]).boxed())
+        })
     }
 
-    async fn exec(&self, _: &ContainerRef, options: ExecOptions) -> Result<ExecSession, Status> {
-        let code = options.command.last().and_then(|c| c.parse().ok()).unwrap_or(0);
-        let said = format!("{:?}\n", options.command);
-        Ok(ExecSession {
-            stdin: None,
-            stdout: Some(Box::pin(std::io::Cursor::new(said))),
-            stderr: None,
-            resize: None,
-            exit: std::future::ready(Ok(code)).boxed(),
+    fn exec<'a>(
+        &'a self,
+        _: &'a ContainerRef,
+        options: ExecOptions,
+    ) -> BoxFuture<'a, Result<ExecSession, Status>> {
+        Box::pin(async move {
+            let code = options.command.last().and_then(|c| c.parse().ok()).unwrap_or(0);
+            let said = format!("{:?}\n", options.command);
+            Ok(ExecSession {
+                stdin: None,
+                stdout: Some(Box::pin(std::io::Cursor::new(said))),
+                stderr: None,
+                resize: None,
+                exit: std::future::ready(Ok(code)).boxed(),
+            })
         })
     }
 }

@@ -10,7 +10,6 @@ use std::time::Duration;
 use apimachinery::status::Status;
 use apiserver::node_streams::{ContainerRef, ExecOptions, ExecSession, LogOptions, LogStream, NodeStreams};
 use apiserver::{ApiServer, Body, UserInfo};
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::{Method, Request, Response, StatusCode, header};
@@ -216,13 +215,12 @@ fn refusal(code: u16) -> Answer {
 /// Nobody reads logs here.
 pub(crate) struct NoStreams;
 
-#[async_trait]
 impl NodeStreams for NoStreams {
-    async fn logs(&self, _: &ContainerRef, _: LogOptions) -> Result<LogStream, Status> {
-        Err(Status::method_not_allowed())
+    fn logs<'a>(&'a self, _: &'a ContainerRef, _: LogOptions) -> BoxFuture<'a, Result<LogStream, Status>> {
+        Box::pin(async move { Err(Status::method_not_allowed()) })
     }
 
-    async fn exec(&self, _: &ContainerRef, _: ExecOptions) -> Result<ExecSession, Status> {
-        Err(Status::method_not_allowed())
+    fn exec<'a>(&'a self, _: &'a ContainerRef, _: ExecOptions) -> BoxFuture<'a, Result<ExecSession, Status>> {
+        Box::pin(async move { Err(Status::method_not_allowed()) })
     }
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use apiserver::figures::{FigureSource, Measured, Usage};
-use async_trait::async_trait;
 use client::Informers;
+use futures::future::BoxFuture;
 use serde_json::Value;
 
 use crate::node_link::NodeLink;
@@ -25,62 +25,74 @@ pub(crate) struct Figures {
 /// What a node counts, itself and of its pods.
 pub(crate) struct OfNode(pub(crate) NodeLink);
 
-#[async_trait]
 impl FigureSource for Figures {
-    async fn text(&self) -> String {
-        let informers = self.informers.upgrade();
-        let mut text =
-            informers.map_or_else(String::new, |informers| self.controllers.text(&informers.world()));
-        text.extend(self.dns.iter().map(|dns| dns.text()));
-        if let Some(node) = &self.node {
-            text += &node.text().await;
-        }
-        text
+    fn text(&self) -> BoxFuture<'_, String> {
+        Box::pin(async move {
+            let informers = self.informers.upgrade();
+            let mut text =
+                informers.map_or_else(String::new, |informers| self.controllers.text(&informers.world()));
+            text.extend(self.dns.iter().map(|dns| dns.text()));
+            if let Some(node) = &self.node {
+                text += &node.text().await;
+            }
+            text
+        })
     }
 
-    async fn nodes(&self) -> BTreeMap<String, Measured> {
-        match &self.node {
-            Some(node) => node.nodes().await,
-            None => BTreeMap::new(),
-        }
+    fn nodes(&self) -> BoxFuture<'_, BTreeMap<String, Measured>> {
+        Box::pin(async move {
+            match &self.node {
+                Some(node) => node.nodes().await,
+                None => BTreeMap::new(),
+            }
+        })
     }
 
-    async fn pods(&self) -> BTreeMap<(String, String), Measured> {
-        match &self.node {
-            Some(node) => node.pods().await,
-            None => BTreeMap::new(),
-        }
+    fn pods(&self) -> BoxFuture<'_, BTreeMap<(String, String), Measured>> {
+        Box::pin(async move {
+            match &self.node {
+                Some(node) => node.pods().await,
+                None => BTreeMap::new(),
+            }
+        })
     }
 
-    async fn summary(&self, node: &str, with_disk: bool) -> Option<Value> {
-        self.node.as_ref()?.summary(node, with_disk).await
+    fn summary<'a>(&'a self, node: &'a str, with_disk: bool) -> BoxFuture<'a, Option<Value>> {
+        Box::pin(async move { self.node.as_ref()?.summary(node, with_disk).await })
     }
 }
 
-#[async_trait]
 impl FigureSource for OfNode {
-    async fn text(&self) -> String {
-        match self.0.get() {
-            Some(node) => node.figures().await,
-            None => String::new(),
-        }
+    fn text(&self) -> BoxFuture<'_, String> {
+        Box::pin(async move {
+            match self.0.get() {
+                Some(node) => node.figures().await,
+                None => String::new(),
+            }
+        })
     }
 
-    async fn nodes(&self) -> BTreeMap<String, Measured> {
-        match self.0.get() {
-            Some(node) => [(node.name().to_owned(), measured(node.usage().await))].into(),
-            None => BTreeMap::new(),
-        }
+    fn nodes(&self) -> BoxFuture<'_, BTreeMap<String, Measured>> {
+        Box::pin(async move {
+            match self.0.get() {
+                Some(node) => [(node.name().to_owned(), measured(node.usage().await))].into(),
+                None => BTreeMap::new(),
+            }
+        })
     }
 
-    async fn pods(&self) -> BTreeMap<(String, String), Measured> {
-        let Some(node) = self.0.get() else { return BTreeMap::new() };
-        node.pods_usage().await.into_iter().map(|(pod, figures)| (pod, measured(figures))).collect()
+    fn pods(&self) -> BoxFuture<'_, BTreeMap<(String, String), Measured>> {
+        Box::pin(async move {
+            let Some(node) = self.0.get() else { return BTreeMap::new() };
+            node.pods_usage().await.into_iter().map(|(pod, figures)| (pod, measured(figures))).collect()
+        })
     }
 
-    async fn summary(&self, node: &str, with_disk: bool) -> Option<Value> {
-        let here = self.0.get().filter(|here| here.name() == node)?;
-        Some(here.summary(with_disk).await)
+    fn summary<'a>(&'a self, node: &'a str, with_disk: bool) -> BoxFuture<'a, Option<Value>> {
+        Box::pin(async move {
+            let here = self.0.get().filter(|here| here.name() == node)?;
+            Some(here.summary(with_disk).await)
+        })
     }
 }
 

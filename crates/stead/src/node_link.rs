@@ -10,7 +10,7 @@ use apiserver::node_streams::{
     ContainerRef, ExecOptions, ExecSession, LogOptions, LogSource, LogStream, NodeStreams, PodConnection,
     StreamOptions, TerminalSize,
 };
-use async_trait::async_trait;
+use futures::future::BoxFuture;
 use kube::Client;
 use kube::client::Body;
 use node::{ContainerName, Exec, LogQuery, Node, Streams};
@@ -71,57 +71,82 @@ fn name(container: &ContainerRef) -> ContainerName {
     }
 }
 
-#[async_trait]
 impl NodeStreams for NodeLink {
     fn are_of(&self, node: &str) -> bool {
         self.get().is_some_and(|here| here.name() == node)
     }
 
-    async fn logs(&self, container: &ContainerRef, options: LogOptions) -> Result<LogStream, Status> {
-        let query = LogQuery {
-            follow: options.follow,
-            since: options.since,
-            timestamps: options.timestamps,
-            tail_lines: options.tail_lines,
-            limit_bytes: options.limit_bytes,
-            stream: match options.stream {
-                LogSource::All => None,
-                LogSource::Stdout => Some(node::LogStream::Stdout),
-                LogSource::Stderr => Some(node::LogStream::Stderr),
-            },
-        };
-        let lines = self.node(container)?.logs(&name(container), options.previous, query).await;
-        lines.map_err(|error| Status::bad_request(error.to_string()))
+    fn logs<'a>(
+        &'a self,
+        container: &'a ContainerRef,
+        options: LogOptions,
+    ) -> BoxFuture<'a, Result<LogStream, Status>> {
+        Box::pin(async move {
+            let query = LogQuery {
+                follow: options.follow,
+                since: options.since,
+                timestamps: options.timestamps,
+                tail_lines: options.tail_lines,
+                limit_bytes: options.limit_bytes,
+                stream: match options.stream {
+                    LogSource::All => None,
+                    LogSource::Stdout => Some(node::LogStream::Stdout),
+                    LogSource::Stderr => Some(node::LogStream::Stderr),
+                },
+            };
+            let lines = self.node(container)?.logs(&name(container), options.previous, query).await;
+            lines.map_err(|error| Status::bad_request(error.to_string()))
+        })
     }
 
-    async fn exec(&self, container: &ContainerRef, options: ExecOptions) -> Result<ExecSession, Status> {
-        let node = self.node(container)?;
-        let exec = node.exec(&name(container), options.command, streams(options.streams)).await;
-        Ok(session(exec.map_err(|error| Status::bad_request(error.to_string()))?))
+    fn exec<'a>(
+        &'a self,
+        container: &'a ContainerRef,
+        options: ExecOptions,
+    ) -> BoxFuture<'a, Result<ExecSession, Status>> {
+        Box::pin(async move {
+            let node = self.node(container)?;
+            let exec = node.exec(&name(container), options.command, streams(options.streams)).await;
+            Ok(session(exec.map_err(|error| Status::bad_request(error.to_string()))?))
+        })
     }
 
-    async fn attach(&self, container: &ContainerRef, options: StreamOptions) -> Result<ExecSession, Status> {
-        let attached = self.node(container)?.attach(&name(container), streams(options)).await;
-        Ok(session(attached.map_err(|error| Status::bad_request(error.to_string()))?))
+    fn attach<'a>(
+        &'a self,
+        container: &'a ContainerRef,
+        options: StreamOptions,
+    ) -> BoxFuture<'a, Result<ExecSession, Status>> {
+        Box::pin(async move {
+            let attached = self.node(container)?.attach(&name(container), streams(options)).await;
+            Ok(session(attached.map_err(|error| Status::bad_request(error.to_string()))?))
+        })
     }
 
-    async fn port_forward(&self, pod: &ContainerRef, port: u16) -> io::Result<PodConnection> {
-        let node = self.node(pod).map_err(|status| io::Error::other(status.message))?;
-        let connection = node.port_forward(&name(pod), port).await;
-        Ok(Box::pin(connection.map_err(|error| io::Error::other(error.to_string()))?))
+    fn port_forward<'a>(
+        &'a self,
+        pod: &'a ContainerRef,
+        port: u16,
+    ) -> BoxFuture<'a, io::Result<PodConnection>> {
+        Box::pin(async move {
+            let node = self.node(pod).map_err(|status| io::Error::other(status.message))?;
+            let connection = node.port_forward(&name(pod), port).await;
+            Ok(Box::pin(connection.map_err(|error| io::Error::other(error.to_string()))?) as PodConnection)
+        })
     }
 
-    async fn dial(&self, address: SocketAddr, with_tls: bool) -> io::Result<PodConnection> {
-        let connecting = async {
-            let connection = TcpStream::connect(address).await?;
-            connection.set_nodelay(true)?;
-            if !with_tls {
-                return Ok(Box::pin(connection) as PodConnection);
-            }
-            Ok(Box::pin(node::tls::connect(connection).await?) as PodConnection)
-        };
-        let connected = tokio::time::timeout(DIAL_TIMEOUT, connecting).await;
-        connected.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
+    fn dial(&self, address: SocketAddr, with_tls: bool) -> BoxFuture<'_, io::Result<PodConnection>> {
+        Box::pin(async move {
+            let connecting = async {
+                let connection = TcpStream::connect(address).await?;
+                connection.set_nodelay(true)?;
+                if !with_tls {
+                    return Ok(Box::pin(connection) as PodConnection);
+                }
+                Ok(Box::pin(node::tls::connect(connection).await?) as PodConnection)
+            };
+            let connected = tokio::time::timeout(DIAL_TIMEOUT, connecting).await;
+            connected.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
+        })
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use async_trait::async_trait;
+use futures::future::BoxFuture;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -29,15 +29,14 @@ pub struct Measured {
 }
 
 /// Who counts besides the API.
-#[async_trait]
 pub trait FigureSource: Send + Sync {
     /// What is counted, in OpenMetrics text without the end mark.
-    async fn text(&self) -> String;
+    fn text(&self) -> BoxFuture<'_, String>;
     /// What nodes use, by name.
-    async fn nodes(&self) -> BTreeMap<String, Measured>;
+    fn nodes(&self) -> BoxFuture<'_, BTreeMap<String, Measured>>;
     /// What pods use, by namespace and name.
-    async fn pods(&self) -> BTreeMap<(String, String), Measured>;
+    fn pods(&self) -> BoxFuture<'_, BTreeMap<(String, String), Measured>>;
     /// What a node and its pods use, as its kubelet says it at `/stats/summary`: with what they have on disk, when that
     /// is asked for. `None` when nobody here knows the node.
-    async fn summary(&self, node: &str, with_disk: bool) -> Option<Value>;
+    fn summary<'a>(&'a self, node: &'a str, with_disk: bool) -> BoxFuture<'a, Option<Value>>;
 }

@@ -6,9 +6,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use apimachinery::status::Status;
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures::StreamExt;
+use futures::future::BoxFuture;
 use http::Request;
 use hyper::client::conn::http2::SendRequest;
 use serde::de::DeserializeOwned;
@@ -106,71 +106,102 @@ impl Link {
     }
 }
 
-#[async_trait]
 impl NodeStreams for Link {
     fn are_of(&self, node: &str) -> bool {
         self.node == node
     }
 
-    async fn logs(&self, container: &ContainerRef, options: LogOptions) -> Result<LogStream, Status> {
-        let Talk { from, to, node, permit, .. } =
-            self.ask(&Ask::Logs { container: container.clone(), options }).await?;
-        drop(to);
-        let next = async move |(mut from, node, permit): (Reader, String, _)| {
-            let piece: io::Result<Bytes> = match from.next().await {
-                Ok(Some(Frame { kind: Kind::Output, bytes })) => Ok(bytes),
-                Ok(Some(Frame { kind: Kind::Done, .. })) => return None,
-                Ok(Some(refused)) => {
-                    Err(refused.read::<Refusal>().map_or_else(|error| error, io::Error::from))
-                }
-                _ => Err(io::Error::other(cut(&node))),
+    fn logs<'a>(
+        &'a self,
+        container: &'a ContainerRef,
+        options: LogOptions,
+    ) -> BoxFuture<'a, Result<LogStream, Status>> {
+        Box::pin(async move {
+            let Talk { from, to, node, permit, .. } =
+                self.ask(&Ask::Logs { container: container.clone(), options }).await?;
+            drop(to);
+            let next = async move |(mut from, node, permit): (Reader, String, _)| {
+                let piece: io::Result<Bytes> = match from.next().await {
+                    Ok(Some(Frame { kind: Kind::Output, bytes })) => Ok(bytes),
+                    Ok(Some(Frame { kind: Kind::Done, .. })) => return None,
+                    Ok(Some(refused)) => {
+                        Err(refused.read::<Refusal>().map_or_else(|error| error, io::Error::from))
+                    }
+                    _ => Err(io::Error::other(cut(&node))),
+                };
+                Some((piece, (from, node, permit)))
             };
-            Some((piece, (from, node, permit)))
-        };
-        Ok(futures::stream::unfold((from, node, permit), next).boxed())
+            Ok(futures::stream::unfold((from, node, permit), next).boxed())
+        })
     }
 
-    async fn exec(&self, container: &ContainerRef, options: ExecOptions) -> Result<ExecSession, Status> {
-        Ok(session::command(self.ask(&Ask::Exec { container: container.clone(), options }).await?))
+    fn exec<'a>(
+        &'a self,
+        container: &'a ContainerRef,
+        options: ExecOptions,
+    ) -> BoxFuture<'a, Result<ExecSession, Status>> {
+        Box::pin(async move {
+            Ok(session::command(self.ask(&Ask::Exec { container: container.clone(), options }).await?))
+        })
     }
 
-    async fn attach(&self, container: &ContainerRef, options: StreamOptions) -> Result<ExecSession, Status> {
-        Ok(session::command(self.ask(&Ask::Attach { container: container.clone(), options }).await?))
+    fn attach<'a>(
+        &'a self,
+        container: &'a ContainerRef,
+        options: StreamOptions,
+    ) -> BoxFuture<'a, Result<ExecSession, Status>> {
+        Box::pin(async move {
+            Ok(session::command(self.ask(&Ask::Attach { container: container.clone(), options }).await?))
+        })
     }
 
-    async fn port_forward(&self, pod: &ContainerRef, port: u16) -> io::Result<PodConnection> {
-        Ok(session::connection(self.ask(&Ask::PortForward { pod: pod.clone(), port }).await?))
+    fn port_forward<'a>(
+        &'a self,
+        pod: &'a ContainerRef,
+        port: u16,
+    ) -> BoxFuture<'a, io::Result<PodConnection>> {
+        Box::pin(async move {
+            Ok(session::connection(self.ask(&Ask::PortForward { pod: pod.clone(), port }).await?))
+        })
     }
 
-    async fn dial(&self, address: SocketAddr, with_tls: bool) -> io::Result<PodConnection> {
-        Ok(session::connection(self.ask(&Ask::Dial { address, with_tls }).await?))
+    fn dial(&self, address: SocketAddr, with_tls: bool) -> BoxFuture<'_, io::Result<PodConnection>> {
+        Box::pin(async move { Ok(session::connection(self.ask(&Ask::Dial { address, with_tls }).await?)) })
     }
 }
 
 /// A node speaks for itself alone, whatever it says of others.
-#[async_trait]
 impl FigureSource for Link {
-    async fn text(&self) -> String {
-        let text = self.tell(Ask::Figures).await.unwrap_or_default();
-        String::from_utf8(text).unwrap_or_default()
+    fn text(&self) -> BoxFuture<'_, String> {
+        Box::pin(async move {
+            let text = self.tell(Ask::Figures).await.unwrap_or_default();
+            String::from_utf8(text).unwrap_or_default()
+        })
     }
 
-    async fn nodes(&self) -> BTreeMap<String, Measured> {
-        let mut nodes: BTreeMap<String, Measured> = self.tell_json(Ask::NodeUsage).await.unwrap_or_default();
-        nodes.retain(|name, _| *name == self.node);
-        nodes
+    fn nodes(&self) -> BoxFuture<'_, BTreeMap<String, Measured>> {
+        Box::pin(async move {
+            let mut nodes: BTreeMap<String, Measured> =
+                self.tell_json(Ask::NodeUsage).await.unwrap_or_default();
+            nodes.retain(|name, _| *name == self.node);
+            nodes
+        })
     }
 
-    async fn pods(&self) -> BTreeMap<(String, String), Measured> {
-        let pods: Vec<((String, String), Measured)> =
-            self.tell_json(Ask::PodsUsage).await.unwrap_or_default();
-        pods.into_iter().collect()
+    fn pods(&self) -> BoxFuture<'_, BTreeMap<(String, String), Measured>> {
+        Box::pin(async move {
+            let pods: Vec<((String, String), Measured)> =
+                self.tell_json(Ask::PodsUsage).await.unwrap_or_default();
+            pods.into_iter().collect()
+        })
     }
 
-    async fn summary(&self, node: &str, with_disk: bool) -> Option<Value> {
-        if node != self.node {
-            return None;
-        }
-        self.tell_json::<Option<Value>>(Ask::Summary { node: node.to_owned(), with_disk }).await?
+    fn summary<'a>(&'a self, node: &'a str, with_disk: bool) -> BoxFuture<'a, Option<Value>> {
+        Box::pin(async move {
+            if node != self.node {
+                return None;
+            }
+            self.tell_json::<Option<Value>>(Ask::Summary { node: node.to_owned(), with_disk }).await?
+        })
     }
 }

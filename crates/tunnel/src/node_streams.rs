@@ -5,9 +5,8 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 
 use apimachinery::status::Status;
-use async_trait::async_trait;
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, err};
 use futures::stream::BoxStream;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -124,7 +123,6 @@ pub type PodConnection = Pin<Box<dyn Duplex>>;
 pub type LogStream = BoxStream<'static, std::io::Result<Bytes>>;
 
 /// The node's side of streaming requests.
-#[async_trait]
 pub trait NodeStreams: Send + Sync + 'static {
     /// Whether these are the streams of `node`.
     fn are_of(&self, node: &str) -> bool {
@@ -133,27 +131,43 @@ pub trait NodeStreams: Send + Sync + 'static {
     }
 
     /// The container's log.
-    async fn logs(&self, container: &ContainerRef, options: LogOptions) -> Result<LogStream, Status>;
+    fn logs<'a>(
+        &'a self,
+        container: &'a ContainerRef,
+        options: LogOptions,
+    ) -> BoxFuture<'a, Result<LogStream, Status>>;
     /// Runs a command in the container.
-    async fn exec(&self, container: &ContainerRef, options: ExecOptions) -> Result<ExecSession, Status>;
+    fn exec<'a>(
+        &'a self,
+        container: &'a ContainerRef,
+        options: ExecOptions,
+    ) -> BoxFuture<'a, Result<ExecSession, Status>>;
 
     /// Joins the container's own process: its output from now on, its input if it has one.
-    async fn attach(&self, container: &ContainerRef, options: StreamOptions) -> Result<ExecSession, Status> {
+    fn attach<'a>(
+        &'a self,
+        container: &'a ContainerRef,
+        options: StreamOptions,
+    ) -> BoxFuture<'a, Result<ExecSession, Status>> {
         let _ = options;
-        let node = &container.node;
-        Err(Status::new(501, "NotImplemented", format!("node {node} has nothing to attach to")))
+        let words = format!("node {} has nothing to attach to", container.node);
+        Box::pin(err(Status::new(501, "NotImplemented", words)))
     }
 
     /// Connects to a port on the pod's own loopback (the container's name means nothing here). The error is the
     /// sentence that the client is told.
-    async fn port_forward(&self, pod: &ContainerRef, port: u16) -> io::Result<PodConnection> {
-        Err(io::Error::other(format!("node {} does not forward port {port}", pod.node)))
+    fn port_forward<'a>(
+        &'a self,
+        pod: &'a ContainerRef,
+        port: u16,
+    ) -> BoxFuture<'a, io::Result<PodConnection>> {
+        Box::pin(err(io::Error::other(format!("node {} does not forward port {port}", pod.node))))
     }
 
     /// Connects to an address of the pods' network, and speaks TLS there if that is wanted. Whose certificate it is
     /// does not matter.
-    async fn dial(&self, address: SocketAddr, with_tls: bool) -> io::Result<PodConnection> {
+    fn dial(&self, address: SocketAddr, with_tls: bool) -> BoxFuture<'_, io::Result<PodConnection>> {
         let _ = with_tls;
-        Err(io::Error::other(format!("{address} is not in reach from here")))
+        Box::pin(err(io::Error::other(format!("{address} is not in reach from here"))))
     }
 }

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apimachinery::status::Status;
-use async_trait::async_trait;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, stream};
 use hyper_util::rt::TokioIo;
 use jiff::Timestamp;
@@ -61,119 +61,143 @@ impl Drop for Counted {
     }
 }
 
-#[async_trait]
 impl NodeStreams for Node {
     /// Without an end, when it is followed.
-    async fn logs(&self, container: &ContainerRef, options: LogOptions) -> Result<LogStream, Status> {
-        if container.container == "gone" {
-            return Err(Status::bad_request("container \"gone\" has written no log"));
-        }
-        if options.follow {
-            let (reads, piece) = (self.begin(), Bytes::from(vec![b'x'; 16 << 10]));
-            return Ok(stream::repeat_with(move || {
-                let _ = &reads;
-                Ok(piece.clone())
-            })
-            .boxed());
-        }
-        Ok(stream::iter([Ok(Bytes::from("one\n")), Ok(Bytes::from("two\n"))]).boxed())
+    fn logs<'a>(
+        &'a self,
+        container: &'a ContainerRef,
+        options: LogOptions,
+    ) -> BoxFuture<'a, Result<LogStream, Status>> {
+        Box::pin(async move {
+            if container.container == "gone" {
+                return Err(Status::bad_request("container \"gone\" has written no log"));
+            }
+            if options.follow {
+                let (reads, piece) = (self.begin(), Bytes::from(vec![b'x'; 16 << 10]));
+                return Ok(stream::repeat_with(move || {
+                    let _ = &reads;
+                    Ok(piece.clone())
+                })
+                .boxed());
+            }
+            Ok(stream::iter([Ok(Bytes::from("one\n")), Ok(Bytes::from("two\n"))]).boxed())
+        })
     }
 
     /// Gives back what it gets, and says on the side how its terminal changes; then it ends with 3.
-    async fn exec(&self, _: &ContainerRef, options: ExecOptions) -> Result<ExecSession, Status> {
-        if options.command != ["cat"] {
-            return Err(Status::bad_request("exec: no such file"));
-        }
-        let (runs, (stdin, mut input), (mut output, stdout)) =
-            (self.begin(), tokio::io::duplex(64), tokio::io::duplex(64));
-        let (resize, mut sizes) = mpsc::channel::<node_streams::TerminalSize>(1);
-        let (mut errors, stderr) = tokio::io::duplex(64);
-        let copied = tokio::spawn(async move {
-            let telling = async {
-                let size = sizes.recv().await.expect("a size");
-                let said = format!("{}x{}", size.width, size.height);
-                errors.write_all(said.as_bytes()).await.expect("somebody who reads");
+    fn exec<'a>(
+        &'a self,
+        _: &'a ContainerRef,
+        options: ExecOptions,
+    ) -> BoxFuture<'a, Result<ExecSession, Status>> {
+        Box::pin(async move {
+            if options.command != ["cat"] {
+                return Err(Status::bad_request("exec: no such file"));
+            }
+            let (runs, (stdin, mut input), (mut output, stdout)) =
+                (self.begin(), tokio::io::duplex(64), tokio::io::duplex(64));
+            let (resize, mut sizes) = mpsc::channel::<node_streams::TerminalSize>(1);
+            let (mut errors, stderr) = tokio::io::duplex(64);
+            let copied = tokio::spawn(async move {
+                let telling = async {
+                    let size = sizes.recv().await.expect("a size");
+                    let said = format!("{}x{}", size.width, size.height);
+                    errors.write_all(said.as_bytes()).await.expect("somebody who reads");
+                };
+                let ((), _) = tokio::join!(telling, tokio::io::copy(&mut input, &mut output));
+                drop(runs);
+            });
+            let exit = async move {
+                copied.await.map_err(Status::internal)?;
+                Ok(3)
             };
-            let ((), _) = tokio::join!(telling, tokio::io::copy(&mut input, &mut output));
-            drop(runs);
-        });
-        let exit = async move {
-            copied.await.map_err(Status::internal)?;
-            Ok(3)
-        };
-        Ok(ExecSession {
-            stdin: Some(Box::pin(stdin)),
-            stdout: Some(Box::pin(stdout)),
-            stderr: Some(Box::pin(stderr)),
-            resize: Some(resize),
-            exit: exit.boxed(),
+            Ok(ExecSession {
+                stdin: Some(Box::pin(stdin)),
+                stdout: Some(Box::pin(stdout)),
+                stderr: Some(Box::pin(stderr)),
+                resize: Some(resize),
+                exit: exit.boxed(),
+            })
         })
     }
 
     /// Says nothing for ever.
-    async fn attach(&self, _: &ContainerRef, _: StreamOptions) -> Result<ExecSession, Status> {
-        let (silent, stdout) = tokio::io::duplex(64);
-        let joined = self.begin();
-        let exit = async move {
-            let _held = (silent, joined);
-            std::future::pending().await
-        };
-        Ok(ExecSession {
-            stdin: None,
-            stdout: Some(Box::pin(stdout)),
-            stderr: None,
-            resize: None,
-            exit: exit.boxed(),
+    fn attach<'a>(
+        &'a self,
+        _: &'a ContainerRef,
+        _: StreamOptions,
+    ) -> BoxFuture<'a, Result<ExecSession, Status>> {
+        Box::pin(async move {
+            let (silent, stdout) = tokio::io::duplex(64);
+            let joined = self.begin();
+            let exit = async move {
+                let _held = (silent, joined);
+                std::future::pending().await
+            };
+            Ok(ExecSession {
+                stdin: None,
+                stdout: Some(Box::pin(stdout)),
+                stderr: None,
+                resize: None,
+                exit: exit.boxed(),
+            })
         })
     }
 
     /// Gives back what it gets once that has ended.
-    async fn port_forward(&self, _: &ContainerRef, port: u16) -> io::Result<PodConnection> {
-        if port != 7 {
-            return Err(io::ErrorKind::ConnectionRefused.into());
-        }
-        let (ours, mut theirs) = tokio::io::duplex(1024);
-        let open = self.begin();
-        tokio::spawn(async move {
-            let mut all = Vec::new();
-            let _ = theirs.read_to_end(&mut all).await;
-            let _ = theirs.write_all(&all).await;
-            drop(open);
-        });
-        Ok(Box::pin(ours))
+    fn port_forward<'a>(
+        &'a self,
+        _: &'a ContainerRef,
+        port: u16,
+    ) -> BoxFuture<'a, io::Result<PodConnection>> {
+        Box::pin(async move {
+            if port != 7 {
+                return Err(io::ErrorKind::ConnectionRefused.into());
+            }
+            let (ours, mut theirs) = tokio::io::duplex(1024);
+            let open = self.begin();
+            tokio::spawn(async move {
+                let mut all = Vec::new();
+                let _ = theirs.read_to_end(&mut all).await;
+                let _ = theirs.write_all(&all).await;
+                drop(open);
+            });
+            Ok(Box::pin(ours) as PodConnection)
+        })
     }
 
     /// Sends as many bytes as the port says, in KiB.
-    async fn dial(&self, address: SocketAddr, _: bool) -> io::Result<PodConnection> {
-        let (mut ours, theirs) = tokio::io::duplex(64 << 10);
-        tokio::spawn(async move {
-            let piece = vec![b'y'; 1 << 10];
-            for _ in 0..address.port() {
-                if ours.write_all(&piece).await.is_err() {
-                    return;
+    fn dial(&self, address: SocketAddr, _: bool) -> BoxFuture<'_, io::Result<PodConnection>> {
+        Box::pin(async move {
+            let (mut ours, theirs) = tokio::io::duplex(64 << 10);
+            tokio::spawn(async move {
+                let piece = vec![b'y'; 1 << 10];
+                for _ in 0..address.port() {
+                    if ours.write_all(&piece).await.is_err() {
+                        return;
+                    }
                 }
-            }
-        });
-        Ok(Box::pin(theirs))
+            });
+            Ok(Box::pin(theirs) as PodConnection)
+        })
     }
 }
 
-#[async_trait]
 impl FigureSource for Node {
-    async fn text(&self) -> String {
-        "node_cpu 1\n".repeat(200_000)
+    fn text(&self) -> BoxFuture<'_, String> {
+        Box::pin(async move { "node_cpu 1\n".repeat(200_000) })
     }
 
-    async fn nodes(&self) -> BTreeMap<String, Measured> {
-        ["b", "other"].map(|node| (node.to_owned(), measured())).into()
+    fn nodes(&self) -> BoxFuture<'_, BTreeMap<String, Measured>> {
+        Box::pin(async move { ["b", "other"].map(|node| (node.to_owned(), measured())).into() })
     }
 
-    async fn pods(&self) -> BTreeMap<(String, String), Measured> {
-        [(("default".to_owned(), "db-0".to_owned()), measured())].into()
+    fn pods(&self) -> BoxFuture<'_, BTreeMap<(String, String), Measured>> {
+        Box::pin(async move { [(("default".to_owned(), "db-0".to_owned()), measured())].into() })
     }
 
-    async fn summary(&self, node: &str, with_disk: bool) -> Option<Value> {
-        Some(json!({"node": node, "disk": with_disk}))
+    fn summary<'a>(&'a self, node: &'a str, with_disk: bool) -> BoxFuture<'a, Option<Value>> {
+        Box::pin(async move { Some(json!({"node": node, "disk": with_disk})) })
     }
 }
 

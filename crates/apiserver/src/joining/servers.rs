@@ -10,8 +10,8 @@ use std::sync::{Arc, OnceLock};
 
 use apimachinery::meta::ObjectExt;
 use apimachinery::status::Status;
-use async_trait::async_trait;
 use futures::StreamExt;
+use futures::future::BoxFuture;
 use http::{Method, StatusCode};
 use planner::nodes::{CONTROL_PLANE, JOINED, LEADER, LEADER_ROLE, SERVER, VOTER};
 use serde_json::{Value, json};
@@ -46,21 +46,22 @@ impl Server {
 }
 
 /// Decides whether another server may come in, and what it is given then.
-#[async_trait]
 pub trait Admission: Send + Sync {
     /// The answer for a server that says of itself what `asked` has.
     ///
     /// # Errors
     /// With the sentence that the person reads who wants it in.
-    async fn admit(&self, api: &ApiServer, asked: Value) -> Result<Value, Status>;
+    fn admit<'a>(&'a self, api: &'a ApiServer, asked: Value) -> BoxFuture<'a, Result<Value, Status>>;
 
     /// The answer to what is asked of all servers together, at `/servers/TASK`. Only those may ask who may do anything.
     ///
     /// # Errors
     /// With the sentence that the person reads who asks.
-    async fn carry_out(&self, task: &str, asked: Value) -> Result<Value, Status> {
-        let _ = (task, asked);
-        Err(Status::no_such_path())
+    fn carry_out<'a>(&'a self, task: &'a str, asked: Value) -> BoxFuture<'a, Result<Value, Status>> {
+        Box::pin(async move {
+            let _ = (task, asked);
+            Err(Status::no_such_path())
+        })
     }
 }
 

@@ -55,6 +55,7 @@ pub(crate) mod tests {
 
     use apimachinery::inject::{Clock, Random};
     use apimachinery::status::Status;
+    use futures::future::BoxFuture;
     use serde_json::json;
     use store::{Durability, Expect, Memory, Store, Write};
 
@@ -64,14 +65,21 @@ pub(crate) mod tests {
 
     pub(crate) struct NoNode;
 
-    #[async_trait::async_trait]
     impl NodeStreams for NoNode {
-        async fn logs(&self, _: &ContainerRef, _: LogOptions) -> Result<LogStream, Status> {
-            Err(Status::method_not_allowed())
+        fn logs<'a>(
+            &'a self,
+            _: &'a ContainerRef,
+            _: LogOptions,
+        ) -> BoxFuture<'a, Result<LogStream, Status>> {
+            Box::pin(async move { Err(Status::method_not_allowed()) })
         }
 
-        async fn exec(&self, _: &ContainerRef, _: ExecOptions) -> Result<ExecSession, Status> {
-            Err(Status::method_not_allowed())
+        fn exec<'a>(
+            &'a self,
+            _: &'a ContainerRef,
+            _: ExecOptions,
+        ) -> BoxFuture<'a, Result<ExecSession, Status>> {
+            Box::pin(async move { Err(Status::method_not_allowed()) })
         }
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apiserver::figures::{FigureSource, Measured, Usage};
-use async_trait::async_trait;
+use futures::future::BoxFuture;
 use serde_json::{Value, json};
 
 use crate::harness::{Harness, Reply, TABLE, pod};
@@ -23,22 +23,23 @@ fn quarter(name: &str) -> Measured {
     Measured { at: "2026-01-01T00:00:00Z".parse().unwrap(), window: Duration::from_millis(1500), usage }
 }
 
-#[async_trait]
 impl FigureSource for Source {
-    async fn text(&self) -> String {
-        "# TYPE others gauge\nothers 1\n".to_owned()
+    fn text(&self) -> BoxFuture<'_, String> {
+        Box::pin(async move { "# TYPE others gauge\nothers 1\n".to_owned() })
     }
 
-    async fn nodes(&self) -> BTreeMap<String, Measured> {
-        [(self.node.to_owned(), quarter(""))].into()
+    fn nodes(&self) -> BoxFuture<'_, BTreeMap<String, Measured>> {
+        Box::pin(async move { [(self.node.to_owned(), quarter(""))].into() })
     }
 
-    async fn pods(&self) -> BTreeMap<(String, String), Measured> {
-        [(("default".to_owned(), self.pod.to_owned()), quarter("main"))].into()
+    fn pods(&self) -> BoxFuture<'_, BTreeMap<(String, String), Measured>> {
+        Box::pin(async move { [(("default".to_owned(), self.pod.to_owned()), quarter("main"))].into() })
     }
 
-    async fn summary(&self, node: &str, with_disk: bool) -> Option<Value> {
-        (node == self.node).then(|| json!({"node": {"nodeName": node}, "withDisk": with_disk}))
+    fn summary<'a>(&'a self, node: &'a str, with_disk: bool) -> BoxFuture<'a, Option<Value>> {
+        Box::pin(async move {
+            (node == self.node).then(|| json!({"node": {"nodeName": node}, "withDisk": with_disk}))
+        })
     }
 }
 

@@ -8,8 +8,8 @@ use apiserver::node_streams::{
     ContainerRef, ExecOptions, ExecSession, LogOptions, LogStream, NodeStreams, PodConnection, StreamOptions,
 };
 use apiserver::{ApiServer, Body, Config, UserInfo};
-use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
+use futures::future::BoxFuture;
 use futures::{FutureExt, SinkExt, StreamExt, stream};
 use http::header::{ACCEPT, CONTENT_TYPE, WARNING};
 use http::{Request, Response};
@@ -248,88 +248,117 @@ pub(crate) const FAR_NODE: &str = "far";
 /// A node that says what it was asked.
 pub(crate) struct FakeNode;
 
-#[async_trait]
 impl NodeStreams for FakeNode {
     fn are_of(&self, node: &str) -> bool {
         node != FAR_NODE
     }
 
-    async fn logs(&self, container: &ContainerRef, options: LogOptions) -> Result<LogStream, Status> {
-        let line = format!("{}/{} tail={:?}\n", container.pod, container.container, options.tail_lines);
-        Ok(stream::iter([Ok(Bytes::from(line))]).boxed())
+    fn logs<'a>(
+        &'a self,
+        container: &'a ContainerRef,
+        options: LogOptions,
+    ) -> BoxFuture<'a, Result<LogStream, Status>> {
+        Box::pin(async move {
+            let line = format!("{}/{} tail={:?}\n", container.pod, container.container, options.tail_lines);
+            Ok(stream::iter([Ok(Bytes::from(line))]).boxed())
+        })
     }
 
     /// `cat` gives the input back, `exit N` ends with N, anything else is unknown.
-    async fn exec(&self, _: &ContainerRef, options: ExecOptions) -> Result<ExecSession, Status> {
-        let command: Vec<&str> = options.command.iter().map(String::as_str).collect();
-        let (stdin, stdout, code) = match command.as_slice() {
-            ["cat"] => {
-                let (ours, theirs) = tokio::io::duplex(1024);
-                let (read, mut write) = tokio::io::split(theirs);
-                let (output_side, output) = tokio::io::duplex(1024);
-                tokio::spawn(async move {
-                    let (mut read, mut output_side) = (read, output_side);
-                    let _ = tokio::io::copy(&mut read, &mut output_side).await;
-                    let _ = write.shutdown().await;
-                });
-                (Some(Box::pin(ours) as _), Some(Box::pin(output) as _), 0)
-            }
-            ["exit", code] => (None, None, code.parse().expect("a number")),
-            _ => return Err(Status::internal("exec: no such file")),
-        };
-        Ok(ExecSession {
-            stdin,
-            stdout,
-            stderr: None,
-            resize: None,
-            exit: std::future::ready(Ok(code)).boxed(),
+    fn exec<'a>(
+        &'a self,
+        _: &'a ContainerRef,
+        options: ExecOptions,
+    ) -> BoxFuture<'a, Result<ExecSession, Status>> {
+        Box::pin(async move {
+            let command: Vec<&str> = options.command.iter().map(String::as_str).collect();
+            let (stdin, stdout, code) = match command.as_slice() {
+                ["cat"] => {
+                    let (ours, theirs) = tokio::io::duplex(1024);
+                    let (read, mut write) = tokio::io::split(theirs);
+                    let (output_side, output) = tokio::io::duplex(1024);
+                    tokio::spawn(async move {
+                        let (mut read, mut output_side) = (read, output_side);
+                        let _ = tokio::io::copy(&mut read, &mut output_side).await;
+                        let _ = write.shutdown().await;
+                    });
+                    (Some(Box::pin(ours) as _), Some(Box::pin(output) as _), 0)
+                }
+                ["exit", code] => (None, None, code.parse().expect("a number")),
+                _ => return Err(Status::internal("exec: no such file")),
+            };
+            Ok(ExecSession {
+                stdin,
+                stdout,
+                stderr: None,
+                resize: None,
+                exit: std::future::ready(Ok(code)).boxed(),
+            })
         })
     }
 
     /// Says who it is and what is wanted of it.
-    async fn attach(&self, container: &ContainerRef, options: StreamOptions) -> Result<ExecSession, Status> {
-        let said = format!("{} stdin={} tty={}", container.container, options.stdin, options.tty);
-        Ok(ExecSession {
-            stdin: None,
-            stdout: Some(Box::pin(std::io::Cursor::new(said))),
-            stderr: None,
-            resize: None,
-            exit: std::future::ready(Ok(0)).boxed(),
+    fn attach<'a>(
+        &'a self,
+        container: &'a ContainerRef,
+        options: StreamOptions,
+    ) -> BoxFuture<'a, Result<ExecSession, Status>> {
+        Box::pin(async move {
+            let said = format!("{} stdin={} tty={}", container.container, options.stdin, options.tty);
+            Ok(ExecSession {
+                stdin: None,
+                stdout: Some(Box::pin(std::io::Cursor::new(said))),
+                stderr: None,
+                resize: None,
+                exit: std::future::ready(Ok(0)).boxed(),
+            })
         })
     }
 
     /// Port 7 gives back what it gets; nobody listens at the others.
-    async fn port_forward(&self, _: &ContainerRef, port: u16) -> std::io::Result<PodConnection> {
-        if port != 7 {
-            return Err(std::io::ErrorKind::ConnectionRefused.into());
-        }
-        let (ours, theirs) = tokio::io::duplex(1024);
-        tokio::spawn(async move {
-            let (mut read, mut write) = tokio::io::split(theirs);
-            let _ = tokio::io::copy(&mut read, &mut write).await;
-            let _ = write.shutdown().await;
-        });
-        Ok(Box::pin(ours))
+    fn port_forward<'a>(
+        &'a self,
+        _: &'a ContainerRef,
+        port: u16,
+    ) -> BoxFuture<'a, std::io::Result<PodConnection>> {
+        Box::pin(async move {
+            if port != 7 {
+                return Err(std::io::ErrorKind::ConnectionRefused.into());
+            }
+            let (ours, theirs) = tokio::io::duplex(1024);
+            tokio::spawn(async move {
+                let (mut read, mut write) = tokio::io::split(theirs);
+                let _ = tokio::io::copy(&mut read, &mut write).await;
+                let _ = write.shutdown().await;
+            });
+            Ok(Box::pin(ours) as PodConnection)
+        })
     }
 
     /// Every address serves HTTP, but for port 9. Behind a high port is the server on loopback that the test has
     /// started there.
-    async fn dial(&self, address: std::net::SocketAddr, with_tls: bool) -> std::io::Result<PodConnection> {
-        if address.port() >= 10_000 {
-            let loopback = (std::net::Ipv4Addr::LOCALHOST, address.port());
-            return Ok(Box::pin(tokio::net::TcpStream::connect(loopback).await?));
-        }
-        if address.port() == 9 {
-            return Err(std::io::ErrorKind::ConnectionRefused.into());
-        }
-        let (ours, theirs) = tokio::io::duplex(1024);
-        assert_eq!(with_tls, address.port() == 443);
-        if address.port() == 81 {
-            tokio::spawn(chat(theirs));
-        } else {
-            tokio::spawn(answer_http(theirs));
-        }
-        Ok(Box::pin(ours))
+    fn dial(
+        &self,
+        address: std::net::SocketAddr,
+        with_tls: bool,
+    ) -> BoxFuture<'_, std::io::Result<PodConnection>> {
+        Box::pin(async move {
+            if address.port() >= 10_000 {
+                let loopback = (std::net::Ipv4Addr::LOCALHOST, address.port());
+                return Ok(Box::pin(tokio::net::TcpStream::connect(loopback).await?) as PodConnection);
+            }
+            if address.port() == 9 {
+                return Err(std::io::ErrorKind::ConnectionRefused.into());
+            }
+            let (ours, theirs) = tokio::io::duplex(1024);
+            assert_eq!(with_tls, address.port() == 443);
+            if address.port() == 81 {
+                tokio::spawn(chat(theirs));
+            } else {
+                tokio::spawn(answer_http(theirs));
+            }
+            Ok(Box::pin(ours) as PodConnection)
+        })
     }
 }
 

@@ -13,8 +13,8 @@ use apiserver::node_streams::{
 };
 use apiserver::pki::Pki;
 use apiserver::{ApiServer, Config};
-use async_trait::async_trait;
 use clap::Parser;
+use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, stream};
 use jiff::Timestamp;
 use tokio::sync::{Notify, oneshot};
@@ -188,44 +188,61 @@ impl Stead {
 /// A node whose containers say what they are asked.
 struct Echo;
 
-#[async_trait]
 impl NodeStreams for Echo {
     /// The container `cut` ends without a newline.
-    async fn logs(&self, container: &ContainerRef, options: LogOptions) -> Result<LogStream, Status> {
-        let time = if options.timestamps { "2020-01-01T00:00:00Z " } else { "" };
-        let end = if container.container == "cut" { "" } else { "\n" };
-        let (name, pod, tail) = (&container.container, &container.pod, options.tail_lines);
-        Ok(stream::iter([Ok(format!("{time}{name} of {pod} tail {tail:?}{end}").into())]).boxed())
+    fn logs<'a>(
+        &'a self,
+        container: &'a ContainerRef,
+        options: LogOptions,
+    ) -> BoxFuture<'a, Result<LogStream, Status>> {
+        Box::pin(async move {
+            let time = if options.timestamps { "2020-01-01T00:00:00Z " } else { "" };
+            let end = if container.container == "cut" { "" } else { "\n" };
+            let (name, pod, tail) = (&container.container, &container.pod, options.tail_lines);
+            Ok(stream::iter([Ok(format!("{time}{name} of {pod} tail {tail:?}{end}").into())]).boxed())
+        })
     }
 
     /// Says `joined`; the container `gone` has ended.
-    async fn attach(&self, container: &ContainerRef, _: StreamOptions) -> Result<ExecSession, Status> {
-        if container.container == "gone" {
-            return Err(Status::bad_request("container gone is exited"));
-        }
-        Ok(ExecSession {
-            stdin: None,
-            stdout: Some(Box::pin(io::Cursor::new("joined\n"))),
-            stderr: None,
-            resize: None,
-            exit: std::future::ready(Ok(0)).boxed(),
+    fn attach<'a>(
+        &'a self,
+        container: &'a ContainerRef,
+        _: StreamOptions,
+    ) -> BoxFuture<'a, Result<ExecSession, Status>> {
+        Box::pin(async move {
+            if container.container == "gone" {
+                return Err(Status::bad_request("container gone is exited"));
+            }
+            Ok(ExecSession {
+                stdin: None,
+                stdout: Some(Box::pin(io::Cursor::new("joined\n"))),
+                stderr: None,
+                resize: None,
+                exit: std::future::ready(Ok(0)).boxed(),
+            })
         })
     }
 
     /// Prints the command; `exit N` ends with N. There are no folders, and so nowhere to unpack an archive.
-    async fn exec(&self, _: &ContainerRef, options: ExecOptions) -> Result<ExecSession, Status> {
-        let said = format!("{}\n", options.command.join(" "));
-        let code = match options.command.as_slice() {
-            [exit, code] if exit == "exit" => code.parse().expect("a number"),
-            [command, ..] if command == "test" || command == "tar" => 1,
-            _ => 0,
-        };
-        Ok(ExecSession {
-            stdin: None,
-            stdout: Some(Box::pin(io::Cursor::new(said))),
-            stderr: Some(Box::pin(io::Cursor::new("to stderr\n"))),
-            resize: None,
-            exit: std::future::ready(Ok(code)).boxed(),
+    fn exec<'a>(
+        &'a self,
+        _: &'a ContainerRef,
+        options: ExecOptions,
+    ) -> BoxFuture<'a, Result<ExecSession, Status>> {
+        Box::pin(async move {
+            let said = format!("{}\n", options.command.join(" "));
+            let code = match options.command.as_slice() {
+                [exit, code] if exit == "exit" => code.parse().expect("a number"),
+                [command, ..] if command == "test" || command == "tar" => 1,
+                _ => 0,
+            };
+            Ok(ExecSession {
+                stdin: None,
+                stdout: Some(Box::pin(io::Cursor::new(said))),
+                stderr: Some(Box::pin(io::Cursor::new("to stderr\n"))),
+                resize: None,
+                exit: std::future::ready(Ok(code)).boxed(),
+            })
         })
     }
 }

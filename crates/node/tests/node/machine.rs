@@ -8,9 +8,9 @@ use apimachinery::inject::{Clock, Random};
 use apimachinery::status::Status;
 use apiserver::node_streams::{ContainerRef, ExecOptions, ExecSession, LogOptions, LogStream, NodeStreams};
 use apiserver::{ApiServer, UserInfo};
-use async_trait::async_trait;
 use client::{Clients, Informers};
 use futures::TryStreamExt;
+use futures::future::BoxFuture;
 use images::ImageStore;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
@@ -34,14 +34,13 @@ use crate::surroundings::{hearing, import_app, network_of_its_own};
 /// Nobody asks for logs here.
 struct NoStreams;
 
-#[async_trait]
 impl NodeStreams for NoStreams {
-    async fn logs(&self, _: &ContainerRef, _: LogOptions) -> Result<LogStream, Status> {
-        Err(Status::internal("no streams"))
+    fn logs<'a>(&'a self, _: &'a ContainerRef, _: LogOptions) -> BoxFuture<'a, Result<LogStream, Status>> {
+        Box::pin(async move { Err(Status::internal("no streams")) })
     }
 
-    async fn exec(&self, _: &ContainerRef, _: ExecOptions) -> Result<ExecSession, Status> {
-        Err(Status::internal("no streams"))
+    fn exec<'a>(&'a self, _: &'a ContainerRef, _: ExecOptions) -> BoxFuture<'a, Result<ExecSession, Status>> {
+        Box::pin(async move { Err(Status::internal("no streams")) })
     }
 }
 

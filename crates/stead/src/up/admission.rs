@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 
 use apimachinery::status::Status;
 use apiserver::{Admission, ApiServer, Server};
-use async_trait::async_trait;
+use futures::future::BoxFuture;
 use serde_json::Value;
 use store::Candidate;
 use tokio::sync::{Mutex, Notify, watch};
@@ -73,18 +73,19 @@ impl FirstOther {
     }
 }
 
-#[async_trait]
 impl Admission for FirstOther {
-    async fn admit(&self, api: &ApiServer, _: Value) -> Result<Value, Status> {
-        let me = self.me().map_err(Status::bad_request)?;
-        let enrolled = join::enrol(api, &me, &self.instance).await;
-        enrolled.map_err(|error| Status::internal(format!("{error:#}")))?;
-        tracing::info!("another server is to come in: starting again as one of several");
-        self.wanted.notify_one();
-        let message = "the server gets ready for others: ask again";
-        let mut status = Status::new(503, "ServiceUnavailable", message);
-        status.details = serde_json::json!({"retryAfterSeconds": SOON});
-        Err(status)
+    fn admit<'a>(&'a self, api: &'a ApiServer, _: Value) -> BoxFuture<'a, Result<Value, Status>> {
+        Box::pin(async move {
+            let me = self.me().map_err(Status::bad_request)?;
+            let enrolled = join::enrol(api, &me, &self.instance).await;
+            enrolled.map_err(|error| Status::internal(format!("{error:#}")))?;
+            tracing::info!("another server is to come in: starting again as one of several");
+            self.wanted.notify_one();
+            let message = "the server gets ready for others: ask again";
+            let mut status = Status::new(503, "ServiceUnavailable", message);
+            status.details = serde_json::json!({"retryAfterSeconds": SOON});
+            Err(status)
+        })
     }
 }
 
@@ -133,41 +134,44 @@ impl Leader {
     }
 }
 
-#[async_trait]
 impl Admission for Leader {
-    async fn admit(&self, api: &ApiServer, asked: Value) -> Result<Value, Status> {
-        let Asked { name, address } =
-            serde_json::from_value(asked).map_err(|error| Status::bad_request(error.to_string()))?;
-        let failed = |error: anyhow::Error| Status::bad_request(format!("{error:#}"));
-        let state = self.state()?;
-        api.enrol_server(&Server { name: name.clone(), address, is_ready: true }).await?;
-        self.peers.look(api).await?;
-        let candidate = Candidate { name, address: address.to_string() };
-        let invitation = state.admit(&candidate).await.map_err(failed)?;
-        let given = Given::of(&self.instance, invitation).map_err(failed)?;
-        serde_json::to_value(given).map_err(|error| Status::internal(error.to_string()))
+    fn admit<'a>(&'a self, api: &'a ApiServer, asked: Value) -> BoxFuture<'a, Result<Value, Status>> {
+        Box::pin(async move {
+            let Asked { name, address } =
+                serde_json::from_value(asked).map_err(|error| Status::bad_request(error.to_string()))?;
+            let failed = |error: anyhow::Error| Status::bad_request(format!("{error:#}"));
+            let state = self.state()?;
+            api.enrol_server(&Server { name: name.clone(), address, is_ready: true }).await?;
+            self.peers.look(api).await?;
+            let candidate = Candidate { name, address: address.to_string() };
+            let invitation = state.admit(&candidate).await.map_err(failed)?;
+            let given = Given::of(&self.instance, invitation).map_err(failed)?;
+            serde_json::to_value(given).map_err(|error| Status::internal(error.to_string()))
+        })
     }
 
-    async fn carry_out(&self, task: &str, asked: Value) -> Result<Value, Status> {
-        match task {
-            keys::KEYS => self.keys.give(asked).await,
-            keys::ROTATION => self.keys.rotate(asked).await,
-            state::MOVE => {
-                let goal =
-                    serde_json::from_value(asked).map_err(|error| Status::bad_request(error.to_string()))?;
-                let said = self.state()?.relocate_all(goal).await;
-                said.map(Value::from).map_err(|error| Status::bad_request(format!("{error:#}")))
-            }
-            WHEREABOUTS => {
-                let name = asked["name"].as_str().unwrap_or_default();
-                if !self.peers.names().borrow().iter().any(|known| known == name) {
-                    return Err(Status::bad_request(format!("{name} is no server any more")));
+    fn carry_out<'a>(&'a self, task: &'a str, asked: Value) -> BoxFuture<'a, Result<Value, Status>> {
+        Box::pin(async move {
+            match task {
+                keys::KEYS => self.keys.give(asked).await,
+                keys::ROTATION => self.keys.rotate(asked).await,
+                state::MOVE => {
+                    let goal = serde_json::from_value(asked)
+                        .map_err(|error| Status::bad_request(error.to_string()))?;
+                    let said = self.state()?.relocate_all(goal).await;
+                    said.map(Value::from).map_err(|error| Status::bad_request(format!("{error:#}")))
                 }
-                let told = self.state()?.whereabouts().await;
-                told.and_then(|told| Ok(serde_json::to_value(told)?))
-                    .map_err(|error| Status::internal(format!("{error:#}")))
+                WHEREABOUTS => {
+                    let name = asked["name"].as_str().unwrap_or_default();
+                    if !self.peers.names().borrow().iter().any(|known| known == name) {
+                        return Err(Status::bad_request(format!("{name} is no server any more")));
+                    }
+                    let told = self.state()?.whereabouts().await;
+                    told.and_then(|told| Ok(serde_json::to_value(told)?))
+                        .map_err(|error| Status::internal(format!("{error:#}")))
+                }
+                _ => Err(Status::no_such_path()),
             }
-            _ => Err(Status::no_such_path()),
-        }
+        })
     }
 }
