@@ -5,7 +5,9 @@
 
 use std::collections::BTreeMap;
 use std::error::Error;
+use std::fs::Permissions;
 use std::io::{self, ErrorKind};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,7 +20,7 @@ use kube::api::PostParams;
 use kube::config::Kubeconfig;
 use serde_json::{Value, json};
 
-use crate::harness::{Hosts, REST, Stead, client_of, within};
+use crate::harness::{Hosts, REST, Stead, client_of, root, within};
 
 /// Names the program that all machines begin with.
 const OLDER: &str = "STEAD_TEST_OLDER";
@@ -45,6 +47,8 @@ spec:
       - {name: db, image: busybox, command: [sh, -c, "echo begun on $HOSTNAME; REST"]}
 "#;
 const PODS: [&str; 4] = ["db-0", "db-1", "db-2", "db-3"];
+/// Takes as long as an etcd with a large state, and leaves a mark then. It is the first on the PATH.
+const SLOW_ETCD: &str = "#!/bin/sh\nsleep 3\n: > \"$0.begun\"\nPATH=${PATH#*:} exec etcd \"$@\"\n";
 /// How long a write may wait until another server leads, on a machine with much to do.
 const WAITS: Duration = Duration::from_secs(30);
 
@@ -176,6 +180,17 @@ impl Story {
         self.hosts[machine].install(program);
         stead.up();
     }
+
+    /// The same where etcd is slow to start. The others answer before that, and one of them would be stopped next.
+    fn replace_with_slow_etcd(&self, machine: usize, stead: &mut Stead) {
+        let folder = tempfile::tempdir_in(root()).expect("a folder");
+        let (etcd, path) = (folder.path().join("etcd"), std::env::var("PATH").expect("a PATH"));
+        std::fs::write(&etcd, SLOW_ETCD).expect("a script");
+        std::fs::set_permissions(&etcd, Permissions::from_mode(0o755)).expect("a program");
+        stead.set_variables([("PATH", format!("{}:{path}", folder.path().display()))]);
+        self.replace(machine, stead, &self.newer);
+        assert!(etcd.with_extension("begun").exists(), "the server is ready, and its etcd does not run");
+    }
 }
 
 #[test]
@@ -200,7 +215,7 @@ fn machines_are_upgraded_one_after_the_other_while_pods_run_and_writes_go_on() {
     let story = Story { hosts, writer, newer, older };
     let Story { newer, older, .. } = &story;
 
-    story.replace(1, &mut b, newer);
+    story.replace_with_slow_etcd(1, &mut b);
     all_works(&b, "one of the others is new", &mut running);
     story.replace(0, &mut a, newer);
     if leader(&a) == "c" {
