@@ -4,13 +4,17 @@ use crate::harness::Stead;
 
 const WORD: &[u8] = b"hunter2-hunter2";
 /// As it stands in an object.
-const ENCODED: &[u8] = b"aHVudGVyMi1odW50ZXIy";
+pub(crate) const ENCODED: &[u8] = b"aHVudGVyMi1odW50ZXIy";
+
+/// Whether these bytes have the password, in either form.
+pub(crate) fn has_password(bytes: &[u8]) -> bool {
+    [WORD, ENCODED].iter().any(|word| memchr::memmem::find(bytes, word).is_some())
+}
 
 fn tells(stead: &Stead) -> bool {
-    ["state.redb", "state.redb-journal"].iter().any(|file| {
-        let bytes = std::fs::read(stead.dir().join(file)).expect("a file of the store");
-        [WORD, ENCODED].iter().any(|word| memchr::memmem::find(&bytes, word).is_some())
-    })
+    ["state.redb", "state.redb-journal"]
+        .iter()
+        .any(|file| has_password(&std::fs::read(stead.dir().join(file)).expect("a file of the store")))
 }
 
 fn password(stead: &Stead) -> String {

@@ -11,10 +11,8 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
+use crate::encryption::{ENCODED, has_password};
 use crate::harness::{PATIENCE, REST, Stead};
-
-/// A Secret's text, and how it stands in an object.
-const WORDS: [&[u8]; 2] = [b"hunter2-hunter2", b"aHVudGVyMi1odW50ZXIy"];
 
 /// Whether a file below a folder has a Secret's text.
 fn tells(folder: &std::path::Path) -> bool {
@@ -23,8 +21,7 @@ fn tells(folder: &std::path::Path) -> bool {
         if path.is_dir() {
             return tells(&path);
         }
-        let bytes = std::fs::read(&path).unwrap_or_default();
-        WORDS.iter().any(|word| memchr::memmem::find(&bytes, word).is_some())
+        has_password(&std::fs::read(&path).unwrap_or_default())
     })
 }
 
@@ -103,7 +100,7 @@ fn state_moves_to_etcd_and_back_while_pods_and_clients_go_on() {
         stead.run("store move embedded");
     });
     assert_eq!([".metadata.uid", ".status.containerStatuses[0].containerID"].map(pod), before);
-    assert_eq!(stead.field("secret login", ".data.password").as_bytes(), WORDS[1]);
+    assert_eq!(stead.field("secret login", ".data.password").as_bytes(), ENCODED);
     assert!(stead.run("store show").ends_with("state.redb\n"));
 }
 
