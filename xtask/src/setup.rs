@@ -230,10 +230,13 @@ fn apt_get(args: &[&str], folder: &Path) -> Result<()> {
     command.args(args).current_dir(folder).env("DEBIAN_FRONTEND", "noninteractive").stdin(Stdio::null());
     // dpkg has three lines for each package, whatever apt-get is told: they are of use only when it fails.
     let output = command.output().context("cannot start apt-get")?;
+    let complaints = String::from_utf8_lossy(&output.stderr);
     if !output.status.success() {
         eprint!("{}", String::from_utf8_lossy(&output.stdout));
-        bail!("apt-get {} failed: {}", args[0], String::from_utf8_lossy(&output.stderr).trim());
+        bail!("apt-get {} failed: {}", args[0], complaints.trim());
     }
+    // A source that is out of reach is only a warning, and the reason for what fails next.
+    complaints.lines().filter(|line| line.starts_with("W: ")).for_each(|line| eprintln!("{line}"));
     Ok(())
 }
 

@@ -10,7 +10,7 @@ use std::sync::OnceLock;
 use anyhow::{Context, Result, anyhow};
 
 use super::recipe::Debian;
-use super::root::{EPOCH, run};
+use super::root::{EPOCH, ROOTS, run};
 use super::sources::{suite, write_sources};
 
 /// Left out of every image: nobody reads them there.
@@ -46,9 +46,12 @@ pub(crate) struct Essentials {
 }
 
 impl Essentials {
-    /// They will be in the folder of the images, and under one name: what an interrupt leaves goes the next time.
+    /// They will be among the roots of the images, and under one name: what an interrupt leaves goes the next time.
     pub(super) fn beside(images: &Path) -> Result<Self> {
-        Ok(Self { root: std::path::absolute(images.join("essentials"))?, installed: OnceLock::new() })
+        Ok(Self {
+            root: std::path::absolute(images.join(ROOTS).join("essentials"))?,
+            installed: OnceLock::new(),
+        })
     }
 
     /// Writes a root with them and with the packages of a recipe, as a tar archive.

@@ -14,10 +14,12 @@ use super::recipe::{Recipe, Root, sorted};
 
 /// Nothing in an image is younger than this (seconds since 1970), so that building it again gives the same.
 pub(crate) const EPOCH: u64 = 1_700_000_000;
+/// The folder with the big layers, in that of the images.
+pub(super) const ROOTS: &str = "roots";
 
 /// Sees to it that the big layer of a recipe is there, as a tar archive. Recipes that share it build it once.
 pub(crate) fn ensure(recipe: &Recipe, essentials: &Essentials, out: &Path) -> Result<PathBuf> {
-    let roots = out.join("roots");
+    let roots = out.join(ROOTS);
     fs::create_dir_all(&roots)?;
     let archive = roots.join(format!("{}-{}.tar", recipe.name, &recipe.root_key()[..16]));
     if archive.exists() {
