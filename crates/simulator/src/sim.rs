@@ -165,7 +165,7 @@ impl Sim {
         let api = ApiServer::new(apiserver::Config {
             store: self.server(),
             service_cidr: "10.43.0.0/16".to_owned(),
-            streams: Arc::new(crate::wire::NoStreams),
+            streams: Arc::new(apiserver::node_streams::NoStreams),
             tokens: Arc::new(apiserver::TokenKey::generate().expect("a key")),
             clock: self.clock.clone(),
             random: self.random.clone(),

@@ -8,7 +8,6 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use apimachinery::status::Status;
-use apiserver::node_streams::{ContainerRef, ExecOptions, ExecSession, LogOptions, LogStream, NodeStreams};
 use apiserver::{ApiServer, Body, UserInfo};
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -210,17 +209,4 @@ fn refusal(code: u16) -> Answer {
     *answer.status_mut() = StatusCode::from_u16(code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     answer.headers_mut().insert(header::CONTENT_TYPE, header::HeaderValue::from_static("application/json"));
     answer
-}
-
-/// Nobody reads logs here.
-pub(crate) struct NoStreams;
-
-impl NodeStreams for NoStreams {
-    fn logs<'a>(&'a self, _: &'a ContainerRef, _: LogOptions) -> BoxFuture<'a, Result<LogStream, Status>> {
-        Box::pin(async move { Err(Status::method_not_allowed()) })
-    }
-
-    fn exec<'a>(&'a self, _: &'a ContainerRef, _: ExecOptions) -> BoxFuture<'a, Result<ExecSession, Status>> {
-        Box::pin(async move { Err(Status::method_not_allowed()) })
-    }
 }

@@ -171,3 +171,16 @@ pub trait NodeStreams: Send + Sync + 'static {
         Box::pin(err(io::Error::other(format!("{address} is not in reach from here"))))
     }
 }
+
+/// For an API that is tried without nodes: no logs, no commands.
+pub struct NoStreams;
+
+impl NodeStreams for NoStreams {
+    fn logs<'a>(&'a self, _: &'a ContainerRef, _: LogOptions) -> BoxFuture<'a, Result<LogStream, Status>> {
+        Box::pin(err(Status::method_not_allowed()))
+    }
+
+    fn exec<'a>(&'a self, _: &'a ContainerRef, _: ExecOptions) -> BoxFuture<'a, Result<ExecSession, Status>> {
+        Box::pin(err(Status::method_not_allowed()))
+    }
+}

@@ -50,38 +50,16 @@ impl ApiServer {
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
+mod tests {
     use std::sync::Arc;
 
     use apimachinery::inject::{Clock, Random};
-    use apimachinery::status::Status;
-    use futures::future::BoxFuture;
     use serde_json::json;
     use store::{Durability, Expect, Memory, Store, Write};
 
     use super::*;
     use crate::api::Config;
-    use crate::node_streams::{ContainerRef, ExecOptions, ExecSession, LogOptions, LogStream, NodeStreams};
-
-    pub(crate) struct NoNode;
-
-    impl NodeStreams for NoNode {
-        fn logs<'a>(
-            &'a self,
-            _: &'a ContainerRef,
-            _: LogOptions,
-        ) -> BoxFuture<'a, Result<LogStream, Status>> {
-            Box::pin(async move { Err(Status::method_not_allowed()) })
-        }
-
-        fn exec<'a>(
-            &'a self,
-            _: &'a ContainerRef,
-            _: ExecOptions,
-        ) -> BoxFuture<'a, Result<ExecSession, Status>> {
-            Box::pin(async move { Err(Status::method_not_allowed()) })
-        }
-    }
+    use crate::node_streams::NoStreams;
 
     #[tokio::test]
     async fn old_events_are_forgotten_and_leases_and_young_events_stay() {
@@ -105,7 +83,7 @@ pub(crate) mod tests {
         let api = ApiServer::new(Config {
             store: Arc::clone(&store),
             service_cidr: "10.43.0.0/16".to_owned(),
-            streams: Arc::new(NoNode),
+            streams: Arc::new(NoStreams),
             tokens: Arc::new(crate::authn::TokenKey::generate().expect("a key")),
             clock: Clock::new(|| Timestamp::UNIX_EPOCH),
             random: Random::seeded(1),

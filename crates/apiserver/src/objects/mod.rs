@@ -3,7 +3,7 @@
 pub(crate) mod attributes;
 pub(crate) mod codec;
 pub(crate) mod custom;
-pub(crate) mod expire;
+mod expire;
 mod flow_schemas;
 pub(crate) mod life;
 pub(crate) mod own_objects;

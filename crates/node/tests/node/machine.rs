@@ -5,12 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apimachinery::inject::{Clock, Random};
-use apimachinery::status::Status;
-use apiserver::node_streams::{ContainerRef, ExecOptions, ExecSession, LogOptions, LogStream, NodeStreams};
+use apiserver::node_streams::NoStreams;
 use apiserver::{ApiServer, UserInfo};
 use client::{Clients, Informers};
 use futures::TryStreamExt;
-use futures::future::BoxFuture;
 use images::ImageStore;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
@@ -30,19 +28,6 @@ use volumes::Volumes;
 
 use crate::flaky::Flaky;
 use crate::surroundings::{hearing, import_app, network_of_its_own};
-
-/// Nobody asks for logs here.
-struct NoStreams;
-
-impl NodeStreams for NoStreams {
-    fn logs<'a>(&'a self, _: &'a ContainerRef, _: LogOptions) -> BoxFuture<'a, Result<LogStream, Status>> {
-        Box::pin(async move { Err(Status::internal("no streams")) })
-    }
-
-    fn exec<'a>(&'a self, _: &'a ContainerRef, _: ExecOptions) -> BoxFuture<'a, Result<ExecSession, Status>> {
-        Box::pin(async move { Err(Status::internal("no streams")) })
-    }
-}
 
 /// A machine: what outlives a stead, and one stead at a time.
 pub(crate) struct Machine {

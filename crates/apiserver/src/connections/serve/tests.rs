@@ -18,7 +18,7 @@ use tower::Service;
 use super::*;
 use crate::api::Config;
 use crate::exchange::respond::Answer;
-use crate::objects::expire::tests::NoNode;
+use crate::node_streams::NoStreams;
 use crate::service::ApiService;
 use crate::user::UserInfo;
 
@@ -32,7 +32,7 @@ pub(crate) async fn api_over(store: Arc<dyn Store>) -> ApiServer {
     let api = ApiServer::new(Config {
         store,
         service_cidr: "10.43.0.0/16".to_owned(),
-        streams: Arc::new(NoNode),
+        streams: Arc::new(NoStreams),
         tokens: Arc::new(crate::TokenKey::generate().expect("a key")),
         clock: Clock::new(|| Timestamp::UNIX_EPOCH),
         random: Random::seeded(1),
