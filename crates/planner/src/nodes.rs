@@ -58,7 +58,10 @@ pub const WITH_SERVERS: &str = "with-servers";
 /// The annotation of a server that has a vote in the etcd that the servers run themselves.
 pub const VOTER: &str = "stead.dev/etcd-voter";
 
-/// The label of such a node, by which others know it, too.
+/// The annotation of a server whose member of that etcd has a vote, and does not keep up. The server itself writes it.
+pub const BEHIND: &str = "stead.dev/etcd-behind";
+
+/// The label of a server's node, by which others know it, too.
 pub const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 
 /// The label of the one that leads: `kubectl get nodes` shows it among the roles.

@@ -3,6 +3,7 @@
 mod admission;
 mod alone;
 mod api;
+mod catch_up;
 mod detach;
 pub(crate) mod keys;
 mod listener;

@@ -77,6 +77,8 @@ export interface Servers {
   leader?: string | null;
   /** All by name, and whether each was heard of lately. */
   ready: Record<string, boolean>;
+  /** Those whose etcd does not keep up. */
+  behind?: string[];
   /** How many are well, and how many can be lost. */
   message: string;
 }

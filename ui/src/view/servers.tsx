@@ -10,12 +10,15 @@ export function ServerList({ servers }: { servers: Servers }): VNode {
     <section class="servers" aria-label="Servers">
       <h2 class="kind">Servers <span>{servers.message}</span></h2>
       <ul>
-        {Object.entries(servers.ready).map(([name, isReady]) => (
-          <li key={name} data-server={name}>
-            <Pane state={isReady ? "ready" : "failed"} /> {name}
-            <span>{[name === servers.leader && "leads", !isReady && "silent"].filter(Boolean).join(", ")}</span>
-          </li>
-        ))}
+        {Object.entries(servers.ready).map(([name, isReady]) => {
+          const trouble = isReady ? servers.behind?.includes(name) && "its etcd is behind" : "silent";
+          return (
+            <li key={name} data-server={name}>
+              <Pane state={trouble ? "failed" : "ready"} /> {name}
+              <span>{[name === servers.leader && "leads", trouble].filter(Boolean).join(", ")}</span>
+            </li>
+          );
+        })}
       </ul>
     </section>
   );

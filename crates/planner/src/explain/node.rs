@@ -76,6 +76,7 @@ impl Walk<'_> {
                 Cause::new("it is cordoned: it takes no new pods (spec.unschedulable)").fix(uncordon(name)),
             );
         }
+        causes.extend(self.behind(name));
         causes.extend(self.seen_from_others(name));
         causes.extend(evictions(node, name));
         let pods = counted(pods_on(self.world, name).count());
@@ -86,9 +87,22 @@ impl Walk<'_> {
         Cause::new(format!("node/{name} has {pods} and needs attention")).because(causes)
     }
 
+    fn servers(&self) -> Option<Servers> {
+        Servers::among(self.world.nodes.iter().map(|node| &**node))
+    }
+
+    /// A server that seems well because the others answer in the place of its etcd.
+    fn behind(&self, name: &str) -> Option<Cause> {
+        let servers = self.servers().filter(|servers| servers.behind.contains(name))?;
+        let cause = Cause::new(format!("as a server it does not count now ({})", servers.in_words()));
+        Some(cause.fix(
+            "wait before you stop another server; if it lasts, stead's log on that machine has etcd's words",
+        ))
+    }
+
     /// What a server is among others, and whether one of them can be lost.
     fn server(&self, node: &Node) -> Option<String> {
-        let servers = Servers::among(self.world.nodes.iter().map(|node| &**node))?;
+        let servers = self.servers()?;
         let name = objects::name(&node.metadata);
         servers.ready.get(name)?;
         let role = match &servers.leader {

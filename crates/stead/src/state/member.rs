@@ -19,6 +19,8 @@ use crate::instance::Instance;
 const PORTS: [u16; 2] = [2379, 2380];
 /// How long a former etcd may take to leave its ports.
 const ENDS_WITHIN: Duration = Duration::from_secs(5);
+/// How long a member may take to answer that keeps up: on a busy machine, or while etcd elects its leader.
+const ANSWERS_WITHIN: Duration = Duration::from_secs(3);
 /// How long to wait before what has failed is tried again.
 const AGAIN: Duration = Duration::from_secs(1);
 
@@ -108,23 +110,22 @@ impl OwnMember {
         self.keeping.get_or_init(|| tokio::spawn(async move { member.keep(&election, &members).await }));
     }
 
-    /// Waits until it has caught up with the others, if it has a vote. Until then this server is answered by theirs,
-    /// and none of those can be spared.
-    pub(super) async fn caught_up(&self, options: &EtcdOptions) -> Result<()> {
+    /// Whether it has a vote and does not answer as the others do: it is still starting, has ended, or lags. That it
+    /// is behind takes [`ANSWERS_WITHIN`] to say.
+    pub(super) async fn is_behind(&self, options: &EtcdOptions) -> Result<bool> {
         let Running { instance, peers, .. } = &*self.member;
-        let endpoints = vec![own::endpoint_at(instance, &peers.socket)].into();
-        let (any, own) =
-            (Members::new(options)?, Members::new(&EtcdOptions { endpoints, ..options.clone() })?);
-        let is_voter = |member: &Member| !member.is_learner && member.peers.contains(&peers.peer);
-        // It loses its vote meanwhile if its data is lost.
-        while any.list().await.map_or(true, |list| list.iter().any(is_voter)) {
-            match timeout(AGAIN, own.list()).await {
-                Ok(Ok(_)) => break,
-                Ok(Err(_)) => tokio::time::sleep(AGAIN).await,
-                Err(_) => {}
-            }
+        let list = Members::new(options)?.list().await?;
+        if !list.iter().any(|member| !member.is_learner && member.peers.contains(&peers.peer)) {
+            return Ok(false);
         }
-        Ok(())
+        let endpoints = vec![own::endpoint_at(instance, &peers.socket)].into();
+        let own = Members::new(&EtcdOptions { endpoints, ..options.clone() })?;
+        let answers = async {
+            while own.list().await.is_err() {
+                tokio::time::sleep(AGAIN).await;
+            }
+        };
+        Ok(timeout(ANSWERS_WITHIN, answers).await.is_err())
     }
 
     /// Ends its etcd, and waits for that.

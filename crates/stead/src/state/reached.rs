@@ -105,13 +105,13 @@ impl Reached {
         self.several.end().await;
     }
 
-    /// Waits until this server does its part in an etcd that the servers run, so that another one may be stopped.
-    pub(crate) async fn caught_up(&self) -> Result<()> {
+    /// Whether this server fails to do its part in an etcd that the servers run, so that no other one may be stopped.
+    pub(crate) async fn is_behind(&self) -> Result<bool> {
         let (parts, moved) = self.several.current();
-        let Some(own) = &parts.own else { return Ok(()) };
+        let Some(own) = &parts.own else { return Ok(false) };
         tokio::select! {
-            caught_up = own.caught_up(&parts.options) => caught_up,
-            () = moved => Ok(()),
+            is_behind = own.is_behind(&parts.options) => is_behind,
+            () = moved => Ok(false),
         }
     }
 

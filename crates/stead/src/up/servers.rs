@@ -16,7 +16,7 @@ use client::Clients;
 use network::Ipv4Cidr;
 use planner::nodes::WITH_SERVERS;
 use store::{Candidate, OpenEtcdError};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::admission::{Leader, Peers};
@@ -25,7 +25,7 @@ use super::keys::{self, Keeper};
 use super::listener::Switch;
 use super::machine::{self, OwnApi};
 use super::seek::Seeker;
-use super::{Next, Running, Up, apply_files, parts, reach, say_ready, warn};
+use super::{Next, Running, Up, apply_files, catch_up, parts, reach, say_ready};
 use crate::files;
 use crate::instance::Instance;
 use crate::join::{self, Membership};
@@ -37,8 +37,6 @@ use crate::state::{Reached, State};
 const LOOK_AGAIN: Duration = Duration::from_secs(10);
 /// How long the others may need this server's etcd after they have removed it.
 const RELEASED_WITHIN: Duration = Duration::from_secs(60);
-/// How long a start waits for this server's etcd, which the others can do without.
-const CATCHES_UP_WITHIN: Duration = Duration::from_secs(30);
 /// The pause of a server that could not lead, in which another one may.
 const AFTER_FAILURE: Duration = Duration::from_secs(3);
 /// How long a leader that is told to stop goes on answering: a client that has just connected has not asked yet, and
@@ -103,9 +101,9 @@ pub(super) async fn run(up: &Up, asked: &InForce, instance: &Instance, running: 
         let own = OwnApi { address, clients: admin.clients(&membership).await?, answers: switch.answers() };
         machine::start(asked, instance, running, &membership, Some(own)).await?;
         let client = join::admin(&admin.file, &membership.servers).await?;
-        running.clients.spawn_until_stop(keys::follow(instance.clone(), name.clone(), client));
+        running.clients.spawn_until_stop(keys::follow(instance.clone(), name.clone(), client.clone()));
         asked.remember(instance)?;
-        catch_up(Arc::clone(&reached), running, up.in_background).await;
+        catch_up::start(Arc::clone(&reached), (client, name.clone()), running, up.in_background).await;
         stay(up, running, &admin, &membership, &switch).await;
         Ok::<_, anyhow::Error>(Next::Removed { at_start: false })
     };
@@ -126,23 +124,6 @@ async fn begin(switch: &Switch, obstacle: &mut mpsc::Receiver<anyhow::Error>) ->
     tokio::select! {
         () = switch.somebody_answers() => Ok(()),
         Some(why) = obstacle.recv() => Err(why),
-    }
-}
-
-/// Who upgrades stops the next server when this one is ready: by then its etcd must count again.
-async fn catch_up(reached: Arc<Reached>, running: &Running, in_background: bool) {
-    let (done, is_done) = oneshot::channel();
-    running.clients.spawn_until_stop(async move {
-        match reached.caught_up().await.map(|()| done.send(())) {
-            Ok(Ok(())) => {}
-            Ok(Err(())) => tracing::info!("this server's etcd has caught up with the others"),
-            Err(error) => tracing::warn!("cannot ask this server's etcd: {error:#}"),
-        }
-    });
-    if tokio::time::timeout(CATCHES_UP_WITHIN, is_done).await.is_err() {
-        let words = "this server's etcd has not caught up with the others: stop no other server until stead's log \
-                     says that it has";
-        if in_background { warn(words) } else { tracing::warn!("{words}") }
     }
 }
 

@@ -101,7 +101,10 @@ async fn three_servers_outlive_any_one_of_them() {
     names.send_replace(vec!["a".to_owned(), "b".to_owned()]);
     let at_b = b.join(&first).await;
     until_members(&at_a, "Ab").await;
-    timeout(PATIENCE, at_b.caught_up()).await.expect("nobody waits for one without a vote").unwrap();
+    at_b.several.end().await;
+    assert!(!at_b.is_behind().await.unwrap(), "nobody waits for one without a vote");
+    drop(at_b);
+    let at_b = b.reach().await;
     names.send_replace(vec!["a".to_owned(), "b".to_owned(), "c".to_owned()]);
     let at_c = c.join(&first).await;
     until_members(&at_a, "ABC").await;
@@ -110,10 +113,10 @@ async fn three_servers_outlive_any_one_of_them() {
     // The others answer a server whose own member does not run.
     at_c.several.end().await;
     until_members(&at_c, "ABC").await;
-    assert!(timeout(Duration::from_secs(2), at_c.caught_up()).await.is_err(), "its vote is missing");
+    assert!(at_c.is_behind().await.unwrap(), "its vote is missing");
     drop(at_c);
     let at_c = c.reach().await;
-    timeout(PATIENCE, at_c.caught_up()).await.expect("it is back").unwrap();
+    timeout(PATIENCE, async { while at_c.is_behind().await.unwrap() {} }).await.expect("it is back");
 
     // All that ran on a is gone.
     looking.abort();

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::error::Error;
-use std::fs::Permissions;
+use std::fs::{File, Permissions};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -20,7 +20,7 @@ use kube::api::PostParams;
 use kube::config::Kubeconfig;
 use serde_json::{Value, json};
 
-use crate::harness::{Hosts, REST, Stead, client_of, root, within};
+use crate::harness::{Hosts, REST, Stead, client_of, command, root, within};
 
 /// Names the program that all machines begin with.
 const OLDER: &str = "STEAD_TEST_OLDER";
@@ -47,8 +47,8 @@ spec:
       - {name: db, image: busybox, command: [sh, -c, "echo begun on $HOSTNAME; REST"]}
 "#;
 const PODS: [&str; 4] = ["db-0", "db-1", "db-2", "db-3"];
-/// Takes as long as an etcd with a large state, and leaves a mark then. It is the first on the PATH.
-const SLOW_ETCD: &str = "#!/bin/sh\nsleep 3\n: > \"$0.begun\"\nPATH=${PATH#*:} exec etcd \"$@\"\n";
+/// An etcd that starts only when nobody holds its file locked, and leaves a mark then. It is the first on the PATH.
+const SLOW_ETCD: &str = "#!/bin/sh\nflock \"$0\" true\n: > \"$0.begun\"\nPATH=${PATH#*:} exec etcd \"$@\"\n";
 /// How long a write may wait until another server leads, on a machine with much to do.
 const WAITS: Duration = Duration::from_secs(30);
 
@@ -188,8 +188,22 @@ impl Story {
         std::fs::write(&etcd, SLOW_ETCD).expect("a script");
         std::fs::set_permissions(&etcd, Permissions::from_mode(0o755)).expect("a program");
         stead.set_variables([("PATH", format!("{}:{path}", folder.path().display()))]);
-        self.replace(machine, stead, &self.newer);
-        assert!(etcd.with_extension("begun").exists(), "the server is ready, and its etcd does not run");
+        let held = File::open(&etcd).expect("the script");
+        held.lock().expect("a lock");
+        let mut why = self.hosts[machine].command(&self.newer);
+        why.arg("--data-dir").arg(stead.dir()).args(["why", "node/b"]);
+        std::thread::scope(|scope| {
+            scope.spawn(move || {
+                let behind = "(2 of 3 are well, and none can be lost; the etcd of b is behind)";
+                let tells = || String::from_utf8_lossy(&command::run(&mut why).stdout).contains(behind);
+                within(2 * WAITS, "why tells of its etcd", tells);
+                drop(held);
+            });
+            self.replace(machine, stead, &self.newer);
+            assert!(etcd.with_extension("begun").exists(), "the server is ready, and its etcd does not run");
+        });
+        let said = stead.run("store show");
+        assert!(said.ends_with(": 3 of 3 are well, and one can be lost\n"), "{said}");
     }
 }
 

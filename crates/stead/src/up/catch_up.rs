@@ -1,0 +1,109 @@
+//! Whether this server's member of etcd keeps up. While it does not, the others answer in its place: the server seems
+//! well, and the loss of another one would stop all writes. So its Node says it, and a start waits for it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::Method;
+use kube::Client;
+use planner::nodes::BEHIND;
+use serde_json::json;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use super::{Running, warn};
+use crate::state::Reached;
+
+/// How long a start waits for this server's etcd, which the others can do without.
+const CATCHES_UP_WITHIN: Duration = Duration::from_secs(30);
+/// How often one that keeps up is looked at.
+const LOOK_AGAIN: Duration = Duration::from_secs(10);
+/// How long to wait after a failure.
+const AGAIN: Duration = Duration::from_secs(1);
+
+/// Watches over this server's etcd from now on, and returns when it counts, or has had its time. Who upgrades stops the
+/// next server when this one is ready.
+pub(super) async fn start(
+    reached: Arc<Reached>,
+    (client, node): (Client, String),
+    running: &Running,
+    in_background: bool,
+) {
+    let (said, is_behind) = watch::channel(None);
+    running.clients.spawn_until_stop(async move { follow(&reached, &client, &node, &said).await });
+    let tell = |words: &str| if in_background { warn(words) } else { tracing::warn!("{words}") };
+    wait(is_behind, CATCHES_UP_WITHIN, tell).await;
+}
+
+async fn wait(mut is_behind: watch::Receiver<Option<bool>>, patience: Duration, mut tell: impl FnMut(&str)) {
+    let caught_up = async {
+        if is_behind.wait_for(Option::is_some).await.is_ok_and(|is| *is == Some(true)) {
+            tell(&format!(
+                "this server's etcd is behind the others: waiting for up to {} s",
+                patience.as_secs()
+            ));
+            let _ = is_behind.wait_for(|is| *is == Some(false)).await;
+        }
+    };
+    if timeout(patience, caught_up).await.is_err() {
+        tell(
+            "this server's etcd has not caught up with the others: stop no other server until `stead store show` says \
+             that one can be lost",
+        );
+    }
+}
+
+/// Keeps the Node's annotation true, for ever; `said` has what it says. An earlier start may have left one.
+async fn follow(reached: &Reached, client: &Client, node: &str, said: &watch::Sender<Option<bool>>) {
+    loop {
+        let look = async {
+            let is_behind = reached.is_behind().await?;
+            if *said.borrow() != Some(is_behind) {
+                let patch = json!({"metadata": {"annotations": {BEHIND: is_behind.then_some("true")}}});
+                client::send_json(client, Method::PATCH, &format!("/api/v1/nodes/{node}"), &patch).await?;
+                match (said.send_replace(Some(is_behind)), is_behind) {
+                    (Some(false), true) => tracing::warn!("this server's etcd has fallen behind the others"),
+                    (Some(true), false) => tracing::info!("this server's etcd has caught up with the others"),
+                    _ => {}
+                }
+            }
+            anyhow::Ok(is_behind)
+        };
+        match look.await {
+            // Finding that out has taken its time.
+            Ok(true) => {}
+            Ok(false) => sleep(LOOK_AGAIN).await,
+            Err(error) => {
+                tracing::debug!("cannot say how this server's etcd is: {error:#}");
+                sleep(AGAIN).await;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// What a start tells whose etcd is found so at first, and so once that was told.
+    async fn told(first: Option<bool>, then: Option<bool>) -> Vec<String> {
+        let ((said, is_behind), mut told) = (watch::channel(first), Vec::new());
+        let tell = |words: &str| {
+            told.push(words.to_owned());
+            said.send_replace(then);
+        };
+        wait(is_behind, Duration::from_secs(1), tell).await;
+        told
+    }
+
+    #[tokio::test]
+    async fn a_start_says_that_it_waits_for_etcd_and_what_not_to_do_when_it_goes_on_without() {
+        let waits = "this server's etcd is behind the others: waiting for up to 1 s";
+        let goes_on = "this server's etcd has not caught up with the others: stop no other server until `stead store \
+                       show` says that one can be lost";
+        assert_eq!(told(Some(false), None).await, [""; 0]);
+        assert_eq!(told(Some(true), Some(false)).await, [waits]);
+        assert_eq!(told(Some(true), Some(true)).await, [waits, goes_on]);
+        assert_eq!(told(None, None).await, [goes_on], "nobody says how it is");
+    }
+}
