@@ -1,7 +1,7 @@
-//! The images of tests. Each layer is unpacked once: the steads that run it have links to those files.
+//! The images of tests. Each layer is unpacked once: the steads that run it have a link to its folder.
 
 use std::fs;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Mutex, PoisonError};
@@ -44,7 +44,7 @@ pub(super) fn link_layers(image: &str, dir: &Path) {
     for digest in files.lines().filter_map(|file| file.strip_prefix("blobs/sha256/")) {
         let layer = unpacked.join(LAYERS).join(digest);
         if layer.is_dir() && !layers.join(digest).exists() {
-            run(Command::new("cp").arg("-al").arg(layer).arg(&layers));
+            symlink(layer, layers.join(digest)).expect("a link");
         }
     }
 }
