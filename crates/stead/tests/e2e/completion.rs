@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use crate::harness::{REST, Stead};
+use crate::harness::{REST, Stead, command};
 
 /// Bash as it is after `source <(stead completion bash)` and a press of the tab key at the end of `line`: what it would
 /// offer, and what it says besides. Its words end at `=` and `:`, too.
@@ -17,7 +17,7 @@ fn offered(stead: &Stead, line: &str) -> (Vec<String>, String) {
         printf '%s\n' "${COMPREPLY[@]}""#;
     let mut bash = Command::new("bash");
     bash.env("STEAD", env!("CARGO_BIN_EXE_stead")).env("KUBECONFIG", stead.kubeconfig());
-    let output = bash.args(["-c", script, "bash", line]).output().expect("bash runs");
+    let output = command::run(bash.args(["-c", script, "bash", line]));
     let said = String::from_utf8(output.stdout).expect("text");
     let words = said.lines().filter(|line| !line.is_empty()).map(str::to_owned).collect();
     (words, String::from_utf8(output.stderr).expect("text"))

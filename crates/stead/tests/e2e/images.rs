@@ -12,7 +12,7 @@ use std::sync::mpsc;
 
 use crate::harness::images::archive;
 use crate::harness::until;
-use crate::harness::{Client, Stead};
+use crate::harness::{Client, Stead, command};
 
 /// A registry that stands for docker.io and has busybox under some names; dropping it ends it.
 struct Registry {
@@ -341,7 +341,7 @@ fn a_private_image_is_pulled_with_the_pod_s_secrets() {
     let pull = |more: &str, docker: &Path| {
         let mut command = stead.client_of(Client::Stead, &format!("image pull {image}{more}"));
         let path = format!("{}:{}", docker.display(), std::env::var("PATH").expect("a path"));
-        let output = command.env("DOCKER_CONFIG", docker).env("PATH", path).output().expect("stead runs");
+        let output = command::run(command.env("DOCKER_CONFIG", docker).env("PATH", path));
         (output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())
     };
     let docker = tempfile::tempdir().expect("a folder");

@@ -1,6 +1,6 @@
 //! A second machine: it joins, runs pods with volumes, survives restarts on both sides, and leaves.
 
-use crate::harness::{Hosts, Stead};
+use crate::harness::{Hosts, Stead, command};
 
 #[test]
 fn a_server_is_reached_from_other_hosts_until_its_cable_is_pulled() {
@@ -9,7 +9,7 @@ fn a_server_is_reached_from_other_hosts_until_its_cable_is_pulled() {
     let ask = || {
         let mut command = hosts[1].command(env!("CARGO_BIN_EXE_stead"));
         command.arg("--kubeconfig").arg(server.kubeconfig()).args(["get", "namespaces", "-o", "name"]);
-        command.output().expect("stead runs")
+        command::run(&mut command)
     };
     let said = String::from_utf8(ask().stdout).expect("text");
     assert!(said.contains("namespace/default"), "{said}");

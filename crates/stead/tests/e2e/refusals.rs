@@ -3,7 +3,7 @@
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-use crate::harness::Stead;
+use crate::harness::{Stead, command};
 
 const SET: &str = "
 apiVersion: apps/v1
@@ -81,7 +81,7 @@ fn up(data_dir: &std::path::Path, flags: &[&str]) -> String {
 }
 
 fn refused(command: &mut Command) -> String {
-    let output = command.output().expect("stead runs");
+    let output = command::run(command);
     assert!(!output.status.success(), "stead should not start");
     String::from_utf8(output.stderr).expect("words")
 }

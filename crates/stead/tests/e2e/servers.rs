@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::harness::{Host, Hosts, Stead, poll_for, within};
+use crate::harness::{Host, Hosts, Stead, command, poll_for, within};
 use crate::state::written_during;
 
 /// A set on machine `d`.
@@ -133,12 +133,7 @@ fn any_of_three_servers_can_be_lost() {
     let line = format!("{} --control-plane", line.trim_end());
     let words: Vec<&str> = line.split_whitespace().skip(1).collect();
     let mut early = hosts[1].command(env!("CARGO_BIN_EXE_stead"));
-    let early = early
-        .arg("--data-dir")
-        .arg(a.dir().with_file_name("early"))
-        .args(&words)
-        .output()
-        .expect("stead runs");
+    let early = command::run(early.arg("--data-dir").arg(a.dir().with_file_name("early")).args(&words));
     let refused = String::from_utf8_lossy(&early.stderr).into_owned();
     assert!(
         refused.contains("the state is in a file of the server") && refused.contains("store move"),

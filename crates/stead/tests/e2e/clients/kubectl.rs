@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Command;
 
 use super::{kubectls, program, said};
-use crate::harness::{Home, Stead};
+use crate::harness::{Home, Stead, command};
 
 /// The day's work; `|` leads into what the client reads.
 const WORK: &[&str] = &[
@@ -206,7 +206,7 @@ fn each_kubectl_drains_the_node_and_lets_pods_back() {
         let run = |line: &str| {
             let mut command = Command::new(kubectl);
             command.args(line.split(' ')).env("KUBECONFIG", stead.kubeconfig());
-            said(&command.output().expect("it runs"))
+            said(&command::run(&mut command))
         };
         run("rollout status sts/db --timeout=60s");
         let drained = run(&format!("drain {node} --timeout=60s"));

@@ -6,7 +6,7 @@ mod quorums;
 use std::process::Command;
 
 use crate::clients::{clients, program, said};
-use crate::harness::{Followed, Stead};
+use crate::harness::{Followed, Stead, command};
 
 /// The folder of this module.
 const HERE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/operators");
@@ -21,7 +21,7 @@ fn an_operator_on_kopf_keeps_a_replicated_redis() {
             let mut install = Command::new(helm);
             install.args(["install", "db", &format!("{HERE}/chart")]);
             install.env("KUBECONFIG", stead.kubeconfig()).env("HOME", folder.path());
-            said(&install.output().expect("helm runs"));
+            said(&command::run(&mut install));
         }
         None => {
             stead.run(&format!("apply -f {HERE}/chart/crds/caches.yaml"));

@@ -7,6 +7,7 @@ use kube::api::Api;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::*;
+use crate::harness::command;
 
 /// Serves a file to its own loopback alone.
 const SERVE: &str =
@@ -20,8 +21,7 @@ fn serve(home: &Home, name: &str) -> Vec<u8> {
     pod["spec"]["containers"][0]["readinessProbe"] = json!({"periodSeconds": 1,
         "exec": {"command": ["wget", "-q", "-O", "/dev/null", "http://127.0.0.1:8080/file"]}});
     start(home, pod);
-    let file = home.client_of(Client::Stead, &format!("exec {name} -- cat /www/file")).output();
-    file.expect("stead runs").stdout
+    command::run(&mut home.client_of(Client::Stead, &format!("exec {name} -- cat /www/file"))).stdout
 }
 
 fn body(answer: &[u8]) -> &[u8] {
@@ -93,7 +93,6 @@ fn a_service_s_ports_lead_to_its_pods() {
     let mut answer = Vec::new();
     connection.read_to_end(&mut answer).expect("read");
     assert!(body(&answer) == file);
-    let refusal =
-        home.client_of(Client::Stead, "port-forward pod/web 8080:nothing").output().expect("stead runs");
+    let refusal = command::run(&mut home.client_of(Client::Stead, "port-forward pod/web 8080:nothing"));
     assert!(text(&refusal.stderr).contains("invalid port \"8080:nothing\""), "{}", text(&refusal.stderr));
 }
