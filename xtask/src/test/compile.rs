@@ -16,8 +16,10 @@ use crate::{cargo, root};
 const WAITING: &str = "crates/stead/tests/e2e/main.rs";
 /// The tests that wait for real containers, too, and also look at how long that takes.
 const TIMED: &str = "crates/runtime/tests/main.rs";
-/// The compiler gives way to them (`nice`): a test that waits for something also looks at how long that takes.
-const NICE: &str = "5";
+/// The tests that keep all processors busy from their beginning to their end.
+const BUSY: [&str; 3] = ["crates/apiserver/tests/", "crates/planner/", "crates/simulator/tests/"];
+/// The compiler and all other tests give way (`nice`) to those that look at how long something takes.
+pub(super) const NICE: &str = "10";
 
 /// A program full of tests, as cargo built it.
 #[derive(Clone, Debug, PartialEq)]
@@ -33,6 +35,11 @@ impl Program {
     /// Whether it is the one that waits more than it computes: the end-to-end tests.
     pub(super) fn waits(&self) -> bool {
         self.source == WAITING
+    }
+
+    /// Whether it only computes.
+    pub(super) fn is_busy(&self) -> bool {
+        BUSY.iter().any(|folder| self.source.starts_with(folder))
     }
 
     /// Whether it may be kept waiting for the processor for as long as others want that.

@@ -1,25 +1,24 @@
-//! The tests: run in four lanes, each program as soon as it is built. The end-to-end tests wait for containers most of
-//! the time, and all others compute: beside each other they take little longer than either alone.
+//! The tests: run in lanes. The end-to-end tests wait for containers much of the time, and others fill these gaps:
+//! first the compiler, then the programs that only compute, one after the other. Programs that take turns on a
+//! processor find its caches emptied by each other at every turn, and need up to three times as much of its time.
 
+use std::iter::from_fn;
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Mutex;
-use std::sync::mpsc::{Receiver, Sender};
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 
 use super::Places;
 use super::beside::Aside;
-use super::compile::{Program, cargo_with_clippy};
+use super::compile::{NICE, Program, cargo_with_clippy};
 use crate::clients::CLIENTS;
 use crate::kernel::KERNEL;
 use crate::setup;
 use crate::shell::Runner;
 use crate::sweep::TEST_ROOT;
-
-/// Tests that compute give way to those that wait, and to the compiler, which holds up all.
-const NICE: &str = "10";
 
 /// Names the folder with images to the tests.
 const IMAGES: &str = "STEAD_IMAGES";
@@ -77,8 +76,8 @@ pub(super) struct Ended {
     aside: Aside,
 }
 
-/// Runs the programs that compute as they come, whatever becomes of some. Three at a time: each has threads of its own,
-/// but few keep them all busy to the end, and some wait for etcd or the disk. `ended` hears of each.
+/// Runs all other programs, whatever becomes of some: those that also wait, for etcd, the disk or the kernel, as they
+/// come and two at a time, and those that only compute when the last one has come. `ended` hears of each.
 pub(super) fn compute(
     runner: &Runner,
     surroundings: &Surroundings,
@@ -91,23 +90,31 @@ pub(super) fn compute(
         command.args(["-n", nice]).arg(&program.path).current_dir(&program.folder);
         command
     };
-    let left = Mutex::new(programs);
-    let next = || left.lock().expect("no lane panics").recv().ok();
-    let run = |lane: &'static str, lane_again: &'static str| {
-        while let Some(program) = next() {
-            let start = Instant::now();
-            let aside = surroundings.run(runner, lane, &mut computing(&program));
-            let again =
-                |failed: &[String]| again(runner, surroundings, lane_again, computing(&program), failed);
-            let aside = aside.explained(gist).or_again(|said| steady(said, again)).remembered();
-            // Nobody waits for it any more after an interrupt.
-            let _ = ended.send(Ended { name: program.source, took: start.elapsed(), aside });
-        }
+    let run = |lane: &'static str, lane_again: &'static str, program: Program| {
+        let start = Instant::now();
+        let aside = surroundings.run(runner, lane, &mut computing(&program));
+        let again = |failed: &[String]| again(runner, surroundings, lane_again, computing(&program), failed);
+        let aside = aside.explained(gist).or_again(|said| steady(said, again)).remembered();
+        // Nobody waits for it any more after an interrupt.
+        let _ = ended.send(Ended { name: program.source, took: start.elapsed(), aside });
     };
+    let (at_once, left) = channel();
+    let left = Mutex::new(left);
+    let next = || left.lock().expect("no lane panics").recv().ok();
+    let lane = |lane, lane_again| from_fn(next).for_each(|program| run(lane, lane_again, program));
     std::thread::scope(|scope| {
-        scope.spawn(|| run("tests", "tests again"));
-        scope.spawn(|| run("more tests", "more tests again"));
-        run("other tests", "other tests again");
+        scope.spawn(|| lane("tests", "tests again"));
+        scope.spawn(|| lane("more tests", "more tests again"));
+        let mut busy = Vec::new();
+        for program in programs {
+            match program.is_busy() {
+                true => busy.push(program),
+                false => at_once.send(program).expect("the lanes' end is kept here"),
+            }
+        }
+        drop(at_once);
+        busy.into_iter().for_each(|program| run("busy tests", "busy tests again", program));
+        lane("other tests", "other tests again");
     });
 }
 
