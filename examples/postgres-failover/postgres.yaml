@@ -197,9 +197,11 @@ spec:
             - sh
             - -c
             - |
-              # When all servers start at once, Patroni may tell one to follow, and not whom: that one must start again
+              # When all servers start at once, Patroni may tell one to follow, and not whom: that one must start again.
+              # While no server leads there is nobody to follow, and a restart would only hold up the election
               [ ! -e /data/postgres/standby.signal ] || grep -q ^primary_conninfo /data/postgres/postgresql.conf ||
-                curl -sf -o /dev/null http://127.0.0.1:8008/leader
+                curl -sf -o /dev/null http://127.0.0.1:8008/leader ||
+                ! curl -sf http://127.0.0.1:8008/cluster | grep -q '"role": "leader", "state": "running"'
           periodSeconds: 3
           timeoutSeconds: 2
         volumeMounts:

@@ -16,10 +16,21 @@ fn another_server_takes_over_with_every_acknowledged_write() {
     until("a second server has each write", || {
         ask(&primary(), "select count(*) from pg_stat_replication where sync_state = $$sync$$").trim() == "1"
     });
+    // Patroni notes that two seconds later, and lets only a server take over that it has noted.
+    until("Patroni knows which one", || {
+        let second = "select application_name from pg_stat_replication where sync_state = $$sync$$";
+        let noted = stead.field("endpoints", ".items[*].metadata.annotations.sync_standby");
+        !noted.is_empty() && ask(&primary(), second).trim() == noted
+    });
     ask(&primary(), "create table written (n int primary key)");
     let writer = Writer::start(stead, "writer", "ghcr.io/zalando/spilo-15:3.0-p1", WRITE);
 
+    let others = ["postgres-0", "postgres-1", "postgres-2"].into_iter().filter(|pod| *pod != primary());
+    let others: Vec<_> = others.map(|pod| format!("pod/{pod}")).collect();
+    let restarts = |pod: &String| stead.field(pod, ".status.containerStatuses[0].restartCount");
+    let before: Vec<_> = others.iter().map(restarts).collect();
     let lost = lose_primary(stead, &writer, primary);
+    assert_eq!(others.iter().map(restarts).collect::<Vec<_>>(), before, "the election is not disturbed");
     let last = writer.finish();
     let held = "select $$w$$ || n from written";
     none_is_missing(last, &ask(&primary(), held));
