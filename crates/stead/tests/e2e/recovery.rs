@@ -156,12 +156,14 @@ fn a_pod_that_was_ending_when_stead_crashed_ends_in_its_own_time() {
     // Ends when it is told to, and not before.
     let fifo = out.join("go");
     nix::unistd::mkfifo(&fifo, nix::sys::stat::Mode::S_IRWXU).expect("a pipe");
-    let script =
-        "trap 'trap \"\" TERM; cat /out/go; echo ended >> /out/ended; exit 0' TERM; sleep 1000000 & wait";
+    let script = "trap 'trap \"\" TERM; cat /out/go; echo ended >> /out/ended; exit 0' TERM; echo listens; \
+                  sleep 1000000 & wait";
     let slow = pod("slow", script, out, "Always")
         .replace("terminationGracePeriodSeconds: 1", "terminationGracePeriodSeconds: 60");
     stead.apply(&slow);
     stead.wait("condition=Ready", "pod/slow");
+    // A container's first process does not get a signal that it has no handler for yet.
+    assert_eq!(stead.follow("logs -f slow").line(), "listens");
     stead.run("delete pod slow --wait=false");
     // It is at its end: the pipe has a reader.
     let go = std::fs::File::options().write(true).open(&fifo).expect("the other side");
