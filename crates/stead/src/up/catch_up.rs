@@ -29,8 +29,8 @@ pub(super) async fn start(
     running: &Running,
     in_background: bool,
 ) {
-    let (said, is_behind) = watch::channel(None);
-    running.clients.spawn_until_stop(async move { follow(&reached, &client, &node, &said).await });
+    let (found, is_behind) = watch::channel(None);
+    running.clients.spawn_until_stop(async move { follow(&reached, &client, &node, &found).await });
     let tell = |words: &str| if in_background { warn(words) } else { tracing::warn!("{words}") };
     wait(is_behind, CATCHES_UP_WITHIN, tell).await;
 }
@@ -53,30 +53,35 @@ async fn wait(mut is_behind: watch::Receiver<Option<bool>>, patience: Duration, 
     }
 }
 
-/// Keeps the Node's annotation true, for ever; `said` has what it says. An earlier start may have left one.
-async fn follow(reached: &Reached, client: &Client, node: &str, said: &watch::Sender<Option<bool>>) {
+/// Keeps the Node's annotation true, for ever, and tells `found` after it.
+async fn follow(reached: &Reached, client: &Client, node: &str, found: &watch::Sender<Option<bool>>) {
+    // An earlier start may have left one.
+    let mut annotated = None;
     loop {
-        let look = async {
-            let is_behind = reached.is_behind().await?;
-            if *said.borrow() != Some(is_behind) {
-                let patch = json!({"metadata": {"annotations": {BEHIND: is_behind.then_some("true")}}});
-                client::send_json(client, Method::PATCH, &format!("/api/v1/nodes/{node}"), &patch).await?;
-                match (said.send_replace(Some(is_behind)), is_behind) {
-                    (Some(false), true) => tracing::warn!("this server's etcd has fallen behind the others"),
-                    (Some(true), false) => tracing::info!("this server's etcd has caught up with the others"),
-                    _ => {}
-                }
-            }
-            anyhow::Ok(is_behind)
-        };
-        match look.await {
-            // Finding that out has taken its time.
-            Ok(true) => {}
-            Ok(false) => sleep(LOOK_AGAIN).await,
+        let is_behind = match reached.is_behind().await {
+            Ok(is_behind) => is_behind,
             Err(error) => {
-                tracing::debug!("cannot say how this server's etcd is: {error:#}");
+                tracing::debug!("nobody says whether this server's etcd keeps up: {error:#}");
                 sleep(AGAIN).await;
+                continue;
             }
+        };
+        if annotated != Some(is_behind) {
+            let patch = json!({"metadata": {"annotations": {BEHIND: is_behind.then_some("true")}}});
+            let sent =
+                client::send_json(client, Method::PATCH, &format!("/api/v1/nodes/{node}"), &patch).await;
+            // A start does not depend on it: somebody's webhook may refuse it.
+            let sent = sent.inspect_err(|error| tracing::debug!("node {node} is not annotated: {error}"));
+            annotated = sent.is_ok().then_some(is_behind);
+        }
+        match (found.send_replace(Some(is_behind)), is_behind) {
+            (Some(false), true) => tracing::warn!("this server's etcd has fallen behind the others"),
+            (Some(true), false) => tracing::info!("this server's etcd has caught up with the others"),
+            _ => {}
+        }
+        // To find it behind has taken its time.
+        if !is_behind {
+            sleep(LOOK_AGAIN).await;
         }
     }
 }
@@ -87,10 +92,10 @@ mod tests {
 
     /// What a start tells whose etcd is found so at first, and so once that was told.
     async fn told(first: Option<bool>, then: Option<bool>) -> Vec<String> {
-        let ((said, is_behind), mut told) = (watch::channel(first), Vec::new());
+        let ((found, is_behind), mut told) = (watch::channel(first), Vec::new());
         let tell = |words: &str| {
             told.push(words.to_owned());
-            said.send_replace(then);
+            found.send_replace(then);
         };
         wait(is_behind, Duration::from_secs(1), tell).await;
         told
