@@ -1,6 +1,6 @@
 //! The tests: run in lanes. The end-to-end tests wait for containers much of the time, and others fill these gaps:
 //! first the compiler, then the programs that only compute, one after the other. Programs that take turns on a
-//! processor find its caches emptied by each other at every turn, and need up to three times as much of its time.
+//! processor find its caches emptied by each other at every turn, and need much more of its time.
 
 use std::iter::from_fn;
 use std::path::PathBuf;
