@@ -17,6 +17,19 @@ const PATIENCE: Duration = Duration::from_secs(4 * super::PATIENCE);
 /// The size of its disk.
 const DISK: u64 = 32 << 30;
 
+/// What the kernel runs before it has a disk. Without modules it drives only NVMe, and such a disk of QEMU 7.2
+/// was seen to stop answering for good.
+const EARLY: &str = "#!/bin/sh
+mount -t devtmpfs dev /dev
+modprobe -a virtio_pci virtio_blk
+mount -t ext4 /dev/vda /tmp
+exec switch_root /tmp /init
+";
+/// Packs what that needs of the disk's files, as the kernel wants it.
+const PACK: &str = "{ echo lib; find bin dev tmp early init; \
+                    find lib/modules -type d -o -name 'virtio*' -o -name 'modules.*'; } \
+                    | busybox cpio -o -H newc > ../initrd";
+
 /// The first process: what a distribution's would do before it starts its services. All cgroups are of version 2, and
 /// services run below the root, as systemd has it. What begins with `$` and a capital is put in.
 const INIT: &str = r#"#!/bin/sh
@@ -29,7 +42,8 @@ mount -t devpts devpts /dev/pts
 mount -t tmpfs run /run
 mount -t tmpfs tmp /tmp
 mount -t cgroup2 cgroup /sys/fs/cgroup
-modprobe -a loop virtio_pci virtio_net
+grep -q 'write back' /sys/block/vda/queue/write_cache || { echo "this disk syncs all by itself"; exit 1; }
+modprobe -a loop virtio_net
 mkdir -p /sys/fs/cgroup/system.slice/tests
 echo $$ > /sys/fs/cgroup/system.slice/tests/cgroup.procs
 hostname $NAME
@@ -110,8 +124,11 @@ impl Machine {
             ("$LOG", LOG),
         ];
         let init = words.iter().fold(INIT.to_owned(), |init, (word, value)| init.replace(word, value));
-        fs::write(files.join("init"), init).expect("a script");
-        fs::set_permissions(files.join("init"), fs::Permissions::from_mode(0o755)).expect("a program");
+        for (name, script) in [("early", EARLY), ("init", &init)] {
+            fs::write(files.join(name), script).expect("a script");
+            fs::set_permissions(files.join(name), fs::Permissions::from_mode(0o755)).expect("a program");
+        }
+        run(Command::new("sh").args(["-c", PACK]).current_dir(&files));
 
         let disk = fs::File::create(folder.path().join("disk")).expect("a disk");
         disk.set_len(DISK).expect("a sparse file");
@@ -135,13 +152,13 @@ impl Machine {
         let mac: String = octets.map(|octet| format!(":{octet:02x}")).collect();
         machine.args(["-device", &format!("virtio-net-pci,netdev=net,romfile=,mac=52:54{mac}"), "-netdev"]);
         machine.arg(format!("tap,id=net,ifname={},script=no,downscript=no", self.socket.name()));
-        machine.args(["-device", "nvme,drive=disk,serial=disk", "-drive"]);
+        machine.args(["-device", "virtio-blk-pci,drive=disk", "-drive"]);
         // Nobody pulls the plug of the machine that this one is emulated on: its disk need not sync.
         machine.arg(format!("id=disk,if=none,format=qcow2,cache=unsafe,file={}", self.layer().display()));
-        machine.arg("-kernel").arg(&self.kernel);
+        machine.arg("-kernel").arg(&self.kernel).arg("-initrd").arg(self.folder.path().join("initrd"));
         // Nobody spies on anybody there, and what keeps them from it makes each system call dear.
-        let root = "root=/dev/nvme0n1 rw init=/init mitigations=off nopti cryptomgr.notests";
-        machine.args(["-append", &format!("{root} console=ttyS0 quiet loglevel=0 panic=-1")]);
+        let start = "rdinit=/early mitigations=off nopti cryptomgr.notests";
+        machine.args(["-append", &format!("{start} console=ttyS0 quiet loglevel=0 panic=-1")]);
         let console = Followed::new("a machine", machine).with_patience(PATIENCE);
         let lines = std::iter::repeat_with(|| console.line()).take_while(|line| line != UP);
         let lines: Vec<String> = lines.filter(|line| !line.starts_with(LOG)).collect();
