@@ -10,7 +10,7 @@ use std::time::Duration;
 use regex::Regex;
 
 use super::{images, is_online};
-use crate::harness::{Stead, command, poll_for};
+use crate::harness::{Stead, poll_for};
 
 /// When it is set, what differs is written down.
 const WRITE: &str = "STEAD_WRITE_PAGES";
@@ -119,7 +119,7 @@ fn shell(stead: &Stead, command: &str) -> String {
     let mut shell = Command::new("timeout");
     shell.args(["300", "bash", "-c", &format!("exec 2>&1\n{command}")]).current_dir(root());
     shell.env("PATH", path.expect("a PATH")).env("KUBECONFIG", stead.kubeconfig());
-    String::from_utf8_lossy(&command::run(&mut shell).stdout).trim_end().to_owned()
+    String::from_utf8_lossy(&shell.output().expect("a shell").stdout).trim_end().to_owned()
 }
 
 /// Whether two outputs differ in nothing but what always differs.
