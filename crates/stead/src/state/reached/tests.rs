@@ -102,7 +102,8 @@ async fn three_servers_outlive_any_one_of_them() {
     let at_b = b.join(&first).await;
     until_members(&at_a, "Ab").await;
     at_b.several.end().await;
-    assert!(!at_b.is_behind().await.unwrap(), "nobody waits for one without a vote");
+    let is_behind = timeout(PATIENCE, at_b.is_behind()).await.expect("nobody waits for one without a vote");
+    assert!(!is_behind.unwrap(), "it is not missed");
     drop(at_b);
     let at_b = b.reach().await;
     names.send_replace(vec!["a".to_owned(), "b".to_owned(), "c".to_owned()]);
@@ -113,7 +114,7 @@ async fn three_servers_outlive_any_one_of_them() {
     // The others answer a server whose own member does not run.
     at_c.several.end().await;
     until_members(&at_c, "ABC").await;
-    assert!(at_c.is_behind().await.unwrap(), "its vote is missing");
+    assert!(timeout(PATIENCE, at_c.is_behind()).await.expect("it is told").unwrap(), "its vote is missing");
     drop(at_c);
     let at_c = c.reach().await;
     timeout(PATIENCE, async { while at_c.is_behind().await.unwrap() {} }).await.expect("it is back");
