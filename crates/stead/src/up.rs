@@ -315,6 +315,11 @@ pub(crate) fn warn(words: &str) {
     say!("{}{words}", detach::WARNING);
 }
 
+/// Tells something to whoever has started stead, who in the foreground reads its log.
+fn advise(in_background: bool, words: &str) {
+    if in_background { warn(words) } else { tracing::warn!("{words}") }
+}
+
 impl Running {
     /// Ends those who ask before the one who answers, and closes the store last.
     async fn end(&self) -> Result<()> {

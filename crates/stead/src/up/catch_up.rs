@@ -11,7 +11,7 @@ use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use super::{Running, warn};
+use super::{Running, advise};
 use crate::state::Reached;
 
 /// How long a start waits for this server's etcd, which the others can do without.
@@ -31,8 +31,7 @@ pub(super) async fn start(
 ) {
     let (found, is_behind) = watch::channel(None);
     running.clients.spawn_until_stop(async move { follow(&reached, &client, &node, &found).await });
-    let tell = |words: &str| if in_background { warn(words) } else { tracing::warn!("{words}") };
-    wait(is_behind, CATCHES_UP_WITHIN, tell).await;
+    wait(is_behind, CATCHES_UP_WITHIN, |words| advise(in_background, words)).await;
 }
 
 async fn wait(mut is_behind: watch::Receiver<Option<bool>>, patience: Duration, mut tell: impl FnMut(&str)) {

@@ -10,7 +10,7 @@ use planner::Object;
 use tokio::sync::{Notify, watch};
 
 use super::parts::Place;
-use super::{Next, Running, parts, reach, say_ready, warn};
+use super::{Next, Running, advise, parts, reach, say_ready};
 use crate::instance::Instance;
 use crate::join::{self, Invitation, Membership, Servers};
 use crate::node_link;
@@ -44,8 +44,7 @@ pub(super) async fn run(
         None => start(asked, instance, running, &membership, None).await.map(|()| None),
     };
     match started {
-        Ok(Some(advice)) if in_background => warn(advice),
-        Ok(Some(advice)) => tracing::warn!("{advice}"),
+        Ok(Some(advice)) => advise(in_background, advice),
         Ok(None) => {}
         Err(error) => {
             if is_new {
