@@ -1,18 +1,20 @@
 //! A Linux kernel from Debian's packages, and QEMU to run it in: tests start machines of their own, whose cgroups are
 //! not this machine's, and whose plug can be pulled.
 
+use std::fs;
 use std::path::Path;
+use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
 use crate::clients::link;
-use crate::setup::{self, Need};
+use crate::setup::{self, BUSYBOX, Need};
 use crate::shell;
 
 /// Names the unpacked package of the kernel to the tests.
 pub(crate) const KERNEL: &str = "STEAD_KERNEL";
 
-/// Depends on today's kernel for virtual machines, which finds its disk without the help of an initramfs.
+/// Depends on today's kernel for virtual machines.
 const PACKAGE: &str = "linux-image-cloud-amd64";
 const QEMU: Need = Need {
     program: "qemu-system-x86_64",
@@ -20,7 +22,33 @@ const QEMU: Need = Need {
     why: "tests start machines of their own in it",
 };
 
-/// Unpacks the kernel into `tools/kernel`, if the distribution has it: Debian does, and Ubuntu does not.
+/// What the kernel runs before it has a disk: it goes on with `/sbin/init` of the first one of virtio. Without modules
+/// it drives only NVMe, and such a disk of QEMU 7.2 was seen to stop answering for good.
+const EARLY: &str = "#!/bin/sh
+mount -t devtmpfs dev /dev
+modprobe -a virtio_pci virtio_blk
+mount -t ext4 /dev/vda /disk
+exec switch_root /disk /sbin/init
+";
+/// Packs that (`$2`), busybox and the modules of the package (`$1`) as the kernel wants them, in an empty folder.
+const PACK: &str = r#"set -eu
+mkdir bin dev disk lib
+printf %s "$2" > init
+chmod +x init
+cp /bin/busybox bin
+for name in sh mount modprobe switch_root; do ln -s busybox "bin/$name"; done
+here=$PWD
+cd "$1"
+[ -d lib/modules ] || cd usr
+find lib/modules '(' -name 'virtio*.ko*' -o -name 'modules.*' ')' -exec cp --parents -t "$here" {} +
+cd "$here"
+busybox depmod -b . "$(ls lib/modules)"
+find . | busybox cpio -o -H newc > "$1/initrd.new"
+mv "$1/initrd.new" "$1/initrd"
+"#;
+
+/// Unpacks the kernel into `tools/kernel`, and makes its `initrd` there, if the distribution has it: Debian does, and
+/// Ubuntu does not.
 ///
 /// # Errors
 ///
@@ -40,15 +68,21 @@ pub(crate) fn ensure(tools: &Path) -> Result<()> {
         println!("there is no package {PACKAGE}: tests start no machines of their own");
         return Ok(());
     };
-    setup::ensure(&[QEMU])?;
+    setup::ensure(&[QEMU, BUSYBOX])?;
     let kernel = setup::unpack(package, "tests start it on machines of their own", tools)?;
     let kernel = kernel.canonicalize().with_context(|| format!("cannot look at {}", kernel.display()))?;
+    if !kernel.join("initrd").exists() {
+        let files = tempfile::tempdir_in(tools).context("cannot make a folder")?;
+        let mut pack = Command::new("sh");
+        shell::output(pack.args(["-c", PACK, "pack"]).arg(&kernel).arg(EARLY).current_dir(files.path()))
+            .context("cannot make the kernel's initrd")?;
+    }
     link(&kernel, &tools.join("kernel"))
 }
 
 /// What the kernel runs in, where the distribution is known to have the kernel.
 pub(crate) fn emulator() -> Option<Need> {
-    has_kernel(&std::fs::read_to_string("/etc/os-release").unwrap_or_default()).then_some(QEMU)
+    has_kernel(&fs::read_to_string("/etc/os-release").unwrap_or_default()).then_some(QEMU)
 }
 
 /// Whether a distribution with this os-release(5) has the package.

@@ -1,6 +1,7 @@
 //! A machine of its own, in QEMU, that Debian's systemd starts: does stead come back with it?
 
 use std::fs;
+use std::io::{BufRead, BufReader};
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -14,6 +15,10 @@ use crate::{kernel, root, shell};
 const DISK: u64 = 8 << 30;
 /// What the machine says when all went well, at its first start and at its second.
 const DONE: [&str; 2] = ["FIRST START DONE", "SECOND START DONE"];
+/// How long it may be on each time.
+const MINUTES: u32 = 15;
+/// What timeout(1) ends with when it has ended its program.
+const TIMED_OUT: i32 = 124;
 
 /// Starts a machine twice whose disk has all that is in `files`, a system with `/trial/boot.sh`.
 pub(super) fn start_twice(files: &Path, scratch: &Path) -> Result<()> {
@@ -33,25 +38,32 @@ pub(super) fn start_twice(files: &Path, scratch: &Path) -> Result<()> {
     fs::File::create(&disk)?.set_len(DISK)?;
     shell::run(Command::new("mkfs.ext4").args(["-q", "-d"]).arg(files).arg(&disk))?;
     for done in DONE {
-        let said = start(&vmlinuz(&package)?, &disk)?;
-        if !said.lines().any(|line| line.trim() == done) {
+        if !start(&package, &disk)?.iter().any(|line| line == done) {
             bail!("the machine did not come to {done:?}");
         }
     }
     Ok(())
 }
 
-/// Runs the machine until it switches itself off. Answers with what it has said, which is shown as well.
-fn start(kernel: &Path, disk: &Path) -> Result<String> {
-    let mut machine = Command::new("qemu-system-x86_64");
+/// Runs the machine until it switches itself off. Answers with the lines that it has said, and shows them as they come.
+fn start(package: &Path, disk: &Path) -> Result<Vec<String>> {
+    let mut machine = Command::new("timeout");
+    machine.args(["--foreground", &format!("{MINUTES}m"), "qemu-system-x86_64"]);
     machine.args(["-accel", "tcg,thread=multi", "-cpu", "max", "-smp", "2", "-m", "2048", "-no-reboot"]);
     machine.args(["-nodefaults", "-display", "none", "-serial", "stdio"]);
-    machine.args(["-device", "nvme,drive=disk,serial=disk", "-drive"]);
-    machine.arg(format!("id=disk,if=none,format=raw,file={}", disk.display())).arg("-kernel").arg(kernel);
-    machine.args(["-append", "root=/dev/nvme0n1 rw console=ttyS0 quiet panic=-1 systemd.getty_auto=no"]);
-    let output = machine.stdin(Stdio::null()).output().context("cannot start a machine")?;
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
-    println!("{said}");
+    machine.args(["-device", "virtio-blk-pci,drive=disk", "-drive"]);
+    machine.arg(format!("id=disk,if=none,format=raw,file={}", disk.display()));
+    machine.arg("-kernel").arg(vmlinuz(package)?).arg("-initrd").arg(package.join("initrd"));
+    machine.args(["-append", "console=ttyS0 quiet panic=-1 systemd.getty_auto=no"]);
+    let machine = machine.stdin(Stdio::null()).stdout(Stdio::piped()).spawn();
+    let mut machine = machine.context("cannot start a machine")?;
+    let console = BufReader::new(machine.stdout.take().expect("it is piped"));
+    let lines = console.split(b'\n').map_while(Result::ok);
+    let lines = lines.map(|line| String::from_utf8_lossy(&line).trim().to_owned());
+    let said = lines.inspect(|line| println!("{line}")).collect();
+    if machine.wait().context("cannot wait for the machine")?.code() == Some(TIMED_OUT) {
+        bail!("the machine has not switched itself off within {MINUTES} minutes");
+    }
     Ok(said)
 }
 

@@ -17,19 +17,6 @@ const PATIENCE: Duration = Duration::from_secs(4 * super::PATIENCE);
 /// The size of its disk.
 const DISK: u64 = 32 << 30;
 
-/// What the kernel runs before it has a disk. Without modules it drives only NVMe, and such a disk of QEMU 7.2
-/// was seen to stop answering for good.
-const EARLY: &str = "#!/bin/sh
-mount -t devtmpfs dev /dev
-modprobe -a virtio_pci virtio_blk
-mount -t ext4 /dev/vda /tmp
-exec switch_root /tmp /init
-";
-/// Packs what that needs of the disk's files, as the kernel wants it.
-const PACK: &str = "{ echo lib; find bin dev tmp early init; \
-                    find lib/modules -type d -o -name 'virtio*' -o -name 'modules.*'; } \
-                    | busybox cpio -o -H newc > ../initrd";
-
 /// The first process: what a distribution's would do before it starts its services. All cgroups are of version 2, and
 /// services run below the root, as systemd has it. What begins with `$` and a capital is put in.
 const INIT: &str = r#"#!/bin/sh
@@ -66,7 +53,8 @@ const LOG: &str = "log: ";
 /// A machine that is off.
 pub(crate) struct Machine {
     folder: tempfile::TempDir,
-    kernel: PathBuf,
+    /// The kernel's, as `cargo xtask kernel` has unpacked it.
+    package: PathBuf,
     socket: Socket,
     /// The layers of its disk that there are above the first: each time that it is on it writes to one of its own.
     layers: usize,
@@ -88,7 +76,6 @@ impl Machine {
         for name in ["bin", "dev", "etc", "lib", "proc", "run", "sys", "tmp", "var"] {
             fs::create_dir_all(files.join(name)).expect("a folder");
         }
-        let kernel = entry(&package.join("boot"), "vmlinuz-");
         let modules = ["lib/modules", "usr/lib/modules"].map(|name| package.join(name));
         let modules = modules.iter().find(|folder| folder.exists()).expect("the kernel's modules");
         copy(modules, &files.join("lib/modules"));
@@ -124,17 +111,16 @@ impl Machine {
             ("$LOG", LOG),
         ];
         let init = words.iter().fold(INIT.to_owned(), |init, (word, value)| init.replace(word, value));
-        for (name, script) in [("early", EARLY), ("init", &init)] {
-            fs::write(files.join(name), script).expect("a script");
-            fs::set_permissions(files.join(name), fs::Permissions::from_mode(0o755)).expect("a program");
-        }
-        run(Command::new("sh").args(["-c", PACK]).current_dir(&files));
+        let first = files.join("sbin/init");
+        fs::remove_file(&first).expect("a link to busybox");
+        fs::write(&first, init).expect("a script");
+        fs::set_permissions(&first, fs::Permissions::from_mode(0o755)).expect("a program");
 
         let disk = fs::File::create(folder.path().join("disk")).expect("a disk");
         disk.set_len(DISK).expect("a sparse file");
         run(Command::new("mkfs.ext4").args(["-q", "-d"]).arg(&files).arg(folder.path().join("disk")));
         fs::remove_dir_all(&files).expect("the disk has them");
-        Some(Self { folder, kernel, socket, layers: 0 })
+        Some(Self { folder, package, socket, layers: 0 })
     }
 
     /// Switches it on, and answers with its console and the admin's kubeconfig, if it has one, when stead is up.
@@ -155,9 +141,10 @@ impl Machine {
         machine.args(["-device", "virtio-blk-pci,drive=disk", "-drive"]);
         // Nobody pulls the plug of the machine that this one is emulated on: its disk need not sync.
         machine.arg(format!("id=disk,if=none,format=qcow2,cache=unsafe,file={}", self.layer().display()));
-        machine.arg("-kernel").arg(&self.kernel).arg("-initrd").arg(self.folder.path().join("initrd"));
+        machine.arg("-kernel").arg(entry(&self.package.join("boot"), "vmlinuz-"));
+        machine.arg("-initrd").arg(self.package.join("initrd"));
         // Nobody spies on anybody there, and what keeps them from it makes each system call dear.
-        let start = "rdinit=/early mitigations=off nopti cryptomgr.notests";
+        let start = "mitigations=off nopti cryptomgr.notests";
         machine.args(["-append", &format!("{start} console=ttyS0 quiet loglevel=0 panic=-1")]);
         let console = Followed::new("a machine", machine).with_patience(PATIENCE);
         let lines = std::iter::repeat_with(|| console.line()).take_while(|line| line != UP);
