@@ -8,7 +8,8 @@ fn sidecars_begin_before_and_end_after_the_containers_that_they_serve() {
     let stead = Stead::start("lifecycle-sidecars", &["busybox"]);
     let told = |name: &str| {
         format!(
-            "echo {name} >> /out/order; trap 'echo -{name} >> /out/order; exit 0' TERM; sleep 1000000 & wait"
+            "echo {name} >> /out/order; trap 'echo -{name} >> /out/order; exit 0' TERM; echo listens; \
+             sleep 1000000 & wait"
         )
     };
     let container = |name: &str, more: &str| {
@@ -32,12 +33,16 @@ fn sidecars_begin_before_and_end_after_the_containers_that_they_serve() {
     assert_eq!(waiting, "PodInitializing", "the next waits for the startup probe");
     std::fs::write(folder.path().join("go"), "").unwrap();
     stead.wait("condition=Ready", "pod/p");
+    for name in ["first", "second", "main"] {
+        stead.listens(&format!("p -c {name}"));
+    }
     // A sidecar that ends is started again, and the containers run on.
     // With its first process every other one ends, also the one that ends it.
     stead.try_run("exec p -c second -- kill 1");
     stead.wait("jsonpath={.status.initContainerStatuses[1].restartCount}=1", "pod/p");
     stead.wait("condition=Ready", "pod/p");
     assert_eq!(stead.field("pod p", ".status.containerStatuses[0].restartCount"), "0");
+    stead.listens("p -c second");
     stead.run("delete pod p");
     let order = order();
     let order: Vec<&str> = order.lines().collect();
@@ -172,8 +177,8 @@ pub(crate) fn takes_too_much_memory(stead: &Stead, together: bool) {
 fn a_container_hears_the_stop_signal_that_it_names() {
     let stead = Stead::start("lifecycle-signal", &["busybox"]);
     let folder = tempfile::tempdir().unwrap();
-    let script =
-        "trap 'echo told > /out/said; exit 0' USR1; trap : TERM; sleep 1000000 & while :; do wait; done";
+    let script = "trap 'echo told > /out/said; exit 0' USR1; trap : TERM; echo listens; \
+                  sleep 1000000 & while :; do wait; done";
     stead.apply(&format!(
         "{{apiVersion: v1, kind: Pod, metadata: {{name: p}}, spec: {{terminationGracePeriodSeconds: 20, os: {{name: linux}}, \
          containers: [{{name: main, image: busybox, command: [sh, -c, \"{script}\"], lifecycle: {{stopSignal: SIGUSR1}}, \
@@ -182,6 +187,7 @@ fn a_container_hears_the_stop_signal_that_it_names() {
     ));
     stead.wait("condition=Ready", "pod/p");
     assert_eq!(stead.field("pod p", ".status.containerStatuses[0].stopSignal"), "SIGUSR1");
+    stead.listens("p");
     stead.run("delete pod p");
     assert_eq!(std::fs::read_to_string(folder.path().join("said")).unwrap(), "told\n");
 }

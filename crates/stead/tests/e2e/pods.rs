@@ -294,10 +294,10 @@ fn a_pod_is_asked_to_end_before_it_is_made_to() {
     let shared =
         format!("volumes: [{{name: out, hostPath: {{path: {}, type: DirectoryOrCreate}}}}]", host.display());
     let mount = "volumeMounts: [{name: out, mountPath: /out}]";
-    let gentle = "trap 'echo term >> /out/gentle; exit 0' TERM; sleep 1000000 & wait";
+    let gentle = "trap 'echo term >> /out/gentle; exit 0' TERM; echo listens; sleep 1000000 & wait";
     let hook = "lifecycle: {preStop: {exec: {command: [sh, -c, \"echo hook >> /out/gentle\"]}}}";
     stead.apply(&pod("gentle", gentle, &format!("{mount}, {hook}"), &shared));
-    let deaf = "trap 'echo term >> /out/deaf' TERM; sleep 1000000 & while :; do wait; done";
+    let deaf = "trap 'echo term >> /out/deaf' TERM; echo listens; sleep 1000000 & while :; do wait; done";
     stead.apply(&pod("deaf", deaf, mount, &shared));
     let patient = deaf.replace("deaf", "patient");
     let grace = "terminationGracePeriodSeconds: 1";
@@ -306,6 +306,7 @@ fn a_pod_is_asked_to_end_before_it_is_made_to() {
     stead.apply(&patient);
     for ready in ["gentle", "deaf", "patient"] {
         stead.wait("condition=Ready", &format!("pod/{ready}"));
+        stead.listens(ready);
     }
     let read = |name: &str| std::fs::read_to_string(host.join(name)).unwrap();
     stead.run("delete pod gentle");

@@ -162,8 +162,7 @@ fn a_pod_that_was_ending_when_stead_crashed_ends_in_its_own_time() {
         .replace("terminationGracePeriodSeconds: 1", "terminationGracePeriodSeconds: 60");
     stead.apply(&slow);
     stead.wait("condition=Ready", "pod/slow");
-    // A container's first process does not get a signal that it has no handler for yet.
-    assert_eq!(stead.follow("logs -f slow").line(), "listens");
+    stead.listens("slow");
     stead.run("delete pod slow --wait=false");
     // It is at its end: the pipe has a reader.
     let go = std::fs::File::options().write(true).open(&fifo).expect("the other side");
@@ -301,7 +300,8 @@ fn pods_that_end_with_stead_end_in_good_order() {
     let folder = shared();
     let mut stead = Stead::start("recovery-order", &["busybox"]);
     let script = |name: &str| {
-        let words = format!("trap 'echo {name} >> /out/order; exit 0' TERM; sleep 1000000 & wait");
+        let words =
+            format!("trap 'echo {name} >> /out/order; exit 0' TERM; echo listens; sleep 1000000 & wait");
         let mounts = "volumeMounts: [{name: out, mountPath: /out}]";
         format!("name: {name}, image: busybox, command: [sh, -c, {words:?}], {mounts}")
     };
@@ -315,6 +315,8 @@ fn pods_that_end_with_stead_end_in_good_order() {
         folder.path().display()
     ));
     stead.wait("condition=Ready", "pod/db");
+    stead.listens("db -c proxy");
+    stead.listens("db -c main");
     stead.down();
     let order = std::fs::read_to_string(folder.path().join("order")).expect("an order");
     assert_eq!(order, "hook\nmain\nproxy\n");

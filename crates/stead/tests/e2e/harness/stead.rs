@@ -367,6 +367,12 @@ impl Stead {
         Followed::new(line, self.client(line))
     }
 
+    /// Waits until a container (`POD`, or `POD -c NAME`) says `listens`, as its script does when its traps are set. It
+    /// is Ready before that, and a container's first process does not get a signal that it has no handler for yet.
+    pub(crate) fn listens(&self, container: &str) {
+        assert_eq!(self.follow(&format!("logs -f {container}")).line(), "listens");
+    }
+
     /// The messages of the events of an object (`pod/db-0`) with this reason, as they come.
     pub(crate) fn events(&self, what: &str, reason: &str) -> Followed {
         let name = what.split_once('/').map_or(what, |(_, name)| name);
