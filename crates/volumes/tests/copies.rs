@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Condvar, Mutex};
-use std::time::SystemTime;
+use std::time::{Duration, Instant, SystemTime};
 
 use common::with_own_mounts;
 use rustix::fs::{XattrFlags, lgetxattr, setxattr};
@@ -31,9 +31,21 @@ fn on_each_host(mib: u64, test: impl Fn(&Volumes, &Path, bool) + Send + Sync) {
             let volumes = Volumes::open(&mount.join("volumes")).unwrap();
             test(&volumes, &mount.join("volumes"), shares);
             volumes.close_all().unwrap();
-            run(Command::new("umount").arg(&mount));
+            unmount(&mount);
         });
     }
+}
+
+/// Nothing may keep it busy for long. A program that another test starts does for a moment: until it runs, it has all
+/// that this one had open.
+fn unmount(mount: &Path) {
+    let late = Instant::now() + Duration::from_secs(5);
+    while Instant::now() < late {
+        if Command::new("umount").arg(mount).output().unwrap().status.success() {
+            return;
+        }
+    }
+    run(Command::new("umount").arg(mount));
 }
 
 fn run(command: &mut Command) {
