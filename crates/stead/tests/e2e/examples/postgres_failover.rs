@@ -2,9 +2,19 @@
 
 use super::failover::lose_primary;
 use super::{Example, Writer, none_is_missing, until};
+use crate::harness::Stead;
 
 const WRITE: &str = "timeout 2 psql -q postgresql://postgres:swordfish@postgres \
     -c \"insert into written values ($n) on conflict do nothing\"";
+
+/// Runs the liveness probe, also with settings that name no primary. Patroni would mend the real ones at once.
+fn only_who_follows_nobody_is_not_alive(stead: &Stead, primary: &str, follower: &str) {
+    let probe = stead.field(follower, ".spec.containers[0].livenessProbe.exec.command[2]");
+    let untold = probe.replace("/data/postgres/postgresql.conf", "/dev/null");
+    let code = |pod: &str, script: &str| stead.feed(&format!("exec -i {pod} -- sh"), script).status.code();
+    assert_eq!([code(follower, &probe), code(primary, &untold)], [Some(0); 2]);
+    assert_eq!(code(follower, &untold), Some(1));
+}
 
 #[test]
 fn another_server_takes_over_with_every_acknowledged_write() {
@@ -27,6 +37,7 @@ fn another_server_takes_over_with_every_acknowledged_write() {
 
     let others = ["postgres-0", "postgres-1", "postgres-2"].into_iter().filter(|pod| *pod != primary());
     let others: Vec<_> = others.map(|pod| format!("pod/{pod}")).collect();
+    only_who_follows_nobody_is_not_alive(stead, &primary(), &others[0]);
     let restarts = |pod: &String| stead.field(pod, ".status.containerStatuses[0].restartCount");
     let before: Vec<_> = others.iter().map(restarts).collect();
     let lost = lose_primary(stead, &writer, primary);
