@@ -7,14 +7,15 @@ use serde_json::json;
 
 use crate::harness::{Hosts, REST, Stead, command, root};
 
-/// Plays a story of the page that `stead ui` serves with these flags. It and the browser are on the second host, whose
-/// network never changes: Chromium breaks requests off whenever its machine gets or loses an address.
-fn play(story: &str, hosts: &Hosts, stead: &Stead, flags: &str) {
+/// Plays a story of the page that `stead ui` serves with these flags. It and the browser are on the last host, whose
+/// network must not change meanwhile: Chromium breaks requests off whenever its machine gets or loses an address.
+pub(crate) fn play(story: &str, hosts: &Hosts, stead: &Stead, flags: &str) {
     let kubeconfig = std::fs::read_to_string(stead.kubeconfig()).expect("a kubeconfig");
-    let desk = hosts.reach(1, &kubeconfig);
+    let last = hosts.count() - 1;
+    let desk = hosts.reach(last, &kubeconfig);
     let served = desk.follow(&format!("ui --no-browser --listen=127.0.0.1:0 {flags}"));
     let ui = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../ui");
-    let mut node = hosts[1].command("node");
+    let mut node = hosts[last].command("node");
     node.arg(ui.join("test/browser").join(story)).arg(served.line());
     // Where it leaves a picture when it fails.
     let output = command::run(node.env("STEAD_TEST_ROOT", root()));

@@ -5,7 +5,11 @@ use std::path::Path;
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::harness::{Host, Hosts, Stead, command, poll_for, within};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
+use crate::harness::{Host, Hosts, Stead, command, etcd_of, poll_for, within};
+use crate::page::play;
 use crate::state::written_during;
 
 /// A set on machine `d`.
@@ -44,6 +48,26 @@ fn until_one_can_be_lost(server: &Stead) {
         if said.contains(well) { Ok(()) } else { Err(said) }
     });
     said.expect("three servers have three votes");
+}
+
+/// Lets the etcd of `b` hang for a while: the server stays Ready and answers, and is not counted on.
+fn hang_etcd(hosts: &Hosts, b: &Stead, c: &Stead) {
+    /// Dropped, it goes on.
+    struct Hung(Pid);
+    impl Drop for Hung {
+        fn drop(&mut self) {
+            let _ = kill(self.0, Signal::SIGCONT);
+        }
+    }
+    let etcd = Hung(etcd_of(&b.dir().join("etcd")));
+    kill(etcd.0, Signal::SIGSTOP).expect("a signal");
+    let behind = ": 2 of 3 are well, and none can be lost; the etcd of b is behind\n";
+    let tells = || c.try_run("store show").stdout.ends_with(behind.as_bytes());
+    within(TAKEN_OVER * 4, "the others tell of its etcd", tells);
+    write(b, "hung");
+    play("servers.mjs", hosts, c, "");
+    drop(etcd);
+    until_one_can_be_lost(b);
 }
 
 /// Changes the key of Secrets while one server is stopped: nothing is encrypted with it before that one has it, too.
@@ -127,7 +151,8 @@ fn move_state([a, b, c]: [&Stead; 3], host: &Host) {
 
 #[test]
 fn any_of_three_servers_can_be_lost() {
-    let hosts = Hosts::new(4);
+    // The last is a browser's.
+    let hosts = Hosts::new(5);
     let mut a = hosts.up(0, &[], &["--links=vxlan"]);
     let line = a.run("node token");
     let line = format!("{} --control-plane", line.trim_end());
@@ -163,6 +188,7 @@ fn any_of_three_servers_can_be_lost() {
         line.split_whitespace().nth(2).expect("roles").to_owned()
     };
     assert_eq!(["a", "b", "d"].map(role), ["control-plane,leader", "control-plane", "<none>"]);
+    hang_etcd(&hosts, &b, &c);
     // The leader's machine is lost.
     hosts[0].set_cable(false);
     a.kill();

@@ -9,10 +9,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
 
 use crate::encryption::{ENCODED, has_password};
-use crate::harness::{PATIENCE, REST, Stead};
+use crate::harness::{PATIENCE, REST, Stead, etcd_of};
 
 /// Whether a file below a folder has a Secret's text.
 fn tells(folder: &std::path::Path) -> bool {
@@ -23,18 +22,6 @@ fn tells(folder: &std::path::Path) -> bool {
         }
         has_password(&std::fs::read(&path).unwrap_or_default())
     })
-}
-
-/// The etcd that has its data in this folder.
-fn etcd_of(data: &std::path::Path) -> Pid {
-    let flag = format!("--data-dir={}", data.canonicalize().expect("a folder").display());
-    let is_it = |pid: &i32| {
-        let command = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-        command.starts_with(b"etcd\0") && command.split(|byte| *byte == 0).any(|word| word == flag.as_bytes())
-    };
-    let processes = std::fs::read_dir("/proc").expect("/proc").flatten();
-    let mut pids = processes.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    Pid::from_raw(pids.find(is_it).expect("it runs"))
 }
 
 fn names(stead: &Stead) -> Vec<String> {

@@ -91,6 +91,11 @@ impl Hosts {
         Self { hosts: (0..count.into()).map(host).collect(), bridge }
     }
 
+    /// How many they are.
+    pub(crate) fn count(&self) -> usize {
+        self.hosts.len()
+    }
+
     /// One of them, for somebody else.
     pub(crate) fn share(&self, host: usize) -> Arc<Host> {
         Arc::clone(&self.hosts[host])

@@ -1,17 +1,29 @@
-//! The processes behind a pod, for tests that end them.
+//! The processes behind a pod or a stead, for tests that end them.
+
+use std::path::Path;
 
 use nix::unistd::Pid;
 
 /// The process that holds the pod of this uid.
 pub(crate) fn shim_of(uid: &str) -> Option<Pid> {
-    let is_shim = |pid: &i32| {
+    find(|words| words.contains(&"shim") && words.iter().any(|word| word.ends_with(uid)))
+}
+
+/// The etcd that has its data in this folder.
+pub(crate) fn etcd_of(data: &Path) -> Pid {
+    let flag = format!("--data-dir={}", data.canonicalize().expect("a folder").display());
+    find(|words| words[0] == "etcd" && words.contains(&flag.as_str())).expect("it runs")
+}
+
+/// A process by the words of its command line.
+fn find(is_it: impl Fn(&[&str]) -> bool) -> Option<Pid> {
+    let is_it = |pid: &i32| {
         let command = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-        let words: Vec<&[u8]> = command.split(|byte| *byte == 0).collect();
-        words.contains(&&b"shim"[..]) && words.iter().any(|word| word.ends_with(uid.as_bytes()))
+        is_it(&String::from_utf8_lossy(&command).split('\0').collect::<Vec<_>>())
     };
     let processes = std::fs::read_dir("/proc").expect("/proc").flatten();
-    let mut pids = processes.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
-    pids.find(is_shim).map(Pid::from_raw)
+    let mut pids = processes.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    pids.find(is_it).map(Pid::from_raw)
 }
 
 /// The processes that one has started and not outlived.
