@@ -25,6 +25,8 @@ mod secrets;
 mod settings;
 mod state;
 mod stop;
+#[cfg(test)]
+mod test_api;
 mod up;
 mod volume;
 

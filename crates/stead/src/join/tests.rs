@@ -2,9 +2,6 @@
 
 use std::sync::Arc;
 
-use apimachinery::inject::{Clock, Random};
-use apiserver::pki::Pki;
-use apiserver::{ApiServer, UserInfo};
 use http::Method;
 use jiff::{SignedDuration, Timestamp};
 use kube::Client;
@@ -12,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::instance::Instance;
-use crate::node_link::NodeLink;
+use crate::test_api::TestApi;
 
 /// A server that machines can join.
 struct Server {
@@ -24,26 +21,13 @@ struct Server {
 
 impl Server {
     async fn start() -> Self {
-        // Fails when another test has done it.
-        let _ = rustls::crypto::ring::default_provider().install_default();
-        let dir = tempfile::tempdir().expect("a folder");
-        let pki = Arc::new(Pki::load_or_create(dir.path(), &[]).expect("certificates"));
-        let api = ApiServer::new(apiserver::Config {
-            store: Arc::new(store::Memory::new()),
-            service_cidr: "10.43.0.0/16".to_owned(),
-            streams: Arc::new(NodeLink::default()),
-            tokens: pki.tokens(),
-            clock: Clock::new(Timestamp::now),
-            random: Random::new(rand::random),
-        });
-        api.bootstrap().await.expect("the first objects");
+        let TestApi { api, pki, admin, dir } = TestApi::start().await;
         let listener = apiserver::bind(([127, 0, 0, 1], 0).into()).await.expect("a free port");
         let address = format!("https://{}", listener.local_addr().expect("bound"));
         let (server, signer, certificates) = (api.clone(), api.clone(), Arc::clone(&pki));
         tokio::spawn(async move { signer.sign_certificates(&certificates).await });
         let authority = authority::hash_of_pem(&pki.ca_pem());
         tokio::spawn(async move { server.serve(listener, &pki, std::future::pending()).await });
-        let admin = Client::new(api.service(UserInfo::internal("test")), "default");
         Self { admin, address, authority, _dir: dir }
     }
 

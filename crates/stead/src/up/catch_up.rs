@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::Result;
 use http::Method;
 use kube::Client;
 use planner::nodes::BEHIND;
@@ -30,7 +31,9 @@ pub(super) async fn start(
     in_background: bool,
 ) {
     let (found, is_behind) = watch::channel(None);
-    running.clients.spawn_until_stop(async move { follow(&reached, &client, &node, &found).await });
+    running
+        .clients
+        .spawn_until_stop(async move { follow(|| reached.is_behind(), &client, &node, &found).await });
     wait(is_behind, CATCHES_UP_WITHIN, |words| advise(in_background, words)).await;
 }
 
@@ -53,11 +56,16 @@ async fn wait(mut is_behind: watch::Receiver<Option<bool>>, patience: Duration, 
 }
 
 /// Keeps the Node's annotation true, for ever, and tells `found` after it.
-async fn follow(reached: &Reached, client: &Client, node: &str, found: &watch::Sender<Option<bool>>) {
+async fn follow<F: Future<Output = Result<bool>>>(
+    look: impl Fn() -> F,
+    client: &Client,
+    node: &str,
+    found: &watch::Sender<Option<bool>>,
+) {
     // An earlier start may have left one.
     let mut annotated = None;
     loop {
-        let is_behind = match reached.is_behind().await {
+        let is_behind = match look().await {
             Ok(is_behind) => is_behind,
             Err(error) => {
                 tracing::debug!("nobody says whether this server's etcd keeps up: {error:#}");
@@ -87,7 +95,11 @@ async fn follow(reached: &Reached, client: &Client, node: &str, found: &watch::S
 
 #[cfg(test)]
 mod tests {
+    use k8s_openapi::api::core::v1::Node;
+    use tokio::sync::Semaphore;
+
     use super::*;
+    use crate::test_api::TestApi;
 
     /// What a start tells whose etcd is found so at first, and so once that was told.
     async fn told(first: Option<bool>, then: Option<bool>) -> Vec<String> {
@@ -109,5 +121,32 @@ mod tests {
         assert_eq!(told(Some(true), Some(false)).await, [waits]);
         assert_eq!(told(Some(true), Some(true)).await, [waits, goes_on]);
         assert_eq!(told(None, None).await, [goes_on], "nobody says how it is");
+    }
+
+    #[tokio::test]
+    async fn a_refused_annotation_holds_nobody_up_and_is_sent_again() {
+        let TestApi { admin, .. } = TestApi::start().await;
+        let (looks, (found, mut is_behind)) = (Semaphore::new(1), watch::channel(None));
+        let look = || async {
+            looks.acquire().await?.forget();
+            Ok(true)
+        };
+        let story = async {
+            // There is no such node yet.
+            is_behind.changed().await.expect("it looks");
+            assert_eq!(*is_behind.borrow(), Some(true));
+            let node = json!({"metadata": {"name": "b"}});
+            client::send_json(&admin, Method::POST, "/api/v1/nodes", &node).await.expect("a node");
+            looks.add_permits(1);
+            is_behind.changed().await.expect("it looks again");
+            kube::Api::<Node>::all(admin.clone()).get("b").await.expect("the node")
+        };
+        tokio::select! {
+            () = follow(look, &admin, "b", &found) => panic!("it goes on for ever"),
+            node = timeout(CATCHES_UP_WITHIN, story) => {
+                let annotations = node.expect("it tells each time").metadata.annotations;
+                assert_eq!(annotations.unwrap_or_default().get(BEHIND).map(String::as_str), Some("true"));
+            }
+        }
     }
 }

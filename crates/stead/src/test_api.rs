@@ -1,0 +1,40 @@
+//! A real API for unit tests, with its objects in memory.
+
+use std::sync::Arc;
+
+use apimachinery::inject::{Clock, Random};
+use apiserver::pki::Pki;
+use apiserver::{ApiServer, UserInfo};
+use jiff::Timestamp;
+use kube::Client;
+
+use crate::node_link::NodeLink;
+
+/// See the module. It listens nowhere: `admin` calls it directly.
+pub(crate) struct TestApi {
+    pub(crate) api: ApiServer,
+    pub(crate) pki: Arc<Pki>,
+    pub(crate) admin: Client,
+    /// Where its certificates are.
+    pub(crate) dir: tempfile::TempDir,
+}
+
+impl TestApi {
+    pub(crate) async fn start() -> Self {
+        // Fails when another test has done it.
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        let dir = tempfile::tempdir().expect("a folder");
+        let pki = Arc::new(Pki::load_or_create(dir.path(), &[]).expect("certificates"));
+        let api = ApiServer::new(apiserver::Config {
+            store: Arc::new(store::Memory::new()),
+            service_cidr: "10.43.0.0/16".to_owned(),
+            streams: Arc::new(NodeLink::default()),
+            tokens: pki.tokens(),
+            clock: Clock::new(Timestamp::now),
+            random: Random::new(rand::random),
+        });
+        api.bootstrap().await.expect("the first objects");
+        let admin = Client::new(api.service(UserInfo::internal("test")), "default");
+        Self { api, pki, admin, dir }
+    }
+}
