@@ -14,6 +14,8 @@ use crate::names;
 pub const IP_ADDRESS_MANAGED_BY: &str = "ipaddress.kubernetes.io/managed-by";
 /// The value of [`IP_ADDRESS_MANAGED_BY`] for addresses of services; those that others make are theirs.
 pub const IP_ALLOCATOR: &str = "ipallocator.k8s.io";
+/// On a Namespace: how the labels begin that choose its Pod Security Standards, before `enforce`, `warn` or `audit`.
+pub const POD_SECURITY: &str = "pod-security.kubernetes.io/";
 
 /// Something that has labels.
 pub trait Labels {

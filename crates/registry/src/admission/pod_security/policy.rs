@@ -3,6 +3,7 @@
 use std::fmt;
 
 use apimachinery::field::{FieldError, Path};
+use apimachinery::labels::POD_SECURITY;
 use serde_json::Value;
 
 use crate::value::text;
@@ -49,9 +50,6 @@ pub(super) struct Policy {
 
 const FREE: Standard = Standard { level: Level::Privileged, version: None };
 
-/// The labels, by what they are about. Each has a second one for the version.
-const PREFIX: &str = "pod-security.kubernetes.io/";
-
 impl Policy {
     /// What the labels of a namespace say, and what is wrong with them. What cannot be read is taken for the strictest
     /// that is refused, and for nothing where it would only be told (`PolicyToEvaluate`).
@@ -59,7 +57,7 @@ impl Policy {
         let labels = &namespace["metadata"]["labels"];
         let mut errors = Vec::new();
         let mut read = |mode: &str, otherwise: Level| {
-            let (name, version) = (format!("{PREFIX}{mode}"), format!("{PREFIX}{mode}-version"));
+            let (name, version) = (format!("{POD_SECURITY}{mode}"), format!("{POD_SECURITY}{mode}-version"));
             let said = (labels.get(&name), labels.get(&version));
             let level = said.0.map(|level| parse_level(text(level)).map_err(|why| (name, level, why)));
             let version = said.1.map(|said| parse_version(text(said)).map_err(|why| (version, said, why)));
