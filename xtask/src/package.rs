@@ -59,7 +59,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     let program = match &args.program {
         Some(program) => program.clone(),
         None => {
-            println!("building stead as it ships (half an hour or more on two processors, the first time)");
+            println!("building stead as it ships (about 20 minutes on two processors, the first time)");
             shipped::build(shell::run)?;
             shipped::program()
         }
