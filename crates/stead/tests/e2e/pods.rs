@@ -262,12 +262,11 @@ fn probes_say_when_a_container_is_ready_and_when_it_must_go() {
     stead.wait("condition=Ready=false", "pod/by-exec");
     assert_eq!(state(&stead, "by-exec", "restartCount"), "0", "readiness ends nothing");
 
-    // Lives as long as a file is there.
-    let alive = probe("livenessProbe", "exec: {command: [test, -e, /tmp/alive]}");
-    let script = format!("touch /tmp/alive; {REST}");
-    stead.apply(&pod("mortal", &script, &alive, ""));
+    // Lives until a file is there. One that its script made might come after the first probe.
+    let alive = probe("livenessProbe", "exec: {command: [test, '!', -e, /tmp/dead]}");
+    stead.apply(&pod("mortal", REST, &alive, ""));
     stead.wait("condition=Ready", "pod/mortal");
-    stead.shell("mortal", "rm /tmp/alive");
+    stead.shell("mortal", "touch /tmp/dead");
     until(&stead, "mortal", "restartCount", "1");
     stead.wait("condition=Ready", "pod/mortal");
     let told = stead.event("pod/mortal", "Killing");

@@ -326,17 +326,21 @@ fn pods_that_end_with_stead_end_in_good_order() {
 fn a_pod_that_runs_once_does_not_run_again_after_it_was_ended_with_stead() {
     let folder = shared();
     let mut stead = Stead::start("recovery-once", &["busybox"]);
-    let script = "echo $HOSTNAME >> /out/runs; exec sleep 1000000";
+    let script = "echo $HOSTNAME >> /out/runs; echo written; exec sleep 1000000";
+    let has_written = |stead: &Stead, name: &str| {
+        stead.wait("condition=Ready", &format!("pod/{name}"));
+        assert_eq!(stead.follow(&format!("logs -f {name}")).line(), "written");
+    };
     for (name, policy) in [("once", "Never"), ("again", "OnFailure")] {
         stead.apply(&pod(name, script, folder.path(), policy));
-        stead.wait("condition=Ready", &format!("pod/{name}"));
+        has_written(&stead, name);
     }
     stead.down();
     stead.up();
     stead.wait("jsonpath={.status.phase}=Failed", "pod/once");
     assert_eq!(container(&stead, "once", "state.terminated.reason"), "ContainerStatusUnknown");
     stead.wait("jsonpath={.status.containerStatuses[0].restartCount}=1", "pod/again");
-    stead.wait("condition=Ready", "pod/again");
+    has_written(&stead, "again");
     let runs = std::fs::read_to_string(folder.path().join("runs")).expect("runs");
     assert_eq!(runs, "once\nagain\nagain\n");
 }
