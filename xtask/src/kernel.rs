@@ -31,6 +31,7 @@ mount -t ext4 /dev/vda /disk
 exec switch_root /disk /sbin/init
 ";
 /// Packs that (`$2`), busybox and the modules of the package (`$1`) as the kernel wants them, in an empty folder.
+/// The kernel gets a name without its release.
 const PACK: &str = r#"set -eu
 mkdir bin dev disk lib
 printf %s "$2" > init
@@ -39,6 +40,7 @@ cp /bin/busybox bin
 for name in sh mount modprobe switch_root; do ln -s busybox "bin/$name"; done
 here=$PWD
 cd "$1"
+ln -sf boot/vmlinuz-* vmlinuz
 [ -d lib/modules ] || cd usr
 find lib/modules '(' -name 'virtio*.ko*' -o -name 'modules.*' ')' -exec cp --parents -t "$here" {} +
 cd "$here"
@@ -47,8 +49,8 @@ find . | busybox cpio -o -H newc > "$1/initrd.new"
 mv "$1/initrd.new" "$1/initrd"
 "#;
 
-/// Unpacks the kernel into `tools/kernel`, and makes its `initrd` there, if the distribution has it: Debian does, and
-/// Ubuntu does not.
+/// Unpacks the kernel into `tools/kernel`, with `vmlinuz` and `initrd` to start it by, if the distribution has it:
+/// Debian does, and Ubuntu does not.
 ///
 /// # Errors
 ///
@@ -71,7 +73,7 @@ pub(crate) fn ensure(tools: &Path) -> Result<()> {
     setup::ensure(&[QEMU, BUSYBOX])?;
     let kernel = setup::unpack(package, "tests start it on machines of their own", tools)?;
     let kernel = kernel.canonicalize().with_context(|| format!("cannot look at {}", kernel.display()))?;
-    if !kernel.join("initrd").exists() {
+    if !["vmlinuz", "initrd"].iter().all(|name| kernel.join(name).exists()) {
         let files = tempfile::tempdir_in(tools).context("cannot make a folder")?;
         let mut pack = Command::new("sh");
         shell::output(pack.args(["-c", PACK, "pack"]).arg(&kernel).arg(EARLY).current_dir(files.path()))

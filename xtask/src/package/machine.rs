@@ -3,7 +3,7 @@
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::os::unix::fs::symlink;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail};
@@ -53,7 +53,7 @@ fn start(package: &Path, disk: &Path) -> Result<Vec<String>> {
     machine.args(["-nodefaults", "-display", "none", "-serial", "stdio"]);
     machine.args(["-device", "virtio-blk-pci,drive=disk", "-drive"]);
     machine.arg(format!("id=disk,if=none,format=raw,file={}", disk.display()));
-    machine.arg("-kernel").arg(vmlinuz(package)?).arg("-initrd").arg(package.join("initrd"));
+    machine.arg("-kernel").arg(package.join("vmlinuz")).arg("-initrd").arg(package.join("initrd"));
     machine.args(["-append", "console=ttyS0 quiet panic=-1 systemd.getty_auto=no"]);
     let machine = machine.stdin(Stdio::null()).stdout(Stdio::piped()).spawn();
     let mut machine = machine.context("cannot start a machine")?;
@@ -65,11 +65,4 @@ fn start(package: &Path, disk: &Path) -> Result<Vec<String>> {
         bail!("the machine has not switched itself off within {MINUTES} minutes");
     }
     Ok(said)
-}
-
-fn vmlinuz(package: &Path) -> Result<PathBuf> {
-    let mut files = fs::read_dir(package.join("boot"))?.flatten().map(|entry| entry.path());
-    let is_kernel =
-        |path: &PathBuf| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("vmlinuz-"));
-    files.find(is_kernel).context("the kernel's package has no kernel")
 }

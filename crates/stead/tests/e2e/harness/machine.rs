@@ -79,7 +79,8 @@ impl Machine {
         let modules = ["lib/modules", "usr/lib/modules"].map(|name| package.join(name));
         let modules = modules.iter().find(|folder| folder.exists()).expect("the kernel's modules");
         copy(modules, &files.join("lib/modules"));
-        let release = entry(modules, "").file_name().expect("a release").to_owned();
+        let release =
+            fs::read_dir(modules).expect("a folder").flatten().next().expect("a release").file_name();
         run(Command::new("busybox").arg("depmod").arg("-b").arg(&files).arg(release));
 
         run(Command::new("cp").arg("/bin/busybox").arg(files.join("bin")));
@@ -141,7 +142,7 @@ impl Machine {
         machine.args(["-device", "virtio-blk-pci,drive=disk", "-drive"]);
         // Nobody pulls the plug of the machine that this one is emulated on: its disk need not sync.
         machine.arg(format!("id=disk,if=none,format=qcow2,cache=unsafe,file={}", self.layer().display()));
-        machine.arg("-kernel").arg(entry(&self.package.join("boot"), "vmlinuz-"));
+        machine.arg("-kernel").arg(self.package.join("vmlinuz"));
         machine.arg("-initrd").arg(self.package.join("initrd"));
         // Nobody spies on anybody there, and what keeps them from it makes each system call dear.
         let start = "mitigations=off nopti cryptomgr.notests";
@@ -171,15 +172,6 @@ fn on_path(program: &str) -> PathBuf {
     let path = std::env::var_os("PATH").expect("a PATH");
     let mut places = std::env::split_paths(&path).map(|folder| folder.join(program));
     places.find(|file| file.exists()).unwrap_or_else(|| panic!("{program} is not on the PATH"))
-}
-
-/// The first entry of a folder whose name begins so.
-fn entry(folder: &Path, prefix: &str) -> PathBuf {
-    let entries = fs::read_dir(folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
-    let mut paths = entries.map(|entry| entry.expect("an entry").path());
-    paths
-        .find(|path| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(prefix)))
-        .expect(prefix)
 }
 
 /// Puts a program where it is on this machine, with the libraries that it is linked to.
