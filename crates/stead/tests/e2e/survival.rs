@@ -4,9 +4,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
 
-use crate::harness::Stead;
+use crate::harness::{Stead, find_process};
 
 /// How often stead is killed.
 const ROUNDS: usize = 4;
@@ -141,24 +140,14 @@ fn a_process_that_is_frozen_or_killed_is_replaced() {
     for (name, port, signal) in [("frozen", 18137, Signal::SIGSTOP), ("killed", 18138, Signal::SIGKILL)] {
         stead.apply(&server(name, port));
         stead.wait("condition=Ready", &format!("pod/{name}"));
-        kill(process_with(&port.to_string()), signal).unwrap();
+        let httpd = find_process(|words| words[0] == "httpd" && words.contains(&port.to_string().as_str()));
+        kill(httpd.expect("the process"), signal).unwrap();
         stead.wait("jsonpath={.status.containerStatuses[0].restartCount}=1", &format!("pod/{name}"));
         stead.wait("condition=Ready", &format!("pod/{name}"));
         assert_eq!(status(&stead, name, "lastState.terminated.exitCode"), "137", "{name}");
     }
     let told = stead.event("pod/frozen", "Killing");
     assert!(told.starts_with("Container main failed liveness probe, will be restarted"), "{told}");
-}
-
-/// The process that has this word among its arguments.
-fn process_with(word: &str) -> Pid {
-    let has = |pid: &i32| {
-        let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-        line.starts_with(b"httpd") && line.split(|byte| *byte == 0).any(|w| w == word.as_bytes())
-    };
-    let entries = std::fs::read_dir("/proc").unwrap().flatten();
-    let mut pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
-    Pid::from_raw(pids.find(has).expect("the process"))
 }
 
 #[test]

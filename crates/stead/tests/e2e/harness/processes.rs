@@ -6,17 +6,17 @@ use nix::unistd::Pid;
 
 /// The process that holds the pod of this uid.
 pub(crate) fn shim_of(uid: &str) -> Option<Pid> {
-    find(|words| words.contains(&"shim") && words.iter().any(|word| word.ends_with(uid)))
+    find_process(|words| words.contains(&"shim") && words.iter().any(|word| word.ends_with(uid)))
 }
 
 /// The etcd that has its data in this folder.
 pub(crate) fn etcd_of(data: &Path) -> Pid {
     let flag = format!("--data-dir={}", data.canonicalize().expect("a folder").display());
-    find(|words| words[0] == "etcd" && words.contains(&flag.as_str())).expect("it runs")
+    find_process(|words| words[0] == "etcd" && words.contains(&flag.as_str())).expect("it runs")
 }
 
 /// A process by the words of its command line.
-fn find(is_it: impl Fn(&[&str]) -> bool) -> Option<Pid> {
+pub(crate) fn find_process(is_it: impl Fn(&[&str]) -> bool) -> Option<Pid> {
     let is_it = |pid: &i32| {
         let command = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
         is_it(&String::from_utf8_lossy(&command).split('\0').collect::<Vec<_>>())
