@@ -34,7 +34,7 @@ fn sidecars_begin_before_and_end_after_the_containers_that_they_serve() {
     std::fs::write(folder.path().join("go"), "").unwrap();
     stead.wait("condition=Ready", "pod/p");
     for name in ["first", "second", "main"] {
-        stead.listens(&format!("p -c {name}"));
+        stead.says(&format!("p -c {name}"), "listens");
     }
     // A sidecar that ends is started again, and the containers run on.
     // With its first process every other one ends, also the one that ends it.
@@ -42,7 +42,7 @@ fn sidecars_begin_before_and_end_after_the_containers_that_they_serve() {
     stead.wait("jsonpath={.status.initContainerStatuses[1].restartCount}=1", "pod/p");
     stead.wait("condition=Ready", "pod/p");
     assert_eq!(stead.field("pod p", ".status.containerStatuses[0].restartCount"), "0");
-    stead.listens("p -c second");
+    stead.says("p -c second", "listens");
     stead.run("delete pod p");
     let order = order();
     let order: Vec<&str> = order.lines().collect();
@@ -187,7 +187,7 @@ fn a_container_hears_the_stop_signal_that_it_names() {
     ));
     stead.wait("condition=Ready", "pod/p");
     assert_eq!(stead.field("pod p", ".status.containerStatuses[0].stopSignal"), "SIGUSR1");
-    stead.listens("p");
+    stead.says("p", "listens");
     stead.run("delete pod p");
     assert_eq!(std::fs::read_to_string(folder.path().join("said")).unwrap(), "told\n");
 }

@@ -207,7 +207,7 @@ fn volumes_for_one_pod_alone_are_copied_while_the_set_and_its_sidecar_run() {
         assert!(said.contains(part), "{said}");
     }
     assert_eq!(there.shell("db-1", "md5sum /data/rows"), sum);
-    assert_eq!(there.follow("logs -f db-1 -c log").line(), "written");
+    there.says("db-1 -c log", "written");
     assert_eq!(there.shell("db-1", "cat /data/log"), "run\nrun\n", "the sidecar runs there as well");
     assert_eq!(there.field("pvc data-db-1", ".spec.accessModes[0]"), "ReadWriteOncePod");
     let left = "persistentvolumeclaim/data-db-0\npersistentvolumeclaim/data-db-1\n";

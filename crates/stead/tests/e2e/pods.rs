@@ -305,7 +305,7 @@ fn a_pod_is_asked_to_end_before_it_is_made_to() {
     stead.apply(&patient);
     for ready in ["gentle", "deaf", "patient"] {
         stead.wait("condition=Ready", &format!("pod/{ready}"));
-        stead.listens(ready);
+        stead.says(ready, "listens");
     }
     let read = |name: &str| std::fs::read_to_string(host.join(name)).unwrap();
     stead.run("delete pod gentle");

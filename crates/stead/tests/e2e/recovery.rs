@@ -162,7 +162,7 @@ fn a_pod_that_was_ending_when_stead_crashed_ends_in_its_own_time() {
         .replace("terminationGracePeriodSeconds: 1", "terminationGracePeriodSeconds: 60");
     stead.apply(&slow);
     stead.wait("condition=Ready", "pod/slow");
-    stead.listens("slow");
+    stead.says("slow", "listens");
     stead.run("delete pod slow --wait=false");
     // It is at its end: the pipe has a reader.
     let go = std::fs::File::options().write(true).open(&fifo).expect("the other side");
@@ -315,8 +315,8 @@ fn pods_that_end_with_stead_end_in_good_order() {
         folder.path().display()
     ));
     stead.wait("condition=Ready", "pod/db");
-    stead.listens("db -c proxy");
-    stead.listens("db -c main");
+    stead.says("db -c proxy", "listens");
+    stead.says("db -c main", "listens");
     stead.down();
     let order = std::fs::read_to_string(folder.path().join("order")).expect("an order");
     assert_eq!(order, "hook\nmain\nproxy\n");
@@ -329,7 +329,7 @@ fn a_pod_that_runs_once_does_not_run_again_after_it_was_ended_with_stead() {
     let script = "echo $HOSTNAME >> /out/runs; echo written; exec sleep 1000000";
     let has_written = |stead: &Stead, name: &str| {
         stead.wait("condition=Ready", &format!("pod/{name}"));
-        assert_eq!(stead.follow(&format!("logs -f {name}")).line(), "written");
+        stead.says(name, "written");
     };
     for (name, policy) in [("once", "Never"), ("again", "OnFailure")] {
         stead.apply(&pod(name, script, folder.path(), policy));

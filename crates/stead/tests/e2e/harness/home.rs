@@ -184,6 +184,11 @@ impl Home {
         self.stead.fails(&self.here(line))
     }
 
+    /// Waits for the first line of a container here, which must be this one.
+    pub(crate) fn says(&self, container: &str, line: &str) {
+        self.stead.says(&self.here(container), line);
+    }
+
     /// Runs one of stead's own command lines here.
     pub(crate) fn stead(&self, line: &str) -> String {
         let output = self.stead.try_run_as(Client::Stead, &self.here(line));

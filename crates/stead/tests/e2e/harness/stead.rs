@@ -367,10 +367,10 @@ impl Stead {
         Followed::new(line, self.client(line))
     }
 
-    /// Waits until a container (`POD`, or `POD -c NAME`) says `listens`, as its script does when its traps are set. It
-    /// is Ready before that, and a container's first process does not get a signal that it has no handler for yet.
-    pub(crate) fn listens(&self, container: &str) {
-        assert_eq!(self.follow(&format!("logs -f {container}")).line(), "listens");
+    /// Waits for the first line of a container (`POD`, or `POD -c NAME`), which must be this one. It is Ready before its
+    /// script has written anything or set its traps, and a first process does not get a signal that it has no trap for.
+    pub(crate) fn says(&self, container: &str, line: &str) {
+        assert_eq!(self.follow(&format!("logs -f {container}")).line(), line, "{container}");
     }
 
     /// The messages of the events of an object (`pod/db-0`) with this reason, as they come.

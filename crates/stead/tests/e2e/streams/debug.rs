@@ -7,8 +7,8 @@ use super::*;
 #[test]
 fn an_ephemeral_container_joins_a_running_pod() {
     let home = Home::new("streams-debug");
-    start(&home, pod("p", &format!("echo marked > /tmp/mark; {REST}"), json!({})));
-    home.run("exec p -- sh -c 'until [ -s /tmp/mark ]; do sleep 0.05; done'");
+    start(&home, pod("p", &format!("echo marked > /tmp/mark; echo written; {REST}"), json!({})));
+    home.says("p", "written");
     let pods: Api<Pod> = home.all();
     let add = |name: &str, more: Value| {
         let mut container = json!({"name": name, "image": "busybox", "imagePullPolicy": "Never"});

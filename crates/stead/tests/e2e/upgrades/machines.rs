@@ -150,8 +150,7 @@ fn all_works(server: &Stead, when: &str, running: &mut BTreeMap<&'static str, St
     assert_eq!(containers(server), *running, "{when}: pods run on");
     let reached = || {
         for pod in PODS {
-            // It is Ready before its shell has said anything.
-            server.follow(&format!("logs -f {pod}")).line();
+            server.says(pod, &format!("begun on {pod}"));
             assert_eq!(server.run(&format!("logs {pod}")), format!("begun on {pod}\n"), "{when}");
             assert_eq!(server.shell(pod, "echo $HOSTNAME"), format!("{pod}\n"), "{when}");
         }

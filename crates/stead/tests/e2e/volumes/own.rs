@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use serde_json::json;
 
-use crate::harness::{Client, Followed, Home, is_ready};
+use crate::harness::{Home, is_ready};
 
 #[test]
 fn a_pod_may_have_a_claim_an_image_and_a_file_of_variables_of_its_own() {
@@ -31,8 +31,7 @@ fn a_pod_may_have_a_claim_an_image_and_a_file_of_variables_of_its_own() {
         is_ready(pod) && statuses.is_some_and(|all| all[0].restart_count == 1)
     };
     home.until_one::<Pod>("app", "ready, with its second run", is_second);
-    let log = Followed::new("logs -f app", home.client_of(Client::Stead, "logs -f app"));
-    assert_eq!(log.line(), "hello world from app.example.com");
+    home.says("app", "hello world from app.example.com");
     let claim = home.get::<PersistentVolumeClaim>("app-data");
     assert_eq!(claim.metadata.owner_references.expect("an owner")[0].name, "app");
     home.delete::<Pod>("app");
