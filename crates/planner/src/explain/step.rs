@@ -1,5 +1,6 @@
 //! What a planner is about to do, and was refused the last time.
 
+use apimachinery::labels::POD_SECURITY;
 use codec::Codec;
 use k8s_openapi::api::core::v1::{Event, Pod};
 
@@ -96,7 +97,7 @@ fn out_of_bounds(message: &str, namespace: &str) -> Option<String> {
         let home = if namespace.is_empty() { "default" } else { namespace };
         return Some(format!(
             "change the template; or allow such pods: stead label ns {home} --overwrite \
-             pod-security.kubernetes.io/enforce=privileged"
+             {POD_SECURITY}enforce=privileged"
         ));
     }
     let is_bounded = ["Container", "Pod", "PersistentVolumeClaim"].iter().any(|of| {
