@@ -367,8 +367,8 @@ impl Stead {
         Followed::new(line, self.client(line))
     }
 
-    /// Waits for the first line of a container (`POD`, or `POD -c NAME`), which must be this one. It is Ready before its
-    /// script has written anything or set its traps, and a first process does not get a signal that it has no trap for.
+    /// Waits for the first line of a container (`POD`, or `POD -c NAME`), which must be this one. It is Ready before
+    /// its script has written anything or set its traps, and a first process gets no signal that it has no trap for.
     pub(crate) fn says(&self, container: &str, line: &str) {
         assert_eq!(self.follow(&format!("logs -f {container}")).line(), line, "{container}");
     }
