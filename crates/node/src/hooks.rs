@@ -85,15 +85,20 @@ impl Kept {
 
     async fn read_more(&mut self) {
         match self.pipe.readable().await {
-            Ok(()) => self.read_rest(),
+            Ok(()) => self.read_by(pipe::Receiver::try_read),
             Err(_) => self.over = true,
         }
     }
 
+    /// Asks the kernel: `try_read` finds nothing in a pipe that tokio has not heard of yet.
     fn read_rest(&mut self) {
+        self.read_by(|pipe, buffer| Ok(rustix::io::read(pipe, buffer)?));
+    }
+
+    fn read_by(&mut self, read: fn(&pipe::Receiver, &mut [u8]) -> std::io::Result<usize>) {
         let mut buffer = [0; 4096];
         loop {
-            match self.pipe.try_read(&mut buffer) {
+            match read(&self.pipe, &mut buffer) {
                 Ok(0) => break,
                 Ok(count) => {
                     let room = KEPT_OUTPUT - self.kept.len();
@@ -136,4 +141,18 @@ pub(crate) async fn run_hook(
         tokio::time::sleep(Duration::from_secs(u64::try_from(sleep.seconds).unwrap_or(0))).await;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn what_a_command_says_at_its_very_end_is_kept() {
+        let (reader, writer) = rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC).unwrap();
+        let mut output = Kept::of(reader).unwrap();
+        rustix::io::write(&writer, b"over").unwrap();
+        output.read_rest();
+        assert_eq!(output.kept, b"over");
+    }
 }
