@@ -67,7 +67,7 @@ impl Dependency {
 /// Higher ones stand on lower ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Floor {
-    /// F0 to F4.
+    /// F0 to F5.
     F(u32),
     /// Tools, which nothing stands on.
     T,
