@@ -6,15 +6,32 @@ use std::net::SocketAddr;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 
+/// Linux's default `net.core.somaxconn`.
+const MAX_BACKLOG: usize = 4096;
+
 /// Hands over one connection after the other.
 pub trait Incoming: Send {
     /// The next one, and from where it comes. It may be dropped while it waits.
     fn accept(&mut self) -> impl Future<Output = io::Result<(TcpStream, SocketAddr)>> + Send;
+
+    /// Stops listening and returns the connections that are established but not accepted yet. Dropping the listener
+    /// would reset them.
+    fn into_backlog(self) -> Vec<(TcpStream, SocketAddr)>;
 }
 
 impl Incoming for TcpListener {
     async fn accept(&mut self) -> io::Result<(TcpStream, SocketAddr)> {
         Self::accept(self).await
+    }
+
+    fn into_backlog(self) -> Vec<(TcpStream, SocketAddr)> {
+        let Ok(listener) = self.into_std() else { return Vec::new() };
+        let accept = || {
+            let (stream, peer) = listener.accept().ok()?;
+            stream.set_nonblocking(true).ok()?;
+            Some((TcpStream::from_std(stream).ok()?, peer))
+        };
+        std::iter::from_fn(accept).take(MAX_BACKLOG).collect()
     }
 }
 
@@ -25,5 +42,10 @@ impl Incoming for mpsc::Receiver<(TcpStream, SocketAddr)> {
             Some(accepted) => Ok(accepted),
             None => std::future::pending().await,
         }
+    }
+
+    fn into_backlog(mut self) -> Vec<(TcpStream, SocketAddr)> {
+        self.close();
+        std::iter::from_fn(|| self.try_recv().ok()).collect()
     }
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod bind;
 pub(crate) mod client_limit;
+pub(crate) mod drain;
 pub(crate) mod fairness;
 pub(crate) mod handshakes;
 pub(crate) mod incoming;

@@ -1,31 +1,34 @@
 //! The API on a TLS listener: HTTP/1.1 and HTTP/2, client certificates, bounds, an orderly end.
 
+use std::convert::Infallible;
 use std::fmt::Display;
 use std::future::Future;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use http::header::{CONNECTION, HeaderValue};
 use http::{Request, StatusCode};
 use hyper::body;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
-use hyper_util::server::graceful::{GracefulShutdown, Watcher};
-use hyper_util::service::TowerToHyperService;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
-use tower::ServiceExt;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
 use crate::api::ApiServer;
 use crate::authn::Client;
 use crate::connections::client_limit::ClientLimit;
+use crate::connections::drain::{DRAIN_TIMEOUT, Drain, Registration};
 use crate::connections::handshakes::{Handshake, HandshakeLimit};
 use crate::connections::incoming::Incoming;
 use crate::connections::stall::Stall;
 use crate::exchange::origin::{self, WRITE_PATIENCE};
 use crate::exchange::respond::Answer;
 use crate::pki::{Issued, Pki};
+use crate::service::ApiService;
 
 /// Connections at once. One client may have half of them, and further ones are closed.
 const MAX_CONNECTIONS: usize = 4096;
@@ -42,50 +45,52 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const HEADER_TIMEOUT: Duration = Duration::from_secs(120);
 /// A silent HTTP/2 connection is asked for a sign of life this often.
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
-/// How long requests under way may take at the end.
-const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
+/// How long the last responses may take to be sent at shutdown.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// A pause when the system has no more file descriptors to accept with.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 impl ApiServer {
-    /// Serves until `shutdown` resolves, then ends watches and waits a moment for the rest.
+    /// Serves until `shutdown` resolves, then ends watches and drains every accepted connection.
     pub async fn serve(
         &self,
         mut listener: impl Incoming,
         pki: &Pki,
         shutdown: impl Future<Output = ()> + Send,
     ) {
-        let graceful = GracefulShutdown::new();
+        let (tasks, draining) = (TaskTracker::new(), CancellationToken::new());
         let (connections, handshakes) =
             (ClientLimit::new(MAX_CONNECTIONS), HandshakeLimit::new(MAX_HANDSHAKES));
+        let begin = |(stream, address): (TcpStream, SocketAddr)| {
+            let connection = Connection {
+                api: self.clone(),
+                issued: pki.issued(),
+                registration: self.several().connections.register(address, &draining),
+                limit: connections.clone(),
+                address: address.ip(),
+            };
+            connection.begin(stream, handshakes.begin(), &tasks);
+        };
         tokio::pin!(shutdown);
         loop {
             let accepted = tokio::select! {
-                // Who has come in is not turned away.
                 biased;
-                accepted = listener.accept() => accepted,
                 () = &mut shutdown => break,
+                accepted = listener.accept() => accepted,
             };
             match accepted {
-                Ok((stream, address)) => {
-                    let connection = Connection {
-                        api: self.clone(),
-                        issued: pki.issued(),
-                        watcher: graceful.watcher(),
-                        limit: connections.clone(),
-                        address: address.ip(),
-                    };
-                    connection.begin(stream, handshakes.begin());
-                }
+                Ok(accepted) => begin(accepted),
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept a connection");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
             }
         }
-        drop(listener);
+        listener.into_backlog().into_iter().for_each(begin);
+        draining.cancel();
+        tasks.close();
         self.end_streams();
-        if tokio::time::timeout(SHUTDOWN_GRACE, graceful.shutdown()).await.is_err() {
+        if tokio::time::timeout(DRAIN_TIMEOUT + FLUSH_TIMEOUT, tasks.wait()).await.is_err() {
             tracing::info!("some connections were still open at the end");
         }
     }
@@ -94,16 +99,16 @@ impl ApiServer {
 struct Connection {
     api: ApiServer,
     issued: Arc<Issued>,
-    watcher: Watcher,
+    registration: Registration,
     limit: ClientLimit,
     address: IpAddr,
 }
 
 impl Connection {
     /// Serves it beside others. Nothing here depends on where it came from: it is compiled in this crate alone.
-    fn begin(self, stream: TcpStream, handshake: Handshake) {
+    fn begin(self, stream: TcpStream, handshake: Handshake, tasks: &TaskTracker) {
         let cut = self.api.several().cut.clone();
-        tokio::spawn(async move {
+        tasks.spawn(async move {
             cut.run_until_cancelled(self.run(stream, handshake)).await;
         });
     }
@@ -138,16 +143,9 @@ impl Connection {
         };
         let (origin, service) = self.api.connection(client);
         let is_h2 = tls.get_ref().1.alpn_protocol() == Some(b"h2");
-        let farewell = self.api.several().farewell.clone();
-        let say_farewell = move |mut answer: Answer| {
-            // HTTP/2 says it in another way, and loses no request.
-            if !is_h2 && farewell.is_cancelled() && answer.status() != StatusCode::SWITCHING_PROTOCOLS {
-                answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
-            }
-            answer
-        };
-        let service = ServiceExt::<Request<body::Incoming>>::map_response(service, say_farewell);
-        let service = TowerToHyperService::new(service);
+        let drain = Arc::clone(&self.registration.drain);
+        drain.handshake_done();
+        let service = DrainingService { inner: service, drain, is_h2 };
         let builder = if is_h2 { builder().http2_only() } else { builder().http1_only() };
         let connection = builder
             .serve_connection_with_upgrades(
@@ -155,7 +153,47 @@ impl Connection {
                 service,
             )
             .into_owned();
-        serve_until_stuck(self.watcher.watch(connection), &origin).await;
+        tokio::pin!(connection);
+        let served = async {
+            tokio::select! {
+                biased;
+                outcome = connection.as_mut() => return outcome.map_err(|error| error.to_string()),
+                () = self.registration.drain.can_shut_down() => {}
+            }
+            connection.as_mut().graceful_shutdown();
+            connection.await.map_err(|error| error.to_string())
+        };
+        serve_until_stuck(served, &origin).await;
+    }
+}
+
+/// Reports a connection's requests to its [`Drain`].
+struct DrainingService {
+    inner: ApiService,
+    drain: Arc<Drain>,
+    is_h2: bool,
+}
+
+impl hyper::service::Service<Request<body::Incoming>> for DrainingService {
+    type Response = Answer;
+    type Error = Infallible;
+    type Future = BoxFuture<'static, Result<Answer, Infallible>>;
+
+    fn call(&self, request: Request<body::Incoming>) -> Self::Future {
+        let handler: Self::Future = tower::Service::call(&mut self.inner.clone(), request);
+        let (drain, is_h2) = (Arc::clone(&self.drain), self.is_h2);
+        Box::pin(async move {
+            let handler = async move {
+                let Ok(response) = handler.await;
+                response
+            };
+            let mut response = drain.track(handler).await;
+            // HTTP/2 sends GOAWAY instead.
+            if !is_h2 && drain.is_started() && response.status() != StatusCode::SWITCHING_PROTOCOLS {
+                response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+            }
+            Ok(response)
+        })
     }
 }
 

@@ -18,6 +18,7 @@ use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
 use crate::api::{ApiServer, Request};
+use crate::connections::drain::OpenConnections;
 use crate::exchange::respond::{self, Answer};
 use crate::exchange::route::Target;
 use crate::objects::codec;
@@ -71,8 +72,8 @@ pub(crate) struct Several {
     admission: OnceLock<Arc<dyn Admission>>,
     /// Ends all connections at once.
     pub(crate) cut: CancellationToken,
-    /// Each connection ends with its next answer.
-    pub(crate) farewell: CancellationToken,
+    /// Lets another server drain a connection that it forwards to this one.
+    pub(crate) connections: OpenConnections,
 }
 
 /// `POST /servers`: another server wants to come in; `POST /servers/TASK`: something is asked of all.
@@ -81,25 +82,32 @@ pub(crate) async fn admit(api: &ApiServer, request: Request, task: Option<&str>)
         return Err(Status::method_not_allowed());
     }
     let admission = api.several().admission.get().ok_or_else(Status::no_such_path)?;
-    let asked = serde_json::from_slice(&request.body);
+    let asked = serde_json::from_slice::<Value>(&request.body);
     let asked = asked.map_err(|error| Status::bad_request(format!("this is no JSON: {error}")))?;
     let answer = match task {
+        Some(ApiServer::DRAIN_TASK) => drain(api, &asked).await?,
         Some(task) => admission.carry_out(task, asked).await?,
         None => admission.admit(api, asked).await?,
     };
     Ok(respond::json_value(StatusCode::OK, &answer))
 }
 
+async fn drain(api: &ApiServer, body: &Value) -> Result<Value, Status> {
+    let peer = &body["peer"];
+    let invalid = || Status::bad_request(format!("peer is {peer}: it must be an IP address and a port"));
+    let peer = peer.as_str().and_then(|peer| peer.parse().ok()).ok_or_else(invalid)?;
+    api.several().connections.drain(peer).await;
+    Ok(json!({}))
+}
+
 impl ApiServer {
+    /// `POST /servers/drain` with `{"peer": "IP:PORT"}` drains the connection from that address, and responds when
+    /// every request on it has a response. A stopping server calls it for each connection that it forwards.
+    pub const DRAIN_TASK: &str = "drain";
+
     /// Who lets other servers in. The first to say so stays.
     pub fn admit_servers(&self, admission: Arc<dyn Admission>) {
         let _ = self.several().admission.set(admission);
-    }
-
-    /// Tells each client with its next answer to use another connection: another server will lead. A connection that
-    /// was ended while it rests could have its next request under way.
-    pub fn say_farewell(&self) {
-        self.several().farewell.cancel();
     }
 
     /// Answers nobody any more: all connections end, in the middle of a word if need be.

@@ -268,6 +268,21 @@ async fn a_server_that_stops_ends_its_watches_first() {
 }
 
 #[tokio::test]
+async fn stopping_server_answers_the_first_request_of_an_accepted_connection() {
+    let server = Server::start().await;
+    let maps: Api<ConfigMap> = Api::default_namespaced(server.client(|_| {}).await);
+    let mut watch = maps.watch(&WatchParams::default(), "0").await.expect("watching").boxed();
+    let mut stream = server.connect("http/1.1", &[&rustls::version::TLS13]).await;
+    server.stop.send(()).expect("the server runs");
+    assert!(watch.next().await.is_none(), "the shutdown has begun");
+    stream.write_all(b"GET /api/v1/nodes HTTP/1.1\r\nhost: stead\r\n\r\n").await.expect("sent");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.expect("a response");
+    assert!(response.starts_with("HTTP/1.1 200 OK") && response.contains("connection: close"), "{response}");
+    server.done.await.expect("the server ends");
+}
+
+#[tokio::test]
 async fn either_version_of_tls_that_is_still_good_is_spoken() {
     let server = Server::start().await;
     for (version, name) in [

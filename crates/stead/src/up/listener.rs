@@ -1,32 +1,31 @@
 //! Where clients of a server come in that is one of several: to the API of this process while it leads, and else by way
 //! of here to the one that does, byte for byte. TLS ends there, so that certificates, watches and commands need nothing
-//! of the servers between. A server that is told to stop first waits for answers that are under way ([`last_word`]).
+//! of the servers between. A stopping server first drains the connections that it forwards ([`forward`]).
 
+mod forward;
 mod last_word;
 
-use std::io;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apiserver::Incoming;
 use store::Candidate;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
-use tokio::time::{Instant, sleep, sleep_until, timeout};
-use tokio_util::sync::CancellationToken;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
-use self::last_word::LastWord;
-use crate::join::notice_loss;
+use self::forward::Upstream;
 
 /// How long a client waits while nobody leads.
 const HELD: Duration = Duration::from_secs(15);
-/// How long the leader may take to take a connection.
-const CONNECT: Duration = Duration::from_secs(1);
-/// The pause after it has taken none: it may have ended a moment ago.
+/// The pause after the leader has refused a connection: it may have stopped a moment ago.
 const AGAIN: Duration = Duration::from_millis(50);
-/// How long a server that is told to stop waits for what others answer. One of them may have to begin to lead.
-const FINISHES_WITHIN: Duration = Duration::from_secs(3);
+/// How long a stopping server holds clients for the next leader, counted from the end of its own term.
+const HELD_AT_SHUTDOWN: Duration = Duration::from_secs(3);
 /// Connections at once that wait or are passed on, as many as an API serves.
 const MAX_CONNECTIONS: usize = 4096;
 /// Connections that the API of this process has not taken yet.
@@ -46,6 +45,10 @@ pub(super) struct Switch {
     answers: Arc<watch::Sender<bool>>,
     /// Cancelled when this process is to end: what its own node asks then is answered at once or never.
     stop: CancellationToken,
+    /// Cancelled when this server neither leads nor is a candidate any longer.
+    withdrawn: CancellationToken,
+    /// The admin's kubeconfig.
+    kubeconfig: Arc<Path>,
 }
 
 /// Who answers now.
@@ -60,6 +63,7 @@ impl Switch {
     pub(super) fn new(
         name: &str,
         leader: watch::Receiver<Option<Candidate>>,
+        kubeconfig: &Path,
         stop: CancellationToken,
     ) -> Self {
         Self {
@@ -68,7 +72,14 @@ impl Switch {
             here: Arc::new(watch::Sender::new(None)),
             answers: Arc::new(watch::Sender::new(false)),
             stop,
+            withdrawn: CancellationToken::new(),
+            kubeconfig: kubeconfig.into(),
         }
+    }
+
+    /// Returns a guard to hold for as long as this server may be the leader.
+    pub(super) fn candidacy(&self) -> DropGuard {
+        self.withdrawn.clone().drop_guard()
     }
 
     /// This process answers from now on, and is given what comes.
@@ -143,7 +154,7 @@ impl Switch {
         };
         let taking = async {
             while let Ok(place) = Arc::clone(&places).acquire_owned().await {
-                match listener.accept().await {
+                match TcpListener::accept(&listener).await {
                     Ok(accepted) => take(accepted, place),
                     Err(error) => {
                         tracing::warn!(%error, "cannot accept a connection");
@@ -154,110 +165,152 @@ impl Switch {
         };
         stop.run_until_cancelled(taking).await;
         // The kernel has let clients in who would be turned away by the socket's end.
-        for accepted in waiting(listener) {
+        for accepted in listener.into_backlog() {
             if let Ok(place) = Arc::clone(&places).try_acquire_owned() {
                 take(accepted, place);
             }
         }
         open.close();
-        if timeout(FINISHES_WITHIN, open.wait()).await.is_err() {
-            tracing::info!("{} clients were still waiting at the end", open.len());
-        }
+        open.wait().await;
     }
 
-    /// Brings a connection to whoever answers, as soon as somebody does.
-    async fn lead_on(&self, (mut stream, from): (TcpStream, SocketAddr), stop: &CancellationToken) {
-        let end = Instant::now() + HELD;
-        let is_own = stream.local_addr().is_ok_and(|here| here.ip() == from.ip());
-        loop {
-            let changed = self.changed();
-            match self.way() {
-                Way::Here(here) => match here.send((stream, from)).await {
-                    Ok(()) => return,
-                    // It has ended in this moment.
-                    Err(mpsc::error::SendError((back, _))) => stream = back,
-                },
-                Way::There(address) => {
-                    tokio::pin!(changed);
-                    let connected = tokio::select! {
-                        connected = connect(&address) => connected,
-                        // A machine that is lost does not say so.
-                        () = &mut changed => continue,
-                    };
-                    if let Ok(there) = connected {
-                        return self.pass_on((stream, there), &address, stop).await;
-                    }
-                    let _ = timeout(AGAIN, changed).await;
-                    if Instant::now() >= end || is_own && self.stop.is_cancelled() {
-                        return;
-                    }
-                    continue;
-                }
-                Way::Nobody => {}
-            }
-            let let_go = async {
-                match is_own {
-                    true => self.stop.cancelled().await,
-                    false => std::future::pending().await,
-                }
-            };
-            tokio::select! {
-                () = changed => {}
-                () = sleep_until(end) => return,
-                () = let_go => return,
-            }
-        }
-    }
-
-    /// Copies both ways until one side ends, or the other one is no longer the leader: who has lost its machine says
-    /// nothing any more, and its clients would wait for that.
-    async fn pass_on(
-        &self,
-        (stream, there): (TcpStream, TcpStream),
-        address: &str,
-        stop: &CancellationToken,
-    ) {
-        let _ = stream.set_nodelay(true);
+    /// Hands a connection to the leader, waiting for an election if necessary.
+    async fn lead_on(&self, client: (TcpStream, SocketAddr), stop: &CancellationToken) {
+        let shut_down = async {
+            stop.cancelled().await;
+            self.withdrawn.cancelled().await;
+            sleep(HELD_AT_SHUTDOWN).await;
+        };
+        let routed = tokio::select! {
+            routed = timeout(HELD, self.route(client)) => routed.ok().flatten(),
+            () = shut_down => None,
+        };
+        let Some((client, upstream, address)) = routed else { return };
+        // A failed machine does not close its connections, so its clients would wait.
         let mut leader = self.leader.clone();
         let replaced = async {
             drop(leader.wait_for(|now| now.as_ref().is_none_or(|leader| leader.address != address)).await);
         };
-        let last = LastWord::default();
-        let [mut stream, mut there] = last.listen(stream, there);
-        tokio::select! {
-            // What a leader has said before it stopped still arrives.
-            biased;
-            _ = tokio::io::copy_bidirectional(&mut stream, &mut there) => {}
-            () = replaced => {}
-            () = last.answers_all(stop) => {}
+        if let Err(error) = upstream.forward(client, replaced, stop, &self.kubeconfig).await {
+            tracing::debug!(%error, "a forwarded connection broke");
+        }
+    }
+
+    /// Tries each leader in turn until one serves the client. Returns both connections and the leader's address if it
+    /// is another server.
+    async fn route(
+        &self,
+        (mut stream, from): (TcpStream, SocketAddr),
+    ) -> Option<(TcpStream, Upstream, String)> {
+        let is_own = stream.local_addr().is_ok_and(|here| here.ip() == from.ip());
+        loop {
+            let changed = self.changed();
+            tokio::pin!(changed);
+            let way = self.way();
+            let retries = matches!(way, Way::There(_));
+            match way {
+                Way::Here(here) => match here.send((stream, from)).await {
+                    Ok(()) => return None,
+                    // It has ended in this moment.
+                    Err(mpsc::error::SendError((back, _))) => stream = back,
+                },
+                Way::There(address) => {
+                    let opened = tokio::select! {
+                        biased;
+                        () = &mut changed => continue,
+                        opened = Upstream::open(&stream, address.clone()) => opened,
+                    };
+                    if let Ok(upstream) = opened {
+                        return Some((stream, upstream, address));
+                    }
+                }
+                Way::Nobody => {}
+            }
+            tokio::select! {
+                () = changed => {}
+                () = sleep(AGAIN), if retries => {}
+                () = self.stop.cancelled(), if is_own => return None,
+            }
         }
     }
 }
 
-/// The connections that a socket has, which is closed after that.
-fn waiting(listener: TcpListener) -> Vec<(TcpStream, SocketAddr)> {
-    let accept = |listener: &std::net::TcpListener| {
-        let (stream, from) = listener.accept()?;
-        stream.set_nonblocking(true)?;
-        Ok::<_, io::Error>((TcpStream::from_std(stream)?, from))
-    };
-    let listener = listener.into_std().ok();
-    std::iter::from_fn(|| accept(listener.as_ref()?).ok()).take(MAX_CONNECTIONS).collect()
-}
-
-async fn connect(address: &str) -> io::Result<TcpStream> {
-    let stream =
-        timeout(CONNECT, TcpStream::connect(address)).await.map_err(|_| io::ErrorKind::TimedOut)??;
-    stream.set_nodelay(true)?;
-    notice_loss(&stream)?;
-    Ok(stream)
-}
-
 #[cfg(test)]
 mod tests {
-    use tokio::io::AsyncReadExt;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
+
+    async fn candidate(name: &str) -> (TcpListener, Candidate) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        (listener, Candidate { name: name.to_owned(), address })
+    }
+
+    async fn expect(stream: &mut TcpStream, expected: &str) {
+        let mut received = vec![0; expected.len()];
+        timeout(HELD, stream.read_exact(&mut received)).await.unwrap().unwrap();
+        assert_eq!(String::from_utf8_lossy(&received), expected);
+    }
+
+    /// A client of a follower. The leader has received the client's hello and has not replied.
+    struct Forwarded {
+        follower: Switch,
+        election: watch::Sender<Option<Candidate>>,
+        client: TcpStream,
+        leader: TcpStream,
+    }
+
+    async fn forwarded() -> Forwarded {
+        let ((listener, me), (first, elected)) = (candidate("a").await, candidate("b").await);
+        let (election, stop) = (watch::Sender::new(Some(elected)), CancellationToken::new());
+        let follower = Switch::new("a", election.subscribe(), Path::new(""), stop.clone());
+        tokio::spawn(follower.clone().listen(listener, stop));
+        let mut client = TcpStream::connect(me.address).await.unwrap();
+        let (mut leader, _) = first.accept().await.unwrap();
+        for segment in ["hel", "lo"] {
+            client.write_all(segment.as_bytes()).await.unwrap();
+            expect(&mut leader, segment).await;
+        }
+        Forwarded { follower, election, client, leader }
+    }
+
+    #[tokio::test]
+    async fn connection_that_the_former_leader_never_served_moves_to_the_next() {
+        for closes in [false, true] {
+            let mut test = forwarded().await;
+            if closes {
+                test.leader.shutdown().await.unwrap();
+            }
+            let (next, elected) = candidate("c").await;
+            test.election.send_replace(Some(elected));
+            let (mut next, _) = timeout(HELD, next.accept()).await.unwrap().unwrap();
+            expect(&mut next, "hello").await;
+            next.write_all(b"welcome").await.unwrap();
+            expect(&mut test.client, "welcome").await;
+            test.client.write_all(b"request").await.unwrap();
+            expect(&mut next, "request").await;
+        }
+    }
+
+    #[tokio::test]
+    async fn connection_that_the_former_leader_never_served_moves_to_this_server() {
+        let test = forwarded().await;
+        let (mut here, _) = timeout(HELD, test.follower.answer_here().recv()).await.unwrap().unwrap();
+        expect(&mut here, "hello").await;
+    }
+
+    #[tokio::test]
+    async fn leader_that_resigns_finishes_its_exchange() {
+        let mut test = forwarded().await;
+        test.leader.write_all(b"welcome").await.unwrap();
+        expect(&mut test.client, "welcome").await;
+        test.election.send_replace(None);
+        test.client.write_all(b"request").await.unwrap();
+        expect(&mut test.leader, "request").await;
+        test.leader.write_all(b"response").await.unwrap();
+        expect(&mut test.client, "response").await;
+    }
 
     #[tokio::test]
     async fn who_waits_for_a_leader_is_let_go_when_the_server_ends() {
@@ -265,12 +318,12 @@ mod tests {
         let address = listener.local_addr().unwrap();
         let (_leader, nobody) = watch::channel(None);
         let stop = CancellationToken::new();
-        tokio::spawn(Switch::new("a", nobody, stop.clone()).listen(listener, stop.clone()));
+        tokio::spawn(Switch::new("a", nobody, Path::new(""), stop.clone()).listen(listener, stop.clone()));
         let mut client = TcpStream::connect(address).await.unwrap();
         let mut answer = Vec::new();
         let mut answered = Box::pin(client.read_to_end(&mut answer));
         assert!(timeout(AGAIN, &mut answered).await.is_err(), "it waits");
         stop.cancel();
-        timeout(CONNECT, answered).await.expect("nobody waits any more").unwrap();
+        timeout(Duration::from_secs(1), answered).await.expect("nobody waits any more").unwrap();
     }
 }

@@ -39,9 +39,6 @@ const LOOK_AGAIN: Duration = Duration::from_secs(10);
 const RELEASED_WITHIN: Duration = Duration::from_secs(60);
 /// The pause of a server that could not lead, in which another one may.
 const AFTER_FAILURE: Duration = Duration::from_secs(3);
-/// How long a leader that is told to stop goes on answering: a client that has just connected has not asked yet, and
-/// who asks again and again learns with the next answer to use another connection.
-const FAREWELL: Duration = Duration::from_millis(250);
 
 /// What has become of this server, as far as the leader's state says it.
 enum Verdict {
@@ -74,7 +71,7 @@ pub(super) async fn run(up: &Up, asked: &InForce, instance: &Instance, running: 
     let reached = Reached::reach(instance, candidate.clone()).await?;
     let reached = Arc::new(reached.context("the state is in a file of this machine")?);
     let _ = running.reached.set(Arc::clone(&reached));
-    let switch = Switch::new(&name, reached.leader(), running.clients.stop.clone());
+    let switch = Switch::new(&name, reached.leader(), &instance.kubeconfig(), running.clients.stop.clone());
     running.server.spawn(switch.clone().listen(listener, running.server.stop.clone()));
 
     let services = instance.service_cidr()?.unwrap_or(settings.service_cidr);
@@ -87,7 +84,10 @@ pub(super) async fn run(up: &Up, asked: &InForce, instance: &Instance, running: 
     let candidacy = Candidacy { instance: instance.clone(), me, services, names, pki, switch, tell, give_up };
     let (switch, stop) = (candidacy.switch.clone(), running.server.stop.clone());
     let shared = Arc::clone(&reached);
-    running.server.spawn(async move { candidacy.run(&shared, &stop).await });
+    running.server.spawn(async move {
+        let _withdrawn = candidacy.switch.candidacy();
+        candidacy.run(&shared, &stop).await;
+    });
 
     let seeker = Seeker::new(instance, candidate, &admin.file, reached.several());
     running.clients.spawn_until_stop(seeker.seek());
@@ -225,12 +225,6 @@ impl Candidacy {
                 () = stop.cancelled() => Ended::Stopped,
                 ended = self.lead(&state, &running) => ended.map_or_else(Ended::Failed, Ended::Judged),
             };
-            if let (Ended::Stopped, Some((api, _))) = (&ended, running.api.get()) {
-                api.say_farewell();
-                tokio::time::sleep(FAREWELL).await;
-            }
-            // Not before: who has come in at the last moment would wait here for the next leader, and the server that
-            // has passed it on cuts it off when there is one.
             self.switch.end_here();
             if let Ended::Lost(why) = ended {
                 tracing::warn!("this server leads no longer: {why:#}");

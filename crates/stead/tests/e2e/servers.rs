@@ -1,6 +1,8 @@
 //! Three servers and a machine that only runs pods: whichever server is lost, the API answers and sets are looked
 //! after.
 
+mod drain;
+
 use std::path::Path;
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};

@@ -8,6 +8,7 @@ use futures::StreamExt;
 use http::Request;
 use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http2;
+use hyper_util::service::TowerToHyperService;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use store::Store;
@@ -19,7 +20,6 @@ use super::*;
 use crate::api::Config;
 use crate::exchange::respond::Answer;
 use crate::node_streams::NoStreams;
-use crate::service::ApiService;
 use crate::user::UserInfo;
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";

@@ -35,6 +35,8 @@ struct Word {
     since: Instant,
     /// When it said something last.
     at: Instant,
+    /// When the server last sent data.
+    server_at: Instant,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -46,7 +48,10 @@ enum Side {
 impl Default for LastWord {
     fn default() -> Self {
         let now = Instant::now();
-        Self { word: Mutex::new(Word { side: Side::Client, since: now, at: now }), began: now }
+        Self {
+            word: Mutex::new(Word { side: Side::Client, since: now, at: now, server_at: now }),
+            began: now,
+        }
     }
 }
 
@@ -58,7 +63,13 @@ impl LastWord {
     fn note(&self, side: Side) {
         let (mut last, now) = (self.lock(), Instant::now());
         let since = if last.side == side { last.since } else { now };
-        *last = Word { side, since, at: now };
+        let server_at = if side == Side::Server { now } else { last.server_at };
+        *last = Word { side, since, at: now, server_at };
+    }
+
+    /// Returns the time since the server last sent data.
+    pub(super) fn server_silence(&self) -> Duration {
+        self.lock().server_at.elapsed()
     }
 
     /// Both ends, heard from now on.
@@ -77,7 +88,7 @@ impl LastWord {
         let told = Instant::now();
         sleep_until(self.began + OPENING).await;
         loop {
-            let Word { side, since, at } = *self.lock();
+            let Word { side, since, at, .. } = *self.lock();
             let pause = if told.elapsed() < IN_THE_END { PAUSE } else { SHORT_PAUSE };
             if side == Side::Server && (at.elapsed() >= pause || since.elapsed() >= SPEECH) {
                 return;

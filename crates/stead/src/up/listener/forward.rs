@@ -1,0 +1,116 @@
+//! Forwards one client connection to the leader.
+
+use std::io;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::time::Duration;
+
+use apiserver::ApiServer;
+use http::Method;
+use serde_json::json;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::last_word::LastWord;
+use crate::join::{self, Servers, notice_loss};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// The largest TLS record, which holds any usual ClientHello.
+const MAX_HELLO_BYTES: usize = 16 << 10;
+/// How often the client's socket is checked for more bytes. Peeking cannot wait for them.
+const PEEK_INTERVAL: Duration = Duration::from_millis(10);
+/// A little longer than the leader takes to drain a connection at worst.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(13);
+/// How long the last response may take to arrive before the connection is closed.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
+/// A former leader that sent data this recently resigned; a failed one was silent until its lease expired.
+const ALIVE_WITHIN: Duration = Duration::from_secs(1);
+
+/// A connection to a leader that has begun to serve the client.
+pub(super) struct Upstream {
+    stream: TcpStream,
+    address: String,
+    /// Bytes that were sent to the leader and are still unread in the client's socket.
+    peeked: usize,
+}
+
+impl Upstream {
+    /// Sends the client's first bytes to `address` and waits for the reply to begin.
+    ///
+    /// The bytes stay in the client's socket, so after an error or cancellation the client can be handed to another
+    /// server. They are a TLS ClientHello, which is safe to send twice.
+    pub(super) async fn open(client: &TcpStream, address: String) -> io::Result<Self> {
+        let mut stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(&address)).await??;
+        stream.set_nodelay(true)?;
+        notice_loss(&stream)?;
+        let (mut hello, mut reply, mut peeked) = (vec![0; MAX_HELLO_BYTES], [0], 0);
+        while peeked < MAX_HELLO_BYTES {
+            let more = async {
+                if peeked > 0 {
+                    sleep(PEEK_INTERVAL).await;
+                }
+                client.peek(&mut hello).await
+            };
+            let available = tokio::select! {
+                biased;
+                replied = stream.peek(&mut reply) => match replied? {
+                    0 => return Err(io::ErrorKind::UnexpectedEof.into()),
+                    _ => break,
+                },
+                available = more => available,
+            };
+            // If the client has gone, `forward` ends at once.
+            let Ok(available @ 1..) = available else { break };
+            stream.write_all(&hello[peeked..available]).await?;
+            peeked = available;
+        }
+        Ok(Self { stream, address, peeked })
+    }
+
+    /// Copies in both directions until one side closes, the leader is `replaced`, or the connection has drained after
+    /// `stop`. `kubeconfig` authenticates the request to drain.
+    pub(super) async fn forward(
+        self,
+        mut client: TcpStream,
+        replaced: impl Future<Output = ()>,
+        stop: &CancellationToken,
+        kubeconfig: &Path,
+    ) -> io::Result<()> {
+        client.set_nodelay(true)?;
+        client.read_exact(&mut vec![0; self.peeked]).await?;
+        let (last, local) = (LastWord::default(), self.stream.local_addr()?);
+        let [mut client, mut leader] = last.listen(client, self.stream);
+        let abandoned = async {
+            replaced.await;
+            if last.server_silence() < ALIVE_WITHIN {
+                sleep(FLUSH_TIMEOUT).await;
+            }
+        };
+        let drained = async {
+            stop.cancelled().await;
+            // A leader of an older release cannot drain; the traffic pattern alone decides then.
+            if let Ok(Err(error)) =
+                timeout(DRAIN_TIMEOUT, request_drain(&self.address, local, kubeconfig)).await
+            {
+                tracing::debug!("the leader did not drain a connection: {error:#}");
+            }
+            let _ = timeout(FLUSH_TIMEOUT, last.answers_all(stop)).await;
+        };
+        tokio::select! {
+            biased;
+            copied = tokio::io::copy_bidirectional(&mut client, &mut leader) => copied.map(drop),
+            () = abandoned => Ok(()),
+            () = drained => Ok(()),
+        }
+    }
+}
+
+/// Waits until the leader has responded to every request from `peer`. Only the leader can see them: TLS ends there.
+async fn request_drain(leader: &str, peer: SocketAddr, kubeconfig: &Path) -> anyhow::Result<()> {
+    let client = join::admin(kubeconfig, &Servers::new(vec![leader.to_owned()])).await?;
+    let path = format!("/servers/{}", ApiServer::DRAIN_TASK);
+    client::send_json(&client, Method::POST, &path, &json!({"peer": peer})).await?;
+    Ok(())
+}
