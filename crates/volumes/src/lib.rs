@@ -42,6 +42,7 @@ mod teardown;
 mod trash;
 mod tree;
 mod usage;
+mod xfs;
 
 pub use about::{Backing, FsType, SnapshotOf, VolumeSpec};
 pub use copy::{Nobody, Writers};

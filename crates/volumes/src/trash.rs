@@ -120,7 +120,7 @@ impl Volumes {
         for name in entries(&trash)? {
             let Some((_, since)) = parse(&name) else { continue };
             if now.duration_since(since).is_ok_and(|age| age >= keep) {
-                match tree::remove(folder.as_fd(), name.as_ref(), &trash.join(&name)) {
+                match tree::reclaim(folder.as_fd(), name.as_ref(), &trash.join(&name)) {
                     Ok(()) => removed.push(name),
                     Err(error) => tracing::warn!(%error, "a deleted volume stays in the trash"),
                 }
@@ -142,7 +142,7 @@ impl Volumes {
         if !self.trash()?.contains(trashed) {
             return Err(missing());
         }
-        tree::remove(folder.as_fd(), trashed.folder.file_name().unwrap_or_default(), &trashed.folder)
+        tree::reclaim(folder.as_fd(), trashed.folder.file_name().unwrap_or_default(), &trashed.folder)
     }
 
     /// Removes a snapshot for good, without a rest in the trash: for those that were only taken to be read.
@@ -158,7 +158,7 @@ impl Volumes {
         let Some(folder) = self.lock_trash()? else { return Ok(()) };
         for trashed in self.trash()?.into_iter().filter(|trashed| trashed.name == name) {
             let entry = trashed.folder.file_name().unwrap_or_default();
-            tree::remove(folder.as_fd(), entry, &trashed.folder)?;
+            tree::reclaim(folder.as_fd(), entry, &trashed.folder)?;
         }
         Ok(())
     }

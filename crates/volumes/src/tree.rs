@@ -75,6 +75,13 @@ pub(crate) fn remove_unmounting(
     remove_all(folder, name, path, true)
 }
 
+/// Like [`remove`], and waits until the space is free again.
+pub(crate) fn reclaim(folder: BorrowedFd<'_>, name: &OsStr, path: &Path) -> Result<(), VolumeError> {
+    remove(folder, name, path)?;
+    crate::xfs::wait_for_freed_blocks(folder);
+    Ok(())
+}
+
 fn remove_all(folder: BorrowedFd<'_>, name: &OsStr, path: &Path, unmounts: bool) -> Result<(), VolumeError> {
     let name = CString::new(name.as_bytes())
         .map_err(|_| VolumeError::Name { name: name.to_string_lossy().into_owned() })?;

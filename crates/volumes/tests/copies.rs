@@ -299,7 +299,10 @@ fn a_disk_that_is_too_full_keeps_nothing_of_the_copy_and_says_so() {
         assert!(
             refusal.to_string().starts_with("there is no room for a copy of pvc-1 on the file system of")
         );
-        nix::unistd::sync();
+        if !shares {
+            // ext4 frees blocks when its journal commits. On XFS the space must be free when `copy` returns.
+            nix::unistd::sync();
+        }
         let kept = used(dir).abs_diff(before);
         assert!(kept < 2 * MIB, "{kept} bytes stay (shares blocks: {shares})");
         assert_eq!((left_behind(dir), volumes.list().unwrap().len()), (0, 1));

@@ -207,7 +207,7 @@ impl Volumes {
         let staging = unfinished.join(name);
         mounts::unmount_all(&staging)?;
         let folder = File::open(&unfinished).map_err(VolumeError::io("open", &unfinished))?;
-        crate::tree::remove(folder.as_fd(), OsStr::new(name), &staging)
+        crate::tree::reclaim(folder.as_fd(), OsStr::new(name), &staging)
     }
 }
 
