@@ -15,20 +15,20 @@ const OBJECTS: usize = 300;
 /// How often they are listed.
 const LISTS: usize = 50;
 
-/// What kube-apiserver needed for each request, and what stead's goal is, in milliseconds.
-pub(crate) type Known = [(f64, f64); 3];
+/// The goals for create, get and patch, in milliseconds.
+pub(crate) type Goals = [f64; 3];
 
 /// The goals with the embedded store.
-pub(crate) const EMBEDDED: Known = [(1.35, 0.5), (0.64, 0.15), (1.44, 0.5)];
+pub(crate) const EMBEDDED: Goals = [0.5, 0.15, 0.5];
 
 /// Creates, gets, patches, lists and deletes config maps, one request after the other. The rows begin with `what`.
 pub(crate) async fn measure(
     client: &Client,
     runs: u32,
-    (what, known): (&str, Known),
+    (what, goals): (&str, Goals),
     report: &mut Report,
 ) -> Result<()> {
-    let [create, get, patched] = known;
+    let [create, get, patched] = goals;
     let maps: Api<ConfigMap> = Api::namespaced(client.clone(), "default");
     for run in 1..=runs {
         eprintln!("{what}, {run} of {runs}");
@@ -78,11 +78,9 @@ fn name(i: usize) -> String {
 }
 
 /// One run's median and 99th percentile.
-pub(crate) fn note(report: &mut Report, verb: &str, known: Option<(f64, f64)>, times: &mut Vec<f64>) {
+pub(crate) fn note(report: &mut Report, verb: &str, goal: Option<f64>, times: &mut Vec<f64>) {
     times.sort_by(f64::total_cmp);
-    let known = known
-        .map_or(Goal::NONE, |(kubernetes, goal)| Goal { kubernetes: Some(kubernetes), goal: Some(goal) });
-    for (percentile, goal) in [(50, known), (99, Goal::NONE)] {
+    for (percentile, goal) in [(50, goal.map_or(Goal::NONE, Goal::own)), (99, Goal::NONE)] {
         let row = report.row(format!("{verb}, p{percentile}"), Unit::Milliseconds, goal);
         report.add(row, times[times.len() * percentile / 100] * 1e3);
     }

@@ -15,7 +15,7 @@ use crate::usage::{Usage, proportional, rollup};
 const WINDOW: Duration = Duration::from_secs(20);
 
 /// Memory and CPU of stead and its shims together, after a pause in which they settle. `compared` says whether
-/// real Kubernetes and the goals were measured like this.
+/// the goals apply.
 pub(crate) async fn measure(
     daemon: &Daemon,
     [pods, when]: [&str; 2],
@@ -23,10 +23,7 @@ pub(crate) async fn measure(
     report: &mut Report,
 ) -> Result<()> {
     eprintln!("idle with {pods}, {when}");
-    let goal = |kubernetes, goal| match compared {
-        true => Goal { kubernetes: Some(kubernetes), goal: Some(goal) },
-        false => Goal::NONE,
-    };
+    let goal = |goal| if compared { Goal::own(goal) } else { Goal::NONE };
     // Time is what is measured here: there is no event to wait for.
     tokio::time::sleep(SETTLE).await;
     let stead = daemon.pid()?;
@@ -43,7 +40,7 @@ pub(crate) async fn measure(
         report.add(row, value);
     };
     let total = all.iter().map(|pid| proportional(*pid)).sum::<Result<f64>>()?;
-    note(format!("memory (PSS) of all, {pods}, {when}"), Unit::Megabytes, goal(876.0, 30.0), total);
+    note(format!("memory (PSS) of all, {pods}, {when}"), Unit::Megabytes, goal(30.0), total);
     let own = proportional(stead)?;
     note(format!("  stead itself, {when}"), Unit::Megabytes, Goal::NONE, own);
     note(
@@ -59,7 +56,7 @@ pub(crate) async fn measure(
         rollup(stead, "Rss:")?,
     );
     let cpu = (used.cpu - before.cpu).as_secs_f64() / seconds * 100.0;
-    note(format!("CPU over {} s, {pods}", WINDOW.as_secs()), Unit::PercentOfCore, goal(4.8, 0.1), cpu);
+    note(format!("CPU over {} s, {pods}", WINDOW.as_secs()), Unit::PercentOfCore, goal(0.1), cpu);
     let wakes = used.sleeps_since(&before) as f64 / seconds;
     note(format!("  wake-ups, {pods}"), Unit::PerSecond, Goal::NONE, wakes);
     Ok(())

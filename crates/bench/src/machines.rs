@@ -15,8 +15,8 @@ use crate::sets::SetRun;
 use crate::shapes::Shape;
 use crate::{api, idle, network};
 
-/// With its state in etcd, stead is to be no slower than kube-apiserver with its own.
-const ON_ETCD: api::Known = [(1.35, 1.35), (0.64, 0.64), (1.44, 1.44)];
+/// The goals with the state in etcd.
+const ON_ETCD: api::Goals = [1.35, 0.64, 1.44];
 /// Nodes that answer at once.
 const NODES: usize = 100;
 /// Their pods.

@@ -1,7 +1,7 @@
 //! bench: measures stead from outside, as a client sees it.
 //!
-//! It starts steads of its own, drives them over HTTPS with kube-rs, and prints medians beside the goals and
-//! beside what real Kubernetes needed on the same machine. The method is the same for both: one client, the
+//! It starts steads of its own, drives them over HTTPS with kube-rs, and prints medians beside the goals.
+//! There is one client, and the
 //! clock runs from the request to the moment a watch tells the client that it is done. It is not a test: it
 //! judges nothing and fails only when stead does.
 //!
@@ -202,11 +202,8 @@ async fn on_one_stead(place: &daemon::Place, args: &Args, report: &mut Report) -
 /// From nothing to three Ready pods; the last of these steads, which has done nothing else, is then left idle.
 async fn cold_starts(place: &daemon::Place, runs: u32, report: &mut Report) -> Result<()> {
     let ready = report.row("stead up → it says ready, new data directory", Unit::Seconds, Goal::NONE);
-    let three = report.row(
-        "nothing running → 3 replicas Ready, images present",
-        Unit::Seconds,
-        Goal { kubernetes: Some(6.6), goal: Some(0.4) },
-    );
+    let three =
+        report.row("nothing running → 3 replicas Ready, images present", Unit::Seconds, Goal::own(0.4));
     for run in 1..=runs {
         eprintln!("start {run} of {runs}");
         let mut daemon = Daemon::prepare(place, "cold")?;
@@ -224,13 +221,12 @@ async fn cold_starts(place: &daemon::Place, runs: u32, report: &mut Report) -> R
     Ok(())
 }
 
-/// The shape that real Kubernetes was measured with: no volumes, no probes, no grace.
+/// The minimal shape: no volumes, no probes, no grace.
 async fn sets_of_three(daemon: &Daemon, runs: u32, report: &mut Report) -> Result<()> {
-    let goal = |kubernetes, goal| Goal { kubernetes: Some(kubernetes), goal: Some(goal) };
     let rows = [
-        report.row("3 replicas, OrderedReady: created → all Ready", Unit::Seconds, goal(1.5, 0.10)),
-        report.row("rolling update of 3", Unit::Seconds, goal(1.5, 0.13)),
-        report.row("pod deleted → its successor Ready", Unit::Seconds, goal(0.53, 0.04)),
+        report.row("3 replicas, OrderedReady: created → all Ready", Unit::Seconds, Goal::own(0.10)),
+        report.row("rolling update of 3", Unit::Seconds, Goal::own(0.13)),
+        report.row("pod deleted → its successor Ready", Unit::Seconds, Goal::own(0.04)),
     ];
     measure_sets(daemon, runs, &Shape::bare(3, false), rows, "bare", report).await?;
     let what = "3 replicas with a volume each";
@@ -274,7 +270,7 @@ async fn measure_sets(
 }
 
 async fn twenty(daemon: &Daemon, runs: u32, report: &mut Report) -> Result<()> {
-    let goal = Goal { kubernetes: Some(18.8), goal: Some(0.3) };
+    let goal = Goal::own(0.3);
     let row = report.row("20 replicas, Parallel: created → all Ready", Unit::Seconds, goal);
     let client = daemon.client().await?;
     for run in 1..=runs {

@@ -29,22 +29,17 @@ impl Unit {
     }
 }
 
-/// What a row is compared with, in its unit.
+/// The target value of a row, in its unit.
 #[derive(Clone, Copy)]
-pub(crate) struct Goal {
-    /// Kubernetes 1.36.2 with etcd and containerd on the machine where stead is made, by the same method.
-    pub(crate) kubernetes: Option<f64>,
-    /// What stead aims at.
-    pub(crate) goal: Option<f64>,
-}
+pub(crate) struct Goal(Option<f64>);
 
 impl Goal {
-    /// Nothing to compare with.
-    pub(crate) const NONE: Self = Self { kubernetes: None, goal: None };
+    /// No target.
+    pub(crate) const NONE: Self = Self(None);
 
-    /// A goal, without a figure of Kubernetes.
+    /// A target of this value.
     pub(crate) const fn own(goal: f64) -> Self {
-        Self { kubernetes: None, goal: Some(goal) }
+        Self(Some(goal))
     }
 }
 
@@ -101,8 +96,8 @@ impl Report {
     pub(crate) fn table(&self) -> String {
         let width = self.rows.iter().map(|row| row.what.chars().count()).max().unwrap_or(0);
         let mut text = format!(
-            "{:<width$}  {:>11}  {:>17}  {:>4}  {:>9}  {:>10}\n",
-            "what", "median", "min … max", "runs", "goal", "Kubernetes"
+            "{:<width$}  {:>11}  {:>17}  {:>4}  {:>9}\n",
+            "what", "median", "min … max", "runs", "goal"
         );
         for row in &self.rows {
             let Some([low, middle, high]) = row.summary() else { continue };
@@ -113,13 +108,12 @@ impl Report {
                 _ => format!("{} … {}", digits(low), digits(high)),
             };
             let line = format!(
-                "{:<width$}  {:>11}  {:>17}  {:>4}  {:>9}  {:>10}",
+                "{:<width$}  {:>11}  {:>17}  {:>4}  {:>9}",
                 row.what,
                 format!("{} {unit}", digits(middle)),
                 range,
                 row.values.len(),
-                known(row.goal.goal),
-                known(row.goal.kubernetes),
+                known(row.goal.0),
             );
             text.push_str(line.trim_end());
             text.push('\n');
@@ -138,8 +132,9 @@ impl Report {
                 "min": min,
                 "max": max,
                 "values": row.values,
-                "goal": row.goal.goal,
-                "kubernetes": row.goal.kubernetes,
+                "goal": row.goal.0,
+                // Not measured. The key stays for programs that read it.
+                "kubernetes": null,
             }))
         });
         Ok(serde_json::to_string_pretty(&rows.collect::<Vec<_>>())?)
@@ -163,7 +158,7 @@ mod tests {
     #[test]
     fn a_row_tells_median_range_and_what_it_is_compared_with() {
         let mut report = Report::default();
-        let goal = Goal { kubernetes: Some(1.5), goal: Some(0.1) };
+        let goal = Goal::own(0.1);
         let row = report.row("3 replicas", Unit::Seconds, goal);
         for value in [0.25, 0.125, 12.5, 0.5] {
             report.add(row, value);
@@ -172,8 +167,8 @@ mod tests {
         report.add(once, 31.26);
         report.row("never measured", Unit::Seconds, Goal::NONE);
         let expected = concat!(
-            "what             median          min … max  runs       goal  Kubernetes\n",
-            "3 replicas      0.375 s     0.125 … 12.5     4      0.1 s       1.5 s\n",
+            "what             median          min … max  runs       goal\n",
+            "3 replicas      0.375 s     0.125 … 12.5     4      0.1 s\n",
             "memory          31.3 MB                       1\n",
         );
         let squeezed = |text: &str| {

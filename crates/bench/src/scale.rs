@@ -10,7 +10,7 @@ use crate::shapes::Shape;
 use crate::steps::Steps;
 use crate::usage::Usage;
 
-/// How many nodes register themselves, as when real Kubernetes was measured.
+/// How many nodes register themselves.
 const NODES: usize = 5;
 /// Replicas of the set whose pods come all at once.
 const MANY: i32 = 1000;
@@ -35,12 +35,12 @@ pub(crate) async fn measure(place: &Place, runs: u32, report: &mut Report) -> Re
 
 async fn many(daemon: &Daemon, run: u32, report: &mut Report) -> Result<()> {
     let rows = [
-        ("1000 replicas, Parallel, nodes that answer at once: created → all Ready", 3.9, 1.0),
-        ("rolling update of 1000, one pod after the other, same", 41.5, 3.0),
+        ("1000 replicas, Parallel, nodes that answer at once: created → all Ready", 1.0),
+        ("rolling update of 1000, one pod after the other, same", 3.0),
     ];
     let mut row = |index: usize| {
-        let (what, kubernetes, goal) = rows[index];
-        let goal = Goal { kubernetes: Some(kubernetes), goal: Some(goal) };
+        let (what, goal) = rows[index];
+        let goal = Goal::own(goal);
         let time = report.row(what, Unit::Seconds, goal);
         let cpu = ["  CPU of stead, a pod of these 1000", "  CPU of stead, a pod of this update"][index];
         (time, report.row(cpu, Unit::Milliseconds, Goal::NONE))
@@ -59,7 +59,7 @@ async fn many(daemon: &Daemon, run: u32, report: &mut Report) -> Result<()> {
 }
 
 async fn in_order(daemon: &Daemon, run: u32, report: &mut Report) -> Result<()> {
-    let goal = Goal { kubernetes: Some(2.7), goal: Some(0.4) };
+    let goal = Goal::own(0.4);
     let what = "200 replicas, OrderedReady, same: created → all Ready";
     let row = report.row(what, Unit::Seconds, goal);
     let client = daemon.client().await?;

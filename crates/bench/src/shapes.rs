@@ -18,7 +18,7 @@ pub(crate) struct Shape {
 }
 
 impl Shape {
-    /// The shape that real Kubernetes was measured with: one container that serves HTTP, no probes, no volumes,
+    /// The minimal shape: one container that serves HTTP, no probes, no volumes,
     /// and no grace (a server that is process 1 ignores SIGTERM, and would let all of it pass).
     pub(crate) fn bare(replicas: i32, parallel: bool) -> Self {
         let set = json!({
