@@ -3,12 +3,6 @@
 # with its tests: it looks at the latter, and at what is compiled once. (Of Debian's shells only this one passes on
 # variables with a "-" in their names, such as cargo's of `stead-shim`.)
 
-# Tests spend their time in the crates that they call: the passes of .ci/run pay only for those that search.
-if [[ " $* " == *" --test "* && ! " $* " =~ " --crate-name "(exhaustive|model)" " ]]; then
-    plain=()
-    for word; do [[ $word == -Cpasses=* ]] || plain+=("$word"); done
-    set -- "${plain[@]}"
-fi
 case " $* " in
 *" --test "* | *" --crate-name build_script_build "* | */examples/*) exec "$CLIPPY_DRIVER" "$@" ;;
 *) exec "$@" ;;

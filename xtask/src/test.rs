@@ -5,6 +5,7 @@ pub(crate) mod chaos;
 mod compile;
 pub(crate) mod examples;
 mod report;
+mod results;
 mod suites;
 
 use std::path::PathBuf;
@@ -21,6 +22,7 @@ use crate::{cargo, clients, demo, kernel, page, root, tidy};
 use beside::Aside;
 use compile::{Built, Program};
 use report::Report;
+use results::Results;
 use suites::Surroundings;
 
 /// Runs every step, whatever becomes of those before it, and fails if one of them failed.
@@ -33,19 +35,19 @@ pub(crate) fn run() -> Result<()> {
         setup::ensure_components()?;
         setup::ensure_compiler()
     });
-    let surroundings = OnceLock::new();
+    let (surroundings, end_to_end) = (OnceLock::new(), OnceLock::new());
     let ((on_waiting, waiting), (on_computing, computing)) = (channel(), channel());
     let (on_ended, ended) = channel();
     thread::scope(|scope| {
         // What waits for the network, the disk and containers goes on while the compiler has the processor.
-        let (runner, places, surroundings) = (&runner, &places, &surroundings);
+        let (runner, places, surroundings, end_to_end) = (&runner, &places, &surroundings, &end_to_end);
         let beside = scope.spawn(move || {
             let mut asides = fetch(runner, places);
             let surroundings = surroundings.get_or_init(|| Surroundings::new(places));
             if let (Ok(surroundings), Ok(program)) = (surroundings, waiting.recv()) {
                 thread::scope(|scope| {
                     let package = scope.spawn(|| package(runner, places));
-                    asides.push(suites::wait(runner, surroundings, &program));
+                    asides.push(suites::wait(runner, surroundings, end_to_end.get_or_init(|| program)));
                     asides.push(package.join().expect("packing does not panic"));
                 });
             }
@@ -61,20 +63,23 @@ pub(crate) fn run() -> Result<()> {
             // Nobody waits for it any more after an interrupt.
             let _ = to.send(program);
         });
-        let mut unsteady = Vec::new();
+        let mut results = Results::default();
         report.step(runner, "tests", || match surroundings.wait() {
             Ok(_) if !is_built => bail!("not all were built"),
             Ok(surroundings) => {
                 let shown = suites::documentation(runner, surroundings);
-                suites::tell(ended.into_iter().chain([shown]), &mut unsteady)
+                suites::tell(ended.into_iter().chain([shown]), &mut results)
             }
             Err(error) => bail!("{error:#}"),
         });
-        report.unsteady(&unsteady);
+        report.add_results(results);
         for aside in beside.join().expect("what is done beside does not panic") {
             aside.tell(&mut report);
         }
     });
+    if let (Some(Ok(surroundings)), Some(program)) = (surroundings.get(), end_to_end.get()) {
+        suites::power_cut(&runner, surroundings, program).tell(&mut report);
+    }
     report.step(&runner, "demo", || {
         let mut commands = demo::rehearsal(&places.stead, &places.run.join("demo"))?;
         commands.iter_mut().try_for_each(|command| runner.run(command.env(TEST_ROOT, &places.run)))

@@ -10,6 +10,7 @@ use anyhow::{Context, Result, anyhow};
 
 use crate::shell::Runner;
 use crate::test::report::Report;
+use crate::test::results::{self, Results};
 
 /// A program that ran beside something else.
 pub(super) struct Aside {
@@ -19,8 +20,8 @@ pub(super) struct Aside {
     said: Option<String>,
     took: Duration,
     result: Result<()>,
-    /// The tests that failed in it at first, and passed alone.
-    unsteady: Vec<String>,
+    /// The second run of the tests that timed out in this one.
+    retry: Option<Box<Self>>,
 }
 
 impl Aside {
@@ -45,7 +46,7 @@ impl Aside {
             left.with_context(|| format!("it said nothing for {} s, and was ended", silence.as_secs()))
         };
         let result = into(&log, command).and_then(|()| runner.run_watched(command, left));
-        Self { name, log, said: None, took: start.elapsed(), result, unsteady: Vec::new() }
+        Self { name, log, said: None, took: start.elapsed(), result, retry: None }
     }
 
     /// Whether it ended well.
@@ -76,26 +77,35 @@ impl Aside {
         self
     }
 
-    /// The same, but well if `again` finds in its words that what failed passes when it is tried once more: it answers
-    /// with the names of those tests.
-    pub(super) fn or_again(mut self, again: impl FnOnce(&str) -> Option<Vec<String>>) -> Self {
-        if self.result.is_err()
-            && let Some(unsteady) = again(&self.said())
-        {
-            self.result = Ok(());
-            self.unsteady = unsteady;
+    /// If every failed test timed out, runs those once more with `retry`, whose outcome then counts.
+    pub(super) fn retry_timeouts(mut self, retry: impl FnOnce(&[String]) -> Self) -> Self {
+        let results = self.results();
+        if results.only_timed_out() {
+            let retry = retry(&results.timed_out);
+            if retry.is_ok() {
+                self.result = Ok(());
+            }
+            self.retry = Some(Box::new(retry));
         }
         self
     }
 
-    /// The tests that failed in it at first, and passed alone.
-    pub(super) fn unsteady(&self) -> &[String] {
-        &self.unsteady
+    /// Returns the outcomes of the tests that it ran.
+    pub(super) fn results(&self) -> Results {
+        let mut results = Results::parse(&self.said());
+        let recovered = self.retry.as_ref().map_or(0, |retry| retry.results().passed);
+        results.passed += recovered;
+        results.failed -= recovered;
+        results
     }
 
-    /// Prints what it said.
+    /// Prints its output.
     pub(super) fn print(&self) {
-        print!("{}", self.said());
+        print!("{}", results::for_display(&self.said()));
+        if let Some(retry) = &self.retry {
+            println!("-- retrying the tests that timed out");
+            retry.print();
+        }
     }
 
     /// Prints what it said, and answers with what became of it.
@@ -106,9 +116,9 @@ impl Aside {
 
     /// Prints what it said, and notes what became of it.
     pub(super) fn tell(self, report: &mut Report) {
-        println!("\n== {} (beside the steps above)", self.name);
+        println!("\n== {}", self.name);
         self.print();
-        report.unsteady(&self.unsteady);
+        report.add_results(self.results());
         report.note(self.name, self.took, self.result);
     }
 }

@@ -11,9 +11,8 @@ use crate::{images, sweep};
 
 /// The test that does it; the same one is among the end-to-end tests, and short there.
 const TEST: &str = "chaos::no_acknowledged_write_is_lost_and_every_set_recovers_when_everything_breaks";
-/// The one over several machines.
-const TEST_OF_MACHINES: &str =
-    "chaos::machines::no_identity_runs_twice_and_no_acknowledged_write_is_lost_when_machines_fail";
+/// The tests over several machines: WireGuard and a power cut in QEMU, and random faults.
+const TESTS_OF_MACHINES: [&str; 3] = ["chaos::encrypted::", "chaos::machines::", "chaos::power::"];
 /// Tells that one how many machines.
 const MACHINES: &str = "STEAD_CHAOS_MACHINES";
 /// Tells it how long, in seconds.
@@ -48,8 +47,8 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     images::ensure(&["mirrored-coreos-etcd", "postgres", "redis", "busybox"], &places.images)?;
     let seed = args.seed.unwrap_or_else(|| u64::from(std::process::id()));
     let mut command = tests.command();
-    let test = if args.machines.is_some() { TEST_OF_MACHINES } else { TEST };
-    command.args([test, "--exact", "--nocapture"]);
+    let filters: &[&str] = if args.machines.is_some() { &TESTS_OF_MACHINES } else { &[TEST] };
+    command.args(filters).args(["--nocapture", "--test-threads=1"]);
     command.envs(args.machines.map(|machines| (MACHINES, machines.to_string())));
     command.env(SECONDS, (args.minutes * 60).to_string()).env(SEED, seed.to_string());
     let outcome = runner.run(Surroundings::new(&places)?.of(&mut command));

@@ -152,6 +152,8 @@ pub(super) fn cargo_with_clippy() -> Command {
     command.args(["-n", NICE]).arg(cargo.get_program()).current_dir(root());
     command.env("RUSTC_WORKSPACE_WRAPPER", root().join("xtask/compiler.sh"));
     command.env("CLIPPY_DRIVER", beside_cargo);
+    // For the whole workspace, incremental caches and debug info cost minutes and gigabytes.
+    command.env("CARGO_INCREMENTAL", "0").env("CARGO_PROFILE_DEV_DEBUG", "false");
     command
 }
 

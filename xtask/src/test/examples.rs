@@ -8,6 +8,7 @@ use anyhow::{Result, bail};
 use super::Places;
 use super::beside::Aside;
 use super::compile::{self, Program};
+use super::results::SKIPPED;
 use super::suites::Surroundings;
 use crate::setup::{self, BUSYBOX, IPROUTE2, MKFS_EXT4, MKFS_XFS, MMDEBSTRAP};
 use crate::shell::{self, Runner};
@@ -18,7 +19,7 @@ const ONLINE: &str = "STEAD_ONLINE";
 /// Where the tests of examples begin: `examples::postgres::…`.
 const MODULE: &str = "examples::";
 /// How lines of tests begin that are for whoever runs them by name: why one cannot be run here, and what was measured.
-const TOLD: [&str; 2] = ["not run: ", "measured: "];
+const TOLD: [&str; 2] = [SKIPPED, "measured: "];
 
 /// The command line of `cargo xtask examples`.
 #[derive(Clone, Debug, clap::Args)]
@@ -65,7 +66,11 @@ fn each(runner: &Runner, places: &Places, tests: &Program, args: &Args) -> Resul
             command.env(ONLINE, "1");
         }
         let aside = Aside::run(runner, "example", &places.run, &mut command);
-        let word = if aside.is_ok() { "works" } else { "FAILED" };
+        let word = match (aside.is_ok(), aside.results().passed) {
+            (false, _) => "FAILED",
+            (true, 0) => "skipped",
+            (true, _) => "works",
+        };
         println!("{name:<20} {word:<7} {:>6.1} s", start.elapsed().as_secs_f64());
         let told = |line: &&str| TOLD.iter().any(|start| line.starts_with(start));
         aside.said().lines().filter(told).for_each(|line| println!("  {line}"));

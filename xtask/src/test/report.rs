@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 
+use super::results::Results;
 use crate::shell::Runner;
 
 /// The steps so far.
@@ -11,8 +12,7 @@ pub(super) struct Report {
     start: Instant,
     begun: Option<(&'static str, Instant)>,
     steps: Vec<(&'static str, Duration, Outcome)>,
-    /// Tests that failed, and passed when they were run again.
-    unsteady: Vec<String>,
+    results: Results,
 }
 
 enum Outcome {
@@ -25,7 +25,7 @@ enum Outcome {
 
 impl Report {
     pub(super) fn new() -> Self {
-        Self { start: Instant::now(), begun: None, steps: Vec::new(), unsteady: Vec::new() }
+        Self { start: Instant::now(), begun: None, steps: Vec::new(), results: Results::default() }
     }
 
     /// Does a step, unless somebody has asked to end.
@@ -66,9 +66,9 @@ impl Report {
         self.steps.push((name, took, outcome));
     }
 
-    /// Notes tests that failed, and passed when they were run again: that lets the run pass, and says so at its end.
-    pub(super) fn unsteady(&mut self, tests: &[String]) {
-        self.unsteady.extend_from_slice(tests);
+    /// Adds the outcomes of tests to the totals.
+    pub(super) fn add_results(&mut self, results: Results) {
+        self.results.add(results);
     }
 
     /// Prints a line for each step, below all that is to be said of those that failed: whoever reads the end of a log
@@ -83,11 +83,16 @@ impl Report {
                 println!("\n== what failed: {name}\n{error:#}");
             }
         }
-        if !self.unsteady.is_empty() {
-            println!("\n== unsteady: failed (see above), and passed alone; to be mended all the same");
-            self.unsteady.iter().for_each(|test| println!("{test}"));
+        let Results { passed, failed, skipped, timed_out } = &self.results;
+        if !timed_out.is_empty() {
+            println!("\n== timed out (see above); find the cause even if the retry passed");
+            timed_out.iter().for_each(|test| println!("{test}"));
         }
-        println!("\n== summary");
+        if !skipped.is_empty() {
+            println!("\n== skipped");
+            skipped.iter().for_each(|(test, reason)| println!("{test}: {reason}"));
+        }
+        println!("\n== summary\n{passed} passed, {failed} failed, {} skipped", skipped.len());
         for (name, duration, outcome) in &self.steps {
             let outcome = match outcome {
                 Outcome::Passed => "passed".to_owned(),

@@ -14,6 +14,7 @@ use anyhow::{Result, bail};
 use super::Places;
 use super::beside::Aside;
 use super::compile::{NICE, Program, cargo_with_clippy};
+use super::results::Results;
 use crate::clients::CLIENTS;
 use crate::kernel::KERNEL;
 use crate::setup;
@@ -26,47 +27,37 @@ const IMAGES: &str = "STEAD_IMAGES";
 /// Of what a test says as it fails, the summary repeats so much.
 const PANIC_LINES: usize = 12;
 
-/// So many tests of one program may fail, and pass when they are run again alone, before the run counts as failed.
-const UNSTEADY: usize = 2;
+/// The test that runs an etcd member in QEMU. Beside other tests the emulated member cannot keep up with its peers.
+const POWER_CUT: &str = "chaos::power::";
 
 /// Tests that say nothing for so long wait for what never comes: none of them is as patient.
 const SILENCE: Duration = Duration::from_secs(20 * 60);
 
 /// Runs the end-to-end tests beside something else.
 pub(super) fn wait(runner: &Runner, surroundings: &Surroundings, program: &Program) -> Aside {
-    let mut command = program.command();
     // Most wait most of the time.
     let at_once = std::thread::available_parallelism().map_or(1, usize::from) + 2;
-    command.arg(format!("--test-threads={at_once}"));
-    let aside = surroundings.run(runner, "end-to-end tests", &mut command);
-    let again =
-        |failed: &[String]| again(runner, surroundings, "end-to-end tests again", program.command(), failed);
-    aside.explained(gist).or_again(|said| steady(said, again))
+    let arguments = [&format!("--test-threads={at_once}"), "--skip", POWER_CUT];
+    end_to_end(runner, surroundings, program, "end-to-end tests", &arguments)
 }
 
-/// Whether the tests that failed pass when each is run again alone: then something beside them disturbed them, which
-/// is no reason to hold back what everybody else waits for. Answers with their names, to be looked into.
-fn steady(said: &str, again: impl Fn(&[String]) -> bool) -> Option<Vec<String>> {
-    let failed = failed(said);
-    (1..=UNSTEADY).contains(&failed.len()).then_some(failed).filter(|failed| again(failed))
+/// Runs the end-to-end test that needs an otherwise idle machine.
+pub(super) fn power_cut(runner: &Runner, surroundings: &Surroundings, program: &Program) -> Aside {
+    end_to_end(runner, surroundings, program, "power cut of a server", &[POWER_CUT])
 }
 
-/// The tests that a program names at its end as failed.
-fn failed(said: &str) -> Vec<String> {
-    let Some((_, names)) = said.rsplit_once("\nfailures:\n") else { return Vec::new() };
-    names.lines().take_while(|line| !line.is_empty()).map(|line| line.trim().to_owned()).collect()
-}
-
-/// Runs some tests of a program again, one at a time.
-fn again(
+/// Runs end-to-end tests. Those that time out are retried once, one at a time; no other test is ever retried.
+fn end_to_end(
     runner: &Runner,
     surroundings: &Surroundings,
+    program: &Program,
     name: &'static str,
-    mut command: Command,
-    tests: &[String],
-) -> bool {
-    command.args(["--exact", "--test-threads=1"]).args(tests);
-    surroundings.run(runner, name, &mut command).is_ok()
+    arguments: &[&str],
+) -> Aside {
+    let run = |name, command: &mut Command| surroundings.run(runner, name, command.arg("--show-output"));
+    run(name, program.command().args(arguments)).explained(gist).retry_timeouts(|tests| {
+        run("retry", program.command().args(["--exact", "--test-threads=1"]).args(tests)).remembered()
+    })
 }
 
 /// A program that computed, and what became of it.
@@ -87,24 +78,23 @@ pub(super) fn compute(
     let computing = |program: &Program| {
         let mut command = Command::new("nice");
         let nice = if program.gives_way() { NICE } else { "0" };
-        command.args(["-n", nice]).arg(&program.path).current_dir(&program.folder);
+        command.args(["-n", nice]).arg(&program.path).arg("--show-output").current_dir(&program.folder);
         command
     };
-    let run = |lane: &'static str, lane_again: &'static str, program: Program| {
+    let run = |lane: &'static str, program: Program| {
         let start = Instant::now();
         let aside = surroundings.run(runner, lane, &mut computing(&program));
-        let again = |failed: &[String]| again(runner, surroundings, lane_again, computing(&program), failed);
-        let aside = aside.explained(gist).or_again(|said| steady(said, again)).remembered();
+        let aside = aside.explained(gist).remembered();
         // Nobody waits for it any more after an interrupt.
         let _ = ended.send(Ended { name: program.source, took: start.elapsed(), aside });
     };
     let (at_once, left) = channel();
     let left = Mutex::new(left);
     let next = || left.lock().expect("no lane panics").recv().ok();
-    let lane = |lane, lane_again| from_fn(next).for_each(|program| run(lane, lane_again, program));
+    let lane = |lane| from_fn(next).for_each(|program| run(lane, program));
     std::thread::scope(|scope| {
-        scope.spawn(|| lane("tests", "tests again"));
-        scope.spawn(|| lane("more tests", "more tests again"));
+        scope.spawn(|| lane("tests"));
+        scope.spawn(|| lane("more tests"));
         let mut busy = Vec::new();
         for program in programs {
             match program.is_busy() {
@@ -113,8 +103,8 @@ pub(super) fn compute(
             }
         }
         drop(at_once);
-        busy.into_iter().for_each(|program| run("busy tests", "busy tests again", program));
-        lane("other tests", "other tests again");
+        busy.into_iter().for_each(|program| run("busy tests", program));
+        lane("other tests");
     });
 }
 
@@ -126,16 +116,16 @@ pub(super) fn documentation(runner: &Runner, surroundings: &Surroundings) -> End
     Ended { name: "what documentation shows".to_owned(), took: start.elapsed(), aside }
 }
 
-/// Prints what programs that computed said, as they end. Tests that passed at their second try go to `unsteady`.
+/// Prints what programs that computed said, as they end. Their outcomes are added to `results`.
 ///
 /// # Errors
 ///
 /// When a program failed; all that did are named.
-pub(super) fn tell(ended: impl Iterator<Item = Ended>, unsteady: &mut Vec<String>) -> Result<()> {
+pub(super) fn tell(ended: impl Iterator<Item = Ended>, results: &mut Results) -> Result<()> {
     let mut failed = Vec::new();
     for Ended { name, took, aside } in ended {
         println!("\n-- {name}");
-        unsteady.extend_from_slice(aside.unsteady());
+        results.add(aside.results());
         failed.extend(aside.into_result().err().map(|error| format!("{name}: {error}")));
         println!("-- {name}: {:.1} s", took.as_secs_f64());
     }
@@ -144,7 +134,7 @@ pub(super) fn tell(ended: impl Iterator<Item = Ended>, unsteady: &mut Vec<String
 
 /// What the summary repeats of a program that failed.
 fn gist(said: &str) -> String {
-    panics(said) + &unfinished(said)
+    panics(&super::results::for_display(said)) + &unfinished(said)
 }
 
 /// The tests that a program called slow and never named again, a line below the other.
@@ -205,20 +195,6 @@ impl<'a> Surroundings<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_test_that_passes_alone_does_not_hold_back_a_run_but_three_do() {
-        let said = |failures: &str| {
-            format!(
-                "test a ... FAILED\n\nfailures:\n\n---- a stdout ----\nwords\n\nfailures:\n{failures}\ntest result: FAILED."
-            )
-        };
-        let steady = |failures, passes| steady(&said(failures), |_: &[String]| passes);
-        assert_eq!(steady("    a::b\n    c\n", true), Some(vec!["a::b".to_owned(), "c".to_owned()]));
-        assert_eq!(steady("    a::b\n", false), None, "it fails again");
-        assert_eq!(steady("    a\n    b\n    c\n", true), None, "too many");
-        assert_eq!(super::steady("killed", |_| true), None, "it did not come to its end");
-    }
 
     #[test]
     fn a_test_that_did_not_end_is_named() {
