@@ -14,7 +14,8 @@ use std::sync::atomic::{AtomicU8, Ordering};
 /// this host lives. One whose folder is removed meanwhile is gone by itself.
 const HOST: &str = r#"
 echo "$1" > /proc/sys/kernel/hostname
-awk -v below="$2/" 'index($5, below) == 1 { print $5 }' /proc/self/mountinfo | tac | xargs -r umount -l || :
+awk -v below="$2/" '{ at = $5; gsub(/\\040/, " ", at) } index(at, below) == 1 { print at }' /proc/self/mountinfo |
+    tac | xargs -r -d '\n' umount -l || :
 mkdir -p /run/stead
 mount -t tmpfs run /run/stead
 "#;

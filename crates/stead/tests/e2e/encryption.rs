@@ -28,7 +28,7 @@ fn secrets_lie_encrypted_and_the_key_can_be_changed_and_must_not_be_lost() {
     stead.run("create secret generic login --from-literal=password=hunter2-hunter2");
     let refusal = stead.fails("secrets rotate-key");
     let dir = stead.dir().canonicalize().expect("a data directory");
-    let stop = format!("stop it with `stead stop --data-dir {}` (its pods run on)", dir.display());
+    let stop = format!("stop it with `{}` (its pods run on)", cli::command_line("stop", &dir));
     assert!(refusal.contains(&stop), "{refusal}");
     stead.stop();
     assert!(!tells(&stead));

@@ -10,7 +10,7 @@ const POSTGRES: &str = include_str!("../../../../examples/postgres/postgres.yaml
 
 /// `stead move` with the set's cluster and another one.
 fn line(set: &str, flag: &str, other: &Stead, more: &str) -> String {
-    format!("move sts/{set} {flag} {} --yes {more}", other.kubeconfig().display())
+    format!("move sts/{set} {flag} '{}' --yes {more}", other.kubeconfig().display())
 }
 
 /// SQL on the server itself, once it takes connections.
@@ -198,7 +198,7 @@ fn volumes_for_one_pod_alone_are_copied_while_the_set_and_its_sidecar_run() {
         assert!(plan.contains(part), "{plan}");
     }
     assert!(plan.contains("the image busybox came from no registry: push it to one that https://"), "{plan}");
-    there.run(&format!("image import {}", images::archive("busybox").display()));
+    there.run(&format!("image import '{}'", images::archive("busybox").display()));
     let plan = here.run(&line("db", "--to", &there, "--dry-run"));
     assert!(!plan.contains("registry"), "the other one has it now: {plan}");
 

@@ -29,8 +29,8 @@ fn copy_there_and_back(server: &Stead) {
     let (there, back) = (server.dir().join("there"), server.dir().join("back"));
     let bytes: Vec<u8> = (0..3_000_000_u32).flat_map(u32::to_le_bytes).collect();
     fs::write(&there, &bytes).expect("a file");
-    server.run(&format!("cp {} far:/tmp/file", there.display()));
-    server.run(&format!("cp far:/tmp/file {}", back.display()));
+    server.run(&format!("cp '{}' far:/tmp/file", there.display()));
+    server.run(&format!("cp far:/tmp/file '{}'", back.display()));
     assert!(fs::read(&back).expect("a copy") == bytes, "the copy of a copy is the same");
 }
 

@@ -1,7 +1,7 @@
 //! A machine that is rebooted while its pods write: processes, mounts, links and what lies in memory are gone.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use network::Network;
 use nix::mount::{MntFlags, umount2};
@@ -12,9 +12,13 @@ use crate::harness::{Stead, kill_all_of, records};
 fn cut_the_power(stead: &mut Stead) {
     let instance = kill_all_of(stead).expect("it has pods");
     let mounts = fs::read_to_string("/proc/self/mountinfo").expect("mounts");
-    let places = mounts.lines().rev().filter_map(|line| line.split(' ').nth(4)).map(Path::new);
+    let places = mounts
+        .lines()
+        .rev()
+        .filter_map(|line| line.split(' ').nth(4))
+        .map(|place| PathBuf::from(place.replace(r"\040", " ")));
     for place in places.filter(|place| place.starts_with(stead.dir())) {
-        umount2(place, MntFlags::MNT_DETACH).expect("unmounted");
+        umount2(&place, MntFlags::MNT_DETACH).expect("unmounted");
     }
     let id = instance.run.file_name().and_then(|name| name.to_str()).expect("an id");
     Network::remove(id, Path::new("/run/stead/sysctls")).expect("links and rules are gone");

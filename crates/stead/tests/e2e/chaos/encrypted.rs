@@ -14,7 +14,8 @@ fn pod(name: &str, machine: &str, is_in_host_network: bool) -> String {
     )
 }
 
-pub(super) fn pods_of_two_machines_talk_in_secret() {
+#[test]
+fn pod_traffic_between_nodes_goes_through_wireguard() {
     let hosts = Hosts::new(1);
     let (first, second) = (hosts.socket(), hosts.socket());
     let names = [&first, &second].map(|socket| socket.name().to_owned());

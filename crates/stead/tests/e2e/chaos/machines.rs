@@ -14,7 +14,7 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 
-use super::{SECONDS, SEED, encrypted, number, power, recovers};
+use super::{SECONDS, SEED, number, recovers};
 use crate::examples::{self, Writer, missing};
 use crate::harness::{Followed, Hosts, Stead, example, kill_all_of, until};
 
@@ -93,11 +93,6 @@ struct Torment {
 fn no_identity_runs_twice_and_no_acknowledged_write_is_lost_when_machines_fail() {
     let (seconds, seed) = (number(SECONDS).unwrap_or(1), number(SEED).unwrap_or(1));
     let count = u8::try_from(number(MACHINES).unwrap_or(3)).expect("few machines");
-    if number(SECONDS).is_some() {
-        // An emulated machine takes minutes: only where somebody has asked for them.
-        encrypted::pods_of_two_machines_talk_in_secret();
-        power::a_server_comes_back();
-    }
     println!("chaos on {count} machines for {seconds} s, seed {seed}");
     let beats = tempfile::tempdir().expect("a folder");
     let hosts = Hosts::new(count);

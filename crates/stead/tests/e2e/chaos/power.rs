@@ -27,7 +27,8 @@ fn all_are_well(server: &Stead) {
 
 /// A server loses its power while it writes. The others go on, it takes part again by itself, and with what it has of
 /// the data: nothing that was acknowledged is lost when another machine is missed after that.
-pub(super) fn a_server_comes_back() {
+#[test]
+fn server_rejoins_after_a_power_cut_without_losing_writes() {
     let hosts = Hosts::new(2);
     let a = hosts.up(0, &IMAGES, &["--links=vxlan"]);
     a.run("store move etcd");

@@ -175,7 +175,7 @@ fn works_as_ever(name: &str) {
     let release = release(&kubectl);
     let page = format!("tests/e2e/clients/snapshots/e2e__clients__kubectl__kubectl {release}.snap");
     if !Path::new(env!("CARGO_MANIFEST_DIR")).join(page).exists() {
-        println!("there is no page for kubectl {release}, which this machine's distribution has");
+        println!("skipped: there is no expected output for this distribution's kubectl {release}");
         return;
     }
     insta::assert_snapshot!(format!("kubectl {release}"), transcript(&kubectl, &release));

@@ -24,7 +24,7 @@ pub(crate) fn program(name: &str) -> Option<PathBuf> {
     }
     let may_lack = name == "kubectl-debian" || cfg!(not(target_arch = "x86_64"));
     assert!(may_lack, "{} is missing, or a link that leads nowhere", program.display());
-    println!("{name} is not to be had on this machine");
+    println!("skipped: {name} is not packaged for this machine");
     None
 }
 
@@ -105,13 +105,14 @@ fn helm_installs_tests_upgrades_rolls_back_and_uninstalls() {
     let helm = |line: &str| {
         let mut command = Command::new(&program);
         command.args(line.split(' ')).args(["--namespace", home.namespace()]).env("HOME", state.path());
+        command.current_dir(chart);
         said(&home.feed(command, ""))
     };
     let colour = || home.run("get configmap db -o jsonpath={.data.colour}");
-    helm(&format!("install db {chart} --wait --timeout 60s"));
+    helm("install db . --wait --timeout 60s");
     let tested = helm("test db --logs --timeout 60s");
     assert!(tested.contains("Phase:          Succeeded") && tested.contains("red"), "{tested}");
-    helm(&format!("upgrade db {chart} --set replicas=2,colour=blue --wait --timeout 60s"));
+    helm("upgrade db . --set replicas=2,colour=blue --wait --timeout 60s");
     assert_eq!(
         (colour().as_str(), home.run("get sts db -o jsonpath={.status.readyReplicas}").as_str()),
         ("blue", "2")

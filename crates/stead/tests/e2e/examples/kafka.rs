@@ -14,7 +14,7 @@ const STAND_IN: &str = "exec nats-server --name broker-$KAFKA_NODE_ID --port 909
 #[test]
 fn brokers_know_their_ids_and_peers_and_one_comes_back_with_its_log() {
     if is_online() {
-        println!("not run: a stand-in, where Kafka itself can be had");
+        println!("skipped: a stand-in, where Kafka itself can be had");
         return;
     }
     // No package of Debian's carries Kafka. NATS' servers are of the same kind: each has an id and knows its peers by
@@ -44,7 +44,7 @@ fn brokers_know_their_ids_and_peers_and_one_comes_back_with_its_log() {
 #[test]
 fn a_topic_over_three_brokers_outlives_the_loss_of_one() {
     if !is_online() {
-        println!("not run: Kafka's own image comes from a registry (cargo xtask examples kafka --online)");
+        println!("skipped: Kafka's own image comes from a registry (cargo xtask examples kafka --online)");
         return;
     }
     let example = Example::start("kafka");

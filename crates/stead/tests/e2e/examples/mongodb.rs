@@ -43,11 +43,11 @@ fn with_another_server() -> String {
 #[test]
 fn members_find_each_other_by_name_and_another_one_takes_the_writes_when_the_primary_steps_down() {
     if is_online() {
-        println!("not run: a stand-in, where MongoDB itself can be had");
+        println!("skipped: a stand-in, where MongoDB itself can be had");
         return;
     }
     let stead = Stead::start("example-mongodb", &["redis"]);
-    let said = stead.run(&format!("apply --dry-run=server -f {}", example("mongodb").display()));
+    let said = stead.run(&format!("apply --dry-run=server -f '{}'", example("mongodb").display()));
     assert_eq!(
         said,
         "service/mongodb created (server dry run)\nstatefulset.apps/mongodb created (server dry run)\n"
@@ -79,7 +79,7 @@ fn members_find_each_other_by_name_and_another_one_takes_the_writes_when_the_pri
 fn mongodb_itself_goes_on_when_its_primary_steps_down() {
     if !is_online() {
         println!(
-            "not run: MongoDB's own image comes from a registry (cargo xtask examples mongodb --online)"
+            "skipped: MongoDB's own image comes from a registry (cargo xtask examples mongodb --online)"
         );
         return;
     }

@@ -15,7 +15,7 @@ pub(super) fn sql(stead: &Stead, server: &str, query: &str) -> String {
 #[test]
 fn of_the_seeds_servers_the_first_takes_writes_and_each_has_an_id_of_its_own() {
     if is_online() {
-        println!("not run: upstream's mysql:8.0 has no `hostname` any more, which the seed's manifest calls");
+        println!("skipped: upstream's mysql:8.0 has no `hostname` any more, which the seed's manifest calls");
         return;
     }
     let example = Example::start("mysql");

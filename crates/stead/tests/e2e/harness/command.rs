@@ -9,6 +9,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use super::PATIENCE;
+use super::poll::timed_out;
 
 /// Runs a program without input.
 pub(crate) fn run(program: &mut Command) -> Output {
@@ -47,7 +48,9 @@ fn finish(program: &mut Command, input: &[u8], patience: Duration) -> Output {
         (output, guard.join().expect("waiting does not panic"))
     });
     // A test that has failed is being cleaned up after.
-    assert!(!was_killed || std::thread::panicking(), "{program:?} did not end: {output:?}");
+    if was_killed && !std::thread::panicking() {
+        timed_out(format_args!("{program:?} did not end: {output:?}"));
+    }
     output
 }
 

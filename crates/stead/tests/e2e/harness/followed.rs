@@ -7,6 +7,7 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::Duration;
 
 use super::PATIENCE;
+use super::poll::timed_out;
 
 /// A running command; dropping it ends it.
 pub(crate) struct Followed {
@@ -61,7 +62,7 @@ impl Followed {
             }
             Err(RecvTimeoutError::Disconnected) => None,
             Err(RecvTimeoutError::Timeout) => {
-                panic!("`{}` says nothing more after {:?}", self.words, self.last.borrow())
+                timed_out(format_args!("`{}` printed nothing after {:?}", self.words, self.last.borrow()))
             }
         }
     }

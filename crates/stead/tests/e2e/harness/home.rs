@@ -20,6 +20,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+use super::poll::timed_out;
 use super::stead::succeeded;
 use super::{Client, PATIENCE, Stead, Timeline, command};
 
@@ -159,7 +160,7 @@ impl Home {
             self.runtime.block_on(async { tokio::time::timeout(Duration::from_secs(PATIENCE), wait).await });
         waited.unwrap_or_else(|_| {
             let seen = serde_json::to_string(&*last.borrow()).unwrap_or_default();
-            panic!("{}: not within {PATIENCE} s: {what}; there is {seen}", self.namespace)
+            timed_out(format_args!("{}: not within {PATIENCE} s: {what}; there is {seen}", self.namespace))
         })
     }
 
@@ -215,7 +216,9 @@ impl Home {
     /// Waits for whatever a test does with the API.
     pub(crate) fn wait_for<T>(&self, work: impl Future<Output = T>) -> T {
         self.runtime.block_on(async {
-            tokio::time::timeout(Duration::from_secs(PATIENCE), work).await.expect("not within the time")
+            tokio::time::timeout(Duration::from_secs(PATIENCE), work)
+                .await
+                .unwrap_or_else(|error| timed_out(error))
         })
     }
 

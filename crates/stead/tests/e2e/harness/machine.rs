@@ -65,9 +65,10 @@ impl Machine {
     /// on for the first time it runs `stead BEGIN`, and later `stead up`. There is none where the distribution has no
     /// kernel for it.
     pub(crate) fn new(socket: Socket, programs: &[&str], images: &[&str], begin: &str) -> Option<Self> {
-        let package = PathBuf::from(std::env::var_os("STEAD_KERNEL")?);
+        let package =
+            PathBuf::from(std::env::var_os("STEAD_KERNEL").expect("`cargo xtask test` sets STEAD_KERNEL"));
         if !package.exists() {
-            println!("not run: the distribution has no package of a kernel for virtual machines");
+            println!("skipped: the distribution has no package of a kernel for virtual machines");
             return None;
         }
         let root = std::env::var_os("STEAD_TEST_ROOT").map_or_else(std::env::temp_dir, PathBuf::from);
@@ -88,14 +89,12 @@ impl Machine {
         symlink("bin", files.join("sbin")).expect("a link");
         let stead = PathBuf::from(env!("CARGO_BIN_EXE_stead"));
         for program in programs.iter().map(|name| on_path(name)).chain([stead]) {
-            copy_program(&program, &files);
-            let link = files.join("bin").join(program.file_name().expect("a program's name"));
-            if !link.exists() {
-                symlink(&program, link).expect("a link");
-            }
+            // Not at its path on the host, which the guest's own /tmp or /run could hide.
+            let name = program.file_name().expect("a program's name");
+            copy_program(&program, &Path::new("/bin").join(name), &files);
         }
-        for program in ["/sbin/mkfs.ext4", "/sbin/resize2fs"] {
-            copy_program(Path::new(program), &files);
+        for program in ["/sbin/mkfs.ext4", "/sbin/resize2fs"].map(Path::new) {
+            copy_program(program, program, &files);
         }
         for image in images {
             // Here, where it takes a moment: an emulated machine unpacks for a minute.
@@ -141,7 +140,8 @@ impl Machine {
         machine.arg(format!("tap,id=net,ifname={},script=no,downscript=no", self.socket.name()));
         machine.args(["-device", "virtio-blk-pci,drive=disk", "-drive"]);
         // Nobody pulls the plug of the machine that this one is emulated on: its disk need not sync.
-        machine.arg(format!("id=disk,if=none,format=qcow2,cache=unsafe,file={}", self.layer().display()));
+        let file = self.layer().display().to_string().replace(',', ",,");
+        machine.arg(format!("id=disk,if=none,format=qcow2,cache=unsafe,file={file}"));
         machine.arg("-kernel").arg(self.package.join("vmlinuz"));
         machine.arg("-initrd").arg(self.package.join("initrd"));
         // Nobody spies on anybody there, and what keeps them from it makes each system call dear.
@@ -174,13 +174,13 @@ fn on_path(program: &str) -> PathBuf {
     places.find(|file| file.exists()).unwrap_or_else(|| panic!("{program} is not on the PATH"))
 }
 
-/// Puts a program where it is on this machine, with the libraries that it is linked to.
-fn copy_program(program: &Path, files: &Path) {
+/// Installs a program at `destination` in the guest, with its shared libraries.
+fn copy_program(program: &Path, destination: &Path, files: &Path) {
     let said = Command::new("ldd").arg(program).output().expect("ldd runs");
     let said = String::from_utf8(said.stdout).expect("paths");
     let libraries = said.split_whitespace().filter(|word| word.starts_with('/')).map(Path::new);
-    for path in libraries.chain([program]) {
-        let place = files.join(path.strip_prefix("/").expect("an absolute path"));
+    for (path, destination) in libraries.map(|path| (path, path)).chain([(program, destination)]) {
+        let place = files.join(destination.strip_prefix("/").expect("an absolute path"));
         fs::create_dir_all(place.parent().expect("a folder")).expect("a folder");
         copy(path, &place);
     }

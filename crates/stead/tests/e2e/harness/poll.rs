@@ -25,7 +25,7 @@ pub(crate) fn poll_for<T, E>(patience: Duration, mut ask: impl FnMut() -> Result
 pub(crate) fn poll<T>(ask: impl FnMut() -> Result<T, String>) -> T {
     match poll_for(Duration::from_secs(PATIENCE), ask) {
         Ok(answer) => answer,
-        Err(refusal) => panic!("not within {PATIENCE} s: {refusal}"),
+        Err(refusal) => timed_out(format_args!("not within {PATIENCE} s: {refusal}")),
     }
 }
 
@@ -39,5 +39,13 @@ pub(crate) fn until(what: &str, is_so: impl FnMut() -> bool) {
 #[track_caller]
 pub(crate) fn within(patience: Duration, what: &str, mut is_so: impl FnMut() -> bool) {
     let answer = poll_for(patience, || is_so().then_some(()).ok_or(()));
-    assert!(answer.is_ok(), "not within {patience:?}: {what}");
+    if answer.is_err() {
+        timed_out(format_args!("not within {patience:?}: {what}"));
+    }
+}
+
+/// Fails the test because a wait expired. `cargo xtask test` recognises the prefix and retries such a test once.
+#[track_caller]
+pub(crate) fn timed_out(what: impl std::fmt::Display) -> ! {
+    panic!("timed out: {what}")
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use super::followed::Followed;
 use super::hosts::Host;
+use super::poll::timed_out;
 use super::{PATIENCE, command, images};
 
 /// Tests run on a disk that is nearly full, too.
@@ -34,7 +35,7 @@ impl Client {
         if kubectl.is_ok_and(|output| output.status.success()) {
             vec![Self::Stead, Self::Kubectl]
         } else {
-            println!("kubectl is not on the PATH: only stead's own words are tried");
+            println!("skipped: kubectl is not on the PATH, so only stead's own commands ran");
             vec![Self::Stead]
         }
     }
@@ -548,10 +549,13 @@ fn words(line: &str) -> Vec<String> {
 }
 
 pub(super) fn succeeded(output: &Output, what: &str) {
-    assert!(
-        output.status.success(),
-        "`{what}` failed:\n{}{}",
-        String::from_utf8_lossy(&output.stdout),
-        String::from_utf8_lossy(&output.stderr)
-    );
+    if output.status.success() {
+        return;
+    }
+    let [stdout, stderr] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+    let failure = format!("`{what}` failed:\n{stdout}{stderr}");
+    if stderr.contains("timed out waiting for the condition") {
+        timed_out(failure);
+    }
+    panic!("{failure}");
 }

@@ -24,7 +24,7 @@ fn an_operator_on_kopf_keeps_a_replicated_redis() {
             said(&command::run(&mut install));
         }
         None => {
-            stead.run(&format!("apply -f {HERE}/chart/crds/caches.yaml"));
+            stead.run(&format!("apply -f '{HERE}/chart/crds/caches.yaml'"));
             stead.apply("{apiVersion: example.com/v1, kind: Cache, metadata: {name: db}}\n");
         }
     }
