@@ -54,6 +54,11 @@ impl UserInfo {
         Self::new(&format!("{}{node}", rbac::NODE_PREFIX), &[rbac::NODES, AUTHENTICATED, JOINED_NODES])
     }
 
+    /// Returns whether the user has the additional permissions of a joined node.
+    pub(crate) fn is_joined_node(&self) -> bool {
+        self.groups.iter().any(|group| group == JOINED_NODES)
+    }
+
     /// Somebody in this process who may do everything.
     pub fn internal(name: &str) -> Self {
         Self::new(name, &[SYSTEM_MASTERS])

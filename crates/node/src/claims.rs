@@ -4,6 +4,7 @@
 use k8s_openapi::api::core::v1::Pod;
 use planner::claimed_volumes;
 use planner::pod_actions::is_terminal;
+use planner::volume_binder::volume_of;
 use runtime::{Error, Runtime, SandboxConfig};
 
 use crate::container_config::kept;
@@ -13,7 +14,7 @@ use crate::volume_plan::Missing;
 /// The volume that a claim is bound to.
 pub(crate) fn volume(host: &Host, namespace: &str, claim: &str) -> Option<String> {
     let world = host.informers.world();
-    world.claims.get(namespace, claim)?.spec.as_ref()?.volume_name.clone()
+    volume_of(&world, world.claims.get(namespace, claim)?)?.metadata.name.clone()
 }
 
 /// The names of the pod's claims, as they are kept with its sandbox. None has a comma in it.

@@ -181,6 +181,7 @@ async fn copy(host: &Arc<Host>, action: VolumeAction, unwanted: CancellationToke
                 local.path = path.display().to_string();
             }
             match host.provisioner.executor.act(&Action::Create(to_value(&volume))).await {
+                Err(error) if error.is_not_found() => discard(host, &volume).await.map_err(failed),
                 Err(error) if !error.is_stale() => Err(failed(error.to_string())),
                 _ => {
                     let message = format!("Successfully provisioned volume {name}");
@@ -199,6 +200,19 @@ async fn copy(host: &Arc<Host>, action: VolumeAction, unwanted: CancellationToke
         VolumeAction::Grow(growth) => grow(host, growth).await,
         VolumeAction::Snapshot(work) => snapshot(host, work, unwanted).await,
     }
+}
+
+/// Applies the reclaim policy to a new volume whose PVC was deleted before the PV could be created.
+async fn discard(host: &Host, volume: &PersistentVolume) -> Result<(), String> {
+    let policy = volume.spec.as_ref().and_then(|spec| spec.persistent_volume_reclaim_policy.as_deref());
+    if policy != Some("Delete") {
+        return Ok(());
+    }
+    let (name, volumes) = (volume.metadata.name.clone().unwrap_or_default(), Arc::clone(&host.volumes));
+    blocking(move || volumes.delete(&name, SystemTime::now()))
+        .await
+        .map(drop)
+        .map_err(|error| error.to_string())
 }
 
 /// One step of a claim's growth: the disk first, then what is said of it.
@@ -319,8 +333,9 @@ async fn snapshot(host: &Arc<Host>, work: SnapshotWork, unwanted: CancellationTo
         Ok(write) => (Some(write), None),
         Err(volumes::VolumeError::Unwanted) => return Ok(()),
         Err(error) => {
-            let message = error.to_string();
-            let write = work::failed(&content, &now().to_string(), &message);
+            let write = work::failed(&content, &now().to_string(), &error.to_string());
+            // Events of cluster-scoped objects are stored in `default`, and the error may contain a command's output.
+            let message = "the snapshot operation failed; see status.error".to_owned();
             (write, Some(Failure { reason: "SnapshotCreationFailed", message }))
         }
     };

@@ -51,6 +51,7 @@ pub mod namespace;
 pub mod network_policy;
 pub mod node_lifecycle;
 pub mod node_pressure;
+pub mod node_restriction;
 pub mod nodes;
 mod numbers;
 mod objects;

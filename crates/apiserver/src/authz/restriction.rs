@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use apimachinery::status::Status;
+use planner::World;
+use planner::node_restriction::{self, Denial, NodeWrite};
 use registry::nodes::{self, Operation, Write};
 use registry::{Kind, Scope};
 use serde_json::Value;
@@ -40,6 +42,7 @@ pub(crate) async fn admit(
         None => Arc::default(),
     };
     nodes::admit(node, &write, &other)?;
+    admit_extensions(api, user, node, &write).await?;
     if write.subresource == "token"
         && let Some(asked) = nodes::audience(new, &other, write.namespace, write.name)
         && !super::decide(api, user, &asked).await?.allowed
@@ -51,6 +54,59 @@ pub(crate) async fn admit(
         return Err(Status::forbidden(&target.kind.resource(), &target.name, &why));
     }
     Ok(())
+}
+
+/// Applies stead's own limits (`planner::node_restriction`).
+async fn admit_extensions(
+    api: &ApiServer,
+    user: &UserInfo,
+    node: &str,
+    write: &Write<'_>,
+) -> Result<(), Status> {
+    let resource = write.kind.resource();
+    if !node_restriction::covers(&resource) {
+        return Ok(());
+    }
+    // The certificate of a joined node is valid only while its Node exists.
+    if user.is_joined_node() && write.operation == Operation::Create && resource == registry::NODE.plural {
+        return Err(Status::already_exists(&resource, write.name));
+    }
+    let checked = NodeWrite {
+        node,
+        has_joined: user.is_joined_node(),
+        resource: &resource,
+        new: write.new,
+        old: write.old,
+    };
+    let world = load_related(api, &checked).await?;
+    node_restriction::admit(&checked, &world).map_err(|denial| match denial {
+        Denial::Forbidden(why) => Status::forbidden(&resource, write.name, &format!("node {node:?} {why}")),
+        Denial::ClaimGone(claim) => Status::not_found("persistentvolumeclaims", &claim),
+    })
+}
+
+/// Loads the objects that the decision about a write depends on.
+async fn load_related(api: &ApiServer, write: &NodeWrite<'_>) -> Result<Box<World>, Status> {
+    let (mut world, mut loaded) = (Box::<World>::default(), Vec::new());
+    loop {
+        let next =
+            node_restriction::lookups(write, &world).into_iter().find(|lookup| !loaded.contains(lookup));
+        let Some(lookup) = next else { return Ok(world) };
+        let known = World::KINDS.iter().find(|(_, kind)| *kind == lookup.kind);
+        let known = known.and_then(|name| Some((*name, registry::by_gvk(name.0, name.1)?)));
+        let (kind_name, kind) = known.ok_or_else(|| Status::internal("no such kind"))?;
+        let objects = match &lookup.key {
+            Some((namespace, name)) => Vec::from_iter(api.find(&registry::key(kind, namespace, name)).await?),
+            None => api.objects(&registry::storage_prefix(kind)).await?,
+        };
+        for object in objects {
+            // One unreadable Node must not block the others.
+            if let (Err(error), Some(_)) = (world.apply(kind_name, Value::clone(&object)), &lookup.key) {
+                return Err(Status::internal(error));
+            }
+        }
+        loaded.push(lookup);
+    }
 }
 
 /// [`admit`] for a delete or an eviction. A node that means another object than the one that is there hears that: it

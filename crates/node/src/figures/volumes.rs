@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use planner::volume_binder::provisioner::is_ours;
+use planner::volume_binder::volume_of;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -37,10 +38,9 @@ const FIGURES: [Figure; 6] = [
 pub(super) async fn register(registry: &mut Registry, host: &Arc<Host>) {
     let claims: Vec<(OfClaim, String)> = {
         let world = host.informers.world();
-        let ours = world.volumes.iter().filter(|volume| is_ours(volume));
-        let bound = ours.filter_map(|volume| {
-            let claim = volume.spec.as_ref()?.claim_ref.as_ref()?;
-            let (namespace, name) = (claim.namespace.clone()?, claim.name.clone()?);
+        let bound = world.claims.iter().filter_map(|claim| {
+            let volume = volume_of(&world, claim).filter(|volume| is_ours(volume))?;
+            let (namespace, name) = (claim.metadata.namespace.clone()?, claim.metadata.name.clone()?);
             Some((OfClaim { namespace, persistentvolumeclaim: name }, volume.metadata.name.clone()?))
         });
         bound.collect()

@@ -13,7 +13,7 @@ use crate::objects::{annotation, guarded_patch, is_terminating, name, namespace,
 use crate::phases::claim_phase;
 use crate::plan::Plan;
 use crate::pods::{claim_names, claimed_volumes, is_terminal, node_name};
-use crate::volume_binder::matching::{best_volume, class_name, is_bound, volume_name, volume_of};
+use crate::volume_binder::matching::{best_volume, class_name, is_bound, named_volume, volume_name};
 use crate::volume_binder::protection::users;
 use crate::world::World;
 
@@ -113,7 +113,7 @@ pub(super) fn pod_claims<'w>(world: &'w World, pod: &Pod) -> Result<PodClaims<'w
             return Err(Obstacle::Taken(claim_name, why));
         }
         if is_bound(claim) {
-            if volume_of(world, claim).is_none() {
+            if named_volume(world, claim).is_none() || claim_phase(claim) == Some("Lost") {
                 return Err(Obstacle::Lost(claim_name));
             }
             claims.bound.push(claim);
@@ -167,7 +167,7 @@ pub fn is_for_one_pod(claim: &PersistentVolumeClaim) -> bool {
 /// Why the node will not do for the pod's volumes: those that there are elsewhere, or else those that are lacking.
 pub(super) fn refusals<'w>(world: &World, claims: &PodClaims<'w>, node: &Node) -> Vec<Refusal<'w>> {
     let is_elsewhere = |claim: &&PersistentVolumeClaim| {
-        let affinity = volume_of(world, claim).and_then(|v| v.spec.as_ref()?.node_affinity.as_ref());
+        let affinity = named_volume(world, claim).and_then(|v| v.spec.as_ref()?.node_affinity.as_ref());
         let required = affinity.and_then(|affinity| affinity.required.as_ref());
         required.is_some_and(|required| !selects(required, node))
     };

@@ -3,7 +3,9 @@
 
 use std::time::Duration;
 
+use apimachinery::meta::ObjectExt;
 use k8s_openapi::api::core::v1::Pod;
+use serde_json::Value;
 
 use crate::objects::annotation;
 
@@ -67,6 +69,15 @@ impl Commands {
     pub fn are_none(&self) -> bool {
         self.before.is_empty() && self.after.is_empty()
     }
+}
+
+/// Returns the annotation by which a pod update changes which commands run, where, or for how long. Such an update
+/// needs the `pods/exec` permission. Removing a command does not.
+pub fn changed_annotation(new: &Value, old: &Value) -> Option<&'static str> {
+    let is_set = |key: &&str| new.annotation(key).is_some();
+    let redirects = [BEFORE, AFTER].iter().any(is_set).then_some(CONTAINER);
+    let mut keys = [BEFORE, AFTER, TIMEOUT].into_iter().filter(is_set).chain(redirects);
+    keys.find(|key| new.annotation(key) != old.annotation(key))
 }
 
 #[cfg(test)]

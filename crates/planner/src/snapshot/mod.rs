@@ -19,10 +19,11 @@ use crate::Planner;
 use crate::objects::{name, namespace, uid};
 use crate::plan::Plan;
 use crate::volume_binder::source::{self, Source};
+use crate::volume_binder::volume_of;
 use crate::world::{Key, KindName, Object, World};
 use types::{VolumeSnapshot, VolumeSnapshotContent};
 
-pub(crate) use protection::{CLAIM_CLONED, FINALIZERS};
+pub(crate) use protection::{CLAIM_CLONED, CONTENT_BOUND, FINALIZERS};
 
 /// The annotation of the class that snapshots without one get.
 const DEFAULT_CLASS: &str = "snapshot.storage.kubernetes.io/is-default-class";
@@ -83,7 +84,7 @@ impl Planner for SnapshotController {
                 let of = |field: &Option<String>| field.clone().unwrap_or_default();
                 vec![Key::of(&content.metadata), Key::new(&of(&snapshot.namespace), &of(&snapshot.name))]
             }
-            Object::VolumeSnapshotClass(_) => {
+            Object::VolumeSnapshotClass(_) | Object::PersistentVolume(_) => {
                 let unready = world.snapshots.iter().filter(|snapshot| !is_ready(snapshot));
                 unready.map(|snapshot| Key::of(&snapshot.metadata)).collect()
             }
@@ -149,4 +150,32 @@ pub(crate) fn content_of<'w>(
         && same(&of.namespace, namespace(&snapshot.metadata))
         && of.uid.as_deref().is_none_or(|told| told.is_empty() || told == uid(&snapshot.metadata));
     is_its.then_some(&**content)
+}
+
+/// Returns the content that a PVC may be restored from: both objects are ready and bound to each other by uid.
+pub(crate) fn ready_content<'w>(
+    world: &'w World,
+    snapshot: &VolumeSnapshot,
+) -> Option<&'w VolumeSnapshotContent> {
+    content_of(world, snapshot).filter(|content| {
+        is_ready(snapshot)
+            && is_content_ready(content)
+            && content.spec.volume_snapshot_ref.uid == snapshot.metadata.uid
+    })
+}
+
+fn is_content_ready(content: &VolumeSnapshotContent) -> bool {
+    content.status.as_ref().is_some_and(|status| status.ready_to_use == Some(true))
+}
+
+/// Returns the name of a pending snapshot's source PVC if that PVC no longer owns the volume. A failed copy is retried
+/// indefinitely, and by then the volume may hold another PVC's data.
+fn unbound_source<'w>(world: &'w World, content: &VolumeSnapshotContent) -> Option<&'w str> {
+    let handle = content.spec.source.volume_handle.as_deref().filter(|_| !is_content_ready(content))?;
+    let reference = &content.spec.volume_snapshot_ref;
+    let snapshot = world.snapshots.get(reference.namespace.as_deref()?, reference.name.as_deref()?)?;
+    let source = snapshot.spec.source.persistent_volume_claim_name.as_deref()?;
+    let claim = world.claims.get(namespace(&snapshot.metadata), source);
+    let volume = claim.and_then(|claim| volume_of(world, claim));
+    volume.is_none_or(|volume| name(&volume.metadata) != handle).then_some(source)
 }

@@ -22,7 +22,7 @@ pub(super) const SNAPSHOT_AS_SOURCE: &str =
 /// On a snapshot whose data goes with it.
 pub(super) const SNAPSHOT_BOUND: &str = "snapshot.storage.kubernetes.io/volumesnapshot-bound-protection";
 /// On the content of a snapshot.
-pub(super) const CONTENT_BOUND: &str =
+pub(crate) const CONTENT_BOUND: &str =
     "snapshot.storage.kubernetes.io/volumesnapshotcontent-bound-protection";
 
 /// All of them: this program takes them off when it is time.

@@ -12,7 +12,7 @@ use super::types::{VolumeSnapshot, VolumeSnapshotClass, VolumeSnapshotContent, V
 use super::{DEFAULT_CLASS, MANAGED_BY, content_name, content_of, is_ready, reasons};
 use crate::objects::{annotation, guarded_patch, is_terminating, name, namespace, status_patch, uid};
 use crate::plan::{Action, EventType, Plan};
-use crate::volume_binder::matching::{is_bound, volume_of};
+use crate::volume_binder::matching::volume_of;
 use crate::volume_binder::provisioner::{self, PROVISIONER};
 use crate::world::{World, object_ref};
 
@@ -26,6 +26,14 @@ struct Obstacle {
 /// Plans for a snapshot that is not being deleted.
 pub(super) fn do_plan_snapshot(world: &World, snapshot: &VolumeSnapshot, plan: &mut Plan) {
     if let Some(content) = content_of(world, snapshot) {
+        if let Some(claim) =
+            super::unbound_source(world, content).filter(|_| !world.is_hidden("PersistentVolume"))
+        {
+            let message = format!("pvc/{claim} is no longer bound to the volume that was to be copied");
+            let obstacle =
+                Obstacle { reason: reasons::CLAIM_NOT_READY, event: "SnapshotCreationFailed", message };
+            return refuse(snapshot, obstacle, plan);
+        }
         return follow(snapshot, content, plan);
     }
     let is_given = snapshot.spec.source.volume_snapshot_content_name.is_some();
@@ -134,7 +142,10 @@ fn claim_and_volume<'w>(
     if is_terminating(&claim.metadata) {
         return Err(obstacle("is being deleted: no snapshot is taken of it any more"));
     }
-    let volume = volume_of(world, claim).filter(|_| is_bound(claim));
+    if crate::claim_phase(claim) == Some("Lost") {
+        return Err(obstacle("is Lost: its volume is missing or belongs to another PVC"));
+    }
+    let volume = volume_of(world, claim);
     Ok((claim, volume.ok_or_else(|| obstacle("is not yet bound to a volume"))?))
 }
 

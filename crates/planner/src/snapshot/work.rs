@@ -6,6 +6,7 @@ use super::MANAGED_BY;
 use super::content::snapshot_that_stays;
 use super::protection::CONTENT_BOUND;
 use super::types::VolumeSnapshotContent;
+use crate::node_restriction::is_worker;
 use crate::objects::{has_finalizer, is_terminating, label, remove_finalizer, status_patch};
 use crate::plan::{Action, ObjectRef};
 use crate::volume_binder::provisioner::PROVISIONER;
@@ -42,13 +43,16 @@ pub enum Step {
 /// What the node has to do now.
 pub fn plan<'w>(world: &'w World, node: &'w str) -> impl Iterator<Item = SnapshotWork> + 'w {
     let contents = world.snapshot_contents.iter().map(|content| &**content);
-    contents.filter(move |content| is_here(content, node)).filter_map(|content| next(world, content))
+    contents.filter(move |content| is_here(world, content, node)).filter_map(|content| next(world, content))
 }
 
-/// Whether this node has the data, or is to make it.
-pub(crate) fn is_here(content: &VolumeSnapshotContent, node: &str) -> bool {
+/// Returns whether this node manages the content. A content without a node label is left to the servers.
+pub(crate) fn is_here(world: &World, content: &VolumeSnapshotContent, node: &str) -> bool {
     content.spec.driver == PROVISIONER
-        && label(&content.metadata, MANAGED_BY).is_none_or(|manager| manager == node)
+        && match label(&content.metadata, MANAGED_BY) {
+            Some(manager) => manager == node,
+            None => world.nodes.get("", node).is_some_and(|node| !is_worker(node)),
+        }
 }
 
 /// The name on the disk: the one that it has or was said to have, or the one that it gets.
@@ -67,7 +71,7 @@ fn next(world: &World, content: &VolumeSnapshotContent) -> Option<SnapshotWork> 
         let then = Box::new(remove_finalizer(content, CONTENT_BOUND));
         return is_last.then(|| work(Step::Delete { then })).flatten();
     }
-    if content.status.as_ref().is_some_and(|status| status.ready_to_use == Some(true)) {
+    if super::is_content_ready(content) || super::unbound_source(world, content).is_some() {
         return None;
     }
     match &content.spec.source.volume_handle {

@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::{
 };
 use serde_json::{Value, json};
 
-use super::matching::{best_volume, class_name, is_reserved_for, reserved_volume, volume_name, volume_of};
+use super::matching::{best_volume, class_name, is_reserved_for, named_volume, reserved_volume, volume_name};
 use super::source::{self, Lack};
 use super::{BIND_COMPLETED, BOUND_BY_CONTROLLER, parameters, provisioner, reasons};
 use crate::objects::{annotation, guarded_patch, is_terminating, name, namespace, status_patch};
@@ -48,7 +48,7 @@ impl Refusal {
 /// `syncUnboundClaim`.
 fn do_plan_unbound(world: &World, claim: &PersistentVolumeClaim, plan: &mut Plan) {
     if let Some(wanted) = volume_name(claim) {
-        return match volume_of(world, claim) {
+        return match named_volume(world, claim) {
             Some(volume) if is_reserved_for(volume, claim) || is_unclaimed(volume) => {
                 bind(volume, claim, plan);
             }
@@ -222,7 +222,7 @@ fn do_plan_bound_status(volume: &PersistentVolume, claim: &PersistentVolumeClaim
 
 /// `syncBoundClaim`.
 fn do_plan_bound(world: &World, claim: &PersistentVolumeClaim, plan: &mut Plan) {
-    match volume_of(world, claim) {
+    match named_volume(world, claim) {
         Some(volume) if is_reserved_for(volume, claim) || is_unclaimed(volume) => bind(volume, claim, plan),
         Some(_) => {
             let message = "Two claims are bound to the same volume, this one is bound incorrectly";

@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 
 use super::{BIND_COMPLETED, source};
 use crate::objects::{annotation, is_terminating, name, namespace, selector};
-use crate::phases::volume_phase;
+use crate::phases::{claim_phase, volume_phase};
 use crate::scheduler::selects;
 use crate::world::World;
 
@@ -19,9 +19,21 @@ pub(crate) fn volume_name(claim: &PersistentVolumeClaim) -> Option<&str> {
     claim.spec.as_ref()?.volume_name.as_deref().filter(|volume| !volume.is_empty())
 }
 
-/// The volume that the claim names, if it exists.
-pub(crate) fn volume_of<'w>(world: &'w World, claim: &PersistentVolumeClaim) -> Option<&'w PersistentVolume> {
+/// Returns the PV in the PVC's `spec.volumeName`. Users can name any PV there, so this is only for binding and
+/// scheduling; everything that touches data uses [`volume_of`].
+pub(crate) fn named_volume<'w>(
+    world: &'w World,
+    claim: &PersistentVolumeClaim,
+) -> Option<&'w PersistentVolume> {
     world.volumes.get("", volume_name(claim)?).map(|volume| &**volume)
+}
+
+/// Returns the PV that the PVC may use: the PVC is Bound, and the PV's `claimRef` matches its namespace, name and uid.
+pub fn volume_of<'w>(world: &'w World, claim: &PersistentVolumeClaim) -> Option<&'w PersistentVolume> {
+    let volume = named_volume(world, claim)?;
+    let reference = volume.spec.as_ref()?.claim_ref.as_ref()?;
+    let matches = is_reserved_for(volume, claim) && reference.uid == claim.metadata.uid;
+    (matches && claim_phase(claim) == Some("Bound")).then_some(volume)
 }
 
 /// Whether the claim has its volume for good.

@@ -25,6 +25,8 @@ use crate::plan::Plan;
 use crate::world::{Key, KindName, Object, World};
 use matching::{claimant, is_bound, volume_name};
 
+pub use matching::volume_of;
+
 /// The annotation of a claim that has its volume for good.
 pub const BIND_COMPLETED: &str = "pv.kubernetes.io/bind-completed";
 /// The annotation of what this planner bound, rather than somebody by hand.

@@ -3,7 +3,7 @@
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 
-use super::matching::volume_name;
+use super::matching::{is_reserved_for, volume_name};
 use super::reasons;
 use crate::objects::{has_finalizer, is_terminating, name, namespace, remove_finalizer};
 use crate::phases::volume_phase;
@@ -65,7 +65,9 @@ pub(super) fn do_plan_volume(world: &World, volume: &PersistentVolume, plan: &mu
     }
     let reference = volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref());
     let claim = reference.and_then(|r| world.claims.get(r.namespace.as_deref()?, r.name.as_deref()?));
-    let bound = claim.filter(|claim| volume_name(claim) == volume.metadata.name.as_deref());
+    let bound = claim.filter(|claim| {
+        is_reserved_for(volume, claim) && volume_name(claim) == volume.metadata.name.as_deref()
+    });
     let phase = volume_phase(volume);
     match bound {
         Some(claim) => {

@@ -91,13 +91,18 @@ pub fn volume_name_for(claim: &PersistentVolumeClaim) -> String {
 
 /// Whether the claim needs a volume and this node is the one to make it.
 fn wants_volume_of(world: &World, claim: &PersistentVolumeClaim, node: &Node) -> bool {
+    !is_terminating(&claim.metadata)
+        && is_assigned_to(world, claim, node)
+        && world.volumes.get("", &volume_name_for(claim)).is_none()
+        && best_volume(world, claim, Some(node)).is_none()
+}
+
+/// Returns whether the PVC is unbound and this node is responsible for provisioning it.
+pub(crate) fn is_assigned_to(world: &World, claim: &PersistentVolumeClaim, node: &Node) -> bool {
     let Some(class) = class_name(claim).and_then(|class| world.storage_classes.get("", class)) else {
         return false;
     };
-    if class.provisioner != PROVISIONER
-        || is_terminating(&claim.metadata)
-        || unsupported(claim, class).is_some()
-    {
+    if class.provisioner != PROVISIONER || unsupported(claim, class).is_some() {
         return false;
     }
     if is_bound(claim) || volume_name(claim).is_some() || uid(&claim.metadata).is_empty() {
@@ -105,13 +110,11 @@ fn wants_volume_of(world: &World, claim: &PersistentVolumeClaim, node: &Node) ->
     }
     let delayed = class.volume_binding_mode.as_deref() == Some("WaitForFirstConsumer");
     let Ok(filling) = source::filling(world, claim) else { return false };
-    let here = match annotation(&claim.metadata, SELECTED_NODE) {
+    match annotation(&claim.metadata, SELECTED_NODE) {
         Some(selected) => selected == name(&node.metadata),
         None if !delayed && filling.is_some() => filling.is_some_and(|filling| filling.is_on(node)),
         None => !delayed && first_node(world, class).is_some_and(|first| first == name(&node.metadata)),
-    };
-    here && world.volumes.get("", &volume_name_for(claim)).is_none()
-        && best_volume(world, claim, Some(node)).is_none()
+    }
 }
 
 /// The node that makes volumes that no pod has chosen a node for: all nodes agree on it.

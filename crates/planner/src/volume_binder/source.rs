@@ -108,7 +108,7 @@ fn of_snapshot<'w>(
         let message = format!("volumesnapshot/{wanted} does not exist");
         return Err(Lack::Yet(message));
     };
-    let content = snapshot::content_of(world, snapshot).filter(|_| snapshot::is_ready(snapshot));
+    let content = snapshot::ready_content(world, snapshot);
     let handle = content.and_then(|content| Some((content, content.status.as_ref()?)));
     let Some((content, status)) = handle.filter(|_| !is_terminating(&snapshot.metadata)) else {
         let message = format!("volumesnapshot/{wanted} is not ready to use");
@@ -133,7 +133,7 @@ fn of_claim<'w>(world: &'w World, claim: &PersistentVolumeClaim, wanted: &str) -
     };
     // One that is going stays until those are filled that had asked for it before.
     let stays = !is_terminating(&source.metadata) || has_finalizer(&source.metadata, CLAIM_CLONED);
-    let Some(volume) = volume_of(world, source).filter(|_| is_bound(source) && stays) else {
+    let Some(volume) = volume_of(world, source).filter(|_| stays) else {
         let message = format!("pvc/{wanted} has no volume that could be copied");
         return Err(Lack::Yet(message));
     };

@@ -247,3 +247,54 @@ fn no_snapshot_begins_of_a_claim_that_is_going_or_has_no_volume() {
     assert_eq!(held(&sim, "VolumeSnapshot", "late")["status"]["readyToUse"], false);
     assert!(sim.get("PersistentVolumeClaim", "default", "data").is_none(), "nothing keeps the claim");
 }
+
+#[test]
+fn naming_another_claims_volume_allows_no_clone_snapshot_or_expansion() {
+    let mut sim = with_data();
+    let volume = held(&sim, "PersistentVolumeClaim", "data")["spec"]["volumeName"].clone();
+    let mut forged =
+        claim("forged", json!({"volumeName": volume, "resources": {"requests": {"storage": "2Gi"}}}));
+    forged["metadata"]["annotations"] = json!({"pv.kubernetes.io/bind-completed": "yes"});
+    sim.make(forged);
+    sim.edit("PersistentVolumeClaim", "forged", |claim| {
+        claim["status"] = json!({"phase": "Bound", "capacity": {"storage": "1Gi"}});
+    });
+    sim.make(claim("clone", json!({"dataSource": {"kind": "PersistentVolumeClaim", "name": "forged"}})));
+    sim.make(snapshot("copy", of("forged")));
+    sim.settle();
+    assert_eq!(held(&sim, "PersistentVolumeClaim", "clone")["status"]["phase"], "Pending");
+    assert_eq!(contents(&sim), 0);
+    assert!(why(&sim, "vs/copy").contains("pvc/forged is Lost"));
+    let volume = sim.get("PersistentVolume", "", volume.as_str().unwrap()).unwrap();
+    assert_eq!(volume["spec"]["capacity"]["storage"], "1Gi");
+}
+
+#[test]
+fn pending_snapshot_is_not_taken_after_its_volume_changes_owner() {
+    let mut sim = with_data();
+    sim.make(snapshot("late", of("data")));
+    sim.plan_only();
+    assert_eq!(contents(&sim), 1);
+    let volume = held(&sim, "PersistentVolumeClaim", "data")["spec"]["volumeName"].clone();
+    sim.edit("PersistentVolume", volume.as_str().unwrap(), |volume| {
+        volume["spec"]["claimRef"]["uid"] = "other".into()
+    });
+    sim.settle();
+    assert_eq!(held(&sim, "VolumeSnapshot", "late")["status"]["readyToUse"], false);
+    assert!(why(&sim, "vs/late").contains("pvc/data is no longer bound"));
+}
+
+#[test]
+fn naming_another_snapshots_content_allows_no_restore_or_deletion() {
+    let mut sim = with_data();
+    sim.make(snapshot("first", of("data")));
+    sim.settle();
+    let content = held(&sim, "VolumeSnapshot", "first")["status"]["boundVolumeSnapshotContentName"].clone();
+    sim.make(snapshot("forged", json!({"source": {"volumeSnapshotContentName": content}})));
+    sim.make(claim("restored", from("forged")));
+    sim.settle();
+    assert_eq!(held(&sim, "PersistentVolumeClaim", "restored")["status"]["phase"], "Pending");
+    sim.remove("VolumeSnapshot", "forged", &[]);
+    sim.settle();
+    assert_eq!(contents(&sim), 1);
+}

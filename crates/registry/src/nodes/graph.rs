@@ -11,6 +11,7 @@ use crate::value::text;
 /// The prefixes of keys whose objects the graph wants to hear of.
 pub const FOLLOWED: &[&str] = &[
     "/core/pods/",
+    "/core/persistentvolumeclaims/",
     "/core/persistentvolumes/",
     "/storage.k8s.io/volumeattachments/",
     "/resource.k8s.io/resourceslices/",
@@ -43,6 +44,8 @@ pub struct Graph {
     /// How many pods of which node need it.
     needed: HashMap<(Vertex, Place), BTreeMap<String, usize>>,
     volumes: HashMap<String, Volume>,
+    /// PVCs in phase Bound.
+    claims: HashMap<Place, BoundClaim>,
     /// The volumes that need a Secret.
     needed_by_volumes: HashMap<Place, Vec<String>>,
     /// The node that an object names itself.
@@ -56,8 +59,15 @@ struct BoundPod {
 }
 
 #[derive(Clone, Debug)]
+struct BoundClaim {
+    uid: String,
+    volume: String,
+}
+
+#[derive(Clone, Debug)]
 struct Volume {
     claim: Place,
+    claim_uid: String,
     secrets: Vec<Place>,
 }
 
@@ -66,6 +76,7 @@ impl Graph {
     pub fn apply(&mut self, plural: &str, namespace: &str, name: &str, object: Option<&Value>) {
         match plural {
             "pods" => self.apply_pod((namespace.to_owned(), name.to_owned()), object),
+            "persistentvolumeclaims" => self.apply_claim((namespace.to_owned(), name.to_owned()), object),
             "persistentvolumes" => self.apply_volume(name, object),
             "volumeattachments" => self.apply_named(Vertex::Attachment, name, object),
             "resourceslices" => self.apply_named(Vertex::Slice, name, object),
@@ -97,6 +108,15 @@ impl Graph {
         }
     }
 
+    fn apply_claim(&mut self, place: Place, claim: Option<&Value>) {
+        if let Some(claim) = claim.filter(|claim| claim["status"]["phase"] == "Bound") {
+            let volume = text(&claim["spec"]["volumeName"]).to_owned();
+            self.claims.insert(place, BoundClaim { uid: claim.uid().to_owned(), volume });
+        } else {
+            self.claims.remove(&place);
+        }
+    }
+
     fn apply_volume(&mut self, name: &str, volume: Option<&Value>) {
         for secret in self.volumes.remove(name).map(|old| old.secrets).unwrap_or_default() {
             if let Some(volumes) = self.needed_by_volumes.get_mut(&secret) {
@@ -111,12 +131,13 @@ impl Graph {
         if text(&claim["name"]).is_empty() {
             return;
         }
+        let claim_uid = text(&claim["uid"]).to_owned();
         let claim = (text(&claim["namespace"]).to_owned(), text(&claim["name"]).to_owned());
         let secrets = references::volume_secrets(volume);
         for secret in &secrets {
             self.needed_by_volumes.entry(secret.clone()).or_default().push(name.to_owned());
         }
-        self.volumes.insert(name.to_owned(), Volume { claim, secrets });
+        self.volumes.insert(name.to_owned(), Volume { claim, claim_uid, secrets });
     }
 
     fn apply_named(&mut self, vertex: Vertex, name: &str, object: Option<&Value>) {
@@ -148,8 +169,10 @@ impl Graph {
     }
 
     fn volume_leads(&self, name: &str, node: &str) -> bool {
-        let volume = self.volumes.get(name);
-        volume.is_some_and(|volume| self.needs(Vertex::Claim, volume.claim.clone(), node))
+        let Some(volume) = self.volumes.get(name) else { return false };
+        let claim = self.claims.get(&volume.claim);
+        claim.is_some_and(|claim| claim.uid == volume.claim_uid && claim.volume == name)
+            && self.needs(Vertex::Claim, volume.claim.clone(), node)
     }
 
     fn by_volumes(&self, secret: &Place, node: &str) -> bool {

@@ -6,7 +6,7 @@ use apimachinery::meta::ObjectExt;
 use apimachinery::status::Status;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use serde_json::{Value, json};
+use serde_json::Value;
 use x509_parser::prelude::{FromDer, X509CertificationRequest, parse_x509_pem};
 
 use super::authorizer::NODE_LEASES;
@@ -127,7 +127,6 @@ fn judge(node: &str, write: &Write<'_>, other: &Value) -> Refusal {
         }
         ("", "nodes", _) => judge_node(node, write),
         ("", "persistentvolumeclaims", "status") => judge_claim_status(node, write),
-        ("", "persistentvolumes", _) => judge_volume(node, write),
         ("", "persistentvolumeclaims", _) => refuse("may only update PVC status"),
         ("", "serviceaccounts", "token") => judge_token(node, write.new, other),
         ("coordination.k8s.io", "leases", _) => judge_lease(node, write),
@@ -335,23 +334,6 @@ fn judge_claim_status(node: &str, write: &Write<'_>) -> Refusal {
         "node {node:?} is not allowed to update fields other than status.capacity and status.conditions: {}",
         differing.join(", ")
     ))
-}
-
-/// Upstream, nodes write no volumes. One that has joined makes those on its own machine, and no others.
-fn judge_volume(node: &str, write: &Write<'_>) -> Refusal {
-    let is_here = |volume: &Value| {
-        let mut terms = items(&volume["spec"]["nodeAffinity"]["required"]["nodeSelectorTerms"]).iter();
-        let names_it = |word: &Value| {
-            word["key"] == "kubernetes.io/hostname"
-                && word["operator"] == "In"
-                && word["values"] == json!([node])
-        };
-        terms.len() > 0 && terms.all(|term| items(&term["matchExpressions"]).iter().any(names_it))
-    };
-    if [write.new, write.old].into_iter().filter(|volume| !volume.is_null()).all(is_here) {
-        return Ok(());
-    }
-    refuse(format!("node {node:?} can only write volumes that are on its own machine"))
 }
 
 /// A token that a node asks for is bound to a pod.

@@ -26,15 +26,31 @@ fn pod(node: &str) -> Value {
 }
 
 fn volume() -> Value {
-    json!({"metadata": {"name": "pv"}, "spec": {"claimRef": {"namespace": "n", "name": "data"},
+    json!({"metadata": {"name": "pv"}, "spec": {"claimRef": {"namespace": "n", "name": "data", "uid": "1"},
         "csi": {"nodeStageSecretRef": {"namespace": "vault", "name": "stage"},
             "controllerPublishSecretRef": {"namespace": "vault", "name": "controller"}}}})
+}
+
+fn claim(uid: &str, volume: &str, phase: &str) -> Value {
+    json!({"metadata": {"uid": uid}, "spec": {"volumeName": volume}, "status": {"phase": phase}})
+}
+
+#[test]
+fn volume_secrets_require_a_bound_claim_with_matching_uid() {
+    let unbound = [claim("2", "pv", "Bound"), claim("1", "other", "Bound"), claim("1", "pv", "Lost")];
+    for claim in unbound.iter().map(Some).chain([None]) {
+        let mut graph = graph();
+        graph.apply("persistentvolumeclaims", "n", "data", claim);
+        assert!(!allows("n1", &graph, "get secrets vault/stage"), "{claim:?}");
+        assert!(!allows("n1", &graph, "get persistentvolumes /pv"), "{claim:?}");
+    }
 }
 
 fn graph() -> Graph {
     let mut graph = Graph::default();
     graph.apply("pods", "n", "db-0", Some(&pod("n1")));
     graph.apply("persistentvolumes", "", "pv", Some(&volume()));
+    graph.apply("persistentvolumeclaims", "n", "data", Some(&claim("1", "pv", "Bound")));
     graph
 }
 

@@ -16,6 +16,7 @@ use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config};
 use network::Ipv4Cidr;
 use planner::machines::POD_CIDR;
+use planner::volume_binder::provisioner::{PROVISIONED_BY, PROVISIONER};
 use rustls::pki_types::CertificateDer;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
@@ -179,7 +180,8 @@ impl Membership {
         let volumes = self.get("/api/v1/persistentvolumes").await?;
         for volume in volumes["items"].as_array().into_iter().flatten() {
             let terms = &volume["spec"]["nodeAffinity"]["required"]["nodeSelectorTerms"];
-            if terms[0]["matchExpressions"][0]["values"] == json!([self.node]) {
+            let is_provisioned = volume["metadata"]["annotations"][PROVISIONED_BY] == PROVISIONER;
+            if is_provisioned && terms[0]["matchExpressions"][0]["values"] == json!([self.node]) {
                 let name = volume["metadata"]["name"].as_str().unwrap_or_default();
                 self.send(Method::DELETE, &format!("/api/v1/persistentvolumes/{name}"), &json!({})).await?;
             }

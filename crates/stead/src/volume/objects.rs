@@ -11,7 +11,7 @@ use kube::api::{
 use kube::core::{ApiResource, GroupVersionKind};
 use planner::World;
 use planner::volume_binder::adoption::{ADOPTED, Found};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::instance::Instance;
 
@@ -36,6 +36,8 @@ pub(crate) struct Objects {
     pub(crate) client: Client,
     /// As planners see it.
     pub(crate) world: World,
+    /// Whether the client has only a node's permissions.
+    is_worker: bool,
 }
 
 impl Objects {
@@ -65,13 +67,15 @@ impl Objects {
             // What cannot be read here is no volume's.
             let _ = world.replace(*kind, objects, 0);
         }
-        Ok(Some(Self { client, world }))
+        let is_worker = instance.has_joined() && !instance.is_one_of_servers();
+        Ok(Some(Self { client, world, is_worker }))
     }
 
     /// Makes the volume's own object.
     pub(super) async fn create_volume(&self, found: &Found, node: &Node) -> Result<()> {
         let volumes: Api<PersistentVolume> = Api::all(self.client.clone());
         let made = volumes.create(&PostParams::default(), &found.volume(node)).await;
+        self.explain_forbidden(&made, found, Some(create_command(&json!(found.volume(node)))))?;
         made.map(drop).with_context(|| format!("cannot create persistentvolume/{}", found.name))
     }
 
@@ -89,7 +93,9 @@ impl Objects {
                 "claimRef": {"namespace": found.namespace, "name": found.claim, "uid": null, "resourceVersion": null},
             },
         });
-        let kept = volumes.patch(&found.name, &PatchParams::default(), &Patch::Merge(patch)).await;
+        let kept = volumes.patch(&found.name, &PatchParams::default(), &Patch::Merge(&patch)).await;
+        let command = format!("stead patch pv {} --type merge -p {}", found.name, shell_quoted(&patch));
+        self.explain_forbidden(&kept, found, Some(command))?;
         kept.map(drop).with_context(|| format!("cannot change persistentvolume/{}", found.name))
     }
 
@@ -130,6 +136,39 @@ impl Objects {
     pub(super) async fn create_claim(&self, found: &Found) -> Result<()> {
         let claims: Api<PersistentVolumeClaim> = Api::namespaced(self.client.clone(), &found.namespace);
         let made = claims.create(&PostParams::default(), &found.claim()).await;
+        self.explain_forbidden(&made, found, None)?;
         made.map(drop).with_context(|| format!("cannot create PVC {}/{}", found.namespace, found.claim))
     }
+
+    /// A worker may not give a volume to an arbitrary PVC. Turns its 403 into the commands that finish the adoption.
+    fn explain_forbidden<T>(
+        &self,
+        result: &kube::Result<T>,
+        found: &Found,
+        volume_command: Option<String>,
+    ) -> Result<()> {
+        if !self.is_worker || !matches!(result, Err(kube::Error::Api(status)) if status.code == 403) {
+            return Ok(());
+        }
+        let Found { name, namespace, claim, .. } = found;
+        let mut commands = Vec::from_iter(volume_command);
+        if self.world.namespaces.get("", namespace).is_none() {
+            commands.push(format!("stead create namespace {namespace}"));
+        }
+        if self.world.claims.get(namespace, claim).is_none() {
+            commands.push(create_command(&json!(found.claim())));
+        }
+        bail!(
+            "a worker may not assign volume {name} to PVC {namespace}/{claim}; to finish, run this on a server:\n{}",
+            commands.join("\n")
+        )
+    }
+}
+
+fn create_command(object: &Value) -> String {
+    format!("printf %s {} | stead create -f -", shell_quoted(object))
+}
+
+fn shell_quoted(value: &Value) -> String {
+    format!("'{}'", value.to_string().replace('\'', r"'\''"))
 }

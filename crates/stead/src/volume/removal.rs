@@ -138,7 +138,7 @@ fn user(world: &World, name: &str) -> Option<String> {
         let wants = claim.spec.as_ref().and_then(|spec| spec.volume_name.as_deref()) == Some(name);
         // One that is being made for a PVC has no object yet.
         let is_made = name.strip_prefix("pvc-").is_some_and(|uid| meta.uid.as_deref() == Some(uid));
-        is_reserved || wants || is_made
+        is_reserved || (wants && reserved.is_none()) || is_made
     })?;
     let (ns, claim) = (claim.metadata.namespace.as_deref()?, claim.metadata.name.as_deref()?);
     let pods: Vec<&str> =
@@ -222,6 +222,8 @@ mod tests {
             (Some(reserved(Value::Null)), claim("b", Value::Null), true),
             // A later PVC of the same name has another volume.
             (Some(reserved(json!("a"))), claim("b", json!("pvc-2")), false),
+            // Naming a volume that belongs to another PVC gives no hold on it.
+            (Some(reserved(json!("a"))), claim("b", json!("pvc-1")), false),
             // Its object was deleted under a PVC, or does not exist yet.
             (None, claim("b", json!("pvc-1")), true),
             (None, claim("1", Value::Null), true),

@@ -88,3 +88,59 @@ fn a_machine_joins_and_its_pods_live_through_restarts_until_it_is_removed() {
     machine.ends();
     assert_eq!(server.run("get nodes -o name"), "node/a\n");
 }
+
+/// A snapshot of the set's volume, a restore and a clone, without pods that would select a node.
+const COPIES: &str = r"
+{apiVersion: storage.k8s.io/v1, kind: StorageClass, metadata: {name: immediate}, provisioner: stead.dev/local}
+---
+apiVersion: snapshot.storage.k8s.io/v1
+kind: VolumeSnapshot
+metadata: {name: first}
+spec: {source: {persistentVolumeClaimName: data-db-0}}
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: restored}
+spec:
+  {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}, storageClassName: immediate,
+   dataSource: {apiGroup: snapshot.storage.k8s.io, kind: VolumeSnapshot, name: first}}
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: clone}
+spec:
+  {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}, storageClassName: immediate,
+   dataSource: {kind: PersistentVolumeClaim, name: data-db-0}}
+";
+
+#[test]
+fn worker_permissions_cover_every_volume_operation() {
+    let hosts = Hosts::new(2);
+    let server = hosts.up(0, &[], &[]);
+    let worker = hosts.join(1, &server.run("node token"), &["busybox"], &[]);
+    for node in ["a", "b"] {
+        let owner =
+            server.field(&format!("lease/{node} -n kube-node-lease"), ".metadata.ownerReferences[0].uid");
+        assert_eq!(owner, server.field(&format!("node/{node}"), ".metadata.uid"));
+    }
+    server.apply(&format!("{SET}---{COPIES}"));
+    for claim in ["pvc/restored", "pvc/clone"] {
+        server.wait("jsonpath={.status.phase}=Bound", claim);
+    }
+    server.run("volume resize data-db-0 2Mi");
+    server.wait("jsonpath={.status.capacity.storage}=2Mi", "pvc/data-db-0");
+    let volume = server.field("pvc/clone", ".spec.volumeName");
+    server.run("delete vs/first pvc/clone");
+    server.wait("delete", &format!("pv/{volume}"));
+
+    // Only an administrator may give the restored data to a PVC.
+    let advice = worker.fails(&format!("volume undelete {volume}"));
+    let (_, commands) = advice.split_once("run this on a server:\n").expect(&advice);
+    let script = format!("stead() {{ \"$0\" \"$@\"; }}\n{commands}");
+    let mut shell = hosts[0].command("sh");
+    shell.args(["-ec", &script, env!("CARGO_BIN_EXE_stead")]).env("KUBECONFIG", server.kubeconfig());
+    let output = command::run(&mut shell);
+    assert!(output.status.success(), "{output:?}");
+    server.wait("jsonpath={.status.phase}=Bound", "pvc/clone");
+    assert_eq!(server.field("pvc/clone", ".spec.volumeName"), volume);
+}

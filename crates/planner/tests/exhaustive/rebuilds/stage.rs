@@ -95,7 +95,8 @@ fn pod(index: usize, home: Option<usize>, is_ready: bool) -> Pod {
 fn storage(index: usize, home: usize, is_kept: bool) -> (PersistentVolumeClaim, PersistentVolume) {
     let (name, volume) = (format!("data-db-{index}"), format!("volume-{index}"));
     let claim = json!({"metadata": {"name": name, "namespace": "default", "uid": name,
-        "annotations": {"pv.kubernetes.io/bind-completed": "yes"}}, "spec": {"volumeName": volume}});
+        "annotations": {"pv.kubernetes.io/bind-completed": "yes"}}, "spec": {"volumeName": volume},
+        "status": {"phase": "Bound"}});
     let mut annotations = json!({"pv.kubernetes.io/provisioned-by": "stead.dev/local"});
     if is_kept {
         annotations[LEFT_BEHIND] = name.as_str().into();

@@ -147,6 +147,9 @@ fn no_snapshot_is_taken_when_the_command_before_it_fails() {
         assert!(told.contains(why), "{told}");
         assert_ne!(stead.field(&format!("vs {pod}"), ".status.readyToUse"), "true");
         assert_eq!(stead.shell(pod, "echo goes on"), "goes on\n", "nobody is held still for it");
+        let content = stead.field(&format!("vs {pod}"), ".status.boundVolumeSnapshotContentName");
+        let public = stead.event(&format!("volumesnapshotcontent/{content}"), "SnapshotCreationFailed");
+        assert!(!public.contains(why), "the event in `default` must not show commands or output: {public}");
     }
 }
 

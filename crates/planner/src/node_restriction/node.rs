@@ -1,0 +1,82 @@
+//! The fields of its own Node that a node may change.
+
+use apimachinery::annotations::PREFIX;
+use apimachinery::meta::ObjectExt;
+use serde_json::Value;
+
+use super::{Denial, Lookup, NodeWrite, check_changes, is_worker, require};
+use crate::machines::{ENDPOINT, POD_CIDR, PUBLIC_KEY, Range, TRANSPORT, address_of, range_of};
+use crate::nodes::SERVER;
+use crate::objects::{annotation, name};
+use crate::volume_binder::provisioner::HOSTNAME_LABEL;
+use crate::world::World;
+
+/// The `stead.dev/` annotations that a node reports itself. The others define the control plane's membership.
+const SELF_REPORTED: [&str; 4] = [ENDPOINT, POD_CIDR, PUBLIC_KEY, TRANSPORT];
+
+pub(super) fn lookups(write: &NodeWrite<'_>) -> Vec<Lookup> {
+    let affects_others = new_range(write).is_some()
+        || [PUBLIC_KEY, TRANSPORT].iter().any(|key| new_annotation(write, key).is_some());
+    affects_others.then_some(Lookup::NODES).into_iter().collect()
+}
+
+pub(super) fn admit(write: &NodeWrite<'_>, world: &World) -> Result<(), Denial> {
+    if write.new.is_null() {
+        return Ok(());
+    }
+    check_changes(write, &|path| match path {
+        ["metadata", "annotations", key] => !key.starts_with(PREFIX) || SELF_REPORTED.contains(key),
+        // Local volumes, and so their pods, select their node by this label.
+        ["metadata", "labels", HOSTNAME_LABEL] if write.has_joined => {
+            write.new["metadata"]["labels"][HOSTNAME_LABEL] == write.node
+        }
+        ["metadata", "labels", key] => !key.starts_with(PREFIX),
+        // Deleting the Node revokes its certificate; a finalizer would prevent that.
+        ["metadata", "finalizers"] => false,
+        _ => true,
+    })?;
+    if !write.has_joined {
+        return Ok(());
+    }
+    let others = || world.nodes.iter().filter(|other| name(&other.metadata) != write.node);
+    for other in others() {
+        let owner = name(&other.metadata);
+        if let Some(range) = new_range(write) {
+            let overlaps = range_of(other).is_some_and(|taken| taken.overlaps(range))
+                || address_of(other).is_some_and(|address| range.contains(address));
+            let why = format!(
+                "cannot use pod range {range}, which overlaps node {owner}: choose another --pod-cidr"
+            );
+            require(!overlaps, why)?;
+        }
+        if let Some(key) = new_annotation(write, PUBLIC_KEY) {
+            let is_taken = annotation(&other.metadata, PUBLIC_KEY) == Some(key);
+            require(!is_taken, format!("cannot use the WireGuard key of node {owner}"))?;
+        }
+    }
+    // The transport applies to the whole cluster, so a worker must not be able to turn encryption off.
+    let Some(transport) = new_annotation(write, TRANSPORT) else { return Ok(()) };
+    let follows_server =
+        others().any(|other| !is_worker(other) && annotation(&other.metadata, TRANSPORT) == Some(transport));
+    // Servers with `--no-node` have no Node on which to publish a transport.
+    let has_server_node = others().any(|other| !is_worker(other) && range_of(other).is_some());
+    require(
+        write.old.annotation(SERVER).is_some()
+            || transport == "wireguard"
+            || follows_server
+            || !has_server_node,
+        format!("cannot choose --links {transport} for the cluster: pass that flag to the first server"),
+    )
+}
+
+/// Returns the annotation's value if the write sets or changes it.
+fn new_annotation<'a>(write: &NodeWrite<'a>, key: &str) -> Option<&'a str> {
+    write.new.annotation(key).filter(|value| write.old.annotation(key) != Some(value))
+}
+
+/// Returns the node's effective pod range if the write changes it.
+fn new_range(write: &NodeWrite<'_>) -> Option<Range> {
+    let range =
+        |node: &Value| node.annotation(POD_CIDR).or(node["spec"]["podCIDR"].as_str()).and_then(Range::parse);
+    range(write.new).filter(|new| range(write.old) != Some(*new))
+}

@@ -1,0 +1,193 @@
+//! The PV, PVC and snapshot writes that local provisioning needs.
+//!
+//! A PV that is reserved for a PVC attracts that PVC's pods, and with them their Secrets, to its node. So a node may
+//! only provide volumes for PVCs that were assigned to it.
+
+use apimachinery::meta::ObjectExt;
+use apimachinery::quantity::Quantity;
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use serde_json::{Value, json};
+
+use super::{Denial, FieldPath, Lookup, NodeWrite, only_changes, require, text};
+use crate::objects::{annotation, name, namespace, uid};
+use crate::scheduler::{SELECTED_NODE, home_of_volume};
+use crate::snapshot::{self, CONTENT_BOUND, work};
+use crate::volume_binder::adoption::ADOPTED;
+use crate::volume_binder::matching::{class_name, requested, volume_name, volume_of};
+use crate::volume_binder::protection::VOLUME_FINALIZER;
+use crate::volume_binder::provisioner::{self, BACKING, HOSTNAME_LABEL, PROVISIONED_BY, PROVISIONER};
+use crate::volume_binder::source::{self, Source};
+use crate::world::World;
+
+const RECLAIM_POLICY: &str = "persistentVolumeReclaimPolicy";
+
+/// The fields of a PV that the provisioner sets, or the API server defaults.
+const PROVISIONED_FIELDS: &[FieldPath<'static>] = &[
+    &["metadata", "annotations", PROVISIONED_BY],
+    &["metadata", "annotations", BACKING],
+    &["metadata", "annotations", ADOPTED],
+    &["metadata", "finalizers"],
+    &["spec", "accessModes"],
+    &["spec", "capacity"],
+    &["spec", "claimRef"],
+    &["spec", "local"],
+    &["spec", "mountOptions"],
+    &["spec", "nodeAffinity"],
+    &["spec", RECLAIM_POLICY],
+    &["spec", "storageClassName"],
+    &["spec", "volumeMode"],
+    &["status"],
+];
+
+/// The fields that change when a Released PV is reserved again for a PVC of the same name.
+const READOPTED_FIELDS: &[FieldPath<'static>] = &[
+    &["metadata", "annotations", ADOPTED],
+    &["spec", "claimRef", "uid"],
+    &["spec", "claimRef", "resourceVersion"],
+];
+
+/// Returns the PVC with the namespace and name in a PV's `claimRef`.
+fn referenced_claim<'w>(world: &'w World, volume: &Value) -> Option<&'w PersistentVolumeClaim> {
+    let reference = &volume["spec"]["claimRef"];
+    world.claims.get(text(&reference["namespace"]), text(&reference["name"])).map(|claim| &**claim)
+}
+
+pub(super) fn volume_lookups(write: &NodeWrite<'_>, world: &World) -> Vec<Lookup> {
+    let reference = &write.new["spec"]["claimRef"];
+    let home = text(&reference["namespace"]);
+    let mut lookups = vec![Lookup::one("PersistentVolumeClaim", home, text(&reference["name"]))];
+    let Some(claim) = referenced_claim(world, write.new).filter(|_| write.old.is_null()) else {
+        return lookups;
+    };
+    lookups.push(Lookup::NODES);
+    lookups.extend(class_name(claim).map(|class| Lookup::one("StorageClass", "", class)));
+    match source::of(claim) {
+        Some(Source::Claim(source)) => {
+            lookups.push(Lookup::one("PersistentVolumeClaim", home, source));
+            let volume = world.claims.get(home, source).and_then(|source| volume_name(source));
+            lookups.extend(volume.map(|volume| Lookup::one("PersistentVolume", "", volume)));
+        }
+        Some(Source::Snapshot(source)) => {
+            lookups.push(Lookup::one("VolumeSnapshot", home, source));
+            let content = world.snapshots.get(home, source).map(|source| snapshot::content_name(source));
+            lookups.extend(content.map(|content| Lookup::one("VolumeSnapshotContent", "", &content)));
+        }
+        Some(Source::Other(_)) | None => {}
+    }
+    lookups
+}
+
+pub(super) fn admit_volume(write: &NodeWrite<'_>, world: &World) -> Result<(), Denial> {
+    let NodeWrite { node, new, old, .. } = *write;
+    if old.is_null() {
+        only_changes(write, PROVISIONED_FIELDS)?;
+    }
+    let volume = if old.is_null() { new } else { old };
+    let on_node = json!({"key": HOSTNAME_LABEL, "operator": "In", "values": [node]});
+    let is_own = volume.annotation(PROVISIONED_BY) == Some(PROVISIONER)
+        && volume["spec"]["nodeAffinity"]
+            == json!({"required": {"nodeSelectorTerms": [{"matchExpressions": [on_node]}]}});
+    require(is_own, format!("can only write volumes that {PROVISIONER} provisions on that node"))?;
+    match (new.is_null(), old.is_null()) {
+        (true, _) => Ok(()),
+        (_, true) => admit_new_volume(write, world),
+        _ => admit_volume_update(write, world),
+    }
+}
+
+fn admit_new_volume(write: &NodeWrite<'_>, world: &World) -> Result<(), Denial> {
+    let NodeWrite { node, new, .. } = *write;
+    let (spec, claim) = (&new["spec"], referenced_claim(world, new));
+    require(
+        new["metadata"]["finalizers"] == json!([VOLUME_FINALIZER]),
+        "is not allowed to set metadata.finalizers",
+    )?;
+    // Adoption for a PVC that has lost this very PV, or a repeated request.
+    if claim.is_some_and(|claim| {
+        volume_name(claim) == Some(new.name()) && annotation(&claim.metadata, SELECTED_NODE) == Some(node)
+    }) {
+        return Ok(());
+    }
+    let claim_uid = text(&spec["claimRef"]["uid"]);
+    require(
+        new.name() == format!("pvc-{claim_uid}"),
+        "can only create a volume named pvc-UID, with that uid in spec.claimRef",
+    )?;
+    let Some(claim) = claim.filter(|claim| uid(&claim.metadata) == claim_uid) else {
+        return Err(Denial::ClaimGone(text(&spec["claimRef"]["name"]).to_owned()));
+    };
+    let pvc = format!("PVC {}/{}", namespace(&claim.metadata), name(&claim.metadata));
+    let is_assigned =
+        world.nodes.get("", node).is_some_and(|node| provisioner::is_assigned_to(world, claim, node));
+    require(is_assigned, format!("is not assigned to provision {pvc}"))?;
+    let class = class_name(claim).and_then(|class| world.storage_classes.get("", class));
+    let matches = spec["storageClassName"].as_str() == class_name(claim)
+        && spec[RECLAIM_POLICY]
+            == class.and_then(|class| class.reclaim_policy.as_deref()).unwrap_or("Delete")
+        && capacity(new) == Some(requested(claim));
+    require(matches, format!("must use the StorageClass, reclaim policy and size of {pvc}"))
+}
+
+fn admit_volume_update(write: &NodeWrite<'_>, world: &World) -> Result<(), Denial> {
+    let NodeWrite { new, old, .. } = *write;
+    let is_retained = old["status"]["phase"] == "Released" && old["spec"][RECLAIM_POLICY] == "Retain";
+    if is_retained && new["spec"]["claimRef"]["uid"].is_null() {
+        return only_changes(write, READOPTED_FIELDS);
+    }
+    only_changes(write, &[&["spec", "capacity", "storage"]])?;
+    let claim =
+        referenced_claim(world, old).filter(|claim| old["spec"]["claimRef"]["uid"] == uid(&claim.metadata));
+    let limit = claim.map(requested);
+    require(
+        capacity(new) == capacity(old) || (capacity(old) < capacity(new) && capacity(new) <= limit),
+        "can only expand a volume up to the size that its PVC requests",
+    )
+}
+
+fn capacity(volume: &Value) -> Option<Quantity> {
+    Quantity::parse(text(&volume["spec"]["capacity"]["storage"])).ok()
+}
+
+pub(super) fn claim_lookups(write: &NodeWrite<'_>) -> Vec<Lookup> {
+    vec![
+        Lookup::one("PersistentVolumeClaim", write.old.namespace(), write.old.name()),
+        Lookup::one("PersistentVolume", "", text(&write.old["spec"]["volumeName"])),
+    ]
+}
+
+/// Upstream's rules have already limited the write to the status fields of an expansion.
+pub(super) fn admit_claim(write: &NodeWrite<'_>, world: &World) -> Result<(), Denial> {
+    let claim = world.claims.get(write.old.namespace(), write.old.name());
+    let home = claim.and_then(|claim| home_of_volume(volume_of(world, claim)?));
+    require(home == Some(write.node), "can only update the status of PVCs that are bound to its own volumes")
+}
+
+pub(super) fn content_lookups(write: &NodeWrite<'_>) -> Vec<Lookup> {
+    vec![Lookup::one("VolumeSnapshotContent", "", write.old.name())]
+}
+
+pub(super) fn admit_content(write: &NodeWrite<'_>, world: &World) -> Result<(), Denial> {
+    let NodeWrite { node, new, old, .. } = *write;
+    let content = world.snapshot_contents.get("", old.name());
+    let Some(content) = content.filter(|content| work::is_here(world, content, node)) else {
+        let why = format!(
+            "can only update contents of {PROVISIONER} with the label {}={node}",
+            snapshot::MANAGED_BY
+        );
+        return Err(Denial::Forbidden(why));
+    };
+    only_changes(write, &[&["status"], &["metadata", "finalizers"]])?;
+    let finalizers =
+        |content: &Value| content["metadata"]["finalizers"].as_array().cloned().unwrap_or_default();
+    let mut released = finalizers(old);
+    released.retain(|finalizer| finalizer != CONTENT_BOUND);
+    require(
+        finalizers(new) == finalizers(old) || (old.is_terminating() && finalizers(new) == released),
+        format!("can only remove the finalizer {CONTENT_BOUND}, and only during deletion"),
+    )?;
+    let (handle, expected) = (&new["status"]["snapshotHandle"], work::handle(content));
+    require(
+        handle.is_null() || *handle == expected,
+        format!("can only set status.snapshotHandle to {expected}"),
+    )
+}
