@@ -240,8 +240,8 @@ pub(crate) async fn register(host: &Host) -> Result<(), kube::Error> {
     if let Some(transport) = &transport {
         node["metadata"]["annotations"] = json!({TRANSPORT: transport});
     }
-    match send_json(&host.client, Method::POST, "/api/v1/nodes", &node).await {
-        Ok(_) => {}
+    let registered = match send_json(&host.client, Method::POST, "/api/v1/nodes", &node).await {
+        Ok(created) => created,
         Err(error) if exists(&error) => {
             // The range of an earlier start stays in the node's `spec`, which nobody can change.
             let held = host.informers.world().nodes.get("", name).cloned();
@@ -252,12 +252,12 @@ pub(crate) async fn register(host: &Host) -> Result<(), kube::Error> {
             if former.is_none() {
                 patch["spec"] = json!({"podCIDR": range, "podCIDRs": [range]});
             }
-            send_json(&host.client, Method::PATCH, &format!("/api/v1/nodes/{name}"), &patch).await?;
+            send_json(&host.client, Method::PATCH, &format!("/api/v1/nodes/{name}"), &patch).await?
         }
         Err(error) => return Err(error),
-    }
+    };
     refresh(host).await?;
-    renew(host).await
+    renew(host, registered["metadata"]["uid"].as_str().map(str::to_owned)).await
 }
 
 /// Says how the node is; that it is Ready, when it was not, also to people.
@@ -273,7 +273,8 @@ pub(crate) async fn refresh(host: &Host) -> Result<(), kube::Error> {
     Ok(())
 }
 
-async fn renew(host: &Host) -> Result<(), kube::Error> {
+/// Renews the Lease. `node_uid` is the uid of its owner, if the caller knows it better than the informer.
+async fn renew(host: &Host, node_uid: Option<String>) -> Result<(), kube::Error> {
     let name = &host.config.name;
     let sent = uptime().unwrap_or_default();
     let mut lease = json!({
@@ -283,6 +284,14 @@ async fn renew(host: &Host) -> Result<(), kube::Error> {
             "renewTime": apimachinery::time::format_micros(now())},
     });
     lease["metadata"]["annotations"] = json!({FENCE_AFTER: host.fence.promise()});
+    let node_uid = node_uid.or_else(|| host.informers.world().nodes.get("", name)?.metadata.uid.clone());
+    if !host.fence.promise().is_null() {
+        // The Lease proves that a self-fencing node has stopped its pods, so it must outlive a deleted Node.
+        lease["metadata"]["ownerReferences"] = Value::Null;
+    } else if let Some(uid) = node_uid {
+        lease["metadata"]["ownerReferences"] =
+            json!([{"apiVersion": "v1", "kind": "Node", "name": name, "uid": uid}]);
+    }
     let renewed = match send_json(&host.client, Method::PATCH, &format!("{LEASES}/{name}"), &lease).await {
         Err(error) if missing(&error) => {
             // It is promised with the next one.
@@ -327,7 +336,7 @@ pub(crate) async fn heartbeat(host: Arc<Host>) {
         let is_due = (!registered || reported.elapsed() >= REPORT) && !host.fence.is_given_up();
         let outcome = if is_due {
             register(&host).await
-        } else if let Ok(renewed) = timeout(host.fence.renewal(RENEW) * 2, renew(&host)).await {
+        } else if let Ok(renewed) = timeout(host.fence.renewal(RENEW) * 2, renew(&host, None)).await {
             renewed
         } else {
             // A connection that was cut may hang for minutes after the way is free again.
