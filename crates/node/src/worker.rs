@@ -5,6 +5,7 @@ mod admit;
 mod begin;
 mod handle;
 mod kill;
+mod linger;
 mod look;
 mod obstacles;
 mod post_start;
@@ -336,6 +337,7 @@ impl Worker {
         pod_volumes::forget(&self.host, &self.handle.uid).await.map_err(|e| e.to_string())?;
         // Before the API tells others that there is room.
         self.host.admission.release(&self.handle.uid);
+        self.linger().await;
         if self.handle.is_removed() {
             return Ok(true);
         }
