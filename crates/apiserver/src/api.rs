@@ -31,6 +31,7 @@ use crate::exchange::origin::{Connection, Origin};
 use crate::exchange::query::Query;
 use crate::exchange::respond::{self, Answer};
 use crate::exchange::route::{self, Route, Target};
+use crate::exchange::timeout;
 use crate::figures::{FigureSource, Figures};
 use crate::handlers;
 use crate::joining::members::Members;
@@ -102,6 +103,7 @@ struct Inner {
     connections: AtomicU64,
     figures: Figures,
     aside: Aside,
+    openapi: openapi::DocumentCache,
 }
 
 /// A request whose body has arrived.
@@ -150,6 +152,7 @@ impl ApiServer {
             connections: AtomicU64::new(0),
             figures: Figures::new(),
             aside: Aside::new(),
+            openapi: openapi::DocumentCache::default(),
         };
         Self { inner: Arc::new(inner) }
     }
@@ -291,7 +294,12 @@ impl ApiServer {
     /// Answers a request, also when its handler fails.
     pub(crate) async fn answer(&self, route: Route, request: Request) -> Answer {
         let (path, is_large) = (request.path.clone(), request.body.len() >= LARGE_BODY);
-        let work = AssertUnwindSafe(self.dispatch(route, request)).catch_unwind();
+        let limit = match timeout::of(&route, &request) {
+            Ok(limit) => limit,
+            Err(status) => return respond::refusal(&status),
+        };
+        let handler = std::pin::pin!(self.dispatch(route, request));
+        let work = AssertUnwindSafe(timeout::enforce(limit, handler)).catch_unwind();
         match if is_large { self.inner.aside.run(work).await } else { work.await } {
             Ok(Ok(answer)) => answer,
             Ok(Err(status)) => respond::refusal(&status),
@@ -321,21 +329,19 @@ impl ApiServer {
             }
             Route::OpenIdConfiguration => Ok(authn::configuration()),
             Route::KeySet => Ok(authn::key_set(self.token_key())),
-            Route::OpenApiV2 => {
-                Ok(openapi::document_v2(&request, &self.kinds().await?, &self.foreign_documents().await?))
-            }
+            Route::OpenApiV2 => openapi::document_v2(self, &self.inner.openapi, &request).await,
             Route::OpenApiIndex => {
                 Ok(openapi::index(&request, &*self.catalogue().await?, &self.others().await?))
             }
             Route::OpenApi(group_version) => {
-                openapi::document(&request, &self.kinds().await?, &group_version)
+                openapi::document(self, &self.inner.openapi, &request, &group_version).await
             }
             other => discovery::answer(&*self.catalogue().await?, &self.others().await?, &other, &request),
         }
     }
 
     /// The kinds that are served, and the definitions of those that are not built in.
-    async fn kinds(&self) -> Result<openapi::Kinds, Status> {
+    pub(crate) async fn kinds(&self) -> Result<openapi::Kinds, Status> {
         let catalogue = self.catalogue().await?;
         let (group, plural) = DEFINITIONS;
         let definitions = if catalogue.custom().next().is_none() {

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use http::StatusCode;
-use http::header::{ETAG, HeaderValue, IF_NONE_MATCH};
+use http::header::{ETAG, HeaderMap, HeaderValue, IF_NONE_MATCH};
 use serde_json::Value;
 use sha2::{Digest, Sha512};
 
@@ -23,18 +23,29 @@ pub(crate) fn json(request: &Request, value: &Value) -> Answer {
 /// An answer of the given media type, or word that the client has it.
 pub(crate) fn typed(request: &Request, media_type: &'static str, bytes: impl Into<Bytes>) -> Answer {
     let bytes = bytes.into();
-    let tag = format!("\"{}\"", hash(&bytes));
-    let known = request.headers.get_all(IF_NONE_MATCH).iter().filter_map(|value| value.to_str().ok());
-    let is_known = known.flat_map(|list| list.split(',')).any(|known| {
+    let tag = entity_tag(&bytes);
+    tagged(media_type, &tag, (!is_known(&request.headers, &tag)).then_some(bytes))
+}
+
+/// Returns the `ETag` of a body.
+pub(crate) fn entity_tag(bytes: &[u8]) -> String {
+    format!("\"{}\"", hash(bytes))
+}
+
+/// Returns whether the request's `If-None-Match` matches the tag.
+pub(crate) fn is_known(headers: &HeaderMap, tag: &str) -> bool {
+    let known = headers.get_all(IF_NONE_MATCH).iter().filter_map(|value| value.to_str().ok());
+    known.flat_map(|list| list.split(',')).any(|known| {
         let known = known.trim();
         known == "*" || known.strip_prefix("W/").unwrap_or(known) == tag
-    });
-    let mut answer = if is_known {
-        respond::typed(StatusCode::NOT_MODIFIED, media_type, Bytes::new())
-    } else {
-        respond::typed(StatusCode::OK, media_type, bytes)
-    };
-    if let Ok(tag) = HeaderValue::from_str(&tag) {
+    })
+}
+
+/// Returns a response with this tag: a 200 with the body, or a 304 without one.
+pub(crate) fn tagged(media_type: &'static str, tag: &str, body: Option<Bytes>) -> Answer {
+    let status = if body.is_some() { StatusCode::OK } else { StatusCode::NOT_MODIFIED };
+    let mut answer = respond::typed(status, media_type, body.unwrap_or_default());
+    if let Ok(tag) = HeaderValue::from_str(tag) {
         answer.headers_mut().insert(ETAG, tag);
     }
     answer

@@ -17,4 +17,5 @@ pub(crate) mod query;
 pub(crate) mod respond;
 pub(crate) mod route;
 pub(crate) mod table;
+pub(crate) mod timeout;
 pub(crate) mod warnings;

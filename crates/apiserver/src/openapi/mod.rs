@@ -1,7 +1,8 @@
 //! `/openapi/v3`, a document per group and version, and `/openapi/v2`, one document of them all. Both are made when
-//! somebody asks, from the schema facts, the descriptions and the table of kinds, and nothing of them stays
+//! somebody asks, from the schema facts, the descriptions and the table of kinds, and then cached
 //! (OpenAPI 3.0; KEP-2896; upstream: `k8s.io/kube-openapi`).
 
+mod cache;
 mod custom;
 mod gnostic;
 mod operations;
@@ -19,12 +20,15 @@ use jiff::{SignedDuration, Timestamp};
 use registry::{Catalogue, Kind, Scope, Source, Subresource, reviews};
 use serde_json::{Map, Value, json};
 
-use crate::api::Request;
+use crate::api::{ApiServer, Request};
 use crate::discovery::{self, Others};
 use crate::exchange::conditional;
 use crate::exchange::respond::{self, Answer};
 use crate::exchange::route::path_word;
+use cache::Inputs;
 use types::Schemas;
+
+pub(crate) use cache::DocumentCache;
 
 /// How long a client may keep a document whose hash stands in its address: another document has another address.
 const KEPT: SignedDuration = SignedDuration::from_hours(365 * 24);
@@ -86,12 +90,18 @@ fn address(kinds: &Catalogue, path: &str, group: &str, version: &str) -> String 
 }
 
 /// The document of `api/v1` or `apis/<group>/<version>`. Who asks by an old hash is sent to the new address.
-pub(crate) fn document(request: &Request, kinds: &Kinds, path: &str) -> Result<Answer, Status> {
-    let all = discovery::group_version_paths(&kinds.catalogue);
+pub(crate) async fn document(
+    api: &ApiServer,
+    cache: &DocumentCache,
+    request: &Request,
+    path: &str,
+) -> Result<Answer, Status> {
+    let catalogue = api.catalogue().await?;
+    let all = discovery::group_version_paths(&catalogue);
     let (_, group, version) = all.into_iter().find(|(p, ..)| p == path).ok_or_else(Status::no_such_path)?;
     let asked = request.query.get("hash");
     if let Some(asked) = asked {
-        let address = address(&kinds.catalogue, path, group, version);
+        let address = address(&catalogue, path, group, version);
         if !address.ends_with(&format!("?hash={asked}")) {
             let mut moved = respond::typed(StatusCode::MOVED_PERMANENTLY, "text/plain; charset=utf-8", "");
             let location = HeaderValue::from_str(&address).map_err(|e| Status::internal(e.to_string()))?;
@@ -99,8 +109,13 @@ pub(crate) fn document(request: &Request, kinds: &Kinds, path: &str) -> Result<A
             return Ok(moved);
         }
     }
-    let mut answer =
-        conditional::json(request, &build(kinds, group, version, &Descriptions::unpack(), false));
+    let render = async {
+        let kinds = api.kinds().await?;
+        serde_json::to_vec(&build(&kinds, group, version, &Descriptions::unpack(), false))
+            .map_err(Status::internal)
+    };
+    let inputs = Inputs { path, media_type: "application/json", catalogue: &catalogue, foreign_hash: "" };
+    let mut answer = cache.respond(&request.headers, inputs, render).await?;
     if asked.is_some() {
         let headers = answer.headers_mut();
         headers.insert(CACHE_CONTROL, HeaderValue::from_static("public, immutable"));
@@ -117,16 +132,25 @@ fn http_date(now: Timestamp, later: SignedDuration) -> Result<HeaderValue, Statu
 }
 
 /// `/openapi/v2`, as JSON or, for kubectl, as gnostic's protobuf.
-pub(crate) fn document_v2(request: &Request, kinds: &Kinds, others: &[Foreign]) -> Answer {
-    let accepted = request.headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
+pub(crate) async fn document_v2(
+    api: &ApiServer,
+    cache: &DocumentCache,
+    request: &Request,
+) -> Result<Answer, Status> {
     let wants_protobuf = |text: &str| text.contains("proto-openapi.spec.v2") && text.contains("+protobuf");
-    let mut answer = if accepted.into_iter().any(wants_protobuf) {
-        conditional::typed(request, PROTOBUF_V2, v2::protobuf(kinds, others))
-    } else {
-        conditional::typed(request, "application/json", v2::json(kinds, others))
+    let is_protobuf =
+        request.headers.get_all(ACCEPT).iter().any(|value| value.to_str().is_ok_and(wants_protobuf));
+    let (others, catalogue) = (api.foreign_documents().await?, api.catalogue().await?);
+    let foreign_hash = &conditional::hash(&serde_json::to_vec(&others).map_err(Status::internal)?);
+    let render = async {
+        let kinds = api.kinds().await?;
+        Ok(if is_protobuf { v2::protobuf(&kinds, &others) } else { v2::json(&kinds, &others) })
     };
+    let media_type = if is_protobuf { PROTOBUF_V2 } else { "application/json" };
+    let inputs = Inputs { path: "v2", media_type, catalogue: &catalogue, foreign_hash };
+    let mut answer = cache.respond(&request.headers, inputs, render).await?;
     answer.headers_mut().insert(VARY, HeaderValue::from_static("Accept"));
-    answer
+    Ok(answer)
 }
 
 /// The document of a group's version. `is_plain`: of custom kinds it says no more than the older words can say.

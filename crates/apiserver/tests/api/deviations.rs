@@ -20,12 +20,6 @@ async fn answers_bear_no_number_for_an_audit() {
 }
 
 #[tokio::test]
-async fn nobody_looks_at_how_long_a_client_would_wait() {
-    let api = Harness::start().await;
-    api.get(&format!("{CONFIG_MAPS}?timeout=nonsense")).await.expect(200);
-}
-
-#[tokio::test]
 async fn half_a_character_is_no_text() {
     let api = Harness::start().await;
     let body = r#"{"metadata": {"name": "a"}, "data": {"a": "\ud800"}}"#;
