@@ -4,6 +4,7 @@
 use apimachinery::status::Status;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use store::Revision;
 
@@ -11,6 +12,8 @@ use store::Revision;
 const VERSION: &str = "meta.k8s.io/v1";
 /// The revision of a token that goes on with the newest state, whatever the pages before it showed.
 const NEWEST: i64 = -1;
+/// How long a paginated list stays consistent, in seconds (upstream: `DefaultCompactInterval`).
+const LIFETIME_SECONDS: i64 = 300;
 
 /// Which state a page shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,6 +30,8 @@ pub(crate) struct Token {
     pub(crate) at: Continue,
     /// The last key of the page before, without the collection's prefix.
     pub(crate) start: String,
+    /// When the first page at this revision was served, in Unix seconds. Tokens of older servers lack it.
+    pub(crate) issued: Option<i64>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -37,15 +42,22 @@ struct Wire {
     revision: i64,
     #[serde(default)]
     start: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    issued: Option<i64>,
 }
 
 impl Token {
+    pub(crate) fn is_expired(&self, now: Timestamp) -> bool {
+        self.issued.is_some_and(|issued| now.as_second().saturating_sub(issued) > LIFETIME_SECONDS)
+    }
+
     pub(crate) fn encode(&self) -> String {
         let revision = match self.at {
             Continue::At(revision) => i64::try_from(revision).unwrap_or(NEWEST),
             Continue::Newest => NEWEST,
         };
-        let wire = Wire { version: VERSION.to_owned(), revision, start: self.start.clone() };
+        let wire =
+            Wire { version: VERSION.to_owned(), revision, start: self.start.clone(), issued: self.issued };
         BASE64.encode(serde_json::to_vec(&wire).expect("a token can be written"))
     }
 
@@ -72,6 +84,6 @@ impl Token {
             (_, Ok(revision)) => Continue::At(revision),
             (_, Err(_)) => Continue::Newest,
         };
-        Ok(Self { at, start: wire.start })
+        Ok(Self { at, start: wire.start, issued: wire.issued })
     }
 }

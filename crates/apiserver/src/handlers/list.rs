@@ -81,7 +81,11 @@ pub(crate) async fn select(
             }
             if options.limit > 0 && items.len() == options.limit && unseen > 0 {
                 let start = key[prefix.len()..].to_owned();
-                let token = Token { at: Continue::At(page.revision), start };
+                let issued = match &options.moment {
+                    Moment::Continued(Token { issued: Some(issued), .. }) => *issued,
+                    _ => api.clock().now().as_second(),
+                };
+                let token = Token { at: Continue::At(page.revision), start, issued: Some(issued) };
                 let remaining = selection.is_everything().then_some(unseen);
                 let continue_token = Some(token.encode());
                 return Ok((items, ListMeta { revision: page.revision, continue_token, remaining }));
@@ -130,6 +134,7 @@ fn revision(api: &ApiServer, options: &ListOptions) -> Result<Option<Revision>, 
         }
         Moment::Newest(None) => Ok(None),
         Moment::Exactly(asked) => Ok(Some(*asked)),
+        Moment::Continued(token) if token.is_expired(api.clock().now()) => Err(expired(token)),
         Moment::Continued(Token { at: Continue::At(revision), .. }) => Ok(Some(*revision)),
         Moment::Continued(Token { at: Continue::Newest, .. }) => Ok(None),
     }
@@ -138,11 +143,14 @@ fn revision(api: &ApiServer, options: &ListOptions) -> Result<Option<Revision>, 
 /// A state that is forgotten is 410. Who was in the middle of it is told how to go on without it.
 fn refused(target: &Target, options: &ListOptions, error: Error) -> Status {
     match (error, &options.moment) {
-        (Error::Compacted { .. }, Moment::Continued(token)) => {
-            let on = Token { at: Continue::Newest, start: token.start.clone() };
-            Status { continue_token: on.encode(), ..Status::expired(FORGOTTEN_PAGE) }
-        }
+        (Error::Compacted { .. }, Moment::Continued(token)) => expired(token),
         (Error::Compacted { .. }, _) => Status::expired(FORGOTTEN_LIST),
         (other, _) => storage::refused(target, other),
     }
+}
+
+/// Returns a 410 with a token that continues from the same key at the newest revision.
+fn expired(token: &Token) -> Status {
+    let next = Token { at: Continue::Newest, start: token.start.clone(), issued: None };
+    Status { continue_token: next.encode(), ..Status::expired(FORGOTTEN_PAGE) }
 }

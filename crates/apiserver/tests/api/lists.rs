@@ -1,8 +1,11 @@
 //! Lists: selectors, pages, revisions.
 
+use std::sync::Arc;
+
+use apimachinery::inject::{Clock, Random};
 use serde_json::{Value, json};
 
-use crate::harness::{CONFIG_MAPS, Harness, PODS, config_map, pod};
+use crate::harness::{CONFIG_MAPS, FakeNode, Harness, PODS, config_map, pod};
 
 pub(crate) async fn five(api: &Harness) {
     for n in 0..5 {
@@ -127,4 +130,35 @@ async fn pods_of_a_node_are_found_by_its_former_name_too() {
         let found = api.get(&format!("{PODS}?fieldSelector={field}%3Dn")).await.expect(200);
         assert_eq!(found["items"].as_array().map(Vec::len), Some(1), "{field}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn continue_token_expires_five_minutes_after_the_first_page() {
+    let mut api = Harness::start().await;
+    let (epoch, started) = (jiff::Timestamp::now(), tokio::time::Instant::now());
+    api.api = apiserver::ApiServer::new(apiserver::Config {
+        store: Arc::clone(&api.store) as _,
+        service_cidr: "10.43.0.0/16".to_owned(),
+        streams: Arc::new(FakeNode),
+        tokens: Arc::new(apiserver::TokenKey::generate().unwrap()),
+        clock: Clock::new(move || epoch + started.elapsed()),
+        random: Random::seeded(2),
+    });
+    five(&api).await;
+    let next = async |previous: &Value| {
+        tokio::time::advance(std::time::Duration::from_mins(3)).await;
+        let token = previous["metadata"]["continue"].as_str().unwrap_or_default();
+        api.get(&format!("{CONFIG_MAPS}?limit=1&continue={token}")).await
+    };
+    let first = next(&Value::Null).await.expect(200);
+    let second = next(&first).await.expect(200);
+    let expired = next(&second).await.expect(410);
+    assert_eq!(expired["reason"], "Expired");
+    api.post(PODS, &pod("p")).await.expect(201);
+    let third = next(&expired).await.expect(200);
+    let fourth = next(&third).await.expect(200);
+    assert_eq!([names(&third), names(&fourth)], [["c2"], ["c3"]]);
+    assert_eq!(third["metadata"]["remainingItemCount"], 2);
+    assert_ne!(third["metadata"]["resourceVersion"], first["metadata"]["resourceVersion"]);
+    assert_eq!(third["metadata"]["resourceVersion"], fourth["metadata"]["resourceVersion"]);
 }
