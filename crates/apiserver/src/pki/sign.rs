@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use jiff::{SignedDuration, Timestamp};
 use rcgen::{DnType, IsCa, Issuer, KeyPair};
 
 use super::files::Pair;
@@ -13,6 +12,10 @@ use crate::joining::Asked;
 /// `signer.duration`).
 const LONGEST: Duration = Duration::from_hours(365 * 24);
 const SHORTEST: Duration = Duration::from_mins(10);
+/// The allowance for clock skew (upstream: `PermissiveSigningPolicy`).
+const BACKDATE: Duration = Duration::from_mins(5);
+/// Below this lifetime, backdating does not move the expiry.
+const SHORT_LIVED: Duration = Duration::from_hours(8);
 /// The part of a subject that is the user's uid.
 const UID: [u64; 8] = [1, 3, 6, 1, 4, 1, 57683, 2];
 
@@ -28,13 +31,14 @@ impl Pki {
         let asked_for = asked.seconds.map_or(LONGEST, Duration::from_secs).clamp(SHORTEST, LONGEST);
         let mut request = asked.params;
         let params = &mut request.params;
-        // As the server's own: a clock that is wrong now may be put right.
-        params.not_before = rcgen::date_time_ymd(1970, 1, 1);
-        let end = now.saturating_add(SignedDuration::try_from(asked_for).unwrap_or_default());
-        let end = end.unwrap_or(now).max(Timestamp::UNIX_EPOCH);
-        params.not_after = params.not_before + Duration::from_secs(end.as_second().unsigned_abs());
+        let epoch = rcgen::date_time_ymd(1970, 1, 1);
+        let issued = epoch + Duration::from_secs(now.as_second().max(0).unsigned_abs());
+        // A server that boots with an unset clock must still accept its nodes, or they consider themselves removed.
+        let is_membership = uid.is_some() && asked.seconds.is_none();
+        params.not_before = if is_membership { epoch } else { issued - BACKDATE };
+        params.not_after = issued + if asked_for < SHORT_LIVED { asked_for } else { asked_for - BACKDATE };
         // Whatever the request says.
-        params.is_ca = IsCa::NoCa;
+        params.is_ca = IsCa::ExplicitNoCa;
         params.use_authority_key_identifier_extension = true;
         if let Some(uid) = uid {
             params.distinguished_name.push(DnType::CustomDnType(UID.to_vec()), uid);

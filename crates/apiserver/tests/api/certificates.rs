@@ -145,3 +145,35 @@ async fn what_a_person_has_approved_is_signed_or_fails_with_the_reason() {
     }
     signing.abort();
 }
+
+#[tokio::test]
+async fn certificates_are_backdated_by_five_minutes() {
+    let api = Harness::start().await;
+    let folder = tempfile::tempdir().expect("a folder");
+    let pki = Pki::load_or_create(folder.path(), &[]).expect("certificates");
+    let signer = api.api.clone();
+    let signing = tokio::spawn(async move { signer.sign_certificates(&pki).await });
+    for (name, seconds, lifetime) in
+        [("hour", Some(3600), 3900), ("day", Some(86400), 86400), ("year", None, 365 * 86400)]
+    {
+        let request = json!({"metadata": {"name": name}, "spec": {"request": request_of(name, "people"),
+            "usages": ["client auth"], "signerName": "kubernetes.io/kube-apiserver-client",
+            "expirationSeconds": seconds}});
+        let before = jiff::Timestamp::now().as_second();
+        let created = api.post(REQUESTS, &request).await.expect(201);
+        let mut events =
+            api.watch(&format!("{REQUESTS}?watch=true&fieldSelector=metadata.name={name}")).await;
+        api.put(&format!("{REQUESTS}/{name}/approval"), &decided(&created, "Approved")).await.expect(200);
+        let pem = loop {
+            if let Some(encoded) = events.next().await.unwrap()["object"]["status"]["certificate"].as_str() {
+                break base64::Engine::decode(&base64::prelude::BASE64_STANDARD, encoded).unwrap();
+            }
+        };
+        let (_, pem) = x509_parser::pem::parse_x509_pem(&pem).unwrap();
+        let validity = pem.parse_x509().unwrap().validity().clone();
+        let (start, end) = (validity.not_before.timestamp(), validity.not_after.timestamp());
+        assert!((before..=jiff::Timestamp::now().as_second()).contains(&(start + 300)), "{validity:?}");
+        assert_eq!(end - start, lifetime, "{name}");
+    }
+    signing.abort();
+}
