@@ -25,6 +25,22 @@ use crate::exchange::route::{self, Target};
 use crate::objects::ownership::Author;
 use crate::objects::storage::random_suffix;
 
+pub(crate) use webhooks::Stage;
+
+/// Metadata that the server assigns to a new object. Upstream does so after mutating admission.
+const ASSIGNED: [&str; 3] = ["uid", "creationTimestamp", "generation"];
+
+/// Restores the metadata that mutating admission cannot change. It may name a new object, but not rename a stored one.
+fn restore_metadata(mutated: &mut Value, original: &Value, is_create: bool) {
+    let fixed = ASSIGNED.into_iter().chain(["namespace", "resourceVersion", "managedFields"]);
+    for field in fixed.chain((!is_create).then_some("name")) {
+        match original["metadata"].get(field) {
+            Some(value) => mutated.meta_mut().insert(field.to_owned(), value.clone()),
+            None => mutated.meta_mut().remove(field),
+        };
+    }
+}
+
 /// What writes share that look at other objects.
 #[derive(Default)]
 pub(crate) struct Admission {

@@ -20,9 +20,6 @@ use crate::objects::life::{self, Part};
 use crate::objects::ownership::Author;
 use crate::user::UserInfo;
 
-/// Of the metadata, what a policy does not change: which object it is, and who owns what of it.
-const KEPT: [&str; 7] =
-    ["name", "namespace", "uid", "creationTimestamp", "generation", "resourceVersion", "managedFields"];
 /// Who is the server itself: a policy that fails does not keep it from starting.
 const OWN: &str = "system:apiserver";
 
@@ -255,12 +252,7 @@ impl Inquiry<'_> {
         if is_part {
             return Ok(object);
         }
-        for field in KEPT {
-            match seen.object["metadata"].get(field) {
-                Some(value) => drop(object.meta_mut().insert(field.to_owned(), value.clone())),
-                None => drop(object.meta_mut().remove(field)),
-            }
-        }
+        super::restore_metadata(&mut object, seen.object, self.operation == "CREATE");
         kind.strategy.set_defaults(&mut object);
         Ok(object)
     }

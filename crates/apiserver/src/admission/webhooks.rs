@@ -28,11 +28,19 @@ use crate::objects::life::{self, Part};
 use crate::objects::ownership::Author;
 use crate::user::UserInfo;
 
-/// Of the metadata, what a webhook does not change: which object it is, and who owns what of it.
-const KEPT: [&str; 7] =
-    ["name", "namespace", "uid", "creationTimestamp", "generation", "resourceVersion", "managedFields"];
 /// Who is the server itself.
 const OWN: &str = "system:apiserver";
+
+/// The step of a write at which webhooks are called.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Stage {
+    /// Mutation of a new object.
+    MutateNew,
+    /// Validation of a new object.
+    ValidateNew,
+    /// Mutation and validation of an update.
+    Update,
+}
 
 /// A request that webhooks may be asked about.
 pub(super) struct Asked<'a> {
@@ -42,8 +50,8 @@ pub(super) struct Asked<'a> {
     user: &'a UserInfo,
     dry_run: bool,
     options: Value,
-    /// Empty when the server chose it.
-    name: &'a str,
+    /// Metadata fields that webhooks do not see.
+    hidden: &'static [&'static str],
     /// The kind, first as it was asked for, then in its other versions.
     forms: Vec<&'static Kind>,
     /// The namespace that the request is in.
@@ -79,30 +87,29 @@ impl ApiServer {
             forms.extend(catalogue.custom().filter(is_other));
         }
         let namespace = self.namespace(home(target)).await?;
-        let name = &target.name;
-        Ok(Some(Asked { hooks, target, operation, user, dry_run, options, name, forms, namespace }))
+        Ok(Some(Asked { hooks, target, operation, user, dry_run, options, hidden: &[], forms, namespace }))
     }
 
-    /// A write, for the webhooks that there are. `made` is there for a new object: whether the server chose its name.
+    /// A write, for the webhooks that there are.
     pub(crate) async fn hooks<'a>(
         &self,
         target: &'a Target,
         author: &'a Author,
-        made: Option<bool>,
+        stage: Stage,
         dry_run: bool,
     ) -> Result<Hooks<'a>, Status> {
         let Some(user) = author.user() else { return Ok(Hooks(None)) };
-        let (operation, kind) = match made {
-            Some(_) => (Operation::Create, "CreateOptions"),
-            None => (Operation::Update, "UpdateOptions"),
+        let (operation, kind) = match stage {
+            Stage::MutateNew | Stage::ValidateNew => (Operation::Create, "CreateOptions"),
+            Stage::Update => (Operation::Update, "UpdateOptions"),
         };
         let mut options = options(kind, dry_run);
         if let Author::Client { manager, .. } = author {
             options["fieldManager"] = manager.as_str().into();
         }
         let mut asked = self.asked(target, operation, user, options).await?;
-        if let Some(asked) = asked.as_mut().filter(|_| made == Some(true)) {
-            asked.name = "";
+        if let Some(asked) = asked.as_mut().filter(|_| stage == Stage::MutateNew) {
+            asked.hidden = &super::ASSIGNED;
         }
         Ok(Hooks(asked))
     }
@@ -344,13 +351,7 @@ impl Asked<'_> {
             return Ok(true);
         }
         let mut changed = api.convert(form, self.target.kind, patched).await?;
-        // Which object it is, is not the webhook's to say.
-        for field in KEPT {
-            match new["metadata"].get(field) {
-                Some(value) => drop(changed.meta_mut().insert(field.to_owned(), value.clone())),
-                None => drop(changed.meta_mut().remove(field)),
-            }
-        }
+        super::restore_metadata(&mut changed, new, self.operation == Operation::Create);
         self.target.kind.strategy.set_defaults(&mut changed);
         *new = changed;
         Ok(true)
@@ -365,8 +366,8 @@ impl Asked<'_> {
             return scale::show(self.target, object);
         }
         let mut shown = api.convert(self.target.kind, form, object.clone()).await?;
-        if self.name.is_empty() {
-            shown.meta_mut().remove("name");
+        for field in self.hidden {
+            shown.meta_mut().remove(*field);
         }
         Ok(shown)
     }
@@ -380,7 +381,7 @@ impl Asked<'_> {
             form,
             requested: self.target.kind,
             part,
-            name: self.name,
+            name: &self.target.name,
             user: &self.user.to_json(),
             dry_run: self.dry_run,
             options: &self.options,

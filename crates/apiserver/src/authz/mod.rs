@@ -8,8 +8,11 @@ pub(crate) mod restriction;
 mod rules;
 
 use apimachinery::status::Status;
+use planner::snapshot::commands;
+use registry::Subresource;
 use registry::nodes::{self, Graph, Opinion};
 use registry::rbac::{Attributes, Decision};
+use serde_json::Value;
 
 use crate::api::ApiServer;
 use crate::exchange::route::{self, Target};
@@ -71,6 +74,31 @@ pub(crate) async fn authorize_reading(
     target: &Target,
 ) -> Result<(), Status> {
     authorize(api, user, &Attributes { verb: "get", ..creation(target) }).await
+}
+
+/// Requires the `pods/exec` permission for an update that changes a pod's snapshot commands.
+///
+/// # Errors
+/// 403.
+pub(crate) async fn authorize_snapshot_commands(
+    api: &ApiServer,
+    user: &UserInfo,
+    target: &Target,
+    new: &Value,
+    old: &Value,
+) -> Result<(), Status> {
+    if !target.kind.has(Subresource::Exec) {
+        return Ok(());
+    }
+    let Some(key) = commands::changed_annotation(new, old) else { return Ok(()) };
+    let exec = Attributes { subresource: route::path_word(Subresource::Exec), ..creation(target) };
+    if decide(api, user, &exec).await?.allowed {
+        return Ok(());
+    }
+    let why = format!(
+        "changing metadata.annotations[{key}] needs that permission, because snapshots run commands in the pod"
+    );
+    Err(refuse(user, &exec, &why))
 }
 
 /// The right to make what the target names.

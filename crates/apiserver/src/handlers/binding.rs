@@ -1,6 +1,7 @@
 //! POST of `/binding`, or of a Binding by itself: the scheduler's word on where a pod runs.
 
 use apimachinery::meta::ObjectExt;
+use apimachinery::patch::merge;
 use apimachinery::status::Status;
 use http::StatusCode;
 use registry::Subresource;
@@ -8,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::token;
 use crate::api::{ApiServer, Request};
+use crate::authz;
 use crate::exchange::content;
 use crate::exchange::options::WriteOptions;
 use crate::exchange::respond::{self, Answer};
@@ -34,6 +36,13 @@ pub(crate) async fn binding(api: &ApiServer, request: &Request, target: &Target)
     }
     if binding.name() != target.name {
         return Err(Status::bad_request("name in URL does not match name in Binding object"));
+    }
+    if let Some(annotations) = binding.meta_map("annotations") {
+        // A Binding's annotations are copied to the pod.
+        let old = api.recent().read(&api.read(target).await?)?;
+        let mut new = Value::clone(&old);
+        merge::apply(&mut new, &json!({"metadata": {"annotations": annotations}}));
+        authz::authorize_snapshot_commands(api, &request.user, target, &new, &old).await?;
     }
     api.admit_posted(request, target, &mut binding, options.dry_run, &mut warnings).await?;
     let node = token::node(api, &binding["target"]["name"]).await?;

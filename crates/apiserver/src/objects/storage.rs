@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use store::{Durability, Error, Expect, Revision, Write};
 use tokio::task::JoinError;
 
-use crate::admission::{self, Turn};
+use crate::admission::{self, Stage, Turn};
 use crate::api::ApiServer;
 use crate::authz;
 use crate::authz::restriction;
@@ -86,14 +86,22 @@ impl ApiServer {
         }
         custom::check_stays(target.kind)?;
         check_namespace(target, &object)?;
+        let requested = Target { name: object.name().to_owned(), ..target.clone() };
+        let prefix = object.meta_str("generateName").to_owned();
+        let mutated = self.mutate_new(&requested, object, dry_run, author, warnings).await;
+        let mut object = mutated.map_err(|status| name_by_prefix(status, &prefix))?;
+        if !target.name.is_empty() {
+            // A name in the URL is final.
+            object.meta_mut().insert("name".to_owned(), target.name.as_str().into());
+        }
         if !object.name().is_empty() || object.meta_str("generateName").is_empty() {
-            return self.make_named(target, object, false, dry_run, author, warnings).await;
+            return self.make_named(&requested, object, dry_run, author, warnings).await;
         }
         for attempt in 1.. {
             let mut named = object.clone();
             let name = names::generate_name(object.meta_str("generateName"), &random_suffix(self.random()));
             named.meta_mut().insert("name".to_owned(), name.into());
-            match self.make_named(target, named, true, dry_run, author, warnings).await {
+            match self.make_named(&requested, named, dry_run, author, warnings).await {
                 Err(status) if status.reason == "AlreadyExists" && attempt < MAX_NAME_ATTEMPTS => {}
                 Err(status) if status.reason == "AlreadyExists" => return Err(no_unique_name(status)),
                 outcome => return outcome,
@@ -102,45 +110,64 @@ impl ApiServer {
         unreachable!("the last attempt returns")
     }
 
-    async fn make_named(
+    /// Applies defaults and mutating admission to a new object. As upstream, this precedes name generation.
+    async fn mutate_new(
         &self,
         target: &Target,
         mut object: Value,
-        is_name_ours: bool,
         dry_run: bool,
         author: &Author,
         warnings: &mut Vec<String>,
-    ) -> Result<Stored, Status> {
+    ) -> Result<Value, Status> {
         let kind = target.kind;
-        let target = Target { name: object.name().to_owned(), ..target.clone() };
         let uid = self.new_id();
         let now = self.clock().now();
         let sent = ownership::take(&mut object);
         life::begin(kind, &mut object, &target.namespace, now, uid);
         warnings.extend(life::drop_double_owners(&mut object));
         kind.strategy.set_defaults(&mut object);
-        ownership::keep(&target, author, sent, &mut object, None, now);
-        self.complete(&target, &mut object).await?;
+        ownership::keep(target, author, sent, &mut object, None, now);
+        self.complete(target, &mut object).await?;
         kind.strategy.prepare_for_create(&mut object);
         if let Some(user) = author.user() {
             kind.strategy.set_author(&mut object, &user.to_json());
         }
         if kind.scope == Scope::Namespaced {
-            self.check_namespace_is_open(&target).await?;
+            self.check_namespace_is_open(target).await?;
         }
         if let Some(user) = author.user() {
-            restriction::admit(self, user, &target, Operation::Create, &object, &Value::Null).await?;
+            restriction::admit(self, user, target, Operation::Create, &object, &Value::Null).await?;
             if kind.strategy.is_given_secrets(&object) {
-                authz::authorize_reading(self, user, &target).await?;
+                authz::authorize_reading(self, user, target).await?;
             }
         }
-        let case = self.case(&target, author, "CREATE", dry_run).await?;
+        let case = self.case(target, author, "CREATE", dry_run).await?;
         let mut rounds = Rounds::default();
         case.change(self, Part::Main, &mut object, None, &mut rounds).await?;
-        self.consult(&target, &mut object).await?;
-        let hooks = self.hooks(&target, author, Some(is_name_ours), dry_run).await?;
+        self.consult(target, &mut object).await?;
+        let hooks = self.hooks(target, author, Stage::MutateNew, dry_run).await?;
         hooks.change(self, Part::Main, &mut object, None, (&mut rounds, warnings)).await?;
         case.change(self, Part::Main, &mut object, None, &mut rounds).await?;
+        Ok(object)
+    }
+
+    /// Validates and stores a new object under its final name.
+    async fn make_named(
+        &self,
+        requested: &Target,
+        mut object: Value,
+        dry_run: bool,
+        author: &Author,
+        warnings: &mut Vec<String>,
+    ) -> Result<Stored, Status> {
+        let kind = requested.kind;
+        let target = Target { name: object.name().to_owned(), ..requested.clone() };
+        // Derived fields, such as a Job's labels and a pod's QoS class, follow the final name and spec.
+        kind.strategy.prepare_for_create(&mut object);
+        // Upstream: `AdmissionToValidateObjectFunc`.
+        let reviewed = if requested.name.is_empty() { &target } else { requested };
+        let case = self.case(reviewed, author, "CREATE", dry_run).await?;
+        let hooks = self.hooks(reviewed, author, Stage::ValidateNew, dry_run).await?;
         let turn = self.admit(kind, &mut object, None).await?;
         let mut errors = registry::validate_object_meta(kind, &object);
         errors.extend(kind.strategy.validate(&object));
@@ -228,6 +255,9 @@ impl ApiServer {
             restriction::admit(self, user, target, Operation::Update, new, old).await?;
         }
         life::carry_over(kind, part, new, old)?;
+        if let Some(user) = author.user() {
+            authz::authorize_snapshot_commands(self, user, target, new, old).await?;
+        }
         if part.is_of_spec() {
             kind.strategy.set_defaults(new);
         }
@@ -237,7 +267,7 @@ impl ApiServer {
         let case = self.case(target, author, "UPDATE", dry_run).await?;
         let mut rounds = Rounds::default();
         case.change(self, part, new, Some(old), &mut rounds).await?;
-        let hooks = self.hooks(target, author, None, dry_run).await?;
+        let hooks = self.hooks(target, author, Stage::Update, dry_run).await?;
         hooks.change(self, part, new, Some(old), (&mut rounds, warnings)).await?;
         case.change(self, part, new, Some(old), &mut rounds).await?;
         if part == Part::Main {
@@ -427,6 +457,12 @@ fn too_large_version(asked: Revision, newest: Revision) -> Status {
     status.details =
         json!({"causes": [{"reason": "ResourceVersionTooLarge", "message": "Too large resource version"}]});
     again_after(status, 1)
+}
+
+/// Names an object that has no name yet by its `generateName` in a refusal (upstream: `admission.NewForbidden`).
+fn name_by_prefix(mut status: Status, prefix: &str) -> Status {
+    status.message = status.message.replacen("\"\" is forbidden", &format!("{prefix:?} is forbidden"), 1);
+    status
 }
 
 /// Upstream: `errors.NewGenerateNameConflict`.

@@ -1,5 +1,8 @@
 //! Nodes that come over the network, with a certificate of their own: what they read and write is theirs.
 
+mod snapshot_commands;
+mod workers;
+
 use k8s_openapi::api::core::v1::{Node, Pod, Secret};
 use kube::Client;
 use kube::api::{Api, DeleteParams, ListParams, Patch, PatchParams, PostParams};

@@ -245,3 +245,14 @@ async fn types_of_custom_resources_are_checked_too() {
         "{said}"
     );
 }
+
+#[tokio::test]
+async fn mutating_policy_names_a_new_object() {
+    let api = Harness::start().await;
+    let expression = "[JSONPatch{op: 'add', path: '/metadata/name', value: 'chosen'}]";
+    let policy = json!({"mutations": [{"patchType": "JSONPatch", "jsonPatch": {"expression": expression}}],
+        "reinvocationPolicy": "Never"});
+    bound(&api, "Mutating", &policy, &json!({})).await;
+    api.post(DEPLOYMENTS, &deployment("one", 1)).await.expect(201);
+    api.get(&format!("{DEPLOYMENTS}/chosen")).await.expect(200);
+}

@@ -1,5 +1,8 @@
 //! Admission webhooks, asked over HTTPS.
 
+mod names;
+mod timeout;
+
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::{Value, json};
@@ -173,7 +176,7 @@ async fn what_a_webhook_adds_to_a_pod_is_completed_and_checked_like_all_else() {
     api.post(MUTATING, &inject("/good")).await.expect(201);
     let made = api.post(PODS, &pod("p")).await.expect(201);
     let sidecar = &made["spec"]["containers"][1];
-    assert_eq!((&made["metadata"]["name"], &sidecar["name"]), (&json!("p"), &json!("side")));
+    assert_eq!((&made["metadata"]["name"], &sidecar["name"]), (&json!("other"), &json!("side")));
     assert_eq!((&sidecar["imagePullPolicy"], &sidecar["unheard"]), (&json!("Always"), &Value::Null));
     let token = &sidecar["volumeMounts"][0]["mountPath"];
     assert_eq!(token, "/var/run/secrets/kubernetes.io/serviceaccount");

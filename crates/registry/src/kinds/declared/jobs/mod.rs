@@ -136,7 +136,8 @@ fn is_own_label(label: &str) -> bool {
 /// A job selects its own pods by its uid (upstream: `generateSelector` of the job's strategy).
 fn prepare_job(job: &mut Value) {
     set(job, "status", json!({}));
-    if truth(&job["spec"]["manualSelector"]) {
+    // A Job with `generateName` is prepared again once it has a name.
+    if truth(&job["spec"]["manualSelector"]) || job.name().is_empty() {
         return;
     }
     let (uid, name) = (job.uid().to_owned(), job.name().to_owned());
