@@ -33,6 +33,8 @@ pub mod reasons {
     pub const PORT_TAKEN: &str = "PortTaken";
     /// `spec.loadBalancerIP` is no address of the host.
     pub const ADDRESS_NOT_HERE: &str = "AddressNotHere";
+    /// The Service's ports, addresses and endpoints multiply to more entries than a node programs for one Service.
+    pub const TOO_LARGE: &str = "ServiceTooLarge";
 }
 
 /// The addresses of the host.
@@ -110,6 +112,9 @@ pub struct Refusal {
 
 /// What to do about refusals, for conditions and events: what is in the way, then the ways out.
 pub(crate) fn sentence(refusals: &[Refusal]) -> String {
+    // The message must fit into a condition, however many ports are refused.
+    const MAX_LISTED: usize = 20;
+    let refusals = &refusals[..refusals.len().min(MAX_LISTED)];
     let list = |words: &mut dyn Iterator<Item = &str>| {
         let mut list: Vec<&str> = Vec::new();
         for word in words {

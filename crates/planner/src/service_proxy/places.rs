@@ -34,16 +34,11 @@ pub(super) struct Queue {
 
 impl Queue {
     /// Gives the places anew; answers whether that changed anything.
-    pub(super) fn settle(
-        &mut self,
-        slot: Slot,
-        owners: &BTreeMap<Owner, Wanted>,
-        host: &HostAddresses,
-    ) -> bool {
+    pub(super) fn settle(&mut self, slot: Slot, owners: &BTreeMap<Owner, Wanted>) -> bool {
         let mut given: Vec<(Place, Owner)> = Vec::new();
         for owner in self.waiting.iter().map(|turn| &turn.owner) {
-            let rules = owners.get(owner).into_iter().flat_map(|wanted| &wanted.rules);
-            for rule in rules.filter(|rule| Slot::of(rule, host) == slot) {
+            let Some(wanted) = owners.get(owner) else { continue };
+            for rule in wanted.by_slot.get(&slot).into_iter().flatten().map(|index| &wanted.rules[*index]) {
                 if !given.iter().any(|(at, _)| overlap(*at, rule.at)) {
                     given.push((rule.at, owner.clone()));
                 }

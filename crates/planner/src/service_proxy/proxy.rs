@@ -157,12 +157,14 @@ impl Proxy {
     fn settle(&mut self, slot: Slot) {
         let Some(queue) = self.slots.get_mut(&slot) else { return };
         let before: Vec<Place> = queue.places().collect();
-        if queue.settle(slot, &self.owners, &self.host) {
+        if queue.settle(slot, &self.owners) {
             self.undecided.extend(queue.waiting.iter().map(|turn| turn.owner.clone()));
         }
         if let Slot::OfHost(..) = slot {
             let after: Vec<Place> = queue.places().collect();
-            self.claimed.retain(|at| !before.contains(at));
+            for at in &before {
+                self.claimed.remove(at);
+            }
             self.claimed.extend(&after);
             self.unclaimed.extend(before.iter().filter(|at| !after.contains(at)));
             self.unclaimed.extend(after.iter().filter(|at| !before.contains(at)));
@@ -232,6 +234,7 @@ impl Proxy {
     fn judge(&self, owner: &Owner) -> (Vec<Rule>, Vec<Refusal>) {
         let Some(wanted) = self.owners.get(owner) else { return Default::default() };
         let (mut rules, mut refusals): (Vec<Rule>, Vec<Refusal>) = (Vec::new(), wanted.refusals.clone());
+        let mut given = BTreeSet::new();
         for rule in &wanted.rules {
             let queue = self.slots.get(&Slot::of(rule, &self.host));
             let Some((at, holder)) = queue.and_then(|queue| queue.holder(rule.at)) else { continue };
@@ -242,7 +245,7 @@ impl Proxy {
                 self.name(holder)
             } else {
                 // A service may name the host's address once more among its external ones.
-                if *at == rule.at && !rules.iter().any(|given| given.at == rule.at) {
+                if *at == rule.at && given.insert(rule.at) {
                     rules.push(rule.clone());
                 }
                 continue;

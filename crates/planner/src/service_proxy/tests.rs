@@ -367,3 +367,18 @@ fn slices_that_say_that_they_are_a_headless_service_s_are_not_proxied() {
 }
 
 mod changes;
+
+#[test]
+fn an_oversized_service_is_reported_and_does_not_affect_a_large_one() {
+    let ports = |count| (1..=count).map(|port| json!({"port": port})).collect::<Vec<_>>();
+    let addresses: Vec<Ipv4Addr> = (0..20_000).map(|n| Ipv4Addr::from_bits(0xc612_0000 + n)).collect();
+    let world = world([
+        service("web-1", json!({"ports": ports(20_000), "externalIPs": addresses})),
+        service("web-2", json!({"ports": ports(20_000)})),
+    ]);
+    let proxy = plan(&world, &[]);
+    assert_eq!(proxy.rules().len(), 20_000);
+    assert!(proxy.rules().values().all(|rule| rule.owner.name == "web-2"));
+    let statuses = format!("{:?}", proxy.statuses(&world, Timestamp::UNIX_EPOCH).actions);
+    assert!(statuses.contains(reasons::TOO_LARGE) && !statuses.contains("web-2"), "{statuses}");
+}

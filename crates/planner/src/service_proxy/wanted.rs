@@ -1,12 +1,13 @@
 //! What one service or one pod wants of the kernel, whoever else wants the same.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, Service, ServicePort, ServiceSpec};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 
+use super::places::Slot;
 use super::{
     HealthCheck, HostAddresses, Place, Purpose, Refusal, Rule, balancers, port_number, protocol, reasons,
 };
@@ -18,6 +19,11 @@ use crate::world::{Key, World, object_ref};
 
 /// The label of services that another proxy serves.
 pub(super) const OTHER_PROXY: &str = "service.kubernetes.io/service-proxy-name";
+
+/// The limit for one Service, where each pair of address and port counts [`FRONTEND_ENTRIES`] plus its endpoints and
+/// source ranges. These multiply, so a small object could otherwise exhaust the node's memory.
+const MAX_ENTRIES: usize = 1 << 19;
+const FRONTEND_ENTRIES: usize = 4;
 
 /// Who wants places.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,6 +47,8 @@ pub(super) struct Wanted {
     pub(super) turn: Turn,
     /// What it would get if it were alone, the most important first.
     pub(super) rules: Vec<Rule>,
+    /// The indexes of the rules that need each slot.
+    pub(super) by_slot: BTreeMap<Slot, Vec<usize>>,
     /// What nobody could get.
     pub(super) refusals: Vec<Refusal>,
     pub(super) health_check: Option<(u16, HealthCheck)>,
@@ -57,7 +65,7 @@ pub(super) fn wanted(world: &World, node: &str, host: &HostAddresses, owner: &Ow
         }
         Owner::Pod(key) => {
             let pod = world.pods.get(&key.namespace, &key.name)?;
-            of_pod(pod, owner).filter(|_| node_name(pod) == Some(node))
+            of_pod(pod, host, owner).filter(|_| node_name(pod) == Some(node))
         }
     }
 }
@@ -86,6 +94,7 @@ fn of_service(
     let class = if balancers::has_address(service) { 0 } else { 2 };
     Some(Wanted {
         turn: Turn { class, since, owner: owner.clone() },
+        by_slot: by_slot(&rules, host),
         rules,
         refusals,
         health_check: view.health_check(spec),
@@ -94,7 +103,7 @@ fn of_service(
 }
 
 /// Ports of the host that lead to one pod, as long as it has an address. A pod in the host's network has them itself.
-fn of_pod(pod: &Pod, owner: &Owner) -> Option<Wanted> {
+fn of_pod(pod: &Pod, host: &HostAddresses, owner: &Owner) -> Option<Wanted> {
     let in_host_network = spec(pod).and_then(|spec| spec.host_network).unwrap_or(false);
     let ip: Ipv4Addr = address(pod)?.parse().ok()?;
     if in_host_network || is_terminal(pod) {
@@ -123,7 +132,22 @@ fn of_pod(pod: &Pod, owner: &Owner) -> Option<Wanted> {
     let turn = Turn { class: 1, since: None, owner: owner.clone() };
     let nothing = (Vec::new(), None, BTreeSet::new());
     let (refusals, health_check, pods) = nothing;
-    (!rules.is_empty()).then_some(Wanted { turn, rules, refusals, health_check, pods })
+    (!rules.is_empty()).then_some(Wanted {
+        turn,
+        by_slot: by_slot(&rules, host),
+        rules,
+        refusals,
+        health_check,
+        pods,
+    })
+}
+
+fn by_slot(rules: &[Rule], host: &HostAddresses) -> BTreeMap<Slot, Vec<usize>> {
+    let mut slots: BTreeMap<Slot, Vec<usize>> = BTreeMap::new();
+    for (index, rule) in rules.iter().enumerate() {
+        slots.entry(Slot::of(rule, host)).or_default().push(index);
+    }
+    slots
 }
 
 /// A service and what is known of its endpoints.
@@ -143,19 +167,19 @@ impl View<'_> {
     ) -> (Vec<Rule>, Vec<Refusal>) {
         let (mut rules, mut refusals) = (Vec::new(), Vec::new());
         let balancer = balancers::addresses(self.service, host);
+        let mut entries = 0;
         for port in spec.ports.iter().flatten() {
             let Some(number) = port_number(Some(port.port)) else { continue };
-            let rule = |address, port_number, purpose| self.rule(spec, port, address, port_number, purpose);
-            rules.push(rule(Some(cluster_ip), number, Purpose::ClusterIp));
+            let mut frontends = vec![(Some(cluster_ip), number, Purpose::ClusterIp)];
             if let Some(node_port) = port_number(port.node_port) {
-                rules.push(rule(None, node_port, Purpose::NodePort));
+                frontends.push((None, node_port, Purpose::NodePort));
             }
             for ip in spec.external_ips.iter().flatten().filter_map(|ip| ip.parse().ok()) {
-                rules.push(rule(Some(ip), number, Purpose::External));
+                frontends.push((Some(ip), number, Purpose::External));
             }
             match &balancer {
                 Ok((purpose, addresses)) => {
-                    rules.extend(addresses.iter().map(|address| rule(Some(*address), number, *purpose)));
+                    frontends.extend(addresses.iter().map(|address| (Some(*address), number, *purpose)));
                 }
                 Err(wanted) => refusals.push(Refusal {
                     at: Place { address: None, protocol: protocol(port.protocol.as_deref()), port: number },
@@ -165,6 +189,14 @@ impl View<'_> {
                     message: format!("spec.loadBalancerIP {wanted} is no address of this host"),
                     fix: "leave spec.loadBalancerIP out, or name one of the host's addresses (ip -4 addr)",
                 }),
+            }
+            for (address, number, purpose) in frontends {
+                let rule = self.rule(spec, port, address, number, purpose);
+                entries += FRONTEND_ENTRIES + rule.endpoints.len() + rule.sources.len();
+                if entries > MAX_ENTRIES {
+                    return (Vec::new(), vec![too_large(rule)]);
+                }
+                rules.push(rule);
             }
         }
         (rules, refusals)
@@ -208,6 +240,19 @@ impl View<'_> {
         let targets = endpoints.filter_map(|endpoint| endpoint.target_ref.as_ref());
         let pods = targets.filter(|target| target.kind.as_deref() == Some("Pod"));
         pods.filter_map(|pod| Some(Key::new(pod.namespace.as_deref()?, pod.name.as_deref()?))).collect()
+    }
+}
+
+fn too_large(rule: Rule) -> Refusal {
+    Refusal {
+        at: rule.at,
+        purpose: rule.purpose,
+        owner: rule.owner,
+        reason: reasons::TOO_LARGE,
+        message: format!(
+            "its ports, addresses, endpoints and source ranges multiply to more than {MAX_ENTRIES} entries"
+        ),
+        fix: "split spec.ports or spec.externalIPs across several Services",
     }
 }
 
