@@ -10,9 +10,13 @@ use crate::plan::ObjectRef;
 use crate::pods::node_name;
 use crate::world::World;
 
-/// The condition of a node whose machine has a firewall that keeps pods from what they need. Its message is what is
-/// in the way, `: `, and what the machine's owner can do.
+/// The condition of a node whose machine has a firewall that keeps pods from what they need. Its message has one
+/// line per cause: the cause, `: `, and the fix.
 pub const FIREWALL_CONDITION: &str = "FirewallBlocksPods";
+
+/// The condition of a node whose routing diverts or drops pod traffic. Its message has the format of
+/// [`FIREWALL_CONDITION`].
+pub const ROUTING_CONDITION: &str = "RoutingBlocksPods";
 
 /// The condition of a node from which pods of some machines cannot be reached. Its message has a line for each: `node`
 /// and its name, what is wrong, `: `, and what to do.

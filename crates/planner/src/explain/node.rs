@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::{Node, NodeCondition};
 use super::{Cause, Walk};
 use crate::fencing::{self, LEASE_NAMESPACE};
 use crate::node_lifecycle::is_condition;
-use crate::nodes::{self, FIREWALL_CONDITION, LINKS_CONDITION, OUT_OF_SERVICE, pods_on};
+use crate::nodes::{self, FIREWALL_CONDITION, LINKS_CONDITION, OUT_OF_SERVICE, ROUTING_CONDITION, pods_on};
 use crate::objects::{self, is_terminating};
 use crate::servers::Servers;
 
@@ -16,6 +16,7 @@ const PRESSURES: &[&str] = &[
     "PIDPressure",
     "NetworkUnavailable",
     FIREWALL_CONDITION,
+    ROUTING_CONDITION,
     LINKS_CONDITION,
 ];
 
@@ -57,12 +58,8 @@ impl Walk<'_> {
         }
         for bad in conditions.iter().filter(|c| PRESSURES.contains(&c.type_.as_str()) && c.status == "True") {
             let words = bad.message.as_deref().unwrap_or_default();
-            if bad.type_ == LINKS_CONDITION {
+            if [FIREWALL_CONDITION, ROUTING_CONDITION, LINKS_CONDITION].contains(&bad.type_.as_str()) {
                 causes.extend(words.lines().map(unreached));
-                continue;
-            }
-            if let (FIREWALL_CONDITION, Some((words, fix))) = (bad.type_.as_str(), words.split_once(": ")) {
-                causes.push(Cause::new(words).fix(fix));
                 continue;
             }
             let cause = Cause::new(format!("it has the condition {}", bad.type_)).words(words);
@@ -76,6 +73,7 @@ impl Walk<'_> {
                 Cause::new("it is cordoned: it takes no new pods (spec.unschedulable)").fix(uncordon(name)),
             );
         }
+        causes.extend(super::closed::unprogrammed_on(node));
         causes.extend(self.behind(name));
         causes.extend(self.seen_from_others(name));
         causes.extend(evictions(node, name));

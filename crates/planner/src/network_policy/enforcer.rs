@@ -6,8 +6,9 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
 
-use super::policy::{Group, protocol};
-use super::{Direction, Gate, PodRules, Policy, Port, is_selectable};
+use super::compact::Aliases;
+use super::policy::protocol;
+use super::{Direction, Gate, PodRules, Policy, is_selectable};
 use crate::objects::{name, uid};
 use crate::pods::{address, is_terminal, lasting_containers, node_name};
 use crate::world::{Change, Key, Object, World};
@@ -72,9 +73,7 @@ pub struct Enforcer {
     /// The name of the node that it is for; empty: all pods are its own.
     node: String,
     policies: BTreeMap<Key, Policy>,
-    groups: BTreeMap<Arc<str>, Arc<Group>>,
-    /// The names of ports that policies speak of.
-    ports: BTreeSet<String>,
+    aliases: Aliases,
     /// What policies come to together: most pods have theirs from others.
     gates: HashMap<(Direction, Vec<Key>), Arc<Gate>>,
     /// Pods that are not free of all rules, each with its uid.
@@ -129,28 +128,24 @@ impl Enforcer {
     }
 
     fn read_policies(&mut self, world: &World) {
-        let policies = world.network_policies.iter();
-        self.policies = policies.map(|policy| (Key::of(&policy.metadata), Policy::of(policy))).collect();
         self.gates.clear();
-        let groups = self.policies.values().flat_map(|policy| &policy.groups);
-        self.groups = groups.map(|group| (Arc::clone(&group.name), Arc::clone(group))).collect();
-        let directions = [Direction::Ingress, Direction::Egress];
-        let rules = self.policies.values().flat_map(|policy| directions.map(|way| policy.rules(way)));
-        let ports = rules.flatten().flatten().flat_map(|rule| &rule.ports);
-        self.ports = ports
-            .filter_map(|port| match port {
-                Port::Named { name, .. } => Some(name.clone()),
-                _ => None,
-            })
-            .collect();
+        self.policies.clear();
+        self.aliases = Aliases::default();
+        for object in world.network_policies.iter() {
+            let (key, mut policy) = (Key::of(&object.metadata), Policy::of(object));
+            let version = object.metadata.resource_version.as_deref().unwrap_or_default();
+            self.aliases.compact(&mut policy, &format!("{}/{}@{version}", key.namespace, key.name));
+            self.policies.insert(key, policy);
+        }
     }
 
     fn rules_of(&mut self, world: &World, key: &Key, pod: &Pod) -> PodRules {
         if !is_selectable(pod) {
             return PodRules::default();
         }
-        let groups = self.groups.values().filter(|group| group.has(world, pod));
-        let groups = groups.map(|group| Arc::clone(&group.name)).collect();
+        let groups = self.aliases.groups.iter();
+        let groups = groups.filter(|(_, selectors)| selectors.iter().any(|group| group.has(world, pod)));
+        let groups = groups.map(|(name, _)| Arc::clone(name)).collect();
         let known = PodRules { groups, ports: self.ports_of(pod), ..PodRules::default() };
         if !self.node.is_empty() && node_name(pod).is_some_and(|node| node != self.node) {
             let elsewhere = elsewhere(pod, &self.node).filter(|_| known != PodRules::default());
@@ -164,16 +159,17 @@ impl Enforcer {
     }
 
     fn ports_of(&self, pod: &Pod) -> BTreeSet<(String, &'static str, u16)> {
-        if self.ports.is_empty() {
+        if self.aliases.ports.is_empty() {
             return BTreeSet::new();
         }
         let ports = lasting_containers(pod).flat_map(|container| container.ports.iter().flatten());
         let named = ports.filter_map(|port| {
-            let name = port.name.as_ref().filter(|name| self.ports.contains(*name))?;
+            let aliases = self.aliases.ports.get(port.name.as_ref()?)?;
             let number = u16::try_from(port.container_port).ok()?;
-            Some((name.clone(), protocol(port.protocol.as_deref())?, number))
+            let protocol = protocol(port.protocol.as_deref())?;
+            Some(aliases.iter().map(move |alias| (alias.clone(), protocol, number)))
         });
-        named.collect()
+        named.flatten().collect()
     }
 
     /// What the policies about a pod allow together; `None` when there are none.
@@ -189,7 +185,10 @@ impl Enforcer {
         let policies = &self.policies;
         let gate = self.gates.entry((direction, names)).or_insert_with_key(|(_, names)| {
             let rules = names.iter().filter_map(|name| policies.get(name)?.rules(direction));
-            Arc::new(Gate { rules: rules.flatten().cloned().collect() })
+            Arc::new(Gate {
+                policies: names.iter().cloned().map(Arc::new).collect(),
+                rules: rules.flatten().cloned().collect(),
+            })
         });
         Some(Arc::clone(gate))
     }

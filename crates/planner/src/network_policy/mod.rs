@@ -8,7 +8,9 @@
 //! comes, or gets another address, changes nothing but what is said of itself. Pods in the host's network are in no
 //! group and no policy is about them, as most of upstream's implementations have it: they are their node.
 
+mod compact;
 mod enforcer;
+pub mod failures;
 mod policy;
 #[cfg(test)]
 mod tests;
@@ -51,6 +53,8 @@ pub struct PodRules {
 /// What the policies for a pod allow in one direction, together.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Gate {
+    /// The policies that select the pod, including those without rules.
+    pub policies: Vec<Arc<Key>>,
     /// A connection that any of them allows may pass.
     pub rules: Vec<Rule>,
 }
@@ -83,7 +87,7 @@ pub enum Peer {
 }
 
 /// What is connected to: a port of the pod that answers, behind whatever Service.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Port {
     /// Anything, also what has no ports.
     Any,

@@ -19,8 +19,8 @@ use crate::world::{Key, World};
 pub(crate) struct Policy {
     pods: Selector,
     /// `None`: it says nothing about this direction.
-    ingress: Option<Vec<Rule>>,
-    egress: Option<Vec<Rule>>,
+    pub(super) ingress: Option<Vec<Rule>>,
+    pub(super) egress: Option<Vec<Rule>>,
     /// The groups that its rules speak of.
     pub(super) groups: Vec<Arc<Group>>,
 }

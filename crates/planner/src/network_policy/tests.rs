@@ -316,3 +316,28 @@ fn a_pod_of_another_node_is_known_by_its_address_as_long_as_it_has_it() {
     assert!(!turn(Some("10.44.0.2"), "Running").0);
     assert_eq!(turn(Some("10.44.0.2"), "Succeeded"), (true, Some(PodRules::default())), "it has ended");
 }
+
+#[test]
+fn many_selectors_and_port_names_compile_to_one_group_and_one_alias() {
+    let ports: Vec<Value> = (0..20).map(|n| json!({"port": format!("p{n}")})).collect();
+    let rule =
+        |n| json!({"from": [{"podSelector": {"matchLabels": {"app": format!("a{n}")}}}], "ports": ports});
+    let policy = json!({"metadata": {"namespace": "a", "name": "large"},
+        "spec": {"podSelector": {}, "ingress": (0..100).map(rule).collect::<Vec<_>>()}});
+    let mut world = World::default();
+    world.network_policies.insert(serde_json::from_value(policy).unwrap());
+    for (app, port) in [("a99", "p19"), ("a100", "p20")] {
+        let pod = json!({"metadata": {"namespace": "a", "name": app, "uid": app, "labels": {"app": app}},
+            "spec": {"containers": [{"name": "c", "ports": [{"name": port, "containerPort": 80}]}]}});
+        world.pods.insert(serde_json::from_value(pod).unwrap());
+    }
+    let changes = Enforcer::default().update(&world, Changed::all());
+    let [listed, unlisted] = ["a99", "a100"].map(|uid| changes[uid].clone().unwrap());
+    let [rule] = &listed.ingress.as_ref().unwrap().rules[..] else { panic!("{listed:?}") };
+    let ([Peer::Group(group)], [Port::Named { name, .. }]) = (&rule.peers[..], &rule.ports[..]) else {
+        panic!("{rule:?}")
+    };
+    assert_eq!(listed.groups, [Arc::clone(group)].into());
+    assert_eq!(listed.ports, [(name.clone(), "TCP", 80)].into());
+    assert!(unlisted.groups.is_empty() && unlisted.ports.is_empty());
+}

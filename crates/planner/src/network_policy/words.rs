@@ -38,7 +38,7 @@ pub(crate) fn rule_in_words(
         Peer::Group(group) => format!("{group}{}", note(group)),
         Peer::Block { range, except } => {
             let words = |(network, len): &(std::net::Ipv4Addr, u8)| format!("{network}/{len}");
-            let without: Vec<String> = except.iter().map(words).collect();
+            let without = abridged(except.iter().map(words));
             let without =
                 if without.is_empty() { String::new() } else { format!(" except {}", list(&without, "and")) };
             format!("{}{without}", words(range))
@@ -52,12 +52,20 @@ pub(crate) fn rule_in_words(
         Port::Named { protocol, name } => format!("{protocol} {name}"),
     };
     let way = if direction == Direction::Ingress { "from" } else { "to" };
-    let peers: Vec<String> = rule.peers.iter().map(peer).collect();
-    let ports: Vec<String> = rule.ports.iter().map(port).filter(|port| !port.is_empty()).collect();
+    let peers = abridged(rule.peers.iter().map(peer));
+    let mut ports = abridged(rule.ports.iter().map(port));
+    ports.retain(|port| !port.is_empty());
     let peers =
         if peers.is_empty() { "nobody who has an IPv4 address".to_owned() } else { list(&peers, "or") };
     let on = if ports.is_empty() { String::new() } else { format!(" on {}", list(&ports, "or")) };
     format!("{way} {peers}{on}")
+}
+
+/// Returns the first items of a list, followed by the number of the remaining ones.
+fn abridged(items: impl ExactSizeIterator<Item = String>) -> Vec<String> {
+    const MAX_ITEMS: usize = 10;
+    let omitted = items.len().saturating_sub(MAX_ITEMS);
+    items.take(MAX_ITEMS).chain((omitted > 0).then(|| format!("{omitted} more"))).collect()
 }
 
 /// `a, b and c`.

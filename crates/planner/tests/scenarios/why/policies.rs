@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{after, why};
+use super::{after, warning, why, why_with};
 use crate::sim::Sim;
 
 /// A set of two Ready pods under these policies.
@@ -64,4 +64,35 @@ fn a_policy_says_what_it_does_and_to_whom() {
     networkpolicy/other does not exist in namespace default
     → check the name and the namespace (-n)
     "#);
+}
+
+#[test]
+fn an_unprogrammed_policy_is_explained_from_events_or_from_the_node_condition() {
+    use planner::network_policy::failures::{CONDITION, NOT_PROGRAMMED, PROGRAMMED};
+    let mut sim = under([("deny", json!({"podSelector": {}, "policyTypes": ["Ingress"]}))]);
+    let is_reported =
+        |text: String| text.contains("not programmed on node/node-a") && text.contains("no memory");
+    let event = |reason, age: i64| {
+        let mut event = warning("NetworkPolicy/deny", 0, reason, "no memory");
+        event["lastTimestamp"] = json!(sim.now - jiff::SignedDuration::from_secs(age));
+        event["source"] = json!({"host": "node-a"});
+        event
+    };
+    for object in ["netpol/deny", "pod/web-0"] {
+        assert!(is_reported(why_with(&sim, object, json!([event(PROGRAMMED, 9), event(NOT_PROGRAMMED, 5)]))));
+        assert!(!is_reported(why_with(
+            &sim,
+            object,
+            json!([event(NOT_PROGRAMMED, 9), event(PROGRAMMED, 5)])
+        )));
+        assert!(!is_reported(why_with(&sim, object, json!([event(NOT_PROGRAMMED, 100)]))));
+    }
+    sim.edit("Node", "node-a", |node| {
+        let failed = json!({"type": CONDITION, "status": "True", "message": "default/deny: no memory"});
+        node["status"]["conditions"].as_array_mut().unwrap().push(failed);
+    });
+    sim.settle();
+    for object in ["netpol/deny", "pod/web-0", "node/node-a"] {
+        assert!(is_reported(why(&sim, object)), "{}", why(&sim, object));
+    }
 }
