@@ -10,6 +10,7 @@ use std::os::fd::OwnedFd;
 
 use rustix::io::Errno;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with};
+use rustix::process::{Resource, getrlimit};
 
 use crate::services::{Frontend, Protocol};
 
@@ -24,13 +25,17 @@ impl Claims {
     pub(crate) fn change(&mut self, given_up: &[Frontend], wanted: &[Frontend]) -> BTreeMap<Frontend, Errno> {
         given_up.iter().for_each(|at| drop(self.held.remove(at)));
         let mut refused = BTreeMap::new();
+        // A Service with thousands of ports must not exhaust the file descriptors: further ports are only checked.
+        let max_held = getrlimit(Resource::Nofile).current.map_or(u64::MAX, |limit| limit / 4);
         for at in wanted {
             if self.held.contains_key(at) {
                 continue;
             }
             match hold(*at) {
-                Ok(Some(socket)) => drop(self.held.insert(*at, socket)),
-                Ok(None) => {}
+                Ok(Some(socket)) if (self.held.len() as u64) < max_held => {
+                    drop(self.held.insert(*at, socket));
+                }
+                Ok(_) => {}
                 Err(errno) => drop(refused.insert(*at, errno)),
             }
         }

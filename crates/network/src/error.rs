@@ -7,14 +7,12 @@ use crate::cidr::Ipv4Cidr;
 use crate::leases::LeaseError;
 use crate::netlink::NetlinkError;
 
-/// A firewall that keeps pods from each other, from those of other machines, or from names and the API, and lets nobody
-/// else change it.
+/// Host configuration that blocks pod traffic, and that the administrator has to change.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the firewall (nf_tables table {table}) keeps pods from {others}")]
+#[error("{cause}")]
 pub struct Obstacle {
-    /// The firewall's table: `firewalld`.
-    pub table: String,
-    others: &'static str,
+    /// One sentence, without a colon.
+    pub cause: String,
     /// A command for the machine's owner that ends it.
     pub fix: String,
 }
@@ -39,7 +37,7 @@ impl Obstacle {
         } else {
             "those of other machines"
         };
-        Obstacle { table: table.to_owned(), others, fix }
+        Obstacle { cause: format!("the firewall (nf_tables table {table}) keeps pods from {others}"), fix }
     }
 }
 
@@ -101,7 +99,7 @@ pub enum NetworkError {
         pod: String,
     },
     /// A kernel setting cannot be written.
-    #[error("cannot set {name}=1: {error}")]
+    #[error("cannot set {name}: {error}")]
     Sysctl {
         /// As `sysctl` names it.
         name: String,

@@ -51,6 +51,7 @@ pub(crate) fn ensure_bridge(
         Some(link) => link,
         None => make_bridge(socket, &name, cidr, mtu)?,
     };
+    sysctls::harden(&name)?;
     let address = Address { ip: cidr.gateway(), prefix_len: cidr.prefix_len(), link: link.index };
     let mut messages = vec![
         // The kernel forgets it when the last port goes.
@@ -118,7 +119,13 @@ fn refuse_collisions(
         let link = links.iter().find(|link| Some(link.index) == index);
         link.map_or_else(|| "(none)".to_owned(), |link| link.name.clone())
     };
-    for address in route::addresses(socket)? {
+    let addresses = route::addresses(socket)?;
+    // The range is already in use, so a conflict arose later. It must not prevent a restart: `diagnosis` reports it.
+    let gateway = own.map(|link| Address { ip: cidr.gateway(), prefix_len: cidr.prefix_len(), link });
+    if gateway.is_some_and(|gateway| addresses.contains(&gateway)) {
+        return Ok(());
+    }
+    for address in addresses {
         if ![own, to_machines].contains(&Some(address.link)) && cidr.overlaps(address.ip, address.prefix_len)
         {
             let what = format!("address {}/{}", address.ip, address.prefix_len);

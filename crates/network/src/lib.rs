@@ -35,12 +35,14 @@ mod claims;
 #[cfg(test)]
 #[path = "../tests/common/mod.rs"]
 mod common;
+mod diagnosis;
 mod error;
 mod firewall;
 mod host;
 mod leases;
 mod links;
 mod netlink;
+mod netns;
 mod network;
 mod own;
 mod passage;
@@ -52,12 +54,13 @@ mod sysctls;
 mod watch;
 
 pub use cidr::{CidrError, Ipv4Cidr};
+pub use diagnosis::Diagnosis;
 pub use error::{NetworkError, Obstacle};
 pub use leases::{Lease, LeaseError, PodRef};
 pub use links::{Linked, Machine, PublicKey, Transport};
 pub use netlink::socket::NetlinkError;
 pub use network::{Config, Network, PodNetwork};
-pub use own::{address_towards, outward_address, own_addresses};
-pub use policies::{Gate, NamedPort, Pass, Peer, PodRules, Port};
+pub use own::{address_towards, interface_addresses, outward_address, own_addresses};
+pub use policies::{Gate, NamedPort, Pass, Peer, PodRules, Policy, PolicyErrors, Port};
 pub use services::{Frontend, Protocol, ServiceRule};
 pub use watch::{AddressWatch, RuleWatch};

@@ -5,14 +5,15 @@ use std::fs::File;
 use std::io;
 use std::net::Ipv4Addr;
 use std::os::fd::AsFd;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use rustix::io::Errno;
+use tokio::sync::watch;
 
 use crate::cidr::Ipv4Cidr;
 use crate::claims::Claims;
+use crate::diagnosis::Diagnosis;
 use crate::error::{NetworkError, Obstacle};
 use crate::firewall::{self, Elsewhere, Firewall};
 use crate::host;
@@ -21,11 +22,13 @@ use crate::links::{Linked, Links, Machine, PublicKey, Transport};
 use crate::netlink::nft::Table;
 use crate::netlink::route::{self, Address, Link, Mac, Veth};
 use crate::netlink::{NetlinkError, Socket};
+use crate::netns::{self, namespace_id, open_namespace};
 use crate::passage::Passage;
-use crate::policies::{PodRules, Policies};
+use crate::policies::{PodRules, Policies, PolicyErrors, Quarantine};
 use crate::service_rules::ServiceRules;
 use crate::services::{Frontend, Protocol, ServiceRule};
 use crate::settle::Settling;
+use crate::sysctls;
 use crate::watch::RuleWatch;
 
 /// What the pod's end of its link is called.
@@ -86,6 +89,8 @@ pub struct Network {
     services: Mutex<ServiceRules>,
     /// Whoever holds this may ask for the state, and not the other way round.
     policies: Mutex<Policies>,
+    policy_errors: watch::Receiver<PolicyErrors>,
+    diagnosis: Diagnosis,
     claims: Mutex<Claims>,
     links: Mutex<Links>,
     settling: Mutex<Settling>,
@@ -146,7 +151,8 @@ impl Network {
         firewall.ensure(&mut socket)?;
         host::route_loopback(&bridge.name)?;
         let services = ServiceRules::open(socket, &firewall)?;
-        let policies = Policies::new(Socket::netfilter()?, Table::of_policies(&bridge.name));
+        let policies =
+            Policies::new(Socket::netfilter()?, Table::of_policies(&bridge.name), Quarantine::open(&bridge)?);
         let host_netns = namespace_id("/proc/thread-self/ns/net")
             .map_err(|error| NetworkError::Namespace { pid: std::process::id(), error })?;
         Ok(Arc::new(Network {
@@ -154,6 +160,8 @@ impl Network {
             cidr: config.pod_cidr,
             notes: config.notes.clone(),
             host_netns,
+            policy_errors: policies.errors.subscribe(),
+            diagnosis: Diagnosis::new(&bridge, config),
             bridge,
             firewall,
             state: Mutex::new(State { leases, route, mtu }),
@@ -168,6 +176,16 @@ impl Network {
     /// The firewalls that keep pods from what they need, until the machine's owner changes that.
     pub fn obstacles(&self) -> Vec<Obstacle> {
         self.firewall.passage.obstacles()
+    }
+
+    /// Returns the checks for host configuration that breaks pod traffic.
+    pub fn diagnosis(&self) -> &Diagnosis {
+        &self.diagnosis
+    }
+
+    /// Subscribes to the policies that are not programmed.
+    pub fn policy_errors(&self) -> watch::Receiver<PolicyErrors> {
+        self.policy_errors.clone()
     }
 
     /// Whether a service address is of this instance's range. Others may be another's on this machine: those of a
@@ -257,7 +275,8 @@ impl Network {
     ///
     /// # Errors
     ///
-    /// When the kernel refuses. What was said is told it again with the next call, also if that one changes nothing.
+    /// When no rules can be programmed at all; isolated pods are then disconnected. A single policy that the kernel
+    /// rejects allows nothing, and only appears in [`Network::policy_errors`]. A call without changes retries both.
     pub async fn change_policies(
         self: &Arc<Self>,
         changes: BTreeMap<String, Option<PodRules>>,
@@ -274,8 +293,9 @@ impl Network {
     /// When the kernel refuses.
     pub async fn restore_rules(self: &Arc<Self>) -> Result<(), NetworkError> {
         let restore = |network: &Network| {
+            let policies = network.policies().restore();
             network.services().restore(&network.firewall)?;
-            network.policies().restore()
+            policies
         };
         self.blocking(restore).await
     }
@@ -411,6 +431,7 @@ impl Network {
             [] => Elsewhere::default(),
             others => links.elsewhere(transport, others, &linked),
         };
+        self.diagnosis.set_peers(others, elsewhere.port);
         self.firewall.set_elsewhere(&mut self.services().socket, &elsewhere)?;
         let mtu = links.mtu(transport).filter(|_| !others.is_empty());
         linked.is_other_size = std::mem::replace(&mut self.state().mtu, mtu) != mtu;
@@ -441,6 +462,8 @@ impl Network {
         };
         let mtu = state.mtu;
         drop(state);
+        sysctls::disable_ipv6(&self.bridge.port_name(ip))?;
+        netns::within(netns.as_fd(), || sysctls::disable_ipv6(POD_INTERFACE))??;
         self.policies().attach(&pod.uid, ip)?;
         self.configure(&mut inside, ip, mtu)?;
         let mut settling = self.settling.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
@@ -546,18 +569,6 @@ fn instance_tag(instance: &str) -> Result<String, NetworkError> {
     }
 }
 
-/// The network namespace of a process, and its device and inode.
-fn open_namespace(pid: u32) -> Result<(File, (u64, u64)), NetworkError> {
-    let path = format!("/proc/{pid}/ns/net");
-    let open = || Ok((File::open(&path)?, namespace_id(&path)?));
-    open().map_err(|error| NetworkError::Namespace { pid, error })
-}
-
-fn namespace_id(path: &str) -> io::Result<(u64, u64)> {
-    let metadata = std::fs::metadata(path)?;
-    Ok((metadata.dev(), metadata.ino()))
-}
-
 /// Locally administered prefixes for the two ends of a link, and the bridge.
 const POD_MAC: [u8; 2] = [0x0a, 0x58];
 const HOST_MAC: [u8; 2] = [0x0e, 0x58];
@@ -579,5 +590,7 @@ fn ip_of(mac: Mac) -> Option<Ipv4Addr> {
     ([first, second] == POD_MAC).then(|| Ipv4Addr::new(a, b, c, d))
 }
 
+#[cfg(test)]
+mod policy_failures;
 #[cfg(test)]
 mod tests;

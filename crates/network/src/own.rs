@@ -4,7 +4,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, ToSocketAddrs, UdpSocket};
 
 /// An address that is nobody's (RFC 5737), by way of the default route.
-const ELSEWHERE: (Ipv4Addr, u16) = (Ipv4Addr::new(198, 51, 100, 1), 9);
+pub(crate) const ELSEWHERE: (Ipv4Addr, u16) = (Ipv4Addr::new(198, 51, 100, 1), 9);
 
 /// All that the machine has now.
 ///
@@ -16,6 +16,15 @@ pub fn own_addresses() -> io::Result<Vec<IpAddr>> {
         v4.or_else(|| address.as_sockaddr_in6().map(|address| IpAddr::from(address.ip())))
     };
     Ok(nix::ifaddrs::getifaddrs()?.filter_map(|interface| of(interface.address?)).collect())
+}
+
+/// Returns each IPv4 address of the machine with the name of its interface.
+///
+/// # Errors
+/// When the addresses cannot be listed.
+pub fn interface_addresses() -> io::Result<Vec<(String, Ipv4Addr)>> {
+    let all = nix::ifaddrs::getifaddrs()?;
+    Ok(all.filter_map(|one| Some((one.interface_name, one.address?.as_sockaddr_in()?.ip()))).collect())
 }
 
 /// The one on the way to another machine. Connecting a datagram socket sends nothing, and chooses one.

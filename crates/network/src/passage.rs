@@ -52,6 +52,7 @@ impl Passage {
         links: Option<u16>,
     ) -> Result<(), NetlinkError> {
         let mut obstacles: Vec<Obstacle> = Vec::new();
+        let mut reported = Vec::new();
         for chain in closed {
             let Err(error) = self.pass(socket, chain, links) else { continue };
             let rules = chain.table.all_rules(socket)?;
@@ -59,7 +60,8 @@ impl Passage {
             let is_known = rules.iter().any(|rule| rule.is_about(&self.bridge));
             let links = links.filter(|port| !rules.iter().any(|rule| rule.is_about_port(*port)));
             let is_open = is_known && links.is_none();
-            if !is_open && !obstacles.iter().any(|known| known.table == chain.table.name) {
+            if !is_open && !reported.contains(&&chain.table.name) {
+                reported.push(&chain.table.name);
                 let obstacle = Obstacle::new(&chain.table.name, (!is_known).then_some(&self.bridge), links);
                 tracing::warn!(chain = chain.name, %error, "{obstacle}: {}", obstacle.fix);
                 obstacles.push(obstacle);

@@ -95,9 +95,11 @@ impl ServiceRules {
             Held::Loaded(is) => {
                 let stays = self.set.values().filter(|rule| !changes.contains_key(&rule.at));
                 let wanted = services::wanted(stays.chain(changes.values().flatten()), pods);
-                // Nobody knows what is in those that are there.
+                // Rewriting a long chain overflows the rule watch, which would trigger the next restore.
                 let there = wanted.shared.iter().filter(|(name, _)| self.shared.contains(*name));
-                chains.extend(there.flat_map(|(_, shared)| shared.chain(&firewall.table)));
+                let damaged =
+                    there.filter(|(_, shared)| shared.is_chain_damaged(&firewall.table, &mut self.socket));
+                chains.extend(damaged.flat_map(|(_, shared)| shared.chain(&firewall.table)));
                 Difference::between(is, &wanted, &self.shared)
             }
             Held::Counted(counts) => Difference::of_change(&gone, &come, counts, pods, &self.shared),

@@ -23,6 +23,26 @@ pub(crate) fn set(name: &str) -> Result<(), NetworkError> {
     })
 }
 
+/// Disables IPv6 on an interface of the pod network, unless the kernel has no IPv6.
+///
+/// A pod with `CAP_NET_RAW` could otherwise send router advertisements that redirect the host's traffic
+/// (CVE-2020-10749), or reach other pods by IPv6, which NetworkPolicies do not filter.
+pub(crate) fn disable_ipv6(interface: &str) -> Result<(), NetworkError> {
+    for (setting, value) in [("accept_ra", "0"), ("disable_ipv6", "1")] {
+        match turn(&format!("net.ipv6.conf.{interface}.{setting}"), |path| fs::write(path, value)) {
+            Err(error) if is_missing(&error) => {}
+            result => result?,
+        }
+    }
+    Ok(())
+}
+
+/// Prevents pods from changing the host's routes through an interface, by IPv6 or by ICMP redirects.
+pub(crate) fn harden(interface: &str) -> Result<(), NetworkError> {
+    disable_ipv6(interface)?;
+    turn(&format!("net.ipv4.conf.{interface}.accept_redirects"), |path| fs::write(path, "0"))
+}
+
 /// Sets `name` to 1, and notes that it was not.
 pub(crate) fn turn_on(name: &str, notes: &Path) -> Result<(), NetworkError> {
     turn(name, |path| if is_on(path)? { Ok(()) } else { note(name, notes) })?;

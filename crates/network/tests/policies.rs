@@ -9,10 +9,12 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use network::{
-    Config, Frontend, Gate, NamedPort, Network, Pass, Peer, PodRef, PodRules, Port, Protocol, ServiceRule,
+    Config, Frontend, Gate, NamedPort, Network, Pass, Peer, PodRef, PodRules, Policy, Port, Protocol,
+    ServiceRule,
 };
 
 mod common;
+mod large_policies;
 use common::{Namespace, ask, config, ip, on_a_host};
 
 const SERVICE: Ipv4Addr = Ipv4Addr::new(10, 43, 0, 10);
@@ -42,12 +44,12 @@ async fn pod(network: &Arc<Network>, name: &str) -> (Namespace, Ipv4Addr) {
 }
 
 fn gate(passes: &[(Peer, Port)]) -> Option<Arc<Gate>> {
-    let pass = |(peer, port): &(Peer, Port)| Pass {
-        peer: peer.clone(),
-        port: port.clone(),
-        comment: "default/test".into(),
-    };
-    Some(Arc::new(Gate::new(passes.iter().map(pass).collect())))
+    let pass = |(peer, port): &(Peer, Port)| Pass { peers: vec![peer.clone()], ports: vec![port.clone()] };
+    gate_of(&passes.iter().map(pass).collect::<Vec<_>>())
+}
+
+fn gate_of(passes: &[Pass]) -> Option<Arc<Gate>> {
+    Some(Arc::new(Gate::new(vec![Arc::new(Policy::new("default/test", passes))])))
 }
 
 fn clients() -> Peer {
@@ -412,6 +414,15 @@ fn pods_have_no_addresses_that_rules_do_not_see() {
         let network = open(dir.path());
         let (a, _) = pod(&network, "a").await;
         assert_eq!(a.run(|| ip("-6 addr show dev eth0")), "");
+        let settings = |interface: &str| {
+            let read = |name| std::fs::read_to_string(format!("/proc/sys/net/ipv6/conf/{interface}/{name}"));
+            ["accept_ra", "disable_ipv6"].map(|name| read(name).unwrap())
+        };
+        for found in
+            [a.run(move || settings("eth0")), settings(network.bridge()), settings("v0123450a2a0002")]
+        {
+            assert_eq!(found, ["0\n", "1\n"]);
+        }
     });
 }
 

@@ -8,11 +8,13 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use network::{Gate, NamedPort, NetworkError, Pass, Peer, PodRules, Port, Protocol};
-use planner::Key;
-use planner::network_policy::{self as compiled, Changed, Enforcer};
+use network::{Gate, NamedPort, NetworkError, Pass, Peer, PodRules, Policy, PolicyErrors, Port, Protocol};
+use planner::network_policy::failures::{NOT_PROGRAMMED, PROGRAMMED};
+use planner::network_policy::{self as compiled, Changed, Direction, Enforcer};
+use planner::world::object_ref;
+use planner::{EventType, Key};
 use tokio::sync::Notify;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep_until};
 
 use crate::host::{Host, lock};
 
@@ -59,17 +61,53 @@ pub(crate) async fn begin(host: &Host) {
 
 /// Keeps the rules current, for ever.
 pub(crate) async fn run(host: Arc<Host>) {
-    let mut pause = FIRST_PAUSE;
+    let mut errors = host.network.policy_errors();
+    let mut reported = PolicyErrors::new();
+    let (mut pause, mut retry_at) = (FIRST_PAUSE, None);
     loop {
-        host.policies.wake.notified().await;
-        match settle(&host, None).await {
-            Ok(()) => pause = FIRST_PAUSE,
-            Err(error) => {
-                tracing::error!("{error}");
-                sleep(pause).await;
-                pause = (pause * 2).min(LONGEST_PAUSE);
-            }
+        // Changes are applied during the backoff too: a failed policy must not delay others.
+        let is_retry = tokio::select! {
+            () = host.policies.wake.notified() => false,
+            Ok(()) = errors.changed() => false,
+            () = sleep_until(retry_at.unwrap_or_else(Instant::now)), if retry_at.is_some() => true,
+        };
+        let mut result = settle(&host, None).await;
+        if is_retry && result.is_ok() {
+            result = host.network.change_policies(Changes::new()).await;
         }
+        if let Err(error) = &result {
+            tracing::error!("{error}");
+        }
+        let current = errors.borrow_and_update().clone();
+        if is_retry || current != reported {
+            report(&host, &reported, &current);
+            reported = current;
+        }
+        if result.is_ok() && reported.is_empty() {
+            (pause, retry_at) = (FIRST_PAUSE, None);
+        } else if is_retry || retry_at.is_none() {
+            retry_at = Some(Instant::now() + pause);
+            pause = (pause * 2).min(LONGEST_PAUSE);
+        }
+    }
+}
+
+/// Records an event for each policy that failed or recovered, and triggers an update of the node's condition.
+fn report(host: &Host, previous: &PolicyErrors, current: &PolicyErrors) {
+    let record = |policy: &str, event_type, reason, message: &str| {
+        let Some((namespace, name)) = policy.split_once('/') else { return };
+        if let Some(policy) = host.informers.world().network_policies.get(namespace, name) {
+            host.recorder.record(&object_ref(&**policy), event_type, reason, message);
+        }
+    };
+    for (policy, error) in current {
+        record(policy, EventType::Warning, NOT_PROGRAMMED, error);
+    }
+    for policy in previous.keys().filter(|policy| !current.contains_key(*policy)) {
+        record(policy, EventType::Normal, PROGRAMMED, &format!("programmed on node {}", host.config.name));
+    }
+    if previous != current {
+        host.news.notify_one();
     }
 }
 
@@ -89,8 +127,10 @@ pub(crate) async fn settle(host: &Host, pod: Option<Key>) -> Result<(), NetworkE
     match host.network.change_policies(pods_rules(changes)).await {
         Ok(()) => rules.is_told = true,
         Err(error) => {
-            // It is tried again, whoever asked.
-            host.policies.wake.notify_one();
+            // The loop schedules the retries.
+            if pod.is_some() {
+                host.policies.wake.notify_one();
+            }
             if pod.is_none_or(|pod| !rules.enforcer.is_free(&pod)) {
                 return Err(error);
             }
@@ -103,54 +143,63 @@ type Changes<R> = BTreeMap<String, Option<R>>;
 
 fn pods_rules(changes: Changes<compiled::PodRules>) -> Changes<PodRules> {
     // What is the same for many pods is said once.
-    let mut gates = Gates::new();
+    let mut gates = Gates::default();
     changes.into_iter().map(|(uid, new)| (uid, new.map(|new| pod_rules(&new, &mut gates)))).collect()
 }
 
-type Gates = HashMap<*const compiled::Gate, Arc<Gate>>;
+/// Compiles each gate and each policy once.
+#[derive(Default)]
+struct Gates {
+    gates: HashMap<*const compiled::Gate, Arc<Gate>>,
+    policies: BTreeMap<(Direction, Arc<Key>), Arc<Policy>>,
+}
+
+impl Gates {
+    fn get(&mut self, direction: Direction, gate: &Arc<compiled::Gate>) -> Arc<Gate> {
+        let policy = |key: &Arc<Key>| {
+            let compile = || {
+                let passes: Vec<Pass> =
+                    gate.rules.iter().filter(|rule| rule.policy == *key).map(pass).collect();
+                Arc::new(Policy::new(&format!("{}/{}", key.namespace, key.name), &passes))
+            };
+            Arc::clone(self.policies.entry((direction, Arc::clone(key))).or_insert_with(compile))
+        };
+        let compile = || Arc::new(Gate::new(gate.policies.iter().map(policy).collect()));
+        Arc::clone(self.gates.entry(Arc::as_ptr(gate)).or_insert_with(compile))
+    }
+}
 
 fn pod_rules(rules: &compiled::PodRules, gates: &mut Gates) -> PodRules {
-    let mut gate = |compiled: &Option<Arc<compiled::Gate>>| {
-        let compiled = compiled.as_ref()?;
-        Some(Arc::clone(gates.entry(Arc::as_ptr(compiled)).or_insert_with(|| Arc::new(passes(compiled)))))
-    };
     let ports = rules.ports.iter().map(|(name, protocol, number)| NamedPort {
         name: name.clone(),
         protocol: protocol_of(protocol),
         number: *number,
     });
     PodRules {
-        ingress: gate(&rules.ingress),
-        egress: gate(&rules.egress),
+        ingress: rules.ingress.as_ref().map(|gate| gates.get(Direction::Ingress, gate)),
+        egress: rules.egress.as_ref().map(|gate| gates.get(Direction::Egress, gate)),
         groups: rules.groups.clone(),
         ports: ports.collect(),
         elsewhere: rules.elsewhere,
     }
 }
 
-/// Each peer with each port.
-fn passes(gate: &compiled::Gate) -> Gate {
-    let pairs = gate.rules.iter().flat_map(|rule| {
-        rule.peers.iter().flat_map(move |peer| rule.ports.iter().map(move |port| (rule, peer, port)))
-    });
-    let pass = |(rule, peer, port): (&compiled::Rule, &compiled::Peer, &compiled::Port)| Pass {
-        peer: match peer {
-            compiled::Peer::Anybody => Peer::Anybody,
-            compiled::Peer::Group(group) => Peer::Group(Arc::clone(group)),
-            compiled::Peer::Block { range, except } => Peer::Range { range: *range, except: except.clone() },
-        },
-        port: match port {
-            compiled::Port::Any => Port::Any,
-            compiled::Port::Range { protocol, first, last } => {
-                Port::Range { protocol: protocol_of(protocol), first: *first, last: *last }
-            }
-            compiled::Port::Named { protocol, name } => {
-                Port::Named { protocol: protocol_of(protocol), name: name.clone() }
-            }
-        },
-        comment: format!("{}/{}", rule.policy.namespace, rule.policy.name),
+fn pass(rule: &compiled::Rule) -> Pass {
+    let peer = |peer: &compiled::Peer| match peer {
+        compiled::Peer::Anybody => Peer::Anybody,
+        compiled::Peer::Group(group) => Peer::Group(Arc::clone(group)),
+        compiled::Peer::Block { range, except } => Peer::Range { range: *range, except: except.clone() },
     };
-    Gate::new(pairs.map(pass).collect())
+    let port = |port: &compiled::Port| match port {
+        compiled::Port::Any => Port::Any,
+        compiled::Port::Range { protocol, first, last } => {
+            Port::Range { protocol: protocol_of(protocol), first: *first, last: *last }
+        }
+        compiled::Port::Named { protocol, name } => {
+            Port::Named { protocol: protocol_of(protocol), name: name.clone() }
+        }
+    };
+    Pass { peers: rule.peers.iter().map(peer).collect(), ports: rule.ports.iter().map(port).collect() }
 }
 
 fn protocol_of(name: &str) -> Protocol {

@@ -7,6 +7,7 @@ use super::source::Source;
 const MODULES: &[&str] = &[
     "crates/blocks/src/lanes.rs",
     "crates/mover/src/files/sys.rs",
+    "crates/network/src/diagnosis/sys.rs",
     "crates/node/src/async_fd.rs",
     "crates/runtime/src/cgroup/devices.rs",
     "crates/runtime/src/program.rs",

@@ -111,6 +111,7 @@ impl Links {
         socket.request(&format!("cannot set up link {}", self.device), messages)?;
         // Node ports of the loopback lead to pods of other machines, too; `guard` keeps those from using it.
         host::route_loopback(&self.device)?;
+        crate::sysctls::harden(&self.device)?;
         Ok(device)
     }
 

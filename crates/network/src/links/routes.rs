@@ -50,7 +50,11 @@ impl Links {
             let elsewhere = foreign.iter().find(|route| {
                 route.prefix_len >= NARROW_ROUTE && pods.overlaps(route.destination, route.prefix_len)
             });
-            if let Some(Route { destination, prefix_len, .. }) = elsewhere {
+            // A route that was added later than ours only matters if it takes precedence: `diagnosis` reports that.
+            let is_routed = own
+                .iter()
+                .any(|route| (route.destination, route.prefix_len) == (pods.network(), pods.prefix_len()));
+            if let Some(Route { destination, prefix_len, .. }) = elsewhere.filter(|_| !is_routed) {
                 trouble.push(format!(
                     "{name} has pods with addresses ({pods}) that lead elsewhere from here \
                      ({destination}/{prefix_len}): start stead there with another --pod-cidr"

@@ -43,6 +43,12 @@ pub(crate) fn connections(socket: &mut Socket) -> Result<Vec<Connection>, Netlin
 
 /// Makes the kernel forget these: the next packet of each is that of a new one.
 pub(crate) fn forget(socket: &mut Socket, connections: &[Connection]) -> Result<(), NetlinkError> {
+    // Each deletion is acknowledged, and too many acknowledgements overflow the socket's queue.
+    const PER_REQUEST: usize = 64;
+    connections.chunks(PER_REQUEST).try_for_each(|chunk| forget_chunk(socket, chunk))
+}
+
+fn forget_chunk(socket: &mut Socket, connections: &[Connection]) -> Result<(), NetlinkError> {
     let doing = "cannot forget connections";
     let deletions = connections.iter().map(|connection| {
         message(IPCTNL_MSG_CT_DELETE)

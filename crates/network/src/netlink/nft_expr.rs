@@ -43,7 +43,6 @@ const NF_ACCEPT: u32 = 1;
 /// -3 and -4.
 pub(super) const NFT_JUMP: u32 = 0xffff_fffd;
 const NFT_GOTO: u32 = 0xffff_fffc;
-const NFT_RETURN: u32 = 0xffff_fffb;
 const IFNAMSIZ: usize = 16;
 
 /// `NF_CT_STATE_BIT` of `IP_CT_ESTABLISHED` and of `IP_CT_RELATED`.
@@ -76,8 +75,6 @@ pub(crate) enum Verdict<'a> {
     Drop,
     Goto(&'a str),
     Jump(&'a str),
-    /// Go on after the rule that led into the chain.
-    Return,
 }
 
 impl Verdict<'_> {
@@ -85,7 +82,6 @@ impl Verdict<'_> {
         data.nest(NFTA_DATA_VERDICT, |verdict| match self {
             Verdict::Accept => verdict.be32(NFTA_VERDICT_CODE, NF_ACCEPT),
             Verdict::Drop => verdict.be32(NFTA_VERDICT_CODE, NF_DROP),
-            Verdict::Return => verdict.be32(NFTA_VERDICT_CODE, NFT_RETURN),
             Verdict::Goto(chain) => {
                 verdict.be32(NFTA_VERDICT_CODE, NFT_GOTO).string(NFTA_VERDICT_CHAIN, chain)
             }
@@ -231,8 +227,12 @@ impl Expressions {
         if first == last {
             return self.destination_port(first);
         }
-        let port = self.load_destination_port(0).compare(0, NFT_CMP_GTE, &first.to_be_bytes());
-        port.compare(0, NFT_CMP_LTE, &last.to_be_bytes())
+        self.load_destination_port(0).between(&first.to_be_bytes(), &last.to_be_bytes())
+    }
+
+    /// Matches if register 0 is between two big-endian values, inclusive.
+    pub(crate) fn between(self, first: &[u8], last: &[u8]) -> Expressions {
+        self.compare(0, NFT_CMP_GTE, first).compare(0, NFT_CMP_LTE, last)
     }
 
     /// Puts the destination port into a register.

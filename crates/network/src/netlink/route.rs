@@ -58,6 +58,9 @@ const IFF_UP: u32 = 1;
 const IF_OPER_UP: u8 = 6;
 const BR_STATE_FORWARDING: u8 = 3;
 const RT_TABLE_MAIN: u8 = 254;
+const RT_TABLE_LOCAL: u32 = 255;
+const RTM_F_CLONED: u32 = 0x200;
+const RTM_F_LOOKUP_TABLE: u32 = 0x1000;
 const RTPROT_BOOT: u8 = 3;
 const RTN_UNICAST: u8 = 1;
 const RT_SCOPE_UNIVERSE: u8 = 0;
@@ -102,9 +105,10 @@ pub(crate) struct Address {
     pub(crate) link: u32,
 }
 
-/// An IPv4 route of the main table; the default route has prefix length 0.
+/// An IPv4 route; the default route has prefix length 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Route {
+    pub(crate) table: u32,
     pub(crate) destination: Ipv4Addr,
     pub(crate) prefix_len: u8,
     pub(crate) link: Option<u32>,
@@ -239,6 +243,15 @@ pub(crate) fn set_up(index: u32) -> Message {
     Message::new(RTM_NEWLINK, 0, &link_header(index, IFF_UP))
 }
 
+/// Sets a link up or down.
+pub(crate) fn set_state(name: &str, is_up: bool) -> Message {
+    let mut header = link_header(0, IFF_UP);
+    if !is_up {
+        header[8..12].fill(0);
+    }
+    Message::new(RTM_NEWLINK, 0, &header).string(IFLA_IFNAME, name)
+}
+
 pub(crate) fn set_mtu(index: u32, mtu: u32) -> Message {
     Message::new(RTM_NEWLINK, 0, &link_header(index, 0)).u32(IFLA_MTU, mtu)
 }
@@ -306,6 +319,10 @@ impl Way {
 }
 
 impl Route {
+    pub(crate) fn is_main(&self) -> bool {
+        self.table == u32::from(RT_TABLE_MAIN)
+    }
+
     /// Removes a route to pods of another machine.
     pub(crate) fn delete(&self) -> Message {
         let header =
@@ -326,6 +343,11 @@ pub(crate) fn link_by_name(socket: &mut Socket, name: &str) -> Result<Option<Lin
         Err(Errno::NODEV) => Ok(None),
         Err(errno) => Err(NetlinkError::new(format!("cannot look up link {name}"), errno)),
     }
+}
+
+/// Returns the name of a link, or `None` if it no longer exists.
+pub(crate) fn link_name(socket: &mut Socket, index: u32) -> Option<String> {
+    Some(parse_link(&socket.get(Message::new(RTM_GETLINK, 0, &link_header(index, 0))).ok()?)?.name)
 }
 
 pub(crate) fn links(socket: &mut Socket) -> Result<Vec<Link>, NetlinkError> {
@@ -366,15 +388,31 @@ fn parse_address(body: &[u8]) -> Option<Address> {
 
 /// The IPv4 routes of the main table.
 pub(crate) fn routes(socket: &mut Socket) -> Result<Vec<Route>, NetlinkError> {
+    Ok(routes_of_all_tables(socket)?.into_iter().filter(Route::is_main).collect())
+}
+
+/// Returns the route that the kernel chooses for `address`, or `None` if it is unreachable or local.
+pub(crate) fn lookup(socket: &mut Socket, address: Ipv4Addr) -> Option<Route> {
+    let mut header = [AF_INET, 32, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
+    header[8..].copy_from_slice(&RTM_F_LOOKUP_TABLE.to_ne_bytes());
+    parse_route(&socket.get(Message::new(RTM_GETROUTE, 0, &header).attr(RTA_DST, &address.octets())).ok()?)
+}
+
+/// Returns the IPv4 routes of all tables except the local one.
+pub(crate) fn routes_of_all_tables(socket: &mut Socket) -> Result<Vec<Route>, NetlinkError> {
     let header = [AF_INET, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
     let bodies = socket.dump("cannot list routes", &Message::new(RTM_GETROUTE, 0, &header))?;
-    Ok(bodies.iter().filter_map(|body| parse_route(body)).collect())
+    // Cloned routes only cache a path MTU or a redirect.
+    let flags = |body: &[u8]| Some(u32::from_ne_bytes(*body.get(8..)?.first_chunk()?));
+    let configured = bodies.iter().filter(|body| flags(body).is_some_and(|flags| flags & RTM_F_CLONED == 0));
+    Ok(configured.filter_map(|body| parse_route(body)).collect())
 }
 
 fn parse_route(body: &[u8]) -> Option<Route> {
     let attributes = Attributes(body.get(12..)?);
     let table = attributes.u32(RTA_TABLE).unwrap_or_else(|| u32::from(body[4]));
-    (table == u32::from(RT_TABLE_MAIN)).then(|| Route {
+    (table != RT_TABLE_LOCAL).then(|| Route {
+        table,
         destination: attributes.ipv4(RTA_DST).unwrap_or(Ipv4Addr::UNSPECIFIED),
         prefix_len: body[1],
         link: attributes.u32(RTA_OIF),

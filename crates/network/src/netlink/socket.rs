@@ -4,13 +4,11 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Duration;
 
 use rustix::buffer::spare_capacity;
-use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 use rustix::net::{
     AddressFamily, Protocol, RecvFlags, SendFlags, SocketFlags, SocketType, bind, getsockname, netlink, recv,
     send, socket_with, sockopt,
 };
-use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use super::message::{HEADER_LEN, Message, NLM_F_ACK, NLM_F_DUMP};
 
@@ -19,6 +17,7 @@ const NLMSG_DONE: u16 = 3;
 const RTMGRP_LINK: u32 = 1;
 const RTMGRP_IPV4_IFADDR: u32 = 0x10;
 const RTMGRP_IPV4_ROUTE: u32 = 0x40;
+const RTMGRP_IPV4_RULE: u32 = 0x80;
 /// `NFNLGRP_NFTABLES` as a bit.
 const NFNLGRP_NFTABLES: u32 = 1 << 6;
 const NLM_F_DUMP_INTR: u16 = 0x10;
@@ -27,6 +26,8 @@ const NLM_F_DUMP_INTR: u16 = 0x10;
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 /// A batch of nf_tables goes out as one datagram, however many services it is about.
 const SEND_BUFFER: usize = 8 << 20;
+/// The send buffer grows for larger transactions, up to this many bytes.
+const MAX_TRANSACTION: usize = 1 << 30;
 /// The kernel's largest part of a dump is 32 KiB.
 const RECEIVE_BUFFER: usize = 64 << 10;
 /// How often a dump that a change ran across is begun again.
@@ -52,6 +53,8 @@ impl NetlinkError {
 pub(crate) struct Socket {
     fd: OwnedFd,
     sequence: u32,
+    /// A larger transaction fails with `EMSGSIZE`.
+    pub(crate) max_transaction: usize,
     /// Room for a datagram. Of most datagrams it holds little: the rest of it is never touched.
     buffer: Vec<u8>,
 }
@@ -90,17 +93,7 @@ impl Socket {
     ///
     /// This thread enters it for as long as opening a socket takes.
     pub(crate) fn route_in(netns: BorrowedFd<'_>) -> Result<Socket, NetlinkError> {
-        let failed = |errno| NetlinkError::new("cannot enter the network namespace of the pod", errno);
-        let enter = |netns| move_into_link_name_space(netns, Some(LinkNameSpaceType::Network));
-        let flags = OFlags::RDONLY | OFlags::CLOEXEC;
-        let home = rustix::fs::open("/proc/thread-self/ns/net", flags, Mode::empty()).map_err(failed)?;
-        enter(netns).map_err(failed)?;
-        let opened = Socket::route();
-        if enter(home.as_fd()).is_err() {
-            // Whatever this thread is given next would be done in the pod's network. Pods run on without stead.
-            std::process::abort();
-        }
-        opened
+        crate::netns::within(netns, Socket::route)?
     }
 
     /// nf_tables of the caller's network namespace.
@@ -126,7 +119,7 @@ impl Socket {
     pub(crate) fn address_events() -> Result<Socket, NetlinkError> {
         let failed = |errno| NetlinkError::new("cannot watch addresses", errno);
         let socket = Socket::open(None)?;
-        let groups = RTMGRP_IPV4_IFADDR | RTMGRP_IPV4_ROUTE;
+        let groups = RTMGRP_IPV4_IFADDR | RTMGRP_IPV4_ROUTE | RTMGRP_IPV4_RULE;
         bind(&socket.fd, &netlink::SocketAddrNetlink::new(0, groups)).map_err(failed)?;
         rustix::fs::fcntl_setfl(&socket.fd, rustix::fs::OFlags::NONBLOCK).map_err(failed)?;
         Ok(socket)
@@ -179,7 +172,12 @@ impl Socket {
         if protocol.is_some() && sockopt::set_socket_send_buffer_size_force(&fd, SEND_BUFFER).is_err() {
             sockopt::set_socket_send_buffer_size(&fd, SEND_BUFFER).map_err(failed)?;
         }
-        Ok(Socket { fd, sequence: 0, buffer: Vec::with_capacity(RECEIVE_BUFFER) })
+        Ok(Socket {
+            fd,
+            sequence: 0,
+            max_transaction: MAX_TRANSACTION,
+            buffer: Vec::with_capacity(RECEIVE_BUFFER),
+        })
     }
 
     fn next_sequence(&mut self) -> u32 {
@@ -236,11 +234,18 @@ impl Socket {
         }
         let end_sequence = self.next_sequence();
         datagram.extend(end.seal(0, end_sequence));
+        if datagram.len() > self.max_transaction {
+            return Err(Errno::MSGSIZE);
+        }
+        if datagram.len() > SEND_BUFFER {
+            // This is not permitted in a user namespace; `send` then reports `EMSGSIZE`.
+            let _ = sockopt::set_socket_send_buffer_size_force(&self.fd, datagram.len());
+        }
         self.send(&datagram)?;
         let mut refused = Ok(());
         let mut done = count == 0;
         while !done {
-            self.receive(|answer| {
+            let received = self.receive(|answer| {
                 if answer.kind != NLMSG_ERROR
                     || answer.sequence.wrapping_sub(first) > last.wrapping_sub(first)
                 {
@@ -252,7 +257,14 @@ impl Socket {
                 // The last one is acknowledged in any case; the first one answers for the whole batch when
                 // it was not even looked at.
                 done |= answer.sequence == last || answer.sequence == first;
-            })?;
+            });
+            if received == Err(Errno::NOBUFS) {
+                // The errors overflowed the queue, and the kernel drops all responses until it is empty.
+                let _ = self.receive(|answer| refused = refused.and(error_code(answer.body)));
+                self.drain();
+                return refused.and(received);
+            }
+            received?;
         }
         refused
     }

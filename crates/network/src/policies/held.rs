@@ -1,10 +1,13 @@
 //! What the kernel has been told of pods' rules, and what leads from there to what it shall know.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::Ipv4Addr;
 
-use super::PodRules;
+use rustix::io::Errno;
+use tokio::sync::watch;
+
 use super::parts::{BASE_SETS, FIRST_ID, Part, base, judging};
+use super::{PodRules, PolicyErrors, Quarantine};
 use crate::error::NetworkError;
 use crate::host;
 use crate::netlink::nft::{Element, Table, commit};
@@ -18,9 +21,18 @@ pub(crate) struct Policies {
     /// Pods that rules are about, by uid.
     pods: HashMap<String, Pod>,
     /// The chains and sets that pods with an address need, and how often.
-    parts: BTreeMap<String, (Part, usize)>,
+    parts: Parts,
+    unfilled: Unfilled,
     kernel: Kernel,
+    quarantine: Quarantine,
+    pub(crate) errors: watch::Sender<PolicyErrors>,
 }
+
+/// Chains and sets by name, with their reference counts.
+type Parts = BTreeMap<String, (Part, usize)>;
+
+/// Policy chains that are empty, and therefore allow nothing: each with its error, or `None` if it is due to be filled.
+type Unfilled = BTreeMap<String, Option<Errno>>;
 
 #[derive(Clone, Debug)]
 struct Pod {
@@ -43,9 +55,10 @@ enum Kernel {
 }
 
 impl Policies {
-    pub(crate) fn new(socket: Socket, table: Table) -> Policies {
+    pub(crate) fn new(socket: Socket, table: Table, quarantine: Quarantine) -> Policies {
         let (pods, parts) = (HashMap::new(), BTreeMap::new());
-        Policies { socket, table, pods, parts, kernel: Kernel::Former }
+        let (unfilled, errors) = Default::default();
+        Policies { socket, table, pods, parts, unfilled, kernel: Kernel::Former, quarantine, errors }
     }
 
     /// Changes the rules of some pods; `None`: the pod's object is gone. `ip_of` says what address a pod has.
@@ -56,6 +69,9 @@ impl Policies {
     ) -> Result<(), NetworkError> {
         if self.kernel == Kernel::Former {
             self.kernel = Kernel::Unknown;
+        }
+        if changes.is_empty() {
+            self.unfilled.values_mut().for_each(|error| *error = None);
         }
         let mut turns = Vec::new();
         for (uid, rules) in changes {
@@ -76,8 +92,7 @@ impl Policies {
         let mut turns: Vec<(String, Option<Pod>)> =
             before.map(|(uid, pod)| (uid.clone(), Some(Pod { ip: None, ..pod.clone() }))).collect();
         let own = self.pods.get(uid).map(|pod| Pod { ip: Some(ip), ..pod.clone() });
-        let has_gate =
-            own.as_ref().is_some_and(|pod| pod.rules.ingress.is_some() || pod.rules.egress.is_some());
+        let has_gate = own.as_ref().is_some_and(|pod| pod.rules.is_isolated());
         turns.extend(own.map(|pod| (uid.to_owned(), Some(pod))));
         // Nothing is known of any pod before the first word on policies.
         if turns.is_empty() {
@@ -117,13 +132,38 @@ impl Policies {
             turn.note(old.as_ref(), new.as_ref());
         }
         turn.settle(&mut self.parts);
+        let result = self.program(&turn);
+        self.unfilled.retain(|name, _| self.parts.contains_key(name));
+        if result.is_ok() {
+            self.fill_policies();
+            self.quarantine.set([]);
+        } else {
+            self.quarantine
+                .set(self.pods.values().filter(|pod| pod.rules.is_isolated()).filter_map(|pod| pod.ip));
+        }
+        let errors = self.list_errors(result.as_ref().err());
+        self.errors.send_if_modified(|held| std::mem::replace(held, errors) != *held);
+        result
+    }
+
+    /// Commits a change in one transaction. If the kernel rejects that, policy chains are left empty for
+    /// [`Policies::fill_policies`]: first only the new ones, so that other policies are not interrupted.
+    fn program(&mut self, turn: &Turn) -> Result<(), NetworkError> {
         if self.kernel == Kernel::Same {
             let (has_table, needs_table) = (!turn.was_empty, !self.parts.is_empty());
             if !has_table && !needs_table {
                 return Ok(());
             }
-            if has_table && needs_table && commit(&mut self.socket, turn.messages(&self.table)).is_ok() {
-                return Ok(());
+            if has_table && needs_table {
+                let mut attempt =
+                    |unfilled: &Unfilled| commit(&mut self.socket, turn.messages(&self.table, unfilled));
+                let result = attempt(&self.unfilled).or_else(|_| {
+                    defer(&mut self.unfilled, &turn.made);
+                    attempt(&self.unfilled)
+                });
+                if result.is_ok() {
+                    return Ok(());
+                }
             }
         }
         // Should this fail, nothing of what was known holds.
@@ -132,10 +172,38 @@ impl Policies {
             return Err(NetworkError::BridgedUnseen);
         }
         let all = self.anew();
-        commit(&mut self.socket, all)
-            .map_err(|errno| NetlinkError::new("cannot tell the kernel of NetworkPolicies", errno))?;
+        if commit(&mut self.socket, all).is_err() {
+            defer(&mut self.unfilled, self.parts.values().map(|(part, _)| part));
+            let all = self.anew();
+            commit(&mut self.socket, all).map_err(|errno| {
+                NetlinkError::new(format!("cannot write the nftables table {}", self.table.name), errno)
+            })?;
+        }
         self.kernel = Kernel::Same;
         Ok(())
+    }
+
+    /// Fills each policy chain that is due in a transaction of its own.
+    fn fill_policies(&mut self) {
+        self.unfilled.retain(|name, error| {
+            if error.is_none() {
+                *error = commit(&mut self.socket, self.parts[name].0.fill(&self.table)).err();
+            }
+            error.is_some()
+        });
+    }
+
+    /// Returns the errors of all policies. `of_table` applies to each of them.
+    fn list_errors(&self, of_table: Option<&NetworkError>) -> PolicyErrors {
+        let errors = self.parts.iter().filter_map(|(name, (part, _))| {
+            let Part::Policy(_, policy) = part else { return None };
+            let error = match of_table {
+                Some(error) => format!("the selected pods are disconnected: {error}"),
+                None => format!("nftables rejected the rules: {}", (*self.unfilled.get(name)?)?),
+            };
+            Some((policy.name.clone(), error))
+        });
+        errors.collect()
     }
 
     /// Removes the table, and makes it with all that is known, if that is anything.
@@ -149,7 +217,7 @@ impl Policies {
         let mut turn =
             Turn { made: self.parts.values().map(|(part, _)| part.clone()).collect(), ..Turn::default() };
         turn.come = self.elements();
-        messages.extend(turn.messages(&self.table));
+        messages.extend(turn.messages(&self.table, &self.unfilled));
         messages
     }
 
@@ -167,25 +235,49 @@ impl Policies {
 
     fn finds_all(&mut self) -> Result<bool, NetlinkError> {
         let mut found = Elements::new();
-        let sets = self.parts.values().filter(|(part, _)| !matches!(part, Part::Gate(..)));
+        let sets = self.parts.values().filter(|(part, _)| matches!(part, Part::Group(_) | Part::Ports(_)));
         for set in BASE_SETS.into_iter().map(str::to_owned).chain(sets.map(|(part, _)| part.name())) {
             for element in self.table.list_elements(&mut self.socket, &set)? {
                 found.insert((set.clone().into(), element.key), element.data);
             }
         }
-        let gates = self.parts.values().flat_map(|(part, _)| part.rules(&self.table));
-        let rules = gates.chain(judging(&self.table)).count();
+        let mut rules = judging(&self.table).len();
+        for (name, (part, _)) in self.parts.iter().filter(|(name, _)| !self.unfilled.contains_key(*name)) {
+            let Part::Policy(_, policy) = part else {
+                rules += part.fill(&self.table).len();
+                continue;
+            };
+            rules += policy.rule_count();
+            for (set, elements) in policy.sets(name) {
+                if boundaries(self.table.list_elements(&mut self.socket, &set)?) != boundaries(elements) {
+                    return Ok(false);
+                }
+            }
+        }
         Ok(found == self.elements() && rules == self.table.all_rules(&mut self.socket)?.len())
     }
+}
+
+/// Returns the keys of an interval set, except zero, which `nft` adds when it loads a saved ruleset.
+fn boundaries(elements: Vec<Element>) -> HashSet<Vec<u8>> {
+    elements.into_iter().map(|element| element.key).filter(|key| key.iter().any(|byte| *byte != 0)).collect()
+}
+
+/// Marks the policies among `parts` to be filled separately.
+fn defer<'p>(unfilled: &mut Unfilled, parts: impl IntoIterator<Item = &'p Part>) {
+    let policies = parts.into_iter().filter(|part| matches!(part, Part::Policy(..)));
+    unfilled.extend(policies.map(|part| (part.name(), None)));
 }
 
 /// What changes at once.
 #[derive(Default)]
 struct Turn {
     was_empty: bool,
-    /// How much more or less often parts are needed.
-    needs: BTreeMap<String, (Option<Part>, usize, usize)>,
+    /// One entry for each reference that is added or dropped.
+    acquired: Vec<Part>,
+    released: Vec<Part>,
     made: Vec<Part>,
+    /// Each part precedes its dependencies.
     unneeded: Vec<Part>,
     gone: Elements,
     come: Elements,
@@ -195,36 +287,32 @@ impl Turn {
     fn note(&mut self, old: Option<&Pod>, new: Option<&Pod>) {
         if let Some((pod, ip)) = old.and_then(|pod| Some((pod, pod.ip?))) {
             self.gone.extend(pod.rules.elements(ip));
-            for part in pod.rules.parts() {
-                self.needs.entry(part.name()).or_default().1 += 1;
-            }
+            self.released.extend(pod.rules.parts());
         }
         if let Some((pod, ip)) = new.and_then(|pod| Some((pod, pod.ip?))) {
             self.come.extend(pod.rules.elements(ip));
-            for part in pod.rules.parts() {
-                let need = self.needs.entry(part.name()).or_default();
-                need.2 += 1;
-                need.0 = Some(part);
-            }
+            self.acquired.extend(pod.rules.parts());
         }
     }
 
     /// Counts anew how often parts are needed, and leaves out what stays as it is.
-    fn settle(&mut self, parts: &mut BTreeMap<String, (Part, usize)>) {
-        for (name, (part, less, more)) in std::mem::take(&mut self.needs) {
-            match parts.get_mut(&name) {
-                Some((_, count)) => {
-                    *count = (*count + more).saturating_sub(less);
-                    if *count == 0 {
-                        self.unneeded.extend(parts.remove(&name).map(|(part, _)| part));
-                    }
-                }
-                None => {
-                    if let Some(part) = part.filter(|_| more > less) {
-                        self.made.push(part.clone());
-                        parts.insert(name, (part, more - less));
-                    }
-                }
+    fn settle(&mut self, parts: &mut Parts) {
+        while let Some(part) = self.acquired.pop() {
+            let (part, count) = parts.entry(part.name()).or_insert((part, 0));
+            *count += 1;
+            if *count == 1 {
+                self.acquired.extend(part.dependencies());
+                self.made.push(part.clone());
+            }
+        }
+        while let Some(part) = self.released.pop() {
+            let name = part.name();
+            let Some((_, count)) = parts.get_mut(&name) else { continue };
+            *count -= 1;
+            if *count == 0 {
+                parts.remove(&name);
+                self.released.extend(part.dependencies());
+                self.unneeded.push(part);
             }
         }
         let (gone, come) = (&mut self.gone, &mut self.come);
@@ -238,20 +326,19 @@ impl Turn {
     }
 
     /// Chains and sets first, then what goes, then what comes, and last what nobody needs any more.
-    fn messages(&self, table: &Table) -> Vec<Message> {
+    fn messages(&self, table: &Table, unfilled: &Unfilled) -> Vec<Message> {
+        let is_filled = |part: &&Part| !unfilled.contains_key(&part.name());
         let mut messages: Vec<Message> =
             (FIRST_ID..).zip(&self.made).map(|(id, part)| part.add(table, id)).collect();
-        messages.extend(self.made.iter().flat_map(|part| part.rules(table)));
+        messages.extend(self.made.iter().filter(is_filled).flat_map(|part| part.fill(table)));
         for (set, elements) in by_set(&self.gone) {
             messages.extend(table.delete_elements(set, &elements));
         }
         for (set, elements) in by_set(&self.come) {
             messages.extend(table.add_elements(set, &elements));
         }
-        let (gates, sets): (Vec<&Part>, Vec<&Part>) =
-            self.unneeded.iter().partition(|part| matches!(part, Part::Gate(..)));
-        messages.extend(gates.iter().map(|gate| table.flush_chain(&gate.name())));
-        messages.extend(gates.iter().chain(&sets).map(|part| part.delete(table)));
+        messages.extend(self.unneeded.iter().filter(is_filled).flat_map(|part| part.clear(table)));
+        messages.extend(self.unneeded.iter().map(|part| part.delete(table)));
         messages
     }
 }
@@ -271,7 +358,8 @@ mod tests {
 
     use super::*;
     use crate::common::{config, on_a_host};
-    use crate::policies::{Gate, Pass, Peer, Port};
+    use crate::network::Bridge;
+    use crate::policies::{Gate, Pass, Peer, Policy, Port};
     use crate::{Network, Protocol};
 
     const PODS: u32 = 1000;
@@ -281,11 +369,11 @@ mod tests {
     fn rules(pod: u32) -> PodRules {
         let group = |set: u32| -> Arc<str> { format!("pods with app={}", set % POLICIES).into() };
         let pass = |set| Pass {
-            peer: Peer::Group(group(set)),
-            port: Port::Range { protocol: Protocol::Tcp, first: 80, last: 80 },
-            comment: String::new(),
+            peers: vec![Peer::Group(group(set))],
+            ports: vec![Port::Range { protocol: Protocol::Tcp, first: 80, last: 80 }],
         };
-        let gate = Some(Arc::new(Gate::new(vec![pass(pod), pass(pod + 1)])));
+        let gate =
+            Some(Arc::new(Gate::new(vec![Arc::new(Policy::new("test", &[pass(pod), pass(pod + 1)]))])));
         PodRules { ingress: gate.clone(), egress: gate, groups: [group(pod)].into(), ..PodRules::default() }
     }
 
@@ -295,7 +383,13 @@ mod tests {
             let dir = tempfile::tempdir().unwrap();
             let _network = Network::open(&config(dir.path(), "10.42.0.0/16")).unwrap();
             let table = Table::of_policies("stead-test");
-            let mut policies = Policies::new(Socket::netfilter().unwrap(), table.clone());
+            let bridge =
+                Bridge { name: "stead-test".into(), index: 0, mtu: 1500, port_prefix: "vtest".into() };
+            let mut policies = Policies::new(
+                Socket::netfilter().unwrap(),
+                table.clone(),
+                Quarantine::open(&bridge).unwrap(),
+            );
             let ip = |uid: &str| Some(Ipv4Addr::from_bits(0x0a2a_0100 + uid.parse::<u32>().unwrap()));
             let all = (0..PODS).map(|pod| (pod.to_string(), Some(rules(pod)))).collect();
             let begun = Instant::now();

@@ -5,10 +5,12 @@
 //!     set itself            a pod always reaches itself
 //!     map egress            pods that may not connect to everybody, each with its gate
 //!     map ingress           pods that not everybody may connect to
-//!     chain egress-3f…      a gate: leads back what may pass, and refuses the rest; ingress-3f… as well
+//!     chain egress-3f…      a gate: jumps to a pod's policies, and rejects the rest; ingress-3f… as well
+//!     chain to-3f…          accepts what one policy allows for egress; from-3f…: for ingress
+//!     set set0-to-3f…       a long list of addresses or ports of that policy
 //!     set pods-3f…          the addresses of the pods that gates let through
 //!     set port-http         the ports of that name
-//!     chain forward         new connections, by their source and by their destination
+//!     chain forward         new connections, by their source; forward-ingress: by their destination
 //! }
 //! ```
 //!
@@ -21,16 +23,24 @@
 //! of the bridge that takes br_netfilter (`host::sees_bridged`).
 
 mod held;
+mod intervals;
 mod parts;
+mod policy;
+mod quarantine;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 pub(crate) use held::Policies;
+pub use policy::Policy;
+pub(crate) use quarantine::Quarantine;
 use sha2::{Digest, Sha256};
 
 use crate::services::Protocol;
+
+/// The error of each policy that is not programmed, by [`Policy`] name.
+pub type PolicyErrors = BTreeMap<String, String>;
 
 /// What one pod may receive and send, and what it is to the gates of others.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -50,7 +60,7 @@ pub struct PodRules {
 /// A port of a pod that has a name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct NamedPort {
-    /// At most 15 letters, digits and hyphens.
+    /// The name that policies use for it.
     pub name: String,
     /// The protocol.
     pub protocol: Protocol,
@@ -61,20 +71,18 @@ pub struct NamedPort {
 /// What may pass in one direction; everything else is refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Gate {
-    passes: Vec<Pass>,
+    policies: Vec<Arc<Policy>>,
     /// Of all that it says.
     hash: String,
 }
 
-/// Connections that may pass.
+/// Allows connections with any of the peers on any of the ports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pass {
     /// Who is at the other end.
-    pub peer: Peer,
+    pub peers: Vec<Peer>,
     /// What is connected to.
-    pub port: Port,
-    /// Who says so, for people who read the rules.
-    pub comment: String,
+    pub ports: Vec<Port>,
 }
 
 /// Who is at the other end of a connection.
@@ -117,10 +125,10 @@ pub enum Port {
 }
 
 impl Gate {
-    /// A gate that lets this through.
-    pub fn new(passes: Vec<Pass>) -> Gate {
-        let hash = hash(&format!("{passes:?}"));
-        Gate { passes, hash }
+    /// Returns a gate that allows what any of the policies allows.
+    pub fn new(policies: Vec<Arc<Policy>>) -> Gate {
+        let hash = hash(&policies.iter().map(|policy| policy.hash.as_str()).collect::<String>());
+        Gate { policies, hash }
     }
 }
 

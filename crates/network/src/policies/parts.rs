@@ -3,17 +3,19 @@
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use super::{Gate, NamedPort, Pass, Peer, PodRules, Port, hash};
+use super::{Gate, NamedPort, PodRules, Policy, hash};
 use crate::netlink::Message;
 use crate::netlink::nft::{BaseChain, DataSpec, ElementData, Hook, Table, Verdict, cut};
 use crate::netlink::nft_expr::{CT_STATE_ANSWERED, Expressions, Ipv4Field, Is};
 use crate::netlink::type_of;
-use crate::services::{ADDRESS, ADDRESSES, AT_ADDRESS, Elements, Frontend, PORT_OF_ADDRESS, set};
+use crate::services::{ADDRESS, ADDRESSES, Elements, Frontend, PORT_OF_ADDRESS, set};
 
 const ITSELF: &str = "itself";
 const EGRESS: &str = "egress";
 const INGRESS: &str = "ingress";
-const FORWARD: &str = "forward";
+/// Each direction has its own base chain, so that a connection accepted as egress is still checked as ingress.
+const BASE_CHAINS: [(Direction, &str); 2] =
+    [(Direction::Egress, "forward"), (Direction::Ingress, "forward-ingress")];
 /// `NF_IP_PRI_FILTER`.
 const PRIORITY_FILTER: i32 = 0;
 
@@ -34,7 +36,7 @@ impl Direction {
     }
 
     /// Where the pod's own address stands in a packet, and where that of the other end.
-    fn fields(self) -> (Ipv4Field, Ipv4Field) {
+    pub(super) fn fields(self) -> (Ipv4Field, Ipv4Field) {
         match self {
             Direction::Ingress => (Ipv4Field::Destination, Ipv4Field::Source),
             Direction::Egress => (Ipv4Field::Source, Ipv4Field::Destination),
@@ -46,6 +48,7 @@ impl Direction {
 #[derive(Clone, Debug)]
 pub(super) enum Part {
     Gate(Direction, Arc<Gate>),
+    Policy(Direction, Arc<Policy>),
     Group(Arc<str>),
     Ports(String),
 }
@@ -54,6 +57,7 @@ impl Part {
     pub(super) fn name(&self) -> String {
         match self {
             Part::Gate(direction, gate) => gate_name(*direction, gate),
+            Part::Policy(direction, policy) => policy_name(*direction, policy),
             Part::Group(group) => group_name(group),
             Part::Ports(name) => ports_name(name),
         }
@@ -63,7 +67,7 @@ impl Part {
     pub(super) fn add(&self, table: &Table, id: u32) -> Message {
         let name = self.name();
         match self {
-            Part::Gate(..) => table.add_chain(&name),
+            Part::Gate(..) | Part::Policy(..) => table.add_chain(&name),
             Part::Group(group) => {
                 let mut spec = set(&name, ADDRESS, None);
                 spec.notes = Some(type_of::comment(group));
@@ -73,71 +77,73 @@ impl Part {
         }
     }
 
-    /// Adds the rules of a chain.
-    pub(super) fn rules(&self, table: &Table) -> Vec<Message> {
-        let Part::Gate(direction, gate) = self else { return Vec::new() };
+    /// Returns the parts that its rules refer to.
+    pub(super) fn dependencies(&self) -> Vec<Part> {
+        match self {
+            Part::Gate(direction, gate) => {
+                gate.policies.iter().map(|policy| Part::Policy(*direction, Arc::clone(policy))).collect()
+            }
+            Part::Policy(_, policy) => policy.dependencies(),
+            Part::Group(_) | Part::Ports(_) => Vec::new(),
+        }
+    }
+
+    /// Adds the rules of a chain, and the sets that only this chain uses.
+    pub(super) fn fill(&self, table: &Table) -> Vec<Message> {
         let name = self.name();
-        let passes = gate
-            .passes
-            .iter()
-            .map(|pass| table.append_rule(&name, cut(&pass.comment), |rule| pass.fill(rule, *direction)));
-        let refusal = table.append_rule(&name, "no policy allows it", Expressions::prohibit);
-        passes.chain([refusal]).collect()
+        match self {
+            Part::Gate(direction, gate) => {
+                let jumps = gate.policies.iter().map(|policy| {
+                    let chain = policy_name(*direction, policy);
+                    table.append_rule(&name, cut(&policy.name), |rule| rule.verdict(Verdict::Jump(&chain)))
+                });
+                jumps
+                    .chain([table.append_rule(&name, "no policy allows it", Expressions::prohibit)])
+                    .collect()
+            }
+            Part::Policy(direction, policy) => policy.fill(table, &name, *direction),
+            Part::Group(_) | Part::Ports(_) => Vec::new(),
+        }
+    }
+
+    /// Undoes [`Part::fill`].
+    pub(super) fn clear(&self, table: &Table) -> Vec<Message> {
+        let name = self.name();
+        match self {
+            Part::Gate(..) => vec![table.flush_chain(&name)],
+            Part::Policy(_, policy) => {
+                let sets = policy.sets(&name).map(|(set, _)| table.delete_set(&set));
+                [table.flush_chain(&name)].into_iter().chain(sets).collect()
+            }
+            Part::Group(_) | Part::Ports(_) => Vec::new(),
+        }
     }
 
     /// Removes it, which nothing leads to any more.
     pub(super) fn delete(&self, table: &Table) -> Message {
         match self {
-            Part::Gate(..) => table.delete_chain(&self.name()),
+            Part::Gate(..) | Part::Policy(..) => table.delete_chain(&self.name()),
             Part::Group(_) | Part::Ports(_) => table.delete_set(&self.name()),
         }
     }
+}
+
+fn policy_name(direction: Direction, policy: &Policy) -> String {
+    format!("{}-{}", if direction == Direction::Ingress { "from" } else { "to" }, policy.hash)
 }
 
 fn gate_name(direction: Direction, gate: &Gate) -> String {
     format!("{}-{}", direction.name(), gate.hash)
 }
 
-fn group_name(group: &str) -> String {
+pub(super) fn group_name(group: &str) -> String {
     format!("pods-{}", hash(group))
 }
 
-fn ports_name(name: &str) -> String {
-    format!("port-{name}")
-}
-
-impl Pass {
-    fn fill(&self, rule: Expressions, direction: Direction) -> Expressions {
-        let (_, other) = direction.fields();
-        let rule = match &self.peer {
-            Peer::Anybody => rule,
-            Peer::Group(group) => rule.load_ipv4(other, 0).in_set(&group_name(group)),
-            Peer::Range { range, except } => {
-                let within = |rule: Expressions, is, (network, len): (Ipv4Addr, u8)| {
-                    // Without a prefix it is any address, which `nft` has no words for.
-                    if len == 0 && is == Is::Equal {
-                        return rule;
-                    }
-                    let mask = u32::MAX.checked_shl(32 - u32::from(len)).unwrap_or(0);
-                    let first = Ipv4Addr::from_bits(network.to_bits() & mask);
-                    rule.ipv4_in(other, is, first, Ipv4Addr::from_bits(mask))
-                };
-                let rule = within(rule, Is::Equal, *range);
-                except.iter().fold(rule, |rule, except| within(rule, Is::NotEqual, *except))
-            }
-        };
-        let rule = match &self.port {
-            Port::Any => rule,
-            Port::Range { protocol, first: 0, last: u16::MAX } => rule.protocol(*protocol as u8),
-            Port::Range { protocol, first, last } => {
-                rule.protocol(*protocol as u8).destination_ports(*first, *last)
-            }
-            Port::Named { protocol, name } => {
-                AT_ADDRESS.load(rule.protocol(*protocol as u8)).in_set(&ports_name(name))
-            }
-        };
-        rule.verdict(Verdict::Return)
-    }
+pub(super) fn ports_name(name: &str) -> String {
+    let is_port_name =
+        name.len() <= 15 && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
+    if is_port_name { format!("port-{name}") } else { format!("ports-{}", hash(name)) }
 }
 
 /// The sets and maps that are always there.
@@ -146,36 +152,41 @@ pub(super) const BASE_SETS: [&str; 3] = [ITSELF, EGRESS, INGRESS];
 /// The table with what is always in it.
 pub(super) fn base(table: &Table) -> Vec<Message> {
     let gates = |name| set(name, ADDRESS, Some(DataSpec::Verdict));
-    let forward = BaseChain { name: FORWARD, kind: "filter", hook: Hook::Forward, priority: PRIORITY_FILTER };
     let mut messages = vec![
         table.add(),
         table.add_set(&set(ITSELF, ADDRESSES, None), 1),
         table.add_set(&gates(EGRESS), 2),
         table.add_set(&gates(INGRESS), 3),
-        table.add_base_chain(forward),
     ];
+    messages.extend(BASE_CHAINS.map(|(_, name)| {
+        table.add_base_chain(BaseChain {
+            name,
+            kind: "filter",
+            hook: Hook::Forward,
+            priority: PRIORITY_FILTER,
+        })
+    }));
     messages.extend(judging(table));
     messages
 }
 
 /// The rules that lead new connections to the gates.
-pub(super) fn judging(table: &Table) -> [Message; 4] {
-    let judge = |direction: Direction, comment| {
-        table.append_rule(FORWARD, comment, |rule| {
-            rule.load_ipv4(direction.fields().0, 0).map_to_verdict(direction.name())
-        })
+pub(super) fn judging(table: &Table) -> Vec<Message> {
+    let rules = |(direction, chain): (Direction, &str)| {
+        [
+            table.append_rule(chain, "answers", |rule| {
+                rule.ct_state(Is::Equal, CT_STATE_ANSWERED).verdict(Verdict::Accept)
+            }),
+            table.append_rule(chain, "a pod reaches itself", |rule| {
+                let pair = rule.load_ipv4(Ipv4Field::Source, 0).load_ipv4(Ipv4Field::Destination, 1);
+                pair.in_set(ITSELF).verdict(Verdict::Accept)
+            }),
+            table.append_rule(chain, "isolated pods", |rule| {
+                rule.load_ipv4(direction.fields().0, 0).map_to_verdict(direction.name())
+            }),
+        ]
     };
-    [
-        table.append_rule(FORWARD, "answers", |rule| {
-            rule.ct_state(Is::Equal, CT_STATE_ANSWERED).verdict(Verdict::Accept)
-        }),
-        table.append_rule(FORWARD, "a pod reaches itself", |rule| {
-            let pair = rule.load_ipv4(Ipv4Field::Source, 0).load_ipv4(Ipv4Field::Destination, 1);
-            pair.in_set(ITSELF).verdict(Verdict::Accept)
-        }),
-        judge(Direction::Egress, "what pods may send"),
-        judge(Direction::Ingress, "what pods may receive"),
-    ]
+    BASE_CHAINS.into_iter().flat_map(rules).collect()
 }
 
 /// The first number for a set that is not always there.
@@ -187,21 +198,15 @@ impl PodRules {
         ingress.chain(self.egress.iter().map(|gate| (Direction::Egress, gate)))
     }
 
-    /// Everything that must be there for a pod with these rules, some of it several times.
+    pub(super) fn is_isolated(&self) -> bool {
+        self.gates().next().is_some()
+    }
+
+    /// Returns the parts that the pod's elements refer to.
     pub(super) fn parts(&self) -> Vec<Part> {
         let mut parts: Vec<Part> = self.groups.iter().cloned().map(Part::Group).collect();
         parts.extend(self.ports.iter().map(|port| Part::Ports(port.name.clone())));
-        for (direction, gate) in self.gates() {
-            for pass in &gate.passes {
-                if let Peer::Group(group) = &pass.peer {
-                    parts.push(Part::Group(Arc::clone(group)));
-                }
-                if let Port::Named { name, .. } = &pass.port {
-                    parts.push(Part::Ports(name.clone()));
-                }
-            }
-            parts.push(Part::Gate(direction, Arc::clone(gate)));
-        }
+        parts.extend(self.gates().map(|(direction, gate)| Part::Gate(direction, Arc::clone(gate))));
         parts
     }
 

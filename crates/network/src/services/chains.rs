@@ -12,9 +12,9 @@ use std::net::Ipv4Addr;
 use apimachinery::hash::fnv1a_64;
 
 use super::{FrontendSets, PROTOCOLS, REMEMBER, ServiceRule};
-use crate::netlink::Message;
 use crate::netlink::nft::{Table, Verdict};
 use crate::netlink::nft_expr::{Ipv4Field, Is};
+use crate::netlink::{Message, Socket};
 
 /// A set that several services are in, and the rules that look into it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -81,6 +81,12 @@ impl Shared {
                 [table.add_set(&sets.set(&name), id)].into_iter().chain(self.chain(table)).collect()
             }
         }
+    }
+
+    /// Returns whether rules were added to or removed from its chain, if it has one.
+    pub(crate) fn is_chain_damaged(&self, table: &Table, socket: &mut Socket) -> bool {
+        let Shared::From { name, ranges, .. } = self else { return false };
+        !table.rules(socket, name).is_ok_and(|rules| rules.len() == ranges.len())
     }
 
     /// Makes the chain of its own, where there is one, as it shall be.

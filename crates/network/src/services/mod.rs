@@ -24,7 +24,9 @@ use std::net::Ipv4Addr;
 
 pub(crate) use chains::{Shared, common};
 pub(crate) use difference::{Counts, Difference};
-pub(crate) use sets::{ADDRESS, ADDRESSES, AT_ADDRESS, FrontendSets, PORT_OF_ADDRESS, all as sets, set};
+pub(crate) use sets::{
+    ADDRESS, ADDRESSES, AT_ADDRESS, FrontendSets, PORT, PORT_OF_ADDRESS, all as sets, set,
+};
 use sets::{HAIRPIN, OF_HOST, PODS_ONLY, REMOTE};
 
 use crate::cidr::Ipv4Cidr;

@@ -26,6 +26,8 @@ const TYPE_ENDPOINT: u32 = concat(&[TYPE_IPV4_ADDR, TYPE_INET_SERVICE]);
 pub(crate) const ADDRESS: (u32, u32) = (TYPE_IPV4_ADDR, 4);
 pub(crate) const ADDRESSES: (u32, u32) = (concat(&[TYPE_IPV4_ADDR, TYPE_IPV4_ADDR]), 8);
 pub(crate) const PORT_OF_ADDRESS: (u32, u32) = (TYPE_IPV4_ADDR << 12 | TYPE_PORT, 12);
+/// The same for a port number.
+pub(crate) const PORT: (u32, u32) = (TYPE_INET_SERVICE, 2);
 
 const fn concat(types: &[u32]) -> u32 {
     let (mut all, mut at) = (0, 0);

@@ -1,5 +1,8 @@
 //! Services on a machine where there are others: another stead, and people who look after its firewall and addresses.
 
+mod large;
+mod obstacles;
+
 use super::*;
 
 #[test]

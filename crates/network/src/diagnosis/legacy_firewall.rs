@@ -1,0 +1,108 @@
+//! Finds pod traffic that iptables-legacy drops.
+//!
+//! stead adds its own rules to nftables firewalls (`passage`). A legacy table can only be replaced as a whole, which
+//! would race with the programs that manage it, so stead reports the rules to add instead.
+
+use std::io;
+use std::net::Ipv4Addr;
+use std::path::Path;
+
+use super::Diagnosis;
+use super::xtables::{DNAT, ESTABLISHED, Filter, NEW, Packet};
+use crate::error::Obstacle;
+use crate::netlink::nft::Hook;
+use crate::netlink::{Socket, route};
+use crate::own::ELSEWHERE;
+use crate::services::Protocol;
+
+/// The port that represents all forwarded traffic.
+const SAMPLE_PORT: (Protocol, u16) = (Protocol::Tcp, 443);
+
+impl Diagnosis {
+    /// Returns an obstacle for each chain of iptables-legacy's `filter` table that drops traffic that pods need.
+    ///
+    /// # Errors
+    /// When the table cannot be read, which includes a concurrent change.
+    pub fn legacy_firewall(&self) -> io::Result<Vec<Obstacle>> {
+        let Some(filter) = Filter::read()? else { return Ok(Vec::new()) };
+        let mut socket = Socket::route().map_err(io::Error::other)?;
+        let chains = [
+            ("FORWARD", "pod traffic", self.missing_forward_rules(&filter, &mut socket)),
+            (
+                "INPUT",
+                "traffic that pods need for DNS, the API or other nodes",
+                self.missing_input_rules(&filter, &mut socket),
+            ),
+        ];
+        let closed = chains.into_iter().filter(|(.., rules)| !rules.is_empty());
+        let obstacles = closed.map(|(chain, traffic, rules)| {
+            let commands = rules.iter().map(|rule| format!("{} -I {chain} {rule} -j ACCEPT", program()));
+            Obstacle {
+                cause: format!("the {chain} chain of iptables-legacy drops {traffic}"),
+                fix: commands.collect::<Vec<_>>().join(" && "),
+            }
+        });
+        Ok(obstacles.collect())
+    }
+
+    fn missing_forward_rules(&self, filter: &Filter, socket: &mut Socket) -> Vec<String> {
+        let drops = |from: (&str, Ipv4Addr), to: (&str, Ipv4Addr), state| {
+            filter.drops(&Packet { hook: Hook::Forward, from, to, port: SAMPLE_PORT, state }) == Some(true)
+        };
+        let (bridge, uplink) = (self.bridge.name.as_str(), interface_towards(socket, ELSEWHERE.0));
+        let (pod, outside) = ((bridge, self.pods.first_pod()), (uplink.as_str(), ELSEWHERE.0));
+        let mut is_outbound_dropped = drops(pod, pod, NEW) || drops(pod, outside, NEW);
+        let mut rules = Vec::new();
+        if drops(outside, pod, ESTABLISHED) || drops(outside, pod, NEW | DNAT) {
+            rules.push(format!("-o {bridge} -m conntrack --ctstate RELATED,ESTABLISHED,DNAT"));
+        }
+        for (_, range) in self.peers().nodes {
+            let interface = interface_towards(socket, range.first_pod());
+            let remote = (interface.as_str(), range.first_pod());
+            is_outbound_dropped |= drops(pod, remote, NEW);
+            if drops(remote, pod, NEW) {
+                rules.push(format!("-o {bridge} -s {range}"));
+            }
+            // A node port of this node can lead to a pod of that one.
+            if drops(outside, remote, NEW | DNAT) || drops(remote, outside, ESTABLISHED | DNAT) {
+                rules.extend(["-d", "-s"].map(|side| format!("{side} {range} -m conntrack --ctstate DNAT")));
+            }
+        }
+        is_outbound_dropped.then(|| format!("-i {bridge}")).into_iter().chain(rules).collect()
+    }
+
+    fn missing_input_rules(&self, filter: &Filter, socket: &mut Socket) -> Vec<String> {
+        let drops = |from: (&str, Ipv4Addr), to, port| {
+            filter.drops(&Packet { hook: Hook::Input, from, to: ("", to), port, state: NEW }) == Some(true)
+        };
+        let (bridge, mut rules) = (self.bridge.name.as_str(), Vec::new());
+        for &(protocol, port) in &self.host_ports {
+            if drops((bridge, self.pods.first_pod()), self.pods.gateway(), (protocol, port)) {
+                let protocol = format!("{protocol:?}").to_lowercase();
+                rules.push(format!("-i {bridge} -p {protocol} --dport {port}"));
+            }
+        }
+        let peers = self.peers();
+        let Some(port) = peers.port else { return rules };
+        for (address, _) in peers.nodes {
+            let Some(own) = crate::address_towards((address, port)) else { continue };
+            if drops((interface_towards(socket, address).as_str(), address), own, (Protocol::Udp, port)) {
+                rules.push(format!("-s {address} -p udp --dport {port}"));
+            }
+        }
+        rules
+    }
+}
+
+/// Returns the name of the interface that leads to `address`; empty if there is no route.
+fn interface_towards(socket: &mut Socket, address: Ipv4Addr) -> String {
+    let index = route::lookup(socket, address).and_then(|route| route.link);
+    index.and_then(|index| route::link_name(socket, index)).unwrap_or_default()
+}
+
+/// Returns the name of the legacy program. Before iptables 1.8, it was the only `iptables`.
+fn program() -> &'static str {
+    let exists = |name| ["/usr/sbin", "/sbin"].iter().any(|dir| Path::new(dir).join(name).exists());
+    let is_old = exists("iptables") && !exists("iptables-legacy") && !exists("iptables-nft");
+    if is_old { "iptables" } else { "iptables-legacy" }
+}
