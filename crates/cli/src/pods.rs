@@ -1,13 +1,18 @@
 //! Pods and containers as people name them: `web-0`, `sts/web`, a selector, a default container.
 
+use std::time::Duration;
+
 use apimachinery::labels::Selector;
 use apimachinery::meta::ObjectExt;
 use serde_json::Value;
 
 use crate::error::Error;
+use crate::follow::{Seen, follow};
 use crate::selection::{self, Filters, Pick};
 use crate::session::Session;
 
+/// How long to wait for a workload's first pod; `kubectl logs` waits as long.
+const FIRST_POD_TIMEOUT: Duration = Duration::from_secs(20);
 /// Says which container is meant when nobody does.
 const DEFAULT_CONTAINER: &str = "kubectl.kubernetes.io/default-container";
 /// The lists of a pod's containers, in the order that they run.
@@ -38,19 +43,48 @@ pub(crate) async fn of(session: &Session, word: &str) -> Result<Vec<Value>, Erro
     let selector = selector_of(&object).ok_or_else(|| {
         Error::plain(format!("{word} selects no pods: name a pod, or something with spec.selector"))
     })?;
-    let mut pods = matching(session, |pod| selector.matches(&pod.meta_map("labels"))).await?;
-    pods.sort_by_key(|pod| (!is_ready(pod), pod.name().to_owned()));
+    let all =
+        Pick { resource: session.resource("pods").await?, namespace: session.namespace.clone(), name: None };
+    let filters = Filters { selector: selector.to_string(), ..Filters::default() };
+    let mut found = selection::fetch(session, &all, &filters).await?;
+    if found.is_empty() && expects_pods(&pick.resource.kind, &object) {
+        session.note(format!("Waiting for {word} to create a pod..."))?;
+        let url = all.watch_url(&filters);
+        let first_pod = follow(&session.api, &url, false, |seen| {
+            let is_empty = matches!(seen, Seen::List(list) if list["items"][0].is_null());
+            Ok((!is_empty).then_some(()))
+        });
+        tokio::time::timeout(FIRST_POD_TIMEOUT, first_pod).await.unwrap_or(Ok(()))?;
+        found = selection::fetch(session, &all, &filters).await?;
+    }
+    let mut pods: Vec<Value> = found.into_iter().map(|found| found.object).collect();
+    pods.sort_by_key(|pod| (phase_rank(pod), !is_ready(pod), pod.is_terminating(), pod.name().to_owned()));
     if pods.is_empty() {
         return Err(Error::plain(format!("{word} has no pods: see describe {word}")));
     }
     Ok(pods)
 }
 
-async fn matching(session: &Session, keep: impl Fn(&Value) -> bool) -> Result<Vec<Value>, Error> {
-    let pick =
-        Pick { resource: session.resource("pods").await?, namespace: session.namespace.clone(), name: None };
-    let found = selection::fetch(session, &pick, &Filters::default()).await?;
-    Ok(found.into_iter().map(|f| f.object).filter(keep).collect())
+/// Returns whether a controller is expected to create a pod for the object.
+fn expects_pods(kind: &str, object: &Value) -> bool {
+    match kind {
+        "DaemonSet" => true,
+        // A Job's conditions are only true when it is suspended or finished.
+        "Job" => {
+            object["status"]["conditions"].as_array().into_iter().flatten().all(|c| c["status"] != "True")
+        }
+        _ => object["spec"]["replicas"].as_i64().is_some_and(|replicas| replicas > 0),
+    }
+}
+
+/// Orders pods that run before those that only have logs, and those before pods that have not started.
+fn phase_rank(pod: &Value) -> u8 {
+    match pod["status"]["phase"].as_str() {
+        Some("Running") => 0,
+        Some("Succeeded") => 1,
+        Some("Failed") => 2,
+        _ => 3,
+    }
 }
 
 /// What `spec.selector` of a workload (a `LabelSelector`) or of a service (labels) selects.

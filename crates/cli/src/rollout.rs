@@ -1,7 +1,7 @@
 //! What `rollout` thinks: how far a roll is, of a StatefulSet, a Deployment or a DaemonSet, and which revisions there
 //! are (`k8s.io/kubectl/pkg/polymorphichelpers`).
 
-use apimachinery::annotations::PAUSED;
+use apimachinery::annotations::{LAST_APPLIED, PAUSED};
 use apimachinery::meta::ObjectExt;
 use apimachinery::patch::strategic;
 use apimachinery::schema::Schema;
@@ -192,15 +192,37 @@ fn condition<'s>(set: &'s Value, kind: &str) -> Option<&'s Value> {
     conditions.find(|condition| condition["type"] == kind)
 }
 
-/// What a Deployment's ReplicaSet holds, as a set's revision would.
-pub(crate) fn revision_of(replica_set: &Value) -> Value {
+/// Returns the pod template of a ReplicaSet as its Deployment had it.
+pub(crate) fn template_of(replica_set: &Value) -> Value {
     let mut template = replica_set["spec"]["template"].clone();
     if let Some(labels) = template["metadata"]["labels"].as_object_mut() {
         labels.remove(POD_TEMPLATE_HASH);
     }
+    template
+}
+
+/// What a Deployment's ReplicaSet holds, as a set's revision would.
+pub(crate) fn revision_of(replica_set: &Value) -> Value {
+    let mut template = template_of(replica_set);
     template["$patch"] = "replace".into();
     let number = replica_set.annotation(REVISION).and_then(|number| number.parse::<i64>().ok());
     json!({"metadata": replica_set["metadata"], "revision": number, "data": {"spec": {"template": template}}})
+}
+
+/// Returns the patch that rolls back to a revision. A Deployment also gets that revision's annotations back, such as
+/// its change cause, except those that kubectl and the controller maintain.
+pub(crate) fn undo_patch(kind: &str, object: &Value, revision: &Value) -> Value {
+    let mut patch = revision["data"].clone();
+    if kind == "Deployment" {
+        let keys = [object, revision]
+            .into_iter()
+            .filter_map(|of| of.meta_map("annotations"))
+            .flat_map(|all| all.keys());
+        for key in keys.filter(|key| !key.starts_with("deployment.kubernetes.io/") && *key != LAST_APPLIED) {
+            patch["metadata"]["annotations"][key] = revision.annotation(key).into();
+        }
+    }
+    patch
 }
 
 /// The object's own revisions, the oldest first.
@@ -250,13 +272,21 @@ pub(crate) fn find(history: &[Value], wanted: i64) -> Result<&Value, Error> {
 /// # Errors
 /// When the revision does not hold a patch for such an object.
 pub(crate) fn restored(kind: &str, object: &Value, revision: &Value) -> Result<Value, Error> {
+    patched(kind, object, &revision["data"])
+        .map_err(|e| Error::plain(format!("revision {} cannot be read: {e}", number(revision))))
+}
+
+/// Applies a strategic merge patch to a copy of the object.
+///
+/// # Errors
+/// When the patch does not fit the kind.
+pub(crate) fn patched(kind: &str, object: &Value, patch: &Value) -> Result<Value, String> {
     let type_id = Schema::builtin()
         .gvk("apps/v1", kind)
-        .ok_or_else(|| Error::plain(format!("nothing is known about {kind} of apps/v1")))?;
-    let mut restored = object.clone();
-    strategic::apply(&mut restored, &revision["data"], type_id)
-        .map_err(|e| Error::plain(format!("revision {} cannot be read: {e}", number(revision))))?;
-    Ok(restored)
+        .ok_or_else(|| format!("nothing is known about {kind} of apps/v1"))?;
+    let mut patched = object.clone();
+    strategic::apply(&mut patched, patch, type_id).map_err(|e| e.to_string())?;
+    Ok(patched)
 }
 
 #[cfg(test)]

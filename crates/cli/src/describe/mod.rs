@@ -4,6 +4,7 @@
 mod autoscaler;
 mod bounds;
 mod containers;
+mod deployment;
 mod generic;
 mod job;
 mod network_policy;
@@ -36,6 +37,8 @@ pub(crate) struct Subject {
     pub(crate) events: Vec<Value>,
     /// Pods that it has, or that use it.
     pub(crate) pods: Vec<Value>,
+    /// The ReplicaSets of a Deployment.
+    pub(crate) replica_sets: Vec<Value>,
     /// The slices of a service's endpoints.
     pub(crate) endpoint_slices: Vec<Value>,
     /// What bounds a namespace.
@@ -53,6 +56,7 @@ pub(crate) fn describe(subject: &Subject, show_events: bool, now: Timestamp) -> 
     match (object["apiVersion"].as_str(), object["kind"].as_str()) {
         (Some("v1"), Some("Pod")) => pod::write(&mut lines, object),
         (Some("apps/v1"), Some("StatefulSet")) => set::write(&mut lines, object, &subject.pods),
+        (Some("apps/v1"), Some("Deployment")) => deployment::write(&mut lines, object, &subject.replica_sets),
         (Some("apps/v1"), Some("DaemonSet")) => set::daemon_set(&mut lines, object, &subject.pods),
         (Some("apps/v1"), Some("ReplicaSet")) | (Some("v1"), Some("ReplicationController")) => {
             set::replicas(&mut lines, object, &subject.pods);

@@ -139,7 +139,11 @@ impl Stead {
     }
 
     async fn run_into(&self, words: &[&str], out: Buffer) -> Ran {
-        let err = Buffer::default();
+        self.run_with(words, out, Buffer::default()).await
+    }
+
+    /// Runs a command line that prints into these buffers.
+    pub(super) async fn run_with(&self, words: &[&str], out: Buffer, err: Buffer) -> Ran {
         let dir = self.dir.path().display().to_string();
         let line = ["stead", "--data-dir", &dir].into_iter().chain(words.iter().copied());
         let words: Words = crate::parse(line.map(OsString::from)).unwrap_or_else(|e| panic!("{e}"));

@@ -8,3 +8,4 @@ mod page;
 mod rolls;
 mod runs;
 mod stories;
+mod workloads;

@@ -80,6 +80,13 @@ async fn subject(session: &Session, found: Found, show_events: bool) -> Result<S
             pods.retain(|pod| pod.controller_uid() == object.uid());
             subject.pods = pods;
         }
+        "deployment.apps" => {
+            subject.replica_sets = match list("replicasets.apps", &namespace, Filters::default()).await {
+                Err(error) if error.is_forbidden() => Vec::new(),
+                listed => listed?,
+            };
+            subject.replica_sets.retain(|set| set.controller_uid() == object.uid());
+        }
         "persistentvolumeclaim" => {
             let mut pods = list("pods", &namespace, Filters::default()).await?;
             pods.retain(|pod| registry::nodes::claims(pod).iter().any(|claim| claim == object.name()));

@@ -54,6 +54,9 @@ impl Scale {
 
     async fn one(&self, session: &Session, found: &Found) -> Result<(), Error> {
         let (resource, object) = (&found.resource, &found.object);
+        if matches!(&*resource.type_name(), "daemonset.apps" | "job.batch" | "cronjob.batch" | "pod") {
+            return Err(Error::plain(format!("cannot scale a {}: it has no spec.replicas", resource.kind)));
+        }
         let url = resource.part_url(object.namespace(), object.name(), "scale");
         let mut patch = json!({"spec": {"replicas": self.replicas}});
         if self.current_replicas.is_some() || self.resource_version.is_some() {

@@ -11,8 +11,8 @@ use crate::output::{DryRun, Report};
 use crate::selection::{self, Filters, Found};
 use crate::session::{Failures, Session};
 
-/// Where the spec of pods stands: in a template, or in a pod itself.
-const POD_SPECS: [&str; 2] = ["/spec/template/spec", "/spec"];
+/// Where the spec of pods stands: in a template, in a CronJob's job template, or in a pod itself.
+const POD_SPECS: [&str; 3] = ["/spec/template/spec", "/spec/jobTemplate/spec/template/spec", "/spec"];
 
 /// What to set.
 #[derive(Clone, Debug, clap::Subcommand)]

@@ -190,7 +190,8 @@ impl Undo {
             let operation = format!("skipped rollback (current template already matches revision {number})");
             return self.report.done(session, &found.resource, &found.object, &operation);
         }
-        change(session, found, &self.report, &revision["data"], "rolled back").await
+        let patch = rollout::undo_patch(&found.resource.kind, &found.object, revision);
+        change(session, found, &self.report, &patch, "rolled back").await
     }
 }
 
@@ -240,7 +241,9 @@ async fn change(
     operation: &str,
 ) -> Result<(), Error> {
     let changed = match report.dry_run {
-        DryRun::Client => found.object.clone(),
+        DryRun::Client => {
+            rollout::patched(&found.resource.kind, &found.object, patch).map_err(Error::plain)?
+        }
         dry_run => {
             let url = found.url().with("dryRun", dry_run.parameter());
             session.api.patch(&url, PatchType::Strategic, patch).await?
