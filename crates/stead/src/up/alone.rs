@@ -68,6 +68,12 @@ async fn start(
         })
         .await;
     });
+    running.server.spawn_until_stop(api::follow_addresses(
+        Arc::clone(&pki),
+        settings.pod_cidr,
+        services,
+        address.ip(),
+    ));
     api::look_after_others(&api, &pki, running);
     let first_other = FirstOther::new(instance, parts::node_name(None, instance).ok(), address, settings);
     first_other.keep_address(&api).await?;

@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
 use apimachinery::inject::{Clock, Random};
@@ -9,13 +10,15 @@ use apimachinery::status::Status;
 use apiserver::ApiServer;
 use apiserver::pki::Pki;
 use jiff::Timestamp;
-use network::Ipv4Cidr;
+use network::{AddressWatch, Ipv4Cidr};
 use store::Sealed;
 
 use super::{Running, memory};
 use crate::instance::Instance;
 use crate::node_link::NodeLink;
 use crate::state::State;
+
+const ADDRESS_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Makes the API, with the first objects and its housekeeping. It is asked for logs and commands of this process's node
 /// through `link`. The answer has what encrypts Secrets, too.
@@ -107,7 +110,27 @@ fn listen_names(ip: IpAddr) -> Result<Vec<String>> {
         return Ok(vec![ip.to_string()]);
     }
     let addresses = network::own_addresses().context("cannot list the machine's addresses")?;
-    Ok(addresses.iter().map(IpAddr::to_string).collect())
+    // Link-local IPv6 addresses come and go with every container interface on the host.
+    let is_stable = |ip: &&IpAddr| !matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local());
+    Ok(addresses.iter().filter(is_stable).map(IpAddr::to_string).collect())
+}
+
+/// Keeps the serving certificate valid for the host's current addresses, if the server listens on all of them.
+pub(super) async fn follow_addresses(pki: Arc<Pki>, pods: Ipv4Cidr, services: Ipv4Cidr, ip: IpAddr) {
+    if !ip.is_unspecified() {
+        return;
+    }
+    let mut watch = AddressWatch::open().ok();
+    let mut is_stale = true;
+    loop {
+        tokio::time::sleep(ADDRESS_CHECK_INTERVAL).await;
+        if watch.as_mut().is_none_or(AddressWatch::has_news) || is_stale {
+            let result = server_names(pods, services, ip).and_then(|names| Ok(pki.rename(&names)?));
+            is_stale = result
+                .inspect_err(|error| tracing::warn!("cannot update the certificate: {error:#}"))
+                .is_err();
+        }
+    }
 }
 
 #[cfg(test)]
