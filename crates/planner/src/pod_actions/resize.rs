@@ -47,7 +47,7 @@ fn changed<'a>(
 /// The containers of a pod whose resources can be changed while it runs.
 pub fn resizable(pod: &Pod) -> impl Iterator<Item = &Container> {
     let spec = pod.spec.iter();
-    spec.flat_map(|s| s.init_containers.iter().flatten().filter(|c| is_sidecar(c)).chain(&s.containers))
+    spec.flat_map(|s| s.init_containers.iter().flatten().chain(&s.containers))
 }
 
 /// The resources of a container's spec.
@@ -60,8 +60,17 @@ pub fn is_resizing(pod: &Pod, records: &[Record]) -> bool {
     resizable(pod).any(|container| {
         let runs = records.iter().filter(|record| record.id.name == container.name);
         let latest = runs.max_by_key(|record| record.id.attempt);
-        latest.is_some_and(|record| differ(&wanted(container), &record.resources))
+        latest.is_some_and(|record| {
+            !is_completed_init(pod, record) && differ(&wanted(container), &record.resources)
+        })
     })
+}
+
+/// Returns whether this is the successful run of an init container, which leaves nothing to resize.
+fn is_completed_init(pod: &Pod, record: &Record) -> bool {
+    let mut init = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten());
+    matches!(record.state, RecordState::Exited { exit_code: 0, .. })
+        && init.any(|c| c.name == record.id.name && !is_sidecar(c))
 }
 
 /// Whether this run of a container has other resources than the next one will have.

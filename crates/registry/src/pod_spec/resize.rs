@@ -1,4 +1,4 @@
-//! What of a running pod may be resized: the cpu and memory of its containers and sidecars, through `/resize`
+//! What of a running pod may be resized: the cpu and memory of its containers and init containers, through `/resize`
 //! (`ValidatePodResize`, `dropNonResizeUpdates`, `validateResizePolicy`).
 
 use std::collections::BTreeSet;
@@ -10,7 +10,7 @@ use super::qos::qos_class;
 use crate::check::{self, Errors};
 use crate::value::{entries, is_empty, items, same, text};
 
-/// The lists of containers that go on running.
+/// The lists of containers that can be resized.
 const LISTS: [&str; 2] = ["containers", "initContainers"];
 
 /// What may be resized.
@@ -74,13 +74,12 @@ fn validate_container(
     (new, old): (&Value, &Value),
     list: &str,
 ) {
-    let is_sidecar = old["restartPolicy"] == "Always";
-    if list == "initContainers" && !is_sidecar {
-        if !same(new, old) {
-            let words = "resources for non-sidecar init containers are immutable";
-            errors.push(FieldError::forbidden(spec, words));
-        }
-        return;
+    let is_init = list == "initContainers";
+    let restarts =
+        items(&new["resizePolicy"]).iter().any(|policy| policy["restartPolicy"] == "RestartContainer");
+    if is_init && old["restartPolicy"] != "Always" && restarts && !same(new, old) {
+        let words = "non-sidecar init containers with a resize policy of RestartContainer cannot be resized";
+        errors.push(FieldError::forbidden(path, words));
     }
     for (kind, words) in
         [("requests", "resource requests cannot be removed"), ("limits", "resource limits cannot be removed")]
@@ -91,9 +90,8 @@ fn validate_container(
         }
     }
     if !same(&without_sizes(new), &without_sizes(old)) {
-        let whose = if is_sidecar { " for sidecar containers" } else { "" };
-        let words = format!("only cpu and memory resources{whose} are mutable");
-        errors.push(FieldError::forbidden(spec, words));
+        let (at, whose) = if is_init { (path, " for init or sidecar containers") } else { (spec, "") };
+        errors.push(FieldError::forbidden(at, format!("only cpu and memory resources{whose} are mutable")));
     }
 }
 
@@ -201,18 +199,30 @@ mod tests {
     }
 
     #[test]
-    fn only_sidecars_of_the_init_containers_are_resized() {
-        let with = |policy: &str, cpu: &str| {
-            let init = json!({"name": "i", "restartPolicy": policy, "resources": {"requests": {"cpu": cpu}}});
-            json!({"spec": {"initContainers": [init]}, "status": {"qosClass": "Burstable"}})
-        };
-        let check = |policy: &str| {
+    fn init_containers_are_resized_unless_that_restarts_a_non_sidecar() {
+        let check = |policy: &str, on_resize: &str, resource: &str| {
+            let with = |amount: &str| {
+                let init = json!({"name": "i", "restartPolicy": policy,
+                    "resizePolicy": [{"resourceName": "cpu", "restartPolicy": on_resize}],
+                    "resources": {"requests": {"memory": "1Gi", resource: amount}}});
+                json!({"spec": {"initContainers": [init]}, "status": {"qosClass": "Burstable"}})
+            };
             let mut errors = Vec::new();
-            validate_resize(&mut errors, &with(policy, "2"), &with(policy, "1"));
-            errors.iter().map(ToString::to_string).collect::<Vec<_>>()
+            validate_resize(&mut errors, &with("2"), &with("1"));
+            errors.iter().map(ToString::to_string).collect::<String>()
         };
-        assert_eq!(check("Always"), [""; 0]);
-        assert_eq!(check(""), ["spec: Forbidden: resources for non-sidecar init containers are immutable"]);
+        assert_eq!(check("Always", "RestartContainer", "cpu"), "");
+        assert_eq!(check("", "NotRequired", "cpu"), "");
+        assert_eq!(
+            check("", "RestartContainer", "cpu"),
+            "spec.initContainers[0]: Forbidden: non-sidecar init containers with a resize policy of \
+             RestartContainer cannot be resized"
+        );
+        assert_eq!(
+            check("", "NotRequired", "ephemeral-storage"),
+            "spec.initContainers[0]: Forbidden: only cpu and memory resources for init or sidecar containers \
+             are mutable"
+        );
     }
 
     #[test]

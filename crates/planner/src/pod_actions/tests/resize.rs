@@ -108,3 +108,12 @@ fn a_pod_that_ends_is_not_resized() {
     let said = resizing(&pod);
     assert!(!said.contains("PodResize") && !said.contains("ResizeContainer"), "{said}");
 }
+
+#[test]
+fn init_container_is_resized_only_until_it_completes() {
+    let setup = json!({"name": "setup", "resources": {"requests": {"cpu": "2"}}});
+    let pod = || Pod::new(&json!({"initContainers": [setup], "containers": [{"name": "db"}]}));
+    let running = pod().runs("setup", 0);
+    assert_eq!(running.plan().actions, [PodAction::ResizeContainer { id: running.records[0].id.clone() }]);
+    assert_eq!(resizing(&pod().ended("setup", 0, 0).runs("db", 0)), "has {}\n");
+}
