@@ -11,6 +11,7 @@ mod phase;
 mod replaced;
 mod resize;
 mod restart;
+mod restart_all;
 mod snapshot;
 mod status;
 mod terminate;
@@ -119,6 +120,14 @@ impl PodPlan {
 /// `ConfigError`, `InitContainerRunning`, `CrashLoopBackOff`, `ContainersNotReady`, `ContainersTerminating`,
 /// `Deferred`, `Infeasible`, `ResizeError`.
 pub fn plan(snapshot: &Snapshot<'_>, now: Timestamp) -> PodPlan {
+    if restart_all::is_possible(snapshot) {
+        restart_all::plan(snapshot, now)
+    } else {
+        plan_pod(snapshot, now)
+    }
+}
+
+fn plan_pod(snapshot: &Snapshot<'_>, now: Timestamp) -> PodPlan {
     let mut plan = PodPlan { status: status::pod_status(snapshot, now), ..PodPlan::default() };
     if snapshot.is_going() {
         terminate::plan_removal(snapshot, now, &mut plan);
@@ -154,6 +163,9 @@ fn plan_running(snapshot: &Snapshot<'_>, now: Timestamp, plan: &mut PodPlan) {
     }
     if let Some(rest) = status::untold_rest(snapshot, now) {
         plan.requeue(rest);
+    }
+    if restart_all::is_stopping(snapshot) {
+        return restart_all::plan_stop(snapshot, now, plan);
     }
     // Images come while the sandbox and the volumes are made.
     containers::plan_images(snapshot, plan);

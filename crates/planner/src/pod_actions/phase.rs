@@ -4,6 +4,7 @@ use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus};
 
 use super::containers::is_initialized;
 use super::restart::restarts;
+use super::restart_all;
 use super::snapshot::Snapshot;
 
 /// `Pending`, `Running`, `Succeeded` or `Failed`.
@@ -12,6 +13,9 @@ pub(super) fn phase(
     init: &[ContainerStatus],
     containers: &[ContainerStatus],
 ) -> &'static str {
+    if restart_all::is_stopping(snapshot) {
+        return if is_initialized(snapshot) { "Running" } else { "Pending" };
+    }
     let spec = snapshot.spec();
     let restarts = |status: &ContainerStatus, end: &ContainerStateTerminated| {
         let mut all = snapshot.init_containers().iter().chain(&spec.containers);
@@ -37,7 +41,8 @@ pub(super) fn phase(
                 has_succeeded &= end.exit_code == 0;
             }
             (.., Some(last)) => {
-                is_restarted |= restarts(status, last);
+                is_restarted |=
+                    restarts(status, last) || last.reason.as_deref() == Some(restart_all::SUPERSEDED);
                 has_succeeded = false;
             }
             _ => return "Pending",

@@ -9,10 +9,6 @@ use k8s_openapi::api::core::v1::{Container, ContainerRestartRule, Pod, PodSpec};
 
 use super::snapshot::{Record, RecordState};
 
-/// The one action of a rule that is acted on. Others leave it to the container's policy, as upstream does where the
-/// action is switched off.
-const RESTART: &str = "Restart";
-
 /// What a container's end is answered with, unless a rule says otherwise.
 pub(super) fn policy<'a>(spec: &'a PodSpec, container: &'a Container) -> &'a str {
     container.restart_policy.as_deref().or(spec.restart_policy.as_deref()).unwrap_or("Always")
@@ -20,8 +16,7 @@ pub(super) fn policy<'a>(spec: &'a PodSpec, container: &'a Container) -> &'a str
 
 /// Whether a container that ended with this code is started again (`ContainerShouldRestart`).
 pub(super) fn restarts(spec: &PodSpec, container: &Container, exit_code: i32) -> bool {
-    let mut rules = container.restart_policy_rules.iter().flatten();
-    if rules.find(|rule| matches(rule, exit_code)).is_some_and(|rule| rule.action == RESTART) {
+    if rule_action(container, exit_code).is_some() {
         return true;
     }
     match policy(spec, container) {
@@ -29,6 +24,12 @@ pub(super) fn restarts(spec: &PodSpec, container: &Container, exit_code: i32) ->
         "OnFailure" => exit_code != 0,
         _ => true,
     }
+}
+
+/// Returns the action of the first rule that matches an exit code: `Restart` or `RestartAllContainers`.
+pub(super) fn rule_action(container: &Container, exit_code: i32) -> Option<&str> {
+    let mut rules = container.restart_policy_rules.iter().flatten();
+    rules.find(|rule| matches(rule, exit_code)).map(|rule| rule.action.as_str())
 }
 
 fn matches(rule: &ContainerRestartRule, exit_code: i32) -> bool {
@@ -42,7 +43,7 @@ fn matches(rule: &ContainerRestartRule, exit_code: i32) -> bool {
 pub fn after_failure(pod: &Pod, container: &Container) -> &'static str {
     let runs_once = pod.spec.as_ref().is_some_and(|spec| policy(spec, container) == "Never");
     let mut rules = container.restart_policy_rules.iter().flatten();
-    if runs_once && !rules.any(|rule| rule.action == RESTART) { "" } else { ", will be restarted" }
+    if runs_once && rules.next().is_none() { "" } else { ", will be restarted" }
 }
 
 const FIRST: SignedDuration = SignedDuration::from_secs(10);

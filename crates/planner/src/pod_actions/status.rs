@@ -258,7 +258,7 @@ fn lost(told: &ContainerStatus) -> ContainerState {
 }
 
 /// The last state of a container whose told run has ended, or is lost: with its sandbox, as after a reboot.
-fn before(told: &ContainerStatus) -> Option<ContainerState> {
+pub(super) fn before(told: &ContainerStatus) -> Option<ContainerState> {
     match &told.state {
         Some(state) if state.terminated.is_some() => Some(state.clone()),
         Some(state) if state.running.is_some() => Some(lost(told)),
@@ -373,7 +373,7 @@ fn waiting((reason, message): &(String, Option<String>)) -> ContainerState {
     ContainerState { waiting: Some(waiting), ..ContainerState::default() }
 }
 
-fn terminated(record: &Record) -> ContainerState {
+pub(super) fn terminated(record: &Record) -> ContainerState {
     let RecordState::Exited { started_at, finished_at, exit_code, signal, reason, message } = &record.state
     else {
         return ContainerState::default();
@@ -469,15 +469,15 @@ fn unready(reason: &str, words: &str, names: &[String]) -> (String, Option<Strin
 }
 
 /// A pod's conditions, as one after the other is set.
-struct Conditions {
-    all: Vec<PodCondition>,
+pub(super) struct Conditions {
+    pub(super) all: Vec<PodCondition>,
     /// Of the pod that they are about.
-    generation: Option<i64>,
-    now: Timestamp,
+    pub(super) generation: Option<i64>,
+    pub(super) now: Timestamp,
 }
 
 impl Conditions {
-    fn set(&mut self, type_: &str, status: bool, why: Option<(String, Option<String>)>) {
+    pub(super) fn set(&mut self, type_: &str, status: bool, why: Option<(String, Option<String>)>) {
         let status = if status { "True" } else { "False" };
         let (reason, message) = why.map_or((None, None), |(reason, message)| (Some(reason), message));
         let held = self.all.iter().position(|held| held.type_ == type_);

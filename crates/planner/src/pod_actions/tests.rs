@@ -13,6 +13,7 @@ mod ephemeral;
 mod eviction;
 mod replaced;
 mod resize;
+mod restart_all;
 mod restarts;
 mod volume_images;
 

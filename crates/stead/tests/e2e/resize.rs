@@ -1,5 +1,7 @@
 //! Pods that are given other resources while they run.
 
+mod in_place;
+
 use crate::harness::{REST, Stead};
 
 /// A pod that rests, with these resources and more of the container's spec, as flow YAML.

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// A container that runs once, unless it ends with 42.
+/// A container that runs once, unless it ends with 7 or 42.
 fn picky() -> Value {
     json!({"name": "db", "restartPolicy": "Never", "restartPolicyRules": [
         {"action": "RestartAllContainers", "exitCodes": {"operator": "In", "values": [7]}},
@@ -17,7 +17,7 @@ fn a_rule_decides_by_the_exit_code_and_the_containers_policy_does_the_rest() {
     Running ready=false
     db: terminated Error ready=false restarts=0
     "#);
-    for exit_code in [1, 7] {
+    for exit_code in [1, 8] {
         insta::allow_duplicates!(insta::assert_snapshot!(ended(exit_code), @r"
         Failed ready=false
         db: terminated Error ready=false restarts=0
