@@ -10,11 +10,14 @@ use tar::EntryType;
 
 use crate::compression::{Compression, decompress};
 use crate::digest::HashingReader;
+use crate::disk::DiskGuard;
 use crate::tree::clean;
 use crate::unpack::{HeaderGuard, LIMITS, MAX_HEADER};
 
 /// The most files in one archive: blobs, not the files of an image.
 const MAX_MEMBERS: usize = 100_000;
+/// The longest name of such a file or of a link's target, in bytes. Longer ones are ignored.
+const MAX_NAME: usize = 255;
 /// docker's older archives link equal layers to each other.
 const MAX_LINKS: usize = 8;
 
@@ -137,6 +140,7 @@ fn is_compressed(file: &File) -> io::Result<bool> {
 /// Copies what cannot be read by position, decompressed.
 fn spool(from: impl Read, tmp: &Path) -> Result<File, OpenError> {
     let mut plain = tempfile::tempfile_in(tmp).map_err(OpenError::Keep)?;
+    let disk = DiskGuard::new(tmp, None).map_err(OpenError::Keep)?;
     let mut buffer = vec![0; 256 << 10];
     let cut = |error: io::Error| match error.kind() {
         io::ErrorKind::UnexpectedEof => OpenError::CutShort,
@@ -146,7 +150,9 @@ fn spool(from: impl Read, tmp: &Path) -> Result<File, OpenError> {
     loop {
         match content.read(&mut buffer) {
             Ok(0) => return plain.rewind().map(|()| plain).map_err(OpenError::Keep),
-            Ok(n) => plain.write_all(&buffer[..n]).map_err(OpenError::Keep)?,
+            Ok(n) => {
+                disk.check(n as u64).and_then(|()| plain.write_all(&buffer[..n])).map_err(OpenError::Keep)?;
+            }
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) => return Err(cut(error)),
         }
@@ -173,6 +179,9 @@ fn members(file: &File, length: u64) -> io::Result<Members> {
             entry => entry?,
         };
         end = entry.raw_file_position().saturating_add(entry.size());
+        if entry.path_bytes().len().max(entry.link_name_bytes().unwrap_or_default().len()) > MAX_NAME {
+            continue;
+        }
         let Some(path) = clean(&entry.path_bytes()) else { continue };
         let member = match entry.header().entry_type() {
             EntryType::Regular | EntryType::Continuous => {

@@ -7,11 +7,12 @@ use std::path::Path;
 
 use serde::Deserialize;
 
+use crate::access::Origin;
 use crate::archive::{Archive, Counted, OpenError};
 use crate::digest::Digest;
 use crate::layers::Expected;
 use crate::manifest::{
-    Configuration, Descriptor, Document, Index, MAX_DOCUMENT, Manifest, ManifestError, json,
+    Configuration, Descriptor, Document, Index, MAX_DOCUMENT, MAX_NESTING, Manifest, ManifestError, json,
 };
 use crate::reference::{Reference, ReferenceError};
 use crate::store::{ImageStore, StoreError};
@@ -245,7 +246,7 @@ impl ImageStore {
                 };
                 let reader = Counted { inner: reader, progress: &count };
                 self.layers
-                    .put(&layer.diff_id, layer.expected.as_ref(), reader)
+                    .put(&layer.diff_id, layer.expected.as_ref(), reader, None)
                     .map_err(|why| unusable(shown, archive, &why))?;
                 // One that was here already is not read.
                 before += size;
@@ -253,8 +254,13 @@ impl ImageStore {
                 told.set(Progress { layers_done: now.layers_done + 1, bytes_done: before, ..now });
                 progress(told.get());
             }
-            match self.commit(&names, &candidate.manifest, &candidate.config, candidate.index.as_ref(), true)
-            {
+            match self.commit(
+                &names,
+                &candidate.manifest,
+                &candidate.config,
+                candidate.index.as_ref(),
+                &Origin::Imported,
+            ) {
                 Err(StoreError::LayerGone(_)) if tries < MAX_TRIES => tries += 1,
                 other => return Ok(other?),
             }
@@ -280,7 +286,15 @@ fn oci(archive: &Archive) -> Result<Vec<Candidate>, Fault> {
     for entry in &index.manifests {
         // One image for several platforms may be listed flat: each entry is then one platform's.
         let alone = Index { manifests: vec![entry.clone()] };
+        let is_better = |other: &Descriptor| {
+            [FULL_NAME, REF_NAME]
+                .iter()
+                .all(|name| other.annotations.get(*name) == entry.annotations.get(*name))
+                && other.rank().is_some()
+                && other.rank() < entry.rank()
+        };
         match alone.choose() {
+            Ok(_) if entry.platform.is_some() && index.manifests.iter().any(is_better) => {}
             Ok(entry) => candidates.extend(oci_image(archive, entry)?),
             Err(error) => other_platform = Some(error),
         }
@@ -304,16 +318,17 @@ fn oci_image(archive: &Archive, entry: &Descriptor) -> Result<Option<Candidate>,
     }
     let mut bytes = blob(archive, &entry.digest)?;
     let mut index = None;
-    let manifest = match Document::parse(&bytes) {
-        Ok(Document::Manifest(manifest)) => *manifest,
-        Ok(Document::Index(list)) => {
-            index = Some(entry.digest.clone());
-            bytes = blob(archive, &list.choose()?.digest)?;
-            Manifest::parse(&bytes)?
-        }
+    let mut document = match Document::parse(&bytes) {
         Err(ManifestError::NotAnImage(_)) => return Ok(None),
-        Err(error) => return Err(error.into()),
+        other => other?,
     };
+    for _ in 0..MAX_NESTING {
+        let Document::Index(list) = &document else { break };
+        index = Some(entry.digest.clone());
+        bytes = blob(archive, &list.choose()?.digest)?;
+        document = Document::parse(&bytes)?;
+    }
+    let manifest = document.into_manifest()?;
     let config = blob(archive, &manifest.config.digest)?;
     let diff_ids = match Configuration::parse(&config, &manifest) {
         Ok(configuration) => configuration.diff_ids,

@@ -10,10 +10,14 @@ use rustix::io::Errno;
 
 use crate::compression::decompress;
 use crate::digest::{Digest, HashingReader};
+use crate::disk::DiskGuard;
+use crate::implicit;
 use crate::unpack::{LIMITS, UnpackError, unpack};
 
 /// Losing a fresh directory to another process's start takes bad luck; twice takes more than that.
 const MAX_SCRATCH_TRIES: usize = 8;
+/// The most bytes after the end of a layer's archive. GNU tar pads to 10 KiB.
+const MAX_PADDING: u64 = 16 << 20;
 
 /// Why a layer could not be stored.
 #[derive(Debug, thiserror::Error)]
@@ -45,6 +49,15 @@ pub(crate) struct Layers {
 struct Scratch {
     path: PathBuf,
     _lock: File,
+}
+
+impl Scratch {
+    fn make_root(&self) -> io::Result<PathBuf> {
+        let root = self.path.join("root");
+        fs::create_dir(&root)?;
+        fs::set_permissions(&root, fs::Permissions::from_mode(0o755))?;
+        Ok(root)
+    }
 }
 
 impl Drop for Scratch {
@@ -97,15 +110,15 @@ impl Layers {
         diff_id: &Digest,
         expected: Option<&Expected>,
         reader: impl Read,
+        eviction_threshold: Option<u64>,
     ) -> Result<(), LayerError> {
         if self.has(diff_id) {
             return Ok(());
         }
         let io = |why| LayerError::Io { layer: diff_id.to_string(), why };
         let scratch = self.scratch().map_err(io)?;
-        let root = scratch.path.join("root");
-        fs::create_dir(&root).map_err(io)?;
-        fs::set_permissions(&root, fs::Permissions::from_mode(0o755)).map_err(io)?;
+        let root = scratch.make_root().map_err(io)?;
+        let disk = DiskGuard::new(&root, eviction_threshold).map_err(io)?;
 
         let mut travelled = HashingReader::new(reader, expected.map_or(LIMITS.bytes, |e| e.size));
         let mut content = HashingReader::new(
@@ -113,7 +126,11 @@ impl Layers {
             // Headers and padding come on top of the files' bytes.
             LIMITS.bytes.saturating_add(LIMITS.entries * 1024),
         );
-        unpack(&mut content, &root, LIMITS)?;
+        unpack(&mut content, &root, LIMITS, &disk)?;
+        let padding = io::copy(&mut content.by_ref().take(MAX_PADDING + 1), &mut io::sink());
+        if padding.map_err(UnpackError::Read)? > MAX_PADDING {
+            return Err(UnpackError::TooBig { what: "bytes after its last entry", limit: MAX_PADDING }.into());
+        }
         let (actual, _) = content.finish().map_err(UnpackError::Read)?;
         let (travelled, size) = travelled.finish().map_err(UnpackError::Read)?;
         if let Some(expected) = expected {
@@ -122,6 +139,29 @@ impl Layers {
         }
         check("diff id", diff_id.as_str(), actual.as_str())?;
         self.publish(&root, diff_id).map_err(io)
+    }
+
+    /// Stores the layer that restores the attributes of [`implicit`] directories, if these layers need one.
+    pub(crate) fn inherit_attributes(&self, diff_ids: &[Digest]) -> io::Result<()> {
+        let id = implicit::layer_id(diff_ids);
+        if self.has(&id) || !diff_ids.iter().skip(1).any(|layer| implicit::is_marked(&self.path(layer))) {
+            return Ok(());
+        }
+        let layers: Vec<PathBuf> = diff_ids.iter().rev().map(|layer| self.path(layer)).collect();
+        let scratch = self.scratch()?;
+        let root = scratch.make_root()?;
+        if implicit::write_layer(&layers, &root, &DiskGuard::new(&root, None)?)? {
+            self.publish(&root, &id)?;
+        }
+        Ok(())
+    }
+
+    /// Returns the layers to mount for an image, bottom first. overlayfs rejects a directory that is listed twice, so a
+    /// repeated layer keeps only its top position, which hides the others.
+    pub(crate) fn stack(&self, diff_ids: &[Digest]) -> Vec<Digest> {
+        let unique = diff_ids.iter().enumerate().filter(|(at, layer)| !diff_ids[at + 1..].contains(layer));
+        let inherited = Some(implicit::layer_id(diff_ids)).filter(|layer| self.has(layer));
+        unique.map(|(_, layer)| layer.clone()).chain(inherited).collect()
     }
 
     /// Complete and on the disk first, then visible: a crash never leaves half a layer under its name.

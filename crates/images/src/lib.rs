@@ -15,20 +15,26 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
+mod access;
 mod answer;
 mod archive;
+mod attributes;
 mod authorizer;
 mod certs;
 mod challenge;
 mod compression;
 mod credentials;
 mod digest;
+mod disk;
 mod download;
 mod fault;
+mod implicit;
 mod import;
 mod layers;
 mod manifest;
 mod patience;
+mod pax;
+mod platform;
 mod pull;
 mod reference;
 mod refs;
@@ -44,6 +50,7 @@ mod user;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+pub use access::PullSecret;
 pub use credentials::{Auth, credentials};
 pub use fault::{Attempt, Fault, PullError};
 pub use import::{ImportError, Source};

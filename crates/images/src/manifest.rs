@@ -5,15 +5,21 @@
 
 use std::collections::BTreeMap;
 
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::ImageConfig;
 use crate::digest::Digest;
+use crate::platform::Platform;
 
 /// The biggest manifest, index or configuration that is read, in bytes. Registries allow 4 MiB.
 pub(crate) const MAX_DOCUMENT: u64 = 8 << 20;
 /// The most layers of one image; overlayfs takes 500 lower directories, docker builds at most 127.
 pub(crate) const MAX_LAYERS: usize = 256;
+/// The most indexes between a name and its manifest.
+pub(crate) const MAX_NESTING: usize = 8;
+/// The most JSON values in one document. A parsed value takes many times the bytes of its text.
+const MAX_VALUES: usize = 100_000;
 
 /// What a registry may send for a name.
 pub(crate) const ACCEPTED: [&str; 4] = [
@@ -57,17 +63,6 @@ pub(crate) struct Descriptor {
     pub(crate) annotations: BTreeMap<String, String>,
 }
 
-/// What an image was built for.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Platform {
-    #[serde(default)]
-    pub(crate) os: String,
-    #[serde(default)]
-    pub(crate) architecture: String,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) variant: Option<String>,
-}
-
 /// One image's configuration and layers.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -96,14 +91,24 @@ pub(crate) enum Document {
 impl Document {
     /// Tells the two apart by what is in them.
     pub(crate) fn parse(bytes: &[u8]) -> Result<Self, ManifestError> {
-        let value: serde_json::Value = json(bytes, "manifest")?;
-        if value.get("manifests").is_some() {
+        let fields: BTreeMap<String, IgnoredAny> = json(bytes, "manifest")?;
+        if fields.contains_key("manifests") {
             return json(bytes, "index").map(Self::Index);
         }
-        if value.get("config").is_none() {
+        if !fields.contains_key("config") {
             return Err(ManifestError::NotAnImage("a document without a configuration".into()));
         }
         Manifest::parse(bytes).map(|manifest| Self::Manifest(Box::new(manifest)))
+    }
+
+    /// Returns the manifest that is expected after following [`MAX_NESTING`] indexes.
+    pub(crate) fn into_manifest(self) -> Result<Manifest, ManifestError> {
+        match self {
+            Self::Manifest(manifest) => Ok(*manifest),
+            Self::Index(_) => {
+                Err(ManifestError::NotAnImage(format!("more than {MAX_NESTING} nested indexes")))
+            }
+        }
     }
 }
 
@@ -124,22 +129,23 @@ impl Manifest {
 }
 
 impl Index {
-    /// The entry for this machine. A first match wins, as the specification has it; an entry that says nothing
-    /// is for everyone.
+    /// Returns the entry that suits this machine best; the first of equally good ones.
     pub(crate) fn choose(&self) -> Result<&Descriptor, ManifestError> {
-        let wanted = architecture();
-        let fits = |platform: &Platform| platform.os == "linux" && platform.architecture == wanted;
-        let images = || self.manifests.iter().filter(|entry| !is_attestation(entry));
-        images()
-            .find(|entry| entry.platform.as_ref().is_some_and(fits))
-            .or_else(|| images().find(|entry| entry.platform.is_none()))
-            .ok_or_else(|| {
-                let found: Vec<_> = images()
-                    .filter_map(|entry| entry.platform.as_ref())
-                    .map(|platform| format!("{}/{}", platform.os, platform.architecture))
-                    .collect();
-                ManifestError::NoPlatform { wanted, found: found.join(", ") }
-            })
+        let matching = self.manifests.iter().filter(|entry| entry.rank().is_some());
+        matching.min_by_key(|entry| entry.rank()).ok_or_else(|| {
+            let images = self.manifests.iter().filter(|entry| !is_attestation(entry));
+            let found: Vec<_> =
+                images.filter_map(|entry| entry.platform.as_ref()).map(Platform::to_string).collect();
+            ManifestError::NoPlatform { wanted: architecture(), found: truncate(&found.join(", ")) }
+        })
+    }
+}
+
+impl Descriptor {
+    /// Returns the [`Platform::rank`] of an index entry. An entry without a platform matches last.
+    pub(crate) fn rank(&self) -> Option<usize> {
+        let rank = self.platform.as_ref().map_or(Some(usize::MAX), |platform| platform.rank(architecture()));
+        rank.filter(|_| !is_attestation(self))
     }
 }
 
@@ -221,9 +227,9 @@ struct RunConfig {
     #[serde(deserialize_with = "null")]
     user: String,
     #[serde(deserialize_with = "null")]
-    exposed_ports: BTreeMap<String, serde_json::Value>,
+    exposed_ports: BTreeMap<String, IgnoredAny>,
     #[serde(deserialize_with = "null")]
-    volumes: BTreeMap<String, serde_json::Value>,
+    volumes: BTreeMap<String, IgnoredAny>,
     stop_signal: Option<String>,
     #[serde(deserialize_with = "null")]
     labels: BTreeMap<String, String>,
@@ -242,5 +248,28 @@ fn null<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(deserializer: 
 
 /// Parses JSON; `what` is for the message.
 pub(crate) fn json<'a, T: Deserialize<'a>>(bytes: &'a [u8], what: &'static str) -> Result<T, ManifestError> {
-    serde_json::from_slice(bytes).map_err(|error| ManifestError::Malformed { what, why: error.to_string() })
+    if count_values(bytes) > MAX_VALUES {
+        return Err(ManifestError::Malformed { what, why: format!("it has more than {MAX_VALUES} values") });
+    }
+    serde_json::from_slice(bytes)
+        .map_err(|error| ManifestError::Malformed { what, why: truncate(&error.to_string()) })
+}
+
+/// Counts the separators and opening brackets outside strings.
+fn count_values(json: &[u8]) -> usize {
+    let (mut bytes, mut in_string, mut count) = (json.iter(), false, 0);
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'\\' => _ = bytes.next(),
+            b'"' => in_string = !in_string,
+            b',' | b'[' | b'{' if !in_string => count += 1,
+            _ => {}
+        }
+    }
+    count
+}
+
+/// Shortens text from a document for use in a message.
+fn truncate(text: &str) -> String {
+    text.chars().filter(|c| !c.is_control()).take(300).collect()
 }

@@ -13,12 +13,13 @@ use futures::stream::{self, StreamExt, TryStreamExt};
 use tokio::sync::mpsc;
 
 use crate::Image;
+use crate::access::{Origin, PullSecret};
 use crate::credentials::Auth;
 use crate::digest::Digest;
 use crate::download::Download;
 use crate::fault::{Attempt, Fault, PullError};
 use crate::layers::Expected;
-use crate::manifest::{Configuration, Descriptor, Document, Manifest};
+use crate::manifest::{Configuration, Descriptor, Document, MAX_NESTING, Manifest};
 use crate::reference::Reference;
 use crate::registry::{Endpoint, Mirror, endpoints};
 use crate::repository::Repository;
@@ -40,6 +41,10 @@ pub struct PullOptions {
     pub auth: Auth,
     /// The folder with the certificates of registries for which no public authority vouches: `HOST[:PORT]/ca.crt`.
     pub certs: Option<PathBuf>,
+    /// The UID of the Secret that `auth` is from. Without one, every pod may use the pulled image.
+    pub secret_uid: Option<String>,
+    /// The free disk space below which the node evicts pods, in bytes; `None` for the default. A pull stops above it.
+    pub eviction_threshold: Option<u64>,
 }
 
 /// How far a pull is.
@@ -55,13 +60,15 @@ pub struct Progress {
     pub bytes_done: u64,
 }
 
+/// The image name, the credentials and their Secret.
+type FlightKey = (String, Auth, Option<String>);
 type Listener = Arc<dyn Fn(Progress) + Send + Sync>;
 type Pulling = Shared<BoxFuture<'static, Result<Image, PullError>>>;
 
 /// The pulls under way. Joined only by callers with the same credentials: others must prove theirs.
 #[derive(Default)]
 pub(crate) struct Flights {
-    pulls: Mutex<HashMap<(String, Auth), Flight>>,
+    pulls: Mutex<HashMap<FlightKey, Flight>>,
     /// Layers being unpacked, so that two images with the same one do it once.
     layers: Mutex<HashMap<Digest, Weak<tokio::sync::Mutex<()>>>>,
 }
@@ -142,7 +149,7 @@ impl ImageStore {
     }
 
     fn join(self: &Arc<Self>, name: Reference, options: &PullOptions, listener: Listener) -> Pulling {
-        let key = (name.to_string(), options.auth.clone());
+        let key = (name.to_string(), options.auth.clone(), options.secret_uid.clone());
         let mut pulls = self.flights.pulls.lock().unwrap_or_else(PoisonError::into_inner);
         pulls.retain(|_, flight| flight.pulling.upgrade().is_some());
         if let Some(flight) = pulls.get(&key)
@@ -154,8 +161,8 @@ impl ImageStore {
         let meter = Arc::new(Meter::default());
         meter.listen(listener);
         let (store, options) = (Arc::clone(self), options.clone());
-        let pull = Pull { store, name, meter: Arc::clone(&meter) };
-        let pulling = async move { pull.run(&options).await }.boxed().shared();
+        let pull = Pull { store, name, options, meter: Arc::clone(&meter) };
+        let pulling = async move { pull.run().await }.boxed().shared();
         if let Some(weak) = pulling.downgrade() {
             pulls.insert(key, Flight { pulling: weak, meter });
         }
@@ -167,13 +174,14 @@ impl ImageStore {
 struct Pull {
     store: Arc<ImageStore>,
     name: Reference,
+    options: PullOptions,
     meter: Arc<Meter>,
 }
 
 impl Pull {
-    async fn run(&self, options: &PullOptions) -> Result<Image, PullError> {
+    async fn run(&self) -> Result<Image, PullError> {
         let mut attempts = Vec::new();
-        for endpoint in endpoints(&self.name, options) {
+        for endpoint in endpoints(&self.name, &self.options) {
             match self.from(&endpoint).await {
                 Ok(image) => return Ok(image),
                 Err(fault) => attempts.push(Attempt { host: endpoint.shown, fault }),
@@ -186,14 +194,14 @@ impl Pull {
         let repository = Repository::new(endpoint, &self.name)?;
         let mut bytes = repository.manifest(self.name.tag(), self.name.digest()).await?;
         let mut index = None;
-        let manifest = match Document::parse(&bytes)? {
-            Document::Manifest(manifest) => *manifest,
-            Document::Index(list) => {
-                index = Some(Digest::of(&bytes));
-                bytes = repository.manifest(None, Some(list.choose()?.digest.as_str())).await?;
-                Manifest::parse(&bytes)?
-            }
-        };
+        let mut document = Document::parse(&bytes)?;
+        for _ in 0..MAX_NESTING {
+            let Document::Index(list) = &document else { break };
+            index.get_or_insert_with(|| Digest::of(&bytes));
+            bytes = repository.manifest(None, Some(list.choose()?.digest.as_str())).await?;
+            document = Document::parse(&bytes)?;
+        }
+        let manifest = document.into_manifest()?;
         let config = repository.document(manifest.config.digest.as_str()).await?;
         let diff_ids = Configuration::parse(&config, &manifest)?.diff_ids;
         let mut tries = 1;
@@ -206,7 +214,9 @@ impl Pull {
             let store = Arc::clone(&self.store);
             let (name, bytes, config) = (self.name.clone(), bytes.clone(), config.clone());
             let index = index.clone();
-            match blocking(move || store.commit(&[name], &bytes, &config, index.as_ref(), false)).await? {
+            let secret = |uid| PullSecret { uid, auth: self.options.auth.clone() };
+            let origin = Origin::Pulled(self.options.secret_uid.clone().map(secret));
+            match blocking(move || store.commit(&[name], &bytes, &config, index.as_ref(), &origin)).await? {
                 Ok(image) => return Ok(image),
                 Err(StoreError::LayerGone(_)) if tries < MAX_TRIES => tries += 1,
                 Err(error) => return Err(Fault::Store(error.to_string())),
@@ -229,11 +239,13 @@ impl Pull {
         let (sender, receiver) = mpsc::channel(MAX_WAITING_CHUNKS);
         let expected = Expected { digest: layer.digest.clone(), size: layer.size };
         let (store, diff_id) = (Arc::clone(&self.store), diff_id.clone());
+        let eviction_threshold = self.options.eviction_threshold;
         let unpacking = blocking(move || {
             store.layers.put(
                 &diff_id,
                 Some(&expected),
                 ChunkReader { receiver, chunk: Bytes::new(), ended: false },
+                eviction_threshold,
             )
         });
         // A network fault is the cause of the unpacking's own complaint that the layer ends early.

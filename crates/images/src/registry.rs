@@ -132,7 +132,7 @@ mod tests {
         let own = Auth::Basic { username: "us@er".into(), password: "p/:q".into() };
         assert_eq!(mirrors[1].auth, own);
         let auth = Auth::Basic { username: "u".into(), password: "p".into() };
-        let options = PullOptions { mirrors, auth, certs: None };
+        let options = PullOptions { mirrors, auth, ..PullOptions::default() };
         let name = Reference::parse("postgres:14").unwrap();
         let shown = |name: &Reference| {
             endpoints(name, &options)

@@ -168,7 +168,7 @@ fn pieces(response: Response) -> BoxStream<'static, Result<Bytes, Fault>> {
 }
 
 /// A document that fits into memory.
-async fn whole(response: Response, what: &str) -> Result<Vec<u8>, Fault> {
+pub(crate) async fn whole(response: Response, what: &str) -> Result<Vec<u8>, Fault> {
     let mut bytes = Vec::new();
     let mut pieces = pieces(response);
     while let Some(piece) = pieces.next().await {

@@ -11,18 +11,21 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Component, Path, PathBuf};
 
 /// As many symbolic links as Linux follows in one path.
-const MAX_LINKS: usize = 40;
+pub(crate) const MAX_LINKS: usize = 40;
 
 /// What stands at a path, all layers seen as one.
-enum Found {
+pub(crate) enum Found {
     /// A directory, in these layers, top first.
     Directory(Vec<PathBuf>),
     File(PathBuf),
     Link(PathBuf),
+    /// A device, a named pipe or a socket.
+    Special,
     Nothing,
 }
 
-/// The content of a regular file, at most `max` bytes of it; `None` when there is no such file.
+/// The content of a regular file; `None` when there is no such file. Fails for a special file and for one
+/// larger than `max` bytes.
 pub(crate) fn read_file(layers: &[PathBuf], path: &str, max: u64) -> io::Result<Option<Vec<u8>>> {
     let mut todo: Vec<OsString> = Vec::new();
     push(&mut todo, Path::new(path));
@@ -39,7 +42,10 @@ pub(crate) fn read_file(layers: &[PathBuf], path: &str, max: u64) -> io::Result<
             Found::Directory(layers) => above.push(layers),
             Found::File(file) if todo.is_empty() => {
                 let mut bytes = Vec::new();
-                File::open(file)?.take(max).read_to_end(&mut bytes)?;
+                File::open(file)?.take(max + 1).read_to_end(&mut bytes)?;
+                if bytes.len() as u64 > max {
+                    return Err(io::Error::other(format!("it is larger than {max} bytes")));
+                }
                 return Ok(Some(bytes));
             }
             Found::Link(target) => {
@@ -52,14 +58,15 @@ pub(crate) fn read_file(layers: &[PathBuf], path: &str, max: u64) -> io::Result<
                 }
                 push(&mut todo, &target);
             }
-            Found::File(_) | Found::Nothing => return Ok(None),
+            Found::Special if todo.is_empty() => return Err(io::Error::other("it is not a regular file")),
+            Found::File(_) | Found::Special | Found::Nothing => return Ok(None),
         }
     }
     Ok(None)
 }
 
 /// Puts a path's names on the stack, so that its first comes off first.
-fn push(todo: &mut Vec<OsString>, path: &Path) {
+pub(crate) fn push(todo: &mut Vec<OsString>, path: &Path) {
     todo.extend(path.components().rev().filter_map(|component| match component {
         Component::Normal(name) => Some(name.to_owned()),
         Component::ParentDir => Some("..".into()),
@@ -68,7 +75,7 @@ fn push(todo: &mut Vec<OsString>, path: &Path) {
 }
 
 /// Looks for a name in a directory that is the union of several, top first.
-fn look(directories: &[PathBuf], name: &OsStr) -> io::Result<Found> {
+pub(crate) fn look(directories: &[PathBuf], name: &OsStr) -> io::Result<Found> {
     let mut found = Vec::new();
     for directory in directories {
         let path = directory.join(name);
@@ -91,7 +98,7 @@ fn look(directories: &[PathBuf], name: &OsStr) -> io::Result<Found> {
         } else if kind.is_file() {
             return Ok(Found::File(path));
         } else {
-            return Ok(Found::Nothing);
+            return Ok(Found::Special);
         }
     }
     Ok(if found.is_empty() { Found::Nothing } else { Found::Directory(found) })

@@ -14,6 +14,7 @@ use std::time::SystemTime;
 use rustix::fs::{FlockOperation, flock};
 
 use crate::Image;
+use crate::access::Origin;
 use crate::digest::Digest;
 use crate::layers::{Layers, Retired};
 use crate::manifest::{Configuration, MAX_DOCUMENT, Manifest, ManifestError};
@@ -249,7 +250,7 @@ impl ImageStore {
         manifest: &[u8],
         config: &[u8],
         index: Option<&Digest>,
-        imported: bool,
+        origin: &Origin,
     ) -> Result<Image, StoreError> {
         let _lock = self.lock()?;
         let digest = Digest::of(manifest);
@@ -257,6 +258,12 @@ impl ImageStore {
         if let Some(gone) = image.layers.iter().find(|layer| !layer.is_dir()) {
             return Err(StoreError::LayerGone(gone.display().to_string()));
         }
+        let diff_ids = Configuration::diff_ids(config).map_err(|why| damaged(&self.dir, &why))?;
+        self.layers.inherit_attributes(&diff_ids).map_err(|why| io_error(&self.dir, why))?;
+        if let Origin::Pulled(secret) = origin {
+            names.iter().try_for_each(|name| self.record_pull(name, &image.id, secret.as_ref()))?;
+        }
+        let imported = matches!(origin, Origin::Imported);
         for bytes in [config, manifest] {
             let path = self.blob_path(&Digest::of(bytes));
             if !path.exists() {
@@ -272,6 +279,22 @@ impl ImageStore {
         let known = self.known()?;
         let image = names.first().and_then(|name| known.images.get(&name.key()));
         image.map(|image| Image::clone(image)).ok_or_else(|| StoreError::NotFound(digest.to_string()))
+    }
+
+    /// Returns the image ID of each name whose manifest can be read, even if the rest of the image cannot.
+    pub(crate) fn ids_by_name(&self) -> Result<Vec<(String, String)>, StoreError> {
+        let mut ids = Vec::new();
+        for (name, target) in self.read_refs()?.names {
+            match self.read_blob(&target.manifest) {
+                Ok(bytes) => {
+                    ids.extend(Manifest::parse(&bytes).map(|manifest| (name, manifest.config.digest.into())));
+                }
+                Err(StoreError::Damaged { .. }) => {}
+                Err(StoreError::Io { why, .. }) if why.kind() == io::ErrorKind::NotFound => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(ids)
     }
 
     /// Waits for whoever changes the store.
@@ -338,7 +361,12 @@ impl ImageStore {
             digest: digest.to_string(),
             names: Vec::new(),
             imported: false,
-            layers: configuration.diff_ids.iter().map(|diff_id| self.layers.path(diff_id)).collect(),
+            layers: self
+                .layers
+                .stack(&configuration.diff_ids)
+                .iter()
+                .map(|id| self.layers.path(id))
+                .collect(),
             config: configuration.config,
             size: manifest.size(),
         })
@@ -378,7 +406,7 @@ impl ImageStore {
         let path = self.blob_path(&manifest.config.digest);
         let config = self.read_blob(&manifest.config.digest)?;
         let diff_ids = Configuration::diff_ids(&config).map_err(|why| damaged(&path, &why))?;
-        Ok(([target.manifest.clone(), manifest.config.digest], diff_ids))
+        Ok(([target.manifest.clone(), manifest.config.digest], self.layers.stack(&diff_ids)))
     }
 
     /// What a backup must hold of the images that were imported by hand, which no registry gives again: a `refs.json`
@@ -445,7 +473,7 @@ fn layer_names<'a>(paths: impl IntoIterator<Item = &'a PathBuf>) -> BTreeSet<Str
     names.map(|name| name.to_string_lossy().into_owned()).collect()
 }
 
-fn io_error(path: &Path, why: io::Error) -> StoreError {
+pub(crate) fn io_error(path: &Path, why: io::Error) -> StoreError {
     StoreError::Io { path: path.display().to_string(), why }
 }
 

@@ -6,11 +6,12 @@ use reqwest::header::CONTENT_TYPE;
 use reqwest::{Client, RequestBuilder, Response, StatusCode, Url};
 use serde::Deserialize;
 
-use crate::answer::{message, no_access, no_answer, words};
+use crate::answer::{message, no_access, words};
 use crate::challenge::Challenge;
 use crate::credentials::Auth;
 use crate::fault::Fault;
 use crate::patience;
+use crate::repository::whole;
 
 /// What stead calls itself where a client must have a name.
 const CLIENT: &str = "stead";
@@ -116,10 +117,7 @@ async fn read(response: Response, auth: &Auth, server: &str) -> Result<Tokens, F
         ));
     }
     let none = || Fault::Refused(format!("{server} gives no token"));
-    let answer: Answer = response.json().await.map_err(|error| match error.is_decode() {
-        true => none(),
-        false => no_answer(&error),
-    })?;
+    let answer: Answer = serde_json::from_slice(&whole(response, "token").await?).map_err(|_| none())?;
     let access = [answer.access_token, answer.token].into_iter().flatten().find(|token| !token.is_empty());
     Ok(Tokens {
         access: access.ok_or_else(none)?,

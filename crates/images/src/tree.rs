@@ -1,7 +1,7 @@
 //! A directory being filled, from which no path leads out.
 //!
-//! Parents are resolved by the kernel with `RESOLVE_IN_ROOT` (openat2(2)): symbolic links and `..` inside an
-//! image lead where they would after a chroot. The last component is never followed.
+//! Symbolic links in parents are resolved one component at a time, as after a chroot; the kernel never follows one.
+//! The last component is never followed.
 
 use std::ffi::{OsStr, OsString};
 use std::io;
@@ -10,11 +10,14 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use rustix::fs::{self, AtFlags, FileType, Mode, OFlags, ResolveFlags, Stat, XattrFlags};
+use rustix::fs::{self, AtFlags, FileType, Mode, OFlags, Stat, XattrFlags};
 use rustix::io::Errno;
 
-/// The kernel answers EAGAIN when something was renamed while it resolved; nobody does that here for long.
-const MAX_RESOLVE_TRIES: usize = 16;
+use crate::implicit;
+use crate::rootfs::{MAX_LINKS, push};
+
+/// The deepest directory of a layer. Removing a tree takes a stack frame and a file descriptor for each level.
+const MAX_DEPTH: usize = 256;
 
 /// A place in the tree: an open parent and a name in it.
 pub(crate) struct Place {
@@ -27,13 +30,14 @@ pub(crate) struct Tree {
     root: Rc<OwnedFd>,
     /// The parent found last: archives come directory by directory.
     last: Option<(PathBuf, Rc<OwnedFd>)>,
+    implicit_directories: u64,
 }
 
 impl Tree {
     /// Opens an existing directory as the root.
     pub(crate) fn open(root: &Path) -> io::Result<Self> {
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC | OFlags::NOFOLLOW;
-        Ok(Self { root: Rc::new(fs::open(root, flags, Mode::empty())?), last: None })
+        Ok(Self { root: Rc::new(fs::open(root, flags, Mode::empty())?), last: None, implicit_directories: 0 })
     }
 
     /// The root itself.
@@ -58,41 +62,60 @@ impl Tree {
         {
             return Ok(Rc::clone(fd));
         }
-        let fd = match self.resolve(path) {
-            Err(Errno::NOENT) if make => self.make(path)?,
-            other => other?,
-        };
-        let fd = Rc::new(fd);
+        let fd = self.resolve(path, make)?;
         self.last = Some((path.to_owned(), Rc::clone(&fd)));
         Ok(fd)
     }
 
-    fn resolve(&self, path: &Path) -> Result<OwnedFd, Errno> {
-        let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        let resolve = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
-        let mut tries = 1;
-        loop {
-            match fs::openat2(&*self.root, path, flags, Mode::empty(), resolve) {
-                Err(Errno::AGAIN) if tries < MAX_RESOLVE_TRIES => tries += 1,
-                other => return other,
+    fn resolve(&mut self, path: &Path, make: bool) -> io::Result<Rc<OwnedFd>> {
+        let (mut parents, mut remaining, mut links) = (Vec::new(), Vec::new(), 0);
+        push(&mut remaining, path);
+        while let Some(name) = remaining.pop() {
+            if name == ".." {
+                parents.pop();
+                continue;
+            }
+            if parents.len() >= MAX_DEPTH {
+                return Err(io::Error::other(format!("directories are nested more than {MAX_DEPTH} deep")));
+            }
+            let place = Place { parent: Rc::clone(parents.last().unwrap_or(&self.root)), name };
+            match place.open_directory() {
+                Err(Errno::NOENT) if make => {
+                    self.make_implicit(&place)?;
+                    parents.push(place.open_directory()?);
+                }
+                Err(Errno::NOTDIR) => {
+                    let target =
+                        fs::readlinkat(&*place.parent, &place.name, Vec::new()).map_err(|_| Errno::NOTDIR)?;
+                    let target = Path::new(OsStr::from_bytes(target.as_bytes()));
+                    links += 1;
+                    if links > MAX_LINKS {
+                        return Err(Errno::LOOP.into());
+                    }
+                    if target.is_absolute() {
+                        parents.clear();
+                    }
+                    push(&mut remaining, target);
+                }
+                opened => parents.push(opened?),
             }
         }
+        Ok(parents.pop().unwrap_or_else(|| Rc::clone(&self.root)))
     }
 
-    fn make(&self, path: &Path) -> Result<OwnedFd, Errno> {
-        let mut so_far = PathBuf::new();
-        let mut parent = self.resolve(Path::new("."))?;
-        for name in path.iter() {
-            so_far.push(name);
-            parent = match self.resolve(&so_far) {
-                Err(Errno::NOENT) => {
-                    fs::mkdirat(&parent, name, Mode::from_raw_mode(0o755))?;
-                    self.resolve(&so_far)?
-                }
-                other => other?,
-            };
+    fn make_implicit(&mut self, place: &Place) -> io::Result<()> {
+        if self.implicit_directories == 0 {
+            self.root().set_xattr(implicit::MARK, b"y")?;
         }
-        Ok(parent)
+        self.implicit_directories += 1;
+        place.make_directory()?;
+        place.chmod(0o755)?;
+        place.set_xattr(implicit::MARK, b"y")
+    }
+
+    /// Returns the number of missing parents that were created.
+    pub(crate) fn implicit_directories(&self) -> u64 {
+        self.implicit_directories
     }
 
     /// Forgets what was resolved: something that may be part of a path was taken away.
@@ -102,6 +125,12 @@ impl Tree {
 }
 
 impl Place {
+    /// Fails with `ENOTDIR` for a symbolic link.
+    fn open_directory(&self) -> Result<Rc<OwnedFd>, Errno> {
+        let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC | OFlags::NOFOLLOW;
+        fs::openat(&*self.parent, &self.name, flags, Mode::empty()).map(Rc::new)
+    }
+
     /// What is there, links not followed; `None` when nothing is.
     pub(crate) fn stat(&self) -> io::Result<Option<Stat>> {
         match fs::statat(&*self.parent, &self.name, AtFlags::SYMLINK_NOFOLLOW) {
@@ -184,6 +213,14 @@ impl Place {
         Ok(fs::lsetxattr(self.proc_path(), name, value, XattrFlags::empty())?)
     }
 
+    /// Removes an extended attribute if it is set.
+    pub(crate) fn remove_xattr(&self, name: &[u8]) -> io::Result<()> {
+        match fs::lremovexattr(self.proc_path(), name) {
+            Err(Errno::NODATA) => Ok(()),
+            other => Ok(other?),
+        }
+    }
+
     /// A path for calls that take no directory.
     fn proc_path(&self) -> PathBuf {
         PathBuf::from(format!("/proc/self/fd/{}", self.parent.as_raw_fd())).join(&self.name)
@@ -200,13 +237,14 @@ pub(crate) fn is_whiteout(stat: &Stat) -> bool {
     FileType::from_raw_mode(stat.st_mode) == FileType::CharacterDevice && stat.st_rdev == 0
 }
 
-/// A path of plain names from one in an archive: leading `/` and `./` are dropped. `None` if it has `..`.
+/// A path of plain names from one in an archive: leading `/` and `./` are dropped. `None` if `..` leaves
+/// the root.
 pub(crate) fn clean(path: &[u8]) -> Option<PathBuf> {
     let mut cleaned = PathBuf::new();
     for name in path.split(|b| *b == b'/') {
         match name {
             b"" | b"." => {}
-            b".." => return None,
+            b".." => cleaned.pop().then_some(())?,
             name => cleaned.push(OsStr::from_bytes(name)),
         }
     }

@@ -3,7 +3,7 @@
 //! Whiteouts (`.wh.*`, OCI image specification, `layer.md`) become overlayfs' own marks: a character device 0/0
 //! for something removed, the attribute `trusted.overlay.opaque` for a directory that hides the ones below.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::io::{self, Read, Seek, SeekFrom};
@@ -14,10 +14,18 @@ use std::rc::Rc;
 use rustix::fs::{FileType, Timespec, makedev};
 use tar::EntryType;
 
+use crate::attributes::{Attributes, attributes};
+use crate::disk::DiskGuard;
 use crate::tree::{Place, Tree, clean, is_directory, is_whiteout};
+use crate::{implicit, pax};
 
 /// The most bytes of one tar header with its extensions (long names, attributes): they are kept in memory.
 pub(crate) const MAX_HEADER: u64 = 1 << 20;
+
+/// Memory for the modification times of directories, in bytes. Above it they are applied early.
+const MAX_PENDING_TIMES: usize = 16 << 20;
+/// The longest path quoted in an error, in bytes.
+const MAX_SHOWN_PATH: usize = 512;
 
 /// Bounds on one layer.
 #[derive(Clone, Copy, Debug)]
@@ -71,28 +79,63 @@ pub enum UnpackError {
 }
 
 /// Unpacks a plain tar archive into an existing, empty directory.
-pub(crate) fn unpack(reader: impl Read, root: &Path, limits: Limits) -> Result<(), UnpackError> {
+pub(crate) fn unpack(
+    reader: impl Read,
+    root: &Path,
+    limits: Limits,
+    disk: &DiskGuard,
+) -> Result<(), UnpackError> {
     let (reader, budget) = HeaderGuard::new(reader);
+    let headers = RefCell::default();
+    let reader = HeaderRecorder { inner: reader, budget: &budget, headers: &headers };
     let tree =
         Tree::open(root).map_err(|why| UnpackError::Write { path: root.display().to_string(), why })?;
-    let mut unpacker = Unpacker { tree, directory_times: BTreeMap::new(), bytes: 0, limits };
+    let mut unpacker =
+        Unpacker { tree, directory_times: BTreeMap::new(), pending_bytes: 0, bytes: 0, limits, disk };
     let mut archive = tar::Archive::new(reader);
     let mut entries = archive.entries().map_err(UnpackError::Read)?;
     let mut seen = 0;
     loop {
         budget.set(Some(MAX_HEADER));
+        headers.borrow_mut().clear();
         let Some(entry) = entries.next() else { break };
         let mut entry = entry.map_err(UnpackError::Read)?;
         budget.set(None);
         seen += 1;
-        if seen > limits.entries {
+        if seen + unpacker.tree.implicit_directories() > limits.entries {
             return Err(UnpackError::TooBig { what: "entries", limit: limits.entries });
         }
-        unpacker.entry(&mut entry)?;
+        unpacker.entry(&mut entry, &pax::records(&headers.take()).map_err(UnpackError::Read)?)?;
+        if unpacker.pending_bytes > MAX_PENDING_TIMES {
+            unpacker.set_directory_times()?;
+        }
         // What an entry leaves unread would count as the next one's header.
-        io::copy(&mut entry, &mut io::sink()).map_err(UnpackError::Read)?;
+        if io::copy(&mut entry.take(MAX_HEADER + 1), &mut io::sink()).map_err(UnpackError::Read)? > MAX_HEADER
+        {
+            return Err(UnpackError::TooBig {
+                what: "bytes in an entry that is not a file",
+                limit: MAX_HEADER,
+            });
+        }
     }
-    unpacker.finish()
+    unpacker.set_directory_times()
+}
+
+/// Keeps a copy of the bytes that are read while a header's budget is set.
+struct HeaderRecorder<'a, R> {
+    inner: R,
+    budget: &'a Budget,
+    headers: &'a RefCell<Vec<u8>>,
+}
+
+impl<R: Read> Read for HeaderRecorder<'_, R> {
+    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
+        let n = self.inner.read(buf)?;
+        if self.budget.get().is_some() {
+            self.headers.borrow_mut().extend_from_slice(&buf[..n]);
+        }
+        Ok(n)
+    }
 }
 
 /// Bounds what is read between two entries' contents: the tar crate reads extensions into memory whole.
@@ -131,27 +174,26 @@ impl<R: Seek> Seek for HeaderGuard<R> {
     }
 }
 
-/// What an entry says about itself, beside its content.
-struct Attributes {
-    uid: u32,
-    gid: u32,
-    mode: u32,
-    mtime: Timespec,
-    xattrs: Vec<(Vec<u8>, Vec<u8>)>,
-}
-
-struct Unpacker {
+struct Unpacker<'a> {
+    disk: &'a DiskGuard,
     tree: Tree,
     /// Filling a directory changes its time: set when all is there.
     directory_times: BTreeMap<PathBuf, Timespec>,
+    /// An upper bound on the memory of `directory_times`.
+    pending_bytes: usize,
     bytes: u64,
     limits: Limits,
 }
 
-impl Unpacker {
-    fn entry(&mut self, entry: &mut tar::Entry<'_, impl Read>) -> Result<(), UnpackError> {
-        let raw = entry.path_bytes().into_owned();
-        let shown = String::from_utf8_lossy(&raw).into_owned();
+impl Unpacker<'_> {
+    fn entry(
+        &mut self,
+        entry: &mut tar::Entry<'_, impl Read>,
+        records: &[pax::Record<'_>],
+    ) -> Result<(), UnpackError> {
+        let long = records.iter().rfind(|(key, value)| *key == b"path" && !value.is_empty());
+        let raw = long.map_or_else(|| entry.path_bytes().into_owned(), |(_, path)| path.to_vec());
+        let shown = String::from_utf8_lossy(&raw[..raw.len().min(MAX_SHOWN_PATH)]).into_owned();
         let path = clean(&raw).ok_or_else(|| UnpackError::Escape { path: shown.clone() })?;
         let kind = match entry.header().entry_type() {
             // From before POSIX: a directory was a file whose name ends in a slash.
@@ -159,14 +201,20 @@ impl Unpacker {
             EntryType::XGlobalHeader => return Ok(()),
             kind => kind,
         };
-        let place = self.tree.place(&path, true);
+        if kind == EntryType::Directory && path.as_os_str().is_empty() {
+            // As in containerd, a layer does not change the root's attributes.
+            return Ok(());
+        }
+        let place = self.disk.check(0).and_then(|()| self.tree.place(&path, true));
         let place = place.map_err(|why| UnpackError::Write { path: shown.clone(), why })?;
         let name = place.name().as_bytes();
         if let Some(hidden) = name.strip_prefix(b".wh.") {
             let done = self.whiteout(&place, hidden);
             return done.map_err(|why| UnpackError::Write { path: shown, why });
         }
-        self.make(entry, kind, &path, &place).map_err(|error| match error {
+        let attributes = attributes(entry.header(), records)
+            .map_err(|why| UnpackError::Write { path: shown.clone(), why })?;
+        self.make(entry, kind, &path, &place, &attributes).map_err(|error| match error {
             MakeError::Io(why) => UnpackError::Write { path: shown, why },
             MakeError::Unpack(error) => error,
             MakeError::Escape => UnpackError::Escape { path: shown },
@@ -198,28 +246,36 @@ impl Unpacker {
         kind: EntryType,
         path: &Path,
         place: &Place,
+        attributes: &Attributes,
     ) -> Result<(), MakeError> {
-        let attributes = attributes(entry)?;
         let existing = place.stat()?;
         let replaces_whiteout = existing.as_ref().is_some_and(is_whiteout);
         let keep = kind == EntryType::Directory && existing.as_ref().is_some_and(is_directory);
-        if path.as_os_str().is_empty() && !keep {
+        if path.as_os_str().is_empty() {
             return Err(MakeError::Escape);
         }
         if let Some(stat) = existing.filter(|_| !keep) {
             self.tree.changed();
-            self.directory_times.retain(|other, _| !other.starts_with(path));
+            while let Some((below, _)) = self.directory_times.range(path.to_owned()..).next()
+                && below.starts_with(path)
+            {
+                let below = below.clone();
+                self.directory_times.remove(&below);
+            }
             place.remove(&stat)?;
         }
         match kind {
             EntryType::Directory => {
-                if !keep {
+                if keep {
+                    place.remove_xattr(implicit::MARK)?;
+                } else {
                     place.make_directory()?;
                 }
                 if replaces_whiteout {
                     set_opaque(place)?;
                 }
                 self.directory_times.insert(path.to_owned(), attributes.mtime);
+                self.pending_bytes += path.as_os_str().len() + 2 * size_of::<(PathBuf, Timespec)>();
             }
             EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => self.file(entry, place)?,
             EntryType::Symlink => {
@@ -239,8 +295,10 @@ impl Unpacker {
     }
 
     fn file(&mut self, entry: &mut tar::Entry<'_, impl Read>, place: &Place) -> Result<(), MakeError> {
+        if entry.size() > self.limits.bytes - self.bytes {
+            return Err(MakeError::Unpack(UnpackError::TooBig { what: "bytes", limit: self.limits.bytes }));
+        }
         let mut file = place.make_file()?;
-        let left = self.limits.bytes - self.bytes;
         let mut buffer = vec![0; (entry.size() as usize).clamp(1, 256 << 10)];
         let mut written = 0;
         loop {
@@ -249,13 +307,8 @@ impl Unpacker {
                 Ok(n) => n,
                 Err(error) => return Err(MakeError::Unpack(UnpackError::Read(error))),
             };
+            self.disk.check(entry.size().saturating_sub(written))?;
             written += n as u64;
-            if written > left {
-                return Err(MakeError::Unpack(UnpackError::TooBig {
-                    what: "bytes",
-                    limit: self.limits.bytes,
-                }));
-            }
             io::Write::write_all(&mut file, &buffer[..n])?;
         }
         if written != entry.size() {
@@ -265,7 +318,8 @@ impl Unpacker {
         Ok(())
     }
 
-    fn finish(mut self) -> Result<(), UnpackError> {
+    fn set_directory_times(&mut self) -> Result<(), UnpackError> {
+        self.pending_bytes = 0;
         // The deepest first: setting a time does not change the parent's, but reads well that way round.
         for (path, time) in std::mem::take(&mut self.directory_times).into_iter().rev() {
             let set = self.tree.place(&path, false).and_then(|place| place.set_times(time));
@@ -305,77 +359,6 @@ fn special(entry: &tar::Entry<'_, impl Read>, kind: EntryType, place: &Place) ->
     }
 }
 
-fn attributes(entry: &mut tar::Entry<'_, impl Read>) -> io::Result<Attributes> {
-    let id = |id: u64| u32::try_from(id).map_err(|_| io::Error::other(format!("no such owner: {id}")));
-    let header = entry.header();
-    let old = header.as_old();
-    // Writers may leave these out: that is 0, as GNU tar and Go's archive/tar read it.
-    let given = |field: &[u8]| field.iter().any(|byte| !matches!(byte, 0 | b' '));
-    let mut attributes = Attributes {
-        uid: if given(&old.uid) { id(header.uid()?)? } else { 0 },
-        gid: if given(&old.gid) { id(header.gid()?)? } else { 0 },
-        mode: header.mode()? & 0o7777,
-        mtime: Timespec { tv_sec: i64::try_from(header.mtime()?).unwrap_or(0), tv_nsec: 0 },
-        xattrs: Vec::new(),
-    };
-    let Some(extensions) = entry.pax_extensions()? else { return Ok(attributes) };
-    for extension in extensions {
-        let extension = extension?;
-        let key = extension.key_bytes();
-        if key == b"mtime"
-            && let Some(time) = extension.value().ok().and_then(pax_time)
-        {
-            attributes.mtime = time;
-        } else if let Some(name) = key.strip_prefix(b"SCHILY.xattr.")
-            && may_be_set(name)
-        {
-            attributes.xattrs.push((name.to_owned(), extension.value_bytes().to_owned()));
-        }
-    }
-    Ok(attributes)
-}
-
-/// File capabilities, and what has no meaning to the kernel. Never overlayfs' own marks: a layer that sets these
-/// could uncover what lies below.
-fn may_be_set(xattr: &[u8]) -> bool {
-    xattr == b"security.capability" || (xattr.starts_with(b"user.") && !xattr.starts_with(b"user.overlay."))
-}
-
-/// `1700000000.25`, in seconds since 1970 (pax's `mtime`).
-fn pax_time(text: &str) -> Option<Timespec> {
-    let (seconds, fraction) = text.split_once('.').unwrap_or((text, ""));
-    let digits: String = fraction.chars().chain("000000000".chars()).take(9).collect();
-    let (seconds, nanoseconds): (i64, i64) = (seconds.parse().ok()?, digits.parse().ok()?);
-    Some(if text.starts_with('-') && nanoseconds > 0 {
-        Timespec { tv_sec: seconds - 1, tv_nsec: 1_000_000_000 - nanoseconds }
-    } else {
-        Timespec { tv_sec: seconds, tv_nsec: nanoseconds }
-    })
-}
-
-impl Attributes {
-    /// The order matters: a change of the owner clears setuid bits and capabilities.
-    fn apply(&self, place: &Place, kind: EntryType) -> io::Result<()> {
-        place.chown(self.uid, self.gid)?;
-        if kind != EntryType::Symlink {
-            place.chmod(self.mode)?;
-        }
-        for (name, value) in &self.xattrs {
-            match place.set_xattr(name, value) {
-                // `user.*` is for files and directories alone, and not every disk has it.
-                Err(error)
-                    if name.starts_with(b"user.")
-                        && matches!(
-                            error.kind(),
-                            io::ErrorKind::PermissionDenied | io::ErrorKind::Unsupported
-                        ) => {}
-                other => other?,
-            }
-        }
-        place.set_times(self.mtime)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -390,7 +373,8 @@ mod tests {
             tar.append_data(&mut header, format!("file-{index}"), &vec![7; *size][..]).unwrap();
         }
         let dir = tempfile::tempdir().unwrap();
-        unpack(&tar.into_inner().unwrap()[..], dir.path(), limits).map_err(|error| error.to_string())
+        unpack(&tar.into_inner().unwrap()[..], dir.path(), limits, &DiskGuard::new(dir.path(), None).unwrap())
+            .map_err(|error| error.to_string())
     }
 
     #[test]

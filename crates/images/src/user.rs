@@ -8,7 +8,7 @@ use std::io;
 use crate::Image;
 use crate::rootfs::read_file;
 
-/// More of /etc/passwd or /etc/group than this is not read, in bytes.
+/// The largest /etc/passwd or /etc/group, in bytes.
 const MAX_FILE: u64 = 4 << 20;
 /// The highest number, from upstream's `maxID`.
 const MAX_ID: u32 = i32::MAX as u32;
@@ -40,7 +40,7 @@ pub enum UserError {
     /// A number that Linux does not have.
     #[error("{0} is not a user's or group's number: they go up to {MAX_ID}")]
     Range(String),
-    /// The disk refused.
+    /// The file is unreadable, too large or not a regular file.
     #[error("cannot read {file} of the image: {why}")]
     Io {
         /// Which file.
@@ -59,7 +59,8 @@ struct PasswdEntry {
 struct GroupEntry {
     name: String,
     gid: u32,
-    members: Vec<String>,
+    /// Separated by commas.
+    members: String,
 }
 
 /// Looks up `user`, `user:group`, `1000`, `1000:1000`; empty is root. A number needs no entry (its group is then
@@ -82,8 +83,14 @@ pub fn resolve_user(image: &Image, spec: &str) -> Result<UserIds, UserError> {
     };
     let groups = entries(image, "/etc/group", group_entry)?;
     let gid = if group.is_empty() { gid } else { find_group(&groups, group)? };
-    let member = |group: &&GroupEntry| entry.as_ref().is_some_and(|user| group.members.contains(&user.name));
+    let member = |group: &&GroupEntry| {
+        entry.as_ref().is_some_and(|user| group.members.split(',').any(|name| name == user.name))
+    };
     let additional: BTreeSet<u32> = groups.iter().filter(member).map(|group| group.gid).collect();
+    // The kernel reads 4294967295 as "unchanged", which would pass `runAsNonRoot` and stay root.
+    if [uid, gid].iter().chain(&additional).any(|id| *id == u32::MAX) {
+        return Err(UserError::Range(u32::MAX.to_string()));
+    }
     Ok(UserIds { uid, gid, additional_gids: additional.into_iter().collect() })
 }
 
@@ -124,6 +131,6 @@ fn group_entry(line: &str) -> Option<GroupEntry> {
     let mut fields = line.trim().split(':');
     let name = fields.next()?.to_owned();
     let gid = fields.nth(1)?.parse().ok()?;
-    let members = fields.next().unwrap_or_default().split(',').map(str::to_owned).collect();
+    let members = fields.next().unwrap_or_default().to_owned();
     Some(GroupEntry { name, gid, members })
 }

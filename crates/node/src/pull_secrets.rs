@@ -1,7 +1,7 @@
 //! With which credentials an image is asked for: those of the pod's `imagePullSecrets`
 //! (`pkg/credentialprovider`). Pure.
 
-use images::{Auth, Reference};
+use images::{Auth, PullSecret, Reference};
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use serde_json::{Map, Value};
 
@@ -11,8 +11,18 @@ pub(crate) fn names(pod: &Pod) -> impl Iterator<Item = &str> {
     secrets.map(|secret| secret.name.as_str()).filter(|name| !name.is_empty())
 }
 
+/// Returns the credentials for an image in the order to try them, each with its Secret.
+pub(crate) fn for_image(secrets: &[&Secret], image: &Reference) -> Vec<PullSecret> {
+    let by_secret: Vec<_> = secrets.iter().map(|secret| (secret, credentials([*secret], image))).collect();
+    let with_source = |auth| {
+        let (secret, _) = by_secret.iter().find(|(_, own)| own.contains(&auth))?;
+        Some(PullSecret { uid: secret.metadata.uid.clone()?, auth })
+    };
+    credentials(secrets.iter().copied(), image).into_iter().filter_map(with_source).collect()
+}
+
 /// The credentials for an image among these Secrets, those first whose registry's name says most.
-pub(crate) fn credentials<'s>(secrets: impl IntoIterator<Item = &'s Secret>, image: &Reference) -> Vec<Auth> {
+fn credentials<'s>(secrets: impl IntoIterator<Item = &'s Secret>, image: &Reference) -> Vec<Auth> {
     images::credentials(secrets.into_iter().map(entries), image)
 }
 

@@ -83,7 +83,16 @@ pub(crate) fn run(image: Image, data_dir: &Path) -> Result<()> {
                 None => docker::credentials(&reference)?,
             };
             let mirrors = if mirrors.is_empty() { settings::mirrors(&instance)? } else { mirrors };
-            pull(&store, &reference, &PullOptions { mirrors, auth, certs: Some(instance.registry_certs()) })
+            pull(
+                &store,
+                &reference,
+                &PullOptions {
+                    mirrors,
+                    auth,
+                    certs: Some(instance.registry_certs()),
+                    ..PullOptions::default()
+                },
+            )
         }
         Verb::Ls { output } => {
             print!("{}", rows::show(&store.list()?, output));

@@ -214,7 +214,7 @@ async fn a_mirror_has_credentials_of_its_own() {
     let registry = Small::start(|_| Answer::new(404, "{}")).await;
     let pull = async |user: &str, auth: Auth| {
         let given: Mirror = format!("{}=http://{user}{}", registry.host, mirror.host).parse().unwrap();
-        let options = PullOptions { mirrors: vec![given], auth, certs: None };
+        let options = PullOptions { mirrors: vec![given], auth, ..PullOptions::default() };
         TestStore::new().store.pull(&format!("{}/app:1", registry.host), &options, |_| {}).await
     };
     pull("stead:sesame@", Auth::Anonymous).await.unwrap();

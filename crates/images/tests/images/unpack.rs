@@ -160,10 +160,11 @@ fn links_in_parents_lead_as_after_a_chroot() {
 fn no_path_leads_out_of_the_image() {
     let outside = tempfile::tempdir().unwrap();
     let target = outside.path().to_str().unwrap();
-    // A link's target does not exist inside the image, so there is no parent to put the file in.
+    // As in containerd, a link's missing target is created inside the image.
     let through_link =
         Tar::new().link(EntryType::Symlink, "out", target).file("out/owned", "not here, I hope");
-    assert_eq!(refusal(through_link), "cannot unpack \"out/owned\": File exists (os error 17)");
+    let (_store, layer) = unpack(through_link);
+    assert!(layer.join(&target[1..]).join("owned").is_file());
     assert_eq!(fs::read_dir(outside.path()).unwrap().count(), 0);
 
     assert_eq!(
@@ -220,4 +221,30 @@ fn an_archive_that_is_cut_off_is_refused() {
     let error = store.import(&image).unwrap_err().to_string();
     assert!(error.contains("cannot read the layer: "), "{error}");
     assert_eq!((store.layer_count(), store.unfinished()), (0, 0));
+}
+
+#[test]
+fn archives_that_containerd_accepts_are_unpacked() {
+    // CAP_DAC_OVERRIDE with CAP_FOWNER is the byte of a line break.
+    let capability = [1, 0, 0, 2, b'\n', 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
+    let entry = |tag: u8, id: u8| [tag, 0, 4, 0, id, id, id, id];
+    let acl =
+        [&[2, 0, 0, 0][..], &entry(1, 255), &entry(2, 1), &entry(4, 255), &entry(16, 255), &entry(32, 255)]
+            .concat();
+    let (_store, layer) = unpack(
+        Tar::new()
+            .entry("./", EntryType::Directory, "", |header| header.set_mode(0o700))
+            .file("a/../b", "odd length")
+            .pax(&[("SCHILY.xattr.security.capability", &capability), ("uid", b"1000650000")])
+            .file("capable", "")
+            .pax(&[("SCHILY.xattr.system.posix_acl_access", &acl), ("mtime", b"-9223372036854775808.5")])
+            .file("shared", "")
+            .entry("timeless", EntryType::Regular, "", |header| header.as_old_mut().mtime = [0; 12]),
+    );
+    assert_eq!(meta(&layer, "").mode() & 0o7777, 0o755);
+    assert!(meta(&layer, "b").is_file());
+    assert_eq!(xattr(&layer.join("capable"), "security.capability").unwrap(), capability);
+    assert_eq!(meta(&layer, "capable").uid(), 1_000_650_000);
+    assert_eq!(xattr(&layer.join("shared"), "system.posix_acl_access").unwrap(), acl);
+    assert_eq!(meta(&layer, "timeless").mtime(), 0);
 }

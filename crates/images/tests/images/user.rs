@@ -82,3 +82,26 @@ fn links_stay_inside_the_image() {
     let out = Tar::new().link(EntryType::Symlink, "etc/passwd", "../../../../../../etc/passwd");
     assert!(resolve([out], "root").is_err());
 }
+
+#[test]
+fn special_or_oversized_account_files_are_refused() {
+    for file in ["etc/passwd", "etc/group"] {
+        let pipe = || Tar::new().entry("pipe", EntryType::Fifo, "", |_| {});
+        for (layer, why) in [
+            (Tar::new().entry(file, EntryType::Fifo, "", |_| {}), "it is not a regular file"),
+            (pipe().link(EntryType::Symlink, file, "/pipe"), "it is not a regular file"),
+            (Tar::new().file(file, &"x".repeat(5 << 20)), "it is larger than 4194304 bytes"),
+        ] {
+            assert_eq!(
+                resolve([base(), layer], "1"),
+                Err(format!("cannot read /{file} of the image: {why}"))
+            );
+        }
+    }
+}
+
+#[test]
+fn id_that_would_keep_root_is_refused() {
+    let error = resolve([Tar::new().file("etc/passwd", "app:x:4294967295:1::/:")], "app").unwrap_err();
+    assert!(error.starts_with("4294967295 is not"), "{error}");
+}

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-use images::{Auth, Image, Progress, PullError, PullOptions, Reference};
+use images::{Image, Progress, PullError, PullOptions, PullSecret, Reference};
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use planner::EventType;
@@ -39,10 +39,10 @@ impl Worker {
             }
             let chosen = match state.images.get(taker) {
                 Some(ImageState::Present | ImageState::Needed) => continue,
-                None => self.choose(&need),
+                None => self.choose(pod, &need),
                 // It may have been imported, or pulled for another pod, meanwhile.
                 Some(held @ (ImageState::Pulling | ImageState::Failed { .. }))
-                    if self.choose(&need) == ImageState::Present =>
+                    if self.choose(pod, &need) == ImageState::Present =>
                 {
                     if *held == ImageState::Pulling {
                         state.pulled.insert(taker.clone());
@@ -56,9 +56,22 @@ impl Worker {
         }
     }
 
-    fn choose(&self, need: &ImageNeed) -> ImageState {
+    /// Returns the image if it is present and the pod may use it. As in the kubelet, any other image is handled as
+    /// absent, so that the registry checks the pod's credentials.
+    fn accessible_image(&self, pod: &Pod, name: &str) -> Option<Image> {
+        self.host.images.resolve_for_pod(name, |image| self.pull_secrets(pod, image))
+    }
+
+    fn pull_secrets(&self, pod: &Pod, image: &Reference) -> Vec<PullSecret> {
+        let world = self.host.informers.world();
+        let found =
+            pull_secrets::names(pod).filter_map(|name| world.secrets.get(&self.handle.key.namespace, name));
+        pull_secrets::for_image(&found.map(|secret| &**secret).collect::<Vec<_>>(), image)
+    }
+
+    fn choose(&self, pod: &Pod, need: &ImageNeed) -> ImageState {
         let ImageNeed { image: name, policy, .. } = need;
-        match (self.host.images.resolve(name), policy.as_str()) {
+        match (self.accessible_image(pod, name), policy.as_str()) {
             // An image that was imported by hand has no registry that could have a newer one.
             (Some(image), "Always") if image.imported => ImageState::Present,
             (_, "Always") => ImageState::Needed,
@@ -154,36 +167,35 @@ impl Worker {
     async fn fetch_by(
         &self,
         name: &str,
-        credentials: Vec<Auth>,
+        credentials: Vec<PullSecret>,
         progress: &Arc<Mutex<Progress>>,
     ) -> Result<Image, PullError> {
         let mirrors = self.host.config.mirrors.clone();
         let certs = Some(self.host.config.registry_certs.clone());
-        let mut options = PullOptions { mirrors, auth: Auth::Anonymous, certs };
+        let (observed, _) = self.host.pressure.look(&self.host);
+        let eviction_threshold =
+            Some(self.host.config.pressure.thresholds.disk_bytes(observed.disk.capacity));
+        let mut options = PullOptions { mirrors, certs, eviction_threshold, ..PullOptions::default() };
         let mut left = credentials.into_iter();
-        options.auth = left.next().unwrap_or_default();
         loop {
+            if let Some(PullSecret { uid, auth }) = left.next() {
+                (options.secret_uid, options.auth) = (Some(uid), auth);
+            }
             let heard = Arc::clone(progress);
             let pulling = self.host.images.pull(name, &options, move |now| *lock(&heard) = now);
-            let refused = match pulling.await {
-                Ok(image) => return Ok(image),
-                Err(refused) => refused,
-            };
-            match left.next() {
-                Some(auth) => options.auth = auth,
-                None => return Err(refused),
+            let outcome = pulling.await;
+            if outcome.is_ok() || left.len() == 0 {
+                return outcome;
             }
         }
     }
 
     /// The credentials of the pod for an image. What it names and is not there is told: it may do without.
-    fn credentials(&self, pod: &Pod, name: &str) -> Vec<Auth> {
+    fn credentials(&self, pod: &Pod, name: &str) -> Vec<PullSecret> {
         let Ok(image) = Reference::parse(name) else { return Vec::new() };
         let world = self.host.informers.world();
-        let find = |secret: &&str| world.secrets.get(&self.handle.key.namespace, secret).is_some();
-        let (there, missing): (Vec<&str>, Vec<&str>) = pull_secrets::names(pod).partition(find);
-        let there = there.iter().filter_map(|secret| world.secrets.get(&self.handle.key.namespace, secret));
-        let found = pull_secrets::credentials(there.map(|secret| &**secret), &image);
+        let is_missing = |secret: &&str| world.secrets.get(&self.handle.key.namespace, secret).is_none();
+        let missing: Vec<&str> = pull_secrets::names(pod).filter(is_missing).collect();
         drop(world);
         if !missing.is_empty() {
             let message = format!(
@@ -192,7 +204,7 @@ impl Worker {
             );
             self.host.event(pod, EventType::Warning, "FailedToRetrieveImagePullSecret", &message);
         }
-        found
+        self.pull_secrets(pod, &image)
     }
 
     fn failed_pull(&self, taker: &Taker, name: &str, error: &PullError, message: String) -> ImageState {
@@ -225,12 +237,16 @@ impl Worker {
         }
     }
 
-    /// Forgets which of a container's images were here, where they are here no more: they are fetched again.
-    pub(super) fn forget_lost_images(&self, pod: &Pod, container: &Container) {
+    /// Fails if an image of the container was removed since it was chosen, or its tag now names an image that the pod
+    /// may not use. That image is then pulled again.
+    pub(super) fn recheck_images(&self, pod: &Pod, container: &Container) -> Result<(), String> {
+        let mut outcome = Ok(());
         for need in image_needs::of_container(pod, container) {
-            if self.host.images.resolve(&need.image).is_none() {
+            if self.accessible_image(pod, &need.image).is_none() {
                 lock(&self.state).images.remove(&need.taker);
+                outcome = Err(format!("image {} is no longer here", need.image));
             }
         }
+        outcome
     }
 }

@@ -28,10 +28,10 @@ impl Worker {
         let Some(container) = find(&pod, &id.name) else { return Ok(()) };
         let container = self.as_allocated(container);
         let Ok(_turn) = self.host.starting.acquire().await else { return Ok(()) };
-        let config = match self.configure(&pod, &container, id, backoff_step) {
+        let config = self.configure(&pod, &container, id, backoff_step);
+        let config = match self.recheck_images(&pod, &container).and(config) {
             Ok(config) => config,
             Err(why) => {
-                self.forget_lost_images(&pod, &container);
                 let refusal = Refusal { why, retry_at: after(RETRY) };
                 lock(&self.state).refused.insert(id.name.clone(), refusal);
                 return Ok(());

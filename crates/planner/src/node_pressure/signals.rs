@@ -117,6 +117,12 @@ enum Least {
 pub struct Thresholds(Vec<(Resource, Least)>);
 
 impl Thresholds {
+    /// Returns the free bytes below which a disk of this capacity is under pressure.
+    pub fn disk_bytes(&self, capacity: u64) -> u64 {
+        let full = Observed { disk: Room { available: 0, capacity }, ..Observed::default() };
+        self.met(&full).iter().filter_map(|lack| u64::try_from(lack.least.value()).ok()).max().unwrap_or(0)
+    }
+
     /// What is short, memory before all else.
     pub fn met(&self, observed: &Observed) -> Vec<Lack> {
         let lack = |(resource, least): &(Resource, Least)| {

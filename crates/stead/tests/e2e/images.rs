@@ -1,6 +1,8 @@
 //! Images: from a registry, from an archive, and what is said when there is none. The registry is Debian's
 //! docker-registry on loopback.
 
+mod private;
+
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::PermissionsExt;

@@ -1,0 +1,101 @@
+//! Images that would exhaust the disk, the memory or the stack are refused.
+
+use std::ffi::CStr;
+
+use images::{ImageStore, PullOptions};
+use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
+use serde_json::json;
+use tar::EntryType;
+
+use crate::small::{Answer, Small};
+use crate::support::{Tar, TestImage, TestStore, zstd};
+
+/// A store on a tmpfs.
+struct SmallDisk(TestStore);
+
+impl SmallDisk {
+    fn new(options: &CStr) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        mount("tmpfs", dir.path(), "tmpfs", MountFlags::empty(), Some(options)).unwrap();
+        Self(TestStore { store: ImageStore::open(&dir.path().join("images")).unwrap(), dir })
+    }
+}
+
+impl Drop for SmallDisk {
+    fn drop(&mut self) {
+        let _ = unmount(self.0.dir.path(), UnmountFlags::DETACH);
+    }
+}
+
+fn files(count: usize, size: usize) -> TestImage {
+    TestImage::new("a", [(0..count).fold(Tar::new(), |tar, n| tar.file(&n.to_string(), &"0".repeat(size)))])
+}
+
+#[track_caller]
+fn check(store: &TestStore, error: &dyn std::error::Error, expected: &str) {
+    assert!(error.to_string().contains(expected), "{error}");
+    assert_eq!((store.layer_count(), store.unfinished()), (0, 0));
+}
+
+#[test]
+fn import_stops_before_the_disk_is_full() {
+    let disk = SmallDisk::new(c"size=8m,nr_inodes=500");
+    let store = &disk.0;
+    for (image, expected) in [
+        (files(1, 9 << 20), "it needs 9Mi more"),
+        (files(90, 100 << 10), "1Mi must stay free"),
+        (files(600, 0), "30 inodes must stay free"),
+    ] {
+        check(store, &store.import(&image.compressed(zstd)).unwrap_err(), expected);
+    }
+    let archive = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&archive, zstd(&files(1, 9 << 20).layout().tar())).unwrap();
+    check(store, &store.store.import(archive.path(), &[]).unwrap_err(), "1Mi must stay free");
+    store.import(&files(1, 6 << 20)).unwrap();
+}
+
+#[tokio::test]
+async fn pull_stops_above_the_eviction_threshold() {
+    let disk = SmallDisk::new(c"size=8m");
+    let name = format!("{}/app:1", Small::with(&files(1, 4 << 20).compressed(zstd), |_| None).await.host);
+    let options = |threshold| PullOptions { eviction_threshold: Some(threshold), ..PullOptions::default() };
+    let error = disk.0.store.pull(&name, &options(4 << 20), |_| {}).await.unwrap_err();
+    check(&disk.0, &error, "5Mi must stay free");
+    disk.0.store.pull(&name, &options(1 << 20), |_| {}).await.unwrap();
+}
+
+#[test]
+fn oversized_structures_are_refused() {
+    let deep = "d/".repeat(200);
+    let through_link = Tar::new()
+        .pax(&[("linkpath", deep.as_bytes())])
+        .link(EntryType::Symlink, "link", "x")
+        .pax(&[("path", format!("link/{deep}file").as_bytes())])
+        .file("x", "");
+    let looped = Tar::new().link(EntryType::Symlink, "a", "a").file("a/b", "");
+    let stuffed = Tar::new().entry("a", EntryType::Fifo, &"0".repeat(2 << 20), |_| {});
+    let padded = TestImage { layers: vec![(vec![0; 17 << 20], vec![0; 17 << 20])], ..files(0, 0) };
+    let store = TestStore::new();
+    for (image, expected) in [
+        (TestImage::new("a", [through_link]), "nested more than 256 deep"),
+        (TestImage::new("a", [looped]), "Too many levels of symbolic links"),
+        (TestImage::new("a", [stuffed]), "bytes in an entry that is not a file"),
+        (padded, "bytes after its last entry"),
+        (TestImage { config: json!({"Env": vec![""; 100_001]}), ..files(0, 0) }, "more than 100000 values"),
+    ] {
+        check(&store, &store.import(&image).unwrap_err(), expected);
+    }
+    store.import(&TestImage { config: json!({"Env": ["\",,".repeat(100_001)]}), ..files(0, 0) }).unwrap();
+}
+
+#[tokio::test]
+async fn oversized_token_response_is_refused() {
+    let registry = Small::start(|request| match request.line.starts_with("GET /token") {
+        true => Answer::new(200, vec![b' '; 9 << 20]),
+        false => Answer::new(401, "{}").with("www-authenticate", request.bearer()),
+    })
+    .await;
+    let store = TestStore::new();
+    let pulled = store.store.pull(&format!("{}/app:1", registry.host), &PullOptions::default(), |_| {}).await;
+    check(&store, &pulled.unwrap_err(), "its token has more than");
+}
