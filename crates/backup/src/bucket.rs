@@ -1,5 +1,7 @@
 //! Buckets of S3, and how they are spoken with: over slow lines too, and as all servers of that protocol understand it.
 
+mod proxied;
+
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -10,7 +12,6 @@ use md5::{Digest, Md5};
 use object_store::aws::AmazonS3Builder;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
-    ReqwestConnector,
 };
 use object_store::{ClientOptions, HeaderValue, ObjectStore, RetryConfig};
 
@@ -39,8 +40,8 @@ impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
         // A limit for a whole request would be one for the line.
         let patient = options.clone().with_timeout_disabled();
-        let sends = ReqwestConnector::default().connect(&patient)?;
-        let receives = ReqwestConnector::default().connect(&patient.with_read_timeout(SILENCE))?;
+        let sends = proxied::client(patient.clone())?;
+        let receives = proxied::client(patient.with_read_timeout(SILENCE))?;
         Ok(HttpClient::new(Client { sends, receives }))
     }
 }

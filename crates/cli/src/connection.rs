@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use kube::config::{KubeConfigOptions, Kubeconfig, KubeconfigError};
+use proxy::Route;
 
 use crate::api::Api;
 use crate::command_flags::{CommandFlags, command_line};
@@ -112,6 +113,7 @@ impl Connection {
         let source = self.source()?;
         let start = command_line("up", &self.data_dir_of(&source));
         let flags = self.command_flags(&source);
+        let is_local = matches!(source, Source::DataDir(_));
         let kubeconfig = match source {
             Source::DataDir(dir) => {
                 read(&dir.join("kubeconfig"), |why| Error::NotRunning { why, start: start.clone() })?
@@ -123,19 +125,22 @@ impl Connection {
         };
         let context = self.context.clone().or_else(|| kubeconfig.current_context.clone());
         let options = KubeConfigOptions { context: self.context.clone(), ..KubeConfigOptions::default() };
-        let mut config = kube::Config::from_custom_kubeconfig(kubeconfig, &options)
+        let mut config = proxy::load_kubeconfig(kubeconfig, &options)
             .await
             .map_err(|e| Error::plain(format!("cannot use the kubeconfig: {e}")))?;
         if let Some(user) = &self.impersonate {
             config.auth_info.impersonate = Some(user.clone());
             config.auth_info.impersonate_groups = Some(self.impersonate_groups.clone());
         }
-        // A refusal is an answer; waiting is the user's decision.
-        config.default_retry = false;
         let flags = flags.in_context(self.context.as_deref(), &config.default_namespace);
         let namespace = self.namespace.clone().unwrap_or_else(|| config.default_namespace.clone());
         let server = config.cluster_url.to_string();
-        let client = kube::Client::try_from(config)
+        let route = if is_local && config.proxy_url.is_none() {
+            Route::within_cluster(&server)
+        } else {
+            Route::for_config(&config).map_err(|e| Error::plain(e.to_string()))?
+        };
+        let client = proxy::kube_client(config, route)
             .map_err(|e| Error::plain(format!("cannot use the kubeconfig: {e}")))?;
         let api = Api::new(client, server.trim_end_matches('/').to_owned(), start, err.clone());
         let mut session = Session::new(api, namespace, self.namespace.is_some(), flags, out, err);

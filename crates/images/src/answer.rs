@@ -1,7 +1,7 @@
 //! What a server answered instead of what was asked for, sorted by what a reader can do about it.
 
 use futures::StreamExt;
-use reqwest::{Response, StatusCode};
+use reqwest::{Response, StatusCode, Url};
 use serde_json::Value;
 
 use crate::credentials::Auth;
@@ -70,15 +70,15 @@ async fn start_of(response: Response) -> Vec<u8> {
 
 /// Why a request had no answer, or one that broke off.
 pub(crate) fn no_answer(error: &reqwest::Error) -> Fault {
-    if error.is_timeout() {
-        return Fault::Unreachable("it does not answer".to_owned());
-    }
-    // The innermost error says what happened; the outer ones repeat the address.
-    let mut cause: &dyn std::error::Error = error;
-    while let Some(source) = cause.source() {
-        cause = source;
-    }
-    Fault::Unreachable(words(&cause.to_string()))
+    let cause =
+        if error.is_timeout() { "it does not answer".to_owned() } else { words(&proxy::root_cause(error)) };
+    error.url().and_then(|url| proxy_fault(url, &cause)).unwrap_or(Fault::Unreachable(cause))
+}
+
+/// Returns a fault that names the proxy, if requests for this URL use one.
+pub(crate) fn proxy_fault(url: &Url, cause: &str) -> Option<Fault> {
+    let proxy = proxy::for_url(url.as_str()).ok()??;
+    Some(Fault::Proxy(format!("{proxy}: {cause}")))
 }
 
 /// Somebody else's words, made fit for one line.

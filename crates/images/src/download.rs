@@ -83,7 +83,7 @@ impl<'a> Download<'a> {
         self.piece = None;
         self.cuts += 1;
         self.in_vain += 1;
-        let may_pass = matches!(fault, Fault::Unreachable(_) | Fault::Refused(_));
+        let may_pass = matches!(fault, Fault::Unreachable(_) | Fault::Proxy(_) | Fault::Refused(_));
         if !may_pass || self.cuts > MAX_CUTS || self.in_vain > MAX_IN_VAIN {
             return Err(fault);
         }

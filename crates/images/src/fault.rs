@@ -19,6 +19,8 @@ pub enum Fault {
     Busy(String),
     /// No connection, or one that broke; why.
     Unreachable(String),
+    /// The request failed at or behind a proxy; the proxy and the cause.
+    Proxy(String),
     /// It answered with something else; what.
     Refused(String),
     /// What it sent is not an image for this machine, or is damaged; why.
@@ -35,6 +37,7 @@ impl fmt::Display for Fault {
             Self::Denied => f.write_str("refuses these credentials, or has no such image"),
             Self::Busy(why) => write!(f, "is busy: {why}"),
             Self::Unreachable(why) => write!(f, "cannot be reached: {why}"),
+            Self::Proxy(why) => write!(f, "was not reached through {why}"),
             Self::Refused(why) => write!(f, "refused: {why}"),
             Self::Bad(why) => write!(f, "sent what cannot be used: {why}"),
             Self::Store(why) => write!(f, "sent it, but it cannot be stored: {why}"),
@@ -91,13 +94,14 @@ fn advice(attempts: &[Attempt]) -> &'static str {
             "; check back later, or give credentials: many registries allow more pulls with them"
         }
         Some(Fault::NotFound) => "; check the name and the tag",
-        Some(Fault::Unreachable(why)) if why.contains("certificate") => {
+        Some(Fault::Unreachable(why) | Fault::Proxy(why)) if why.contains("certificate") => {
             "; put the certificate of its authority into certs.d/HOST/ca.crt of stead's data directory"
         }
         Some(Fault::Unreachable(_)) => {
             "; check the network, name a mirror with --registry-mirror, or bring the image in with \
              \"stead image import\""
         }
+        Some(Fault::Proxy(_)) => "; check the proxy, or add the registry to NO_PROXY",
         _ => "",
     }
 }

@@ -7,7 +7,7 @@ use jiff::fmt::rfc2822::DateTimeParser;
 use reqwest::header::RETRY_AFTER;
 use reqwest::{RequestBuilder, Response, StatusCode};
 
-use crate::answer::{message, no_answer, words};
+use crate::answer::{message, no_answer, proxy_fault, words};
 use crate::fault::Fault;
 
 /// How long a request waits in all for a registry that asks for pauses.
@@ -31,6 +31,14 @@ pub(crate) async fn send(
     loop {
         tries += 1;
         let response = request().send().await.map_err(|error| no_answer(&error))?;
+        // Without a TLS tunnel, a proxy reports its own failures as responses.
+        if response.url().scheme() == "http"
+            && matches!(response.status().as_u16(), 407 | 502..=504)
+            && let Some(fault) =
+                proxy_fault(response.url(), &format!("it responded with HTTP status {}", response.status()))
+        {
+            return Err(fault);
+        }
         if !is_later(response.status()) {
             return Ok(response);
         }

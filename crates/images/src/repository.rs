@@ -42,7 +42,9 @@ impl Repository {
     /// Makes a client; nothing is asked yet.
     pub(crate) fn new(endpoint: &Endpoint, name: &Reference) -> Result<Self, Fault> {
         let certs = certs::of(endpoint.certs.as_deref(), &endpoint.authority).map_err(Fault::Unreachable)?;
+        let select_proxy = |url: &Url| Some(proxy::for_url(url.as_str()).ok()??.url_with_credentials());
         let mut client = Client::builder()
+            .proxy(reqwest::Proxy::custom(select_proxy))
             .connect_timeout(CONNECT_TIMEOUT)
             .read_timeout(READ_TIMEOUT)
             .user_agent(concat!("stead/", env!("CARGO_PKG_VERSION")))
@@ -52,6 +54,7 @@ impl Repository {
         }
         let scheme = if endpoint.plain_http { "http" } else { "https" };
         let root = format!("{scheme}://{}/v2/", endpoint.server());
+        proxy::for_url(&root).map_err(|error| Fault::Proxy(format!("proxy settings: {error}")))?;
         let name = format!("{}{}", endpoint.prefix, name.repository());
         Ok(Self {
             client: client.build().map_err(|error| no_answer(&error))?,

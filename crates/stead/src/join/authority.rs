@@ -11,7 +11,6 @@ use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, ring};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 use sha2::{Digest, Sha256};
-use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use super::invitation::{Address, Invitation};
@@ -32,7 +31,9 @@ pub(super) async fn find(invitation: &Invitation) -> Result<CertificateDer<'stat
             server.0.authority().map_or("ADDR:PORT", |authority| authority.as_str())
         )
     };
-    let connecting = tokio::time::timeout(PATIENCE, TcpStream::connect(server.host())).await;
+    let route = proxy::Route::within_cluster(&server.0.to_string());
+    let address = format!("{}:{}", server.0.host().unwrap_or_default(), server.host().1);
+    let connecting = tokio::time::timeout(PATIENCE, route.connect(&address, |_| Ok(()))).await;
     let stream = connecting.map_err(|_| silent(&"no answer"))?.map_err(|error| silent(&error))?;
     let provider = Arc::new(ring::default_provider());
     let pinned = Arc::new(Pinned {

@@ -16,6 +16,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use kube::client::{Body, ConfigExt};
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config};
+use proxy::{Route, Stream};
 use rustix::net::sockopt;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
@@ -66,13 +67,14 @@ impl Servers {
     }
 
     /// A connection to the first that takes one.
-    async fn connect(&self) -> io::Result<TcpStream> {
+    async fn connect(&self) -> io::Result<Box<dyn Stream>> {
         let mut places = self.all().into_iter();
         let mut under_way = FuturesUnordered::new();
         let mut failure = io::Error::from(io::ErrorKind::NotFound);
         loop {
             if let Some(place) = places.next() {
-                under_way.push(async move { (TcpStream::connect(&place).await, place) });
+                let route = Route::within_cluster(&format!("https://{place}"));
+                under_way.push(async move { (route.connect(&place, notice_loss).await, place) });
             } else if under_way.is_empty() {
                 return Err(failure);
             }
@@ -110,7 +112,7 @@ pub(crate) fn notice_loss(stream: &TcpStream) -> io::Result<()> {
 struct Connector(Servers);
 
 impl tower::Service<Uri> for Connector {
-    type Response = TokioIo<TcpStream>;
+    type Response = TokioIo<Box<dyn Stream>>;
     type Error = io::Error;
     type Future = BoxFuture<'static, io::Result<Self::Response>>;
 
@@ -123,8 +125,6 @@ impl tower::Service<Uri> for Connector {
         Box::pin(async move {
             let connected = timeout(CONNECT, servers.connect()).await;
             let stream = connected.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
-            stream.set_nodelay(true)?;
-            notice_loss(&stream)?;
             Ok(TokioIo::new(stream))
         })
     }
@@ -152,7 +152,7 @@ pub(crate) fn client(mut config: Config, servers: &Servers) -> Result<Client> {
 pub(crate) async fn admin(kubeconfig: &Path, servers: &Servers) -> Result<Client> {
     let held = Kubeconfig::read_from(kubeconfig);
     let held = held.with_context(|| format!("cannot read {}", kubeconfig.display()))?;
-    client(Config::from_custom_kubeconfig(held, &KubeConfigOptions::default()).await?, servers)
+    client(proxy::load_kubeconfig(held, &KubeConfigOptions::default()).await?, servers)
 }
 
 /// The same, with what this machine has: its own server is asked first, if it runs, and then the others.

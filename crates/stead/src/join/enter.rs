@@ -40,8 +40,7 @@ pub(super) fn stranger(invitation: &Invitation, authority: &CertificateDer<'_>) 
     let mut config = Config::new(invitation.server.0.clone());
     config.root_cert = Some(vec![authority.to_vec()]);
     config.auth_info.token = Some(invitation.token.clone().into());
-    config.default_retry = false;
-    Ok(Client::try_from(config)?)
+    Ok(proxy::kube_client(config, proxy::Route::within_cluster(&invitation.server.0.to_string()))?)
 }
 
 fn refused(error: anyhow::Error, invitation: &Invitation) -> anyhow::Error {

@@ -258,7 +258,7 @@ fn place(url: &str) -> String {
 
 /// As whom it connects.
 async fn connection(kubeconfig: Kubeconfig) -> Result<Config> {
-    let mut config = Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await?;
+    let mut config = proxy::load_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await?;
     config.default_retry = false;
     Ok(config)
 }

@@ -2,6 +2,7 @@
 //! docker-registry on loopback.
 
 mod private;
+mod proxies;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
