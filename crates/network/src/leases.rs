@@ -269,18 +269,16 @@ impl Leases {
 
     /// Rewrites the file with what holds now, durably.
     fn rewrite(&mut self) -> io::Result<()> {
-        let fresh = self.path.join("leases.new");
+        let path = self.path.join(FILE);
         let mut text = Vec::new();
         let records = self.by_uid.values().cloned().map(Record::Lease);
         for record in records.chain([Record::Cursor { ip: self.cursor }]) {
             text.extend(line(&record)?);
         }
-        std::fs::write(&fresh, &text)?;
-        let file = OpenOptions::new().append(true).open(&fresh)?;
-        file.sync_all()?;
-        std::fs::rename(&fresh, self.path.join(FILE))?;
-        self.folder.sync_all()?;
-        self.file = file;
+        let written = atomic_file::write(&path, &text, 0o644);
+        // The file may have been replaced even if the write failed.
+        self.file = OpenOptions::new().append(true).open(&path)?;
+        written?;
         self.records = self.by_uid.len() + 1;
         Ok(())
     }

@@ -8,7 +8,7 @@
 //! The time is that since the machine's boot, as /proc/uptime has it: nobody sets it, and it goes on while the machine
 //! sleeps.
 
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::time::Duration;
 
@@ -40,11 +40,8 @@ pub fn read(file: &Path) -> Option<Duration> {
 pub fn write(file: &Path, until: Duration) -> io::Result<()> {
     // The first promise comes before the first pod.
     file.parent().map_or(Ok(()), std::fs::create_dir_all)?;
-    let new = file.with_extension("new");
-    let mut written = std::fs::File::create(&new)?;
-    write!(written, "{}.{:09}", until.as_secs(), until.subsec_nanos())?;
-    drop(written);
-    std::fs::rename(new, file)
+    let text = format!("{}.{:09}", until.as_secs(), until.subsec_nanos());
+    atomic_file::write_unsynced(file, text.as_bytes(), 0o644)
 }
 
 fn seconds(text: &str) -> Option<Duration> {

@@ -11,8 +11,8 @@
 //! <run>/<sandbox>.sock                               the shim's socket
 //! ```
 
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
@@ -103,27 +103,12 @@ pub(crate) fn read<T: DeserializeOwned>(file: &Path) -> io::Result<Option<T>> {
 /// Writes a record whole or not at all. It may be lost when the machine fails: then what it speaks of is gone
 /// too.
 pub(crate) fn write<T: Serialize>(file: &Path, record: &T) -> io::Result<()> {
-    put(file, record, false)
+    atomic_file::write_unsynced(file, &serde_json::to_vec(record)?, 0o644).map_err(|e| at(file, &e))
 }
 
 /// Writes a record and returns when it will be found after a failure of the machine.
 pub(crate) fn write_durably<T: Serialize>(file: &Path, record: &T) -> io::Result<()> {
-    put(file, record, true)
-}
-
-fn put<T: Serialize>(file: &Path, record: &T, durably: bool) -> io::Result<()> {
-    let bytes = serde_json::to_vec(record).map_err(io::Error::other)?;
-    let new = file.with_extension("new");
-    let mut out = File::create(&new).map_err(|e| at(&new, &e))?;
-    out.write_all(&bytes).map_err(|e| at(&new, &e))?;
-    if durably {
-        out.sync_all().map_err(|e| at(&new, &e))?;
-    }
-    fs::rename(&new, file).map_err(|e| at(file, &e))?;
-    match file.parent() {
-        Some(dir) if durably => File::open(dir).and_then(|d| d.sync_all()).map_err(|e| at(dir, &e)),
-        _ => Ok(()),
-    }
+    atomic_file::write(file, &serde_json::to_vec(record)?, 0o644).map_err(|e| at(file, &e))
 }
 
 /// Whether `id` can be a file name and a cgroup's name.

@@ -1,7 +1,7 @@
 //! What is written down about a volume, in `volume.json` beside its data, for those who find it without its
 //! objects.
 
-use std::fs::{self, File};
+use std::fs;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
@@ -102,20 +102,13 @@ pub(crate) fn read(folder: &Path) -> Option<VolumeSpec> {
     serde_json::from_slice(&text).ok()
 }
 
-/// Writes it down: whole or not at all, and durably once the folder is synced.
+/// Writes the record atomically and durably.
 pub(crate) fn write(folder: &Path, spec: &VolumeSpec) -> Result<(), VolumeError> {
     let path = folder.join(ABOUT);
-    let fresh = folder.join("volume.json.new");
     let write = || {
         let mut text = serde_json::to_vec_pretty(spec)?;
         text.push(b'\n');
-        fs::write(&fresh, text)?;
-        File::open(&fresh)?.sync_all()?;
-        fs::rename(&fresh, &path)
+        atomic_file::write(&path, &text, 0o644)
     };
-    write().map_err(|error| {
-        // Half of it may have taken the last that a full disk had.
-        let _ = fs::remove_file(&fresh);
-        VolumeError::io("write", &path)(error)
-    })
+    write().map_err(VolumeError::io("write", &path))
 }

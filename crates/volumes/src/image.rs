@@ -169,8 +169,7 @@ impl Volumes {
             Backing::Directory => {}
             Backing::Image => self.grow_image(name, &folder.join(IMAGE), whole_pages(capacity_bytes))?,
         }
-        about::write(&folder, &VolumeSpec { capacity_bytes, ..spec })?;
-        sync(&folder)
+        about::write(&folder, &VolumeSpec { capacity_bytes, ..spec })
     }
 
     fn grow_image(&self, name: &str, image: &Path, bytes: u64) -> Result<(), VolumeError> {

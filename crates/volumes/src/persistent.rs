@@ -226,8 +226,7 @@ impl Volumes {
             // A full disk would refuse to write the same again.
             return Ok(());
         }
-        about::write(&folder, spec)?;
-        sync(&folder)
+        about::write(&folder, spec)
     }
 
     /// Whether the file system could ever hold so much, where it has to: the size of a folder is only written down, and

@@ -1,8 +1,6 @@
 //! The password of backups: given, or made up and kept, and then told to whoever can write it down.
 
-use std::fs::File;
-use std::io::{ErrorKind, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
@@ -56,12 +54,10 @@ impl Password {
         let letter = |_| char::from(ALPHABET[rand::random_range(0..ALPHABET.len())]);
         let groups: Vec<String> = (0..GROUPS).map(|_| (0..4).map(letter).collect()).collect();
         let (text, path) = (groups.join("-"), Instance::backup_password(data_dir));
-        let write = || {
-            let mut file = File::options().write(true).create_new(true).mode(0o600).open(&path)?;
-            writeln!(file, "{text}")?;
-            file.sync_all()
-        };
-        write().with_context(|| format!("cannot write {}", path.display()))?;
+        if path.exists() {
+            bail!("{} already holds the password of other backups", path.display());
+        }
+        crate::files::replace(&path, &format!("{text}\n"), 0o600)?;
         Ok(Self { text, kept: Some(path) })
     }
 
@@ -96,6 +92,7 @@ mod tests {
         assert_eq!(made.text().len(), 29, "{}", made.text());
         assert!(made.advice("/mnt/b").contains(made.text()));
         assert_eq!(Password::find(None, dir.path()).unwrap().unwrap().text(), made.text());
+        assert!(Password::make_up(dir.path()).is_err(), "a password is never replaced");
         // What the user gives comes first, without the line break that editors leave.
         let file = dir.path().join("mine");
         std::fs::write(&file, "correct horse\n").unwrap();

@@ -4,9 +4,7 @@
 //! sealed with the first; all of them open. A key's name follows from its bytes, so that a wrong one is noticed
 //! before anything is opened with it.
 
-use std::fs::{File, OpenOptions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
@@ -262,17 +260,7 @@ fn write<'k>(path: &Path, keys: impl Iterator<Item = &'k Key>) -> Result<(), Key
     // Whoever follows another server's keys may write beside who changes them.
     static ALONE: Mutex<()> = Mutex::new(());
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
-    let lines = written(keys);
-    let next = path.with_extension("new");
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let write = || {
-        let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&next)?;
-        file.write_all(lines.as_bytes())?;
-        file.sync_all()?;
-        std::fs::rename(&next, path)?;
-        File::open(folder)?.sync_all()
-    };
-    write().map_err(|error| io_error(path, &error))
+    atomic_file::write(path, written(keys).as_bytes(), 0o600).map_err(|error| io_error(path, &error))
 }
 
 fn io_error(path: &Path, error: &io::Error) -> KeyError {
