@@ -26,7 +26,7 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
-use self::files::Pair;
+use self::files::{Pair, Role};
 use crate::authn::{Anybody, KeyError, TokenKey};
 
 /// Why certificates could not be read or made.
@@ -41,14 +41,18 @@ pub enum PkiError {
         source: io::Error,
     },
     /// A file of `DIR/pki` does not hold what it should.
-    #[error(
-        "{path} is damaged ({why}); move the folder away and start again to get new certificates and a new kubeconfig"
-    )]
+    #[error("{path} is damaged ({why}): copy it from a backup, or move it away and start stead again")]
     Damaged {
         /// The file.
         path: PathBuf,
         /// What is wrong.
         why: String,
+    },
+    /// The key of an existing CA is missing.
+    #[error("{path} is missing, and a new CA would lock out every client: copy it from a backup")]
+    MissingKey {
+        /// The file.
+        path: PathBuf,
     },
     /// A certificate could not be made.
     #[error("cannot make a certificate: {0}")]
@@ -111,8 +115,9 @@ impl Pki {
             .create(dir)
             .map_err(|source| PkiError::File { path: dir.to_owned(), source })?;
         let (dir, names) = (dir.to_owned(), server_names(names));
-        let issued = Mutex::new(Arc::new(Issued::ensure(&dir, &names, clock.now())?));
+        // First, so that the admin's certificate proves that this key has existed.
         let tokens = Arc::new(files::token_key(&dir)?);
+        let issued = Mutex::new(Arc::new(Issued::ensure(&dir, Role::Ca, &names, clock.now())?));
         Ok(Self { dir, names: Mutex::new(names), clock, issued, tokens })
     }
 
@@ -147,7 +152,7 @@ impl Pki {
 
     fn issue(&self, now: Timestamp) -> Result<(), PkiError> {
         let names = self.names.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let issued = Arc::new(Issued::ensure(&self.dir, &names, now)?);
+        let issued = Arc::new(Issued::ensure(&self.dir, Role::LoadedCa, &names, now)?);
         *self.issued.lock().unwrap_or_else(PoisonError::into_inner) = issued;
         Ok(())
     }
@@ -176,11 +181,11 @@ impl Pki {
         let now = self.clock.now();
         let is_fresh = |pem: &str| inspect::fresh(pem).contains(&now);
         let make_ca = |key| issue::make_ca(now, "front-proxy-ca", key);
-        let ca = Pair::ensure(&self.dir, "front-proxy-ca", is_fresh, make_ca)?;
+        let ca = Pair::ensure(&self.dir, ("front-proxy-ca", Role::Ca), is_fresh, make_ca)?;
         let issuer = Issuer::from_ca_cert_pem(&ca.certificate_pem, KeyPair::from_pem(&ca.key_pem)?)?;
         let is_good = |pem: &str| is_fresh(pem) && inspect::is_signed_by(pem, &ca.certificate_pem);
         let make = |_| issue::make_client(now, &issuer, "front-proxy-client", None);
-        let client = Pair::ensure(&self.dir, "front-proxy-client", is_good, make)?;
+        let client = Pair::ensure(&self.dir, ("front-proxy-client", Role::Leaf), is_good, make)?;
         let Pair { certificate_pem, key_pem } = client;
         Ok(FrontProxy { ca_pem: ca.certificate_pem, certificate_pem, key_pem })
     }
@@ -201,19 +206,19 @@ impl Pki {
 }
 
 impl Issued {
-    fn ensure(dir: &Path, names: &BTreeSet<String>, now: Timestamp) -> Result<Self, PkiError> {
+    fn ensure(dir: &Path, role: Role, names: &BTreeSet<String>, now: Timestamp) -> Result<Self, PkiError> {
         let is_fresh = |pem: &str| inspect::fresh(pem).contains(&now);
-        let ca = Pair::ensure(dir, "ca", is_fresh, |key| issue::make_ca(now, "stead-ca", key))?;
+        let ca = Pair::ensure(dir, ("ca", role), is_fresh, |key| issue::make_ca(now, "stead-ca", key))?;
         let key = KeyPair::from_pem(&ca.key_pem)?;
         let issuer = Issuer::from_ca_cert_pem(&ca.certificate_pem, key)?;
         let is_good = |pem: &str| is_fresh(pem) && inspect::is_signed_by(pem, &ca.certificate_pem);
         let server = Pair::ensure(
             dir,
-            "server",
+            ("server", Role::Leaf),
             |pem| is_good(pem) && inspect::names_of(pem) == *names,
             |_| issue::make_server(now, &issuer, names),
         )?;
-        let admin = Pair::ensure(dir, "admin", is_good, |_| issue::make_admin(now, &issuer))?;
+        let admin = Pair::ensure(dir, ("admin", Role::Leaf), is_good, |_| issue::make_admin(now, &issuer))?;
         let all = [&ca, &server, &admin].map(|pair| inspect::fresh(&pair.certificate_pem));
         let fresh = all.into_iter().reduce(|a, b| a.start.max(b.start)..a.end.min(b.end));
         let (config, clients) = server_config(&ca.certificate_pem, &server)?;

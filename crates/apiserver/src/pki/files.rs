@@ -1,9 +1,9 @@
 //! Keys and certificates as files of `DIR/pki`.
 
 use std::fs;
-use std::io::{self, Write as _};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::io;
 use std::path::Path;
+use std::sync::{Mutex, PoisonError};
 
 use rcgen::KeyPair;
 use rustls_pki_types::CertificateDer;
@@ -19,27 +19,45 @@ pub(super) struct Pair {
     pub(super) key_pem: String,
 }
 
+/// The role of a key pair, which decides whether its key may be generated.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    /// Signed by a CA in the same folder, so it can be reissued at any time.
+    Leaf,
+    /// A CA, which is created only if neither of its files exists.
+    Ca,
+    /// A CA that this process has already loaded. It is never created.
+    LoadedCa,
+}
+
 impl Pair {
-    /// The pair in `dir` if both halves are there and `is_good`, else a new one, written there. Who makes it is given
-    /// the old one's key, if there is one.
+    /// Returns the pair in `dir` if it is complete and `is_good`. Otherwise writes the one from `make`, which receives
+    /// the existing key. The key of a CA is never replaced.
     pub(super) fn ensure(
         dir: &Path,
-        name: &str,
+        (name, role): (&str, Role),
         is_good: impl Fn(&str) -> bool,
         make: impl FnOnce(Option<KeyPair>) -> Result<Self, PkiError>,
     ) -> Result<Self, PkiError> {
+        // Two concurrent renewals could leave the key of one with the certificate of the other.
+        static WRITER: Mutex<()> = Mutex::new(());
+        let _writer = WRITER.lock().unwrap_or_else(PoisonError::into_inner);
         let (certificate, key) = (dir.join(format!("{name}.crt")), dir.join(format!("{name}.key")));
-        let mut old = None;
-        if let (Some(certificate_pem), Some(key_pem)) = (read(&certificate)?, read(&key)?) {
-            let pair = KeyPair::from_pem(&key_pem);
-            old =
-                Some(pair.map_err(|error| PkiError::Damaged { path: key.clone(), why: error.to_string() })?);
-            // It is not made anew: of the CA's, clients have copies.
-            if let Err(why) = check_pem(&certificate_pem) {
-                return Err(PkiError::Damaged { path: certificate, why });
-            }
-            if is_good(&certificate_pem) {
+        let (certificate_pem, key_pem) = (read(&certificate)?, read(&key)?);
+        let damaged = |path: &Path, why: String| PkiError::Damaged { path: path.to_owned(), why };
+        let old = key_pem.as_deref().map(KeyPair::from_pem).transpose();
+        let old = old.map_err(|error| damaged(&key, error.to_string()))?;
+        if old.is_none() && (role == Role::LoadedCa || role == Role::Ca && certificate_pem.is_some()) {
+            return Err(PkiError::MissingKey { path: key });
+        }
+        if let (Some(certificate_pem), Some(key_pem), Some(old)) = (certificate_pem, key_pem, &old) {
+            let matches = is_for_key(&certificate_pem, old).map_err(|why| damaged(&certificate, why))?;
+            if matches && is_good(&certificate_pem) {
                 return Ok(Self { certificate_pem, key_pem });
+            }
+            // The halves of a leaf differ after a crash between the two writes below.
+            if !matches && role != Role::Leaf {
+                return Err(damaged(&key, format!("it is not the key of {name}.crt")));
             }
         }
         let made = make(old)?;
@@ -73,20 +91,13 @@ fn read(path: &Path) -> Result<Option<String>, PkiError> {
 
 /// Writes a file that only its owner may read, whole or not at all.
 fn write(path: &Path, text: &str) -> Result<(), PkiError> {
-    let new = path.with_extension("new");
-    let written = (|| {
-        let mut file =
-            fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
-        file.set_permissions(fs::Permissions::from_mode(0o600))?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&new, path)
-    })();
+    let written = atomic_file::write(path, text.as_bytes(), 0o600);
     written.map_err(|source| PkiError::File { path: path.to_owned(), source })
 }
 
-/// Whether it is a certificate; if not, what is wrong.
-fn check_pem(pem: &str) -> Result<(), String> {
+/// Returns whether the certificate holds the public half of `key`, or why it cannot be parsed.
+fn is_for_key(pem: &str, key: &KeyPair) -> Result<bool, String> {
     let der = CertificateDer::from_pem_slice(pem.as_bytes()).map_err(|error| error.to_string())?;
-    X509Certificate::from_der(&der).map(drop).map_err(|error| error.to_string())
+    let (_, certificate) = X509Certificate::from_der(&der).map_err(|error| error.to_string())?;
+    Ok(*certificate.public_key().subject_public_key.data == *key.public_key_raw())
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rcgen::{DnType, IsCa, Issuer, KeyPair};
 
-use super::files::Pair;
+use super::files::{Pair, Role};
 use super::{Pki, PkiError, issue};
 use crate::joining::Asked;
 
@@ -26,7 +26,12 @@ impl Pki {
     /// When the authority's files cannot be read, or the certificate cannot be made.
     pub(crate) fn sign(&self, asked: Asked, uid: Option<&str>) -> Result<String, PkiError> {
         let now = self.clock.now();
-        let ca = Pair::ensure(&self.dir, "ca", |_| true, |key| issue::make_ca(now, "stead-ca", key))?;
+        let ca = Pair::ensure(
+            &self.dir,
+            ("ca", Role::LoadedCa),
+            |_| true,
+            |key| issue::make_ca(now, "stead-ca", key),
+        )?;
         let issuer = Issuer::from_ca_cert_pem(&ca.certificate_pem, KeyPair::from_pem(&ca.key_pem)?)?;
         let asked_for = asked.seconds.map_or(LONGEST, Duration::from_secs).clamp(SHORTEST, LONGEST);
         let mut request = asked.params;

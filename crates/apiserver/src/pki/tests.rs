@@ -49,9 +49,45 @@ fn a_new_ca_brings_new_certificates() {
     let dir = tempfile::tempdir().expect("a folder");
     let first = Pki::load_or_create(dir.path(), &[]).expect("made");
     fs::remove_file(dir.path().join("ca.crt")).expect("removed");
+    fs::remove_file(dir.path().join("ca.key")).expect("removed");
+    let renewal = first.rename(&["10.0.0.9".to_owned()]);
+    assert!(matches!(renewal, Err(PkiError::MissingKey { .. })), "a running server never creates a CA");
     let second = Pki::load_or_create(dir.path(), &[]).expect("made");
     assert_ne!(first.ca_pem(), second.ca_pem());
     assert_ne!(first.issued().admin.certificate_pem, second.issued().admin.certificate_pem);
+}
+
+#[test]
+fn the_key_of_a_ca_is_never_replaced() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let load = || Pki::load_or_create(dir.path(), &[])?.front_proxy().map(drop);
+    load().expect("created");
+    for name in ["ca", "front-proxy-ca"] {
+        let [certificate, key] = ["crt", "key"].map(|half| dir.path().join(name).with_extension(half));
+        let original = fs::read(&key).expect("a key");
+        fs::remove_file(&key).expect("removed");
+        assert!(matches!(load(), Err(PkiError::MissingKey { path }) if path == key));
+        fs::copy(dir.path().join("admin.key"), &key).expect("copied");
+        assert!(matches!(load(), Err(PkiError::Damaged { path, .. }) if path == key));
+        // The state after a crash between the two writes.
+        fs::write(&key, &original).expect("written");
+        fs::remove_file(&certificate).expect("removed");
+        load().expect("completed");
+        assert_eq!(fs::read(&key).expect("a key"), original);
+    }
+}
+
+#[test]
+fn a_leaf_with_a_new_key_and_an_old_certificate_is_reissued() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let first = Pki::load_or_create(dir.path(), &[]).expect("created");
+    for name in ["server.key", "admin.key"] {
+        fs::write(dir.path().join(name), KeyPair::generate().expect("a key").serialize_pem())
+            .expect("written");
+    }
+    let second = Pki::load_or_create(dir.path(), &[]).expect("reissued");
+    assert_eq!(second.ca_pem(), first.ca_pem());
+    assert_ne!(second.issued().admin.certificate_pem, first.issued().admin.certificate_pem);
 }
 
 #[test]

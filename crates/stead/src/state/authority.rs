@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, anyhow};
 use rcgen::{BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa};
 use rcgen::{Issuer, KeyPair, KeyUsagePurpose, SanType};
 use serde::{Deserialize, Serialize};
@@ -50,11 +50,22 @@ fn folder(instance: &Instance) -> PathBuf {
 }
 
 impl Authority {
-    /// The one of this server, made where there is none.
+    /// Reads this server's copy of the CA.
+    pub(super) fn load(instance: &Instance) -> Result<Self> {
+        let read = |name: &str| {
+            let path = folder(instance).join(name);
+            std::fs::read_to_string(&path).map_err(|error| {
+                anyhow!("cannot read {} ({error}): copy it from another server or a backup", path.display())
+            })
+        };
+        Ok(Self { certificate: read("ca.crt")?, key: read("ca.key")? })
+    }
+
+    /// Reads the CA, or creates it if it has never been used. A key alone is left by an interrupted creation.
     pub(super) fn ensure(instance: &Instance) -> Result<Self> {
-        let file = |name: &str| std::fs::read_to_string(folder(instance).join(name));
-        if let (Ok(certificate), Ok(key)) = (file("ca.crt"), file("ca.key")) {
-            return Ok(Self { certificate, key });
+        let files = Files::of(instance);
+        if files.authority.exists() || files.certificate.exists() {
+            return Self::load(instance);
         }
         let key = KeyPair::generate()?;
         let mut params = params("stead's etcd")?;
@@ -112,4 +123,24 @@ fn params(name: &str) -> Result<CertificateParams> {
 
 fn write(path: &Path, text: &str) -> Result<()> {
     files::replace(path, text, 0o600)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_half_of_a_used_ca_is_reported() {
+        let dir = tempfile::tempdir().unwrap();
+        let instance = Instance::open(dir.path()).unwrap();
+        let original = Authority::ensure(&instance).unwrap();
+        original.issue(&instance, [127, 0, 0, 1].into()).unwrap();
+        for name in ["ca.crt", "ca.key"] {
+            std::fs::remove_file(folder(&instance).join(name)).unwrap();
+            let error = Authority::ensure(&instance).err().unwrap().to_string();
+            assert!(error.contains(name) && error.contains("another server"), "{error}");
+            original.keep(&instance).unwrap();
+        }
+        assert_eq!(Authority::ensure(&instance).unwrap().key, original.key);
+    }
 }

@@ -74,7 +74,11 @@ impl OwnMember {
         let former = instance.clone();
         tokio::task::spawn_blocking(move || own::end_former(&former)).await?;
         wait_for_ports(address).await?;
-        let tls = Authority::ensure(instance)?.issue(instance, address)?;
+        let authority = match &beginning {
+            Beginning::Known(shared) if !shared.others.is_empty() => Authority::load(instance)?,
+            _ => Authority::ensure(instance)?,
+        };
+        let tls = authority.issue(instance, address)?;
         let mut kept = kept.clone();
         kept.spot.tls = tls.clone().for_clients();
         let known = match &beginning {
