@@ -10,7 +10,9 @@ use crate::storage::Fault;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The place is none.
-    #[error("{text:?} is no place for backups ({why}): write a folder, or s3://BUCKET/FOLDER")]
+    #[error(
+        "{text:?} is no place for backups ({why}): write a folder, s3://BUCKET/FOLDER or s3:HOST/BUCKET/FOLDER"
+    )]
     Place {
         /// What was given.
         text: String,
@@ -36,7 +38,7 @@ pub enum Error {
         place: String,
     },
     /// No backup, or more than one, has this name.
-    #[error("there is no backup {which:?} in {place}: `stead backup ls` lists those that there are")]
+    #[error("there is no backup {which:?} in {place}: `stead backup ls '{}'` lists those that there are", .place.replace('\'', r"'\''"))]
     Unknown {
         /// The repository.
         place: String,

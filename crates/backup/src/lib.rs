@@ -27,6 +27,7 @@ mod bucket;
 mod error;
 mod format;
 mod index;
+mod location;
 mod lock;
 mod packer;
 mod place;

@@ -5,15 +5,14 @@ use std::os::unix::fs::DirBuilderExt;
 use std::sync::Arc;
 
 use object_store::ObjectStore;
-use object_store::aws::AmazonS3Builder;
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use tokio::runtime::Handle;
 
 use crate::bucket;
 use crate::error::Error;
-
-const S3: &str = "s3://";
+use crate::location::{Location, Server, amazon_region};
 
 /// A folder, or a part of an S3 bucket.
 #[derive(Clone, Debug)]
@@ -30,31 +29,29 @@ pub struct Place {
 impl Place {
     /// Understands `/mnt/backups` and `s3://bucket/folder`. Who may use the bucket, its region and, for servers other
     /// than Amazon's, its endpoint are in the environment: `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY`, `AWS_REGION`,
-    /// `AWS_ENDPOINT_URL`. `runtime` has threads of its own.
+    /// `AWS_ENDPOINT_URL`. restic's `s3:host/bucket/folder` names the endpoint itself. `runtime` has threads
+    /// of its own.
     ///
     /// # Errors
     ///
     /// When the text names no place, or there is no such folder.
     pub fn parse(text: &str, runtime: &Handle) -> Result<Self, Error> {
         let wrong = |why: String| Error::Place { text: text.to_owned(), why };
-        let (store, below): (Arc<dyn ObjectStore>, Path) = match text.strip_prefix(S3) {
-            Some(rest) => {
-                let (name, below) = rest.split_once('/').unwrap_or((rest, ""));
-                if name.is_empty() {
-                    return Err(wrong("it names no bucket".to_owned()));
-                }
+        let location = Location::parse(text).map_err(|why| wrong(why.to_owned()))?;
+        let (store, below): (Arc<dyn ObjectStore>, Path) = match location {
+            Location::Bucket { server, name, prefix: below } => {
+                let (builder, is_amazon) = match server {
+                    Server::FromEnvironment => (environment(), !is_set("AWS_ENDPOINT_URL")),
+                    Server::Named { scheme, host } => (named(scheme, host), host.ends_with(".amazonaws.com")),
+                };
                 // Amazon's machines have a role. Elsewhere there is nobody to ask for one.
-                if is_set("AWS_ENDPOINT_URL") && !is_set("AWS_ACCESS_KEY_ID") {
+                if !is_amazon && !is_set("AWS_ACCESS_KEY_ID") {
                     return Err(Error::NoCredentials { place: text.to_owned() });
                 }
-                let store = bucket::open(environment(), name).map_err(|error| wrong(error.to_string()))?;
+                let store = bucket::open(builder, name).map_err(|error| wrong(error.to_string()))?;
                 (Arc::new(store), Path::parse(below).map_err(|error| wrong(error.to_string()))?)
             }
-            None if text.is_empty() || text.contains("://") => {
-                return Err(wrong("it is neither".to_owned()));
-            }
-            None => {
-                let path = std::path::Path::new(text);
+            Location::Folder(path) => {
                 if !path.is_dir() {
                     return Err(Error::Missing { place: text.to_owned() });
                 }
@@ -73,8 +70,7 @@ impl Place {
     ///
     /// When the text names no place, or the folder cannot be made.
     pub fn prepare(text: &str, runtime: &Handle) -> Result<Self, Error> {
-        if !text.is_empty() && !text.contains("://") {
-            let path = std::path::Path::new(text);
+        if let Ok(Location::Folder(path)) = Location::parse(text) {
             let made = DirBuilder::new().recursive(true).mode(0o700).create(path);
             made.map_err(Error::file("make the folder", path))?;
         }
@@ -84,6 +80,20 @@ impl Place {
 
 fn is_set(name: &str) -> bool {
     std::env::var_os(name).is_some()
+}
+
+/// Configures a server that the location names. It overrides the endpoint in the environment.
+fn named(scheme: &str, host: &str) -> AmazonS3Builder {
+    let mut builder = environment().with_allow_http(scheme == "http");
+    if let Some(region) = amazon_region(host) {
+        builder = builder.with_region(region);
+    }
+    let endpoint = match builder.get_config_value(&AmazonS3ConfigKey::Region) {
+        // The global endpoint serves only the buckets of us-east-1.
+        Some(region) if host == "s3.amazonaws.com" => format!("{scheme}://s3.{region}.amazonaws.com"),
+        _ => format!("{scheme}://{host}"),
+    };
+    builder.with_config(AmazonS3ConfigKey::S3Endpoint, endpoint).with_virtual_hosted_style_request(false)
 }
 
 /// What is said of buckets in the environment.

@@ -41,6 +41,8 @@ pub struct Backup {
     pub size: u64,
     /// The bytes that it added to the repository.
     pub added: u64,
+    /// Its restic tags.
+    pub tags: Vec<String>,
     /// Its whole name.
     snapshot: Id,
     tree: Id,
@@ -50,6 +52,8 @@ pub struct Backup {
 pub struct Repository {
     files: Files,
     cutter: Cutter,
+    /// See [`Repository::own_only`].
+    marker: Option<&'static str>,
 }
 
 impl fmt::Debug for Repository {
@@ -95,6 +99,11 @@ impl Repository {
         if Self::exists(place)? {
             return Err(failed(Damage("a repository already exists there".to_owned()).into()));
         }
+        if !storage.list(Kind::Snapshot).map_err(&failed)?.is_empty() {
+            let why =
+                "its file `config` is missing, and a new key would not open its snapshots: put the file back";
+            return Err(failed(Damage(why.to_owned()).into()));
+        }
         let make = || -> Result<Self, Fault> {
             let (file, key) = KeyFile::create(password)?;
             let file = serde_json::to_vec(&file).map_err(|error| Damage(error.to_string()))?;
@@ -112,7 +121,15 @@ impl Repository {
         let mut files = Files { storage, key, compresses: false };
         let config: Config = files.read(Kind::Config, &NO_ID)?;
         files.compresses = config.compresses()?;
-        Ok(Self { cutter: config.cutter()?, files })
+        Ok(Self { cutter: config.cutter()?, files, marker: None })
+    }
+
+    /// Hides the snapshots of other programs from [`Repository::list`] and [`Repository::find`]. `marker` is a file in
+    /// the root of every backup. It identifies those that do not name stead as their program: early releases wrote no
+    /// such name, and `restic tag` and `restic copy` can drop it.
+    #[must_use]
+    pub fn own_only(self, marker: &'static str) -> Self {
+        Self { marker: Some(marker), ..self }
     }
 
     /// Where it is, as it was given.
@@ -131,6 +148,24 @@ impl Repository {
     ///
     /// When a part cannot be had or read, or the repository cannot be written.
     pub fn store<P>(&self, host: &str, about: &str, parts: P) -> Result<Backup, Error>
+    where
+        P: IntoIterator<Item = Result<Part, Error>>,
+    {
+        self.store_tagged(host, about, Vec::new(), parts)
+    }
+
+    /// Like [`Repository::store`], with restic tags.
+    ///
+    /// # Errors
+    ///
+    /// As [`Repository::store`].
+    pub fn store_tagged<P>(
+        &self,
+        host: &str,
+        about: &str,
+        tags: Vec<String>,
+        parts: P,
+    ) -> Result<Backup, Error>
     where
         P: IntoIterator<Item = Result<Part, Error>>,
     {
@@ -170,7 +205,7 @@ impl Repository {
             paths: vec!["/".to_owned()],
             hostname: host.to_owned(),
             username: "root".to_owned(),
-            tags: Vec::new(),
+            tags,
             summary: Some(summary),
             description: Some(about.to_owned()),
         };
@@ -202,9 +237,32 @@ impl Repository {
     /// When the repository cannot be read.
     pub fn list(&self) -> Result<Vec<Backup>, Error> {
         let whole = self.snapshots()?.into_iter().filter(|(_, snapshot)| !is_unfinished(snapshot));
-        let mut all: Vec<Backup> = whole.map(described).collect();
+        let (mut all, mut contents) = (Vec::new(), None);
+        for (id, snapshot) in whole {
+            let is_labelled = snapshot.program_version.starts_with("stead ");
+            let is_candidate = snapshot.paths == ["/"] || snapshot.description.is_some();
+            let backup = described((id, snapshot));
+            let is_shown = match self.marker {
+                Some(marker) if !is_labelled => {
+                    is_candidate && self.has_file(&backup, marker, &mut contents)?
+                }
+                _ => true,
+            };
+            all.extend(is_shown.then_some(backup));
+        }
         all.sort_by(|a, b| (a.at, &a.id).cmp(&(b.at, &b.id)));
         Ok(all)
+    }
+
+    /// Returns whether the root of a backup has this file. `cache` keeps the index between calls.
+    fn has_file(&self, backup: &Backup, name: &str, cache: &mut Option<Contents>) -> Result<bool, Error> {
+        let contents = match cache {
+            Some(contents) => contents,
+            None => cache.insert(self.contents(backup)?),
+        };
+        contents.tree = backup.tree;
+        // A damaged backup stays listed, or a restore would silently pick an older one.
+        Ok(!matches!(contents.find(name.as_ref()), Ok(None)))
     }
 
     /// The backup whose name begins so, or the last one when nothing is asked for.
@@ -259,7 +317,8 @@ fn key(storage: &Storage, password: &str) -> Result<Option<Key>, Fault> {
 }
 
 fn is_unfinished(snapshot: &Snapshot) -> bool {
-    snapshot.tags.iter().any(|tag| tag == UNFINISHED)
+    // restic writes no description, and its users may choose any tag.
+    snapshot.description.is_some() && snapshot.tags.iter().any(|tag| tag == UNFINISHED)
 }
 
 /// Whether it was stored by this host long ago.
@@ -277,6 +336,7 @@ fn described((id, snapshot): (Id, Snapshot)) -> Backup {
         about: snapshot.description.unwrap_or_default(),
         size: summary.total_bytes_processed,
         added: summary.data_added_packed,
+        tags: snapshot.tags,
         snapshot: id,
         tree: snapshot.tree,
     }
@@ -329,7 +389,7 @@ pub(crate) mod tests {
                 username: String::new(),
                 tags: vec![UNFINISHED.to_owned()],
                 summary: None,
-                description: None,
+                description: Some(String::new()),
             };
             repository.files.write(Kind::Snapshot, &other).unwrap();
         }

@@ -178,7 +178,7 @@ impl Contents {
         self.find(path)?.ok_or_else(missing)
     }
 
-    fn find(&self, path: &Path) -> Result<Option<Node>, Error> {
+    pub(crate) fn find(&self, path: &Path) -> Result<Option<Node>, Error> {
         let mut node = Node::new(OsStr::new(""), Kind::Dir);
         node.subtree = Some(self.tree);
         for part in path.components() {

@@ -55,7 +55,7 @@ fn what_was_stored_before_opens_and_goes_on() {
     let folder = world.path("repository");
     copy(Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/trees/fixture")), &folder);
     let place = Place::parse(&folder.display().to_string(), world.runtime.handle()).unwrap();
-    let repository = Repository::open(&place, "swordfish").unwrap();
+    let repository = Repository::open(&place, "swordfish").unwrap().own_only("/about");
     let all = repository.list().unwrap();
     let shown: Vec<_> = all.iter().map(|one| (&*one.id, &*one.host, &*one.about, one.size)).collect();
     assert_eq!(

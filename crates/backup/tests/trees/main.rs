@@ -250,7 +250,7 @@ fn only_who_has_the_password_gets_in() {
     assert!(again.contains("already exists"), "{again}");
     for text in ["", "ftp://host/x", "s3://"] {
         let error = Place::parse(text, world.runtime.handle()).unwrap_err().to_string();
-        assert!(error.ends_with("write a folder, or s3://BUCKET/FOLDER"), "{error}");
+        assert!(error.ends_with("write a folder, s3://BUCKET/FOLDER or s3:HOST/BUCKET/FOLDER"), "{error}");
     }
 }
 

@@ -60,6 +60,27 @@ fn what_restic_stored_is_read_and_not_stored_again() {
 }
 
 #[test]
+fn snapshots_of_restic_are_neither_listed_nor_removed() {
+    let world = World::new();
+    let tree = world.tree(&[("file", b"1")]);
+    let repository = Repository::create(&world.place(), "secret").unwrap().own_only("/marker");
+    let backup = ["backup", tree.to_str().unwrap(), "--host=node"];
+    works(&world, &[&backup[..], &["--tag=unfinished", "--time=2020-01-01 00:00:00"]].concat());
+    repository.store_tagged("node", "ours", vec!["first".to_owned()], [part("/marker", &tree)]).unwrap();
+    works(&world, &backup);
+    assert_eq!(repository.find(None).unwrap().about, "ours");
+    // restic rewrites the snapshot without the fields that it does not know.
+    works(&world, &["tag", "--add=second"]);
+    let tags: Vec<_> = repository.list().unwrap().into_iter().map(|backup| backup.tags).collect();
+    assert_eq!(tags, [["first", "second"]]);
+    assert_eq!(Repository::open(&world.place(), "secret").unwrap().list().unwrap().len(), 3);
+
+    fs::remove_file(world.path("repository/config")).unwrap();
+    let error = Repository::create(&world.place(), "secret").unwrap_err().to_string();
+    assert!(error.contains("`config` is missing"), "{error}");
+}
+
+#[test]
 fn restic_removes_nothing_while_a_backup_is_made() {
     let world = World::new();
     let repository = Repository::create(&world.place(), "secret").unwrap();
