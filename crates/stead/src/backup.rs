@@ -3,7 +3,7 @@
 //! What is stored is made for whoever comes without stead, too: a tree of files that restic can read.
 //!
 //! ```text
-//! /about.json                 whose it is
+//! /about.json                 whose it is, and which data it lacks
 //! /images/                    images that were imported by hand, as they lie in DIR/images
 //! /objects.jsonl              all objects as of one revision, a line each
 //! /pki/                       DIR/pki
@@ -12,6 +12,7 @@
 //! ```
 
 mod create;
+mod gaps;
 mod moment;
 mod objects;
 mod password;
@@ -49,6 +50,9 @@ struct About {
     node: String,
     /// The revision of all objects.
     revision: u64,
+    /// The data that was known to be absent when the backup started.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    gaps: Vec<gaps::Gap>,
 }
 
 /// Flags of `stead backup`.
@@ -67,6 +71,9 @@ enum Verb {
         /// Begin a new repository when there is none: for the first backup
         #[arg(long)]
         init: bool,
+        /// Store the backup even if it lacks volumes, such as those on other nodes, and record which
+        #[arg(long)]
+        allow_partial: bool,
     },
     /// List backups
     Ls {
@@ -91,7 +98,7 @@ enum Verb {
 /// Where backups are, and what opens them.
 #[derive(Clone, Debug, clap::Args)]
 struct Where {
-    /// Where the backups are: a folder, or s3://BUCKET/FOLDER
+    /// Where the backups are: a folder, s3://BUCKET/FOLDER or s3:HOST/BUCKET/FOLDER
     repository: String,
     /// A file with the password of the backups; by default `STEAD_BACKUP_PASSWORD` has it
     #[arg(long, value_name = "FILE")]
@@ -104,7 +111,7 @@ impl Where {
         let password = Password::find(self.password_file.as_deref(), data_dir)?;
         let password =
             password.with_context(|| format!("{} has a password: {}", self.repository, password::HOW))?;
-        Ok(Repository::open(&place, password.text())?)
+        Ok(Repository::open(&place, password.text())?.own_only(OBJECTS))
     }
 }
 
@@ -113,14 +120,14 @@ pub(crate) fn run(backup: &Backup, data_dir: &Path) -> Result<()> {
     // The repository asks from threads of its own, and is answered by these.
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     match &backup.verb {
-        Verb::Create { repository, init } => {
+        Verb::Create { repository, init, allow_partial } => {
             let instance = Instance::find(data_dir)?;
             let _turn = create::turn(&instance)?;
             let (opened, made) = open_or_create(repository, *init, &runtime, &instance)?;
             // Before what takes long, and may fail.
             print!("{}", made.unwrap_or_default());
-            let stored = create::run(&instance, &opened, &runtime)?;
-            say!("{}", rows::stored(&stored));
+            let (stored, gaps) = create::run(&instance, &opened, *allow_partial, &runtime)?;
+            say!("{}", rows::stored(&stored, &gaps));
         }
         Verb::Ls { repository, output } => {
             let all = repository.open(&runtime, data_dir)?.list()?;

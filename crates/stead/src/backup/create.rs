@@ -8,6 +8,7 @@ use anyhow::{Context, Result, anyhow, bail};
 use backup::{Backup, Content, Error, Part, Repository};
 use images::ImageStore;
 use nix::fcntl::{Flock, FlockArg};
+use planner::World;
 use planner::volume_binder::inventory;
 use serde_json::Value;
 use tokio::runtime::Runtime;
@@ -15,6 +16,7 @@ use tokio::sync::Semaphore;
 use tokio_util::task::TaskTracker;
 use volumes::{Volume, VolumeSpec, Volumes};
 
+use super::gaps::{self, Gap};
 use super::moment::{self, Moments};
 use super::{ABOUT, About, FORMAT, IMAGES, OBJECTS, PKI, SPEC, VOLUMES, counted, objects, tell};
 use crate::instance::Instance;
@@ -27,8 +29,21 @@ struct Reading {
     claim: Option<(String, String)>,
 }
 
-/// Stores everything.
-pub(super) fn run(instance: &Instance, repository: &Repository, runtime: &Runtime) -> Result<Backup> {
+impl Reading {
+    /// Returns whether the volume can be read: a PVC that is being deleted cannot be snapshotted.
+    fn is_possible(&self, world: &World) -> bool {
+        let claim = self.claim.as_ref().and_then(|(namespace, name)| world.claims.get(namespace, name));
+        claim.is_none_or(|claim| claim.metadata.deletion_timestamp.is_none())
+    }
+}
+
+/// Stores a backup, and returns it with the data that it lacks. A partial backup requires `allow_partial`.
+pub(super) fn run(
+    instance: &Instance,
+    repository: &Repository,
+    allow_partial: bool,
+    runtime: &Runtime,
+) -> Result<(Backup, Vec<Gap>)> {
     let volumes = Volumes::open(&instance.dir.join("volumes"))?;
     let held = runtime.block_on(Objects::of(instance))?.context("stead has ended")?;
     let (client, ending) = (held.client, TaskTracker::new());
@@ -41,16 +56,25 @@ pub(super) fn run(instance: &Instance, repository: &Repository, runtime: &Runtim
         ending: ending.clone(),
     };
     runtime.block_on(moments.remove_leftovers())?;
-    // The disk before the objects: a volume that is made meanwhile must not be taken for nobody's.
+    // The stored objects before the disk: every volume that they refer to exists by then.
+    let (objects, revision) = runtime.block_on(objects::all(&client))?;
+    // The disk before the claims: a volume that is made meanwhile must not be taken for nobody's.
     let all = volumes.list()?;
     let held = runtime.block_on(Objects::of(instance))?.context("stead has ended")?;
     let readings: Vec<Reading> = all
         .into_iter()
         .map(|volume| Reading { claim: inventory::claim_of(&held.world, &volume.name), volume })
+        .filter(|reading| reading.is_possible(&held.world))
         .collect();
-    let (objects, revision) = runtime.block_on(objects::all(&client))?;
     let node = instance.node_name()?.unwrap_or_default();
-    let about = About { format: FORMAT, version: env!("CARGO_PKG_VERSION").to_owned(), node, revision };
+    let gaps = gaps::find(&objects, &node, &readings.iter().map(|reading| &*reading.volume.name).collect());
+    if gaps::is_partial(&gaps) && !allow_partial {
+        bail!(
+            "no backup was made, because it would lack data: add --allow-partial to back up the rest{}",
+            gaps::lines(&gaps)
+        );
+    }
+    let about = About { format: FORMAT, version: env!("CARGO_PKG_VERSION").to_owned(), node, revision, gaps };
     let said = format!("{}, {} objects", counted(readings.len()), objects.len());
 
     let mut parts = vec![bytes(ABOUT, serde_json::to_vec_pretty(&about)?)];
@@ -64,14 +88,20 @@ pub(super) fn run(instance: &Instance, repository: &Repository, runtime: &Runtim
         }
     };
     let parts = parts.into_iter().map(Ok).chain(readings.into_iter().flat_map(read));
-    let stored = repository.store(&about.node, &said, parts);
+    let stored =
+        repository.store_tagged(&about.node, &said, about.gaps.iter().map(Gap::tag).collect(), parts);
     ending.close();
     runtime.block_on(ending.wait());
-    Ok(stored?)
+    Ok((stored?, about.gaps))
 }
 
 /// One backup at a time is made of a stead that runs: each removes what others have left.
 pub(super) fn turn(instance: &Instance) -> Result<Flock<File>> {
+    if instance.has_joined() {
+        bail!(
+            "this node has no control plane, and its volumes cannot be backed up: run the backup on a server"
+        );
+    }
     if instance.holder().is_none() {
         bail!(
             "stead does not run, and pods may write all the same: start it with `{}` first",

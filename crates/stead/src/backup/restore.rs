@@ -15,6 +15,7 @@ use store::{Durability, Embedded, Expect, Sealed, Store, Write};
 use tokio::runtime::Runtime;
 use volumes::{VolumeSpec, Volumes};
 
+use super::gaps::{self, Gap, Kind};
 use super::{ABOUT, About, FORMAT, IMAGES, OBJECTS, PKI, SPEC, VOLUMES};
 use crate::instance::Instance;
 
@@ -46,24 +47,24 @@ pub(super) fn run(
     let (instance, _lock) = Instance::begin_restore(data_dir)?;
     let brought = bring_back(&instance, &contents, &about, node_name, runtime);
     let brought = brought.and_then(|counts| instance.end_restore().map(|()| counts));
-    let (volumes, objects) = match brought {
+    let (volumes, objects, gaps) = match brought {
         Ok(counts) => counts,
         Err(error) => {
             instance.purge().context("what was restored is worth nothing, and cannot be removed")?;
             return Err(error.context("nothing was restored"));
         }
     };
-    let flag = if data_dir == Path::new(cli::DEFAULT_DATA_DIR) {
-        String::new()
-    } else {
-        format!(" --data-dir {}", data_dir.display())
-    };
     say!(
-        "backup {} is restored to {}, with {} and {objects} objects: start it with `stead up{flag}`",
+        "{}backup {} is restored to {}, with {} and {objects} objects: start it with `{}`",
+        if gaps::is_partial(&gaps) { "partial " } else { "" },
         backup.id,
         instance.dir.display(),
-        super::counted(volumes)
+        super::counted(volumes),
+        instance.command("up")
     );
+    if !gaps.is_empty() {
+        say!("warning: this data is not in the backup and was not restored:{}", gaps::lines(&gaps));
+    }
     Ok(())
 }
 
@@ -73,22 +74,50 @@ fn bring_back(
     about: &About,
     node_name: Option<&str>,
     runtime: &Runtime,
-) -> Result<(usize, usize)> {
+) -> Result<(usize, usize, Vec<Gap>)> {
     let node = crate::up::node_name(node_name, instance)?;
     contents.restore(PKI.as_ref(), &instance.dir.join("pki"))?;
     if !contents.names(IMAGES.as_ref())?.is_empty() {
         contents.restore(IMAGES.as_ref(), &instance.dir.join("images"))?;
     }
-    let places = bring_back_volumes(instance, contents)?;
     let lines = contents.read(OBJECTS.as_ref())?;
     let lines = lines.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
     let objects = lines.map(serde_json::from_slice).collect::<Result<Vec<Value>, _>>()?;
-    let objects = Relocation { from: &about.node, to: &node, volumes: &places }.apply(objects);
+    let stored = contents.names(VOLUMES.as_ref())?;
+    // Computed again, because earlier releases recorded no gaps.
+    let gaps = gaps::find(&objects, &about.node, &stored.iter().map(String::as_str).collect());
+    if node != about.node && objects.iter().any(|object| is_core(object, "Node") && object.name() == node) {
+        bail!(
+            "{node} is another node in this backup, which lacks its volumes: choose another name with --node-name"
+        );
+    }
+    let mut places = bring_back_volumes(instance, contents)?;
+    // Keep these PVCs, so that their pods wait. A StatefulSet would replace a dropped PVC with an empty one.
+    for gap in about.gaps.iter().filter(|gap| gap.kind == Kind::Missing && gap.node == about.node) {
+        let place = instance.dir.join("volumes").join(&gap.volume).join("data");
+        places.insert(gap.volume.clone(), place.display().to_string());
+    }
+    let mut objects = Relocation { from: &about.node, to: &node, volumes: &places }.apply(objects);
+    objects.iter_mut().filter(|object| is_core(object, "Pod")).for_each(mark_unready);
     runtime.block_on(fill(instance, &objects, about.revision))?;
     if !about.node.is_empty() {
         instance.remember_node_name(&node)?;
     }
-    Ok((places.len(), objects.len()))
+    Ok((stored.len(), objects.len(), gaps))
+}
+
+fn is_core(object: &Value, kind: &str) -> bool {
+    object["apiVersion"] == "v1" && object["kind"] == kind
+}
+
+/// A pod on another node counts as not ready until that node reports on it.
+fn mark_unready(pod: &mut Value) {
+    let conditions = pod.pointer_mut("/status/conditions").and_then(Value::as_array_mut);
+    for ready in conditions.into_iter().flatten().filter(|condition| condition["type"] == "Ready") {
+        ready["status"] = "False".into();
+    }
+    let containers = pod.pointer_mut("/status/containerStatuses").and_then(Value::as_array_mut);
+    containers.into_iter().flatten().for_each(|container| container["ready"] = false.into());
 }
 
 /// Makes the volumes with what was in them; answers with where each has its data.

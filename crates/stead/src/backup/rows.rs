@@ -5,6 +5,7 @@ use std::fmt::Write;
 use backup::Backup;
 use serde_json::{Value, json};
 
+use super::gaps::{self, Gap, Kind};
 use crate::volume::human;
 
 /// How to show backups.
@@ -17,13 +18,15 @@ pub(super) enum Format {
 }
 
 /// What has become of a backup.
-pub(super) fn stored(backup: &Backup) -> String {
+pub(super) fn stored(backup: &Backup, gaps: &[Gap]) -> String {
     format!(
-        "backup {} is stored: {}, {} in all, of which {} are new",
+        "{}backup {} is stored: {}, {} in all, of which {} are new{}",
+        if gaps::is_partial(gaps) { "partial " } else { "" },
         backup.id,
         backup.about,
         human(backup.size),
-        human(backup.added)
+        human(backup.added),
+        gaps::lines(gaps)
     )
 }
 
@@ -37,11 +40,24 @@ pub(super) fn show(backups: &[Backup], format: Option<Format>) -> String {
                 json!({
                     "id": one.id, "time": one.at.to_string(), "node": one.host, "contents": one.about,
                     "size": one.size, "added": one.added,
+                    "missing": Kind::Missing.names_in(&one.tags), "skipped": Kind::Skipped.names_in(&one.tags),
                 })
             };
             format!("{:#}\n", Value::from(backups.iter().map(value).collect::<Vec<_>>()))
         }
     }
+}
+
+/// Describes what a backup contains and what it lacks.
+fn contents(backup: &Backup) -> String {
+    let mut text = backup.about.clone();
+    for (kind, label) in [(Kind::Missing, "partial, missing"), (Kind::Skipped, "skipped")] {
+        let names = kind.names_in(&backup.tags);
+        if !names.is_empty() {
+            let _ = write!(text, "; {label}: {}", names.join(", "));
+        }
+    }
+    text
 }
 
 fn table(backups: &[Backup]) -> String {
@@ -52,7 +68,7 @@ fn table(backups: &[Backup]) -> String {
             one.host.clone(),
             human(one.size),
             human(one.added),
-            one.about.clone(),
+            contents(one),
         ]
     };
     let head = ["BACKUP", "TIME", "NODE", "SIZE", "NEW", "CONTENTS"].map(str::to_owned);

@@ -2,6 +2,7 @@
 
 mod bucket;
 mod custom;
+mod partial;
 
 use std::fs;
 use std::io::{Read, Write};
@@ -39,7 +40,7 @@ impl Elsewhere {
     /// `stead backup …`
     fn line(&self, verb: &str, more: &str) -> String {
         let password = self.path("password");
-        format!("backup {verb} {} --password-file {} {more}", self.repository, password.display())
+        format!("backup {verb} '{}' --password-file '{}' {more}", self.repository, password.display())
     }
 
     fn list(&self, stead: &Stead) -> Vec<Value> {
@@ -199,6 +200,11 @@ fn volumes_of_every_backing_come_back_from_a_bucket_or_none_of_them() {
     stead.shell("plain", "rm -r /data/sub");
     stead.run(&elsewhere.line("create", ""));
     let first = elsewhere.list(&stead)[0]["id"].as_str().expect("a name").to_owned();
+
+    // restic's spelling names the same repository, and overrides the endpoint in the environment.
+    let [(variable, endpoint), ..] = bucket.variables();
+    elsewhere.repository = format!("s3:{endpoint}/backups/of/one");
+    stead.set_variables([(variable, format!("{endpoint}/wrong"))]);
 
     // What is damaged is found, and leaves nothing behind.
     let pack = largest(&bucket.folder().join("of/one/data"));

@@ -1,0 +1,135 @@
+//! Finds the data that the objects of a backup refer to and that the backup does not contain.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use apimachinery::meta::ObjectExt;
+use planner::snapshot::MANAGED_BY;
+use planner::volume_binder::provisioner::PROVISIONED_BY;
+use registry::bootstrap::PROVISIONER;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+/// Whether a gap makes a backup partial.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Kind {
+    /// stead manages the data, so a complete backup would contain it.
+    Missing,
+    /// stead does not manage the data, and never backs it up.
+    Skipped,
+}
+
+impl Kind {
+    pub(super) fn as_str(self) -> &'static str {
+        match self {
+            Self::Missing => "missing",
+            Self::Skipped => "skipped",
+        }
+    }
+
+    /// Returns the names of the gaps of this kind that a backup's tags record.
+    pub(super) fn names_in(self, tags: &[String]) -> Vec<&str> {
+        tags.iter().filter_map(|tag| tag.strip_prefix(self.as_str())?.strip_prefix("-data=")).collect()
+    }
+}
+
+/// A volume or a snapshot whose data is not in a backup.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Gap {
+    pub(super) kind: Kind,
+    /// `NAMESPACE/NAME` of a PVC, `pv:NAME` or `volumesnapshot:NAMESPACE/NAME`.
+    name: String,
+    /// The name of the PV or the VolumeSnapshotContent.
+    pub(super) volume: String,
+    /// The node that has the data; empty if unknown.
+    pub(super) node: String,
+    reason: String,
+}
+
+impl Gap {
+    /// Returns the restic tag that records this gap.
+    pub(super) fn tag(&self) -> String {
+        format!("{}-data={}", self.kind.as_str(), self.name)
+    }
+}
+
+impl fmt::Display for Gap {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (kind, name) = self.name.split_once(':').unwrap_or(("PVC", &self.name));
+        write!(f, "{}: {kind} {name} ({})", self.kind.as_str(), self.reason)
+    }
+}
+
+/// Formats gaps as indented lines, each preceded by a line break.
+pub(super) fn lines(gaps: &[Gap]) -> String {
+    gaps.iter().map(|gap| format!("\n  {gap}")).collect()
+}
+
+pub(super) fn is_partial(gaps: &[Gap]) -> bool {
+    gaps.iter().any(|gap| gap.kind == Kind::Missing)
+}
+
+/// Returns the gaps of a backup that was taken on `node` and contains the volumes `stored`, sorted by name.
+pub(super) fn find(objects: &[Value], node: &str, stored: &BTreeSet<&str>) -> Vec<Gap> {
+    let of_kind = |version: &'static str, kind: &'static str| {
+        objects.iter().filter(move |object| object["kind"] == kind && object["apiVersion"] == version)
+    };
+    let claims: BTreeMap<&str, &Value> = of_kind("v1", "PersistentVolumeClaim")
+        .map(|claim| (text(&claim["metadata"]["uid"]), claim))
+        .collect();
+    let volumes = of_kind("v1", "PersistentVolume").filter(|volume| !stored.contains(volume.name()));
+    let volumes = volumes.filter_map(|volume| {
+        of_volume(volume, claims.get(text(&volume["spec"]["claimRef"]["uid"])).copied(), node)
+    });
+    let snapshots = of_kind("snapshot.storage.k8s.io/v1", "VolumeSnapshotContent");
+    let mut gaps: Vec<Gap> =
+        volumes.chain(snapshots.filter_map(|content| of_snapshot(content, node))).collect();
+    gaps.sort_by(|a, b| a.name.cmp(&b.name));
+    gaps
+}
+
+fn of_volume(volume: &Value, claim: Option<&Value>, local_node: &str) -> Option<Gap> {
+    let (name, spec) = (volume.name(), &volume["spec"]);
+    let is_managed = volume["metadata"]["annotations"][PROVISIONED_BY] == PROVISIONER;
+    let label = match claim {
+        Some(claim) => format!("{}/{}", claim.namespace(), claim.name()),
+        None if is_managed && spec["persistentVolumeReclaimPolicy"] != "Delete" => format!("pv:{name}"),
+        None => return None,
+    };
+    let node =
+        text(&spec["nodeAffinity"]["required"]["nodeSelectorTerms"][0]["matchExpressions"][0]["values"][0]);
+    let (kind, reason) = if !is_managed {
+        let path = spec["local"]["path"].as_str().or(spec["hostPath"]["path"].as_str());
+        let at = path.map(|path| format!(" at {path}")).unwrap_or_default();
+        (Kind::Skipped, format!("stead did not provision its volume {name}{at}; back it up separately"))
+    } else if !node.is_empty() && node != local_node {
+        (Kind::Missing, format!("its data is on node {node}"))
+    } else if claim.is_some_and(is_terminating) {
+        (Kind::Missing, "it is being deleted, so no snapshot can be taken".to_owned())
+    } else {
+        (Kind::Missing, format!("the folder of volume {name} was not found"))
+    };
+    Some(Gap { kind, name: label, volume: name.to_owned(), node: node.to_owned(), reason })
+}
+
+fn of_snapshot(content: &Value, local_node: &str) -> Option<Gap> {
+    let node = content["metadata"]["labels"][MANAGED_BY].as_str().filter(|node| *node != local_node)?;
+    let has_data = content["status"]["readyToUse"] == true && !is_terminating(content);
+    let snapshot = &content["spec"]["volumeSnapshotRef"];
+    (has_data && content["spec"]["driver"] == PROVISIONER).then(|| Gap {
+        kind: Kind::Missing,
+        name: format!("volumesnapshot:{}/{}", text(&snapshot["namespace"]), text(&snapshot["name"])),
+        volume: content.name().to_owned(),
+        node: node.to_owned(),
+        reason: format!("its data is on node {node}"),
+    })
+}
+
+fn is_terminating(object: &Value) -> bool {
+    !object["metadata"]["deletionTimestamp"].is_null()
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}

@@ -1,0 +1,94 @@
+//! Backups that lack data report it when they are created, listed and restored.
+
+use std::fs;
+
+use serde_json::json;
+
+use super::{Elsewhere, user};
+use crate::harness::{Hosts, Stead};
+
+const MANUAL: &str = "
+{apiVersion: v1, kind: PersistentVolume, metadata: {name: disk}, spec: {storageClassName: manual,
+  capacity: {storage: 1Mi}, accessModes: [ReadWriteOnce], hostPath: {path: /mnt/disk}}}
+---
+{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: manual}, spec: {storageClassName: manual,
+  accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}}
+";
+const SKIPPED: &str = "skipped: PVC default/manual (stead did not provision its volume disk at /mnt/disk";
+
+/// Starts a pod with a PVC of the same name, and returns the name of its volume.
+fn start_pod(server: &Stead, name: &str, node: &str) -> String {
+    let manifest = user(name, "standard", "Filesystem", "volumeMounts: [{name: it, mountPath: /data}]");
+    server.apply(
+        &manifest.replace(
+            "containers:",
+            &format!("nodeSelector: {{kubernetes.io/hostname: {node}}}, containers:"),
+        ),
+    );
+    server.wait("condition=Ready", &format!("pod/{name}"));
+    server.field(&format!("pvc/{name}"), ".spec.volumeName")
+}
+
+#[test]
+fn every_volume_that_a_backup_lacks_is_named() {
+    let (elsewhere, hosts) = (Elsewhere::new(), Hosts::new(2));
+    let server = hosts.up(0, &["busybox"], &[]);
+    let node = hosts.join(1, &server.run("node token"), &["busybox"], &[]);
+    start_pod(&server, "near", "a");
+    server.shell("near", "echo precious > /data/row");
+    server.apply(MANUAL);
+    server.wait("jsonpath={.status.phase}=Bound", "pvc/manual");
+    let output = server.run(&elsewhere.line("create", "--init"));
+    assert!(output.contains(SKIPPED) && !output.contains("partial"), "{output}");
+
+    start_pod(&server, "far", "b");
+    server.apply(
+        "{apiVersion: snapshot.storage.k8s.io/v1, kind: VolumeSnapshot, metadata: {name: old}, \
+         spec: {source: {persistentVolumeClaimName: far}}}",
+    );
+    server.wait("jsonpath={.status.readyToUse}=true", "volumesnapshot/old");
+    let [lost, kept, _] =
+        [("lost", "a"), ("kept", "b"), ("going", "a")].map(|(pod, on)| start_pod(&server, pod, on));
+    server.run(&format!(r#"patch pv {kept} -p '{{"spec":{{"persistentVolumeReclaimPolicy":"Retain"}}}}'"#));
+    server.run("delete pod/lost pod/kept pvc/kept");
+    server.run("delete pvc going --wait=false");
+    fs::remove_dir_all(server.dir().join("volumes").join(&lost)).expect("removed");
+    let assert_names_all = |output: &str| {
+        for line in [
+            "missing: PVC default/far (its data is on node b)",
+            "missing: PVC default/going (it is being deleted",
+            "missing: PVC default/lost (the folder of volume",
+            &format!("missing: pv {kept} (its data is on node b)"),
+            "missing: volumesnapshot default/old (its data is on node b)",
+            SKIPPED,
+        ] {
+            assert!(output.contains(line), "{line}: {output}");
+        }
+        assert!(output.contains("partial") && !output.contains("default/near"), "{output}");
+    };
+    assert_names_all(&server.fails(&elsewhere.line("create", "")));
+    assert!(node.fails(&elsewhere.line("create", "")).contains("run the backup on a server"));
+    assert_eq!(elsewhere.list(&server).len(), 1);
+
+    assert_names_all(&server.run(&elsewhere.line("create", "--allow-partial")));
+    let listed = elsewhere.list(&server);
+    assert_eq!((&listed[0]["missing"], &listed[0]["skipped"]), (&json!([]), &json!(["default/manual"])));
+    assert_eq!(listed[1]["missing"][0], "default/far");
+    let table = server.run(&elsewhere.line("ls", ""));
+    assert!(
+        table.contains("partial, missing: default/far, ") && table.contains("skipped: default/manual"),
+        "{table}"
+    );
+
+    // The copy has only this machine, and a network of its own.
+    let other = Hosts::new(1);
+    let mut restored = other.up(0, &[], &[]);
+    restored.stop_by("down --purge --yes");
+    assert!(restored.fails(&elsewhere.line("restore", "--node-name b")).contains("b is another node"));
+    assert_names_all(&restored.run(&elsewhere.line("restore", "--node-name a")));
+    restored.up();
+    assert_eq!(restored.field("pod/far", ".status.containerStatuses[0].ready"), "false");
+    assert_eq!(restored.field("pvc/lost", ".spec.volumeName"), lost);
+    restored.wait("condition=Ready", "pod/near");
+    assert_eq!(restored.shell("near", "cat /data/row"), "precious\n");
+}
