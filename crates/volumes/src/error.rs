@@ -111,7 +111,7 @@ pub enum VolumeError {
         path: PathBuf,
     },
     /// It is a volume, which is not removed like that.
-    #[error("volume {name} is no snapshot: delete it with `stead volume rm`")]
+    #[error("volume {name} is no snapshot: `stead volume rm` deletes it with its data")]
     NotSnapshot {
         /// The volume.
         name: String,
@@ -123,7 +123,9 @@ pub enum VolumeError {
         name: String,
     },
     /// A volume that was made meanwhile is in the way.
-    #[error("volume {name} exists: delete it before you restore the one of that name from the trash")]
+    #[error(
+        "volume {name} exists: delete it, with its current data, before you restore the one of that name from the trash"
+    )]
     NameTaken {
         /// The volume.
         name: String,

@@ -73,7 +73,7 @@ pub enum OpenError {
     /// It is not what was written, or never was a store.
     #[error(
         "{} is damaged or not a state file of stead ({reason}): put a backup in its place; to start empty, which ends \
-         all pods, move it away, and its journal with it",
+         all pods and loses all objects, move it away, and its journal with it",
         path.display()
     )]
     Damaged {
@@ -84,8 +84,8 @@ pub enum OpenError {
     },
     /// It is gone, and what it was used with is not.
     #[error(
-        "{} is missing, and {} is there: put it back, or a backup in its place; to start empty, which ends all pods, move \
-         the journal away, too",
+        "{} is missing, and {} is there: put it back, or a backup in its place; to start empty, which ends all pods \
+         and loses all objects, move the journal away, too",
         path.display(),
         journal.display()
     )]

@@ -129,8 +129,8 @@ impl Survey {
                     let is_ours = self.there.is_some() || held.annotation(ANNOTATION) == Some(&old.id());
                     if !is_ours {
                         return Err(Error::plain(format!(
-                            "PVC {} exists in {}, and its data would be replaced: delete it first, or choose another \
-                             namespace with --to-namespace",
+                            "PVC {} exists in {}, and its data would be replaced: choose another namespace with \
+                             --to-namespace, or delete it first and lose that data",
                             claim.name,
                             new.words()
                         )));
@@ -310,8 +310,8 @@ fn check_other(old: &Place, new: &Place, set: &Value, there: Option<&Value>) -> 
             Ok(())
         }
         _ => Err(Error::plain(format!(
-            "statefulset/{name} exists in {}, and not from a move of this one: delete it first, or choose another \
-             namespace with --to-namespace",
+            "statefulset/{name} exists in {}, and not from a move of this one: choose another namespace with \
+             --to-namespace, or delete that StatefulSet, which can delete its PVCs and their data",
             new.words()
         ))),
     }

@@ -68,7 +68,8 @@ impl Remove {
             }
         }
         session.say(format!(
-            "node/{name} removed: its certificate no longer counts; `stead down --purge` there removes what is left"
+            "node/{name} removed: its certificate no longer counts; `stead down --purge` there permanently deletes \
+             its volumes and their data"
         ))
     }
 
@@ -137,8 +138,8 @@ fn refuse_volumes(node: &str, volumes: &Value) -> Result<(), Error> {
         return Ok(());
     }
     Err(Error::plain(format!(
-        "node {node} has the data of {}: delete these claims or move their sets first, or use --leave-volumes to remove the \
-         node all the same; the data then stays on that machine",
+        "node {node} has the data of {}: move their sets first, or delete these claims and lose their data, or use \
+         --leave-volumes to remove the node all the same; the data then stays on that machine",
         claims.join(", ")
     )))
 }
