@@ -6,6 +6,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use futures::FutureExt;
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::{Container, Lifecycle, Pod};
 use runtime::{ContainerState, ContainerStatus, Runtime, SandboxConfig};
@@ -55,22 +56,37 @@ fn farewell(run: &ContainerStatus) -> Farewell {
     held.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
 }
 
+/// Returns whether a running container of the pod has a `preStop` hook.
+pub(crate) async fn has_pre_stop_hook(runtime: &Arc<dyn Runtime>, sandbox: &str) -> bool {
+    let runs = running(runtime, sandbox).await;
+    runs.iter().any(|run| farewell(run).container.lifecycle.is_some_and(|hooks| hooks.pre_stop.is_some()))
+}
+
 /// Asks the containers of a pod to end, and waits until they have, for the pod's grace period. Those that have not been
-/// asked by then are asked once more, and have a moment.
-pub async fn end_containers(runtime: &Arc<dyn Runtime>, pod: &SandboxConfig) {
+/// asked by then are asked once more, and have a moment. `before_signal` runs once, before the first stop signal.
+pub(crate) async fn end_containers(
+    runtime: &Arc<dyn Runtime>,
+    pod: &SandboxConfig,
+    before_signal: impl Future<Output = ()>,
+) {
+    let before_signal = before_signal.shared();
     let all = async {
         let runs: Vec<(Farewell, ContainerStatus)> =
             running(runtime, &pod.id).await.into_iter().map(|run| (farewell(&run), run)).collect();
-        join_all(runs.iter().map(async |(farewell, run)| {
+        let (runs, before_signal) = (&runs, &before_signal);
+        join_all(runs.iter().map(|(farewell, run)| async move {
             say_farewell(runtime, &pod.id, farewell, run).await;
             let first = runs.iter().filter(|(other, _)| other.ends_before(farewell));
             ended(runtime, &pod.id, first.map(|(_, other)| &*other.config.id).collect()).await;
+            before_signal.clone().await;
             ask(runtime, &pod.id, run).await;
         }))
         .await;
     };
     let grace = termination_grace_period(pod);
-    if tokio::time::timeout(grace, all).await.is_err() && !grace.is_zero() {
+    let timed_out = tokio::time::timeout(grace, all).await.is_err();
+    before_signal.await;
+    if timed_out && !grace.is_zero() {
         let left = running(runtime, &pod.id).await;
         let asked = join_all(left.iter().map(|run| ask(runtime, &pod.id, run)));
         let _ = tokio::time::timeout(LEAST_GRACE, asked).await;

@@ -39,6 +39,7 @@ mod resources;
 mod security;
 mod services;
 mod shares;
+pub mod shutdown;
 mod sub_path;
 pub mod tls;
 mod tokens;
@@ -60,7 +61,6 @@ use planner::pod_actions::{ContainerId, Record, RecordState};
 use tokio::task::JoinSet;
 
 pub use exec::{Exec, Input, Output, Streams};
-pub use farewell::end_containers;
 pub use figures::Measured;
 pub use host::{Config, Parts};
 pub use logs::{LogQuery, LogStream};
@@ -148,8 +148,27 @@ impl Node {
     /// # Errors
     /// When the API refuses the node or the runtime cannot be asked.
     pub fn start(config: Config, parts: Parts) -> BoxFuture<'static, Result<Self, Error>> {
+        Self::launch(config, parts, false)
+    }
+
+    /// Like [`Node::start`], but starts no containers: the node only provides Services for [`Node::stop_pods`].
+    ///
+    /// # Errors
+    /// As [`Node::start`].
+    pub fn start_for_shutdown(config: Config, parts: Parts) -> BoxFuture<'static, Result<Self, Error>> {
+        Self::launch(config, parts, true)
+    }
+
+    fn launch(
+        config: Config,
+        parts: Parts,
+        is_for_shutdown: bool,
+    ) -> BoxFuture<'static, Result<Self, Error>> {
         Box::pin(async move {
             let host = Arc::new(Host::new(config, parts));
+            if is_for_shutdown {
+                host.work.end().await;
+            }
             host.informers.synced().await;
             // It is told from the first word on.
             host.pressure.look(&host);

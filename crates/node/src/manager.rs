@@ -214,6 +214,9 @@ impl Manager {
         drop(workers);
         let (manager, worker_handle) = (Arc::clone(self), Arc::clone(&handle));
         self.host.work.spawn(async move {
+            if manager.host.work.is_stopped() {
+                return worker::Worker::observe(Arc::clone(&manager.host), worker_handle, found).await;
+            }
             if worker::run(Arc::clone(&manager.host), Arc::clone(&worker_handle), found).await == Ended::Gone
             {
                 manager.finished(&worker_handle);

@@ -35,6 +35,11 @@ impl Work {
         self.stop.cancelled().await;
     }
 
+    /// Returns whether [`Work::end`] has been called.
+    pub(crate) fn is_stopped(&self) -> bool {
+        self.stop.is_cancelled()
+    }
+
     /// Tells all tasks to end, and waits until they have.
     pub(crate) async fn end(&self) {
         self.stop.cancel();

@@ -1,21 +1,23 @@
-//! `stead down`: stops stead and its pods; with `--purge` nothing of it stays.
+//! `stead down`: stops the pods, then stead; with `--purge` nothing of it stays.
 
 use std::ffi::OsString;
 use std::io::Write;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use network::Network;
+use node::shutdown::Order;
+use runtime::Runtime;
 use runtime::oci::Oci;
-use runtime::{Runtime, SandboxConfig};
 use volumes::Volumes;
 
 use crate::instance::Instance;
 use crate::join::Membership;
-use crate::{state, stop};
+use crate::{shutdown, state, stop};
 
 /// How long another server may take to answer.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -31,7 +33,7 @@ pub(crate) struct Down {
     yes: bool,
 }
 
-/// Stops the stead of `data_dir`, then its pods.
+/// Stops the pods of `data_dir`, then its stead.
 pub(crate) fn run(down: &Down, data_dir: &Path) -> Result<()> {
     let instance = Instance::find(data_dir)?;
     if down.purge && !down.yes && !confirmed(&instance)? {
@@ -44,14 +46,21 @@ pub(crate) fn run(down: &Down, data_dir: &Path) -> Result<()> {
             instance.command("node remove")
         );
     }
+    let is_member = instance.has_joined() || instance.is_one_of_servers();
+    // A purge deletes the data that the order protects, except for that of peers on other nodes.
+    let is_graceful = !down.purge || is_member && instance.holder().is_some();
+    if is_graceful
+        && has_running_pods(&instance)
+        && let Err(error) = shutdown::run(&instance)
+    {
+        eprintln!("warning: {error:#}: stopping the remaining pods without DNS and the API");
+    }
     stop::end(&instance)?;
     let _lock = instance.lock()?;
     state::end_former(&instance);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(stop_pods(&instance))?;
-    if (instance.has_joined() || instance.is_one_of_servers())
-        && let Err(error) = runtime.block_on(tell_server(&instance, down.purge))
-    {
+    runtime.block_on(stop_pods(&instance, if is_graceful { Order::Graceful } else { Order::Concurrent }))?;
+    if is_member && let Err(error) = runtime.block_on(tell_server(&instance, down.purge)) {
         eprintln!("stead: {error:#}: run `stead node remove` there, if this machine is not to come back");
     }
     let dir = instance.dir.display();
@@ -121,24 +130,25 @@ fn confirmed(instance: &Instance) -> Result<bool> {
     Ok(matches!(answer.trim(), "y" | "Y" | "yes"))
 }
 
-/// Ends all pods at once, and removes all that is left of them besides their data. What goes wrong with one
-/// is told and does not keep the others.
-async fn stop_pods(instance: &Instance) -> Result<()> {
-    let oci = Oci::new(instance.runtime());
-    let mut stopping = tokio::task::JoinSet::new();
-    for sandbox in oci.list_pod_sandboxes().await? {
-        stopping.spawn(stop_pod(Arc::clone(&oci), sandbox.config));
-    }
-    let mut failures = 0;
-    while let Some(stopped) = stopping.join_next().await {
-        match stopped? {
-            Ok(pod) => say!("stopped pod {pod}"),
-            Err(error) => {
-                eprintln!("stead: {error:#}");
-                failures += 1;
-            }
+/// The records of sandboxes survive a reboot, and the run directory does not.
+fn has_running_pods(instance: &Instance) -> bool {
+    instance.has_sandboxes() && instance.run_dir().exists()
+}
+
+/// Stops the remaining pods, and removes everything of them but their data. A failure is reported and does not
+/// affect the other pods.
+async fn stop_pods(instance: &Instance, order: Order) -> Result<()> {
+    let oci: Arc<dyn Runtime> = Oci::new(instance.runtime());
+    let failures = AtomicUsize::new(0);
+    let report = |pod: &str, stopped: Result<(), runtime::Error>| match stopped {
+        Ok(()) => say!("stopped pod {pod}"),
+        Err(error) => {
+            eprintln!("stead: cannot end pod {pod}: {:#}", anyhow::Error::from(error));
+            failures.fetch_add(1, Ordering::Relaxed);
         }
-    }
+    };
+    node::shutdown::stop_pods(&oci, order, &report).await?;
+    let failures = failures.into_inner();
     if failures > 0 {
         bail!("{failures} pods could not be ended: see above, and try again");
     }
@@ -154,20 +164,6 @@ async fn stop_pods(instance: &Instance) -> Result<()> {
         std::fs::remove_dir_all(&run_dir).with_context(|| format!("cannot remove {}", run_dir.display()))?;
     }
     Ok(())
-}
-
-/// Ends a pod and answers with its name.
-async fn stop_pod(oci: Arc<Oci>, pod: SandboxConfig) -> Result<String> {
-    let name = format!("{}/{}", pod.namespace, pod.name);
-    let stop = async {
-        // A shim that does not answer is killed all the same.
-        let runtime: Arc<dyn Runtime> = Arc::clone(&oci) as _;
-        node::end_containers(&runtime, &pod).await;
-        oci.stop_pod_sandbox(&pod.id).await?;
-        oci.remove_pod_sandbox(&pod.id).await
-    };
-    stop.await.with_context(|| format!("cannot end pod {name}"))?;
-    Ok(name)
 }
 
 #[cfg(test)]

@@ -1,8 +1,6 @@
 //! Small files beside the state.
 
-use std::fs::{File, Permissions};
-use std::io::Write;
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
@@ -16,27 +14,13 @@ pub(crate) fn replace(path: &Path, text: &str, mode: u32) -> Result<()> {
     {
         return Ok(());
     }
-    let next = unfinished(path);
-    let write = || {
-        let mut file = File::options().create(true).truncate(true).write(true).mode(mode).open(&next)?;
-        // One that was left from before may be anybody's to read.
-        file.set_permissions(Permissions::from_mode(mode))?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        std::fs::rename(&next, path)?;
-        path.parent().map_or(Ok(()), |folder| File::open(folder)?.sync_all())
-    };
-    let written = write();
-    if written.is_err() {
-        // On a full disk every byte counts.
-        let _ = std::fs::remove_file(&next);
-    }
-    written.with_context(|| format!("cannot write {}", path.display()))
+    atomic_file::write(path, text.as_bytes(), mode)
+        .with_context(|| format!("cannot write {}", path.display()))
 }
 
-/// Where the next text of a file is written.
-pub(crate) fn unfinished(path: &Path) -> PathBuf {
-    path.with_extension("next")
+/// Returns a file after the temporary files that a crash of this release or an earlier one can leave beside it.
+pub(crate) fn with_leftovers(path: PathBuf) -> [PathBuf; 3] {
+    [atomic_file::temporary_path(&path), path.with_extension("next"), path]
 }
 
 #[cfg(test)]
@@ -47,7 +31,7 @@ mod tests {
     fn a_private_file_stays_private_when_it_is_written_again() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("kubeconfig");
-        for old in [&path, &path.with_extension("next")] {
+        for old in with_leftovers(path.clone()) {
             std::fs::write(old, "an older one that others may read").unwrap();
         }
         replace(&path, "secret", 0o600).unwrap();

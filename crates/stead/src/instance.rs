@@ -13,7 +13,7 @@ use network::Ipv4Cidr;
 use nix::fcntl::{Flock, FlockArg};
 use runtime::oci::OciConfig;
 
-use crate::files;
+use crate::{data_disk, files};
 
 /// The file below the data directory that holds the pods' range.
 const POD_CIDR: &str = "pod-cidr";
@@ -28,11 +28,10 @@ const FOLDERS: [&str; 6] = ["images", "network", "pki", "pods", "sandboxes", "vo
 /// The data of an etcd that stead looks after; only there while the state is in it.
 const ETCD: &str = "etcd";
 /// Files below the data directory.
-const FILES: [&str; 16] = [
+const FILES: [&str; 15] = [
     KEYS,
     NODE_KUBECONFIG,
     SERVERS,
-    "encryption-keys.new",
     "kubeconfig",
     LOCK,
     NODE_NAME,
@@ -83,9 +82,15 @@ pub(crate) struct Instance {
     pub(crate) id: String,
 }
 
+/// Returns the id of the instance whose data directory has this canonical path.
+pub(crate) fn id_of(dir: &Path) -> String {
+    format!("{:016x}", fnv1a_64(dir.as_os_str().as_encoded_bytes().iter().copied()))
+}
+
 impl Instance {
     /// The instance whose data is in `dir`, which is made if it is missing.
     pub(crate) fn open(dir: &Path) -> Result<Self> {
+        data_disk::check(dir)?;
         let private = |path: &Path| {
             let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path);
             made.with_context(|| {
@@ -121,8 +126,7 @@ impl Instance {
         if !images.is_ok_and(|images| images.is_dir()) {
             bail!("{given} is not a data directory of stead: name the right one with --data-dir");
         }
-        let id = format!("{:016x}", fnv1a_64(dir.as_os_str().as_encoded_bytes().iter().copied()));
-        Ok(Self { dir, id })
+        Ok(Self { id: id_of(&dir), dir })
     }
 
     /// Removes a data directory in which nothing has been kept yet, as after a start that was refused at
@@ -131,6 +135,7 @@ impl Instance {
         if self.has_state() || self.has_joined() {
             return;
         }
+        data_disk::forget(&self.dir);
         // Only what is empty goes: what fails to go holds something.
         for folder in FOLDERS.map(|name| self.dir.join(name)) {
             let _ = std::fs::remove_dir(folder);
@@ -146,16 +151,19 @@ impl Instance {
     pub(crate) fn purge(&self) -> Result<Vec<OsString>> {
         // The lock goes last: what is left of it is found again.
         let files = FILES.iter().filter(|name| **name != LOCK).map(|name| self.dir.join(name));
-        let files = files.flat_map(|path| [files::unfinished(&path), path]);
+        let files = files.flat_map(files::with_leftovers);
         for path in FOLDERS.iter().chain([&ETCD]).map(|name| self.dir.join(name)).chain(files) {
             volumes::tear_down(&path)?;
         }
         volumes::tear_down(&self.lock_path())?;
+        data_disk::forget(&self.dir);
         let others = std::fs::read_dir(&self.dir)
             .and_then(|entries| entries.map(|entry| Ok(entry?.file_name())).collect::<Result<Vec<_>, _>>());
         let others = others.with_context(|| format!("cannot read {}", self.dir.display()))?;
         if others.is_empty() {
             std::fs::remove_dir(&self.dir)
+                // A mount point stays.
+                .or_else(|error| if error.kind() == ErrorKind::ResourceBusy { Ok(()) } else { Err(error) })
                 .with_context(|| format!("cannot remove {}", self.dir.display()))?;
         }
         Ok(others)
@@ -166,15 +174,13 @@ impl Instance {
         if !self.dir.join(RESTORING).exists() {
             return Ok(());
         }
-        bail!(
-            "a restore into {} was cut short: run it again, or remove what there is of it with `stead down --purge`",
-            self.dir.display()
-        )
+        bail!("a restore into {} was cut short: run it again, or {}", self.dir.display(), self.purge_advice())
     }
 
     /// Marks the directory as one that is being filled from a backup. Nothing of another one may be in it; what is left
     /// of a restore that was cut short is removed. It is this process's, as long as the lock lives.
     pub(crate) fn begin_restore(dir: &Path) -> Result<(Self, Flock<File>)> {
+        data_disk::check(dir)?;
         if dir.join(RESTORING).exists() {
             let cut_short = Self::open(dir)?;
             let _lock = cut_short.lock()?;
@@ -189,7 +195,7 @@ impl Instance {
         if let Some(other) = there.iter().find(|name| *name != BACKUP_PASSWORD && *name != "lost+found") {
             bail!(
                 "{} is not empty (it has {other:?}), and a restore replaces nothing: name another directory with \
-                 --data-dir, or remove this one with `stead down --purge`",
+                 --data-dir, or move this one away once stead and its pods are stopped",
                 dir.display()
             );
         }
@@ -369,6 +375,14 @@ impl Instance {
     /// How somebody runs `stead VERB` for this stead and no other.
     pub(crate) fn command(&self, verb: &str) -> String {
         cli::command_line(verb, &self.dir)
+    }
+
+    /// Returns the advice to purge this instance, with its consequence. Messages never advise a purge in other words.
+    pub(crate) fn purge_advice(&self) -> String {
+        format!(
+            "run `{}`, which permanently deletes its volumes and their data",
+            self.command("down --purge")
+        )
     }
 
     /// What flags said at earlier starts.
@@ -561,6 +575,10 @@ mod tests {
         drop(lock);
         let refusal = instance.refuse_half_restored().unwrap_err().to_string();
         assert!(refusal.contains("was cut short: run it again"), "{refusal}");
+        assert!(
+            refusal.contains("--purge --data-dir ") && refusal.contains("permanently deletes"),
+            "{refusal}"
+        );
 
         let (instance, _lock) = Instance::begin_restore(&dir).unwrap();
         assert!(!instance.state().exists());
@@ -568,6 +586,7 @@ mod tests {
         instance.refuse_half_restored().unwrap();
         let refusal = Instance::begin_restore(&dir).err().unwrap().to_string();
         assert!(refusal.contains("is not empty") && refusal.contains("replaces nothing"), "{refusal}");
+        assert!(!refusal.contains("--purge"), "{refusal}");
         instance.purge().unwrap();
         assert_eq!(std::fs::read_to_string(Instance::backup_password(&dir)).unwrap(), "swordfish");
     }

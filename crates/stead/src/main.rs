@@ -11,6 +11,7 @@ macro_rules! say {
 }
 
 mod backup;
+mod data_disk;
 mod down;
 mod figures;
 mod files;
@@ -23,6 +24,7 @@ mod node_link;
 mod notify;
 mod secrets;
 mod settings;
+mod shutdown;
 mod state;
 mod stop;
 #[cfg(test)]

@@ -7,6 +7,7 @@ mod catch_up;
 mod detach;
 pub(crate) mod keys;
 mod listener;
+mod lost_keys;
 mod machine;
 mod memory;
 mod parts;
@@ -26,14 +27,15 @@ use network::Network;
 use nix::sys::stat::{Mode, umask};
 use rustix::thread::disable_transparent_huge_pages;
 use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio_util::sync::CancellationToken;
 
 use self::parts::Group;
 pub(crate) use self::parts::node_name;
 use crate::instance::Instance;
 use crate::join::{self, Invitation};
-use crate::notify;
 use crate::settings::{self, InForce, Settings};
 use crate::state::{self, Reached, State};
+use crate::{data_disk, notify};
 
 /// How long work that cannot be interrupted may go on when all else has ended.
 const LAST_PATIENCE: Duration = Duration::from_secs(1);
@@ -61,6 +63,12 @@ pub(crate) struct Up {
     /// What `--detach` starts
     #[arg(long, hide = true, conflicts_with = "detach")]
     in_background: bool,
+    /// Generate new keys for those missing from DIR/pki; credentials signed by the lost keys stop working
+    #[arg(long)]
+    regenerate_missing_keys: bool,
+    /// Start no containers and exit with the parent process; used by `stead down`
+    #[arg(long, hide = true)]
+    for_shutdown: bool,
 }
 
 impl Up {
@@ -90,6 +98,9 @@ pub(crate) fn run(up: &Up, invitation: Option<&Invitation>, data_dir: &Path) -> 
     if up.in_background {
         detach::leave_terminal()?;
     }
+    if up.for_shutdown {
+        rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::TERM))?;
+    }
     let asked = InForce::find(&up.settings.said, data_dir, &up.forget)?;
     check(up, &asked.settings)?;
     // What others must be able to read (a container's /etc/hosts) does not depend on who starts stead.
@@ -99,9 +110,9 @@ pub(crate) fn run(up: &Up, invitation: Option<&Invitation>, data_dir: &Path) -> 
     let is_member = invitation.is_some() || instance.has_joined() || instance.is_one_of_servers();
     if is_member && instance.has_state() && !instance.is_one_of_servers() {
         bail!(
-            "{} has a stead of its own: join with another --data-dir, or remove that one first with `{}`",
+            "{} has a stead of its own: join with another --data-dir, or {}",
             instance.dir.display(),
-            instance.command("down --purge")
+            instance.purge_advice()
         );
     }
     let ranges = if is_member { Ok(()) } else { check_ranges(&asked.settings, &instance) };
@@ -126,7 +137,7 @@ pub(crate) fn run(up: &Up, invitation: Option<&Invitation>, data_dir: &Path) -> 
         .log_internal_errors(false)
         .init();
     let _lock = instance.lock()?;
-    instance.refuse_half_restored()?;
+    prepare_data_dir(up, &instance)?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         // As the main thread has. The usual 2 MiB are too few for one of several servers as .ci/run builds it; only
@@ -143,6 +154,18 @@ pub(crate) fn run(up: &Up, invitation: Option<&Invitation>, data_dir: &Path) -> 
         instance.remove_if_unused();
     }
     outcome
+}
+
+/// Checks that the locked data directory is complete, and records its disks for the next start.
+fn prepare_data_dir(up: &Up, instance: &Instance) -> Result<()> {
+    instance.refuse_half_restored()?;
+    if let Some(warning) = lost_keys::check(instance, up.regenerate_missing_keys)? {
+        advise(up.in_background, &warning);
+    }
+    if let Err(error) = data_disk::remember(&instance.dir) {
+        tracing::warn!("an unmounted data disk is detected only if /etc/fstab lists it: {error:#}");
+    }
+    Ok(())
 }
 
 /// What can be seen to be wrong before anything is made.
@@ -192,6 +215,10 @@ struct Running {
     network: OnceLock<Arc<Network>>,
     /// The state that several servers share.
     reached: OnceLock<Arc<Reached>>,
+    /// Whether the node runs only to stop its pods.
+    is_for_shutdown: bool,
+    /// Cancelled when the pods have been stopped for `stead down`.
+    pods_stopped: CancellationToken,
 }
 
 /// What becomes of a stead whose parts have ended by themselves.
@@ -218,13 +245,14 @@ async fn serve(
     let mut renewed = None;
     loop {
         let asked = renewed.as_ref().unwrap_or(asked);
-        let running = Running::default();
+        let running = Running { is_for_shutdown: up.for_shutdown, ..Running::default() };
         let outcome = tokio::select! {
             outcome = run_parts(up, asked, instance, &running, invitation) => outcome,
             () = ends.asked() => Ok(Next::End),
+            () = running.pods_stopped.cancelled() => Ok(Next::End),
         };
         if matches!(outcome, Ok(Next::End)) {
-            tracing::info!("stopping; pods run on");
+            tracing::info!("stopping{}", if instance.has_sandboxes() { "; pods run on" } else { "" });
             notify::stopping();
         }
         let closed = tokio::select! {
@@ -246,9 +274,8 @@ async fn serve(
                 state::forget(instance)?;
                 instance.forget_membership()?;
                 let removed = format!(
-                    "the others have removed this server: join again with a new token, or remove what is left here with \
-                     `{}`",
-                    instance.command("down --purge")
+                    "the others have removed this server: join again with a new token, or {}",
+                    instance.purge_advice()
                 );
                 match invitation {
                     _ if !at_start => {

@@ -1,12 +1,13 @@
 //! The first step of a pod: what its containers find around them.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use planner::pod_actions::{PodAction, PodPlan, Record};
 
-use super::{StepError, Worker};
+use super::{Handle, StepError, Worker};
+use crate::host::Host;
 
 /// How long making a pod's surroundings may take before the API hears of the pod.
 const UNTOLD: Duration = Duration::from_secs(1);
@@ -24,6 +25,18 @@ pub(super) fn begins(pod: &Pod, records: &[Record], plan: &PodPlan) -> bool {
 }
 
 impl Worker {
+    /// Replaces [`super::run`] during a shutdown: reads the pod's containers, for logs and exec, and starts nothing.
+    pub(crate) async fn observe(host: Arc<Host>, handle: Arc<Handle>, found: Option<Option<u32>>) {
+        let worker = Self { host, handle, state: Mutex::default() };
+        if let Some(pid) = found {
+            worker.recover(pid).await;
+        }
+        if let Err(error) = worker.refresh_records().await {
+            tracing::warn!(pod = %worker.handle.key.name, "{error}");
+        }
+        worker.handle.set_looked();
+    }
+
     /// Makes a pod's surroundings. What the API would be told of it is old a moment later, so it is told only when that
     /// moment takes long, or the step fails.
     pub(super) async fn begin(self: &Arc<Self>, pod: &Pod, plan: &mut PodPlan) -> Result<(), StepError> {

@@ -152,9 +152,8 @@ impl Reached {
                         continue;
                     }
                     return Err(anyhow!(
-                        "{name} was removed from the servers that share the state: `{}` removes what is left here, and \
-                         then it can join again",
-                        parts.instance.command("down --purge")
+                        "{name} was removed from the servers that share the state: before it can join again, {}",
+                        parts.instance.purge_advice()
                     ));
                 }
                 term => term?,

@@ -63,8 +63,8 @@ pub(super) async fn run(
     tokio::select! {
         () = membership.renew() => {}
         () = membership.removed.cancelled() => tracing::warn!(
-            "node {node} was removed from {server}: join again with a new token, or remove what is left here with `{}`",
-            instance.command("down --purge")
+            "node {node} was removed from {server}: join again with a new token, or {}",
+            instance.purge_advice()
         ),
     }
     Ok(Next::End)

@@ -25,6 +25,7 @@ use crate::figures::{Figures, OfNode};
 use crate::instance::Instance;
 use crate::node_link::NodeLink;
 use crate::settings::{InForce, Settings};
+use crate::shutdown;
 
 /// The domain of services' names.
 const CLUSTER_DOMAIN: &str = "cluster.local";
@@ -250,10 +251,13 @@ async fn start_node(
         volumes: Arc::new(Volumes::open(&volumes_dir)?),
         images,
     };
-    let node = Node::start(config, parts).await?;
+    let start = if running.is_for_shutdown { Node::start_for_shutdown } else { Node::start };
+    let node = start(config, parts).await?;
     instance.remember_node_name(place.name)?;
     let group = &running.clients;
     group.spawn(node.clone().run(group.stop.clone().cancelled_owned()));
+    let requests = shutdown::listen(instance)?;
+    group.spawn_until_stop(shutdown::serve(requests, node.clone(), running.pods_stopped.clone()));
     Ok(node)
 }
 

@@ -1,5 +1,8 @@
 //! How stead is ended, and what it tells whoever manages it.
 
+mod order;
+mod refused_starts;
+
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
@@ -17,16 +20,14 @@ fn stop_ends_stead_and_leaves_pods_running_and_down_ends_them_too() {
     let container = |stead: &Stead| stead.field("pod p", ".status.containerStatuses[0].containerID");
     let before = container(&stead);
     let dir = stead.dir().canonicalize().expect("a data directory").display().to_string();
+    let up = cli::command_line("up", dir.as_ref());
     assert_eq!(
         stead.stop_by("stop"),
-        format!("stead has stopped, and its pods run on; `stead up --data-dir {dir}` starts it again\n")
+        format!("stead has stopped, and its pods run on; `{up}` starts it again\n")
     );
     assert_eq!(stead.run("stop"), format!("stead does not run in {dir}\n"));
     let error = stead.fails("volume snapshot data");
-    assert_eq!(
-        error,
-        format!("stead: stead is not running: start it with `stead up --data-dir {dir}` first\n")
-    );
+    assert_eq!(error, format!("stead: stead is not running: start it with `{up}` first\n"));
     stead.up();
     assert_eq!(container(&stead), before);
     assert_eq!(

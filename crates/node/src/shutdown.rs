@@ -1,0 +1,156 @@
+//! Stops all pods of a node, in an order that keeps their peers available.
+//!
+//! The pods of a StatefulSet stop one at a time, from the highest ordinal down. Workloads with a `preStop` hook stop
+//! first, concurrently, because a hook may call any Service. The remaining workloads follow, also concurrently.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::{BoxFuture, join_all};
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use planner::Key;
+use planner::world::object_ref;
+use runtime::{Runtime, SandboxConfig};
+use serde_json::json;
+
+use crate::Node;
+use crate::farewell::{end_containers, has_pre_stop_hook};
+use crate::host::{Host, now};
+
+/// How long an unreachable API server can delay the stop signal of a pod.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Receives each pod as `namespace/name`, with the result of stopping it.
+pub type Report<'a> = &'a (dyn Fn(&str, Result<(), runtime::Error>) + Sync);
+
+/// How the pods are stopped when no node agent runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Order {
+    /// In the order of this module. Without the API, a name that ends in `-NUMBER` identifies a StatefulSet's pod.
+    Graceful,
+    /// All at once.
+    Concurrent,
+}
+
+impl Node {
+    /// Stops all pods and removes their sandboxes. Services keep working, and this node starts no container again.
+    ///
+    /// # Errors
+    /// Fails if the sandboxes cannot be listed.
+    pub fn stop_pods<'a>(&'a self, report: Report<'a>) -> BoxFuture<'a, Result<(), runtime::Error>> {
+        Box::pin(async move {
+            self.host.work.end().await;
+            stop_all(&self.host.runtime, Some(&self.host), Order::Graceful, report).await
+        })
+    }
+}
+
+/// Stops all pods and removes their sandboxes while no node agent runs.
+///
+/// # Errors
+/// Fails if the sandboxes cannot be listed.
+pub async fn stop_pods(
+    runtime: &Arc<dyn Runtime>,
+    order: Order,
+    report: Report<'_>,
+) -> Result<(), runtime::Error> {
+    stop_all(runtime, None, order, report).await
+}
+
+async fn stop_all(
+    runtime: &Arc<dyn Runtime>,
+    host: Option<&Host>,
+    order: Order,
+    report: Report<'_>,
+) -> Result<(), runtime::Error> {
+    let pods = runtime.list_pod_sandboxes().await?.into_iter().map(|sandbox| sandbox.config).collect();
+    let is_ordered = |pod: &SandboxConfig| {
+        let object = host.and_then(|host| object_of(host, pod));
+        order == Order::Graceful && object.is_none_or(|object| is_of_stateful_set(&object))
+    };
+    let (mut with_hooks, mut without_hooks) = (Vec::new(), Vec::new());
+    for sequence in sequences(pods, is_ordered) {
+        let has_hooks = order == Order::Graceful
+            && join_all(sequence.iter().map(|pod| has_pre_stop_hook(runtime, &pod.id))).await.contains(&true);
+        let phase = if has_hooks { &mut with_hooks } else { &mut without_hooks };
+        phase.push(sequence);
+    }
+    for phase in [with_hooks, without_hooks] {
+        let stopping = phase.into_iter().map(|sequence| async move {
+            for pod in sequence {
+                let stopped = stop_pod(runtime, host, &pod).await;
+                report(&format!("{}/{}", pod.namespace, pod.name), stopped);
+            }
+        });
+        join_all(stopping).await;
+    }
+    Ok(())
+}
+
+/// Groups pods into sequences that stop independently of each other.
+fn sequences(
+    pods: Vec<SandboxConfig>,
+    is_ordered: impl Fn(&SandboxConfig) -> bool,
+) -> Vec<Vec<SandboxConfig>> {
+    let mut sets: BTreeMap<Key, Vec<SandboxConfig>> = BTreeMap::new();
+    let mut sequences = Vec::new();
+    for pod in pods {
+        match set_and_ordinal(&pod.name).filter(|_| is_ordered(&pod)) {
+            Some((set, _)) => sets.entry(Key::new(&pod.namespace, set)).or_default().push(pod),
+            None => sequences.push(vec![pod]),
+        }
+    }
+    for mut set in sets.into_values() {
+        set.sort_by_key(|pod| Reverse(set_and_ordinal(&pod.name).map(|(_, ordinal)| ordinal)));
+        sequences.push(set);
+    }
+    sequences
+}
+
+fn set_and_ordinal(pod: &str) -> Option<(&str, u32)> {
+    let (set, ordinal) = pod.rsplit_once('-')?;
+    Some((set, ordinal.parse().ok()?))
+}
+
+fn is_of_stateful_set(pod: &Pod) -> bool {
+    pod.metadata.owner_references.iter().flatten().any(|owner| owner.kind == "StatefulSet")
+}
+
+fn object_of(host: &Host, sandbox: &SandboxConfig) -> Option<Arc<Pod>> {
+    let pod = host.informers.world().pods.get(&sandbox.namespace, &sandbox.name).cloned();
+    pod.filter(|pod| pod.metadata.uid.as_ref() == Some(&sandbox.id))
+}
+
+async fn stop_pod(
+    runtime: &Arc<dyn Runtime>,
+    host: Option<&Host>,
+    pod: &SandboxConfig,
+) -> Result<(), runtime::Error> {
+    end_containers(runtime, pod, withdraw(host, pod)).await;
+    // This also kills a shim that does not respond.
+    runtime.stop_pod_sandbox(&pod.id).await?;
+    runtime.remove_pod_sandbox(&pod.id).await
+}
+
+/// Marks the pod as not ready, so that Services route the hooks of the remaining pods elsewhere.
+async fn withdraw(host: Option<&Host>, sandbox: &SandboxConfig) {
+    let Some(host) = host else { return };
+    let Some(pod) = object_of(host, sandbox) else { return };
+    let mut conditions = pod.status.as_ref().and_then(|status| status.conditions.clone()).unwrap_or_default();
+    let ready =
+        conditions.iter_mut().find(|condition| condition.type_ == "Ready" && condition.status == "True");
+    let Some(ready) = ready else { return };
+    ready.status = "False".to_owned();
+    ready.reason = Some("NodeShutdown".to_owned());
+    ready.last_transition_time = Some(Time(now()));
+    let patch = json!({"metadata": {"uid": sandbox.id}, "status": {"conditions": conditions}});
+    let target = object_ref(&*pod);
+    match tokio::time::timeout(STATUS_TIMEOUT, host.executor.patch_status(&target, &patch)).await {
+        Ok(Ok(())) => host.services.settled(Key::of(&pod.metadata)).await,
+        Ok(Err(error)) => tracing::warn!(pod = %sandbox.name, "{error}"),
+        Err(_) => tracing::warn!(pod = %sandbox.name, "the status update timed out"),
+    }
+}
