@@ -19,6 +19,8 @@ if [ ! -e /usr/bin/stead ]; then
     stead image import /trial/busybox.tar
     stead apply -f /trial/set.yaml
     ready
+    # The pods must stop gracefully at the shutdown that follows, although stead is stopped.
+    systemctl stop stead
     sync
     echo "FIRST START DONE"
     exit
@@ -27,6 +29,7 @@ fi
 systemctl is-active stead || fail "stead was not started with the machine"
 ready
 [ "$(starts)" = 4 ] || fail "two containers should have started twice, and there are $(starts) starts"
+[ "$(cat /var/lib/stead/volumes/*/data/stops | wc -l)" = 2 ] || fail "a preStop hook did not reach db-0 at shutdown"
 running=$(pods)
 old=$(systemctl show --property MainPID stead)
 dpkg --install /trial/upgrade.deb

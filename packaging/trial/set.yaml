@@ -13,11 +13,13 @@ spec:
   template:
     metadata: {labels: {app: db}}
     spec:
-      terminationGracePeriodSeconds: 1
+      terminationGracePeriodSeconds: 10
       containers:
       - name: db
         image: busybox
-        command: [sh, -c, "date >> /data/starts; exec sleep 1000000"]
+        command: [sh, -c, "trap exit TERM; date >> /data/starts; sleep 1000000 & wait"]
+        lifecycle:
+          preStop: {exec: {command: [sh, -c, "ping -c 1 db-0.db && date >> /data/stops"]}}
         volumeMounts: [{name: data, mountPath: /data}]
   volumeClaimTemplates:
   - metadata: {name: data}

@@ -38,14 +38,10 @@ pub(super) fn files(program: &Path) -> Result<Vec<File>> {
         bytes,
     };
     let packaging = root().join("packaging");
-    let mut files = vec![
-        File { mode: 0o755, ..file("usr/bin/stead", "stead", read(program)?) },
-        file(
-            "usr/lib/systemd/system/stead.service",
-            "stead.service",
-            read(&packaging.join("stead.service"))?,
-        ),
-    ];
+    let mut files = vec![File { mode: 0o755, ..file("usr/bin/stead", "stead", read(program)?) }];
+    for unit in ["stead.service", "stead-shutdown.service"] {
+        files.push(file(&format!("usr/lib/systemd/system/{unit}"), unit, read(&packaging.join(unit))?));
+    }
     files.push(file("etc/stead/stead.yaml", "stead.yaml", read(&packaging.join("stead.yaml"))?));
     let changes = packed(&fs::read(root().join("CHANGELOG.md"))?)?;
     files.push(file("usr/share/doc/stead/changelog.gz", "CHANGELOG.gz", changes));
