@@ -2,8 +2,9 @@
 //! machines with different releases.
 
 mod machines;
+mod stored_03dbe7ab;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::process::Command;
 use std::time::SystemTime;
@@ -16,7 +17,7 @@ use kube::api::{PostParams, WatchEvent, WatchParams};
 use kube::config::Kubeconfig;
 use serde_json::Value;
 
-use crate::harness::{Stead, client_of, root};
+use crate::harness::{Stead, client_of, command, images, root};
 
 /// The last revision that clients of the old stead may have seen.
 const LAST_REVISION: &str = "100104";
@@ -37,22 +38,43 @@ const DELETED: (&str, u64) = ("pvc-9ecb5af8-627b-4a8d-870a-adf17abcd18d", 1_797_
 
 #[test]
 fn a_data_directory_of_7ebfe0a_is_opened_with_all_that_is_in_it() {
-    let kept = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/datadir-7ebfe0a");
-    let folder = tempfile::tempdir_in(root()).expect("a folder");
-    let unpacked = Command::new("tar")
-        .arg("-xzSf")
-        .arg(kept.join("data.tar.gz"))
-        .arg("-C")
-        .arg(folder.path())
-        .status()
-        .expect("tar runs");
-    assert!(unpacked.success());
+    let folder = unpack("7ebfe0a");
     let data = folder.path().join("down/data");
     delete_just_now(&data);
+    import_busybox(&data);
 
     // As its owner starts it, who says nothing of ranges and names.
     let stead = Stead::resume("upgrade-7ebfe0a", &data);
-    let objects = std::fs::read_to_string(kept.join("objects.jsonl")).expect("objects");
+    assert_objects_kept(&stead, "7ebfe0a");
+    clients_go_on(&stead);
+    pods_have_their_data(&stead);
+    volumes_come_back(&stead);
+    others_are_who_they_were(&stead);
+}
+
+fn fixture(release: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/data/datadir-{release}"))
+}
+
+fn unpack(release: &str) -> tempfile::TempDir {
+    let folder = tempfile::tempdir_in(root()).expect("a folder");
+    let archive = fixture(release).join("data.tar.gz");
+    let unpacked = Command::new("tar").arg("-xzSf").arg(archive).arg("-C").arg(folder.path()).status();
+    assert!(unpacked.expect("tar runs").success());
+    folder
+}
+
+/// The fixtures contain no images.
+fn import_busybox(data: &Path) {
+    let mut import = Command::new(env!("CARGO_BIN_EXE_stead"));
+    import.arg("--data-dir").arg(data).args(["image", "import"]).arg(images::archive("busybox"));
+    let output = command::run(&mut import);
+    assert!(output.status.success(), "{output:?}");
+}
+
+/// Compares the objects with what the release itself returned for them.
+fn assert_objects_kept(stead: &Stead, release: &str) {
+    let objects = std::fs::read_to_string(fixture(release).join("objects.jsonl")).expect("objects");
     for line in objects.lines() {
         let mut before: Value = serde_json::from_str(line).expect("an object");
         if before["kind"] == "CronJob" {
@@ -66,10 +88,6 @@ fn a_data_directory_of_7ebfe0a_is_opened_with_all_that_is_in_it() {
         let now: Value = serde_json::from_str(&now).expect("an object");
         assert_holds(&now, &before, &format!("{kind} {name}"));
     }
-    clients_go_on(&stead);
-    pods_have_their_data(&stead);
-    volumes_come_back(&stead);
-    others_are_who_they_were(&stead);
 }
 
 /// The trash keeps what was deleted for a day: that of the archive has passed.
