@@ -87,7 +87,7 @@ fn main() -> ExitCode {
     #[cfg(target_env = "gnu")]
     names::look_up_without_plug_ins();
     // Fails only when a provider is installed already: then there is one.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = tls::provider().install_default();
     if let Some(answered) = cli::describe_itself(words.get(1..).unwrap_or_default(), Args::command) {
         return answered;
     }

@@ -140,7 +140,7 @@ impl TlsFiles {
         for certificate in certificates(authority)? {
             roots.add(certificate).map_err(|error| format!("{}: {error}", authority.display()))?;
         }
-        let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        let config = ClientConfig::builder_with_provider(Arc::new(tls::provider()))
             .with_safe_default_protocol_versions()
             .map_err(|error| error.to_string())?
             .with_root_certificates(roots);

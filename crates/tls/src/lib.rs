@@ -1,0 +1,72 @@
+//! The crypto provider for TLS connections to servers whose certificates stead did not issue.
+//!
+//! It is rustls's ring provider plus verification of ECDSA P-521 signatures, which Go accepts and ring lacks. It does
+//! not sign with P-521 keys, and it does not decide which certificates are trusted.
+
+use std::sync::LazyLock;
+
+use p521::ecdsa::signature::hazmat::PrehashVerifier;
+use p521::ecdsa::{Signature, VerifyingKey};
+use ring::digest::{self, SHA256, SHA384, SHA512, SHA512_OUTPUT_LEN};
+use rustls::SignatureScheme;
+use rustls::crypto::ring::default_provider;
+use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
+use rustls::pki_types::{AlgorithmIdentifier, InvalidSignature, SignatureVerificationAlgorithm, alg_id};
+
+/// Each algorithm with the handshake scheme that uses the same hash. In TLS 1.2 a scheme does not fix the curve.
+static P521: [(SignatureScheme, EcdsaP521); 3] = [
+    (SignatureScheme::ECDSA_NISTP256_SHA256, EcdsaP521 { hash: &SHA256, id: alg_id::ECDSA_SHA256 }),
+    (SignatureScheme::ECDSA_NISTP384_SHA384, EcdsaP521 { hash: &SHA384, id: alg_id::ECDSA_SHA384 }),
+    (SignatureScheme::ECDSA_NISTP521_SHA512, EcdsaP521 { hash: &SHA512, id: alg_id::ECDSA_SHA512 }),
+];
+
+static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
+    let base = default_provider().signature_verification_algorithms;
+    let (mut all, mut mapping) = (base.all.to_vec(), base.mapping.to_vec());
+    for (scheme, algorithm) in &P521 {
+        let algorithm: &dyn SignatureVerificationAlgorithm = algorithm;
+        all.push(algorithm);
+        match mapping.iter_mut().find(|(known, _)| known == scheme) {
+            // Appended, because TLS 1.3 uses only the first algorithm of a scheme.
+            Some((_, algorithms)) => *algorithms = [*algorithms, &[algorithm]].concat().leak(),
+            None => mapping.push((*scheme, vec![algorithm].leak())),
+        }
+    }
+    WebPkiSupportedAlgorithms { all: all.leak(), mapping: mapping.leak() }
+});
+
+/// Returns the provider.
+pub fn provider() -> CryptoProvider {
+    CryptoProvider { signature_verification_algorithms: *ALGORITHMS, ..default_provider() }
+}
+
+#[derive(Debug)]
+struct EcdsaP521 {
+    hash: &'static digest::Algorithm,
+    id: AlgorithmIdentifier,
+}
+
+impl SignatureVerificationAlgorithm for EcdsaP521 {
+    fn verify_signature(
+        &self,
+        public_key: &[u8],
+        message: &[u8],
+        signature: &[u8],
+    ) -> Result<(), InvalidSignature> {
+        let key = VerifyingKey::from_sec1_bytes(public_key).map_err(|_| InvalidSignature)?;
+        let signature = Signature::from_der(signature).map_err(|_| InvalidSignature)?;
+        // ECDSA reads the hash as a big-endian integer, so shorter hashes are padded on the left.
+        let mut hash = [0; SHA512_OUTPUT_LEN];
+        hash[SHA512_OUTPUT_LEN - self.hash.output_len()..]
+            .copy_from_slice(digest::digest(self.hash, message).as_ref());
+        key.verify_prehash(&hash, &signature).map_err(|_| InvalidSignature)
+    }
+
+    fn public_key_alg_id(&self) -> AlgorithmIdentifier {
+        alg_id::ECDSA_P521
+    }
+
+    fn signature_alg_id(&self) -> AlgorithmIdentifier {
+        self.id
+    }
+}
