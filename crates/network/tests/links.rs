@@ -129,16 +129,25 @@ fn link_all(transport: Transport, hosts: &[&Host]) {
     }
 }
 
-/// Ways that this kernel has. `cargo xtask chaos --machines 3` tries WireGuard on machines with kernels of their own.
-fn transports(lan: &Lan) -> Vec<Transport> {
+/// The unencrypted transport that suits the network.
+fn plain(is_routed: bool) -> Transport {
+    if is_routed { Transport::Vxlan } else { Transport::Routes }
+}
+
+/// Whether the kernel has WireGuard. If not, the calling test is reported as skipped.
+fn require_wireguard() -> bool {
     let probe = Namespace::new();
     let has_wireguard = probe.run(|| {
         let made =
             std::process::Command::new("ip").args(["link", "add", "probe", "type", "wireguard"]).output();
         made.unwrap().status.success()
     });
-    let plain = if lan.is_routed { Transport::Vxlan } else { Transport::Routes };
-    [Some(plain), has_wireguard.then_some(Transport::Wireguard)].into_iter().flatten().collect()
+    if !has_wireguard {
+        println!(
+            "skipped: this kernel has no WireGuard; the end-to-end test chaos::encrypted runs it in QEMU"
+        );
+    }
+    has_wireguard
 }
 
 /// Sends many megabytes from one pod to another.
@@ -169,68 +178,77 @@ fn largest_packet(from: &Namespace, to: &Namespace, at: Ipv4Addr) -> usize {
     receiver.recv(&mut [0; 2000]).unwrap() + HEADERS
 }
 
-fn pods_reach_each_other(is_routed: bool) {
+fn pods_reach_each_other(is_routed: bool, transport: Transport) {
     let lan = Lan::new(is_routed);
-    for transport in transports(&lan) {
-        let (one, two) = (lan.host(1), lan.host(2));
-        let (a, a_at) = one.pod("a");
-        link_all(transport, &[&one, &two]);
-        one.wait({
-            let tid = a.tid;
-            move |network| async move { network.fit(vec![tid]).await }
-        });
-        let (b, b_at) = two.pod("b");
-        a.serve(80, None);
-        b.serve(80, None);
-        assert_eq!(a.ask(b_at.ip, 80).unwrap(), a_at.ip.to_string(), "{transport}: its own address");
-        assert_eq!(b.ask(a_at.ip, 80).unwrap(), b_at.ip.to_string());
-        let from_host = one.namespace.run(move || ask(b_at.ip, 80).unwrap());
-        assert_eq!(from_host, one.network.gateway().to_string(), "the host comes from its gateway");
-        stream(&a, &b, b_at.ip);
-        let largest = match transport {
-            Transport::Wireguard => 1420,
-            Transport::Vxlan => 1450,
-            Transport::Routes => 1500,
-        };
-        assert_eq!(largest_packet(&a, &b, b_at.ip), largest, "attached before");
-        assert_eq!(largest_packet(&b, &a, a_at.ip), largest, "attached after");
-        for host in [&one, &two] {
-            host.namespace.run(|| ip("link delete eth0"));
-        }
-    }
+    let (one, two) = (lan.host(1), lan.host(2));
+    let (a, a_at) = one.pod("a");
+    link_all(transport, &[&one, &two]);
+    one.wait({
+        let tid = a.tid;
+        move |network| async move { network.fit(vec![tid]).await }
+    });
+    let (b, b_at) = two.pod("b");
+    a.serve(80, None);
+    b.serve(80, None);
+    assert_eq!(a.ask(b_at.ip, 80).unwrap(), a_at.ip.to_string(), "{transport}: its own address");
+    assert_eq!(b.ask(a_at.ip, 80).unwrap(), b_at.ip.to_string());
+    let from_host = one.namespace.run(move || ask(b_at.ip, 80).unwrap());
+    assert_eq!(from_host, one.network.gateway().to_string(), "the host comes from its gateway");
+    stream(&a, &b, b_at.ip);
+    let largest = match transport {
+        Transport::Wireguard => 1420,
+        Transport::Vxlan => 1450,
+        Transport::Routes => 1500,
+    };
+    assert_eq!(largest_packet(&a, &b, b_at.ip), largest, "attached before");
+    assert_eq!(largest_packet(&b, &a, a_at.ip), largest, "attached after");
 }
 
 #[test]
 fn pods_reach_each_other_through_a_router() {
-    pods_reach_each_other(true);
+    pods_reach_each_other(true, Transport::Vxlan);
 }
 
 #[test]
 fn pods_reach_each_other_in_one_network() {
-    pods_reach_each_other(false);
+    pods_reach_each_other(false, Transport::Routes);
+}
+
+#[test]
+fn pods_reach_each_other_through_wireguard() {
+    if require_wireguard() {
+        pods_reach_each_other(true, Transport::Wireguard);
+        pods_reach_each_other(false, Transport::Wireguard);
+    }
 }
 
 #[test]
 fn a_host_that_has_another_address_is_found_there() {
-    for is_routed in [true, false] {
-        let lan = Lan::new(is_routed);
-        for transport in transports(&lan) {
-            let (one, mut two) = (lan.host(1), lan.host(2));
-            let ((a, _), (b, b_at)) = (one.pod("a"), two.pod("b"));
-            b.serve(80, None);
-            link_all(transport, &[&one, &two]);
-            a.ask(b_at.ip, 80).unwrap();
+    link_follows_address_change(true, Transport::Vxlan);
+    link_follows_address_change(false, Transport::Routes);
+}
 
-            two.namespace.run(|| ip("link delete eth0"));
-            two.address = Ipv4Addr::new(192, 168, if is_routed { 7 } else { 0 }, 77);
-            lan.plug(&two.namespace, two.address);
-            link_all(transport, &[&one, &two]);
-            a.ask(b_at.ip, 80).unwrap();
-            for host in [&one, &two] {
-                host.namespace.run(|| ip("link delete eth0"));
-            }
-        }
+#[test]
+fn wireguard_follows_an_address_change() {
+    if require_wireguard() {
+        link_follows_address_change(true, Transport::Wireguard);
+        link_follows_address_change(false, Transport::Wireguard);
     }
+}
+
+fn link_follows_address_change(is_routed: bool, transport: Transport) {
+    let lan = Lan::new(is_routed);
+    let (one, mut two) = (lan.host(1), lan.host(2));
+    let ((a, _), (b, b_at)) = (one.pod("a"), two.pod("b"));
+    b.serve(80, None);
+    link_all(transport, &[&one, &two]);
+    a.ask(b_at.ip, 80).unwrap();
+
+    two.namespace.run(|| ip("link delete eth0"));
+    two.address = Ipv4Addr::new(192, 168, if is_routed { 7 } else { 0 }, 77);
+    lan.plug(&two.namespace, two.address);
+    link_all(transport, &[&one, &two]);
+    a.ask(b_at.ip, 80).unwrap();
 }
 
 /// What there is on a host for pods of others.
@@ -249,7 +267,7 @@ fn traces(host: &Host) -> String {
 fn a_host_that_leaves_takes_everything_with_it() {
     for is_routed in [true, false] {
         let lan = Lan::new(is_routed);
-        let transport = transports(&lan)[0];
+        let transport = plain(is_routed);
         let (one, two, three) = (lan.host(1), lan.host(2), lan.host(3));
         assert_eq!(traces(&one), "", "one machine has nothing of this");
         link_all(transport, &[&one, &two, &three]);
