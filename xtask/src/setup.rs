@@ -39,6 +39,14 @@ pub(crate) const BUSYBOX: Need = Need {
 pub(crate) const IPROUTE2: Need =
     Need { program: "ip", packages: &["iproute2"], why: "tests of the network look at it with ip" };
 
+/// For tests of hosts with a legacy firewall.
+pub(crate) const IPTABLES: Need =
+    Need { program: "iptables-legacy", packages: &["iptables"], why: "tests block pod traffic with it" };
+
+/// For tests that run the commands that `stead why` advises.
+pub(crate) const SYSCTL: Need =
+    Need { program: "sysctl", packages: &["procps"], why: "tests run advised commands that use sysctl" };
+
 /// For tests that look at the firewall as people do.
 pub(crate) const NFTABLES: Need = Need {
     program: "nft",

@@ -15,7 +15,9 @@ use std::thread;
 
 use anyhow::{Context, Result, bail};
 
-use crate::setup::{self, BUSYBOX, IPROUTE2, MKFS_EXT4, MKFS_XFS, MMDEBSTRAP, NFTABLES, NODE, NPM};
+use crate::setup::{
+    self, BUSYBOX, IPROUTE2, IPTABLES, MKFS_EXT4, MKFS_XFS, MMDEBSTRAP, NFTABLES, NODE, NPM, SYSCTL,
+};
 use crate::shell::{self, Runner};
 use crate::sweep::{self, TEST_ROOT};
 use crate::{cargo, clients, demo, kernel, page, root, tidy};
@@ -108,7 +110,7 @@ fn check_and_build(runner: &Runner, report: &mut Report, on_ready: impl FnMut(Pr
 
 /// Installs all of Debian's packages that tests need.
 pub(crate) fn install() -> Result<()> {
-    let system = [MMDEBSTRAP, BUSYBOX, IPROUTE2, NFTABLES, MKFS_EXT4, MKFS_XFS];
+    let system = [MMDEBSTRAP, BUSYBOX, IPROUTE2, NFTABLES, IPTABLES, SYSCTL, MKFS_EXT4, MKFS_XFS];
     let needs =
         system.into_iter().chain([clients::PYTHON, NODE, NPM, page::CHROMIUM]).chain(kernel::emulator());
     setup::ensure(&needs.collect::<Vec<_>>())

@@ -16,6 +16,7 @@ const MODULES: &[&str] = &[
     "crates/stead/src/names.rs",
     "crates/stead/src/up/memory.rs",
     "crates/volumes/src/loop_device/sys.rs",
+    "crates/volumes/src/xfs.rs",
 ];
 
 /// Unsafe code elsewhere, and modules without any.
