@@ -140,7 +140,7 @@ pub(crate) fn run(up: &Up, invitation: Option<&Invitation>, data_dir: &Path) -> 
     prepare_data_dir(up, &instance)?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
-        // As the main thread has. The usual 2 MiB are too few for one of several servers as .ci/run builds it; only
+        // As the main thread has. The usual 2 MiB are too few for one of several servers in a debug build; only
         // what is used takes memory.
         .thread_stack_size(8 << 20)
         .on_thread_park(memory::before_sleep)
