@@ -30,6 +30,7 @@ pub mod cel;
 pub mod duration;
 pub mod field;
 pub mod fields;
+pub mod footprint;
 pub mod hash;
 pub mod inject;
 pub mod jsonpath;

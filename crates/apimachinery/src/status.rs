@@ -73,7 +73,13 @@ impl Status {
 
     /// 422: the object breaks rules. `kind` is `Kind` or `Kind.group`.
     pub fn invalid(kind: &str, name: &str, errors: &[FieldError]) -> Self {
-        let words: Vec<String> = errors.iter().map(FieldError::to_string).collect();
+        // A long list of invalid items would otherwise produce a response hundreds of times the size of the request.
+        const MAX_CAUSES: usize = 1000;
+        let (errors, omitted) = errors.split_at(errors.len().min(MAX_CAUSES));
+        let mut words: Vec<String> = errors.iter().map(FieldError::to_string).collect();
+        if !omitted.is_empty() {
+            words.push(format!("and {} more", omitted.len()));
+        }
         let all = match words.as_slice() {
             [one] => one.clone(),
             many => format!("[{}]", many.join(", ")),

@@ -3,6 +3,8 @@
 
 use serde_json::{Map, Value};
 
+use crate::schema::strict_json;
+
 /// Stands for the field itself among the fields inside it.
 pub(super) const ITSELF: &str = ".";
 
@@ -29,10 +31,11 @@ pub(super) fn field_name(step: &str) -> Option<&str> {
 /// A step in its one form, whichever way a client spelled its JSON. `None` for what is no step.
 pub(super) fn canonical(step: &str) -> Option<String> {
     let (form, rest) = step.split_once(':')?;
+    let parse = |json: &str| Some(strict_json::parse(json.as_bytes()).ok()?.value);
     match form {
         "f" => Some(step.to_owned()),
-        "k" => serde_json::from_str(rest).ok().map(keys),
-        "v" => serde_json::from_str(rest).ok().map(|item| value(&item)),
+        "k" => Some(format!("k:{}", parse(rest).filter(Value::is_object)?)),
+        "v" => parse(rest).map(|item| value(&item)),
         "i" => rest.parse::<i64>().ok().map(|index| format!("i:{index}")),
         _ => None,
     }

@@ -5,13 +5,14 @@ mod laws;
 
 use serde_json::Value;
 
+use crate::footprint::{self, depth};
 use crate::schema::strict_json::MAX_DEPTH;
 
 /// How many operations one patch may have, as upstream bounds them.
 pub const MAX_OPERATIONS: usize = 10_000;
 
-/// How many bytes of JSON the copies of one patch may make: copies of copies grow without bound.
-pub const MAX_COPIED_BYTES: usize = 3 << 20;
+/// How many bytes of memory one patch may copy or move: copies of copies grow without bound.
+pub const MAX_COPIED_BYTES: usize = footprint::LIMIT / 4;
 
 /// Why a patch cannot be applied. The API answers [`Error::Malformed`] with 400, [`Error::TooLarge`] with 413 and
 /// all else with 422.
@@ -93,15 +94,14 @@ impl Operation<'_> {
                     return Err(self.malformed("moves a value into itself"));
                 }
                 let value = self.remove(object, from)?;
+                // Checking its depth takes as long as copying it.
+                count_copy(&value, copied)?;
                 self.add(object, path, value)
             }
             Some("copy") => {
-                let from = self.from()?;
-                let value = self.find(object, from)?.clone();
-                *copied += size(&value);
-                if *copied > MAX_COPIED_BYTES {
-                    return Err(Error::TooLarge { what: "copied bytes", limit: MAX_COPIED_BYTES });
-                }
+                let source = self.find(object, self.from()?)?;
+                count_copy(source, copied)?;
+                let value = source.clone();
                 self.add(object, path, value)
             }
             Some("test") => {
@@ -229,23 +229,12 @@ fn equal(a: &Value, b: &Value) -> bool {
     }
 }
 
-/// About how many bytes a value is as JSON.
-fn size(value: &Value) -> usize {
-    match value {
-        Value::String(text) => text.len() + 2,
-        Value::Array(items) => 2 + items.iter().map(|item| size(item) + 1).sum::<usize>(),
-        Value::Object(fields) => 2 + fields.iter().map(|(key, v)| key.len() + size(v) + 4).sum::<usize>(),
-        _ => 5,
+fn count_copy(value: &Value, copied: &mut usize) -> Result<(), Error> {
+    *copied += footprint::of(value);
+    if *copied > MAX_COPIED_BYTES {
+        return Err(Error::TooLarge { what: "copied bytes", limit: MAX_COPIED_BYTES });
     }
-}
-
-/// How many lists and objects stand in one another.
-fn depth(value: &Value) -> usize {
-    match value {
-        Value::Array(items) => 1 + items.iter().map(depth).max().unwrap_or(0),
-        Value::Object(fields) => 1 + fields.values().map(depth).max().unwrap_or(0),
-        _ => 0,
-    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -63,7 +63,7 @@ pub fn encode_event(json: &[u8]) -> Result<Option<Vec<u8>>, Error> {
         length_delimited(out, 1, &object);
         Ok(())
     })?;
-    let length = u32::try_from(out.len() - 4).map_err(|_| Error::TooManyValues)?;
+    let length = u32::try_from(out.len() - 4).map_err(|_| crate::footprint::TooLarge)?;
     out[..4].copy_from_slice(&length.to_be_bytes());
     Ok(Some(out))
 }

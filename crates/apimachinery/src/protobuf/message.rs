@@ -11,14 +11,15 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::{Map, Number, Value};
 
+use super::Error;
 use super::wire::{Reader, Wire};
-use super::{Error, MAX_VALUES};
+use crate::footprint::{self, Budget};
 use crate::schema::strict_json::MAX_DEPTH;
 use crate::schema::{Field, Form, Item, Schema, Shape, TypeId};
 
 pub(super) struct Decoder {
     pub(super) schema: &'static Schema,
-    values_left: usize,
+    pub(super) budget: Budget,
 }
 
 /// What the message says about one field.
@@ -33,7 +34,7 @@ enum Found<'a> {
 
 impl Decoder {
     pub(super) fn new() -> Self {
-        Self { schema: Schema::builtin(), values_left: MAX_VALUES }
+        Self { schema: Schema::builtin(), budget: Budget::default() }
     }
 
     /// Puts a message's fields into `object`, which stands `depth` levels deep in the outcome.
@@ -65,6 +66,7 @@ impl Decoder {
             Form::Struct => {
                 let mut object = Map::new();
                 self.fields(&mut object, type_id, bytes, depth + 1)?;
+                self.budget.spend(if object.is_empty() { 0 } else { footprint::MAP })?;
                 Ok(Value::Object(object))
             }
             form => self.special(form, type_id, bytes, depth),
@@ -95,7 +97,12 @@ impl Decoder {
         let wrong = || Error::WrongWireType { message: self.schema.type_name(type_id), field: field.name };
         match (field.shape, wire) {
             (Shape::One(Item::Type(_)), Wire::Bytes(bytes)) => match found {
-                Found::Message(before) => before.to_mut().extend_from_slice(bytes),
+                Found::Message(before) => {
+                    // Each level of nesting can hold its own copy.
+                    let copied = if let Cow::Borrowed(first) = before { first.len() } else { 0 };
+                    self.budget.spend(copied + bytes.len())?;
+                    before.to_mut().extend_from_slice(bytes);
+                }
                 _ => *found = Found::Message(Cow::Borrowed(bytes)),
             },
             (Shape::One(item), wire) => *found = Found::Scalar(scalar(item, wire).ok_or_else(wrong)?),
@@ -116,7 +123,11 @@ impl Decoder {
             }
             (Shape::Map(item), Wire::Bytes(entry)) => {
                 let (key, value) = self.map_entry(item, field, type_id, entry, depth)?;
-                self.spend()?;
+                self.budget.spend(if matches!(found, Found::Map(_)) {
+                    footprint::VALUE
+                } else {
+                    footprint::MAP
+                })?;
                 found.insert(key, value);
             }
             (Shape::Map(_), _) => return Err(wrong()),
@@ -192,8 +203,7 @@ impl Decoder {
     }
 
     pub(super) fn spend(&mut self) -> Result<(), Error> {
-        self.values_left = self.values_left.checked_sub(1).ok_or(Error::TooManyValues)?;
-        Ok(())
+        Ok(self.budget.spend(footprint::VALUE)?)
     }
 }
 

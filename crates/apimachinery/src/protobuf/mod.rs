@@ -14,6 +14,7 @@ mod wire;
 
 use serde_json::{Map, Value};
 
+use crate::footprint::TooLarge;
 use crate::schema::Schema;
 use crate::schema::strict_json::MAX_DEPTH;
 use message::Decoder;
@@ -23,9 +24,6 @@ pub use encode::{encode, encode_event};
 
 /// What a body of this content type begins with.
 pub const MAGIC: &[u8] = b"k8s\0";
-
-/// How many values one object may have: messages of two bytes can stand for objects of a thousand.
-pub const MAX_VALUES: usize = 500_000;
 
 /// Why a body cannot be read; the API answers with 400.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -85,9 +83,9 @@ pub enum Error {
     /// Messages nest too deep.
     #[error("protobuf: it nests deeper than {MAX_DEPTH} levels")]
     TooDeep,
-    /// More values than one object may have.
-    #[error("protobuf: more than {MAX_VALUES} values in one object")]
-    TooManyValues,
+    /// The decoded object exceeds the memory limit.
+    #[error("protobuf: {0}")]
+    TooLarge(#[from] TooLarge),
 }
 
 /// Reads a body. `route` is the `apiVersion` and the kind that the request's path stands for; it counts when the

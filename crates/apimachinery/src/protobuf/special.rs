@@ -6,6 +6,7 @@ use serde_json::Value;
 use super::Error;
 use super::message::{Decoder, int32, int64};
 use super::wire::{Reader, Wire};
+use crate::footprint::Budget;
 use crate::quantity::Quantity;
 use crate::schema::{Form, Item, Shape, TypeId, strict_json};
 use crate::time;
@@ -29,7 +30,7 @@ impl Decoder {
             Form::Time => timestamp(bytes, name, |time| time::format_seconds(time.0)),
             Form::MicroTime => timestamp(bytes, name, |time| time::format_micros(time.1)),
             Form::IntOrString => int_or_string(bytes, name),
-            Form::AnyObject | Form::Any => embedded_json(bytes, name, depth),
+            Form::AnyObject | Form::Any => embedded_json(bytes, name, depth, &mut self.budget),
             Form::SchemaOrList | Form::SchemaOrBool | Form::SchemaOrStrings => {
                 self.schema_or(form, type_id, bytes, depth)
             }
@@ -143,7 +144,12 @@ fn int_or_string(bytes: &[u8], name: &'static str) -> Result<Value, Error> {
 }
 
 /// A message with JSON in its first field.
-fn embedded_json(bytes: &[u8], name: &'static str, depth: usize) -> Result<Value, Error> {
+fn embedded_json(
+    bytes: &[u8],
+    name: &'static str,
+    depth: usize,
+    budget: &mut Budget,
+) -> Result<Value, Error> {
     let mut raw: &[u8] = &[];
     let mut reader = Reader::new(bytes, name);
     while let Some((tag, wire)) = reader.next_field()? {
@@ -156,6 +162,6 @@ fn embedded_json(bytes: &[u8], name: &'static str, depth: usize) -> Result<Value
     if raw.is_empty() {
         return Ok(Value::Null);
     }
-    let parsed = strict_json::parse_at(raw, depth).map_err(|e| Error::EmbeddedJson(e.to_string()))?;
+    let parsed = strict_json::parse_at(raw, depth, budget).map_err(|e| Error::EmbeddedJson(e.to_string()))?;
     Ok(parsed.value)
 }

@@ -104,8 +104,8 @@ fn what_cannot_be_read_is_told() {
 #[test]
 fn small_messages_cannot_stand_for_boundless_objects() {
     // Each two bytes are an empty pod, with its metadata, spec and status.
-    let pods = [0x12, 0].repeat(MAX_VALUES / 2);
-    assert_eq!(decode(&body("v1", "PodList", &pods), None), Err(Error::TooManyValues));
+    let pods = [0x12, 0].repeat(250_000);
+    assert_eq!(decode(&body("v1", "PodList", &pods), None), Err(Error::TooLarge(TooLarge)));
 
     // JSONSchemaProps.not, 300 deep, in a CustomResourceDefinition's version.
     let mut message = Vec::new();

@@ -1,12 +1,12 @@
 //! JSON into a [`Value`], telling which keys stand twice, and refusing what is nested too deep.
 
-use std::collections::BTreeSet;
 use std::fmt;
 
 use serde::de::{DeserializeSeed, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
 
 use super::trail::Trail;
+use crate::footprint::{self, Budget};
 
 /// How deep lists and objects may nest. The deepest built-in object has about 20 levels; a
 /// CustomResourceDefinition's schema may have a hundred.
@@ -39,25 +39,29 @@ impl Parsed {
 /// Reads one JSON value and nothing behind it.
 ///
 /// # Errors
-/// When the text is no JSON, or nests deeper than [`MAX_DEPTH`].
+/// When the text is not JSON, nests deeper than [`MAX_DEPTH`], or exceeds [`footprint::LIMIT`].
 pub fn parse(text: &[u8]) -> Result<Parsed, Error> {
-    parse_at(text, 0)
+    parse_at(text, 0, &mut Budget::default())
 }
 
 /// As [`parse`], for JSON that stands `depth` levels deep in something larger.
-pub(crate) fn parse_at(text: &[u8], depth: usize) -> Result<Parsed, Error> {
-    let mut duplicates = BTreeSet::new();
+pub(crate) fn parse_at(text: &[u8], depth: usize, budget: &mut Budget) -> Result<Parsed, Error> {
+    let mut duplicates = Vec::new();
     let mut reader = serde_json::Deserializer::from_slice(text);
-    let value = Seed { trail: &Trail::top(), depth, duplicates: &mut duplicates }.deserialize(&mut reader)?;
+    let value =
+        Seed { trail: &Trail::top(), depth, duplicates: &mut duplicates, budget }.deserialize(&mut reader)?;
     reader.end()?;
-    Ok(Parsed { value, duplicates: duplicates.into_iter().collect() })
+    duplicates.sort();
+    duplicates.dedup();
+    Ok(Parsed { value, duplicates })
 }
 
 /// Reads one value at a place.
 struct Seed<'a> {
     trail: &'a Trail<'a>,
     depth: usize,
-    duplicates: &'a mut BTreeSet<String>,
+    duplicates: &'a mut Vec<String>,
+    budget: &'a mut Budget,
 }
 
 impl Seed<'_> {
@@ -73,6 +77,7 @@ impl<'de> DeserializeSeed<'de> for Seed<'_> {
     type Value = Value;
 
     fn deserialize<D: serde::Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
+        self.budget.spend(footprint::VALUE).map_err(serde::de::Error::custom)?;
         deserializer.deserialize_any(self)
     }
 }
@@ -100,11 +105,8 @@ impl<'de> Visitor<'de> for Seed<'_> {
         Ok(value.into())
     }
 
-    fn visit_str<E>(self, value: &str) -> Result<Value, E> {
-        Ok(value.into())
-    }
-
-    fn visit_string<E>(self, value: String) -> Result<Value, E> {
+    fn visit_str<E: serde::de::Error>(self, value: &str) -> Result<Value, E> {
+        self.budget.spend(value.len()).map_err(E::custom)?;
         Ok(value.into())
     }
 
@@ -117,7 +119,12 @@ impl<'de> Visitor<'de> for Seed<'_> {
         let mut list = Vec::new();
         loop {
             let trail = self.trail.index(list.len());
-            let seed = Seed { trail: &trail, depth: self.depth + 1, duplicates: self.duplicates };
+            let seed = Seed {
+                trail: &trail,
+                depth: self.depth + 1,
+                duplicates: self.duplicates,
+                budget: self.budget,
+            };
             match items.next_element_seed(seed)? {
                 Some(item) => list.push(item),
                 None => return Ok(Value::Array(list)),
@@ -129,11 +136,18 @@ impl<'de> Visitor<'de> for Seed<'_> {
         self.check_depth()?;
         let mut map = Map::new();
         while let Some(key) = entries.next_key::<String>()? {
+            let bytes = key.len() + if map.is_empty() { footprint::MAP } else { 0 };
+            self.budget.spend(bytes).map_err(serde::de::Error::custom)?;
             let trail = self.trail.field(&key);
             if map.contains_key(&key) && self.duplicates.len() < MAX_DUPLICATES {
-                self.duplicates.insert(trail.path().to_string());
+                self.duplicates.push(trail.path().to_string());
             }
-            let seed = Seed { trail: &trail, depth: self.depth + 1, duplicates: self.duplicates };
+            let seed = Seed {
+                trail: &trail,
+                depth: self.depth + 1,
+                duplicates: self.duplicates,
+                budget: self.budget,
+            };
             let value = entries.next_value_seed(seed)?;
             map.insert(key, value);
         }

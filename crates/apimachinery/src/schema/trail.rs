@@ -35,9 +35,14 @@ impl<'a> Trail<'a> {
     pub(crate) fn path(&self) -> Path {
         match self.last {
             None => Path::root(),
-            Some((above, Step::Field(name))) => above.path().child(name),
+            Some((above, Step::Field(name))) => above.path().child(truncated(name)),
             Some((above, Step::Index(index))) => above.path().index(index),
-            Some((above, Step::Key(key))) => above.path().key(key),
+            Some((above, Step::Key(key))) => above.path().key(truncated(key)),
         }
     }
+}
+
+/// Limits a key to a length above that of any valid label key. A hundred errors may each repeat it.
+fn truncated(key: &str) -> &str {
+    &key[..key.floor_char_boundary(512)]
 }

@@ -5,11 +5,12 @@ mod token;
 use apimachinery::field::{FieldError, Path};
 use apimachinery::meta::ObjectExt;
 use apimachinery::names;
+use apimachinery::schema::strict_json;
 use apimachinery::status::Status;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use jiff::Timestamp;
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use crate::check::{self, Errors};
 use crate::kind::{ClusterView, Column, Kind, Scope, Strategy};
@@ -135,5 +136,5 @@ impl Strategy for Rules {
 
 fn is_json_object(base64: &str) -> bool {
     let bytes = BASE64_STANDARD.decode(base64).unwrap_or_default();
-    serde_json::from_slice::<Map<String, Value>>(&bytes).is_ok()
+    strict_json::parse(&bytes).is_ok_and(|parsed| parsed.value.is_object())
 }

@@ -76,7 +76,8 @@ fn not_a_list(field: &str) -> Error {
 fn retain_keys(original: &mut Map<String, Value>, patch: &Map<String, Value>) -> Result<(), Error> {
     let Some(keys) = patch.get(RETAIN_KEYS) else { return Ok(()) };
     let keys = keys.as_array().ok_or_else(|| not_a_list(RETAIN_KEYS))?;
-    let retained = |key: &str| keys.iter().any(|k| k == key);
+    let keys: HashSet<&str> = keys.iter().filter_map(Value::as_str).collect();
+    let retained = |key: &str| keys.contains(key);
     let set = patch.iter().find(|(key, value)| !is_directive(key) && !value.is_null() && !retained(key));
     if let Some((field, _)) = set {
         return Err(Error::NotRetained { field: field.clone() });

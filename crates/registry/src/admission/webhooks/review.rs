@@ -2,6 +2,7 @@
 //! (upstream: `plugin/webhook/request/admissionreview.go`, `plugin/webhook/errors/statuserror.go`).
 
 use apimachinery::patch::json;
+use apimachinery::schema::strict_json;
 use apimachinery::status::Status;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -175,7 +176,7 @@ pub fn denied_dry_run(webhook: &Webhook) -> Status {
 /// # Errors
 /// 500 for a patch that cannot be.
 pub fn patched(webhook: &Webhook, object: &Value, patch: &[u8]) -> Result<Value, Status> {
-    let patch: Value = serde_json::from_slice(patch).map_err(Status::internal)?;
+    let patch = strict_json::parse(patch).map_err(Status::internal)?.value;
     if items(&patch).is_empty() && patch.is_array() {
         return Ok(object.clone());
     }

@@ -1,0 +1,87 @@
+//! Estimates and limits the memory that a decoded JSON value occupies.
+//!
+//! A limit on the request body is not enough: the seven bytes of `{"a":1}` occupy about 700 in a [`Value`].
+
+use serde_json::Value;
+
+/// The limit for one decoded object, in bytes: about 45,000 small maps or 350,000 scalars.
+pub const LIMIT: usize = 32 << 20;
+
+/// Bytes per value: its slot in the parent, the header of its key, and unused capacity.
+pub(crate) const VALUE: usize = 96;
+
+/// Additional bytes per non-empty map, whose first node has room for eleven entries.
+pub(crate) const MAP: usize = 512;
+
+/// A [`Budget`] is exhausted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the object is too large: it needs more than {} MiB when decoded; use fewer list items and fields", LIMIT >> 20)]
+pub struct TooLarge;
+
+/// The number of bytes that a decoder may still allocate. The default is [`LIMIT`].
+#[derive(Debug)]
+pub struct Budget(pub(crate) usize);
+
+impl Default for Budget {
+    fn default() -> Self {
+        Self(LIMIT)
+    }
+}
+
+impl Budget {
+    /// Subtracts `bytes` from the budget.
+    ///
+    /// # Errors
+    /// When fewer bytes are left.
+    pub fn spend(&mut self, bytes: usize) -> Result<(), TooLarge> {
+        self.0 = self.0.checked_sub(bytes).ok_or(TooLarge)?;
+        Ok(())
+    }
+}
+
+/// Returns the estimated memory of a value, in bytes.
+pub fn of(value: &Value) -> usize {
+    let content = match value {
+        Value::String(text) => text.len(),
+        Value::Array(items) => items.iter().map(of).sum(),
+        Value::Object(fields) if !fields.is_empty() => {
+            MAP + fields.iter().map(|(key, value)| key.len() + of(value)).sum::<usize>()
+        }
+        _ => 0,
+    };
+    VALUE + content
+}
+
+/// Prevents a series of patches from building an object that one request could not create. An object that is already
+/// over the limit still accepts small changes, such as a new label.
+///
+/// # Errors
+/// When the change takes the object over [`LIMIT`].
+pub fn check_growth(old: &Value, new: &Value) -> Result<(), TooLarge> {
+    const SMALL_CHANGE: usize = 16 << 10;
+    let size = of(new);
+    if size <= LIMIT || of(old) >= LIMIT.max(size - SMALL_CHANGE) { Ok(()) } else { Err(TooLarge) }
+}
+
+/// Returns the number of nested lists and maps; 0 for a scalar.
+pub(crate) fn depth(value: &Value) -> usize {
+    match value {
+        Value::Array(items) => 1 + items.iter().map(depth).max().unwrap_or(0),
+        Value::Object(fields) => 1 + fields.values().map(depth).max().unwrap_or(0),
+        _ => 0,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_oversized_object_may_change_slightly_or_shrink() {
+        let grows = |old, new| check_growth(&"x".repeat(old).into(), &"x".repeat(new).into()).is_ok();
+        assert!(!grows(LIMIT - 1000, LIMIT));
+        assert!(grows(LIMIT, LIMIT + 1000));
+        assert!(grows(LIMIT + 100_000, LIMIT));
+        assert!(!grows(LIMIT, LIMIT + 100_000));
+    }
+}
