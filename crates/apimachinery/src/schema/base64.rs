@@ -10,6 +10,10 @@ const LENIENT: GeneralPurpose =
 
 /// The one way to write these bytes; `None` when it is not base64. Lines may end anywhere.
 pub(crate) fn canonical(text: &str) -> Option<String> {
-    let bytes = LENIENT.decode(text.replace(['\r', '\n'], "")).ok()?;
-    Some(STANDARD.encode(bytes))
+    Some(STANDARD.encode(decode(text)?))
+}
+
+/// Decodes base64, ignoring line breaks.
+pub(crate) fn decode(text: &str) -> Option<Vec<u8>> {
+    LENIENT.decode(text.replace(['\r', '\n'], "")).ok()
 }

@@ -3,6 +3,7 @@
 
 mod read;
 mod scalar;
+mod tag;
 mod write;
 
 pub use read::{Duplicate, Error, Parsed, parse, parse_leniently};

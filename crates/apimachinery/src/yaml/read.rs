@@ -2,18 +2,18 @@
 
 use std::collections::HashMap;
 
-use granit_parser::{Event, Options, Parser, ScalarStyle, ScanError, Span, Tag};
+use granit_parser::{Event, Options, Parser, ScalarStyle, ScanError, Span};
 use serde_json::{Map, Value};
 
-use super::scalar;
+use super::{scalar, tag};
+use crate::footprint::{self, Budget};
 use crate::schema::strict_json::MAX_DEPTH;
 
-/// The most memory that one text may ask for through aliases: a few short lines can otherwise ask for
-/// gigabytes.
-const MAX_COPIED_BYTES: usize = 64 << 20;
+/// The memory that anchors and aliases may copy in any text. A few short lines could otherwise expand to gigabytes.
+const COPY_ALLOWANCE: usize = 4 << 20;
 
-/// What a value takes in memory besides its text.
-const VALUE_BYTES: usize = 32;
+/// The additional memory that they may copy per byte of text.
+const COPY_RATIO: usize = 256;
 
 /// How many duplicates are told; a text full of them is no longer of interest.
 const MAX_DUPLICATES: usize = 100;
@@ -73,7 +73,7 @@ pub struct Duplicate {
 /// When the text is no YAML, when a key stands twice in a map, when it nests deeper than [`MAX_DEPTH`], or
 /// when its aliases make far too much of it.
 pub fn parse(text: &str) -> Result<Vec<Value>, Error> {
-    let Parsed { documents, duplicates } = parse_leniently(text)?;
+    let Parsed { documents, duplicates } = read(text, Budget(usize::MAX))?;
     match duplicates.into_iter().next() {
         None => Ok(documents),
         Some(Duplicate { line, key }) => {
@@ -85,11 +85,16 @@ pub fn parse(text: &str) -> Result<Vec<Value>, Error> {
 /// As [`parse`], but tells the keys that stand twice beside what was read.
 ///
 /// # Errors
-/// As [`parse`], duplicates aside.
+/// As [`parse`], except for duplicates. This function reads request bodies, so [`footprint::LIMIT`] also applies.
 pub fn parse_leniently(text: &str) -> Result<Parsed, Error> {
+    read(text, Budget::default())
+}
+
+fn read(text: &str, budget: Budget) -> Result<Parsed, Error> {
     let mut options = Options::default();
     options.set_emit_comments(false);
-    let mut builder = Builder::default();
+    let copies = Budget(COPY_ALLOWANCE + COPY_RATIO * text.len());
+    let mut builder = Builder { budget, copies, ..Builder::default() };
     for event in Parser::new_from_str_with_options(text, options) {
         let (event, span) = event.map_err(|error| Error::of_scan(&error, text))?;
         builder.take(event, span)?;
@@ -100,7 +105,7 @@ pub fn parse_leniently(text: &str) -> Result<Parsed, Error> {
 /// A collection that is not closed yet.
 enum Open {
     List { items: Vec<Value>, anchor: usize },
-    Map { fields: Map<String, Value>, merged: Vec<Value>, key: Option<Key>, anchor: usize },
+    Map { fields: Map<String, Value>, merged: Map<String, Value>, key: Option<Key>, anchor: usize },
 }
 
 /// A map's key whose value comes next.
@@ -116,7 +121,8 @@ struct Builder {
     duplicates: Vec<Duplicate>,
     open: Vec<Open>,
     anchors: HashMap<usize, Value>,
-    copied_bytes: usize,
+    budget: Budget,
+    copies: Budget,
 }
 
 impl Builder {
@@ -126,18 +132,27 @@ impl Builder {
         match event {
             Event::DocumentStart(..) => self.anchors.clear(),
             Event::Scalar(text, style, anchor, tag) => {
-                if style == ScalarStyle::Plain && tag.is_none() && text == "<<" && self.expects_key() {
+                self.spend(text.len() + if self.expects_key() { 0 } else { footprint::VALUE }, line)?;
+                let is_plain = style == ScalarStyle::Plain;
+                if tag.as_deref().map_or(is_plain, |tag| tag::name(tag) == "merge")
+                    && text == "<<"
+                    && self.expects_key()
+                {
                     self.set_key(Key::Merge);
                     return Ok(());
                 }
-                let value = typed(&text, style, tag.as_deref()).map_err(|why| Error::at(line, why))?;
+                let value = match tag.as_deref() {
+                    Some(tag) => tag::resolve(&text, tag).map_err(|why| Error::at(line, why))?,
+                    None if is_plain => scalar::resolve(&text),
+                    None => Value::String(text.into_owned()),
+                };
                 self.place(value, anchor, line)?;
             }
             Event::SequenceStart(_, anchor, _) => {
                 self.open(Open::List { items: Vec::new(), anchor }, line)?;
             }
             Event::MappingStart(_, anchor, _) => {
-                let map = Open::Map { fields: Map::new(), merged: Vec::new(), key: None, anchor };
+                let map = Open::Map { fields: Map::new(), merged: Map::new(), key: None, anchor };
                 self.open(map, line)?;
             }
             Event::SequenceEnd | Event::MappingEnd => {
@@ -146,6 +161,8 @@ impl Builder {
                     Some(Open::Map { fields, merged, anchor, .. }) => (with_merged(fields, merged), anchor),
                     None => return Err(fail("a collection ends that never started")),
                 };
+                let has_entries = value.as_object().is_some_and(|fields| !fields.is_empty());
+                self.spend(footprint::VALUE + if has_entries { footprint::MAP } else { 0 }, line)?;
                 self.place(value, anchor, line)?;
             }
             Event::Alias(anchor) => {
@@ -166,14 +183,20 @@ impl Builder {
 
     /// Counts what a copy of the value takes, here.
     fn copied(&mut self, value: &Value, line: usize) -> Result<(), Error> {
-        let Size { bytes, depth } = size(value);
-        self.copied_bytes += bytes;
-        if self.copied_bytes > MAX_COPIED_BYTES {
-            let why = format!("its aliases make more than {MAX_COPIED_BYTES} bytes: write less of it");
-            return Err(Error::at(line, why));
+        let (bytes, depth) = (footprint::of(value), footprint::depth(value));
+        if self.copies.spend(bytes).is_err() {
+            return Err(Error::at(
+                line,
+                "document contains excessive aliasing; use fewer or smaller aliases",
+            ));
         }
+        self.spend(bytes, line)?;
         // Aliases nest what the text does not.
         if self.open.len() + depth > MAX_DEPTH { Err(too_deep(line)) } else { Ok(()) }
+    }
+
+    fn spend(&mut self, bytes: usize, line: usize) -> Result<(), Error> {
+        self.budget.spend(bytes).map_err(|error| Error::at(line, error.to_string()))
     }
 
     fn expects_key(&self) -> bool {
@@ -202,10 +225,16 @@ impl Builder {
                 })?)),
                 Some(Key::Merge) => {
                     let maps = if let Value::Array(maps) = value { maps } else { vec![value] };
-                    if !maps.iter().all(Value::is_object) {
-                        return Err(fail("what is merged with << must be a map or a list of maps"));
+                    // Go assigns in document order, so a merge overrides the keys above it.
+                    for map in maps.into_iter().rev() {
+                        let Value::Object(map) = map else {
+                            return Err(fail("what is merged with << must be a map or a list of maps"));
+                        };
+                        for (name, value) in map {
+                            fields.remove(&name);
+                            merged.insert(name, value);
+                        }
                     }
-                    merged.extend(maps);
                 }
                 Some(Key::Field(name)) => {
                     if fields.contains_key(&name) && self.duplicates.len() < MAX_DUPLICATES {
@@ -232,60 +261,10 @@ fn key_text(key: &Value) -> Option<String> {
     }
 }
 
-/// A map's own fields, then those of the maps that it merges, earlier ones first.
-fn with_merged(mut fields: Map<String, Value>, merged: Vec<Value>) -> Value {
-    for map in merged {
-        if let Value::Object(map) = map {
-            for (key, value) in map {
-                fields.entry(key).or_insert(value);
-            }
-        }
-    }
-    Value::Object(fields)
-}
-
-fn typed(text: &str, style: ScalarStyle, tag: Option<&Tag>) -> Result<Value, String> {
-    let suffix = tag.and_then(|tag| tag.core_suffix());
-    let plain = match suffix {
-        Some("str") => return Ok(Value::String(text.to_owned())),
-        Some(_) => true,
-        None => style == ScalarStyle::Plain,
-    };
-    let value = if plain { scalar::resolve(text) } else { Value::String(text.to_owned()) };
-    let fits = match suffix {
-        Some("int") => value.is_u64() || value.is_i64(),
-        Some("float") => value.is_number(),
-        Some("bool") => value.is_boolean(),
-        Some("null") => value.is_null(),
-        _ => true,
-    };
-    if fits { Ok(value) } else { Err(format!("{text:?} is no {}", suffix.unwrap_or_default())) }
-}
-
-/// What a value takes: an estimate of its memory, and how deep it nests (0: no collection).
-#[derive(Clone, Copy, Default)]
-struct Size {
-    bytes: usize,
-    depth: usize,
-}
-
-fn size(value: &Value) -> Size {
-    let of_all = |parts: &mut dyn Iterator<Item = (usize, &Value)>| {
-        let start = Size { bytes: VALUE_BYTES, depth: 0 };
-        let inner = parts.fold(start, |all, (key_bytes, part)| {
-            let part = size(part);
-            Size { bytes: all.bytes + key_bytes + part.bytes, depth: all.depth.max(part.depth) }
-        });
-        Size { depth: inner.depth + 1, ..inner }
-    };
-    match value {
-        Value::Array(items) => of_all(&mut items.iter().map(|item| (0, item))),
-        Value::Object(fields) => {
-            of_all(&mut fields.iter().map(|(key, value)| (VALUE_BYTES + key.len(), value)))
-        }
-        Value::String(text) => Size { bytes: VALUE_BYTES + text.len(), depth: 0 },
-        _ => Size { bytes: VALUE_BYTES, depth: 0 },
-    }
+/// Combines a map's own fields with its merged ones. Its own take precedence.
+fn with_merged(mut fields: Map<String, Value>, mut merged: Map<String, Value>) -> Value {
+    merged.append(&mut fields);
+    Value::Object(merged)
 }
 
 #[cfg(test)]
@@ -373,9 +352,9 @@ mod tests {
             let below = vec![format!("*l{}", level - 1); 10].join(", ");
             bomb += &format!("l{level}: &l{level} [{below}]\n");
         }
-        assert!(refused(&bomb).contains("aliases make more than"));
+        assert!(refused(&bomb).contains("excessive aliasing"));
         let long = format!("a: &a {}\nb: [{}]\n", "x".repeat(1 << 20), vec!["*a"; 1000].join(", "));
-        assert!(refused(&long).contains("aliases make more than"));
+        assert!(refused(&long).contains("excessive aliasing"));
     }
 
     #[test]
@@ -388,5 +367,10 @@ mod tests {
         assert!(
             refused(&format!("a: &a {}\nb: {open}*a{close}\n", nested(half))).contains("nests deeper than")
         );
+    }
+
+    #[test]
+    fn a_merge_overrides_earlier_keys_as_in_go() {
+        check("{a: 1, <<: [{a: 2, b: 2}, {a: 3, c: 3}], b: 4}", &[json!({"a": 2, "b": 4, "c": 3})]);
     }
 }

@@ -79,11 +79,17 @@ fn float(text: &str) -> Option<Number> {
 
 /// Whether a text in plain style would be read back as that same text, by readers of full YAML 1.1 too.
 pub(super) fn stays_text(text: &str) -> bool {
-    resolve(text).is_string() && !is_sexagesimal(text) && !is_moment(text) && !matches!(text, "<<" | "=")
+    let is_non_finite =
+        matches!(text.trim_start_matches(['+', '-']), ".inf" | ".Inf" | ".INF" | ".nan" | ".NaN" | ".NAN");
+    resolve(text).is_string()
+        && !is_non_finite
+        && !is_sexagesimal(text)
+        && !is_moment(text)
+        && !matches!(text, "<<" | "=")
 }
 
 /// `2024-01-02`, alone or with a time: a timestamp to others.
-fn is_moment(text: &str) -> bool {
+pub(super) fn is_moment(text: &str) -> bool {
     let (date, time) = match text.split_once(['T', 't', ' ']) {
         Some((date, time)) => (date, Some(time)),
         None => (text, None),
@@ -145,9 +151,19 @@ mod tests {
 
     #[test]
     fn words_that_would_change_meaning_do_not_stay_text() {
-        for word in
-            ["true", "no", "1", "0644", "", "null", "12:30", "1e3", "2024-01-02", "2024-01-02T03:04:05Z"]
-        {
+        for word in [
+            "true",
+            "no",
+            "1",
+            "0644",
+            "",
+            "null",
+            "12:30",
+            "-.inf",
+            "1e3",
+            "2024-01-02",
+            "2024-01-02T03:04:05Z",
+        ] {
             assert!(!stays_text(word), "{word}");
         }
         for word in ["a", "postgres:14", "10Gi", "12:75", "10.42.0.1", "2024-01-02-x", "2024-01"] {

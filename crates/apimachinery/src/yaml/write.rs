@@ -4,6 +4,9 @@ use serde_json::Value;
 
 use super::scalar;
 
+/// YAML limits an implicit key to 1,024 characters. Longer keys need a `?`.
+const MAX_IMPLICIT_KEY: usize = 1000;
+
 /// The value as a YAML document, with a line break at its end.
 pub fn to_string(value: &Value) -> String {
     let mut out = String::new();
@@ -25,7 +28,13 @@ fn block(out: &mut String, value: &Value, indent: usize) {
                 if index > 0 {
                     pad(out, indent);
                 }
+                let start = out.len();
                 text(out, key, indent, false);
+                if out.len() - start > MAX_IMPLICIT_KEY {
+                    out.insert_str(start, "? ");
+                    out.push('\n');
+                    pad(out, indent);
+                }
                 out.push(':');
                 entry(out, value, indent, indent + 2);
             }
@@ -295,5 +304,11 @@ spec:
         assert_eq!(to_string(&json!([])), "[]\n");
         assert_eq!(to_string(&json!("x")), "x\n");
         assert_eq!(to_string(&json!([[1]])), "- - 1\n");
+    }
+
+    #[test]
+    fn long_keys_can_be_read_back() {
+        let value = serde_json::json!([{"a".repeat(1100): [1], "b".repeat(1100): {"c": "d\n"}}]);
+        assert_eq!(crate::yaml::parse(&to_string(&value)), Ok(vec![value]));
     }
 }
