@@ -46,6 +46,8 @@ const ADDRESSES: [(&str, &[&str]); 27] = [
 const TEXT: [&str; 5] = ["script", "style", "textarea", "title", "xmp"];
 /// A tag that is longer passes as it is: somebody waits for it.
 const LONGEST_TAG: usize = 64 << 10;
+/// The most compressed input that is processed at once. gzip expands up to a thousandfold.
+const MAX_COMPRESSED_CHUNK: usize = 4 << 10;
 
 /// The address as the client has to say it, if it leads to the same place by a path from the top.
 pub(super) fn through(address: &str, place: &Place) -> Option<String> {
@@ -96,6 +98,13 @@ impl Page {
         self,
         pieces: BoxStream<'static, io::Result<Bytes>>,
     ) -> BoxStream<'static, io::Result<Bytes>> {
+        let limit = if self.packed.is_some() { MAX_COMPRESSED_CHUNK } else { usize::MAX };
+        let pieces = pieces.flat_map(move |piece| {
+            stream::iter(match piece {
+                Ok(piece) => piece.chunks(limit).map(|chunk| Ok(piece.slice_ref(chunk))).collect(),
+                Err(error) => vec![Err(error)],
+            })
+        });
         let rewritten = stream::unfold(Some((pieces, self)), async |state| {
             let (mut pieces, mut page) = state?;
             Some(match pieces.next().await {
