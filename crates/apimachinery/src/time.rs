@@ -10,6 +10,12 @@ const HOUR: u64 = 60 * MINUTE;
 const DAY: u64 = 24 * HOUR;
 const YEAR: u64 = 365 * DAY;
 
+/// Go's zero time. Go clients treat it as unset.
+pub const ZERO: &str = "0001-01-01T00:00:00Z";
+
+/// The start of the year 0. RFC 3339 cannot express an earlier time in UTC.
+const EARLIEST: Timestamp = Timestamp::constant(-62_167_219_200, 0);
+
 /// RFC 3339 in UTC to the second, as `meta/v1.Time` prints: `2026-01-02T03:04:05Z`.
 pub fn format_seconds(time: Timestamp) -> String {
     time.strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
@@ -38,7 +44,7 @@ pub fn parse(text: &str) -> Option<Timestamp> {
     if !(date && time && digits(17..19) && after_seconds && ends_well) {
         return None;
     }
-    text.parse().ok()
+    text.parse().ok().filter(|time| *time >= EARLIEST)
 }
 
 /// How long ago, as kubectl's AGE column says it: `45s`, `2m30s`, `5h`, `3d4h`, `400d`, `2y30d`
@@ -137,5 +143,14 @@ mod tests {
         assert_eq!(human_age(now - Duration::from_secs(61), now), "61s");
         assert_eq!(human_age(now + Duration::from_millis(900), now), "0s");
         assert_eq!(human_age(now + Duration::from_secs(10), now), "<invalid>");
+    }
+
+    #[test]
+    fn an_offset_cannot_lead_to_a_negative_year() {
+        assert_eq!(parse("0000-01-01T00:00:00+01:00"), None);
+        assert_eq!(
+            parse("0000-01-01T01:00:00+01:00").map(format_seconds).as_deref(),
+            Some("0000-01-01T00:00:00Z")
+        );
     }
 }

@@ -202,7 +202,7 @@ pub(crate) fn conditions(errors: &mut Errors, path: &Path, conditions: &Value) {
             let words = "must be greater than or equal to zero";
             errors.push(FieldError::invalid(&at.child("observedGeneration"), observed.clone(), words));
         }
-        if is_empty(&condition["lastTransitionTime"]) {
+        if matches!(text(&condition["lastTransitionTime"]), "" | apimachinery::time::ZERO) {
             errors.push(FieldError::required(&at.child("lastTransitionTime"), "must be set"));
         }
         condition_reason(errors, &at.child("reason"), text(&condition["reason"]));

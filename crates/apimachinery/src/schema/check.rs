@@ -49,6 +49,20 @@ pub fn check(value: &Value, type_id: TypeId) -> Checked {
     checker.found
 }
 
+/// Decodes a value that did not arrive as a request body, such as the result of a mutation: checks its types and size,
+/// then normalizes it.
+///
+/// # Errors
+/// A description of the first problem.
+pub fn decode(value: &mut Value, type_id: TypeId) -> Result<(), String> {
+    if let Some(error) = check(value, type_id).errors.first() {
+        return Err(error.to_string());
+    }
+    super::normalize::check_size(value, type_id).map_err(|error| error.to_string())?;
+    prune_unknown(value, type_id);
+    Ok(())
+}
+
 struct Checker {
     schema: &'static Schema,
     found: Checked,

@@ -8,6 +8,7 @@ use serde_json::{Map, Value};
 
 use super::check::is_type_meta;
 use super::{Field, Form, Item, Schema, Shape, TypeId, base64};
+use crate::footprint::{self, Budget, TooLarge};
 use crate::quantity::Quantity;
 use crate::time;
 
@@ -17,6 +18,36 @@ use crate::time;
 /// the wrong type stays: [`check`](super::check::check) tells it.
 pub fn normalize(value: &mut Value, type_id: TypeId) {
     typed(Schema::builtin(), value, type_id);
+}
+
+/// Checks that [`normalize`] and defaulting would not inflate the value: a `{}` in a list can stand for several nested
+/// structs.
+///
+/// # Errors
+/// When the added structs would exceed [`footprint::LIMIT`].
+pub fn check_size(value: &Value, type_id: TypeId) -> Result<(), TooLarge> {
+    count_added(Schema::builtin(), value, type_id, &mut Budget::default())
+}
+
+fn count_added(schema: &Schema, value: &Value, type_id: TypeId, budget: &mut Budget) -> Result<(), TooLarge> {
+    if schema.form(type_id) != Form::Struct {
+        return Ok(());
+    }
+    if value.as_object().is_none_or(Map::is_empty) {
+        budget.spend(footprint::VALUE + footprint::MAP)?;
+    }
+    for field in schema.fields(type_id) {
+        let Item::Type(inner) = field.shape.item() else { continue };
+        let mut count = |value| count_added(schema, value, inner, budget);
+        match (field.shape, &value[field.name]) {
+            (Shape::One(_), Value::Null) if field.is_pointer() => {}
+            (Shape::One(_), value) => count(value)?,
+            (Shape::List(_), Value::Array(items)) => items.iter().try_for_each(count)?,
+            (Shape::Map(_), Value::Object(entries)) => entries.values().try_for_each(count)?,
+            _ => {}
+        }
+    }
+    Ok(())
 }
 
 fn typed(schema: &Schema, value: &mut Value, type_id: TypeId) {
@@ -59,6 +90,8 @@ fn structure(schema: &Schema, fields: &mut Map<String, Value>, type_id: TypeId) 
     for field in schema.fields(type_id).iter().filter(|field| !field.is_pointer()) {
         let Shape::One(item) = field.shape else { continue };
         let is_always_told = match item {
+            // Go writes a missing required time as null, which clients generated from OpenAPI cannot read.
+            Item::Type(inner) if schema.form(inner) == Form::Time => field.is_required(),
             Item::Type(inner) => schema.form(inner) == Form::Struct,
             Item::String | Item::Bool | Item::Int32 | Item::Int64 | Item::Double => !field.omit_empty(),
             _ => false,
@@ -72,12 +105,19 @@ fn structure(schema: &Schema, fields: &mut Map<String, Value>, type_id: TypeId) 
 /// What Go tells of a field that nobody has set.
 fn zero(schema: &Schema, item: Item) -> Value {
     match item {
-        Item::Type(inner) => {
-            let mut fields = Map::new();
-            structure(schema, &mut fields, inner);
-            Value::Object(fields)
-        }
-        Item::String => "".into(),
+        Item::Type(inner) => match schema.form(inner) {
+            Form::Struct => {
+                let mut fields = Map::new();
+                structure(schema, &mut fields, inner);
+                Value::Object(fields)
+            }
+            Form::Quantity => "0".into(),
+            Form::IntOrString => 0.into(),
+            Form::Time => time::ZERO.into(),
+            Form::WrappedList(_) => Value::Array(Vec::new()),
+            _ => Value::Null,
+        },
+        Item::String | Item::Bytes => "".into(),
         Item::Bool => false.into(),
         _ => 0.into(),
     }
@@ -103,9 +143,9 @@ fn shape(schema: &Schema, value: &mut Value, shape: Shape) {
 
 fn item(schema: &Schema, value: &mut Value, item: Item) {
     match item {
+        // In a map or a list, Go decodes null as the zero value.
+        _ if value.is_null() => *value = zero(schema, item),
         Item::Type(type_id) => typed(schema, value, type_id),
-        // In a map or a list a null stays, as the zero value.
-        Item::String | Item::Bytes if value.is_null() => *value = "".into(),
         Item::Bytes => rewrite(value, base64::canonical),
         _ => {}
     }

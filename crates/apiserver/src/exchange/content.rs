@@ -3,10 +3,11 @@
 use std::fmt::Display;
 
 use apimachinery::field::{FieldError, Path};
+use apimachinery::footprint::TooLarge;
 use apimachinery::protobuf;
 use apimachinery::schema::Schema;
 use apimachinery::schema::check::{self, Checked};
-use apimachinery::schema::strict_json;
+use apimachinery::schema::{normalize, strict_json};
 use apimachinery::status::Status;
 use apimachinery::yaml;
 use http::HeaderMap;
@@ -103,6 +104,10 @@ pub(crate) fn decode_applied(
             "the body of the request is not an object: send the fields to apply",
         ));
     }
+    let field = |name: &str| object[name].as_str().unwrap_or_default();
+    if let Some(type_id) = Schema::builtin().gvk(field("apiVersion"), field("kind")) {
+        normalize::check_size(&object, type_id).map_err(|error| Status::bad_request(error.to_string()))?;
+    }
     match validation {
         FieldValidation::Strict if !duplicates.is_empty() => {
             return Err(Status::bad_request(format!(
@@ -174,6 +179,7 @@ pub(crate) fn check_kind(
             return Err(misfit(Faults::Types(errors)));
         }
         strange.extend(unknown.iter().map(ToString::to_string));
+        normalize::check_size(&head, type_id).map_err(|TooLarge| misfit(Faults::TooLarge))?;
         check::prune_unknown(&mut head, type_id);
         object["metadata"] = head["metadata"].take();
     }
@@ -212,6 +218,11 @@ pub(crate) fn check_shape(
             FieldValidation::Ignore => {}
         }
     }
+    normalize::check_size(object, type_id).map_err(|TooLarge| Misfit {
+        api_version,
+        kind,
+        faults: Faults::TooLarge,
+    })?;
     // Also what is null goes: it means absent.
     check::prune_unknown(object, type_id);
     Ok(())
@@ -231,6 +242,8 @@ enum Faults {
     Types(Vec<FieldError>),
     /// Fields that the kind does not have, and those that stand twice.
     Strict(Vec<String>),
+    /// The normalized object would exceed the memory limit.
+    TooLarge,
 }
 
 impl Misfit {
@@ -238,6 +251,7 @@ impl Misfit {
     /// which tells the whole object where this says which field it is).
     pub(crate) fn of_patch(self, name: &str) -> Status {
         let errors = match self.faults {
+            Faults::TooLarge => return too_large(TooLarge),
             Faults::Types(errors) => errors,
             Faults::Strict(strange) => {
                 vec![FieldError::invalid(&Path::new("patch"), "object", strict_error(&strange))]
@@ -260,9 +274,15 @@ impl From<Misfit> for Status {
                 errors.iter().map(ToString::to_string).collect::<Vec<String>>().join(", ")
             }
             Faults::Strict(strange) => strict_error(&strange),
+            Faults::TooLarge => TooLarge.to_string(),
         };
         Self::bad_request(format!("{kind} in version {version:?} cannot be handled as a {kind}: {why}"))
     }
+}
+
+/// 413 for a patch whose result exceeds the memory limit.
+pub(crate) fn too_large(error: TooLarge) -> Status {
+    Status::new(413, "RequestEntityTooLarge", error.to_string())
 }
 
 fn strict_error(strange: &[String]) -> String {

@@ -1,5 +1,6 @@
 //! A patch as a request carries it.
 
+use apimachinery::footprint;
 use apimachinery::patch::{json, merge, strategic};
 use apimachinery::schema::Schema;
 use apimachinery::schema::strict_json;
@@ -66,6 +67,12 @@ impl Patch {
 
     /// The object with the patch applied. 400 for a patch that is none, 422 for one that does not fit.
     pub(crate) fn apply(&self, object: &Value) -> Result<Value, Status> {
+        let patched = self.patched(object)?;
+        footprint::check_growth(object, &patched).map_err(content::too_large)?;
+        Ok(patched)
+    }
+
+    fn patched(&self, object: &Value) -> Result<Value, Status> {
         match self.form {
             Form::Json => json::apply(object, &self.patch).map_err(|error| match error {
                 json::Error::Malformed { .. } | json::Error::NotAList => {

@@ -13,7 +13,7 @@ use store::{Durability, Error, Expect};
 use crate::api::ApiServer;
 use crate::exchange::route::Target;
 use crate::objects::codec::{self, Stored};
-use crate::objects::{life, storage};
+use crate::objects::{life, readable, storage};
 
 /// How many converted objects are held, and the largest of them, in bytes.
 const HELD: usize = 512;
@@ -121,9 +121,12 @@ impl ApiServer {
         {
             let objects = vec![object.clone()];
             let stored = self.converted_to(&custom, custom.stored_api_version(), objects).await?;
-            return Ok(codec::encode(kind, &stored[0]));
+            let bytes = codec::encode(kind, &stored[0]);
+            readable::check_keys(&bytes)?;
+            return Ok(bytes);
         }
         let bytes = codec::encode(kind, object);
+        readable::check_keys(&bytes)?;
         self.lately().note(kind, object, &bytes);
         Ok(bytes)
     }

@@ -8,6 +8,7 @@ mod flow_schemas;
 pub(crate) mod life;
 pub(crate) mod own_objects;
 pub(crate) mod ownership;
+mod readable;
 pub(crate) mod recent;
 pub(crate) mod selection;
 pub(crate) mod skim;

@@ -25,6 +25,7 @@ impl ApiServer {
     /// # Errors
     /// When the store fails.
     pub async fn bootstrap(&self) -> Result<(), Status> {
+        self.repair_unreadable().await;
         let (namespaces, others): (Vec<_>, Vec<_>) = registry::bootstrap_objects(self.service_cidr())
             .into_iter()
             .chain(discovery::own_services())

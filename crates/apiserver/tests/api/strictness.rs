@@ -1,5 +1,8 @@
 //! Bodies: what is understood, forgiven and refused.
 
+mod memory;
+mod readable;
+
 use serde_json::json;
 
 use crate::harness::{CONFIG_MAPS, Harness, SETS, config_map};

@@ -3,6 +3,7 @@
 use apimachinery::apply::{self, Types};
 use apimachinery::cel::{Env, Program, Scope, Type};
 use apimachinery::patch::json;
+use apimachinery::schema::{Schema, check};
 use serde_json::Value;
 
 use super::conditions::{compile, failed};
@@ -45,9 +46,24 @@ impl Mutation {
             .evaluate(scope, budget)
             .map_err(|fault| failed(&self.expression, &fault.to_string()))?;
         let made = made.to_json().ok_or_else(|| failed(&self.expression, "the value has no form in JSON"))?;
-        if self.is_patch {
-            return json::apply(object, &made).map_err(|error| format!("error applying JSON Patch: {error}"));
+        let mut mutated = if self.is_patch {
+            json::apply(object, &made).map_err(|error| format!("error applying JSON Patch: {error}"))?
+        } else {
+            apply::put(object, made, types).map_err(|why| format!("error applying patch: {why}"))?
+        };
+        decode(&mut mutated, types).map_err(|why| format!("the mutated object is invalid: {why}"))?;
+        Ok(mutated)
+    }
+}
+
+/// Decodes a mutated object like a request body. The other fields of a custom resource are checked by its schema.
+fn decode(object: &mut Value, types: Types<'_>) -> Result<(), String> {
+    match (types, object.get_mut("metadata")) {
+        (Types::BuiltIn(type_id), _) => check::decode(object, type_id),
+        (Types::Custom(_), None) => Err("it has no metadata".to_owned()),
+        (Types::Custom(_), Some(metadata)) => {
+            let type_id = Schema::builtin().type_named("meta.v1.ObjectMeta");
+            type_id.map_or(Ok(()), |type_id| check::decode(metadata, type_id))
         }
-        apply::put(object, made, types).map_err(|why| format!("error applying patch: {why}"))
     }
 }

@@ -1,6 +1,7 @@
 //! `autoscaling/v1` HorizontalPodAutoscaler: one target for the CPU, and what it cannot say in annotations
 //! (upstream: `pkg/apis/autoscaling/v1/conversion.go`).
 
+use apimachinery::schema::{Schema, check, strict_json};
 use serde_json::{Map, Value, json};
 
 use super::Version;
@@ -58,7 +59,7 @@ fn to_stored(autoscaler: &mut Map<String, Value>) {
         let Some(annotations) = annotations.and_then(Value::as_object_mut) else { continue };
         let Some(text) = annotations.remove(annotation) else { continue };
         // As upstream: what cannot be read is dropped.
-        let Ok(value) = serde_json::from_str(text.as_str().unwrap_or_default()) else { continue };
+        let Some(value) = decode_annotation(part, field, text.as_str().unwrap_or_default()) else { continue };
         if let Some(part) = object_in(autoscaler, part) {
             part.insert(field.to_owned(), value);
         }
@@ -79,6 +80,14 @@ fn to_stored(autoscaler: &mut Map<String, Value>) {
     if let Some(metadata) = metadata.filter(|metadata| metadata.get("annotations").is_some_and(is_empty)) {
         metadata.remove("annotations");
     }
+}
+
+/// Decodes the JSON in an annotation as the field `part.field` of the stored version.
+fn decode_annotation(part: &str, field: &str, text: &str) -> Option<Value> {
+    let mut object = Value::Null;
+    object[part][field] = strict_json::parse(text.as_bytes()).ok()?.value;
+    check::decode(&mut object, Schema::builtin().gvk(&STORED.api_version(), STORED.kind)?).ok()?;
+    object[part].get_mut(field).map(Value::take)
 }
 
 fn is_cpu(metric: &Value, word: &str) -> bool {
