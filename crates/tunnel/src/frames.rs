@@ -156,7 +156,7 @@ impl Reader {
 }
 
 /// The first frame of a known kind, once all of it is there.
-fn take(buffer: &mut BytesMut) -> io::Result<Option<Frame>> {
+pub(crate) fn take(buffer: &mut BytesMut) -> io::Result<Option<Frame>> {
     loop {
         let Some(mut head) = buffer.get(..HEAD) else { return Ok(None) };
         let kind = Kind::of(head.get_u8());

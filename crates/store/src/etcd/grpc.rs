@@ -160,7 +160,7 @@ fn framed(message: &Message) -> Bytes {
 }
 
 /// The first message, once it is there as a whole.
-fn take_message(read: &mut BytesMut) -> Option<Bytes> {
+pub(super) fn take_message(read: &mut BytesMut) -> Option<Bytes> {
     let head = read.first_chunk::<5>()?;
     let length = u32::from_be_bytes([head[1], head[2], head[3], head[4]]) as usize;
     if read.len() < 5 + length {
