@@ -88,7 +88,8 @@ fn wait_for_somebody(view: &View<'_, '_>, plan: &mut Plan) {
     let set = view.snapshot.set;
     let outdated =
         view.replicas.iter().filter(|r| r.pod.is_some_and(|pod| !pod.is_terminating && pod.is_outdated));
-    let Some(first) = outdated.clone().next() else { return };
+    // The order of a rolling update: the lowest ordinal is often the primary.
+    let Some(first) = outdated.clone().next_back() else { return };
     let count = view.ordinals.count();
     if view.is_paused() {
         let message = format!(
