@@ -73,6 +73,10 @@ impl CommandFlags {
 
     /// The text, whose commands now lead to the stead that was asked.
     pub(crate) fn add_to(&self, text: &str) -> String {
+        // What follows `--` runs in a container, and may itself contain `-n` or `kubectl`.
+        if let Some((own, inner)) = text.split_once(" -- ") {
+            return format!("{} -- {inner}", self.add_to(own));
+        }
         let is_verb = |word: &str| {
             [OF_THE_SERVER, KUBECTLS].iter().any(|verbs| verbs.contains(&word))
                 || VERBS.find_subcommand(word).is_some()
@@ -117,6 +121,18 @@ pub fn command_line(verb: &str, data_dir: &Path) -> String {
     format!("stead {verb}{}", flag_unless_default(data_dir))
 }
 
+/// Adds `--data-dir` to each backquoted `stead` command in a message, unless the directory is the default one.
+pub fn with_data_dir(message: &str, data_dir: &Path) -> String {
+    let flag = flag_unless_default(data_dir);
+    let parts = message.split('`').enumerate().map(|(index, part)| {
+        match index % 2 == 1 && part.starts_with("stead ") && !part.contains("--data-dir") {
+            true => format!("{part}{flag}"),
+            false => part.to_owned(),
+        }
+    });
+    parts.collect::<Vec<_>>().join("`")
+}
+
 /// A path as a shell reads it.
 fn shell_word(path: &Path) -> String {
     quoted(&path.display().to_string())
@@ -154,6 +170,15 @@ mod tests {
             told(other.in_context(Some("big"), "default")),
             "start stead there: stead up --node-name a; or kubectl taint --kubeconfig /k --context big node a x-; \
              (stead logs --kubeconfig /k --context big db-0 -n shop)"
+        );
+    }
+
+    #[test]
+    fn a_command_for_a_container_is_left_alone() {
+        let flags = CommandFlags::of_data_dir(Path::new("/s"), true).in_context(None, "shop");
+        assert_eq!(
+            flags.add_to("stead exec p -- kubectl get pods -n x"),
+            "stead exec --data-dir /s -n default p -- kubectl get pods -n x"
         );
     }
 

@@ -41,7 +41,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-pub use command_flags::command_line;
+pub use command_flags::{command_line, with_data_dir};
 pub use command_line::parse;
 pub use connection::{Connection, DEFAULT_DATA_DIR, is_default_data_dir};
 pub use duration::parse as parse_duration;

@@ -8,6 +8,7 @@ use futures::StreamExt;
 use futures::stream::FuturesOrdered;
 use http::Method;
 use kube::Client;
+use planner::explain::blocked_deletion_event;
 use planner::garbage_collector::{FOREGROUND, ORPHAN};
 use planner::plan::CREATED_NAME;
 use planner::scheduler::{SCHEDULED, assign, assignment};
@@ -165,6 +166,12 @@ impl Executor {
             Action::Create(object) => self.create(object).await.map(|name| created = name),
             _ => self.act(write).await,
         };
+        if let (Err(error), []) = (&outcome, events) {
+            let event = blocked_deletion_event(&self.informers.world(), write, &error.reason());
+            if let Some(Action::Record { about, event_type, reason, message, .. }) = event {
+                self.recorder.record(&about, event_type, &reason, &message);
+            }
+        }
         for event in events {
             match (&outcome, event) {
                 (Err(error), _) => self.tell_failure(event, error).await?,

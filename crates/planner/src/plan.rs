@@ -7,6 +7,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::{Metadata, Resource};
 use serde_json::Value;
 
+use crate::explain::Fix;
 use crate::horizontal_pod_autoscaler::Memory;
 use crate::world::{Key, object_ref};
 
@@ -140,7 +141,7 @@ pub struct Waiting {
     /// Since when, where it is known.
     pub since: Option<Timestamp>,
     /// What somebody can do about it, where that is known: `stead why` says it.
-    pub fix: Option<String>,
+    pub fix: Option<Fix>,
 }
 
 /// A write that the API does not take, though nothing has changed since it was planned.
@@ -192,9 +193,9 @@ impl Plan {
     }
 
     /// Says what somebody can do about what was noted last.
-    pub(crate) fn advise(&mut self, fix: String) {
+    pub(crate) fn advise(&mut self, fix: impl Into<Fix>) {
         if let Some(waiting) = self.waiting_on.last_mut() {
-            waiting.fix = Some(fix);
+            waiting.fix = Some(fix.into());
         }
     }
 

@@ -14,6 +14,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::{CronJob, CronJobSpec, Job};
 
 use crate::Planner;
+use crate::explain::{Fix, Remedy};
 use crate::objects::{controller_of, is_going, name, namespace, spoken};
 use crate::plan::Plan;
 use crate::world::{Key, KindName, Object, World, object_ref};
@@ -108,8 +109,10 @@ impl View<'_> {
         if self.spec.suspend == Some(true) {
             plan.wait(cron, cron, reasons::SUSPENDED, "it is suspended (spec.suspend)".to_owned());
             let (own, flag) = (name(&cron.metadata), crate::explain::flag(namespace(&cron.metadata)));
-            plan.advise(format!(
-                "let it go on: stead patch cronjob {own}{flag} -p '{{\"spec\":{{\"suspend\":false}}}}'"
+            plan.advise(Fix::run(
+                Remedy::Unsuspend,
+                "let it go on",
+                format!(r#"stead patch cronjob {own}{flag} -p '{{"spec":{{"suspend":false}}}}'"#),
             ));
             return None;
         }

@@ -166,6 +166,8 @@ fn do_plan_names(world: &World, definition: &CustomResourceDefinition, plan: &mu
         reason: reasons::NAMES_TAKEN,
         message: format!("its kind is not served: {said} by {}", name(&other.metadata)),
         since: None,
-        fix: Some("give it other names, or delete the definition that has them".to_owned()),
+        fix: Some(
+            "give it other names, or delete the other definition (this deletes all its objects)".into(),
+        ),
     });
 }

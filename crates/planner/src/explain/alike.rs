@@ -68,7 +68,8 @@ fn other_name<'c>(group: &Group<'_>, cause: &'c Cause) -> Option<&'c str> {
 /// All that a cause says, without ages: what began a second later is no other thing.
 fn text(cause: &Cause) -> String {
     let mut out = String::new();
-    let lines = [&cause.text].into_iter().chain(&cause.words).chain(&cause.fix);
+    let fix = cause.fix.as_ref().map(ToString::to_string);
+    let lines = [&cause.text].into_iter().chain(&cause.words).chain(&fix);
     for word in lines.flat_map(|line| line.split(' ').chain(["\n"])) {
         out += if is_age(word) { "AGE" } else { word };
         out.push(' ');

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 
-use super::{CHECK_NAME, Cause, Walk, flag};
+use super::{CHECK_NAME, Cause, Walk, edit, show_pod_labels};
 use crate::disruption::{budgets_of, covers, reasons};
 use crate::objects::{is_terminating, name};
 use crate::pods::{is_ready, is_terminal, phase};
@@ -50,10 +50,8 @@ impl Walk<'_> {
         let unready: Vec<&str> =
             pods.iter().filter(|pod| !is_ready(pod)).map(|pod| name(&pod.metadata)).collect();
         if pods.is_empty() {
-            return Cause::new(format!("{spoken} selects no pod")).fix(format!(
-                "compare spec.selector with the labels: stead get pods{} --show-labels",
-                flag(ns)
-            ));
+            return Cause::new(format!("{spoken} selects no pod"))
+                .fix(show_pod_labels("compare spec.selector with the labels", ns));
         }
         let counts = format!("{healthy} of {expected} are healthy, and {needed} must be");
         if allowed > 0 {
@@ -66,11 +64,8 @@ impl Walk<'_> {
         if needed < expected || !unready.is_empty() {
             return cause;
         }
-        cause.fix(format!(
-            "it requires all existing pods: lower spec.minAvailable or raise spec.maxUnavailable (stead edit pdb \
-             {budget_name}{}), or have more replicas",
-            flag(ns)
-        ))
+        let text = "it requires all existing pods: add replicas, lower spec.minAvailable or raise spec.maxUnavailable";
+        cause.fix(edit(text, &format!("pdb {budget_name}"), ns))
     }
 
     /// Why the API would refuse to evict the pod now, if it would.

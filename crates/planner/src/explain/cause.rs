@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::Serialize;
 
-use super::alike;
+use super::{Fix, alike};
 
 /// How what a line tells of is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -27,8 +27,8 @@ pub struct Cause {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub words: Vec<String>,
     /// What to do about it, where that is known.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub fix: Option<String>,
+    #[serde(flatten)]
+    pub fix: Option<Fix>,
     /// The causes of this.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub because: Vec<Cause>,
@@ -53,7 +53,7 @@ impl Cause {
     }
 
     /// With what to do about it.
-    pub(super) fn fix(mut self, fix: impl Into<String>) -> Self {
+    pub(super) fn fix(mut self, fix: impl Into<Fix>) -> Self {
         self.fix = Some(fix.into());
         self
     }
@@ -82,7 +82,9 @@ impl Cause {
     }
 
     fn change_fixes(&mut self, change: &impl Fn(&str) -> String) {
-        self.fix = self.fix.take().map(|fix| change(&fix));
+        for step in self.fix.iter_mut().flat_map(|fix| &mut fix.steps) {
+            step.command = step.command.as_deref().map(change);
+        }
         self.because.iter_mut().for_each(|cause| cause.change_fixes(change));
     }
 
@@ -172,5 +174,5 @@ fn render(cause: &Cause, depth: usize, f: &mut fmt::Formatter<'_>) -> fmt::Resul
         writeln!(f, "{below}  {line}")?;
     }
     render_all(cause.because.iter(), depth + 1, f)?;
-    cause.fix.iter().try_for_each(|fix| writeln!(f, "{below}→ {fix}"))
+    cause.fix.iter().flat_map(|fix| &fix.steps).try_for_each(|step| writeln!(f, "{below}→ {step}"))
 }

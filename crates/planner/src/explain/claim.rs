@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use serde_json::json;
 
-use super::{Cause, Walk, create, flag, held_by_others};
+use super::{Cause, Fix, Remedy, Walk, create, flag, held_by_others};
 use crate::Planner;
 use crate::ephemeral_volume;
 use crate::objects::{annotation, controller_of, has_finalizer, is_terminating, name, namespace};
@@ -13,7 +13,7 @@ use crate::pods::{claim_names, claimed_volumes};
 use crate::scheduler::SELECTED_NODE;
 use crate::snapshot::CLAIM_CLONED;
 use crate::stateful_set::parent_and_ordinal;
-use crate::volume_binder::matching::{class_name, volume_name};
+use crate::volume_binder::matching::{class_name, volume_name, volume_of};
 use crate::volume_binder::provisioner::{PROVISIONED_BY, PROVISIONER};
 use crate::volume_binder::source::{self, Source};
 use crate::volume_binder::{VolumeBinder, reasons};
@@ -56,6 +56,7 @@ impl Walk<'_> {
         let message = waiting.message.trim_end_matches('.');
         let cause = Cause::new(format!("pvc/{claim_name} has no volume: {message}"));
         let class = class_name(claim).unwrap_or_default();
+        let owner = volume_name(claim).and_then(|volume| self.volume_owner(volume));
         match waiting.reason {
             // Volumes made by hand need no object of their class.
             reasons::STORAGE_CLASS_MISSING if self.volumes_of_class(class).next().is_some() => {
@@ -65,7 +66,7 @@ impl Walk<'_> {
             reasons::STORAGE_CLASS_MISSING => {
                 let missing = json!({"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass",
                     "metadata": {"name": class}, "provisioner": PROVISIONER});
-                cause.fix(format!("{}{}", create(&missing, ""), self.other_classes()))
+                cause.fix(create(Remedy::CreateStorageClass, &missing, "").then(self.other_classes()))
             }
             reasons::NO_MATCHING_VOLUME => cause.because(self.misfits(claim, None)).fix(self.give_volume()),
             reasons::WAIT_FOR_FIRST_CONSUMER => {
@@ -91,10 +92,11 @@ impl Walk<'_> {
                 });
                 Cause::new(message).because(failed)
             }
-            reasons::CLAIM_LOST => Cause::new(format!("pvc/{claim_name} is Lost: {}", waiting.message))
-                .fix("bring the PersistentVolume back, or delete the PVC to begin anew without the data"),
-            reasons::VOLUME_MISSING | reasons::VOLUME_TAKEN => {
-                let owner = volume_name(claim).and_then(|volume| self.volume_owner(volume));
+            reasons::CLAIM_LOST if owner.is_none() => {
+                Cause::new(format!("pvc/{claim_name} is Lost: {}", waiting.message))
+                    .fix("bring the PersistentVolume back, or delete the PVC to begin anew without the data")
+            }
+            reasons::VOLUME_MISSING | reasons::VOLUME_TAKEN | reasons::CLAIM_LOST => {
                 cause
                     .because(owner)
                     .fix("delete the PVC and create it with another spec.volumeName, or without one")
@@ -150,9 +152,10 @@ impl Walk<'_> {
         if is_going {
             return cause;
         }
-        let next = if is_of_set { "; its successor gets an empty volume" } else { "" };
+        let next = if is_of_set { " and give the next pod an empty volume" } else { "" };
         let way_back = self.way_back_to_data(claim);
-        cause.fix(format!("to release it: stead delete pod {pod}{flag}{next}{way_back}"))
+        let command = format!("stead delete pod {pod}{flag}");
+        cause.fix(Fix::run(Remedy::ReleaseClaim, format!("to release it{next}"), command).then(way_back))
     }
 
     /// What a pod loses when it ends: claims of it that are being deleted.
@@ -168,17 +171,19 @@ impl Walk<'_> {
     }
 
     /// How the data of a claim is had back once the claim is gone: what stead has made goes to the trash first.
-    fn way_back_to_data(&self, claim: &PersistentVolumeClaim) -> String {
-        let volume = volume_name(claim).and_then(|volume| self.world.volumes.get("", volume));
+    fn way_back_to_data(&self, claim: &PersistentVolumeClaim) -> Fix {
+        let volume = volume_of(self.world, claim);
         let goes_to_trash = |volume: &&PersistentVolume| {
             let policy =
                 volume.spec.as_ref().and_then(|spec| spec.persistent_volume_reclaim_policy.as_deref());
             annotation(&volume.metadata, PROVISIONED_BY) == Some(PROVISIONER) && policy == Some("Delete")
         };
-        volume.map(|volume| &**volume).filter(goes_to_trash).map_or_else(String::new, |volume| {
-            format!(
-                "; for a day after that, stead volume undelete {} restores its data",
-                name(&volume.metadata)
+        volume.filter(goes_to_trash).map_or_else(Fix::default, |volume| {
+            let command = format!("stead volume undelete {}", name(&volume.metadata));
+            Fix::run(
+                Remedy::UndeleteVolume,
+                "for a day after that, the data can be restored on its node",
+                command,
             )
         })
     }
@@ -201,12 +206,12 @@ impl Walk<'_> {
         format!("create a PersistentVolume that fits, or name a storageClassName that makes volumes{which}")
     }
 
-    fn other_classes(&self) -> String {
+    fn other_classes(&self) -> Fix {
         let names: Vec<&str> = self.world.storage_classes.iter().map(|class| name(&class.metadata)).collect();
         if names.is_empty() {
-            return String::new();
+            return Fix::default();
         }
-        format!("; or name one that exists, in a PVC made anew: {}", names.join(", "))
+        format!("or recreate the PVC with an existing StorageClass: {}", names.join(", ")).into()
     }
 
     /// The pods that mount the claim, and why they are not placed.

@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::{Node, Pod};
 use serde_json::{Value, json};
 
-use super::{Cause, Walk, flag};
+use super::{Cause, Fix, Remedy, Walk, flag};
 use crate::objects::{controller_of, name, namespace};
 use crate::scheduler::{Refusal, Wishes, kept_away_by};
 
@@ -30,7 +30,7 @@ impl Walk<'_> {
             }
             Refusal::NoPlace(label) => {
                 Cause::new(format!("node/{node_name} lacks the label {label}, by which {constraints} spread pods"))
-                    .fix(format!("say where the node is: stead label node {node_name} {label}=here"))
+                    .fix(Fix::run(Remedy::LabelNode, "say where the node is", format!("stead label node {node_name} {label}=here")))
             }
             Refusal::Uneven(label) => Cause::new(format!(
                 "with this pod on node/{node_name}, pods would be spread more unevenly by {label} than {constraints} allow"
@@ -62,17 +62,13 @@ impl Walk<'_> {
         let is_outdated =
             !by_own_wish && self.maker(pod).is_some_and(|maker| self.maker(other) == Some(maker));
         Cause::new(text).fix(match is_outdated {
-            true => format!(
-                "replace that pod, whose template has changed since: stead delete pod {}{}",
-                name(&other.metadata),
-                flag(namespace(&other.metadata))
-            ),
+            true => super::hold::replace_pod("replace that pod, whose template has changed since", other),
             false => self.let_together(who),
         })
     }
 
     /// Kind, namespace and name of the object whose template a pod is made from.
-    fn maker(&self, pod: &Pod) -> Option<(String, String, String)> {
+    pub(super) fn maker(&self, pod: &Pod) -> Option<(String, String, String)> {
         let home = namespace(&pod.metadata);
         let owner = controller_of(&pod.metadata)?;
         let above = self.world.find(&owner.kind, home, &owner.name);
@@ -81,19 +77,21 @@ impl Walk<'_> {
     }
 
     /// How pods are let onto one node that keep apart.
-    fn let_together(&self, pod: &Pod) -> String {
-        let Some((kind, home, name)) = self.maker(pod) else {
+    fn let_together(&self, pod: &Pod) -> Fix {
+        // A Job's template is immutable, and other kinds keep theirs elsewhere or do not roll it out.
+        let is_patchable = |kind: &str| matches!(kind, "StatefulSet" | "Deployment" | "DaemonSet");
+        let Some((kind, home, name)) = self.maker(pod).filter(|(kind, ..)| is_patchable(kind)) else {
             return format!(
                 "create the pod anew without spec.affinity.podAntiAffinity.{REQUIRED}, or delete the other one"
-            );
+            ).into();
         };
         let patch = json!({"spec": {"template": {"spec":
             {"affinity": {"podAntiAffinity": {REQUIRED: Value::Null}}}}}});
-        format!(
-            "let them share a node: set the Helm chart's value for it (often podAntiAffinityPreset: soft); or: stead \
-             patch {}/{name}{} --type merge -p '{patch}'",
-            kind.to_lowercase(),
-            flag(&home)
+        let command =
+            format!("stead patch {}/{name}{} --type merge -p '{patch}'", kind.to_lowercase(), flag(&home));
+        Fix::from(
+            "let them share a node: set the Helm chart's value for it (often podAntiAffinityPreset: soft)",
         )
+        .then(Fix::run(Remedy::DropAntiAffinity, "or remove the rule", command))
     }
 }

@@ -5,10 +5,10 @@ use k8s_openapi::api::core::v1::{
     Container, ContainerStateTerminated, ContainerStateWaiting, ContainerStatus, Pod,
 };
 
-use super::{Cause, Walk, flag, image, moment, probe};
+use super::{Cause, Fix, Remedy, Walk, flag, image, moment, probe};
 use crate::objects::{name, namespace};
 use crate::pod_actions::START_ERROR;
-use crate::pods::{self, claim_names, spec};
+use crate::pods::{self, spec};
 
 /// What a node reports of a pod that it cannot start.
 const NOT_STARTED: &[&str] = &["FailedMount", "FailedCreatePodSandBox"];
@@ -44,12 +44,7 @@ pub(super) fn problem(walk: &Walk<'_>, pod: &Pod, status: &ContainerStatus) -> O
     if is_init(pod, &status.name) && !is_sidecar(pod, &status.name) {
         let since = running.started_at.as_ref();
         let since = since.map_or(String::new(), |at| format!("; it has run for {}", walk.age(at.0)));
-        let fix = format!(
-            "see what it does: stead logs {}{} -c {}",
-            name(&pod.metadata),
-            flag(namespace(&pod.metadata)),
-            status.name
-        );
+        let fix = logs("see what it does", pod, &status.name, "");
         let text = format!("init container {} has not finished yet{since}", status.name);
         return Some(Cause::new(text).fix(fix));
     }
@@ -86,7 +81,7 @@ fn waiting_problem(
         "ImagePullBackOff" | "ErrImagePull" | "ErrImageNeverPull" | "InvalidImageName"
         | "ImageInspectError" => image::problem(walk, pod, container, reason, said),
         "CreateContainerConfigError" | "CreateContainerError" | "RunContainerError" => {
-            let cause = Cause::new(format!("container {container} cannot be created ({reason})")).words(said);
+            let cause = node_error(format!("container {container} cannot be created ({reason})"), said);
             if said.contains("runAsNonRoot") {
                 return Some(cause.fix(
                     "name a user that is not root (securityContext.runAsUser), or take runAsNonRoot off",
@@ -106,17 +101,29 @@ fn waiting_problem(
             }
             let event = event(&[])?;
             let complaint = event.reason.as_deref().unwrap_or_default();
-            Cause::new(format!("container {container} is being created; its node reports {complaint}"))
-                .words(event.message.as_deref().unwrap_or_default())
+            node_error(
+                format!("container {container} is being created; its node reports {complaint}"),
+                super::message(event),
+            )
         }
         other => Cause::new(format!("container {container} waits ({other})")).words(said),
     };
     Some(cause)
 }
 
+/// Quotes a node's error. For a feature that the node lacks, the part after the last semicolon is its advice.
+fn node_error(text: String, error: &str) -> Cause {
+    let is_unsupported =
+        ["cannot enforce ", "which stead cannot mount"].iter().any(|part| error.contains(part));
+    match error.rsplit_once("; ").filter(|_| is_unsupported) {
+        Some((error, advice)) => Cause::new(text).words(error).fix(advice),
+        None => Cause::new(text).words(error),
+    }
+}
+
 /// A container that is started again and again, and why it ends.
 fn crash_loop(walk: &Walk<'_>, pod: &Pod, status: &ContainerStatus, said: &str) -> Cause {
-    let (container, pod_name, ns) = (&status.name, name(&pod.metadata), namespace(&pod.metadata));
+    let container = &status.name;
     let restarts = match status.restart_count {
         1 => "1 restart".to_owned(),
         count => format!("{count} restarts"),
@@ -124,14 +131,21 @@ fn crash_loop(walk: &Walk<'_>, pod: &Pod, status: &ContainerStatus, said: &str) 
     let next = next_start(walk, status, said).map_or(String::new(), |next| format!(", next {next}"));
     let killed = probe::killed(walk, pod, status);
     let end = last_run(walk, pod, status).map(|end| end.because(killed));
-    let has_fix = end.as_ref().is_some_and(|end| end.fix.is_some());
+    let has_fix =
+        end.as_ref().is_some_and(|end| end.because.iter().chain([end]).any(|cause| cause.fix.is_some()));
     let text = format!("container {container} is in CrashLoopBackOff ({restarts}{next})");
     let cause = Cause::new(text).because(end);
     // What was never started has no log.
     if has_fix || self::end(status).is_some_and(is_start_error) {
         return cause;
     }
-    cause.fix(format!("read its log: stead logs {pod_name}{} -c {container} --previous", flag(ns)))
+    cause.fix(logs("read its log", pod, container, " --previous"))
+}
+
+/// Advises reading a container's log; `flags` is appended to the command.
+pub(super) fn logs(text: &str, pod: &Pod, container: &str, flags: &str) -> Fix {
+    let (pod, flag) = (name(&pod.metadata), flag(namespace(&pod.metadata)));
+    Fix::run(Remedy::Logs, text, format!("stead logs {pod}{flag} -c {container}{flags}"))
 }
 
 /// When the container is started again, by the pause that its node told (`back-off 40s restarting failed …`).
@@ -153,17 +167,43 @@ pub(super) fn end(status: &ContainerStatus) -> Option<&ContainerStateTerminated>
 pub(super) fn last_run(walk: &Walk<'_>, pod: &Pod, status: &ContainerStatus) -> Option<Cause> {
     let end = end(status)?;
     let ago = end.finished_at.as_ref().map_or(String::new(), |at| format!(" {} ago", walk.age(at.0)));
-    let reason = match (end.reason.as_deref(), signal(end.exit_code)) {
-        (None | Some("Error"), Some(signal)) => format!(" ({signal})"),
-        (Some(reason), _) => format!(" ({reason})"),
-        (None, None) => String::new(),
-    };
-    let text = format!("container {} ended with exit code {}{reason}{ago}", status.name, end.exit_code);
-    let cause = Cause::new(text).words(end.message.as_deref().unwrap_or_default());
+    let output = end.message.as_deref().unwrap_or_default();
+    let mut cause =
+        Cause::new(exit_summary(&status.name, end.exit_code, end.reason.as_deref()) + &ago).words(output);
+    if end.exit_code != 0 {
+        cause = cause.because(walk.full_volumes(pod, &status.name, end)).because(walk.version_mismatch(
+            pod,
+            &status.name,
+            output,
+        ));
+    } else if probe::killed(walk, pod, status).is_some() {
+        // It exited cleanly because it was asked to.
+        return Some(cause);
+    }
     Some(match exit_fix(pod, status, end) {
         Some(fix) => cause.fix(fix),
         None => cause,
     })
+}
+
+/// Returns, for example, `container db ended with exit code 137 (SIGKILL)`.
+pub(super) fn exit_summary(container: &str, exit_code: i32, reason: Option<&str>) -> String {
+    let reason = match (reason, signal(exit_code)) {
+        (None | Some("Error"), Some(signal)) => format!(" ({signal})"),
+        (Some(reason), _) => format!(" ({reason})"),
+        (None, None) => String::new(),
+    };
+    format!("container {container} ended with exit code {exit_code}{reason}")
+}
+
+/// Returns whether the restart policy restarts a regular container after this exit code.
+pub(super) fn restarts(pod: &Pod, container: &str, exit_code: i32) -> bool {
+    let own = of(pod, container).and_then(|container| container.restart_policy.as_deref());
+    match own.or_else(|| spec(pod)?.restart_policy.as_deref()) {
+        Some("Never") => false,
+        Some("OnFailure") => exit_code != 0,
+        _ => true,
+    }
 }
 
 /// The signal that such an exit code tells of, where it is one that people meet (128 and the signal's number).
@@ -196,15 +236,7 @@ fn exit_fix(pod: &Pod, status: &ContainerStatus, end: &ContainerStateTerminated)
         (_, 126 | 127) if said.is_empty() => Some(
             "a command was not found, or may not be run: correct the container's command or args".to_owned(),
         ),
-        _ if said.contains("No space left on device") => {
-            let claim = claim_names(pod).next().unwrap_or("PVC".into());
-            Some(format!(
-                "a disk is full: see which one (stead volume ls), and enlarge the volume: stead volume resize {claim} \
-                 SIZE{}",
-                flag(namespace(&pod.metadata))
-            ))
-        }
-        (_, 0) if !is_init(pod, &status.name) => {
+        (_, 0) if !is_init(pod, &status.name) && restarts(pod, &status.name, 0) => {
             Some("it has not failed, but come to its end: give it a command that goes on running".to_owned())
         }
         _ => None,

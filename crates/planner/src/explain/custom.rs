@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 
-use super::{Cause, Walk, flag};
+use super::{Cause, Fix, Remedy, Walk, flag};
 
 /// Conditions that are good news when they do not hold.
 const BAD_NEWS: [&str; 7] =
@@ -41,8 +41,16 @@ impl Walk<'_> {
             return Cause::new(format!(
                 "{spoken} is kept, and no controller has written a status: stead itself does nothing about it"
             ))
-            .fix("see whether the controller of this kind runs: stead get pods -A");
+            .fix(Fix::run(
+                Remedy::Inspect,
+                "see whether the controller of this kind runs",
+                "stead get pods -A",
+            ));
         }
-        Cause::well(format!("{spoken} waits for nothing that its controller tells of: {whole}"))
+        Cause::well(format!("{spoken} waits for nothing that its controller tells of")).fix(Fix::run(
+            Remedy::Inspect,
+            "see its status",
+            whole,
+        ))
     }
 }

@@ -5,7 +5,7 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Service;
 use serde_json::json;
 
-use super::{Cause, Walk, create, flag};
+use super::{Cause, Remedy, Walk, create, edit, flag};
 use crate::objects::{name, namespace};
 
 impl Walk<'_> {
@@ -25,7 +25,7 @@ impl Walk<'_> {
             let service = json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": service_name},
                 "spec": {"clusterIP": "None", "selector": labels}});
             let why = format!("service/{service_name}, which spec.serviceName names, does not exist");
-            return Some(lost(why).fix(create(&service, &flag(ns))));
+            return Some(lost(why).fix(create(Remedy::CreateService, &service, &flag(ns))));
         };
         if is_external(service) {
             let why = format!("service/{service_name} is of type ExternalName: it leads elsewhere");
@@ -44,10 +44,8 @@ impl Walk<'_> {
         if let Some((key, value)) = wrong {
             let why =
                 format!("service/{service_name} selects {key}={value}, which the set's pods do not have");
-            return Some(lost(why).fix(format!(
-                "put the template's labels into its spec.selector: stead edit svc {service_name}{}",
-                flag(ns)
-            )));
+            let text = "put the template's labels into its spec.selector";
+            return Some(lost(why).fix(edit(text, &format!("svc {service_name}"), ns)));
         }
         None
     }

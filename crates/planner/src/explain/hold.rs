@@ -1,26 +1,41 @@
 //! Updates that somebody holds on purpose, and the command that lets them go on.
 
-use super::flag;
+use k8s_openapi::api::core::v1::Pod;
+
+use super::{Fix, Remedy, flag};
+use crate::objects::{name, namespace};
 use crate::plan::Waiting;
+use crate::pods::spec;
+use crate::world::World;
 use crate::{deployment, stateful_set};
 
 /// Takes the way out off what is said of such an update, as conditions have it, and gives it as a command.
-pub(super) fn way_on(waiting: &mut Waiting) -> Option<String> {
+pub(super) fn way_on(world: &World, waiting: &mut Waiting) -> Option<Fix> {
     let (kind, name, flag) = (waiting.who.kind.as_str(), &waiting.who.name, flag(&waiting.who.namespace));
     let (end, fix) = match (kind, waiting.reason) {
-        ("StatefulSet", stateful_set::reasons::PAUSED) => {
-            ("; ", format!("to go on: stead rollout resume sts/{name}{flag}"))
-        }
-        ("Deployment", deployment::waits::PAUSED) => {
-            ("; ", format!("to go on: stead rollout resume deploy/{name}{flag}"))
-        }
+        ("StatefulSet", stateful_set::reasons::PAUSED) => (
+            "; ",
+            Fix::run(Remedy::ResumeRollout, "to go on", format!("stead rollout resume sts/{name}{flag}")),
+        ),
+        ("Deployment", deployment::waits::PAUSED) => (
+            "; ",
+            Fix::run(Remedy::ResumeRollout, "to go on", format!("stead rollout resume deploy/{name}{flag}")),
+        ),
         ("StatefulSet", stateful_set::reasons::PARTITION_HOLDS) => {
             let all = r#"{"spec":{"updateStrategy":{"rollingUpdate":{"partition":0}}}}"#;
-            ("; ", format!("to update them, too: stead patch sts {name}{flag} -p '{all}'"))
+            (
+                "; ",
+                Fix::run(
+                    Remedy::LowerPartition,
+                    "to update them, too",
+                    format!("stead patch sts {name}{flag} -p '{all}'"),
+                ),
+            )
         }
         (_, stateful_set::reasons::ON_DELETE) => {
             let (_, command) = waiting.message.split_once(FOR_INSTANCE)?;
-            (FOR_INSTANCE, format!("to update the first: stead {command}{flag}"))
+            let pod = world.pods.get(&waiting.who.namespace, command.rsplit(' ').next()?)?;
+            (FOR_INSTANCE, replace_pod("to update the next one", pod))
         }
         _ => return None,
     };
@@ -31,3 +46,16 @@ pub(super) fn way_on(waiting: &mut Waiting) -> Option<String> {
 
 /// Stands before the deletion that updates a pod.
 const FOR_INSTANCE: &str = ", for instance: ";
+
+/// Advises deleting a pod that its controller recreates, with a warning about volumes that do not outlive it.
+pub(super) fn replace_pod(text: &str, pod: &Pod) -> Fix {
+    let volumes = spec(pod).into_iter().flat_map(|spec| spec.volumes.iter().flatten());
+    let temporary = volumes.filter(|volume| volume.empty_dir.is_some() || volume.ephemeral.is_some());
+    let names: Vec<&str> = temporary.map(|volume| volume.name.as_str()).collect();
+    let text = match names.as_slice() {
+        [] => text.to_owned(),
+        names => format!("{text} (this deletes the data in its temporary volumes {})", names.join(", ")),
+    };
+    let command = format!("stead delete pod {}{}", name(&pod.metadata), flag(namespace(&pod.metadata)));
+    Fix::run(Remedy::ReplacePod, text, command)
+}

@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1::Pod;
 
-use super::{Cause, Walk, container, flag};
+use super::{Cause, Fix, Remedy, Walk, container, flag};
 use crate::objects::{controller_of, name, namespace};
 use crate::pods::spec;
 
@@ -21,12 +21,18 @@ enum Trouble {
     NoNetwork,
     /// It is not here, and the pod forbids to fetch it.
     NeverPulled,
+    /// The proxy failed.
+    Proxy,
+    /// The layers do not fit on the disk.
+    DiskFull,
     /// Anything else.
     Unknown,
 }
 
 /// Words of ours and of containerd's by which troubles are told apart, the more telling ones first.
 const WORDS: &[(&str, Trouble)] = &[
+    ("through proxy ", Trouble::Proxy),
+    ("not enough disk space", Trouble::DiskFull),
     ("asks for credentials", Trouble::NoAccess),
     ("refuses these credentials", Trouble::NoAccess),
     ("unauthorized", Trouble::NoAccess),
@@ -58,20 +64,21 @@ pub(super) fn problem(walk: &Walk<'_>, pod: &Pod, container: &str, reason: &str,
     let (what, other, policy) = match volume {
         Some((volume, _)) => (
             format!("volume {volume}, which container {container} mounts, has no image ({reason})"),
-            "name another as the volume's image.reference".to_owned(),
+            Fix::from("name another as the volume's image.reference"),
             "the volume's pullPolicy",
         ),
         None => (
             format!("container {container} has no image ({reason})"),
-            format!("name another: {}", set_image(walk, pod, container)),
+            set_image(walk, pod, container),
             "imagePullPolicy",
         ),
     };
     let cause = Cause::new(what).words(found);
-    let import = "bring it: stead image import FILE";
+    let import = |text: &str| Fix::run(Remedy::ImportImage, text, "stead image import FILE");
+    let or_import = import("or import it on the node");
     match trouble {
-        Trouble::BadName => cause.fix(format!("{image} is not a valid image name; {other}")),
-        Trouble::NotFound => cause.fix(format!("check the name and the tag {image}; {other}; or {import}")),
+        Trouble::BadName => cause.fix(Fix::from(format!("{image} is not a valid image name")).then(other)),
+        Trouble::NotFound => cause.fix(Fix::from(format!("check the name and the tag {image}")).then(other).then(or_import)),
         Trouble::NoAccess => {
             let missing = missing_secrets(walk, pod);
             if missing.is_empty() {
@@ -87,12 +94,21 @@ pub(super) fn problem(walk: &Walk<'_>, pod: &Pod, container: &str, reason: &str,
             "wait: the pull is retried; if this happens often, give credentials (spec.imagePullSecrets), with which many \
              registries allow more pulls, or start stead with a mirror (--registry-mirror HOST=URL)",
         ),
-        Trouble::NoNetwork => cause.fix(format!(
-            "see whether this machine reaches the registry, start stead with a mirror of it (--registry-mirror HOST=URL), \
-             or {import}"
-        )),
-        Trouble::NeverPulled => cause.fix(format!("{import}; or set {policy} to IfNotPresent")),
-        Trouble::Unknown => cause.fix(format!("check the name {image}, or {import}")),
+        Trouble::NoNetwork => cause.fix(
+            Fix::from(
+                "see whether this machine reaches the registry, or start stead with a mirror of it \
+                 (--registry-mirror HOST=URL)",
+            )
+            .then(or_import),
+        ),
+        Trouble::Proxy => cause.fix(
+            "check that proxy, or add the registry to NO_PROXY in the environment of the node's service and restart it",
+        ),
+        Trouble::DiskFull => cause.fix("free up disk space on the node, or use a smaller image"),
+        Trouble::NeverPulled => cause.fix(
+            import("import it on the node").then(format!("or set {policy} to IfNotPresent")),
+        ),
+        Trouble::Unknown => cause.fix(Fix::from(format!("check the name {image}")).then(or_import)),
     }
 }
 
@@ -125,20 +141,29 @@ fn without_preamble<'s>(said: &'s str, image: &str) -> &'s str {
 }
 
 /// The command that gives the container another image: where the pod is made from a template, in that.
-fn set_image(walk: &Walk<'_>, pod: &Pod, container: &str) -> String {
+fn set_image(walk: &Walk<'_>, pod: &Pod, container: &str) -> Fix {
+    let (target, flag) = (workload(walk, pod), flag(namespace(&pod.metadata)));
+    Fix::run(Remedy::SetImage, "name another", format!("stead set image {target}{flag} {container}=IMAGE"))
+}
+
+/// Returns the object, such as `sts/db`, whose images must change for the pod to get new ones.
+pub(super) fn workload(walk: &Walk<'_>, pod: &Pod) -> String {
     let ns = namespace(&pod.metadata);
     let owner = controller_of(&pod.metadata);
-    let target = match owner.map(|owner| (owner.kind.as_str(), owner.name.as_str())) {
+    match owner.map(|owner| (owner.kind.as_str(), owner.name.as_str())) {
         Some(("StatefulSet", set)) => format!("sts/{set}"),
         Some(("DaemonSet", set)) => format!("ds/{set}"),
         Some(("ReplicaSet", set)) => {
             let held = walk.world.replica_sets.get(ns, set);
             let above = held.and_then(|set| controller_of(&set.metadata)).filter(|o| o.kind == "Deployment");
-            above.map_or_else(|| format!("rs/{set}"), |above| format!("deploy/{}", above.name))
+            // A ReplicaSet does not replace its pods when its template changes.
+            above.map_or_else(
+                || format!("rs/{set} pod/{}", name(&pod.metadata)),
+                |above| format!("deploy/{}", above.name),
+            )
         }
         _ => format!("pod/{}", name(&pod.metadata)),
-    };
-    format!("stead set image {target}{} {container}=IMAGE", flag(ns))
+    }
 }
 
 fn pull_secrets(pod: &Pod) -> impl Iterator<Item = &str> {
@@ -155,12 +180,15 @@ fn missing_secrets(walk: &Walk<'_>, pod: &Pod) -> Vec<Cause> {
     let missing = pull_secrets(pod).filter(|secret| walk.world.secrets.get(ns, secret).is_none());
     missing
         .map(|secret| {
-            Cause::new(format!("secret/{secret}, which spec.imagePullSecrets names, does not exist"))
-                .fix(format!(
-                    "create it from what docker login has stored: stead create secret generic {secret}{} \
-                     --type=kubernetes.io/dockerconfigjson --from-file=.dockerconfigjson=$HOME/.docker/config.json",
-                    flag(ns)
-                ))
+            let command = format!(
+                "stead create secret generic {}{} --type=kubernetes.io/dockerconfigjson \
+                 --from-file=.dockerconfigjson=\"$HOME/.docker/config.json\"",
+                super::fix::shell_quote(secret),
+                flag(ns)
+            );
+            Cause::new(format!("secret/{secret}, which spec.imagePullSecrets names, does not exist")).fix(
+                Fix::run(Remedy::CreatePullSecret, "create it from what docker login has stored", command),
+            )
         })
         .collect()
 }

@@ -1,6 +1,6 @@
 //! Replicas whose machine is lost: what keeps them from beginning anew elsewhere, and where their old data is.
 
-use super::{Cause, Walk};
+use super::{Cause, Fix, Remedy, Walk};
 use crate::Planner;
 use crate::nodes::is_ready;
 use crate::objects::{controller_of, name};
@@ -36,17 +36,19 @@ impl Walk<'_> {
             let kept =
                 format!("volume {volume_name} on node {node} keeps what {claim} had when that machine was lost");
             if !self.world.nodes.get("", node).is_some_and(|node| is_ready(node)) {
-                return Cause::well(kept)
-                    .fix(format!("if the machine never comes back, forget the volume: stead delete pv {volume_name}"));
+                let text = "if the machine never comes back, forget the volume";
+                let command = format!("stead delete pv {volume_name}");
+                return Cause::well(kept).fix(Fix::run(Remedy::ForgetVolume, text, command));
             }
             // Its commands are for another machine, whose flags are others.
             Cause::well(format!(
                 "{kept}; there, `stead volume rm {volume_name}` deletes it, and `stead volume adopt {volume_name}` \
                  reserves it for {claim}"
             ))
-            .fix(format!(
-                "to go on with the old data, adopt it there, and then: stead delete pvc {claim}{flag} --wait=false && \
-                 stead delete pod {pod}{flag}"
+            .fix(Fix::run(
+                Remedy::RevertToVolume,
+                "to go on with the old data, adopt it there, and then replace the current PVC",
+                format!("stead delete pvc {claim}{flag} --wait=false && stead delete pod {pod}{flag}"),
             ))
         });
         told.collect()

@@ -11,9 +11,13 @@ mod closed;
 mod company;
 mod container;
 mod custom;
+mod data_version;
+mod fix;
+mod full_volume;
 mod governing;
 mod hold;
 mod image;
+mod job;
 mod kinds;
 mod lost_replica;
 mod moving;
@@ -22,6 +26,7 @@ mod owner;
 mod pod;
 mod probe;
 mod references;
+mod remedy;
 mod rules;
 mod service;
 mod set;
@@ -41,10 +46,13 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::Value;
 
 pub use cause::{Cause, Chain, in_words};
+pub use fix::Fix;
+pub use full_volume::{VOLUME_FULL, reports_no_space, volume_full_message};
 pub use moving::MOVE;
+pub use remedy::Remedy;
 pub use survey::{Explained, Survey, explained_kinds, survey};
 pub(crate) use webhook::Webhooks;
-pub use webhook::is_held_by_webhook;
+pub use webhook::{blocked_deletion_event, is_held_by_webhook};
 
 use crate::custom_resources::CLEANUP;
 use crate::garbage_collector::{FOREGROUND, GarbageCollector, ORPHAN};
@@ -62,8 +70,6 @@ use kinds::canonical;
 
 /// What to do about something that is not there.
 const CHECK_NAME: &str = "check the name and the namespace (-n)";
-/// What to do about a kind that is not there.
-const CHECK_KIND: &str = "see which kinds there are: stead api-resources";
 
 /// Explains the object `kind` (`StatefulSet`, also as `statefulset`, `sts`, `statefulsets`) of this name.
 /// `events` are those of the namespace (of a cluster-scoped object: those in `default`), in any order; `object` is the
@@ -81,7 +87,11 @@ pub fn explain(
     match canonical(world, kind) {
         Some(kind) => walk.explain(kind, namespace, name),
         None => Chain {
-            causes: vec![Cause::new(format!("nothing is known about the kind {kind}")).fix(CHECK_KIND)],
+            causes: vec![Cause::new(format!("nothing is known about the kind {kind}")).fix(Fix::run(
+                Remedy::Inspect,
+                "see which kinds there are",
+                "stead api-resources",
+            ))],
         },
     }
 }
@@ -92,8 +102,18 @@ pub fn flag(namespace: &str) -> String {
 }
 
 /// The command that makes a small object.
-fn create(object: &Value, flag: &str) -> String {
-    format!("create it: echo '{object}' | stead apply -f -{flag}")
+fn create(remedy: Remedy, object: &Value, flag: &str) -> Fix {
+    Fix::run(remedy, "create it", format!("echo '{object}' | stead apply -f -{flag}"))
+}
+
+/// Advises editing `object` (`svc db`) by hand.
+pub(crate) fn edit(text: impl Into<String>, object: &str, namespace: &str) -> Fix {
+    Fix::run(Remedy::Edit, text, format!("stead edit {object}{}", flag(namespace)))
+}
+
+/// Advises listing the pods of a namespace with their labels.
+fn show_pod_labels(text: &str, namespace: &str) -> Fix {
+    Fix::run(Remedy::Inspect, text, format!("stead get pods{} --show-labels", flag(namespace)))
 }
 
 /// Kind, namespace and name.
@@ -161,6 +181,9 @@ impl<'w> Walk<'w> {
         if !self.seen.insert(key) {
             return Cause::new(see_above());
         }
+        if let Some(blocked) = self.blocked_deletion(kind, namespace, name) {
+            return blocked;
+        }
         match kind {
             "Pod" => self.pod(namespace, name),
             "PersistentVolumeClaim" => self.claim(namespace, name),
@@ -184,18 +207,26 @@ impl<'w> Walk<'w> {
         let mut told: BTreeSet<ObjectRef> = BTreeSet::new();
         let mut causes = Vec::new();
         for mut waiting in waits {
-            let way_on = hold::way_on(&mut waiting);
+            let way_on = hold::way_on(self.world, &mut waiting);
             let cause = Cause::new(self.sentence(&waiting));
             let on = &waiting.on;
             let itself = on.kind == waiting.who.kind && on.name == waiting.who.name;
             // Several waits for one thing are explained once.
             let is_news = !itself && told.insert(on.clone());
-            let behind = is_news.then(|| self.object(&self.world.kind_of(on), &on.namespace, &on.name));
-            let cause = cause.because(behind);
+            let blocked = self.blocked_content(&waiting);
+            let behind = blocked
+                .or_else(|| is_news.then(|| self.object(&self.world.kind_of(on), &on.namespace, &on.name)));
+            let failed_job = Some(&waiting.who).filter(|_| waiting.reason == crate::job::reasons::FAILED);
+            let deleted = failed_job.and_then(|job| self.deleted_pod_of_job(&job.namespace, &job.name));
+            let cause = cause.because(behind).because(deleted);
             let unused = waiting.reason == snapshot::reasons::IN_USE && self.is_mounted_by_nobody(on);
             let way_out = unused.then(|| {
                 let claim = format!("{}{}", on.name, flag(&on.namespace));
-                format!("let a pod mount that PVC, or delete it: stead delete pvc {claim}")
+                Fix::run(
+                    Remedy::CancelRestore,
+                    "let a pod mount that PVC, or delete it",
+                    format!("stead delete pvc {claim}"),
+                )
             });
             causes.push(match way_on.or(way_out).or(waiting.fix) {
                 Some(fix) => cause.fix(fix),
@@ -343,10 +374,13 @@ fn held_by_others(kind: &str, meta: &ObjectMeta) -> Option<Cause> {
     let others = meta.finalizers.iter().flatten().filter(|held| !is_ours(held));
     let others: Vec<&str> = others.map(String::as_str).filter(|_| is_terminating(meta)).collect();
     (!others.is_empty()).then(|| {
-        let object = format!("{} {}{}", kind.to_lowercase(), name(meta), flag(namespace(meta)));
-        Cause::new(format!("finalizers hold it: {}", others.join(", "))).fix(format!(
-            "whoever set them must remove them; if they no longer exist, edit metadata.finalizers: stead \
-             edit {object}"
+        let object = format!("{} {}", kind.to_lowercase(), fix::shell_quote(name(meta)));
+        let text = "their controllers must remove them; if those no longer exist, edit metadata.finalizers \
+                    (this deletes the object and any data that goes with it)";
+        Cause::new(format!("finalizers hold it: {}", others.join(", "))).fix(edit(
+            text,
+            &object,
+            namespace(meta),
         ))
     })
 }

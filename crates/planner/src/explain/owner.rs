@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 
-use super::{Cause, Walk, flag};
+use super::{Cause, Fix, Remedy, Walk, flag};
 use crate::objects::{annotation, controller_of, is_terminating, label, uid};
 use crate::pods::node_name;
 
@@ -18,6 +18,8 @@ impl Walk<'_> {
         };
         self.seen.insert(("Pod".to_owned(), namespace.to_owned(), name.to_owned()));
         let flag = flag(namespace);
+        let delete =
+            |text: &str| Fix::run(Remedy::DeleteForeignPod, text, format!("stead delete pod {name}{flag}"));
         if annotation(&pod.metadata, MIRROR).is_some() {
             let node = node_name(pod).unwrap_or_default();
             return Cause::new(format!("pod/{name} is a static pod: node {node} makes it from a file"))
@@ -35,7 +37,7 @@ impl Walk<'_> {
                 ));
             }
             return Cause::new(format!("pod/{name} belongs to {kind}/{}", owner.name))
-                .fix(format!("delete that, or the pod: stead delete pod {name}{flag}"));
+                .fix(delete("delete that, or the pod"));
         }
         let wanted =
             set.spec.as_ref().and_then(|spec| spec.selector.match_labels.clone()).unwrap_or_default();
@@ -47,11 +49,9 @@ impl Walk<'_> {
             .collect();
         let cause = Cause::new(format!("pod/{name} has no owner: it was created by hand"));
         if lacking.is_empty() {
-            return cause.fix(format!("stead delete pod {name}{flag}"));
+            return cause.fix(delete("delete it"));
         }
-        cause.fix(format!(
-            "stead delete pod {name}{flag}; or let the set take it over: stead label pod {name}{flag} --overwrite {}",
-            lacking.join(" ")
-        ))
+        let label = format!("stead label pod {name}{flag} --overwrite {}", lacking.join(" "));
+        cause.fix(delete("delete it").then(Fix::run(Remedy::AdoptPod, "or let the set take it over", label)))
     }
 }

@@ -7,7 +7,7 @@ use apimachinery::annotations::RESERVE_ORDINALS;
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 
 use super::node::START_AGAIN;
-use super::{CHECK_NAME, Cause, Walk, container, flag, held_by_others, references, service};
+use super::{CHECK_NAME, Cause, Fix, Remedy, Walk, container, flag, held_by_others, references, service};
 use crate::Planner;
 use crate::node_pressure::reasons::EVICTED;
 use crate::nodes;
@@ -47,7 +47,7 @@ impl Walk<'_> {
         if is_terminal(pod) {
             return self.ended_pod(pod, name);
         }
-        self.unready_pod(pod, namespace, name)
+        self.kept_alive(pod).unwrap_or_else(|| self.unready_pod(pod, namespace, name))
     }
 
     /// A pod that refers to what is missing: that is named at once, whatever comes first. Of the rest only that is
@@ -106,7 +106,7 @@ impl Walk<'_> {
         let ago = super::moment(event).map_or(String::new(), |then| format!(" {} ago", self.age(then)));
         let text = format!("pod/{name} is Running and Ready, but{ago} one of its hostPorts was taken");
         let said = event.message.as_deref().unwrap_or_default();
-        let fix = service::free_port(said, "choose another hostPort");
+        let fix = service::free_port(said, "choose another hostPort".into());
         Some(Cause::new(text).words(said).fix(fix))
     }
 
@@ -160,15 +160,16 @@ impl Walk<'_> {
     }
 
     /// How somebody says that a pod's processes are gone, whose node cannot.
-    fn give_up(&self, pod: &Pod, name: &str) -> String {
+    fn give_up(&self, pod: &Pod, name: &str) -> Fix {
         let (node, flag) = (node_name(pod).unwrap_or_default(), flag(namespace(&pod.metadata)));
         if self.world.nodes.get("", node).is_none() {
-            return format!(
-                "if you are sure that node {node} is off for good: stead delete pod {name}{flag} --force \
-                 --grace-period=0"
+            return Fix::run(
+                Remedy::ForceDeletePod,
+                format!("if you are sure that node {node} is off for good"),
+                format!("stead delete pod {name}{flag} --force --grace-period=0"),
             );
         }
-        super::node::out_of_service(node)
+        super::node::out_of_service(node).into()
     }
 
     /// That the pod may stay on its node only for a while.
@@ -191,10 +192,10 @@ impl Walk<'_> {
             let text = format!(
                 "statefulset/{set_name} leaves ordinal {ordinal} out: its annotation {RESERVE_ORDINALS} is \"{reserved}\""
             );
-            let fix = format!(
-                "to create it, remove the annotation: stead annotate sts {set_name}{flag} {RESERVE_ORDINALS}-"
-            );
-            return Some(Cause::new(text).fix(fix));
+            return Some(match super::set::restore_ordinal(set, ordinal) {
+                Some(fix) => Cause::new(text).fix(fix),
+                None => Cause::new(text),
+            });
         }
         let has = match ordinals.bounds() {
             Some((first, last)) if first == last => format!("has one replica, {set_name}-{first}"),
@@ -207,9 +208,11 @@ impl Walk<'_> {
         let without = if reserved.is_empty() { String::new() } else { format!(", without {reserved}") };
         let cause = Cause::new(format!("statefulset/{set_name} {has}{without}"));
         Some(match ordinals.replicas_for(ordinal) {
-            Some(more) => {
-                cause.fix(format!("to create it: stead scale sts/{set_name}{flag} --replicas={more}"))
-            }
+            Some(more) => cause.fix(Fix::run(
+                Remedy::Scale,
+                "to create it",
+                format!("stead scale sts/{set_name}{flag} --replicas={more}"),
+            )),
             None => cause,
         })
     }
@@ -241,7 +244,7 @@ impl Walk<'_> {
             reasons::UNSCHEDULABLE => {
                 let behind = self.refusals(pod);
                 if self.world.nodes.is_empty() {
-                    return cause.fix(format!("start stead with a node: {START_AGAIN}"));
+                    return cause.fix(Fix::run(Remedy::StartNode, "start stead with a node", START_AGAIN));
                 }
                 if behind.is_empty() {
                     return cause;
@@ -279,14 +282,15 @@ impl Walk<'_> {
 
     /// How a pod gets kernel parameters that its node does not allow. The flag takes the place of what it said before,
     /// so it names those of all pods.
-    fn allow_sysctls(&self, pod: &Pod) -> String {
+    fn allow_sysctls(&self, pod: &Pod) -> Fix {
         let take_out = "take it out of spec.securityContext.sysctls";
         if allowable_sysctls(pod).next().is_none() {
-            return take_out.to_owned();
+            return take_out.into();
         }
         let all: BTreeSet<String> = self.world.pods.iter().flat_map(|pod| allowable_sysctls(pod)).collect();
         let all = all.into_iter().collect::<Vec<_>>().join(",");
-        format!("{take_out}, or allow it: stead stop && stead up --detach --allowed-unsafe-sysctls {all}")
+        let command = format!("stead stop && stead up --detach --allowed-unsafe-sysctls {all}");
+        Fix::run(Remedy::AllowSysctls, format!("{take_out}, or allow it"), command)
     }
 
     fn unbound_claims(&mut self, pod: &Pod, namespace: &str, name: &str) -> Option<Cause> {

@@ -4,7 +4,8 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Container, ContainerStatus, Event, ExecAction, Pod, Probe};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
-use super::{Cause, Walk, container, flag, message};
+use super::fix::shell_quote;
+use super::{Cause, Fix, Remedy, Walk, container, flag, message};
 use crate::objects::{name, namespace};
 use crate::pods::container_of;
 
@@ -58,25 +59,26 @@ fn failed(pod: &Pod, status: &ContainerStatus, which: &str, probe: Option<&Probe
 }
 
 /// What helps against a probe's failure, or shows what would.
-fn remedy(pod: &Pod, container: &str, probe: &Probe, said: &str) -> String {
+fn remedy(pod: &Pod, container: &str, probe: &Probe, said: &str) -> Fix {
     let (pod_name, flag) = (name(&pod.metadata), flag(namespace(&pod.metadata)));
-    let logs = format!("stead logs {pod_name}{flag} -c {container}");
+    let logs = |text: &str| container::logs(text, pod, container, "");
     let said = said.to_lowercase();
     let has = |words: &[&str]| words.iter().any(|word| said.contains(word));
     if has(&["no port named"]) {
-        return "name one of the container's ports in the probe, or give its number".to_owned();
+        return "name one of the container's ports in the probe, or give its number".into();
     }
     if has(&["no answer within", "deadline exceeded", "timed out", "timeout"]) {
         let now = probe.timeout_seconds.unwrap_or(DEFAULT_TIMEOUT);
-        return format!("see why it is slow ({logs}), or raise the probe's timeoutSeconds (now {now})");
+        return logs("see why it is slow").then(format!("or raise the probe's timeoutSeconds (now {now})"));
     }
     if let Some(exec) = &probe.exec {
-        return format!("try it yourself: stead exec {pod_name}{flag} -c {container} -- {}", command(exec));
+        let command = format!("stead exec {pod_name}{flag} -c {container} -- {}", command(exec));
+        return Fix::run(Remedy::RunProbe, "try it yourself", command);
     }
     if has(&["connection refused"]) {
-        return format!("nothing listens there: read its log ({logs}), or correct the probe's port");
+        return logs("nothing listens there; read its log").then("or correct the probe's port");
     }
-    format!("read its log: {logs}")
+    logs("read its log")
 }
 
 /// What a probe does: `tcpSocket 5432`.
@@ -101,12 +103,7 @@ fn spoken(probe: &Probe) -> String {
 
 /// A command as somebody types it.
 fn command(exec: &ExecAction) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=,@%+".contains(c);
-    let word = |word: &String| match !word.is_empty() && word.chars().all(is_plain) {
-        true => word.clone(),
-        false => format!("'{}'", word.replace('\'', r"'\''")),
-    };
-    exec.command.iter().flatten().map(word).collect::<Vec<_>>().join(" ")
+    exec.command.iter().flatten().map(|word| shell_quote(word)).collect::<Vec<_>>().join(" ")
 }
 
 /// In how many seconds the first probe is made, if it was not yet.
@@ -213,7 +210,7 @@ fn failure<'w>(
 }
 
 /// Whether an event is older than a moment. Of one without a time nobody knows.
-fn is_before(event: &Event, moment: Option<Timestamp>) -> bool {
+pub(super) fn is_before(event: &Event, moment: Option<Timestamp>) -> bool {
     let told = super::moment(event).map(Timestamp::as_second);
     told.is_some_and(|told| moment.is_some_and(|moment| told < moment.as_second()))
 }

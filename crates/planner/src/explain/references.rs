@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{Container, KeyToPath, Pod, Volume, VolumeMount};
 
-use super::{Cause, container, flag};
+use super::fix::shell_quote;
+use super::{Cause, Fix, Remedy, container, edit, flag};
 use crate::objects::namespace;
 use crate::pods::{container_statuses, is_running_and_ready, is_terminal, spec};
 use crate::world::World;
@@ -29,8 +30,9 @@ pub(super) fn missing(world: &World, pod: &Pod) -> Vec<Cause> {
         references.extend(spec.volumes.iter().flatten().flat_map(of_volume));
     }
     let ns = namespace(&pod.metadata);
-    let mut causes: Vec<Cause> =
-        references.into_iter().filter_map(|reference| cause(world, ns, reference)).collect();
+    let references: Vec<Reference<'_>> = references.into_iter().collect();
+    let by_object = references.chunk_by(|a, b| (a.0, a.1) == (b.0, b.1));
+    let mut causes: Vec<Cause> = by_object.flat_map(|references| causes(world, ns, references)).collect();
     let mounts = containers().flat_map(|c| c.volume_mounts.iter().flatten().map(move |mount| (c, mount)));
     causes.extend(mounts.filter_map(|(container, mount)| absent_file(world, pod, container, mount)));
     causes
@@ -62,10 +64,8 @@ fn absent_file(world: &World, pod: &Pod, container: &Container, mount: &VolumeMo
         mount.mount_path,
         held(&files)
     );
-    let flag = flag(namespace(&pod.metadata));
-    Some(Cause::new(text).fix(format!(
-        "correct the subPath, or add the key (stead edit {word} {name}{flag}) and delete the pod"
-    )))
+    let advice = "correct the subPath, or add the key and then recreate the pod";
+    Some(Cause::new(text).fix(edit(advice, &format!("{word} {name}"), namespace(&pod.metadata))))
 }
 
 /// `it has a, b`
@@ -122,30 +122,40 @@ fn of_container(container: &Container) -> Vec<Reference<'_>> {
     references
 }
 
-fn cause(world: &World, namespace: &str, (kind, name, key): Reference<'_>) -> Option<Cause> {
-    if world.is_hidden(kind) {
-        return None;
-    }
-    let flag = flag(namespace);
-    let keys = keys(world, namespace, kind, name);
-    let (word, make) = match kind {
-        "Secret" => ("secret", "stead create secret generic"),
-        _ => ("configmap", "stead create configmap"),
+/// Checks all references to one object. A missing object gets one command with every key, since it can be created only
+/// once.
+fn causes(world: &World, namespace: &str, references: &[Reference<'_>]) -> Vec<Cause> {
+    let Some(&(kind, name, _)) = references.first().filter(|(kind, ..)| !world.is_hidden(kind)) else {
+        return Vec::new();
     };
-    let Some(keys) = keys else {
-        let literal = key.unwrap_or("KEY");
-        return Some(
-            Cause::new(format!("{word}/{name} does not exist"))
-                .fix(format!("create it: {make} {name}{flag} --from-literal={literal}=VALUE")),
-        );
+    let (word, subcommand, field) = match kind {
+        "Secret" => ("secret", "secret generic", "stringData"),
+        _ => ("configmap", "configmap", "data"),
     };
-    let wanted = key.filter(|key| !keys.contains(*key))?;
+    let object = format!("{}{}", shell_quote(name), flag(namespace));
+    let wanted = references.iter().filter_map(|(.., key)| *key);
+    let Some(keys) = keys(world, namespace, kind, name) else {
+        let mut wanted: Vec<&str> = wanted.collect();
+        if wanted.is_empty() {
+            wanted.push("KEY");
+        }
+        let literals: Vec<String> =
+            wanted.iter().map(|key| shell_quote(&format!("--from-literal={key}=VALUE"))).collect();
+        let command = format!("stead create {subcommand} {object} {}", literals.join(" "));
+        let cause = Cause::new(format!("{word}/{name} does not exist"));
+        return vec![cause.fix(Fix::run(Remedy::CreateReference, "create it", command))];
+    };
     let has = held(&keys.iter().cloned().collect::<Vec<_>>());
-    let text = format!("{word}/{name} has no key \"{wanted}\"; {has}");
-    Some(
-        Cause::new(text)
-            .fix(format!("add the key, or name one that is there: stead edit {word} {name}{flag}")),
-    )
+    let missing = wanted.filter(|key| !keys.contains(*key)).map(|key| {
+        let patch = shell_quote(&serde_json::json!({field: {key: "VALUE"}}).to_string());
+        let command = format!("stead patch {word} {object} -p {patch}");
+        Cause::new(format!("{word}/{name} has no key \"{key}\"; {has}")).fix(Fix::run(
+            Remedy::AddKey,
+            "name an existing key, or add it",
+            command,
+        ))
+    });
+    missing.collect()
 }
 
 /// The keys of a Secret or ConfigMap; `None` when it does not exist.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{Pod, Service};
 
-use super::{CHECK_NAME, Cause, Walk, flag};
+use super::{CHECK_NAME, Cause, Fix, Remedy, Walk, edit, show_pod_labels};
 use crate::objects::{is_terminating, name, namespace};
 use crate::pods::{is_ready, is_terminal};
 use crate::service_proxy::{self, reasons};
@@ -52,9 +52,8 @@ impl Walk<'_> {
         }
         if pods.is_empty() {
             let wanted: Vec<String> = selector.iter().map(|(key, value)| format!("{key}={value}")).collect();
-            return Cause::new(format!("service/{service_name} selects no pod ({})", wanted.join(","))).fix(
-                format!("compare spec.selector with the labels: stead get pods{} --show-labels", flag(ns)),
-            );
+            return Cause::new(format!("service/{service_name} selects no pod ({})", wanted.join(",")))
+                .fix(show_pod_labels("compare spec.selector with the labels", ns));
         }
         let counts = |pod: &&&Pod| is_ready(pod) && !is_terminating(&pod.metadata);
         let ready = pods.iter().filter(counts).count();
@@ -105,14 +104,17 @@ fn ports_of_host(service: &Service) -> Option<Cause> {
         _ => "nodePort",
     };
     let fix = match trouble.reason.as_str() {
-        reasons::ADDRESS_NOT_HERE => {
-            "leave spec.loadBalancerIP out, or name one of the host's addresses: ip -4 addr".to_owned()
-        }
+        reasons::ADDRESS_NOT_HERE => Fix::run(
+            Remedy::Inspect,
+            "leave spec.loadBalancerIP out, or name one of the host's addresses",
+            "ip -4 addr",
+        ),
         _ => free_port(
             &trouble.message,
-            &format!(
-                "choose another spec.ports[].{field} for the service: stead edit svc {name}{}",
-                flag(namespace(&service.metadata))
+            edit(
+                format!("choose another spec.ports[].{field} for the service"),
+                &format!("svc {name}"),
+                namespace(&service.metadata),
             ),
         ),
     };
@@ -121,11 +123,11 @@ fn ports_of_host(service: &Service) -> Option<Cause> {
 
 /// How to get a port of the host, by what was said of who has it: no tool of the host shows what Services and pods
 /// have.
-pub(super) fn free_port(said: &str, otherwise: &str) -> String {
+pub(super) fn free_port(said: &str, otherwise: Fix) -> Fix {
     if said.contains("by a process") {
-        format!("stop the process that has it (ss -ltnup shows it), or {otherwise}")
+        otherwise.then(Fix::run(Remedy::Inspect, "or find and stop the process that has it", "ss -ltnup"))
     } else {
-        otherwise.to_owned()
+        otherwise
     }
 }
 

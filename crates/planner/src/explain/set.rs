@@ -1,17 +1,19 @@
 //! Sets: what their planner waits for.
 
+use apimachinery::annotations::RESERVE_ORDINALS;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Pod;
+use serde_json::json;
 
 use super::moving::moving;
-use super::{CHECK_NAME, Cause, Walk, container, flag, held_by_others};
+use super::{CHECK_NAME, Cause, Fix, Remedy, Walk, container, flag, held_by_others, hold};
 use crate::Planner;
 use crate::history::revision_template;
 use crate::objects::{controller_of, is_namespace_going, is_terminating, name, namespace, uid};
 use crate::plan::Waiting;
 use crate::pods::{available_in_words, container_statuses, is_running_and_ready, stuck};
 use crate::stateful_set::{
-    StatefulSetPlanner, ordinal_of_claim, pod_name, pod_revision, reasons, replicas, revision_label,
+    Ordinals, StatefulSetPlanner, ordinal_of_claim, pod_name, pod_revision, reasons, replicas, revision_label,
 };
 use crate::world::Key;
 
@@ -27,6 +29,7 @@ impl Walk<'_> {
         let mut causes: Vec<Cause> =
             self.next_step("StatefulSet", namespace, name, &plan).into_iter().collect();
         let garbage = self.garbage("StatefulSet", namespace, name);
+        causes.extend(self.blocked_deletion("StatefulSet", namespace, name));
         causes.extend(self.not_rebuilt(namespace, name, None));
         causes.extend(self.waits_of_set(set, plan.waiting_on));
         causes.extend(self.waits(garbage.waiting_on));
@@ -102,7 +105,7 @@ impl Walk<'_> {
     }
 
     /// How to leave an update whose pods cannot get further.
-    fn way_back(&self, set: &StatefulSet, waiting: &Waiting) -> Option<String> {
+    fn way_back(&self, set: &StatefulSet, waiting: &Waiting) -> Option<Fix> {
         let status = set.status.as_ref()?;
         let (current, update) = (status.current_revision.as_deref()?, status.update_revision.as_deref()?);
         let on = Some(&waiting.on).filter(|on| on.kind == "Pod")?;
@@ -110,13 +113,12 @@ impl Walk<'_> {
         let flag = flag(namespace(&set.metadata));
         if pod_revision(pod) == revision_label(update) {
             stuck(pod, self.now).filter(|_| current != update && !self.lacked_images_too(pod, current))?;
-            return Some(format!("or go back: stead rollout undo sts/{}{flag}", name(&set.metadata)));
+            let command = format!("stead rollout undo sts/{}{flag}", name(&set.metadata));
+            return Some(Fix::run(Remedy::UndoRollout, "or go back", command));
         }
         // It is of a template that nobody wants any more, and others wait for it all the same: they may need it.
         let is_replaced = pod_revision(pod) != revision_label(current) && !is_terminating(&pod.metadata);
-        is_replaced.then(|| {
-            format!("or have it made anew, by the newest template: stead delete pod {}{flag}", on.name)
-        })
+        is_replaced.then(|| hold::replace_pod("or recreate it from the newest template", pod))
     }
 }
 
@@ -126,4 +128,31 @@ fn at_rest(set: &StatefulSet) -> Cause {
     let wanted = replicas(set);
     let pods = available_in_words(wanted, available.into());
     Cause::well(format!("statefulset/{} waits for nothing: {pods}", name(&set.metadata)))
+}
+
+/// Advises taking one ordinal out of the reservation. The replica count grows with it: otherwise the set would delete
+/// its highest replica in exchange, and under `whenScaled: Delete` that replica's data.
+pub(super) fn restore_ordinal(set: &StatefulSet, ordinal: i64) -> Option<Fix> {
+    let before = Ordinals::of(set);
+    let mut ranges = Vec::new();
+    for range in before.reserved().to_string().split(',') {
+        let (first, last) = range.split_once('-').unwrap_or((range, range));
+        let (first, last): (i64, i64) = (first.parse().ok()?, last.parse().ok()?);
+        let parts = [(first, last.min(ordinal - 1)), (first.max(ordinal + 1), last)];
+        ranges.extend(
+            parts.iter().filter(|(first, last)| first <= last).map(|(first, last)| {
+                if first == last { first.to_string() } else { format!("{first}-{last}") }
+            }),
+        );
+    }
+    let reserved = ranges.join(",");
+    let mut after = set.clone();
+    after.metadata.annotations.get_or_insert_default().insert(RESERVE_ORDINALS.to_owned(), reserved.clone());
+    let replicas = Ordinals::of(&after).replicas_for(ordinal)?.max(before.count() + 1);
+    let reserved = Some(reserved).filter(|reserved| !reserved.is_empty());
+    let patch =
+        json!({"metadata": {"annotations": {RESERVE_ORDINALS: reserved}}, "spec": {"replicas": replicas}});
+    let command =
+        format!("stead patch sts {}{} -p '{patch}'", name(&set.metadata), flag(namespace(&set.metadata)));
+    Some(Fix::run(Remedy::RestoreOrdinal, "to create it", command))
 }

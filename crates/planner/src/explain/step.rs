@@ -4,7 +4,7 @@ use apimachinery::labels::POD_SECURITY;
 use codec::Codec;
 use k8s_openapi::api::core::v1::{Event, Pod};
 
-use super::{Cause, Walk, flag, message, references};
+use super::{Cause, Fix, Remedy, Walk, edit, flag, message, references};
 use crate::objects::spoken;
 use crate::plan::{Action, Plan};
 
@@ -61,15 +61,16 @@ impl Walk<'_> {
 }
 
 /// What to do about a refusal that people meet, by the words of the API.
-fn way_out(message: &str, namespace: &str) -> Option<String> {
+fn way_out(message: &str, namespace: &str) -> Option<Fix> {
     if let Some((_, rest)) = message.split_once("serviceaccount \"")
         && let Some((account, _)) = rest.split_once("\" not found")
     {
         let flag = flag(namespace);
-        return Some(format!(
-            "create it: stead create serviceaccount {account}{flag}; or name another in the template's \
-             spec.serviceAccountName"
-        ));
+        let command = format!("stead create serviceaccount {account}{flag}");
+        return Some(
+            Fix::run(Remedy::CreateServiceAccount, "create it", command)
+                .then("or name another in the template's spec.serviceAccountName"),
+        );
     }
     if let Some(fix) = out_of_bounds(message, namespace) {
         return Some(fix);
@@ -77,34 +78,30 @@ fn way_out(message: &str, namespace: &str) -> Option<String> {
     let is_too_long =
         message.contains("must be no more than 63") || message.contains("may not be more than 63");
     is_too_long
-        .then(|| "its pods' names are too long for labels: make the set anew, with a shorter name".to_owned())
+        .then(|| "its pods' names are too long for labels: make the set anew, with a shorter name".into())
 }
 
 /// The same of what a namespace does not allow: by its quotas, its LimitRanges, or the standard for its pods.
-fn out_of_bounds(message: &str, namespace: &str) -> Option<String> {
-    let flag = flag(namespace);
+fn out_of_bounds(message: &str, namespace: &str) -> Option<Fix> {
     let quota = |mark: &str| Some(message.split_once(mark)?.1.split([',', ':']).next().unwrap_or_default());
     if let Some(quota) = quota("exceeded quota: ") {
-        return Some(format!("delete what is not needed, or allow more: stead edit quota {quota}{flag}"));
+        return Some(edit("delete what is not needed, or allow more", &format!("quota {quota}"), namespace));
     }
     if let Some(quota) = quota("failed quota: ") {
         return Some(format!(
             "set the resources of its containers in the template, or defaults for all in a LimitRange; quota {quota} \
              needs them"
-        ));
+        ).into());
     }
     if message.contains("violates PodSecurity") {
         let home = if namespace.is_empty() { "default" } else { namespace };
-        return Some(format!(
-            "change the template; or allow such pods: stead label ns {home} --overwrite \
-             {POD_SECURITY}enforce=privileged"
-        ));
+        let command = format!("stead label ns {home} --overwrite {POD_SECURITY}enforce=privileged");
+        return Some(Fix::run(Remedy::AllowPrivileged, "change the template; or allow such pods", command));
     }
     let is_bounded = ["Container", "Pod", "PersistentVolumeClaim"].iter().any(|of| {
         message.contains(&format!(" usage per {of} is ")) || message.contains(&format!(" ratio per {of} is "))
     });
-    is_bounded
-        .then(|| format!("change the template's resources, or what is allowed: stead edit limits{flag}"))
+    is_bounded.then(|| edit("change the template's resources, or what is allowed", "limits", namespace))
 }
 
 /// What an action does in words, the name of the object, and the events that tell of it.

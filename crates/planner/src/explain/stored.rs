@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{Cause, Walk, flag};
+use super::{Cause, Fix, Remedy, Walk, flag};
 
 /// Where Ingresses named their class before there was a field for it.
 const INGRESS_CLASS: &str = "kubernetes.io/ingress.class";
@@ -18,12 +18,9 @@ impl Walk<'_> {
             return self.ingress(&spoken);
         }
         if says_something(&self.asked["status"]) {
-            return Cause::well(format!(
-                "{spoken} is looked after by a controller that is not stead's; its status says how it is: stead get \
-                 {} {name}{} -o yaml",
-                kind.to_lowercase(),
-                flag(namespace)
-            ));
+            let command = format!("stead get {} {name}{} -o yaml", kind.to_lowercase(), flag(namespace));
+            return Cause::well(format!("{spoken} is looked after by a controller that is not stead's"))
+                .fix(Fix::run(Remedy::Inspect, "see its status", command));
         }
         Cause::new(format!(
             "{spoken} is there, and stead does nothing about it: it acts on no objects of this kind"
@@ -51,7 +48,11 @@ impl Walk<'_> {
                 "{spoken} is left to the controller of IngressClass {class}, which has not written down an address: \
                  whoever reaches that controller reaches it"
             ))
-            .fix("if nobody answers there, see whether the controller runs: stead get pods,svc -A"),
+            .fix(Fix::run(
+                Remedy::Inspect,
+                "if nobody answers there, see whether the controller runs",
+                "stead get pods,svc -A",
+            )),
             _ if classes.is_empty() => {
                 Cause::new(format!("{spoken} is served by nobody: there is no IngressClass, and stead serves none itself"))
                     .fix("install an ingress controller, as on any cluster, or make the service behind it one of type LoadBalancer")

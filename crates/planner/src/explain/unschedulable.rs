@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use apimachinery::quantity::Quantity;
 use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim, Pod};
 
-use super::{Cause, Walk, flag, node};
+use super::{Cause, Fix, Remedy, Walk, edit, flag, node};
 use crate::Planner;
 use crate::node_lifecycle::is_condition;
 use crate::nodes::pods_on;
@@ -74,6 +74,12 @@ impl<'w> Walk<'w> {
         let [asks, taken, has] = [requested, used, capacity].map(|amount| spoken(resource, *amount));
         if requested > capacity {
             let text = format!("it requests {resource} {asks}, and node/{node} has only {has} for all pods");
+            if resource.starts_with("hugepages-") {
+                return Cause::new(text).fix(
+                    "reserve more huge pages on the node (the sysctl vm.nr_hugepages, or nr_hugepages below \
+                     /sys/kernel/mm/hugepages), or request fewer",
+                );
+            }
             return Cause::new(text).fix("lower the containers' resources.requests, or add a larger node");
         }
         let who = self.holders(node, resource);
@@ -118,10 +124,14 @@ impl<'w> Walk<'w> {
             Refusal::Taint(taint) => {
                 let value = taint.value.as_deref().map_or(String::new(), |value| format!("={value}"));
                 let spoken = format!("{}{value}:{}", taint.key, taint.effect);
-                Cause::new(format!("node/{node_name} has the taint {spoken}, which the pod does not tolerate"))
-                    .fix(format!(
-                        "give the pod a toleration of it (spec.tolerations), or take it off: stead edit node {node_name}"
-                    ))
+                Cause::new(format!(
+                    "node/{node_name} has the taint {spoken}, which the pod does not tolerate"
+                ))
+                .fix(edit(
+                    "give the pod a toleration of it (spec.tolerations), or take it off",
+                    &format!("node {node_name}"),
+                    "",
+                ))
             }
             Refusal::HostPort(port) => {
                 let holder = port_holder(self.world, node, pod);
@@ -167,8 +177,10 @@ impl<'w> Walk<'w> {
         let claim_name = name(&claim.metadata);
         let Some(home) = home_of(self.world, claim) else {
             let text = format!("pvc/{claim_name} has volume {volume}, which node/{node_name} cannot reach");
-            return Cause::new(text).fix(format!(
-                "compare its spec.nodeAffinity with the nodes' labels: stead get pv {volume} -o yaml"
+            return Cause::new(text).fix(Fix::run(
+                Remedy::Inspect,
+                "compare its spec.nodeAffinity with the nodes' labels",
+                format!("stead get pv {volume} -o yaml"),
             ));
         };
         let home = home.to_owned();
@@ -190,11 +202,21 @@ fn unwanted(pod: &Pod, node: &Node) -> Cause {
     let lacking = wanted.filter(|(key, value)| label(&node.metadata, key) != Some(value));
     let labels = lacking.map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(" ");
     if labels.is_empty() {
-        return Cause::new(format!("node/{node_name} does not match spec.affinity.nodeAffinity"))
-            .fix(format!("compare it with the node's labels: stead get node {node_name} --show-labels"));
+        return Cause::new(format!("node/{node_name} does not match spec.affinity.nodeAffinity")).fix(
+            Fix::run(
+                Remedy::Inspect,
+                "compare it with the node's labels",
+                format!("stead get node {node_name} --show-labels"),
+            ),
+        );
     }
-    Cause::new(format!("node/{node_name} lacks the label {labels}, which spec.nodeSelector requires"))
-        .fix(format!("change spec.nodeSelector, or: stead label node {node_name} {labels}"))
+    Cause::new(format!("node/{node_name} lacks the label {labels}, which spec.nodeSelector requires")).fix(
+        Fix::run(
+            Remedy::LabelNode,
+            "change spec.nodeSelector, or label the node",
+            format!("stead label node {node_name} --overwrite {labels}"),
+        ),
+    )
 }
 
 /// The node that a plan chooses for a claim.
@@ -212,7 +234,7 @@ fn spoken(resource: &str, amount: i64) -> String {
     match resource {
         "cpu" if amount % 1000 != 0 => format!("{amount}m"),
         "cpu" => (amount / 1000).to_string(),
-        "memory" | "ephemeral-storage" => {
+        _ if matches!(resource, "memory" | "ephemeral-storage") || resource.starts_with("hugepages-") => {
             const UNITS: &[(&str, i64)] = &[("Gi", 1 << 30), ("Mi", 1 << 20), ("Ki", 1 << 10)];
             let unit = UNITS.iter().find(|(_, size)| amount >= *size && amount % size == 0);
             let rough = UNITS.iter().find(|(_, size)| amount >= 10 * size);

@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 
-use super::{Cause, Walk};
+use super::{Cause, Fix, Remedy, Walk, edit};
 use crate::objects::{is_terminating, name};
 use crate::phases::volume_phase;
 use crate::volume_binder::matching::{Mismatch, capacity, claimant, class_name, mismatch, requested};
@@ -58,8 +58,8 @@ fn misfit(volume: &PersistentVolume, claim: &PersistentVolumeClaim, node: Option
             return Some(Cause::new(format!("volume {volume_name} belongs to {claimant}")));
         }
         let text = format!("volume {volume_name} keeps the data of {claimant}, which is gone");
-        let fix =
-            format!("to give it away with that data: remove its spec.claimRef (stead edit pv {volume_name})");
+        let command = format!(r#"stead patch pv {volume_name} -p '{{"spec":{{"claimRef":null}}}}'"#);
+        let fix = Fix::run(Remedy::ReuseVolume, "to give it away with that data", command);
         return Some(Cause::new(text).fix(fix));
     }
     let spec = volume.spec.clone().unwrap_or_default();
@@ -70,10 +70,14 @@ fn misfit(volume: &PersistentVolume, claim: &PersistentVolumeClaim, node: Option
         Mismatch::TooSmall => {
             let (has, wants) = (capacity(volume), requested(claim));
             let text = format!("volume {volume_name} holds {has}, and the PVC wants {wants}");
-            return Some(Cause::new(text).fix(format!(
-                "if it has that much room, say so in its spec.capacity.storage (stead edit pv {volume_name}); if not, \
-                 delete the PVC and create it anew with at most {has}"
-            )));
+            let fix = edit(
+                "if it has that much room, raise its spec.capacity.storage",
+                &format!("pv {volume_name}"),
+                "",
+            );
+            return Some(
+                Cause::new(text).fix(fix.then(format!("if not, recreate the PVC with at most {has}"))),
+            );
         }
         Mismatch::AccessModes => {
             format!("offers {}, and the PVC wants {}", modes(spec.access_modes), modes(wants.access_modes))

@@ -2,13 +2,23 @@
 
 use std::collections::BTreeMap;
 
+use jiff::SignedDuration;
 use serde_json::Value;
 
-use super::Walk;
+use super::{Cause, Fix, Remedy, Walk, message, moment};
 use crate::World;
+use crate::namespace::{deletion_failure, reasons};
+use crate::objects::{is_terminating, spoken};
+use crate::plan::{Action, EventType, Waiting};
+use crate::world::object_ref;
 
 /// How the API names a webhook that did not answer.
 const FAILED: &str = "failed calling webhook \"";
+
+/// The reason of a [`blocked_deletion_event`].
+const DELETION_BLOCKED: &str = "DeletionBlocked";
+/// How long such an event counts. A controller retries after 10 s at the latest, and a call takes up to 30 s.
+const BLOCKED_FOR: SignedDuration = SignedDuration::from_secs(45);
 
 /// Where webhooks are configured, by their names: the kind and the name of the configuration, and their place in it.
 pub(crate) type Webhooks = BTreeMap<String, (&'static str, String, usize)>;
@@ -17,6 +27,28 @@ pub(crate) type Webhooks = BTreeMap<String, (&'static str, String, usize)>;
 /// [know](World::know_webhooks) the configurations.
 pub fn is_held_by_webhook(message: &str) -> bool {
     message.contains(FAILED)
+}
+
+/// Returns the event to record when a failing webhook keeps a controller from deleting an object or from removing its
+/// finalizer. A terminating namespace accepts no events, so the event is then about the namespace.
+pub fn blocked_deletion_event(world: &World, action: &Action, error: &str) -> Option<Action> {
+    if !is_held_by_webhook(error) {
+        return None;
+    }
+    let (Action::Delete { target, .. } | Action::Patch { target, .. }) = action else { return None };
+    let namespace = world.namespaces.get("", &target.namespace).filter(|ns| is_terminating(&ns.metadata));
+    let is_reported = match action {
+        // The namespace controller reports its deletions in a condition.
+        Action::Delete { .. } => namespace.is_none(),
+        _ => is_terminating(world.find(&world.kind_of(target), &target.namespace, &target.name)?.metadata()),
+    };
+    is_reported.then(|| Action::Record {
+        about: namespace.map_or_else(|| target.clone(), |namespace| object_ref(&**namespace)),
+        event_type: EventType::Warning,
+        reason: DELETION_BLOCKED.to_owned(),
+        message: error.to_owned(),
+        failed: None,
+    })
 }
 
 impl World {
@@ -34,20 +66,49 @@ impl World {
 
 impl Walk<'_> {
     /// How to get past a webhook that does not answer, by the API's words on a write that it holds back.
-    pub(super) fn past_webhook(&self, message: &str) -> Option<String> {
+    pub(super) fn past_webhook(&self, message: &str) -> Option<Fix> {
         let name = message.split_once(FAILED)?.1.split('"').next()?;
         let Some((kind, configuration, place)) = self.world.webhooks.get(name) else {
-            return Some(format!(
-                "see why its server does not answer; {name} stands in one of these: stead get \
-                 validatingwebhookconfigurations,mutatingwebhookconfigurations"
+            return Some(Fix::run(
+                Remedy::Inspect,
+                format!("see why its server does not answer; {name} stands in one of these"),
+                "stead get validatingwebhookconfigurations,mutatingwebhookconfigurations",
             ));
         };
         let patch =
             format!(r#"[{{"op":"replace","path":"/webhooks/{place}/failurePolicy","value":"Ignore"}}]"#);
-        Some(format!(
-            "see why its server does not answer; to go on without it until then: stead patch {} {configuration} \
-             --type=json -p '{patch}'",
-            kind.to_lowercase()
-        ))
+        let command = format!("stead patch {} {configuration} --type=json -p '{patch}'", kind.to_lowercase());
+        let text = "see why its server does not answer; to go on without it until then";
+        Some(Fix::run(Remedy::IgnoreWebhook, text, command))
+    }
+
+    /// Explains why the content of a terminating namespace cannot be deleted, from the namespace's conditions.
+    pub(super) fn blocked_content(&self, waiting: &Waiting) -> Option<Cause> {
+        let namespace = self
+            .world
+            .namespaces
+            .get("", &waiting.who.name)
+            .filter(|_| waiting.reason == reasons::CONTENT_REMAINS)?;
+        Some(self.rejected_deletion("its content", deletion_failure(namespace)?))
+    }
+
+    /// Explains why controllers cannot delete or finalize an object, from a recent [`blocked_deletion_event`].
+    pub(super) fn blocked_deletion(&self, kind: &str, namespace: &str, name: &str) -> Option<Cause> {
+        let event = self.event(kind, namespace, name, &[DELETION_BLOCKED])?;
+        let object = self.world.find(kind, namespace, name)?;
+        let is_current = self.now.duration_since(moment(event)?) < BLOCKED_FOR;
+        is_current.then(|| self.rejected_deletion(&spoken(&object.reference()), message(event)))
+    }
+
+    fn rejected_deletion(&self, subject: &str, error: &str) -> Cause {
+        let reason = match error.split_once(FAILED).and_then(|(_, rest)| rest.split('"').next()) {
+            Some(webhook) => format!("calls to webhook {webhook} fail"),
+            None => "the API rejects the request".to_owned(),
+        };
+        let cause = Cause::new(format!("{subject} cannot be deleted: {reason}")).words(error);
+        match self.past_webhook(error) {
+            Some(fix) => cause.fix(fix),
+            None => cause,
+        }
     }
 }

@@ -8,7 +8,7 @@ use k8s_openapi::api::autoscaling::v2::{
 
 use super::judge::least;
 use super::{ABLE_TO_SCALE, SCALING_ACTIVE, reasons, target};
-use crate::explain::flag;
+use crate::explain::{Fix, Remedy, edit, flag};
 use crate::objects::{name, namespace, spoken};
 use crate::plan::{ObjectRef, Plan};
 use crate::world::World;
@@ -72,29 +72,36 @@ pub(super) fn explain(world: &World, scaler: &HorizontalPodAutoscaler, plan: &mu
 }
 
 /// What somebody can do about it.
-fn way_out(scaler: &HorizontalPodAutoscaler, target: &ObjectRef, reason: &str, said: &str) -> Option<String> {
+fn way_out(scaler: &HorizontalPodAutoscaler, target: &ObjectRef, reason: &str, said: &str) -> Option<Fix> {
     let (own, flag) = (name(&scaler.metadata), flag(namespace(&scaler.metadata)));
+    let edit = |text: &str| edit(text, &format!("hpa {own}"), namespace(&scaler.metadata));
     Some(match reason {
         reasons::SCALING_DISABLED => {
             let (kind, name) = (target.kind.to_lowercase(), &target.name);
-            format!("to have it scaled again, start it: stead scale {kind}/{name}{flag} --replicas=1")
+            Fix::run(
+                Remedy::Scale,
+                "to have it scaled again, start it",
+                format!("stead scale {kind}/{name}{flag} --replicas=1"),
+            )
         }
-        reasons::FAILED_GET_SCALE => {
-            format!("create it, or name another in spec.scaleTargetRef: stead edit hpa {own}{flag}")
-        }
-        reasons::AMBIGUOUS_SELECTOR => format!("delete one of the two: stead delete hpa {own}{flag}"),
+        reasons::FAILED_GET_SCALE => edit("create it, or name another in spec.scaleTargetRef"),
+        reasons::AMBIGUOUS_SELECTOR => Fix::run(
+            Remedy::DeleteAutoscaler,
+            "delete one of the two",
+            format!("stead delete hpa {own}{flag}"),
+        ),
         reasons::FAILED_GET_PODS_METRIC
         | reasons::FAILED_GET_OBJECT_METRIC
-        | reasons::FAILED_GET_EXTERNAL_METRIC => format!(
+        | reasons::FAILED_GET_EXTERNAL_METRIC => edit(
             "stead itself measures cpu and memory: install a server for this metric, such as prometheus-adapter or KEDA, \
-             or use one of type Resource: stead edit hpa {own}{flag}"
+             or use one of type Resource",
         ),
         _ => {
             let (resource, _) = said.split_once("missing request for ")?.1.split_once(' ')?;
             format!(
                 "set resources.requests.{resource} for each container in the pod template, or give the metric a \
                  target of type AverageValue"
-            )
+            ).into()
         }
     })
 }

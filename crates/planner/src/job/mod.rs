@@ -8,6 +8,7 @@
 mod backoff;
 mod failure_policy;
 mod indexes;
+mod last_failure;
 mod pods;
 mod status;
 mod strays;
@@ -27,6 +28,7 @@ use crate::objects::{
 use crate::plan::Plan;
 use crate::pods::{is_terminal, phase};
 use crate::world::{Key, KindName, Object, World};
+pub(crate) use last_failure::LastFailure;
 
 /// Why a job waits: the reasons in its plan's `waiting_on`.
 pub mod reasons {

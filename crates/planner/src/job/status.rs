@@ -9,7 +9,8 @@ use k8s_openapi::api::core::v1::Pod;
 use super::failure_policy::{Meaning, meaning};
 use super::tally::{Tally, uncounted};
 use super::verdict::{Verdict, rest_of_deadline};
-use super::{TRACKING, View, backoff, is_tracked, pods, reasons};
+use super::{TRACKING, View, backoff, is_tracked, last_failure, pods, reasons};
+use crate::explain::{Fix, Remedy};
 use crate::numbers::{self, time, unless_zero};
 use crate::objects::{name, remove_finalizer, uid};
 use crate::plan::{Action, EventType, Plan};
@@ -27,7 +28,8 @@ pub(super) fn do_plan_status(view: &View<'_>, tally: &Tally, verdict: Option<&Ve
     let mut status = view.status.clone();
     let mut news = Vec::new();
     count_pods(view, &mut status);
-    let let_go = note_ends(view, tally, verdict, &mut status);
+    let mut let_go = note_ends(view, tally, verdict, &mut status);
+    let recorded = last_failure::take_pod(view, verdict, &mut let_go);
     match verdict {
         Some(verdict) => conclude(view, verdict, &mut status, &mut news),
         None if !view.is_going => note_suspension(view, &mut status, &mut news),
@@ -43,6 +45,9 @@ pub(super) fn do_plan_status(view: &View<'_>, tally: &Tally, verdict: Option<&Ve
         news.into_iter().for_each(|(kind, reason, message)| plan.record(&about, kind, &reason, message));
     }
     plan.actions.extend(let_go.into_iter().map(|pod| remove_finalizer(pod, TRACKING)));
+    if let Some(pod) = recorded {
+        last_failure::do_plan_record(view, pod, plan);
+    }
     if let Some(rest) = rest_of_deadline(view).filter(|rest| rest.is_positive() && verdict.is_none()) {
         plan.requeue(rest);
     }
@@ -194,8 +199,10 @@ pub(super) fn wait(view: &View<'_>, plan: &mut Plan) {
         plan.wait(job, job, reasons::SUSPENDED, "it is suspended (spec.suspend) and runs no pods".to_owned());
         let (flag, name) =
             (crate::explain::flag(crate::objects::namespace(&job.metadata)), name(&job.metadata));
-        plan.advise(format!(
-            "let it run: stead patch job {name}{flag} -p '{{\"spec\":{{\"suspend\":false}}}}'"
+        plan.advise(Fix::run(
+            Remedy::Unsuspend,
+            "let it run",
+            format!(r#"stead patch job {name}{flag} -p '{{"spec":{{"suspend":false}}}}'"#),
         ));
     }
     let active: Vec<&Pod> = view.active().collect();

@@ -11,6 +11,10 @@ use crate::numbers::time;
 use crate::plan::{Action, Plan};
 use crate::world::{Object, World, plain, to_value};
 
+const CONTENT_FAILURE: &str = "NamespaceDeletionContentFailure";
+/// Starts the message of a deletion that the API rejected. The API server uses the same condition for other servers.
+const REJECTED: &str = "Failed to delete all resource types: ";
+
 /// What the API server says when other servers hold the namespace: type, and reason and message when all is well.
 const PASSED: [(&str, &str, &str); 3] = [
     ("NamespaceDeletionDiscoveryFailure", "ResourcesDiscovered", "All resources successfully discovered"),
@@ -19,11 +23,7 @@ const PASSED: [(&str, &str, &str); 3] = [
         "ParsedGroupVersions",
         "All legacy kube types successfully parsed",
     ),
-    (
-        "NamespaceDeletionContentFailure",
-        "ContentDeleted",
-        "All content successfully deleted, may be waiting on finalization",
-    ),
+    (CONTENT_FAILURE, "ContentDeleted", "All content successfully deleted, may be waiting on finalization"),
 ];
 
 /// What the API server has said of other servers that hold the namespace.
@@ -32,7 +32,34 @@ pub(super) fn held_by_servers(namespace: &Namespace) -> Option<&str> {
     let is_theirs = |condition: &&NamespaceCondition| {
         condition.status == "True" && PASSED.iter().any(|(kind, ..)| *kind == condition.type_)
     };
-    conditions.find(is_theirs)?.message.as_deref()
+    conditions.find(is_theirs)?.message.as_deref().filter(|message| !message.starts_with(REJECTED))
+}
+
+/// Returns the error with which the API last rejected the deletion of an object in the namespace.
+pub(crate) fn deletion_failure(namespace: &Namespace) -> Option<&str> {
+    let mut conditions = namespace.status.as_ref()?.conditions.as_ref()?.iter();
+    conditions
+        .find(|condition| condition.type_ == CONTENT_FAILURE)?
+        .message
+        .as_deref()?
+        .strip_prefix(REJECTED)
+}
+
+/// Records a rejected deletion in the conditions.
+pub(super) fn do_plan_failure(world: &World, held: &Namespace, error: &str, now: Timestamp, plan: &mut Plan) {
+    // Each write triggers a new attempt, so details that vary must not cause one. The webhook's name is quoted first.
+    let is_same = |known: &&str| known.split('"').take(2).eq(error.split('"').take(2));
+    let message = format!("{REJECTED}{}", deletion_failure(held).filter(is_same).unwrap_or(error));
+    let failure = condition(CONTENT_FAILURE, true, reasons::CONTENT_DELETION_FAILED, message, now);
+    let content = world.objects_in(crate::objects::name(&held.metadata));
+    let mut namespace = held.clone();
+    let conditions = namespace.status.get_or_insert_default().conditions.get_or_insert_default();
+    for condition in [failure, remaining_content(world, &content, now), remaining_finalizers(&content, now)] {
+        set(conditions, condition);
+    }
+    if namespace != *held {
+        plan.actions.push(Action::ReplaceStatus(to_value(&namespace)));
+    }
 }
 
 /// Writes the conditions when they say something else than before.

@@ -10,10 +10,11 @@ use k8s_openapi::api::core::v1::Namespace;
 use serde_json::{Map, Value, json};
 
 use crate::Planner;
+use crate::explain::{Fix, Remedy};
 use crate::objects::{guarded_patch, is_terminating, name, namespace, spoken};
-use crate::plan::{Action, Plan, Waiting, deleted_since};
+use crate::plan::{Action, Plan, Refusal, Waiting, deleted_since};
 use crate::world::{Key, KindName, Object, World, object_ref, to_value};
-pub(crate) use conditions::resource;
+pub(crate) use conditions::{deletion_failure, resource};
 
 /// The finalizer in a namespace's spec that stands for its content.
 pub const FINALIZER: &str = "kubernetes";
@@ -36,6 +37,8 @@ pub mod reasons {
     pub const CONTENT_HAS_GRACE: &str = "ContentHasGrace";
     /// Another API server has something in the namespace, or does not say whether it has.
     pub const OTHER_SERVERS: &str = "OtherServersHoldContent";
+    /// `NamespaceDeletionContentFailure`: the API rejects a deletion; the message has the error.
+    pub const CONTENT_DELETION_FAILED: &str = "ContentDeletionFailed";
     /// `NamespaceContentRemaining`: the message counts what is left.
     pub const SOME_RESOURCES_REMAIN: &str = "SomeResourcesRemain";
     /// `NamespaceContentRemaining`: nothing is left.
@@ -91,6 +94,14 @@ impl Planner for NamespacePlanner {
                 .then(|| format!("; it {does} pods that violate the Pod Security Standard {level}"))
         });
         Some(format!("is {phase} and waits for nothing{}", standards.collect::<String>()))
+    }
+
+    fn plan_after(&self, refusal: &Refusal, world: &World, key: &Key, now: Timestamp) -> Plan {
+        let mut plan = Plan::default();
+        if let Some(held) = world.namespaces.get("", &key.name).filter(|_| refusal.verb == "delete") {
+            conditions::do_plan_failure(world, held, &refusal.message, now, &mut plan);
+        }
+        plan
     }
 
     fn plan(&self, world: &World, key: &Key, now: Timestamp) -> Plan {
@@ -208,15 +219,14 @@ fn do_plan_emptying(world: &World, held: &Namespace, now: Timestamp, plan: &mut 
     let finalizers = finalized.spec.get_or_insert_default().finalizers.get_or_insert_default();
     if let Some(index) = finalizers.iter().position(|finalizer| finalizer == FINALIZER) {
         finalizers.remove(index);
+        let advice = "see why it does not answer, or delete its APIService";
         plan.waiting_on.extend(conditions::held_by_servers(held).map(|told| Waiting {
             who: object_ref(held),
             on: object_ref(held),
             reason: reasons::OTHER_SERVERS,
             message: format!("namespace/{} waits for another API server: {told}", name(&held.metadata)),
             since: deleted,
-            fix: Some(
-                "see why it does not answer, or delete its APIService: stead get apiservices".to_owned(),
-            ),
+            fix: Some(Fix::run(Remedy::Inspect, advice, "stead get apiservices")),
         }));
         plan.actions.push(Action::Finalize(to_value(&finalized)));
     } else {

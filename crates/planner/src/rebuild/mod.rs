@@ -21,6 +21,7 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use serde_json::json;
 
+use crate::explain::{Fix, Remedy};
 use crate::fencing::{self, given_up};
 use crate::nodes::{is_out_of_service, is_ready, is_unreachable, taints};
 use crate::objects::{annotation, guarded_patch, is_going, is_terminating, name, namespace, uid};
@@ -268,8 +269,6 @@ fn wait(set: &StatefulSet, ordinal: i64, left: &[Left<'_>], copies: &Copies, pla
     let claims: Vec<&str> = left.iter().map(|left| name(&left.claim.metadata)).collect();
     let delete = format!("stead delete pvc {}{flag}", claims.join(" "));
     let commands: Vec<String> = keep.chain([delete]).collect();
-    plan.advise(format!(
-        "start that machine again; or let {pod} begin without data, and keep the old: {}",
-        commands.join(" && ")
-    ));
+    let text = format!("start that machine again; or let {pod} begin without data, and keep the old");
+    plan.advise(Fix::run(Remedy::StartEmpty, text, commands.join(" && ")));
 }

@@ -11,7 +11,7 @@ use super::preemption::{self, Way};
 use super::volumes::{self, Obstacle, PodClaims, SELECTED_NODE};
 use super::{gates, nominated_node, reasons};
 use crate::Waiting;
-use crate::explain::flag;
+use crate::explain::{Fix, Remedy, flag};
 use crate::numbers::time;
 use crate::objects::{guarded_patch, name, namespace, status_patch};
 use crate::plan::{Action, EventType, ObjectRef, Plan};
@@ -163,10 +163,9 @@ fn refuse_for_claim(
         Obstacle::Unbound(claim) => format!("PVC {claim} has no volume yet"),
         Obstacle::Unmade(claim) => format!("PVC {claim} is to be created for it"),
         Obstacle::Taken(claim, why) => {
-            fix = Some(format!(
-                "delete that PVC if nobody needs it (stead delete pvc {claim}{}), or name the pod or its volume otherwise",
-                flag(namespace(&pod.metadata))
-            ));
+            let command = format!("stead delete pvc {claim}{}", flag(namespace(&pod.metadata)));
+            let text = "rename the pod or its volume, or delete that PVC";
+            fix = Some(Fix::run(Remedy::DeleteConflictingClaim, text, command));
             why.clone()
         }
         other => other.message(),

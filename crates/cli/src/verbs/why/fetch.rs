@@ -102,7 +102,7 @@ pub(super) async fn fetch(
         promises(session, &mut world).await?;
     }
     let events = events(session, namespace, of_cluster).await?;
-    if events.iter().any(|event| event.message.as_deref().is_some_and(is_held_by_webhook)) {
+    if is_emptied || events.iter().any(|event| event.message.as_deref().is_some_and(is_held_by_webhook)) {
         webhooks(session, &mut world).await?;
     }
     Ok(Seen { world, events })

@@ -7,6 +7,7 @@ mod containers;
 mod daemons;
 mod deployments;
 mod endings;
+mod exits;
 mod images;
 mod nodes;
 mod page;

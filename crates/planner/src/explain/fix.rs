@@ -1,0 +1,87 @@
+//! Advice as a list of steps. Each step is printed on one line, and its command, if any, ends that line.
+
+use std::fmt;
+
+use serde::ser::SerializeMap;
+use serde::{Serialize, Serializer};
+
+use super::Remedy;
+
+/// What the user can do about a cause. A string converts to a single step without a command.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Fix {
+    pub(super) steps: Vec<Step>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub(super) struct Step {
+    text: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) command: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    remedy: Option<Remedy>,
+}
+
+impl Fix {
+    /// Creates a step with a shell command. The remedy's data loss warning, if any, is appended to `text`.
+    pub(crate) fn run(remedy: Remedy, text: impl Into<String>, command: impl Into<String>) -> Self {
+        let mut text = text.into();
+        text.extend(remedy.data_loss().map(|warning| format!(" ({warning})")));
+        Self { steps: vec![Step { text, command: Some(command.into()), remedy: Some(remedy) }] }
+    }
+
+    /// Appends further steps or alternatives.
+    pub(crate) fn then(mut self, next: impl Into<Self>) -> Self {
+        self.steps.extend(next.into().steps);
+        self
+    }
+}
+
+impl From<String> for Fix {
+    fn from(text: String) -> Self {
+        Self { steps: vec![Step { text, command: None, remedy: None }] }
+    }
+}
+
+impl From<&str> for Fix {
+    fn from(text: &str) -> Self {
+        text.to_owned().into()
+    }
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)?;
+        self.command.iter().try_for_each(|command| write!(f, ": {command}"))
+    }
+}
+
+impl fmt::Display for Fix {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.steps.iter().map(Step::to_string).collect::<Vec<_>>().join("; "))
+    }
+}
+
+/// Writes two fields of the enclosing cause: `fix`, a single sentence, and the structured `steps`.
+impl Serialize for Fix {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut fields = serializer.serialize_map(Some(2))?;
+        fields.serialize_entry("fix", &self.to_string())?;
+        fields.serialize_entry("steps", &self.steps)?;
+        fields.end()
+    }
+}
+
+/// Quotes an argument for a POSIX shell, on one line. Trailing newlines are lost to command substitution.
+pub(super) fn shell_quote(word: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=,@%+".contains(c);
+    if !word.is_empty() && word.chars().all(is_plain) {
+        return word.to_owned();
+    }
+    let quote = |text: &str| format!("'{}'", text.replace('\'', r"'\''"));
+    if !word.contains(['\n', '\r', '\t']) {
+        return quote(word);
+    }
+    let escaped = word.replace('\\', r"\\").replace('\n', r"\n").replace('\r', r"\r").replace('\t', r"\t");
+    format!("\"$(printf %b {})\"", quote(&escaped))
+}

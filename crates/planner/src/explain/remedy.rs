@@ -1,0 +1,119 @@
+//! The kinds of command that `stead why` advises.
+//!
+//! The end-to-end tests in `advice.rs` match on [`Remedy`] exhaustively: a new variant does not compile there until it
+//! has a case that produces the situation and runs the printed command.
+
+use serde::Serialize;
+
+/// What an advised command does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+pub enum Remedy {
+    /// Prints objects or host state, and changes nothing.
+    Inspect,
+    /// Prints a container's log.
+    Logs,
+    /// Runs the command of an exec probe.
+    RunProbe,
+    /// Opens an object in the user's editor.
+    Edit,
+    /// Creates a missing Secret or ConfigMap.
+    CreateReference,
+    /// Adds a missing key to a Secret or ConfigMap.
+    AddKey,
+    /// Creates a missing image pull Secret.
+    CreatePullSecret,
+    /// Creates a StatefulSet's governing Service.
+    CreateService,
+    /// Creates a missing ServiceAccount.
+    CreateServiceAccount,
+    /// Lifts a namespace's Pod Security level.
+    AllowPrivileged,
+    /// Sets the failure policy of an unreachable webhook to `Ignore`.
+    IgnoreWebhook,
+    /// Replaces an image that cannot be pulled.
+    SetImage,
+    /// Imports an image archive.
+    ImportImage,
+    /// Returns to the image that can read the data.
+    RestoreImage,
+    /// Resumes a paused rollout.
+    ResumeRollout,
+    /// Sets the partition to 0.
+    LowerPartition,
+    /// Returns to the previous revision.
+    UndoRollout,
+    /// Deletes an outdated pod, which its controller recreates.
+    ReplacePod,
+    /// Deletes a pod that occupies a replica's name.
+    DeleteForeignPod,
+    /// Labels a pod so that the StatefulSet adopts it.
+    AdoptPod,
+    /// Raises the replica count.
+    Scale,
+    /// Brings back a reserved ordinal.
+    RestoreOrdinal,
+    /// Resumes a Job or CronJob.
+    Unsuspend,
+    /// Deletes one of two autoscalers of the same pods.
+    DeleteAutoscaler,
+    /// Removes required pod anti-affinity from a template.
+    DropAntiAffinity,
+    /// Creates a missing StorageClass.
+    CreateStorageClass,
+    /// Enables volume expansion in a StorageClass.
+    AllowExpansion,
+    /// Raises the request of a full PVC.
+    ExpandClaim,
+    /// Deletes the pod that holds a terminating PVC.
+    ReleaseClaim,
+    /// Restores a volume from the trash.
+    UndeleteVolume,
+    /// Makes a Released volume available.
+    ReuseVolume,
+    /// Deletes an unpopulated PVC that holds a terminating snapshot.
+    CancelRestore,
+    /// Deletes a PVC that occupies an ephemeral volume's name.
+    DeleteConflictingClaim,
+    /// Restarts a lost replica with empty volumes, retaining the old ones.
+    StartEmpty,
+    /// Discards a rebuilt replica's volume in favour of its old one.
+    RevertToVolume,
+    /// Deletes the PersistentVolume of a lost machine.
+    ForgetVolume,
+    /// Sets a label that a pod requires on a node.
+    LabelNode,
+    /// Makes a node schedulable.
+    Uncordon,
+    /// Removes a node's taint.
+    RemoveTaint,
+    /// Restarts stead with its node.
+    StartNode,
+    /// Restarts stead with unsafe sysctls allowed.
+    AllowSysctls,
+    /// Deletes unused images.
+    PruneImages,
+    /// Declares a node's machine powered off.
+    NodeOff,
+    /// Removes a joined node.
+    RemoveNode,
+    /// Deletes a pod without confirmation from its node.
+    ForceDeletePod,
+}
+
+impl Remedy {
+    /// Returns the warning that is printed with a command that destroys data.
+    pub fn data_loss(self) -> Option<&'static str> {
+        Some(match self {
+            Self::ReleaseClaim | Self::DeleteConflictingClaim => {
+                "this deletes the PVC's data, unless its reclaim policy is Retain"
+            }
+            Self::RevertToVolume => "this deletes the data written since the rebuild",
+            Self::CancelRestore => "this deletes the snapshot's data, unless its deletion policy is Retain",
+            Self::ForgetVolume => "the cluster loses access to its data",
+            Self::RemoveNode => "the cluster loses access to the data of its volumes",
+            Self::DeleteForeignPod => "this deletes the data that it keeps outside PVCs",
+            Self::PruneImages => "this deletes unused imported images, which cannot be pulled again",
+            _ => return None,
+        })
+    }
+}
