@@ -22,7 +22,7 @@ const LOG_END: u64 = 64 << 10;
 /// The record of one run; `None` for containers that the node did not make.
 pub(crate) fn record(pod: &Pod, status: &ContainerStatus) -> Option<Record> {
     let kept = |key: &str| status.config.annotations.get(key).cloned();
-    let id = ContainerId { name: kept(kept::NAME)?, attempt: kept(kept::ATTEMPT)?.parse().ok()? };
+    let id = id(status)?;
     let uid = pod.metadata.uid.as_deref().unwrap_or_default();
     Some(Record {
         state: state(pod, &id, status),
@@ -38,6 +38,12 @@ pub(crate) fn record(pod: &Pod, status: &ContainerStatus) -> Option<Record> {
         },
         id,
     })
+}
+
+/// Returns the container name and attempt of a run that the node started.
+pub(crate) fn id(status: &ContainerStatus) -> Option<ContainerId> {
+    let kept = |key: &str| status.config.annotations.get(key);
+    Some(ContainerId { name: kept(kept::NAME)?.clone(), attempt: kept(kept::ATTEMPT)?.parse().ok()? })
 }
 
 fn state(pod: &Pod, id: &ContainerId, status: &ContainerStatus) -> RecordState {
@@ -70,10 +76,17 @@ fn last_words(pod: &Pod, id: &ContainerId, status: &ContainerStatus, exit_code: 
     let written = path.map(|path| beginning(Path::new(path))).unwrap_or_default();
     let from_log = find(pod, &id.name)
         .is_some_and(|c| c.termination_message_policy.as_deref() == Some("FallbackToLogsOnError"));
-    if written.is_empty() && from_log && exit_code != 0 {
+    if written.is_empty() && ((from_log && exit_code != 0) || job_deletes_log(pod, exit_code)) {
         return end_of_log(&status.config.log_path);
     }
     written
+}
+
+/// Returns whether the log may be deleted by a failing Job, which then keeps only the termination message.
+fn job_deletes_log(pod: &Pod, exit_code: i32) -> bool {
+    let restarts = pod.spec.as_ref().is_some_and(|spec| spec.restart_policy.as_deref() == Some("OnFailure"));
+    pod.metadata.owner_references.iter().flatten().any(|owner| owner.kind == "Job")
+        && (pod.metadata.deletion_timestamp.is_some() || (restarts && exit_code != 0))
 }
 
 fn beginning(path: &Path) -> String {
@@ -105,7 +118,8 @@ fn words(entry: &str) -> Option<[&str; 2]> {
     Some([text, if tag == "P" { "" } else { "\n" }])
 }
 
-fn end_of_log(path: &Path) -> String {
+/// Returns the last lines of a container log as plain text.
+pub(crate) fn end_of_log(path: &Path) -> String {
     let text = ending(path).unwrap_or_default();
     let text = String::from_utf8_lossy(&text);
     let entries: Vec<[&str; 2]> = text.lines().filter_map(words).collect();

@@ -178,6 +178,12 @@ fn claimed(world: &World, pod: &Pod, name: &str, read_only: bool, in_use: bool) 
             "volume uses the ReadWriteOncePod access mode and is already in use by another pod: {other}"
         ));
     }
+    if let Some(source) = unsupported_source(found) {
+        return Err(format!(
+            "persistentvolume \"{volume}\" is of type {source}, which stead cannot mount; mount the storage on the \
+             node and use a local or hostPath PersistentVolume"
+        ));
+    }
     let is_device = found.spec.as_ref().and_then(|spec| spec.volume_mode.as_deref()) == Some("Block");
     if let Some(host) = found.spec.as_ref().and_then(|spec| spec.host_path.as_ref())
         && !is_device
@@ -199,6 +205,21 @@ fn earlier_user(world: &World, claim: &PersistentVolumeClaim, pod: &Pod) -> Opti
     let mut users = planner::volume_binder::inventory::users(world, namespace, claim);
     let other = users.find(|user| user.metadata.uid != pod.metadata.uid && age(user) < age(pod))?;
     other.metadata.name.clone()
+}
+
+/// Returns the type of a volume that this node has no driver for: `nfs`, or `csi (driver NAME)`.
+fn unsupported_source(volume: &PersistentVolume) -> Option<String> {
+    let spec = volume.spec.as_ref().filter(|_| !is_ours(volume) && foreign_path(volume).is_none())?;
+    if let Some(csi) = &spec.csi {
+        return Some(format!("csi (driver {})", csi.driver));
+    }
+    // The source is the only other field whose value is an object.
+    let volume = planner::world::to_value(volume);
+    let objects = volume["spec"].as_object()?.iter().filter(|(_, value)| value.is_object());
+    objects
+        .map(|(field, _)| field)
+        .find(|field| !["capacity", "claimRef", "nodeAffinity"].contains(&field.as_str()))
+        .cloned()
 }
 
 /// The path of a volume that was written by hand (`local` or `hostPath`).

@@ -1,5 +1,7 @@
 //! What the worker sees: the runtime's records, the sandbox, and the snapshot that is planned from.
 
+mod full_volumes;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 
@@ -59,6 +61,7 @@ impl Worker {
             Err(runtime::Error::NotFound { .. }) => Vec::new(),
             Err(error) => return Err(format!("containers: {error}")),
         };
+        known.iter().for_each(|status| self.report_full_volumes(&pod, status));
         let mut all: Vec<Record> = known.iter().filter_map(|status| records::record(&pod, status)).collect();
         let mut state = lock(&self.state);
         all.extend(state.unstarted.values().cloned());

@@ -1,0 +1,90 @@
+//! Reports which volumes were full when a container failed. Its output rarely names the file.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::Pod;
+use planner::EventType;
+use planner::explain::{VOLUME_FULL, reports_no_space, volume_full_message};
+use runtime::{ContainerState, ContainerStatus};
+use volumes::Room;
+
+use crate::records;
+use crate::worker::Worker;
+
+/// A file system with less free space than this, in bytes, and less than 5%, is full.
+const FULL_BELOW: u64 = 256 << 10;
+/// The most free space that still explains an `ENOSPC`: programs delete the file that they could not finish, such as a
+/// 16 MiB WAL segment.
+const NEARLY_FULL_BELOW: u64 = 64 << 20;
+
+impl Worker {
+    /// Measures, in the background, the volumes of a container whose failure is not in the worker's records yet.
+    pub(super) fn report_full_volumes(&self, pod: &Arc<Pod>, status: &ContainerStatus) {
+        if !matches!(status.state, ContainerState::Exited { exit_code, .. } if exit_code != 0)
+            || self.is_going(pod)
+        {
+            return;
+        }
+        let Some(id) = records::id(status) else { return };
+        if self.handle.records.borrow().iter().any(|known| known.id == id && !known.is_alive()) {
+            return;
+        }
+        let Some(container) = records::find(pod, &id.name) else { return };
+        let volumes = container.volume_mounts.iter().flatten().filter_map(|wanted| {
+            let mut writable = status.config.mounts.iter().filter(|mount| !mount.read_only);
+            writable
+                .find(|mount| mount.destination == Path::new(&wanted.mount_path))
+                .map(|mount| (wanted.name.clone(), mount.source.clone()))
+        });
+        let volumes: Vec<(String, PathBuf)> = volumes.collect();
+        let (host, pod, log) = (Arc::clone(&self.host), Arc::clone(pod), status.config.log_path.clone());
+        tokio::task::spawn_blocking(move || {
+            let device = |path: &Path| std::fs::metadata(path).ok().map(|meta| meta.dev());
+            let rooms: Vec<_> =
+                volumes.iter().filter_map(|volume| Some((volume, Room::of(&volume.1)?))).collect();
+            for (name, path) in full(&rooms, reports_no_space(&records::end_of_log(&log))) {
+                let message = volume_full_message(name, device(path) == device(&host.config.volumes_dir));
+                host.container_event(&pod, &id.name, EventType::Warning, VOLUME_FULL, &message);
+            }
+        });
+    }
+}
+
+/// Returns the full volumes; failing that, after an `ENOSPC`, the nearly full one with the least free space.
+fn full<T: Copy>(rooms: &[(T, Room)], saw_enospc: bool) -> Vec<T> {
+    let is_full = |room: &Room| {
+        room.available < FULL_BELOW.min(room.capacity / 20) || (room.inodes > 0 && room.inodes_free == 0)
+    };
+    let mut full: Vec<_> = rooms.iter().filter(|(_, room)| is_full(room)).collect();
+    if full.is_empty() && saw_enospc {
+        let nearly = rooms.iter().filter(|(_, room)| room.available < NEARLY_FULL_BELOW.min(room.used));
+        full.extend(nearly.min_by_key(|(_, room)| room.available));
+    }
+    full.into_iter().map(|(volume, _)| *volume).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn room(used_mib: u64, free_mib: u64) -> Room {
+        let (used, available) = (used_mib << 20, free_mib << 20);
+        Room { capacity: used + available, available, used, inodes: 100, inodes_free: 50 }
+    }
+
+    #[test]
+    fn a_volume_without_free_blocks_or_inodes_is_full() {
+        let rooms =
+            [("data", room(90, 10)), ("wal", room(100, 0)), ("mail", Room { inodes_free: 0, ..room(1, 99) })];
+        assert_eq!(full(&rooms, false), ["wal", "mail"]);
+    }
+
+    #[test]
+    fn a_nearly_full_volume_is_reported_only_after_enospc() {
+        let rooms = [("small", room(0, 4)), ("data", room(900, 50)), ("wal", room(80, 15))];
+        assert_eq!(full(&rooms, true), ["wal"]);
+        assert!(full(&rooms, false).is_empty());
+    }
+}
