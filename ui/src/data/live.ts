@@ -61,7 +61,7 @@ export function live(world: World, namespace: string, hearing: Hearing): () => v
 export interface Cause {
   text: string;
   words?: string[];
-  fix?: string;
+  steps?: { text: string; command?: string }[];
   because?: Cause[];
 }
 

@@ -42,27 +42,6 @@ export function commandLine(words: string[]): string {
   return words.map((word) => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`)).join(" ");
 }
 
-const VERBS =
-  "annotate|apply|create|delete|describe|edit|exec|get|image|label|logs|node|patch|rollout|scale|set|stop|taint|up|volume";
-/** Flags may stand before the verb, and a manifest may come through a pipe. */
-const COMMAND = new RegExp(
-  String.raw`(?:^|(?<=: )|(?<=; or ))(?:echo '[^']*' \| )?(?:stead|kubectl)` +
-    String.raw`(?: --?[\w-]+(?:[= ](?:'[^']*'|[^\s'-]\S*))?)*? (?:${VERBS})\b[^;]*`,
-  "g",
-);
-
-/** What a fix says, in pieces: words, and commands to copy. */
-export function piecesOf(fix: string): { text: string; isCommand: boolean }[] {
-  const pieces: { text: string; isCommand: boolean }[] = [];
-  let end = 0;
-  for (const { 0: command, index } of fix.matchAll(COMMAND)) {
-    pieces.push({ text: fix.slice(end, index), isCommand: false }, { text: command.trim(), isCommand: true });
-    end = index + command.length;
-  }
-  pieces.push({ text: fix.slice(end), isCommand: false });
-  return pieces.map((piece) => ({ ...piece, text: piece.text.replace(/^; /, "").trim() })).filter(({ text }) => text !== "");
-}
-
 /** The colours and moves that a program wrote for a terminal, left out. */
 export function withoutEscapes(text: string): string {
    

@@ -3,7 +3,6 @@
 import type { VNode } from "preact";
 
 import type { Cause } from "../data/live.ts";
-import { piecesOf } from "../model/text.ts";
 import { Command } from "./small.tsx";
 
 interface Props {
@@ -21,18 +20,14 @@ export function Causes({ causes, isTrouble }: Props): VNode | null {
           <span class="cause">{cause.text}</span>
           {cause.words && cause.words.length > 0 && <pre class="words">{cause.words.join("\n")}</pre>}
           <Causes causes={cause.because ?? []} />
-          {cause.fix !== undefined && <Fix fix={cause.fix} />}
+          {cause.steps?.map(({ text, command }) => (
+            <div class="fix" key={text}>
+              <span>{command === undefined ? text : `${text}:`}</span>
+              {command !== undefined && <Command line={command} />}
+            </div>
+          ))}
         </li>
       ))}
     </ul>
-  );
-}
-
-function Fix({ fix }: { fix: string }): VNode {
-  return (
-    <div class="fix">
-      {piecesOf(fix).map(({ text, isCommand }) =>
-        (isCommand ? <Command key={text} line={text} /> : <span key={text}>{text}</span>))}
-    </div>
   );
 }

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
-import { age, bytes, commandLine, piecesOf, quantity, withoutEscapes } from "../../src/model/text.ts";
+import { age, bytes, commandLine, quantity, withoutEscapes } from "../../src/model/text.ts";
 
 test("ages are short, and never negative", () => {
   const now = Date.parse("2026-01-03T00:00:00Z");
@@ -19,22 +19,6 @@ test("quantities are read as Kubernetes writes them", () => {
 test("a shell reads a shown command as the words that run", () => {
   assert.equal(commandLine(["scale", "sts/db", "--replicas=3"]), "scale sts/db --replicas=3");
   assert.equal(commandLine(["a", "it's; rm", "", "$(x)"]), `a 'it'\\''s; rm' '' '$(x)'`);
-});
-
-test("commands in a fix are found, to be copied", () => {
-  const shown = (fix: string) => piecesOf(fix).map(({ text, isCommand }) => (isCommand ? `$ ${text}` : text));
-  assert.deepEqual(shown("read what it said: stead logs db-0 --previous"),
-    ["read what it said:", "$ stead logs db-0 --previous"]);
-  assert.deepEqual(shown("stead delete pod a; or let the set take it over: stead label pod a b=c"),
-    ["$ stead delete pod a", "or let the set take it over:", "$ stead label pod a b=c"]);
-  const elsewhere = "stead --data-dir '/my data' -n shop create secret generic db --from-literal=password=VALUE";
-  assert.deepEqual(shown(`create it: ${elsewhere}`), ["create it:", `$ ${elsewhere}`]);
-  const piped = `echo '{"kind":"StorageClass"}' | stead --data-dir /d apply -f -`;
-  assert.deepEqual(shown(`create it: ${piped}; or name one that exists`),
-    ["create it:", `$ ${piped}`, "or name one that exists"]);
-  assert.deepEqual(shown("start it again: stead stop && stead up --detach"),
-    ["start it again:", "$ stead stop && stead up --detach"]);
-  assert.deepEqual(shown("stead waits for it"), ["stead waits for it"]);
 });
 
 test("what colours a terminal is left out of a log, and nothing else", () => {
