@@ -1,9 +1,73 @@
-//! What `stead why` says to do works as it is pasted: here, for a stead whose data directory is not the default one.
+//! Runs every kind of command that `stead why` advises through a shell, and checks that it solves the problem.
+
+mod case;
+mod diagnoses;
+mod nodes;
+mod references;
+mod storage;
+mod workloads;
 
 use std::path::Path;
 use std::process::Command;
 
+use planner::explain::Remedy;
+
 use crate::harness::Stead;
+
+/// Declares tests, the cases that share each test's stead, and the remedies that each case must paste. Fails to compile
+/// unless every remedy has a case.
+macro_rules! cases {
+    ($($test:ident: $runner:ident { $($case:path => [$($remedy:ident),*],)* })*) => {
+        $(#[test]
+        fn $test() {
+            case::$runner(&[$((stringify!($case), $case, &[$(Remedy::$remedy),*])),*]);
+        })*
+        const _: fn(Remedy) = |remedy| match remedy { $($($(Remedy::$remedy => (),)*)*)* };
+    };
+}
+
+cases! {
+    advice_about_workloads_works: concurrently {
+        references::secrets => [CreateReference, AddKey],
+        references::pull_secret => [CreatePullSecret],
+        references::images => [SetImage, ImportImage],
+        references::admission => [CreateServiceAccount, AllowPrivileged, Edit],
+        references::services => [CreateService, Inspect],
+        workloads::rollouts => [ResumeRollout, LowerPartition, UndoRollout, Logs],
+        workloads::on_delete => [ReplacePod],
+        workloads::foreign_pods => [DeleteForeignPod, AdoptPod],
+        workloads::ordinals => [Scale, RestoreOrdinal],
+        workloads::suspended => [Unsuspend],
+        workloads::autoscalers => [DeleteAutoscaler],
+        workloads::anti_affinity => [DropAntiAffinity],
+        workloads::probe => [RunProbe],
+    }
+    advice_about_storage_works: concurrently {
+        storage::missing_class => [CreateStorageClass],
+        storage::full_wal => [AllowExpansion, ExpandClaim],
+        storage::terminating_claim => [ReleaseClaim, UndeleteVolume],
+        storage::released_volume => [ReuseVolume],
+        storage::terminating_snapshot => [CancelRestore],
+        storage::ephemeral_name => [DeleteConflictingClaim],
+        storage::old_volume => [RevertToVolume],
+    }
+    failures_are_traced_to_their_cause: concurrently {
+        diagnoses::sidecar => [],
+        diagnoses::deleted_job_pods => [],
+        diagnoses::unsupported_volumes => [],
+        diagnoses::webhook_blocks_namespace => [IgnoreWebhook],
+        diagnoses::webhook_blocks_finalizer => [],
+        diagnoses::webhook_blocks_dependent => [],
+        diagnoses::postgres_version => [RestoreImage],
+    }
+    advice_about_nodes_works: in_order {
+        nodes::placement => [LabelNode, Uncordon, RemoveTaint],
+        nodes::lost_machine => [NodeOff, StartEmpty, RemoveNode, ForgetVolume],
+        nodes::unregistered => [ForceDeletePod],
+        nodes::disk_pressure => [PruneImages],
+        nodes::restarts => [AllowSysctls, StartNode],
+    }
+}
 
 /// The commands that `stead why ABOUT` names, in the order in which a reader meets them.
 pub(crate) fn advice(stead: &Stead, about: &str) -> Vec<String> {
@@ -11,7 +75,7 @@ pub(crate) fn advice(stead: &Stead, about: &str) -> Vec<String> {
     let fixes = why.lines().filter_map(|line| line.trim_start().strip_prefix("→ "));
     let commands = fixes.filter_map(|fix| {
         let begin = [fix.find("echo "), fix.find("stead ")].into_iter().flatten().min()?;
-        fix[begin..].split("; or ").next()
+        Some(&fix[begin..])
     });
     commands.map(str::to_owned).collect()
 }
@@ -22,7 +86,11 @@ pub(crate) fn paste(line: &str) {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let path = std::env::join_paths(std::iter::once(programs).chain(std::env::split_paths(&path)));
     let mut shell = Command::new("sh");
-    shell.args(["-ec", line]).env("PATH", path.expect("a PATH")).env_remove("KUBECONFIG");
+    shell
+        .args(["-ec", line])
+        .stdin(std::process::Stdio::null())
+        .env("PATH", path.expect("a PATH"))
+        .env_remove("KUBECONFIG");
     // A stead that goes on in the background has the output as its own: nobody waits for its end.
     let status = shell.stdout(std::process::Stdio::null()).status().expect("a shell");
     assert!(status.success(), "{line}");

@@ -20,7 +20,7 @@ pub(crate) fn archive(image: &str) -> PathBuf {
 }
 
 /// Puts the layers of an image into a data directory, where that is on the same disk: an import finds them there.
-pub(super) fn link_layers(image: &str, dir: &Path) {
+pub(crate) fn link_layers(image: &str, dir: &Path) {
     let archive = archive(image);
     let (unpacked, layers) = (archive.with_file_name("unpacked"), dir.join(LAYERS));
     // Who needs the same layer waits for it, and does not unpack it, too.
