@@ -4,7 +4,6 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::Mutex;
 use std::time::Duration;
 
 use regex::Regex;
@@ -31,44 +30,45 @@ const FLEETING: &[&str] = &[
 const LOOKS: &str = "^stead (get|why|timeline) |^stead exec .*( cat | wget | get |'select |'table )";
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// How many pages are run beside each other.
-const LANES: usize = 2;
-
 #[test]
 fn the_pages_about_patterns_print_what_they_say() {
     if is_online() {
-        println!("not run: the pages show what the images say that are built from Debian's packages");
+        println!("skipped: the pages show what the images say that are built from Debian's packages");
         return;
     }
     let folder = root().join("docs/patterns");
-    let pages = fs::read_dir(&folder).expect("the pages").map(|page| page.expect("a page").path());
-    let pages = pages.filter(|page| fs::read_to_string(page).is_ok_and(|text| text.contains(FENCE)));
-    let pages = Mutex::new(pages);
-    let next = || pages.lock().expect("no panic while it is held").next();
-    std::thread::scope(|scope| {
-        for _ in 0..LANES {
-            scope.spawn(|| {
-                while let Some(page) = next() {
-                    run(&page);
-                }
-            });
-        }
-    });
+    let pages = linked(&folder, r"[a-z-]+\.md");
+    assert_eq!(
+        pages.len() + 1,
+        fs::read_dir(&folder).expect("the pages").count(),
+        "the index lists every page"
+    );
+    let text: String =
+        pages.iter().map(|page| fs::read_to_string(folder.join(page)).expect("a page")).collect();
+    let examples = Regex::new("(?m)^\\$ .*examples/([a-z-]+)").expect("a pattern");
+    let images: std::collections::BTreeSet<String> =
+        examples.captures_iter(&text).flat_map(|found| images(&found[1])).collect();
+    let stead = Stead::start("patterns", &images.iter().map(String::as_str).collect::<Vec<_>>());
+    for page in pages {
+        run(&stead, &folder.join(&page));
+        assert_eq!(stead.run("get sts,pvc -o name"), "", "{page} cleans up");
+    }
+}
+
+/// Returns the link targets that match `pattern` in the table of a folder's README, in order.
+pub(super) fn linked(folder: &Path, pattern: &str) -> Vec<String> {
+    let index = fs::read_to_string(folder.join("README.md")).expect("an index");
+    let link = Regex::new(&format!(r"(?m)^\| \[.*?\]\(({pattern})\)")).expect("a pattern");
+    link.captures_iter(&index).map(|found| found[1].to_owned()).collect()
 }
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
-/// Runs a page from top to bottom, as a reader would, in a stead of its own.
-fn run(path: &Path) {
-    let name = path.file_stem().expect("a name").to_string_lossy();
+/// Runs a page from top to bottom, as a reader would.
+fn run(stead: &Stead, path: &Path) {
     let page = fs::read_to_string(path).expect("a page");
-    let examples = Regex::new("(?m)^\\$ .*examples/([a-z-]+)").expect("a pattern");
-    let images: std::collections::BTreeSet<String> =
-        examples.captures_iter(&page).flat_map(|found| images(&found[1])).collect();
-    let images: Vec<&str> = images.iter().map(String::as_str).collect();
-    let stead = Stead::start(&format!("page-{name}"), &images);
 
     let (mut now, mut is_run) = (String::new(), false);
     let mut lines = page.lines().peekable();
@@ -84,7 +84,7 @@ fn run(path: &Path) {
         }
         let is_output = |line: &&str| !line.starts_with("$ ") && !line.starts_with("```");
         let written: Vec<&str> = std::iter::from_fn(|| lines.next_if(is_output)).collect();
-        let said = ask(&stead, &command, &written);
+        let said = ask(stead, &command, &written);
         let said: Vec<&str> = said.lines().map(str::trim_end).collect();
         let are_same = is_same(&written, &said);
         assert!(
