@@ -60,6 +60,10 @@ async fn why_leads_to_the_secret_that_is_missing() {
     causes:
     - because:
       - fix: 'create it: stead --data-dir DIR create secret generic db --from-literal=password=VALUE'
+        steps:
+        - command: stead --data-dir DIR create secret generic db --from-literal=password=VALUE
+          remedy: CreateReference
+          text: create it
         text: secret/db does not exist
       text: 'pod/db-0 cannot start: what it refers to is missing'
     kind: Pod
@@ -182,7 +186,7 @@ async fn why_answers_for_what_is_not_there_where_that_has_a_reason() {
     insta::assert_snapshot!(stead.told("why pod/web-1").await, @r#"
     pod/web-1 does not exist
     └ statefulset/web leaves ordinal 1 out: its annotation stead.dev/reserve-ordinals is "1"
-      → to create it, remove the annotation: stead annotate --data-dir DIR sts web stead.dev/reserve-ordinals-
+      → to create it: stead patch --data-dir DIR sts web -p '{"metadata":{"annotations":{"stead.dev/reserve-ordinals":null}},"spec":{"replicas":3}}'
     "#);
 }
 

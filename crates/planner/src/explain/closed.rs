@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{Event, Node, Pod};
 
-use super::{CHECK_NAME, Cause, Walk, flag, message, moment};
+use super::{CHECK_NAME, Cause, Walk, message, moment, show_pod_labels};
 use crate::network_policy::failures::{self, NOT_PROGRAMMED, PROGRAMMED};
 use crate::network_policy::{Direction, Policy, Rule, is_selectable, list, rule_in_words};
 use crate::objects::name;
@@ -43,10 +43,8 @@ impl Walk<'_> {
             } else {
                 format!("{spoken} is for pods with {selector}, and there is none")
             };
-            return Cause::new(text).fix(format!(
-                "if there should be, compare spec.podSelector with the labels: stead get pods{} --show-labels",
-                flag(ns)
-            ));
+            return Cause::new(text)
+                .fix(show_pod_labels("if there should be, compare spec.podSelector with the labels", ns));
         }
         let named = if pods.len() > MOST_PODS {
             format!("{} and {} more", pods[..MOST_PODS].join(", "), pods.len() - MOST_PODS)

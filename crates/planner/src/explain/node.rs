@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1::{Node, NodeCondition};
 
-use super::{Cause, Walk};
+use super::{Cause, Fix, Remedy, Walk};
 use crate::fencing::{self, LEASE_NAMESPACE};
 use crate::node_lifecycle::is_condition;
 use crate::nodes::{self, FIREWALL_CONDITION, LINKS_CONDITION, OUT_OF_SERVICE, ROUTING_CONDITION, pods_on};
@@ -29,8 +29,10 @@ impl Walk<'_> {
             if self.world.is_hidden("Node") {
                 return Cause::new(format!("how node/{name} is, only those can say who may read nodes"));
             }
-            return Cause::new(format!("node/{name} is not registered")).fix(format!(
-                "if that is this machine, give it its name back: {START_AGAIN} --node-name {name}"
+            return Cause::new(format!("node/{name} is not registered")).fix(Fix::run(
+                Remedy::StartNode,
+                "if that is this machine, give it its name back",
+                format!("{START_AGAIN} --node-name {name}"),
             ));
         };
         let conditions = node.status.as_ref().and_then(|s| s.conditions.as_deref()).unwrap_or_default();
@@ -44,13 +46,11 @@ impl Walk<'_> {
                 let cause = Cause::new(format!("it has not been Ready{since} ({reason})"))
                     .words(ready.message.as_deref().unwrap_or_default());
                 causes.push(cause.fix(if has_joined(node) {
-                    format!(
-                        "start stead again on that machine, or remove it for good: stead node remove {name}"
-                    )
+                    Fix::from("start stead again on that machine").then(self.retire(node))
                 } else if is_stead(node) {
-                    format!("start its stead again, with a node: {START_AGAIN}")
+                    Fix::run(Remedy::StartNode, "start its stead again, with a node", START_AGAIN)
                 } else {
-                    "see whether its kubelet runs".to_owned()
+                    "see whether its kubelet runs".into()
                 }));
                 causes.extend(self.fenced(name, ready));
             }
@@ -83,6 +83,18 @@ impl Walk<'_> {
             return Cause::well(format!("node/{name} is Ready and has {pods}{server}"));
         }
         Cause::new(format!("node/{name} has {pods} and needs attention")).because(causes)
+    }
+
+    /// Returns the next step towards removing a silent node. `node remove` refuses while the node has pods.
+    fn retire(&self, node: &Node) -> Fix {
+        let name = objects::name(&node.metadata);
+        if pods_on(self.world, name).next().is_none() {
+            let command = format!("stead node remove {name} --leave-volumes");
+            return Fix::run(Remedy::RemoveNode, "or remove it for good", command);
+        }
+        // The explanation of a terminating pod has the same advice.
+        let is_advised = pods_on(self.world, name).any(|pod| is_terminating(&pod.metadata));
+        if is_advised || nodes::is_out_of_service(node) { Fix::default() } else { out_of_service(name) }
     }
 
     fn servers(&self) -> Option<Servers> {
@@ -176,18 +188,18 @@ fn is_stead(node: &Node) -> bool {
 }
 
 /// What helps a node that is short of something. It takes pods again some minutes after that.
-fn relief(condition: &str) -> Option<&'static str> {
-    match condition {
-        "MemoryPressure" => Some(
-            "stop what uses much memory (stead top pods -A), or set limits; the node takes new pods again \
-             five minutes after that",
-        ),
-        "DiskPressure" => Some(
-            "free space on the disk of the data directory (stead image prune, stead volume ls); the node takes new \
-             pods again five minutes after that",
-        ),
-        _ => None,
-    }
+fn relief(condition: &str) -> Option<Fix> {
+    let fix = match condition {
+        "MemoryPressure" => {
+            Fix::run(Remedy::Inspect, "stop or limit the pods that use the most memory", "stead top pods -A")
+        }
+        "DiskPressure" => {
+            Fix::run(Remedy::Inspect, "on that node, see which volumes use the disk", "stead volume ls")
+                .then(Fix::run(Remedy::PruneImages, "or remove images there", "stead image prune --all"))
+        }
+        _ => return None,
+    };
+    Some(fix.then("the node takes new pods again five minutes after the pressure ends"))
 }
 
 /// Pods in words.
@@ -197,9 +209,15 @@ fn counted(pods: usize) -> String {
 
 /// Taints that somebody has put on to drive pods out.
 fn evictions(node: &Node, name: &str) -> impl Iterator<Item = Cause> {
-    let by_hand = nodes::evicting(node).filter(|taint| !is_condition(taint));
-    by_hand.map(move |taint| {
+    // Last first, so that removing one taint does not shift the index in the next command.
+    let all = nodes::taints(node).iter().enumerate().rev();
+    all.filter(|(_, taint)| taint.effect == "NoExecute" && !is_condition(taint)).map(move |(index, taint)| {
         let key = &taint.key;
+        let path = format!("/spec/taints/{index}");
+        let patch = format!(
+            r#"[{{"op":"test","path":"{path}/key","value":"{key}"}},{{"op":"remove","path":"{path}"}}]"#
+        );
+        let command = format!("stead patch node {name} --type=json -p '{patch}'");
         if key == OUT_OF_SERVICE {
             let text = if nodes::is_ready(node) {
                 format!("its machine was declared off ({key}), but it reports that it runs")
@@ -207,26 +225,28 @@ fn evictions(node: &Node, name: &str) -> impl Iterator<Item = Cause> {
                 format!("its machine was declared off ({key}): its pods are given up")
             };
             let fix = match nodes::is_declared_off(taint) {
-                true => "start the machine and its stead: the node then takes pods again".to_owned(),
-                false => format!(
-                    "remove the taint before the machine runs pods again: kubectl taint node {name} {key}-"
+                true => "start the machine and its stead: the node then takes pods again".into(),
+                false => Fix::run(
+                    Remedy::RemoveTaint,
+                    "remove the taint before the machine runs pods again",
+                    command,
                 ),
             };
             return Cause::new(text).fix(fix);
         }
         Cause::new(format!("it has the taint {key}:NoExecute: pods that do not tolerate it are deleted"))
-            .fix(format!("remove the taint: kubectl taint node {name} {key}:NoExecute-"))
+            .fix(Fix::run(Remedy::RemoveTaint, "remove the taint", command))
     })
 }
 
 /// How somebody says that a node's machine is off, so that its pods can be given up.
-pub(super) fn out_of_service(name: &str) -> String {
-    format!(
-        "if you are sure that the machine of node {name} is off, give up all its pods: stead node off {name}"
-    )
+pub(super) fn out_of_service(name: &str) -> Fix {
+    let text = format!("if you are sure that the machine of node {name} is off, give up all its pods");
+    Fix::run(Remedy::NodeOff, text, format!("stead node off {name}"))
 }
 
 /// How a node takes pods again.
-pub(super) fn uncordon(name: &str) -> String {
-    format!(r#"uncordon it: stead patch node {name} -p '{{"spec":{{"unschedulable":false}}}}'"#)
+pub(super) fn uncordon(name: &str) -> Fix {
+    let command = format!(r#"stead patch node {name} -p '{{"spec":{{"unschedulable":false}}}}'"#);
+    Fix::run(Remedy::Uncordon, "uncordon it", command)
 }

@@ -169,7 +169,7 @@ impl Walk<'_> {
                 format!("stead delete pod {name}{flag} --force --grace-period=0"),
             );
         }
-        super::node::out_of_service(node).into()
+        super::node::out_of_service(node)
     }
 
     /// That the pod may stay on its node only for a while.

@@ -210,13 +210,17 @@ fn unwanted(pod: &Pod, node: &Node) -> Cause {
             ),
         );
     }
-    Cause::new(format!("node/{node_name} lacks the label {labels}, which spec.nodeSelector requires")).fix(
-        Fix::run(
-            Remedy::LabelNode,
-            "change spec.nodeSelector, or label the node",
-            format!("stead label node {node_name} --overwrite {labels}"),
-        ),
-    )
+    let cause =
+        Cause::new(format!("node/{node_name} lacks the label {labels}, which spec.nodeSelector requires"));
+    // The node sets these itself, and its volumes are tied to its hostname label.
+    if labels.split(' ').any(|label| label.starts_with("kubernetes.io/")) {
+        return cause.fix("change spec.nodeSelector, or use a node that matches it");
+    }
+    cause.fix(Fix::run(
+        Remedy::LabelNode,
+        "change spec.nodeSelector, or label the node",
+        format!("stead label node {node_name} --overwrite {labels}"),
+    ))
 }
 
 /// The node that a plan chooses for a claim.

@@ -268,7 +268,8 @@ fn why_names_the_pod_that_is_in_the_way_and_the_way_out() {
     sim.settle();
     let expect = r#"pod/db-1 has no node: 0/1 nodes are available
 └ pod/db-0 runs on node/a, and its podAntiAffinity forbids both on one node; there is no other node
-  → let them share a node: set the Helm chart's value for it (often podAntiAffinityPreset: soft); or: stead patch statefulset/db --type merge -p '{"spec":{"template":{"spec":{"affinity":{"podAntiAffinity":{"requiredDuringSchedulingIgnoredDuringExecution":null}}}}}}'
+  → let them share a node: set the Helm chart's value for it (often podAntiAffinityPreset: soft)
+  → or remove the rule: stead patch statefulset/db --type merge -p '{"spec":{"template":{"spec":{"affinity":{"podAntiAffinity":{"requiredDuringSchedulingIgnoredDuringExecution":null}}}}}}'
 "#;
     assert_eq!(why(&sim, "pod/db-1"), expect);
     sim.edit("StatefulSet", "db", |set| {

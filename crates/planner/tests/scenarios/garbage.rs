@@ -134,7 +134,7 @@ fn kinds_that_no_planner_acts_on_own_others_and_are_owned() {
     └ configmap/of-a goes once podtemplate/of-of-a, which it owns, is gone
       └ podtemplate/of-of-a is being deleted
         └ finalizers hold it: example.com/slow
-          → whoever set them must remove them; if they no longer exist, edit metadata.finalizers: stead edit podtemplate of-of-a
+          → their controllers must remove them; if those no longer exist, edit metadata.finalizers (this deletes the object and any data that goes with it): stead edit podtemplate of-of-a
     ");
     sim.log.clear();
     sim.edit("PodTemplate", "of-of-a", |held| held["metadata"]["finalizers"] = json!([]));

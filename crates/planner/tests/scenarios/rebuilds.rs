@@ -79,7 +79,7 @@ fn a_replica_begins_anew_once_its_machine_is_given_up_and_its_old_volume_is_kept
     insta::assert_snapshot!(why(&sim, "statefulset/web"), @r"
     statefulset/web waits for nothing: 3 of 3 pods are available
     volume pvc-uid-14 on node node-b keeps what data-web-1 had when that machine was lost
-    → if the machine never comes back, forget the volume: stead delete pv pvc-uid-14
+    → if the machine never comes back, forget the volume (the cluster loses access to its data): stead delete pv pvc-uid-14
     ");
 
     // It is back: the old volume is in nobody's way, and nothing deletes it.
@@ -92,7 +92,7 @@ fn a_replica_begins_anew_once_its_machine_is_given_up_and_its_old_volume_is_kept
     insta::assert_snapshot!(why(&sim, "pod/web-1"), @r"
     pod/web-1 is Running and Ready for 16m
     volume pvc-uid-14 on node node-b keeps what data-web-1 had when that machine was lost; there, `stead volume rm pvc-uid-14` deletes it, and `stead volume adopt pvc-uid-14` reserves it for data-web-1
-    → to go on with the old data, adopt it there, and then: stead delete pvc data-web-1 --wait=false && stead delete pod web-1
+    → to go on with the old data, adopt it there, and then replace the current PVC (this deletes the data written since the rebuild): stead delete pvc data-web-1 --wait=false && stead delete pod web-1
     ");
 
     // Whoever gives it to its claim again has the old data back.

@@ -151,7 +151,8 @@ fn a_claim_that_is_deleted_goes_when_it_has_been_copied() {
     insta::assert_snapshot!(why(&sim, "pvc/data"), @r#"
     pvc/data is being deleted: it goes once the PVCs that copy it are filled
     └ pvc/copy has no volume: storageclass.storage.k8s.io "later" not found
-      → create it: echo '{"apiVersion":"storage.k8s.io/v1","kind":"StorageClass","metadata":{"name":"later"},"provisioner":"stead.dev/local"}' | stead apply -f -; or name one that exists, in a PVC made anew: local
+      → create it: echo '{"apiVersion":"storage.k8s.io/v1","kind":"StorageClass","metadata":{"name":"later"},"provisioner":"stead.dev/local"}' | stead apply -f -
+      → or recreate the PVC with an existing StorageClass: local
     "#);
     sim.make(
         json!({"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": "later"},
@@ -221,12 +222,12 @@ fn a_snapshot_is_not_deleted_under_a_claim_that_it_fills() {
     sim.settle();
     sim.remove("VolumeSnapshot", "first", &[]);
     sim.settle();
-    insta::assert_snapshot!(why(&sim, "vs/first"), @r#"
+    insta::assert_snapshot!(why(&sim, "vs/first"), @r"
     volumesnapshot/first is being deleted and goes once pvc/restored is filled
     └ pvc/restored has no volume yet: class local creates one when a pod that mounts it has a node (WaitForFirstConsumer)
       └ no pod mounts it yet: it gets its volume when one does
-    → let a pod mount that PVC, or delete it: stead delete pvc restored
-    "#);
+    → let a pod mount that PVC, or delete it (this deletes the snapshot's data, unless its deletion policy is Retain): stead delete pvc restored
+    ");
     sim.remove("PersistentVolumeClaim", "restored", &[]);
     sim.settle();
     assert!(sim.get("VolumeSnapshot", "default", "first").is_none());

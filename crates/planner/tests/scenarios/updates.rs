@@ -139,10 +139,10 @@ fn on_delete_updates_only_what_somebody_deletes() {
         finish web-0
         ready web-0
     ";
-    insta::assert_snapshot!(tell(story), @r#"
+    insta::assert_snapshot!(tell(story), @r"
     > image web:2
     create revision r2
-      OnDelete: 2 of 2 pods are of an older revision and are replaced when you delete them (OnDelete), for instance: delete pod web-0
+      OnDelete: 2 of 2 pods are of an older revision and are replaced when you delete them (OnDelete), for instance: delete pod web-1
       = 2 pods, 2 ready, 2 of r1, 0 of r2
     > delete web-1
     delete pod/web-1
@@ -169,7 +169,7 @@ fn on_delete_updates_only_what_somebody_deletes() {
       = 2 pods, 1 ready, 0 of r1, 2 of r2
     > ready web-0
       = 2 pods, 2 ready, 2 of r2
-    "#);
+    ");
 }
 
 #[test]

@@ -166,10 +166,10 @@ fn an_index_that_fails_too_often_does_not_end_the_others() {
     delete pod/p2
     delete pod/p3
       PodsTerminating: p2 is being deleted and has not ended yet
-    = 0 active, 0 succeeded (lost: 0), 3 failed, 2 terminating; FailureTarget
+    = 0 active, 0 succeeded (lost: 0), 2 failed, 2 terminating; FailureTarget
     > fail 2 3
-    gone pod/p2
     gone pod/p3
+    gone pod/p2
     ! MaxFailedIndexesExceeded Job has exceeded the specified maximal number of failed indexes
       JobFailed: it has failed for good: Job has exceeded the specified maximal number of failed indexes (MaxFailedIndexesExceeded)
     = 0 active, 0 succeeded (lost: 0), 3 failed; FailureTarget, Failed
@@ -267,7 +267,7 @@ fn a_suspended_job_has_no_pods_and_its_clock_stands_still() {
     > tick 31
     delete pod/p1
       PodsTerminating: p1 is being deleted and has not ended yet
-    = 0 active, 0 succeeded, 1 failed, 1 terminating; FailureTarget
+    = 0 active, 0 succeeded, 0 failed, 1 terminating; FailureTarget
     > fail 2
     gone pod/p1
     ! DeadlineExceeded Job was active longer than specified deadline

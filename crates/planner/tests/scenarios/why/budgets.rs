@@ -57,12 +57,12 @@ fn an_eviction_is_refused_while_too_few_pods_are_healthy() {
 #[test]
 fn a_budget_that_needs_every_pod_never_lets_one_go() {
     let sim = budgeted(json!({"maxUnavailable": 0}));
-    insta::assert_snapshot!(why(&sim, "pod/web-2"), @r#"
+    insta::assert_snapshot!(why(&sim, "pod/web-2"), @r"
     pod/web-2 is Running and Ready for less than a second
     pod/web-2 cannot be evicted now
     └ poddisruptionbudget/web lets no pod be evicted: 3 of 3 are healthy, and 3 must be
-      → it requires all existing pods: lower spec.minAvailable or raise spec.maxUnavailable (stead edit pdb web), or have more replicas
-    "#);
+      → it requires all existing pods: add replicas, lower spec.minAvailable or raise spec.maxUnavailable: stead edit pdb web
+    ");
     let found = survey(&sim.world, &[], Some("pdb"), Some("default"), sim.now).expect("a kind");
     assert_eq!(found.waiting, [], "it is as somebody wants it");
 }

@@ -102,7 +102,8 @@ fn volumes_that_exist_are_told_with_what_is_wrong_with_each() {
         └ volume raw has volumeMode Block, and the PVC wants Filesystem
         └ volume single offers ReadWriteOnce, and the PVC wants ReadWriteMany
         └ volume small holds 1Gi, and the PVC wants 5Gi
-          → if it has that much room, say so in its spec.capacity.storage (stead edit pv small); if not, delete the PVC and create it anew with at most 1Gi
+          → if it has that much room, raise its spec.capacity.storage: stead edit pv small
+          → if not, recreate the PVC with at most 1Gi
         └ volume taken belongs to PVC shop/data
         → create a PersistentVolume that fits, or name a storageClassName that makes volumes (local)
     "#);
@@ -114,7 +115,8 @@ fn a_claim_that_is_too_large_for_all_volumes() {
     insta::assert_snapshot!(why(&sim, "pvc/data-web-0"), @r#"
     pvc/data-web-0 has no volume: no volume of class "shared" fits, and the class makes none
     └ volume pv-1 holds 4Gi, and the PVC wants 5Gi
-      → if it has that much room, say so in its spec.capacity.storage (stead edit pv pv-1); if not, delete the PVC and create it anew with at most 4Gi
+      → if it has that much room, raise its spec.capacity.storage: stead edit pv pv-1
+      → if not, recreate the PVC with at most 4Gi
     → create a PersistentVolume that fits, or name a storageClassName that makes volumes (local)
     "#);
 }
@@ -127,7 +129,8 @@ fn a_volume_by_hand_that_is_too_small_is_named_where_its_class_has_no_object() {
     insta::assert_snapshot!(why(&sim, "pvc/data-web-0"), @r#"
     pvc/data-web-0 has no volume: none of class "shared" fits
     └ volume disk holds 4Gi, and the PVC wants 5Gi
-      → if it has that much room, say so in its spec.capacity.storage (stead edit pv disk); if not, delete the PVC and create it anew with at most 4Gi
+      → if it has that much room, raise its spec.capacity.storage: stead edit pv disk
+      → if not, recreate the PVC with at most 4Gi
     → create a PersistentVolume that fits, or name a storageClassName that makes volumes (local)
     "#);
     sim.edit("PersistentVolume", "disk", |pv| pv["spec"]["capacity"]["storage"] = "5Gi".into());
@@ -151,7 +154,7 @@ fn a_volume_that_keeps_the_data_of_another_claim_can_be_given_away_by_hand() {
     insta::assert_snapshot!(why(&sim, "pvc/data-web-0"), @r#"
     pvc/data-web-0 has no volume: no volume of class "shared" fits, and the class makes none
     └ volume old keeps the data of PVC default/data-web-9, which is gone
-      → to give it away with that data: remove its spec.claimRef (stead edit pv old)
+      → to give it away with that data: stead patch pv old -p '{"spec":{"claimRef":null}}'
     → create a PersistentVolume that fits, or name a storageClassName that makes volumes (local)
     "#);
     insta::assert_snapshot!(why(&sim, "pv/old"), @r#"
@@ -246,16 +249,18 @@ fn a_claim_that_is_in_use_goes_when_its_pod_does() {
     let mut sim = after("set replicas=1 claims\n ready web-0\n");
     sim.remove("PersistentVolumeClaim", "data-web-0", &[]);
     sim.settle();
-    insta::assert_snapshot!(why(&sim, "pvc/data-web-0"), @r#"
+    insta::assert_snapshot!(why(&sim, "pvc/data-web-0"), @r"
     pvc/data-web-0 is being deleted and goes once pod/web-0 no longer uses it
     └ pod/web-0 is Running and Ready for less than a second
-    → to release it: stead delete pod web-0; its successor gets an empty volume; for a day after that, stead volume undelete pvc-uid-10 restores its data
-    "#);
-    insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
+    → to release it and give the next pod an empty volume (this deletes the PVC's data, unless its reclaim policy is Retain): stead delete pod web-0
+    → for a day after that, the data can be restored on its node: stead volume undelete pvc-uid-10
+    ");
+    insta::assert_snapshot!(why(&sim, "pod/web-0"), @r"
     pod/web-0 is Running and Ready, and loses a volume when it ends
     └ pvc/data-web-0 is being deleted and goes once pod/web-0 no longer uses it
-      → to release it: stead delete pod web-0; its successor gets an empty volume; for a day after that, stead volume undelete pvc-uid-10 restores its data
-    "#);
+      → to release it and give the next pod an empty volume (this deletes the PVC's data, unless its reclaim policy is Retain): stead delete pod web-0
+      → for a day after that, the data can be restored on its node: stead volume undelete pvc-uid-10
+    ");
 }
 
 #[test]

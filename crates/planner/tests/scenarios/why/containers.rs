@@ -77,7 +77,7 @@ fn what_ended_a_container_leads_to_what_to_do() {
     );
     assert_eq!(
         advice("Error", 1, "could not write: No space left on device"),
-        "a disk is full: see which one (stead volume ls), and enlarge the volume: stead volume resize PVC SIZE"
+        "check the usage of the container's volumes, of /dev/shm and of the node's disk"
     );
     assert_eq!(
         advice("Completed", 0, ""),
@@ -229,15 +229,17 @@ fn an_update_that_cannot_go_on_comes_with_the_way_back() {
     let waiting = json!({"reason": "ImagePullBackOff", "message": "Back-off pulling image \"web:2\": Failed to pull \
         image \"web:2\": cannot pull docker.io/library/web:2: docker.io has no such image; check the name and the tag"});
     container(&mut sim, "web-1", &json!({"image": "web:2", "state": {"waiting": waiting}}));
-    insta::assert_snapshot!(why(&sim, "sts/web"), @r#"
+    insta::assert_snapshot!(why(&sim, "sts/web"), @r"
     statefulset/web waits until web-1 is Ready
     └ pod/web-1 is not Ready
       └ container web has no image (ImagePullBackOff)
           cannot pull docker.io/library/web:2: docker.io has no such image
-        → check the name and the tag web:2; name another: stead set image sts/web web=IMAGE; or bring it: stead image import FILE
+        → check the name and the tag web:2
+        → name another: stead set image sts/web web=IMAGE
+        → or import it on the node: stead image import FILE
     → or go back: stead rollout undo sts/web
     statefulset/web: web-0 is updated once web-1 is available
-    "#);
+    ");
     // The template before does not help if it asks for the same image.
     let set = sim.get("StatefulSet", "default", "web").expect("the set");
     let revision = set["status"]["currentRevision"].as_str().expect("a name").to_owned();
@@ -257,12 +259,12 @@ fn an_update_that_cannot_go_on_comes_with_the_way_back() {
 #[test]
 fn a_pod_of_a_template_that_was_replaced_may_be_made_anew() {
     let sim = after("set replicas=2\n ready web-0\n ready web-1\n image web:2\n finish web-1\n image web:3");
-    insta::assert_snapshot!(why(&sim, "sts/web"), @r#"
+    insta::assert_snapshot!(why(&sim, "sts/web"), @r"
     statefulset/web waits until web-1 is Ready
     └ pod/web-1 is being started by node node-a
-    → or have it made anew, by the newest template: stead delete pod web-1
+    → or recreate it from the newest template: stead delete pod web-1
     statefulset/web: web-0 is updated once web-1 is available
-    "#);
+    ");
 }
 
 #[test]
@@ -324,11 +326,12 @@ fn a_pod_that_runs_without_its_port_of_the_host_says_so() {
     sim.tick(60);
     let taken =
         super::warning("Pod/web-0", 0, "PortTaken", "port 8080/TCP is taken by a process of this machine");
-    insta::assert_snapshot!(why_with(&sim, "pod/web-0", json!([taken])), @r#"
+    insta::assert_snapshot!(why_with(&sim, "pod/web-0", json!([taken])), @r"
     pod/web-0 is Running and Ready, but 60s ago one of its hostPorts was taken
       port 8080/TCP is taken by a process of this machine
-    → stop the process that has it (ss -ltnup shows it), or choose another hostPort
-    "#);
+    → choose another hostPort
+    → or find and stop the process that has it: ss -ltnup
+    ");
 }
 
 #[test]

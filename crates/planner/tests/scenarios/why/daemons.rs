@@ -23,13 +23,15 @@ fn a_daemon_set_leads_to_the_pod_that_is_not_ready() {
     let pod = sim.names("Pod")[0].clone();
     let waiting = json!({"reason": "ErrImagePull", "message": "has no such image"});
     container(&mut sim, &pod, &json!({"image": "agent:1", "state": {"waiting": waiting}}));
-    insta::assert_snapshot!(why(&sim, "daemonset/agent").replace(&pod, "POD"), @r#"
+    insta::assert_snapshot!(why(&sim, "daemonset/agent").replace(&pod, "POD"), @r"
     daemonset/agent: POD is not available yet
     └ pod/POD is not Ready
       └ container web has no image (ErrImagePull)
           has no such image
-        → check the name and the tag agent:1; name another: stead set image ds/agent web=IMAGE; or bring it: stead image import FILE
-    "#);
+        → check the name and the tag agent:1
+        → name another: stead set image ds/agent web=IMAGE
+        → or import it on the node: stead image import FILE
+    ");
     sim.ready(&pod);
     sim.settle();
     insta::assert_snapshot!(why(&sim, "daemonset/agent"), @"daemonset/agent waits for nothing: its pod is available on the one node that it is for");
@@ -78,10 +80,10 @@ fn a_set_that_is_updated_on_deletion_names_a_pod_to_delete() {
         set["spec"]["template"]["spec"]["containers"][0]["image"] = "agent:2".into();
     });
     sim.settle();
-    insta::assert_snapshot!(why(&sim, "daemonset/agent").replace(&pod, "POD"), @r#"
+    insta::assert_snapshot!(why(&sim, "daemonset/agent").replace(&pod, "POD"), @r"
     daemonset/agent: 1 of 1 nodes run a pod of an older template, which is replaced when you delete it (OnDelete)
-    → to update the first: stead delete pod POD
-    "#);
+    → to update the next one: stead delete pod POD
+    ");
 }
 
 #[test]

@@ -47,12 +47,14 @@ fn a_deployment_leads_to_the_pod_that_is_not_ready() {
     "#);
     let waiting = json!({"reason": "ErrImagePull", "message": "has no such image"});
     container(&mut sim, &pod, &json!({"image": "shop:1", "state": {"waiting": waiting}}));
-    insta::assert_snapshot!(told(&sim, &format!("pod/{pod}")), @r#"
+    insta::assert_snapshot!(told(&sim, &format!("pod/{pod}")), @r"
     pod/shop-HASH-1 is not Ready
     └ container web has no image (ErrImagePull)
         has no such image
-      → check the name and the tag shop:1; name another: stead set image deploy/shop web=IMAGE; or bring it: stead image import FILE
-    "#);
+      → check the name and the tag shop:1
+      → name another: stead set image deploy/shop web=IMAGE
+      → or import it on the node: stead image import FILE
+    ");
 }
 
 #[test]
@@ -75,7 +77,8 @@ fn pods_that_the_api_refuses_to_make_are_told_of() {
     └ replicaset/SET is about to create a pod
       └ the API refused the last attempt
           Error creating: pods "shop-" is forbidden: serviceaccount "nope" not found
-        → create it: stead create serviceaccount nope; or name another in the template's spec.serviceAccountName
+        → create it: stead create serviceaccount nope
+        → or name another in the template's spec.serviceAccountName
     "#);
     let found = survey(&sim.world, &typed(events), None, Some("default"), sim.now).expect("all kinds");
     let kinds: Vec<&str> = found.waiting.iter().map(|explained| explained.kind).collect();

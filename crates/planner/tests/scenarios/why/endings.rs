@@ -49,12 +49,12 @@ fn a_finalizer_is_named() {
     sim.edit("Pod", "web-0", |pod| pod["metadata"]["finalizers"] = json!(["example.com/backup"]));
     sim.settle();
     sim.tick(40);
-    insta::assert_snapshot!(why(&sim, "sts/web"), @r#"
+    insta::assert_snapshot!(why(&sim, "sts/web"), @r"
     statefulset/web waits until web-0 is gone, which is terminating (waiting for 40s)
     └ pod/web-0 is terminating; its grace period of 30 s ended 10s ago
       └ finalizers hold it: example.com/backup
-        → whoever set them must remove them; if they no longer exist, edit metadata.finalizers: stead edit pod web-0
-    "#);
+        → their controllers must remove them; if those no longer exist, edit metadata.finalizers (this deletes the object and any data that goes with it): stead edit pod web-0
+    ");
 }
 
 #[test]
@@ -113,34 +113,36 @@ fn who_waits_for_a_node_that_cuts_itself_off_is_told_how_long() {
     sim.edit_in("Lease", LEASE_NAMESPACE, "node-a", |lease| {
         lease["metadata"]["annotations"] = json!({FENCE_AFTER: "30"});
     });
-    insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
+    insta::assert_snapshot!(why(&sim, "pod/web-0"), @r"
     pod/web-0 is on node node-a, which does not report on it
     └ node/node-a has 1 pod and needs attention
       └ it has not been Ready for 5s (NodeStatusUnknown)
-        → start stead again on that machine, or remove it for good: stead node remove node-a
+        → start stead again on that machine
+        → if you are sure that the machine of node node-a is off, give up all its pods: stead node off node-a
       └ its pods are given up in 8 s, unless it is heard: it ends them itself when it is not heard for 30 s (--fence-after)
-    "#);
+    ");
     sim.edit_in("Lease", LEASE_NAMESPACE, "node-a", |lease| {
         lease["metadata"]["annotations"][GIVEN_UP] = moment(13).into();
     });
-    insta::assert_snapshot!(why(&sim, "node/node-a"), @r#"
+    insta::assert_snapshot!(why(&sim, "node/node-a"), @r"
     node/node-a has 1 pod and needs attention
     └ it has not been Ready for 5s (NodeStatusUnknown)
-      → start stead again on that machine, or remove it for good: stead node remove node-a
+      → start stead again on that machine
+      → if you are sure that the machine of node node-a is off, give up all its pods: stead node off node-a
     └ its pods are given up, and may run elsewhere: it ends them itself when it is not heard for 30 s (--fence-after)
-    "#);
+    ");
 }
 
 #[test]
 fn a_claim_that_is_being_deleted_holds_its_pod_up() {
     let script =
         "set replicas=1 claims\n ready web-0\n delete-claim data-web-0\n delete web-0\n finish web-0";
-    insta::assert_snapshot!(why(&after(script), "sts/web"), @r#"
+    insta::assert_snapshot!(why(&after(script), "sts/web"), @r"
     statefulset/web: web-0 is made once its old PVC data-web-0 is gone, which is being deleted
     └ pvc/data-web-0 is being deleted
       └ finalizers hold it: example.com/backup
-        → whoever set them must remove them; if they no longer exist, edit metadata.finalizers: stead edit pvc data-web-0
-    "#);
+        → their controllers must remove them; if those no longer exist, edit metadata.finalizers (this deletes the object and any data that goes with it): stead edit pvc data-web-0
+    ");
 }
 
 #[test]
@@ -187,11 +189,11 @@ fn pods_stay_behind_as_orphans() {
 #[test]
 fn a_set_that_somebody_holds_names_who() {
     let sim = after("set replicas=0\n delete-set example.com/audit");
-    insta::assert_snapshot!(why(&sim, "sts/web"), @r#"
+    insta::assert_snapshot!(why(&sim, "sts/web"), @r"
     statefulset/web is being deleted: its pods go with it, and its PVCs only where the retention policy says so
     └ finalizers hold it: example.com/audit
-      → whoever set them must remove them; if they no longer exist, edit metadata.finalizers: stead edit sts web
-    "#);
+      → their controllers must remove them; if those no longer exist, edit metadata.finalizers (this deletes the object and any data that goes with it): stead edit sts web
+    ");
 }
 
 #[test]
@@ -216,10 +218,10 @@ fn a_namespace_goes_after_what_is_in_it_and_takes_the_set_along() {
     sim.settle();
     sim.finish("web-0");
     sim.settle();
-    insta::assert_snapshot!(why(&sim, "sts/web"), @r#"
+    insta::assert_snapshot!(why(&sim, "sts/web"), @r"
     statefulset/web is being deleted: its pods go with it, and its PVCs only where the retention policy says so
     └ its namespace default is being deleted
     └ finalizers hold it: example.com/audit
-      → whoever set them must remove them; if they no longer exist, edit metadata.finalizers: stead edit sts web
-    "#);
+      → their controllers must remove them; if those no longer exist, edit metadata.finalizers (this deletes the object and any data that goes with it): stead edit sts web
+    ");
 }

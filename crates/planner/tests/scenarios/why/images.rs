@@ -23,12 +23,14 @@ fn failed(fault: &str) -> String {
 fn a_name_that_no_registry_knows() {
     let mut sim = after("set replicas=1");
     let fault = failed("has no such image; check the name and the tag");
-    insta::assert_snapshot!(waits(&mut sim, "ImagePullBackOff", &fault), @r#"
+    insta::assert_snapshot!(waits(&mut sim, "ImagePullBackOff", &fault), @r"
     pod/web-0 is not Ready
     └ container web has no image (ImagePullBackOff)
         cannot pull docker.io/library/web:1: docker.io has no such image
-      → check the name and the tag web:1; name another: stead set image sts/web web=IMAGE; or bring it: stead image import FILE
-    "#);
+      → check the name and the tag web:1
+      → name another: stead set image sts/web web=IMAGE
+      → or import it on the node: stead image import FILE
+    ");
 }
 
 #[test]
@@ -40,7 +42,8 @@ fn a_name_that_is_none() {
     pod/web-0 is not Ready
     └ container web has no image (InvalidImageName)
         image name "Web:1:2" is not valid: capitals are not allowed
-      → Web:1:2 is not a valid image name; name another: stead set image sts/web web=IMAGE
+      → Web:1:2 is not a valid image name
+      → name another: stead set image sts/web web=IMAGE
     "#);
 }
 
@@ -63,7 +66,7 @@ fn a_registry_that_asks_for_credentials() {
     └ container web has no image (ImagePullBackOff)
         cannot pull docker.io/library/web:1: docker.io asks for credentials, or has no such image
       └ secret/registry, which spec.imagePullSecrets names, does not exist
-        → create it from what docker login has stored: stead create secret generic registry --type=kubernetes.io/dockerconfigjson --from-file=.dockerconfigjson=$HOME/.docker/config.json
+        → create it from what docker login has stored: stead create secret generic registry --type=kubernetes.io/dockerconfigjson --from-file=.dockerconfigjson="$HOME/.docker/config.json"
     "#);
     sim.make(json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "registry", "namespace": "default"}}));
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
@@ -96,12 +99,13 @@ fn a_registry_that_cannot_be_reached() {
         "cannot be reached: dns error; check the network, name a mirror with --registry-mirror, or bring the image \
          in with \"stead image import\"",
     );
-    insta::assert_snapshot!(waits(&mut sim, "ErrImagePull", &fault), @r#"
+    insta::assert_snapshot!(waits(&mut sim, "ErrImagePull", &fault), @r"
     pod/web-0 is not Ready
     └ container web has no image (ErrImagePull)
         cannot pull docker.io/library/web:1: docker.io cannot be reached: dns error
-      → see whether this machine reaches the registry, start stead with a mirror of it (--registry-mirror HOST=URL), or bring it: stead image import FILE
-    "#);
+      → see whether this machine reaches the registry, or start stead with a mirror of it (--registry-mirror HOST=URL)
+      → or import it on the node: stead image import FILE
+    ");
 }
 
 #[test]
@@ -113,7 +117,8 @@ fn an_image_that_nobody_may_fetch() {
     pod/web-0 is not Ready
     └ container web has no image (ErrImageNeverPull)
         Container image "web:1" is not present with pull policy of Never: import it (stead image import) or change imagePullPolicy
-      → bring it: stead image import FILE; or set imagePullPolicy to IfNotPresent
+      → import it on the node: stead image import FILE
+      → or set imagePullPolicy to IfNotPresent
     "#);
 }
 
@@ -128,10 +133,11 @@ fn another_nodes_words_are_understood_too() {
         failed to pull and unpack image "docker.io/library/web:1": failed to resolve reference: pull access denied, repository does not exist or may require authorization
       → check the name web:1, or give credentials: a Secret of type kubernetes.io/dockerconfigjson, named in the pod's spec.imagePullSecrets
     "#);
-    insta::assert_snapshot!(waits(&mut sim, "ErrImagePull", "something else"), @r#"
+    insta::assert_snapshot!(waits(&mut sim, "ErrImagePull", "something else"), @r"
     pod/web-0 is not Ready
     └ container web has no image (ErrImagePull)
         something else
-      → check the name web:1, or bring it: stead image import FILE
-    "#);
+      → check the name web:1
+      → or import it on the node: stead image import FILE
+    ");
 }

@@ -80,11 +80,11 @@ fn a_node_that_is_full_of_pods() {
 #[test]
 fn a_label_that_no_node_has() {
     let sim = pod_with(json!({"nodeSelector": {"disk": "ssd"}}));
-    insta::assert_snapshot!(why(&sim, "pod/big"), @r#"
+    insta::assert_snapshot!(why(&sim, "pod/big"), @r"
     pod/big has no node: 0/1 nodes are available
     └ node/node-a lacks the label disk=ssd, which spec.nodeSelector requires
-      → change spec.nodeSelector, or: stead label node node-a disk=ssd
-    "#);
+      → change spec.nodeSelector, or label the node: stead label node node-a --overwrite disk=ssd
+    ");
     let term = json!({"matchExpressions": [{"key": "zone", "operator": "In", "values": ["b"]}]});
     let affinity = json!({"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [term]}});
     let sim = pod_with(json!({"affinity": {"nodeAffinity": affinity}}));
@@ -107,7 +107,7 @@ fn a_cordon_and_a_taint_can_be_taken_off() {
     insta::assert_snapshot!(why(&sim, "pod/big"), @r#"
     pod/big has no node: 0/2 nodes are available
     └ node/node-a lacks the label kubernetes.io/hostname=node-b, which spec.nodeSelector requires
-      → change spec.nodeSelector, or: stead label node node-a kubernetes.io/hostname=node-b
+      → change spec.nodeSelector, or use a node that matches it
     └ node/node-b is cordoned: it takes no new pods (spec.unschedulable)
       → uncordon it: stead patch node node-b -p '{"spec":{"unschedulable":false}}'
     "#);
@@ -115,13 +115,13 @@ fn a_cordon_and_a_taint_can_be_taken_off() {
         node["spec"] = json!({"taints": [{"key": "dedicated", "value": "db", "effect": "NoSchedule"}]});
     });
     sim.settle();
-    insta::assert_snapshot!(why(&sim, "pod/big"), @r#"
+    insta::assert_snapshot!(why(&sim, "pod/big"), @r"
     pod/big has no node: 0/2 nodes are available
     └ node/node-a lacks the label kubernetes.io/hostname=node-b, which spec.nodeSelector requires
-      → change spec.nodeSelector, or: stead label node node-a kubernetes.io/hostname=node-b
+      → change spec.nodeSelector, or use a node that matches it
     └ node/node-b has the taint dedicated=db:NoSchedule, which the pod does not tolerate
       → give the pod a toleration of it (spec.tolerations), or take it off: stead edit node node-b
-    "#);
+    ");
 }
 
 #[test]
@@ -313,7 +313,7 @@ fn a_lost_node_says_what_becomes_of_its_pods_and_how_to_give_them_up() {
         Kubelet stopped posting node status.
       → start its stead again, with a node: stead stop && stead up --detach --no-node=false
     └ its machine was declared off (node.kubernetes.io/out-of-service): its pods are given up
-      → remove the taint before the machine runs pods again: kubectl taint node node-a node.kubernetes.io/out-of-service-
+      → remove the taint before the machine runs pods again: stead patch node node-a --type=json -p '[{"op":"test","path":"/spec/taints/2/key","value":"node.kubernetes.io/out-of-service"},{"op":"remove","path":"/spec/taints/2"}]'
     "#);
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
     pod/web-0 has no node: 0/2 nodes are available
@@ -322,7 +322,7 @@ fn a_lost_node_says_what_becomes_of_its_pods_and_how_to_give_them_up() {
           Kubelet stopped posting node status.
         → start its stead again, with a node: stead stop && stead up --detach --no-node=false
       └ its machine was declared off (node.kubernetes.io/out-of-service): its pods are given up
-        → remove the taint before the machine runs pods again: kubectl taint node node-a node.kubernetes.io/out-of-service-
+        → remove the taint before the machine runs pods again: stead patch node node-a --type=json -p '[{"op":"test","path":"/spec/taints/2/key","value":"node.kubernetes.io/out-of-service"},{"op":"remove","path":"/spec/taints/2"}]'
     └ node/node-b has the taint only:NoSchedule, which the pod does not tolerate
       → give the pod a toleration of it (spec.tolerations), or take it off: stead edit node node-b
     "#);
@@ -342,7 +342,7 @@ fn a_taint_by_hand_that_drives_pods_out_is_told_with_the_pods_that_stay_for_a_wh
     insta::assert_snapshot!(why(&sim, "node/node-a"), @r#"
     node/node-a has 1 pod and needs attention
     └ it has the taint repair:NoExecute: pods that do not tolerate it are deleted
-      → remove the taint: kubectl taint node node-a repair:NoExecute-
+      → remove the taint: stead patch node node-a --type=json -p '[{"op":"test","path":"/spec/taints/0/key","value":"repair"},{"op":"remove","path":"/spec/taints/0"}]'
     "#);
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
     pod/web-0 may not stay on node node-a
@@ -388,13 +388,15 @@ fn a_node_that_is_short_of_disk_says_how_to_free_some() {
     });
     sim.settle();
     let sim = with_pod(sim, json!({}));
-    insta::assert_snapshot!(why(&sim, "pod/big"), @r#"
+    insta::assert_snapshot!(why(&sim, "pod/big"), @r"
     pod/big has no node: 0/1 nodes are available
     └ node/node-a has 1 pod and needs attention
       └ it has the condition DiskPressure
           kubelet has disk pressure
-        → free space on the disk of the data directory (stead image prune, stead volume ls); the node takes new pods again five minutes after that
-    "#);
+        → on that node, see which volumes use the disk: stead volume ls
+        → or remove images there (this deletes unused imported images, which cannot be pulled again): stead image prune --all
+        → the node takes new pods again five minutes after the pressure ends
+    ");
 }
 
 #[test]

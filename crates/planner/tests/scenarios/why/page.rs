@@ -77,3 +77,25 @@ fn the_page_names_every_condition_of_a_set() {
         assert!(page.contains(&format!("| `{condition}` |")), "{condition}");
     }
 }
+
+/// A command inside a sentence would get neither the connection flags nor a paste test.
+#[test]
+fn commands_are_advised_only_through_a_remedy() {
+    let verbs = "annotate apply backup create delete describe down edit exec get image label logs node patch rollout \
+                 scale set stop taint top up volume why";
+    let starts = [": stead", "(stead", "or stead", ": kubectl", "(kubectl"];
+    for file in rust_files(&root().join("src")) {
+        let text = fs::read_to_string(&file).expect("a source file");
+        if ![".fix(", ".advise(", "Fix"].iter().any(|mark| text.contains(mark)) {
+            continue;
+        }
+        let code = text.lines().filter(|line| !line.trim_start().starts_with("//"));
+        let words: Vec<&str> = code.flat_map(str::split_whitespace).filter(|word| *word != "\\").collect();
+        let code = words.join(" ");
+        for command in
+            starts.iter().flat_map(|start| verbs.split(' ').map(move |verb| format!("{start} {verb} ")))
+        {
+            assert!(!code.contains(&command), "{}: use Fix::run for {command:?}", file.display());
+        }
+    }
+}

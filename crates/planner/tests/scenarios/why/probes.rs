@@ -52,26 +52,28 @@ fn an_address_that_answers_badly_sends_to_the_logs() {
 fn a_port_where_nobody_listens_is_named() {
     let sim = probed("readinessProbe", json!({"tcpSocket": {"port": 5432}}));
     let message = "Readiness probe failed: tcp 10.42.0.7:5432: connection refused";
-    insta::assert_snapshot!(said(&sim, 4, message), @r#"
+    insta::assert_snapshot!(said(&sim, 4, message), @r"
     statefulset/web: web-1 waits until web-0 is Ready (waiting for 9s)
     └ pod/web-0 is not Ready
       └ container web has failed its readiness probe 4 times (tcpSocket 5432)
           tcp 10.42.0.7:5432: connection refused
-        → nothing listens there: read its log (stead logs web-0 -c web), or correct the probe's port
-    "#);
+        → nothing listens there; read its log: stead logs web-0 -c web
+        → or correct the probe's port
+    ");
 }
 
 #[test]
 fn a_grpc_service_that_answers_late_may_be_given_more_time() {
     let sim = probed("readinessProbe", json!({"grpc": {"port": 9000, "service": "db"}, "timeoutSeconds": 2}));
     let message = "Readiness probe failed: no answer within 2 s";
-    insta::assert_snapshot!(said(&sim, 3, message), @r#"
+    insta::assert_snapshot!(said(&sim, 3, message), @r"
     statefulset/web: web-1 waits until web-0 is Ready (waiting for 9s)
     └ pod/web-0 is not Ready
       └ container web has failed its readiness probe 3 times (grpc 9000 db)
           no answer within 2 s
-        → see why it is slow (stead logs web-0 -c web), or raise the probe's timeoutSeconds (now 2)
-    "#);
+        → see why it is slow: stead logs web-0 -c web
+        → or raise the probe's timeoutSeconds (now 2)
+    ");
 }
 
 #[test]
@@ -98,14 +100,15 @@ fn a_startup_probe_says_how_long_it_is_patient() {
         └ it has run for 9 s; if the probe does not succeed within 150 s, it is restarted
     "#);
     let message = "Startup probe failed: tcp 10.42.0.7:5432: connection refused";
-    insta::assert_snapshot!(said(&sim, 2, message), @r#"
+    insta::assert_snapshot!(said(&sim, 2, message), @r"
     statefulset/web: web-1 waits until web-0 is Ready (waiting for 9s)
     └ pod/web-0 is not Ready
       └ container web has failed its startup probe 2 times (tcpSocket 5432)
           tcp 10.42.0.7:5432: connection refused
         └ it has run for 9 s; if the probe does not succeed within 150 s, it is restarted
-        → nothing listens there: read its log (stead logs web-0 -c web), or correct the probe's port
-    "#);
+        → nothing listens there; read its log: stead logs web-0 -c web
+        → or correct the probe's port
+    ");
 }
 
 #[test]

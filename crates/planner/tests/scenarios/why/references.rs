@@ -29,7 +29,7 @@ fn a_secret_in_the_environment_is_named_and_then_its_key() {
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
     pod/web-0 cannot start: what it refers to is missing
     └ secret/postgres-secret has no key "password"; it has pass
-      → add the key, or name one that is there: stead edit secret postgres-secret
+      → name an existing key, or add it: stead patch secret postgres-secret -p '{"stringData":{"password":"VALUE"}}'
     "#);
 }
 
@@ -52,7 +52,7 @@ fn a_config_map_in_the_environment_is_named_and_then_its_key() {
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
     pod/web-0 cannot start: what it refers to is missing
     └ configmap/modes has no key "mode"; it has none
-      → add the key, or name one that is there: stead edit configmap modes
+      → name an existing key, or add it: stead patch configmap modes -p '{"data":{"mode":"VALUE"}}'
     "#);
 }
 
@@ -83,9 +83,9 @@ fn files_of_volumes_are_looked_for_too() {
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
     pod/web-0 cannot start: what it refers to is missing
     └ configmap/extra has no key "a.conf"; it has b.conf
-      → add the key, or name one that is there: stead edit configmap extra
+      → name an existing key, or add it: stead patch configmap extra -p '{"data":{"a.conf":"VALUE"}}'
     └ secret/tls has no key "tls.key"; it has tls.crt
-      → add the key, or name one that is there: stead edit secret tls
+      → name an existing key, or add it: stead patch secret tls -p '{"stringData":{"tls.key":"VALUE"}}'
     "#);
 }
 
@@ -133,14 +133,14 @@ fn what_is_missing_is_named_before_there_is_a_pod_or_a_node_for_it() {
     pod["metadata"]["name"] = "picky".into();
     pod["spec"]["nodeSelector"] = json!({"disk": "ssd"});
     sim.make(pod);
-    insta::assert_snapshot!(why(&sim, "pod/picky"), @r#"
+    insta::assert_snapshot!(why(&sim, "pod/picky"), @r"
     pod/picky cannot start: what it refers to is missing
     └ secret/password does not exist
       → create it: stead create secret generic password --from-literal=KEY=VALUE
     └ pod/picky has no node: 0/1 nodes are available
       └ node/node-a lacks the label disk=ssd, which spec.nodeSelector requires
-        → change spec.nodeSelector, or: stead label node node-a disk=ssd
-    "#);
+        → change spec.nodeSelector, or label the node: stead label node node-a --overwrite disk=ssd
+    ");
 }
 
 #[test]
@@ -168,7 +168,7 @@ fn a_file_that_is_mounted_by_itself_is_looked_for_in_its_map() {
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
     pod/web-0 cannot start: what it refers to is missing
     └ configmap/conf has no file "my.cnf", which container web mounts at /etc/my.cnf by its subPath; it has mysql.cnf
-      → correct the subPath, or add the key (stead edit configmap conf) and delete the pod
+      → correct the subPath, or add the key and then recreate the pod: stead edit configmap conf
     "#);
     let ended = json!({"exitCode": 1, "reason": "Error", "message": "/etc/my.cnf is a directory"});
     let waiting = json!({"reason": "CrashLoopBackOff"});
@@ -178,7 +178,7 @@ fn a_file_that_is_mounted_by_itself_is_looked_for_in_its_map() {
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
     pod/web-0 is not Ready: what it refers to is missing
     └ configmap/conf has no file "my.cnf", which container web mounts at /etc/my.cnf by its subPath; it has mysql.cnf
-      → correct the subPath, or add the key (stead edit configmap conf) and delete the pod
+      → correct the subPath, or add the key and then recreate the pod: stead edit configmap conf
     └ container web is in CrashLoopBackOff (1 restart)
       └ container web ended with exit code 1 (Error)
           /etc/my.cnf is a directory

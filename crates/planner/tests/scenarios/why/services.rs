@@ -112,16 +112,17 @@ fn services_say_who_is_behind_them() {
     set["spec"]["replicas"] = 1.into();
     sim.make(set);
     sim.settle();
-    insta::assert_snapshot!(why(&sim, "svc/db"), @r#"
+    insta::assert_snapshot!(why(&sim, "svc/db"), @r"
     service/db has no pods: statefulset/db, whose pods it selects, has none yet
     └ statefulset/db
       └ statefulset/db: db-0 cannot be made: a pod of that name exists and is not the set's; delete it
         └ pod/db-0 has no owner: it was created by hand
-          → stead delete pod db-0; or let the set take it over: stead label pod db-0 --overwrite app=db
+          → delete it (this deletes the data that it keeps outside PVCs): stead delete pod db-0
+          → or let the set take it over: stead label pod db-0 --overwrite app=db
       └ statefulset/db: names like db-0.web do not resolve
         └ service/web selects app=web, which the set's pods do not have
         → put the template's labels into its spec.selector: stead edit svc web
-    "#);
+    ");
     insta::assert_snapshot!(why(&sim, "svc/web"), @"service/web has 2 of 2 pods ready");
 }
 
@@ -141,14 +142,16 @@ fn with_trouble(kind: &str, reason: &str, message: &str) -> String {
 #[test]
 fn a_load_balancer_without_its_port_says_who_has_it() {
     let message = "port 80/TCP of 192.0.2.2 is taken by a process of this machine";
-    insta::assert_snapshot!(with_trouble("LoadBalancer", "PortTaken", message), @r#"
+    insta::assert_snapshot!(with_trouble("LoadBalancer", "PortTaken", message), @r"
     service/web has no load balancer address: port 80/TCP of 192.0.2.2 is taken by a process of this machine
-    → stop the process that has it (ss -ltnup shows it), or choose another spec.ports[].port for the service: stead edit svc web
-    "#);
-    insta::assert_snapshot!(with_trouble("NodePort", "PortTaken", "port 30080/TCP is taken by a process of this machine"), @r#"
+    → choose another spec.ports[].port for the service: stead edit svc web
+    → or find and stop the process that has it: ss -ltnup
+    ");
+    insta::assert_snapshot!(with_trouble("NodePort", "PortTaken", "port 30080/TCP is taken by a process of this machine"), @r"
     service/web cannot be reached at all of its node ports: port 30080/TCP is taken by a process of this machine
-    → stop the process that has it (ss -ltnup shows it), or choose another spec.ports[].nodePort for the service: stead edit svc web
-    "#);
+    → choose another spec.ports[].nodePort for the service: stead edit svc web
+    → or find and stop the process that has it: ss -ltnup
+    ");
     let message = "port 80/TCP of 192.0.2.2 is taken by service/first of namespace default";
     insta::assert_snapshot!(with_trouble("LoadBalancer", "PortTaken", message), @r#"
     service/web has no load balancer address: port 80/TCP of 192.0.2.2 is taken by service/first of namespace default

@@ -39,11 +39,12 @@ fn a_pod_that_is_gone_soon_is_waited_for() {
 
 #[test]
 fn a_name_that_another_pod_holds_says_whose_pod_that_is() {
-    insta::assert_snapshot!(said("foreign web-0\n set replicas=1"), @r#"
+    insta::assert_snapshot!(said("foreign web-0\n set replicas=1"), @r"
     statefulset/web: web-0 cannot be made: a pod of that name exists and is not the set's; delete it
     └ pod/web-0 has no owner: it was created by hand
-      → stead delete pod web-0; or let the set take it over: stead label pod web-0 --overwrite app=web
-    "#);
+      → delete it (this deletes the data that it keeps outside PVCs): stead delete pod web-0
+      → or let the set take it over: stead label pod web-0 --overwrite app=web
+    ");
     let mut sim = after("foreign web-0\n set replicas=1");
     sim.edit("Pod", "web-0", |pod| {
         pod["metadata"]["annotations"] = json!({"kubernetes.io/config.mirror": "x"});
@@ -61,19 +62,19 @@ fn a_name_that_another_pod_holds_says_whose_pod_that_is() {
         "labels": {"app": "web"}, "ownerReferences": [{"apiVersion": "batch/v1", "kind": "Job", "name": "import",
             "uid": job, "controller": true}]}, "spec": {"nodeName": "node-a", "containers": []}}));
     go_on(&mut sim, "set replicas=1");
-    insta::assert_snapshot!(why(&sim, "sts/web"), @r#"
+    insta::assert_snapshot!(why(&sim, "sts/web"), @r"
     statefulset/web: web-0 cannot be made: a pod of that name exists and is not the set's; delete it
     └ pod/web-0 belongs to job/import
-      → delete that, or the pod: stead delete pod web-0
-    "#);
+      → delete that, or the pod (this deletes the data that it keeps outside PVCs): stead delete pod web-0
+    ");
 }
 
 #[test]
 fn an_update_that_somebody_holds_says_how_to_go_on() {
-    insta::assert_snapshot!(said("set replicas=1 on-delete\n ready web-0\n image web:2"), @r#"
+    insta::assert_snapshot!(said("set replicas=1 on-delete\n ready web-0\n image web:2"), @r"
     statefulset/web: 1 of 1 pods are of an older revision and are replaced when you delete them (OnDelete)
-    → to update the first: stead delete pod web-0
-    "#);
+    → to update the next one: stead delete pod web-0
+    ");
     insta::assert_snapshot!(said("set replicas=1 partition=1\n ready web-0\n image web:2"), @r#"
     statefulset/web: the partition (1) keeps 1 of 1 pods at their revision
     → to update them, too: stead patch sts web -p '{"spec":{"updateStrategy":{"rollingUpdate":{"partition":0}}}}'
@@ -109,7 +110,7 @@ fn an_ordinal_that_is_reserved_has_no_pod() {
     insta::assert_snapshot!(why(&sim, "pod/web-1"), @r#"
     pod/web-1 does not exist
     └ statefulset/web leaves ordinal 1 out: its annotation stead.dev/reserve-ordinals is "1,4-6"
-      → to create it, remove the annotation: stead annotate sts web stead.dev/reserve-ordinals-
+      → to create it: stead patch sts web -p '{"metadata":{"annotations":{"stead.dev/reserve-ordinals":"4-6"}},"spec":{"replicas":3}}'
     "#);
     insta::assert_snapshot!(why(&sim, "pod/web-2"), @"pod/web-2 is being started by node node-a");
     insta::assert_snapshot!(why(&sim, "pod/web-3"), @r#"
@@ -121,7 +122,7 @@ fn an_ordinal_that_is_reserved_has_no_pod() {
     pvc/data-web-5 does not exist
     └ pod/web-5 does not exist
       └ statefulset/web leaves ordinal 5 out: its annotation stead.dev/reserve-ordinals is "1,4-6"
-        → to create it, remove the annotation: stead annotate sts web stead.dev/reserve-ordinals-
+        → to create it: stead patch sts web -p '{"metadata":{"annotations":{"stead.dev/reserve-ordinals":"1,4,6"}},"spec":{"replicas":4}}'
     "#);
 }
 

@@ -15,7 +15,10 @@ fn template(status: Value) -> Sim {
 #[test]
 fn what_nobody_here_acts_on_may_be_somebody_else_s() {
     insta::assert_snapshot!(why(&template(json!({})), "podtemplate/import"), @"podtemplate/import is there, and stead does nothing about it: it acts on no objects of this kind");
-    insta::assert_snapshot!(why(&template(json!({"active": 1})), "podtemplate/import"), @"podtemplate/import is looked after by a controller that is not stead's; its status says how it is: stead get podtemplate import -o yaml");
+    insta::assert_snapshot!(why(&template(json!({"active": 1})), "podtemplate/import"), @"
+    podtemplate/import is looked after by a controller that is not stead's
+    → see its status: stead get podtemplate import -o yaml
+    ");
 }
 
 #[test]

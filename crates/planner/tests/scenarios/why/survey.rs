@@ -20,14 +20,14 @@ fn what_is_told_with_another_thing_is_not_told_again() {
         "spec": {"nodeSelector": {"disk": "ssd"}, "containers": []}}),
     );
     sim.settle();
-    insta::assert_snapshot!(all(&sim, None, Some("default")), @r#"
+    insta::assert_snapshot!(all(&sim, None, Some("default")), @r"
     5 looked at
     statefulset/web: web-1 waits until web-0 is Ready
     └ pod/web-0 is being started by node node-a
     pod/alone has no node: 0/1 nodes are available
     └ node/node-a lacks the label disk=ssd, which spec.nodeSelector requires
-      → change spec.nodeSelector, or: stead label node node-a disk=ssd
-    "#);
+      → change spec.nodeSelector, or label the node: stead label node node-a --overwrite disk=ssd
+    ");
     insta::assert_snapshot!(all(&sim, Some("sts"), Some("default")), @r#"
     1 looked at
     statefulset/web: web-1 waits until web-0 is Ready
@@ -79,13 +79,14 @@ fn what_is_said_to_be_told_above_is_told_above() {
     let mut sim = after("set replicas=1 claims\n ready web-0");
     sim.remove("PersistentVolumeClaim", "data-web-0", &[]);
     sim.settle();
-    insta::assert_snapshot!(all(&sim, None, Some("default")), @r#"
+    insta::assert_snapshot!(all(&sim, None, Some("default")), @r"
     4 looked at
     statefulset/web waits for nothing: its pod is available
     pvc/data-web-0 is being deleted and goes once pod/web-0 no longer uses it
     └ pod/web-0 is Running and Ready for less than a second
-    → to release it: stead delete pod web-0; its successor gets an empty volume; for a day after that, stead volume undelete pvc-uid-10 restores its data
-    "#);
+    → to release it and give the next pod an empty volume (this deletes the PVC's data, unless its reclaim policy is Retain): stead delete pod web-0
+    → for a day after that, the data can be restored on its node: stead volume undelete pvc-uid-10
+    ");
 }
 
 #[test]

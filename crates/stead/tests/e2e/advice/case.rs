@@ -14,7 +14,7 @@ type Declared<'a> = (&'a str, fn(&Case<'_>), &'a [Remedy]);
 /// Runs cases that do not affect each other.
 pub(super) fn concurrently(cases: &[Declared<'_>]) {
     with_stead(|stead| {
-        std::thread::scope(|scope| cases.iter().for_each(|case| drop(scope.spawn(|| run(stead, case)))))
+        std::thread::scope(|scope| cases.iter().for_each(|case| drop(scope.spawn(|| run(stead, case)))));
     });
 }
 
