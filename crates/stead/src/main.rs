@@ -93,6 +93,8 @@ fn main() -> ExitCode {
     }
     let args: Args = cli::parse(words).unwrap_or_else(|error| error.exit());
     let data_dir = args.connection.known_data_dir(|dir| instance::Instance::find(dir).is_ok());
+    // Errors of these commands advise other commands for the same data directory.
+    let is_local = matches!(args.command, Command::Image(_) | Command::Volume(_));
     let result = match args.command {
         Command::Up(up) => up::run(&up, None, &args.connection.data_dir()),
         Command::Join(join) => join::run(&join, &args.connection.data_dir()),
@@ -111,7 +113,8 @@ fn main() -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("stead: {}", in_words(&error));
+            let message = in_words(&error);
+            eprintln!("stead: {}", if is_local { cli::with_data_dir(&message, &data_dir) } else { message });
             ExitCode::FAILURE
         }
     }

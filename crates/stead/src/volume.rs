@@ -119,15 +119,16 @@ pub(crate) fn run(volume: &Volume, data_dir: &Path, namespace: &str) -> Result<(
             }
             Verb::Restore { snapshot, claim, size } => {
                 let objects = running(objects.as_ref(), &instance)?;
-                snapshots::restore(objects, namespace, snapshot, claim, size.as_deref()).await
+                snapshots::restore(&instance, objects, namespace, snapshot, claim, size.as_deref()).await
             }
             Verb::Clone { from, claim, size } => {
                 let objects = running(objects.as_ref(), &instance)?;
-                snapshots::clone(objects, namespace, from, claim, size.as_deref()).await
+                snapshots::clone(&instance, objects, namespace, from, claim, size.as_deref()).await
             }
             Verb::Resize { claim, size } => {
                 running(objects.as_ref(), &instance)?.grow_claim(namespace, claim, size).await?;
-                say!("PVC {namespace}/{claim} grows to {size}; `stead why pvc/{claim}` shows progress");
+                let why = why_claim(&instance, namespace, claim);
+                say!("PVC {namespace}/{claim} grows to {size}; `{why}` shows progress");
                 Ok(())
             }
             Verb::Rm { names, now, yes } => {
@@ -142,6 +143,11 @@ pub(crate) fn run(volume: &Volume, data_dir: &Path, namespace: &str) -> Result<(
             }
         }
     })
+}
+
+/// Returns the command that explains a PVC.
+fn why_claim(instance: &Instance, namespace: &str, claim: &str) -> String {
+    instance.command(&format!("why pvc/{claim} -n {namespace}"))
 }
 
 fn running<'a>(objects: Option<&'a Objects>, instance: &Instance) -> Result<&'a Objects> {
@@ -161,7 +167,7 @@ async fn ls(
         let again = Objects::of(instance).await?;
         rows = rows::rows(volumes, again.as_ref().map(|objects| &objects.world), &own)?;
     }
-    print!("{}", rows::show(&rows, format, SystemTime::now()));
+    print!("{}", cli::with_data_dir(&rows::show(&rows, format, SystemTime::now()), &instance.dir));
     if objects.is_none() {
         eprintln!("stead is not running: CLAIM comes from each volume's own record and may be out of date");
     }
@@ -192,7 +198,8 @@ async fn undelete(
     say!("volume {name} restored from the trash");
     let Some(objects) = objects else {
         say!(
-            "stead is not running: start it, then return the volume to its PVC with `stead volume adopt {name}`"
+            "stead is not running: start it, then return the volume to its PVC with `{}`",
+            instance.command(&format!("volume adopt {name}"))
         );
         return Ok(());
     };
@@ -293,8 +300,9 @@ async fn adopt(instance: &Instance, volumes: &Volumes, objects: &Objects, spec: 
             );
         }
         None if objects.world.namespaces.get("", &spec.namespace).is_none() => say!(
-            "namespace {} does not exist: create it, then run `stead volume adopt {name}`",
-            spec.namespace
+            "namespace {} does not exist: create it, then run `{}`",
+            spec.namespace,
+            instance.command(&format!("volume adopt {name}"))
         ),
         None => {
             objects.create_claim(&found).await?;

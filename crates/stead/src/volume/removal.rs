@@ -71,7 +71,8 @@ pub(super) async fn run(
         if request.now {
             say!("volume {name} deleted, {} freed", human(*bytes));
         } else {
-            say!("volume {name} deleted; `stead volume undelete {name}` restores it within a day");
+            let undelete = instance.command(&format!("volume undelete {name}"));
+            say!("volume {name} deleted; `{undelete}` restores it within a day");
         }
     }
     Ok(())

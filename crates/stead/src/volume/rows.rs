@@ -225,7 +225,7 @@ fn advice(rows: &[Row]) -> String {
                  deletes it\n"
             ),
             State::Elsewhere(ref phase, ref node) if phase == "Released" => format!(
-                "{name} is kept without its PVC: `stead volume adopt` and `stead volume rm` work for it on node {node}\n"
+                "{name} is kept without its PVC: `volume adopt` and `volume rm` work for it on node {node}\n"
             ),
             State::Known(_) | State::Elsewhere(..) | State::OnDisk | State::Snapshot(Some(_)) => continue,
         };
@@ -309,7 +309,7 @@ mod tests {
         pvc-d has a PersistentVolume, but no data on this disk: restore its folder from a backup
         snapshot-f has no VolumeSnapshot: `stead volume adopt snapshot-f` creates one
         pvc-g is kept without its PVC: `stead volume adopt pvc-g` returns it, `stead volume rm pvc-g` deletes it
-        pvc-i is kept without its PVC: `stead volume adopt` and `stead volume rm` work for it on node b
+        pvc-i is kept without its PVC: `volume adopt` and `volume rm` work for it on node b
         ");
         assert_eq!(show(&rows[..1], Some(Format::Name), now), "pvc-a\n");
         let parsed: Value = serde_json::from_str(&show(&rows, Some(Format::Json), now)).unwrap();

@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use volumes::VolumeSpec;
 
 use super::objects::Objects;
+use crate::instance::Instance;
 
 const GROUP: &str = "snapshot.storage.k8s.io";
 
@@ -50,6 +51,7 @@ pub(crate) async fn taken(client: &Client, wanted: Value) -> Result<VolumeSnapsh
 
 /// Makes a claim from a snapshot.
 pub(super) async fn restore(
+    instance: &Instance,
     objects: &Objects,
     namespace: &str,
     snapshot: &str,
@@ -79,11 +81,12 @@ pub(super) async fn restore(
     })?;
     spec["resources"] = json!({"requests": {"storage": size}});
     spec["dataSource"] = json!({"apiGroup": GROUP, "kind": "VolumeSnapshot", "name": snapshot});
-    create(objects, namespace, claim, spec).await
+    create(instance, objects, namespace, claim, spec).await
 }
 
 /// Makes a claim from another one.
 pub(super) async fn clone(
+    instance: &Instance,
     objects: &Objects,
     namespace: &str,
     from: &str,
@@ -100,7 +103,7 @@ pub(super) async fn clone(
     spec["resources"] =
         json!({"requests": {"storage": size.with_context(|| format!("PVC {from} has no volume yet"))?}});
     spec["dataSource"] = json!({"kind": "PersistentVolumeClaim", "name": from});
-    create(objects, namespace, claim, spec).await
+    create(instance, objects, namespace, claim, spec).await
 }
 
 /// What a claim that is to hold the same has in common with one that is there.
@@ -111,7 +114,13 @@ fn like_that(claim: &PersistentVolumeClaim) -> Value {
     })
 }
 
-async fn create(objects: &Objects, namespace: &str, name: &str, spec: Value) -> Result<()> {
+async fn create(
+    instance: &Instance,
+    objects: &Objects,
+    namespace: &str,
+    name: &str,
+    spec: Value,
+) -> Result<()> {
     let claim = json!({"metadata": {"name": name, "namespace": namespace}, "spec": spec});
     let claims: Api<PersistentVolumeClaim> = Api::namespaced(objects.client.clone(), namespace);
     let made = claims.create(&PostParams::default(), &serde_json::from_value(claim)?).await;
@@ -121,9 +130,8 @@ async fn create(objects: &Objects, namespace: &str, name: &str, spec: Value) -> 
     let waits =
         class.is_some_and(|class| class.volume_binding_mode.as_deref() == Some("WaitForFirstConsumer"));
     let when = if waits { "when the first pod mounts it" } else { "now" };
-    say!(
-        "PVC {namespace}/{name} created; its data is copied {when}, and `stead why pvc/{name}` shows progress"
-    );
+    let why = super::why_claim(instance, namespace, name);
+    say!("PVC {namespace}/{name} created; its data is copied {when}, and `{why}` shows progress");
     Ok(())
 }
 

@@ -46,7 +46,8 @@ fn a_deleted_volume_comes_back_with_its_claim_and_is_adopted_by_another() {
     assert!(refusal.contains("stead is not running: start it with"), "{refusal}");
     stead.up();
     let said = stead.run("volume ls");
-    assert!(said.contains(&format!("`stead volume adopt {volume}` returns it to its PVC")), "{said}");
+    let adopt = cli::command_line(&format!("volume adopt {volume}"), stead.dir());
+    assert!(said.contains(&format!("`{adopt}` returns it to its PVC")), "{said}");
     stead.run(&format!("volume adopt {volume}"));
     assert_eq!(bound(&stead, "data"), volume);
     stead.apply(&user("second", "data"));
@@ -96,7 +97,7 @@ fn data_that_is_kept_without_a_claim_is_deleted_when_the_user_says_so() {
     let volume = bound(&stead, "data");
     let folder = path(&stead, &volume);
     let refusal = stead.fails(&format!("volume rm {volume} --yes"));
-    let expected = "belongs to PVC default/data, which first mounts: delete the PVC first, with `stead delete pvc data -n default`";
+    let expected = "belongs to PVC default/data, which first mounts: delete the PVC first, with `stead delete pvc data -n default --data-dir ";
     assert!(refusal.contains(expected), "{refusal}");
 
     give_up(&stead, "first", "data");
@@ -109,7 +110,8 @@ fn data_that_is_kept_without_a_claim_is_deleted_when_the_user_says_so() {
     assert!(std::path::Path::new(&folder).exists());
     let said = stead.run(&format!("volume rm {volume} --yes"));
     let undelete = format!("volume undelete {volume}");
-    assert_eq!(said, format!("volume {volume} deleted; `stead {undelete}` restores it within a day\n"));
+    let advised = cli::command_line(&undelete, stead.dir());
+    assert_eq!(said, format!("volume {volume} deleted; `{advised}` restores it within a day\n"));
     assert!(listed(&stead, &volume).ends_with(" InTrash (23 h left)"));
     assert!(stead.fails(&format!("get pv {volume}")).contains("not found"));
 
