@@ -26,6 +26,7 @@ use crate::admission::Admission;
 use crate::env::Surroundings;
 use crate::fence::Fence;
 use crate::figures::Operations;
+use crate::host_network::HostNetwork;
 use crate::machines::Machines;
 use crate::policies::Policies;
 use crate::pressure::{Gauge, PressureConfig};
@@ -42,7 +43,7 @@ pub struct Config {
     pub pods_dir: PathBuf,
     /// Where stead's own volumes are kept: `DIR/volumes`.
     pub volumes_dir: PathBuf,
-    /// The node's address.
+    /// The node's address at startup.
     pub host_ip: Ipv4Addr,
     /// Whether this node writes where services are reached: one does it for all, and it may become another one.
     pub tells_of_services: watch::Receiver<bool>,
@@ -147,8 +148,8 @@ pub(crate) struct Host {
     pub(crate) work: Work,
     /// The API is to hear anew how the node is.
     pub(crate) news: Arc<Notify>,
-    /// The node's address, as text.
-    pub(crate) host_ip: String,
+    /// The host's current addresses, and what blocks pod traffic.
+    pub(crate) host_network: HostNetwork,
     /// Bytes of memory of the machine.
     pub(crate) memory: i64,
     /// Thousandths of the machine's processors.
@@ -164,7 +165,7 @@ impl Host {
         Self {
             provisioner: others(PROVISIONER, "volume-provisioner"),
             balancer: others(SERVICE_CONTROLLER, "service-controller"),
-            host_ip: config.host_ip.to_string(),
+            host_network: HostNetwork::new(config.host_ip),
             memory: crate::registration::machine_memory(),
             cpu_millis: crate::registration::machine_cpus() * 1000,
             fence: Fence::new(config.fence_file.clone(), config.fence_after),
@@ -190,6 +191,11 @@ impl Host {
             work: Work::default(),
             news: Arc::default(),
         }
+    }
+
+    /// Returns the node's current address as text. A host has few addresses over time, so they are interned.
+    pub(crate) fn host_ip(&self) -> &'static str {
+        apimachinery::words::intern(&self.host_network.node_address().to_string())
     }
 
     /// The folder that has all that stead keeps.
@@ -220,7 +226,7 @@ impl Host {
     pub(crate) fn surroundings<'a>(&'a self, pod_ip: &'a str) -> Surroundings<'a> {
         let (node_memory, node_cpu_millis) = (self.memory, self.cpu_millis);
         let node_disk = i64::try_from(crate::registration::disk_bytes(self)).unwrap_or(i64::MAX);
-        Surroundings { pod_ip, host_ip: &self.host_ip, node_memory, node_cpu_millis, node_disk }
+        Surroundings { pod_ip, host_ip: self.host_ip(), node_memory, node_cpu_millis, node_disk }
     }
 
     /// Tells people what happened to a pod.

@@ -20,6 +20,7 @@ mod figures;
 mod health_checks;
 mod hooks;
 mod host;
+mod host_network;
 mod image_needs;
 mod inotify;
 mod logs;
@@ -202,6 +203,7 @@ impl Node {
         tasks.spawn(services::run(Arc::clone(&self.host)));
         tasks.spawn(policies::run(Arc::clone(&self.host)));
         tasks.spawn(machines::run(Arc::clone(&self.host)));
+        tasks.spawn(host_network::run(Arc::clone(&self.host), Arc::clone(&self.manager)));
         tasks.spawn(shares::run(Arc::clone(&self.host)));
         tasks.spawn(fence::run(Arc::clone(&self.host), Arc::clone(&self.manager)));
         tasks

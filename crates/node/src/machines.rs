@@ -3,8 +3,7 @@
 //! One loop wakes when a Node changes. While there is no other machine, that is all. It also tells the others what they
 //! need to know of this one, as annotations of its own Node.
 
-use std::net::{Ipv4Addr, SocketAddrV4};
-use std::os::fd::{AsFd, OwnedFd};
+use std::net::SocketAddrV4;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -12,17 +11,14 @@ use apimachinery::time::format_seconds;
 use client::send_json;
 use http::Method;
 use jiff::Timestamp;
-use network::{AddressWatch, Ipv4Cidr, Linked, Machine, NetworkError};
+use network::{Ipv4Cidr, Linked, Machine, NetworkError};
 use planner::Object;
 use planner::machines::{self, ENDPOINT, Links, PUBLIC_KEY};
 use serde_json::{Value, json};
-use tokio::io::unix::AsyncFd;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-use crate::async_fd;
 use crate::host::{Host, lock, now};
-use crate::services::host_addresses;
 
 /// The pause after the kernel or the API refused; it doubles up to [`LONGEST_PAUSE`].
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
@@ -39,8 +35,7 @@ pub(crate) struct Machines {
     wake: Arc<Notify>,
     /// Why pods of some machines cannot be reached.
     trouble: Mutex<Vec<String>>,
-    /// Where others reach this machine, if it has moved since stead was started here.
-    moved_to: Mutex<Option<Ipv4Addr>>,
+    routes_changed: Notify,
 }
 
 impl Machines {
@@ -49,11 +44,11 @@ impl Machines {
         let trouble = lock(&self.trouble).join("\n");
         Some(trouble).filter(|trouble| !trouble.is_empty())
     }
-}
 
-/// Where others reach this machine now.
-pub(crate) fn own_address(host: &Host) -> Ipv4Addr {
-    lock(&host.machines.moved_to).unwrap_or(host.config.host_ip)
+    /// Makes the loop check its routes, which the kernel deletes together with an address.
+    pub(crate) fn routes_changed(&self) {
+        self.routes_changed.notify_one();
+    }
 }
 
 /// Keeps the links current, for ever.
@@ -64,7 +59,7 @@ pub(crate) async fn run(host: Arc<Host>) {
             waker.notify_one();
         }
     });
-    let mut keeper = Keeper { host, known: None, linked: Linked::default(), since: None, addresses: None };
+    let mut keeper = Keeper { host, known: None, linked: Linked::default(), since: None };
     let mut pause = FIRST_PAUSE;
     loop {
         match keeper.settle().await {
@@ -93,41 +88,17 @@ struct Keeper {
     linked: Linked,
     /// When there were links for the first time, in seconds since 1970.
     since: Option<u64>,
-    /// News of the machine's own addresses and routes, while there are others: routes go with them.
-    addresses: Option<(AddressWatch, AsyncFd<OwnedFd>)>,
 }
 
 impl Keeper {
     /// Waits until something may be different.
     async fn news(&mut self) {
-        let wake = Arc::clone(&self.host.machines.wake);
-        let Some((watch, fd)) = &mut self.addresses else { return wake.notified().await };
-        let look = sleep(if self.linked.wireguard.is_some() { LOOK_AGAIN } else { Duration::MAX });
-        tokio::pin!(look);
-        loop {
-            tokio::select! {
-                () = wake.notified() => return,
-                () = &mut look => return,
-                ready = fd.readable() => {
-                    let Ok(mut ready) = ready else { return wake.notified().await };
-                    ready.clear_ready();
-                    if watch.has_news() {
-                        self.known = None;
-                        return self.find_own_address();
-                    }
-                }
-            }
-        }
-    }
-
-    /// A machine that has lost the address by which others know it tells them another.
-    fn find_own_address(&self) {
-        let host = &self.host;
-        let is_here = host_addresses(host).all.contains(&host.config.host_ip);
-        let new = if is_here { None } else { network::outward_address() };
-        let old = std::mem::replace(&mut *lock(&host.machines.moved_to), new);
-        if new != old {
-            host.news.notify_one();
+        let machines = &self.host.machines;
+        let has_others = self.known.as_ref().is_some_and(|links| !links.others.is_empty());
+        tokio::select! {
+            () = machines.wake.notified() => {}
+            () = sleep(LOOK_AGAIN), if self.linked.wireguard.is_some() => {}
+            () = machines.routes_changed.notified(), if has_others => self.known = None,
         }
     }
 
@@ -137,7 +108,6 @@ impl Keeper {
         if self.known.as_ref() != Some(&links) {
             self.known = None;
             self.linked = self.link(&links).await.map_err(|error| error.to_string())?;
-            self.follow_addresses(!links.others.is_empty());
             self.since = Some(self.since.unwrap_or_else(|| now().as_second().unsigned_abs()));
             self.known = Some(links);
         }
@@ -183,19 +153,6 @@ impl Keeper {
         Ok(linked)
     }
 
-    fn follow_addresses(&mut self, has_others: bool) {
-        if !has_others {
-            self.addresses = None;
-        } else if self.addresses.is_none() {
-            let open = || {
-                let watch = AddressWatch::open().map_err(|error| error.to_string())?;
-                let fd = watch.as_fd().try_clone_to_owned().and_then(async_fd::watch);
-                Ok::<_, String>((watch, fd.map_err(|error| error.to_string())?))
-            };
-            self.addresses = open().inspect_err(|error| tracing::warn!("{error}")).ok();
-        }
-    }
-
     /// The node's status says what is wrong.
     fn tell_people(&self, trouble: Vec<String>) {
         let mut told = lock(&self.host.machines.trouble);
@@ -208,7 +165,7 @@ impl Keeper {
     /// Writes down where this machine's WireGuard is, where that is news.
     async fn tell_others(&self) -> Result<(), kube::Error> {
         let Some((key, port)) = self.linked.wireguard else { return Ok(()) };
-        let endpoint = SocketAddrV4::new(own_address(&self.host), port);
+        let endpoint = SocketAddrV4::new(self.host.host_network.node_address(), port);
         let said = json!({PUBLIC_KEY: key.to_string(), ENDPOINT: endpoint.to_string()});
         let name = &self.host.config.name;
         let node = self.host.informers.world().nodes.get("", name).cloned();

@@ -15,14 +15,15 @@ use network::Ipv4Cidr;
 use planner::Object;
 use planner::fencing::FENCE_AFTER;
 use planner::machines::{POD_CIDR, TRANSPORT, range_of};
+use planner::network_policy::failures;
 use planner::node_pressure::Condition;
-use planner::nodes::{FIREWALL_CONDITION, LINKS_CONDITION, RUNTIME_HANDLER};
+use planner::nodes::{FIREWALL_CONDITION, LINKS_CONDITION, ROUTING_CONDITION, RUNTIME_HANDLER};
 use runtime::fence::uptime;
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
 use crate::host::{Host, now};
-use crate::machines::own_address;
+use crate::host_network::{firewall_message, routing_message};
 use crate::{Error, fence};
 
 /// Where nodes renew their leases.
@@ -147,7 +148,7 @@ fn status(host: &Host, held: Option<&Value>) -> Value {
     json!({
         "capacity": resources, "allocatable": allocatable(&resources, held),
         "addresses": [
-            {"type": "InternalIP", "address": own_address(host).to_string()},
+            {"type": "InternalIP", "address": host.host_ip()},
             {"type": "Hostname", "address": host.config.name},
         ],
         "conditions": conditions,
@@ -171,10 +172,22 @@ fn troubles(
     held: Option<&Value>,
     condition: impl Fn(&str, &str, &str, &str) -> Value,
 ) -> Vec<Value> {
-    let firewall = host.network.obstacles().first().map(|obstacle| format!("{obstacle}: {}", obstacle.fix));
+    let policies = failures::message(&host.network.policy_errors().borrow());
     let relief = "no firewall keeps pods from what they need";
     let all = [
-        (FIREWALL_CONDITION, firewall, ["FirewallRejects", "FirewallAccepts"], relief),
+        (FIREWALL_CONDITION, firewall_message(host), ["FirewallRejects", "FirewallAccepts"], relief),
+        (
+            ROUTING_CONDITION,
+            routing_message(host),
+            ["RoutingConflict", "NoConflict"],
+            "pod traffic is routed correctly",
+        ),
+        (
+            failures::CONDITION,
+            policies,
+            [failures::NOT_PROGRAMMED, failures::PROGRAMMED],
+            "all NetworkPolicies are programmed",
+        ),
         (
             LINKS_CONDITION,
             host.machines.trouble(),

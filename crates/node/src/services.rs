@@ -8,11 +8,11 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::os::fd::{AsFd, OwnedFd};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use network::{AddressWatch, Frontend, Network, NetworkError, Protocol, RuleWatch, ServiceRule};
+use network::{Frontend, Network, NetworkError, Protocol, RuleWatch, ServiceRule};
 use planner::service_proxy::{Changed, HostAddresses, Place, Proxy, Purpose, Refusal, Rule};
 use planner::{EventType, Key, machines};
 use tokio::io::unix::AsyncFd;
@@ -36,6 +36,7 @@ const WITHDRAWN_WITHIN: Duration = Duration::from_secs(1);
 pub(crate) struct Told {
     wake: Arc<Notify>,
     changed: Arc<Mutex<Changed>>,
+    are_addresses_stale: AtomicBool,
     asked: AtomicU64,
     done: watch::Sender<u64>,
 }
@@ -45,6 +46,7 @@ impl Default for Told {
         Self {
             wake: Arc::default(),
             changed: Arc::default(),
+            are_addresses_stale: AtomicBool::new(false),
             asked: AtomicU64::new(0),
             done: watch::Sender::new(0),
         }
@@ -52,6 +54,12 @@ impl Default for Told {
 }
 
 impl Told {
+    /// Makes the loop read the host's addresses again.
+    pub(crate) fn addresses_changed(&self) {
+        self.are_addresses_stale.store(true, Ordering::Release);
+        self.wake.notify_one();
+    }
+
     /// Waits until the kernel knows what the world is like now for this pod: one that is terminating by now gets no
     /// new connections when this returns.
     pub(crate) async fn settled(&self, pod: Key) {
@@ -81,14 +89,12 @@ pub(crate) async fn run(host: Arc<Host>) {
     let all = Changed::all(&host.informers.world());
     lock(&host.services.changed).extend(all);
     let mut news = News::open(&host);
-    let address_news = AddressWatch::open().inspect_err(|error| tracing::warn!("{error}")).ok();
     let addresses = host_addresses(&host);
     let mut tells = host.config.tells_of_services.clone();
     let mut loop_ = Loop {
         proxy: Proxy::new(&host.config.name, addresses.clone()),
         host,
         addresses,
-        address_news,
         is_known: false,
         health_checks: HealthChecks::default(),
         unanswered: BTreeSet::new(),
@@ -119,7 +125,6 @@ struct Loop {
     host: Arc<Host>,
     proxy: Proxy,
     addresses: HostAddresses,
-    address_news: Option<AddressWatch>,
     /// Whether the kernel has what the proxy said so far.
     is_known: bool,
     health_checks: HealthChecks,
@@ -134,7 +139,7 @@ impl Loop {
     async fn turn(&mut self) -> Option<Duration> {
         let turn = self.host.services.asked.load(Ordering::Acquire);
         let changed = std::mem::take(&mut *lock(&self.host.services.changed));
-        if self.address_news.as_mut().is_none_or(AddressWatch::has_news) {
+        if self.host.services.are_addresses_stale.swap(false, Ordering::AcqRel) {
             self.addresses = host_addresses(&self.host);
         }
         self.addresses.others = machines::balancers(&self.host.informers.world(), &self.host.config.name);
@@ -326,8 +331,8 @@ fn service_rule(network: &Network, rule: &Rule) -> ServiceRule {
 }
 
 /// The host's addresses as they are now; others know it by the one that its default route begins with.
-pub(crate) fn host_addresses(host: &Host) -> HostAddresses {
+fn host_addresses(host: &Host) -> HostAddresses {
     let v4 = |address| if let IpAddr::V4(address) = address { Some(address) } else { None };
     let all = network::own_addresses().into_iter().flatten().filter_map(v4).collect();
-    HostAddresses { main: network::outward_address().unwrap_or(host.config.host_ip), all, others: Vec::new() }
+    HostAddresses { main: host.host_network.load_balancer_address(), all, others: Vec::new() }
 }

@@ -108,6 +108,11 @@ impl Worker {
             state.probers.iter().map(|(id, prober)| (id.name.clone(), prober.state())).collect();
         let removed = self.handle.is_removed();
         let going = removed || pod.metadata.deletion_timestamp.is_some();
+        if let Surround::Alive { ip } = &mut state.sandbox
+            && crate::etc_files::is_on_host_network(pod)
+        {
+            *ip = self.host.host_network.node_address().into();
+        }
         let sandbox = match &state.sandbox {
             Surround::Absent => Sandbox::Absent,
             // What there may be of it is cleared away.
@@ -130,7 +135,7 @@ impl Worker {
             evicted: self.handle.evicted(),
             is_reclaimed: self.handle.is_reclaimed(),
             predecessor_running: self.handle.has_predecessor(),
-            host_ip: &self.host.host_ip,
+            host_ip: self.host.host_ip(),
             sandbox,
             volumes: state.volumes.clone(),
             records,

@@ -1,5 +1,7 @@
 //! Addresses and names: pods find each other, also from the host, and keep their addresses.
 
+mod host_changes;
+
 use std::collections::BTreeSet;
 use std::net::{IpAddr, UdpSocket};
 use std::time::Duration;

@@ -1,0 +1,166 @@
+//! Follows the host's network configuration: address changes, and routes or firewall rules that block pod traffic.
+
+mod addresses;
+
+use std::net::Ipv4Addr;
+use std::os::fd::{AsFd, OwnedFd};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use network::{AddressWatch, Obstacle};
+use tokio::io::unix::AsyncFd;
+use tokio::time::{sleep, timeout};
+
+use self::addresses::{Published, Tracker};
+use crate::async_fd;
+use crate::host::{Host, lock};
+use crate::manager::Manager;
+
+/// How often iptables-legacy and sysctls are checked; the kernel sends no notifications for the former.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// An address change consists of several steps. This delay avoids publishing the states between them.
+const DEBOUNCE: Duration = Duration::from_millis(200);
+
+/// The latest observations.
+pub(crate) struct HostNetwork {
+    tracker: Mutex<Tracker>,
+    published: Mutex<Published>,
+    obstacles: Mutex<Obstacles>,
+}
+
+#[derive(Clone, Default, PartialEq, Eq)]
+struct Obstacles {
+    legacy_firewall: Vec<Obstacle>,
+    routing: Vec<Obstacle>,
+    forwarding: Option<Obstacle>,
+}
+
+impl Obstacles {
+    fn iter(&self) -> impl Iterator<Item = &Obstacle> {
+        self.legacy_firewall.iter().chain(&self.routing).chain(&self.forwarding)
+    }
+}
+
+impl HostNetwork {
+    pub(crate) fn new(address: Ipv4Addr) -> Self {
+        let published = Mutex::new(Published { node: address, load_balancer: address });
+        let this =
+            Self { tracker: Mutex::new(Tracker::new(address)), published, obstacles: Mutex::default() };
+        this.update_addresses();
+        this
+    }
+
+    /// Returns the node's current address.
+    pub(crate) fn node_address(&self) -> Ipv4Addr {
+        lock(&self.published).node
+    }
+
+    /// Returns the current address of LoadBalancer Services on this node.
+    pub(crate) fn load_balancer_address(&self) -> Ipv4Addr {
+        lock(&self.published).load_balancer
+    }
+
+    fn update_addresses(&self) {
+        match network::interface_addresses() {
+            Ok(all) => *lock(&self.published) = lock(&self.tracker).update(&all, network::outward_address()),
+            Err(error) => tracing::warn!("cannot list the host's addresses: {error}"),
+        }
+    }
+}
+
+/// Returns the message of [`planner::nodes::FIREWALL_CONDITION`], if it is true.
+pub(crate) fn firewall_message(host: &Host) -> Option<String> {
+    message(host.network.obstacles().iter().chain(&lock(&host.host_network.obstacles).legacy_firewall))
+}
+
+/// Returns the message of [`planner::nodes::ROUTING_CONDITION`], if it is true.
+pub(crate) fn routing_message(host: &Host) -> Option<String> {
+    let obstacles = lock(&host.host_network.obstacles);
+    message(obstacles.routing.iter().chain(&obstacles.forwarding))
+}
+
+fn message<'o>(obstacles: impl Iterator<Item = &'o Obstacle>) -> Option<String> {
+    let lines: Vec<String> = obstacles.map(|obstacle| format!("{obstacle}: {}", obstacle.fix)).collect();
+    (!lines.is_empty()).then(|| lines.join("\n"))
+}
+
+/// Runs until it is cancelled.
+pub(crate) async fn run(host: Arc<Host>, manager: Arc<Manager>) {
+    let mut changes = Changes::open().inspect_err(|error| tracing::warn!("polling addresses: {error}")).ok();
+    let mut has_changed = true;
+    loop {
+        if has_changed {
+            follow_addresses(&host, &manager);
+        }
+        let inspected = Arc::clone(&host);
+        if let Err(error) = tokio::task::spawn_blocking(move || inspect(&inspected, has_changed)).await {
+            tracing::warn!("cannot inspect the host's network: {error}");
+        }
+        match &mut changes {
+            Some(changes) => has_changed = changes.wait(POLL_INTERVAL).await,
+            None => sleep(POLL_INTERVAL).await,
+        }
+    }
+}
+
+fn follow_addresses(host: &Host, manager: &Manager) {
+    let previous = host.host_network.node_address();
+    host.host_network.update_addresses();
+    host.services.addresses_changed();
+    host.machines.routes_changed();
+    let current = host.host_network.node_address();
+    if current != previous {
+        tracing::info!("the node's address changed from {previous} to {current}");
+        host.news.notify_one();
+        manager.all().iter().for_each(|pod| pod.wake());
+    }
+}
+
+/// Updates the obstacles. A check that fails keeps its previous result.
+fn inspect(host: &Host, have_routes_changed: bool) {
+    let diagnosis = host.network.diagnosis();
+    let previous = lock(&host.host_network.obstacles).clone();
+    let mut current = Obstacles { forwarding: diagnosis.forwarding(), ..previous.clone() };
+    match diagnosis.legacy_firewall() {
+        Ok(found) => current.legacy_firewall = found,
+        Err(error) => tracing::debug!("cannot read iptables-legacy: {error}"),
+    }
+    // The routes of an interface that goes down disappear without a notification.
+    if have_routes_changed || !previous.routing.is_empty() {
+        match diagnosis.routing() {
+            Ok(found) => current.routing = found,
+            Err(error) => tracing::warn!("{error}"),
+        }
+    }
+    if current != previous {
+        for obstacle in current.iter().filter(|obstacle| previous.iter().all(|known| known != *obstacle)) {
+            tracing::warn!("{obstacle}: {}", obstacle.fix);
+        }
+        *lock(&host.host_network.obstacles) = current;
+        host.news.notify_one();
+    }
+}
+
+/// Notifications about addresses, routes and routing rules.
+struct Changes {
+    watch: AddressWatch,
+    fd: AsyncFd<OwnedFd>,
+}
+
+impl Changes {
+    fn open() -> std::io::Result<Self> {
+        let watch = AddressWatch::open().map_err(std::io::Error::other)?;
+        let fd = async_fd::watch(watch.as_fd().try_clone_to_owned()?)?;
+        Ok(Self { watch, fd })
+    }
+
+    /// Waits for a notification for at most `limit`, and returns whether there was one.
+    async fn wait(&mut self, limit: Duration) -> bool {
+        let Ok(ready) = timeout(limit, self.fd.readable()).await else { return false };
+        sleep(DEBOUNCE).await;
+        if let Ok(mut ready) = ready {
+            ready.clear_ready();
+        }
+        self.watch.has_news()
+    }
+}
