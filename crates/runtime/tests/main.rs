@@ -7,6 +7,7 @@ mod escapes;
 mod fence;
 mod files;
 mod freeze;
+mod isolation;
 mod mounts;
 mod namespaces;
 mod oci;

@@ -8,14 +8,14 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 
-use rustix::fs::{AtFlags, FileType, Mode, OFlags, ResolveFlags, fstat, openat2, statat, symlinkat};
+use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, ResolveFlags, fstat, openat2, statat, symlinkat};
 use rustix::io::Errno;
 use rustix::mount::{MountAttrFlags, MountPropagationFlags, OpenTreeFlags, open_tree};
 
 use super::devices::{self, Node};
 use super::rootfs::{Volume, file_system, private_tree_at};
 use super::shared_memory::SharedMemory;
-use super::{place, sys};
+use super::{place, proc_mounts, sys};
 use crate::cgroup::{Hierarchies, at};
 use crate::{ContainerConfig, Propagation};
 
@@ -119,7 +119,9 @@ impl Inside<'_> {
         }
         let privileged = self.config.security.privileged;
         let access = if privileged { MountAttrFlags::empty() } else { MountAttrFlags::MOUNT_ATTR_RDONLY };
-        let proc = self.mount("/proc", "proc", &[], INERT)?;
+        // Always mounted: `proc_mounts` recognizes the targets of volumes by it.
+        let proc = file_system("proc", &[], INERT)?;
+        place::put(self.root, &proc, Path::new("/proc"))?;
         let fresh = MountAttrFlags::MOUNT_ATTR_NOSUID | MountAttrFlags::MOUNT_ATTR_STRICTATIME;
         let dev = self.mount("/dev", "tmpfs", &[("mode", "755"), ("size", "65536k")], fresh)?;
         let terminals = [("ptmxmode", "0666"), ("mode", "0620"), ("gid", "5")];
@@ -138,7 +140,7 @@ impl Inside<'_> {
         supplies.devices.iter().try_for_each(|node| node.make(self.root))?;
         nix::sys::stat::umask(umask);
         let Some(dev) = dev else { return Ok(()) };
-        if proc.is_some_and(|proc| statat(proc, "kcore", AtFlags::empty()).is_ok()) {
+        if statat(proc, "kcore", AtFlags::empty()).is_ok() {
             symlinkat("/proc/kcore", &dev, "kcore")?;
         }
         Ok(LINKS.iter().try_for_each(|(name, to)| symlinkat(*to, &dev, *name))?)
@@ -201,7 +203,10 @@ impl Inside<'_> {
                 let hears = MountPropagationFlags::DOWNSTREAM;
                 sys::change_mount(tree, true, MountAttrFlags::empty(), hears)?;
             }
-            place::put(self.root, tree, &mount.destination)?;
+            let target = place::mount_point(self.root, tree, &mount.destination)?;
+            proc_mounts::check(self.root, &target, tree)
+                .and_then(|()| place::cover(&target, tree))
+                .map_err(|e| at(&mount.destination, &e))?;
         }
         Ok(())
     }
@@ -251,7 +256,8 @@ impl Inside<'_> {
             }
         };
         let (mut null, mut empty) = (Cover::New(null), Cover::None);
-        for path in MASKED {
+        let per_cpu = self.thermal_throttle_paths()?;
+        for path in MASKED.into_iter().chain(per_cpu.iter().map(String::as_str)) {
             let Some(place) = self.find_exactly(path)? else { continue };
             let is_folder = FileType::from_raw_mode(fstat(&place)?.st_mode) == FileType::Directory;
             if is_folder && matches!(empty, Cover::None) {
@@ -261,6 +267,22 @@ impl Inside<'_> {
             cover.put(&place)?;
         }
         Ok(())
+    }
+
+    /// Lists each CPU's throttling counters, a side channel that the kubelet masks (`defaultMaskedPaths`).
+    fn thermal_throttle_paths(&self) -> io::Result<Vec<String>> {
+        const CPUS: &str = "/sys/devices/system/cpu";
+        let entries = match place::find(self.root, Path::new(CPUS), OFlags::RDONLY | OFlags::DIRECTORY) {
+            Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => return Ok(Vec::new()),
+            found => Dir::new(found?)?,
+        };
+        let mut paths = Vec::new();
+        for entry in entries {
+            let cpu =
+                entry?.file_name().to_string_lossy().strip_prefix("cpu").and_then(|n| n.parse::<u16>().ok());
+            paths.extend(cpu.map(|cpu| format!("{CPUS}/cpu{cpu}/thermal_throttle")));
+        }
+        Ok(paths)
     }
 
     /// What is there, without following links; nothing where this kernel has no such thing.

@@ -64,13 +64,18 @@ fn make_file(root: &OwnedFd, file: &Path) -> io::Result<OwnedFd> {
 
 /// Mounts a tree, which has no place yet, at `path` below `root`.
 pub(super) fn put(root: &OwnedFd, tree: &OwnedFd, path: &Path) -> io::Result<()> {
+    cover(&mount_point(root, tree, path)?, tree).map_err(|e| at(path, &e))
+}
+
+/// Opens the mount point for `tree` at `path` below `root`, creating it if it is missing.
+pub(super) fn mount_point(root: &OwnedFd, tree: &OwnedFd, path: &Path) -> io::Result<OwnedFd> {
     let is_folder = FileType::from_raw_mode(fstat(tree)?.st_mode) == FileType::Directory;
     let found = if is_folder { make_folder(root, path) } else { make_file(root, path) };
     let place = found.map_err(|e| at(path, &e))?;
     if is_same(&place, root)? {
         return Err(at(path, &io::Error::other("nothing can take the place of the container's root")));
     }
-    cover(&place, tree).map_err(|e| at(path, &e))
+    Ok(place)
 }
 
 /// Mounts a tree, which has no place yet, on what is open.
@@ -79,7 +84,7 @@ pub(super) fn cover(place: &OwnedFd, tree: &OwnedFd) -> io::Result<()> {
     Ok(move_mount(tree, "", place, "", flags)?)
 }
 
-fn is_same(one: impl AsFd, other: impl AsFd) -> io::Result<bool> {
+pub(super) fn is_same(one: impl AsFd, other: impl AsFd) -> io::Result<bool> {
     let (one, other) = (fstat(one)?, fstat(other)?);
     Ok((one.st_dev, one.st_ino) == (other.st_dev, other.st_ino))
 }

@@ -4,7 +4,7 @@
 //! is the container's own: they are gone with its last process, and nothing is left behind, whoever dies.
 
 use std::fs;
-use std::io;
+use std::io::{self, Read};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
@@ -18,6 +18,9 @@ use rustix::mount::{
 use super::{overlay, place, sys};
 use crate::cgroup::at;
 use crate::{ContainerConfig, Mount, Propagation, mountpoints};
+
+/// The largest `/etc/passwd` that is read, in bytes.
+const MAX_PASSWD: u64 = 4 << 20;
 
 /// A volume, as a mount that has no place yet.
 pub(super) struct Volume {
@@ -88,7 +91,7 @@ pub(super) fn file_system(
     make().map_err(|e| io::Error::new(io::Error::from(e).kind(), format!("mounting {kind}: {e}")))
 }
 
-/// A path to what is open, where there is the machine's `/proc`.
+/// A path to what is open, where `/proc` is mounted.
 pub(super) fn path_of(tree: &OwnedFd) -> PathBuf {
     format!("/proc/self/fd/{}", tree.as_raw_fd()).into()
 }
@@ -96,15 +99,23 @@ pub(super) fn path_of(tree: &OwnedFd) -> PathBuf {
 /// The home folder of `uid` in the container's own /etc/passwd, if it says so. Read here, because a C library
 /// that looks it up inside the container would load what it finds there.
 pub(super) fn home(root: &OwnedFd, uid: u32) -> Option<String> {
-    let passwd = place::find(root, Path::new("etc/passwd"), OFlags::RDONLY | OFlags::NONBLOCK).ok()?;
-    let text = io::read_to_string(fs::File::from(passwd)).ok()?;
-    home_in(&text, uid)
+    let open = |flags| {
+        let file = fs::File::from(place::find(root, Path::new("etc/passwd"), flags).ok()?);
+        let metadata = file.metadata().ok().filter(|m| m.is_file() && m.len() <= MAX_PASSWD)?;
+        // Files of procfs report a length of 0, so none of them is read with the shim's privileges.
+        Some(file.take(metadata.len()))
+    };
+    // Opening a device can have side effects, so the type is checked first.
+    open(OFlags::PATH)?;
+    let mut bytes = Vec::new();
+    open(OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY)?.read_to_end(&mut bytes).ok()?;
+    home_in(&String::from_utf8_lossy(&bytes), uid)
 }
 
 /// See passwd(5).
 fn home_in(passwd: &str, uid: u32) -> Option<String> {
     passwd.lines().find_map(|line| {
-        let fields: Vec<&str> = line.split(':').collect();
+        let fields: Vec<&str> = line.splitn(7, ':').collect();
         let own = fields.get(2)?.parse() == Ok(uid);
         fields.get(5).filter(|home| own && !home.is_empty()).map(|home| (*home).to_owned())
     })
@@ -146,5 +157,26 @@ mod tests {
         fs::create_dir(dir.path().join("etc")).unwrap();
         std::os::unix::fs::symlink("../../../../../../etc/passwd", dir.path().join("etc/passwd")).unwrap();
         assert_eq!(home(&fs::File::open(dir.path()).unwrap().into(), 0), None);
+    }
+
+    #[test]
+    fn an_oversized_or_special_passwd_is_not_read() {
+        use std::io::Write;
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir(dir.path().join("etc")).unwrap();
+        let (root, path) = (fs::File::open(dir.path()).unwrap().into(), dir.path().join("etc/passwd"));
+        let line = b"root:x:0:0::/root:\n";
+        let open = || fs::File::options().read(true).write(true).open(&path).unwrap();
+        fs::write(&path, line).unwrap();
+        assert_eq!(home(&root, 0).as_deref(), Some("/root"));
+        open().set_len(MAX_PASSWD + 1).unwrap();
+        assert_eq!(home(&root, 0), None);
+
+        fs::remove_file(&path).unwrap();
+        nix::unistd::mkfifo(&path, nix::sys::stat::Mode::S_IRWXU).unwrap();
+        let mut fifo = open();
+        fifo.write_all(line).unwrap();
+        assert_eq!(home(&root, 0), None);
+        assert_eq!(rustix::io::ioctl_fionread(&fifo), Ok(line.len() as u64));
     }
 }

@@ -118,6 +118,10 @@ impl Shim {
             for event in self.wait()? {
                 self.handle(event);
             }
+            // Exits of intermediate processes are never claimed, and their PIDs will be reused.
+            if self.workers().next().is_none() {
+                self.early.clear();
+            }
         }
     }
 
@@ -296,11 +300,7 @@ impl Shim {
             self.reply(exec.asked_by, &Reply::Exited(exit.code));
             return;
         }
-        if self.workers().next().is_some() {
-            self.early.insert(pid, exit);
-        } else {
-            self.early.clear();
-        }
+        self.early.insert(pid, exit);
     }
 
     fn workers(&self) -> impl Iterator<Item = &Worker> {
@@ -322,7 +322,7 @@ impl Shim {
             }
         };
         let waiting = std::mem::take(&mut container.waiting);
-        let pid = worker.pid;
+        let pid = worker.take_pid();
         match worker.outcome() {
             Ok(terminal) => {
                 if let Some(terminal) = terminal {
@@ -353,7 +353,7 @@ impl Shim {
     fn exec_made(&mut self, connection: u64) {
         let Some(at) = self.execs.iter().position(|e| e.asked_by == connection) else { return };
         let Some(worker) = self.execs[at].worker() else { return };
-        let pid = worker.pid;
+        let pid = worker.take_pid();
         match worker.outcome() {
             Ok(_) => {
                 self.execs[at].made(pid);

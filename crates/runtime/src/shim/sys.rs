@@ -2,12 +2,10 @@
 #![allow(unsafe_code)]
 
 use std::ffi::CString;
-use std::fs::File;
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
 use std::time::Duration;
 
-use nix::sched::{CloneFlags, setns};
 use rustix::mount::{MountAttrFlags, MountPropagationFlags};
 use seccompiler::BpfProgram;
 
@@ -41,38 +39,32 @@ const CLONE_INTO_CGROUP: u64 = 0x2_0000_0000;
 
 /// Whose processes a new one sees.
 #[derive(Clone, Copy)]
-pub(super) enum Family<'a> {
+pub(super) enum Family {
     /// Those that the calling one sees.
     Same,
     /// None but its own: it is the first.
     New,
-    /// Those that this one sees, given by its pidfd.
-    Of(BorrowedFd<'a>),
 }
 
 /// Forks the process, straight into the v2 cgroup `group` if there is one.
 ///
 /// The caller must have one thread only; the shim never makes a second.
-pub(super) fn fork_into(group: Option<BorrowedFd<'_>>, family: Family<'_>) -> io::Result<Fork> {
+pub(super) fn fork_into(group: Option<BorrowedFd<'_>>, family: Family) -> io::Result<Fork> {
     match family {
         Family::Same => fork(group, 0),
         Family::New => fork(group, libc::CLONE_NEWPID as u64),
-        Family::Of(process) => {
-            let own = File::open("/proc/self/ns/pid")?;
-            // It holds for children alone.
-            setns(process, CloneFlags::CLONE_NEWPID)?;
-            let forked = fork(group, 0);
-            if !matches!(forked, Ok(Fork::Child)) && setns(&own, CloneFlags::CLONE_NEWPID).is_err() {
-                // All that it makes from now on would be born among strangers.
-                std::process::abort();
-            }
-            forked
-        }
     }
 }
 
+/// Forks a process whose parent is the caller's parent. The caller must be single-threaded.
+pub(super) fn fork_sibling() -> io::Result<Fork> {
+    fork(None, libc::CLONE_PARENT as u64)
+}
+
 fn fork(group: Option<BorrowedFd<'_>>, flags: u64) -> io::Result<Fork> {
-    let mut args = CloneArgs { flags, exit_signal: libc::SIGCHLD as u64, ..CloneArgs::default() };
+    // A sibling inherits the caller's exit signal, and clone3 rejects an explicit one.
+    let exit_signal = if flags & libc::CLONE_PARENT as u64 == 0 { libc::SIGCHLD as u64 } else { 0 };
+    let mut args = CloneArgs { flags, exit_signal, ..CloneArgs::default() };
     if let Some(group) = group {
         args.flags |= CLONE_INTO_CGROUP;
         args.cgroup = u64::from(group.as_raw_fd().unsigned_abs());

@@ -12,6 +12,10 @@ const LOADER: u32 = 3;
 
 /// The reason, for an error of execve(2); `None` where the error says it all.
 pub(super) fn reason(file: &Path, error: &io::Error) -> Option<String> {
+    // Opening a FIFO would block.
+    if !file.is_file() {
+        return Some("it is not a regular file".to_owned());
+    }
     let mut head = Vec::new();
     File::open(file).ok()?.take(HEAD).read_to_end(&mut head).ok()?;
     match error.raw_os_error()? {
@@ -72,7 +76,8 @@ fn loader(head: &[u8]) -> Option<String> {
         return None;
     }
     let (first, size, count) = (long(32)?, half(54)?, half(56)?);
-    let part = (0..count).map(|part| first + part * size).find(|at| word(*at) == Some(LOADER))?;
+    let part =
+        (0..count).map(|part| first.saturating_add(part * size)).find(|at| word(*at) == Some(LOADER))?;
     let name = bytes(long(part + 8)?, long(part + 32)?)?;
     Some(String::from_utf8_lossy(name).trim_end_matches('\0').to_owned())
 }

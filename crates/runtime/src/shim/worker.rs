@@ -1,6 +1,6 @@
 //! Making processes in containers: the first one, and those of commands that are run in it.
 //!
-//! Each is a fork of the shim, born in the container's cgroup and among the processes that it is to see. It makes
+//! Each is a fork of the shim, created in the container's cgroup (see also [`pid_namespace`]). It makes
 //! itself what it has to be and then becomes the program. What goes wrong before it tells the shim, which waits for it
 //! as for any child.
 
@@ -12,7 +12,6 @@ use std::path::Path;
 use nix::sched::{CloneFlags, setns};
 use nix::sys::prctl;
 use rustix::io::{read, retry_on_intr, write};
-use rustix::process::{Pid, PidfdFlags, pidfd_open};
 
 use super::channel::{receive, send};
 use super::ending::is_ending;
@@ -21,6 +20,7 @@ use super::executor::{Launcher, Program};
 use super::inside::{self, Inside, Supplies};
 use super::mount_namespace::MountNamespace;
 use super::obstacle::obstacle;
+use super::pid_namespace::{self, Join, JoinedPid};
 use super::protocol::{Fault, STDIO};
 use super::rootfs::{self, Volume};
 use super::shared_memory::SharedMemory;
@@ -42,7 +42,9 @@ const FAULT_LIMIT: usize = 64 << 10;
 /// A process that is about to become what it has to be.
 pub(super) struct Worker {
     /// Its number.
-    pub(super) pid: i32,
+    pid: i32,
+    /// Set if it forks again to join a PID namespace.
+    joined: Option<JoinedPid>,
     /// Readable when it has done so, or has failed.
     pub(super) outcome: OwnedFd,
     /// The container's first process, where it joins that one.
@@ -101,6 +103,11 @@ pub(super) struct ExecWork {
 }
 
 impl Worker {
+    /// Returns the PID of the process that runs the program. Call it once, when the outcome is readable.
+    pub(super) fn take_pid(&self) -> i32 {
+        self.joined.as_ref().and_then(JoinedPid::take).unwrap_or(self.pid)
+    }
+
     /// What came of it, when that can be read: the process waits at its gate, or runs. With it comes the near end of
     /// its terminal, if it has one.
     pub(super) fn outcome(&self) -> Result<Option<OwnedFd>, Fault> {
@@ -125,17 +132,15 @@ pub(super) fn create(place: &Place<'_>, pids: Pids, fds: &CreateFds) -> io::Resu
     let mut keep: Vec<_> = streams.map(AsRawFd::as_raw_fd).collect();
     keep.extend([fds.gate.as_raw_fd(), fds.status.as_raw_fd(), place.empty.as_raw_fd()]);
     keep.extend(place.shared_memory.fd());
-    let target = match pids {
-        Pids::Of(pid) => Some(open(pid)?),
-        Pids::Own | Pids::Host => None,
+    let (family, target) = match pids {
+        Pids::Of(pid) => (Family::Same, Some(pid_namespace::open(pid)?)),
+        Pids::Host => (Family::Same, None),
+        Pids::Own => (Family::New, None),
     };
-    let family = match (&target, pids) {
-        (Some(target), _) => Family::Of(target.as_fd()),
-        (None, Pids::Host) => Family::Same,
-        (None, _) => Family::New,
-    };
+    let (join, joined) = target.unzip();
+    keep.extend(join.iter().flat_map(Join::fds));
     let (pid, outcome) = run(place, family, keep, |told| {
-        let (launcher, program, near) = match make_container(place, fds) {
+        let (launcher, program, near) = match make_container(place, fds, join.as_ref()) {
             Ok(made) => made,
             Err(fault) => return fault,
         };
@@ -152,38 +157,33 @@ pub(super) fn create(place: &Place<'_>, pids: Pids, fds: &CreateFds) -> io::Resu
         }
         sys::exit_now(1)
     })?;
-    Ok(Worker { pid, outcome, joins: None })
+    Ok(Worker { pid, joined, outcome, joins: None })
 }
 
 /// Begins to run a command in a running container.
 pub(super) fn exec(place: &Place<'_>, work: &ExecWork) -> Result<Worker, Fault> {
     let begin = || {
-        let init = open(work.init)?;
+        let (init, joined) = pid_namespace::open(work.init)?;
         let mut keep: Vec<_> = work.stdio.iter().map(AsRawFd::as_raw_fd).collect();
-        keep.push(init.as_raw_fd());
-        run(place, Family::Of(init.as_fd()), keep, |_| match make_exec(place, work, &init) {
+        keep.extend(init.fds());
+        let (pid, outcome) = run(place, Family::Same, keep, |_| match make_exec(place, work, &init) {
             Ok((launcher, program)) => launcher.run(&program),
             Err(fault) => fault,
-        })
+        })?;
+        io::Result::Ok(Worker { pid, joined: Some(joined), outcome, joins: Some(work.init) })
     };
     match begin() {
-        Ok((pid, outcome)) => Ok(Worker { pid, outcome, joins: Some(work.init) }),
+        Ok(worker) => Ok(worker),
         Err(_) if is_ending(work.init) => Err(Fault::system(EXEC, "the container has ended")),
         Err(e) => Err(Fault::system(EXEC, e)),
     }
-}
-
-/// A child of the shim, or of one that is.
-fn open(pid: i32) -> io::Result<OwnedFd> {
-    let pid = Pid::from_raw(pid).ok_or_else(|| io::Error::other("there is no such process"))?;
-    Ok(pidfd_open(pid, PidfdFlags::empty())?)
 }
 
 /// Forks, and does `work` in the child with no descriptors but 0 to 2, `keep` and the one that tells the outcome. It
 /// only comes back when it fails.
 fn run(
     place: &Place<'_>,
-    family: Family<'_>,
+    family: Family,
     mut keep: Vec<i32>,
     work: impl FnOnce(&OwnedFd) -> Fault,
 ) -> io::Result<(i32, OwnedFd)> {
@@ -215,13 +215,17 @@ fn run(
 }
 
 /// Makes this process the first of a container, but for its program.
-fn make_container(place: &Place<'_>, fds: &CreateFds) -> Result<(Launcher, Program, Option<OwnedFd>), Fault> {
+fn make_container(
+    place: &Place<'_>,
+    fds: &CreateFds,
+    join: Option<&Join>,
+) -> Result<(Launcher, Program, Option<OwnedFd>), Fault> {
     let config = load(place.dir)?;
     adjust_oom_score(&config);
     let fault = |doing: &'static str| move |e: io::Error| Fault::system(doing, e);
-    rustix::process::setsid().map_err(|e| Fault::system("leading a session", e))?;
     let launcher = launcher(&config, false)?;
-    let root = mount(place, &config)?;
+    let root = mount(place, &config, join)?;
+    rustix::process::setsid().map_err(|e| Fault::system("leading a session", e))?;
     let terminal = config.tty.then(|| Terminal::open(&root)).transpose();
     let terminal = terminal.map_err(fault("making a terminal"))?;
     let home = rootfs::home(&root, config.security.uid);
@@ -250,9 +254,8 @@ fn make_container(place: &Place<'_>, fds: &CreateFds) -> Result<(Launcher, Progr
 }
 
 /// Mounts everything that the container sees, in mounts of its own; answers with its root.
-fn mount(place: &Place<'_>, config: &ContainerConfig) -> Result<OwnedFd, Fault> {
+fn mount(place: &Place<'_>, config: &ContainerConfig, join: Option<&Join>) -> Result<OwnedFd, Fault> {
     let mounting = |e: io::Error| Fault::system("mounting the container's root file system", e);
-    let machine = MountNamespace::current().map_err(mounting)?;
     let prepare = || -> io::Result<(OwnedFd, Vec<Volume>, Supplies)> {
         let mut volumes = rootfs::volumes(place.dir, &config.mounts)?;
         let supplies = Supplies::take(config, place.hierarchies, place.cgroup, place.shared_memory)?;
@@ -264,6 +267,8 @@ fn mount(place: &Place<'_>, config: &ContainerConfig) -> Result<OwnedFd, Fault> 
         let inside = Inside { root: &root, config };
         inside.place_root()?;
         volumes.extend(rootfs::image_volumes(&root, config)?);
+        // A procfs shows the PID namespace of the process that mounts it.
+        join.map(Join::enter).transpose()?;
         inside.furnish(&supplies)?;
         Ok((root, volumes, supplies))
     };
@@ -272,7 +277,7 @@ fn mount(place: &Place<'_>, config: &ContainerConfig) -> Result<OwnedFd, Fault> 
     inside.mount_volumes(&volumes).map_err(|e| {
         let mounts: Vec<Mount> = volumes.iter().map(|volume| volume.mount.clone()).collect();
         // No container comes of it: this process only says why, and ends.
-        let found = machine.enter().ok().and_then(|()| obstacle(&rootfs::path_of(&root), &mounts));
+        let found = inside.enter().ok().and_then(|()| obstacle(&rootfs::path_of(&root), &mounts));
         found.unwrap_or_else(|| mounting(e))
     })?;
     inside.finish(supplies).map_err(mounting)?;
@@ -280,17 +285,18 @@ fn mount(place: &Place<'_>, config: &ContainerConfig) -> Result<OwnedFd, Fault> 
 }
 
 /// Makes this process one of the container whose first one is `init`, but for its program.
-fn make_exec(place: &Place<'_>, work: &ExecWork, init: &OwnedFd) -> Result<(Launcher, Program), Fault> {
+fn make_exec(place: &Place<'_>, work: &ExecWork, init: &Join) -> Result<(Launcher, Program), Fault> {
     let config = load(place.dir)?;
     adjust_oom_score(&config);
     let launcher = launcher(&config, work.tty)?;
     let join = || -> io::Result<Option<String>> {
-        rustix::process::setsid()?;
         for (stream, to) in work.stdio.iter().zip(0..) {
             give(&config, stream);
             sys::redirect(stream, to)?;
         }
-        setns(init, CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWCGROUP)?;
+        setns(&init.target, CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWCGROUP)?;
+        init.enter()?;
+        rustix::process::setsid()?;
         Ok(rootfs::home(&inside::root()?, config.security.uid))
     };
     let home = join().map_err(|e| Fault::system(EXEC, e))?;
