@@ -43,6 +43,19 @@ pub fn is_of_whole_pods(name: &str) -> bool {
     matches!(name, "cpu" | "memory") || name.starts_with("hugepages-")
 }
 
+/// Returns the page size in bytes that a resource name such as `hugepages-2Mi` specifies.
+#[must_use]
+pub fn huge_page_size(resource: &str) -> Option<i64> {
+    let size = Quantity::parse(resource.strip_prefix("hugepages-")?).ok()?;
+    (size.is_whole() && size > Quantity::ZERO).then(|| size.value())
+}
+
+/// Limits a grace period to a century, so that adding it to a clock cannot overflow.
+#[must_use]
+pub fn bounded_grace_seconds(seconds: i64) -> i64 {
+    seconds.clamp(0, 100 * 365 * 24 * 3600)
+}
+
 /// What a pod takes, without its overhead: all containers and sidecars together, or the greediest init container with
 /// the sidecars that were started before it, whichever is more; and what the pod asks for as a whole stands for that
 /// of its containers (`resourcehelper.PodRequests`, `PodLimits`). Of init containers it is also told which are

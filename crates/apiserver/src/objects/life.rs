@@ -3,6 +3,7 @@
 
 use std::collections::HashSet;
 
+use apimachinery::amounts::bounded_grace_seconds;
 use apimachinery::field::FieldError;
 use apimachinery::meta::ObjectExt;
 use apimachinery::schema::{Schema, normalize};
@@ -244,7 +245,8 @@ pub(crate) fn date_conditions(new: &mut Value, old: &Value, now: Timestamp) {
 
 /// Marks an object as being deleted: `grace` seconds from now.
 pub(crate) fn mark_terminating(kind: &Kind, object: &mut Value, now: Timestamp, grace: i64) {
-    let deadline = now.checked_add(jiff::SignedDuration::from_secs(grace)).unwrap_or(now);
+    let deadline =
+        now.checked_add(jiff::SignedDuration::from_secs(bounded_grace_seconds(grace))).unwrap_or(now);
     set_deletion(object, deadline, grace);
     // As upstream: being deleted is a change of what is wanted.
     if kind.has_generation {
@@ -262,7 +264,8 @@ pub(crate) fn shorten_grace(object: &mut Value, grace: i64) -> bool {
         return false;
     }
     let asked = time::parse(object.meta_str("deletionTimestamp")).map(|deadline| {
-        deadline.checked_sub(jiff::SignedDuration::from_secs(before - grace)).unwrap_or(deadline)
+        let earlier = bounded_grace_seconds(before) - bounded_grace_seconds(grace);
+        deadline.checked_sub(jiff::SignedDuration::from_secs(earlier)).unwrap_or(deadline)
     });
     if let Some(deadline) = asked {
         set_deletion(object, deadline, grace);

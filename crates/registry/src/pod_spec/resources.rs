@@ -2,6 +2,7 @@
 
 use std::cmp::Ordering;
 
+use apimachinery::amounts::huge_page_size;
 use apimachinery::field::{FieldError, Path};
 use apimachinery::names;
 use apimachinery::quantity::Quantity;
@@ -77,6 +78,30 @@ pub(super) fn validate_container_resources(errors: &mut Errors, path: &Path, res
         }
     }
     validate_requests(errors, path, resources);
+    validate_huge_pages(errors, path, resources);
+}
+
+/// Huge pages are requested in whole pages, together with CPU or memory (`validateResourceRequirements`).
+pub(super) fn validate_huge_pages(errors: &mut Errors, path: &Path, resources: &Value) {
+    let (mut has_huge_pages, mut has_cpu_or_memory) = (false, false);
+    for list in ["limits", "requests"] {
+        for (resource, value) in entries(&resources[list]) {
+            has_cpu_or_memory |= matches!(resource.as_str(), "cpu" | "memory");
+            if !resource.starts_with("hugepages-") {
+                continue;
+            }
+            has_huge_pages = true;
+            if let Ok(amount) = Quantity::from_value(value)
+                && huge_page_size(resource).is_none_or(|size| amount.value() % size != 0)
+            {
+                let detail = format!("{amount} is not positive integer multiple of {resource}");
+                errors.push(FieldError::invalid(&path.child(list).key(resource), value.clone(), detail));
+            }
+        }
+    }
+    if has_huge_pages && !has_cpu_or_memory {
+        errors.push(FieldError::forbidden(path, "HugePages require cpu or memory"));
+    }
 }
 
 /// Nothing may be asked for beyond its limit.

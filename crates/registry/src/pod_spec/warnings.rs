@@ -9,7 +9,6 @@ use apimachinery::names;
 use apimachinery::quantity::Quantity;
 use serde_json::Value;
 
-use super::restart::RESTART;
 use super::scheduling::{PREFERRED, REQUIRED};
 use super::volumes::sources;
 use crate::value::{entries, is_empty, items, number, text};
@@ -69,6 +68,7 @@ pub(crate) fn pod_warnings(path: &Path, pod: &Value) -> Vec<String> {
     former_annotations(&mut told, path, pod);
     let path = &path.child("spec");
     ignored_fields(&mut told, path, spec);
+    unenforceable_fields(&mut told, path, spec);
     slips(&mut told, path, spec);
     told
 }
@@ -81,7 +81,7 @@ fn former_annotations(told: &mut Vec<String>, path: &Path, pod: &Value) {
         let at = annotations.key(annotation);
         if annotation.starts_with(CONTAINER_APP_ARMOR) {
             let words = "deprecated since v1.30; use the \"appArmorProfile\" field instead";
-            told.push(format!("{at}: {words}; stead does not act on either yet"));
+            told.push(format!("{at}: {words}"));
         }
         let (since, field) = match annotation.as_str() {
             "scheduler.alpha.kubernetes.io/critical-pod" => ("v1.16+", "priorityClassName"),
@@ -289,30 +289,48 @@ fn same_port(at: &Path, port: &Value, other: &Path, held: &Value) -> Option<Stri
     (are_same || overlap).then(|| format!("{at}: {how} port definition with {other}"))
 }
 
+/// Warns about isolation that nodes cannot provide, and for which they refuse to start the pod.
+fn unenforceable_fields(warnings: &mut Vec<String>, path: &Path, spec: &Value) {
+    if spec["hostUsers"] == false {
+        let at = path.child("hostUsers");
+        warnings.push(format!("{at}: stead does not create user namespaces, so the pod will not start"));
+    }
+    let containers = ["initContainers", "containers", "ephemeralContainers"].into_iter().flat_map(|list| {
+        items(&spec[list])
+            .iter()
+            .enumerate()
+            .map(move |(i, container)| (path.child(list).index(i), container))
+    });
+    for (at, owner) in std::iter::once((path.clone(), spec)).chain(containers) {
+        let context = &owner["securityContext"];
+        if matches!(text(&context["appArmorProfile"]["type"]), "Localhost" | "RuntimeDefault") {
+            warnings.push(format!(
+                "{at}.securityContext.appArmorProfile: stead does not apply AppArmor profiles, so the pod will not start"
+            ));
+        }
+        if !is_empty(&context["seLinuxOptions"]) {
+            warnings.push(format!(
+                "{at}.securityContext.seLinuxOptions: stead does not apply SELinux labels; a node that enforces SELinux \
+                 will not start a pod that requests confinement"
+            ));
+        }
+    }
+}
+
 fn pod_fields(found: &mut Vec<Path>, path: &Path, spec: &Value) {
     if !is_empty(&spec["resourceClaims"]) {
         found.push(path.child("resourceClaims"));
-    }
-    if spec["hostUsers"] == false {
-        found.push(path.child("hostUsers"));
     }
     security_fields(found, &path.child("securityContext"), &spec["securityContext"]);
 }
 
 fn container_fields(found: &mut Vec<Path>, path: &Path, container: &Value) {
-    for (i, rule) in items(&container["restartPolicyRules"]).iter().enumerate() {
-        if rule["action"] != RESTART {
-            found.push(path.child("restartPolicyRules").index(i).child("action"));
-        }
-    }
     security_fields(found, &path.child("securityContext"), &container["securityContext"]);
 }
 
 fn security_fields(found: &mut Vec<Path>, path: &Path, context: &Value) {
-    for field in ["appArmorProfile", "seLinuxOptions", "windowsOptions"] {
-        if !is_empty(&context[field]) {
-            found.push(path.child(field));
-        }
+    if !is_empty(&context["windowsOptions"]) {
+        found.push(path.child("windowsOptions"));
     }
     if context["procMount"] == "Unmasked" {
         found.push(path.child("procMount"));

@@ -1,5 +1,8 @@
 //! `resources` of a whole pod, which its containers share (KEP-2837).
 
+use std::collections::BTreeMap;
+
+use apimachinery::amounts::{is_of_whole_pods, of_pod};
 use apimachinery::field::{FieldError, Path};
 use apimachinery::quantity::Quantity;
 use serde_json::{Map, Value};
@@ -8,54 +11,55 @@ use super::resources;
 use crate::check::{self, Errors};
 use crate::value::{entries, is_empty, items, object_in};
 
-/// What a pod can ask for as a whole.
-const SHARED: [&str; 2] = ["cpu", "memory"];
+/// The resources that a pod can request as a whole, as upstream's error lists them.
+const SUPPORTED: [&str; 3] = ["cpu", "hugepages-", "memory"];
 
 /// Fills in the requests of a pod that has limits: what its containers ask for together, or else as much as the limit
-/// (`defaultPodRequests`).
+/// (`defaultPodRequests`). Limits of huge pages default to the containers' total (`defaultHugePagePodLimits`).
 pub(super) fn default_requests(spec: &mut Map<String, Value>) {
-    let limits = spec.get("resources").map(|resources| resources["limits"].clone()).unwrap_or_default();
-    if is_empty(&limits) {
+    let Some(own) = spec.get("resources") else { return };
+    if is_empty(&own["limits"]) && is_empty(&own["requests"]) {
         return;
     }
-    let null = Value::Null;
-    let list = |name: &str| spec.get(name).unwrap_or(&null);
-    let asked = SHARED.map(|resource| {
-        let together = requested(list("initContainers"), list("containers"), resource);
-        let together = together.map(|amount| amount.to_string().into());
-        (resource, together.or_else(|| limits.get(resource).cloned()))
-    });
+    let list = |name: &str| spec.get(name).unwrap_or(&Value::Null);
+    let total = |of| {
+        let amounts = aggregate(list("initContainers"), list("containers"), of).into_iter();
+        amounts.map(|(name, amount)| (name.to_owned(), Value::from(amount.to_string())))
+    };
+    let mut limits: Map<String, Value> = total("limits")
+        .filter(|(name, _)| !resources::overcommits(name) && own["requests"].get(name).is_none())
+        .collect();
+    limits.extend(own["limits"].as_object().cloned().unwrap_or_default());
+    if limits.is_empty() {
+        return;
+    }
+    let mut defaults = limits.clone();
+    defaults.retain(|name, _| is_of_whole_pods(name));
+    defaults.extend(total("requests").filter(|(name, _)| resources::overcommits(name)));
     let Some(Value::Object(resources)) = spec.get_mut("resources") else { return };
+    resources.insert("limits".to_owned(), limits.into());
     let Some(requests) = object_in(resources, "requests") else { return };
-    for (resource, amount) in asked {
-        if let Some(amount) = amount {
-            requests.entry(resource).or_insert(amount);
-        }
+    for (resource, amount) in defaults {
+        requests.entry(resource).or_insert(amount);
     }
 }
 
-/// What the containers ask for together, as the scheduler counts it; `None` when none says anything
-/// (`AggregateContainerRequests`).
-fn requested(init: &Value, regular: &Value, resource: &str) -> Option<Quantity> {
-    let of = |container: &Value| Quantity::from_value(&container["resources"]["requests"][resource]).ok();
-    let plus = |sum: Option<Quantity>, more: Option<Quantity>| match (sum, more) {
-        (Some(sum), Some(more)) => Some(sum.plus(more)),
-        (one, other) => one.or(other),
+/// Sums the containers' `requests` or `limits` of pod-level resources (`AggregateContainerRequests`).
+fn aggregate<'a>(init: &'a Value, regular: &'a Value, list: &str) -> BTreeMap<&'a str, Quantity> {
+    let of = |container: &'a Value| -> BTreeMap<&'a str, Quantity> {
+        let amounts = entries(&container["resources"][list]).filter(|(name, _)| is_of_whole_pods(name));
+        amounts.filter_map(|(name, value)| Some((name.as_str(), Quantity::from_value(value).ok()?))).collect()
     };
-    let (mut sidecars, mut highest) = (None, None);
-    for container in items(init) {
-        let with = plus(sidecars, of(container));
-        if container["restartPolicy"] == "Always" {
-            sidecars = with;
-        }
-        highest = highest.max(with);
-    }
-    items(regular).iter().map(of).fold(sidecars, plus).max(highest)
+    let init = items(init).iter().map(|container| (container["restartPolicy"] == "Always", of(container)));
+    of_pod(items(regular).iter().map(of), init, BTreeMap::new())
 }
 
 /// `resources` of the pod (`validatePodResources`).
 pub(super) fn validate(errors: &mut Errors, path: &Path, spec: &Value) {
     let (path, whole) = (path.child("resources"), &spec["resources"]);
+    if is_empty(whole) {
+        return;
+    }
     if !is_empty(&whole["claims"]) {
         let words = "claims may not be set for Resources at pod-level";
         errors.push(FieldError::forbidden(&path.child("claims"), words));
@@ -63,21 +67,26 @@ pub(super) fn validate(errors: &mut Errors, path: &Path, spec: &Value) {
     for list in ["limits", "requests"] {
         for (resource, value) in entries(&whole[list]) {
             let at = path.child(list).key(resource);
-            check::one_of(errors, &at, &resource.as_str().into(), &SHARED);
+            if !is_of_whole_pods(resource) {
+                check::one_of(errors, &at, &resource.as_str().into(), &SUPPORTED);
+            }
             resources::validate_quantity(errors, &at, value);
         }
     }
     resources::validate_requests(errors, &path, whole);
-    for resource in SHARED {
-        let (asked, limit) = (&whole["requests"][resource], &whole["limits"][resource]);
-        let together = requested(&spec["initContainers"], &spec["containers"], resource);
-        if let (Ok(has), Some(together)) = (Quantity::from_value(asked), together)
-            && together > has
-        {
-            let words =
-                format!("must be greater than or equal to aggregate container requests of {together}");
-            errors.push(FieldError::invalid(&path.child("requests").key(resource), asked.clone(), words));
+    resources::validate_huge_pages(errors, &path, whole);
+    for list in ["requests", "limits"] {
+        for (resource, total) in aggregate(&spec["initContainers"], &spec["containers"], list) {
+            let own = &whole[list][resource];
+            let may_exceed = list == "limits" && resources::overcommits(resource);
+            if !may_exceed && Quantity::from_value(own).is_ok_and(|own| total > own) {
+                let detail =
+                    format!("must be greater than or equal to aggregate container {list} of {total}");
+                errors.push(FieldError::invalid(&path.child(list).key(resource), own.clone(), detail));
+            }
         }
+    }
+    for (resource, limit) in entries(&whole["limits"]).filter(|(name, _)| is_of_whole_pods(name)) {
         let Ok(most) = Quantity::from_value(limit) else { continue };
         for (i, container) in items(&spec["containers"]).iter().enumerate() {
             let own = &container["resources"]["limits"][resource];

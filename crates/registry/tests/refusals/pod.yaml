@@ -1,5 +1,19 @@
 plural: pods
 made:
+- when: [{op: add, path: /spec/containers/0/resources, value: {limits: {hugepages-2Mi: 3Mi, hugepages-0: "0"}}}]
+  then:
+  - "spec.containers[0].resources.limits[hugepages-0]: Invalid value: \"0\": 0 is not positive integer multiple of hugepages-0"
+  - "spec.containers[0].resources.limits[hugepages-2Mi]: Invalid value: \"3Mi\": 3Mi is not positive integer multiple of hugepages-2Mi"
+  - "spec.containers[0].resources.requests[hugepages-0]: Invalid value: \"0\": 0 is not positive integer multiple of hugepages-0"
+  - "spec.containers[0].resources.requests[hugepages-2Mi]: Invalid value: \"3Mi\": 3Mi is not positive integer multiple of hugepages-2Mi"
+  - "spec.containers[0].resources: Forbidden: HugePages require cpu or memory"
+- when: {spec: {resources: {limits: {cpu: 1, hugepages-2Mi: 6Mi}}, containers: [{name: c, image: x, resources: {limits: {cpu: 1, hugepages-2Mi: 4Mi}}}]}}
+  then: []
+- when: {spec: {resources: {limits: {cpu: 1, hugepages-2Mi: 2Mi}}, containers: [{name: c, image: x, resources: {limits: {cpu: 1, hugepages-2Mi: 4Mi}}}]}}
+  then:
+  - "spec.resources.requests[hugepages-2Mi]: Invalid value: \"2Mi\": must be greater than or equal to aggregate container requests of 4Mi"
+  - "spec.resources.limits[hugepages-2Mi]: Invalid value: \"2Mi\": must be greater than or equal to aggregate container limits of 4Mi"
+  - "spec.resources.containers[0][hugepages-2Mi].limits: Invalid value: \"4Mi\": must be less than or equal to pod limits of 2Mi"
 - when: {spec: {os: {name: plan9}, schedulingGates: [{name: a.b/c}, {name: a.b/c}]}}
   then:
   - "spec.os: Unsupported value: \"plan9\": supported values: \"linux\", \"windows\""
@@ -199,7 +213,7 @@ made:
   - "spec.containers[0].restartPolicyRules[0].action: Unsupported value: \"Stop\": supported values: \"Restart\", \"RestartAllContainers\""
   - "spec.containers[0].restartPolicyRules[0].exitCodes: Required value: must be specified"
   - "spec.containers[0].restartPolicyRules[1].exitCodes.operator: Unsupported value: \"Is\": supported values: \"In\", \"NotIn\""
-  - "spec.resources.requests[example.com/gpu]: Unsupported value: \"example.com/gpu\": supported values: \"cpu\", \"memory\""
+  - "spec.resources.requests[example.com/gpu]: Unsupported value: \"example.com/gpu\": supported values: \"cpu\", \"hugepages-\", \"memory\""
   - "spec.resources.limits: Required value: Limit must be set for non overcommitable resources"
   - "spec.resources.requests[cpu]: Invalid value: \"100m\": must be greater than or equal to aggregate container requests of 2"
   - "spec.resources.containers[0][cpu].limits: Invalid value: \"2\": must be less than or equal to pod limits of 1"
@@ -298,6 +312,8 @@ changed:
   when: {metadata: {finalizers: [a.b/c, d.e/f]}}
   then: ["metadata.finalizers: Forbidden: no new finalizers can be added if the object is being deleted, found new finalizers [\"d.e/f\"]"]
 warned:
+- when: {spec: {securityContext: {appArmorProfile: {type: Unconfined}}, containers: [{name: c, image: x, securityContext: {appArmorProfile: {type: RuntimeDefault}}}]}}
+  then: ["spec.containers[0].securityContext.appArmorProfile: stead does not apply AppArmor profiles, so the pod will not start"]
 - when: {}
   then: []
 - when:
@@ -352,7 +368,6 @@ warned:
         restartPolicyRules: [{action: Restart, exitCodes: {operator: In, values: [3]}}, {action: RestartAllContainers, exitCodes: {operator: In, values: [4]}}]
         volumeMounts: [{name: a, mountPath: /a, readOnly: true, recursiveReadOnly: Enabled}, {name: b, mountPath: /b, mountPropagation: HostToContainer}]
   then:
-  - "spec.containers[0].restartPolicyRules[1].action: stead does not act on this field yet"
   - "spec.volumes[0].ephemeral.volumeClaimTemplate.spec.volumeAttributesClassName: stead does not act on this field yet"
 - when:
     spec:
