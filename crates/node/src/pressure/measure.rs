@@ -66,12 +66,17 @@ async fn disk(host: &Host, pod: &Pod, uid: &str, names: &BTreeMap<String, String
     let volumes = volumes.iter().filter(|volume| is_local(volume));
     let volumes: Vec<(String, PathBuf)> =
         volumes.map(|volume| (volume.name.clone(), folder.join(&volume.name))).collect();
+    let managed = ["etc", "messages"].map(|name| host.pod_dir(uid).join(name));
     let counted = tokio::task::spawn_blocking(move || {
         let mut used = PodUse::default();
         for (container, folder) in written {
             let (more, disk) = (size(&folder), &mut used.containers.entry(container).or_default().disk);
             disk.bytes += more.bytes;
             disk.inodes += more.inodes;
+        }
+        for files in managed.iter().map(|dir| size(dir)) {
+            used.managed_files.bytes += files.bytes;
+            used.managed_files.inodes += files.inodes;
         }
         used.volumes = volumes.into_iter().map(|(name, folder)| (name, size(&folder))).collect();
         used
@@ -86,6 +91,7 @@ fn size(folder: &Path) -> DiskUse {
 
 /// Whether the volume is on the node's disk and goes with the pod (`IsLocalEphemeralVolume`).
 fn is_local(volume: &Volume) -> bool {
-    let on_disk = volume.empty_dir.as_ref().is_some_and(|empty| empty.medium.as_deref() != Some("Memory"));
+    let on_disk =
+        volume.empty_dir.as_ref().is_some_and(|empty| empty.medium.as_deref().is_none_or(str::is_empty));
     on_disk || volume.config_map.is_some() || volume.downward_api.is_some()
 }

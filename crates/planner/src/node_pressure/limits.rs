@@ -57,7 +57,8 @@ fn bytes(amount: u64) -> Quantity {
 fn volume_limits(pod: &Pod) -> impl Iterator<Item = (&Volume, Quantity)> {
     let volumes = spec(pod).into_iter().flat_map(|spec| spec.volumes.iter().flatten());
     volumes.filter_map(|volume| {
-        let empty = volume.empty_dir.as_ref().filter(|empty| empty.medium.as_deref() != Some("Memory"))?;
+        let empty =
+            volume.empty_dir.as_ref().filter(|empty| empty.medium.as_deref().is_none_or(str::is_empty))?;
         let limit = Quantity::parse(&empty.size_limit.as_ref()?.0).ok()?;
         (limit > Quantity::ZERO).then_some((volume, limit))
     })

@@ -39,6 +39,8 @@ pub struct PodUse {
     pub containers: BTreeMap<String, ContainerUse>,
     /// Its volumes that go with it, by name. What claims hold is not the pod's.
     pub volumes: BTreeMap<String, DiskUse>,
+    /// Files that the node creates and containers can write: `/etc/hosts` and the like, and termination messages.
+    pub managed_files: DiskUse,
 }
 
 impl PodUse {
@@ -46,7 +48,7 @@ impl PodUse {
     pub fn disk(&self) -> DiskUse {
         let containers = self.containers.values().map(|container| container.disk);
         let all = containers.chain(self.volumes.values().copied());
-        all.fold(DiskUse::default(), |sum, one| DiskUse {
+        all.fold(self.managed_files, |sum, one| DiskUse {
             bytes: sum.bytes.saturating_add(one.bytes),
             inodes: sum.inodes.saturating_add(one.inodes),
         })

@@ -1,5 +1,3 @@
-use std::collections::BTreeMap;
-
 use jiff::ToSpan;
 use proptest::prelude::*;
 use serde_json::{Value, json};
@@ -57,7 +55,7 @@ fn asks(resource: &str, amount: &str) -> Value {
 fn uses(amount: u64) -> PodUse {
     let disk = DiskUse { bytes: amount * MI, inodes: amount };
     let main = ContainerUse { memory: amount * MI, disk };
-    PodUse { memory: amount * MI, containers: [("main".to_owned(), main)].into(), volumes: BTreeMap::new() }
+    PodUse { memory: amount * MI, containers: [("main".to_owned(), main)].into(), ..PodUse::default() }
 }
 
 #[test]
