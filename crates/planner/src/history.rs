@@ -44,7 +44,7 @@ pub(crate) fn equal<'w>(
 /// Makes a revision the newest, if it is not: a rollback took it up again.
 pub(crate) fn renumber(revisions: &[&ControllerRevision], found: &ControllerRevision) -> Option<Action> {
     let newest = revisions.last().map_or(0, |r| r.revision);
-    (found.revision < newest).then(|| guarded_patch(found, json!({"revision": newest + 1})))
+    (found.revision < newest).then(|| guarded_patch(found, json!({"revision": newest.saturating_add(1)})))
 }
 
 /// A template as revisions hold it.
@@ -99,7 +99,7 @@ where
             owner_references: Some(vec![controller_ref(owner)]),
             ..ObjectMeta::default()
         },
-        revision: revisions.last().map_or(0, |r| r.revision) + 1,
+        revision: revisions.last().map_or(0, |r| r.revision).saturating_add(1),
         data: Some(RawExtension(data)),
     }
 }

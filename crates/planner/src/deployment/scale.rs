@@ -90,14 +90,14 @@ fn scale_in_proportion(rollout: &mut Rollout<'_>, mut active: Vec<Which>) {
         (-size(rollout, *which), if newer_first { -age } else { age })
     });
     let mut sizes = Vec::new();
-    let mut added = 0;
+    let mut left = add;
     for which in &active {
-        let part = proportion(rollout, *which, add - added);
-        added += part;
-        sizes.push(size(rollout, *which) + part);
+        let part = proportion(rollout, *which, left);
+        left = left.saturating_sub(part);
+        sizes.push(size(rollout, *which).saturating_add(part));
     }
     if let Some(largest) = sizes.first_mut() {
-        *largest += add - added;
+        *largest = i32::saturating_add(*largest, left);
     }
     for (which, size) in active.into_iter().zip(sizes) {
         rollout.scale_to(which, size.max(0));

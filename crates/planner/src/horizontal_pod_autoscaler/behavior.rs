@@ -165,7 +165,7 @@ fn fastest(rules: &HPAScalingRules, memory: &Memory, current: i32, grows: bool, 
     let allowed = |policy: &HPAScalingPolicy| {
         let period = SignedDuration::from_secs(policy.period_seconds.into());
         let recent = memory.changes.iter().filter(|(at, _)| now.duration_since(*at) < period);
-        let begun = current - recent.map(|(_, change)| change).sum::<i32>();
+        let begun = recent.fold(current, |replicas, (_, change)| replicas.saturating_sub(*change));
         let share = f64::from(policy.value) / 100.0;
         match (policy.type_.as_str(), grows) {
             ("Percent", true) => (f64::from(begun) * (1.0 + share)).ceil() as i32,

@@ -78,8 +78,10 @@ impl<'w> Use<'w> {
             Ok(f64::from(utilization) / f64::from(percent))
         };
         let (utilization, average) = utilization(&amounts, &requests)?;
-        let whole =
-            |pod: &str| requests.get(pod).map_or(0, |request| request * i64::from(percent.max(100)) / 100);
+        let whole = |pod: &str| {
+            let request = i128::from(requests.get(pod).copied().unwrap_or(0));
+            i64::try_from(request * i128::from(percent.max(100)) / 100).unwrap_or(i64::MAX)
+        };
         let replicas = self.settle(amounts, &groups, ratio, whole)?;
         Ok(Proposal { replicas, utilization: Some(utilization), average })
     }
@@ -198,8 +200,9 @@ impl<'w> Use<'w> {
     /// What the pod uses of the resource; `None` when that was not measured of all containers.
     fn amount(&self, pod: &PodUsage) -> Result<Option<i64>, String> {
         let Some(container) = self.container else {
-            let all = pod.containers.values().map(|used| used.get(self.resource).copied());
-            return Ok(all.sum::<Option<i64>>().filter(|_| !pod.containers.is_empty()));
+            let mut all = pod.containers.values().map(|used| used.get(self.resource).copied());
+            let total = all.try_fold(0_i64, |sum, used| Some(sum.saturating_add(used?)));
+            return Ok(total.filter(|_| !pod.containers.is_empty()));
         };
         let used = pod.containers.get(container).ok_or_else(|| {
             let namespace = self.pods.first().map_or("", |pod| namespace(&pod.metadata));
@@ -215,10 +218,10 @@ impl<'w> Use<'w> {
         let (Some(ready), Some(started)) = (condition(pod, "Ready"), started) else { return true };
         let since = ready.last_transition_time.as_ref().map_or(Timestamp::MIN, |time| time.0);
         let is_unready = ready.status == "False";
-        if started.0 + CPU_INITIALIZATION_PERIOD > self.now {
+        if self.now.duration_since(started.0) < CPU_INITIALIZATION_PERIOD {
             return is_unready || figures.at.duration_since(since) < figures.window;
         }
-        is_unready && started.0 + INITIAL_READINESS_DELAY > since
+        is_unready && since.duration_since(started.0) < INITIAL_READINESS_DELAY
     }
 
     /// What the pods request, in thousandths (`calculateRequests`).
@@ -242,7 +245,7 @@ impl<'w> Use<'w> {
                 let (container, pod) = (&container.name, name(&pod.metadata));
                 format!("missing request for {} in container {container} of Pod {pod}", self.resource)
             })?;
-            total = Some(total.unwrap_or(0) + request);
+            total = Some(request.saturating_add(total.unwrap_or(0)));
         }
         match (total, self.container) {
             (None, Some(container)) => {

@@ -56,7 +56,7 @@ fn failure(view: &View<'_>, tally: &Tally) -> Option<Verdict> {
         let message = "Job has exceeded the specified maximal number of failed indexes";
         return failed("MaxFailedIndexesExceeded", message.to_owned());
     }
-    if lost > 0 && view.indexes().is_some_and(|all| lost + tally.succeeded >= all) {
+    if lost > 0 && view.indexes().is_some_and(|all| lost.saturating_add(tally.succeeded) >= all) {
         return failed("FailedIndexes", "Job has failed indexes".to_owned());
     }
     None
@@ -97,7 +97,7 @@ fn has_restarted_too_often(view: &View<'_>, limit: i32) -> bool {
     }
     let runs = |pod: &&&Pod| matches!(phase(pod), "Running" | "Pending");
     let restarts = view.pods.iter().filter(runs).flat_map(|pod| container_statuses(pod));
-    let restarts: i32 = restarts.map(|container| container.restart_count).sum();
+    let restarts: i32 = restarts.map(|container| container.restart_count).fold(0, i32::saturating_add);
     restarts >= limit.max(1)
 }
 

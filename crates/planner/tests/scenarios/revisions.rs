@@ -202,3 +202,17 @@ fn a_claim_of_another_controller_is_left_alone_and_said_so() {
     assert_eq!(claim["metadata"]["ownerReferences"], owners);
     assert_eq!(sim.events.iter().filter(|event| event.starts_with("ConflictingController")).count(), 1);
 }
+
+#[test]
+fn the_highest_revision_number_does_not_overflow() {
+    let mut sim = after("set replicas=0");
+    let name = sim.names("ControllerRevision").remove(0);
+    sim.edit("ControllerRevision", &name, |revision| revision["revision"] = i64::MAX.into());
+    sim.edit("StatefulSet", "web", |set| {
+        set["spec"]["template"]["spec"]["containers"][0]["image"] = "next".into();
+    });
+    sim.settle();
+    let numbers: Vec<_> = revisions(&sim).iter().map(|revision| revision["revision"].clone()).collect();
+    assert_eq!(numbers, [i64::MAX; 2]);
+    assert_ne!(set(&sim)["status"]["updateRevision"], name);
+}

@@ -318,3 +318,20 @@ fn a_target_within_the_tolerance_stays() {
       = 2 to be 3: AbleToScale (SucceededRescale), ScalingActive (ValidMetricFound), not ScalingLimited (DesiredWithinRange); cpu 56% 56m
     ");
 }
+
+#[test]
+fn an_extreme_request_of_an_unmeasured_pod_does_not_overflow() {
+    let mut sim = crate::sim::Sim::new();
+    super::perform(&mut sim, "up replicas=2 cpu=100m");
+    sim.settle();
+    sim.edit("Pod", "web-1", |pod| {
+        pod["spec"]["containers"][0]["resources"]["requests"]["cpu"] = "9e18".into();
+    });
+    for line in ["tick 60", "use web-0=1", "hpa max=3 cpu=50 windows=0,0"] {
+        super::perform(&mut sim, line);
+        sim.settle();
+    }
+    // A pod without metrics counts as fully used, which prevents scaling down.
+    let scaler = sim.get("HorizontalPodAutoscaler", "default", "web").expect("the autoscaler");
+    assert_eq!(scaler["status"]["desiredReplicas"], 2);
+}
