@@ -92,6 +92,7 @@ impl Admission {
         if state.taken.contains_key(&handle.uid) {
             return Verdict::Taken;
         }
+        let key = backoff_key(&pod);
         let fits_beside = |others: &[Arc<Pod>]| {
             let others = others.iter().map(|other| &**other);
             admit_sysctls(&self.sysctls, &pod)
@@ -100,7 +101,7 @@ impl Admission {
         let others = state.pods(|_| true);
         let Err(rejection) = fits_beside(&others) else {
             state.waiting.remove(&handle.uid);
-            state.refused.remove(&handle.key);
+            state.refused.remove(&key);
             state.taken.insert(handle.uid.clone(), Arc::clone(handle));
             self.changed.notify_one();
             return Verdict::Taken;
@@ -111,13 +112,13 @@ impl Admission {
             state.waiting.insert(handle.uid.clone(), Arc::clone(handle));
             return Verdict::Crowded(rejection);
         }
-        let rest = state.pause(&handle.key, now);
+        let rest = state.pause(&key, now);
         if rest.is_positive() {
             state.waiting.insert(handle.uid.clone(), Arc::clone(handle));
             return Verdict::Later(rest);
         }
         state.waiting.remove(&handle.uid);
-        state.note_refusal(&handle.key, now);
+        state.note_refusal(&key, now);
         Verdict::Refused(rejection)
     }
 
@@ -159,6 +160,16 @@ impl Admission {
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(|e| e.into_inner())
     }
+}
+
+/// Returns the key that a pod shares with its replacements. Only a StatefulSet reuses the name.
+fn backoff_key(pod: &Pod) -> Key {
+    let mut key = Key::of(&pod.metadata);
+    let mut owners = pod.metadata.owner_references.iter().flatten();
+    if let Some(owner) = owners.find(|owner| owner.controller == Some(true) && owner.kind != "StatefulSet") {
+        key.name = format!("{}/{}", owner.kind, owner.name);
+    }
+    key
 }
 
 impl State {
@@ -289,5 +300,19 @@ mod tests {
         asked.admission.release("1");
         again.woken().await;
         assert_eq!(asked.ask(&again), Verdict::Taken);
+    }
+
+    #[test]
+    fn replacements_with_generated_names_share_the_backoff() {
+        let replica = |name: &str| {
+            let mut pod = (*handle(name, name).pod()).clone();
+            let owner = json!({"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "web", "uid": "w", "controller": true});
+            pod.metadata.owner_references = serde_json::from_value(json!([owner])).unwrap();
+            Handle::new(Arc::new(pod))
+        };
+        let asked = Asked::new();
+        asked.admission.take(&handle("first", "1"));
+        assert!(asked.is_refused(&replica("web-a")));
+        assert_eq!(asked.ask(&replica("web-b")), Verdict::Later(FIRST_PAUSE));
     }
 }

@@ -3,6 +3,7 @@
 
 use std::fs::File;
 use std::io::{self, Read};
+use std::os::fd::AsRawFd;
 use std::path::Path;
 
 use k8s_openapi::api::core::v1::FileKeySelector;
@@ -40,8 +41,8 @@ pub(crate) fn value(volumes: &PodMounts, wanted: &FileKeySelector) -> Result<Opt
 /// A file of a volume. Containers may put links there: none leads out of it.
 fn read(volume: &Path, path: &Path) -> io::Result<String> {
     let folder = openat2(CWD, volume, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), ResolveFlags::empty())?;
-    // Who opens a pipe that nobody writes to waits.
-    let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    // A container can create FIFOs and device nodes here. Opening one would block, or act on a device of the host.
+    let flags = OFlags::PATH | OFlags::CLOEXEC;
     let file = File::from(openat2(&folder, path, flags, Mode::empty(), ResolveFlags::IN_ROOT)?);
     let about = file.metadata()?;
     if !about.is_file() {
@@ -51,7 +52,10 @@ fn read(volume: &Path, path: &Path) -> io::Result<String> {
         return Err(io::Error::other(format!("it is longer than {LONGEST} bytes")));
     }
     let mut text = String::new();
-    file.take(LONGEST).read_to_string(&mut text)?;
+    // NONBLOCK: a lease on the file must not delay the node either.
+    let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    let readable = rustix::fs::open(format!("/proc/self/fd/{}", file.as_raw_fd()), flags, Mode::empty())?;
+    File::from(readable).take(LONGEST).read_to_string(&mut text)?;
     Ok(text)
 }
 
@@ -166,5 +170,14 @@ mod tests {
         assert_eq!(refused("shared", "env", "X"), told);
         let told = "couldn't parse env file: \"pipe\" of volume \"shared\": it is not a file";
         assert_eq!(refused("shared", "pipe", "KEY"), told);
+    }
+
+    #[test]
+    fn a_special_file_is_rejected_without_being_opened() {
+        // Opening a socket would fail with ENXIO.
+        let dir = tempfile::tempdir().unwrap();
+        rustix::fs::mknodat(CWD, dir.path().join("env"), rustix::fs::FileType::Socket, Mode::RUSR, 0)
+            .unwrap();
+        assert_eq!(read(dir.path(), Path::new("env")).unwrap_err().to_string(), "it is not a file");
     }
 }

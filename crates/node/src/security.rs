@@ -1,5 +1,7 @@
 //! From security contexts and the image's user to what a container may do (`pkg/securitycontext`). Pure but
-//! for the image's user, which the caller resolves.
+//! for the image's user, which the caller resolves, and the host's SELinux mode.
+
+pub(crate) mod isolation;
 
 use k8s_openapi::api::core::v1::{Container, Pod, SeccompProfile};
 use runtime::Security;
@@ -92,6 +94,7 @@ pub(crate) fn user_to_resolve(pod: &Pod, container: &Container, image_user: &str
 
 /// What the container may do, or why it may not run at all (`runAsNonRoot`).
 pub(crate) fn security(pod: &Pod, container: &Container, user: ImageUser) -> Result<Security, String> {
+    isolation::check_container(pod, container)?;
     let pod_context = pod.spec.as_ref().and_then(|s| s.security_context.as_ref());
     let context = container.security_context.as_ref();
     let non_root = context
@@ -101,6 +104,14 @@ pub(crate) fn security(pod: &Pod, container: &Container, user: ImageUser) -> Res
     if non_root && user.uid == 0 {
         let asked = context.and_then(|c| c.run_as_user).or(pod_context.and_then(|c| c.run_as_user));
         return Err(runs_as_root(pod, container, asked == Some(0)));
+    }
+    // To setresuid, 4294967295 means "unchanged": the process would stay root (CVE-2024-40635 is of the same kind).
+    if let Some(id) = [user.uid, user.gid].into_iter().find(|id| i32::try_from(*id).is_err()) {
+        return Err(format!(
+            "the image of container {} has the invalid user or group ID {id}; set runAsUser and runAsGroup to at most {}",
+            container.name,
+            i32::MAX
+        ));
     }
     // Of the groups that the image gives the user, `Strict` takes none.
     let is_strict = pod_context.and_then(|c| c.supplemental_groups_policy.as_deref()) == Some("Strict");
@@ -160,7 +171,7 @@ fn owned(names: &[&str]) -> Vec<String> {
     names.iter().map(|name| (*name).to_owned()).collect()
 }
 
-/// The default set, less `drop`, plus `add`; `ALL` means all (`pkg/securitycontext/util.go`).
+/// Edits the default set in containerd's order (`WithCapabilities`): add `ALL`, drop `ALL`, add names, drop names.
 fn capabilities(container: &Container) -> Vec<String> {
     let asked = container.security_context.as_ref().and_then(|c| c.capabilities.as_ref());
     let (add, drop) = match asked {
@@ -174,17 +185,14 @@ fn capabilities(container: &Container) -> Vec<String> {
     let (add, drop): (Vec<_>, Vec<_>) = (add.iter().map(full).collect(), drop.iter().map(full).collect());
     let all = "CAP_ALL".to_owned();
     let mut set = match (add.contains(&all), drop.contains(&all)) {
-        (true, _) => owned(&ALL_CAPABILITIES),
-        (false, true) => Vec::new(),
+        (_, true) => Vec::new(),
+        (true, false) => owned(&ALL_CAPABILITIES),
         (false, false) => owned(&DEFAULT_CAPABILITIES),
     };
-    set.retain(|name| !drop.contains(name));
-    for name in add {
-        if name != all && !set.contains(&name) {
-            set.push(name);
-        }
-    }
+    set.extend(add.into_iter().filter(|name| ALL_CAPABILITIES.contains(&name.as_str())));
     set.sort();
+    set.dedup();
+    set.retain(|name| !drop.contains(name));
     set
 }
 
@@ -235,5 +243,22 @@ mod tests {
         assert_eq!(of(json!({})).len(), DEFAULT_CAPABILITIES.len());
         assert_eq!(of(json!({"drop": ["ALL"], "add": ["NET_ADMIN"]})), ["CAP_NET_ADMIN"]);
         assert!(!of(json!({"drop": ["CHOWN"]})).contains(&"CAP_CHOWN".to_owned()));
+    }
+
+    #[test]
+    fn dropping_a_capability_wins_over_adding_it() {
+        let of = |add: &[&str], drop: &[&str]| {
+            made(json!({}), json!({"capabilities": {"add": add, "drop": drop}}), "0").1.unwrap().capabilities
+        };
+        assert!(of(&["ALL"], &["all"]).is_empty());
+        assert_eq!(of(&["ALL", "KILL", "SYS_ADMIN"], &["ALL", "SYS_ADMIN"]), ["CAP_KILL"]);
+        assert_eq!(of(&["NET_ADMIN"], &["NET_ADMIN"]), DEFAULT_CAPABILITIES);
+        assert_eq!(of(&["ALL"], &["CHOWN"]).len(), ALL_CAPABILITIES.len() - 1);
+    }
+
+    #[test]
+    fn an_image_user_that_would_stay_root_is_refused() {
+        let error = made(json!({"runAsNonRoot": true}), json!({}), "4294967295").1.unwrap_err();
+        assert!(error.contains("invalid user or group ID 4294967295"), "{error}");
     }
 }

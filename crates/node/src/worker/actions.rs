@@ -17,7 +17,7 @@ use crate::container_config::{DEFAULT_GRACE_SECONDS, kept, runtime_id};
 use crate::host::{machine_name, now};
 use crate::image_needs::Taker;
 use crate::pod_volumes::{self, PodMounts, SetUpError};
-use crate::{claims, etc_files, policies, resources};
+use crate::{claims, etc_files, policies, resources, security};
 
 /// How long to wait before a sandbox that could not be made is tried again, by tries: 1 s, 2 s, … 10 s.
 const LONGEST_SANDBOX_RETRY: i64 = 10;
@@ -133,6 +133,7 @@ impl Worker {
     async fn make_sandbox(&self) -> Result<IpAddr, String> {
         let pod = self.handle.pod();
         check_runtime_class(&self.host.informers.world(), &pod)?;
+        security::isolation::check_pod(&pod)?;
         let spec = pod.spec.as_ref();
         let sysctls = spec
             .and_then(|s| s.security_context.as_ref())
