@@ -9,8 +9,8 @@ use k8s_openapi::api::core::v1::{Container, Pod};
 use planner::pod_actions::ContainerId;
 use runtime::{ContainerConfig, Device, Mount, Resources, Security};
 
-use crate::env::expand;
-use crate::farewell;
+use crate::env::Budget;
+use crate::{farewell, probes, resources};
 
 /// The search path of a container whose image names none.
 const DEFAULT_PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -90,13 +90,8 @@ pub(crate) fn runtime_id(id: &ContainerId) -> String {
 /// The configuration for the runtime, or what is wrong with it.
 pub(crate) fn container_config(parts: Parts<'_>) -> Result<ContainerConfig, String> {
     let Parts { pod, container, id, image, .. } = parts;
-    let lookup: BTreeMap<&str, &str> =
-        parts.env.iter().map(|(key, value)| (key.as_str(), value.as_str())).collect();
-    let expanded = |words: &Option<Vec<String>>| -> Vec<String> {
-        let words = words.iter().flatten();
-        words.map(|word| expand(word, |name| lookup.get(name).map(|v| (*v).to_owned()))).collect()
-    };
-    let (command, args) = (expanded(&container.command), expanded(&container.args));
+    resources::check_cpu_limit(pod, container)?;
+    let [command, args] = expand_commands(pod, container, &parts.env)?;
     // A command of the manifest takes the place of the image's entrypoint and of its arguments.
     let argv: Vec<String> = match (command.is_empty(), args.is_empty()) {
         (false, _) => command.into_iter().chain(args).collect(),
@@ -147,6 +142,36 @@ pub(crate) fn container_config(parts: Parts<'_>) -> Result<ContainerConfig, Stri
     })
 }
 
+/// Returns the expanded `command` and `args`. Fails if they are too large together with the commands of the probes.
+fn expand_commands(
+    pod: &Pod,
+    container: &Container,
+    env: &[(String, String)],
+) -> Result<[Vec<String>; 2], String> {
+    let lookup: BTreeMap<&str, &str> =
+        env.iter().map(|(key, value)| (key.as_str(), value.as_str())).collect();
+    let mut budget = Budget::for_container(pod);
+    let too_large = |field: &str, error| {
+        format!("{field} of container {} {error}; pass large values in files", container.name)
+    };
+    let mut expand = |field: &str, words: &Option<Vec<String>>| {
+        let words = words.iter().flatten().map(|word| budget.expand(word, |name| lookup.get(name).copied()));
+        words.collect::<Result<Vec<_>, _>>().map_err(|error| too_large(field, error))
+    };
+    let expanded = [expand("command", &container.command)?, expand("args", &container.args)?];
+    let all = [
+        ("startupProbe", &container.startup_probe),
+        ("readinessProbe", &container.readiness_probe),
+        ("livenessProbe", &container.liveness_probe),
+    ];
+    for (field, probe) in all {
+        if let Some(probe) = probe {
+            probes::expanded(probe, container, &mut budget).map_err(|error| too_large(field, error))?;
+        }
+    }
+    Ok(expanded)
+}
+
 /// The image's environment under the container's, with a PATH and a HOSTNAME in any case, and a TERM where
 /// there is a terminal.
 fn environment(
@@ -195,7 +220,7 @@ mod tests {
             ip: None,
             hostname: "p".into(),
             image,
-            env: vec![("A".into(), "x".into())],
+            env: vec![("A".into(), "x".into()), ("BIG".into(), "x".repeat(1 << 16))],
             mounts: Vec::new(),
             devices: Vec::new(),
             security: crate::security::security(
@@ -221,6 +246,17 @@ mod tests {
         ];
         for (container, expected) in cases {
             assert_eq!(argv(container.clone()).unwrap(), expected, "{container}");
+        }
+    }
+
+    #[test]
+    fn commands_that_expand_too_far_are_refused() {
+        let words = json!(vec!["$(BIG)"; 33]);
+        let probe = json!({"exec": {"command": words}});
+        let env = json!([{"name": "BIG", "value": "x".repeat(1 << 16)}]);
+        for (field, value) in [("command", &words), ("args", &words), ("livenessProbe", &probe)] {
+            let error = argv(json!({"name": "c", "env": env, field: value})).unwrap_err();
+            assert!(error.starts_with(&format!("{field} of container c exceeds")), "{error}");
         }
     }
 }

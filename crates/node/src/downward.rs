@@ -63,16 +63,17 @@ pub(crate) fn resource(
         _ => return None,
     };
     let shared = if list == "limits" { resources::shared_limit(pod, resource) } else { None };
+    let scaled = if resource == "cpu" { Quantity::milli_value } else { Quantity::value };
     let held = match (map.and_then(|m| m.get(resource)), shared, list, resource) {
-        (Some(amount), ..) => Quantity::parse(&amount.0).ok()?.milli_value(),
-        (None, Some(shared), ..) => shared.milli_value(),
-        (None, None, "limits", "memory") => around.node_memory.saturating_mul(1000),
+        (Some(amount), ..) => scaled(Quantity::parse(&amount.0).ok()?),
+        (None, Some(shared), ..) => scaled(shared),
+        (None, None, "limits", "memory") => around.node_memory,
         (None, None, "limits", "cpu") => around.node_cpu_millis,
-        (None, None, "limits", "ephemeral-storage") => around.node_disk.saturating_mul(1000),
+        (None, None, "limits", "ephemeral-storage") => around.node_disk,
         _ => 0,
     };
     let divisor = selector.divisor.as_ref().map_or("1", |q| q.0.as_str());
     let divisor = if divisor.is_empty() || divisor == "0" { "1" } else { divisor };
-    let divisor = Quantity::parse(divisor).ok()?.milli_value().max(1);
+    let divisor = scaled(Quantity::parse(divisor).ok()?).max(1);
     Some((held / divisor + i64::from(held % divisor > 0)).to_string())
 }

@@ -1,6 +1,10 @@
 //! A container's environment: values, references, expansion (`pkg/kubelet/kubelet_pods.go`
 //! `makeEnvironmentVariables`). Pure.
 
+mod expansion;
+
+pub(crate) use expansion::{Budget, CONTAINER_LIMIT, TooLarge};
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -8,6 +12,9 @@ use k8s_openapi::api::core::v1::{Container, EnvVar, FileKeySelector, Pod, Servic
 use planner::World;
 
 use crate::downward;
+
+/// The bytes that execve counts for a variable besides its name and value: `=`, NUL and a pointer.
+const ENTRY_OVERHEAD: usize = 10;
 
 /// Why an environment cannot be made; the text is the container's `CreateContainerConfigError`.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -43,6 +50,14 @@ pub(crate) enum EnvError {
     /// A file that a variable is to come from does not have it.
     #[error("{0}")]
     File(String),
+    /// The environment is larger than a process can receive.
+    #[error("env {variable}: the environment {source}; shorten the values or mount them as files")]
+    TooLarge {
+        /// The variable at which the limit was reached.
+        variable: String,
+        /// The limit.
+        source: TooLarge,
+    },
 }
 
 /// Finds what a `fileKeyRef` names; `None` for an optional value that is not there.
@@ -81,20 +96,26 @@ pub(crate) fn environment(
             order.push(key);
         }
     };
+    let mut budget = Budget::for_container(pod);
+    let too_large = |variable: &str, source| EnvError::TooLarge { variable: variable.to_owned(), source };
     for source in container.env_from.iter().flatten() {
         let prefix = source.prefix.as_deref().unwrap_or_default();
         for (key, value) in whole_source(world, namespace, source)? {
+            let size = prefix.len() + key.len() + value.len() + ENTRY_OVERHEAD;
+            budget.charge(size).map_err(|error| too_large(&key, error))?;
             set(&mut values, format!("{prefix}{key}"), value);
         }
     }
     for variable in container.env.iter().flatten() {
         let value = match (&variable.value, &variable.value_from) {
             (None, Some(_)) => match referenced(pod, container, world, variable, files, around)? {
-                Some(value) => value,
+                Some(value) => budget.charge(value.len()).map(|()| value),
                 None => continue,
             },
-            (value, _) => expand(value.as_deref().unwrap_or_default(), |name| values.get(name).cloned()),
+            (value, _) => budget
+                .expand(value.as_deref().unwrap_or_default(), |name| values.get(name).map(String::as_str)),
         };
+        let value = value.map_err(|error| too_large(&variable.name, error))?;
         set(&mut values, variable.name.clone(), value);
     }
     Ok(order.into_iter().filter_map(|key| values.remove(&key).map(|value| (key, value))).collect())
@@ -245,28 +266,6 @@ fn keyed(
     }
 }
 
-/// Replaces `$(NAME)`; `$$` is a dollar, and a name that is not known stays as it is written
-/// (`third_party/forked/golang/expansion`).
-pub(crate) fn expand(text: &str, value: impl Fn(&str) -> Option<String>) -> String {
-    let mut out = String::with_capacity(text.len());
-    let mut rest = text;
-    while let Some(at) = rest.find('$') {
-        out.push_str(&rest[..at]);
-        rest = &rest[at..];
-        if let Some(after) = rest.strip_prefix("$$") {
-            out.push('$');
-            rest = after;
-        } else if let Some((name, after)) = rest.strip_prefix("$(").and_then(|r| r.split_once(')')) {
-            out.push_str(&value(name).unwrap_or_else(|| format!("$({name})")));
-            rest = after;
-        } else {
-            out.push('$');
-            rest = &rest[1..];
-        }
-    }
-    out + rest
-}
-
 #[cfg(test)]
 #[expect(clippy::needless_pass_by_value, reason = "json! literals read best as they are")]
 mod tests {
@@ -354,5 +353,21 @@ mod tests {
         let links = service_links(world().services.iter().filter(|service| is_told(service, "d", true)));
         assert_eq!(links["MY_DB_SERVICE_HOST"], "10.43.0.9");
         assert_eq!(links["MY_DB_PORT_5432_TCP_ADDR"], "10.43.0.9");
+    }
+
+    #[test]
+    fn an_environment_that_multiplies_its_input_is_refused() {
+        let mut env = vec![json!({"name": "V", "value": "$(V)$(V)"}); 22];
+        let error = made(json!(env), json!(null)).unwrap_err();
+        assert!(
+            error.starts_with("env V: the environment exceeds the total size limit of 2097152"),
+            "{error}"
+        );
+        env.truncate(10);
+        assert!(made(json!(env), json!(null)).is_ok());
+        env.extend((0..600).map(|i| json!({"name": format!("W{i}"), "value": "$(V)"})));
+        assert!(made(json!(env), json!(null)).unwrap_err().starts_with("env W"));
+        let from = json!([{"configMapRef": {"name": "m"}, "prefix": "P".repeat(1 << 20)}]);
+        assert!(made(json!(null), from).unwrap_err().starts_with("env B: the environment exceeds"));
     }
 }

@@ -3,6 +3,8 @@
 //! Everything lives below the pod's folder: `volumes/<name>`, `etc/`, `logs/<container>/<attempt>.log` and
 //! `messages/`. A claim's data lives elsewhere and is only mounted into containers.
 
+mod projected_size;
+
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
 use std::path::{Path, PathBuf};
@@ -111,6 +113,9 @@ fn plan<'p>(
     let ip = pod.status.as_ref().and_then(|s| s.pod_ip.clone()).unwrap_or_default();
     let around = host.surroundings(&ip);
     let world = host.informers.world();
+    if let Err(too_large) = projected_size::check(pod, &world, around) {
+        return vec![Err(too_large)];
+    }
     volumes
         .map(|volume| Ok((volume.name.clone(), source(pod, volume, &world, tokens, around, in_use)?)))
         .collect()
@@ -129,9 +134,9 @@ fn set_up_all(
         let own = |path: &Path| if in_use { Ok(()) } else { own(pod, path) };
         let written = digest(&source);
         let (path, read_only) = match source {
-            Source::EmptyDir { memory, size_limit } => {
+            Source::EmptyDir { size_limit, .. } => {
                 let path = dir.join(&name);
-                let medium = if memory { Medium::Memory } else { Medium::Disk };
+                let medium = medium(pod, &name)?;
                 volumes::set_up_empty_dir(&path, &EmptyDir { medium, size_limit }).map_err(disk)?;
                 own(&path).map_err(disk)?;
                 (path, false)
@@ -182,6 +187,12 @@ fn set_up_all(
         );
     }
     Ok(mounts)
+}
+
+fn medium(pod: &Pod, name: &str) -> Result<Medium, Missing> {
+    let volume = pod_volumes(pod).find(|volume| volume.name == name);
+    let medium = volume.and_then(|volume| volume.empty_dir.as_ref()?.medium.as_deref()).unwrap_or_default();
+    crate::resources::huge_pages::medium(pod, medium).map_err(|why| Missing { volume: name.to_owned(), why })
 }
 
 /// What tells one set of files from another, where a volume is made of files.
@@ -377,11 +388,14 @@ pub(crate) fn etc_mounts(host: &Host, pod: &Pod, container: &Container) -> Vec<M
     let taken = |path: &Path| {
         container.volume_mounts.iter().flatten().any(|mount| Path::new(&mount.mount_path) == path)
     };
-    ["hosts", "hostname", "resolv.conf"]
+    // The kubelet's /etc/hosts is always writable; containerd's other two files follow the root file system.
+    let read_only =
+        container.security_context.as_ref().and_then(|c| c.read_only_root_filesystem) == Some(true);
+    [("hosts", false), ("hostname", read_only), ("resolv.conf", read_only)]
         .into_iter()
-        .map(|name| (dir.join(name), Path::new("/etc").join(name)))
-        .filter(|(_, destination)| !taken(destination))
-        .map(|(source, destination)| Mount { source, destination, ..Mount::default() })
+        .map(|(name, read_only)| (dir.join(name), Path::new("/etc").join(name), read_only))
+        .filter(|(_, destination, _)| !taken(destination))
+        .map(|(source, destination, read_only)| Mount { source, destination, read_only, ..Mount::default() })
         .collect()
 }
 

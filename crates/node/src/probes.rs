@@ -20,7 +20,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use crate::env;
+use crate::env::{Budget, CONTAINER_LIMIT, TooLarge};
 use crate::hooks::ExecInContainer;
 use crate::host::lock;
 
@@ -94,18 +94,16 @@ impl Prober {
             (Role::Liveness, &container.liveness_probe),
         ];
         let ports = ports(container);
-        let variables = container.env.iter().flatten();
-        // What comes from elsewhere is empty here (`ExpandContainerCommandOnlyStatic`).
-        let variables: HashMap<&str, &str> = variables
-            .map(|variable| (variable.name.as_str(), variable.value.as_deref().unwrap_or_default()))
-            .collect();
+        let mut budget = Budget::new(CONTAINER_LIMIT);
         let born = Instant::now().checked_sub(age).unwrap_or_else(Instant::now);
         let tasks = roles
             .into_iter()
             .filter_map(|(role, probe)| {
+                let probe = probe.as_ref()?;
                 let worker = Worker {
                     role,
-                    probe: expanded(probe.clone()?, &variables),
+                    // The size was checked when the container was created, unless an older release created it.
+                    probe: expanded(probe, container, &mut budget).unwrap_or_else(|_| probe.clone()),
                     ports: ports.clone(),
                     target: target.clone(),
                     state: Arc::clone(&state),
@@ -133,14 +131,19 @@ impl Prober {
     }
 }
 
-/// The probe with the container's own variables in its command; those that come from elsewhere stay as they are written
-/// (`ExpandContainerCommandOnlyStatic`).
-fn expanded(mut probe: Probe, variables: &HashMap<&str, &str>) -> Probe {
+/// Returns the probe with the container's literal variables expanded in its command. Variables with `valueFrom` are
+/// empty here (`ExpandContainerCommandOnlyStatic`).
+pub(crate) fn expanded(probe: &Probe, container: &Container, budget: &mut Budget) -> Result<Probe, TooLarge> {
+    let variables = container.env.iter().flatten();
+    let variables: HashMap<&str, &str> = variables
+        .map(|variable| (variable.name.as_str(), variable.value.as_deref().unwrap_or_default()))
+        .collect();
+    let mut probe = probe.clone();
     let command = probe.exec.as_mut().and_then(|exec| exec.command.as_mut());
     for word in command.into_iter().flatten() {
-        *word = env::expand(word, |name| variables.get(name).map(|value| (*value).to_owned()));
+        *word = budget.expand(word, |name| variables.get(name).copied())?;
     }
-    probe
+    Ok(probe)
 }
 
 pub(crate) fn ports(container: &Container) -> HashMap<String, u16> {

@@ -1,6 +1,8 @@
 //! From a pod's resources to cgroups: quality of service, shares, quotas (`pkg/kubelet/cm/helpers_linux.go`,
 //! `pkg/kubelet/qos`). Pure.
 
+pub(crate) mod huge_pages;
+
 use std::collections::BTreeMap;
 
 use apimachinery::quantity::Quantity;
@@ -18,6 +20,8 @@ const MAX_SHARES: u64 = 262_144;
 const PERIOD: u64 = 100_000;
 /// The least quota the kernel takes, in microseconds.
 const MIN_QUOTA: i64 = 1000;
+/// The highest CPU limit whose quota the kernel accepts (`max_cfs_runtime`: 2^44 - 1 microseconds).
+const MAX_CPUS: i64 = ((1 << 44) - 1) / PERIOD.cast_signed();
 /// Processes and threads that a pod may have: a quarter of what the machine can, and no more than this.
 const MOST_PIDS: i64 = 32_768;
 
@@ -123,8 +127,19 @@ fn shares(millis: i64) -> u64 {
 }
 
 fn quota(cpu: Option<Quantity>) -> Option<i64> {
-    let millis = cpu?.milli_value();
+    let millis = cpu?.milli_value().clamp(0, MAX_CPUS * 1000);
     Some((millis * PERIOD.cast_signed() / 1000).max(MIN_QUOTA))
+}
+
+/// Fails if the kernel cannot represent the container's CPU limit.
+pub(crate) fn check_cpu_limit(pod: &Pod, container: &Container) -> Result<(), String> {
+    match amount(limits(container), "cpu").or_else(|| shared_limit(pod, "cpu")) {
+        Some(limit) if limit.value() > MAX_CPUS => Err(format!(
+            "resources.limits.cpu {limit} of container {} exceeds the kernel's maximum of {MAX_CPUS}; lower or remove it",
+            container.name
+        )),
+        _ => Ok(()),
+    }
 }
 
 /// A container's limits: its own, or else those that it shares with the others.
@@ -132,7 +147,7 @@ pub(crate) fn container_resources(pod: &Pod, container: &Container, node_memory:
     let limit = |name| amount(limits(container), name).or_else(|| shared_limit(pod, name));
     let (limit, memory) = (limit("cpu"), limit("memory").map(Quantity::value));
     let request = amount(requests(container), "cpu");
-    let asked = requested_memory(container) + unclaimed_memory(pod);
+    let asked = requested_memory(container).saturating_add(unclaimed_memory(pod));
     Resources {
         cpu_shares: Some(shares(request.or(limit).map_or(0, Quantity::milli_value))),
         cpu_quota: quota(limit),
@@ -140,6 +155,7 @@ pub(crate) fn container_resources(pod: &Pod, container: &Container, node_memory:
         memory_limit: memory,
         pids_limit: None,
         oom_score_adj: Some(oom_score(qos(pod), asked, node_memory)),
+        huge_page_limits: huge_pages::container_limits(pod, container),
     }
 }
 
@@ -173,18 +189,19 @@ fn oom_score(qos: Qos, asked: i64, node_memory: i64) -> i32 {
 /// `None` when one of them has no such number.
 fn most(pod: &Pod, pick: impl Fn(&Container) -> Option<i64>) -> Option<i64> {
     let spec = pod.spec.as_ref()?;
-    let (mut sidecars, mut highest) = (0, 0);
+    let (mut sidecars, mut highest) = (0_i64, 0_i64);
     for container in spec.init_containers.iter().flatten() {
         let own = pick(container)?;
         if container.restart_policy.as_deref() == Some("Always") {
-            sidecars += own;
+            sidecars = sidecars.saturating_add(own);
             highest = highest.max(sidecars);
         } else {
-            highest = highest.max(sidecars + own);
+            highest = highest.max(sidecars.saturating_add(own));
         }
     }
-    let together = spec.containers.iter().map(pick).sum::<Option<i64>>()?;
-    Some(highest.max(sidecars + together))
+    let together =
+        spec.containers.iter().map(pick).try_fold(sidecars, |sum, own| Some(sum.saturating_add(own?)))?;
+    Some(highest.max(together))
 }
 
 /// Thousandths of a processor that the pod asks for.
@@ -194,7 +211,7 @@ fn requested_cpu(pod: &Pod) -> i64 {
     }
     let asked = |c: &Container| amount(requests(c), "cpu").or(amount(limits(c), "cpu"));
     let most = most(pod, |c| Some(asked(c).map_or(0, Quantity::milli_value))).unwrap_or(0);
-    most + overhead(pod, "cpu").map_or(0, Quantity::milli_value)
+    most.saturating_add(overhead(pod, "cpu").map_or(0, Quantity::milli_value))
 }
 
 /// What running the pod costs besides its containers, as its RuntimeClass has it.
@@ -208,8 +225,9 @@ pub(crate) fn pod_resources(pod: &Pod) -> Resources {
         Some(shared) => Some(value(shared)),
         None => most(pod, |container| amount(limits(container), name).map(value)),
     };
-    let with_overhead =
-        |name, value: fn(Quantity) -> i64| Some(limit(name, value)? + overhead(pod, name).map_or(0, value));
+    let with_overhead = |name, value: fn(Quantity) -> i64| {
+        Some(limit(name, value)?.saturating_add(overhead(pod, name).map_or(0, value)))
+    };
     let cpu = with_overhead("cpu", Quantity::milli_value);
     let memory = with_overhead("memory", Quantity::value);
     Resources {
@@ -219,6 +237,7 @@ pub(crate) fn pod_resources(pod: &Pod) -> Resources {
         memory_limit: memory,
         pids_limit: Some(MOST_PIDS.min(runtime::machine_pids() / 4)),
         oom_score_adj: None,
+        huge_page_limits: huge_pages::pod_limits(pod),
     }
 }
 
@@ -234,6 +253,7 @@ pub(crate) fn larger(a: &Resources, b: &Resources) -> Resources {
         memory_limit: most(a.memory_limit, b.memory_limit),
         pids_limit: most(a.pids_limit, b.pids_limit),
         oom_score_adj: None,
+        huge_page_limits: a.huge_page_limits.clone(),
     }
 }
 
@@ -332,5 +352,23 @@ mod tests {
         assert_eq!((made.cpu_quota, made.cpu_period), (Some(150_000), Some(100_000)));
         assert_eq!(made.memory_limit, Some(64 << 20));
         assert_eq!(pod_resources(&pod).memory_limit, Some(64 << 20));
+    }
+
+    #[test]
+    fn extreme_quantities_saturate() {
+        let list = json!({"cpu": "9e18", "memory": "9e18"});
+        let plain = json!({"name": "c", "resources": {"limits": list, "requests": list}});
+        let mut sidecar = plain.clone();
+        sidecar["restartPolicy"] = "Always".into();
+        for whole in [&Value::Null, &plain["resources"]] {
+            let spec = json!({"initContainers": [sidecar, sidecar, plain], "containers": [plain, plain],
+                "overhead": list, "resources": whole});
+            let pod: Pod = serde_json::from_value(json!({"spec": spec})).unwrap();
+            let (total, container) = (pod_resources(&pod), containers(&pod).next().unwrap());
+            assert_eq!((total.cpu_shares, total.memory_limit), (Some(MAX_SHARES), Some(i64::MAX)));
+            assert_eq!(total.cpu_quota, Some(17_592_186_000_000));
+            assert_eq!(container_resources(&pod, container, 1 << 30).cpu_quota, total.cpu_quota);
+            assert!(check_cpu_limit(&pod, container).unwrap_err().starts_with("resources.limits.cpu 9e18 "));
+        }
     }
 }

@@ -14,6 +14,11 @@ use rustix::fs::{CWD, FileType, Mode, OFlags, ResolveFlags, fchmod, fstat, mkdir
 use rustix::io::Errno;
 use rustix::mount::{MoveMountFlags, OpenTreeFlags, UnmountFlags, move_mount, open_tree, unmount};
 
+use crate::env::Budget;
+
+/// `PATH_MAX`.
+const MAX_PATH: usize = 4096;
+
 /// Which part of its volume a mount asks for; `None` for all of it.
 pub(crate) fn of(mount: &VolumeMount, env: &[(String, String)]) -> Result<Option<String>, String> {
     let plain = mount.sub_path.clone().filter(|path| !path.is_empty());
@@ -21,15 +26,19 @@ pub(crate) fn of(mount: &VolumeMount, env: &[(String, String)]) -> Result<Option
     let path = match (plain, expression) {
         (Some(plain), _) => plain,
         (None, Some(expression)) => {
-            let missing = std::cell::RefCell::new(None);
-            let expanded = crate::env::expand(expression, |name| {
-                let found = env.iter().find(|(key, _)| key == name).map(|(_, value)| value.clone());
+            let mut missing = None;
+            let expanded = Budget::new(MAX_PATH).expand(expression, |name| {
+                // An empty value would mount the parent directory (`ExpandContainerVolumeMounts`).
+                let found = env.iter().find(|(key, value)| key == name && !value.is_empty());
                 if found.is_none() {
-                    missing.replace(Some(name.to_owned()));
+                    missing = Some(name.to_owned());
                 }
-                found
+                found.map(|(_, value)| value.as_str())
             });
-            match missing.into_inner() {
+            let expanded = expanded.map_err(|error| {
+                format!("subPathExpr of volumeMount {:?} {error}; shorten it", mount.name)
+            })?;
+            match missing {
                 Some(name) => return Err(format!("subPathExpr {expression:?}: missing value for {name:?}")),
                 None => expanded,
             }
@@ -224,5 +233,13 @@ mod tests {
             let error = test.bind(part).unwrap_err().to_string();
             assert_eq!(error, "it leads out of the volume", "{part}");
         }
+    }
+
+    #[test]
+    fn empty_and_oversized_values_are_refused() {
+        let mount = VolumeMount { sub_path_expr: Some("$(V)/$(V)".to_owned()), ..VolumeMount::default() };
+        let error = |length| of(&mount, &[("V".to_owned(), "x".repeat(length))]).unwrap_err();
+        assert!(error(0).ends_with("missing value for \"V\""));
+        assert!(error(2048).contains("limit of 4096 bytes"));
     }
 }

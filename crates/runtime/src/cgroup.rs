@@ -5,10 +5,12 @@
 
 mod devices;
 mod freeze;
+mod huge_pages;
 mod kill;
 mod limits;
 mod usage;
 
+pub use huge_pages::huge_page_pools;
 pub use limits::machine_pids;
 
 use std::fs;
@@ -22,7 +24,7 @@ use serde::{Deserialize, Serialize};
 
 /// Controllers of version 1 that pods have groups of their own for. Java runs without its limits where it finds no
 /// `cpuset`.
-const OWN: [&str; 6] = ["cpu", "cpuacct", "cpuset", "devices", "memory", "pids"];
+const OWN: [&str; 7] = ["cpu", "cpuacct", "cpuset", "devices", "hugetlb", "memory", "pids"];
 
 /// How often a group is tried to be removed while the kernel still counts a dead process in it.
 const REMOVE_TRIES: u32 = 11;

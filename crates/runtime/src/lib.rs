@@ -25,7 +25,7 @@ use futures::future::BoxFuture;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-pub use cgroup::machine_pids;
+pub use cgroup::{huge_page_pools, machine_pids};
 pub use program::unmap_program;
 
 /// Limits for a cgroup, of a container or of a whole pod. `None` means no limit.
@@ -43,6 +43,9 @@ pub struct Resources {
     pub pids_limit: Option<i64>,
     /// -1000 to 1000; what may not be lowered is clamped.
     pub oom_score_adj: Option<i32>,
+    /// Bytes of huge pages by page size in bytes; other sizes are limited to 0. Updates do not change them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub huge_page_limits: BTreeMap<u64, u64>,
 }
 
 /// What the processes of a cgroup use (CRI's `ContainerStats`).

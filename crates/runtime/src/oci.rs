@@ -247,6 +247,7 @@ impl Inner {
                 hierarchies.create(&record.shims_cgroup())
             })?;
             hierarchies.apply(&record.pod_cgroup(), &record.config.resources)?;
+            hierarchies.limit_huge_pages(&record.pod_cgroup(), &record.config.resources)?;
             hierarchies.create_for_processes(&record.shim_cgroup())
         };
         prepare().map_err(|e| system(doing(), e))?;

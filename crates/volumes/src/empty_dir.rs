@@ -16,6 +16,8 @@ pub enum Medium {
     Disk,
     /// In memory, and in no swap; counts against the pod's memory.
     Memory,
+    /// A hugetlbfs with pages of this size, in bytes.
+    HugePages(u64),
 }
 
 /// `volumes[].emptyDir`.
@@ -23,7 +25,7 @@ pub enum Medium {
 pub struct EmptyDir {
     /// `medium`.
     pub medium: Medium,
-    /// `sizeLimit` in bytes, enforced in memory only.
+    /// `sizeLimit` in bytes, enforced in memory and huge pages only.
     pub size_limit: Option<u64>,
 }
 
@@ -37,6 +39,10 @@ pub fn set_up_empty_dir(path: &Path, volume: &EmptyDir) -> Result<(), VolumeErro
     make_folder(path)?;
     match volume.medium {
         Medium::Disk => Ok(()),
+        Medium::HugePages(page_size) => {
+            let real = path.canonicalize().map_err(VolumeError::io("look at", path))?;
+            mounts::mount_hugetlbfs(&real, page_size, volume.size_limit)
+        }
         Medium::Memory => {
             let real = path.canonicalize().map_err(VolumeError::io("look at", path))?;
             mounts::mount_tmpfs(&real, volume.size_limit)

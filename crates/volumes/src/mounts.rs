@@ -41,6 +41,17 @@ pub(crate) fn mount_tmpfs(path: &Path, size: Option<u64>) -> Result<(), VolumeEr
     .map_err(VolumeError::io("mount a tmpfs on", path))
 }
 
+/// Mounts a hugetlbfs, unless the path is a mount point already. Sizes are in bytes.
+pub(crate) fn mount_hugetlbfs(path: &Path, page_size: u64, size: Option<u64>) -> Result<(), VolumeError> {
+    if is_mounted(path)? {
+        return Ok(());
+    }
+    let size = size.map_or_else(String::new, |bytes| format!(",size={bytes}"));
+    let options = CString::new(format!("mode=0777,pagesize={page_size}{size}")).expect("no NUL in options");
+    mount("nodev", path, "hugetlbfs", MountFlags::NODEV | MountFlags::NOSUID, options.as_c_str())
+        .map_err(VolumeError::io("mount a hugetlbfs on", path))
+}
+
 /// Mounts the file system that is on the block device.
 pub(crate) fn mount_device(
     device: &Path,

@@ -225,7 +225,7 @@ fn survival(pid: u32) -> String {
 }
 
 fn seconds(grace: i64) -> Duration {
-    Duration::from_secs(u64::try_from(grace).unwrap_or(0))
+    Duration::from_secs(apimachinery::amounts::bounded_grace_seconds(grace).unsigned_abs())
 }
 
 /// The number of the signal that asks a container to end: its own, or its image's, SIGTERM when neither names one.
@@ -238,7 +238,7 @@ pub(crate) fn stop_signal(config: &ContainerConfig) -> i32 {
 /// otherwise.
 pub(crate) fn termination_grace_period(config: &SandboxConfig) -> Duration {
     let told = config.annotations.get(kept::GRACE_SECONDS).and_then(|seconds| seconds.parse().ok());
-    Duration::from_secs(told.unwrap_or(DEFAULT_GRACE_SECONDS))
+    seconds(told.unwrap_or(DEFAULT_GRACE_SECONDS).try_into().unwrap_or(i64::MAX))
 }
 
 /// The first and the last of the signals without a meaning of their own, as the C library has them.

@@ -149,7 +149,7 @@ fn write(file: &Path, value: &str) -> io::Result<()> {
     fs::write(file, value).map_err(|e| at(file, &io::Error::new(e.kind(), format!("writing {value}: {e}"))))
 }
 
-fn write_if_there(file: &Path, value: &str) -> io::Result<()> {
+pub(super) fn write_if_there(file: &Path, value: &str) -> io::Result<()> {
     if file.exists() { write(file, value) } else { Ok(()) }
 }
 
@@ -175,7 +175,7 @@ mod tests {
             cpu_period: Some(100_000),
             memory_limit: Some(64 << 20),
             pids_limit: Some(100),
-            oom_score_adj: None,
+            ..Resources::default()
         };
         apply_v2(dir.path(), &limits).unwrap();
         let read = |file: &str| fs::read_to_string(dir.path().join(file)).unwrap();
@@ -216,7 +216,7 @@ mod tests {
             cpu_period: Some(50_000),
             memory_limit: Some(32 << 20),
             pids_limit: Some(17),
-            oom_score_adj: None,
+            ..Resources::default()
         };
         found.apply(&path, &limits).unwrap();
         let read = |controller: &str, file: &str| {

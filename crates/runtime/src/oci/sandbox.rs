@@ -492,6 +492,7 @@ fn prepare(
             hierarchies.restrict_devices(cgroup, &config.devices)?;
         }
         hierarchies.kill_as_one(cgroup)?;
+        hierarchies.limit_huge_pages(cgroup, &config.resources)?;
         hierarchies.apply(cgroup, &config.resources)
     };
     make().map_err(|e| system(format!("preparing container {}", config.id), e))

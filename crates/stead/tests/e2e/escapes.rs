@@ -1,5 +1,7 @@
 //! Known ways out of a container, tried from inside: none of them leads anywhere.
 
+mod limits;
+
 use std::os::unix::fs::symlink;
 
 use crate::harness::{REST, Stead};
