@@ -1,5 +1,7 @@
 //! The node's own object: what the machine has, and that it is alive (`pkg/kubelet/kubelet_node_status.go`).
 
+mod capacity;
+
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -118,6 +120,7 @@ fn status(host: &Host, held: Option<&Value>) -> Value {
         "cpu": (host.cpu_millis / 1000).to_string(), "memory": format!("{}Ki", host.memory / 1024),
         "pods": host.config.max_pods.to_string(), "ephemeral-storage": disk_bytes(host).to_string(),
     });
+    let (resources, available) = capacity::with_huge_pages(resources, &runtime::huge_page_pools());
     let at = apimachinery::time::format_seconds(now());
     // A condition's transition time is kept while the condition stays as it is.
     let since = |kind: &str, status: &str| {
@@ -146,7 +149,7 @@ fn status(host: &Host, held: Option<&Value>) -> Value {
     let os = os.lines().find_map(|l| l.strip_prefix("PRETTY_NAME=")).unwrap_or("Linux").trim_matches('"');
     let version = format!("v1.36.0+stead{}", env!("CARGO_PKG_VERSION"));
     json!({
-        "capacity": resources, "allocatable": allocatable(&resources, held),
+        "capacity": resources, "allocatable": allocatable(&available, held),
         "addresses": [
             {"type": "InternalIP", "address": host.host_ip()},
             {"type": "Hostname", "address": host.config.name},
@@ -326,7 +329,7 @@ pub(crate) async fn heartbeat(host: Arc<Host>) {
         let is_asked = match (&change.old, &change.new) {
             (Some(Object::Node(node)), None) => node.metadata.name.as_ref() == Some(&name),
             (_, Some(Object::Node(node))) => {
-                let has_news = node.status.as_ref().is_some_and(|told| told.capacity != told.allocatable);
+                let has_news = node.status.as_ref().is_some_and(capacity::is_allocatable_stale);
                 node.metadata.name.as_ref() == Some(&name) && (planner::nodes::is_doubted(node) || has_news)
             }
             _ => false,
@@ -339,12 +342,15 @@ pub(crate) async fn heartbeat(host: Arc<Host>) {
     let is_known = |node: &Arc<_>| !planner::nodes::is_doubted(node);
     let mut registered = host.informers.world().nodes.get("", &host.config.name).is_some_and(is_known);
     let mut reported = Instant::now();
+    let mut huge_pages = runtime::huge_page_pools();
     loop {
         let pause = if registered { host.fence.renewal(RENEW) } else { AGAIN };
         tokio::select! {
             () = host.news.notified() => registered = false,
             () = tokio::time::sleep(pause) => {}
         }
+        let before = std::mem::replace(&mut huge_pages, runtime::huge_page_pools());
+        registered &= before == huge_pages;
         // A node whose pods were given up is not well before they have ended.
         let is_due = (!registered || reported.elapsed() >= REPORT) && !host.fence.is_given_up();
         let outcome = if is_due {

@@ -1,5 +1,7 @@
 //! What only a machine of its own shows: a kernel whose cgroups are all of version 2, and a plug that can be pulled.
 
+mod huge_pages;
+
 use crate::harness::{Followed, Hosts, Machine};
 use crate::{lifecycle, resize};
 
@@ -52,6 +54,7 @@ fn a_machine_with_cgroups_of_version_2_holds_limits_and_keeps_what_was_synced_wi
     lifecycle::takes_too_much_memory(&stead, true);
     lifecycle::leaves_processes(&stead);
     resize::is_resized(&mut stead, |_| ());
+    huge_pages::are_scheduled_and_limited(&stead);
     stead.apply(LEDGER);
     stead.wait("create", "pod/ledger-0");
     stead.wait("condition=Ready", "pod/ledger-0");
