@@ -129,6 +129,10 @@ impl Worker {
     }
 
     async fn pre_stop(&self, pod: &Pod, id: &ContainerId, deadline: &mut Deadline) {
+        // The kubelet skips the hook when there is no grace period.
+        if *deadline.0.borrow() <= Instant::now() {
+            return;
+        }
         let Some(container) = find(pod, &id.name) else { return };
         let Some(hook) = container.lifecycle.as_ref().and_then(|l| l.pre_stop.as_ref()) else { return };
         let Some(target) = self.target(id) else { return };
