@@ -11,7 +11,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::digest::Digest;
-use crate::refs::write_durably;
 use crate::store::io_error;
 use crate::{Auth, Image, ImageStore, Reference, StoreError};
 
@@ -131,7 +130,7 @@ impl ImageStore {
             return Ok(());
         }
         let path = self.dir().join(FILE);
-        let write = || write_durably(&path, self.layers.tmp(), &serde_json::to_vec(&records)?);
+        let write = || atomic_file::write(&path, &serde_json::to_vec(&records)?, 0o600);
         write().map_err(|why| io_error(&path, why))
     }
 

@@ -1,8 +1,8 @@
 //! `refs.json`: which name leads to which manifest.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::fs;
+use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
@@ -49,8 +49,8 @@ impl Refs {
     }
 
     /// Writes the file anew.
-    pub(crate) fn write(&self, path: &Path, tmp: &Path) -> io::Result<()> {
-        write_durably(path, tmp, &serde_json::to_vec_pretty(self)?)
+    pub(crate) fn write(&self, path: &Path) -> io::Result<()> {
+        atomic_file::write(path, &serde_json::to_vec_pretty(self)?, 0o600)
     }
 
     /// The version of the file on the disk; `None` when there is none.
@@ -63,14 +63,4 @@ impl Refs {
             Err(error) => Err(error),
         }
     }
-}
-
-/// Writes a file so that after a crash it is there in full, or as it was: by way of a file in `tmp`.
-pub(crate) fn write_durably(path: &Path, tmp: &Path, bytes: &[u8]) -> io::Result<()> {
-    let mut file = tempfile::NamedTempFile::new_in(tmp)?;
-    file.write_all(bytes)?;
-    file.as_file().sync_all()?;
-    file.persist(path)?;
-    let parent = path.parent().ok_or_else(|| io::Error::other("a file without a directory"))?;
-    File::open(parent)?.sync_all()
 }

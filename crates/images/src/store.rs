@@ -20,7 +20,7 @@ use crate::layers::{Layers, Retired};
 use crate::manifest::{Configuration, MAX_DOCUMENT, Manifest, ManifestError};
 use crate::pull::Flights;
 use crate::reference::Reference;
-use crate::refs::{Refs, Stamp, Target, write_durably};
+use crate::refs::{Refs, Stamp, Target};
 
 /// Why the store could not do it.
 #[derive(Debug, thiserror::Error)]
@@ -267,7 +267,7 @@ impl ImageStore {
         for bytes in [config, manifest] {
             let path = self.blob_path(&Digest::of(bytes));
             if !path.exists() {
-                write_durably(&path, self.layers.tmp(), bytes).map_err(|why| io_error(&path, why))?;
+                atomic_file::write(&path, bytes, 0o600).map_err(|why| io_error(&path, why))?;
             }
         }
         let mut refs = self.read_refs()?;
@@ -450,7 +450,7 @@ impl ImageStore {
 
     fn write_refs(&self, refs: &Refs) -> Result<(), StoreError> {
         let path = self.refs_path();
-        refs.write(&path, self.layers.tmp()).map_err(|why| io_error(&path, why))
+        refs.write(&path).map_err(|why| io_error(&path, why))
     }
 
     fn refs_path(&self) -> PathBuf {

@@ -366,9 +366,7 @@ fn put_etc_files(host: &Host, pod: &Pod, ip: &str) -> std::io::Result<()> {
     for (name, text) in files {
         let path = dir.join(name);
         if !path.exists() {
-            let next = dir.join(format!("{name}.next"));
-            std::fs::write(&next, text)?;
-            std::fs::rename(&next, &path)?;
+            atomic_file::write_unsynced(&path, text.as_bytes(), 0o644)?;
         }
     }
     Ok(())
