@@ -61,7 +61,7 @@ enum Command {
     Image(image::Image),
     /// List, snapshot, copy, enlarge, delete and restore volumes
     Volume(volume::Volume),
-    /// Back up everything, encrypted, to a folder or an S3 bucket, and restore it on any machine
+    /// Back up all objects and this node's volumes, encrypted, to a folder or an S3 bucket, and restore them
     Backup(backup::Backup),
     /// Change the key that encrypts Secrets
     Secrets(secrets::Secrets),

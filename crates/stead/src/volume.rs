@@ -184,7 +184,8 @@ async fn undelete(
     if let Some(volume) = known {
         if volumes.trash()?.iter().any(|trashed| trashed.name == name) {
             bail!(
-                "persistentvolume/{name} exists: delete it before you restore the volume of that name from the trash"
+                "persistentvolume/{name} exists: delete it, which can delete its current data, before you \
+                 restore the volume of that name from the trash"
             );
         }
         let advice = if is_released(volume) {
@@ -296,7 +297,8 @@ async fn adopt(instance: &Instance, volumes: &Volumes, objects: &Objects, spec: 
         Some(same) if same == name => say!("PVC {claim} uses it again"),
         Some(other) => {
             say!(
-                "PVC {claim} uses volume {other}: to use {name} instead, delete the PVC and create it again"
+                "PVC {claim} uses volume {other}: to use {name} instead, delete the PVC and create it again; that \
+                 deletes the data in {other} unless its reclaim policy is Retain"
             );
         }
         None if objects.world.namespaces.get("", &spec.namespace).is_none() => say!(

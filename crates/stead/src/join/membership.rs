@@ -46,6 +46,7 @@ pub(crate) struct Membership {
     pub(crate) servers: Servers,
     current: Arc<RwLock<Client>>,
     path: PathBuf,
+    purge_advice: String,
 }
 
 impl Membership {
@@ -75,7 +76,7 @@ impl Membership {
         let url = read(&path)?.clusters.first().and_then(|named| named.cluster.as_ref()?.server.clone());
         let known = instance.servers()?;
         let servers = if known.is_empty() { vec![place(&url.unwrap_or_default())] } else { known };
-        Self::of(path, Servers::new(servers)).await
+        Self::of(instance, path, Servers::new(servers)).await
     }
 
     /// The same on a server that is one of several, which is asked itself.
@@ -83,10 +84,10 @@ impl Membership {
     /// # Errors
     /// As [`Membership::open`].
     pub(crate) async fn of_server(instance: &Instance, address: SocketAddr) -> Result<Self> {
-        Self::of(instance.node_kubeconfig(), Servers::new(vec![address.to_string()])).await
+        Self::of(instance, instance.node_kubeconfig(), Servers::new(vec![address.to_string()])).await
     }
 
-    async fn of(path: PathBuf, servers: Servers) -> Result<Self> {
+    async fn of(instance: &Instance, path: PathBuf, servers: Servers) -> Result<Self> {
         let config = read(&path)?;
         let user = config.auth_infos.first().map(|named| named.name.clone()).unwrap_or_default();
         let node = user
@@ -97,7 +98,16 @@ impl Membership {
         let current = Arc::new(RwLock::new(connector::client(config, &servers)?));
         let removed = CancellationToken::new();
         let client = changing(Arc::clone(&current), removed.clone());
-        Ok(Self { node, server, client, removed, servers, current, path })
+        Ok(Self {
+            node,
+            server,
+            client,
+            removed,
+            servers,
+            current,
+            path,
+            purge_advice: instance.purge_advice(),
+        })
     }
 
     /// Whether the server still takes this machine for its node. That nobody answers proves nothing.
@@ -107,10 +117,10 @@ impl Membership {
     pub(crate) async fn check(&self) -> Result<()> {
         match self.get(&format!("/api/v1/nodes/{}", self.node)).await {
             Err(kube::Error::Api(status)) if status.code == 401 => bail!(
-                "node {} was removed from {}: join again with a new token, or remove what is left here with `stead down \
-                 --purge`",
+                "node {} was removed from {}: join again with a new token, or {}",
                 self.node,
-                self.server
+                self.server,
+                self.purge_advice
             ),
             Err(error @ kube::Error::Api(_)) => Err(error.into()),
             Err(error) => {
