@@ -1,17 +1,54 @@
 //! Steps over values.
 
 use std::borrow::Cow;
+use std::cell::Cell;
 use std::cmp::Ordering;
 
 use serde_json::Value;
 
 use super::{Error, Operator, Part, Step, text_of};
+use crate::footprint;
 
 type Values<'a> = Vec<Cow<'a, Value>>;
 
+/// An evaluation may visit this many bytes, plus [`INPUT_FACTOR`] times the memory of its input.
+const BASE_BUDGET: usize = 16 << 20;
+const INPUT_FACTOR: usize = 8;
+
+/// The bytes that an evaluation may still visit. Unions and recursive descent multiply their input at each step.
+struct Budget(Cell<usize>);
+
+impl Budget {
+    fn new(input: &Value) -> Self {
+        Self(Cell::new(BASE_BUDGET + INPUT_FACTOR * footprint::of(input)))
+    }
+
+    fn charge(&self, bytes: usize) -> Result<(), Error> {
+        let left = self.0.get().checked_sub(bytes);
+        self.0.set(
+            left.ok_or_else(|| {
+                Error::new("the path selects too many values: use fewer unions and wildcards")
+            })?,
+        );
+        Ok(())
+    }
+
+    /// Charges for the values that a step is about to visit.
+    fn step(&self, step: &Step, value: &Value) -> Result<(), Error> {
+        let visited = match (step, value) {
+            (Step::Recursive, _) => return self.charge(footprint::of(value)),
+            (Step::Union(branches), _) => branches.len(),
+            (_, Value::Array(items)) => items.len(),
+            (Step::Wildcard, Value::Object(fields)) => fields.len(),
+            _ => 0,
+        };
+        self.charge((visited + 1) * size_of::<Value>())
+    }
+}
+
 pub(super) fn render(parts: &[Part], value: &Value) -> Result<String, Error> {
     let mut out = String::new();
-    each(parts, value, &mut |text, values| {
+    each(parts, value, &Budget::new(value), &mut |text, values| {
         out.push_str(text);
         let words: Vec<String> = values.iter().map(|v| text_of(v)).collect();
         out.push_str(&words.join(" "));
@@ -21,19 +58,33 @@ pub(super) fn render(parts: &[Part], value: &Value) -> Result<String, Error> {
 
 pub(super) fn find(parts: &[Part], value: &Value) -> Result<Vec<Value>, Error> {
     let mut found = Vec::new();
-    each(parts, value, &mut |_, values| found.extend(values.into_iter().map(Cow::into_owned)))?;
+    each(parts, value, &Budget::new(value), &mut |_, values| {
+        found.extend(values.into_iter().map(Cow::into_owned));
+    })?;
     Ok(found)
 }
 
 /// Calls `out` with every text, and with the values of every action.
-fn each(parts: &[Part], value: &Value, out: &mut dyn FnMut(&str, Values<'_>)) -> Result<(), Error> {
+fn each(
+    parts: &[Part],
+    value: &Value,
+    budget: &Budget,
+    out: &mut dyn FnMut(&str, Values<'_>),
+) -> Result<(), Error> {
     for part in parts {
         match part {
-            Part::Text(text) => out(text, Vec::new()),
-            Part::Action(steps) => out("", walk(steps, vec![Cow::Borrowed(value)])?),
+            Part::Text(text) => {
+                budget.charge(text.len())?;
+                out(text, Vec::new());
+            }
+            Part::Action(steps) => {
+                let values = walk(steps, budget, vec![Cow::Borrowed(value)])?;
+                values.iter().try_for_each(|value| budget.charge(footprint::of(value)))?;
+                out("", values);
+            }
             Part::Range(steps, inside) => {
-                for item in walk(steps, vec![Cow::Borrowed(value)])? {
-                    each(inside, &item, out)?;
+                for item in walk(steps, budget, vec![Cow::Borrowed(value)])? {
+                    each(inside, &item, budget, out)?;
                 }
             }
         }
@@ -41,10 +92,11 @@ fn each(parts: &[Part], value: &Value, out: &mut dyn FnMut(&str, Values<'_>)) ->
     Ok(())
 }
 
-fn walk<'a>(steps: &'a [Step], mut values: Values<'a>) -> Result<Values<'a>, Error> {
+fn walk<'a>(steps: &'a [Step], budget: &Budget, mut values: Values<'a>) -> Result<Values<'a>, Error> {
     for step in steps {
+        values.iter().try_for_each(|value| budget.step(step, value))?;
         values = match step {
-            Step::Text(text) => vec![Cow::Owned(Value::String(text.clone()))],
+            Step::Text(text) => vec![Cow::Borrowed(text)],
             Step::Literal(literal) => values.iter().map(|_| Cow::Borrowed(literal)).collect(),
             Step::Field(name) => values.into_iter().filter_map(|value| child(value, name)).collect(),
             Step::Wildcard => values.into_iter().flat_map(children).collect(),
@@ -58,12 +110,12 @@ fn walk<'a>(steps: &'a [Step], mut values: Values<'a>) -> Result<Values<'a>, Err
             Step::Union(branches) => {
                 let mut all = Vec::new();
                 for branch in branches {
-                    all.extend(walk(branch, values.clone())?);
+                    all.extend(walk(branch, budget, values.clone())?);
                 }
                 all
             }
             Step::Filter { left, comparison } => {
-                each_list(values, |list| filter(list, left, comparison.as_ref()))?
+                each_list(values, |list| filter(list, budget, left, comparison.as_ref()))?
             }
         };
     }
@@ -143,7 +195,8 @@ fn slice(
         return Ok(Vec::new());
     }
     let from = from.filter(|at| *at < length).ok_or_else(|| outside(start.unwrap_or_default()))?;
-    let to = to.filter(|at| *at <= length).ok_or_else(|| outside(end.unwrap_or_default() - 1))?;
+    let to =
+        to.filter(|at| *at <= length).ok_or_else(|| outside(end.unwrap_or_default().saturating_sub(1)))?;
     if from > to {
         return Err(Error::new(format!("starting index {from} is greater than ending index {to}")));
     }
@@ -154,16 +207,17 @@ fn slice(
 
 fn filter<'a>(
     list: Values<'a>,
+    budget: &Budget,
     left: &[Step],
     comparison: Option<&(Operator, Vec<Step>)>,
 ) -> Result<Values<'a>, Error> {
     let mut kept = Vec::new();
     for item in list {
-        let lefts = walk(left, vec![Cow::Borrowed(item.as_ref())]);
+        let lefts = walk(left, budget, vec![Cow::Borrowed(item.as_ref())]);
         let keep = match comparison {
             None => !lefts?.is_empty(),
             Some((operator, right)) => {
-                let rights = walk(right, vec![Cow::Borrowed(item.as_ref())])?;
+                let rights = walk(right, budget, vec![Cow::Borrowed(item.as_ref())])?;
                 match (lefts?.as_slice(), rights.as_slice()) {
                     ([], _) | (_, []) => false,
                     ([left], [right]) => compare(left, *operator, right)?,

@@ -25,7 +25,7 @@ enum Part {
 #[derive(Clone, Debug, PartialEq)]
 enum Step {
     /// A quoted text, whatever the input.
-    Text(String),
+    Text(Value),
     /// A number or a boolean, one for each input.
     Literal(Value),
     Field(String),
@@ -200,6 +200,24 @@ mod tests {
         check("{.items[::2].metadata.name}", "a c");
         check("{.items[0,2].metadata.name}", "a c");
         check("{.items[1:1].metadata.name}", "");
+    }
+
+    #[test]
+    fn empty_brackets_select_the_first_item() {
+        check("{.items[].metadata.name}", "a");
+    }
+
+    #[test]
+    fn templates_cannot_exhaust_the_stack_or_memory() {
+        assert!(refused(&"{range .}".repeat(100_000)).contains("nested more than"));
+        let doubled = |times| "['','']".repeat(times);
+        for template in [
+            format!("{{{}}}", doubled(60)),
+            format!("{{'{}'{}}}", "x".repeat(100_000), doubled(10)),
+            "{range ['','']}".repeat(32) + &"{end}".repeat(32),
+        ] {
+            assert!(refused(&template).contains("too many values"));
+        }
     }
 
     #[test]

@@ -7,6 +7,9 @@ use super::{Error, Operator, Part, Step};
 /// What ends a field's name.
 const TERMINATORS: [char; 12] = [' ', '\t', '\r', '\n', '.', ',', '[', ']', '$', '@', '{', '}'];
 
+/// The limit on nested `range` actions, which are evaluated recursively.
+const MAX_RANGES: usize = 32;
+
 /// Reads a whole template.
 pub(super) fn template(text: &str) -> Result<Vec<Part>, Error> {
     let mut rest = text;
@@ -24,6 +27,9 @@ pub(super) fn template(text: &str) -> Result<Vec<Part>, Error> {
         let mut scanner = Scanner { rest: &rest[brace + 1..] };
         match scanner.action()? {
             Action::Steps(steps) => top.push(Part::Action(steps)),
+            Action::Range(_) if ranges.len() >= MAX_RANGES => {
+                return Err(Error::new(format!("range is nested more than {MAX_RANGES} levels deep")));
+            }
             Action::Range(steps) => ranges.push((steps, std::mem::take(&mut top))),
             Action::End => {
                 let (steps, before) =
@@ -135,7 +141,7 @@ impl<'a> Scanner<'a> {
             // `@` and `$` are the current object, where every path starts anyway.
             Some(' ' | '@' | '$') => self.rest = &self.rest[1..],
             Some('[') => return self.brackets(steps),
-            Some(quote @ ('"' | '\'')) => steps.push(Step::Text(self.quoted(quote)?)),
+            Some(quote @ ('"' | '\'')) => steps.push(Step::Text(self.quoted(quote)?.into())),
             Some('.') => {
                 self.rest = &self.rest[1..];
                 self.field(steps);
@@ -292,7 +298,7 @@ fn bracket(text: &str, steps: &mut Vec<Step>) -> Result<(), Error> {
     let parts: Vec<&str> = text.split(':').collect();
     steps.push(match parts.as_slice() {
         ["*"] => Step::Slice { start: None, end: None, step: None },
-        [index] => Step::Index(number(index)?.ok_or_else(invalid)?),
+        [index] => Step::Index(number(index)?.unwrap_or(0)),
         [start, end] => Step::Slice { start: number(start)?, end: number(end)?, step: None },
         [start, end, step] => Step::Slice { start: number(start)?, end: number(end)?, step: number(step)? },
         _ => return Err(invalid()),
