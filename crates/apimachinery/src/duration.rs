@@ -3,17 +3,23 @@
 use jiff::SignedDuration;
 
 /// Nanoseconds of each unit.
-const UNITS: [(&str, f64); 8] =
-    [("ns", 1.0), ("us", 1e3), ("µs", 1e3), ("μs", 1e3), ("ms", 1e6), ("s", 1e9), ("m", 6e10), ("h", 3.6e12)];
-/// Go counts in nanoseconds of 64 bits: 292 years.
-const LONGEST: f64 = i64::MAX as f64;
+const UNITS: [(&str, i64); 8] = [
+    ("ns", 1),
+    ("us", 1000),
+    ("µs", 1000),
+    ("μs", 1000),
+    ("ms", 1_000_000),
+    ("s", 1_000_000_000),
+    ("m", 60_000_000_000),
+    ("h", 3_600_000_000_000),
+];
 
 /// Reads a span of time; `None` when the text is none, or one longer than Go's.
 pub fn parse(text: &str) -> Option<SignedDuration> {
     let (sign, mut rest) = match text.as_bytes().first()? {
-        b'-' => (-1.0, &text[1..]),
-        b'+' => (1.0, &text[1..]),
-        _ => (1.0, text),
+        b'-' => (-1, &text[1..]),
+        b'+' => (1, &text[1..]),
+        _ => (1, text),
     };
     if rest == "0" {
         return Some(SignedDuration::ZERO);
@@ -22,15 +28,25 @@ pub fn parse(text: &str) -> Option<SignedDuration> {
         return None;
     }
     let is_number = |c: char| c == '.' || c.is_ascii_digit();
-    let mut nanos = 0.0;
+    let mut nanos = 0_i128;
     while !rest.is_empty() {
         let (number, after) = rest.split_at(rest.find(|c| !is_number(c))?);
         let (unit, after) = after.split_at(after.find(is_number).unwrap_or(after.len()));
         let (_, factor) = UNITS.iter().find(|(name, _)| *name == unit)?;
-        nanos += number.parse::<f64>().ok()? * factor;
+        let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+        if whole.len() + fraction.len() == 0 || fraction.contains('.') {
+            return None;
+        }
+        let digits =
+            |text: &str| if text.is_empty() { Some(0) } else { text.parse::<u64>().ok().map(i128::from) };
+        // Further digits are far below a nanosecond.
+        let (fraction, factor) = (&fraction[..fraction.len().min(18)], i128::from(*factor));
+        nanos = nanos.checked_add(
+            digits(whole)? * factor + digits(fraction)? * factor / 10_i128.pow(fraction.len() as u32),
+        )?;
         rest = after;
     }
-    (nanos < LONGEST).then(|| SignedDuration::from_nanos((sign * nanos).round() as i64))
+    i64::try_from(sign * nanos).ok().map(SignedDuration::from_nanos)
 }
 
 #[cfg(test)]
