@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use apimachinery::field::{FieldError, Path};
-use apimachinery::jsonpath::Template;
 use apimachinery::names::dns1035_label;
 use apimachinery::structural;
 use serde_json::Value;
@@ -113,9 +112,9 @@ fn check_column(errors: &mut Errors, path: &Path, column: &Value) {
     let (at, json_path) = (path.child("JSONPath"), text(&column["jsonPath"]));
     if json_path.is_empty() {
         errors.push(FieldError::required(&at, ""));
-    } else if check_path(errors, &at, json_path) && Template::parse(&format!("{{{json_path}}}")).is_err() {
-        let words = format!("unrecognized column definition {json_path:?}");
-        errors.push(FieldError::invalid(&at, json_path, words));
+    } else {
+        // As upstream, the rest of the path is not parsed here. A malformed one gives empty cells.
+        check_path(errors, &at, json_path);
     }
 }
 
@@ -151,12 +150,16 @@ fn check_selectable(errors: &mut Errors, path: &Path, version: &Value) {
     for (at, field) in fields.iter().enumerate() {
         let (at, said) = (path.index(at).child("jsonPath"), text(&field["jsonPath"]));
         let schema = &version["schema"]["openAPIV3Schema"];
-        let found = said.split('.').skip(1).try_fold(schema, |schema, step| schema["properties"].get(step));
+        let found = said.split('.').skip(1).try_fold(schema, |schema, step| {
+            schema["properties"].get(step).or_else(|| schema.get("additionalProperties"))
+        });
         let mut refuse = |words: &str| errors.push(FieldError::invalid(&at, said, words));
         match found {
             _ if said.is_empty() => errors.push(FieldError::required(&at, "")),
             None => refuse("is an invalid path: does not refer to a valid field"),
-            Some(_) if said.starts_with(".metadata") => refuse("must not point to fields in metadata"),
+            Some(_) if said.split('.').nth(1) == Some("metadata") => {
+                refuse("must not point to fields in metadata")
+            }
             Some(found) if !matches!(text(&found["type"]), "string" | "boolean" | "integer") => refuse(
                 "must point to a field of type string, boolean or integer. Enum string fields and strings with formats are \
                  allowed.",
