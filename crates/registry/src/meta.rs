@@ -35,7 +35,7 @@ pub fn validate_object_meta(kind: &Kind, object: &Value) -> Vec<FieldError> {
     check::labels(&mut errors, &path.child("labels"), &meta["labels"]);
     validate_annotations(&mut errors, &path.child("annotations"), &meta["annotations"]);
     validate_owner_references(&mut errors, &path.child("ownerReferences"), &meta["ownerReferences"]);
-    validate_finalizers(&mut errors, &path.child("finalizers"), &meta["finalizers"]);
+    validate_finalizers(&mut errors, kind, &path.child("finalizers"), &meta["finalizers"]);
     errors
 }
 
@@ -135,12 +135,24 @@ fn validate_owner_references(errors: &mut Errors, path: &Path, references: &Valu
 /// Upstream: `standardFinalizers`.
 const STANDARD_FINALIZERS: &[&str] = &["kubernetes", "orphan", "foregroundDeletion"];
 
-fn validate_finalizers(errors: &mut Errors, path: &Path, finalizers: &Value) {
+/// The built-in groups that, like custom resources, allow any qualified name as a finalizer.
+const LENIENT_GROUPS: &[&str] = &[
+    "admissionregistration.k8s.io",
+    "apiextensions.k8s.io",
+    "apiregistration.k8s.io",
+    "coordination.k8s.io",
+    "node.k8s.io",
+    // Upstream serves this group through CustomResourceDefinitions.
+    "snapshot.storage.k8s.io",
+];
+
+fn validate_finalizers(errors: &mut Errors, kind: &Kind, path: &Path, finalizers: &Value) {
     for finalizer in items(finalizers) {
         check::name(errors, path, text(finalizer), names::qualified_name);
     }
+    let is_strict = kind.strategy.custom().is_none() && !LENIENT_GROUPS.contains(&kind.group);
     for (i, finalizer) in items(finalizers).iter().enumerate() {
-        if !text(finalizer).contains('/') && !STANDARD_FINALIZERS.contains(&text(finalizer)) {
+        if is_strict && !text(finalizer).contains('/') && !STANDARD_FINALIZERS.contains(&text(finalizer)) {
             let words = "name is neither a standard finalizer name nor is it fully qualified";
             errors.push(FieldError::invalid(&path.index(i), finalizer.clone(), words));
         }
