@@ -6,16 +6,23 @@ use std::sync::Arc;
 
 use super::Env;
 use super::issue::Issue;
-use super::library::Function;
+use super::library::{self, Function};
 use super::opaque::{AUTHORIZER, RESOURCE_CHECK};
-use super::parse::qualified;
 use super::syntax::{Access, Expr, How, Kind, Literal, Loop};
+use super::timestamp::Timestamp;
 use super::types::Type;
-use super::work::Pattern;
-use crate::{duration, time};
+use super::well_known;
+use crate::duration;
+use crate::structural::patterns::{CACHE_SIZE, Pattern};
+
+/// Larger types become `dyn`. Each `.map(x, {x: x})` in a chain doubles the size.
+const MAX_TYPE_SIZE: usize = 128;
+/// The limit on reported issues, each of which repeats its source line, and on the argument types listed in one.
+const MAX_REPORTED: usize = 10;
 
 /// Names that stand for types.
-const TYPE_NAMES: [&str; 12] = [
+const TYPE_NAMES: [&str; 13] = [
+    "optional_type",
     "bool",
     "int",
     "uint",
@@ -39,14 +46,26 @@ pub(super) struct Checker<'e> {
     locals: Vec<(Arc<str>, Type)>,
     pub(super) issues: Vec<Issue>,
     /// The regular expressions that stand in the text.
-    pub(super) patterns: Vec<(Arc<str>, Arc<Pattern>)>,
+    pub(super) patterns: Vec<Arc<str>>,
+    /// Their total compiled size.
+    pattern_size: u64,
+    /// Whether literals may mix types, as they may anywhere inside a call of `format`.
+    allows_mixed: bool,
     /// The types of all parts, by their addresses, for whoever asks for them.
     pub(super) types: Option<HashMap<usize, Type>>,
 }
 
 impl<'e> Checker<'e> {
     pub(super) fn new(env: &'e Env) -> Self {
-        Self { env, locals: Vec::new(), issues: Vec::new(), patterns: Vec::new(), types: None }
+        Self {
+            env,
+            locals: Vec::new(),
+            issues: Vec::new(),
+            patterns: Vec::new(),
+            pattern_size: 0,
+            allows_mixed: false,
+            types: None,
+        }
     }
 
     pub(super) fn that_notes_types(self) -> Self {
@@ -54,12 +73,14 @@ impl<'e> Checker<'e> {
     }
 
     fn wrong(&mut self, at: usize, words: impl Into<String>) -> Type {
-        self.issues.push(Issue::new(at, words));
+        if self.issues.len() < MAX_REPORTED {
+            self.issues.push(Issue::new(at, words));
+        }
         Type::Dyn
     }
 
     pub(super) fn check(&mut self, expr: &Expr) -> Type {
-        let found = self.find(expr);
+        let found = Some(self.find(expr)).filter(|found| found.size() <= MAX_TYPE_SIZE).unwrap_or(Type::Dyn);
         if let Some(types) = &mut self.types {
             types.insert(std::ptr::from_ref(expr).addr(), found.clone());
         }
@@ -77,10 +98,20 @@ impl<'e> Checker<'e> {
                 Literal::Text(_) => Type::String,
                 Literal::Bytes(_) => Type::Bytes,
             },
-            Kind::Name(name) => self.name(expr.at, name),
+            Kind::Name(name) => match self.name(expr.at, name) {
+                // A variable defined as `variables` would otherwise nest the types of all earlier ones.
+                Type::Object(_) if **name == *"variables" => Type::Dyn,
+                found => found,
+            },
             Kind::Select { of, field, how } => self.select(expr, of, field, *how),
-            Kind::Call { name, function, is_member, args } => {
-                self.call(expr.at, name, *function, *is_member, args)
+            Kind::Call { name, function, specialized, is_member, args } => {
+                let result = self.call(expr.at, name, *function, *is_member, args);
+                if **name == *"sum"
+                    && let Some(sum) = library::find(&format!("@sum.{result}"))
+                {
+                    specialized.get_or_init(|| sum);
+                }
+                result
             }
             Kind::And(all) => self.logic(all, "_&&_"),
             Kind::Or(all) => self.logic(all, "_||_"),
@@ -120,10 +151,10 @@ impl<'e> Checker<'e> {
     }
 
     fn select(&mut self, expr: &Expr, of: &Expr, field: &Arc<str>, how: Access) -> Type {
-        if qualified(expr).is_some_and(|name| is_type_name(&name)) {
-            return Type::Type;
-        }
-        let whole = self.check(of);
+        let whole = match &of.kind {
+            Kind::Name(name) if **name == *"variables" => self.name(of.at, name),
+            _ => self.check(of),
+        };
         let (inner, was_optional) = match &whole {
             Type::Optional(inner) => ((**inner).clone(), true),
             _ => (whole.clone(), false),
@@ -141,7 +172,6 @@ impl<'e> Checker<'e> {
         match how {
             Access::Test => Type::Bool,
             Access::Plain if !was_optional => found,
-            _ if matches!(found, Type::Optional(_)) => found,
             _ => Type::optional(found),
         }
     }
@@ -154,19 +184,32 @@ impl<'e> Checker<'e> {
         is_member: bool,
         args: &[Expr],
     ) -> Type {
-        let types: Vec<Type> = args.iter().map(|arg| self.argument(name, arg)).collect();
+        let allowed_mixed = self.allows_mixed;
+        self.allows_mixed |= name == "format";
+        let mut types = Vec::with_capacity(args.len());
+        for arg in args {
+            types.push(self.check(arg));
+        }
+        self.allows_mixed = allowed_mixed;
         self.literals(name, is_member, args);
         let Some(function) = function else {
             return self.wrong(at, format!("undeclared reference to '{name}' (in container '')"));
         };
         let mut result = None;
-        for overload in &function.overloads {
+        for overload in function.overloads.iter().filter(|overload| !overload.is_dynamic) {
             let mut letters = Vec::new();
             let fits = overload.is_member == is_member
                 && overload.args.len() == types.len()
                 && overload.args.iter().zip(&types).all(|(wanted, given)| wanted.takes(given, &mut letters));
             if !fits {
                 continue;
+            }
+            // An empty literal takes its element type from the other arguments.
+            letters.clear();
+            for ((wanted, given), _) in
+                overload.args.iter().zip(&types).zip(args).filter(|(_, arg)| !is_empty_literal(arg))
+            {
+                wanted.takes(given, &mut letters);
             }
             let found = overload.result.with(&letters);
             match &result {
@@ -179,19 +222,10 @@ impl<'e> Checker<'e> {
         result.unwrap_or_else(|| self.no_overload(at, name, is_member, &types))
     }
 
-    fn argument(&mut self, function: &str, arg: &Expr) -> Type {
-        match &arg.kind {
-            // What is shown in one text may be of many types.
-            Kind::List(items) if function == "format" => {
-                items.iter().for_each(|(_, item)| drop(self.check(item)));
-                Type::list(Type::Dyn)
-            }
-            _ => self.check(arg),
-        }
-    }
-
     fn no_overload(&mut self, at: usize, name: &str, is_member: bool, types: &[Type]) -> Type {
-        let shown = |types: &[Type]| types.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+        let shown = |types: &[Type]| {
+            types.iter().take(MAX_REPORTED).map(ToString::to_string).collect::<Vec<_>>().join(", ")
+        };
         let applied = match types.split_first() {
             Some((of, rest)) if is_member => format!("{of}.({})", shown(rest)),
             _ => format!("({})", shown(types)),
@@ -208,8 +242,17 @@ impl<'e> Checker<'e> {
         match name {
             "matches" | "find" | "findAll" => {
                 let Some((at, pattern)) = literal(args.get(1)) else { return };
-                match Pattern::read(&pattern) {
-                    Ok(read) => self.patterns.push((pattern, Arc::new(read))),
+                if self.pattern_size > CACHE_SIZE || self.patterns.contains(&pattern) {
+                    return;
+                }
+                match Pattern::cached(&pattern) {
+                    Ok(parsed) => {
+                        self.patterns.push(pattern);
+                        self.pattern_size += parsed.size;
+                        if self.pattern_size > CACHE_SIZE {
+                            self.wrong(at, "the regular expressions are too large in total: use fewer counted repetitions");
+                        }
+                    }
                     Err(_) => drop(self.wrong(at, format!("invalid {name} argument"))),
                 }
             }
@@ -218,7 +261,7 @@ impl<'e> Checker<'e> {
                 let is_right = if name == "duration" {
                     duration::parse(&text).is_some()
                 } else {
-                    time::parse(&text).is_some()
+                    Timestamp::parse(&text).is_some()
                 };
                 if !is_right {
                     self.wrong(at, format!("invalid {name} argument"));
@@ -272,12 +315,21 @@ impl<'e> Checker<'e> {
         match known {
             None => found,
             Some(known) if known == found => known,
-            Some(known) if known.takes(&found, &mut Vec::new()) => Type::Dyn,
+            Some(known) if self.allows_mixed || known.takes(&found, &mut Vec::new()) => Type::Dyn,
             Some(known) => self.wrong(item.at, format!("expected type '{known}' but found '{found}'")),
         }
     }
 
     fn made(&mut self, at: usize, name: &Arc<str>, fields: &[(bool, Arc<str>, Expr)]) -> Type {
+        if let Some(declared) = well_known::fields(name) {
+            for (is_optional, field, value) in fields {
+                match declared.iter().find(|(known, _)| *known == &**field) {
+                    Some((_, wanted)) => self.joined(Some(wanted.clone()), value, *is_optional),
+                    None => self.wrong(value.at, format!("undefined field '{field}'")),
+                };
+            }
+            return Type::Dyn;
+        }
         let is_known = **name == *"Object" || name.starts_with("Object.") || **name == *"JSONPatch";
         if !self.env.makes_objects || !is_known {
             return self.wrong(at, format!("undeclared reference to '{name}' (in container '')"));
@@ -346,6 +398,19 @@ impl<'e> Checker<'e> {
                 self.must_be_true(at, &body, "_?_:_");
                 Type::list(item)
             }
+            How::SortBy
+                if matches!(over, Type::Map(_))
+                    || matches!(
+                        body,
+                        Type::List(_) | Type::Map(_) | Type::Object(_) | Type::Optional(_) | Type::Opaque(_)
+                    ) =>
+            {
+                self.no_overload(at, "sortBy", true, &[over, body])
+            }
+            How::SortBy => Type::list(item),
+            How::TransformMapEntry if !matches!(body, Type::Map(_) | Type::Dyn) => {
+                self.no_overload(at, "transformMapEntry", true, &[over, body])
+            }
             How::Map => Type::list(body),
             How::TransformMap => Type::map(key, body),
             How::TransformMapEntry | How::OptFlatMap => body,
@@ -363,4 +428,13 @@ impl<'e> Checker<'e> {
 
 fn is_truth(found: &Type) -> bool {
     matches!(found, Type::Bool | Type::Dyn)
+}
+
+fn is_empty_literal(expr: &Expr) -> bool {
+    match &expr.kind {
+        Kind::List(items) => items.is_empty(),
+        Kind::Map(entries) => entries.is_empty(),
+        Kind::Call { name, .. } => **name == *"optional.none",
+        _ => false,
+    }
 }

@@ -5,15 +5,17 @@ use std::sync::Arc;
 
 use super::Program;
 use super::check::is_type_name;
-use super::library::{Outcome, none, some};
+use super::library::{Function, Outcome, none, some, sort_by_keys};
 use super::opaque::{Opaque, Step};
-use super::parse::qualified;
 use super::syntax::{Access, Expr, How, Kind, Literal, Loop};
-use super::value::{Key, Map, Text, Value};
+use super::value::{Key, Text, Value};
+use super::well_known;
 use super::work::{Fault, Work};
 
 /// How deep evaluation goes, variables that ask for others included.
-const DEEPEST: usize = 220;
+const DEEPEST: usize = 300;
+/// The limit on the nesting of values, which are compared and dropped recursively. Chained macros add to it.
+const MAX_VALUE_DEPTH: u16 = 250;
 
 /// What expressions see.
 pub struct Scope<'a> {
@@ -54,6 +56,9 @@ impl<'a> Scope<'a> {
         self.depth += 1;
         let value = self.step(expr);
         self.depth -= 1;
+        if value.as_ref().is_ok_and(|value| value.depth() > MAX_VALUE_DEPTH) {
+            return Err(Fault::new("the value nests too deeply"));
+        }
         value
     }
 
@@ -69,11 +74,9 @@ impl<'a> Scope<'a> {
                 Literal::Bytes(bytes) => Value::Bytes(Arc::clone(bytes)),
             }),
             Kind::Name(name) => self.name(name),
-            Kind::Select { of, field, how } => self.select(expr, of, field, *how),
-            Kind::Call { function, is_member, args, .. } => {
-                let args = args.iter().map(|arg| self.eval(arg)).collect::<Result<Vec<_>, _>>()?;
-                let function = function.ok_or_else(|| Fault::new("no such overload"))?;
-                function.call(*is_member, &args, &mut self.work)
+            Kind::Select { of, field, how } => self.select(of, field, *how),
+            Kind::Call { name, function, specialized, is_member, args } => {
+                self.call(name, specialized.get().copied().or(*function), *is_member, args)
             }
             Kind::And(all) => self.logic(all, false),
             Kind::Or(all) => self.logic(all, true),
@@ -95,6 +98,29 @@ impl<'a> Scope<'a> {
         }
     }
 
+    fn call(
+        &mut self,
+        name: &str,
+        function: Option<&Function>,
+        is_member: bool,
+        args: &'a [Expr],
+    ) -> Outcome<'a> {
+        let mut values = Vec::with_capacity(args.len());
+        for arg in args {
+            // These functions evaluate their second argument only if they need it.
+            match (values.as_slice(), name) {
+                ([Value::Optional(Some(inner))], "orValue") => return Ok(Value::clone(inner)),
+                // cel-go also returns a receiver that is not an optional.
+                ([first], "or" | "orValue") if !matches!(first, Value::Optional(None)) => {
+                    return Ok(first.clone());
+                }
+                ([Value::Optional(None)], "_[_]" | "_[?_]") => return Ok(none()),
+                _ => values.push(self.eval(arg)?),
+            }
+        }
+        function.ok_or_else(|| Fault::new("no such overload"))?.call(is_member, &values, &mut self.work)
+    }
+
     fn global(&self, name: &str) -> Option<Value<'a>> {
         self.globals.iter().find(|(known, _)| *known == name).map(|(_, value)| value.clone())
     }
@@ -112,16 +138,17 @@ impl<'a> Scope<'a> {
         }
     }
 
-    fn select(&mut self, expr: &'a Expr, of: &'a Expr, field: &'a Arc<str>, how: Access) -> Outcome<'a> {
+    fn select(&mut self, of: &'a Expr, field: &'a Arc<str>, how: Access) -> Outcome<'a> {
         self.work.charge(1)?;
         if let Kind::Name(name) = &of.kind
             && **name == *"variables"
             && let Some(at) = self.variables.iter().position(|(known, _)| **known == **field)
         {
-            return if how == Access::Test { Ok(Value::Bool(true)) } else { self.variable(at) };
-        }
-        if let Some(name) = qualified(expr).filter(|name| name.contains('.') && is_type_name(name)) {
-            return Ok(Value::Type(name.into()));
+            return match how {
+                Access::Test => Ok(Value::Bool(true)),
+                Access::Optional => self.variable(at).map(some),
+                Access::Plain => self.variable(at),
+            };
         }
         let whole = self.eval(of)?;
         let (whole, was_optional) = match whole {
@@ -137,7 +164,8 @@ impl<'a> Scope<'a> {
             {
                 self.global("authorizer.requestResource")
             }
-            _ => return Err(Fault::new("no such overload")),
+            Value::List(_) => return Err(Fault::new("unsupported index type 'string' in list")),
+            _ => None,
         };
         if let Some(Value::Bytes(bytes)) = &found {
             self.work.letters(bytes.len())?;
@@ -147,7 +175,6 @@ impl<'a> Scope<'a> {
             (Access::Plain, found) if !was_optional => {
                 found.ok_or_else(|| Fault::new(format!("no such key: {field}")))
             }
-            (_, Some(found @ Value::Optional(_))) => Ok(found),
             (_, found) => Ok(found.map_or_else(none, some)),
         }
     }
@@ -191,7 +218,7 @@ impl<'a> Scope<'a> {
     }
 
     fn list(&mut self, items: &'a [(bool, Expr)]) -> Outcome<'a> {
-        self.work.charge(10)?;
+        self.work.charge(items.len().max(10) as u64)?;
         let mut list = Vec::with_capacity(items.len());
         for (is_optional, item) in items {
             list.extend(self.entry(*is_optional, item)?);
@@ -200,33 +227,37 @@ impl<'a> Scope<'a> {
     }
 
     fn map(&mut self, entries: &'a [(bool, Expr, Expr)]) -> Outcome<'a> {
-        self.work.charge(30)?;
+        self.work.charge((2 * entries.len()).max(30) as u64)?;
         let mut map = BTreeMap::new();
         for (is_optional, key, value) in entries {
-            let key = self.key(key)?;
-            if let Some(value) = self.entry(*is_optional, value)?
-                && map.insert(key, value).is_some()
-            {
-                return Err(Fault::new("Failed with repeated key"));
-            }
+            let key = self.eval(key)?;
+            let key = self.key(&key)?;
+            // In cel-go the last entry for a key wins.
+            match self.entry(*is_optional, value)? {
+                Some(value) => map.insert(key, value),
+                None => map.remove(&key),
+            };
         }
-        Ok(Value::Map(Map::Made(Arc::new(map))))
+        Ok(Value::map(map))
     }
 
-    fn key(&mut self, expr: &'a Expr) -> Result<Key, Fault> {
-        let key = self.eval(expr)?;
+    fn key(&mut self, key: &Value<'a>) -> Result<Key, Fault> {
+        if let Value::String(text) = key {
+            self.work.bytes(text.len())?;
+        }
         key.to_key().ok_or_else(|| Fault::new(format!("unsupported key type: {}", key.type_name())))
     }
 
     fn made(&mut self, name: &'a Arc<str>, fields: &'a [(bool, Arc<str>, Expr)]) -> Outcome<'a> {
-        self.work.charge(40)?;
+        self.work.charge((2 * fields.len()).max(40) as u64)?;
         let mut made = BTreeMap::new();
         for (is_optional, field, value) in fields {
             if let Some(value) = self.entry(*is_optional, value)? {
+                self.work.bytes(field.len())?;
                 made.insert(super::escape::unescape(field).into(), value);
             }
         }
-        Ok(Value::Map(Map::Object(Arc::clone(name), Arc::new(made))))
+        well_known::convert(name, &made).unwrap_or_else(|| Ok(Value::object(Arc::clone(name), made)))
     }
 
     /// `optMap`, `optFlatMap`
@@ -255,12 +286,16 @@ impl<'a> Scope<'a> {
             Value::Map(map) => {
                 self.work.charge(map.len() as u64)?;
                 let mut entries = map.entries().into_iter();
-                entries.try_for_each(|(key, value)| self.turn(one, &key, value, true, &mut result))
+                entries.try_for_each(|(key, value)| {
+                    let key = map.escaped(key).charged(&mut self.work)?;
+                    self.turn(one, &key, value, true, &mut result)
+                })
             }
             _ => return Err(Fault::new("no such overload")),
         };
         self.locals.truncate(count);
         match outcome {
+            Ok(()) if one.how == How::SortBy => sort_by_keys(result.list, &result.sort_keys, &mut self.work),
             Ok(()) => result.finish(),
             Err(Stop::Decided(value)) => Ok(Value::Bool(value)),
             Err(Stop::Failed(fault)) => Err(fault),
@@ -278,6 +313,7 @@ impl<'a> Scope<'a> {
     ) -> Result<(), Stop> {
         self.work.charge(1)?;
         let count = self.locals.len();
+        let value = value.charged(&mut self.work)?;
         let item = if is_map { key.clone() } else { value.clone() };
         match one.names.as_slice() {
             [name] => self.locals.push((name, item.clone())),
@@ -317,20 +353,25 @@ impl<'a> Scope<'a> {
                 Err(fault) => result.fault = result.fault.take().or(Some(fault)),
             },
             How::ExistsOne => result.count += usize::from(truth(body)?),
+            How::SortBy => {
+                result.sort_keys.push(body?);
+                result.list.push(item);
+            }
             How::Filter => {
                 if truth(body)? {
                     result.list.push(item);
                 }
             }
             How::TransformMap => {
-                let key = key.to_key().ok_or_else(|| Fault::new("unsupported key type"))?;
+                let key = self.key(key)?;
                 result.map.insert(key, body?);
             }
             How::TransformMapEntry => {
                 let Value::Map(entry) = body? else { return Err(Fault::new("no such overload").into()) };
+                self.work.charge(2 * entry.len() as u64)?;
                 for (key, value) in entry.entries() {
-                    let key = key.to_key().ok_or_else(|| Fault::new("unsupported key type"))?;
-                    if result.map.insert(key, value).is_some() {
+                    let key = self.key(&key)?;
+                    if result.map.insert(key, value.charged(&mut self.work)?).is_some() {
                         return Err(Fault::new("insert failed: key already exists").into());
                     }
                 }
@@ -360,12 +401,13 @@ struct Collected<'a> {
     fault: Option<Fault>,
     count: usize,
     list: Vec<Value<'a>>,
+    sort_keys: Vec<Value<'a>>,
     map: BTreeMap<Key, Value<'a>>,
 }
 
 impl<'a> Collected<'a> {
     fn new(how: How) -> Self {
-        Self { how, fault: None, count: 0, list: Vec::new(), map: BTreeMap::new() }
+        Self { how, fault: None, count: 0, list: Vec::new(), sort_keys: Vec::new(), map: BTreeMap::new() }
     }
 
     fn finish(self) -> Outcome<'a> {
@@ -374,7 +416,7 @@ impl<'a> Collected<'a> {
             (How::All, _) => Ok(Value::Bool(true)),
             (How::Exists, _) => Ok(Value::Bool(false)),
             (How::ExistsOne, _) => Ok(Value::Bool(self.count == 1)),
-            (How::TransformMap | How::TransformMapEntry, _) => Ok(Value::Map(Map::Made(Arc::new(self.map)))),
+            (How::TransformMap | How::TransformMapEntry, _) => Ok(Value::map(self.map)),
             _ => Ok(Value::list(self.list)),
         }
     }

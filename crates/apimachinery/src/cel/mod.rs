@@ -18,6 +18,7 @@
 //! # Ok::<(), String>(())
 //! ```
 
+mod amount;
 mod check;
 mod cost;
 mod escape;
@@ -29,16 +30,19 @@ mod parse;
 mod syntax;
 #[cfg(test)]
 mod tests;
+mod timestamp;
 mod token;
 mod types;
 mod value;
+mod well_known;
 mod work;
 
 use std::sync::Arc;
 
 use check::Checker;
 use syntax::Expr;
-use work::Pattern;
+
+use crate::structural::patterns::Pattern;
 
 pub use cost::{Extent, estimate};
 pub use escape::escape;
@@ -89,7 +93,7 @@ impl Env {
 pub struct Program {
     root: Expr,
     result: Type,
-    patterns: Vec<(Arc<str>, Arc<Pattern>)>,
+    patterns: Vec<Arc<str>>,
 }
 
 impl Program {
@@ -110,6 +114,11 @@ impl Program {
     /// The type of what it gives.
     pub fn result(&self) -> &Type {
         &self.result
+    }
+
+    /// Checks that all literal patterns have Go's syntax. Compilation also accepts what earlier releases did.
+    pub(crate) fn check_patterns(&self) -> Result<(), String> {
+        self.patterns.iter().try_for_each(|pattern| Pattern::parse(pattern).map(drop))
     }
 
     /// Whether it asks for a variable.

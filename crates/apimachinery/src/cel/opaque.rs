@@ -4,7 +4,8 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use crate::quantity::Quantity;
+use super::amount::Amount;
+use crate::structural::formats::Url;
 
 /// A value of one of Kubernetes' own types.
 #[derive(Clone, Debug)]
@@ -16,7 +17,7 @@ pub enum Opaque<'a> {
     /// `url('https://example.com')`
     Url(Arc<Url>),
     /// `quantity('1Gi')`
-    Quantity(Quantity),
+    Quantity(Arc<Amount>),
     /// `semver('1.2.3')`
     Semver(Arc<Semver>),
     /// `format.dns1123Label()`
@@ -25,18 +26,6 @@ pub enum Opaque<'a> {
     Question(Arc<Question<'a>>),
     /// The answer.
     Decision(Arc<Decision>),
-}
-
-/// An absolute address, taken apart (Go's `net/url`).
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Url {
-    pub(super) scheme: String,
-    /// With the port.
-    pub(super) host: String,
-    pub(super) path: String,
-    pub(super) query: Vec<(String, Vec<String>)>,
-    /// All of it.
-    pub(super) whole: String,
 }
 
 /// A semantic version (semver.org).
@@ -177,7 +166,7 @@ impl PartialEq for Opaque<'_> {
             (Self::Ip(one), Self::Ip(two)) => one == two,
             (Self::Cidr(one, bits), Self::Cidr(two, others)) => one == two && bits == others,
             (Self::Url(one), Self::Url(two)) => one == two,
-            (Self::Quantity(one), Self::Quantity(two)) => one == two,
+            (Self::Quantity(one), Self::Quantity(two)) => one.compare(**two).is_eq(),
             (Self::Semver(one), Self::Semver(two)) => one.cmp_precedence(two).is_eq(),
             (Self::Format(one), Self::Format(two)) => one == two,
             (Self::Decision(one), Self::Decision(two)) => one == two,

@@ -1,7 +1,9 @@
 //! Reads expressions (language definition, "Syntax" and "Macros").
 
-use std::sync::Arc;
+use std::collections::VecDeque;
+use std::sync::{Arc, OnceLock};
 
+use super::check::is_type_name;
 use super::escape::is_reserved;
 use super::issue::Issue;
 use super::library;
@@ -10,10 +12,12 @@ use super::token::{Token, tokens};
 
 /// The longest text, in letters (upstream: `expressionSizeCodePointLimit`).
 const LONGEST: usize = 100_000;
-/// How deep expressions may nest. Upstream has 250 of its grammar's rules; what follows goes down as often.
-const DEEPEST: usize = 100;
+/// The limit on nesting and on operator and member chains (upstream: `maxRecursionDepth`, plus the leaf).
+const DEEPEST: usize = 251;
 
-const RELATIONS: [&str; 6] = ["==", "!=", "<", "<=", ">", ">="];
+/// The binary operators, from the lowest precedence to the highest.
+const PRECEDENCE: [&[&str]; 5] =
+    [&["||"], &["&&"], &["==", "!=", "<", "<=", ">", ">=", "in"], &["+", "-"], &["*", "/", "%"]];
 
 type Parsed = Result<Expr, Issue>;
 
@@ -31,6 +35,10 @@ pub(super) fn parse(text: &str) -> Parsed {
     }
 }
 
+/// Binary operators, each with its position and its right operand.
+type Operations = VecDeque<(usize, &'static str, Expr)>;
+
+/// The functions that recurse are kept small: an unoptimized build gives every temporary its own stack slot.
 struct Parser {
     tokens: Vec<(usize, Token)>,
     next: usize,
@@ -85,7 +93,16 @@ impl Parser {
     }
 
     fn call(at: usize, name: &str, is_member: bool, args: Vec<Expr>) -> Parsed {
-        Self::node(at, Kind::Call { name: name.into(), function: library::find(name), is_member, args })
+        Self::node(
+            at,
+            Kind::Call {
+                name: name.into(),
+                function: library::find(name),
+                specialized: OnceLock::new(),
+                is_member,
+                args,
+            },
+        )
     }
 
     /// `a ? b : c`
@@ -94,73 +111,42 @@ impl Parser {
         if self.depth > DEEPEST {
             return Err(Issue::new(self.at(), format!("expression recursion limit exceeded: {DEEPEST}")));
         }
-        let condition = self.either()?;
-        let whole = match self.sign("?") {
-            None => condition,
-            Some(at) => {
-                let then = self.either()?;
-                self.expect(":")?;
-                let other = self.expression()?;
-                Self::node(at, Kind::If(Box::new([condition, then, other])))?
-            }
-        };
+        let mut whole = self.binary();
+        if let Some(at) = self.sign("?") {
+            whole = whole.and_then(|condition| self.conditional(at, condition));
+        }
         self.depth -= 1;
-        Ok(whole)
+        whole
     }
 
-    fn either(&mut self) -> Parsed {
-        let first = self.both()?;
-        let (at, mut all) = (self.at(), vec![first]);
-        while self.sign("||").is_some() {
-            all.push(self.both()?);
-        }
-        if all.len() == 1 { Ok(all.remove(0)) } else { Self::node(at, Kind::Or(all)) }
+    fn conditional(&mut self, at: usize, condition: Expr) -> Parsed {
+        let then = self.binary()?;
+        self.expect(":")?;
+        let other = self.expression()?;
+        Self::node(at, Kind::If(Box::new([condition, then, other])))
     }
 
-    fn both(&mut self) -> Parsed {
-        let first = self.relation()?;
-        let (at, mut all) = (self.at(), vec![first]);
-        while self.sign("&&").is_some() {
-            all.push(self.relation()?);
-        }
-        if all.len() == 1 { Ok(all.remove(0)) } else { Self::node(at, Kind::And(all)) }
-    }
-
-    fn relation(&mut self) -> Parsed {
-        let mut left = self.sum()?;
+    /// Parses all operands before applying precedence, so that nested expressions do not recurse through each level.
+    fn binary(&mut self) -> Parsed {
+        let (first, mut rest) = (self.unary()?, Operations::new());
         loop {
-            let at = self.at();
-            let name = match self.peek() {
-                Token::Sign(sign) if RELATIONS.contains(sign) => format!("_{sign}_"),
-                Token::Name(name) if **name == *"in" => "@in".to_owned(),
-                _ => return Ok(left),
+            let (at, operator) = match self.peek() {
+                Token::Sign(sign) if PRECEDENCE.iter().any(|level| level.contains(sign)) => {
+                    (self.at(), *sign)
+                }
+                Token::Name(name) if **name == *"in" => (self.at(), "in"),
+                _ => return combine(first, &mut rest, &PRECEDENCE),
             };
             self.advance();
-            let right = self.sum()?;
-            left = Self::call(at, &name, false, vec![left, right])?;
-        }
-    }
-
-    fn sum(&mut self) -> Parsed {
-        self.chain(&["+", "-"], Self::product)
-    }
-
-    fn product(&mut self) -> Parsed {
-        self.chain(&["*", "/", "%"], Self::unary)
-    }
-
-    fn chain(&mut self, signs: &[&'static str], next: fn(&mut Self) -> Parsed) -> Parsed {
-        let mut left = next(self)?;
-        loop {
-            let Some((at, sign)) = signs.iter().find_map(|sign| Some((self.sign(sign)?, sign))) else {
-                return Ok(left);
-            };
-            let right = next(self)?;
-            left = Self::call(at, &format!("_{sign}_"), false, vec![left, right])?;
+            rest.push_back((at, operator, self.unary()?));
         }
     }
 
     fn unary(&mut self) -> Parsed {
+        if matches!(self.peek(), Token::Sign("!" | "-")) { self.prefixed() } else { self.member() }
+    }
+
+    fn prefixed(&mut self) -> Parsed {
         for (sign, name) in [("!", "!_"), ("-", "-_")] {
             let Some(at) = self.sign(sign) else { continue };
             // Two of them are none.
@@ -197,56 +183,73 @@ impl Parser {
     /// `.field`, `.function(…)`, `[index]`, `.Type{…}`
     fn suffixes(&mut self, mut of: Expr) -> Parsed {
         loop {
-            if let Some(at) = self.sign(".") {
-                let how = if self.sign("?").is_some() { Access::Optional } else { Access::Plain };
-                let field = match self.peek() {
-                    Token::Name(name) if !matches!(&**name, "true" | "false" | "null" | "in") => {
-                        Arc::clone(name)
-                    }
-                    _ => return Err(self.unexpected("a name")),
-                };
-                self.advance();
-                let open = self.sign("(").filter(|_| how == Access::Plain);
-                of = match open {
-                    Some(open) => {
-                        let args = self.arguments(")")?;
-                        member_call(open, of, &field, args)?
-                    }
-                    None => Self::node(at, Kind::Select { of: Box::new(of), field, how })?,
-                };
-            } else if let Some(at) = self.sign("[") {
-                let name = if self.sign("?").is_some() { "_[?_]" } else { "_[_]" };
-                let index = self.expression()?;
-                self.expect("]")?;
-                of = Self::call(at, name, false, vec![of, index])?;
-            } else if let Some(name) = qualified(&of).filter(|_| matches!(self.peek(), Token::Sign("{"))) {
-                let at = self.expect("{")?;
-                of = self.made(at, name.into())?;
-            } else {
-                return Ok(of);
-            }
+            let at = self.at();
+            of = match self.peek() {
+                Token::Sign(".") => self.field_or_call(at, of),
+                Token::Sign("[") => self.index(at, of),
+                Token::Sign("{") => match qualified(&of) {
+                    Some(name) => self.made(at, name.into()),
+                    None => break,
+                },
+                _ => break,
+            }?;
         }
+        Ok(of)
+    }
+
+    fn field_or_call(&mut self, at: usize, of: Expr) -> Parsed {
+        self.advance();
+        let how = if self.sign("?").is_some() { Access::Optional } else { Access::Plain };
+        let field = match self.peek() {
+            Token::Name(name) if !matches!(&**name, "true" | "false" | "null" | "in") => Arc::clone(name),
+            _ => return Err(self.unexpected("a name")),
+        };
+        self.advance();
+        if how == Access::Plain
+            && let Some(open) = self.sign("(")
+        {
+            return member_call(open, of, &field, self.arguments(")")?);
+        }
+        select(at, of, field, how)
+    }
+
+    fn index(&mut self, at: usize, of: Expr) -> Parsed {
+        self.advance();
+        let name = if self.sign("?").is_some() { "_[?_]" } else { "_[_]" };
+        self.enclosed("]").and_then(|index| Self::call(at, name, false, vec![of, index]))
+    }
+
+    /// Parses an expression and its closing bracket.
+    fn enclosed(&mut self, end: &str) -> Parsed {
+        self.expression().and_then(|inner| self.expect(end).map(|_| inner))
     }
 
     fn primary(&mut self) -> Parsed {
         let (at, before) = (self.at(), self.next);
-        let literal = match self.advance() {
+        match self.advance() {
+            Token::Name(name) if !is_reserved(&name) => match self.sign("(") {
+                Some(open) => self.arguments(")").and_then(|args| global_call(open, &name, args)),
+                None => Self::node(at, Kind::Name(name)),
+            },
+            Token::Sign("(") => self.enclosed(")"),
+            Token::Sign("[") => self.list(at),
+            Token::Sign("{") => self.map(at),
+            // A leading dot asks for the outermost name, and there are no others.
+            Token::Sign(".") if matches!(self.peek(), Token::Name(_)) => self.primary(),
+            _ => {
+                self.next = before;
+                self.literal(at)
+            }
+        }
+    }
+
+    fn literal(&mut self, at: usize) -> Parsed {
+        let literal = match self.peek().clone() {
             Token::Name(name) => match &*name {
                 "true" => Literal::Bool(true),
                 "false" => Literal::Bool(false),
                 "null" => Literal::Null,
-                word if is_reserved(word) => {
-                    return Err(Issue::syntax(at, format!("reserved identifier: {word}")));
-                }
-                _ => {
-                    return match self.sign("(") {
-                        Some(open) => {
-                            let args = self.arguments(")")?;
-                            global_call(open, &name, args)
-                        }
-                        None => Self::node(at, Kind::Name(name)),
-                    };
-                }
+                word => return Err(Issue::syntax(at, format!("reserved identifier: {word}"))),
             },
             Token::Int(value) => {
                 let value = i64::try_from(value).map_err(|_| Issue::syntax(at, "invalid int literal"))?;
@@ -256,20 +259,9 @@ impl Parser {
             Token::Double(value) => Literal::Double(value),
             Token::Text(text) => Literal::Text(text),
             Token::Bytes(bytes) => Literal::Bytes(bytes),
-            Token::Sign("(") => {
-                let inner = self.expression()?;
-                self.expect(")")?;
-                return Ok(inner);
-            }
-            Token::Sign("[") => return self.list(at),
-            Token::Sign("{") => return self.map(at),
-            // A leading dot asks for the outermost name, and there are no others.
-            Token::Sign(".") => return self.primary(),
-            _ => {
-                self.next = before;
-                return Err(self.unexpected("an expression"));
-            }
+            _ => return Err(self.unexpected("an expression")),
         };
+        self.advance();
         Self::node(at, Kind::Literal(literal))
     }
 
@@ -291,6 +283,9 @@ impl Parser {
         mut entry: impl FnMut(&mut Self, bool) -> Result<T, Issue>,
     ) -> Result<Vec<T>, Issue> {
         let mut all = Vec::new();
+        if self.sign(",").is_some() {
+            return self.expect(end).map(|_| all);
+        }
         while self.sign(end).is_none() {
             let is_optional = self.sign("?").is_some();
             all.push(entry(self, is_optional)?);
@@ -317,6 +312,7 @@ impl Parser {
     }
 
     fn made(&mut self, at: usize, name: Arc<str>) -> Parsed {
+        self.advance();
         let fields = self.entries("}", |parser, is_optional| {
             let Token::Name(field) = parser.peek().clone() else { return Err(parser.unexpected("a name")) };
             parser.advance();
@@ -327,13 +323,48 @@ impl Parser {
     }
 }
 
+/// Applies the leading operations that belong to the given precedence levels.
+fn combine(first: Expr, rest: &mut Operations, levels: &[&[&str]]) -> Parsed {
+    let (Some((level, higher)), false) = (levels.split_first(), rest.is_empty()) else { return Ok(first) };
+    let mut left = combine(first, rest, higher)?;
+    // `&&` and `||` take any number of operands, so a long chain does not nest.
+    let (start, mut operands) = (rest.front().map_or(0, |(at, ..)| *at), Vec::new());
+    while rest.front().is_some_and(|(_, operator, _)| level.contains(operator))
+        && let Some((at, operator, right)) = rest.pop_front()
+    {
+        let right = combine(right, rest, higher)?;
+        match operator {
+            "&&" | "||" => operands.push(right),
+            "in" => left = Parser::call(at, "@in", false, vec![left, right])?,
+            _ => left = Parser::call(at, &format!("_{operator}_"), false, vec![left, right])?,
+        }
+    }
+    if operands.is_empty() {
+        return Ok(left);
+    }
+    operands.insert(0, left);
+    Parser::node(start, if level.contains(&"&&") { Kind::And(operands) } else { Kind::Or(operands) })
+}
+
 /// `a.b.c`, when the expression is nothing but that.
-pub(super) fn qualified(of: &Expr) -> Option<String> {
+fn qualified(of: &Expr) -> Option<String> {
     match &of.kind {
         Kind::Name(name) => Some(name.to_string()),
         Kind::Select { of, field, how: Access::Plain } => Some(format!("{}.{field}", qualified(of)?)),
         _ => None,
     }
+}
+
+/// Builds a field selection, unless it completes the name of a type or constant.
+fn select(at: usize, of: Expr, field: Arc<str>, how: Access) -> Parsed {
+    let mut node = Parser::node(at, Kind::Select { of: Box::new(of), field, how })?;
+    // No such name has more than four parts.
+    match (node.height <= 4).then(|| qualified(&node)).flatten().as_deref() {
+        Some("google.protobuf.NullValue.NULL_VALUE") => node.kind = Kind::Literal(Literal::Int(0)),
+        Some(name) if is_type_name(name) => node.kind = Kind::Name(name.into()),
+        _ => {}
+    }
+    Ok(node)
 }
 
 fn global_call(at: usize, name: &str, mut args: Vec<Expr>) -> Parsed {
@@ -343,6 +374,11 @@ fn global_call(at: usize, name: &str, mut args: Vec<Expr>) -> Parsed {
     match args.remove(0).kind {
         Kind::Select { of, field, how: Access::Plain } => {
             Parser::node(at, Kind::Select { of, field, how: Access::Test })
+        }
+        // In `has(net.IP)`, `net` is a variable.
+        Kind::Name(name) if name.starts_with("net.") => {
+            let of = Box::new(Parser::node(at, Kind::Name("net".into()))?);
+            Parser::node(at, Kind::Select { of, field: name["net.".len()..].into(), how: Access::Test })
         }
         _ => Err(Issue::new(at, "invalid argument to has() macro")),
     }
@@ -358,6 +394,7 @@ fn member_call(at: usize, of: Expr, name: &str, mut args: Vec<Expr>) -> Parsed {
         ("all", 2 | 3) => Some((How::All, args.len() - 1)),
         ("exists", 2 | 3) => Some((How::Exists, args.len() - 1)),
         ("exists_one", 2 | 3) | ("existsOne", 2 | 3) => Some((How::ExistsOne, args.len() - 1)),
+        ("sortBy", 2) => Some((How::SortBy, 1)),
         ("filter", 2) => Some((How::Filter, 1)),
         ("map", 2 | 3) => Some((How::Map, 1)),
         ("transformList", 3 | 4) => Some((How::Map, 2)),
@@ -379,8 +416,5 @@ fn member_call(at: usize, of: Expr, name: &str, mut args: Vec<Expr>) -> Parsed {
         }
     }
     let Some(body) = args.pop() else { return Err(Issue::new(at, "the macro has no expression")) };
-    if how == How::TransformMapEntry && !matches!(&body.kind, Kind::Map(entries) if entries.len() == 1) {
-        return Err(Issue::new(body.at, "transformMapEntry wants a map with one entry, like {key: value}"));
-    }
     Parser::node(at, Kind::Loop(Box::new(Loop { how, over: of, names, filter: args.pop(), body })))
 }

@@ -1,6 +1,6 @@
 //! An expression, read.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use super::library::Function;
 
@@ -28,6 +28,8 @@ pub(super) enum Kind {
         name: Arc<str>,
         /// `None`: there is none of this name.
         function: Option<&'static Function>,
+        /// Set by the checker to replace `function` where the result depends on a static type.
+        specialized: OnceLock<&'static Function>,
         is_member: bool,
         args: Vec<Expr>,
     },
@@ -86,6 +88,7 @@ pub(super) enum How {
     Exists,
     ExistsOne,
     Filter,
+    SortBy,
     Map,
     TransformMap,
     TransformMapEntry,

@@ -1,5 +1,6 @@
 //! What expressions give, by the language's definition and Kubernetes' documentation, and what is refused.
 
+mod agreement;
 mod budget;
 
 use serde_json::{Value as Json, json};

@@ -167,7 +167,11 @@ impl<'a> Reader<'a> {
                 break;
             }
             self.at += letter.len_utf8();
-            if letter != '\\' || is_raw {
+            if letter == '\r' {
+                // Line endings are normalized, even in raw strings.
+                self.at += usize::from(self.rest().starts_with('\n'));
+                out.push(b'\n');
+            } else if letter != '\\' || is_raw {
                 out.extend_from_slice(letter.encode_utf8(&mut [0; 4]).as_bytes());
             } else {
                 self.escape(is_bytes, &mut out)?;

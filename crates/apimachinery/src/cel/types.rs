@@ -7,7 +7,7 @@ use std::sync::Arc;
 use crate::schema::{Form, Item, Schema, Shape, TypeId};
 
 /// A type. Cheap to clone.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Type {
     /// Anything: checked when it is evaluated.
     Dyn,
@@ -50,7 +50,7 @@ pub enum Type {
 }
 
 /// The type of a list.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListType {
     /// What it holds.
     pub item: Type,
@@ -59,7 +59,7 @@ pub struct ListType {
 }
 
 /// What tells the items of a list apart (`x-kubernetes-list-type`): it says when two lists are equal, and what `+` is.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Keys {
     /// Their places.
     #[default]
@@ -71,7 +71,7 @@ pub enum Keys {
 }
 
 /// The type of an object.
-#[derive(Debug, PartialEq)]
+#[derive(Debug, PartialEq, Eq)]
 pub struct ObjectType {
     /// How errors call it.
     pub name: String,
@@ -101,12 +101,14 @@ impl Type {
         Self::Object(Arc::new(ObjectType { name: name.to_owned(), fields }))
     }
 
-    /// The type of a field, by the name that expressions use; `None`: there is no such field.
+    /// The type of a field, by its escaped or plain name; `None`: there is no such field.
     pub(super) fn field(&self, name: &str) -> Option<Self> {
         match self {
             Self::Dyn => Some(Self::Dyn),
             Self::Map(entry) => Some(entry.1.clone()),
-            Self::Object(object) => object.fields.get(name).cloned(),
+            Self::Object(object) => {
+                object.fields.get(name).or_else(|| object.fields.get(&*super::escape(name)?)).cloned()
+            }
             Self::BuiltIn(id) => built_in_field(*id, name),
             Self::Made(_) => Some(Self::Dyn),
             _ => None,
@@ -124,7 +126,7 @@ impl Type {
     }
 
     /// Whether a value of type `other` may stand where this one is wanted. Letters of signatures come to mean the
-    /// first type that they meet.
+    /// most general type that they meet.
     pub(super) fn takes(&self, other: &Self, letters: &mut Vec<(char, Self)>) -> bool {
         match (self, other) {
             (Self::Any(letter), _) => {
@@ -133,7 +135,7 @@ impl Type {
                     return true;
                 };
                 let known = letters[at].1.clone();
-                if known == Self::Dyn || known == Self::Null {
+                if known == Self::Null || other.is_as_general_as(&known) {
                     letters[at].1 = other.clone();
                 }
                 known.takes(other, letters) || other.takes(&known, letters)
@@ -163,6 +165,26 @@ impl Type {
                 Self::Null,
             ) => true,
             (one, two) => one == two,
+        }
+    }
+
+    fn is_as_general_as(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Dyn, _) => true,
+            (Self::List(a), Self::List(b)) => a.item.is_as_general_as(&b.item),
+            (Self::Map(a), Self::Map(b)) => a.0.is_as_general_as(&b.0) && a.1.is_as_general_as(&b.1),
+            (Self::Optional(a), Self::Optional(b)) => a.is_as_general_as(b),
+            _ => self == other,
+        }
+    }
+
+    /// The number of names in the type's written form.
+    pub(super) fn size(&self) -> usize {
+        1 + match self {
+            Self::List(list) => list.item.size(),
+            Self::Map(entry) => entry.0.size() + entry.1.size(),
+            Self::Optional(inner) => inner.size(),
+            _ => 0,
         }
     }
 
@@ -226,9 +248,9 @@ impl fmt::Display for Type {
             Self::List(list) => write!(f, "list({})", list.item),
             Self::Map(entry) => write!(f, "map({}, {})", entry.0, entry.1),
             Self::Optional(inner) => write!(f, "optional_type({inner})"),
-            Self::Object(object) => f.write_str(&object.name),
+            Self::Object(object) => write!(f, "{:.300}", object.name),
             Self::BuiltIn(id) => f.write_str(&Schema::builtin().openapi_name(*id)),
-            Self::Made(name) => f.write_str(name),
+            Self::Made(name) => write!(f, "{name:.300}"),
             Self::Opaque(name) => f.write_str(name),
             Self::Any(letter) => write!(f, "{letter}"),
         }

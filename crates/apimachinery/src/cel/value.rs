@@ -6,14 +6,24 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use base64::Engine;
+use base64::engine::general_purpose::{GeneralPurpose, PAD};
 use base64::prelude::BASE64_STANDARD;
-use jiff::{SignedDuration, Timestamp};
+use jiff::SignedDuration;
 use serde_json::Value as Json;
 
 use super::escape::unescape;
 use super::opaque::Opaque;
+use super::timestamp::Timestamp;
 use super::types::{Keys, ListType, Type};
-use crate::{duration, time};
+use super::work::{Fault, Work};
+use crate::footprint;
+use crate::structural::formats::parse_duration;
+
+/// Go ignores the unused bits of the last character.
+const LENIENT_BASE64: GeneralPurpose =
+    GeneralPurpose::new(&base64::alphabet::STANDARD, PAD.with_decode_allow_trailing_bits(true));
+/// The work that converting one result to JSON may take: about 64 MiB of memory.
+const JSON_LIMIT: u64 = 2 << 20;
 
 /// A value. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -79,22 +89,29 @@ pub struct List<'a> {
 #[derive(Clone, Debug)]
 enum Items<'a> {
     Json(&'a [Json], Type),
-    Made(Arc<[Value<'a>]>),
+    /// The items and the list's [depth](Value::depth).
+    Made(Arc<[Value<'a>]>, u16),
 }
 
 impl<'a> List<'a> {
     pub(super) fn len(&self) -> usize {
         match &self.items {
             Items::Json(items, _) => items.len(),
-            Items::Made(items) => items.len(),
+            Items::Made(items, _) => items.len(),
         }
     }
 
     pub(super) fn get(&self, at: usize) -> Option<Value<'a>> {
         match &self.items {
             Items::Json(items, of) => items.get(at).map(|item| Value::from_json(item, of)),
-            Items::Made(items) => items.get(at).cloned(),
+            Items::Made(items, _) => items.get(at).cloned(),
         }
+    }
+
+    /// Copies the items, charging for each.
+    pub(super) fn to_vec(&self, work: &mut Work) -> Result<Vec<Value<'a>>, Fault> {
+        work.charge(self.len() as u64)?;
+        self.iter().map(|item| item.charged(work)).collect()
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = Value<'a>> + '_ {
@@ -107,10 +124,10 @@ impl<'a> List<'a> {
 pub enum Map<'a> {
     /// What stands in JSON, and its type.
     Json(&'a serde_json::Map<String, Json>, Type),
-    /// What an expression made.
-    Made(Arc<BTreeMap<Key, Value<'a>>>),
-    /// An object that a mutation makes, with the name of its type.
-    Object(Arc<str>, Arc<BTreeMap<Arc<str>, Value<'a>>>),
+    /// A map built by an expression, and its nesting depth.
+    Made(Arc<BTreeMap<Key, Value<'a>>>, u16),
+    /// An object that a mutation makes, with the name of its type and its nesting depth.
+    Object(Arc<str>, Arc<BTreeMap<Arc<str>, Value<'a>>>, u16),
 }
 
 /// A key of a map. Numbers are equal when they say the same.
@@ -124,6 +141,14 @@ pub enum Key {
     Uint(u64),
     /// `string`
     Text(Arc<str>),
+    /// `null`. cel-go allows this and the following types, unlike the language definition.
+    Null,
+    /// `double`
+    Double(f64),
+    /// `google.protobuf.Duration`
+    Duration(SignedDuration),
+    /// `google.protobuf.Timestamp`
+    Timestamp(Timestamp),
 }
 
 impl Key {
@@ -133,6 +158,13 @@ impl Key {
             Self::Int(value) => (1, i128::from(*value), ""),
             Self::Uint(value) => (1, i128::from(*value), ""),
             Self::Text(text) => (2, 0, text),
+            Self::Double(value) if value.fract() == 0.0 && value.abs() <= u64::MAX as f64 => {
+                (1, *value as i128, "")
+            }
+            Self::Double(value) => (3, value.to_bits().into(), ""),
+            Self::Duration(value) => (4, value.as_nanos(), ""),
+            Self::Timestamp(value) => (5, value.since_epoch.as_nanos(), ""),
+            Self::Null => (6, 0, ""),
         }
     }
 }
@@ -161,8 +193,8 @@ impl<'a> Map<'a> {
     pub(super) fn len(&self) -> usize {
         match self {
             Self::Json(fields, _) => fields.len(),
-            Self::Made(entries) => entries.len(),
-            Self::Object(_, fields) => fields.len(),
+            Self::Made(entries, _) => entries.len(),
+            Self::Object(_, fields, _) => fields.len(),
         }
     }
 
@@ -173,8 +205,8 @@ impl<'a> Map<'a> {
                 let value = fields.get(&**name)?;
                 Some(Value::from_json(value, &of.field(name).unwrap_or(Type::Dyn)))
             }
-            (Self::Made(entries), key) => entries.get(key).cloned(),
-            (Self::Object(_, fields), Key::Text(name)) => fields.get(name).cloned(),
+            (Self::Made(entries, _), key) => entries.get(key).cloned(),
+            (Self::Object(_, fields, _), Key::Text(name)) => fields.get(name).cloned(),
             _ => None,
         }
     }
@@ -183,10 +215,33 @@ impl<'a> Map<'a> {
     pub(super) fn field(&self, name: &Arc<str>) -> Option<Value<'a>> {
         match self {
             Self::Json(fields, of @ (Type::Object(_) | Type::BuiltIn(_))) => {
-                let value = fields.get(&*unescape(name))?;
+                // A null field of an object counts as absent, unlike a null value in a map.
+                let value = fields.get(&*unescape(name)).filter(|value| !value.is_null())?;
                 Some(Value::from_json(value, &of.field(name)?))
             }
             _ => self.get(&Key::Text(Arc::clone(name))),
+        }
+    }
+
+    /// Evaluates `map[key]`, where the fields of an object have their escaped names.
+    pub(super) fn index(&self, key: &Value<'_>, work: &mut Work) -> Result<Option<Value<'a>>, Fault> {
+        let found = match key.to_key() {
+            Some(Key::Text(name)) => {
+                work.bytes(name.len())?;
+                self.field(&name)
+            }
+            key => key.and_then(|key| self.get(&key)),
+        };
+        found.map(|value| value.charged(work)).transpose()
+    }
+
+    /// Returns a key of [`Self::entries`] as expressions see it.
+    pub(super) fn escaped(&self, key: Value<'a>) -> Value<'a> {
+        match (self, &key) {
+            (Self::Json(_, Type::Object(_)), Value::String(name)) => {
+                super::escape(name).map_or_else(|| key.clone(), Value::text)
+            }
+            _ => key,
         }
     }
 
@@ -199,10 +254,10 @@ impl<'a> Map<'a> {
                     (Value::String(Text::Borrowed(name)), value)
                 })
                 .collect(),
-            Self::Made(entries) => {
+            Self::Made(entries, _) => {
                 entries.iter().map(|(key, value)| (Value::from_key(key), value.clone())).collect()
             }
-            Self::Object(_, fields) => fields
+            Self::Object(_, fields, _) => fields
                 .iter()
                 .map(|(name, value)| (Value::String(Text::Shared(Arc::clone(name))), value.clone()))
                 .collect(),
@@ -218,12 +273,50 @@ impl<'a> Value<'a> {
 
     /// A list that was made.
     pub fn list(items: Vec<Self>) -> Self {
-        Self::List(List { items: Items::Made(items.into()), of: None })
+        Self::list_of(items, None)
     }
 
     /// A list that was made of others of this type.
     pub(super) fn list_of(items: Vec<Self>, of: Option<Arc<ListType>>) -> Self {
-        Self::List(List { items: Items::Made(items.into()), of })
+        let depth = depth_around(items.iter());
+        Self::List(List { items: Items::Made(items.into(), depth), of })
+    }
+
+    pub(super) fn map(entries: BTreeMap<Key, Self>) -> Self {
+        let depth = depth_around(entries.values());
+        Self::Map(Map::Made(Arc::new(entries), depth))
+    }
+
+    pub(super) fn object(name: Arc<str>, fields: BTreeMap<Arc<str>, Self>) -> Self {
+        let depth = depth_around(fields.values());
+        Self::Map(Map::Object(name, Arc::new(fields), depth))
+    }
+
+    /// A duration, which must fit 64 bits of nanoseconds.
+    pub(super) fn duration(value: SignedDuration) -> Result<Self, Fault> {
+        i64::try_from(value.as_nanos())
+            .map(|_| Self::Duration(value))
+            .map_err(|_| Fault::new("integer overflow"))
+    }
+
+    /// The nesting depth of the containers that expressions built. Borrowed JSON has its own limit.
+    pub(super) fn depth(&self) -> u16 {
+        match self {
+            Self::List(List { items: Items::Made(_, depth), .. })
+            | Self::Map(Map::Made(_, depth) | Map::Object(_, _, depth)) => *depth,
+            Self::Optional(Some(inner)) => inner.depth() + 1,
+            _ => 0,
+        }
+    }
+
+    /// Charges for a value taken from a container, which may have been decoded or copied.
+    pub(super) fn charged(self, work: &mut Work) -> Result<Self, Fault> {
+        match &self {
+            Self::Bytes(bytes) => work.bytes(bytes.len())?,
+            Self::String(Text::Shared(text)) | Self::Type(text) => work.bytes(text.len())?,
+            _ => {}
+        }
+        Ok(self)
     }
 
     pub(super) fn some(value: Self) -> Self {
@@ -232,6 +325,10 @@ impl<'a> Value<'a> {
 
     fn from_key(key: &Key) -> Self {
         match key {
+            Key::Null => Self::Null,
+            Key::Double(value) => Self::Double(*value),
+            Key::Duration(value) => Self::Duration(*value),
+            Key::Timestamp(value) => Self::Timestamp(*value),
             Key::Bool(value) => Self::Bool(*value),
             Key::Int(value) => Self::Int(*value),
             Key::Uint(value) => Self::Uint(*value),
@@ -245,7 +342,10 @@ impl<'a> Value<'a> {
             Self::Bool(value) => Key::Bool(*value),
             Self::Int(value) => Key::Int(*value),
             Self::Uint(value) => Key::Uint(*value),
-            Self::Double(value) if value.fract() == 0.0 && value.abs() < 9e15 => Key::Int(*value as i64),
+            Self::Null => Key::Null,
+            Self::Double(value) => Key::Double(*value),
+            Self::Duration(value) => Key::Duration(*value),
+            Self::Timestamp(value) => Key::Timestamp(*value),
             Self::String(Text::Shared(text)) => Key::Text(Arc::clone(text)),
             Self::String(text) => Key::Text((&**text).into()),
             _ => return None,
@@ -277,8 +377,33 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// The value in JSON, as messages and patches need it; `None`: it has no form there.
+    /// The value in JSON, as messages and patches need it; `None`: it has no form there, or is too large.
     pub fn to_json(&self) -> Option<Json> {
+        self.charge_expansion(&mut Work::new(JSON_LIMIT)).ok()?;
+        self.expand()
+    }
+
+    /// Charges for the memory of the value's JSON form, in which each shared value is a copy.
+    pub(super) fn charge_expansion(&self, work: &mut Work) -> Result<(), Fault> {
+        work.charge(1)?;
+        match self {
+            Self::String(text) => work.bytes(text.len()),
+            Self::Bytes(bytes) => work.bytes(bytes.len()),
+            Self::List(list) => list.iter().try_for_each(|item| item.charge_expansion(work)),
+            Self::Map(map) => {
+                work.bytes(footprint::MAP)?;
+                for (key, value) in map.entries() {
+                    key.charge_expansion(work)?;
+                    value.charge_expansion(work)?;
+                }
+                Ok(())
+            }
+            Self::Optional(Some(inner)) => inner.charge_expansion(work),
+            _ => Ok(()),
+        }
+    }
+
+    fn expand(&self) -> Option<Json> {
         Some(match self {
             Self::Null => Json::Null,
             Self::Bool(value) => (*value).into(),
@@ -290,18 +415,18 @@ impl<'a> Value<'a> {
             Self::Bytes(bytes) => BASE64_STANDARD.encode(bytes).into(),
             Self::Timestamp(_) | Self::Duration(_) => super::library::shown(self)?.into(),
             Self::List(List { items: Items::Json(items, _), .. }) => items.to_vec().into(),
-            Self::List(list) => list.iter().map(|item| item.to_json()).collect::<Option<Vec<Json>>>()?.into(),
+            Self::List(list) => list.iter().map(|item| item.expand()).collect::<Option<Vec<Json>>>()?.into(),
             Self::Map(Map::Json(fields, _)) => Json::Object((*fields).clone()),
             Self::Map(map) => {
                 let entry = |(key, value): (Self, Self)| {
                     let key = super::library::shown(&key)?;
-                    Some((key, value.to_json()?))
+                    Some((key, value.expand()?))
                 };
                 let fields =
                     map.entries().into_iter().map(entry).collect::<Option<serde_json::Map<String, Json>>>();
                 Json::Object(fields?)
             }
-            Self::Optional(Some(value)) => value.to_json()?,
+            Self::Optional(Some(value)) => value.expand()?,
             Self::Optional(None) | Self::Type(_) | Self::Opaque(_) => return None,
         })
     }
@@ -319,8 +444,7 @@ impl<'a> Value<'a> {
             Self::Timestamp(_) => "google.protobuf.Timestamp",
             Self::Duration(_) => "google.protobuf.Duration",
             Self::List(_) => "list",
-            Self::Map(Map::Json(_, Type::Object(object))) => &object.name,
-            Self::Map(Map::Object(name, _)) => name,
+            Self::Map(Map::Object(name, ..)) => name,
             Self::Map(_) => "map",
             Self::Optional(_) => "optional_type",
             Self::Type(_) => "type",
@@ -352,15 +476,19 @@ impl<'a> Value<'a> {
     }
 }
 
+fn depth_around<'v, 'a: 'v>(values: impl Iterator<Item = &'v Value<'a>>) -> u16 {
+    values.map(Value::depth).max().unwrap_or(0) + 1
+}
+
 /// A text of a type that has another form in CEL.
 fn read<'a>(text: &str, of: &Type) -> Option<Value<'a>> {
     match of {
         Type::Timestamp => {
-            let day = || time::parse(&format!("{text}T00:00:00Z"));
-            time::parse(text).or_else(day).map(Value::Timestamp)
+            let day = || Timestamp::parse(&format!("{text}T00:00:00Z"));
+            Timestamp::parse(text).or_else(day).map(Value::Timestamp)
         }
-        Type::Duration => duration::parse(text).map(Value::Duration),
-        Type::Bytes => BASE64_STANDARD.decode(text).ok().map(|bytes| Value::Bytes(bytes.into())),
+        Type::Duration => parse_duration(text).map(Value::Duration),
+        Type::Bytes => LENIENT_BASE64.decode(text).ok().map(|bytes| Value::Bytes(bytes.into())),
         _ => None,
     }
 }

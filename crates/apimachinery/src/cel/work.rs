@@ -2,15 +2,10 @@
 //! budget whatever it says. The units are upstream's: one for a step, a tenth for a letter that is looked at
 //! (`cel-go/interpreter/runtimecost.go`, `pkg/cel/library/cost.go`).
 
-use std::collections::HashMap;
+use std::collections::HashSet;
 use std::sync::Arc;
 
-use regex::{Regex, RegexBuilder};
-
-use crate::structural::go_syntax;
-
-/// The largest form of a regular expression that is kept, in bytes.
-const LARGEST: usize = 2 << 20;
+use crate::structural::patterns::Pattern;
 
 /// Why an expression has no value.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,31 +33,17 @@ impl std::fmt::Display for Fault {
 
 impl std::error::Error for Fault {}
 
-/// A regular expression, and how much work each letter is for it.
-#[derive(Debug)]
-pub(super) struct Pattern {
-    pub(super) regex: Regex,
-    weight: u64,
-}
-
-impl Pattern {
-    pub(super) fn read(pattern: &str) -> Result<Self, String> {
-        let regex = RegexBuilder::new(&go_syntax(pattern)).size_limit(LARGEST).build();
-        let regex = regex.map_err(|error| format!("error parsing regexp: {error}"))?;
-        Ok(Self { regex, weight: weight(pattern) })
-    }
-}
-
 /// The work that is left, and what was made ready on the way.
 #[derive(Debug)]
 pub(super) struct Work {
     left: u64,
-    patterns: HashMap<Arc<str>, Arc<Pattern>>,
+    /// The patterns whose compilation is not charged, or was charged already.
+    patterns: HashSet<Arc<str>>,
 }
 
 impl Work {
     pub(super) fn new(limit: u64) -> Self {
-        Self { left: limit, patterns: HashMap::new() }
+        Self { left: limit, patterns: HashSet::new() }
     }
 
     pub(super) fn left(&self) -> u64 {
@@ -73,7 +54,7 @@ impl Work {
         self.left = limit;
     }
 
-    pub(super) fn know(&mut self, patterns: &[(Arc<str>, Arc<Pattern>)]) {
+    pub(super) fn know(&mut self, patterns: &[Arc<str>]) {
         self.patterns.extend(patterns.iter().cloned());
     }
 
@@ -98,77 +79,20 @@ impl Work {
 
     /// A regular expression that is about to look at so many letters.
     pub(super) fn pattern(&mut self, pattern: &str, letters: usize) -> Result<Arc<Pattern>, Fault> {
-        let found = match self.patterns.get(pattern) {
-            Some(known) => Arc::clone(known),
-            None => {
-                self.charge(weight(pattern).saturating_mul(10).saturating_add(1000))?;
-                let read = Arc::new(Pattern::read(pattern).map_err(Fault::new)?);
-                self.patterns.insert(pattern.into(), Arc::clone(&read));
-                read
-            }
-        };
-        let each = found.weight.max(pattern.len() as u64).div_ceil(4).max(1);
+        if !self.patterns.contains(pattern) {
+            self.charge(pattern.len() as u64 + 100)?;
+            self.charge(Pattern::parse(pattern).map_err(Fault::new)?.size)?;
+            self.patterns.insert(pattern.into());
+        }
+        let found = Pattern::cached(pattern).map_err(Fault::new)?;
+        // Upstream charges by the pattern's length alone. Only very large repetitions cost more here.
+        let each = (pattern.len() as u64).div_ceil(4).max(found.states / 64).max(1);
         self.charge((letters as u64 + 1).div_ceil(10).saturating_mul(each))?;
         Ok(found)
     }
-}
 
-/// About how many places a regular expression can be at: `(ab{3}){10}` has forty.
-fn weight(pattern: &str) -> u64 {
-    // What the open groups had before them, and the last thing in each.
-    let (mut open, mut sum, mut last) = (Vec::new(), 0_u64, 0_u64);
-    let mut letters = pattern.chars().peekable();
-    while let Some(letter) = letters.next() {
-        match letter {
-            '(' => {
-                open.push(sum.saturating_add(last));
-                (sum, last) = (0, 0);
-            }
-            ')' => {
-                let group = sum.saturating_add(last);
-                sum = open.pop().unwrap_or_default();
-                last = group;
-            }
-            '{' => {
-                let mut times = String::new();
-                while let Some(digit) = letters.next_if(|c| c.is_ascii_digit() || *c == ',') {
-                    times.push(digit);
-                }
-                let most = times.split(',').filter_map(|n| n.parse::<u64>().ok()).max().unwrap_or(1);
-                last = last.saturating_mul(most.max(1));
-            }
-            '}' | '*' | '+' | '?' | '|' => {}
-            '[' => {
-                while letters.next_if(|c| *c != ']').is_some() {}
-                letters.next();
-                sum = sum.saturating_add(last);
-                last = 1;
-            }
-            _ => {
-                if letter == '\\' {
-                    letters.next();
-                }
-                sum = sum.saturating_add(last);
-                last = 1;
-            }
-        }
-    }
-    open.into_iter().fold(sum.saturating_add(last), u64::saturating_add).max(1)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn repetitions_within_repetitions_weigh_more() {
-        let check = |pattern: &str, expect: u64| assert_eq!(weight(pattern), expect, "{pattern}");
-        check("", 1);
-        check("abc", 3);
-        check("^[a-z0-9]+$", 3);
-        check("(ab{3}){10}", 40);
-        check("((a{100}){100}){100}", 1_000_000);
-        check("(a", 1);
-        check("a)b{2,5}", 6);
+    /// Charges for scanning or copying bytes in a step that was already charged, so short strings are free.
+    pub(super) fn bytes(&mut self, count: usize) -> Result<(), Fault> {
+        self.charge(count as u64 / 32)
     }
 }

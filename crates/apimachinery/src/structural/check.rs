@@ -3,14 +3,22 @@
 
 use serde_json::{Map, Number, Value};
 
-use super::formats;
-use super::{Node, Structural};
+use super::limits::is_full;
+use super::ratchet::{OldItems, is_unchanged};
+use super::{Node, formats, patterns};
 use crate::field::{FieldError, Path};
 use crate::schema::trail::Trail;
 
-/// Checks a value that stands at `base`.
-pub(super) fn check(schema: &Structural, node: Node<'_>, value: &Value, base: &Path) -> Vec<FieldError> {
-    Checker { schema, base }.value(node, value, &Trail::top()).errors
+/// Validates the value at `base`, except for the parts that are unchanged since `old`.
+pub(super) fn check(node: Node<'_>, value: &Value, old: Option<&Value>, base: &Path) -> Vec<FieldError> {
+    Checker { base }.value(node, value, old, &Trail::top()).errors
+}
+
+/// Reports nulls where the schema has a type and no default, and is not nullable.
+pub(super) fn nulls(root: Node<'_>, object: &Value) -> Vec<FieldError> {
+    let mut errors = Vec::new();
+    Checker { base: &Path::root() }.nulls(Some(root), object, &Trail::top(), &mut errors);
+    errors
 }
 
 /// What came of a comparison with a schema.
@@ -19,29 +27,65 @@ pub(super) struct Found {
     pub(super) errors: Vec<FieldError>,
     /// How much was right: of several schemas of which none fits, the one is told that fits best.
     pub(super) matched: usize,
+    /// Whether further errors are discarded.
+    pub(super) is_full: bool,
 }
 
 impl Found {
     pub(super) fn merge(&mut self, other: Self) {
-        self.errors.extend(other.errors);
+        if !other.errors.is_empty() && !self.is_full {
+            self.errors.extend(other.errors);
+            self.is_full = is_full(&self.errors);
+        }
         self.matched += other.matched;
     }
 
     /// Notes one comparison.
     fn note(&mut self, error: Option<FieldError>) {
-        self.matched += usize::from(error.is_none());
-        self.errors.extend(error);
+        self.merge(Self {
+            matched: usize::from(error.is_none()),
+            errors: Vec::from_iter(error),
+            is_full: false,
+        });
     }
 }
 
 pub(super) struct Checker<'a> {
-    schema: &'a Structural,
     base: &'a Path,
 }
 
 impl Checker<'_> {
-    pub(super) fn value(&self, node: Node<'_>, value: &Value, trail: &Trail<'_>) -> Found {
+    fn nulls(&self, node: Option<Node<'_>>, value: &Value, trail: &Trail<'_>, errors: &mut Vec<FieldError>) {
+        let Some(node) = node else { return };
+        match value {
+            Value::Null if node.default().is_none() && !is_full(errors) => {
+                errors.extend(self.wrong_type(node, value, trail));
+            }
+            Value::Object(fields) => {
+                for (name, value) in fields {
+                    self.nulls(node.field(name).flatten(), value, &trail.field(name), errors);
+                }
+            }
+            Value::Array(items) => {
+                for (at, item) in items.iter().enumerate().filter(|(_, item)| !item.is_null()) {
+                    self.nulls(node.items(), item, &trail.index(at), errors);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn value(
+        &self,
+        node: Node<'_>,
+        value: &Value,
+        old: Option<&Value>,
+        trail: &Trail<'_>,
+    ) -> Found {
         let mut found = Found::default();
+        if old.is_some_and(|old| is_unchanged(node, value, old)) {
+            return found;
+        }
         found.note(self.wrong_type(node, value, trail));
         if !value.is_null() {
             found.merge(self.nested(node, value, trail));
@@ -49,7 +93,7 @@ impl Checker<'_> {
         match value {
             Value::String(text) => self.string(node, text, trail, &mut found),
             Value::Number(number) => self.number(node, number, trail, &mut found),
-            Value::Array(items) => self.list(node, items, trail, &mut found),
+            Value::Array(items) => self.list(node, items, old, trail, &mut found),
             _ => {}
         }
         let allowed = node.list("enum");
@@ -62,7 +106,7 @@ impl Checker<'_> {
             found.errors.push(FieldError::not_supported(&self.path(trail), value.clone(), &words));
         }
         if let Value::Object(fields) = value {
-            self.fields(node, fields, trail, &mut found);
+            self.fields(node, fields, old, trail, &mut found);
         }
         found
     }
@@ -109,7 +153,7 @@ impl Checker<'_> {
             Some(FieldError::too_long(&self.path(trail), usize::try_from(max).unwrap_or(usize::MAX)))
         } else if let Some(min) = limit(node, "minLength").filter(|min| length < *min) {
             Some(self.invalid(trail, text, &format!("should be at least {min} chars long")))
-        } else if !pattern.is_empty() && !self.schema.patterns.matches(pattern, text) {
+        } else if !pattern.is_empty() && !patterns::matches(pattern, text) {
             Some(self.invalid(trail, text, &format!("should match '{pattern}'")))
         } else {
             None
@@ -127,9 +171,15 @@ impl Checker<'_> {
 
     fn number(&self, node: Node<'_>, number: &Number, trail: &Trail<'_>, found: &mut Found) {
         let (value, shown) = (number.as_f64().unwrap_or_default(), Value::Number(number.clone()));
-        if node.text("format") == "int32" && number.as_i64().is_some_and(|n| i32::try_from(n).is_err()) {
+        let (type_name, format) = (node.type_name(), node.text("format"));
+        let overflows = match (type_name, format) {
+            ("integer", "int32") => value < f64::from(i32::MIN) || value > f64::from(i32::MAX),
+            ("number", "float") => (value as f32).is_infinite(),
+            _ => false,
+        };
+        if overflows {
             let words =
-                format!("Checked value must be of type integer with format int32 in {}", trail.path());
+                format!("Checked value must be of type {type_name} with format {format} in {}", trail.path());
             found.errors.push(nowhere(words));
         }
         let bound = |word: &str| node.0.get(word).and_then(Value::as_f64);
@@ -151,10 +201,21 @@ impl Checker<'_> {
         found.errors.extend(words.iter().flatten().map(|words| self.invalid(trail, shown.clone(), words)));
     }
 
-    fn list(&self, node: Node<'_>, items: &[Value], trail: &Trail<'_>, found: &mut Found) {
+    fn list(
+        &self,
+        node: Node<'_>,
+        items: &[Value],
+        old: Option<&Value>,
+        trail: &Trail<'_>,
+        found: &mut Found,
+    ) {
         if let Some(inside) = node.items() {
+            let old = OldItems::new(node, old);
             for (at, item) in items.iter().enumerate() {
-                found.merge(self.value(inside, item, &trail.index(at)));
+                if found.is_full {
+                    return;
+                }
+                found.merge(self.value(inside, item, old.get(item), &trail.index(at)));
             }
         }
         let count = items.len() as u64;
@@ -167,7 +228,14 @@ impl Checker<'_> {
         found.matched += 1;
     }
 
-    fn fields(&self, node: Node<'_>, fields: &Map<String, Value>, trail: &Trail<'_>, found: &mut Found) {
+    fn fields(
+        &self,
+        node: Node<'_>,
+        fields: &Map<String, Value>,
+        old: Option<&Value>,
+        trail: &Trail<'_>,
+        found: &mut Found,
+    ) {
         let count = fields.len() as u64;
         if let Some(min) = limit(node, "minProperties").filter(|min| count < *min) {
             found.errors.push(self.invalid(trail, count, &format!("should have at least {min} properties")));
@@ -176,13 +244,17 @@ impl Checker<'_> {
             found.errors.push(FieldError::too_many(&self.path(trail), fields.len(), to_usize(max)));
         }
         for (name, value) in fields {
-            if let Some(Some(inside)) = node.field(name) {
-                found.merge(self.value(inside, value, &trail.field(name)));
+            if let Some(Some(inside)) = node.field(name).filter(|_| !found.is_full) {
+                // The old object was converted to the request's version, so its type always looks unchanged.
+                let is_type =
+                    || matches!(name.as_str(), "apiVersion" | "kind") && self.path(trail) == Path::root();
+                let old = old.and_then(|old| old.get(name)).filter(|_| !is_type());
+                found.merge(self.value(inside, value, old, &trail.field(name)));
             }
         }
         for name in node.list("required").iter().filter_map(Value::as_str) {
             let here = trail.field(name);
-            let is_missing = !fields.contains_key(name);
+            let is_missing = !found.is_full && !fields.contains_key(name);
             found.note(is_missing.then(|| FieldError::required(&self.path(&here), "")));
         }
     }
@@ -202,7 +274,7 @@ fn to_usize(number: u64) -> usize {
 }
 
 fn is_whole(number: &Number) -> bool {
-    number.is_i64() || number.is_u64() || number.as_f64().is_some_and(|n| n.fract() == 0.0)
+    number.is_i64() || number.as_f64().is_some_and(|n| n.fract() == 0.0 && n.abs() < 2_f64.powi(53))
 }
 
 fn is_multiple(value: f64, factor: f64) -> bool {

@@ -4,6 +4,7 @@
 use serde_json::Value;
 
 use super::Node;
+use super::limits::is_full;
 use crate::field::{FieldError, Path};
 use crate::names;
 use crate::schema::trail::Trail;
@@ -22,7 +23,7 @@ pub(super) fn check(object: &Value, root: Node<'_>) -> Vec<FieldError> {
 fn walk(value: &Value, node: Node<'_>, trail: &Trail<'_>, errors: &mut Vec<FieldError>) {
     match value {
         Value::Object(fields) => {
-            if node.is_embedded() {
+            if node.is_embedded() && !is_full(errors) {
                 errors.extend(resource(value, &trail.path()));
             }
             for (name, value) in fields {
@@ -69,10 +70,13 @@ fn resource(object: &Value, path: &Path) -> Vec<FieldError> {
     if let Some(type_id) = Schema::builtin().type_named("meta.v1.ObjectMeta").filter(|_| !metadata.is_null())
     {
         let found = shape::check(metadata, type_id).errors;
-        errors.extend(found.into_iter().map(|mut error| {
+        for mut error in found {
+            if is_full(&errors) {
+                break;
+            }
             error.field = path.child("metadata").child(error.field.as_str());
-            error
-        }));
+            errors.push(error);
+        }
     }
     errors
 }

@@ -78,7 +78,7 @@ fn object(node: Node<'_>, is_resource: bool) -> Measured {
             least += name.len() as u64 + bytes + 4;
         }
     }
-    if is_resource {
+    if is_resource && !node.declares_meta() {
         let text = || Extent { most: LARGEST, ..Extent::default() };
         let names = ["name", "generateName"].map(|name| (name.to_owned(), text()));
         let metadata = Extent { fields: names.into_iter().collect(), ..Extent::default() };

@@ -1,10 +1,17 @@
 //! What a `format` says of a text (upstream: `apiextensions-apiserver/pkg/apiserver/validation/formats.go`, and
 //! `strfmt` of kube-openapi). Formats that are not known there say nothing.
 
-use std::net::{Ipv4Addr, Ipv6Addr};
+mod email;
+mod time;
+mod uri;
 
+use std::net::{IpAddr, Ipv6Addr};
+
+use super::patterns::matches;
 use crate::names;
-use crate::schema::base64;
+
+pub(crate) use time::{parse_date, parse_duration};
+pub(crate) use uri::Url;
 
 /// Every format that is checked, without dashes.
 const KNOWN: [&str; 26] = [
@@ -43,35 +50,28 @@ pub(super) fn is_known(format: &str) -> bool {
 
 /// Whether the text has the format.
 pub(crate) fn fits(format: &str, text: &str) -> bool {
-    let digits = || text.bytes().filter(u8::is_ascii_digit).collect::<Vec<u8>>();
     match &*format.replace('-', "") {
         "bsonobjectid" => text.len() == 24 && is_hex(text),
-        "byte" => base64::canonical(text).is_some(),
+        "byte" => text.len().is_multiple_of(4) && matches("^[[:alnum:]+/]+={0,2}$", text),
         "cidr" => is_cidr(text),
-        "creditcard" => (13..=16).contains(&digits().len()) && luhn(&digits()),
-        "date" => text.parse::<jiff::civil::Date>().is_ok() && text.len() == 10,
-        "datetime" => text.contains(['T', 't']) && text.parse::<jiff::Timestamp>().is_ok(),
-        "duration" => is_duration(text),
-        "email" => text.split_once('@').is_some_and(|(who, at)| !who.is_empty() && is_host(at)),
-        "hexcolor" => {
-            matches!(text.trim_start_matches('#').len(), 3 | 6) && is_hex(text.trim_start_matches('#'))
-        }
+        "creditcard" => is_credit_card(text),
+        "date" => parse_date(text).is_some(),
+        "datetime" => time::is_date_time(text),
+        "duration" => parse_duration(text).is_some(),
+        "email" => email::is_email(text),
+        "hexcolor" => matches("^#?([[:xdigit:]]{3}){1,2}$", text),
         "hostname" => is_host(text),
-        "ipv4" => text.parse::<Ipv4Addr>().is_ok(),
+        "ipv4" => text.contains('.') && parse_padded_ip(text).is_some(),
         "ipv6" => text.parse::<Ipv6Addr>().is_ok(),
-        "isbn" => is_isbn10(text) || is_isbn13(&digits()),
+        "isbn" => is_isbn10(text) || is_isbn13(text),
         "isbn10" => is_isbn10(text),
-        "isbn13" => is_isbn13(&digits()),
+        "isbn13" => is_isbn13(text),
         "k8slongname" => names::dns1123_subdomain(text).is_ok(),
         "k8sshortname" => names::dns1123_label(text).is_ok(),
         "mac" => is_mac(text),
         "rgbcolor" => is_rgb(text),
-        "ssn" => {
-            digits().len() == 9
-                && text.len() <= 11
-                && text.bytes().all(|b| b.is_ascii_digit() || b"- ".contains(&b))
-        }
-        "uri" => is_uri(text),
+        "ssn" => matches(r"^\d{3}[- ]\d\d[- ]\d{4}$", text),
+        "uri" => Url::validate(text).is_ok(),
         "uuid" => is_uuid(text, None),
         "uuid3" => is_uuid(text, Some('3')),
         "uuid4" => is_uuid(text, Some('4')),
@@ -84,109 +84,71 @@ fn is_hex(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-fn is_cidr(text: &str) -> bool {
-    let Some((address, bits)) = text.split_once('/') else { return false };
-    let bits = bits.parse::<u8>().ok();
-    match (address.parse::<Ipv4Addr>(), address.parse::<Ipv6Addr>()) {
-        (Ok(_), _) => bits.is_some_and(|bits| bits <= 32),
-        (_, Ok(_)) => bits.is_some_and(|bits| bits <= 128),
-        _ => false,
-    }
-}
-
-/// As Go writes one (`1h30m`), or Scala (`22 ns`, `3 days`).
-fn is_duration(text: &str) -> bool {
-    const UNITS: [&str; 27] = [
-        "ns",
-        "nano",
-        "nanos",
-        "nanosecond",
-        "nanoseconds",
-        "us",
-        "µs",
-        "micro",
-        "micros",
-        "microsecond",
-        "microseconds",
-        "ms",
-        "milli",
-        "millis",
-        "millisecond",
-        "milliseconds",
-        "s",
-        "sec",
-        "secs",
-        "second",
-        "seconds",
-        "m",
-        "min",
-        "h",
-        "hour",
-        "day",
-        "days",
-    ];
-    let mut rest = text.trim().trim_start_matches(['+', '-']);
-    if rest == "0" {
-        return true;
-    }
-    let mut found = false;
-    while !rest.is_empty() {
-        let number = rest.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(rest.len());
-        let (amount, unit) = rest.split_at(number);
-        let unit = unit.trim_start();
-        let end = unit.find(|c: char| c.is_ascii_digit()).unwrap_or(unit.len());
-        if amount.parse::<f64>().is_err() || !UNITS.contains(&unit[..end].trim_end()) {
-            return false;
+/// Parses an IP address whose numbers may have leading zeros (upstream: `ParseIPSloppy`).
+fn parse_padded_ip(text: &str) -> Option<IpAddr> {
+    let parts = text.split_inclusive(['.', ':']).map(|mut part| {
+        while matches!(part.as_bytes(), [b'0', next, ..] if next.is_ascii_hexdigit()) {
+            part = &part[1..];
         }
-        found = true;
-        rest = &unit[end..];
-    }
-    found
+        part
+    });
+    parts.collect::<String>().parse().ok()
 }
 
-fn is_host(text: &str) -> bool {
-    let label = |label: &str| {
-        let inner = |c: char| c.is_alphanumeric() || c == '-';
-        !label.is_empty()
-            && label.len() <= 63
-            && label.chars().all(inner)
-            && !label.starts_with('-')
-            && !label.ends_with('-')
+fn is_cidr(text: &str) -> bool {
+    let Some((address, bits)) = text.split_once('/').filter(|(_, bits)| !bits.starts_with('+')) else {
+        return false;
     };
-    !text.is_empty() && text.len() <= 255 && text.split('.').all(label)
+    parse_padded_ip(address)
+        .zip(bits.parse::<u8>().ok())
+        .is_some_and(|(address, bits)| bits <= if address.is_ipv4() { 32 } else { 128 })
+}
+
+/// kube-openapi allows Unicode letters and symbols. A name without dots may have a hyphen only in second place, and
+/// the last of several labels consists of letters.
+fn is_host(text: &str) -> bool {
+    let is_label =
+        |label: &str| label.len() <= 63 && matches(r"^[\d\pL\pS-]+$", label) && !label.starts_with('-');
+    text.len() <= 255
+        && text.split('.').all(is_label)
+        && match text.rsplit_once('.') {
+            Some((_, last)) => !text.contains("-.") && matches(r"^\pL{2,}$", last),
+            None => text.chars().skip(2).all(|c| c != '-'),
+        }
 }
 
 fn is_mac(text: &str) -> bool {
-    let parts: Vec<&str> = text.split([':', '-']).collect();
-    matches!(parts.len(), 6 | 8 | 20) && parts.iter().all(|part| part.len() == 2 && is_hex(part))
-}
-
-fn is_rgb(text: &str) -> bool {
-    let inside = text.strip_prefix("rgb(").and_then(|text| text.strip_suffix(')'));
-    inside.is_some_and(|inside| {
-        let parts: Vec<&str> = inside.split(',').collect();
-        parts.len() == 3 && parts.iter().all(|part| part.trim().parse::<u8>().is_ok())
+    let has_length = |digits: usize| matches!(digits, 12 | 16 | 40);
+    // Go accepts the form without separators since 1.26.
+    [(':', 2), ('-', 2), ('.', 4), (' ', text.len())].into_iter().any(|(separator, width)| {
+        text.split(separator).all(|part| part.len() == width && is_hex(part))
+            && has_length(text.split(separator).count() * width)
     })
 }
 
-/// As Go's `url.ParseRequestURI`: a path, or a scheme and what belongs to it.
-fn is_uri(text: &str) -> bool {
-    if text.chars().any(|c| c.is_control() || c == ' ') {
-        return false;
-    }
-    text.starts_with('/')
-        || text.split_once(':').is_some_and(|(scheme, rest)| {
-            let letter = |c: char| c.is_ascii_alphanumeric() || "+-.".contains(c);
-            scheme.starts_with(|c: char| c.is_ascii_alphabetic())
-                && scheme.chars().all(letter)
-                && !rest.is_empty()
-        })
+fn is_rgb(text: &str) -> bool {
+    let is_byte = |part: &str| part.parse::<u8>().is_ok_and(|value| value.to_string() == part);
+    let inside = text.strip_prefix("rgb(").and_then(|text| text.strip_suffix(')'));
+    inside.is_some_and(|inside| {
+        inside.split(',').count() == 3 && inside.split(',').map(str::trim_ascii).all(is_byte)
+    })
+}
+
+fn is_credit_card(text: &str) -> bool {
+    let digits: String = text.chars().filter(char::is_ascii_digit).collect();
+    let issuers = match digits.len() {
+        13 => "^4",
+        14 => "^(30[0-5]|36|38)",
+        15 => "^(1800|2131|34|37)",
+        16 => "^(35|4|5[1-5]|6011|65)",
+        _ => return false,
+    };
+    matches(issuers, &digits) && luhn(digits.as_bytes())
 }
 
 fn is_uuid(text: &str, version: Option<char>) -> bool {
     let bare = text.replace('-', "");
-    let dashes =
-        text.match_indices('-').all(|(at, _)| matches!(at, 8 | 12 | 13 | 16 | 17 | 18 | 20 | 21 | 22 | 23));
+    let dashes = matches("^[^-]{8}(-?[^-]{4}){4}[^-]{8}$", text);
     let variant =
         || matches!(version, Some('3') | None) || bare[16..].starts_with(['8', '9', 'a', 'b', 'A', 'B']);
     bare.len() == 32
@@ -210,9 +172,9 @@ fn luhn(digits: &[u8]) -> bool {
 }
 
 fn is_isbn10(text: &str) -> bool {
-    let letters: Vec<char> = text.chars().filter(|c| !matches!(c, '-' | ' ')).collect();
+    let letters: Vec<char> = text.chars().filter(|c| !is_isbn_separator(*c)).collect();
     let value = |(at, letter): (usize, &char)| match letter {
-        'X' | 'x' if at == 9 => Some(10),
+        'X' if at == 9 => Some(10),
         other => other.to_digit(10),
     };
     let values: Option<Vec<u32>> = letters.iter().enumerate().map(value).collect();
@@ -222,13 +184,21 @@ fn is_isbn10(text: &str) -> bool {
     })
 }
 
-fn is_isbn13(digits: &[u8]) -> bool {
+fn is_isbn_separator(c: char) -> bool {
+    c == '-' || c.is_ascii_whitespace()
+}
+
+fn is_isbn13(text: &str) -> bool {
+    let digits = text.replace(is_isbn_separator, "").into_bytes();
+    if digits.len() != 13 || !digits.iter().all(u8::is_ascii_digit) {
+        return false;
+    }
     let sum: u32 = digits
         .iter()
         .enumerate()
         .map(|(at, digit)| u32::from(digit - b'0') * if at % 2 == 1 { 3 } else { 1 })
         .sum();
-    digits.len() == 13 && sum.is_multiple_of(10)
+    sum.is_multiple_of(10)
 }
 
 #[cfg(test)]
@@ -265,6 +235,18 @@ mod tests {
         check("ssn", &["111-11-1111"], &["111-11-111"]);
         check("bsonobjectid", &["507f1f77bcf86cd799439011"], &["507f"]);
         check("byte", &["aGk="], &["a"]);
+        check("date-time", &["9999-12-31T23:59:59Z", "0000-01-01t00:00:00z"], &["2026-01-01T23:59:60Z"]);
+        check("date-time", &[], &["2026-01-01T10:00Z", "2026-01-01T10:00:00+01", "20260101T100000Z"]);
+        check("duration", &["7d", "2 Weeks", "1hr 5 minutes", "P1D"], &["1y", "d", "2 hrs"]);
+        check("email", &["Ann B. <a@b_c>", "\"a b\"@c (work)", "a@[10.0.0.1]"], &["a b@c", "a..b@c"]);
+        check("hostname", &["db", "a-b", "my-db.例え"], &["my-db", "10.0.0.1", "a.b"]);
+        check("ipv4", &["010.0.0.001", "::ffff:10.0.0.1"], &["0256.0.0.1"]);
+        check("cidr", &["010.0.0.0/08"], &["10.0.0.0/+8"]);
+        check("mac", &["0123.4567.89ab"], &["01:23-45:67:89:ab"]);
+        check("uri", &["/a b", "a:", "*", "a://[::1]:1"], &["/%zz", "a://b:c", "a://b c"]);
+        check("byte", &["aR=="], &["", "aGk=\n"]);
+        check("creditcard", &[], &["0000 0000 0000 0000"]);
+        check("ssn", &[], &["111111111"]);
         assert!(!is_known("int32") && !is_known("") && fits("quantity", "x"));
     }
 }

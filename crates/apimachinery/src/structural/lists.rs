@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use serde_json::{Map, Value};
 
 use super::Node;
+use super::limits::is_full;
 use crate::field::{FieldError, Path};
 use crate::schema::trail::Trail;
 
@@ -33,6 +34,7 @@ fn walk(value: &Value, node: Node<'_>, trail: &Trail<'_>, errors: &mut Vec<Field
         Value::Array(items) => {
             let path = || trail.path();
             match node.list_type() {
+                "set" | "map" if is_full(errors) => return,
                 "set" => errors.extend(doubles(items.iter().cloned(), &path)),
                 "map" => errors.extend(check_map(items, node, &path)),
                 _ => {}
@@ -66,7 +68,7 @@ fn doubles(values: impl Iterator<Item = Value>, path: &dyn Fn() -> Path) -> Vec<
     for (at, value) in values.enumerate() {
         let times = seen.entry(value.to_string()).or_default();
         *times += 1;
-        if *times == 2 {
+        if *times == 2 && !is_full(&errors) {
             errors.push(FieldError::duplicate(&path().index(at), value));
         }
     }

@@ -8,12 +8,14 @@ mod check;
 mod defaults;
 mod embedded;
 mod extent;
-mod formats;
+pub(crate) mod formats;
+mod limits;
 mod lists;
 mod nested;
-mod patterns;
+pub(crate) mod patterns;
 mod plain;
 mod prune;
+mod ratchet;
 mod rules;
 mod sound;
 #[cfg(test)]
@@ -26,11 +28,9 @@ use serde_json::{Map, Value};
 
 use crate::cel::Type;
 use crate::field::{ErrorType, FieldError, Path};
-use patterns::Patterns;
 use rules::Rules;
 
 pub(crate) use formats::fits as has_format;
-pub(crate) use patterns::translated as go_syntax;
 pub use rules::check_costs;
 pub use sound::check_schema;
 
@@ -46,7 +46,6 @@ const META: [&str; 3] = ["apiVersion", "kind", "metadata"];
 #[derive(Debug, Default)]
 pub struct Structural {
     schema: Value,
-    patterns: Patterns,
     /// `x-kubernetes-validations`; `None` where there are none.
     rules: OnceLock<Option<Rules>>,
 }
@@ -67,40 +66,83 @@ impl Structural {
     /// Fills in defaults, after nulls are gone that the schema does not allow.
     pub fn set_defaults(&self, object: &mut Value) {
         defaults::drop_nulls(object, Some(self.root()));
-        defaults::fill(object, Some(self.root()));
+        // Validation reports an object that exceeds the limit.
+        if limits::check_defaults(object, self.root()).is_none() {
+            defaults::fill(object, Some(self.root()));
+        }
     }
 
     /// What is wrong with an object, in upstream's words.
     pub fn check(&self, object: &Value) -> Vec<FieldError> {
-        let mut errors = check::check(self, self.root(), object, &Path::root());
-        errors.extend(embedded::check(object, self.root()));
-        errors.extend(lists::check(object, self.root()));
+        self.check_values(object, None)
+    }
+
+    /// Validates an object against the schema and its CEL rules. On an update, unchanged values may stay invalid.
+    pub fn validate(&self, object: &Value, old: Option<&Value>) -> Vec<FieldError> {
+        let mut errors = self.check_values(object, old);
+        errors.extend(self.check_rules(object, old, &errors));
         errors
     }
 
-    /// The same of the status alone, for a write that can change nothing else.
-    pub fn check_status(&self, object: &Value) -> Vec<FieldError> {
-        match (self.root().field("status"), object.get("status")) {
-            (Some(Some(schema)), Some(status)) => check::check(self, schema, status, &Path::new("status")),
+    /// Validates a write to the status subresource.
+    pub fn validate_status(&self, object: &Value, old: &Value) -> Vec<FieldError> {
+        let mut errors = match (self.root().field("status"), object.get("status")) {
+            (Some(Some(schema)), Some(status)) => {
+                check::check(schema, status, old.get("status"), &Path::new("status"))
+            }
             _ => Vec::new(),
-        }
+        };
+        errors.extend(self.check_whole(object, Some(old)));
+        errors.extend(self.check_rules(object, Some(old), &errors));
+        errors
     }
 
-    /// What the rules in CEL say against an object, or against the change of `old` to it. They are not shown an object
-    /// of another form than its schema's.
-    pub fn check_rules(&self, object: &Value, old: Option<&Value>) -> Vec<FieldError> {
+    /// Reports the nulls that [`Self::set_defaults`] would drop. Server-side apply rejects them.
+    pub fn check_nulls(&self, object: &Value) -> Vec<FieldError> {
+        check::nulls(self.root(), object)
+    }
+
+    fn check_values(&self, object: &Value, old: Option<&Value>) -> Vec<FieldError> {
+        let mut errors = check::check(self.root(), object, old, &Path::root());
+        let mut embedded = embedded::check(object, self.root());
+        // A truncated report could hide new errors behind old ones.
+        if let Some(old) = old.filter(|_| !embedded.is_empty() && !limits::is_full(&embedded)) {
+            let known = embedded::check(old, self.root());
+            embedded.retain(|error| !known.contains(error));
+        }
+        errors.extend(embedded);
+        errors.extend(self.check_whole(object, old));
+        errors
+    }
+
+    /// Runs the checks that ratchet for the object as a whole: each applies only if the old object passes it.
+    fn check_whole(&self, object: &Value, old: Option<&Value>) -> Vec<FieldError> {
+        let root = self.root();
+        let mut errors = lists::check(object, root);
+        if !errors.is_empty() && old.is_some_and(|old| !lists::check(old, root).is_empty()) {
+            errors.clear();
+        }
+        errors.extend(
+            limits::check_defaults(object, root)
+                .filter(|_| old.is_none_or(|old| limits::check_defaults(old, root).is_none())),
+        );
+        errors
+    }
+
+    /// Evaluates the CEL rules, unless `errors` show that the object lacks the types and bounds that they rely on.
+    fn check_rules(&self, object: &Value, old: Option<&Value>, errors: &[FieldError]) -> Vec<FieldError> {
         let rules = self.rules.get_or_init(|| Rules::read(self.root(), true));
         let Some(rules) = rules else { return Vec::new() };
         let blocks = |error: &FieldError| {
-            use ErrorType::{Required, TooLong, TooMany, TypeInvalid};
-            matches!(error.error_type, Required | TooLong | TooMany | TypeInvalid)
+            use ErrorType::{NotSupported, Required, TooLong, TooMany, TypeInvalid};
+            matches!(error.error_type, NotSupported | Required | TooLong | TooMany | TypeInvalid)
         };
-        if self.check(object).iter().any(blocks) {
+        if errors.iter().any(blocks) {
             let words = "some validation rules were not checked because the object was invalid; correct the existing errors \
                 to complete validation";
             return vec![FieldError::invalid(&Path::new("<nil>"), Value::Null, words)];
         }
-        rules.check(object, old, &Path::root())
+        rules.check(self.root(), object, old, &Path::root())
     }
 
     /// The schema of the whole object.
@@ -132,6 +174,30 @@ impl<'a> Node<'a> {
     /// Whether the word stands in it as `true`.
     fn says(self, word: &str) -> bool {
         self.0.get(word) == Some(&Value::Bool(true))
+    }
+
+    /// Whether a keyword has a value other than the zero value of its Go type.
+    fn is_set(self, word: &str) -> bool {
+        match self.0.get(word) {
+            None | Some(Value::Null | Value::Bool(false)) => false,
+            Some(Value::String(text)) => !text.is_empty() || matches!(word, "default" | "$ref"),
+            Some(Value::Array(items)) => !items.is_empty() || word == "default",
+            Some(Value::Object(fields)) => {
+                !fields.is_empty() || !matches!(word, "definitions" | "patternProperties")
+            }
+            Some(_) => true,
+        }
+    }
+
+    /// Whether the schema declares all the fields that CEL adds to a resource. Its own declarations then apply.
+    fn declares_meta(self) -> bool {
+        let is_string =
+            |node: Self, name| node.property(name).is_some_and(|field| field.type_name() == "string");
+        is_string(self, "apiVersion")
+            && is_string(self, "kind")
+            && self
+                .property("metadata")
+                .is_some_and(|meta| is_string(meta, "name") && is_string(meta, "generateName"))
     }
 
     /// A text, empty when there is none.

@@ -10,36 +10,42 @@ impl Checker<'_> {
     /// What the schemas within the schema say of the same value.
     pub(super) fn nested(&self, node: Node<'_>, value: &Value, trail: &Trail<'_>) -> Found {
         let mut found = Found { matched: 1, ..Found::default() };
-        let each = |word: &str| -> Vec<Found> {
-            node.list(word).iter().map(|inner| self.value(Node(inner), value, trail)).collect()
+        // Returns the number of alternatives, the number that match, and the combined result.
+        let each = |word: &str, combine: fn(Found, Found) -> Found| {
+            let (schemas, mut fits) = (node.list(word), 0);
+            let results = schemas.iter().map(|inner| self.value(Node(inner), value, None, trail));
+            let combined = results.inspect(|one| fits += usize::from(one.errors.is_empty())).reduce(combine);
+            (schemas.len(), fits, combined.unwrap_or_default())
         };
-        let fits = |of: &[Found]| of.iter().filter(|one| one.errors.is_empty()).count();
         let said = |words: &str| nowhere(format!("{:?} must {words}", trail.path().as_str()));
 
-        let any = each("anyOf");
-        if !any.is_empty() && fits(&any) == 0 {
+        let (count, fits, any) = each("anyOf", best);
+        if count > 0 && fits == 0 {
             found.errors.push(said("validate at least one schema (anyOf)"));
-            found.merge(best(any));
+            found.merge(any);
         }
-        let one = each("oneOf");
-        if !one.is_empty() && fits(&one) != 1 {
-            let how = match fits(&one) {
+        let (count, fits, one) = each("oneOf", best);
+        if count > 0 && fits != 1 {
+            let how = match fits {
                 0 => "Found none valid".to_owned(),
                 count => format!("Found {count} valid alternatives"),
             };
             found.errors.push(said(&format!("validate one and only one schema (oneOf). {how}")));
-            if fits(&one) == 0 {
-                found.merge(best(one));
+            if fits == 0 {
+                found.merge(one);
             }
         }
-        let all = each("allOf");
-        if fits(&all) != all.len() {
-            let how = if fits(&all) == 0 { ". None validated" } else { "" };
-            all.into_iter().for_each(|one| found.merge(one));
+        let (count, fits, all) = each("allOf", |mut all, next| {
+            all.merge(next);
+            all
+        });
+        if fits != count {
+            let how = if fits == 0 { ". None validated" } else { "" };
+            found.merge(all);
             found.errors.push(said(&format!("validate all the schemas (allOf){how}")));
         }
         let not = node.0.get("not").filter(|not| not.is_object());
-        if not.is_some_and(|not| self.value(Node(not), value, trail).errors.is_empty()) {
+        if not.is_some_and(|not| self.value(Node(not), value, None, trail).errors.is_empty()) {
             found.errors.push(said("not validate the schema (not)"));
         }
         found
@@ -47,8 +53,6 @@ impl Checker<'_> {
 }
 
 /// The first of those that come nearest.
-fn best(all: Vec<Found>) -> Found {
-    all.into_iter()
-        .reduce(|best, next| if next.matched > best.matched { next } else { best })
-        .unwrap_or_default()
+fn best(best: Found, next: Found) -> Found {
+    if next.matched > best.matched { next } else { best }
 }

@@ -1,78 +1,106 @@
 //! Regular expressions as definitions write them, which is Go's way (RE2).
 
-use std::collections::HashMap;
-use std::sync::{PoisonError, RwLock};
+mod translate;
 
-use regex::Regex;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-/// The expressions of a schema that were needed so far; `None` for what is none.
-#[derive(Debug, Default)]
-pub(super) struct Patterns(RwLock<HashMap<String, Option<Regex>>>);
+use regex::{Regex, RegexBuilder};
 
-impl Patterns {
-    /// Whether the text matches; an expression that cannot be read matches nothing.
-    pub(super) fn matches(&self, pattern: &str, text: &str) -> bool {
-        if let Some(known) = self.0.read().unwrap_or_else(PoisonError::into_inner).get(pattern) {
-            return known.as_ref().is_some_and(|regex| regex.is_match(text));
+use translate::{Translated, translate};
+
+/// The limit on the total [`Pattern::size`] in the cache.
+pub(crate) const CACHE_SIZE: u64 = 3_000_000;
+/// The size that each cache entry is charged for its search buffers.
+const ENTRY_SIZE: u64 = 4000;
+/// The limit on each lazily built DFA, in bytes.
+const MAX_DFA_BYTES: usize = 256 << 10;
+/// The limit on a compiled pattern, in bytes, in case its size was underestimated.
+const MAX_COMPILED_BYTES: usize = 128 << 20;
+/// The length limit of a pattern that only the `regex` crate accepts, in bytes.
+const MAX_LEGACY_LENGTH: usize = 4096;
+/// The size assumed for such a pattern: the crate's default limit.
+const LEGACY_SIZE: u64 = 200_000;
+
+/// All schemas and expressions share one cache, because a few bytes of pattern can compile to megabytes.
+static CACHE: Mutex<Cache> = Mutex::new(Cache { patterns: BTreeMap::new(), size: 0 });
+
+#[derive(Default)]
+struct Cache {
+    patterns: BTreeMap<String, Arc<Pattern>>,
+    size: u64,
+}
+
+impl Cache {
+    fn insert(&mut self, text: &str, pattern: Arc<Pattern>) {
+        let size = pattern.size + ENTRY_SIZE;
+        if self.size + size > CACHE_SIZE {
+            *self = Self::default();
         }
-        let regex = compile(pattern).ok();
-        let matches = regex.as_ref().is_some_and(|regex| regex.is_match(text));
-        self.0.write().unwrap_or_else(PoisonError::into_inner).insert(pattern.to_owned(), regex);
-        matches
+        self.size += size;
+        self.patterns.insert(text.to_owned(), pattern);
     }
 }
 
-/// Reads an expression.
-pub(super) fn compile(pattern: &str) -> Result<Regex, regex::Error> {
-    Regex::new(&translated(pattern))
+/// A parsed pattern, compiled on first use.
+#[derive(Debug)]
+pub(crate) struct Pattern {
+    translated: String,
+    regex: OnceLock<Result<Regex, regex::Error>>,
+    /// The number of atoms after repetitions are expanded: the worst-case work for each input character.
+    pub(crate) states: u64,
+    /// The estimated compiled size, in units of about 50 bytes.
+    pub(crate) size: u64,
 }
 
-/// The same expression in the words of this crate's syntax: there `\d` is any script's digit, and within brackets a
-/// bracket opens another class.
-pub(crate) fn translated(pattern: &str) -> String {
-    let mut out = String::with_capacity(pattern.len() + 8);
-    let mut letters = pattern.chars().peekable();
-    let (mut in_class, mut at_start) = (false, false);
-    while let Some(letter) = letters.next() {
-        let was_start = std::mem::take(&mut at_start);
-        match letter {
-            '\\' => match letters.next() {
-                Some('d') => out.push_str("[0-9]"),
-                Some('D') => out.push_str("[^0-9]"),
-                Some('w') => out.push_str("[0-9A-Za-z_]"),
-                Some('W') => out.push_str("[^0-9A-Za-z_]"),
-                Some('s') => out.push_str(r"[\t\n\x0C\r ]"),
-                Some('S') => out.push_str(r"[^\t\n\x0C\r ]"),
-                Some(other) => out.extend(['\\', other]),
-                None => out.push('\\'),
-            },
-            '[' if !in_class => {
-                (in_class, at_start) = (true, true);
-                out.push('[');
-                if letters.next_if_eq(&'^').is_some() {
-                    out.push('^');
-                }
-            }
-            // `[[:alpha:]]`
-            '[' if letters.peek() == Some(&':') => {
-                out.push('[');
-                for letter in letters.by_ref() {
-                    out.push(letter);
-                    if letter == ']' {
-                        break;
-                    }
-                }
-            }
-            '[' | '&' | '~' if in_class => out.extend(['\\', letter]),
-            ']' if in_class && was_start => out.push_str(r"\]"),
-            ']' => {
-                in_class = false;
-                out.push(']');
-            }
-            _ => out.push(letter),
-        }
+impl Pattern {
+    /// Parses a pattern in Go's syntax.
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+        let Translated { text, states, size } =
+            translate(text).map_err(|why| format!("error parsing regexp: {why}"))?;
+        Ok(Self { translated: text, regex: OnceLock::new(), states, size })
     }
-    out
+
+    /// Returns a cached pattern. Earlier releases stored patterns in the syntax of the `regex` crate, such as `\u00e9`,
+    /// so that syntax is the fallback for a pattern that Go rejects.
+    pub(crate) fn cached(text: &str) -> Result<Arc<Self>, String> {
+        let cache = || CACHE.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(pattern) = cache().patterns.get(text) {
+            return Ok(Arc::clone(pattern));
+        }
+        let pattern = Arc::new(Self::parse(text).or_else(|error| Self::legacy(text).ok_or(error))?);
+        cache().insert(text, Arc::clone(&pattern));
+        Ok(pattern)
+    }
+
+    fn legacy(text: &str) -> Option<Self> {
+        if text.len() > MAX_LEGACY_LENGTH {
+            return None;
+        }
+        // These classes were ASCII-only in that syntax too, and their Unicode forms are far larger.
+        let ascii = |part: &str| part.replace(r"\w", "[[:word:]]").replace(r"\d", "[0-9]");
+        let translated = text.split(r"\\").map(ascii).collect::<Vec<_>>().join(r"\\");
+        let regex = OnceLock::from(Ok(Regex::new(&translated).ok()?));
+        Some(Self { translated, regex, states: MAX_LEGACY_LENGTH as u64, size: LEGACY_SIZE })
+    }
+
+    /// Returns the compiled form.
+    pub(crate) fn regex(&self) -> Result<&Regex, String> {
+        let regex = self.regex.get_or_init(|| {
+            // The translation has already limited the nesting.
+            RegexBuilder::new(&self.translated)
+                .nest_limit(u32::MAX)
+                .size_limit(MAX_COMPILED_BYTES)
+                .dfa_size_limit(MAX_DFA_BYTES)
+                .build()
+        });
+        regex.as_ref().map_err(|error| format!("error compiling regexp: {error}"))
+    }
+}
+
+/// Whether the text matches. An invalid pattern matches nothing.
+pub(super) fn matches(pattern: &str, text: &str) -> bool {
+    Pattern::cached(pattern).is_ok_and(|pattern| pattern.regex().is_ok_and(|regex| regex.is_match(text)))
 }
 
 #[cfg(test)]
@@ -82,8 +110,8 @@ mod tests {
     #[test]
     fn expressions_mean_what_go_means_by_them() {
         let check = |pattern: &str, text: &str, expect: bool| {
-            let regex = compile(pattern).unwrap_or_else(|error| panic!("{pattern}: {error}"));
-            assert_eq!(regex.is_match(text), expect, "{pattern} {text}");
+            let parsed = Pattern::parse(pattern).unwrap_or_else(|error| panic!("{pattern}: {error}"));
+            assert_eq!(parsed.regex().expect(pattern).is_match(text), expect, "{pattern} {text}");
         };
         check(r"^\d+$", "12", true);
         check(r"^\d+$", "١٢", false);
@@ -97,8 +125,70 @@ mod tests {
             "1.5Gi",
             true,
         );
-        assert!(compile("a(").is_err());
-        let patterns = Patterns::default();
-        assert!(patterns.matches("^a", "ab") && !patterns.matches("^a", "ba") && !patterns.matches("(", "("));
+        for (pattern, matching, other) in [
+            (r"^[^\0]+$", "0", "a\0"),
+            (r"^{{.+}}$", "{{a}}", "{a}"),
+            (r"^a{,2}b{01}c{1, 2}$", "a{,2}b{01}c{1, 2}", "abc"),
+            (r"^\101\x42\x{43}\_\<\>$", "ABC_<>", "ABC_"),
+            (r"^\Qa.\E+$", "a..", "ab"),
+            (r"^[\w-.]+$", "a-.", ","),
+            (r"^[+--a&&b~~]+$", ",&~", "c"),
+            (r"^[:alpha:]$", ":", "b"),
+            (r"\bx\B", "éxy", "xé"),
+            (r"^\p{^Greek}\PL$", "a1", "α1"),
+            (r"^(?P<1>a)(?<1>b)(?)$", "ab", "a"),
+            (r"^(a(?i)b|c)d$", "Cd", "CD"),
+            (r"^[^\x{d800}-\x{dfff}]$", "a", ""),
+        ] {
+            check(pattern, matching, true);
+            check(pattern, other, false);
+        }
+        assert!(matches("^a", "ab") && !matches("^a", "ba") && !matches("(", "("));
+    }
+
+    #[test]
+    fn syntax_that_go_rejects_is_invalid() {
+        for pattern in
+            r"a( a) [a [b-a] *a a** a{2,1} (a{50}){21} \1 \Z (?=a) (?i-) [[:x:]] \p{Emoji} \".split(' ')
+        {
+            assert!(Pattern::parse(pattern).is_err(), "{pattern}");
+        }
+    }
+
+    #[test]
+    fn patterns_stored_by_earlier_releases_still_match() {
+        for pattern in [r"^\u0041$", "(?x) A", r"^\w{1,1024}$"] {
+            assert!(Pattern::parse(pattern).is_err(), "{pattern}");
+            assert!(matches(pattern, "A") && !matches(pattern, "é"), "{pattern}");
+        }
+    }
+
+    #[test]
+    fn nested_repetitions_multiply_the_states() {
+        for (pattern, states) in [("abc", 3), ("^[a-z0-9]+$", 3), ("(ab{3}){10}", 40), ("ab{2,5}", 6)] {
+            assert_eq!(Pattern::parse(pattern).expect(pattern).states, states, "{pattern}");
+        }
+    }
+
+    #[test]
+    fn oversized_patterns_are_rejected_before_compilation() {
+        for (pattern, reason) in [
+            (r"\pL{1000}".repeat(2), "too large"),
+            ("a".repeat(200_000), "too large"),
+            ("(".repeat(1001), "nests too deeply"),
+            ("(a".repeat(101) + &")*".repeat(101), "nests too deeply"),
+        ] {
+            assert!(Pattern::parse(&pattern).expect_err(reason).contains(reason));
+        }
+    }
+
+    #[test]
+    fn the_cache_is_bounded() {
+        let (mut cache, pattern) =
+            (Cache::default(), Arc::new(Pattern::parse(r"\pL{1000}").expect("a pattern")));
+        for key in 0..20 {
+            cache.insert(&key.to_string(), Arc::clone(&pattern));
+            assert!(cache.patterns.values().map(|pattern| pattern.size).sum::<u64>() <= CACHE_SIZE);
+        }
     }
 }

@@ -3,6 +3,7 @@
 
 use serde_json::Value;
 
+use super::limits::is_full;
 use super::{META, Node};
 use crate::field::{FieldError, Path};
 
@@ -12,9 +13,6 @@ const TYPES: [&str; 6] = ["array", "boolean", "integer", "number", "object", "st
 /// Words of JSON Schema that definitions may not use.
 const UNSUPPORTED: [&str; 6] =
     ["id", "additionalItems", "patternProperties", "definitions", "dependencies", "$ref"];
-
-/// The longest list of keys that tell items apart is as long as the item has fields; these are what they may hold.
-const SCALARS: [&str; 4] = ["boolean", "integer", "number", "string"];
 
 /// Where a schema stands.
 #[derive(Clone, Copy, Default)]
@@ -73,7 +71,7 @@ fn words(node: Node<'_>, path: &Path, place: Place<'_>, errors: &mut Vec<FieldEr
     if node.0.get("default").is_some_and(|default| !default.is_null()) && !place.no_defaults.is_empty() {
         forbid("default", &format!("must not be set {}", place.no_defaults));
     }
-    for word in UNSUPPORTED.iter().filter(|word| node.0.get(**word).is_some()) {
+    for word in UNSUPPORTED.iter().filter(|word| node.is_set(word)) {
         forbid(word, &format!("{word} is not supported"));
     }
     if node.0.get("items").is_some_and(Value::is_array) {
@@ -179,6 +177,9 @@ fn map_items(items: Node<'_>, keys: &[&str], path: &Path, errors: &mut Vec<Field
     let listed = || Value::from(keys.iter().map(|key| Value::from(*key)).collect::<Vec<Value>>());
     let list = path.child("x-kubernetes-list-map-keys");
     for (nth, key) in keys.iter().enumerate() {
+        if is_full(errors) {
+            return;
+        }
         if keys[..nth].contains(key) {
             errors.push(FieldError::invalid(&list, listed(), "must not contain duplicate entries"));
         }
@@ -187,7 +188,7 @@ fn map_items(items: Node<'_>, keys: &[&str], path: &Path, errors: &mut Vec<Field
             continue;
         };
         let place = at.child("properties").key(key);
-        if !SCALARS.contains(&field.type_name()) {
+        if field.is_list() || field.is_object() {
             let words = "must be a scalar type if parent array's x-kubernetes-list-type is map";
             errors.push(FieldError::invalid(&place.child("type"), field.type_name(), words));
         }

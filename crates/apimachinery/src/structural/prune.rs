@@ -2,12 +2,13 @@
 
 use serde_json::Value;
 
+use super::limits::MAX_REPORT_BYTES;
 use super::{META, Node};
 use crate::schema::trail::Trail;
 
 /// Prunes a whole object, which says what it is without being asked; answers with the paths of what was dropped.
 pub(super) fn prune(object: &mut Value, root: Node<'_>) -> Vec<String> {
-    let mut pruner = Pruner { dropped: Vec::new() };
+    let mut pruner = Pruner { dropped: Vec::new(), bytes: 0 };
     if let Value::Object(fields) = object {
         pruner.fields(fields, Some(root), true, root.preserves(), &Trail::top());
     }
@@ -17,6 +18,8 @@ pub(super) fn prune(object: &mut Value, root: Node<'_>) -> Vec<String> {
 
 struct Pruner {
     dropped: Vec<String>,
+    /// The total length of the reported paths.
+    bytes: usize,
 }
 
 impl Pruner {
@@ -56,8 +59,11 @@ impl Pruner {
             match node.and_then(|node| node.field(name)) {
                 Some(inside) => self.value(value, inside, false, &here),
                 None if keeps => {}
+                None if self.bytes >= MAX_REPORT_BYTES => return false,
                 None => {
-                    self.dropped.push(here.path().to_string());
+                    let path = here.path().to_string();
+                    self.bytes += path.len();
+                    self.dropped.push(path);
                     return false;
                 }
             }

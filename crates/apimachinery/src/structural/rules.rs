@@ -11,9 +11,11 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use serde_json::{Map, Value as Json};
+use serde_json::Value as Json;
 
 use super::Node;
+use super::limits::is_full;
+use super::ratchet::{OldItems, is_unchanged};
 use super::typed::type_of;
 use crate::cel::{BUDGET, Env, Fault, Program, Scope, Type, Value, escape};
 use crate::field::{ErrorType, FieldError, Path};
@@ -35,8 +37,6 @@ pub(super) struct Rules {
     /// The `type` of the schema, which errors show for the value.
     shown: String,
     items: Option<Box<Rules>>,
-    /// What tells the items of a list apart; empty where nothing does.
-    keys: Vec<String>,
     fields: BTreeMap<String, Rules>,
     additional: Option<Box<Rules>>,
 }
@@ -87,27 +87,20 @@ impl Rules {
         let of = of.unwrap_or(Type::Dyn);
         let own: Vec<Rule> = written(node).filter_map(|rule| Rule::read(rule, node, &of).ok()).collect();
         let is_bare = own.is_empty() && items.is_none() && additional.is_none() && fields.is_empty();
-        let keys = if node.list_type() == "map" {
-            node.list_map_keys().map(str::to_owned).collect()
-        } else {
-            Vec::new()
-        };
-        (!is_bare).then(|| Self {
-            own,
-            of,
-            shown: node.type_name().to_owned(),
-            items,
-            keys,
-            fields,
-            additional,
-        })
+        (!is_bare).then(|| Self { own, of, shown: node.type_name().to_owned(), items, fields, additional })
     }
 
     /// What the rules say against a value. `old` is what stood in its place: rules that compare the two are asked only
     /// where there is something, and others only complain of what has changed since.
-    pub(super) fn check(&self, new: &Json, old: Option<&Json>, path: &Path) -> Vec<FieldError> {
+    pub(super) fn check(
+        &self,
+        node: Node<'_>,
+        new: &Json,
+        old: Option<&Json>,
+        path: &Path,
+    ) -> Vec<FieldError> {
         let mut check = Check { errors: Vec::new(), budget: BUDGET };
-        let _ = check.value(self, new, old, old.map(|old| (new, old)), path);
+        let _ = check.value(self, node, new, old, false, path);
         check.errors
     }
 }
@@ -196,56 +189,37 @@ struct Check {
     budget: u64,
 }
 
-/// A value, and what stood there before: the nearest one above for which that can be said.
-type Anchor<'v> = Option<(&'v Json, &'v Json)>;
-
 impl Check {
+    /// `ratchets`: an enclosing value is unchanged, so only transition rules can reject this one.
     fn value(
         &mut self,
         rules: &Rules,
+        node: Node<'_>,
         new: &Json,
         old: Option<&Json>,
-        anchor: Anchor<'_>,
+        ratchets: bool,
         path: &Path,
     ) -> Result<(), Spent> {
         if new.is_null() {
             return Ok(());
         }
-        self.own(rules, new, old.filter(|old| !old.is_null()), anchor, path)?;
-        match new {
-            Json::Object(fields) => self.fields(rules, fields, old, anchor, path),
-            Json::Array(items) => {
-                let Some(inside) = &rules.items else { return Ok(()) };
-                let before = old.and_then(Json::as_array).filter(|_| !rules.keys.is_empty());
-                for (at, item) in items.iter().enumerate() {
-                    let is_same = |old: &&Json| rules.keys.iter().all(|key| old.get(key) == item.get(key));
-                    let old = before.and_then(|before| before.iter().find(is_same));
-                    let anchor = old.map(|old| (item, old)).or(anchor);
-                    self.value(inside, item, old, anchor, &path.index(at))?;
-                }
-                Ok(())
+        let is_type = matches!(path.as_str(), "apiVersion" | "kind");
+        let ratchets = ratchets || !is_type && old.is_some_and(|old| is_unchanged(node, new, old));
+        self.own(rules, new, old.filter(|old| !old.is_null()), ratchets, path)?;
+        if let (Json::Array(items), Some(inside), Some(schema)) = (new, &rules.items, node.items()) {
+            let old = OldItems::new(node, old);
+            for (at, item) in items.iter().enumerate() {
+                self.value(inside, schema, item, old.get(item), ratchets, &path.index(at))?;
             }
-            _ => Ok(()),
         }
-    }
-
-    fn fields(
-        &mut self,
-        rules: &Rules,
-        fields: &Map<String, Json>,
-        old: Option<&Json>,
-        anchor: Anchor<'_>,
-        path: &Path,
-    ) -> Result<(), Spent> {
-        for (name, value) in fields {
+        for (name, value) in new.as_object().into_iter().flatten() {
             let (inside, path) = match (rules.fields.get(name), &rules.additional) {
                 (Some(inside), _) => (inside, path.child(name)),
                 (None, Some(inside)) => (&**inside, path.key(name)),
                 (None, None) => continue,
             };
-            let old = old.and_then(|old| old.get(name));
-            let anchor = old.map(|old| (value, old)).or(anchor);
-            self.value(inside, value, old, anchor, &path)?;
+            let Some(schema) = node.field(name).flatten() else { continue };
+            self.value(inside, schema, value, old.and_then(|old| old.get(name)), ratchets, &path)?;
         }
         Ok(())
     }
@@ -255,7 +229,7 @@ impl Check {
         rules: &Rules,
         new: &Json,
         old: Option<&Json>,
-        anchor: Anchor<'_>,
+        ratchets: bool,
         path: &Path,
     ) -> Result<(), Spent> {
         for rule in &rules.own {
@@ -271,9 +245,9 @@ impl Check {
             let invalid = |words: String| FieldError::invalid(path, rules.shown.as_str(), words);
             match outcome {
                 Ok(true) => {}
+                _ if is_full(&self.errors) => return Err(Spent),
                 Ok(false) => {
-                    let is_known = || !rule.uses_old && anchor.is_some_and(|(new, old)| new == old);
-                    if !is_known() {
+                    if rule.uses_old || !ratchets {
                         let error = self.refusal(rule, rules, &mut scope, path);
                         self.errors.push(error);
                     }

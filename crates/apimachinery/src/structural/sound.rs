@@ -4,12 +4,16 @@
 
 use serde_json::{Value, json};
 
+use super::patterns::Pattern;
 use super::rules::{self, Rules};
-use super::{META, Node, Structural, check, embedded, patterns, plain, prune};
+use super::{META, Node, check, embedded, limits, plain, prune};
 use crate::field::{FieldError, Path};
 
 /// What is wrong with the schema that stands at `path` in a definition.
 pub fn check_schema(schema: &Value, path: &Path) -> Vec<FieldError> {
+    if let Some(error) = limits::check_paths(schema, path) {
+        return vec![error];
+    }
     let mut errors = Vec::new();
     if Node(schema).is_nullable() {
         let at = Path::new(&format!("{path}.nullable"));
@@ -17,9 +21,10 @@ pub fn check_schema(schema: &Value, path: &Path) -> Vec<FieldError> {
     }
     let mut form = Vec::new();
     shape(Node(schema), Level::Root, path, &mut form);
-    complete(Node(schema), path, &mut form);
+    // Upstream requires restricted fields to be declared only for the combinators at the root.
+    restrictions(Node(schema), Some(Node(schema)), path, path, &mut form);
     if form.is_empty() {
-        defaults(Node(schema), path, &mut form);
+        defaults(Node(schema), false, path, &mut form);
     }
     form.sort_by_cached_key(ToString::to_string);
     errors.extend(form);
@@ -117,8 +122,9 @@ fn metadata(node: Node<'_>, level: Level, path: &Path, errors: &mut Vec<FieldErr
         let is_name = |name: &String| matches!(name.as_str(), "name" | "generateName");
         let only_names = property.properties().is_none_or(|all| all.keys().all(is_name));
         let others = property.0.as_object().into_iter().flatten();
-        let mut others =
-            others.filter(|(word, _)| !matches!(word.as_str(), "type" | "properties" | "default"));
+        let mut others = others.filter(|(word, _)| {
+            property.is_set(word) && !matches!(word.as_str(), "type" | "properties" | "default")
+        });
         if !only_names || others.next().is_some() {
             let words = "must not specify anything other than name and generateName, but metadata is implicitly specified";
             errors.push(FieldError::forbidden(&at, words));
@@ -143,7 +149,7 @@ fn nested_in(node: Node<'_>, path: &Path, may_name_types: bool, errors: &mut Vec
         nested(Node(not), &path.child("not"), false, errors);
     }
     let pattern = node.text("pattern");
-    if let Err(error) = patterns::compile(pattern) {
+    if let Err(error) = Pattern::parse(pattern) {
         let words = format!("must be a valid regular expression, but isn't: {error}");
         errors.push(FieldError::invalid(&path.child("pattern"), pattern, words));
     }
@@ -176,23 +182,9 @@ fn nested(node: Node<'_>, path: &Path, may_name_types: bool, errors: &mut Vec<Fi
         nested(Node(property), &at, false, errors);
     }
     for (word, why) in FORBIDDEN {
-        if node.0.get(word).is_some_and(|value| !matches!(value, Value::Null | Value::Bool(false))) {
+        if node.is_set(word) {
             errors.push(FieldError::forbidden(&path.child(word), why));
         }
-    }
-}
-
-/// What is restricted somewhere must be a field of its own.
-fn complete(node: Node<'_>, path: &Path, errors: &mut Vec<FieldError>) {
-    restrictions(node, Some(node), path, path, errors);
-    if let Some(items) = node.items() {
-        complete(items, &path.child("items"), errors);
-    }
-    for (name, property) in node.properties().into_iter().flatten() {
-        complete(Node(property), &path.child("properties").key(name), errors);
-    }
-    if let Some(Some(inside)) = node.additional() {
-        complete(inside, &path.child("additionalProperties"), errors);
     }
 }
 
@@ -223,37 +215,34 @@ fn restriction(node: Node<'_>, of: Option<Node<'_>>, at: &Path, place: &Path, er
     }
 }
 
-/// Defaults must be what the schema allows.
-fn defaults(node: Node<'_>, path: &Path, errors: &mut Vec<FieldError>) {
-    if let Some(default) = node.default() {
+/// Validates defaults. As upstream, this skips `additionalProperties` and does not prune inside object metadata.
+fn defaults(node: Node<'_>, in_meta: bool, path: &Path, errors: &mut Vec<FieldError>) {
+    if let Some(default) = node.default().filter(|_| !limits::is_full(errors)) {
         let at = path.child("default");
         let mut pruned = json!({"default": default});
         let around = json!({"properties": {"default": node.0}});
         prune::prune(&mut pruned, Node(&around));
-        if pruned["default"] != *default {
+        if !in_meta && pruned["default"] != *default {
             errors.push(FieldError::invalid(&at, default.clone(), "must not have unknown fields"));
         }
-        let schema = Structural::new(node.0);
         let inside =
             embedded::check(&json!({"default": default}), Node(&around)).into_iter().map(|mut error| {
                 error.field = path.child(error.field.as_str());
                 error
             });
         errors.extend(inside);
-        let mut found = check::check(&schema, schema.root(), default, &at);
+        let mut found = check::check(node, default, None, &at);
         if found.is_empty() {
             let rules = Rules::read(node, node.is_embedded());
-            found = rules.map(|rules| rules.check(default, None, &at)).unwrap_or_default();
+            found = rules.map(|rules| rules.check(node, default, None, &at)).unwrap_or_default();
         }
         errors.extend(found);
     }
     if let Some(items) = node.items() {
-        defaults(items, &path.child("items"), errors);
+        defaults(items, in_meta, &path.child("items"), errors);
     }
     for (name, property) in node.properties().into_iter().flatten() {
-        defaults(Node(property), &path.child("properties").key(name), errors);
-    }
-    if let Some(Some(inside)) = node.additional() {
-        defaults(inside, &path.child("additionalProperties"), errors);
+        let in_meta = in_meta || node.is_embedded() && name == "metadata";
+        defaults(Node(property), in_meta, &path.child("properties").key(name), errors);
     }
 }

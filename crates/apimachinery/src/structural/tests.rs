@@ -1,3 +1,6 @@
+mod agreement;
+mod limits;
+
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use serde_json::{Map, json};
@@ -182,12 +185,7 @@ fn schemas_are_refused_in_upstreams_words() {
     check(json!({"type": "array"}), &[&format!("{at}.items: Required value: must be specified")]);
     check(
         json!({"type": "object", "anyOf": [{"properties": {"a": {"type": "string"}}}]}),
-        &[
-            &format!("{at}.anyOf[0].properties[a].type: Forbidden: must be empty to be structural"),
-            &format!(
-                "{at}.properties[a]: Required value: because it is defined in {at}.anyOf[0].properties[a]"
-            ),
-        ],
+        &[&format!("{at}.anyOf[0].properties[a].type: Forbidden: must be empty to be structural")],
     );
     check(
         json!({"type": "integer", "default": "x"}),

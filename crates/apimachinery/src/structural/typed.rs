@@ -51,7 +51,7 @@ fn object(node: Node<'_>, is_resource: bool, name: &str) -> Type {
             fields.insert(escaped.into_owned(), inside);
         }
     }
-    if is_resource {
+    if is_resource && !node.declares_meta() {
         let names = [("name", Type::String), ("generateName", Type::String)];
         fields.insert("apiVersion".to_owned(), Type::String);
         fields.insert("kind".to_owned(), Type::String);

@@ -33,27 +33,30 @@ impl Strategy for Rules {
             let words = "the definition of this kind is gone, or has just changed its names";
             return vec![FieldError::forbidden(&Path::new("kind"), words)];
         };
-        let mut errors = version.schema.check(object);
-        errors.extend(version.replicas(object).into_iter().flatten().filter_map(check_replicas));
-        errors
+        // The schema is checked by `validate_create` and `validate_update`: errors returned here are forgiven whenever
+        // the old object has them too, which is more lenient than ratcheting.
+        version.replicas(object).into_iter().flatten().filter_map(check_replicas).collect()
     }
 
     fn validate_create(&self, object: &Value) -> Vec<FieldError> {
-        self.now().map(|version| version.schema.check_rules(object, None)).unwrap_or_default()
+        self.now().map(|version| version.schema.validate(object, None)).unwrap_or_default()
     }
 
     fn validate_update(&self, new: &Value, old: &Value) -> Vec<FieldError> {
-        self.now().map(|version| version.schema.check_rules(new, Some(old))).unwrap_or_default()
+        self.now().map(|version| version.schema.validate(new, Some(old))).unwrap_or_default()
+    }
+
+    fn prepare_for_status_update(&self, new: &mut Value, _old: &Value) {
+        self.set_defaults(new);
     }
 
     fn validate_status(&self, new: &Value, old: &Value) -> Vec<FieldError> {
         let Some(version) = self.now() else { return self.validate(new) };
-        let mut errors = version.schema.check_status(new);
         let [_, replicas] = version.replicas(new);
-        errors.extend(replicas.and_then(check_replicas));
-        // Who compares an object with itself asks what was wrong before: rules about changes say nothing of that.
+        let mut errors = Vec::from_iter(replicas.and_then(check_replicas));
+        // Comparing an object with itself lists the errors to forgive. The schema does its own ratcheting.
         if !std::ptr::eq(new, old) {
-            errors.extend(version.schema.check_rules(new, Some(old)));
+            errors.extend(version.schema.validate_status(new, old));
         }
         errors
     }

@@ -39,7 +39,7 @@ impl<'a> Seen<'a> {
         Scope::new([
             ("object", any(self.object)),
             ("oldObject", any(self.old_object)),
-            ("request", Cel::from_json(self.request, &REQUEST)),
+            ("request", any(self.request)),
             ("namespaceObject", Cel::from_json(self.namespace, &namespace_type())),
             ("params", any(self.params)),
             ("authorizer", ask(Question::new(self.authorizer))),

@@ -77,6 +77,14 @@ impl Call<'_, '_> {
         scaled(self.size(at).most, LETTER)
     }
 
+    /// The value of an integer literal, or zero if it is negative.
+    fn literal(&self, at: usize) -> Option<u64> {
+        match self.exprs.get(at)?.kind {
+            Kind::Literal(Literal::Int(value)) => Some(u64::try_from(value).unwrap_or(0)),
+            _ => None,
+        }
+    }
+
     fn is(&self, at: usize, of: &Type) -> bool {
         self.types.get(at) == Some(of)
     }
@@ -111,6 +119,16 @@ impl Call<'_, '_> {
             }
             "replace" => (scaled(of.most, 2.0 * LETTER), Some(self.replaced())),
             "split" => (scaled(of.most, 2.0 * LETTER), Some(Range { least: 0, most: self.pieces() })),
+            // Upstream also charges for these calls. Earlier releases did not, and their CRDs must stay valid.
+            "sort" | "distinct" | "reverse" | "flatten" => (1, Some(of)),
+            "slice" => (
+                1,
+                Some(Range {
+                    least: 0,
+                    most: self.literal(2).unwrap_or(of.most).saturating_sub(self.literal(1).unwrap_or(0)),
+                }),
+            ),
+            "lists.range" => (1, self.literal(0).map(Range::exactly)),
             "join" => self.joined(root),
             "format" if self.is_member => (self.letters(0), None),
             "ip.isCanonical" => (scaled(of.most, 2.0 * LETTER), None),
@@ -139,6 +157,9 @@ impl Call<'_, '_> {
             "string" if self.is(0, &Type::Bytes) => {
                 (self.letters(0), Some(Range { least: of.least / 4, most: of.most }))
             }
+            // For `dyn`, such as an int-or-string, upstream takes the size from the only overload that reports one.
+            "string" if self.is(0, &Type::Dyn) => (1, Some(Range { least: of.least / 4, most: of.most })),
+            "bytes" if self.is(0, &Type::Dyn) => (1, Some(larger(4, 0))),
             "strings.quote" => (self.letters(0), Some(larger(2, 2))),
             _ => (1, None),
         }
@@ -220,7 +241,7 @@ impl Call<'_, '_> {
 
     fn joined(&self, root: &super::Extent) -> Priced {
         let count = self.size(0);
-        let mut size = count.times(self.item(root));
+        let mut size = if self.is(0, &Type::Dyn) { Range::exactly(0) } else { count.times(self.item(root)) };
         if self.args.len() > 1 {
             let gaps = Range { least: count.least.saturating_sub(1), most: count.most.saturating_sub(1) };
             size = size.plus(self.size(1).times(gaps));

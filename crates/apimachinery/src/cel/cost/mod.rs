@@ -89,9 +89,6 @@ impl<'s> Estimator<'s> {
                 Estimate { size: Some(Range::exactly(length(literal))), ..Estimate::default() }
             }
             Kind::Name(name) => self.name(name),
-            Kind::Select { .. } if *self.type_of(expr) == Type::Type => {
-                Estimate { cost: 1, ..Estimate::default() }
-            }
             Kind::Select { of, field, how } => self.select(of, field, *how),
             Kind::Call { name, is_member, args, .. } => self.call(name, *is_member, args),
             Kind::And(all) | Kind::Or(all) => {
@@ -215,13 +212,13 @@ impl<'s> Estimator<'s> {
             How::Filter => (NEW_LIST, 3 + NEW_LIST, 1),
             How::TransformMap => (NEW_MAP, 3, 1),
             How::TransformMapEntry => (NEW_MAP, 2, 1),
-            How::Map | How::OptMap | How::OptFlatMap => (NEW_LIST, 2 + NEW_LIST, 1),
+            How::Map | How::SortBy | How::OptMap | How::OptFlatMap => (NEW_LIST, 2 + NEW_LIST, 1),
         };
         let turn = body.cost.saturating_add(filter).saturating_add(turn);
         let turns = over.size().most.saturating_mul(turn);
         let value = match one.how {
             How::Map => Some(body.size()),
-            How::Filter => Some(item.0.size().or(item.1).unwrap_or(Range::ANY)),
+            How::Filter | How::SortBy => Some(item.0.size().or(item.1).unwrap_or(Range::ANY)),
             _ => None,
         };
         let inside = value.map(|value| Inside {

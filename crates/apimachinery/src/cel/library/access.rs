@@ -11,33 +11,37 @@ use crate::cel::work::Work;
 const PRICE: u64 = 350_000;
 
 pub(super) const FUNCTIONS: &[Entry] = &[
-    ("(authorizer).path(string): path", |args, _| {
-        narrowed(args, |question, path| (question.step, question.path) = (Step::Path, path))
+    ("(authorizer).path(string): path", |args, work| {
+        narrowed(args, work, |question, path| (question.step, question.path) = (Step::Path, path))
     }),
-    ("(authorizer).group(string): group", |args, _| {
-        narrowed(args, |question, group| (question.step, question.group) = (Step::Group, group))
+    ("(authorizer).group(string): group", |args, work| {
+        narrowed(args, work, |question, group| (question.step, question.group) = (Step::Group, group))
     }),
-    ("(authorizer).serviceAccount(string, string): authorizer", |args, _| match args {
+    ("(authorizer).serviceAccount(string, string): authorizer", |args, work| match args {
         [Value::Opaque(Opaque::Question(question)), String(namespace), String(name)] => {
             let mut question = Question::clone(question);
             question.account = Some((namespace.to_string(), name.to_string()));
-            Ok(Value::Opaque(Opaque::Question(Arc::new(question))))
+            charged(question, work)
         }
         _ => no_overload(),
     }),
-    ("(group).resource(string): resource", |args, _| {
-        narrowed(args, |question, resource| (question.step, question.resource) = (Step::Resource, resource))
+    ("(group).resource(string): resource", |args, work| {
+        narrowed(args, work, |question, resource| {
+            (question.step, question.resource) = (Step::Resource, resource);
+        })
     }),
-    ("(resource).subresource(string): resource", |args, _| {
-        narrowed(args, |question, part| question.subresource = part)
+    ("(resource).subresource(string): resource", |args, work| {
+        narrowed(args, work, |question, part| question.subresource = part)
     }),
-    ("(resource).namespace(string): resource", |args, _| {
-        narrowed(args, |question, namespace| question.namespace = namespace)
+    ("(resource).namespace(string): resource", |args, work| {
+        narrowed(args, work, |question, namespace| question.namespace = namespace)
     }),
-    ("(resource).name(string): resource", |args, _| narrowed(args, |question, name| question.name = name)),
+    ("(resource).name(string): resource", |args, work| {
+        narrowed(args, work, |question, name| question.name = name)
+    }),
     // Roles know no selectors.
-    ("(resource).fieldSelector(string): resource", |args, _| narrowed(args, |_, _| {})),
-    ("(resource).labelSelector(string): resource", |args, _| narrowed(args, |_, _| {})),
+    ("(resource).fieldSelector(string): resource", |args, work| narrowed(args, work, |_, _| {})),
+    ("(resource).labelSelector(string): resource", |args, work| narrowed(args, work, |_, _| {})),
     ("(path).check(string): decision", check),
     ("(resource).check(string): decision", check),
     ("(decision).allowed(): bool", |args, _| match args {
@@ -59,15 +63,29 @@ pub(super) const FUNCTIONS: &[Entry] = &[
     }),
 ];
 
-fn narrowed<'a>(args: &[Value<'a>], narrow: fn(&mut Question<'a>, std::string::String)) -> Outcome<'a> {
+fn narrowed<'a>(
+    args: &[Value<'a>],
+    work: &mut Work,
+    narrow: fn(&mut Question<'a>, std::string::String),
+) -> Outcome<'a> {
     match args {
         [Value::Opaque(Opaque::Question(question)), String(word)] => {
             let mut question = Question::clone(question);
             narrow(&mut question, word.to_string());
-            Ok(Value::Opaque(Opaque::Question(Arc::new(question))))
+            charged(question, work)
         }
         _ => no_overload(),
     }
+}
+
+/// Charges for the strings that were copied into a question.
+fn charged<'a>(question: Question<'a>, work: &mut Work) -> Outcome<'a> {
+    let Question { account, path, group, resource, subresource, namespace, name, .. } = &question;
+    let account = account.iter().flat_map(|(namespace, name)| [namespace, name]);
+    work.bytes(
+        account.chain([path, group, resource, subresource, namespace, name]).map(|text| text.len()).sum(),
+    )?;
+    Ok(Value::Opaque(Opaque::Question(Arc::new(question))))
 }
 
 fn check<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {

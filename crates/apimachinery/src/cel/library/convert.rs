@@ -2,18 +2,19 @@
 
 use std::sync::Arc;
 
-use jiff::Timestamp as Moment;
+use jiff::SignedDuration;
 
 use super::strings::go_exponent;
 use super::{Entry, Outcome, no_overload};
 use crate::cel::opaque::Opaque;
+use crate::cel::timestamp::Timestamp as Moment;
 use crate::cel::value::Value::{self, Bool, Bytes, Double, Duration, Int, String, Timestamp, Uint};
 use crate::cel::work::{Fault, Work};
-use crate::{duration, time};
+use crate::duration;
 
 pub(super) const FUNCTIONS: &[Entry] = &[
-    ("type(A): type", |args, _| match args {
-        [value] => Ok(Value::Type(value.type_name().into())),
+    ("type(A): type", |args, work| match args {
+        [value] => Value::Type(value.type_name().into()).charged(work),
         _ => no_overload(),
     }),
     ("dyn(A): dyn", same),
@@ -31,6 +32,7 @@ pub(super) const FUNCTIONS: &[Entry] = &[
     ("int(double): int", int),
     ("int(string): int", int),
     ("int(timestamp): int", int),
+    ("int(duration): int", int),
     ("uint(int): uint", uint),
     ("uint(uint): uint", uint),
     ("uint(double): uint", uint),
@@ -58,21 +60,22 @@ pub(super) const FUNCTIONS: &[Entry] = &[
         _ => no_overload(),
     }),
     ("timestamp(timestamp): timestamp", same),
-    ("timestamp(string): timestamp", |args, _| match args {
+    ("timestamp(string): timestamp", |args, work| match args {
         [String(text)] => {
-            time::parse(text).map(Timestamp).ok_or_else(|| refused("string", "google.protobuf.Timestamp"))
+            work.bytes(text.len())?;
+            let parsed = Moment::parse(text).ok_or_else(|| refused("string", "google.protobuf.Timestamp"))?;
+            parsed.plus(SignedDuration::ZERO).map(Timestamp)
         }
         _ => no_overload(),
     }),
     ("timestamp(int): timestamp", |args, _| match args {
-        [Int(seconds)] => {
-            Moment::from_second(*seconds).map(Timestamp).map_err(|_| Fault::new("timestamp overflow"))
-        }
+        [Int(seconds)] => Moment::UNIX_EPOCH.plus(SignedDuration::from_secs(*seconds)).map(Timestamp),
         _ => no_overload(),
     }),
     ("duration(duration): duration", same),
-    ("duration(string): duration", |args, _| match args {
+    ("duration(string): duration", |args, work| match args {
         [String(text)] => {
+            work.letters(text.len())?;
             duration::parse(text).map(Duration).ok_or_else(|| refused("string", "google.protobuf.Duration"))
         }
         _ => no_overload(),
@@ -87,27 +90,30 @@ fn same<'a>(args: &[Value<'a>], _: &mut Work) -> Outcome<'a> {
     args.first().cloned().ok_or_else(|| Fault::new("no such overload"))
 }
 
-fn int<'a>(args: &[Value<'a>], _: &mut Work) -> Outcome<'a> {
+fn int<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {
+    charge_parsing(args, work)?;
     let overflow = || Fault::new("integer overflow");
     let value = match args {
         [Int(value)] => *value,
         [Uint(value)] => i64::try_from(*value).map_err(|_| overflow())?,
-        [Double(value)] if value.abs() < 9.2e18 => *value as i64,
+        [Double(value)] if value.abs() < i64::MAX as f64 => *value as i64,
         [Double(_)] => return Err(overflow()),
         [String(text)] => text.parse().map_err(|_| refused("string", "int"))?,
-        [Timestamp(moment)] => moment.as_second(),
+        [Timestamp(moment)] => moment.seconds(),
+        [Duration(value)] => i64::try_from(value.as_nanos()).map_err(|_| overflow())?,
         _ => return no_overload(),
     };
     Ok(Int(value))
 }
 
-fn uint<'a>(args: &[Value<'a>], _: &mut Work) -> Outcome<'a> {
+fn uint<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {
+    charge_parsing(args, work)?;
     let overflow = || Fault::new("unsigned integer overflow");
     let value = match args {
         [Uint(value)] => *value,
         [Int(value)] => u64::try_from(*value).map_err(|_| overflow())?,
         #[expect(clippy::cast_sign_loss, reason = "it is none below zero")]
-        [Double(value)] if *value >= 0.0 && *value < 1.8e19 => *value as u64,
+        [Double(value)] if *value >= 0.0 && *value < u64::MAX as f64 => *value as u64,
         [Double(_)] => return Err(overflow()),
         [String(text)] => text.parse().map_err(|_| refused("string", "uint"))?,
         _ => return no_overload(),
@@ -115,14 +121,40 @@ fn uint<'a>(args: &[Value<'a>], _: &mut Work) -> Outcome<'a> {
     Ok(Uint(value))
 }
 
-fn double<'a>(args: &[Value<'a>], _: &mut Work) -> Outcome<'a> {
+fn double<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {
+    charge_parsing(args, work)?;
     Ok(Double(match args {
         [Double(value)] => *value,
         [Int(value)] => *value as f64,
         [Uint(value)] => *value as f64,
-        [String(text)] => text.parse().map_err(|_| refused("string", "double"))?,
+        [String(text)] => parse_double(text).ok_or_else(|| refused("string", "double"))?,
         _ => return no_overload(),
     }))
+}
+
+fn charge_parsing(args: &[Value<'_>], work: &mut Work) -> Result<(), Fault> {
+    if let [String(text)] = args { work.bytes(text.len()) } else { Ok(()) }
+}
+
+/// Like Go's `strconv.ParseFloat`, which accepts underscores between digits, and hexadecimal such as `0x1.8p3`.
+fn parse_double(text: &str) -> Option<f64> {
+    let is_digit = |c: char| c.is_ascii_hexdigit();
+    if !text
+        .match_indices('_')
+        .all(|(at, _)| text[..at].ends_with(is_digit) && text[at + 1..].starts_with(is_digit))
+    {
+        return None;
+    }
+    let text = text.replace('_', "").to_ascii_lowercase();
+    let Some((sign @ ("" | "+" | "-"), hex)) = text.split_once("0x") else { return text.parse().ok() };
+    let (mantissa, exponent) = hex.split_once('p').filter(|(mantissa, _)| mantissa.contains(is_digit))?;
+    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+    let digits = whole
+        .chars()
+        .chain(fraction.chars())
+        .try_fold(0.0, |sum, c| Some(sum * 16.0 + f64::from(c.to_digit(16)?)))?;
+    let value = digits * (f64::from(exponent.parse::<i32>().ok()?) - 4.0 * fraction.len() as f64).exp2();
+    Some(if sign == "-" { -value } else { value })
 }
 
 fn string<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {
@@ -143,11 +175,11 @@ pub(in crate::cel) fn shown(value: &Value<'_>) -> Option<std::string::String> {
         String(text) => text.to_string(),
         Bytes(bytes) => std::string::String::from_utf8(bytes.to_vec()).ok()?,
         Timestamp(moment) => moment.to_string(),
-        Duration(span) => format!("{}s", number(span.as_secs_f64())),
+        Duration(span) => format!("{}s", span.as_secs_f64()),
         Value::Type(name) => Arc::clone(name).to_string(),
         Value::Opaque(Opaque::Ip(address)) => address.to_string(),
         Value::Opaque(Opaque::Cidr(address, bits)) => format!("{address}/{bits}"),
-        Value::Opaque(Opaque::Quantity(quantity)) => quantity.to_string(),
+        Value::Opaque(Opaque::Quantity(quantity)) => quantity.exact.to_string(),
         Value::Opaque(Opaque::Url(url)) => url.whole.clone(),
         _ => return None,
     })
@@ -158,7 +190,7 @@ fn number(value: f64) -> std::string::String {
     if value.is_infinite() {
         return if value > 0.0 { "+Inf" } else { "-Inf" }.to_owned();
     }
-    if value != 0.0 && !(1e-4..1e21).contains(&value.abs()) && !value.is_nan() {
+    if value != 0.0 && !(1e-4..1e6).contains(&value.abs()) && !value.is_nan() {
         return go_exponent(&format!("{value:e}"));
     }
     value.to_string()

@@ -4,6 +4,8 @@ use std::cmp::Ordering;
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use jiff::SignedDuration;
+
 use super::{Entry, Outcome, no_overload};
 use crate::cel::types::Keys;
 use crate::cel::value::Value::{self, Bool, Bytes, Double, Duration, Int, Map, String, Timestamp, Uint};
@@ -19,28 +21,21 @@ pub(super) const FUNCTIONS: &[Entry] = &[
         [item, Value::List(list)] => Ok(Bool(place(list, item, work)?.is_some())),
         _ => no_overload(),
     }),
-    ("@in(A, map<A, B>): bool", |args, _| match args {
-        [key, Map(map)] => Ok(Bool(key.to_key().is_some_and(|key| map.get(&key).is_some()))),
+    ("@in(A, map<A, B>): bool", |args, work| match args {
+        [key, Map(map)] => Ok(Bool(map.index(key, work)?.is_some())),
         _ => no_overload(),
     }),
     ("_[_](list<A>, int): A", at),
+    ("dynamic _[_](list<A>, dyn): A", at),
     ("_[_](map<A, B>, A): B", at),
     ("(list<A>).isSorted(): bool", |args, work| {
         let items = traversed(args, work)?;
-        Ok(Bool(items.windows(2).all(|pair| compare(&pair[0], &pair[1]).is_some_and(Ordering::is_le))))
+        Ok(Bool(items.windows(2).all(|pair| compare(&pair[0], &pair[1]).is_none_or(Ordering::is_le))))
     }),
-    ("(list<A>).sum(): A", |args, work| {
-        let items = traversed(args, work)?;
-        let add = super::find("_+_");
-        let mut sum = None;
-        for item in items {
-            sum = Some(match (sum, add) {
-                (None, _) | (_, None) => item,
-                (Some(sum), Some(add)) => add.call(false, &[sum, item], work)?,
-            });
-        }
-        Ok(sum.unwrap_or(Int(0)))
-    }),
+    ("(list<A>).sum(): A", |args, work| sum(args, work, Int(0))),
+    ("(list<A>).@sum.uint(): A", |args, work| sum(args, work, Uint(0))),
+    ("(list<A>).@sum.double(): A", |args, work| sum(args, work, Double(0.0))),
+    ("(list<A>).@sum.duration(): A", |args, work| sum(args, work, Duration(SignedDuration::ZERO))),
     ("(list<A>).min(): A", |args, work| extreme(args, work, "min", Ordering::is_lt)),
     ("(list<A>).max(): A", |args, work| extreme(args, work, "max", Ordering::is_gt)),
     ("(list<A>).indexOf(A): int", |args, work| match args {
@@ -71,13 +66,8 @@ pub(super) const FUNCTIONS: &[Entry] = &[
         Ok(Value::list(items))
     }),
     ("(list<A>).sort(): list<A>", |args, work| {
-        let mut items = traversed(args, work)?;
-        work.charge(items.len() as u64 * 8)?;
-        if items.iter().skip(1).any(|item| compare(&items[0], item).is_none()) {
-            return Err(Fault::new("list elements must have the same type"));
-        }
-        items.sort_by(|a, b| compare(a, b).unwrap_or(Ordering::Equal));
-        Ok(Value::list(items))
+        let items = traversed(args, work)?;
+        sort_by_keys(items.clone(), &items, work)
     }),
     ("(list<A>).distinct(): list<A>", |args, work| {
         let mut kept: Vec<Value<'_>> = Vec::new();
@@ -88,19 +78,8 @@ pub(super) const FUNCTIONS: &[Entry] = &[
         }
         Ok(Value::list(kept))
     }),
-    ("(list<dyn>).flatten(): list<dyn>", |args, work| {
-        let mut flat = Vec::new();
-        for item in traversed(args, work)? {
-            match item {
-                Value::List(inner) => {
-                    work.charge(inner.len() as u64)?;
-                    flat.extend(inner.iter());
-                }
-                other => flat.push(other),
-            }
-        }
-        Ok(Value::list(flat))
-    }),
+    ("(list<dyn>).flatten(): list<dyn>", flatten),
+    ("(list<dyn>).flatten(int): list<dyn>", flatten),
     ("lists.range(int): list<int>", |args, work| {
         let [Int(count)] = args else { return no_overload() };
         work.charge(u64::try_from(*count).unwrap_or_default())?;
@@ -137,33 +116,83 @@ fn size<'a>(args: &[Value<'a>], _: &mut Work) -> Outcome<'a> {
 }
 
 /// `list[2]`, `map['key']`
-fn at<'a>(args: &[Value<'a>], _: &mut Work) -> Outcome<'a> {
+fn at<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {
     match args {
         [Value::List(list), index] => {
-            let Some(Key::Int(index)) = index.to_key().map(as_int) else { return no_overload() };
+            let Some(index) = as_index(index) else { return no_overload() };
             let found = usize::try_from(index).ok().and_then(|at| list.get(at));
             found.ok_or_else(|| Fault::new(format!("index out of bounds: {index}")))
         }
         [Map(map), key] => {
-            let found = key.to_key().and_then(|key| map.get(&key));
+            let found = map.index(key, work)?;
             found.ok_or_else(|| Fault::new(format!("no such key: {}", super::shown(key).unwrap_or_default())))
         }
         _ => no_overload(),
     }
 }
 
-fn as_int(key: Key) -> Key {
-    match key {
-        Key::Uint(value) => i64::try_from(value).map_or(Key::Uint(value), Key::Int),
-        other => other,
+/// Any whole number can index a list.
+pub(super) fn as_index(index: &Value<'_>) -> Option<i64> {
+    match *index {
+        Int(value) => Some(value),
+        Uint(value) => value.try_into().ok(),
+        Double(value) if value.fract() == 0.0 => Some(value as i64),
+        _ => None,
     }
+}
+
+fn sum<'a>(args: &[Value<'a>], work: &mut Work, zero: Value<'a>) -> Outcome<'a> {
+    let (Some(add), [Value::List(list)]) = (super::find("_+_"), args) else { return no_overload() };
+    let mut items = list.iter();
+    let first = items.next().unwrap_or(zero);
+    items.try_fold(first, |sum, item| add.call(false, &[sum, item], work))
+}
+
+fn flatten<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {
+    let mut levels = if let Some(Int(levels)) = args.get(1) { *levels } else { 1 };
+    if levels < 0 {
+        return Err(Fault::new("level must be non-negative"));
+    }
+    let mut flat = traversed(args, work)?;
+    while levels > 0 && flat.iter().any(|item| matches!(item, Value::List(_))) {
+        levels -= 1;
+        for item in std::mem::take(&mut flat) {
+            match item {
+                Value::List(inner) => flat.extend(inner.to_vec(work)?),
+                other => flat.push(other),
+            }
+        }
+    }
+    Ok(Value::list(flat))
+}
+
+/// Sorts items by the keys at the same positions. The sort is stable.
+pub(in crate::cel) fn sort_by_keys<'a>(
+    items: Vec<Value<'a>>,
+    keys: &[Value<'a>],
+    work: &mut Work,
+) -> Outcome<'a> {
+    for key in keys {
+        work.charge(8)?;
+        if let String(text) = key {
+            work.letters(text.len())?;
+        }
+        if key.type_name() != keys[0].type_name() {
+            return Err(Fault::new("list elements must have the same type"));
+        }
+        if keys.len() > 1 && compare(key, key).is_none() {
+            return Err(Fault::new("list elements must be comparable"));
+        }
+    }
+    let mut pairs: Vec<_> = keys.iter().zip(items).collect();
+    pairs.sort_by(|a, b| compare(a.0, b.0).unwrap_or(Ordering::Equal));
+    Ok(Value::list(pairs.into_iter().map(|(_, item)| item).collect()))
 }
 
 /// The items of the list that a function is called on.
 fn traversed<'a>(args: &[Value<'a>], work: &mut Work) -> Result<Vec<Value<'a>>, Fault> {
     let Some(Value::List(list)) = args.first() else { return Err(Fault::new("no such overload")) };
-    work.charge(list.len() as u64)?;
-    Ok(list.iter().collect())
+    list.to_vec(work)
 }
 
 fn extreme<'a>(args: &[Value<'a>], work: &mut Work, name: &str, is_so: fn(Ordering) -> bool) -> Outcome<'a> {
@@ -206,22 +235,12 @@ fn contains(all: &List<'_>, some: &List<'_>, work: &mut Work) -> Result<bool, Fa
     Ok(true)
 }
 
-/// What tells an item of such a list apart, as text.
-fn identity(item: &Value<'_>, keys: &Keys) -> std::string::String {
-    let json = item.to_json().unwrap_or_default();
-    match keys {
-        Keys::Fields(names) => names.iter().map(|name| format!("{},", json[name.as_str()])).collect(),
-        _ => json.to_string(),
-    }
-}
-
 /// `a + b`: sets hold each item once, and of two items of a map the later one stays, where the first one was.
 pub(super) fn joined<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {
     let [Value::List(a), Value::List(b)] = args else { return no_overload() };
-    work.charge((a.len() + b.len()) as u64)?;
-    let mut items: Vec<Value<'a>> = a.iter().collect();
+    let (mut items, b) = (a.to_vec(work)?, b.to_vec(work)?);
     let Some(of) = &a.of else {
-        items.extend(b.iter());
+        items.extend(b);
         return Ok(Value::list(items));
     };
     let mut known: Vec<std::string::String> = Vec::with_capacity(items.len());
@@ -231,7 +250,7 @@ pub(super) fn joined<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {
     let places: std::collections::HashMap<std::string::String, usize> =
         known.into_iter().enumerate().map(|(at, identity)| (identity, at)).collect();
     let mut added = HashSet::new();
-    for item in b.iter() {
+    for item in b {
         let identity = weighed(&item, &of.keys, work)?;
         match places.get(&identity) {
             Some(at) => items[*at] = item,
@@ -242,10 +261,20 @@ pub(super) fn joined<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {
     Ok(Value::list_of(items, Some(Arc::clone(of))))
 }
 
+/// Returns the text that identifies an item of a `set` or `map` list.
 fn weighed(item: &Value<'_>, keys: &Keys, work: &mut Work) -> Result<std::string::String, Fault> {
-    let identity = identity(item, keys);
-    work.letters(identity.len())?;
-    Ok(identity)
+    let identity = match (keys, item) {
+        (Keys::Fields(names), Map(map)) => Value::list(
+            names
+                .iter()
+                .map(|name| map.get(&Key::Text(name.as_str().into())).unwrap_or(Value::Null))
+                .collect(),
+        ),
+        (_, Timestamp(value)) => return Ok(value.since_epoch.as_nanos().to_string()),
+        _ => item.clone(),
+    };
+    identity.charge_expansion(work)?;
+    Ok(identity.to_json().unwrap_or_default().to_string())
 }
 
 /// Whether two values are the same. Numbers of different types are when they say the same, and lists that are sets or
@@ -254,11 +283,11 @@ pub(in crate::cel) fn equal(a: &Value<'_>, b: &Value<'_>, work: &mut Work) -> Re
     work.charge(1)?;
     Ok(match (a, b) {
         (String(a), String(b)) => {
-            work.letters(a.len().min(b.len()))?;
+            work.bytes(a.len().min(b.len()))?;
             **a == **b
         }
         (Bytes(a), Bytes(b)) => {
-            work.letters(a.len().min(b.len()))?;
+            work.bytes(a.len().min(b.len()))?;
             a == b
         }
         (Value::List(a), Value::List(b)) => return lists_equal(a, b, work),
@@ -326,7 +355,7 @@ pub(in crate::cel) fn compare(a: &Value<'_>, b: &Value<'_>) -> Option<Ordering> 
         (Uint(a), Double(b)) => (*a as f64).partial_cmp(b),
         (String(a), String(b)) => Some((**a).cmp(&**b)),
         (Bytes(a), Bytes(b)) => Some(a.cmp(b)),
-        (Timestamp(a), Timestamp(b)) => Some(a.cmp(b)),
+        (Timestamp(a), Timestamp(b)) => Some(a.since_epoch.cmp(&b.since_epoch)),
         (Duration(a), Duration(b)) => Some(a.cmp(b)),
         _ => None,
     }

@@ -5,6 +5,7 @@
 
 mod access;
 mod convert;
+mod format;
 mod lists;
 mod network;
 mod numbers;
@@ -25,7 +26,7 @@ use super::value::Value;
 use super::work::{Fault, Work};
 
 pub(super) use convert::shown;
-pub(super) use lists::{compare, equal};
+pub(super) use lists::{compare, equal, sort_by_keys};
 pub(super) use optional::{none, some};
 
 /// What comes of a call.
@@ -47,6 +48,8 @@ pub(super) struct Overload {
     pub(super) args: Vec<Type>,
     pub(super) result: Type,
     run: Run,
+    /// Whether only the evaluator knows it: cel-go accepts more for `dyn` arguments than it declares.
+    pub(super) is_dynamic: bool,
 }
 
 static FUNCTIONS: LazyLock<HashMap<&'static str, Function>> = LazyLock::new(|| {
@@ -54,6 +57,7 @@ static FUNCTIONS: LazyLock<HashMap<&'static str, Function>> = LazyLock::new(|| {
         numbers::FUNCTIONS,
         lists::FUNCTIONS,
         lists::SETS,
+        format::FUNCTIONS,
         strings::FUNCTIONS,
         convert::FUNCTIONS,
         times::FUNCTIONS,
@@ -105,6 +109,8 @@ fn no_overload<'a>() -> Outcome<'a> {
 
 /// Reads a line of a table.
 fn read(signature: &'static str, run: Run) -> (&'static str, Overload) {
+    let (is_dynamic, signature) =
+        signature.strip_prefix("dynamic ").map_or((false, signature), |rest| (true, rest));
     let (head, result) = signature.rsplit_once("): ").unwrap_or((signature, "dyn"));
     let (of, head) = match head.strip_prefix('(').and_then(|head| head.split_once(").")) {
         Some((of, head)) => (Some(of), head),
@@ -112,7 +118,7 @@ fn read(signature: &'static str, run: Run) -> (&'static str, Overload) {
     };
     let (name, args) = head.split_once('(').unwrap_or((head, ""));
     let args = of.into_iter().chain(parts(args)).map(type_named).collect();
-    (name, Overload { is_member: of.is_some(), args, result: type_named(result), run })
+    (name, Overload { is_member: of.is_some(), args, result: type_named(result), run, is_dynamic })
 }
 
 /// What stands between the commas that are in no bracket.

@@ -5,10 +5,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::{Entry, Outcome, no_overload};
-use crate::cel::opaque::{Opaque, Url};
+use crate::cel::opaque::Opaque;
+use crate::cel::value::Key;
 use crate::cel::value::Value::{self, Bool, Int, String};
-use crate::cel::value::{Key, Map};
 use crate::cel::work::{Fault, Work};
+use crate::structural::formats::Url;
 
 pub(super) const FUNCTIONS: &[Entry] = &[
     ("ip(string): ip", |args, work| Ok(ip(read(args, 0, work, address)?))),
@@ -70,20 +71,22 @@ pub(super) const FUNCTIONS: &[Entry] = &[
         Ok(Value::Opaque(Opaque::Cidr(masked, bits)))
     }),
     ("url(string): url", |args, work| Ok(Value::Opaque(Opaque::Url(Arc::new(read(args, 0, work, url)?))))),
-    ("isURL(string): bool", |args, work| Ok(Bool(read(args, 0, work, |text| Ok(url(text).is_ok()))?))),
-    ("(url).getScheme(): string", |args, _| part(args, |url| &url.scheme)),
-    ("(url).getHost(): string", |args, _| part(args, |url| &url.host)),
-    ("(url).getHostname(): string", |args, _| part(args, |url| host_and_port(&url.host).0)),
-    ("(url).getPort(): string", |args, _| part(args, |url| host_and_port(&url.host).1)),
-    ("(url).getEscapedPath(): string", |args, _| part(args, |url| &url.path)),
-    ("(url).getQuery(): map<string, list<string>>", |args, _| {
+    ("isURL(string): bool", |args, work| {
+        Ok(Bool(read(args, 0, work, |text| Ok(Url::validate(text).is_ok()))?))
+    }),
+    ("(url).getScheme(): string", |args, work| part(args, work, |url| &url.scheme)),
+    ("(url).getHost(): string", |args, work| part(args, work, |url| &url.host)),
+    ("(url).getHostname(): string", |args, work| part(args, work, |url| url.host_and_port().0)),
+    ("(url).getPort(): string", |args, work| part(args, work, |url| url.host_and_port().1)),
+    ("(url).getEscapedPath(): string", |args, work| part(args, work, |url| &url.path)),
+    ("(url).getQuery(): map<string, list<string>>", |args, work| {
         let [Value::Opaque(Opaque::Url(url))] = args else { return no_overload() };
-        let entry = |(name, values): &(std::string::String, Vec<std::string::String>)| {
-            let values = values.iter().map(|value| Value::text(value.as_str())).collect();
-            (Key::Text(name.as_str().into()), Value::list(values))
-        };
-        let query: BTreeMap<Key, Value<'_>> = url.query.iter().map(entry).collect();
-        Ok(Value::Map(Map::Made(Arc::new(query))))
+        work.charge(url.query.len() as u64 + 20)?;
+        let mut query: BTreeMap<Key, Vec<Value<'_>>> = BTreeMap::new();
+        for (name, value) in url.parameters() {
+            query.entry(Key::Text(name.into())).or_default().push(Value::text(value));
+        }
+        Ok(Value::map(query.into_iter().map(|(name, values)| (name, Value::list(values))).collect()))
     }),
 ];
 
@@ -163,113 +166,13 @@ fn is_link_local(address: IpAddr) -> bool {
     }
 }
 
-fn part<'a>(args: &[Value<'a>], part: fn(&Url) -> &str) -> Outcome<'a> {
+fn part<'a>(args: &[Value<'a>], work: &mut Work, part: fn(&Url) -> &str) -> Outcome<'a> {
     match args {
-        [Value::Opaque(Opaque::Url(url))] => Ok(Value::text(part(url))),
+        [Value::Opaque(Opaque::Url(url))] => Value::text(part(url)).charged(work),
         _ => no_overload(),
     }
 }
 
-/// `[::1]:80`: without the brackets.
-fn host_and_port(host: &str) -> (&str, &str) {
-    if let Some((inner, rest)) = host.strip_prefix('[').and_then(|host| host.split_once(']')) {
-        return (inner, rest.strip_prefix(':').unwrap_or_default());
-    }
-    host.split_once(':').unwrap_or((host, ""))
-}
-
-/// As Go's `url.ParseRequestURI`: an absolute address, or an absolute path.
 fn url(text: &str) -> Result<Url, std::string::String> {
-    let wrong = |why: &str| format!("URL parse error during conversion from string: parse {text:?}: {why}");
-    if text.is_empty() || text.chars().any(char::is_control) {
-        return Err(wrong(if text.is_empty() {
-            "empty url"
-        } else {
-            "net/url: invalid control character in URL"
-        }));
-    }
-    let is_scheme = |scheme: &str| {
-        scheme.starts_with(|c: char| c.is_ascii_alphabetic())
-            && scheme.chars().all(|c| c.is_ascii_alphanumeric() || "+-.".contains(c))
-    };
-    let (scheme, rest) = match text.split_once(':') {
-        Some((scheme, rest)) if !text.starts_with('/') && is_scheme(scheme) => {
-            (scheme.to_ascii_lowercase(), rest)
-        }
-        _ => (std::string::String::new(), text),
-    };
-    let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
-    if scheme.is_empty() && !rest.starts_with('/') {
-        return Err(wrong("invalid URI for request"));
-    }
-    let (host, path) = match rest.strip_prefix("//").filter(|_| !scheme.is_empty()) {
-        Some(rest) => {
-            let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-            (authority.rsplit('@').next().unwrap_or_default(), path)
-        }
-        None => ("", rest),
-    };
-    let port = host_and_port(host).1;
-    if !port.bytes().all(|byte| byte.is_ascii_digit()) {
-        return Err(wrong(&format!("invalid port {:?} after host", format!(":{port}"))));
-    }
-    if host.contains([' ', '<', '>', '"', '^', '`', '{', '}', '|', '\\']) {
-        return Err(wrong("invalid character in host name"));
-    }
-    let path = escaped(path).ok_or_else(|| wrong("invalid URL escape"))?;
-    Ok(Url { scheme, host: host.to_owned(), path, query: queried(query), whole: text.to_owned() })
-}
-
-/// A path with what may stand in none written as `%20`; `None`: something is written so and wrong.
-fn escaped(path: &str) -> Option<std::string::String> {
-    let mut out = std::string::String::with_capacity(path.len());
-    for (at, byte) in path.bytes().enumerate() {
-        match byte {
-            b'%' => {
-                let code = path.as_bytes().get(at + 1..at + 3)?;
-                if !code.iter().all(u8::is_ascii_hexdigit) {
-                    return None;
-                }
-                out.push('%');
-            }
-            _ if byte.is_ascii_alphanumeric() || b"-_.~!$&'()*+,;=:@/[]".contains(&byte) => {
-                out.push(char::from(byte));
-            }
-            _ => out += &format!("%{byte:02X}"),
-        }
-    }
-    Some(out)
-}
-
-/// The parameters, each name once.
-fn queried(query: &str) -> Vec<(std::string::String, Vec<std::string::String>)> {
-    let mut found: Vec<(std::string::String, Vec<std::string::String>)> = Vec::new();
-    for pair in query.split('&').filter(|pair| !pair.is_empty()) {
-        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        let (name, value) = (unescaped(name), unescaped(value));
-        match found.iter_mut().find(|(known, _)| *known == name) {
-            Some((_, values)) => values.push(value),
-            None => found.push((name, vec![value])),
-        }
-    }
-    found
-}
-
-fn unescaped(text: &str) -> std::string::String {
-    let (mut out, mut rest) = (Vec::with_capacity(text.len()), text.as_bytes());
-    while let Some((first, after)) = rest.split_first() {
-        let code = (*first == b'%').then(|| after.get(..2)).flatten();
-        let code = code.and_then(|code| std::str::from_utf8(code).ok());
-        match code.and_then(|code| u8::from_str_radix(code, 16).ok()) {
-            Some(byte) => {
-                out.push(byte);
-                rest = &after[2..];
-            }
-            None => {
-                out.push(if *first == b'+' { b' ' } else { *first });
-                rest = after;
-            }
-        }
-    }
-    std::string::String::from_utf8_lossy(&out).into_owned()
+    Url::parse(text).map_err(|why| format!("URL parse error during conversion from string: {why}"))
 }

@@ -26,7 +26,7 @@ pub(super) const FUNCTIONS: &[Entry] = &[
     ("_-_(double, double): double", |args, _| doubles(args, |a, b| a - b)),
     ("_-_(timestamp, duration): timestamp", |args, _| later(args, true)),
     ("_-_(timestamp, timestamp): duration", |args, _| match args {
-        [Timestamp(a), Timestamp(b)] => Ok(Duration(a.duration_since(*b))),
+        [Timestamp(a), Timestamp(b)] => Value::duration(a.since_epoch - b.since_epoch),
         _ => no_overload(),
     }),
     ("_-_(duration, duration): duration", |args, _| spans(args, SignedDuration::checked_sub)),
@@ -52,6 +52,10 @@ pub(super) const FUNCTIONS: &[Entry] = &[
     }),
     ("-_(double): double", |args, _| match args {
         [Double(value)] => Ok(Double(-value)),
+        _ => no_overload(),
+    }),
+    ("dynamic -_(duration): duration", |args, _| match args {
+        [Duration(value)] => Value::duration(-*value),
         _ => no_overload(),
     }),
     ("!_(bool): bool", |args, _| match args {
@@ -161,8 +165,7 @@ fn not_by_zero(args: &[Value<'_>], what: &str) -> Result<(), Fault> {
 /// A moment, and a span of time that is added or taken away.
 fn later<'a>(args: &[Value<'a>], is_before: bool) -> Outcome<'a> {
     let [Timestamp(moment), Duration(span)] = args else { return no_overload() };
-    let moved = if is_before { moment.checked_sub(*span) } else { moment.checked_add(*span) };
-    moved.map(Timestamp).map_err(|_| Fault::new("timestamp overflow"))
+    moment.plus(if is_before { -*span } else { *span }).map(Timestamp)
 }
 
 fn spans<'a>(
@@ -170,9 +173,7 @@ fn spans<'a>(
     operation: fn(SignedDuration, SignedDuration) -> Option<SignedDuration>,
 ) -> Outcome<'a> {
     match args {
-        [Duration(a), Duration(b)] => {
-            operation(*a, *b).map(Duration).ok_or_else(|| Fault::new("duration overflow"))
-        }
+        [Duration(a), Duration(b)] => operation(*a, *b).ok_or_else(overflow).and_then(Value::duration),
         _ => no_overload(),
     }
 }

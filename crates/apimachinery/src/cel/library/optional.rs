@@ -1,8 +1,9 @@
 //! Values that may be absent (cel-go's `OptionalTypes`).
 
-use super::{Entry, no_overload};
+use super::lists::as_index;
+use super::{Entry, Outcome, no_overload};
 use crate::cel::value::Value::{self, Bool, Bytes, Double, Int, List, Map, Optional, String, Uint};
-use crate::cel::work::Fault;
+use crate::cel::work::{Fault, Work};
 
 pub(super) const FUNCTIONS: &[Entry] = &[
     ("optional.of(A): optional<A>", |args, _| match args {
@@ -24,28 +25,24 @@ pub(super) const FUNCTIONS: &[Entry] = &[
         [Optional(None)] => Err(Fault::new("optional.none() dereference")),
         _ => no_overload(),
     }),
-    ("(optional<A>).or(optional<A>): optional<A>", |args, _| match args {
-        [Optional(None), other] => Ok(other.clone()),
-        [value, _] => Ok(value.clone()),
+    ("(optional<A>).or(optional<A>): optional<A>", alternative),
+    ("(optional<A>).orValue(A): A", alternative),
+    ("_[?_](list<A>, int): optional<A>", looked_up),
+    ("_[?_](map<A, B>, A): optional<B>", looked_up),
+    ("_[?_](optional<list<A>>, int): optional<A>", looked_up),
+    ("_[?_](optional<map<A, B>>, A): optional<B>", looked_up),
+    ("_[_](optional<list<A>>, int): optional<A>", looked_up),
+    ("_[_](optional<map<A, B>>, A): optional<B>", looked_up),
+    ("dynamic _[?_](dyn, dyn): dyn", looked_up),
+    ("dynamic _[_](optional<A>, dyn): dyn", looked_up),
+    ("optional.unwrap(list<optional<A>>): list<A>", unwrap),
+    ("(list<optional<A>>).unwrapOpt(): list<A>", unwrap),
+    ("(list<A>).first(): optional<A>", |args, work| match args {
+        [list] => looked_up(&[list.clone(), Int(0)], work),
         _ => no_overload(),
     }),
-    ("(optional<A>).orValue(A): A", |args, _| match args {
-        [Optional(Some(value)), _] => Ok((**value).clone()),
-        [Optional(None), other] => Ok(other.clone()),
-        _ => no_overload(),
-    }),
-    ("_[?_](list<A>, int): optional<A>", |args, _| Ok(looked_up(args))),
-    ("_[?_](map<A, B>, A): optional<B>", |args, _| Ok(looked_up(args))),
-    ("_[?_](optional<list<A>>, int): optional<A>", |args, _| Ok(looked_up(args))),
-    ("_[?_](optional<map<A, B>>, A): optional<B>", |args, _| Ok(looked_up(args))),
-    ("_[_](optional<list<A>>, int): optional<A>", |args, _| Ok(looked_up(args))),
-    ("_[_](optional<map<A, B>>, A): optional<B>", |args, _| Ok(looked_up(args))),
-    ("(list<A>).first(): optional<A>", |args, _| match args {
-        [List(list)] => Ok(list.get(0).map_or_else(none, some)),
-        _ => no_overload(),
-    }),
-    ("(list<A>).last(): optional<A>", |args, _| match args {
-        [List(list)] => Ok(list.len().checked_sub(1).and_then(|at| list.get(at)).map_or_else(none, some)),
+    ("(list<A>).last(): optional<A>", |args, work| match args {
+        [list @ List(items)] => looked_up(&[list.clone(), Int(items.len() as i64 - 1)], work),
         _ => no_overload(),
     }),
 ];
@@ -60,19 +57,42 @@ pub(in crate::cel) fn none<'a>() -> Value<'a> {
     Optional(None)
 }
 
-fn looked_up<'a>(args: &[Value<'a>]) -> Value<'a> {
+/// The evaluator calls `or` and `orValue` only on an absent value.
+fn alternative<'a>(args: &[Value<'a>], _: &mut Work) -> Outcome<'a> {
+    args.last().cloned().map_or_else(no_overload, Ok)
+}
+
+fn looked_up<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {
     let found = match args {
-        [Optional(Some(of)), key] => return looked_up(&[(**of).clone(), key.clone()]),
-        [List(list), Int(at)] => usize::try_from(*at).ok().and_then(|at| list.get(at)),
-        [Map(map), key] => key.to_key().and_then(|key| map.get(&key)),
+        [Optional(Some(of)), key] => return looked_up(&[(**of).clone(), key.clone()], work),
+        [List(list), index] => {
+            let Some(index) = as_index(index) else { return no_overload() };
+            usize::try_from(index)
+                .ok()
+                .and_then(|at| list.get(at))
+                .map(|item| item.charged(work))
+                .transpose()?
+        }
+        [Map(map), key] => map.index(key, work)?,
         _ => None,
     };
-    found.map_or_else(none, some)
+    Ok(found.map_or_else(none, some))
+}
+
+fn unwrap<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {
+    let [List(list)] = args else { return no_overload() };
+    let mut present = Vec::new();
+    for item in list.to_vec(work)? {
+        let Optional(value) = item else { return no_overload() };
+        present.extend(value.as_deref().cloned());
+    }
+    Ok(Value::list(present))
 }
 
 fn is_zero(value: &Value<'_>) -> bool {
     match value {
-        Value::Null | Bool(false) | Int(0) | Uint(0) | Optional(None) => true,
+        Value::Null | Bool(false) | Int(0) | Uint(0) => true,
+        Value::Timestamp(value) => value.is_zero(),
         Double(value) => *value == 0.0,
         String(text) => text.is_empty(),
         Bytes(bytes) => bytes.is_empty(),

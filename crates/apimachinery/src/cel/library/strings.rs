@@ -3,7 +3,7 @@
 
 use super::{Entry, Outcome, no_overload, shown};
 use crate::cel::value::Text;
-use crate::cel::value::Value::{self, Bool, Bytes, Double, Int, List, String, Uint};
+use crate::cel::value::Value::{self, Bool, Bytes, Int, List, String};
 use crate::cel::work::{Fault, Work};
 
 pub(super) const FUNCTIONS: &[Entry] = &[
@@ -31,7 +31,9 @@ pub(super) const FUNCTIONS: &[Entry] = &[
     ("(string).find(string): string", |args, work| {
         let (text, pattern) = two(args)?;
         let pattern = work.pattern(pattern, text.len())?;
-        Ok(Value::text(pattern.regex.find(text).map(|found| found.as_str()).unwrap_or_default()))
+        Ok(Value::text(
+            pattern.regex().map_err(Fault::new)?.find(text).map(|found| found.as_str()).unwrap_or_default(),
+        ))
     }),
     ("(string).findAll(string): list<string>", |args, work| find_all(args, usize::MAX, work)),
     ("(string).findAll(string, int): list<string>", |args, work| match args {
@@ -69,10 +71,6 @@ pub(super) const FUNCTIONS: &[Entry] = &[
     ("(string).substring(int, int): string", substring),
     ("(list<string>).join(): string", join),
     ("(list<string>).join(string): string", join),
-    ("(string).format(list<dyn>): string", format),
-    ("strings.quote(string): string", |args, work| {
-        changed(args, work, |text| serde_json::Value::from(text).to_string())
-    }),
 ];
 
 /// The two texts that a function is about.
@@ -86,7 +84,7 @@ fn two<'s>(args: &'s [Value<'_>]) -> Result<(&'s str, &'s str), Fault> {
 fn size<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {
     match args {
         [String(text)] => {
-            work.letters(text.len())?;
+            work.bytes(text.len() / 8)?;
             Ok(Int(text.chars().count() as i64))
         }
         [Bytes(bytes)] => Ok(Int(bytes.len() as i64)),
@@ -96,14 +94,14 @@ fn size<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {
 
 fn matches<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {
     let (text, pattern) = two(args)?;
-    Ok(Bool(work.pattern(pattern, text.len())?.regex.is_match(text)))
+    Ok(Bool(work.pattern(pattern, text.len())?.regex().map_err(Fault::new)?.is_match(text)))
 }
 
 fn find_all<'a>(args: &[Value<'a>], most: usize, work: &mut Work) -> Outcome<'a> {
     let (text, pattern) = two(args)?;
     let pattern = work.pattern(pattern, text.len())?;
     let mut all = Vec::new();
-    for found in pattern.regex.find_iter(text).take(most) {
+    for found in pattern.regex().map_err(Fault::new)?.find_iter(text).take(most) {
         work.charge(1)?;
         all.push(Value::text(found.as_str()));
     }
@@ -112,7 +110,7 @@ fn find_all<'a>(args: &[Value<'a>], most: usize, work: &mut Work) -> Outcome<'a>
 
 fn changed<'a>(args: &[Value<'a>], work: &mut Work, change: fn(&str) -> std::string::String) -> Outcome<'a> {
     let [String(text)] = args else { return no_overload() };
-    work.letters(text.len() * 2)?;
+    work.letters(text.len())?;
     Ok(Value::text(change(text)))
 }
 
@@ -128,6 +126,8 @@ fn index_of<'a>(args: &[Value<'a>], is_last: bool, work: &mut Work) -> Outcome<'
     let (text, part) = two(args)?;
     work.letters((text.len() + part.len()) * 2)?;
     let found = match (args.get(2), is_last) {
+        (Some(Int(from)), _) if part.is_empty() => return Ok(Int(*from)),
+        (Some(Int(from)), _) if *from >= text.chars().count() as i64 => None,
         (Some(Int(from)), false) => {
             let from = byte(text, *from)?;
             text[from..].find(part).map(|at| at + from)
@@ -135,7 +135,7 @@ fn index_of<'a>(args: &[Value<'a>], is_last: bool, work: &mut Work) -> Outcome<'
         // It begins there at the latest.
         (Some(Int(to)), true) => {
             let end = byte(text, *to)?.saturating_add(part.len()).min(text.len());
-            let end = (end..=text.len()).find(|at| text.is_char_boundary(*at)).unwrap_or(text.len());
+            let end = text.floor_char_boundary(end);
             text[..end].rfind(part)
         }
         (_, false) => text.find(part),
@@ -158,6 +158,7 @@ fn split<'a>(args: &[Value<'a>], most: usize, work: &mut Work) -> Outcome<'a> {
     if most == 0 {
         return Ok(Value::list(Vec::new()));
     }
+    work.charge(text.splitn(most, separator).count() as u64)?;
     let parts: Vec<Value<'a>> = if separator.is_empty() {
         let mut parts = Vec::new();
         let mut rest = text;
@@ -170,7 +171,6 @@ fn split<'a>(args: &[Value<'a>], most: usize, work: &mut Work) -> Outcome<'a> {
     } else {
         text.splitn(most, separator).map(Value::text).collect()
     };
-    work.charge(parts.len() as u64)?;
     Ok(Value::list(parts))
 }
 
@@ -205,80 +205,7 @@ fn join<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {
     Ok(Value::text(joined))
 }
 
-/// `'%s has %d'.format(['a', 2])`
-fn format<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {
-    let [String(text), List(values)] = args else { return no_overload() };
-    work.letters(text.len())?;
-    let (mut out, mut next) = (std::string::String::new(), 0);
-    let mut letters = text.chars().peekable();
-    while let Some(letter) = letters.next() {
-        if letter != '%' {
-            out.push(letter);
-            continue;
-        }
-        if letters.next_if_eq(&'%').is_some() {
-            out.push('%');
-            continue;
-        }
-        let mut precision = None;
-        if letters.next_if_eq(&'.').is_some() {
-            let mut digits = std::string::String::new();
-            while let Some(digit) = letters.next_if(char::is_ascii_digit) {
-                digits.push(digit);
-            }
-            precision = digits.parse::<usize>().ok().filter(|precision| *precision <= 100);
-        }
-        let verb = letters.next().unwrap_or_default();
-        let value = values.get(next).ok_or_else(|| Fault::new(format!("index {next} out of range")))?;
-        next += 1;
-        let written = written(verb, &value, precision.unwrap_or(6));
-        let written = written.ok_or_else(|| {
-            let of = value.type_name();
-            Fault::new(format!("error during formatting: %{verb} cannot show a value of type {of}"))
-        })?;
-        work.letters(written.len())?;
-        out += &written;
-    }
-    Ok(Value::text(out))
-}
-
-fn written(verb: char, value: &Value<'_>, precision: usize) -> Option<std::string::String> {
-    Some(match (verb, value) {
-        ('s', Value::Null) => "null".to_owned(),
-        ('s', List(list)) => {
-            let items = list.iter().map(|item| written('s', &item, precision)).collect::<Option<Vec<_>>>()?;
-            format!("[{}]", items.join(", "))
-        }
-        ('s', Value::Map(map)) => {
-            let entry = |(key, value): (Value<'_>, Value<'_>)| {
-                Some(format!("{}: {}", shown(&key)?, written('s', &value, precision)?))
-            };
-            format!("{{{}}}", map.entries().into_iter().map(entry).collect::<Option<Vec<_>>>()?.join(", "))
-        }
-        ('s', other) => shown(other)?,
-        ('d', Int(value)) => value.to_string(),
-        ('d', Uint(value)) => value.to_string(),
-        ('f', Double(value)) => format!("{value:.precision$}"),
-        ('f', Int(value)) => format!("{:.precision$}", *value as f64),
-        ('e', Double(value)) => exponential(*value, precision),
-        ('b', Int(value)) => format!("{value:b}"),
-        ('b', Bool(value)) => u8::from(*value).to_string(),
-        ('o', Int(value)) => format!("{value:o}"),
-        ('x', Int(value)) => format!("{value:x}"),
-        ('X', Int(value)) => format!("{value:X}"),
-        ('x', String(text)) => text.bytes().map(|byte| format!("{byte:02x}")).collect(),
-        ('X', String(text)) => text.bytes().map(|byte| format!("{byte:02X}")).collect(),
-        ('x', Bytes(bytes)) => bytes.iter().map(|byte| format!("{byte:02x}")).collect(),
-        ('X', Bytes(bytes)) => bytes.iter().map(|byte| format!("{byte:02X}")).collect(),
-        _ => return None,
-    })
-}
-
-/// As Go writes exponents: with a sign and two digits.
-pub(super) fn exponential(value: f64, precision: usize) -> std::string::String {
-    go_exponent(&format!("{value:.precision$e}"))
-}
-
+/// Rewrites an exponent as Go writes it: with a sign and at least two digits.
 pub(super) fn go_exponent(text: &str) -> std::string::String {
     let Some((number, exponent)) = text.split_once('e') else { return text.to_owned() };
     let (sign, digits) = exponent.strip_prefix('-').map_or(('+', exponent), |digits| ('-', digits));

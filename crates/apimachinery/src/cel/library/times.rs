@@ -1,9 +1,8 @@
 //! Parts of moments and of spans of time. Without a time zone it is UTC.
 
-use jiff::Zoned;
-use jiff::tz::{Offset, TimeZone};
+use jiff::civil::DateTime;
 
-use super::{Entry, Outcome, no_overload};
+use super::{Entry, Outcome};
 use crate::cel::value::Value::{self, Duration, Int, String, Timestamp};
 use crate::cel::work::{Fault, Work};
 use crate::schedule;
@@ -35,8 +34,8 @@ pub(super) const FUNCTIONS: &[Entry] = &[
     ("(duration).getMilliseconds(): int", milliseconds),
 ];
 
-/// `Europe/Berlin`, `+02:00`, `-7:30`
-fn zone(name: &str) -> Result<TimeZone, Fault> {
+/// Returns the UTC offset in seconds, at a Unix time, of a zone such as `Europe/Berlin`, `+02:00`, `-7:30`
+fn offset(name: &str, at: i64) -> Result<i32, Fault> {
     let (sign, digits) = match name.as_bytes().first() {
         Some(b'-') => (-1, &name[1..]),
         Some(b'+') => (1, &name[1..]),
@@ -49,30 +48,36 @@ fn zone(name: &str) -> Result<TimeZone, Fault> {
             .checked_mul(60)?
             .checked_add(minutes.parse().ok()?)?
             .checked_mul(60)?;
-        Offset::from_seconds(sign * seconds).ok()
+        seconds.checked_mul(sign)
     });
     match offset {
-        Some(offset) => Ok(TimeZone::fixed(offset)),
-        None => schedule::zone(name).map_err(Fault::new),
+        Some(offset) => Ok(offset),
+        None if matches!(name, "" | "Local") => Ok(0),
+        None => {
+            let at = jiff::Timestamp::from_second(at).unwrap_or(jiff::Timestamp::MAX);
+            Ok(schedule::zone(name).map_err(Fault::new)?.to_offset(at).seconds())
+        }
     }
 }
 
-fn part<'a>(args: &[Value<'a>], work: &mut Work, part: fn(&Zoned) -> i64) -> Outcome<'a> {
-    let zone = match args {
-        [Timestamp(_)] => TimeZone::UTC,
-        [Timestamp(_), String(name)] => {
-            // Its rules are read.
+fn civil(args: &[Value<'_>], work: &mut Work) -> Result<(i64, DateTime), Fault> {
+    match args {
+        [Timestamp(value)] => Ok(value.civil(0)),
+        [Timestamp(value), String(name)] => {
+            // Loading a time zone parses its rules.
             work.charge(100)?;
-            zone(name)?
+            Ok(value.civil(offset(name, value.seconds())?))
         }
-        _ => return no_overload(),
-    };
-    let Some(Timestamp(moment)) = args.first() else { return no_overload() };
-    Ok(Int(part(&moment.to_zoned(zone))))
+        _ => Err(Fault::new("no such overload")),
+    }
+}
+
+fn part<'a>(args: &[Value<'a>], work: &mut Work, part: fn(DateTime) -> i64) -> Outcome<'a> {
+    Ok(Int(part(civil(args, work)?.1)))
 }
 
 fn year<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {
-    part(args, work, |moment| moment.year().into())
+    Ok(Int(civil(args, work)?.0))
 }
 
 fn month<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {

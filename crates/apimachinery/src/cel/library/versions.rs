@@ -8,6 +8,7 @@ use crate::cel::opaque::{Opaque, Semver};
 use crate::cel::value::Value::{self, Bool, Int, String};
 use crate::cel::work::{Fault, Work};
 use crate::names;
+use crate::structural::formats::Url;
 use crate::structural::has_format;
 
 pub(super) const FUNCTIONS: &[Entry] = &[
@@ -48,7 +49,10 @@ pub(super) const FUNCTIONS: &[Entry] = &[
         work.letters(text.len() * 8)?;
         Ok(match check(format, text) {
             Ok(()) => none(),
-            Err(why) => some(Value::list(vec![Value::text(why)])),
+            Err(why) if *format == "uri" => some(Value::list(vec![Value::text(why).charged(work)?])),
+            Err(why) => some(Value::list(
+                why.split("; ").map(|why| Value::text(why).charged(work)).collect::<Result<_, _>>()?,
+            )),
         })
     }),
 ];
@@ -74,9 +78,11 @@ fn named<'a>(name: &'static str) -> Outcome<'a> {
 }
 
 fn check(format: &str, text: &str) -> Result<(), std::string::String> {
-    // A name will follow what ends with a dash.
+    // A name will follow what ends with a dash. Upstream masks the character before the dash too.
     let begun = || match text.strip_suffix('-') {
-        Some(front) if !front.is_empty() => format!("{front}a"),
+        Some(front) if !front.is_empty() => {
+            format!("{}a", &front[..front.floor_char_boundary(front.len() - 1)])
+        }
         _ => text.to_owned(),
     };
     let fits = |why: &str| if has_format(format, text) { Ok(()) } else { Err(why.to_owned()) };
@@ -89,7 +95,7 @@ fn check(format: &str, text: &str) -> Result<(), std::string::String> {
         "dns1035LabelPrefix" => names::dns1035_label(&begun()),
         "qualifiedName" => names::qualified_name(text),
         "labelValue" => names::label_value(text),
-        "uri" => fits("invalid URI for request"),
+        "uri" => Url::validate(text),
         "uuid" => fits("does not match the UUID format"),
         "byte" => fits("invalid base64"),
         "date" => fits("invalid date"),
@@ -123,7 +129,9 @@ fn order(args: &[Value<'_>]) -> Result<Ordering, Fault> {
 
 fn read(args: &[Value<'_>], work: &mut Work) -> Result<Semver, Fault> {
     let Some(String(text)) = args.first() else { return Err(Fault::new("no such overload")) };
+    // Each identifier is a separate allocation.
     work.letters(text.len())?;
+    work.charge(text.matches('.').skip(2).count() as u64)?;
     let parsed = match args.get(1) {
         Some(Bool(true)) => normalized(text).and_then(|text| parse(&text)),
         _ => parse(text),
@@ -156,7 +164,7 @@ fn normalized(text: &str) -> Option<std::string::String> {
 }
 
 fn parse(text: &str) -> Option<Semver> {
-    let (text, build) = text.split_once('+').unwrap_or((text, ""));
+    let (text, build) = text.split_once('+').filter(|(_, build)| !build.is_empty()).unwrap_or((text, ""));
     let (core, before) = text.split_once('-').map_or((text, None), |(core, before)| (core, Some(before)));
     let is_number = |part: &str| !part.is_empty() && part.bytes().all(|b| b.is_ascii_digit());
     let number = |part: &str| {

@@ -21,8 +21,8 @@ fn expensive_expressions_end_within_their_budget() {
         "map": (0..1000).map(|n| (n.to_string(), json!(n))).collect::<serde_json::Map<_, _>>()});
     exhausted("self.list.all(a, self.list.all(b, self.list.all(c, a + b + c > 0)))", &object);
     exhausted("self.list.map(a, self.list.map(b, self.list)).size() > 0", &object);
-    exhausted("self.list.all(a, self.text.matches('(a{100}){100}b'))", &object);
-    exhausted("self.list.all(a, self.text.matches('(' + string(a) + '|a{1000}){100}'))", &object);
+    exhausted("self.list.all(a, self.text.matches('(a{100}){10}b'))", &object);
+    exhausted("self.list.all(a, self.text.matches('(' + string(a) + '|a{100}){10}'))", &object);
     exhausted("self.list.all(a, self.text.replace('a', self.text) != '')", &object);
     exhausted("self.list.map(a, self.text + self.text).size() > 0", &object);
     exhausted("self.list.all(a, self.map == self.map)", &object);
@@ -57,6 +57,56 @@ fn what_nests_too_deeply_is_refused() {
     let last = Program::compile("variables.v999", &env).expect("a variable");
     let mut scope = Scope::new([]).with_variables(&variables);
     assert!(matches!(last.evaluate(&mut scope, &mut { BUDGET }), Err(Fault::Failed(_))));
+}
+
+#[test]
+fn shared_and_copied_values_are_charged() {
+    let object = json!({"text": "a".repeat(1_000_000)});
+    let doubled = format!("['{}']{}", "a".repeat(1000), ".map(x, [x, x])".repeat(60));
+    exhausted(&format!("'%s'.format([{doubled}])"), &object);
+    exhausted(&format!("lists.range(1000).map(x, [{}])", "1,".repeat(2000)), &object);
+    exhausted("lists.range(100).map(x, {self.text: 1})", &object);
+    exhausted("[url('/' + self.text)].map(u, lists.range(100).map(x, u.getEscapedPath()))", &object);
+    let program = Program::compile(&doubled, &Env::default()).expect("a list");
+    let value = program.evaluate(&mut Scope::new([]), &mut { BUDGET }).expect("shared items are cheap");
+    assert!(value.to_json().is_none());
+}
+
+#[test]
+fn compilation_is_bounded() {
+    let error = |text: &str| Program::compile(text, &Env::default()).expect_err("an error");
+    assert!(error(&format!("[1]{} + 1", ".map(x, {x: x})".repeat(100))).len() < 10_000);
+    assert_eq!(error(&format!("[{}]", "a,".repeat(10_000))).matches("ERROR").count(), 10);
+    let calls: String = (0..5).map(|n| format!(r"''.matches(r'{n}\pL{{1000}}'),")).collect();
+    assert!(error(&format!("[{calls}]")).contains("too large in total"));
+}
+
+/// Test threads have the same stack size as the server's.
+#[test]
+fn the_deepest_expressions_fit_the_stack() {
+    let run = |text: &str| evaluate(text, &json!({"a": true}), &Type::Dyn);
+    for (open, close) in [
+        ("(", ")"),
+        ("[", "]"),
+        ("!!{1: ", "}"),
+        ("{1: ", "}"),
+        ("dyn(", ")"),
+        ("false ? 1 : ", ""),
+        ("self.map(x, ", ")"),
+        ("optional.of(", ")"),
+        ("", ".?b"),
+        ("", "[?1]"),
+        ("", " == true"),
+        ("", ".map(x, [x])"),
+    ] {
+        let text = |times| format!("{}self{}", open.repeat(times), close.repeat(times));
+        assert_eq!(run(&text(248)).err(), None, "{open}{close}");
+        assert!(estimate(&text(248), &Env::new([("self", Type::Dyn)]), &Extent::default()).is_some());
+        assert!(run(&text(5000)).expect_err(open).contains("recursion limit"), "{open}{close}");
+    }
+    assert!(run(&format!("{}self", ".".repeat(90_000))).expect_err("dots").contains("Syntax error"));
+    let wrap = format!(".map(x, {}x{})", "[".repeat(100), "]".repeat(100));
+    assert_eq!(run(&format!("[1]{}", wrap.repeat(100))), Err("the value nests too deeply".to_owned()));
 }
 
 /// Words that make many expressions, most of them with a meaning.

@@ -4,8 +4,10 @@
 use serde_json::Value as Json;
 
 use super::super::Node;
+use super::super::limits::is_full;
 use super::super::typed::type_of;
-use super::{Rule, SELF, WORD};
+use super::{Mistake, Rule, SELF, WORD, written};
+use crate::cel::Type;
 use crate::field::{FieldError, Path};
 
 const REASONS: [&str; 4] =
@@ -26,12 +28,13 @@ fn walk(
     unmatched: Option<&Path>,
     errors: &mut Vec<FieldError>,
 ) {
-    own(node, is_resource, path, unmatched, errors);
+    let of = written(node).next().and_then(|_| type_of(node, is_resource, SELF));
+    own(node, of.as_ref(), path, unmatched, errors);
     for (at, inner) in node.list("allOf").iter().enumerate() {
         // Its rules are about the same value.
         let place = path.child("allOf").index(at);
         for (nth, rule) in Node(inner).list(WORD).iter().enumerate() {
-            compile(rule, node, is_resource, &place.child(WORD).index(nth), unmatched, errors);
+            compile(rule, node, of.as_ref(), &place.child(WORD).index(nth), unmatched, errors);
         }
     }
     if let Some(items) = node.items() {
@@ -49,7 +52,7 @@ fn walk(
 
 fn own(
     node: Node<'_>,
-    is_resource: bool,
+    of: Option<&Type>,
     path: &Path,
     unmatched: Option<&Path>,
     errors: &mut Vec<FieldError>,
@@ -58,7 +61,7 @@ fn own(
         let (place, before) = (path.child(WORD).index(at), errors.len());
         words(rule, &place, errors);
         if errors.len() == before {
-            compile(rule, node, is_resource, &place, unmatched, errors);
+            compile(rule, node, of, &place, unmatched, errors);
         }
     }
 }
@@ -97,12 +100,15 @@ fn words(rule: &Json, path: &Path, errors: &mut Vec<FieldError>) {
 fn compile(
     rule: &Json,
     node: Node<'_>,
-    is_resource: bool,
+    of: Option<&Type>,
     path: &Path,
     unmatched: Option<&Path>,
     errors: &mut Vec<FieldError>,
 ) {
-    let Some(of) = type_of(node, is_resource, SELF) else {
+    if is_full(errors) {
+        return;
+    }
+    let Some(of) = of else {
         let words = format!(
             "rule declared on schema that does not support validation rules type: '{}' \
              x-kubernetes-preserve-unknown-fields: '{}'",
@@ -112,7 +118,7 @@ fn compile(
         errors.push(FieldError::invalid(&path.child("rule"), rule.clone(), words));
         return;
     };
-    match Rule::read(rule, node, &of) {
+    match Rule::read(rule, node, of).and_then(require_re2) {
         Err(mistake) => {
             let value = if mistake.word == "fieldPath" { rule["fieldPath"].clone() } else { rule.clone() };
             errors.push(FieldError::invalid(&path.child(mistake.word), value, mistake.detail));
@@ -131,5 +137,13 @@ fn compile(
             errors.push(FieldError::invalid(&path.child("optionalOldSelf"), value, words));
         }
         Ok(_) => {}
+    }
+}
+
+/// Rejects the patterns that compile only for the sake of stored rules.
+fn require_re2(rule: Rule) -> Result<Rule, Mistake> {
+    match rule.program.check_patterns() {
+        Ok(()) => Ok(rule),
+        Err(why) => Err(Mistake { word: "rule", detail: format!("compilation failed: {why}") }),
     }
 }

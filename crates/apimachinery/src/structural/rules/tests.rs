@@ -24,7 +24,7 @@ fn object(spec: &Value) -> Value {
 fn refused(rules: &Value, new: &Value, old: Option<&Value>) -> Vec<String> {
     let schema = Structural::new(&schema(rules));
     let old = old.map(object);
-    schema.check_rules(&object(new), old.as_ref()).iter().map(ToString::to_string).collect()
+    schema.validate(&object(new), old.as_ref()).iter().map(ToString::to_string).collect()
 }
 
 #[test]
@@ -62,6 +62,7 @@ fn rules_refuse_in_the_words_that_they_say() {
         json!({"rule": "true"}),
         json!({"x": "a"}),
         &[
+            r#"spec.x: Invalid value: "string": spec.x in body must be of type integer: "string""#,
             "<nil>: Invalid value: null: some validation rules were not checked because the object was invalid; correct the \
          existing errors to complete validation",
         ],

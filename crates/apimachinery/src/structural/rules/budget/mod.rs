@@ -7,10 +7,11 @@ mod tests;
 use serde_json::Value as Json;
 
 use super::super::Node;
-use super::super::extent::{LARGEST_REQUEST, measure};
+use super::super::extent::{LARGEST_REQUEST, Measured, measure};
+use super::super::limits::check_paths;
 use super::super::typed::type_of;
 use super::{SELF, WORD, env};
-use crate::cel::estimate;
+use crate::cel::{Type, estimate};
 use crate::field::{FieldError, Path};
 
 /// What one rule may cost for an object (upstream: `StaticEstimatedCostLimit`).
@@ -23,7 +24,10 @@ const NAMED: usize = 4;
 /// What the rules of a schema could cost too much, which stands at `path` in a definition.
 pub fn check_costs(schema: &Json, path: &Path) -> Vec<FieldError> {
     let mut bill = Bill::default();
-    walk(Node(schema), true, path, Some(1), &mut bill);
+    // `check_schema` reports an oversized schema.
+    if check_paths(schema, path).is_none() {
+        walk(Node(schema), true, path, Some(1), &mut bill);
+    }
     bill.finish(path)
 }
 
@@ -78,9 +82,15 @@ fn too_much(what: &str, cost: u64, limit: u64) -> String {
 
 /// `times`: how many such values an object may have; `None`: nothing above them says it.
 fn walk(node: Node<'_>, is_resource: bool, path: &Path, times: Option<u64>, bill: &mut Bill) {
+    let subject = node
+        .list(WORD)
+        .first()
+        .and_then(|_| type_of(node, is_resource, SELF).zip(measure(node, is_resource)));
     for (at, rule) in node.list(WORD).iter().enumerate() {
         let place = path.child(WORD).index(at);
-        let Some(costs) = costs(rule, node, is_resource) else { continue };
+        let Some(costs) = subject.as_ref().and_then(|(of, measured)| costs(rule, of, measured)) else {
+            continue;
+        };
         let times = times.unwrap_or(costs.times);
         bill.add("estimated rule cost", costs.rule.saturating_mul(times), place.child("rule"));
         if let Some(message) = costs.message {
@@ -117,12 +127,10 @@ struct Costs {
 }
 
 /// `None` for a rule that makes no sense, which is refused for that.
-fn costs(rule: &Json, node: Node<'_>, is_resource: bool) -> Option<Costs> {
-    let of = type_of(node, is_resource, SELF)?;
-    let (extent, least) = measure(node, is_resource)?;
-    let env = env(rule, &of);
+fn costs(rule: &Json, of: &Type, (extent, least): &Measured) -> Option<Costs> {
+    let env = env(rule, of);
     let said = |word: &str| rule[word].as_str().map(str::trim).filter(|text| !text.is_empty());
-    let cost = |text: &str| estimate(text, &env, &extent);
+    let cost = |text: &str| estimate(text, &env, extent);
     Some(Costs {
         rule: cost(said("rule")?)?,
         message: said("messageExpression").and_then(cost),

@@ -7,7 +7,9 @@ use super::*;
 fn check(schema: &Value, bound: u64, rule: &str, unbounded: u64, bounded: u64) {
     let cost = |schema: &Value| {
         let rule = json!({"rule": rule});
-        costs(&rule, Node(schema), false).unwrap_or_else(|| panic!("{rule} makes no sense")).rule
+        let (of, measured) =
+            type_of(Node(schema), false, SELF).zip(measure(Node(schema), false)).expect("a type");
+        costs(&rule, &of, &measured).unwrap_or_else(|| panic!("{rule} makes no sense")).rule
     };
     let with = |bound: Option<u64>| {
         let text = schema.to_string();
