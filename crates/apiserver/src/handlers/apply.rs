@@ -162,6 +162,10 @@ impl<'a> Configuration<'a> {
             .map_err(|refusal| refused(target, refusal))?;
         check_name(target, &object)?;
         content::check_kind(target.kind, &mut object, self.options.field_validation, Vec::new(), warnings)?;
+        if let Some(custom) = &custom {
+            // Upstream drops nulls while decoding an object, a step that an applied configuration skips.
+            life::refuse_invalid(target.kind, &object, &custom.schema.check_nulls(&object))?;
+        }
         Ok(object)
     }
 }

@@ -1,5 +1,7 @@
 //! Custom resources: kinds that come while the server runs.
 
+mod validation;
+
 use serde_json::{Value, json};
 use store::Store;
 
