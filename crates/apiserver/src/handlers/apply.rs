@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use apimachinery::apply::{self, Refusal};
+use apimachinery::footprint;
 use apimachinery::meta::ObjectExt;
 use apimachinery::status::Status;
 use http::StatusCode;
@@ -160,6 +161,7 @@ impl<'a> Configuration<'a> {
         })?;
         let mut object = apply::apply(live, &self.object, self.force, &writer)
             .map_err(|refusal| refused(target, refusal))?;
+        live.map_or(Ok(()), |live| footprint::check_growth(live, &object)).map_err(content::too_large)?;
         check_name(target, &object)?;
         content::check_kind(target.kind, &mut object, self.options.field_validation, Vec::new(), warnings)?;
         if let Some(custom) = &custom {

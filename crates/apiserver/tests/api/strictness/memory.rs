@@ -94,6 +94,11 @@ async fn patches_cannot_grow_an_object_past_the_limit() {
     let half = vec![json!({"a": 1}); 30_000];
     api.post(REVISIONS, &json!({"metadata": {"name": "a"}, "data": {"a": half}})).await.expect(201);
     api.patch("merge", &format!("{REVISIONS}/a"), &json!({"data": {"b": half}})).await.refused(413);
+    let owners: Vec<_> = (0..12_000).map(|uid| json!({"uid": uid.to_string()})).collect();
+    let applied = json!({"apiVersion": "apps/v1", "kind": "ControllerRevision",
+        "metadata": {"name": "a", "ownerReferences": owners}});
+    let path = format!("{REVISIONS}/a?fieldManager=m");
+    api.call("PATCH", &path, &[("content-type", APPLY)], applied.to_string()).await.refused(413);
 }
 
 #[tokio::test]
