@@ -8,6 +8,7 @@ mod clients;
 mod demo;
 mod first_look;
 mod fresh;
+mod fuzz;
 mod images;
 mod instance;
 mod kernel;
@@ -64,6 +65,8 @@ enum Command {
     Profile,
     /// Run whole clusters from seeds, with faults, in one thread each
     Simulate(simulate::Args),
+    /// Fuzz the parsers with libFuzzer
+    Fuzz(fuzz::Args),
     /// Check the rules of the house that a program can check
     Tidy,
     /// Break the StatefulSet planner on purpose, and show which check finds out
@@ -89,6 +92,7 @@ fn main() -> ExitCode {
         Command::Bench(args) => bench::run(&args),
         Command::Profile => profile::run(),
         Command::Simulate(args) => simulate::run(&args),
+        Command::Fuzz(args) => fuzz::run(&args),
         Command::Tidy => tidy::run(&root()),
         Command::Sabotage(args) => sabotage::run(&args),
         Command::Schema => schema::run(),

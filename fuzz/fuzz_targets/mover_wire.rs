@@ -1,0 +1,53 @@
+//! The streams of `stead move`: frames, directory entries and compressed blocks.
+
+#![cfg_attr(fuzzing, no_main)]
+#![allow(dead_code, unreachable_pub, reason = "included modules are used only in part")]
+
+#[path = "../../crates/mover/src/files/entry.rs"]
+mod entry;
+#[path = "../../crates/mover/src/files/sys.rs"]
+mod sys;
+#[path = "../../crates/mover/src/files/wire.rs"]
+mod wire;
+
+use std::io;
+
+use blocks::pack::{pack, unpack};
+use entry::{Entry, Meta, What};
+
+fuzz::target!();
+
+fn check(input: &[u8]) -> Option<()> {
+    let mut packed = Vec::new();
+    if pack(input, &mut packed) {
+        assert_eq!(unpack(&packed, input.len()).as_deref(), Ok(input));
+    }
+    let block = unpack(input, 256).ok().map(|block| assert_eq!(block.len(), 256));
+    let mut unframer = wire::Unframer::default();
+    let frames = input.chunks(7).try_for_each(|chunk| unframer.feed(chunk, |_, _| io::Result::Ok(()))).ok();
+    let entry = Entry::take(&mut &*input).ok().map(|entry| {
+        let path = entry::place("/volume".as_ref(), &entry.path);
+        assert!(path.starts_with("/volume") && path.iter().all(|part| part != ".."), "{path:?}");
+        assert_eq!(Entry::take(&mut &*encode(&entry)).unwrap(), entry);
+    });
+    block.or(frames).or(entry)
+}
+
+fn encode(entry: &Entry) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    entry.write(&mut bytes).unwrap();
+    bytes
+}
+
+fn seeds() -> Vec<impl AsRef<[u8]>> {
+    let meta = Meta { attributes: vec![(c"user.a".into(), vec![1])], ..Meta::default() };
+    let entry = |what| encode(&Entry { path: b"a/b".to_vec(), meta: meta.clone(), what });
+    let mut block = Vec::new();
+    pack(&b"abcd".repeat(64), &mut block);
+    vec![
+        entry(What::Folder(vec![b"c".to_vec()])),
+        entry(What::Again(b"c".to_vec())),
+        block,
+        b"\x01\0\0\0\x01a".to_vec(),
+    ]
+}

@@ -1,0 +1,43 @@
+//! Quantities and the other scalar formats: times, durations and ranges of ordinals.
+
+#![cfg_attr(fuzzing, no_main)]
+
+use apimachinery::ordinals::Reserved;
+use apimachinery::quantity::Quantity;
+use apimachinery::{duration, time};
+
+fuzz::target!();
+
+fn check(input: &[u8]) -> Option<()> {
+    let text = str::from_utf8(input).ok()?;
+    let quantity = Quantity::parse(text).ok().map(|quantity| {
+        assert_eq!(Quantity::parse(&quantity.to_string()).ok(), Some(quantity));
+        _ = (
+            quantity.value(),
+            quantity.milli_value(),
+            quantity.plus(quantity).round_up_to_units().to_string(),
+        );
+    });
+    let time = time::parse(text).map(|time| {
+        time::parse(&time::format_seconds(time)).expect("a printed time is valid");
+        time::parse(&time::format_micros(time)).expect("a printed time is valid");
+    });
+    let ordinals = Reserved::parse(text).ok().map(|reserved| {
+        assert!(reserved.nth_free(0, 3).is_none_or(|ordinal| !reserved.contains(ordinal)));
+    });
+    quantity.or(time).or(ordinals).or(duration::parse(text).map(drop))
+}
+
+fn seeds() -> Vec<impl AsRef<[u8]>> {
+    vec![
+        "1.5Gi",
+        "-100m",
+        "9e18",
+        "7Ei",
+        "+.1E-9",
+        "2026-01-02T03:04:05.678+01:00",
+        "0001-01-01T00:00:00Z",
+        "1h2.5µs",
+        "1,3-5",
+    ]
+}
