@@ -30,7 +30,7 @@ const HEAD: &str = "\
 /// Flags of `edit`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Edit {
-    /// TYPE NAME or TYPE/NAME
+    /// TYPE NAME or TYPE/NAME; TYPE alone edits each object of that type in turn
     words: Vec<String>,
     #[command(flatten)]
     files: Files,
@@ -41,7 +41,6 @@ pub struct Edit {
 impl Edit {
     pub(crate) async fn run(&self, session: &Session) -> Result<(), Error> {
         let selection = selection::select(session, &self.words, &self.files).await?;
-        selection.require_names(&Filters::default(), false)?;
         for pick in &selection.picks {
             for found in selection::fetch(session, pick, &Filters::default()).await? {
                 self.one(session, &found).await?;

@@ -33,6 +33,7 @@ cases! {
         references::images => [SetImage, ImportImage],
         references::admission => [CreateServiceAccount, AllowPrivileged, Edit],
         references::services => [CreateService, Inspect],
+        references::other_kinds => [],
         workloads::rollouts => [ResumeRollout, LowerPartition, UndoRollout, Logs],
         workloads::on_delete => [ReplacePod],
         workloads::foreign_pods => [DeleteForeignPod, AdoptPod],

@@ -50,7 +50,7 @@ pub(super) fn pull_secret(case: &Case<'_>) {
 
 pub(super) fn images(case: &Case<'_>) {
     for kind in ["StatefulSet", "Deployment", "DaemonSet", "ReplicaSet"] {
-        let mut workload = set(json!({}), json!({}), json!({"image": "Not/Valid"}));
+        let mut workload = set(json!({}), json!({}), json!({"image": "not:a:name"}));
         workload["kind"] = kind.into();
         workload["spec"]["selector"]["matchLabels"]["app"] = kind.into();
         workload["spec"]["template"]["metadata"]["labels"]["app"] = kind.into();
@@ -97,4 +97,33 @@ pub(super) fn services(case: &Case<'_>) {
     case.run("delete cm held --wait=false");
     case.edit("cm/held", "/finalizers:/,+1d");
     case.wait("delete", "cm/held");
+}
+
+pub(super) fn other_kinds(case: &Case<'_>) {
+    let version = json!({"name": "v1", "served": true, "storage": true,
+        "schema": {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}}});
+    let spec = json!({"group": "example.com", "scope": "Namespaced", "versions": [version],
+        "names": {"kind": "Cache", "plural": "caches"}});
+    case.apply(&object(
+        "apiextensions.k8s.io/v1",
+        "CustomResourceDefinition",
+        "caches.example.com",
+        json!({"spec": spec}),
+    ));
+    case.wait("condition=Established", "crd/caches.example.com");
+    case.apply(&set(json!({}), json!({}), json!({})));
+    case.rolled_out();
+    case.apply(&object("example.com/v1", "Cache", "c", json!({})));
+    assert!(case.paste("cache/c", Remedy::Inspect).contains("db-0"));
+    case.patch("cache c", &json!({"metadata": {"finalizers": ["example.com/gone"]}, "status": {"hits": 1}}));
+    assert!(case.paste("cache/c", Remedy::Inspect).contains("hits: 1"));
+    case.run("delete cache c --wait=false");
+    case.edit("cache/c", "/finalizers:/,+1d");
+    case.wait("delete", "cache/c");
+
+    let spec = json!({"minAvailable": 1, "selector": {"matchLabels": {"app": "db"}}});
+    case.apply(&object("policy/v1", "PodDisruptionBudget", "db", json!({"spec": spec})));
+    case.wait("jsonpath={.status.currentHealthy}=1", "pdb/db");
+    case.edit("pdb/db", "s/minAvailable: 1/minAvailable: 0/");
+    case.explains("pdb/db", "lets one pod be evicted");
 }
