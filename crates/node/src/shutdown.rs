@@ -21,7 +21,7 @@ use crate::farewell::{end_containers, has_pre_stop_hook};
 use crate::host::{Host, now};
 
 /// How long an unreachable API server can delay the stop signal of a pod.
-const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Receives each pod as `namespace/name`, with the result of stopping it.
 pub type Report<'a> = &'a (dyn Fn(&str, Result<(), runtime::Error>) + Sync);

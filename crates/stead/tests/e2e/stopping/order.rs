@@ -112,6 +112,19 @@ fn pods_stop_in_order_whether_stead_runs_or_not() {
 }
 
 #[test]
+fn pods_of_one_of_several_servers_stop_in_order() {
+    let out = tempfile::tempdir().expect("a folder");
+    let hosts = Hosts::new(2);
+    let first = hosts.up(0, &[], &["--store=etcd"]);
+    let line = format!("{} --control-plane", first.run("node token").trim_end());
+    let mut second = hosts.join(1, &line, &["busybox"], &[]);
+    deploy(&first, "b", out.path());
+    second.stop();
+    second.run("down");
+    assert_stopped_in_order(out.path());
+}
+
+#[test]
 fn pods_of_a_joined_node_stop_in_order() {
     let out = tempfile::tempdir().expect("a folder");
     let hosts = Hosts::new(2);
