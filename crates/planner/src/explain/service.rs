@@ -94,6 +94,10 @@ impl Walk<'_> {
 fn ports_of_host(service: &Service) -> Option<Cause> {
     let trouble = service_proxy::trouble(service)?;
     let name = name(&service.metadata);
+    if trouble.reason == reasons::TOO_LARGE {
+        let text = format!("service/{name} is not programmed: {}", service_proxy::cause(trouble));
+        return Some(Cause::new(text).fix("split spec.ports or spec.externalIPs across several Services"));
+    }
     let spec = service.spec.as_ref();
     let what = match spec.and_then(|spec| spec.type_.as_deref()) {
         Some("LoadBalancer") => "has no load balancer address",

@@ -163,3 +163,12 @@ fn a_load_balancer_without_its_port_says_who_has_it() {
     → leave spec.loadBalancerIP out, or name one of the host's addresses: ip -4 addr
     "#);
 }
+
+#[test]
+fn an_oversized_service_is_explained_as_not_programmed() {
+    let text = with_trouble("ClusterIP", "ServiceTooLarge", "too many entries: split it");
+    assert!(
+        text.contains("is not programmed: too many entries") && text.contains("several Services"),
+        "{text}"
+    );
+}
