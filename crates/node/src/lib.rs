@@ -350,7 +350,10 @@ fn pick_attempt(
         let is_before =
             |attempt: u32| current.is_some_and(|last| attempt < last || (attempt == last && waits.is_some()));
         let before = logged.iter().copied().filter(|attempt| is_before(*attempt)).max();
-        return before.ok_or_else(|| {
+        // A restart removes the older log before the new run has a record.
+        let is_alive = records.iter().any(|r| r.id.name == *container && r.is_alive());
+        let restarting = current.filter(|last| *last > 0 && !is_alive && logged.contains(last));
+        return before.or(restarting).ok_or_else(|| {
             Error::NotStarted(format!(
                 "previous terminated container \"{container}\" in pod \"{pod}\" not found"
             ))
@@ -398,6 +401,7 @@ mod tests {
         assert_eq!(previous(&[1, 2], None), Some(1));
         assert_eq!(previous(&[1, 2], Some(": CrashLoopBackOff")), Some(2));
         assert_eq!(previous(&[0], None), None);
+        assert_eq!(previous(&[2], None), Some(2), "a restart has removed log 1");
     }
 
     #[test]
