@@ -127,8 +127,9 @@ data:
       until redis-cli -p 26379 ping; do sleep 0.1; done
       redis-cli -p 26379 sentinel debug info-period 1000  # Else it may not hear of a new server for ten seconds
       redis-cli -p 26379 subscribe +switch-master +promoted-slave | while read -r line; do
-        primary=$(redis-cli -p 26379 sentinel get-master-addr-by-name redis | head -n 1)
+        # In this order: the old primary under the number of the new election would never be corrected
         election=$(redis-cli -p 26379 sentinel master redis | grep -A 1 -x config-epoch | tail -n 1)
+        primary=$(redis-cli -p 26379 sentinel get-master-addr-by-name redis | head -n 1)
         echo "${primary%%.*} $election" > /run/redis/elected
       done
     }
