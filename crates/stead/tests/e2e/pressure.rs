@@ -142,5 +142,5 @@ fn when_memory_is_short_pods_go_one_by_one_and_critical_ones_stay() {
     stead.apply(&pod("late", "", "", ""));
     stead.wait("jsonpath={.status.conditions[0].reason}=Unschedulable", "pod/late");
     let why = stead.run("why pod/late");
-    assert!(why.contains("it has the condition MemoryPressure") && why.contains("(stead top "), "{why}");
+    assert!(why.contains("it has the condition MemoryPressure") && why.contains(": stead top "), "{why}");
 }

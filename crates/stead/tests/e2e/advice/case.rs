@@ -1,7 +1,7 @@
 //! One situation, in a namespace of its own, on a stead whose data directory needs shell quoting.
 
 use std::cell::RefCell;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 
 use planner::explain::Remedy;
 use serde_json::{Value, json};
@@ -11,10 +11,19 @@ use crate::harness::{PATIENCE, REST, Stead, poll, root};
 /// A case's name, its function, and the remedies that it must paste.
 type Declared<'a> = (&'a str, fn(&Case<'_>), &'a [Remedy]);
 
+/// The number of cases that run at once. Each polls `stead why`, which takes CPU time from the others.
+const LANES: usize = 4;
+
 /// Runs cases that do not affect each other.
 pub(super) fn concurrently(cases: &[Declared<'_>]) {
     with_stead(|stead| {
-        std::thread::scope(|scope| cases.iter().for_each(|case| drop(scope.spawn(|| run(stead, case)))));
+        let next = AtomicUsize::new(0);
+        let lane = || {
+            while let Some(case) = cases.get(next.fetch_add(1, Ordering::Relaxed)) {
+                run(stead, case);
+            }
+        };
+        std::thread::scope(|scope| (0..LANES).for_each(|_| drop(scope.spawn(lane))));
     });
 }
 

@@ -50,7 +50,8 @@ pub(super) fn pull_secret(case: &Case<'_>) {
 
 pub(super) fn images(case: &Case<'_>) {
     for kind in ["StatefulSet", "Deployment", "DaemonSet", "ReplicaSet"] {
-        let mut workload = set(json!({}), json!({}), json!({"image": "not:a:name"}));
+        let mut workload =
+            set(json!({}), json!({}), json!({"image": "not:a:name", "imagePullPolicy": "IfNotPresent"}));
         workload["kind"] = kind.into();
         workload["spec"]["selector"]["matchLabels"]["app"] = kind.into();
         workload["spec"]["template"]["metadata"]["labels"]["app"] = kind.into();
