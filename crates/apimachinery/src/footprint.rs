@@ -4,8 +4,9 @@
 
 use serde_json::Value;
 
-/// The limit for one decoded object, in bytes: about 45,000 small maps or 350,000 scalars.
-pub const LIMIT: usize = 32 << 20;
+/// The limit for one decoded object, in bytes: about 120,000 small maps. Dense real objects, such as NetworkPolicies,
+/// occupy up to 50 times their JSON, so this admits them up to etcd's limit of 1.5 MiB.
+pub const LIMIT: usize = 80 << 20;
 
 /// Bytes per value: its slot in the parent, the header of its key, and unused capacity.
 pub(crate) const VALUE: usize = 96;

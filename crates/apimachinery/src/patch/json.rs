@@ -12,7 +12,7 @@ use crate::schema::strict_json::MAX_DEPTH;
 pub const MAX_OPERATIONS: usize = 10_000;
 
 /// How many bytes of memory one patch may copy or move: copies of copies grow without bound.
-pub const MAX_COPIED_BYTES: usize = footprint::LIMIT / 4;
+pub const MAX_COPIED_BYTES: usize = 8 << 20;
 
 /// Why a patch cannot be applied. The API answers [`Error::Malformed`] with 400, [`Error::TooLarge`] with 413 and
 /// all else with 422.

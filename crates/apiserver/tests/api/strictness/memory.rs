@@ -69,7 +69,7 @@ async fn expensive_bodies_are_refused_under_a_memory_cap() {
         ("POST", REVISIONS, PROTOBUF, protobuf(&field(1, maps.as_bytes())), "too large"),
         ("POST", PODS, PROTOBUF, protobuf(&[0x12, 0].repeat(1_000_000)), "too large"),
         ("POST", PODS, JSON, containers("null", 300_000).into(), "too large"),
-        ("PATCH", pod, APPLY, containers("{}", 40_000).into(), "too large"),
+        ("PATCH", pod, APPLY, containers("{}", 100_000).into(), "too large"),
         ("PATCH", map, JSON_PATCH, json!(copies).to_string().into(), "copied bytes"),
         ("PATCH", map, JSON_PATCH, json!(moves).to_string().into(), "copied bytes"),
         ("POST", PODS, JSON, duplicates.into(), "Required value"),
@@ -91,10 +91,10 @@ async fn expensive_bodies_are_refused_under_a_memory_cap() {
 #[tokio::test]
 async fn patches_cannot_grow_an_object_past_the_limit() {
     let api = Harness::start().await;
-    let half = vec![json!({"a": 1}); 30_000];
-    api.post(REVISIONS, &json!({"metadata": {"name": "a"}, "data": {"a": half}})).await.expect(201);
-    api.patch("merge", &format!("{REVISIONS}/a"), &json!({"data": {"b": half}})).await.refused(413);
-    let owners: Vec<_> = (0..12_000).map(|uid| json!({"uid": uid.to_string()})).collect();
+    let maps = |count| vec![json!({"a": 1}); count];
+    api.post(REVISIONS, &json!({"metadata": {"name": "a"}, "data": {"a": maps(117_000)}})).await.expect(201);
+    api.patch("merge", &format!("{REVISIONS}/a"), &json!({"data": {"b": maps(3000)}})).await.refused(413);
+    let owners: Vec<_> = (0..3000).map(|uid| json!({"uid": uid.to_string()})).collect();
     let applied = json!({"apiVersion": "apps/v1", "kind": "ControllerRevision",
         "metadata": {"name": "a", "ownerReferences": owners}});
     let path = format!("{REVISIONS}/a?fieldManager=m");
@@ -127,4 +127,12 @@ async fn the_deepest_accepted_object_fits_the_stack_in_every_encoding() {
     let path = "/apis/example.com/v1/wells/a?fieldManager=m";
     api.call("PATCH", path, &[("content-type", APPLY)], well.to_string()).await.expect(201);
     assert_eq!(api.get("/apis/example.com/v1/wells").await.expect(200)["items"][0]["spec"], spec);
+}
+
+#[tokio::test]
+async fn a_dense_network_policy_near_the_limit_of_etcd_is_accepted() {
+    let rules = list(r#"{"from":[{"podSelector":{"matchLabels":{"a":"b"}}}]}"#, 28_000);
+    let policy = format!(r#"{{"metadata":{{"name":"a"}},"spec":{{"ingress":{rules}}}}}"#);
+    let path = "/apis/networking.k8s.io/v1/namespaces/default/networkpolicies";
+    Harness::start().await.call("POST", path, &[("content-type", JSON)], policy).await.expect(201);
 }
