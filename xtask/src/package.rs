@@ -41,6 +41,8 @@ enum Where {
     Everywhere,
     /// On this machine's release
     Here,
+    /// Only in a virtual machine with systemd, across a reboot
+    Reboot,
 }
 
 /// What the packages say of themselves.
@@ -80,6 +82,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     let packages = trial::Packages { debian: package, upgrade, archive };
     match place {
         Where::Everywhere => trial::everywhere(&packages, scratch.path()),
+        Where::Reboot => trial::reboot(&packages, scratch.path()),
         Where::Here => trial::here(&packages, scratch.path()),
     }
 }

@@ -44,6 +44,12 @@ pub(super) fn everywhere(packages: &Packages, scratch: &Path) -> Result<()> {
     fs::create_dir(&folder)?;
     shell::run(Command::new("tar").arg("-xzf").arg(&packages.archive).arg("-C").arg(folder))?;
     run(system.path(), &["archive.sh"])?;
+    reboot(packages, scratch)
+}
+
+/// Checks that systemd stops the pods at shutdown and starts stead at boot.
+pub(super) fn reboot(packages: &Packages, scratch: &Path) -> Result<()> {
+    prepare()?;
     println!("-- a machine with systemd that is started twice (three minutes)");
     let system = with_packages(packages, &debian(SUITES[1], &SYSTEMD)?, scratch)?;
     machine::start_twice(system.path(), scratch)
