@@ -12,10 +12,28 @@ use crate::value::{entries, is_empty, items, same, text};
 /// What was found wrong so far.
 pub(crate) type Errors = Vec<FieldError>;
 
+/// The most errors that one validation records. Each takes hundreds of bytes, and a request can hold nearly a million
+/// invalid list items.
+pub const MAX_ERRORS: usize = 10_000;
+
+/// Collects validation errors in bounded memory.
+pub(crate) trait ErrorList {
+    /// Records the error, unless the list already has [`MAX_ERRORS`].
+    fn add(&mut self, error: FieldError);
+}
+
+impl ErrorList for Errors {
+    fn add(&mut self, error: FieldError) {
+        if self.len() < MAX_ERRORS {
+            self.push(error);
+        }
+    }
+}
+
 /// The text must obey the rule.
 pub(crate) fn name(errors: &mut Errors, path: &Path, value: &str, rule: impl Fn(&str) -> Result<(), String>) {
     if let Err(why) = rule(value) {
-        errors.push(FieldError::invalid(path, value, why));
+        errors.add(FieldError::invalid(path, value, why));
     }
 }
 
@@ -27,7 +45,7 @@ pub(crate) fn required_name(
     rule: impl Fn(&str) -> Result<(), String>,
 ) {
     if value.is_empty() {
-        errors.push(FieldError::required(path, ""));
+        errors.add(FieldError::required(path, ""));
     } else {
         name(errors, path, value, rule);
     }
@@ -36,14 +54,14 @@ pub(crate) fn required_name(
 /// Something must be there.
 pub(crate) fn required(errors: &mut Errors, path: &Path, value: &Value) {
     if is_empty(value) {
-        errors.push(FieldError::required(path, ""));
+        errors.add(FieldError::required(path, ""));
     }
 }
 
 /// The text must be there and be one of an enumeration's.
 pub(crate) fn one_of(errors: &mut Errors, path: &Path, value: &Value, supported: &[&str]) {
     if is_empty(value) {
-        errors.push(FieldError::required(path, ""));
+        errors.add(FieldError::required(path, ""));
     } else {
         one_of_if_set(errors, path, value, supported);
     }
@@ -52,21 +70,21 @@ pub(crate) fn one_of(errors: &mut Errors, path: &Path, value: &Value, supported:
 /// The text must be one of an enumeration's when it is there.
 pub(crate) fn one_of_if_set(errors: &mut Errors, path: &Path, value: &Value, supported: &[&str]) {
     if !is_empty(value) && !supported.contains(&text(value)) {
-        errors.push(FieldError::not_supported(path, value.clone(), supported));
+        errors.add(FieldError::not_supported(path, value.clone(), supported));
     }
 }
 
 /// The number must not be negative; absent is fine.
 pub(crate) fn nonnegative(errors: &mut Errors, path: &Path, value: &Value) {
     if value.as_i64().is_some_and(|n| n < 0) {
-        errors.push(FieldError::invalid(path, value.clone(), "must be greater than or equal to 0"));
+        errors.add(FieldError::invalid(path, value.clone(), "must be greater than or equal to 0"));
     }
 }
 
 /// The number must lie in the range, ends included; absent is fine.
 pub(crate) fn in_range(errors: &mut Errors, path: &Path, value: &Value, low: i64, high: i64) {
     if value.as_i64().is_some_and(|n| n < low || n > high) {
-        errors.push(FieldError::invalid(
+        errors.add(FieldError::invalid(
             path,
             value.clone(),
             format!("must be between {low} and {high}, inclusive"),
@@ -77,7 +95,7 @@ pub(crate) fn in_range(errors: &mut Errors, path: &Path, value: &Value, low: i64
 /// The number must be one of a port.
 pub(crate) fn port_number(errors: &mut Errors, path: &Path, value: &Value) {
     if let Err(why) = names::port_number(value.as_i64().unwrap_or_default()) {
-        errors.push(FieldError::invalid(path, shown_number(value), why));
+        errors.add(FieldError::invalid(path, shown_number(value), why));
     }
 }
 
@@ -109,16 +127,16 @@ pub(crate) fn label_selector(errors: &mut Errors, path: &Path, selector: &Value)
         let path = path.child("matchExpressions").index(i);
         let values = items(&term["values"]);
         match text(&term["operator"]) {
-            "In" | "NotIn" if values.is_empty() => errors.push(FieldError::required(
+            "In" | "NotIn" if values.is_empty() => errors.add(FieldError::required(
                 &path.child("values"),
                 "must be specified when `operator` is 'In' or 'NotIn'",
             )),
-            "Exists" | "DoesNotExist" if !values.is_empty() => errors.push(FieldError::forbidden(
+            "Exists" | "DoesNotExist" if !values.is_empty() => errors.add(FieldError::forbidden(
                 &path.child("values"),
                 "may not be specified when `operator` is 'Exists' or 'DoesNotExist'",
             )),
             "In" | "NotIn" | "Exists" | "DoesNotExist" => {}
-            other => errors.push(FieldError::invalid(
+            other => errors.add(FieldError::invalid(
                 &path.child("operator"),
                 other,
                 "not a valid selector operator",
@@ -134,7 +152,7 @@ pub(crate) fn label_selector(errors: &mut Errors, path: &Path, selector: &Value)
 /// The text must be an IP address.
 pub(crate) fn ip(errors: &mut Errors, path: &Path, value: &str) {
     if value.parse::<IpAddr>().is_err() {
-        errors.push(FieldError::invalid(
+        errors.add(FieldError::invalid(
             path,
             value,
             "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)",
@@ -145,14 +163,14 @@ pub(crate) fn ip(errors: &mut Errors, path: &Path, value: &str) {
 /// The value must not change.
 pub(crate) fn immutable(errors: &mut Errors, path: &Path, new: &Value, old: &Value) {
     if !same(new, old) {
-        errors.push(FieldError::invalid(path, new.clone(), "field is immutable"));
+        errors.add(FieldError::invalid(path, new.clone(), "field is immutable"));
     }
 }
 
 /// A path inside something else: relative, without `..`.
 pub(crate) fn local_descending_path(errors: &mut Errors, path: &Path, value: &str) {
     if value.starts_with('/') {
-        errors.push(FieldError::invalid(path, value, "must be a relative path"));
+        errors.add(FieldError::invalid(path, value, "must be a relative path"));
     }
     no_backsteps(errors, path, value);
 }
@@ -160,7 +178,7 @@ pub(crate) fn local_descending_path(errors: &mut Errors, path: &Path, value: &st
 /// A path without `..`.
 pub(crate) fn no_backsteps(errors: &mut Errors, path: &Path, value: &str) {
     if value.split('/').any(|part| part == "..") {
-        errors.push(FieldError::invalid(path, value, "must not contain '..'"));
+        errors.add(FieldError::invalid(path, value, "must not contain '..'"));
     }
 }
 
@@ -177,7 +195,7 @@ pub(crate) fn int_or_percent(errors: &mut Errors, path: &Path, value: &Value) {
         Some(Ok(0..=100)) => return,
         Some(_) => "must not be greater than 100%",
     };
-    errors.push(FieldError::invalid(path, share, words));
+    errors.add(FieldError::invalid(path, share, words));
 }
 
 /// The longest `reason` and `message` of a condition, in bytes.
@@ -189,32 +207,32 @@ pub(crate) fn conditions(errors: &mut Errors, path: &Path, conditions: &Value) {
     for (i, condition) in items(conditions).iter().enumerate() {
         let (at, kind) = (path.index(i), &condition["type"]);
         if items(conditions)[..i].iter().any(|before| before["type"] == *kind) {
-            errors.push(FieldError::duplicate(&at.child("type"), kind.clone()));
+            errors.add(FieldError::duplicate(&at.child("type"), kind.clone()));
         }
         name(errors, &at.child("type"), text(kind), names::qualified_name);
         let status = &condition["status"];
         if !matches!(text(status), "True" | "False" | "Unknown") {
             let supported = &["False", "True", "Unknown"];
-            errors.push(FieldError::not_supported(&at.child("status"), text(status), supported));
+            errors.add(FieldError::not_supported(&at.child("status"), text(status), supported));
         }
         let observed = &condition["observedGeneration"];
         if observed.as_i64().is_some_and(|n| n < 0) {
             let words = "must be greater than or equal to zero";
-            errors.push(FieldError::invalid(&at.child("observedGeneration"), observed.clone(), words));
+            errors.add(FieldError::invalid(&at.child("observedGeneration"), observed.clone(), words));
         }
         if matches!(text(&condition["lastTransitionTime"]), "" | apimachinery::time::ZERO) {
-            errors.push(FieldError::required(&at.child("lastTransitionTime"), "must be set"));
+            errors.add(FieldError::required(&at.child("lastTransitionTime"), "must be set"));
         }
         condition_reason(errors, &at.child("reason"), text(&condition["reason"]));
         if text(&condition["message"]).len() > MAX_MESSAGE {
-            errors.push(FieldError::too_long(&at.child("message"), MAX_MESSAGE));
+            errors.add(FieldError::too_long(&at.child("message"), MAX_MESSAGE));
         }
     }
 }
 
 fn condition_reason(errors: &mut Errors, path: &Path, reason: &str) {
     if reason.is_empty() {
-        errors.push(FieldError::required(path, "must be set"));
+        errors.add(FieldError::required(path, "must be set"));
         return;
     }
     let inner = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'_' | b',' | b':');
@@ -225,9 +243,9 @@ fn condition_reason(errors: &mut Errors, path: &Path, reason: &str) {
             alphanumeric characters or '_,:', and must end with an alphanumeric character or '_' (e.g. 'my_name',  or \
             'MY_NAME',  or 'MyName',  or 'ReasonA,ReasonB',  or 'ReasonA:ReasonB', regex used for validation is \
             '[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?')";
-        errors.push(FieldError::invalid(path, reason, words));
+        errors.add(FieldError::invalid(path, reason, words));
     }
     if reason.len() > MAX_REASON {
-        errors.push(FieldError::too_long(path, MAX_REASON));
+        errors.add(FieldError::too_long(path, MAX_REASON));
     }
 }

@@ -35,6 +35,7 @@ mod value;
 mod versions;
 
 pub use bootstrap::bootstrap_objects;
+pub use check::MAX_ERRORS;
 pub use custom::{Catalogue, Conversion, CustomVersion, DEFINITIONS, Definition, version_rank};
 pub use kind::{ClusterView, Column, Kind, Scale, Scope, Strategy, Subresource};
 pub use kinds::{ANSWERED, Allocations, KINDS, MEASURED, SCALE, Source};

@@ -7,7 +7,7 @@ use apimachinery::meta::ObjectExt;
 use apimachinery::names;
 use serde_json::Value;
 
-use crate::check::{self, Errors};
+use crate::check::{self, ErrorList, Errors};
 use crate::kind::Kind;
 use crate::value::{entries, items, list_in, text, truth};
 
@@ -22,11 +22,11 @@ pub fn validate_object_meta(kind: &Kind, object: &Value) -> Vec<FieldError> {
         let prefix = generate_name.strip_suffix('-').map(|p| format!("{p}a"));
         let checked = prefix.as_deref().unwrap_or(generate_name);
         if let Err(why) = kind.strategy.validate_name(checked) {
-            errors.push(FieldError::invalid(&path.child("generateName"), generate_name, why));
+            errors.add(FieldError::invalid(&path.child("generateName"), generate_name, why));
         }
     }
     if name.is_empty() {
-        errors.push(FieldError::required(&path.child("name"), "name or generateName is required"));
+        errors.add(FieldError::required(&path.child("name"), "name or generateName is required"));
     } else {
         check::name(&mut errors, &path.child("name"), name, |n| kind.strategy.validate_name(n));
     }
@@ -56,7 +56,7 @@ pub fn validate_object_meta_update(new: &Value, old: &Value) -> Vec<FieldError> 
             .map(text)
             .collect();
         if !added.is_empty() {
-            errors.push(FieldError::forbidden(
+            errors.add(FieldError::forbidden(
                 &path.child("finalizers"),
                 format!(
                     "no new finalizers can be added if the object is being deleted, found new finalizers {added:?}"
@@ -73,7 +73,7 @@ pub(crate) fn validate_annotations(errors: &mut Errors, path: &Path, annotations
     for (key, value) in entries(annotations) {
         // Upstream compares in lower case: annotation keys were once case-insensitive.
         if let Err(why) = names::qualified_name(&key.to_lowercase()) {
-            errors.push(FieldError::invalid(path, key.as_str(), why));
+            errors.add(FieldError::invalid(path, key.as_str(), why));
         }
         total += key.len() + text(value).len();
     }
@@ -86,7 +86,7 @@ pub(crate) fn validate_annotations(errors: &mut Errors, path: &Path, annotations
                  with --server-side, which keeps no copy"
             );
         }
-        errors.push(error);
+        errors.add(error);
     }
 }
 
@@ -97,7 +97,7 @@ fn validate_owner_references(errors: &mut Errors, path: &Path, references: &Valu
         let api_version = text(&reference["apiVersion"]);
         if !matches!(api_version.split('/').collect::<Vec<_>>()[..], [version] | [_, version] if !version.is_empty())
         {
-            errors.push(FieldError::invalid(
+            errors.add(FieldError::invalid(
                 &at.child("apiVersion"),
                 api_version,
                 "version must not be empty",
@@ -105,20 +105,20 @@ fn validate_owner_references(errors: &mut Errors, path: &Path, references: &Valu
         }
         for field in ["kind", "name", "uid"] {
             if text(&reference[field]).is_empty() {
-                errors.push(FieldError::invalid(&at.child(field), "", "must not be empty"));
+                errors.add(FieldError::invalid(&at.child(field), "", "must not be empty"));
             }
         }
         if reference["apiVersion"] == "v1" && reference["kind"] == "Event" {
             // Upstream: `BannedOwners`. Events are forgotten, and would take all with them.
             let words = "/v1, Kind=Event is disallowed from being an owner";
-            errors.push(FieldError::invalid(path, reference.clone(), words));
+            errors.add(FieldError::invalid(path, reference.clone(), words));
         }
         if truth(&reference["controller"]) {
             let name = text(&reference["name"]);
             match controller {
                 // Each would tell of the whole list again.
                 Some(_) if std::mem::replace(&mut has_two, true) => {}
-                Some(first) => errors.push(FieldError::invalid(
+                Some(first) => errors.add(FieldError::invalid(
                     path,
                     references.clone(),
                     format!(
@@ -154,12 +154,12 @@ fn validate_finalizers(errors: &mut Errors, kind: &Kind, path: &Path, finalizers
     for (i, finalizer) in items(finalizers).iter().enumerate() {
         if is_strict && !text(finalizer).contains('/') && !STANDARD_FINALIZERS.contains(&text(finalizer)) {
             let words = "name is neither a standard finalizer name nor is it fully qualified";
-            errors.push(FieldError::invalid(&path.index(i), finalizer.clone(), words));
+            errors.add(FieldError::invalid(&path.index(i), finalizer.clone(), words));
         }
     }
     let has = |name: &str| items(finalizers).iter().any(|f| f == name);
     if has("orphan") && has("foregroundDeletion") {
-        errors.push(FieldError::invalid(
+        errors.add(FieldError::invalid(
             path,
             finalizers.clone(),
             "finalizer orphan and foregroundDeletion cannot be both set",

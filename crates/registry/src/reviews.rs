@@ -7,6 +7,7 @@ use apimachinery::meta::ObjectExt;
 use apimachinery::status::Status;
 use serde_json::{Value, json};
 
+use crate::check::ErrorList;
 use crate::kind::{Kind, Scope};
 use crate::kinds::ANSWERED;
 use crate::rbac::{Attributes, Decision, Resolved, Rule};
@@ -69,7 +70,7 @@ pub fn check(kind: &Kind, question: Question, review: &Value, namespace: &str) -
             if is_empty(&spec["user"]) && is_empty(&spec["groups"]) {
                 let words = "at least one of user or group must be specified";
                 let path = Path::new("spec").child("user");
-                errors.push(FieldError::invalid(&path, text(&spec["user"]), words));
+                errors.add(FieldError::invalid(&path, text(&spec["user"]), words));
             }
         }
         Question::MayI => check_attributes(&mut errors, spec),
@@ -78,17 +79,17 @@ pub fn check(kind: &Kind, question: Question, review: &Value, namespace: &str) -
         let path = Path::new("spec").child("resourceAttributes").child("namespace");
         let said = text(&spec["resourceAttributes"]["namespace"]);
         if spec["resourceAttributes"].is_object() && said != namespace {
-            errors.push(FieldError::invalid(&path, said, "must match metadata.namespace"));
+            errors.add(FieldError::invalid(&path, said, "must match metadata.namespace"));
         }
         if spec["nonResourceAttributes"].is_object() {
             let path = Path::new("spec").child("nonResourceAttributes");
             let words = "disallowed on this kind of request";
-            errors.push(FieldError::invalid(&path, spec["nonResourceAttributes"].clone(), words));
+            errors.add(FieldError::invalid(&path, spec["nonResourceAttributes"].clone(), words));
         }
     }
     if !review.name().is_empty() {
         let words = "must be empty except for namespace";
-        errors.push(FieldError::invalid(&Path::new("metadata"), review["metadata"].clone(), words));
+        errors.add(FieldError::invalid(&Path::new("metadata"), review["metadata"].clone(), words));
     }
     if errors.is_empty() { Ok(()) } else { Err(Status::invalid(&kind.group_kind(), "", &errors)) }
 }
@@ -98,11 +99,11 @@ fn check_attributes(errors: &mut Vec<FieldError>, spec: &Value) {
         (Path::new("spec"), &spec["resourceAttributes"], &spec["nonResourceAttributes"]);
     if resource.is_object() && other.is_object() {
         let words = "cannot be specified in combination with resourceAttributes";
-        errors.push(FieldError::invalid(&path.child("nonResourceAttributes"), other.clone(), words));
+        errors.add(FieldError::invalid(&path.child("nonResourceAttributes"), other.clone(), words));
     }
     if !resource.is_object() && !other.is_object() {
         let words = "exactly one of nonResourceAttributes or resourceAttributes must be specified";
-        errors.push(FieldError::invalid(&path.child("resourceAttributes"), Value::Null, words));
+        errors.add(FieldError::invalid(&path.child("resourceAttributes"), Value::Null, words));
     }
     for name in ["fieldSelector", "labelSelector"] {
         check_selector(errors, &path.child("resourceAttributes").child(name), &resource[name]);
@@ -117,27 +118,27 @@ fn check_selector(errors: &mut Vec<FieldError>, path: &Path, selector: &Value) {
     let (raw, requirements) = (text(&selector["rawSelector"]), items(&selector["requirements"]));
     if !raw.is_empty() && !requirements.is_empty() {
         let words = "may not specified at the same time as requirements";
-        errors.push(FieldError::invalid(&path.child("rawSelector"), raw, words));
+        errors.add(FieldError::invalid(&path.child("rawSelector"), raw, words));
     }
     if raw.is_empty() && requirements.is_empty() {
         let words = format!("when {path} is specified, requirements or rawSelector is required");
-        errors.push(FieldError::required(&path.child("requirements"), words));
+        errors.add(FieldError::required(&path.child("requirements"), words));
     }
     for (i, requirement) in requirements.iter().enumerate() {
         let at = path.child("requirements").index(i);
         if is_empty(&requirement["key"]) {
-            errors.push(FieldError::required(&at.child("key"), "must be specified"));
+            errors.add(FieldError::required(&at.child("key"), "must be specified"));
         }
         // Operators that nobody knows yet are let through.
         let (has_values, at) = (!is_empty(&requirement["values"]), at.child("values"));
         match text(&requirement["operator"]) {
             "In" | "NotIn" if !has_values => {
                 let words = "must be specified when `operator` is 'In' or 'NotIn'";
-                errors.push(FieldError::required(&at, words));
+                errors.add(FieldError::required(&at, words));
             }
             "Exists" | "DoesNotExist" if has_values => {
                 let words = "may not be specified when `operator` is 'Exists' or 'DoesNotExist'";
-                errors.push(FieldError::forbidden(&at, words));
+                errors.add(FieldError::forbidden(&at, words));
             }
             _ => {}
         }

@@ -10,6 +10,7 @@ use base64::prelude::BASE64_STANDARD;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
+use crate::check::ErrorList;
 use crate::kind::Kind;
 use crate::lookup::by_resource;
 use crate::rbac::service_account_user;
@@ -64,18 +65,18 @@ pub fn check(request: &Value, namespace: &str, name: &str) -> Result<(), Status>
     {
         if !said.is_empty() && said != wanted {
             let words = format!("must match the service account {field} if specified");
-            errors.push(FieldError::invalid(&metadata.child(field), said, words));
+            errors.add(FieldError::invalid(&metadata.child(field), said, words));
         }
     }
     let (path, seconds) =
         (Path::new("spec").child("expirationSeconds"), &request["spec"]["expirationSeconds"]);
     if number(seconds) < MIN_SECONDS {
         let words = "may not specify a duration less than 10 minutes";
-        errors.push(FieldError::invalid(&path, seconds.clone(), words));
+        errors.add(FieldError::invalid(&path, seconds.clone(), words));
     }
     if number(seconds) > MAX_SECONDS {
         let words = "may not specify a duration larger than 2^32 seconds";
-        errors.push(FieldError::invalid(&path, seconds.clone(), words));
+        errors.add(FieldError::invalid(&path, seconds.clone(), words));
     }
     if errors.is_empty() {
         return Ok(());

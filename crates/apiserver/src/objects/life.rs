@@ -309,7 +309,8 @@ pub(crate) fn set_finalizers(object: &mut Value, finalizers: &[String]) {
 /// What is wrong with a changed object and was not wrong before: an object that an older release let in stays
 /// writable, above all for who takes its finalizers off (as KEP-4008 has it for custom resources).
 pub(crate) fn news(kind: &Kind, mut errors: Vec<FieldError>, old: &Value) -> Vec<FieldError> {
-    if !errors.is_empty() {
+    // A truncated list could hide a new error behind known ones.
+    if (1..registry::MAX_ERRORS).contains(&errors.len()) {
         let mut known = registry::validate_object_meta(kind, old);
         known.extend(kind.strategy.validate(old));
         known.extend(kind.strategy.validate_status(old, old));

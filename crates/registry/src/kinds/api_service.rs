@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use crate::aggregation;
-use crate::check::{self, Errors};
+use crate::check::{self, ErrorList, Errors};
 use crate::kind::{Column, Kind, Scope, Strategy, Subresource};
 use crate::print::{self, AGE, NAME, column};
 use crate::semantics::Semantics;
@@ -78,20 +78,20 @@ impl Strategy for Rules {
         let wanted = format!("{version}.{group}");
         if self.validate_name(service.name()).is_ok() && service.name() != wanted {
             let words = format!("{NAME_RULE}: {wanted:?}");
-            errors.push(FieldError::invalid(&Path::new("metadata").child("name"), service.name(), words));
+            errors.add(FieldError::invalid(&Path::new("metadata").child("name"), service.name(), words));
         }
         if !group.is_empty() {
             check::name(&mut errors, &path.child("group"), group, names::dns1123_subdomain);
         } else if version != "v1" {
             let words = "only v1 may have an empty group and it better be legacy kube";
-            errors.push(FieldError::required(&path.child("group"), words));
+            errors.add(FieldError::required(&path.child("group"), words));
         }
         check::name(&mut errors, &path.child("version"), version, names::dns1035_label);
         for (field, most) in [("groupPriorityMinimum", 20_000), ("versionPriority", 1_000)] {
             let priority = number(&spec[field]);
             if !(1..=most).contains(&priority) {
                 let words = format!("must be positive and less than {most}");
-                errors.push(FieldError::invalid(&path.child(field), priority, words));
+                errors.add(FieldError::invalid(&path.child(field), priority, words));
             }
         }
         check_server(&mut errors, &path, spec);
@@ -144,11 +144,11 @@ fn check_server(errors: &mut Errors, path: &Path, spec: &Value) {
         if !is_empty(bundle) {
             // As many as the base64 stands for.
             let bytes = format!("{} bytes", text(bundle).trim_end_matches('=').len() * 3 / 4);
-            errors.push(FieldError::invalid(&at_bundle, bytes, "local APIServices may not have a caBundle"));
+            errors.add(FieldError::invalid(&at_bundle, bytes, "local APIServices may not have a caBundle"));
         }
         if is_open {
             let words = "local APIServices may not have insecureSkipTLSVerify";
-            errors.push(FieldError::invalid(&open, true, words));
+            errors.add(FieldError::invalid(&open, true, words));
         }
         return;
     }
@@ -157,9 +157,9 @@ fn check_server(errors: &mut Errors, path: &Path, spec: &Value) {
     check::required(errors, &path.child("name"), &service["name"]);
     if let Err(why) = names::port_number(number(&service["port"])) {
         let words = format!("port is not valid: {why}");
-        errors.push(FieldError::invalid(&path.child("port"), number(&service["port"]), words));
+        errors.add(FieldError::invalid(&path.child("port"), number(&service["port"]), words));
     }
     if is_open && !is_empty(bundle) {
-        errors.push(FieldError::invalid(&open, true, "may not be true if caBundle is present"));
+        errors.add(FieldError::invalid(&open, true, "may not be true if caBundle is present"));
     }
 }

@@ -6,7 +6,7 @@ use apimachinery::names;
 use jiff::Timestamp;
 use serde_json::Value;
 
-use crate::check::{self, Errors};
+use crate::check::{self, ErrorList, Errors};
 use crate::kind::{Column, Kind, Scope, Strategy};
 use crate::print::{self, NAME, column};
 use crate::rbac::GROUP;
@@ -45,7 +45,7 @@ impl Strategy for Rules {
             let selectors = items(&role["aggregationRule"]["clusterRoleSelectors"]);
             if selectors.is_empty() {
                 let words = "at least one clusterRoleSelector required if aggregationRule is non-nil";
-                errors.push(FieldError::required(&path, words));
+                errors.add(FieldError::required(&path, words));
             }
             for (index, selector) in selectors.iter().enumerate() {
                 check::label_selector(&mut errors, &path.index(index), selector);
@@ -81,7 +81,7 @@ pub(super) fn check_rules(errors: &mut Errors, rules: &Value, namespaced: bool) 
 fn check_rule(errors: &mut Errors, path: &Path, rule: &Value, namespaced: bool) {
     let mut need = |field: &str, words: &str| {
         if is_empty(&rule[field]) {
-            errors.push(FieldError::required(&path.child(field), words));
+            errors.add(FieldError::required(&path.child(field), words));
         }
     };
     need("verbs", "verbs must contain at least one value");
@@ -92,7 +92,7 @@ fn check_rule(errors: &mut Errors, path: &Path, rule: &Value, namespaced: bool) 
         return;
     }
     let mut refuse = |words| {
-        errors.push(FieldError::invalid(&path.child("nonResourceURLs"), urls.clone(), words));
+        errors.add(FieldError::invalid(&path.child("nonResourceURLs"), urls.clone(), words));
     };
     if namespaced {
         refuse("namespaced rules cannot apply to non-resource URLs");

@@ -5,7 +5,7 @@ use apimachinery::names;
 use jiff::Timestamp;
 use serde_json::Value;
 
-use crate::check::{self, Errors};
+use crate::check::{self, ErrorList, Errors};
 use crate::kind::{Column, Kind, Scope, Strategy};
 use crate::print::{self, AGE, NAME, column};
 use crate::semantics::Semantics;
@@ -48,12 +48,12 @@ impl Strategy for Rules {
                 size += if field == "data" { text(value).len() } else { decoded_length(text(value)) };
                 if field == "data" && !map["binaryData"][key.as_str()].is_null() {
                     let words = "duplicate of key present in binaryData";
-                    errors.push(FieldError::invalid(&path, key.as_str(), words));
+                    errors.add(FieldError::invalid(&path, key.as_str(), words));
                 }
             }
         }
         if size > MAX_DATA_SIZE {
-            errors.push(FieldError::too_long(&Path::new("data"), MAX_DATA_SIZE));
+            errors.add(FieldError::too_long(&Path::new("data"), MAX_DATA_SIZE));
         }
         errors
     }

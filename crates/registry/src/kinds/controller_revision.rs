@@ -4,7 +4,7 @@ use apimachinery::field::{FieldError, Path};
 use jiff::Timestamp;
 use serde_json::Value;
 
-use crate::check::{self, Errors};
+use crate::check::{self, ErrorList, Errors};
 use crate::kind::{Column, Kind, Scope, Strategy};
 use crate::print::{self, AGE, NAME, NONE, column};
 use crate::semantics::Semantics;
@@ -42,10 +42,10 @@ impl Strategy for Rules {
     fn validate(&self, revision: &Value) -> Vec<FieldError> {
         let mut errors = Errors::new();
         if revision["data"].is_null() {
-            errors.push(FieldError::required(&Path::new("data"), "data is mandatory"));
+            errors.add(FieldError::required(&Path::new("data"), "data is mandatory"));
         } else if !revision["data"].is_object() {
             let data = revision["data"].clone();
-            errors.push(FieldError::invalid(&Path::new("data"), data, "must be a valid JSON object"));
+            errors.add(FieldError::invalid(&Path::new("data"), data, "must be a valid JSON object"));
         }
         check::nonnegative(&mut errors, &Path::new("revision"), &revision["revision"]);
         errors

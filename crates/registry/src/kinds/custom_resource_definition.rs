@@ -13,7 +13,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use crate::admission::webhooks::check_client;
-use crate::check::{self, Errors};
+use crate::check::{self, ErrorList, Errors};
 use crate::custom::{ESTABLISHED, condition};
 use crate::kind::{ClusterView, Column, Kind, Scope, Strategy, Subresource};
 use crate::parts::Emptying;
@@ -96,13 +96,13 @@ impl Strategy for Rules {
         let (group, plural) = (text(&spec["group"]), text(&spec["names"]["plural"]));
         let name = definition.name();
         if self.validate_name(name).is_ok() && name != format!("{plural}.{group}") {
-            errors.push(FieldError::invalid(&Path::new("metadata").child("name"), name, NAME_RULE));
+            errors.add(FieldError::invalid(&Path::new("metadata").child("name"), name, NAME_RULE));
         }
         let path = Path::new("spec");
         check::required_name(&mut errors, &path.child("group"), group, rules::dns1123_subdomain);
         if !group.is_empty() && !group.contains('.') {
             let words = "should be a domain with at least one dot";
-            errors.push(FieldError::invalid(&path.child("group"), group, words));
+            errors.add(FieldError::invalid(&path.child("group"), group, words));
         }
         check::one_of(&mut errors, &path.child("scope"), &spec["scope"], &["Cluster", "Namespaced"]);
         versions::check(&mut errors, spec);
@@ -111,7 +111,7 @@ impl Strategy for Rules {
         if truth(&spec["preserveUnknownFields"]) {
             let words = "cannot set to true, set x-kubernetes-preserve-unknown-fields to true in \
                 spec.versions[*].schema instead";
-            errors.push(FieldError::invalid(&path.child("preserveUnknownFields"), true, words));
+            errors.add(FieldError::invalid(&path.child("preserveUnknownFields"), true, words));
         }
         versions::check_stored(&mut errors, definition);
         approval(&mut errors, definition);
@@ -227,22 +227,22 @@ fn conversion(errors: &mut Errors, path: &Path, conversion: &Value) {
     if conversion["strategy"] != "Webhook" {
         if !webhook.is_null() {
             let words = "should not be set when strategy is not set to Webhook";
-            errors.push(FieldError::forbidden(&at, words));
+            errors.add(FieldError::forbidden(&at, words));
         }
         return;
     }
     let client = &webhook["clientConfig"];
     if client.is_null() {
-        errors.push(FieldError::required(&at, "required when strategy is set to Webhook"));
+        errors.add(FieldError::required(&at, "required when strategy is set to Webhook"));
     } else {
         check_client(errors, &at, client);
     }
     let known = items(&webhook["conversionReviewVersions"]);
     if known.is_empty() {
-        errors.push(FieldError::required(&versions, ""));
+        errors.add(FieldError::required(&versions, ""));
     } else if !known.iter().any(|version| version == "v1" || version == "v1beta1") {
         let words = "must include at least one of v1, v1beta1";
-        errors.push(FieldError::invalid(&versions, known.to_vec(), words));
+        errors.add(FieldError::invalid(&versions, known.to_vec(), words));
     }
 }
 
@@ -261,7 +261,7 @@ fn approval(errors: &mut Errors, definition: &Value) {
     let path = Path::new("metadata").child("annotations").key(APPROVED);
     let see = "see https://github.com/kubernetes/enhancements/pull/1111";
     let words = format!("protected groups must have approval annotation {APPROVED:?}");
-    errors.push(match said {
+    errors.add(match said {
         "" => FieldError::required(&path, format!("{words}, {see}")),
         said => {
             let words = format!("{words} with either a URL or a reason starting with \"unapproved\", {see}");

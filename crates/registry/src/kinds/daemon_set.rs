@@ -5,7 +5,7 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use super::replica_set::{self, CONTAINERS, IMAGES, ROLLING_UPDATE, SELECTOR};
-use crate::check::{self, Errors};
+use crate::check::{self, ErrorList, Errors};
 use crate::kind::{Column, Kind, Scope, Strategy, Subresource};
 use crate::print::{self, AGE, NAME, column};
 use crate::semantics::Semantics;
@@ -96,7 +96,7 @@ impl Strategy for Rules {
         if !is_number_or_absent(daemon_set) {
             let at = Path::new("metadata").child("annotations").key(TEMPLATE_GENERATION);
             let words = "must be a number; leave it out: the server counts the changes of the template";
-            errors.push(FieldError::invalid(&at, annotation(daemon_set), words));
+            errors.add(FieldError::invalid(&at, annotation(daemon_set), words));
         }
         errors
     }
@@ -177,7 +177,7 @@ fn validate_strategy(errors: &mut Errors, path: &Path, strategy: &Value) {
         }
         other => {
             // Upstream names the whole strategy here; its type is what is wrong.
-            errors.push(FieldError::not_supported(&path.child("type"), other, &[ROLLING_UPDATE, ON_DELETE]));
+            errors.add(FieldError::not_supported(&path.child("type"), other, &[ROLLING_UPDATE, ON_DELETE]));
         }
     }
 }
@@ -190,11 +190,11 @@ fn validate_rolling_update(errors: &mut Errors, path: &Path, rolling: &Value) {
     match (replica_set::is_zero(unavailable), replica_set::is_zero(surge)) {
         (false, false) => {
             let words = "may not be set when maxUnavailable is non-zero";
-            errors.push(FieldError::invalid(&path.child("maxSurge"), surge.clone(), words));
+            errors.add(FieldError::invalid(&path.child("maxSurge"), surge.clone(), words));
         }
         (true, true) => {
             let words = "cannot be 0 when maxSurge is 0";
-            errors.push(FieldError::required(&path.child("maxUnavailable"), words));
+            errors.add(FieldError::required(&path.child("maxUnavailable"), words));
         }
         _ => {}
     }

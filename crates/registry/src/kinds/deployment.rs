@@ -5,7 +5,7 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use super::replica_set::{self, CONTAINERS, IMAGES, ROLLING_UPDATE, SELECTOR};
-use crate::check::{self, Errors};
+use crate::check::{self, ErrorList, Errors};
 use crate::kind::{Column, Kind, Scale, Scope, Strategy, Subresource};
 use crate::pod_spec;
 use crate::print::{self, AGE, NAME, column};
@@ -79,7 +79,7 @@ impl Strategy for Rules {
         let deadline = &spec["progressDeadlineSeconds"];
         if !deadline.is_null() && number(deadline) <= number(&spec["minReadySeconds"]) {
             let at = path.child("progressDeadlineSeconds");
-            errors.push(FieldError::invalid(&at, deadline.clone(), "must be greater than minReadySeconds"));
+            errors.add(FieldError::invalid(&at, deadline.clone(), "must be greater than minReadySeconds"));
         }
         errors
     }
@@ -146,14 +146,14 @@ fn validate_strategy(errors: &mut Errors, path: &Path, strategy: &Value) {
         RECREATE => {
             if !rolling.is_null() {
                 let words = format!("may not be specified when strategy `type` is '{RECREATE}'");
-                errors.push(FieldError::forbidden(&at, words));
+                errors.add(FieldError::forbidden(&at, words));
             }
         }
         ROLLING_UPDATE => validate_rolling_update(errors, &at, rolling),
         other => {
             // Upstream names the whole strategy here; its type is what is wrong.
             let supported = &[RECREATE, ROLLING_UPDATE];
-            errors.push(FieldError::not_supported(&path.child("type"), other, supported));
+            errors.add(FieldError::not_supported(&path.child("type"), other, supported));
         }
     }
 }
@@ -171,6 +171,6 @@ fn validate_rolling_update(errors: &mut Errors, path: &Path, rolling: &Value) {
     }
     if replica_set::is_zero(unavailable) && replica_set::is_zero(surge) {
         let words = "may not be 0 when `maxSurge` is 0";
-        errors.push(FieldError::invalid(&path.child("maxUnavailable"), unavailable.clone(), words));
+        errors.add(FieldError::invalid(&path.child("maxUnavailable"), unavailable.clone(), words));
     }
 }

@@ -8,7 +8,7 @@ use apimachinery::names;
 use jiff::Timestamp;
 use serde_json::Value;
 
-use crate::check::{self, Errors};
+use crate::check::{self, ErrorList, Errors};
 use crate::kind::{Column, Kind, Scope, Strategy};
 use crate::kinds::endpoints::{cut, validate_endpoint_ip};
 use crate::print::{self, AGE, NAME, UNSET, column};
@@ -109,7 +109,7 @@ fn too_many(path: &Path, found: usize, max: usize) -> FieldError {
 fn validate_endpoints(errors: &mut Errors, path: &Path, slice: &Value) {
     let endpoints = items(&slice["endpoints"]);
     if endpoints.len() > MAX_ENDPOINTS {
-        errors.push(too_many(path, endpoints.len(), MAX_ENDPOINTS));
+        errors.add(too_many(path, endpoints.len(), MAX_ENDPOINTS));
         return;
     }
     for (i, endpoint) in endpoints.iter().enumerate() {
@@ -117,9 +117,9 @@ fn validate_endpoints(errors: &mut Errors, path: &Path, slice: &Value) {
         let addresses = items(&endpoint["addresses"]);
         if addresses.is_empty() {
             let words = "must contain at least 1 address";
-            errors.push(FieldError::required(&at.child("addresses"), words));
+            errors.add(FieldError::required(&at.child("addresses"), words));
         } else if addresses.len() > MAX_ADDRESSES {
-            errors.push(too_many(&at.child("addresses"), addresses.len(), MAX_ADDRESSES));
+            errors.add(too_many(&at.child("addresses"), addresses.len(), MAX_ADDRESSES));
         }
         for (j, address) in addresses.iter().enumerate() {
             let at = at.child("addresses").index(j);
@@ -148,14 +148,14 @@ fn validate_address(errors: &mut Errors, path: &Path, kind: &str, address: &str)
     if right {
         validate_endpoint_ip(errors, path, address);
     } else {
-        errors.push(FieldError::invalid(path, address, format!("must be a valid {kind} address")));
+        errors.add(FieldError::invalid(path, address, format!("must be a valid {kind} address")));
     }
 }
 
 fn validate_ports(errors: &mut Errors, path: &Path, list: &Value) {
     let ports = items(list);
     if ports.len() > MAX_PORTS {
-        errors.push(too_many(path, ports.len(), MAX_PORTS));
+        errors.add(too_many(path, ports.len(), MAX_PORTS));
         return;
     }
     let mut seen = BTreeSet::new();
@@ -166,7 +166,7 @@ fn validate_ports(errors: &mut Errors, path: &Path, list: &Value) {
             check::name(errors, &at.child("name"), name, names::dns1123_label);
         }
         if !seen.insert(name) {
-            errors.push(FieldError::duplicate(&at.child("name"), name));
+            errors.add(FieldError::duplicate(&at.child("name"), name));
         }
         check::one_of(errors, &at.child("protocol"), &port["protocol"], &["SCTP", "TCP", "UDP"]);
         if !port["port"].is_null() {

@@ -8,7 +8,7 @@ use apimachinery::names;
 use jiff::Timestamp;
 use serde_json::Value;
 
-use crate::check::{self, Errors};
+use crate::check::{self, ErrorList, Errors};
 use crate::kind::{Column, Kind, Scope, Strategy};
 use crate::print::{self, AGE, NAME, NONE, column};
 use crate::semantics::Semantics;
@@ -73,7 +73,7 @@ impl Strategy for Rules {
 
 fn validate_subset(errors: &mut Errors, path: &Path, subset: &Value) {
     if is_empty(&subset["addresses"]) && is_empty(&subset["notReadyAddresses"]) {
-        errors.push(FieldError::required(path, "must specify `addresses` or `notReadyAddresses`"));
+        errors.add(FieldError::required(path, "must specify `addresses` or `notReadyAddresses`"));
     }
     for list in ["addresses", "notReadyAddresses"] {
         for (i, address) in items(&subset[list]).iter().enumerate() {
@@ -92,7 +92,7 @@ fn validate_subset(errors: &mut Errors, path: &Path, subset: &Value) {
         if !name.is_empty() {
             check::name(errors, &at.child("name"), name, names::dns1123_label);
         } else if ports.len() > 1 {
-            errors.push(FieldError::required(&at.child("name"), ""));
+            errors.add(FieldError::required(&at.child("name"), ""));
         }
         check::port_number(errors, &at.child("port"), &port["port"]);
         check::one_of(errors, &at.child("protocol"), &port["protocol"], &["SCTP", "TCP", "UDP"]);
@@ -106,7 +106,7 @@ pub(crate) fn validate_endpoint_ip(errors: &mut Errors, path: &Path, value: &str
         return;
     };
     let ip = ip.to_canonical();
-    let mut refuse = |words: &str| errors.push(FieldError::invalid(path, value, words));
+    let mut refuse = |words: &str| errors.add(FieldError::invalid(path, value, words));
     if ip.is_unspecified() {
         refuse("may not be unspecified (0.0.0.0 or ::)");
     }

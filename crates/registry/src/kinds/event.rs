@@ -6,7 +6,7 @@ use apimachinery::{names, time};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 
-use crate::check::{self, Errors};
+use crate::check::{self, ErrorList, Errors};
 use crate::kind::{Column, Kind, Scope, Strategy};
 use crate::print::{self, NAME, UNKNOWN, column, wide};
 use crate::semantics::{GarbageCollectionPolicy, Semantics};
@@ -66,7 +66,7 @@ impl Strategy for Rules {
         };
         if !fits {
             let path = Path::new("involvedObject").child("namespace");
-            errors.push(FieldError::invalid(&path, about, "does not match event.namespace"));
+            errors.add(FieldError::invalid(&path, about, "does not match event.namespace"));
         }
         if is_new {
             check_reporter(&mut errors, event);
@@ -145,16 +145,16 @@ fn check_reporter(errors: &mut Errors, event: &Value) {
     let controller = text(&event["reportingComponent"]);
     let path = Path::new("reportingController");
     if controller.is_empty() {
-        errors.push(FieldError::required(&path, ""));
+        errors.add(FieldError::required(&path, ""));
     }
     check::name(errors, &path, controller, names::qualified_name);
     for (field, limit) in LIMITS {
         let (path, said) = (Path::new(field), text(&event[field]));
         if said.is_empty() && field != "message" {
-            errors.push(FieldError::required(&path, ""));
+            errors.add(FieldError::required(&path, ""));
         }
         if said.len() > limit {
-            errors.push(FieldError::invalid(&path, "", format!("can have at most {limit} characters")));
+            errors.add(FieldError::invalid(&path, "", format!("can have at most {limit} characters")));
         }
     }
 }
@@ -163,11 +163,11 @@ fn check_reporter(errors: &mut Errors, event: &Value) {
 pub(crate) fn check_new(event: &Value) -> Vec<FieldError> {
     let mut errors = check_series(event);
     if is_empty(&event["eventTime"]) {
-        errors.push(FieldError::required(&Path::new("eventTime"), ""));
+        errors.add(FieldError::required(&Path::new("eventTime"), ""));
     }
     let kind = text(&event["type"]);
     if !matches!(kind, "Normal" | "Warning") {
-        errors.push(FieldError::invalid(&Path::new("type"), "", format!("has invalid value: {kind}")));
+        errors.add(FieldError::invalid(&Path::new("type"), "", format!("has invalid value: {kind}")));
     }
     for field in ["firstTimestamp", "lastTimestamp", "count", "source"] {
         let value = &event[field];
@@ -177,7 +177,7 @@ pub(crate) fn check_new(event: &Value) -> Vec<FieldError> {
             _ => !is_empty(value),
         };
         if is_set {
-            errors.push(FieldError::invalid(&Path::new(field), "", "needs to be unset"));
+            errors.add(FieldError::invalid(&Path::new(field), "", "needs to be unset"));
         }
     }
     errors
@@ -190,10 +190,10 @@ fn check_series(event: &Value) -> Vec<FieldError> {
     }
     let path = Path::new("series");
     if number(&series["count"]) < 2 {
-        errors.push(FieldError::invalid(&path.child("count"), "", "should be at least 2"));
+        errors.add(FieldError::invalid(&path.child("count"), "", "should be at least 2"));
     }
     if is_empty(&series["lastObservedTime"]) {
-        errors.push(FieldError::required(&path.child("lastObservedTime"), ""));
+        errors.add(FieldError::required(&path.child("lastObservedTime"), ""));
     }
     errors
 }

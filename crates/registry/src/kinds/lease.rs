@@ -4,7 +4,7 @@ use apimachinery::field::{FieldError, Path};
 use jiff::Timestamp;
 use serde_json::Value;
 
-use crate::check::{self, Errors};
+use crate::check::{self, ErrorList, Errors};
 use crate::kind::{Column, Kind, Scope, Strategy};
 use crate::print::{self, AGE, NAME, column};
 use crate::semantics::Semantics;
@@ -44,7 +44,7 @@ impl Strategy for Rules {
         let seconds = &spec["leaseDurationSeconds"];
         if seconds.as_i64().is_some_and(|seconds| seconds <= 0) {
             let at = path.child("leaseDurationSeconds");
-            errors.push(FieldError::invalid(&at, seconds.clone(), "must be greater than 0"));
+            errors.add(FieldError::invalid(&at, seconds.clone(), "must be greater than 0"));
         }
         check::nonnegative(&mut errors, &path.child("leaseTransitions"), &spec["leaseTransitions"]);
         errors

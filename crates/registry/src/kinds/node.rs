@@ -8,7 +8,7 @@ use apimachinery::names;
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 
-use crate::check::{self, Errors};
+use crate::check::{self, ErrorList, Errors};
 use crate::kind::{Column, Kind, Scope, Strategy, Subresource};
 use crate::pod_spec::{TAINT_EFFECTS, canonical_quantities, validate_quantity};
 use crate::print::{self, AGE, NAME, NONE, UNKNOWN, column, wide};
@@ -86,7 +86,7 @@ impl Strategy for Rules {
         for (field, shown) in [("podCIDRs", "podCIDR"), ("providerID", "providerID")] {
             let (after, before) = (&new["spec"][field], &old["spec"][field]);
             if !is_empty(before) && after != before {
-                errors.push(FieldError::forbidden(
+                errors.add(FieldError::forbidden(
                     &Path::new("spec").child(field),
                     format!("node updates may not change {shown} except from \"\" to valid"),
                 ));
@@ -148,7 +148,7 @@ fn validate_taints(errors: &mut Errors, path: &Path, taints: &Value) {
         if !seen.insert((key, effect)) {
             let mut error = FieldError::duplicate(&at, taint.clone());
             error.detail = "taints must be unique by key and effect pair".to_owned();
-            errors.push(error);
+            errors.add(error);
         }
     }
 }

@@ -6,7 +6,7 @@ use apimachinery::names;
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 
-use crate::check::{self, Errors};
+use crate::check::{self, ErrorList, Errors};
 use crate::kind::{Column, Kind, Scope, Strategy, Subresource};
 use crate::kinds::persistent_volume_claim::BETA_CLASS_ANNOTATION;
 use crate::meta::add_finalizer;
@@ -105,19 +105,19 @@ impl Strategy for Rules {
         let is_root = !host_path.is_empty() && host_path.split('/').all(|part| matches!(part, "" | "."));
         if policy == "Recycle" && is_root {
             let words = "may not be 'recycle' for a hostPath mount of '/'";
-            errors.push(FieldError::forbidden(&path.child("persistentVolumeReclaimPolicy"), words));
+            errors.add(FieldError::forbidden(&path.child("persistentVolumeReclaimPolicy"), words));
         }
         let affinity = &spec["nodeAffinity"];
         if !affinity.is_null() {
             let at = path.child("nodeAffinity").child("required");
             if affinity["required"].is_null() {
-                errors.push(FieldError::required(&at, "must specify required node constraints"));
+                errors.add(FieldError::required(&at, "must specify required node constraints"));
             } else {
                 validate_node_selector(&mut errors, &at, &affinity["required"]);
             }
         } else if !spec["local"].is_null() {
             let words = "Local volume requires node affinity";
-            errors.push(FieldError::required(&path.child("nodeAffinity"), words));
+            errors.add(FieldError::required(&path.child("nodeAffinity"), words));
         }
         let class = text(&spec["storageClassName"]);
         if !class.is_empty() {
@@ -131,7 +131,7 @@ impl Strategy for Rules {
     fn validate_update(&self, new: &Value, old: &Value) -> Vec<FieldError> {
         let (mut errors, after, before) = (Errors::new(), &new["spec"], &old["spec"]);
         if !same(&source(after), &source(before)) {
-            errors.push(FieldError::forbidden(
+            errors.add(FieldError::forbidden(
                 &Path::new("spec").child("persistentvolumesource"),
                 "spec.persistentvolumesource is immutable after creation",
             ));
@@ -207,11 +207,11 @@ fn source(spec: &Value) -> Value {
 fn validate_source(errors: &mut Errors, path: &Path, spec: &Value) {
     let mut found = sources(spec);
     let Some(kind) = found.next() else {
-        errors.push(FieldError::required(path, "must specify a volume type"));
+        errors.add(FieldError::required(path, "must specify a volume type"));
         return;
     };
     for more in found {
-        errors.push(FieldError::forbidden(&path.child(more), "may not specify more than 1 volume type"));
+        errors.add(FieldError::forbidden(&path.child(more), "may not specify more than 1 volume type"));
     }
     match kind {
         "hostPath" => validate_host_path(errors, &path.child(kind), &spec[kind]),
@@ -219,7 +219,7 @@ fn validate_source(errors: &mut Errors, path: &Path, spec: &Value) {
             let local_path = text(&spec[kind]["path"]);
             let at = path.child(kind).child("path");
             if local_path.is_empty() {
-                errors.push(FieldError::required(&at, ""));
+                errors.add(FieldError::required(&at, ""));
             } else {
                 check::no_backsteps(errors, &at, local_path);
             }
@@ -230,11 +230,11 @@ fn validate_source(errors: &mut Errors, path: &Path, spec: &Value) {
 
 fn validate_capacity(errors: &mut Errors, path: &Path, capacity: &Value) {
     if is_empty(capacity) {
-        errors.push(FieldError::required(path, ""));
+        errors.add(FieldError::required(path, ""));
         return;
     }
     if capacity["storage"].is_null() || entries(capacity).count() > 1 {
-        errors.push(FieldError::not_supported(path, capacity.clone(), &["storage"]));
+        errors.add(FieldError::not_supported(path, capacity.clone(), &["storage"]));
     }
     if !capacity["storage"].is_null() {
         validate_storage_amount(errors, &path.key("storage"), &capacity["storage"]);
@@ -244,13 +244,13 @@ fn validate_capacity(errors: &mut Errors, path: &Path, capacity: &Value) {
 /// An amount of storage: there, and more than nothing.
 pub(crate) fn validate_storage_amount(errors: &mut Errors, path: &Path, value: &Value) {
     if value.is_null() {
-        errors.push(FieldError::required(path, ""));
+        errors.add(FieldError::required(path, ""));
         return;
     }
     let before = errors.len();
     pod_spec::validate_quantity(errors, path, value);
     if errors.len() == before && pod_spec::is_zero_quantity(value) {
-        errors.push(FieldError::invalid(path, value.clone(), "must be greater than zero"));
+        errors.add(FieldError::invalid(path, value.clone(), "must be greater than zero"));
     }
 }
 
@@ -265,6 +265,6 @@ pub(crate) fn validate_access_modes(errors: &mut Errors, path: &Path, modes: &Va
         items(modes).iter().any(|mode| mode != "ReadWriteOncePod" && SUPPORTED.contains(&text(mode)));
     if exclusive && others {
         let words = "may not use ReadWriteOncePod with other access modes";
-        errors.push(FieldError::forbidden(path, words));
+        errors.add(FieldError::forbidden(path, words));
     }
 }

@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use crate::bootstrap::DEFAULT_CLASS_ANNOTATION;
-use crate::check::{self, Errors};
+use crate::check::{self, ErrorList, Errors};
 use crate::kind::{ClusterView, Column, Kind, Scope, Strategy, Subresource};
 use crate::kinds::persistent_volume::{validate_access_modes, validate_storage_amount};
 use crate::meta::add_finalizer;
@@ -99,7 +99,7 @@ impl Strategy for Rules {
             }
         }
         if !same(&munged, before) {
-            errors.push(FieldError::forbidden(
+            errors.add(FieldError::forbidden(
                 &path,
                 "spec is immutable after creation except resources.requests and volumeAttributesClassName for \
                  bound claims",
@@ -110,7 +110,7 @@ impl Strategy for Rules {
         if compare(request(new), request(old)) == Some(Ordering::Less)
             && matches!(compare(request(new), holds), Some(Ordering::Less | Ordering::Equal))
         {
-            errors.push(FieldError::forbidden(&storage, "field can not be less than status.capacity"));
+            errors.add(FieldError::forbidden(&storage, "field can not be less than status.capacity"));
         }
         check::immutable(&mut errors, &Path::new("volumeMode"), &after["volumeMode"], &before["volumeMode"]);
         errors
@@ -123,7 +123,7 @@ impl Strategy for Rules {
         for (resource, amount) in entries(&new["status"]["capacity"]) {
             if compare(amount, &json!("0")) == Some(Ordering::Less) {
                 let words = "must be a valid resource quantity";
-                errors.push(FieldError::invalid(&path.key(resource), amount.clone(), words));
+                errors.add(FieldError::invalid(&path.key(resource), amount.clone(), words));
             }
         }
         errors
@@ -240,7 +240,7 @@ pub(crate) fn compare(a: &Value, b: &Value) -> Option<Ordering> {
 pub(crate) fn validate_spec(errors: &mut Errors, path: &Path, spec: &Value) {
     let at = path.child("accessModes");
     if is_empty(&spec["accessModes"]) {
-        errors.push(FieldError::required(&at, "at least 1 access mode is required"));
+        errors.add(FieldError::required(&at, "at least 1 access mode is required"));
     }
     validate_access_modes(errors, &at, &spec["accessModes"]);
     check::label_selector(errors, &path.child("selector"), &spec["selector"]);
@@ -259,7 +259,7 @@ pub(crate) fn validate_spec(errors: &mut Errors, path: &Path, spec: &Value) {
             check::required(errors, &path.child(field).child("kind"), &source["kind"]);
             if is_empty(&source["apiGroup"]) && source["kind"] != "PersistentVolumeClaim" {
                 let words = "must be 'PersistentVolumeClaim' when referencing the default apiGroup";
-                errors.push(FieldError::invalid(&path.child(field), source["kind"].clone(), words));
+                errors.add(FieldError::invalid(&path.child(field), source["kind"].clone(), words));
             }
         }
     }

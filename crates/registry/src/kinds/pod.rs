@@ -13,7 +13,7 @@ use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 
 use super::{node, priority_class};
-use crate::check;
+use crate::check::{self, ErrorList};
 use crate::kind::{ClusterView, Column, Kind, Scope, Strategy, Subresource};
 use crate::nodes::MIRROR_POD;
 use crate::parts::PodParts;
@@ -129,17 +129,17 @@ impl Strategy for Rules {
         let (mut errors, path) = (Vec::new(), Path::new("spec"));
         let list = "ephemeralContainers";
         if !items(&pod["spec"][list]).is_empty() {
-            errors.push(FieldError::forbidden(&path.child(list), "cannot be set on create"));
+            errors.add(FieldError::forbidden(&path.child(list), "cannot be set on create"));
         }
         if is_gated(pod) && !is_empty(&pod["spec"]["nodeName"]) {
             let words = "cannot be set until all schedulingGates have been cleared";
-            errors.push(FieldError::forbidden(&path.child("nodeName"), words));
+            errors.add(FieldError::forbidden(&path.child("nodeName"), words));
         }
         if let Some(mirrored) = pod.annotation(MIRROR_POD)
             && is_empty(&pod["spec"]["nodeName"])
         {
             let words = "must set spec.nodeName if mirror pod annotation is set";
-            errors.push(FieldError::invalid(&mirror_annotation(), mirrored, words));
+            errors.add(FieldError::invalid(&mirror_annotation(), mirrored, words));
         }
         errors
     }
@@ -149,7 +149,7 @@ impl Strategy for Rules {
         if new.annotation(MIRROR_POD) != old.annotation(MIRROR_POD) {
             let verb = if old.annotation(MIRROR_POD).is_none() { "add" } else { "remove or update" };
             let words = format!("may not {verb} mirror pod annotation");
-            errors.push(FieldError::forbidden(&mirror_annotation(), words));
+            errors.add(FieldError::forbidden(&mirror_annotation(), words));
         }
         pod_spec::validate_pod_spec_update(&mut errors, &new["spec"], &old["spec"]);
         errors

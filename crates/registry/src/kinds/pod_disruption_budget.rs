@@ -5,7 +5,7 @@ use apimachinery::names;
 use jiff::Timestamp;
 use serde_json::Value;
 
-use crate::check::{self, Errors};
+use crate::check::{self, ErrorList, Errors};
 use crate::kind::{Column, Kind, Scope, Strategy, Subresource};
 use crate::print::{self, AGE, NAME, column};
 use crate::semantics::Semantics;
@@ -51,7 +51,7 @@ impl Strategy for Rules {
         let (mut errors, path, spec) = (Errors::new(), Path::new("spec"), &budget["spec"]);
         if !spec["minAvailable"].is_null() && !spec["maxUnavailable"].is_null() {
             let words = "minAvailable and maxUnavailable cannot be both set";
-            errors.push(FieldError::invalid(&path, spec.clone(), words));
+            errors.add(FieldError::invalid(&path, spec.clone(), words));
         }
         for bound in ["minAvailable", "maxUnavailable"] {
             check::int_or_percent(&mut errors, &path.child(bound), &spec[bound]);

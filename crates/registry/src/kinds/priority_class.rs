@@ -6,7 +6,7 @@ use apimachinery::status::Status;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use crate::check::{self, Errors};
+use crate::check::{self, ErrorList, Errors};
 use crate::kind::{ClusterView, Column, Kind, Scope, Strategy};
 use crate::print::{self, AGE, NAME, column};
 use crate::semantics::Semantics;
@@ -90,14 +90,14 @@ impl Strategy for Rules {
             if let Err(why) = check_system(class) {
                 let words =
                     "priority class names with 'system-' prefix are reserved for system use only. error: ";
-                errors.push(FieldError::forbidden(
+                errors.add(FieldError::forbidden(
                     &Path::new("metadata").child("name"),
                     format!("{words}{why}"),
                 ));
             }
         } else if number(&class["value"]) > HIGHEST {
             let words = format!("maximum allowed value of a user defined priority is {HIGHEST}");
-            errors.push(FieldError::forbidden(&Path::new("value"), words));
+            errors.add(FieldError::forbidden(&Path::new("value"), words));
         }
         let field = "preemptionPolicy";
         check::one_of_if_set(&mut errors, &Path::new(field), &class[field], &["Never", PREEMPT]);

@@ -5,7 +5,7 @@ use apimachinery::labels::Selector;
 use jiff::Timestamp;
 use serde_json::{Map, Value};
 
-use crate::check::{self, Errors};
+use crate::check::{self, ErrorList, Errors};
 use crate::kind::{Column, Kind, Scale, Scope, Strategy, Subresource};
 use crate::pod_spec;
 use crate::print::{self, AGE, NAME, column, wide};
@@ -164,13 +164,13 @@ pub(super) fn validate_selector(errors: &mut Errors, path: &Path, spec: &Value) 
 pub(super) fn validate_selector_of(errors: &mut Errors, path: &Path, spec: &Value, kind: &str) {
     let (at, selector) = (path.child("selector"), &spec["selector"]);
     if selector.is_null() {
-        errors.push(FieldError::required(&at, ""));
+        errors.add(FieldError::required(&at, ""));
         return;
     }
     check::label_selector(errors, &at, selector);
     if is_empty(&selector["matchLabels"]) && is_empty(&selector["matchExpressions"]) {
         let words = format!("empty selector is invalid for {kind}");
-        errors.push(FieldError::invalid(&at, selector.clone(), words));
+        errors.add(FieldError::invalid(&at, selector.clone(), words));
     }
 }
 
@@ -193,7 +193,7 @@ pub(super) fn validate_template_of(errors: &mut Errors, path: &Path, spec: &Valu
     if is_selective && !selects(labels.as_object().unwrap_or(&Map::new())) {
         let at = path.child("metadata").child("labels");
         let words = "`selector` does not match template `labels`";
-        errors.push(FieldError::invalid(&at, labels.clone(), words));
+        errors.add(FieldError::invalid(&at, labels.clone(), words));
     }
     validate_pods(errors, path, template, kind);
 }
@@ -204,11 +204,11 @@ pub(super) fn validate_pods(errors: &mut Errors, path: &Path, template: &Value, 
     let path = path.child("spec");
     let restart_policy = text(&template["spec"]["restartPolicy"]);
     if matches!(restart_policy, "OnFailure" | "Never") {
-        errors.push(FieldError::not_supported(&path.child("restartPolicy"), restart_policy, &["Always"]));
+        errors.add(FieldError::not_supported(&path.child("restartPolicy"), restart_policy, &["Always"]));
     }
     if !template["spec"]["activeDeadlineSeconds"].is_null() {
         let words = format!("activeDeadlineSeconds in {kind} is not Supported");
-        errors.push(FieldError::forbidden(&path.child("activeDeadlineSeconds"), words));
+        errors.add(FieldError::forbidden(&path.child("activeDeadlineSeconds"), words));
     }
 }
 
@@ -238,7 +238,7 @@ pub(super) fn validate_counts(errors: &mut Errors, status: &Value, counts: &[&st
     }
     let mut at_most = |field: &str, bound: &str, words: &str| {
         if number(&status[field]) > number(&status[bound]) {
-            errors.push(FieldError::invalid(&path.child(field), status[field].clone(), words));
+            errors.add(FieldError::invalid(&path.child(field), status[field].clone(), words));
         }
     };
     for field in counts.iter().skip(1) {
@@ -252,7 +252,7 @@ pub(super) fn validate_collisions(errors: &mut Errors, new: &Value, old: &Value)
     let collisions = number(&new["collisionCount"]);
     if collisions < number(&old["collisionCount"]) {
         let at = Path::new("status").child("collisionCount");
-        errors.push(FieldError::invalid(&at, collisions, "cannot be decremented"));
+        errors.add(FieldError::invalid(&at, collisions, "cannot be decremented"));
     }
 }
 

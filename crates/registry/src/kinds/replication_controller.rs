@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::declared::core::default_labels;
 use super::replica_set::{self, CONTAINERS, COUNTS, IMAGES, SELECTOR};
-use crate::check::{self, Errors};
+use crate::check::{self, ErrorList, Errors};
 use crate::kind::{Column, Kind, Scale, Scope, Strategy, Subresource};
 use crate::pod_spec;
 use crate::print::{self, AGE, NAME, column};
@@ -73,7 +73,7 @@ impl Strategy for Rules {
         let labels = &spec["template"]["metadata"]["labels"];
         if entries(&spec["selector"]).any(|(key, value)| labels[key] != *value) {
             let words = "`selector` does not match template `labels`";
-            errors.push(FieldError::invalid(&path.child("metadata").child("labels"), labels.clone(), words));
+            errors.add(FieldError::invalid(&path.child("metadata").child("labels"), labels.clone(), words));
         }
         replica_set::validate_pods(&mut errors, &path, &spec["template"], "ReplicationController");
         errors

@@ -5,7 +5,7 @@ use apimachinery::names;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use crate::check::{self, Errors};
+use crate::check::{self, ErrorList, Errors};
 use crate::kind::{Column, Kind, Scope, Strategy};
 use crate::print::{self, AGE, NAME, column, wide};
 use crate::rbac::GROUP;
@@ -114,7 +114,7 @@ impl Strategy for Rules {
 /// Upstream: `ValidateRoleBindingSubject`.
 fn check_subject(errors: &mut Errors, path: &Path, subject: &Value, namespaced: bool) {
     if text(&subject["name"]).is_empty() {
-        errors.push(FieldError::required(&path.child("name"), ""));
+        errors.add(FieldError::required(&path.child("name"), ""));
     }
     let group = if subject["apiGroup"].is_null() { json!("") } else { subject["apiGroup"].clone() };
     match text(&subject["kind"]) {
@@ -123,20 +123,20 @@ fn check_subject(errors: &mut Errors, path: &Path, subject: &Value, namespaced: 
                 check::name(errors, &path.child("name"), text(&subject["name"]), names::dns1123_subdomain);
             }
             if group != "" {
-                errors.push(FieldError::not_supported(&path.child("apiGroup"), group, &[""]));
+                errors.add(FieldError::not_supported(&path.child("apiGroup"), group, &[""]));
             }
             if !namespaced && is_empty(&subject["namespace"]) {
-                errors.push(FieldError::required(&path.child("namespace"), ""));
+                errors.add(FieldError::required(&path.child("namespace"), ""));
             }
         }
         "User" | "Group" => {
             if group != GROUP {
-                errors.push(FieldError::not_supported(&path.child("apiGroup"), group, &[GROUP]));
+                errors.add(FieldError::not_supported(&path.child("apiGroup"), group, &[GROUP]));
             }
         }
         kind => {
             let kinds = &["Group", "ServiceAccount", "User"];
-            errors.push(FieldError::not_supported(&path.child("kind"), kind, kinds));
+            errors.add(FieldError::not_supported(&path.child("kind"), kind, kinds));
         }
     }
 }

@@ -12,7 +12,7 @@ use base64::prelude::BASE64_STANDARD;
 use jiff::Timestamp;
 use serde_json::Value;
 
-use crate::check::{self, Errors};
+use crate::check::{self, ErrorList, Errors};
 use crate::kind::{ClusterView, Column, Kind, Scope, Strategy};
 use crate::kinds::config_map::{MAX_DATA_SIZE, decoded_length, validate_immutable};
 use crate::print::{self, AGE, NAME, column};
@@ -80,7 +80,7 @@ impl Strategy for Rules {
             size += decoded_length(text(value));
         }
         if size > MAX_DATA_SIZE {
-            errors.push(FieldError::too_long(&path, MAX_DATA_SIZE));
+            errors.add(FieldError::too_long(&path, MAX_DATA_SIZE));
         }
         let required: &[&str] = match text(&secret["type"]) {
             "kubernetes.io/dockerconfigjson" => &[".dockerconfigjson"],
@@ -93,7 +93,7 @@ impl Strategy for Rules {
             token::TYPE => {
                 if secret.annotation(token::ACCOUNT).is_none_or(str::is_empty) {
                     let at = Path::new("metadata").child("annotations").key(token::ACCOUNT);
-                    errors.push(FieldError::required(&at, ""));
+                    errors.add(FieldError::required(&at, ""));
                 }
                 &[]
             }
@@ -101,10 +101,10 @@ impl Strategy for Rules {
         };
         for key in required {
             if data[*key].is_null() {
-                errors.push(FieldError::required(&path.key(key), ""));
+                errors.add(FieldError::required(&path.key(key), ""));
             } else if key.starts_with(".docker") && !is_json_object(text(&data[*key])) {
                 let words = "must be a JSON object";
-                errors.push(FieldError::invalid(&path.key(key), "<secret contents redacted>", words));
+                errors.add(FieldError::invalid(&path.key(key), "<secret contents redacted>", words));
             }
         }
         errors

@@ -13,7 +13,7 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use super::replica_set::{ROLLING_UPDATE, is_retold, validate_collisions};
-use crate::check::{self, Errors};
+use crate::check::{self, ErrorList, Errors};
 use crate::kind::{Column, Kind, Scale, Scope, Strategy, Subresource};
 use crate::kinds::persistent_volume_claim;
 use crate::pod_spec;
@@ -107,7 +107,7 @@ impl Strategy for Rules {
         let (mut errors, path, spec) = (Errors::new(), Path::new("spec"), &set["spec"]);
         let policy = &spec["podManagementPolicy"];
         if !matches!(text(policy), ORDERED_READY | PARALLEL) {
-            errors.push(FieldError::invalid(
+            errors.add(FieldError::invalid(
                 &path.child("podManagementPolicy"),
                 policy.clone(),
                 format!("must be '{ORDERED_READY}' or '{PARALLEL}'"),
@@ -149,7 +149,7 @@ impl Strategy for Rules {
             let count = number(&status[field]);
             if count > number(&status[bound]) {
                 let words = format!("cannot be greater than status.{bound}");
-                errors.push(FieldError::invalid(&path.child(field), count, words));
+                errors.add(FieldError::invalid(&path.child(field), count, words));
             }
         };
         for field in &COUNTS[1..] {
@@ -245,14 +245,14 @@ fn validate_update_strategy(errors: &mut Errors, path: &Path, strategy: &Value) 
         }
         ON_DELETE => {
             if !rolling.is_null() {
-                errors.push(FieldError::invalid(
+                errors.add(FieldError::invalid(
                     &at,
                     rolling.clone(),
                     format!("only allowed for updateStrategy '{ROLLING_UPDATE}'"),
                 ));
             }
         }
-        _ => errors.push(FieldError::invalid(
+        _ => errors.add(FieldError::invalid(
             path,
             strategy.clone(),
             format!("must be '{ROLLING_UPDATE}' or '{ON_DELETE}'"),
@@ -268,7 +268,7 @@ fn validate_max_unavailable(errors: &mut Errors, path: &Path, value: &Value) {
         None => value.as_i64() == Some(0),
     };
     if is_zero {
-        errors.push(FieldError::invalid(path, value.clone(), "cannot be 0"));
+        errors.add(FieldError::invalid(path, value.clone(), "cannot be 0"));
     }
 }
 
@@ -278,19 +278,19 @@ fn validate_own_annotations(errors: &mut Errors, set: &Value) {
     if let Some(reserved) = annotations[RESERVE_ORDINALS].as_str()
         && let Err(why) = Reserved::parse(reserved)
     {
-        errors.push(FieldError::invalid(&path.key(RESERVE_ORDINALS), reserved, why.to_string()));
+        errors.add(FieldError::invalid(&path.key(RESERVE_ORDINALS), reserved, why.to_string()));
     }
     if let Some(paused) = annotations[PAUSED].as_str()
         && !matches!(paused, "true" | "false")
     {
         let words = "write \"true\" to hold the rollout, or \"false\" to let it go on";
-        errors.push(FieldError::invalid(&path.key(PAUSED), paused, words));
+        errors.add(FieldError::invalid(&path.key(PAUSED), paused, words));
     }
     if let Some(when_lost) = annotations[WHEN_NODE_LOST].as_str()
         && when_lost != REBUILD
     {
         let words = "write \"rebuild\", or leave it out to let replicas wait for their machine";
-        errors.push(FieldError::invalid(&path.key(WHEN_NODE_LOST), when_lost, words));
+        errors.add(FieldError::invalid(&path.key(WHEN_NODE_LOST), when_lost, words));
     }
 }
 
@@ -315,12 +315,12 @@ fn warn_of_long_name(set: &Value) -> Option<String> {
 fn validate_selector(errors: &mut Errors, path: &Path, spec: &Value) {
     let (at, selector) = (path.child("selector"), &spec["selector"]);
     if selector.is_null() {
-        errors.push(FieldError::required(&at, ""));
+        errors.add(FieldError::required(&at, ""));
     }
     check::label_selector(errors, &at, selector);
     if !selector.is_null() && is_empty(&selector["matchLabels"]) && is_empty(&selector["matchExpressions"]) {
         let words = "empty selector is invalid for statefulset";
-        errors.push(FieldError::invalid(&at, selector.clone(), words));
+        errors.add(FieldError::invalid(&at, selector.clone(), words));
         return;
     }
     let labels = &spec["template"]["metadata"]["labels"];
@@ -330,7 +330,7 @@ fn validate_selector(errors: &mut Errors, path: &Path, spec: &Value) {
         && Selector::from_label_selector(selector)
             .is_ok_and(|selector| selector.matches(labels.as_object().unwrap_or(&empty)));
     if !matches {
-        errors.push(FieldError::invalid(
+        errors.add(FieldError::invalid(
             &path.child("template").child("metadata").child("labels"),
             labels.clone(),
             "`selector` does not match template `labels`",
@@ -347,11 +347,11 @@ fn validate_template(errors: &mut Errors, path: &Path, spec: &Value) {
     let restart_policy = text(&template["spec"]["restartPolicy"]);
     if matches!(restart_policy, "OnFailure" | "Never") {
         let at = path.child("restartPolicy");
-        errors.push(FieldError::not_supported(&at, restart_policy, &["Always"]));
+        errors.add(FieldError::not_supported(&at, restart_policy, &["Always"]));
     }
     let deadline = &template["spec"]["activeDeadlineSeconds"];
     if !deadline.is_null() {
         let at = path.child("activeDeadlineSeconds");
-        errors.push(FieldError::forbidden(&at, "activeDeadlineSeconds in StatefulSet is not Supported"));
+        errors.add(FieldError::forbidden(&at, "activeDeadlineSeconds in StatefulSet is not Supported"));
     }
 }

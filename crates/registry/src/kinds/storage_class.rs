@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use crate::bootstrap::{DEFAULT_CLASS_ANNOTATION, PROVISIONER};
-use crate::check::{self, Errors};
+use crate::check::{self, ErrorList, Errors};
 use crate::kind::{Column, Kind, Scope, Strategy};
 use crate::print::{self, AGE, NAME, column};
 use crate::semantics::Semantics;
@@ -63,11 +63,11 @@ impl Strategy for Rules {
         check::required_name(&mut errors, &path.child("provisioner"), &provisioner, names::qualified_name);
         let parameters = path.child("parameters");
         if entries(&class["parameters"]).any(|(key, _)| key.is_empty()) {
-            errors.push(FieldError::invalid(&parameters, "", "field can not be empty."));
+            errors.add(FieldError::invalid(&parameters, "", "field can not be empty."));
         }
         let size: usize = entries(&class["parameters"]).map(|(k, v)| k.len() + text(v).len()).sum();
         if size > MAX_PARAMETERS_SIZE {
-            errors.push(FieldError::too_long(&parameters, MAX_PARAMETERS_SIZE));
+            errors.add(FieldError::too_long(&parameters, MAX_PARAMETERS_SIZE));
         }
         let policy = &class["reclaimPolicy"];
         check::one_of(&mut errors, &path.child("reclaimPolicy"), policy, &["Delete", "Retain"]);
@@ -81,7 +81,7 @@ impl Strategy for Rules {
         for field in ["parameters", "provisioner", "reclaimPolicy"] {
             if !same(&new[field], &old[field]) {
                 let words = format!("updates to {field} are forbidden.");
-                errors.push(FieldError::forbidden(&Path::new(field), words));
+                errors.add(FieldError::forbidden(&Path::new(field), words));
             }
         }
         let field = "volumeBindingMode";

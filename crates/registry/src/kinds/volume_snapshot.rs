@@ -4,7 +4,7 @@ use apimachinery::field::{FieldError, Path};
 use jiff::Timestamp;
 use serde_json::Value;
 
-use crate::check::{self, Errors};
+use crate::check::{self, ErrorList, Errors};
 use crate::kind::{Column, Kind, Scope, Strategy, Subresource};
 use crate::print::{self, AGE, NAME, column};
 use crate::semantics::Semantics;
@@ -52,11 +52,11 @@ impl Strategy for Rules {
         let source = &spec["source"];
         if SOURCES.iter().filter(|field| !is_empty(&source[**field])).count() != 1 {
             let words = "exactly one of volumeSnapshotContentName and persistentVolumeClaimName must be set";
-            errors.push(FieldError::invalid(&path.child("source"), source.clone(), words));
+            errors.add(FieldError::invalid(&path.child("source"), source.clone(), words));
         }
         if spec["volumeSnapshotClassName"] == "" {
             let words = "volumeSnapshotClassName must not be the empty string when set";
-            errors.push(FieldError::invalid(&path.child("volumeSnapshotClassName"), "", words));
+            errors.add(FieldError::invalid(&path.child("volumeSnapshotClassName"), "", words));
         }
         errors
     }

@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use super::volume_snapshot_class::DELETION_POLICIES;
-use crate::check::{self, Errors};
+use crate::check::{self, ErrorList, Errors};
 use crate::kind::{Column, Kind, Scope, Strategy, Subresource};
 use crate::print::{self, AGE, NAME, column};
 use crate::semantics::Semantics;
@@ -56,7 +56,7 @@ impl Strategy for Rules {
         let source = &spec["source"];
         if SOURCES.iter().filter(|field| !is_empty(&source[**field])).count() != 1 {
             let words = "exactly one of volumeHandle and snapshotHandle must be set";
-            errors.push(FieldError::invalid(&path.child("source"), source.clone(), words));
+            errors.add(FieldError::invalid(&path.child("source"), source.clone(), words));
         }
         let snapshot = path.child("volumeSnapshotRef");
         for field in ["name", "namespace"] {

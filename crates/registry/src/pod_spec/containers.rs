@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::volumes::{Volumes, sources};
 use super::{env, probes, resources, restart, security};
-use crate::check::{self, Errors};
+use crate::check::{self, ErrorList, Errors};
 use crate::value::{is_empty, items, number, text};
 
 const NOT_FOR_INIT: &str = "may not be set for init containers without restartPolicy=Always";
@@ -26,7 +26,7 @@ pub(super) struct Pod<'a> {
 /// `containers` (`validateContainers`).
 pub(super) fn validate_containers(errors: &mut Errors, path: &Path, list: &Value, pod: &Pod<'_>) {
     if is_empty(list) {
-        errors.push(FieldError::required(path, ""));
+        errors.add(FieldError::required(path, ""));
         return;
     }
     let mut seen = BTreeSet::new();
@@ -35,7 +35,7 @@ pub(super) fn validate_containers(errors: &mut Errors, path: &Path, list: &Value
         validate_common(errors, &at, container, pod);
         let name = text(&container["name"]);
         if !seen.insert(name) {
-            errors.push(FieldError::duplicate(&at.child("name"), name));
+            errors.add(FieldError::duplicate(&at.child("name"), name));
         }
         probes::validate_lifecycle(errors, &at.child("lifecycle"), &container["lifecycle"], pod);
         probes::validate_probes(errors, &at, container);
@@ -58,7 +58,7 @@ pub(super) fn validate_init_containers(
         validate_common(errors, &at, container, pod);
         let name = text(&container["name"]);
         if !name.is_empty() && !seen.insert(name) {
-            errors.push(FieldError::duplicate(&at.child("name"), name));
+            errors.add(FieldError::duplicate(&at.child("name"), name));
         }
         restart::validate(errors, &at, container);
         if container["restartPolicy"] == "Always" {
@@ -68,7 +68,7 @@ pub(super) fn validate_init_containers(
         } else {
             for field in ["lifecycle", "livenessProbe", "readinessProbe", "startupProbe"] {
                 if !container[field].is_null() {
-                    errors.push(FieldError::forbidden(&at.child(field), NOT_FOR_INIT));
+                    errors.add(FieldError::forbidden(&at.child(field), NOT_FOR_INIT));
                 }
             }
         }
@@ -81,7 +81,7 @@ pub(super) fn validate_for_pod(errors: &mut Errors, path: &Path, list: &Value) {
     for (i, container) in items(list).iter().enumerate() {
         let image = text(&container["image"]);
         if image.trim() != image {
-            errors.push(FieldError::invalid(
+            errors.add(FieldError::invalid(
                 &path.index(i).child("image"),
                 image,
                 "must not have leading or trailing whitespace",
@@ -122,15 +122,15 @@ fn validate_ports(errors: &mut Errors, path: &Path, list: &Value) {
         let name = text(&port["name"]);
         if !name.is_empty() {
             match names::port_name(name) {
-                Err(why) => errors.push(FieldError::invalid(&at.child("name"), name, why)),
+                Err(why) => errors.add(FieldError::invalid(&at.child("name"), name, why)),
                 Ok(()) if !seen.insert(name) => {
-                    errors.push(FieldError::duplicate(&at.child("name"), name));
+                    errors.add(FieldError::duplicate(&at.child("name"), name));
                 }
                 Ok(()) => {}
             }
         }
         if number(&port["containerPort"]) == 0 {
-            errors.push(FieldError::required(&at.child("containerPort"), ""));
+            errors.add(FieldError::required(&at.child("containerPort"), ""));
         } else {
             check::port_number(errors, &at.child("containerPort"), &port["containerPort"]);
         }
@@ -150,7 +150,7 @@ fn validate_host_ports(errors: &mut Errors, path: &Path, containers: &[Value]) {
             let key = format!("{}/{}/{host_port}", text(&port["protocol"]), text(&port["hostIP"]));
             if host_port != 0 && !seen.insert(key.clone()) {
                 let at = path.index(i).child("ports").index(j).child("hostPort");
-                errors.push(FieldError::duplicate(&at, key));
+                errors.add(FieldError::duplicate(&at, key));
             }
         }
     }
@@ -165,25 +165,25 @@ fn validate_mounts(errors: &mut Errors, path: &Path, container: &Value, pod: &Po
         let (name, mount_path) = (text(&mount["name"]), text(&mount["mountPath"]));
         check::required(errors, &at.child("name"), &mount["name"]);
         if !pod.volumes.contains_key(name) {
-            errors.push(FieldError::not_found(&at.child("name"), name));
+            errors.add(FieldError::not_found(&at.child("name"), name));
         }
         check::required(errors, &at.child("mountPath"), &mount["mountPath"]);
         if !seen.insert(mount_path) {
-            errors.push(FieldError::invalid(&at.child("mountPath"), mount_path, "must be unique"));
+            errors.add(FieldError::invalid(&at.child("mountPath"), mount_path, "must be unique"));
         }
         if devices.iter().any(|d| d["name"] == name) {
             let words = "must not already exist in volumeDevices";
-            errors.push(FieldError::invalid(&at.child("name"), name, words));
+            errors.add(FieldError::invalid(&at.child("name"), name, words));
         }
         if devices.iter().any(|d| d["devicePath"] == mount_path) {
             let words = "must not already exist as a path in volumeDevices";
-            errors.push(FieldError::invalid(&at.child("mountPath"), mount_path, words));
+            errors.add(FieldError::invalid(&at.child("mountPath"), mount_path, words));
         }
         let (sub_path, sub_path_expr) = (text(&mount["subPath"]), text(&mount["subPathExpr"]));
         check::local_descending_path(errors, &at.child("subPath"), sub_path);
         check::local_descending_path(errors, &at.child("subPathExpr"), sub_path_expr);
         if !sub_path.is_empty() && !sub_path_expr.is_empty() {
-            errors.push(FieldError::invalid(
+            errors.add(FieldError::invalid(
                 &at.child("subPathExpr"),
                 sub_path_expr,
                 "subPathExpr and subPath are mutually exclusive",
@@ -198,7 +198,7 @@ fn validate_propagation(errors: &mut Errors, path: &Path, mount: &Value, contain
     let propagation = &mount["mountPropagation"];
     check::one_of_if_set(errors, path, propagation, &["Bidirectional", "HostToContainer", "None"]);
     if propagation == "Bidirectional" && container["securityContext"]["privileged"] != true {
-        errors.push(FieldError::forbidden(
+        errors.add(FieldError::forbidden(
             path,
             "Bidirectional mount propagation is available only to privileged containers",
         ));
@@ -213,11 +213,11 @@ fn validate_recursive_read_only(errors: &mut Errors, path: &Path, mount: &Value)
         return;
     }
     if mount["readOnly"] != true {
-        errors.push(FieldError::forbidden(path, "may only be specified when readOnly is true"));
+        errors.add(FieldError::forbidden(path, "may only be specified when readOnly is true"));
     }
     if !matches!(text(&mount["mountPropagation"]), "" | "None") {
         let words = "may only be specified when mountPropagation is None or not specified";
-        errors.push(FieldError::forbidden(path, words));
+        errors.add(FieldError::forbidden(path, words));
     }
 }
 
@@ -230,21 +230,21 @@ fn validate_devices(errors: &mut Errors, path: &Path, container: &Value, pod: &P
         check::required(errors, &at.child("name"), &device["name"]);
         check::required(errors, &at.child("devicePath"), &device["devicePath"]);
         if !seen_names.insert(name) {
-            errors.push(FieldError::invalid(&at.child("name"), name, "must be unique"));
+            errors.add(FieldError::invalid(&at.child("name"), name, "must be unique"));
         }
         if !seen_paths.insert(device_path) {
-            errors.push(FieldError::invalid(&at.child("devicePath"), device_path, "must be unique"));
+            errors.add(FieldError::invalid(&at.child("devicePath"), device_path, "must be unique"));
         }
         if device_path.split('/').any(|part| part == "..") {
             let words = "can not contain backsteps ('..')";
-            errors.push(FieldError::invalid(&at.child("devicePath"), device_path, words));
+            errors.add(FieldError::invalid(&at.child("devicePath"), device_path, words));
         }
         match pod.volumes.get(name) {
-            None => errors.push(FieldError::not_found(&at.child("name"), name)),
+            None => errors.add(FieldError::not_found(&at.child("name"), name)),
             Some(volume) => {
                 let from = sources(volume).next().map_or("", |(kind, _)| kind);
                 if !matches!(from, "persistentVolumeClaim" | "ephemeral") {
-                    errors.push(FieldError::invalid(
+                    errors.add(FieldError::invalid(
                         &at.child("name"),
                         name,
                         "can only use volume source type of PersistentVolumeClaim or Ephemeral for block mode",

@@ -4,7 +4,7 @@ use apimachinery::field::{FieldError, Path};
 use apimachinery::names;
 use serde_json::Value;
 
-use crate::check::{self, Errors};
+use crate::check::{self, ErrorList, Errors};
 use crate::value::{is_empty, items, text};
 
 /// Where a field of the pod is referred to from: not all fields can be had everywhere.
@@ -86,15 +86,15 @@ fn validate_value_from(errors: &mut Errors, path: &Path, from: &Value, value: &s
         check::no_backsteps(errors, &at.child("path"), text(&file["path"]));
     }
     if sources == 0 {
-        errors.push(FieldError::invalid(
+        errors.add(FieldError::invalid(
             path,
             "",
             "must specify one of: `fieldRef`, `resourceFieldRef`, `configMapKeyRef`, `secretKeyRef` or `fileKeyRef`",
         ));
     } else if !value.is_empty() {
-        errors.push(FieldError::invalid(path, "", "may not be specified when `value` is not empty"));
+        errors.add(FieldError::invalid(path, "", "may not be specified when `value` is not empty"));
     } else if sources > 1 {
-        errors.push(FieldError::invalid(path, "", "may not have more than one field specified at a time"));
+        errors.add(FieldError::invalid(path, "", "may not have more than one field specified at a time"));
     }
 }
 
@@ -110,10 +110,10 @@ pub(super) fn validate_file_volumes(errors: &mut Errors, path: &Path, spec: &Val
                 let at = path.child(list).index(i).child("env").index(j);
                 let at = at.child("valueFrom").child("fileKeyRef").child("volumeName");
                 match items(&spec["volumes"]).iter().find(|volume| volume["name"] == *name) {
-                    None => errors.push(FieldError::not_found(&at, name.clone())),
+                    None => errors.add(FieldError::not_found(&at, name.clone())),
                     Some(volume) if volume["emptyDir"].is_null() => {
                         let words = "referenced volume must be of type emptyDir";
-                        errors.push(FieldError::invalid(&at, name.clone(), words));
+                        errors.add(FieldError::invalid(&at, name.clone(), words));
                     }
                     Some(_) => {}
                 }
@@ -127,7 +127,7 @@ pub(super) fn validate_field_ref(errors: &mut Errors, path: &Path, reference: &V
     let field = text(&reference["fieldPath"]);
     let at = path.child("fieldPath");
     if field.is_empty() {
-        errors.push(FieldError::required(&at, ""));
+        errors.add(FieldError::required(&at, ""));
         return;
     }
     if let Some((base, key)) = field.strip_suffix("']").and_then(|f| f.split_once("['")) {
@@ -136,7 +136,7 @@ pub(super) fn validate_field_ref(errors: &mut Errors, path: &Path, reference: &V
                 check::name(errors, path, &key.to_lowercase(), names::qualified_name);
             }
             "metadata.labels" => check::name(errors, path, key, names::qualified_name),
-            _ => errors.push(FieldError::invalid(path, base, "does not support subscript")),
+            _ => errors.add(FieldError::invalid(path, base, "does not support subscript")),
         }
         return;
     }
@@ -145,9 +145,9 @@ pub(super) fn validate_field_ref(errors: &mut Errors, path: &Path, reference: &V
         return;
     }
     if VARIABLE_FIELDS.contains(&field) || VOLUME_FIELDS.contains(&field) {
-        errors.push(FieldError::not_supported(&at, field, supported));
+        errors.add(FieldError::not_supported(&at, field, supported));
     } else {
-        errors.push(FieldError::invalid(
+        errors.add(FieldError::invalid(
             &at,
             field,
             format!("error converting fieldPath: field label not supported: {field}"),
@@ -159,14 +159,14 @@ pub(super) fn validate_field_ref(errors: &mut Errors, path: &Path, reference: &V
 pub(super) fn validate_resource_field_ref(errors: &mut Errors, path: &Path, reference: &Value, place: Place) {
     let resource = text(&reference["resource"]);
     if place == Place::Volume && is_empty(&reference["containerName"]) {
-        errors.push(FieldError::required(&path.child("containerName"), ""));
+        errors.add(FieldError::required(&path.child("containerName"), ""));
     } else if resource.is_empty() {
-        errors.push(FieldError::required(&path.child("resource"), ""));
+        errors.add(FieldError::required(&path.child("resource"), ""));
     } else if !RESOURCES.contains(&resource)
         && !resource.starts_with("limits.hugepages-")
         && !resource.starts_with("requests.hugepages-")
     {
-        errors.push(FieldError::not_supported(&path.child("resource"), resource, RESOURCES));
+        errors.add(FieldError::not_supported(&path.child("resource"), resource, RESOURCES));
     }
     validate_divisor(errors, &path.child("divisor"), resource, text(&reference["divisor"]));
 }
@@ -191,7 +191,7 @@ fn validate_divisor(errors: &mut Errors, path: &Path, resource: &str, divisor: &
     } else {
         format!("only divisor's values {} are supported with the {what} resource", BYTES.join(", "))
     };
-    errors.push(FieldError::invalid(path, resource, words));
+    errors.add(FieldError::invalid(path, resource, words));
 }
 
 /// `envFrom` of a container.
@@ -212,13 +212,13 @@ pub(super) fn validate_env_from(errors: &mut Errors, path: &Path, list: &Value) 
             }
         }
         match sources {
-            0 => errors.push(FieldError::invalid(
+            0 => errors.add(FieldError::invalid(
                 path,
                 "",
                 "must specify one of: `configMapRef` or `secretRef`",
             )),
             1 => {}
-            _ => errors.push(FieldError::invalid(
+            _ => errors.add(FieldError::invalid(
                 path,
                 "",
                 "may not have more than one field specified at a time",

@@ -7,7 +7,7 @@ use apimachinery::field::{FieldError, Path};
 use serde_json::Value;
 
 use super::containers::{Pod, validate_common};
-use crate::check::Errors;
+use crate::check::{ErrorList, Errors};
 use crate::value::{is_empty, items, text};
 
 const NOT_FOR_EPHEMERAL: &str = "cannot be set for an Ephemeral Container";
@@ -36,19 +36,19 @@ pub(super) fn validate_ephemeral_containers(errors: &mut Errors, path: &Path, sp
         validate_common(errors, &at, container, pod);
         let name = text(&container["name"]);
         if !name.is_empty() && !seen.insert(name) {
-            errors.push(FieldError::duplicate(&at.child("name"), name));
+            errors.add(FieldError::duplicate(&at.child("name"), name));
         }
         let target = text(&container["targetContainerName"]);
         if !target.is_empty() && !others.contains(target) {
-            errors.push(FieldError::not_found(&at.child("targetContainerName"), target));
+            errors.add(FieldError::not_found(&at.child("targetContainerName"), target));
         }
         for field in SERVING.into_iter().filter(|field| !is_empty(&container[*field])) {
-            errors.push(FieldError::forbidden(&at.child(field), NOT_FOR_EPHEMERAL));
+            errors.add(FieldError::forbidden(&at.child(field), NOT_FOR_EPHEMERAL));
         }
         for (j, mount) in items(&container["volumeMounts"]).iter().enumerate() {
             for field in ["subPath", "subPathExpr"].into_iter().filter(|field| !is_empty(&mount[*field])) {
                 let at = at.child("volumeMounts").index(j).child(field);
-                errors.push(FieldError::forbidden(&at, NOT_FOR_EPHEMERAL));
+                errors.add(FieldError::forbidden(&at, NOT_FOR_EPHEMERAL));
             }
         }
     }
@@ -65,7 +65,7 @@ pub(crate) fn validate_ephemeral_containers_update(errors: &mut Errors, new: &Va
             Some(_) => "changed",
             None => "removed",
         };
-        errors.push(FieldError::forbidden(
+        errors.add(FieldError::forbidden(
             &path,
             format!("existing ephemeral containers {name:?} may not be {what}"),
         ));

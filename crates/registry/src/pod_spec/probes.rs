@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use super::containers::Pod;
 use super::stop_signal::validate_stop_signal;
-use crate::check::{self, Errors};
+use crate::check::{self, ErrorList, Errors};
 use crate::value::{is_empty, items, number, text};
 
 /// The probes of a container.
@@ -25,18 +25,18 @@ pub(super) fn validate_probes(errors: &mut Errors, path: &Path, container: &Valu
         let grace = &probe["terminationGracePeriodSeconds"];
         let at_grace = at.child("terminationGracePeriodSeconds");
         if grace.as_i64().is_some_and(|seconds| seconds <= 0) {
-            errors.push(FieldError::invalid(&at_grace, grace.clone(), "must be greater than 0"));
+            errors.add(FieldError::invalid(&at_grace, grace.clone(), "must be greater than 0"));
         }
         if which == "readinessProbe" {
             if !grace.is_null() {
-                errors.push(FieldError::invalid(
+                errors.add(FieldError::invalid(
                     &at_grace,
                     grace.clone(),
                     "must not be set for readinessProbes",
                 ));
             }
         } else if number(&probe["successThreshold"]) != 1 {
-            errors.push(FieldError::invalid(
+            errors.add(FieldError::invalid(
                 &at.child("successThreshold"),
                 probe["successThreshold"].clone(),
                 "must be 1",
@@ -65,11 +65,11 @@ fn validate_handler(
 ) {
     let mut found = kinds.iter().filter(|kind| !handler[**kind].is_null());
     let Some(kind) = found.next() else {
-        errors.push(FieldError::required(path, "must specify a handler type"));
+        errors.add(FieldError::required(path, "must specify a handler type"));
         return;
     };
     for more in found {
-        errors.push(FieldError::forbidden(&path.child(more), "may not specify more than 1 handler type"));
+        errors.add(FieldError::forbidden(&path.child(more), "may not specify more than 1 handler type"));
     }
     let (at, action) = (path.child(kind), &handler[*kind]);
     match *kind {
@@ -78,7 +78,7 @@ fn validate_handler(
         "sleep" => {
             let (seconds, grace) = (number(&action["seconds"]), grace_period.unwrap_or_default());
             if seconds < 0 || seconds > grace {
-                errors.push(FieldError::invalid(
+                errors.add(FieldError::invalid(
                     &at,
                     seconds,
                     format!("must be non-negative and less than terminationGracePeriodSeconds ({grace})"),
@@ -94,7 +94,7 @@ fn validate_http_get(errors: &mut Errors, path: &Path, action: &Value) {
     check::port_number_or_name(errors, &path.child("port"), &action["port"]);
     let scheme = &action["scheme"];
     if is_empty(scheme) || !["HTTP", "HTTPS"].contains(&text(scheme)) {
-        errors.push(FieldError::not_supported(&path.child("scheme"), scheme.clone(), &["HTTP", "HTTPS"]));
+        errors.add(FieldError::not_supported(&path.child("scheme"), scheme.clone(), &["HTTP", "HTTPS"]));
     }
     for header in items(&action["httpHeaders"]) {
         check::name(errors, &path.child("httpHeaders"), text(&header["name"]), http_header_name);

@@ -7,7 +7,7 @@ use apimachinery::field::{FieldError, Path};
 use serde_json::{Map, Value, json};
 
 use super::qos::qos_class;
-use crate::check::{self, Errors};
+use crate::check::{self, ErrorList, Errors};
 use crate::value::{entries, is_empty, items, same, text};
 
 /// The lists of containers that can be resized.
@@ -51,13 +51,13 @@ pub(crate) fn validate_resize(errors: &mut Errors, new: &Value, old: &Value) {
     let path = Path::new("spec");
     if !is_empty(&old["spec"]["resources"]) {
         let words = "pods with pod-level resources cannot be resized";
-        return errors.push(FieldError::forbidden(&path, words));
+        return errors.add(FieldError::forbidden(&path, words));
     }
     let class = text(&old["status"]["qosClass"]);
     let before = if class.is_empty() { qos_class(&old["spec"]) } else { class };
     if before != qos_class(&new["spec"]) {
         let words = "Pod QOS Class may not change as a result of resizing";
-        errors.push(FieldError::invalid(&path, before, words));
+        errors.add(FieldError::invalid(&path, before, words));
     }
     for list in LISTS {
         let pairs = items(&new["spec"][list]).iter().zip(items(&old["spec"][list]));
@@ -79,19 +79,19 @@ fn validate_container(
         items(&new["resizePolicy"]).iter().any(|policy| policy["restartPolicy"] == "RestartContainer");
     if is_init && old["restartPolicy"] != "Always" && restarts && !same(new, old) {
         let words = "non-sidecar init containers with a resize policy of RestartContainer cannot be resized";
-        errors.push(FieldError::forbidden(path, words));
+        errors.add(FieldError::forbidden(path, words));
     }
     for (kind, words) in
         [("requests", "resource requests cannot be removed"), ("limits", "resource limits cannot be removed")]
     {
         let kept = |name: &str| !new["resources"][kind][name].is_null();
         if !entries(&old["resources"][kind]).all(|(name, _)| kept(name)) {
-            errors.push(FieldError::forbidden(&path.child("resources").child(kind), words));
+            errors.add(FieldError::forbidden(&path.child("resources").child(kind), words));
         }
     }
     if !same(&without_sizes(new), &without_sizes(old)) {
         let (at, whose) = if is_init { (path, " for init or sidecar containers") } else { (spec, "") };
-        errors.push(FieldError::forbidden(at, format!("only cpu and memory resources{whose} are mutable")));
+        errors.add(FieldError::forbidden(at, format!("only cpu and memory resources{whose} are mutable")));
     }
 }
 
@@ -121,7 +121,7 @@ pub(super) fn validate_policies(errors: &mut Errors, path: &Path, spec: &Value) 
                 let at = path.child(list).index(i).child("resizePolicy").index(j);
                 let name = text(&policy["resourceName"]);
                 if !seen.insert(name) {
-                    errors.push(FieldError::duplicate(&at, name));
+                    errors.add(FieldError::duplicate(&at, name));
                 }
                 check::one_of(errors, &at.child("resourceName"), &policy["resourceName"], &RESOURCES);
                 let restart = &policy["restartPolicy"];
@@ -129,7 +129,7 @@ pub(super) fn validate_policies(errors: &mut Errors, path: &Path, spec: &Value) 
                 check::one_of(errors, &at.child("restartPolicy"), restart, known);
                 if spec["restartPolicy"] == "Never" && restart != "NotRequired" {
                     let words = "must be 'NotRequired' when `restartPolicy` is 'Never'";
-                    errors.push(FieldError::invalid(&at.child("restartPolicy"), restart.clone(), words));
+                    errors.add(FieldError::invalid(&at.child("restartPolicy"), restart.clone(), words));
                 }
             }
         }

@@ -8,7 +8,7 @@ use apimachinery::names;
 use apimachinery::quantity::Quantity;
 use serde_json::{Map, Value};
 
-use crate::check::Errors;
+use crate::check::{ErrorList, Errors};
 use crate::value::entries;
 
 /// Writes every amount of the list under `key` in its canonical form, as upstream's decoding does
@@ -52,13 +52,13 @@ fn compare(a: &Value, b: &Value) -> Option<Ordering> {
 /// The value must be an amount, and not a negative one.
 pub(crate) fn validate_quantity(errors: &mut Errors, path: &Path, value: &Value) {
     match quantity_sign(value) {
-        None => errors.push(FieldError::invalid(
+        None => errors.add(FieldError::invalid(
             path,
             value.clone(),
             "must be a quantity: a number, or one with a suffix (e.g. 500m, 1.5Gi)",
         )),
         Some(-1) => {
-            errors.push(FieldError::invalid(path, value.clone(), "must be greater than or equal to 0"));
+            errors.add(FieldError::invalid(path, value.clone(), "must be greater than or equal to 0"));
         }
         Some(_) => {}
     }
@@ -73,7 +73,7 @@ pub(super) fn validate_container_resources(errors: &mut Errors, path: &Path, res
             validate_resource_name(errors, &at, resource);
             validate_quantity(errors, &at, value);
             if !is_native(resource) && Quantity::from_value(value).is_ok_and(|amount| !amount.is_whole()) {
-                errors.push(FieldError::invalid(&at, value.clone(), "must be an integer"));
+                errors.add(FieldError::invalid(&at, value.clone(), "must be an integer"));
             }
         }
     }
@@ -95,12 +95,12 @@ pub(super) fn validate_huge_pages(errors: &mut Errors, path: &Path, resources: &
                 && huge_page_size(resource).is_none_or(|size| amount.value() % size != 0)
             {
                 let detail = format!("{amount} is not positive integer multiple of {resource}");
-                errors.push(FieldError::invalid(&path.child(list).key(resource), value.clone(), detail));
+                errors.add(FieldError::invalid(&path.child(list).key(resource), value.clone(), detail));
             }
         }
     }
     if has_huge_pages && !has_cpu_or_memory {
-        errors.push(FieldError::forbidden(path, "HugePages require cpu or memory"));
+        errors.add(FieldError::forbidden(path, "HugePages require cpu or memory"));
     }
 }
 
@@ -112,7 +112,7 @@ pub(super) fn validate_requests(errors: &mut Errors, path: &Path, resources: &Va
         let at = path.child("requests");
         if limit.is_null() {
             if !overcommits(resource) {
-                errors.push(FieldError::required(
+                errors.add(FieldError::required(
                     &path.child("limits"),
                     "Limit must be set for non overcommitable resources",
                 ));
@@ -125,11 +125,7 @@ pub(super) fn validate_requests(errors: &mut Errors, path: &Path, resources: &Va
             _ => continue,
         };
         let shown = limit.as_str().map_or_else(|| limit.to_string(), str::to_owned);
-        errors.push(FieldError::invalid(
-            &at,
-            request.clone(),
-            format!("{words} {resource} limit of {shown}"),
-        ));
+        errors.add(FieldError::invalid(&at, request.clone(), format!("{words} {resource} limit of {shown}")));
     }
 }
 
@@ -146,19 +142,19 @@ fn is_native(resource: &str) -> bool {
 /// The name of a resource that containers can ask for.
 pub(crate) fn validate_resource_name(errors: &mut Errors, path: &Path, resource: &str) {
     if let Err(why) = names::qualified_name(resource) {
-        errors.push(FieldError::invalid(path, resource, why));
+        errors.add(FieldError::invalid(path, resource, why));
         return;
     }
     let standard =
         matches!(resource, "cpu" | "memory" | "ephemeral-storage") || resource.starts_with("hugepages-");
     if !resource.contains('/') && !standard {
-        errors.push(FieldError::invalid(
+        errors.add(FieldError::invalid(
             path,
             resource,
             "must be a standard resource type or fully qualified",
         ));
-        errors.push(FieldError::invalid(path, resource, "must be a standard resource for containers"));
+        errors.add(FieldError::invalid(path, resource, "must be a standard resource for containers"));
     } else if resource.starts_with("requests.") {
-        errors.push(FieldError::invalid(path, resource, "doesn't follow extended resource name standard"));
+        errors.add(FieldError::invalid(path, resource, "doesn't follow extended resource name standard"));
     }
 }

@@ -4,7 +4,7 @@
 use apimachinery::field::{FieldError, Path};
 use serde_json::Value;
 
-use crate::check::{self, Errors};
+use crate::check::{self, ErrorList, Errors};
 use crate::value::{is_empty, items};
 
 const POLICIES: &[&str] = &["Always", "Never", "OnFailure"];
@@ -19,25 +19,25 @@ pub(super) fn validate(errors: &mut Errors, path: &Path, container: &Value) {
     let (policy, rules) = (&container["restartPolicy"], items(&container["restartPolicyRules"]));
     let at = path.child("restartPolicy");
     if is_empty(policy) && !rules.is_empty() {
-        errors.push(FieldError::required(&at, "must specify restartPolicy when restart rules are used"));
+        errors.add(FieldError::required(&at, "must specify restartPolicy when restart rules are used"));
     }
     check::one_of_if_set(errors, &at, policy, POLICIES);
     let path = path.child("restartPolicyRules");
     if rules.len() > MAX_RULES {
-        errors.push(FieldError::too_many(&path, rules.len(), MAX_RULES));
+        errors.add(FieldError::too_many(&path, rules.len(), MAX_RULES));
     }
     for (i, rule) in rules.iter().enumerate() {
         let at = path.index(i);
         check::one_of(errors, &at.child("action"), &rule["action"], ACTIONS);
         let (at, codes) = (at.child("exitCodes"), &rule["exitCodes"]);
         if codes.is_null() {
-            errors.push(FieldError::required(&at, "must be specified"));
+            errors.add(FieldError::required(&at, "must be specified"));
             continue;
         }
         check::one_of(errors, &at.child("operator"), &codes["operator"], &["In", "NotIn"]);
         let count = items(&codes["values"]).len();
         if count > MAX_EXIT_CODES {
-            errors.push(FieldError::too_many(&at.child("values"), count, MAX_EXIT_CODES));
+            errors.add(FieldError::too_many(&at.child("values"), count, MAX_EXIT_CODES));
         }
     }
 }

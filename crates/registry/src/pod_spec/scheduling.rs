@@ -4,7 +4,7 @@ use apimachinery::field::{FieldError, Path};
 use apimachinery::names;
 use serde_json::Value;
 
-use crate::check::{self, Errors};
+use crate::check::{self, ErrorList, Errors};
 use crate::value::{is_empty, items, number, text};
 
 /// The effects of taints.
@@ -24,14 +24,14 @@ pub(crate) fn validate_tolerations(errors: &mut Errors, path: &Path, list: &Valu
         if !key.is_empty() {
             check::name(errors, &at.child("key"), key, names::qualified_name);
         } else if operator != "Exists" {
-            errors.push(FieldError::invalid(
+            errors.add(FieldError::invalid(
                 &at.child("operator"),
                 operator,
                 "operator must be Exists when `key` is empty, which means \"match all values and all keys\"",
             ));
         }
         if !toleration["tolerationSeconds"].is_null() && toleration["effect"] != "NoExecute" {
-            errors.push(FieldError::invalid(
+            errors.add(FieldError::invalid(
                 &at.child("effect"),
                 text(&toleration["effect"]),
                 "effect must be 'NoExecute' when `tolerationSeconds` is set",
@@ -39,14 +39,14 @@ pub(crate) fn validate_tolerations(errors: &mut Errors, path: &Path, list: &Valu
         }
         match operator {
             "" | "Equal" => check::name(errors, &at.child("operator"), value, names::label_value),
-            "Exists" if !value.is_empty() => errors.push(FieldError::invalid(
+            "Exists" if !value.is_empty() => errors.add(FieldError::invalid(
                 &at.child("operator"),
                 value,
                 "value must be empty when `operator` is 'Exists'",
             )),
             "Exists" => {}
             other => {
-                errors.push(FieldError::not_supported(&at.child("operator"), other, &["Equal", "Exists"]));
+                errors.add(FieldError::not_supported(&at.child("operator"), other, &["Equal", "Exists"]));
             }
         }
         check::one_of_if_set(errors, &at.child("effect"), &toleration["effect"], TAINT_EFFECTS);
@@ -81,7 +81,7 @@ pub(super) fn validate_affinity(errors: &mut Errors, path: &Path, affinity: &Val
 fn validate_weight(errors: &mut Errors, at: &Path, term: &Value) {
     let weight = number(&term["weight"]);
     if !(1..=100).contains(&weight) {
-        errors.push(FieldError::invalid(&at.child("weight"), weight, "must be in the range 1-100"));
+        errors.add(FieldError::invalid(&at.child("weight"), weight, "must be in the range 1-100"));
     }
 }
 
@@ -97,12 +97,12 @@ fn validate_pod_affinity_term(errors: &mut Errors, path: &Path, term: &Value) {
     for (i, key) in items(&term["matchLabelKeys"]).iter().enumerate() {
         if items(&term["mismatchLabelKeys"]).contains(key) {
             let words = "exists in both matchLabelKeys and mismatchLabelKeys";
-            errors.push(FieldError::invalid(&path.child("matchLabelKeys").index(i), key.clone(), words));
+            errors.add(FieldError::invalid(&path.child("matchLabelKeys").index(i), key.clone(), words));
         }
     }
     let at = path.child("topologyKey");
     if is_empty(&term["topologyKey"]) {
-        errors.push(FieldError::required(&at, "can not be empty"));
+        errors.add(FieldError::required(&at, "can not be empty"));
     } else {
         check::name(errors, &at, text(&term["topologyKey"]), names::qualified_name);
     }
@@ -115,7 +115,7 @@ fn validate_label_keys(errors: &mut Errors, path: &Path, list: &str, term: &Valu
         return;
     }
     if selector.is_null() {
-        errors.push(FieldError::forbidden(&at, "must not be specified when labelSelector is not set"));
+        errors.add(FieldError::forbidden(&at, "must not be specified when labelSelector is not set"));
         return;
     }
     for (i, key) in keys.iter().enumerate() {
@@ -124,7 +124,7 @@ fn validate_label_keys(errors: &mut Errors, path: &Path, list: &str, term: &Valu
             || items(&selector["matchExpressions"]).iter().any(|term| term["key"] == *key);
         if list == "matchLabelKeys" && is_asked {
             let words = "exists in both matchLabelKeys and labelSelector";
-            errors.push(FieldError::invalid(&at.index(i), key.clone(), words));
+            errors.add(FieldError::invalid(&at.index(i), key.clone(), words));
         }
     }
 }
@@ -134,7 +134,7 @@ pub(crate) fn validate_node_selector(errors: &mut Errors, path: &Path, selector:
     let path = path.child("nodeSelectorTerms");
     let terms = items(&selector["nodeSelectorTerms"]);
     if terms.is_empty() {
-        errors.push(FieldError::required(&path, "must have at least one node selector term"));
+        errors.add(FieldError::required(&path, "must have at least one node selector term"));
     }
     for (i, term) in terms.iter().enumerate() {
         validate_node_selector_term(errors, &path.index(i), term);
@@ -150,17 +150,17 @@ fn validate_node_selector_term(errors: &mut Errors, path: &Path, term: &Value) {
         let at = path.child("matchFields").index(i);
         match text(&requirement["operator"]) {
             "In" | "NotIn" if items(&requirement["values"]).len() != 1 => {
-                errors.push(FieldError::required(
+                errors.add(FieldError::required(
                     &at.child("values"),
                     "must be only one value when `operator` is 'In' or 'NotIn' for node field selector",
                 ));
             }
             "In" | "NotIn" => {}
-            other => errors.push(not_an_operator(&at, other)),
+            other => errors.add(not_an_operator(&at, other)),
         }
         if requirement["key"] != "metadata.name" {
             let key = text(&requirement["key"]);
-            errors.push(FieldError::invalid(&at.child("key"), key, "not a valid field selector key"));
+            errors.add(FieldError::invalid(&at.child("key"), key, "not a valid field selector key"));
         }
     }
 }
@@ -172,22 +172,22 @@ fn validate_node_requirement(errors: &mut Errors, path: &Path, requirement: &Val
         "In" | "NotIn" => {
             if values.is_empty() {
                 let words = "must be specified when `operator` is 'In' or 'NotIn'";
-                errors.push(FieldError::required(&at, words));
+                errors.add(FieldError::required(&at, words));
             }
         }
         "Exists" | "DoesNotExist" => {
             if !values.is_empty() {
                 let words = "may not be specified when `operator` is 'Exists' or 'DoesNotExist'";
-                errors.push(FieldError::forbidden(&at, words));
+                errors.add(FieldError::forbidden(&at, words));
             }
         }
         "Gt" | "Lt" => {
             if values.len() != 1 {
                 let words = "must be specified single value when `operator` is 'Lt' or 'Gt'";
-                errors.push(FieldError::required(&at, words));
+                errors.add(FieldError::required(&at, words));
             }
         }
-        other => errors.push(not_an_operator(path, other)),
+        other => errors.add(not_an_operator(path, other)),
     }
     check::name(errors, &path.child("key"), text(&requirement["key"]), names::qualified_name);
     for (i, value) in values.iter().enumerate() {
@@ -205,17 +205,17 @@ pub(super) fn validate_topology_spread(errors: &mut Errors, path: &Path, list: &
         let at = path.index(i);
         let skew = number(&constraint["maxSkew"]);
         if skew <= 0 {
-            errors.push(FieldError::invalid(&at.child("maxSkew"), skew, "must be greater than zero"));
+            errors.add(FieldError::invalid(&at.child("maxSkew"), skew, "must be greater than zero"));
         }
         let key = &constraint["topologyKey"];
         if is_empty(key) {
-            errors.push(FieldError::required(&at.child("topologyKey"), "can not be empty"));
+            errors.add(FieldError::required(&at.child("topologyKey"), "can not be empty"));
         } else {
             check::name(errors, &at.child("topologyKey"), text(key), names::qualified_name);
         }
         let action = &constraint["whenUnsatisfiable"];
         if !matches!(text(action), "DoNotSchedule" | "ScheduleAnyway") {
-            errors.push(FieldError::not_supported(
+            errors.add(FieldError::not_supported(
                 &at.child("whenUnsatisfiable"),
                 text(action),
                 &["DoNotSchedule", "ScheduleAnyway"],
@@ -224,7 +224,7 @@ pub(super) fn validate_topology_spread(errors: &mut Errors, path: &Path, list: &
         let is_same = |other: &&Value| other["topologyKey"] == *key && other["whenUnsatisfiable"] == *action;
         if items(list)[..i].iter().any(|other| is_same(&other)) {
             let pair = format!("{{{}, {}}}", text(key), text(action));
-            errors.push(FieldError::duplicate(&at.child("{topologyKey, whenUnsatisfiable}"), pair));
+            errors.add(FieldError::duplicate(&at.child("{topologyKey, whenUnsatisfiable}"), pair));
         }
         validate_domains(errors, &at, constraint);
         for policy in ["nodeAffinityPolicy", "nodeTaintsPolicy"] {
@@ -242,11 +242,11 @@ fn validate_domains(errors: &mut Errors, path: &Path, constraint: &Value) {
         return;
     }
     if number(least) <= 0 {
-        errors.push(FieldError::invalid(&at, least.clone(), "must be greater than zero"));
+        errors.add(FieldError::invalid(&at, least.clone(), "must be greater than zero"));
     }
     let action = text(&constraint["whenUnsatisfiable"]);
     if action != "DoNotSchedule" {
         let words = format!("can only use minDomains if whenUnsatisfiable=DoNotSchedule, not {action}");
-        errors.push(FieldError::invalid(&at, least.clone(), words));
+        errors.add(FieldError::invalid(&at, least.clone(), words));
     }
 }

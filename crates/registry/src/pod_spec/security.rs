@@ -4,7 +4,7 @@ use apimachinery::field::{FieldError, Path};
 use apimachinery::sysctl::{self, Namespace};
 use serde_json::Value;
 
-use crate::check::{self, Errors};
+use crate::check::{self, ErrorList, Errors};
 use crate::value::{is_empty, items, text, truth};
 
 /// The highest user and group id that upstream takes.
@@ -40,7 +40,7 @@ pub(super) fn validate_sysctls(errors: &mut Errors, path: &Path, spec: &Value) {
         let (at, name) = (path.index(i).child("name"), text(&sysctl["name"]));
         check::required_name(errors, &at, name, sysctl::name);
         if !name.is_empty() && list[..i].iter().any(|before| before["name"] == name) {
-            errors.push(FieldError::duplicate(&at, name));
+            errors.add(FieldError::duplicate(&at, name));
         }
         let shared = match sysctl::namespace(name) {
             Some(Namespace::Network) => "hostNetwork",
@@ -48,7 +48,7 @@ pub(super) fn validate_sysctls(errors: &mut Errors, path: &Path, spec: &Value) {
             None => continue,
         };
         if truth(&spec[shared]) {
-            errors.push(FieldError::invalid(
+            errors.add(FieldError::invalid(
                 &at,
                 name,
                 format!("may not be specified when '{shared}' is true"),
@@ -65,7 +65,7 @@ pub(super) fn validate_security_context(errors: &mut Errors, path: &Path, contex
     check::one_of_if_set(errors, &path.child("procMount"), &context["procMount"], &["Default", "Unmasked"]);
     if context["allowPrivilegeEscalation"] == false {
         if context["privileged"] == true {
-            errors.push(FieldError::invalid(
+            errors.add(FieldError::invalid(
                 path,
                 context.clone(),
                 "cannot set `allowPrivilegeEscalation` to false and `privileged` to true",
@@ -73,7 +73,7 @@ pub(super) fn validate_security_context(errors: &mut Errors, path: &Path, contex
         }
         let added = items(&context["capabilities"]["add"]);
         if added.iter().any(|c| matches!(text(c), "SYS_ADMIN" | "CAP_SYS_ADMIN")) {
-            errors.push(FieldError::invalid(
+            errors.add(FieldError::invalid(
                 path,
                 context.clone(),
                 "cannot set `allowPrivilegeEscalation` to false and `capabilities.Add` CAP_SYS_ADMIN",
@@ -93,7 +93,7 @@ fn validate_profiles(errors: &mut Errors, path: &Path, context: &Value) {
         let path = path.child(field);
         if is_empty(&profile["type"]) {
             let words = format!("type is required when {field} is set");
-            errors.push(FieldError::required(&path.child("type"), words));
+            errors.add(FieldError::required(&path.child("type"), words));
         }
         let types = &["Localhost", "RuntimeDefault", "Unconfined"];
         check::one_of_if_set(errors, &path.child("type"), &profile["type"], types);
@@ -102,11 +102,11 @@ fn validate_profiles(errors: &mut Errors, path: &Path, context: &Value) {
         match (profile["type"] == "Localhost", is_empty(file)) {
             (true, true) => {
                 let words = format!("must be set when {what} type is Localhost");
-                errors.push(FieldError::required(&at, words));
+                errors.add(FieldError::required(&at, words));
             }
             (false, false) => {
                 let words = format!("can only be set when {what} type is Localhost");
-                errors.push(FieldError::invalid(&at, file.clone(), words));
+                errors.add(FieldError::invalid(&at, file.clone(), words));
             }
             (true, false) if field == "seccompProfile" => {
                 check::local_descending_path(errors, &at, text(file));

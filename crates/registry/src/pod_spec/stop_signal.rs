@@ -3,7 +3,7 @@
 use apimachinery::field::{FieldError, Path};
 use serde_json::Value;
 
-use crate::check::{self, Errors};
+use crate::check::{self, ErrorList, Errors};
 use crate::value::text;
 
 /// What containers on Linux may be told to end with.
@@ -83,7 +83,7 @@ pub(super) fn validate_stop_signal(errors: &mut Errors, path: &Path, signal: &Va
         _ if signal.is_null() => {}
         "" => {
             let words = "may not be set for containers with empty `spec.os.name`";
-            errors.push(FieldError::forbidden(path, words));
+            errors.add(FieldError::forbidden(path, words));
         }
         "windows" => check::one_of_if_set(errors, path, &Value::from(text(signal)), WINDOWS),
         _ => check::one_of_if_set(errors, path, &Value::from(text(signal)), LINUX),

@@ -4,7 +4,7 @@ use apimachinery::field::{FieldError, Path};
 use serde_json::Value;
 
 use super::scheduling::REQUIRED;
-use crate::check::Errors;
+use crate::check::{ErrorList, Errors};
 use crate::value::{entries, items, number, object_in, same, text};
 
 const UPDATABLE: &str = "pod updates may not change fields other than `spec.containers[*].image`,\
@@ -16,7 +16,7 @@ pub(crate) fn validate_pod_spec_update(errors: &mut Errors, new: &Value, old: &V
     let path = Path::new("spec");
     for list in ["containers", "initContainers"] {
         if items(&new[list]).len() != items(&old[list]).len() {
-            errors.push(FieldError::forbidden(
+            errors.add(FieldError::forbidden(
                 &path.child(list),
                 "pod updates may not add or remove containers",
             ));
@@ -32,7 +32,7 @@ pub(crate) fn validate_pod_spec_update(errors: &mut Errors, new: &Value, old: &V
     let changed = changed_fields(new, old);
     if !changed.is_empty() {
         // Upstream ends with a diff of its Go types; the fields' names say as much in one line.
-        errors.push(FieldError::forbidden(
+        errors.add(FieldError::forbidden(
             &path,
             format!("{UPDATABLE}; this one changes {}", changed.join(", ")),
         ));
@@ -81,9 +81,9 @@ fn validate_deadline(errors: &mut Errors, path: &Path, new: &Value, old: &Value)
     let (new, old) = (&new["activeDeadlineSeconds"], &old["activeDeadlineSeconds"]);
     match (new.as_i64(), old.as_i64()) {
         (Some(after), Some(before)) if after > before => {
-            errors.push(FieldError::invalid(&at, after, "must be less than or equal to previous value"));
+            errors.add(FieldError::invalid(&at, after, "must be less than or equal to previous value"));
         }
-        (None, Some(_)) => errors.push(FieldError::invalid(
+        (None, Some(_)) => errors.add(FieldError::invalid(
             &at,
             Value::Null,
             "must not update from a positive integer to nil value",
@@ -106,7 +106,7 @@ fn validate_only_added_tolerations(errors: &mut Errors, path: &Path, new: &Value
     });
     if !kept {
         let words = "existing toleration can not be modified except its tolerationSeconds";
-        errors.push(FieldError::forbidden(path, words));
+        errors.add(FieldError::forbidden(path, words));
     }
 }
 
@@ -115,7 +115,7 @@ fn validate_only_deleted_gates(errors: &mut Errors, path: &Path, new: &Value, ol
         if !items(&old["schedulingGates"]).contains(gate) {
             let name = text(&gate["name"]);
             let words = format!("only deletion is allowed, but found new scheduling gate '{name}'");
-            errors.push(FieldError::forbidden(&path.index(i).child("name"), words));
+            errors.add(FieldError::forbidden(&path.index(i).child("name"), words));
         }
     }
 }
@@ -131,19 +131,19 @@ fn validate_only_narrowed(errors: &mut Errors, path: &Path, new: &Value, old: &V
     let selector = &new["nodeSelector"];
     if entries(&old["nodeSelector"]).any(|(key, value)| selector[key] != *value) {
         let words = "only additions to spec.nodeSelector are allowed (no mutations or deletions)";
-        errors.push(FieldError::invalid(&path.child("nodeSelector"), selector.clone(), words));
+        errors.add(FieldError::invalid(&path.child("nodeSelector"), selector.clone(), words));
     }
     let at = path.child("affinity").child("nodeAffinity").child(REQUIRED).child("nodeSelectorTerms");
     let (new, old) = (required_terms(new), required_terms(old));
     if !old.is_empty() && new.len() != old.len() {
         let words = "no additions/deletions to non-empty NodeSelectorTerms list are allowed";
-        errors.push(FieldError::invalid(&at, new, words));
+        errors.add(FieldError::invalid(&at, new, words));
         return;
     }
     for (i, (new, old)) in new.iter().zip(old).enumerate() {
         if !has_only_additions(new, old) {
             let words = "only additions are allowed (no mutations or deletions)";
-            errors.push(FieldError::invalid(&at.index(i), new.clone(), words));
+            errors.add(FieldError::invalid(&at.index(i), new.clone(), words));
         }
     }
 }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::containers::{self, Pod};
 use super::{env, ephemeral, resize, scheduling, security, volumes, whole};
-use crate::check::{self, Errors};
+use crate::check::{self, ErrorList, Errors};
 use crate::meta::validate_annotations;
 use crate::value::{is_empty, items, number, text, truth};
 
@@ -41,7 +41,7 @@ pub(crate) fn validate_pod_template(errors: &mut Errors, path: &Path, template: 
     validate_annotations(errors, &path.child("annotations"), &meta["annotations"]);
     validate_pod_spec(errors, &path.child("spec"), &template["spec"], For::Template { claims });
     if !is_empty(&template["spec"]["ephemeralContainers"]) {
-        errors.push(FieldError::forbidden(
+        errors.add(FieldError::forbidden(
             &path.child("spec").child("ephemeralContainers"),
             "ephemeral containers not allowed in pod template",
         ));
@@ -103,10 +103,10 @@ fn validate_policies(errors: &mut Errors, path: &Path, spec: &Value) {
     );
     // Upstream reads a negative grace period as 1 second.
     if spec["terminationGracePeriodSeconds"].is_null() {
-        errors.push(FieldError::required(&path.child("terminationGracePeriodSeconds"), ""));
+        errors.add(FieldError::required(&path.child("terminationGracePeriodSeconds"), ""));
     }
     if truth(&spec["hostPID"]) && truth(&spec["shareProcessNamespace"]) {
-        errors.push(FieldError::invalid(
+        errors.add(FieldError::invalid(
             &path.child("shareProcessNamespace"),
             true,
             "ShareProcessNamespace and HostPID cannot both be enabled",
@@ -117,7 +117,7 @@ fn validate_policies(errors: &mut Errors, path: &Path, spec: &Value) {
         {
             if truth(&spec[field]) {
                 let words = "when `pod.Spec.HostUsers` is false";
-                errors.push(FieldError::forbidden(&path.child(shown), words));
+                errors.add(FieldError::forbidden(&path.child(shown), words));
             }
         }
     }
@@ -135,7 +135,7 @@ fn validate_host_network_ports(errors: &mut Errors, path: &Path, spec: &Value, w
             if host != own && (host != 0 || matches!(whose, For::Pod)) {
                 let at = path.child("containers").index(i).child("ports").index(j).child("hostPort");
                 let words = "must match `containerPort` when `hostNetwork` is true";
-                errors.push(FieldError::invalid(&at, host, words));
+                errors.add(FieldError::invalid(&at, host, words));
             }
         }
     }
@@ -169,7 +169,7 @@ fn validate_names(errors: &mut Errors, path: &Path, spec: &Value) {
         let name = text(&gate["name"]);
         check::name(errors, &at, name, names::qualified_name);
         if !gates.insert(name) {
-            errors.push(FieldError::duplicate(&at, name));
+            errors.add(FieldError::duplicate(&at, name));
         }
     }
     for (i, alias) in items(&spec["hostAliases"]).iter().enumerate() {
@@ -187,11 +187,11 @@ fn validate_hostname_override(errors: &mut Errors, path: &Path, spec: &Value) {
     let name = text(&spec["hostnameOverride"]);
     for field in ["setHostnameAsFQDN", "hostNetwork"] {
         if !name.is_empty() && truth(&spec[field]) {
-            errors.push(FieldError::forbidden(path, format!("may not be specified when {field} is true")));
+            errors.add(FieldError::forbidden(path, format!("may not be specified when {field} is true")));
         }
     }
     if name.len() > MAX_HOSTNAME {
-        errors.push(FieldError::too_long(path, MAX_HOSTNAME));
+        errors.add(FieldError::too_long(path, MAX_HOSTNAME));
     }
 }
 
@@ -203,18 +203,18 @@ fn validate_dns(errors: &mut Errors, path: &Path, spec: &Value) {
     if spec["dnsPolicy"] == "None" {
         if config.is_null() {
             let words = "must provide `dnsConfig` when `dnsPolicy` is None";
-            errors.push(FieldError::required(&path, words));
+            errors.add(FieldError::required(&path, words));
             return;
         }
         if is_empty(servers) {
             let words = "must provide at least one DNS nameserver when `dnsPolicy` is None";
-            errors.push(FieldError::required(&path.child("nameservers"), words));
+            errors.add(FieldError::required(&path.child("nameservers"), words));
             return;
         }
     }
     if items(servers).len() > MAX_DNS_NAMESERVERS {
         let words = format!("must not have more than {MAX_DNS_NAMESERVERS} nameservers");
-        errors.push(FieldError::invalid(&path.child("nameservers"), servers.clone(), words));
+        errors.add(FieldError::invalid(&path.child("nameservers"), servers.clone(), words));
     }
     for (i, server) in items(servers).iter().enumerate() {
         check::ip(errors, &path.child("nameservers").index(i), text(server));
@@ -222,14 +222,14 @@ fn validate_dns(errors: &mut Errors, path: &Path, spec: &Value) {
     let at = path.child("searches");
     if items(searches).len() > MAX_DNS_SEARCH_PATHS {
         let words = format!("must not have more than {MAX_DNS_SEARCH_PATHS} search paths");
-        errors.push(FieldError::invalid(&at, searches.clone(), words));
+        errors.add(FieldError::invalid(&at, searches.clone(), words));
     }
     let chars: usize = items(searches).iter().map(|s| text(s).len() + 1).sum();
     if chars > MAX_DNS_SEARCH_LIST_CHARS + 1 {
         let words = format!(
             "must not have more than {MAX_DNS_SEARCH_LIST_CHARS} characters (including spaces) in the search list"
         );
-        errors.push(FieldError::invalid(&at, searches.clone(), words));
+        errors.add(FieldError::invalid(&at, searches.clone(), words));
     }
     for (i, search) in items(searches).iter().enumerate() {
         let search = text(search);
@@ -237,14 +237,14 @@ fn validate_dns(errors: &mut Errors, path: &Path, spec: &Value) {
             // Underscores are allowed in search paths: `_tcp.example.com`.
             let plain = search.strip_suffix('.').unwrap_or(search).replace('_', "a");
             if let Err(why) = names::dns1123_subdomain(&plain) {
-                errors.push(FieldError::invalid(&at.index(i), search, why));
+                errors.add(FieldError::invalid(&at.index(i), search, why));
             }
         }
     }
     for (i, option) in items(&config["options"]).iter().enumerate() {
         if is_empty(&option["name"]) {
             let at = path.child("options").index(i);
-            errors.push(FieldError::required(&at, "must not be empty"));
+            errors.add(FieldError::required(&at, "must not be empty"));
         }
     }
 }

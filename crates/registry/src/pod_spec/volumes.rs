@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::env::{self, Place};
 use super::resources::quantity_sign;
-use crate::check::{self, Errors};
+use crate::check::{self, ErrorList, Errors};
 use crate::kinds::persistent_volume_claim;
 use crate::meta::validate_annotations;
 use crate::value::{entries, is_empty, items, text};
@@ -52,17 +52,17 @@ pub(super) fn sources(volume: &Value) -> impl Iterator<Item = (&str, &Value)> {
 fn validate_source(errors: &mut Errors, path: &Path, volume: &Value) {
     let mut found = sources(volume);
     let Some((kind, source)) = found.next() else {
-        errors.push(FieldError::required(path, "must specify a volume type"));
+        errors.add(FieldError::required(path, "must specify a volume type"));
         return;
     };
     for (more, _) in found {
-        errors.push(FieldError::forbidden(&path.child(more), "may not specify more than 1 volume type"));
+        errors.add(FieldError::forbidden(&path.child(more), "may not specify more than 1 volume type"));
     }
     let path = path.child(kind);
     match kind {
         "emptyDir" if quantity_sign(&source["sizeLimit"]).is_some_and(|sign| sign < 0) => {
             let words = "SizeLimit field must be a valid resource quantity";
-            errors.push(FieldError::forbidden(&path.child("sizeLimit"), words));
+            errors.add(FieldError::forbidden(&path.child("sizeLimit"), words));
         }
         "hostPath" => validate_host_path(errors, &path, source),
         "persistentVolumeClaim" => check::required(errors, &path.child("claimName"), &source["claimName"]),
@@ -87,7 +87,7 @@ fn validate_source(errors: &mut Errors, path: &Path, volume: &Value) {
         "ephemeral" => {
             let (at, template) = (path.child("volumeClaimTemplate"), &source["volumeClaimTemplate"]);
             match template.is_null() {
-                true => errors.push(FieldError::required(&at, "")),
+                true => errors.add(FieldError::required(&at, "")),
                 false => validate_claim_template(errors, &at, template),
             }
         }
@@ -108,7 +108,7 @@ fn validate_claim_template(errors: &mut Errors, path: &Path, template: &Value) {
     check::labels(errors, &at.child("labels"), &meta["labels"]);
     for (field, value) in entries(meta) {
         if !matches!(field.as_str(), "annotations" | "labels") && !is_empty(value) {
-            errors.push(FieldError::forbidden(&at.child(field), "cannot be set"));
+            errors.add(FieldError::forbidden(&at.child(field), "cannot be set"));
         }
     }
     persistent_volume_claim::validate_spec(errors, &path.child("spec"), &template["spec"]);
@@ -124,7 +124,7 @@ pub(crate) fn validate_claim_names(errors: &mut Errors, path: &Path, pod: &Value
         let claim = format!("{}-{name}", pod.name());
         if let Err(why) = names::dns1123_subdomain(&claim) {
             let words = format!("PVC name {claim:?}: {why}");
-            errors.push(FieldError::invalid(&path.index(i).child("name"), name, words));
+            errors.add(FieldError::invalid(&path.index(i).child("name"), name, words));
         }
     }
 }
@@ -133,7 +133,7 @@ pub(crate) fn validate_claim_names(errors: &mut Errors, path: &Path, pod: &Value
 pub(crate) fn validate_host_path(errors: &mut Errors, path: &Path, source: &Value) {
     let host_path = text(&source["path"]);
     if host_path.is_empty() {
-        errors.push(FieldError::required(&path.child("path"), ""));
+        errors.add(FieldError::required(&path.child("path"), ""));
         return;
     }
     check::no_backsteps(errors, &path.child("path"), host_path);
@@ -154,19 +154,19 @@ fn validate_files(errors: &mut Errors, path: &Path, source: &Value) {
 fn validate_file_path(errors: &mut Errors, at: &Path, item: &Value) {
     let file = text(&item["path"]);
     if file.is_empty() {
-        errors.push(FieldError::required(&at.child("path"), ""));
+        errors.add(FieldError::required(&at.child("path"), ""));
         return;
     }
     check::local_descending_path(errors, &at.child("path"), file);
     // Files whose name begins so are the projection's own.
     if file.starts_with("..") && !file.split('/').any(|part| part == "..") {
-        errors.push(FieldError::invalid(&at.child("path"), file, "must not start with '..'"));
+        errors.add(FieldError::invalid(&at.child("path"), file, "must not start with '..'"));
     }
 }
 
 fn validate_mode(errors: &mut Errors, path: &Path, mode: &Value) {
     if mode.as_i64().is_some_and(|mode| !(0..=0o777).contains(&mode)) {
-        errors.push(FieldError::invalid(
+        errors.add(FieldError::invalid(
             path,
             mode.clone(),
             "must be a number between 0 and 0777 (octal), both inclusive",
@@ -183,9 +183,9 @@ fn validate_downward_items(errors: &mut Errors, path: &Path, list: &Value) {
         let (field, resource) = (&item["fieldRef"], &item["resourceFieldRef"]);
         match (is_empty(field), is_empty(resource)) {
             (true, true) => {
-                errors.push(FieldError::required(&at, "one of fieldRef and resourceFieldRef is required"));
+                errors.add(FieldError::required(&at, "one of fieldRef and resourceFieldRef is required"));
             }
-            (false, false) => errors.push(FieldError::invalid(
+            (false, false) => errors.add(FieldError::invalid(
                 &at,
                 "resource",
                 "fieldRef and resourceFieldRef can not be specified simultaneously",
@@ -210,11 +210,11 @@ fn validate_projected(errors: &mut Errors, path: &Path, source: &Value) {
         let at = path.child("sources").index(i);
         let mut kinds = entries(part).filter(|(_, value)| !value.is_null());
         let Some((kind, value)) = kinds.next() else {
-            errors.push(FieldError::required(&at, "must specify a volume type"));
+            errors.add(FieldError::required(&at, "must specify a volume type"));
             continue;
         };
         for (more, _) in kinds {
-            errors.push(FieldError::forbidden(&at.child(more), "may not specify more than 1 volume type"));
+            errors.add(FieldError::forbidden(&at.child(more), "may not specify more than 1 volume type"));
         }
         let at = at.child(kind);
         match kind.as_str() {
@@ -231,7 +231,7 @@ fn validate_projected(errors: &mut Errors, path: &Path, source: &Value) {
         }
         for file in items(&value["items"]).iter().map(|item| text(&item["path"])) {
             if !file.is_empty() && !files.insert(file) {
-                errors.push(FieldError::invalid(path, file, "conflicting duplicate paths"));
+                errors.add(FieldError::invalid(path, file, "conflicting duplicate paths"));
             }
         }
     }
@@ -243,5 +243,5 @@ fn validate_token_life(errors: &mut Errors, path: &Path, seconds: &Value) {
         Some(0x1_0000_0001..) => "may not specify a duration larger than 2^32 seconds",
         _ => return,
     };
-    errors.push(FieldError::invalid(path, seconds.clone(), words));
+    errors.add(FieldError::invalid(path, seconds.clone(), words));
 }

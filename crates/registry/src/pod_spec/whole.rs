@@ -8,7 +8,7 @@ use apimachinery::quantity::Quantity;
 use serde_json::{Map, Value};
 
 use super::resources;
-use crate::check::{self, Errors};
+use crate::check::{self, ErrorList, Errors};
 use crate::value::{entries, is_empty, items, object_in};
 
 /// The resources that a pod can request as a whole, as upstream's error lists them.
@@ -62,7 +62,7 @@ pub(super) fn validate(errors: &mut Errors, path: &Path, spec: &Value) {
     }
     if !is_empty(&whole["claims"]) {
         let words = "claims may not be set for Resources at pod-level";
-        errors.push(FieldError::forbidden(&path.child("claims"), words));
+        errors.add(FieldError::forbidden(&path.child("claims"), words));
     }
     for list in ["limits", "requests"] {
         for (resource, value) in entries(&whole[list]) {
@@ -82,7 +82,7 @@ pub(super) fn validate(errors: &mut Errors, path: &Path, spec: &Value) {
             if !may_exceed && Quantity::from_value(own).is_ok_and(|own| total > own) {
                 let detail =
                     format!("must be greater than or equal to aggregate container {list} of {total}");
-                errors.push(FieldError::invalid(&path.child(list).key(resource), own.clone(), detail));
+                errors.add(FieldError::invalid(&path.child(list).key(resource), own.clone(), detail));
             }
         }
     }
@@ -93,7 +93,7 @@ pub(super) fn validate(errors: &mut Errors, path: &Path, spec: &Value) {
             if Quantity::from_value(own).is_ok_and(|own| own > most) {
                 let at = path.child("containers").index(i).key(resource).child("limits");
                 let words = format!("must be less than or equal to pod limits of {most}");
-                errors.push(FieldError::invalid(&at, own.clone(), words));
+                errors.add(FieldError::invalid(&at, own.clone(), words));
             }
         }
     }

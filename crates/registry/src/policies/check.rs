@@ -10,7 +10,7 @@ use super::conditions::{check_conditions, check_expression};
 use super::mutation;
 use super::policy::variables_type;
 use super::seen::env;
-use crate::check::{self, Errors};
+use crate::check::{self, ErrorList, Errors};
 use crate::value::{is_empty, items, text};
 
 const OPERATIONS: [&str; 5] = ["*", "CONNECT", "CREATE", "DELETE", "UPDATE"];
@@ -28,7 +28,7 @@ pub(crate) fn check_policy(errors: &mut Errors, policy: &Value) {
     }
     let constraints = path.child("matchConstraints");
     if spec["matchConstraints"].is_object() && items(&spec["matchConstraints"]["resourceRules"]).is_empty() {
-        errors.push(FieldError::required(&constraints.child("resourceRules"), ""));
+        errors.add(FieldError::required(&constraints.child("resourceRules"), ""));
     }
     check_matching(errors, &constraints, &spec["matchConstraints"]);
     let params = (!kind.is_null()).then_some(Type::Dyn);
@@ -43,11 +43,11 @@ pub(crate) fn check_policy(errors: &mut Errors, policy: &Value) {
         let is_name = name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
             && name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_');
         if name.is_empty() {
-            errors.push(FieldError::required(&path.child("name"), "name is not specified"));
+            errors.add(FieldError::required(&path.child("name"), "name is not specified"));
         } else if !is_name {
-            errors.push(FieldError::invalid(&path.child("name"), name, "name is not a valid CEL identifier"));
+            errors.add(FieldError::invalid(&path.child("name"), name, "name is not a valid CEL identifier"));
         } else if !seen.insert(name) {
-            errors.push(FieldError::duplicate(&path.child("name"), name));
+            errors.add(FieldError::duplicate(&path.child("name"), name));
         }
         check_expression(errors, &path.child("expression"), &variable["expression"], &env, &[]);
         let result = Program::compile(text(&variable["expression"]).trim(), &env);
@@ -81,7 +81,7 @@ fn validations(errors: &mut Errors, path: &Path, spec: &Value, env: &apimachiner
         && items(&spec["auditAnnotations"]).is_empty()
     {
         let words = "validations or auditAnnotations must contain at least one item";
-        errors.push(FieldError::required(&path.child("validations"), words));
+        errors.add(FieldError::required(&path.child("validations"), words));
     }
     for (at, validation) in items(&spec["validations"]).iter().enumerate() {
         let path = path.child("validations").index(at);
@@ -89,12 +89,12 @@ fn validations(errors: &mut Errors, path: &Path, spec: &Value, env: &apimachiner
         let (message, expression) = (text(&validation["message"]), &validation["messageExpression"]);
         let at = path.child("message");
         if !message.is_empty() && message.trim().is_empty() {
-            errors.push(FieldError::invalid(&at, message, "message must be non-empty if specified"));
+            errors.add(FieldError::invalid(&at, message, "message must be non-empty if specified"));
         } else if message.trim().contains(['\n', '\r']) {
-            errors.push(FieldError::invalid(&at, message, "message must not contain line breaks"));
+            errors.add(FieldError::invalid(&at, message, "message must not contain line breaks"));
         } else if message.is_empty() && text(&validation["expression"]).trim().contains(['\n', '\r']) {
             let words = "message must be specified if expression contains line breaks";
-            errors.push(FieldError::required(&at, words));
+            errors.add(FieldError::required(&at, words));
         }
         if !is_empty(expression) {
             check_expression(errors, &path.child("messageExpression"), expression, env, &[Type::String]);
@@ -153,23 +153,23 @@ pub(crate) fn check_binding(errors: &mut Errors, binding: &Value) {
     for (nth, action) in actions.iter().enumerate() {
         check::one_of_if_set(errors, &at.index(nth), action, &ACTIONS);
         if actions[..nth].contains(action) {
-            errors.push(FieldError::duplicate(&at.index(nth), action.clone()));
+            errors.add(FieldError::duplicate(&at.index(nth), action.clone()));
         }
     }
     if actions.iter().any(|a| a == "Deny") && actions.iter().any(|a| a == "Warn") {
         let words = "must not contain both Deny and Warn (repeating the same validation failure information in the API \
             response and headers serves no purpose)";
-        errors.push(FieldError::invalid(&at, actions.to_vec(), words));
+        errors.add(FieldError::invalid(&at, actions.to_vec(), words));
     }
     let (params, at) = (&spec["paramRef"], path.child("paramRef"));
     if params.is_null() {
         return;
     }
     match (is_empty(&params["name"]), params["selector"].is_null()) {
-        (true, true) => errors.push(FieldError::required(&at, "one of name or selector must be specified")),
+        (true, true) => errors.add(FieldError::required(&at, "one of name or selector must be specified")),
         (false, false) => {
             let words = "name and selector are mutually exclusive";
-            errors.push(FieldError::forbidden(&at.child("name"), words));
+            errors.add(FieldError::forbidden(&at.child("name"), words));
         }
         _ => {}
     }

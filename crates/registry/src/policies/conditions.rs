@@ -9,7 +9,7 @@ use apimachinery::names;
 use serde_json::Value;
 
 use super::seen::{Seen, env};
-use crate::check::{self, Errors};
+use crate::check::{self, ErrorList, Errors};
 use crate::value::{items, text};
 
 /// The most that one list may have.
@@ -92,14 +92,14 @@ pub fn check_match_conditions(list: &Value, path: &Path) -> Vec<FieldError> {
 pub(super) fn check_conditions(errors: &mut Errors, list: &Value, path: &Path, env: &Env) {
     let (list, mut seen) = (items(list), BTreeSet::new());
     if list.len() > MOST {
-        errors.push(FieldError::too_many(path, list.len(), MOST));
+        errors.add(FieldError::too_many(path, list.len(), MOST));
     }
     for (at, condition) in list.iter().enumerate() {
         let (path, name) = (path.index(at), text(&condition["name"]));
         check_expression(errors, &path.child("expression"), &condition["expression"], env, &[Type::Bool]);
         check::required_name(errors, &path.child("name"), name, names::qualified_name);
         if !name.is_empty() && !seen.insert(name) {
-            errors.push(FieldError::duplicate(&path.child("name"), name));
+            errors.add(FieldError::duplicate(&path.child("name"), name));
         }
     }
 }
@@ -108,8 +108,8 @@ pub(super) fn check_conditions(errors: &mut Errors, list: &Value, path: &Path, e
 pub(super) fn check_expression(errors: &mut Errors, path: &Path, said: &Value, env: &Env, wanted: &[Type]) {
     let expression = text(said).trim();
     if expression.is_empty() {
-        errors.push(FieldError::required(path, ""));
+        errors.add(FieldError::required(path, ""));
     } else if let Err(why) = compile(expression, env, wanted) {
-        errors.push(FieldError::invalid(path, said.clone(), why));
+        errors.add(FieldError::invalid(path, said.clone(), why));
     }
 }

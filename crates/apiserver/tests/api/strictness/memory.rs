@@ -58,8 +58,9 @@ async fn expensive_bodies_are_refused_under_a_memory_cap() {
     let mut moves = vec![json!({"op": "add", "path": "/a", "value": vec![0; 50_000]})];
     moves.resize(5000, json!({"op": "move", "from": "/a", "path": "/a"}));
     let duplicates = format!(r#"{{"{}":{}}}"#, "k".repeat(2 << 20), list(r#"{"a":1,"a":1}"#, 100));
+    let finalizers = format!(r#"{{"metadata":{{"name":"b","finalizers":{}}}}}"#, list(r#""""#, 400_000));
     let protobuf = |message: &[u8]| [b"k8s\0", &*field(2, &field(2, message))].concat();
-    let cases: [(&str, &str, &str, Vec<u8>, &str); 15] = [
+    let cases: [(&str, &str, &str, Vec<u8>, &str); 16] = [
         ("POST", PODS, YAML, aliases.clone().into(), "excessive aliasing"),
         ("PATCH", map, APPLY, aliases.into(), "excessive aliasing"),
         ("POST", PODS, JSON, maps.clone().into(), "too large"),
@@ -74,6 +75,7 @@ async fn expensive_bodies_are_refused_under_a_memory_cap() {
         ("PATCH", map, JSON_PATCH, json!(moves).to_string().into(), "copied bytes"),
         ("POST", PODS, JSON, duplicates.into(), "Required value"),
         ("POST", PODS, JSON, containers("{}", 2000).into(), " more]"),
+        ("POST", CONFIG_MAPS, JSON, finalizers.into(), " more]"),
         ("POST", PODS, YAML, "- ".repeat(1_000_000).into(), "nests deeper"),
     ];
     for (index, (method, path, media_type, body, expected)) in cases.into_iter().enumerate() {

@@ -6,6 +6,7 @@ use apimachinery::field::{FieldError, Path};
 use apimachinery::labels::POD_SECURITY;
 use serde_json::Value;
 
+use crate::check::ErrorList;
 use crate::value::text;
 
 /// How strict a standard is, the strictest last.
@@ -63,7 +64,7 @@ impl Policy {
             let version = said.1.map(|said| parse_version(text(said)).map_err(|why| (version, said, why)));
             let mut note = |(name, value, why): (String, &Value, &str)| {
                 let path = Path::new("metadata").child("labels").key(&name);
-                errors.push(FieldError::invalid(&path, value.clone(), why));
+                errors.add(FieldError::invalid(&path, value.clone(), why));
             };
             let (has_level, has_version) = (level.is_some(), version.is_some());
             let (mut standard, mut is_good) = (FREE, true);

@@ -5,7 +5,7 @@ use apimachinery::names;
 use serde_json::Value;
 
 use super::client;
-use crate::check::{self, Errors};
+use crate::check::{self, ErrorList, Errors};
 use crate::policies::check_match_conditions;
 use crate::value::{items, text};
 
@@ -22,7 +22,7 @@ pub(crate) fn configuration(errors: &mut Errors, configuration: &Value) {
         review_versions(errors, &path.child("admissionReviewVersions"), &hook["admissionReviewVersions"]);
         let name = text(&hook["name"]);
         if !name.is_empty() && webhooks[..i].iter().any(|before| before["name"] == name) {
-            errors.push(FieldError::duplicate(&path.child("name"), name));
+            errors.add(FieldError::duplicate(&path.child("name"), name));
         }
     }
 }
@@ -40,12 +40,12 @@ fn webhook(errors: &mut Errors, path: &Path, hook: &Value) {
     one_of("sideEffects", &NO_SIDE_EFFECTS);
     if hook["sideEffects"].is_null() {
         let words = format!("must specify one of {}", NO_SIDE_EFFECTS.join(", "));
-        errors.push(FieldError::required(&path.child("sideEffects"), words));
+        errors.add(FieldError::required(&path.child("sideEffects"), words));
     }
     let timeout = &hook["timeoutSeconds"];
     if timeout.as_i64().is_some_and(|seconds| !(1..=30).contains(&seconds)) {
         let words = "the timeout value must be between 1 and 30 seconds";
-        errors.push(FieldError::invalid(&path.child("timeoutSeconds"), timeout.clone(), words));
+        errors.add(FieldError::invalid(&path.child("timeoutSeconds"), timeout.clone(), words));
     }
     for selector in ["namespaceSelector", "objectSelector"] {
         check::label_selector(errors, &path.child(selector), &hook[selector]);
@@ -72,18 +72,18 @@ fn review_versions(errors: &mut Errors, path: &Path, said: &Value) {
     let versions = items(said);
     if versions.is_empty() {
         let words = format!("must specify one of {}", REVIEW_VERSIONS.join(", "));
-        return errors.push(FieldError::required(path, words));
+        return errors.add(FieldError::required(path, words));
     }
     for (i, version) in versions.iter().enumerate() {
         if versions[..i].contains(version) {
-            errors.push(FieldError::invalid(&path.index(i), version.clone(), "duplicate version"));
+            errors.add(FieldError::invalid(&path.index(i), version.clone(), "duplicate version"));
         } else {
             check::name(errors, &path.index(i), text(version), names::dns1035_label);
         }
     }
     if !versions.iter().any(|version| REVIEW_VERSIONS.contains(&text(version))) {
         let words = format!("must include at least one of {}", REVIEW_VERSIONS.join(", "));
-        errors.push(FieldError::invalid(path, said.clone(), words));
+        errors.add(FieldError::invalid(path, said.clone(), words));
     }
 }
 
@@ -93,7 +93,7 @@ fn check_rule(errors: &mut Errors, path: &Path, rule: &Value) {
     list(errors, &operations, &rule["operations"], "operations");
     for (i, operation) in items(&rule["operations"]).iter().enumerate() {
         if !OPERATIONS.contains(&text(operation)) {
-            errors.push(FieldError::not_supported(&operations.index(i), operation.clone(), &OPERATIONS));
+            errors.add(FieldError::not_supported(&operations.index(i), operation.clone(), &OPERATIONS));
         }
     }
     list(errors, &path.child("apiGroups"), &rule["apiGroups"], "API groups");
@@ -111,7 +111,7 @@ fn list(errors: &mut Errors, path: &Path, list: &Value, what: &str) {
     check::required(errors, path, list);
     if items(list).len() > 1 && items(list).iter().any(|word| word == "*") {
         let words = format!("if '*' is present, must not specify other {what}");
-        errors.push(FieldError::invalid(path, list.clone(), words));
+        errors.add(FieldError::invalid(path, list.clone(), words));
     }
 }
 
@@ -121,22 +121,22 @@ fn resources(errors: &mut Errors, path: &Path, said: &Value) {
     let all: Vec<&str> = items(said).iter().map(text).collect();
     for (i, word) in all.iter().enumerate() {
         if word.is_empty() {
-            errors.push(FieldError::required(&path.index(i), ""));
+            errors.add(FieldError::required(&path.index(i), ""));
         }
         let Some((resource, part)) = word.split_once('/') else { continue };
         for wider in [format!("{resource}/*"), format!("*/{part}")] {
             if all[..i].contains(&&*wider) {
                 let words = format!("if '{wider}' is present, must not specify {word}");
-                errors.push(FieldError::invalid(&path.index(i), *word, words));
+                errors.add(FieldError::invalid(&path.index(i), *word, words));
             }
         }
     }
     if all.len() > 1 && all.contains(&"*/*") {
         let words = "if '*/*' is present, must not specify other resources";
-        errors.push(FieldError::invalid(path, said.clone(), words));
+        errors.add(FieldError::invalid(path, said.clone(), words));
     }
     if all.contains(&"*") && all.iter().any(|word| *word != "*" && !word.contains('/')) {
         let words = "if '*' is present, must not specify other resources without subresources";
-        errors.push(FieldError::invalid(path, said.clone(), words));
+        errors.add(FieldError::invalid(path, said.clone(), words));
     }
 }

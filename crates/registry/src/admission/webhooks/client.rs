@@ -6,7 +6,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::Value;
 
-use crate::check::Errors;
+use crate::check::{ErrorList, Errors};
 use crate::value::{is_empty, number, text};
 
 /// A port that is not named is this one.
@@ -75,7 +75,7 @@ impl ClientConfig {
 pub(crate) fn check(errors: &mut Errors, path: &Path, config: &Value) {
     let (url, service) = (&config["url"], &config["service"]);
     if url.is_null() == service.is_null() {
-        errors.push(FieldError::required(path, "exactly one of url or service is required"));
+        errors.add(FieldError::required(path, "exactly one of url or service is required"));
     } else if service.is_null() {
         check_url(errors, &path.child("url"), text(url));
     } else {
@@ -92,7 +92,7 @@ fn check_url(errors: &mut Errors, path: &Path, url: &str) {
     let (user, host) = authority.rsplit_once('@').unwrap_or(("", authority));
     let mut refuse = |is_wrong: bool, value: &str, words: String| {
         if is_wrong {
-            errors.push(FieldError::invalid(path, value, words));
+            errors.add(FieldError::invalid(path, value, words));
         }
     };
     refuse(scheme != "https", scheme, format!("'https' is the only allowed URL scheme{FORM}"));
@@ -106,14 +106,14 @@ fn check_url(errors: &mut Errors, path: &Path, url: &str) {
 fn service(errors: &mut Errors, path: &Path, service: &Value) {
     for field in ["name", "namespace"] {
         if is_empty(&service[field]) {
-            errors.push(FieldError::required(&path.child(field), format!("service {field} is required")));
+            errors.add(FieldError::required(&path.child(field), format!("service {field} is required")));
         }
     }
     let port = &service["port"];
     if let Some(number) = port.as_i64()
         && let Err(why) = names::port_number(number)
     {
-        errors.push(FieldError::invalid(
+        errors.add(FieldError::invalid(
             &path.child("port"),
             port.clone(),
             format!("port is not valid: {why}"),
@@ -123,7 +123,7 @@ fn service(errors: &mut Errors, path: &Path, service: &Value) {
 }
 
 fn check_path(errors: &mut Errors, path: &Path, asked: &str) {
-    let mut refuse = |words: String| errors.push(FieldError::invalid(path, asked, words));
+    let mut refuse = |words: String| errors.add(FieldError::invalid(path, asked, words));
     match asked {
         "" | "/" => return,
         "//" => return refuse("segment[0] may not be empty".to_owned()),

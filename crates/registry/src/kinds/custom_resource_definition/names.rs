@@ -10,7 +10,7 @@ use apimachinery::time;
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 
-use crate::check::Errors;
+use crate::check::{ErrorList, Errors};
 use crate::custom::{Catalogue, ESTABLISHED, NAMES_ACCEPTED, condition};
 use crate::value::{is_empty, items, list_in, object, text};
 
@@ -20,24 +20,24 @@ pub(super) fn check(errors: &mut Errors, path: &Path, names: &Value) {
     {
         let (at, name) = (path.child(field), text(&names[field]));
         if name.is_empty() {
-            errors.push(FieldError::required(&at, ""));
+            errors.add(FieldError::required(&at, ""));
         } else if may_be_mixed {
             if let Err(why) = dns1035_label(&name.to_lowercase()) {
                 let words = format!("may have mixed case, but should otherwise match: {why}");
-                errors.push(FieldError::invalid(&at, name, words));
+                errors.add(FieldError::invalid(&at, name, words));
             }
         } else if let Err(why) = dns1035_label(name) {
-            errors.push(FieldError::invalid(&at, name, why));
+            errors.add(FieldError::invalid(&at, name, why));
         }
     }
     if !is_empty(&names["kind"]) && names["kind"] == names["listKind"] {
         let words = "kind and listKind may not be the same";
-        errors.push(FieldError::invalid(&path.child("listKind"), names["listKind"].clone(), words));
+        errors.add(FieldError::invalid(&path.child("listKind"), names["listKind"].clone(), words));
     }
     for field in ["shortNames", "categories"] {
         for (at, name) in items(&names[field]).iter().enumerate() {
             if let Err(why) = dns1035_label(text(name)) {
-                errors.push(FieldError::invalid(&path.child(field).index(at), name.clone(), why));
+                errors.add(FieldError::invalid(&path.child(field).index(at), name.clone(), why));
             }
         }
     }

@@ -7,7 +7,7 @@ use apimachinery::names::dns1035_label;
 use apimachinery::structural;
 use serde_json::Value;
 
-use crate::check::{self, Errors};
+use crate::check::{self, ErrorList, Errors};
 use crate::value::{is_empty, items, text, truth};
 
 const COLUMN_TYPES: [&str; 5] = ["boolean", "date", "integer", "number", "string"];
@@ -39,11 +39,11 @@ pub(super) fn check(errors: &mut Errors, spec: &Value) {
     }
     // Upstream repeats all versions here.
     if seen.len() < all.len() {
-        errors.push(FieldError::invalid(&path, "array", "must contain unique version names"));
+        errors.add(FieldError::invalid(&path, "array", "must contain unique version names"));
     }
     if all.iter().filter(|version| truth(&version["storage"])).count() != 1 {
         let words = "must have exactly one version marked as storage version";
-        errors.push(FieldError::invalid(&path, "array", words));
+        errors.add(FieldError::invalid(&path, "array", words));
     }
 }
 
@@ -77,7 +77,7 @@ fn check_version(errors: &mut Errors, path: &Path, version: &Value) {
     }
     let (at, schema) = (path.child("schema").child("openAPIV3Schema"), &version["schema"]["openAPIV3Schema"]);
     if schema.is_null() {
-        errors.push(FieldError::required(&at, ""));
+        errors.add(FieldError::required(&at, ""));
     } else {
         let has_status = version["subresources"]["status"].is_object();
         if has_status && NOT_AT_THE_TOP.iter().any(|word| !is_empty(&schema[*word])) {
@@ -85,7 +85,7 @@ fn check_version(errors: &mut Errors, path: &Path, version: &Value) {
                 MinLength Pattern MaxItems MinItems UniqueItems MultipleOf Required Items Properties ExternalDocs Example \
                 XPreserveUnknownFields XValidations] fields are allowed at the root of the schema if the status subresource \
                 is enabled";
-            errors.push(FieldError::invalid(&at, "object", words));
+            errors.add(FieldError::invalid(&at, "object", words));
         }
         errors.extend(structural::check_schema(schema, &at));
     }
@@ -100,18 +100,18 @@ fn check_column(errors: &mut Errors, path: &Path, column: &Value) {
     check::required(errors, &path.child("name"), &column["name"]);
     let (at, words) = (path.child("type"), format!("must be one of {}", COLUMN_TYPES.join(",")));
     match text(&column["type"]) {
-        "" => errors.push(FieldError::required(&at, words)),
+        "" => errors.add(FieldError::required(&at, words)),
         known if COLUMN_TYPES.contains(&known) => {}
-        other => errors.push(FieldError::invalid(&at, other, words)),
+        other => errors.add(FieldError::invalid(&at, other, words)),
     }
     let format = text(&column["format"]);
     if !format.is_empty() && !COLUMN_FORMATS.contains(&format) {
         let words = format!("must be one of {}", COLUMN_FORMATS.join(","));
-        errors.push(FieldError::invalid(&path.child("format"), format, words));
+        errors.add(FieldError::invalid(&path.child("format"), format, words));
     }
     let (at, json_path) = (path.child("JSONPath"), text(&column["jsonPath"]));
     if json_path.is_empty() {
-        errors.push(FieldError::required(&at, ""));
+        errors.add(FieldError::required(&at, ""));
     } else {
         // As upstream, the rest of the path is not parsed here. A malformed one gives empty cells.
         check_path(errors, &at, json_path);
@@ -122,7 +122,7 @@ fn check_column(errors: &mut Errors, path: &Path, column: &Value) {
 fn check_path(errors: &mut Errors, at: &Path, path: &str) -> bool {
     let is_simple = path.starts_with('.');
     if !is_simple {
-        errors.push(FieldError::invalid(at, path, "must be a simple json path starting with ."));
+        errors.add(FieldError::invalid(at, path, "must be a simple json path starting with ."));
     }
     is_simple
 }
@@ -140,7 +140,7 @@ fn check_scale(errors: &mut Errors, path: &Path, scale: &Value) {
         if said.is_empty() {
             errors.extend((field != "labelSelectorPath").then(|| FieldError::required(&at, "")));
         } else if check_path(errors, &at, said) && !below.iter().any(|prefix| said.starts_with(prefix)) {
-            errors.push(FieldError::invalid(&at, said, words));
+            errors.add(FieldError::invalid(&at, said, words));
         }
     }
 }
@@ -153,9 +153,9 @@ fn check_selectable(errors: &mut Errors, path: &Path, version: &Value) {
         let found = said.split('.').skip(1).try_fold(schema, |schema, step| {
             schema["properties"].get(step).or_else(|| schema.get("additionalProperties"))
         });
-        let mut refuse = |words: &str| errors.push(FieldError::invalid(&at, said, words));
+        let mut refuse = |words: &str| errors.add(FieldError::invalid(&at, said, words));
         match found {
-            _ if said.is_empty() => errors.push(FieldError::required(&at, "")),
+            _ if said.is_empty() => errors.add(FieldError::required(&at, "")),
             None => refuse("is an invalid path: does not refer to a valid field"),
             Some(_) if said.split('.').nth(1) == Some("metadata") => {
                 refuse("must not point to fields in metadata")
@@ -164,12 +164,12 @@ fn check_selectable(errors: &mut Errors, path: &Path, version: &Value) {
                 "must point to a field of type string, boolean or integer. Enum string fields and strings with formats are \
                  allowed.",
             ),
-            Some(_) if !seen.insert(said) => errors.push(FieldError::duplicate(&at, said)),
+            Some(_) if !seen.insert(said) => errors.add(FieldError::duplicate(&at, said)),
             Some(_) => {}
         }
     }
     if seen.len() > MAX_SELECTABLE {
-        errors.push(FieldError::too_many(path, seen.len(), MAX_SELECTABLE));
+        errors.add(FieldError::too_many(path, seen.len(), MAX_SELECTABLE));
     }
 }
 
@@ -187,6 +187,6 @@ pub(super) fn check_stored(errors: &mut Errors, definition: &Value) {
              a storage migration ensures no data remains persisted in {version} and removes {version} from \
              status.storedVersions"
         );
-        errors.push(FieldError::invalid(&path.index(at), name.clone(), words));
+        errors.add(FieldError::invalid(&path.index(at), name.clone(), words));
     }
 }

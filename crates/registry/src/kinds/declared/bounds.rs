@@ -8,7 +8,7 @@ use apimachinery::names;
 use apimachinery::quantity::Quantity;
 use serde_json::Value;
 
-use crate::check::Errors;
+use crate::check::{ErrorList, Errors};
 use crate::pod_spec::{overcommits, validate_quantity, validate_resource_name};
 use crate::value::{entries, is_empty, items, text};
 
@@ -72,7 +72,7 @@ pub(super) fn check_quota(errors: &mut Errors, quota: &Value) {
     };
     let (at, scopes) = (path.child("scopes"), &spec["scopes"]);
     let refuse = |errors: &mut Errors, at: &Path, value: &Value, words: &str| {
-        errors.push(FieldError::invalid(at, value.clone(), words));
+        errors.add(FieldError::invalid(at, value.clone(), words));
     };
     for scope in items(scopes).iter().map(text) {
         if !SCOPES.contains(&scope) {
@@ -113,20 +113,20 @@ fn check_amounts(errors: &mut Errors, path: &Path, amounts: &Value) {
     for (name, amount) in entries(amounts) {
         let at = path.key(name);
         if let Err(why) = names::qualified_name(name) {
-            errors.push(FieldError::invalid(&at, name.as_str(), why));
+            errors.add(FieldError::invalid(&at, name.as_str(), why));
         } else if !name.contains('/') && !is_standard(name) {
             if name != "storage" {
                 let words = "must be a standard resource type or fully qualified";
-                errors.push(FieldError::invalid(&at, name.as_str(), words));
+                errors.add(FieldError::invalid(&at, name.as_str(), words));
             }
-            errors.push(FieldError::invalid(&at, name.as_str(), "must be a standard resource for quota"));
+            errors.add(FieldError::invalid(&at, name.as_str(), "must be a standard resource for quota"));
         }
         validate_quantity(errors, &at, amount);
         let is_whole = Quantity::from_value(amount).is_ok_and(Quantity::is_whole);
         let is_extended =
             name.contains('/') && !name.contains("kubernetes.io/") && !name.starts_with("requests.");
         if !is_whole && (WHOLE.contains(&name.as_str()) || is_extended) {
-            errors.push(FieldError::invalid(&at, amount.clone(), "must be an integer"));
+            errors.add(FieldError::invalid(&at, amount.clone(), "must be an integer"));
         }
     }
 }
@@ -140,22 +140,22 @@ fn check_operator(errors: &mut Errors, at: &Path, term: &Value) {
         let words = "must be 'Exist' when scope is any of ResourceQuotaScopeTerminating, \
             ResourceQuotaScopeNotTerminating, ResourceQuotaScopeBestEffort, ResourceQuotaScopeNotBestEffort or \
             ResourceQuotaScopeCrossNamespacePodAffinity";
-        errors.push(FieldError::invalid(&at.child("operator"), operator, words));
+        errors.add(FieldError::invalid(&at.child("operator"), operator, words));
     }
     let values = &term["values"];
     match operator {
-        "In" | "NotIn" if is_empty(values) => errors.push(FieldError::required(
+        "In" | "NotIn" if is_empty(values) => errors.add(FieldError::required(
             &at.child("values"),
             "must be at least one value when `operator` is 'In' or 'NotIn' for scope selector",
         )),
-        "Exists" | "DoesNotExist" if !is_empty(values) => errors.push(FieldError::invalid(
+        "Exists" | "DoesNotExist" if !is_empty(values) => errors.add(FieldError::invalid(
             &at.child("values"),
             values.clone(),
             "must be no value when `operator` is 'Exist' or 'DoesNotExist' for scope selector",
         )),
         "In" | "NotIn" | "Exists" | "DoesNotExist" => {}
         other => {
-            errors.push(FieldError::invalid(&at.child("operator"), other, "not a valid selector operator"));
+            errors.add(FieldError::invalid(&at.child("operator"), other, "not a valid selector operator"));
         }
     }
 }
@@ -184,13 +184,13 @@ pub(super) fn check_limits(errors: &mut Errors, range: &Value) {
         let path = Path::new("spec").child("limits").index(i);
         let kind = text(&limit["type"]);
         if let Err(why) = names::qualified_name(kind) {
-            errors.push(FieldError::invalid(&path.child("type"), kind, why));
+            errors.add(FieldError::invalid(&path.child("type"), kind, why));
         } else if !kind.contains('/') && !matches!(kind, "Container" | "PersistentVolumeClaim" | "Pod") {
             let words = "must be a standard limit type or fully qualified";
-            errors.push(FieldError::invalid(&path.child("type"), kind, words));
+            errors.add(FieldError::invalid(&path.child("type"), kind, words));
         }
         if !seen.insert(kind) {
-            errors.push(FieldError::duplicate(&path.child("type"), kind));
+            errors.add(FieldError::duplicate(&path.child("type"), kind));
         }
         check_limit(errors, &path, limit, kind);
     }
@@ -202,7 +202,7 @@ fn check_limit(errors: &mut Errors, path: &Path, limit: &Value, kind: &str) {
         if kind == "Pod" && matches!(list, "default" | "defaultRequest") {
             if !is_empty(&limit[list]) {
                 let words = "may not be specified when `type` is 'Pod'";
-                errors.push(FieldError::forbidden(&path.child(list), words));
+                errors.add(FieldError::forbidden(&path.child(list), words));
             }
             continue;
         }
@@ -211,7 +211,7 @@ fn check_limit(errors: &mut Errors, path: &Path, limit: &Value, kind: &str) {
             if matches!(kind, "Container" | "Pod") {
                 validate_resource_name(errors, &at, name);
             } else if let Err(why) = names::qualified_name(name) {
-                errors.push(FieldError::invalid(&at, name.as_str(), why));
+                errors.add(FieldError::invalid(&at, name.as_str(), why));
             }
             validate_quantity(errors, &at, amount);
             names.insert(name.as_str());
@@ -220,7 +220,7 @@ fn check_limit(errors: &mut Errors, path: &Path, limit: &Value, kind: &str) {
     if kind == "PersistentVolumeClaim" && ["min", "max"].iter().all(|list| limit[*list]["storage"].is_null())
     {
         let words = "either minimum or maximum storage value is required, but neither was provided";
-        errors.push(FieldError::required(&path.child("limits"), words));
+        errors.add(FieldError::required(&path.child("limits"), words));
     }
     names.into_iter().for_each(|name| check_order(errors, path, limit, name));
 }
@@ -257,7 +257,7 @@ fn check_order(errors: &mut Errors, path: &Path, limit: &Value, name: &str) {
             && low > high
         {
             let words = format!("{low_words} {low} is greater than {high_words} {high}");
-            errors.push(FieldError::invalid(&path.child(at).key(name), limit[shown][name].clone(), words));
+            errors.add(FieldError::invalid(&path.child(at).key(name), limit[shown][name].clone(), words));
         }
     }
     check_ratio(errors, &path.child("maxLimitRequestRatio").key(name), limit, name);
@@ -268,7 +268,7 @@ fn check_order(errors: &mut Errors, path: &Path, limit: &Value, name: &str) {
     {
         let words = format!("default value {default} must equal to defaultRequest value {request} in {name}");
         let at = path.child("defaultRequest").key(name);
-        errors.push(FieldError::invalid(&at, limit["defaultRequest"][name].clone(), words));
+        errors.add(FieldError::invalid(&at, limit["defaultRequest"][name].clone(), words));
     }
 }
 
@@ -278,13 +278,13 @@ fn check_ratio(errors: &mut Errors, at: &Path, limit: &Value, name: &str) {
     let shown = &limit["maxLimitRequestRatio"][name];
     let Some(ratio) = amount("maxLimitRequestRatio") else { return };
     if ratio < Quantity::from_units(1) {
-        errors.push(FieldError::invalid(at, shown.clone(), format!("ratio {ratio} is less than 1")));
+        errors.add(FieldError::invalid(at, shown.clone(), format!("ratio {ratio} is less than 1")));
     }
     if let (Some(min), Some(max)) = (amount("min"), amount("max")) {
         let most = max.milli_value() as f64 / min.milli_value() as f64;
         if ratio.milli_value() as f64 / 1000.0 > most {
             let words = format!("ratio {ratio} is greater than max/min = {most:.6}");
-            errors.push(FieldError::invalid(at, shown.clone(), words));
+            errors.add(FieldError::invalid(at, shown.clone(), words));
         }
     }
 }

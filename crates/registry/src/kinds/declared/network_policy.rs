@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use apimachinery::field::{FieldError, Path};
 use serde_json::Value;
 
-use crate::check::{self, Errors};
+use crate::check::{self, ErrorList, Errors};
 use crate::value::{items, text};
 
 const TYPES: &[&str] = &["Ingress", "Egress"];
@@ -32,12 +32,12 @@ pub(super) fn check(errors: &mut Errors, policy: &Value) {
     let (at, types) = (path.child("policyTypes"), items(&spec["policyTypes"]));
     if types.len() > TYPES.len() {
         let words = "may not specify more than two policyTypes";
-        errors.push(FieldError::invalid(&at, spec["policyTypes"].clone(), words));
+        errors.add(FieldError::invalid(&at, spec["policyTypes"].clone(), words));
         return;
     }
     for (i, kind) in types.iter().enumerate() {
         if !TYPES.contains(&text(kind)) {
-            errors.push(FieldError::not_supported(&at.index(i), kind.clone(), TYPES));
+            errors.add(FieldError::not_supported(&at.index(i), kind.clone(), TYPES));
         }
     }
 }
@@ -54,13 +54,13 @@ fn check_port(errors: &mut Errors, path: &Path, port: &Value) {
     let at = path.child("endPort");
     if first.is_number() {
         if last.as_i64() < first.as_i64() {
-            errors.push(FieldError::invalid(&at, last.clone(), "must be greater than or equal to `port`"));
+            errors.add(FieldError::invalid(&at, last.clone(), "must be greater than or equal to `port`"));
         }
         check::port_number(errors, &at, last);
     } else {
         let what = if first.is_null() { "not specified" } else { "non-numeric" };
         let words = format!("may not be specified when `port` is {what}");
-        errors.push(FieldError::invalid(&at, last.clone(), words));
+        errors.add(FieldError::invalid(&at, last.clone(), words));
     }
 }
 
@@ -73,20 +73,20 @@ fn check_peer(errors: &mut Errors, path: &Path, peer: &Value) {
     let block = &peer["ipBlock"];
     if block.is_null() {
         if selectors.is_empty() {
-            errors.push(FieldError::required(path, "must specify a peer"));
+            errors.add(FieldError::required(path, "must specify a peer"));
         }
         return;
     }
     check_block(errors, &path.child("ipBlock"), block);
     if !selectors.is_empty() {
-        errors.push(FieldError::forbidden(path, "may not specify both ipBlock and another peer"));
+        errors.add(FieldError::forbidden(path, "may not specify both ipBlock and another peer"));
     }
 }
 
 fn check_block(errors: &mut Errors, path: &Path, block: &Value) {
     let at = path.child("cidr");
     if text(&block["cidr"]).is_empty() {
-        errors.push(FieldError::required(&at, ""));
+        errors.add(FieldError::required(&at, ""));
         return;
     }
     let Some(range) = read(errors, &at, text(&block["cidr"])) else { return };
@@ -94,7 +94,7 @@ fn check_block(errors: &mut Errors, path: &Path, block: &Value) {
         let at = path.child("except").index(i);
         let Some(part) = read(errors, &at, text(except)) else { continue };
         if range.len >= part.len || range.masked(part.ip) != range.masked(range.ip) {
-            errors.push(FieldError::invalid(&at, except.clone(), "must be a strict subset of `cidr`"));
+            errors.add(FieldError::invalid(&at, except.clone(), "must be a strict subset of `cidr`"));
         }
     }
 }
@@ -103,7 +103,7 @@ fn read(errors: &mut Errors, path: &Path, text: &str) -> Option<Range> {
     let range = Range::read(text);
     if range.is_none() {
         let words = "must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)";
-        errors.push(FieldError::invalid(path, text, words));
+        errors.add(FieldError::invalid(path, text, words));
     }
     range
 }
@@ -111,7 +111,7 @@ fn read(errors: &mut Errors, path: &Path, text: &str) -> Option<Range> {
 /// What is wrong with a range that must be written in the one way that everybody understands alike.
 pub(super) fn check_range(errors: &mut Errors, path: &Path, text: &str) {
     if let Some(words) = read(errors, path, text).and_then(|range| range.ambiguity(text)) {
-        errors.push(FieldError::invalid(path, text, words));
+        errors.add(FieldError::invalid(path, text, words));
     }
 }
 
@@ -121,7 +121,7 @@ pub(super) fn check_new_ranges(errors: &mut Errors, new: &Value, old: &Value) {
     let known: Vec<&str> = ranges(old).into_iter().map(|(_, range)| range).collect();
     for (path, range) in ranges(new).into_iter().filter(|(_, range)| !known.contains(range)) {
         if let Some(words) = Range::read(range).and_then(|read| read.ambiguity(range)) {
-            errors.push(FieldError::invalid(&path, range, words));
+            errors.add(FieldError::invalid(&path, range, words));
         }
     }
 }

@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::{Declared, joined, kind, network_policy};
-use crate::check::{self, Errors};
+use crate::check::{self, ErrorList, Errors};
 use crate::kind::Scope::{Cluster, Namespaced};
 use crate::kind::{ClusterView, Kind};
 use crate::print::{self, AGE, NAME, column};
@@ -188,7 +188,7 @@ fn check_ingress(errors: &mut Errors, ingress: &Value) {
     let (path, spec) = (Path::new("spec"), &ingress["spec"]);
     if spec["defaultBackend"].is_null() && is_empty(&spec["rules"]) {
         let words = "either `defaultBackend` or `rules` must be specified";
-        errors.push(FieldError::invalid(&path, spec.clone(), words));
+        errors.add(FieldError::invalid(&path, spec.clone(), words));
     }
     if !spec["defaultBackend"].is_null() {
         check_backend(errors, &path.child("defaultBackend"), &spec["defaultBackend"]);
@@ -200,7 +200,7 @@ fn check_ingress(errors: &mut Errors, ingress: &Value) {
         let path = path.child("rules").index(i).child("http").child("paths");
         let paths = items(&rule["http"]["paths"]);
         if paths.is_empty() {
-            errors.push(FieldError::required(&path, ""));
+            errors.add(FieldError::required(&path, ""));
         }
         for (j, http) in paths.iter().enumerate() {
             check_path(errors, &path.index(j), http);
@@ -211,10 +211,10 @@ fn check_ingress(errors: &mut Errors, ingress: &Value) {
 fn check_path(errors: &mut Errors, path: &Path, http: &Value) {
     let (at, kind) = (path.child("pathType"), &http["pathType"]);
     match text(kind) {
-        "" => errors.push(FieldError::required(&at, "pathType must be specified")),
+        "" => errors.add(FieldError::required(&at, "pathType must be specified")),
         "Exact" | "Prefix" if !text(&http["path"]).starts_with('/') => {
             let words = "must be an absolute path";
-            errors.push(FieldError::invalid(&path.child("path"), text(&http["path"]), words));
+            errors.add(FieldError::invalid(&path.child("path"), text(&http["path"]), words));
         }
         _ => {
             let kinds = &["Exact", "ImplementationSpecific", "Prefix"];
@@ -227,17 +227,17 @@ fn check_path(errors: &mut Errors, path: &Path, http: &Value) {
 fn check_backend(errors: &mut Errors, path: &Path, backend: &Value) {
     let service = &backend["service"];
     match (service.is_null(), backend["resource"].is_null()) {
-        (true, true) => errors.push(FieldError::required(path, "resource or service backend is required")),
+        (true, true) => errors.add(FieldError::required(path, "resource or service backend is required")),
         (false, false) => {
             let words = "cannot set both resource and service backends";
-            errors.push(FieldError::invalid(path, "", words));
+            errors.add(FieldError::invalid(path, "", words));
         }
         (true, false) => {}
         (false, true) => {
             let path = path.child("service");
             check::required(errors, &path.child("name"), &service["name"]);
             if service["port"]["name"].is_null() && service["port"]["number"].is_null() {
-                errors.push(FieldError::required(&path, "port name or number is required"));
+                errors.add(FieldError::required(&path, "port name or number is required"));
             }
         }
     }

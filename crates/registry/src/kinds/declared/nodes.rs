@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::{Declared, kind};
-use crate::check::{self, Errors};
+use crate::check::{self, ErrorList, Errors};
 use crate::kind::Scope::Cluster;
 use crate::kind::{Kind, Subresource};
 use crate::pod_spec::{canonical_quantities, validate_quantity, validate_tolerations};
@@ -101,14 +101,14 @@ fn check_conditions(errors: &mut Errors, conditions: &Value) {
         check::required(errors, &path.child("status"), &condition["status"]);
         let before = &conditions[..index];
         if before.iter().any(|other| other["type"] == condition["type"]) {
-            errors.push(FieldError::duplicate(of_type, condition["type"].clone()));
+            errors.add(FieldError::duplicate(of_type, condition["type"].clone()));
         }
         let decides = |condition: &Value| matches!(text(&condition["type"]), "Approved" | "Denied");
         if decides(condition)
             && before.iter().any(|other| decides(other) && other["type"] != condition["type"])
         {
             let why = "Approved and Denied conditions are mutually exclusive";
-            errors.push(FieldError::invalid(of_type, condition["type"].clone(), why));
+            errors.add(FieldError::invalid(of_type, condition["type"].clone(), why));
         }
     }
 }
@@ -121,11 +121,11 @@ fn keep_decisions(errors: &mut Errors, new: &Value, old: &Value) {
         match (has(old, kind), has(new, kind)) {
             (true, false) => {
                 let why = format!("updates may not remove a condition of type {kind:?}");
-                errors.push(FieldError::forbidden(&path, why));
+                errors.add(FieldError::forbidden(&path, why));
             }
             (false, true) if kind != "Failed" => {
                 let why = format!("updates may not add a condition of type {kind:?}");
-                errors.push(FieldError::forbidden(&path, why));
+                errors.add(FieldError::forbidden(&path, why));
             }
             _ => {}
         }

@@ -22,6 +22,7 @@ pub use self::held::Allocations;
 use self::held::Others;
 use self::ports::{allocate_health_check_port, allocate_node_ports, needs_health_check};
 use super::{EXTERNAL_NAME, HEADLESS, LOAD_BALANCER, NODE_PORT, is_external};
+use crate::check::ErrorList;
 use crate::kind::ClusterView;
 use crate::value::{copy_to, is_empty, items, number, object, objects_mut, text, truth};
 
@@ -133,7 +134,7 @@ pub(super) fn allocate(
     let others = cluster.allocations().but(service.namespace(), service.name());
     let salt = hash(service.namespace(), service.name());
     if let Some(error) = allocate_cluster_ip(service, old, others, cluster.service_cidr(), salt) {
-        errors.push(error);
+        errors.add(error);
     }
     // A machine's steads have ranges of their own, and share its ports.
     let salt = salt ^ hash("", cluster.service_cidr());

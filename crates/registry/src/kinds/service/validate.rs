@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 use super::{
     CLUSTER_IP, EXTERNAL_NAME, HEADLESS, LOAD_BALANCER, NODE_PORT, is_by_hand, is_external, is_headless,
 };
-use crate::check::{self, Errors};
+use crate::check::{self, ErrorList, Errors};
 use crate::kinds::endpoints::validate_endpoint_ip;
 use crate::value::{is_empty, items, number, text};
 
@@ -21,10 +21,10 @@ pub(super) fn validate(service: &Value) -> Errors {
     let (mut errors, path, spec) = (Errors::new(), Path::new("spec"), &service["spec"]);
     let kind = text(&spec["type"]);
     if is_empty(&spec["ports"]) && !is_headless(service) && kind != EXTERNAL_NAME {
-        errors.push(FieldError::required(&path.child("ports"), ""));
+        errors.add(FieldError::required(&path.child("ports"), ""));
     }
     match kind {
-        LOAD_BALANCER | NODE_PORT if is_headless(service) => errors.push(FieldError::invalid(
+        LOAD_BALANCER | NODE_PORT if is_headless(service) => errors.add(FieldError::invalid(
             &path.child("clusterIPs").index(0),
             HEADLESS,
             format!("may not be set to 'None' for {kind} services"),
@@ -54,7 +54,7 @@ fn validate_external_name(errors: &mut Errors, path: &Path, spec: &Value) {
     for field in ["clusterIPs", "ipFamilies", "ipFamilyPolicy"] {
         if !is_empty(&spec[field]) {
             let words = "may not be set for ExternalName services";
-            errors.push(FieldError::forbidden(&path.child(field), words));
+            errors.add(FieldError::forbidden(&path.child(field), words));
         }
     }
     let name = text(&spec["externalName"]);
@@ -70,12 +70,12 @@ fn validate_ports(errors: &mut Errors, path: &Path, spec: &Value) {
         let (name, protocol) = (text(&port["name"]), text(&port["protocol"]));
         if name.is_empty() {
             if ports.len() > 1 {
-                errors.push(FieldError::required(&at.child("name"), ""));
+                errors.add(FieldError::required(&at.child("name"), ""));
             }
         } else {
             check::name(errors, &at.child("name"), name, names::dns1123_label);
             if !seen_names.insert(name) {
-                errors.push(FieldError::duplicate(&at.child("name"), name));
+                errors.add(FieldError::duplicate(&at.child("name"), name));
             }
         }
         check::port_number(errors, &at.child("port"), &port["port"]);
@@ -90,15 +90,15 @@ fn validate_ports(errors: &mut Errors, path: &Path, spec: &Value) {
             let at = at.child("nodePort");
             if spec["type"] == CLUSTER_IP {
                 let words = "may not be used when `type` is 'ClusterIP'";
-                errors.push(FieldError::forbidden(&at, words));
+                errors.add(FieldError::forbidden(&at, words));
             }
             if !seen_node_ports.insert((protocol, node_port)) {
-                errors.push(FieldError::duplicate(&at, node_port));
+                errors.add(FieldError::duplicate(&at, node_port));
             }
         }
         if !seen.insert((protocol, number(&port["port"]))) {
             let key = json!({"protocol": protocol, "port": port["port"]});
-            errors.push(FieldError::duplicate(&at, key));
+            errors.add(FieldError::duplicate(&at, key));
         }
     }
 }
@@ -109,13 +109,13 @@ fn validate_affinity(errors: &mut Errors, path: &Path, spec: &Value) {
     let at = path.child("sessionAffinityConfig");
     if affinity == "None" && !spec["sessionAffinityConfig"].is_null() {
         let words = "must not be set when session affinity is None";
-        errors.push(FieldError::forbidden(&at, words));
+        errors.add(FieldError::forbidden(&at, words));
     }
     let timeout = &spec["sessionAffinityConfig"]["clientIP"]["timeoutSeconds"];
     if affinity == "ClientIP" && !(1..=MAX_AFFINITY_SECONDS).contains(&number(timeout)) {
         let words = format!("must be greater than 0 and less than {MAX_AFFINITY_SECONDS}");
         let at = at.child("clientIP").child("timeoutSeconds");
-        errors.push(FieldError::invalid(&at, timeout.clone(), words));
+        errors.add(FieldError::invalid(&at, timeout.clone(), words));
     }
 }
 
@@ -127,17 +127,17 @@ fn validate_addresses(errors: &mut Errors, path: &Path, spec: &Value) {
         && text(first) != single
     {
         let words = "first value must match `clusterIP`";
-        errors.push(FieldError::invalid(&at, spec["clusterIPs"].clone(), words));
+        errors.add(FieldError::invalid(&at, spec["clusterIPs"].clone(), words));
     }
     if list.len() > 1 {
         let words = "may only hold 1 value: the cluster is configured for one IP family";
-        errors.push(FieldError::invalid(&at, spec["clusterIPs"].clone(), words));
+        errors.add(FieldError::invalid(&at, spec["clusterIPs"].clone(), words));
     }
     if !matches!(single, "" | HEADLESS) && single.parse::<Ipv4Addr>().is_err() {
         check::ip(errors, &at.index(0), single);
         if errors.last().is_none_or(|e| e.field != at.index(0)) {
             let words = "the cluster is configured for IPv4 addresses only";
-            errors.push(FieldError::invalid(&at.index(0), single, words));
+            errors.add(FieldError::invalid(&at.index(0), single, words));
         }
     }
     let is_by_hand = spec.as_object().is_some_and(is_by_hand);
@@ -145,18 +145,18 @@ fn validate_addresses(errors: &mut Errors, path: &Path, spec: &Value) {
     check::one_of_if_set(errors, &path.child("ipFamilyPolicy"), &spec["ipFamilyPolicy"], policies);
     if spec["ipFamilyPolicy"] == "RequireDualStack" && !is_by_hand {
         let words = "this cluster is not configured for dual-stack services";
-        errors.push(FieldError::invalid(&path.child("ipFamilyPolicy"), "RequireDualStack", words));
+        errors.add(FieldError::invalid(&path.child("ipFamilyPolicy"), "RequireDualStack", words));
     }
     let families = items(&spec["ipFamilies"]);
     for (i, family) in families.iter().enumerate() {
         let at = path.child("ipFamilies").index(i);
         if families[..i].contains(family) {
-            errors.push(FieldError::duplicate(&at, family.clone()));
+            errors.add(FieldError::duplicate(&at, family.clone()));
         }
         check::one_of(errors, &at, family, &["IPv4", "IPv6"]);
         if family == "IPv6" && !is_by_hand {
             let words = "not configured on this cluster";
-            errors.push(FieldError::invalid(&at, "IPv6", words));
+            errors.add(FieldError::invalid(&at, "IPv6", words));
         }
     }
 }
@@ -169,7 +169,7 @@ fn validate_policies(errors: &mut Errors, path: &Path, spec: &Value) {
         check::one_of(errors, &at, policy, &["Cluster", "Local"]);
     } else if !is_empty(policy) {
         let words = "may only be set for externally-accessible services";
-        errors.push(FieldError::invalid(&at, policy.clone(), words));
+        errors.add(FieldError::invalid(&at, policy.clone(), words));
     }
     let (at, policy) = (path.child("internalTrafficPolicy"), &spec["internalTrafficPolicy"]);
     check::one_of_if_set(errors, &at, policy, &["Cluster", "Local"]);
@@ -183,7 +183,7 @@ fn validate_policies(errors: &mut Errors, path: &Path, spec: &Value) {
         for field in ["allocateLoadBalancerNodePorts", "loadBalancerClass", "loadBalancerSourceRanges"] {
             if !is_empty(&spec[field]) {
                 let words = "may only be used when `type` is 'LoadBalancer'";
-                errors.push(FieldError::forbidden(&path.child(field), words));
+                errors.add(FieldError::forbidden(&path.child(field), words));
             }
         }
     }
@@ -194,10 +194,10 @@ fn validate_health_check_port(errors: &mut Errors, path: &Path, spec: &Value) {
     let number = number(&spec["healthCheckNodePort"]);
     let checked = spec["type"] == LOAD_BALANCER && spec["externalTrafficPolicy"] == "Local";
     if number < 0 {
-        errors.push(FieldError::invalid(&at, number, "must be greater than or equal to 0"));
+        errors.add(FieldError::invalid(&at, number, "must be greater than or equal to 0"));
     } else if number > 0 && !checked {
         let words = "may only be set when `type` is 'LoadBalancer' and `externalTrafficPolicy` is 'Local'";
-        errors.push(FieldError::invalid(&at, number, words));
+        errors.add(FieldError::invalid(&at, number, words));
     }
 }
 
@@ -210,7 +210,7 @@ fn validate_source_ranges(errors: &mut Errors, path: &Path, spec: &Value) {
         let fits = length.is_some_and(|(ip, len)| len <= if ip.is_ipv4() { 32 } else { 128 });
         if !fits {
             let words = "must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)";
-            errors.push(FieldError::invalid(&path.child("loadBalancerSourceRanges").index(i), range, words));
+            errors.add(FieldError::invalid(&path.child("loadBalancerSourceRanges").index(i), range, words));
         }
     }
 }
@@ -220,7 +220,7 @@ pub(super) fn validate_status(service: &Value) -> Errors {
     let (mut errors, path) = (Errors::new(), Path::new("status").child("loadBalancer").child("ingress"));
     let ingress = items(&service["status"]["loadBalancer"]["ingress"]);
     if service["spec"]["type"] != LOAD_BALANCER && !ingress.is_empty() {
-        errors.push(FieldError::forbidden(&path, "may only be used when `spec.type` is 'LoadBalancer'"));
+        errors.add(FieldError::forbidden(&path, "may only be used when `spec.type` is 'LoadBalancer'"));
         return errors;
     }
     for (i, at) in ingress.iter().enumerate() {
@@ -228,20 +228,20 @@ pub(super) fn validate_status(service: &Value) -> Errors {
         let (ip, hostname, mode) = (text(&at["ip"]), text(&at["hostname"]), &at["ipMode"]);
         if !ip.is_empty() && ip.parse::<IpAddr>().is_err() {
             let words = "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)";
-            errors.push(FieldError::invalid(&path.child("ip"), ip, words));
+            errors.add(FieldError::invalid(&path.child("ip"), ip, words));
         }
         if ip.is_empty() && !is_empty(mode) {
             let words = "may not be specified when `ip` is not set";
-            errors.push(FieldError::forbidden(&path.child("ipMode"), words));
+            errors.add(FieldError::forbidden(&path.child("ipMode"), words));
         }
         check::one_of_if_set(&mut errors, &path.child("ipMode"), mode, &["Proxy", "VIP"]);
         if hostname.parse::<IpAddr>().is_ok() {
             let words = "must be a DNS name, not an IP address";
-            errors.push(FieldError::invalid(&path.child("hostname"), hostname, words));
+            errors.add(FieldError::invalid(&path.child("hostname"), hostname, words));
         } else if !hostname.is_empty()
             && let Err(words) = names::dns1123_subdomain(hostname)
         {
-            errors.push(FieldError::invalid(&path.child("hostname"), hostname, words));
+            errors.add(FieldError::invalid(&path.child("hostname"), hostname, words));
         }
     }
     errors
@@ -253,7 +253,7 @@ pub(super) fn validate_update(new: &Value, old: &Value) -> Errors {
     let (before, after) = (address_of(old), address_of(new));
     let changes_kind = old["spec"]["type"] == EXTERNAL_NAME || new["spec"]["type"] == EXTERNAL_NAME;
     if !changes_kind && !before.is_empty() && before != after {
-        errors.push(FieldError::invalid(
+        errors.add(FieldError::invalid(
             &Path::new("spec").child("clusterIPs").index(0),
             json!([after]),
             "may not change once set",
@@ -266,11 +266,7 @@ pub(super) fn validate_update(new: &Value, old: &Value) -> Errors {
             let (before, after) = (&old["spec"][field], &new["spec"][field]);
             let comes_or_goes = field == "healthCheckNodePort" && (is_empty(before) || is_empty(after));
             if before != after && !comes_or_goes {
-                errors.push(FieldError::invalid(
-                    &path.child(field),
-                    after.clone(),
-                    "may not change once set",
-                ));
+                errors.add(FieldError::invalid(&path.child(field), after.clone(), "may not change once set"));
             }
         }
     }

@@ -5,7 +5,7 @@ use apimachinery::names;
 use apimachinery::quantity::Quantity;
 use serde_json::Value;
 
-use crate::check::{self, Errors};
+use crate::check::{self, ErrorList, Errors};
 use crate::pod_spec::validate_resource_name;
 use crate::value::{is_empty, items, number, text};
 
@@ -31,14 +31,14 @@ pub(super) fn check_autoscaler(errors: &mut Errors, autoscaler: &Value) {
     let (least, most) = (&spec["minReplicas"], number(&spec["maxReplicas"]));
     if least.as_i64().is_some_and(|n| n < 1) {
         let words = "must be greater than or equal to 1";
-        errors.push(FieldError::invalid(&path.child("minReplicas"), least.clone(), words));
+        errors.add(FieldError::invalid(&path.child("minReplicas"), least.clone(), words));
     }
     let at = path.child("maxReplicas");
     if most < 1 {
-        errors.push(FieldError::invalid(&at, most, "must be greater than 0"));
+        errors.add(FieldError::invalid(&at, most, "must be greater than 0"));
     }
     if most < number(least) {
-        errors.push(FieldError::invalid(&at, most, "must be greater than or equal to `minReplicas`"));
+        errors.add(FieldError::invalid(&at, most, "must be greater than or equal to `minReplicas`"));
     }
     check_reference(errors, &path.child("scaleTargetRef"), &spec["scaleTargetRef"]);
     for (index, metric) in items(&spec["metrics"]).iter().enumerate() {
@@ -67,7 +67,7 @@ fn check_reference(errors: &mut Errors, path: &Path, reference: &Value) {
     let version = text(&reference["apiVersion"]);
     if version.matches('/').count() > 1 {
         let words = format!("unexpected GroupVersion string: {version}");
-        errors.push(FieldError::invalid(&path.child("apiVersion"), version, words));
+        errors.add(FieldError::invalid(&path.child("apiVersion"), version, words));
     }
 }
 
@@ -75,12 +75,12 @@ fn check_reference(errors: &mut Errors, path: &Path, reference: &Value) {
 fn check_metric(errors: &mut Errors, path: &Path, metric: &Value) {
     let kind = &metric["type"];
     if is_empty(kind) {
-        errors.push(FieldError::required(&path.child("type"), "must specify a metric source type"));
+        errors.add(FieldError::required(&path.child("type"), "must specify a metric source type"));
     }
     let expected = SOURCES.iter().find(|(name, ..)| kind == name).map(|(_, field, _)| *field);
     if expected.is_none() {
         let supported = SOURCES.map(|(name, ..)| name);
-        errors.push(FieldError::not_supported(&path.child("type"), text(kind), &supported));
+        errors.add(FieldError::not_supported(&path.child("type"), text(kind), &supported));
     }
     let given: Vec<_> = SOURCES.iter().filter(|(_, field, _)| !metric[*field].is_null()).collect();
     if let [(_, field, check)] = given.as_slice() {
@@ -88,12 +88,12 @@ fn check_metric(errors: &mut Errors, path: &Path, metric: &Value) {
     }
     if let Some(field) = expected.filter(|field| metric[*field].is_null()) {
         let words = "must populate information for the given metric source";
-        errors.push(FieldError::required(&path.child(field), words));
+        errors.add(FieldError::required(&path.child(field), words));
     }
     if given.len() > 1 {
         for (_, field, _) in given.iter().filter(|(_, field, _)| Some(*field) != expected) {
             let words = "must populate the given metric source only";
-            errors.push(FieldError::forbidden(&path.child(field), words));
+            errors.add(FieldError::forbidden(&path.child(field), words));
         }
     }
 }
@@ -104,7 +104,7 @@ fn check_object(errors: &mut Errors, path: &Path, source: &Value) {
     let target = check_target(errors, path, source);
     if source["target"]["value"].is_null() && source["target"]["averageValue"].is_null() {
         let words = "must set either a target value or averageValue";
-        errors.push(FieldError::required(&target.child("averageValue"), words));
+        errors.add(FieldError::required(&target.child("averageValue"), words));
     }
 }
 
@@ -114,11 +114,11 @@ fn check_external(errors: &mut Errors, path: &Path, source: &Value) {
     match (source["target"]["value"].is_null(), source["target"]["averageValue"].is_null()) {
         (true, true) => {
             let words = "must set either a target value for metric or a per-pod target";
-            errors.push(FieldError::required(&target.child("averageValue"), words));
+            errors.add(FieldError::required(&target.child("averageValue"), words));
         }
         (false, false) => {
             let words = "may not set both a target value for metric and a per-pod target";
-            errors.push(FieldError::forbidden(&target.child("value"), words));
+            errors.add(FieldError::forbidden(&target.child("value"), words));
         }
         _ => {}
     }
@@ -129,7 +129,7 @@ fn check_pods(errors: &mut Errors, path: &Path, source: &Value) {
     let target = check_target(errors, path, source);
     if source["target"]["averageValue"].is_null() {
         let words = "must specify a positive target averageValue";
-        errors.push(FieldError::required(&target.child("averageValue"), words));
+        errors.add(FieldError::required(&target.child("averageValue"), words));
     }
 }
 
@@ -139,7 +139,7 @@ fn check_container_source(errors: &mut Errors, path: &Path, source: &Value) {
     }
     let container = path.child("container");
     if is_empty(&source["container"]) {
-        errors.push(FieldError::required(&container, "must specify a container"));
+        errors.add(FieldError::required(&container, "must specify a container"));
     } else {
         check::name(errors, &container, text(&source["container"]), names::dns1123_label);
     }
@@ -148,18 +148,18 @@ fn check_container_source(errors: &mut Errors, path: &Path, source: &Value) {
 
 fn check_resource(errors: &mut Errors, path: &Path, source: &Value) {
     if is_empty(&source["name"]) {
-        errors.push(FieldError::required(&path.child("name"), "must specify a resource name"));
+        errors.add(FieldError::required(&path.child("name"), "must specify a resource name"));
     }
     let target = check_target(errors, path, source);
     let [value, utilization] =
         ["averageValue", "averageUtilization"].map(|field| !source["target"][field].is_null());
     if !value && !utilization {
         let words = "must set either a target raw value or a target utilization";
-        errors.push(FieldError::required(&target.child("averageUtilization"), words));
+        errors.add(FieldError::required(&target.child("averageUtilization"), words));
     }
     if value && utilization {
         let words = "may not set both a target raw value and a target utilization";
-        errors.push(FieldError::forbidden(&target.child("averageValue"), words));
+        errors.add(FieldError::forbidden(&target.child("averageValue"), words));
     }
 }
 
@@ -167,7 +167,7 @@ fn check_resource(errors: &mut Errors, path: &Path, source: &Value) {
 fn check_identifier(errors: &mut Errors, path: &Path, source: &Value) {
     let (path, name) = (path.child("metric").child("name"), text(&source["metric"]["name"]));
     if name.is_empty() {
-        errors.push(FieldError::required(&path, "must specify a metric name"));
+        errors.add(FieldError::required(&path, "must specify a metric name"));
     } else {
         check::name(errors, &path, name, names::path_segment_name);
     }
@@ -178,22 +178,22 @@ fn check_target(errors: &mut Errors, path: &Path, source: &Value) -> Path {
     let (path, target) = (path.child("target"), &source["target"]);
     let kind = text(&target["type"]);
     if kind.is_empty() {
-        errors.push(FieldError::required(&path.child("type"), "must specify a metric target type"));
+        errors.add(FieldError::required(&path.child("type"), "must specify a metric target type"));
     }
     if !["Utilization", "Value", "AverageValue"].contains(&kind) {
         let words = "must be either Utilization, Value, or AverageValue";
-        errors.push(FieldError::invalid(&path.child("type"), kind, words));
+        errors.add(FieldError::invalid(&path.child("type"), kind, words));
     }
     for field in ["value", "averageValue"] {
         let is_positive = |amount: Quantity| !amount.is_zero() && !amount.is_negative();
         let amount = &target[field];
         if !amount.is_null() && !Quantity::from_value(amount).is_ok_and(is_positive) {
-            errors.push(FieldError::invalid(&path.child(field), amount.clone(), "must be positive"));
+            errors.add(FieldError::invalid(&path.child(field), amount.clone(), "must be positive"));
         }
     }
     if target["averageUtilization"].as_i64().is_some_and(|percent| percent < 1) {
         let at = path.child("averageUtilization");
-        errors.push(FieldError::invalid(&at, target["averageUtilization"].clone(), "must be greater than 0"));
+        errors.add(FieldError::invalid(&at, target["averageUtilization"].clone(), "must be greater than 0"));
     }
     path
 }
@@ -202,38 +202,38 @@ fn check_target(errors: &mut Errors, path: &Path, source: &Value) -> Path {
 fn check_rules(errors: &mut Errors, path: &Path, rules: &Value) {
     let (at, window) = (path.child("stabilizationWindowSeconds"), &rules["stabilizationWindowSeconds"]);
     if number(window) < 0 {
-        errors.push(FieldError::invalid(&at, window.clone(), "must be greater than or equal to zero"));
+        errors.add(FieldError::invalid(&at, window.clone(), "must be greater than or equal to zero"));
     }
     at_most(errors, &at, window, MAX_STABILIZATION_WINDOW_SECONDS);
     let policies = &["Disabled", "Max", "Min"];
     check::one_of_if_set(errors, &path.child("selectPolicy"), &rules["selectPolicy"], policies);
     let at = path.child("policies");
     if items(&rules["policies"]).is_empty() {
-        errors.push(FieldError::required(&at, "must specify at least one Policy"));
+        errors.add(FieldError::required(&at, "must specify at least one Policy"));
     }
     for (index, policy) in items(&rules["policies"]).iter().enumerate() {
         let path = at.index(index);
         if !["Percent", "Pods"].contains(&text(&policy["type"])) {
             let kind = text(&policy["type"]);
-            errors.push(FieldError::not_supported(&path.child("type"), kind, &["Percent", "Pods"]));
+            errors.add(FieldError::not_supported(&path.child("type"), kind, &["Percent", "Pods"]));
         }
         for field in ["value", "periodSeconds"] {
             if number(&policy[field]) <= 0 {
                 let given = number(&policy[field]);
-                errors.push(FieldError::invalid(&path.child(field), given, "must be greater than zero"));
+                errors.add(FieldError::invalid(&path.child(field), given, "must be greater than zero"));
             }
         }
         at_most(errors, &path.child("periodSeconds"), &policy["periodSeconds"], MAX_PERIOD_SECONDS);
     }
     if Quantity::from_value(&rules["tolerance"]).is_ok_and(Quantity::is_negative) {
         let words = "must be greater than or equal to 0";
-        errors.push(FieldError::invalid(&path.child("tolerance"), rules["tolerance"].clone(), words));
+        errors.add(FieldError::invalid(&path.child("tolerance"), rules["tolerance"].clone(), words));
     }
 }
 
 fn at_most(errors: &mut Errors, path: &Path, value: &Value, most: i64) {
     if number(value) > most {
         let words = format!("must be less than or equal to {most}");
-        errors.push(FieldError::invalid(path, value.clone(), words));
+        errors.add(FieldError::invalid(path, value.clone(), words));
     }
 }

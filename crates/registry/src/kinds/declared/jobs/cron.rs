@@ -5,7 +5,7 @@ use apimachinery::schedule::{self, Schedule};
 use serde_json::Value;
 
 use super::spec;
-use crate::check::{self, Errors};
+use crate::check::{self, ErrorList, Errors};
 use crate::value::{is_empty, text, truth};
 
 pub(super) fn check_cron_job(errors: &mut Errors, cron: &Value) {
@@ -21,22 +21,22 @@ pub(super) fn check_cron_job(errors: &mut Errors, cron: &Value) {
     spec::check_spec(errors, &path, job);
     if !is_empty(&job["selector"]) {
         let words = "`selector` will be auto-generated";
-        errors.push(FieldError::invalid(&path.child("selector"), job["selector"].clone(), words));
+        errors.add(FieldError::invalid(&path.child("selector"), job["selector"].clone(), words));
     }
     if truth(&job["manualSelector"]) {
-        errors.push(FieldError::not_supported(&path.child("manualSelector"), true, &["nil", "false"]));
+        errors.add(FieldError::not_supported(&path.child("manualSelector"), true, &["nil", "false"]));
     }
 }
 
 fn check_schedule(errors: &mut Errors, path: &Path, value: &Value) {
     let schedule = text(value);
     if schedule.is_empty() {
-        errors.push(FieldError::required(path, ""));
+        errors.add(FieldError::required(path, ""));
     } else if schedule.contains("TZ") {
         let words = "cannot use TZ or CRON_TZ in schedule, use timeZone field instead";
-        errors.push(FieldError::invalid(path, schedule, words));
+        errors.add(FieldError::invalid(path, schedule, words));
     } else if let Err(why) = Schedule::parse(schedule, None) {
-        errors.push(FieldError::invalid(path, schedule, why));
+        errors.add(FieldError::invalid(path, schedule, why));
     }
 }
 
@@ -51,5 +51,5 @@ fn check_zone(errors: &mut Errors, path: &Path, value: &Value) {
     } else {
         return;
     };
-    errors.push(FieldError::invalid(path, zone, words));
+    errors.add(FieldError::invalid(path, zone, words));
 }

@@ -5,7 +5,7 @@ use apimachinery::names;
 use serde_json::Value;
 
 use super::spec::count_indexes;
-use crate::check::{self, Errors};
+use crate::check::{self, ErrorList, Errors};
 use crate::value::{is_empty, items, number, text};
 
 const MOST_RULES: usize = 20;
@@ -40,7 +40,7 @@ pub(super) fn check(errors: &mut Errors, path: &Path, spec: &Value) {
 
 fn at_most(errors: &mut Errors, path: &Path, count: usize, most: usize) {
     if count > most {
-        errors.push(FieldError::too_many(path, count, most));
+        errors.add(FieldError::too_many(path, count, most));
     }
 }
 
@@ -48,7 +48,7 @@ fn at_most(errors: &mut Errors, path: &Path, count: usize, most: usize) {
 fn chosen(errors: &mut Errors, path: &Path, value: &Value, supported: &[&str]) {
     if is_empty(value) {
         let all: Vec<String> = supported.iter().map(|word| format!("{word:?}")).collect();
-        errors.push(FieldError::required(path, format!("valid values: [{}]", all.join(" "))));
+        errors.add(FieldError::required(path, format!("valid values: [{}]", all.join(" "))));
     } else {
         check::one_of_if_set(errors, path, value, supported);
     }
@@ -61,7 +61,7 @@ fn check_failure_rule(errors: &mut Errors, path: &Path, spec: &Value, rule: &Val
     chosen(errors, &at, action, ACTIONS);
     if text(action) == "FailIndex" && spec["backoffLimitPerIndex"].is_null() {
         let words = "requires the backoffLimitPerIndex to be set";
-        errors.push(FieldError::invalid(&at, action.clone(), words));
+        errors.add(FieldError::invalid(&at, action.clone(), words));
     }
     if !codes.is_null() {
         check_exit_codes(errors, &path.child("onExitCodes"), &spec["template"]["spec"], codes);
@@ -77,7 +77,7 @@ fn check_failure_rule(errors: &mut Errors, path: &Path, spec: &Value, rule: &Val
         (true, true) => "specifying one of OnExitCodes and OnPodConditions is required",
         _ => return,
     };
-    errors.push(FieldError::forbidden(path, words));
+    errors.add(FieldError::forbidden(path, words));
 }
 
 fn check_exit_codes(errors: &mut Errors, path: &Path, pod: &Value, codes: &Value) {
@@ -86,24 +86,24 @@ fn check_exit_codes(errors: &mut Errors, path: &Path, pod: &Value, codes: &Value
     let mut containers = items(&pod["containers"]).iter().chain(items(&pod["initContainers"]));
     if !name.is_null() && !containers.any(|container| container["name"] == *name) {
         let words = "must be one of the container or initContainer names in the pod template";
-        errors.push(FieldError::invalid(&path.child("containerName"), name.clone(), words));
+        errors.add(FieldError::invalid(&path.child("containerName"), name.clone(), words));
     }
     let (at, values) = (path.child("values"), items(&codes["values"]));
     if values.is_empty() {
-        errors.push(FieldError::invalid(&at, codes["values"].clone(), "at least one value is required"));
+        errors.add(FieldError::invalid(&at, codes["values"].clone(), "at least one value is required"));
     }
     at_most(errors, &at, values.len(), MOST_EXIT_CODES);
     for (i, value) in values.iter().enumerate() {
         if number(value) == 0 && text(&codes["operator"]) == "In" {
             let words = "must not be 0 for the In operator";
-            errors.push(FieldError::invalid(&at.index(i), value.clone(), words));
+            errors.add(FieldError::invalid(&at.index(i), value.clone(), words));
         }
         if values[..i].contains(value) {
-            errors.push(FieldError::duplicate(&at.index(i), value.clone()));
+            errors.add(FieldError::duplicate(&at.index(i), value.clone()));
         }
     }
     if !values.is_sorted_by_key(number) {
-        errors.push(FieldError::invalid(&at, codes["values"].clone(), "must be ordered"));
+        errors.add(FieldError::invalid(&at, codes["values"].clone(), "must be ordered"));
     }
 }
 
@@ -111,25 +111,25 @@ fn check_success(errors: &mut Errors, path: &Path, spec: &Value) {
     let (rules, completions) = (items(&spec["successPolicy"]["rules"]), number(&spec["completions"]));
     if rules.is_empty() {
         let words = "at least one rules must be specified when the successPolicy is specified";
-        errors.push(FieldError::required(path, words));
+        errors.add(FieldError::required(path, words));
     }
     at_most(errors, path, rules.len(), MOST_RULES);
     for (i, rule) in rules.iter().enumerate() {
         let (at, count, indexes) = (path.index(i), &rule["succeededCount"], &rule["succeededIndexes"]);
         if count.is_null() && indexes.is_null() {
             let words = "at least one of succeededCount or succeededIndexes must be specified";
-            errors.push(FieldError::required(&at, words));
+            errors.add(FieldError::required(&at, words));
         }
         let mut named = None;
         if let Some(list) = indexes.as_str() {
             let at = at.child("succeededIndexes");
             if list.len() > LONGEST_INDEXES {
-                errors.push(FieldError::too_long(&at, LONGEST_INDEXES));
+                errors.add(FieldError::too_long(&at, LONGEST_INDEXES));
             }
             match count_indexes(list, completions) {
                 Ok(count) => named = Some(count),
                 Err(why) => {
-                    errors.push(FieldError::invalid(
+                    errors.add(FieldError::invalid(
                         &at,
                         list,
                         format!("error parsing succeededIndexes: {why}"),
@@ -142,7 +142,7 @@ fn check_success(errors: &mut Errors, path: &Path, spec: &Value) {
         let mut too_high = |most: i64, of: &str| {
             if number(count) > most {
                 let words = format!("must be less than or equal to {most} (the number of {of})");
-                errors.push(FieldError::invalid(&at, count.clone(), words));
+                errors.add(FieldError::invalid(&at, count.clone(), words));
             }
         };
         too_high(completions, "specified completions");

@@ -7,7 +7,7 @@ use apimachinery::names;
 use serde_json::{Map, Value};
 
 use super::{indexes, policies};
-use crate::check::{self, Errors};
+use crate::check::{self, ErrorList, Errors};
 use crate::pod_spec;
 use crate::value::{entries, is_empty, number, object, same, text, truth};
 
@@ -33,7 +33,7 @@ pub(super) fn check_job(errors: &mut Errors, job: &Value) {
     check_spec(errors, &path, spec);
     let (labels, selector) = (&spec["template"]["metadata"]["labels"], &spec["selector"]);
     if is_empty(selector) {
-        errors.push(FieldError::required(&path.child("selector"), ""));
+        errors.add(FieldError::required(&path.child("selector"), ""));
         return;
     }
     check::label_selector(errors, &path.child("selector"), selector);
@@ -42,13 +42,13 @@ pub(super) fn check_job(errors: &mut Errors, job: &Value) {
     };
     if !selects(labels.as_object().unwrap_or(&Map::new())) {
         let at = path.child("template").child("metadata").child("labels");
-        errors.push(FieldError::invalid(&at, labels.clone(), "`selector` does not match template `labels`"));
+        errors.add(FieldError::invalid(&at, labels.clone(), "`selector` does not match template `labels`"));
     }
     let last = number(&spec["completions"]) - 1;
     let host = format!("{}-{last}", job.name());
     if text(&spec["completionMode"]) == "Indexed" && last >= 0 && names::dns1123_label(&host).is_err() {
         let words = format!("will not able to create pod with invalid DNS label: {host}");
-        errors.push(FieldError::invalid(&Path::new("metadata").child("name"), job.name(), words));
+        errors.add(FieldError::invalid(&Path::new("metadata").child("name"), job.name(), words));
     }
 }
 
@@ -59,7 +59,7 @@ pub(super) fn check_spec(errors: &mut Errors, path: &Path, spec: &Value) {
     }
     if !spec["maxFailedIndexes"].is_null() && spec["backoffLimitPerIndex"].is_null() {
         let words = "when maxFailedIndexes is specified";
-        errors.push(FieldError::required(&path.child("backoffLimitPerIndex"), words));
+        errors.add(FieldError::required(&path.child("backoffLimitPerIndex"), words));
     }
     check_manager(errors, &path.child("managedBy"), &spec["managedBy"]);
     check_mode(errors, path, spec);
@@ -69,10 +69,10 @@ pub(super) fn check_spec(errors: &mut Errors, path: &Path, spec: &Value) {
     let (at, policy) =
         (path.child("spec").child("restartPolicy"), &spec["template"]["spec"]["restartPolicy"]);
     match text(policy) {
-        "" | "Always" => errors.push(FieldError::required(&at, "valid values: \"OnFailure\", \"Never\"")),
+        "" | "Always" => errors.add(FieldError::required(&at, "valid values: \"OnFailure\", \"Never\"")),
         "OnFailure" if !spec["podFailurePolicy"].is_null() => {
             let words = "only \"Never\" is supported when podFailurePolicy is specified";
-            errors.push(FieldError::invalid(&at, policy.clone(), words));
+            errors.add(FieldError::invalid(&at, policy.clone(), words));
         }
         _ => {}
     }
@@ -82,15 +82,15 @@ fn check_manager(errors: &mut Errors, path: &Path, manager: &Value) {
     let Some(manager) = manager.as_str() else { return };
     let parts = manager.split_once('/').filter(|(domain, rest)| !domain.is_empty() && !rest.is_empty());
     if manager.is_empty() {
-        errors.push(FieldError::required(path, ""));
+        errors.add(FieldError::required(path, ""));
     } else if let Some((domain, _)) = parts {
         check::name(errors, path, domain, names::dns1123_subdomain);
     } else {
         let words = "must be a domain-prefixed path (such as \"acme.io/foo\")";
-        errors.push(FieldError::invalid(path, manager, words));
+        errors.add(FieldError::invalid(path, manager, words));
     }
     if manager.len() > LONGEST_MANAGER {
-        errors.push(FieldError::too_long(path, LONGEST_MANAGER));
+        errors.add(FieldError::too_long(path, LONGEST_MANAGER));
     }
 }
 
@@ -98,7 +98,7 @@ fn check_mode(errors: &mut Errors, path: &Path, spec: &Value) {
     let mode = &spec["completionMode"];
     check::one_of_if_set(errors, &path.child("completionMode"), mode, &["Indexed", "NonIndexed"]);
     let mut refuse = |field: &str, words: String| {
-        errors.push(FieldError::invalid(&path.child(field), spec[field].clone(), words));
+        errors.add(FieldError::invalid(&path.child(field), spec[field].clone(), words));
     };
     if text(mode) != "Indexed" {
         for field in ["backoffLimitPerIndex", "maxFailedIndexes", "successPolicy"] {
@@ -131,11 +131,11 @@ fn check_mode(errors: &mut Errors, path: &Path, spec: &Value) {
     }
     if has_many && spec["maxFailedIndexes"].is_null() {
         let words = format!("must be specified when completions is above {MANY_COMPLETIONS}");
-        errors.push(FieldError::required(&path.child("maxFailedIndexes"), words));
+        errors.add(FieldError::required(&path.child("maxFailedIndexes"), words));
     }
     if spec["completions"].is_null() {
         let words = "when completion mode is Indexed";
-        errors.push(FieldError::required(&path.child("completions"), words));
+        errors.add(FieldError::required(&path.child("completions"), words));
     }
 }
 
@@ -150,7 +150,7 @@ pub(super) fn check_update(errors: &mut Errors, new: &Value, old: &Value) {
         && *completions != now["parallelism"]
     {
         let words = "can only be modified in tandem with spec.parallelism";
-        errors.push(FieldError::invalid(&path.child("completions"), completions.clone(), words));
+        errors.add(FieldError::invalid(&path.child("completions"), completions.clone(), words));
     }
     for field in [
         "selector",
@@ -168,7 +168,7 @@ pub(super) fn check_update(errors: &mut Errors, new: &Value, old: &Value) {
         take_over(&mut before, template);
     }
     if !same(template, &before) {
-        errors.push(FieldError::invalid(&path.child("template"), template.clone(), "field is immutable"));
+        errors.add(FieldError::invalid(&path.child("template"), template.clone(), "field is immutable"));
     }
 }
 
@@ -216,7 +216,7 @@ pub(super) fn check_generated(errors: &mut Errors, job: &Value) {
         .collect();
     if Selector::from_label_selector(&spec["selector"]).is_ok_and(|selector| !selector.matches(&own)) {
         let at = Path::new("spec").child("selector");
-        errors.push(FieldError::invalid(&at, spec["selector"].clone(), "`selector` not auto-generated"));
+        errors.add(FieldError::invalid(&at, spec["selector"].clone(), "`selector` not auto-generated"));
     }
 }
 

@@ -6,7 +6,7 @@ use apimachinery::time;
 use serde_json::Value;
 
 use super::indexes::ranges;
-use crate::check::{self, Errors};
+use crate::check::{self, ErrorList, Errors};
 use crate::value::{is_empty, items, number, text, truth};
 
 const COUNTS: [&str; 5] = ["active", "succeeded", "failed", "ready", "terminating"];
@@ -29,7 +29,7 @@ pub(super) fn check_status(errors: &mut Errors, new: &Value, old: &Value) {
     check_times(errors, &path, new, old);
     let changed = |field: &str| status[field] != before[field];
     let mut refuse = |field: &str, words: String| {
-        errors.push(FieldError::invalid(&path.child(field), status[field].clone(), words));
+        errors.add(FieldError::invalid(&path.child(field), status[field].clone(), words));
     };
     let ends_now = has_ended(new) != has_ended(old);
     if has_ended(new) {
@@ -63,7 +63,7 @@ pub(super) fn check_status(errors: &mut Errors, new: &Value, old: &Value) {
 fn check_conditions(errors: &mut Errors, path: &Path, new: &Value, old: &Value) {
     let mut refuse = |is_wrong: bool, words: &str| {
         if is_wrong {
-            errors.push(FieldError::forbidden(path, words));
+            errors.add(FieldError::forbidden(path, words));
         }
     };
     let now = |condition: &str| holds(new, condition);
@@ -97,7 +97,7 @@ fn check_times(errors: &mut Errors, path: &Path, new: &Value, old: &Value) {
     let (status, before) = (&new["status"], &old["status"]);
     let (start, end) = (&status["startTime"], &status["completionTime"]);
     let mut refuse = |field: &str, words: &str| {
-        errors.push(FieldError::invalid(&path.child(field), status[field].clone(), words));
+        errors.add(FieldError::invalid(&path.child(field), status[field].clone(), words));
     };
     if !end.is_null() && !before["completionTime"].is_null() && *end != before["completionTime"] {
         refuse("completionTime", "field is immutable");
@@ -120,10 +120,10 @@ fn check_times(errors: &mut Errors, path: &Path, new: &Value, old: &Value) {
     }
     if is_changed && end.is_null() && holds(new, "Complete") {
         let words = "completionTime is required for Complete jobs";
-        errors.push(FieldError::required(&path.child("completionTime"), words));
+        errors.add(FieldError::required(&path.child("completionTime"), words));
     }
     if start.is_null() && has_ended(new) && !has_ended(old) {
-        errors.push(FieldError::required(&path.child("startTime"), "startTime is required for finished job"));
+        errors.add(FieldError::required(&path.child("startTime"), "startTime is required for finished job"));
     }
 }
 
@@ -131,7 +131,7 @@ fn check_indexes(errors: &mut Errors, path: &Path, new: &Value, changed: &dyn Fn
     let (spec, status) = (&new["spec"], &new["status"]);
     let completions = number(&spec["completions"]);
     let mut refuse = |field: &str, words: String| {
-        errors.push(FieldError::invalid(&path.child(field), status[field].clone(), words));
+        errors.add(FieldError::invalid(&path.child(field), status[field].clone(), words));
     };
     let read = |field: &str| ranges(text(&status[field]), completions);
     for field in ["completedIndexes", "failedIndexes"] {

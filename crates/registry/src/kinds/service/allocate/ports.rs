@@ -7,6 +7,7 @@ use serde_json::{Map, Value};
 
 use super::held::Others;
 use super::{may_have_node_ports, needs_node_ports};
+use crate::check::ErrorList;
 use crate::kinds::service::LOAD_BALANCER;
 use crate::value::{items, number, object, objects_mut};
 
@@ -43,7 +44,7 @@ pub(super) fn allocate_node_ports(
             continue;
         }
         if let Some(why) = refusal(number, others, &BTreeSet::new()).filter(|_| !had.contains(&number)) {
-            errors.push(FieldError::invalid(&at, number, why));
+            errors.add(FieldError::invalid(&at, number, why));
         }
         given.push((of(port, "port"), number));
     }
@@ -63,7 +64,7 @@ pub(super) fn allocate_node_ports(
                 given.push((of(port, "port"), number));
                 port.insert("nodePort".into(), number.into());
             }
-            None => errors.push(FieldError::invalid(
+            None => errors.add(FieldError::invalid(
                 &path.index(i).child("nodePort"),
                 0,
                 "failed to allocate a nodePort: range is full",
@@ -118,11 +119,11 @@ pub(super) fn allocate_health_check_port(
     if wanted == 0 {
         match free_node_port(i64::from(salt), others, &own) {
             Some(free) => drop(spec.insert("healthCheckNodePort".into(), free.into())),
-            None => errors.push(FieldError::invalid(&at, 0, "failed to allocate a nodePort: range is full")),
+            None => errors.add(FieldError::invalid(&at, 0, "failed to allocate a nodePort: range is full")),
         }
     } else if let Some(why) = refusal(wanted, others, &own).filter(|_| wanted != had) {
         let words = format!("failed to allocate requested HealthCheck NodePort {wanted}: {why}");
-        errors.push(FieldError::invalid(&at, wanted, words));
+        errors.add(FieldError::invalid(&at, wanted, words));
     }
 }
 
