@@ -110,8 +110,9 @@ mod tests {
             "target": {"type": "AverageValue", "averageValue": "1Gi"}}});
         let cpu = json!({"type": "Resource", "resource": {"name": "cpu",
             "target": {"type": "Utilization", "averageUtilization": 70}}});
+        let policy = json!({"type": "Pods", "value": 1, "periodSeconds": 60});
         let v2 = json!({"apiVersion": "autoscaling/v2", "kind": "HorizontalPodAutoscaler", "metadata": {"name": "a"},
-            "spec": {"maxReplicas": 3, "metrics": [memory, cpu], "behavior": {"scaleDown": {"policies": []}},
+            "spec": {"maxReplicas": 3, "metrics": [memory, cpu], "behavior": {"scaleDown": {"policies": [policy]}},
                 "scaleTargetRef": target}, "status": {"currentReplicas": 1, "desiredReplicas": 2}});
         let mut v1 = v2.clone();
         VERSION.from_stored(&mut v1);
