@@ -278,7 +278,7 @@ fn pending_snapshot_is_not_taken_after_its_volume_changes_owner() {
     assert_eq!(contents(&sim), 1);
     let volume = held(&sim, "PersistentVolumeClaim", "data")["spec"]["volumeName"].clone();
     sim.edit("PersistentVolume", volume.as_str().unwrap(), |volume| {
-        volume["spec"]["claimRef"]["uid"] = "other".into()
+        volume["spec"]["claimRef"]["uid"] = "other".into();
     });
     sim.settle();
     assert_eq!(held(&sim, "VolumeSnapshot", "late")["status"]["readyToUse"], false);

@@ -158,7 +158,7 @@ fn check_selectable(errors: &mut Errors, path: &Path, version: &Value) {
             _ if said.is_empty() => errors.add(FieldError::required(&at, "")),
             None => refuse("is an invalid path: does not refer to a valid field"),
             Some(_) if said.split('.').nth(1) == Some("metadata") => {
-                refuse("must not point to fields in metadata")
+                refuse("must not point to fields in metadata");
             }
             Some(found) if !matches!(text(&found["type"]), "string" | "boolean" | "integer") => refuse(
                 "must point to a field of type string, boolean or integer. Enum string fields and strings with formats are \
