@@ -4,6 +4,6 @@
 # variables with a "-" in their names, such as cargo's of `stead-shim`.)
 
 case " $* " in
-*" --test "* | *" --crate-name build_script_build "* | */examples/*) exec "$CLIPPY_DRIVER" "$@" ;;
+*" --test "* | *" --crate-name build_script_build "* | */examples/* | */fuzz_targets/*) exec "$CLIPPY_DRIVER" "$@" ;;
 *) exec "$@" ;;
 esac

@@ -55,15 +55,18 @@ pub(crate) fn run() -> Result<()> {
             }
             asides
         });
-        scope.spawn(move || {
-            if let Ok(surroundings) = surroundings.wait() {
-                suites::compute(runner, surroundings, computing, &on_ended);
-            }
-        });
         let is_built = check_and_build(runner, &mut report, move |program| {
             let to = if program.waits() { &on_waiting } else { &on_computing };
             // Nobody waits for it any more after an interrupt.
             let _ = to.send(program);
+        });
+        for aside in beside.join().expect("what is done beside does not panic") {
+            aside.tell(&mut report);
+        }
+        scope.spawn(move || {
+            if let (true, Ok(surroundings)) = (is_built, surroundings.wait()) {
+                suites::compute(runner, surroundings, computing, &on_ended);
+            }
         });
         let mut results = Results::default();
         report.step(runner, "tests", || match surroundings.wait() {
@@ -75,9 +78,6 @@ pub(crate) fn run() -> Result<()> {
             Err(error) => bail!("{error:#}"),
         });
         report.add_results(results);
-        for aside in beside.join().expect("what is done beside does not panic") {
-            aside.tell(&mut report);
-        }
     });
     if let (Some(Ok(surroundings)), Some(program)) = (surroundings.get(), end_to_end.get()) {
         suites::power_cut(&runner, surroundings, program).tell(&mut report);

@@ -14,11 +14,9 @@ use crate::{cargo, root};
 
 /// The tests that wait more than they compute.
 const WAITING: &str = "crates/stead/tests/e2e/main.rs";
-/// The tests that wait for real containers, too, and also look at how long that takes.
-const TIMED: &str = "crates/runtime/tests/main.rs";
 /// The tests that keep all processors busy from their beginning to their end.
 const BUSY: [&str; 3] = ["crates/apiserver/tests/", "crates/planner/", "crates/simulator/tests/"];
-/// The compiler and all other tests give way (`nice`) to those that look at how long something takes.
+/// The `nice` value of the compiler and of CPU-bound tests.
 pub(super) const NICE: &str = "10";
 
 /// A program full of tests, as cargo built it.
@@ -40,11 +38,6 @@ impl Program {
     /// Whether it only computes.
     pub(super) fn is_busy(&self) -> bool {
         BUSY.iter().any(|folder| self.source.starts_with(folder))
-    }
-
-    /// Whether it may be kept waiting for the processor for as long as others want that.
-    pub(super) fn gives_way(&self) -> bool {
-        self.source != TIMED
     }
 
     /// Runs it in its package's folder, as cargo would.

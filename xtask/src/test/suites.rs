@@ -1,6 +1,5 @@
-//! The tests: run in lanes. The end-to-end tests wait for containers much of the time, and others fill these gaps:
-//! first the compiler, then the programs that only compute, one after the other. Programs that take turns on a
-//! processor find its caches emptied by each other at every turn, and need much more of its time.
+//! Runs the test binaries. The end-to-end tests run beside the compiler, which uses the CPU while they wait. All others
+//! run afterwards: under that load, tests with real timeouts (etcd's leases, for example) would starve.
 
 use std::iter::from_fn;
 use std::path::PathBuf;
@@ -67,8 +66,8 @@ pub(super) struct Ended {
     aside: Aside,
 }
 
-/// Runs all other programs, whatever becomes of some: those that also wait, for etcd, the disk or the kernel, as they
-/// come and two at a time, and those that only compute when the last one has come. `ended` hears of each.
+/// Runs all other binaries, even if some fail, and sends each outcome to `ended`. Those that wait for etcd, the disk or
+/// the kernel run two at a time; the CPU-bound ones run beside them, one at a time and at a lower priority.
 pub(super) fn compute(
     runner: &Runner,
     surroundings: &Surroundings,
@@ -77,7 +76,7 @@ pub(super) fn compute(
 ) {
     let computing = |program: &Program| {
         let mut command = Command::new("nice");
-        let nice = if program.gives_way() { NICE } else { "0" };
+        let nice = if program.is_busy() { NICE } else { "0" };
         command.args(["-n", nice]).arg(&program.path).arg("--show-output").current_dir(&program.folder);
         command
     };
