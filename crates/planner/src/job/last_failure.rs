@@ -13,10 +13,9 @@ use serde_json::json;
 
 use super::verdict::Verdict;
 use super::{TRACKING, View};
-use crate::objects::{annotation, is_terminating, name, remove_finalizer, uid};
-use crate::plan::{Action, Plan};
+use crate::objects::{annotation, guarded_patch, is_terminating, name, remove_finalizer, uid};
+use crate::plan::Plan;
 use crate::pods::{container_statuses, is_terminal};
-use crate::world::object_ref;
 
 const ANNOTATION: &str = "stead.dev/last-failure";
 /// How long after the grace period a node may take to report the final status.
@@ -80,11 +79,10 @@ pub(super) fn do_plan_record(view: &View<'_>, pod: &Pod, plan: &mut Plan) {
     let job_uid = uid(&view.job.metadata);
     let failure =
         LastFailure { job_uid: job_uid.to_owned(), pod: name(&pod.metadata).to_owned(), exits: exits(pod) };
-    let patch =
-        json!({"metadata": {"uid": job_uid, "annotations": {ANNOTATION: json!(failure).to_string()}}});
+    let patch = json!({"metadata": {"annotations": {ANNOTATION: json!(failure).to_string()}}});
     // In this order, an admission rule that rejects the annotation cannot keep the Job from finishing.
     plan.actions.push(remove_finalizer(pod, TRACKING));
-    plan.actions.push(Action::Patch { target: object_ref(view.job), patch });
+    plan.actions.push(guarded_patch(view.job, patch));
 }
 
 /// Returns the last two runs of each container, failures first. The earlier run matters because the deletion may have

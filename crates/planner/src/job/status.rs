@@ -38,14 +38,16 @@ pub(super) fn do_plan_status(view: &View<'_>, tally: &Tally, verdict: Option<&Ve
     if status.start_time.is_none() && (!view.is_suspended() || verdict.is_some()) {
         status.start_time = Some(time(view.now));
     }
-    if status != view.status {
+    let writes_status = status != view.status;
+    if writes_status {
         let job = Job { status: Some(status), ..view.job.clone() };
         plan.actions.push(Action::ReplaceStatus(to_value(&job)));
         let about = object_ref(view.job);
         news.into_iter().for_each(|(kind, reason, message)| plan.record(&about, kind, &reason, message));
     }
     plan.actions.extend(let_go.into_iter().map(|pod| remove_finalizer(pod, TRACKING)));
-    if let Some(pod) = recorded {
+    // A status write changes the Job's resourceVersion, so the record then waits for the next plan.
+    if let Some(pod) = recorded.filter(|_| !writes_status) {
         last_failure::do_plan_record(view, pod, plan);
     }
     if let Some(rest) = rest_of_deadline(view).filter(|rest| rest.is_positive() && verdict.is_none()) {

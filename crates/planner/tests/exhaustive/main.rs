@@ -31,7 +31,7 @@ static TRANSITIONS: AtomicUsize = AtomicUsize::new(0);
 fn explore(stage: impl Small, at_least: usize) {
     let (start, name) = (Instant::now(), stage.name());
     let Some(found) = search(stage) else {
-        return println!("{name}: given up, because another search has failed");
+        return println!("skipped: another search has failed");
     };
     let seconds = start.elapsed().as_secs_f64();
     let Visited { states, transitions } = found;

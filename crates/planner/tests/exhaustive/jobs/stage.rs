@@ -18,6 +18,7 @@ use crate::search::{Planned, Refused, Small};
 
 const NOW: i64 = 1_767_225_600;
 const INDEX: &str = "batch.kubernetes.io/job-completion-index";
+const LAST_FAILURE: &str = "stead.dev/last-failure";
 const PHASES: [Phase; 4] = [Phase::Runs, Phase::Succeeded, Phase::JustFailed, Phase::Failed];
 
 /// One write of a plan; pods by their numbers, statuses by theirs.
@@ -27,6 +28,7 @@ pub(super) enum Write {
     LetGo(u8),
     Delete(u8),
     Status(u16),
+    RecordFailure,
 }
 
 /// Something that happens.
@@ -93,6 +95,10 @@ impl Stage {
         let mut job = self.job.clone();
         job.spec.as_mut().expect("a spec").suspend = Some(state.is_suspended);
         job.status = Some(self.statuses.borrow()[usize::from(state.status)].clone());
+        if state.has_last_failure {
+            let failure = json!({"jobUid": "job", "pod": "import-0", "exits": []});
+            job.metadata.annotations = Some([(LAST_FAILURE.to_owned(), failure.to_string())].into());
+        }
         world.jobs.insert(job);
         for pod in &state.pods {
             let mut real = self.pods.borrow()[usize::from(pod.made)].clone();
@@ -169,6 +175,9 @@ impl Stage {
                     "{} is patched whatever it is",
                     target.name
                 );
+                if patch["metadata"]["annotations"][LAST_FAILURE].is_string() {
+                    return Some(Write::RecordFailure);
+                }
                 assert_eq!(patch["metadata"]["finalizers"], json!([]), "{patch}");
                 Write::LetGo(pod(&target.name))
             }
@@ -202,7 +211,14 @@ impl Small for Stage {
     }
 
     fn start(&self) -> State {
-        State { pods: Vec::new(), status: 0, is_suspended: false, suspensions: 0, successes: [0; 2] }
+        State {
+            pods: Vec::new(),
+            status: 0,
+            is_suspended: false,
+            has_last_failure: false,
+            suspensions: 0,
+            successes: [0; 2],
+        }
     }
 
     fn plan(&self, state: &State) -> Planned<Write> {
@@ -252,7 +268,10 @@ impl Small for Stage {
                 let place = state.place(made).ok_or(Refused)?;
                 Ok(state.with(place, |pod| pod.is_going = true))
             }
-            Write::Status(_) if matches!(overtaken, Some(Event::Suspended(_))) => Err(Refused),
+            Write::Status(_) | Write::RecordFailure if matches!(overtaken, Some(Event::Suspended(_))) => {
+                Err(Refused)
+            }
+            Write::RecordFailure => Ok(State { has_last_failure: true, ..state }),
             Write::Status(status) => Ok(State { status, ..state }),
         }
     }
@@ -333,6 +352,7 @@ impl fmt::Display for Write {
             Self::Create(pod) => write!(f, "create pod {pod}"),
             Self::LetGo(pod) => write!(f, "take the finalizer off pod {pod}"),
             Self::Delete(pod) => write!(f, "delete pod {pod}"),
+            Self::RecordFailure => write!(f, "record the last failure"),
             Self::Status(status) => write!(f, "write status {status}"),
         }
     }

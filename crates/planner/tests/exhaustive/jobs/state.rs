@@ -35,6 +35,8 @@ pub(super) struct State {
     /// Which of the statuses it is that the planner has ever written.
     pub(super) status: u16,
     pub(super) is_suspended: bool,
+    /// Whether the job has the annotation with its last failure.
+    pub(super) has_last_failure: bool,
     /// How often somebody has suspended the job.
     pub(super) suspensions: u8,
     /// How many pods have ever succeeded, by their index, but for those that the job had given up before.
