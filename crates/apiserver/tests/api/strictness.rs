@@ -218,3 +218,12 @@ async fn no_value_anywhere_makes_the_server_fail() {
         }
     }
 }
+
+#[tokio::test]
+async fn doubles_keep_their_exact_value() {
+    let api = Harness::start().await;
+    let largest_float = f64::from(f32::MAX);
+    let path = "/apis/apps/v1/namespaces/default/controllerrevisions";
+    let object = json!({"metadata": {"name": "a"}, "data": {"value": largest_float}});
+    assert_eq!(api.post(path, &object).await.expect(201)["data"]["value"], largest_float);
+}
