@@ -66,6 +66,9 @@ fn a_set_of_postgresql_comes_back_on_another_machine_with_its_names_and_rows() {
     stead.apply(&MANIFEST.replace("replicas: 3", "replicas: 1"));
     stead.wait("condition=Available", "sts/postgres");
     sql(&stead, "create table t as select generate_series(1, 100000) as id");
+    // Otherwise the next row changes a chunk of the table's WAL, and chunk sizes are random for each repository.
+    sql(&stead, "checkpoint");
+    sql(&stead, "select pg_switch_wal()");
     let refusal = stead.fails(&elsewhere.line("create", ""));
     assert!(refusal.contains("there are no backups in ") && refusal.contains("--init"), "{refusal}");
     assert!(!elsewhere.path("backups").exists(), "a disk that is not mounted is not replaced by a folder");

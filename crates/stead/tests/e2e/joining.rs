@@ -76,6 +76,8 @@ fn a_machine_joins_and_its_pods_live_through_restarts_until_it_is_removed() {
     server.kill();
     server.up();
     server.wait("condition=Ready", "node/b");
+    // Pod status is flushed late, so the kill may have lost it. The node then reports it again.
+    server.wait("condition=Ready", "pod/db-0");
     assert_eq!(server.field("pod/db-0", ".status.containerStatuses[0].containerID"), container);
     // And the machine hears of what is wanted now.
     server.replace_pod("db-0");
