@@ -353,6 +353,7 @@ impl World {
         for object in objects {
             gone.remove(&Key::of_value(&object));
             match Object::read(kind, object) {
+                Ok(object) if self.is_rolled_back(&object, at) => changes.extend(self.put(object)),
                 Ok(object) => changes.extend(self.upsert(object)),
                 Err(error) => unreadable.push(error),
             }
@@ -362,6 +363,14 @@ impl World {
             table.index_mut().tell(at);
         }
         (changes, unreadable)
+    }
+
+    /// Whether the server lost the cached version in a crash: it is newer than the `listed` object, but older than the
+    /// list's revision `at`.
+    fn is_rolled_back(&self, listed: &Object, at: u64) -> bool {
+        let (key, next) = (Key::of(listed.metadata()), revision(listed.metadata()).saturating_add(1));
+        let Some(table) = self.table_of(listed.kind()) else { return false };
+        next < at && table.index().holds(&key, next) && !table.index().holds(&key, at)
     }
 
     /// Puts an object in place, unless it is known, or a newer one.
