@@ -108,3 +108,19 @@ fn one_unreadable_object_of_a_list_hides_no_other_and_is_not_taken_for_gone() {
     assert_eq!(ip(&world), Some("known"));
     assert!(world.pods.get("default", "db-1").is_some());
 }
+
+#[test]
+fn relist_accepts_an_object_that_a_server_crash_rolled_back() {
+    let mut world = World::default();
+    world.apply(POD, pod("7", "lost")).unwrap();
+    let (changes, _) = world.replace(POD, vec![pod("5", "durable")], 1000);
+    assert_eq!((changes.len(), ip(&world)), (1, Some("durable")));
+}
+
+#[test]
+fn relist_keeps_a_write_that_is_newer_than_the_list() {
+    let mut world = World::default();
+    world.observe(POD, pod("10", "written")).unwrap();
+    let (changes, _) = world.replace(POD, vec![pod("5", "listed")], 9);
+    assert_eq!((changes.len(), ip(&world)), (0, Some("written")));
+}
