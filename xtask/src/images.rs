@@ -1,12 +1,14 @@
-//! `cargo xtask images`: container images from the machine's own Debian packages, for when no registry is in
-//! reach. See images/README.md.
+//! `cargo xtask images`: container images from the machine's own Debian packages and from conda-forge, for when no
+//! registry is in reach. See images/README.md.
 
+mod conda;
 mod debian;
 mod layout;
 mod recipe;
 mod root;
 mod sources;
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
@@ -63,10 +65,36 @@ pub(crate) fn ensure(names: &[&str], out: &Path) -> Result<Vec<PathBuf>> {
     }
     fs::create_dir_all(out).with_context(|| format!("cannot make {}", out.display()))?;
     let wanted = |recipe: &&Recipe| names.is_empty() || names.iter().any(|name| recipe.makes(name));
-    let wanted: Vec<_> = recipes.iter().filter(wanted).collect();
+    let wanted = buildable(recipes.iter().filter(wanted), conda::unavailable().as_deref(), out)?;
     let essentials = Essentials::beside(out)?;
     ensure_roots(&wanted, &recipes, &essentials, out)?;
     wanted.into_iter().map(|recipe| build(recipe, &recipes, &essentials, out)).collect()
+}
+
+/// Returns the recipes that can be built. If conda-forge is unavailable, writes the reason to `NAME.skipped` for each
+/// recipe that uses it; the tests report that text.
+fn buildable<'a>(
+    recipes: impl Iterator<Item = &'a Recipe>,
+    no_conda: Option<&str>,
+    out: &Path,
+) -> Result<Vec<&'a Recipe>> {
+    let mut buildable = Vec::new();
+    for recipe in recipes.filter(|recipe| !recipe.tags.is_empty()) {
+        let marker = out.join(format!("{}.skipped", recipe.name));
+        if let (Some(conda), Some(cause)) = (&recipe.conda, no_conda) {
+            let reason = format!("the real {} comes from conda-forge, and {cause}", recipe.name);
+            fs::write(&marker, &reason).with_context(|| format!("cannot write {}", marker.display()))?;
+            let Some(note) = &conda.fallback else {
+                eprintln!("not building {}: {reason}", recipe.names().join(", "));
+                continue;
+            };
+            eprintln!("{reason}; using {note}");
+        } else if marker.exists() {
+            fs::remove_file(&marker).with_context(|| format!("cannot delete {}", marker.display()))?;
+        }
+        buildable.push(recipe);
+    }
+    Ok(buildable)
 }
 
 /// Makes the big layers that these recipes lack. What several share is made once.
@@ -130,7 +158,8 @@ fn key_file(recipe: &Recipe, out: &Path) -> PathBuf {
 }
 
 fn key(recipe: &Recipe, base: &Recipe) -> Result<String> {
-    Ok(format!("{BUILDER} {} {} {}", recipe.key, base.root_key(), sources::suite()?))
+    let variant = if recipe.fallback().is_some() { " fallback" } else { "" };
+    Ok(format!("{BUILDER} {} {} {}{variant}", recipe.key, base.root_key(), sources::suite()?))
 }
 
 fn is_up_to_date(recipe: &Recipe, base: &Recipe, out: &Path) -> Result<bool> {
@@ -148,16 +177,28 @@ fn build(recipe: &Recipe, all: &[Recipe], essentials: &Essentials, out: &Path) -
     eprintln!("building image {}", recipe.names().join(", "));
     let root =
         root::ensure(base, essentials, out).with_context(|| format!("cannot build image {}", recipe.name))?;
+    let programs = match &recipe.conda {
+        Some(conda) if recipe.fallback().is_none() => conda.layers(&recipe.name, &root, out)?,
+        _ => BTreeMap::new(),
+    };
+    let note = recipe.fallback().unwrap_or(&recipe.note);
     let write = || -> Result<()> {
         let unfinished = out.join(format!("{}.tar.new", recipe.name));
         let mut layout = Layout::create(&unfinished)?;
-        let mut layers = vec![layout.layer(fs::File::open(&root)?)?];
-        if let Some(rootfs) = recipe.rootfs() {
-            let files = root::pack(&rootfs)?;
-            layers.push(layout.layer(files)?);
-        }
+        let root = layout.layer(fs::File::open(&root)?)?;
         for (tag, env) in &recipe.tags {
-            layout.image(&recipe.full_name(tag), &recipe.config(env), &recipe.note, &layers)?;
+            let mut layers = vec![root.clone()];
+            if let Some(programs) = programs.get(tag.as_str()) {
+                layers.push(layout.layer(fs::File::open(programs)?)?);
+            }
+            let removed = recipe.removed(tag);
+            if !removed.is_empty() {
+                layers.push(layout.layer(layout::whiteouts(&removed)?)?);
+            }
+            if let Some(rootfs) = recipe.rootfs() {
+                layers.push(layout.layer(root::pack(&rootfs)?)?);
+            }
+            layout.image(&recipe.full_name(tag), &recipe.config(env), note, &layers)?;
         }
         layout.finish()?;
         fs::rename(&unfinished, &archive)?;
@@ -165,4 +206,25 @@ fn build(recipe: &Recipe, all: &[Recipe], essentials: &Essentials, out: &Path) -
     };
     write().with_context(|| format!("cannot write {}", archive.display()))?;
     Ok(archive)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn without_conda_an_image_is_skipped_with_a_reason_until_conda_is_available() {
+        let recipes = recipe::read_all(&crate::root().join("images")).unwrap();
+        let out = tempfile::tempdir().unwrap();
+        let built = |no_conda| -> Vec<&str> {
+            let wanted = recipes.iter().filter(|recipe| ["busybox", "mongo"].contains(&&*recipe.name));
+            buildable(wanted, no_conda, out.path()).unwrap().into_iter().map(|recipe| &*recipe.name).collect()
+        };
+        assert_eq!(built(Some("micromamba is not installed")), ["busybox"]);
+        let marker = out.path().join("mongo.skipped");
+        let reason = fs::read_to_string(&marker).unwrap();
+        assert_eq!(reason, "the real mongo comes from conda-forge, and micromamba is not installed");
+        assert_eq!(built(None), ["busybox", "mongo"]);
+        assert!(!marker.exists());
+    }
 }

@@ -150,6 +150,16 @@ pub(crate) fn append<W: Write>(tar: &mut tar::Builder<W>, path: &Path, name: &Pa
     Ok(tar.append_data(&mut header, name, file)?)
 }
 
+/// Returns a layer that deletes these absolute paths from the layers below it (image specification, `layer.md`).
+pub(crate) fn whiteouts(paths: &[&Path]) -> Result<io::Cursor<Vec<u8>>> {
+    let mut tar = tar::Builder::new(Vec::new());
+    for path in paths {
+        let name = format!(".wh.{}", path.file_name().unwrap_or_default().display());
+        tar.append_data(&mut header(0), path.strip_prefix("/")?.with_file_name(name), io::empty())?;
+    }
+    Ok(io::Cursor::new(tar.into_inner()?))
+}
+
 /// Adds a symbolic link to a layer.
 pub(crate) fn append_link<W: Write>(tar: &mut tar::Builder<W>, name: &str, target: &str) -> Result<()> {
     let mut header = header(0);

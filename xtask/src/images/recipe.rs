@@ -9,6 +9,8 @@ use anyhow::{Context, Result, bail};
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 
+use super::conda::{self, Conda};
+
 /// `recipe.yaml` and its folder.
 #[derive(Clone, Debug)]
 pub(crate) struct Recipe {
@@ -24,6 +26,12 @@ pub(crate) struct Recipe {
     pub(crate) root: Root,
     /// Tags, each with environment variables of its own.
     pub(crate) tags: BTreeMap<String, BTreeMap<String, String>>,
+    /// Programs from conda-forge, in a layer above the big one.
+    pub(crate) conda: Option<Conda>,
+    /// Paths to delete because the official image does not have them.
+    remove: Vec<PathBuf>,
+    /// Exceptions to `remove`, by tag.
+    keep: BTreeMap<String, Vec<PathBuf>>,
     config: Config,
     folder: PathBuf,
 }
@@ -86,6 +94,31 @@ struct File {
     tags: BTreeMap<String, BTreeMap<String, String>>,
     #[serde(default)]
     config: Config,
+    conda: Option<Conda>,
+    #[serde(default)]
+    remove: Vec<PathBuf>,
+    #[serde(default)]
+    keep: BTreeMap<String, Vec<PathBuf>>,
+}
+
+impl File {
+    fn validate(&self) -> Result<()> {
+        if self.conda.as_ref().is_some_and(|conda| !conda.packages.keys().eq(self.tags.keys())) {
+            bail!("conda.packages must have one entry for each of the tags {:?}", self.tags.keys());
+        }
+        if let Some(tag) = self.keep.keys().find(|tag| !self.tags.contains_key(*tag)) {
+            bail!("keep: {tag:?} must be one of the tags {:?}", self.tags.keys());
+        }
+        // These are symbolic links, which a whiteout's parent directory would replace.
+        let is_linked = |path: &Path| ["/bin", "/sbin", "/lib"].iter().any(|link| path.starts_with(link));
+        if let Some(path) = self.remove.iter().find(|path| path.is_relative() || is_linked(path)) {
+            bail!(
+                "remove: {} must be an absolute path without symbolic links, such as /usr/bin/ps",
+                path.display()
+            );
+        }
+        Ok(())
+    }
 }
 
 /// All recipes, by name.
@@ -106,15 +139,28 @@ fn read(folder: PathBuf) -> Result<Recipe> {
     let text = fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
     let file: File =
         serde_yaml_ng::from_str(&text).with_context(|| format!("cannot understand {}", path.display()))?;
+    file.validate().with_context(|| format!("{} is invalid", path.display()))?;
     let mut hash = Sha256::new();
     hash_folder(&folder, &mut hash).with_context(|| format!("cannot read {}", folder.display()))?;
-    let File { note, repository, root, tags, config } = file;
+    let File { note, repository, root, tags, config, conda, remove, keep } = file;
     let name = folder.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let repository = repository.unwrap_or_else(|| name.clone());
     if repository.rsplit('/').next() != Some(&name) {
         bail!("{}: repository {repository} must end in the folder's name, {name}", path.display());
     }
-    Ok(Recipe { name, repository, key: hex::encode(hash.finalize()), note, root, tags, config, folder })
+    Ok(Recipe {
+        name,
+        repository,
+        key: hex::encode(hash.finalize()),
+        note,
+        root,
+        tags,
+        conda,
+        remove,
+        keep,
+        config,
+        folder,
+    })
 }
 
 fn hash_folder(folder: &Path, hash: &mut Sha256) -> Result<()> {
@@ -177,6 +223,17 @@ impl Recipe {
         hex::encode(Sha256::digest(format!("{:?}", self.root)))
     }
 
+    /// Returns the image's note if it is built without its conda-forge layer on this machine.
+    pub(crate) fn fallback(&self) -> Option<&str> {
+        self.conda.as_ref()?.fallback.as_deref().filter(|_| conda::unavailable().is_some())
+    }
+
+    /// Returns the paths to delete from the image with this tag.
+    pub(crate) fn removed(&self, tag: &str) -> Vec<&Path> {
+        let is_kept = |path| self.keep.get(tag).is_some_and(|kept| kept.contains(path));
+        self.remove.iter().filter(|path| !is_kept(*path)).map(PathBuf::as_path).collect()
+    }
+
     /// The files of the small layer, when there are any.
     pub(crate) fn rootfs(&self) -> Option<PathBuf> {
         Some(self.folder.join("rootfs")).filter(|rootfs| rootfs.is_dir())
@@ -193,6 +250,20 @@ impl Recipe {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn inconsistent_recipes_are_rejected() {
+        for (field, expected) in [
+            ("conda: {packages: {b: [x]}, programs: []}", "conda.packages must have one entry"),
+            ("keep: {b: [/usr/bin/ps]}", "keep: \"b\" must be one of the tags [\"a\"]"),
+            ("remove: [/bin/ps]", "remove: /bin/ps must be"),
+            ("remove: [ps]", "remove: ps must be"),
+        ] {
+            let text = format!("note: x\nroot: {{from: debian}}\ntags: {{a: {{}}}}\n{field}");
+            let error = serde_yaml_ng::from_str::<File>(&text).unwrap().validate().unwrap_err();
+            assert!(error.to_string().starts_with(expected), "{error}");
+        }
+    }
 
     #[test]
     fn names_are_completed_as_docker_does() {

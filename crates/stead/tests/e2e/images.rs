@@ -410,6 +410,9 @@ fn a_full_disk_costs_old_images_that_nobody_uses_and_a_registry_has() {
 
 #[test]
 fn databases_made_here_have_a_place_for_their_sockets_whatever_user_they_run_as() {
+    if crate::harness::images::skip_without("mysql") {
+        return;
+    }
     let stead = Stead::start("images-users", &["postgres", "mysql"]);
     stead.apply(
         "---\n{apiVersion: v1, kind: Pod, metadata: {name: postgres}, spec: {securityContext: {runAsUser: 999}, containers: \

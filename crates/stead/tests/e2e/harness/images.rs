@@ -19,6 +19,17 @@ pub(crate) fn archive(image: &str) -> PathBuf {
     PathBuf::from(images).join(format!("{image}.tar"))
 }
 
+/// Returns true, and reports the test as skipped, if the image's program could not be installed from conda-forge and
+/// images are not pulled from a registry either.
+pub(crate) fn skip_without(image: &str) -> bool {
+    if std::env::var_os("STEAD_ONLINE").is_some() {
+        return false;
+    }
+    let Ok(reason) = fs::read_to_string(archive(image).with_extension("skipped")) else { return false };
+    println!("skipped: {reason} (`cargo xtask examples --online` runs the examples on the official images)");
+    true
+}
+
 /// Puts the layers of an image into a data directory, where that is on the same disk: an import finds them there.
 pub(crate) fn link_layers(image: &str, dir: &Path) {
     let archive = archive(image);
