@@ -4,7 +4,7 @@ note: >-
 root:
   debian:
     # The images redis and curl share this layer.
-    packages: [postgresql, redis-server, curl]
+    packages: [postgresql, redis-server, curl, gosu]
     # Compilation of queries to machine code needs LLVM: half the image, for what a demonstration never uses.
     # The server notices that the library is not there and does without.
     exclude:
