@@ -78,6 +78,13 @@ pub(crate) fn default_profile(capabilities: &[String]) -> Result<BpfProgram, Str
     Ok(program(&tables))
 }
 
+/// Returns a filter that allows only `calls`, or `None` on an architecture without a profile.
+pub(crate) fn allow_only(calls: &[libc::c_long]) -> Option<BpfProgram> {
+    let machine = MACHINES.iter().find(|machine| machine.name == std::env::consts::ARCH)?;
+    let answers = calls.iter().filter_map(|call| Some((u32::try_from(*call).ok()?, Answer::Allowed)));
+    Some(program(&[Table { architecture: machine.architecture, answers: answers.collect() }]))
+}
+
 /// For programs of the machine's own architecture.
 fn native(capabilities: &[String]) -> BTreeMap<u32, Answer> {
     let by_capability = syscalls::BY_CAPABILITY.iter().filter(|(name, _)| has(capabilities, name));

@@ -27,6 +27,7 @@ mod pause;
 mod pid_namespace;
 mod place;
 mod proc_mounts;
+mod process_tree;
 pub(crate) mod protocol;
 mod reaper;
 mod requests;
@@ -34,6 +35,7 @@ mod rootfs;
 mod server;
 mod setup;
 mod shared_memory;
+mod supervisor;
 mod sys;
 mod terminal;
 mod title;
@@ -51,6 +53,10 @@ use fork_server::Newborn;
 pub use log::moved_aside;
 pub(crate) use own_program::OwnProgram;
 use title::Title;
+
+/// How many exec and attach sessions clients may have open in one pod. Each takes a connection to the shim, and the
+/// remaining connections are reserved for probes, hooks and control requests. This must fit released shims too.
+pub const SESSION_LIMIT: usize = server::CONNECTION_LIMIT - 56;
 
 /// The life of shims, for the argument that [`crate::oci`] gives after `shim_command`: it keeps a place in lists of
 /// processes, where each shim has the sandbox's folder and the pod's name.

@@ -1,9 +1,18 @@
 //! A command under way in a container, and the connection that waits for it.
 
-use nix::sys::signal::Signal;
+use std::os::fd::OwnedFd;
+use std::time::Duration;
 
-use super::server::send;
+use rustix::process::Signal;
+
+use super::process_tree::{Process, ProcessTree};
+use super::protocol::Reply;
+use super::server::Shim;
+use super::sys;
 use super::worker::Worker;
+
+/// How often the processes of an abandoned command are killed, until its supervisor has exited.
+const KILL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A command.
 pub(super) struct Exec {
@@ -11,6 +20,11 @@ pub(super) struct Exec {
     pub(super) asked_by: u64,
     stage: Stage,
     abandoned: bool,
+    tty: bool,
+    /// The command's PID in the container, once it runs.
+    command: Option<i32>,
+    /// The pipe from the supervisor, until the exit code is read or no longer needed.
+    pub(super) status: Option<OwnedFd>,
 }
 
 enum Stage {
@@ -20,8 +34,15 @@ enum Stage {
 
 impl Exec {
     /// One that is being made.
-    pub(super) fn new(asked_by: u64, worker: Worker) -> Self {
-        Self { asked_by, stage: Stage::Making(worker), abandoned: false }
+    pub(super) fn new(asked_by: u64, worker: Worker, status: OwnedFd, tty: bool) -> Self {
+        Self {
+            asked_by,
+            stage: Stage::Making(worker),
+            abandoned: false,
+            tty,
+            command: None,
+            status: Some(status),
+        }
     }
 
     /// What makes it, while it does.
@@ -32,7 +53,7 @@ impl Exec {
         }
     }
 
-    /// The process, once it runs.
+    /// The PID of the supervisor, once the command runs.
     pub(super) fn pid(&self) -> Option<i32> {
         match self.stage {
             Stage::Making(_) => None,
@@ -40,19 +61,67 @@ impl Exec {
         }
     }
 
+    /// Finds the command among the supervisor's descendants.
+    fn command<'a>(&self, processes: &'a [Process]) -> Option<&'a Process> {
+        processes.iter().find(|process| self.command.is_some() && process.pid_in_container() == self.command)
+    }
+
     /// It runs.
     pub(super) fn made(&mut self, pid: i32) {
         self.stage = Stage::Running(pid);
-        if self.abandoned {
-            send(pid, Signal::SIGKILL);
+        self.command = self.status.as_ref().and_then(read_number);
+    }
+}
+
+fn read_number(pipe: &OwnedFd) -> Option<i32> {
+    let mut bytes = [0; 4];
+    (rustix::io::read(pipe, &mut bytes) == Ok(4)).then(|| i32::from_ne_bytes(bytes))
+}
+
+impl Shim {
+    /// Reports the exit of a command whose background processes keep running.
+    pub(super) fn read_exec_status(&mut self, connection: u64) {
+        let Some(at) = self.execs.iter().position(|exec| exec.asked_by == connection) else { return };
+        let exec = &mut self.execs[at];
+        if exec.pid().is_some()
+            && let Some(code) = exec.status.take().as_ref().and_then(read_number)
+            && !exec.abandoned
+        {
+            self.execs.remove(at);
+            self.reply(connection, &Reply::Exited(code));
         }
     }
 
-    /// Nobody waits for it any more: it ends.
-    pub(super) fn abandon(&mut self) {
-        self.abandoned = true;
-        if let Some(pid) = self.pid() {
-            send(pid, Signal::SIGKILL);
+    /// Schedules the end of the command that a closed connection started, if it still runs.
+    pub(super) fn abandon_exec(&mut self, connection: u64) {
+        self.read_exec_status(connection);
+        if let Some(exec) = self.execs.iter_mut().find(|exec| exec.asked_by == connection) {
+            exec.abandoned = true;
+            // Connections that close together share one scan of the processes.
+            self.kill_timer = sys::timer(Duration::ZERO).ok();
         }
+    }
+
+    /// Kills the process trees of abandoned commands. A terminal is hung up instead, so that `nohup` and `tmux` work.
+    pub(super) fn kill_abandoned_execs(&mut self) {
+        self.kill_timer = None;
+        if !self.execs.iter().any(|exec| exec.abandoned) {
+            return;
+        }
+        self.kill_timer = sys::timer(KILL_INTERVAL).ok();
+        let Ok(pids) = self.hierarchies.processes(&self.record.pod_cgroup()) else { return };
+        let mut tree = ProcessTree::read(pids);
+        self.execs.retain(|exec| {
+            let Some(supervisor) = exec.pid().filter(|_| exec.abandoned) else { return true };
+            let processes = tree.take_descendants(supervisor);
+            if !exec.tty {
+                processes.iter().for_each(|process| process.signal(Signal::KILL));
+            } else if let Some(command) = exec.command(&processes) {
+                let session = processes.iter().filter(|process| process.session == command.pid);
+                session.for_each(|process| process.signal(Signal::HUP));
+                command.signal(Signal::KILL);
+            }
+            !exec.tty
+        });
     }
 }

@@ -13,7 +13,7 @@ use super::mount_namespace::MountNamespace;
 use super::sys;
 
 /// The user that upstream's image of it names.
-const NOBODY: u32 = 65535;
+pub(super) const NOBODY: u32 = 65535;
 
 /// Starts it in the shim's own cgroup; answers with its number. It ends with the shim.
 pub(super) fn start(empty: &MountNamespace) -> io::Result<i32> {

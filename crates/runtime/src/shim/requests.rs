@@ -5,6 +5,7 @@ use std::os::fd::OwnedFd;
 use std::path::Path;
 
 use nix::sys::signal::Signal;
+use rustix::pipe::{PipeFlags, pipe_with};
 
 use super::container::{Container, Phase, pipes};
 use super::ending::is_ending;
@@ -206,9 +207,11 @@ impl Shim {
             shared_memory: &self.shared_memory,
             empty: &self.empty,
         };
-        let work = ExecWork { argv, stdio: [input?, output?, errors?], tty, init };
+        let (exit_code, status) = pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK)
+            .map_err(|e| Fault::system("creating a pipe", e))?;
+        let work = ExecWork { argv, stdio: [input?, output?, errors?], tty, init, status };
         let worker = worker::exec(&place, &work)?;
-        self.execs.push(Exec::new(from, worker));
+        self.execs.push(Exec::new(from, worker, exit_code, tty));
         Ok(())
     }
 

@@ -25,7 +25,7 @@ use crate::cgroup::Hierarchies;
 use crate::record::SandboxRecord;
 
 /// How many connections are served at once; more wait in the socket's queue.
-const CONNECTION_LIMIT: usize = 256;
+pub(super) const CONNECTION_LIMIT: usize = 256;
 
 /// How long nothing happens before a shim gives back what it needed to start a container.
 pub(super) const REST: u16 = 1000;
@@ -44,6 +44,8 @@ pub(super) struct Shim {
     next_connection: u64,
     pub(super) containers: BTreeMap<String, Container>,
     pub(super) execs: Vec<Exec>,
+    /// Expires when abandoned commands are due to be killed.
+    pub(super) kill_timer: Option<OwnedFd>,
     pub(super) subscribers: Vec<u64>,
     pub(super) attachments: Vec<Attachment>,
     pub(super) taps: Taps,
@@ -70,6 +72,8 @@ enum Event {
     Started(String),
     Swept(String),
     ExecMade(u64),
+    ExecStatus(u64),
+    KillTimer,
     Taps,
     Fence,
     Rest,
@@ -91,6 +95,7 @@ impl Shim {
             next_connection: 0,
             containers: BTreeMap::new(),
             execs: Vec::new(),
+            kill_timer: None,
             subscribers: Vec::new(),
             attachments: Vec::new(),
             taps: Taps::default(),
@@ -131,12 +136,15 @@ impl Shim {
             watched.push((self.listener.as_fd(), Event::Connect));
         }
         watched.extend(self.fence.iter().map(|timer| (timer.as_fd(), Event::Fence)));
+        watched.extend(self.kill_timer.iter().map(|timer| (timer.as_fd(), Event::KillTimer)));
         for (id, connection) in &self.connections {
             watched.push((connection.fd(), Event::Connection(*id)));
         }
         for exec in &self.execs {
             if let Some(worker) = exec.worker() {
                 watched.push((worker.outcome.as_fd(), Event::ExecMade(exec.asked_by)));
+            } else if let Some(status) = &exec.status {
+                watched.push((status.as_fd(), Event::ExecStatus(exec.asked_by)));
             }
         }
         for container in self.containers.values() {
@@ -189,6 +197,8 @@ impl Shim {
                 self.finish(&id);
             }
             Event::ExecMade(connection) => self.exec_made(connection),
+            Event::ExecStatus(connection) => self.read_exec_status(connection),
+            Event::KillTimer => self.kill_abandoned_execs(),
             Event::Taps => self.taps.flush(),
             Event::Fence => self.mind_fence(),
             Event::Rest => {
@@ -221,9 +231,7 @@ impl Shim {
         self.detach(id);
         self.thaw(id);
         // Nobody waits for this command any more: a probe that took too long, or a daemon that died.
-        for exec in self.execs.iter_mut().filter(|e| e.asked_by == id) {
-            exec.abandon();
-        }
+        self.abandon_exec(id);
     }
 
     /// Answers and ends the connection.

@@ -13,16 +13,19 @@ pub(super) struct Title {
 impl Title {
     /// The place of this program's last argument, which is `last`.
     pub(super) fn of(last: &OsStr) -> Self {
-        // proc_pid_stat(5): the end of the arguments is the 49th field, and the third is the first behind the name.
-        let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-        let fields = stat.rsplit_once(") ").map_or("", |(_, fields)| fields);
-        let end: usize = fields.split(' ').nth(46).and_then(|end| end.parse().ok()).unwrap_or(0);
+        let (_, end) = arguments();
         // With its NUL.
         let len = last.len() + 1;
         match end.checked_sub(len) {
             Some(start) => Self { start, len },
             None => Self { start: 0, len: 0 },
         }
+    }
+
+    /// The place of all arguments.
+    pub(super) fn whole() -> Self {
+        let (start, end) = arguments();
+        Self { start, len: end.saturating_sub(start) }
     }
 
     /// Puts these words there, each with a NUL behind it, as far as there is room.
@@ -35,8 +38,17 @@ impl Title {
         }
         let place = std::ptr::with_exposed_provenance_mut::<u8>(self.start);
         // SAFETY: the kernel has put the arguments there, in memory of this process that can be written to and stays
-        // for as long as it lives; the text is as long as the last of them. There is one thread, and nobody holds a
+        // for as long as it lives; the text is no longer than they are. There is one thread, and nobody holds a
         // reference to them: the standard library copies them whenever it is asked.
         unsafe { std::ptr::copy_nonoverlapping(text.as_ptr(), place, self.len) };
     }
+}
+
+/// Returns the addresses at which the arguments start and end, or zeros.
+fn arguments() -> (usize, usize) {
+    // proc_pid_stat(5): these are fields 48 and 49, and field 3 is the first after the name.
+    let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
+    let fields = stat.rsplit_once(") ").map_or("", |(_, fields)| fields);
+    let field = |number: usize| fields.split(' ').nth(number - 3)?.parse::<usize>().ok();
+    field(48).zip(field(49)).unwrap_or_default()
 }

@@ -24,6 +24,7 @@ use super::pid_namespace::{self, Join, JoinedPid};
 use super::protocol::{Fault, STDIO};
 use super::rootfs::{self, Volume};
 use super::shared_memory::SharedMemory;
+use super::supervisor;
 use super::sys::{self, Family};
 use super::terminal::Terminal;
 use crate::cgroup::Hierarchies;
@@ -100,10 +101,12 @@ pub(super) struct ExecWork {
     pub(super) tty: bool,
     /// The container's first process.
     pub(super) init: i32,
+    /// Where the [`supervisor`] reports the exit code.
+    pub(super) status: OwnedFd,
 }
 
 impl Worker {
-    /// Returns the PID of the process that runs the program. Call it once, when the outcome is readable.
+    /// Returns the PID of the process that runs or supervises the program. Call it once, when the outcome is readable.
     pub(super) fn take_pid(&self) -> i32 {
         self.joined.as_ref().and_then(JoinedPid::take).unwrap_or(self.pid)
     }
@@ -166,6 +169,7 @@ pub(super) fn exec(place: &Place<'_>, work: &ExecWork) -> Result<Worker, Fault> 
         let (init, joined) = pid_namespace::open(work.init)?;
         let mut keep: Vec<_> = work.stdio.iter().map(AsRawFd::as_raw_fd).collect();
         keep.extend(init.fds());
+        keep.push(work.status.as_raw_fd());
         let (pid, outcome) = run(place, Family::Same, keep, |_| match make_exec(place, work, &init) {
             Ok((launcher, program)) => launcher.run(&program),
             Err(fault) => fault,
@@ -294,8 +298,10 @@ fn make_exec(place: &Place<'_>, work: &ExecWork, init: &Join) -> Result<(Launche
             give(&config, stream);
             sys::redirect(stream, to)?;
         }
+        supervisor::rename()?;
         setns(&init.target, CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWCGROUP)?;
         init.enter()?;
+        supervisor::fork(&work.status)?;
         rustix::process::setsid()?;
         Ok(rootfs::home(&inside::root()?, config.security.uid))
     };
