@@ -12,6 +12,7 @@ mod mountpoints;
 pub mod oci;
 mod program;
 mod record;
+mod rlimits;
 mod seccomp;
 pub mod shim;
 
@@ -27,6 +28,7 @@ use serde::{Deserialize, Serialize};
 
 pub use cgroup::{huge_page_pools, machine_pids};
 pub use program::unmap_program;
+pub use rlimits::raise_soft_limits;
 
 /// Limits for a cgroup, of a container or of a whole pod. `None` means no limit.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -95,6 +95,9 @@ pub(crate) fn run(up: &Up, invitation: Option<&Invitation>, data_dir: &Path) -> 
     // Where every process gets them, they would double what this one takes, and cost each pod's shim some megabytes. A
     // kernel that has none refuses.
     let _ = disable_transparent_huge_pages(true);
+    if let Err(error) = runtime::raise_soft_limits() {
+        eprintln!("stead: cannot raise the limits on open files and processes: {error}");
+    }
     if up.in_background {
         detach::leave_terminal()?;
     }
