@@ -19,6 +19,7 @@ use tokio::net::unix::pipe;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::Error;
+use crate::sessions::Permit;
 use crate::tty::TtyStream;
 
 /// Which streams a client wants.
@@ -43,6 +44,9 @@ pub type Output = Box<dyn tokio::io::AsyncRead + Send + Unpin>;
 const SIZES_WAITING: usize = 8;
 /// How long a container that runs on is heard after the end of somebody's input.
 const LAST_ANSWER: Duration = Duration::from_millis(500);
+/// How long a command may keep processing piped input after its client has disconnected. Before protocol v5,
+/// disconnecting is the only way to end the input, and client libraries upload files like that.
+const INPUT_GRACE: Duration = Duration::from_secs(10);
 
 /// The client's ends of a running command, or of the container's own.
 pub struct Exec {
@@ -54,7 +58,7 @@ pub struct Exec {
     pub stderr: Option<Output>,
     /// Changes of the terminal's size: columns and rows.
     pub resize: Option<mpsc::Sender<(u16, u16)>>,
-    /// The exit code.
+    /// The exit code. Dropping it ends the command, or detaches from the container.
     pub exit: BoxFuture<'static, Result<i32, runtime::Error>>,
 }
 
@@ -65,10 +69,11 @@ pub(crate) async fn start(
     container: String,
     command: Vec<String>,
     request: Streams,
+    permit: Permit,
 ) -> Result<Exec, Error> {
     let terminal =
         if request.tty { Some(open_terminal(&*runtime, &sandbox, &container).await?) } else { None };
-    join(runtime, (sandbox, container), command, request, terminal)
+    join(runtime, (sandbox, container), command, request, terminal, permit)
         .map_err(|source| Error::Io { doing: "exec", source })
 }
 
@@ -79,6 +84,7 @@ fn join(
     command: Vec<String>,
     request: Streams,
     terminal: Option<OwnedFd>,
+    permit: Permit,
 ) -> io::Result<Exec> {
     let mut config = ExecConfig { argv: command, stdin: None, stdout: None, stderr: None, tty: request.tty };
     let mut exec =
@@ -94,7 +100,16 @@ fn join(
         (exec.stdout, config.stdout) = output(request.stdout)?;
         (exec.stderr, config.stderr) = output(request.stderr)?;
     }
-    let running = tokio::spawn(async move { runtime.exec(&sandbox, &container, config).await });
+    let grace = if request.stdin && !request.tty { INPUT_GRACE } else { Duration::ZERO };
+    let (mut outcome, running) = oneshot::channel();
+    tokio::spawn(async move {
+        let _permit = permit;
+        let mut command = runtime.exec(&sandbox, &container, config);
+        tokio::select! {
+            exit = &mut command => drop(outcome.send(exit)),
+            () = outcome.closed() => drop(tokio::time::timeout(grace, command).await),
+        }
+    });
     exec.exit = Box::pin(async move {
         running.await.unwrap_or_else(|error| {
             Err(runtime::Error::System { doing: "exec".to_owned(), why: error.to_string() })
@@ -132,6 +147,7 @@ pub(crate) async fn attach(
     (sandbox, container): (&str, &str),
     made_with: MadeWith,
     wanted: Streams,
+    permit: Permit,
 ) -> Result<Exec, Error> {
     let has_terminal = made_with.terminal;
     let io = |source| Error::Io { doing: "attach", source };
@@ -153,7 +169,7 @@ pub(crate) async fn attach(
             });
         }
     }
-    let mut ended = attached.ended;
+    let mut ended = attached.ended.map(move |()| drop(permit));
     let stays = has_terminal || !made_with.input_once;
     let Some(input) = exec.stdin.take_if(|_| stays) else {
         exec.exit = Box::pin(ended.map(|()| Ok(0)));

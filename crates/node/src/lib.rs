@@ -39,6 +39,7 @@ mod resolver;
 mod resources;
 mod security;
 mod services;
+mod sessions;
 mod shares;
 pub mod shutdown;
 mod sub_path;
@@ -120,6 +121,16 @@ pub enum Error {
     /// The container has not run (as often as asked).
     #[error("{0}")]
     NotStarted(String),
+    /// No more exec or attach sessions are admitted.
+    #[error(
+        "{scope} has reached its limit of {limit} open exec and attach sessions: close some and try again"
+    )]
+    TooManySessions {
+        /// The pod or the node.
+        scope: String,
+        /// Its limit.
+        limit: usize,
+    },
     /// The runtime refused; its sentence says what.
     #[error("{0}")]
     Runtime(runtime::Error),
@@ -140,6 +151,7 @@ pub struct Node {
     manager: Arc<Manager>,
     samples: Arc<figures::Samples>,
     sizes: Arc<figures::Sizes>,
+    sessions: Arc<sessions::Sessions>,
 }
 
 impl Node {
@@ -180,7 +192,13 @@ impl Node {
             fence::come_back(&host, None).await;
             let manager = Manager::new(Arc::clone(&host));
             manager.start().await?;
-            Ok(Self { host, manager, samples: Arc::default(), sizes: Arc::default() })
+            Ok(Self {
+                host,
+                manager,
+                samples: Arc::default(),
+                sizes: Arc::default(),
+                sessions: Arc::default(),
+            })
         })
     }
 
@@ -246,7 +264,9 @@ impl Node {
         let handle = self.find(name)?;
         let run = running(&handle, name)?;
         let runtime = Arc::clone(&self.host.runtime);
-        exec::start(runtime, handle.uid.clone(), container_config::runtime_id(&run), command, streams).await
+        let permit = self.sessions.acquire(&handle.uid, &name.pod)?;
+        exec::start(runtime, handle.uid.clone(), container_config::runtime_id(&run), command, streams, permit)
+            .await
     }
 
     /// Joins a container: its output from now on, and its input and terminal if it has them.
@@ -266,7 +286,9 @@ impl Node {
             input_once: made_with(|c| c.stdin_once),
         };
         let runtime = Arc::clone(&self.host.runtime);
-        exec::attach(runtime, (&handle.uid, &container_config::runtime_id(&run)), made_with, streams).await
+        let permit = self.sessions.acquire(&handle.uid, &name.pod)?;
+        exec::attach(runtime, (&handle.uid, &container_config::runtime_id(&run)), made_with, streams, permit)
+            .await
     }
 
     /// Connects to a port on a pod's loopback (the container's name means nothing here).

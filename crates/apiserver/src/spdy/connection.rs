@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 use super::frame::{Decoder, Encoder, Error, Frame, reset};
 use super::headers::Headers;
 use super::stream::{Stream, Window};
+use crate::streaming::stall::while_connected;
 
 /// Frames that wait to be written; whoever sends more waits.
 const QUEUE: usize = 64;
@@ -144,6 +145,12 @@ impl Shared {
         let _ = self.queue.try_send(frame);
     }
 
+    /// Queues a ping if there is room. Returns false if the connection has ended.
+    fn ping(&self) -> bool {
+        self.try_send(Frame::Ping(2));
+        !self.closed.is_cancelled()
+    }
+
     /// We send no more on a stream.
     pub(super) fn finish(&self, id: u32) {
         let mut streams = self.streams();
@@ -263,7 +270,7 @@ async fn take(frame: Frame, shared: &Arc<Shared>, offer: &mpsc::Sender<Stream>) 
                 && !data.is_empty()
             {
                 // What nobody reads any more is dropped.
-                let _ = inbox.send(data).await;
+                let _ = while_connected(inbox.send(data), || shared.ping()).await;
             }
             if fin {
                 shared.end_of_input(stream);
@@ -273,7 +280,7 @@ async fn take(frame: Frame, shared: &Arc<Shared>, offer: &mpsc::Sender<Stream>) 
         Frame::Reset { stream, .. } => shared.forget(stream),
         Frame::Settings { initial_window: Some(size) } => shared.set_initial_window(size),
         Frame::WindowUpdate { stream, delta } => shared.open_window(stream, delta),
-        // Even numbers are answers to pings of ours, of which there are none.
+        // Even numbers are answers to pings of ours.
         Frame::Ping(id) if id % 2 == 1 => drop(shared.send(Frame::Ping(id)).await),
         // We open no streams: there is nothing to reply to, and nothing to stop.
         Frame::Ping(_)

@@ -13,8 +13,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::pieces::{Channel, Coding, Pieces, copy, give};
 use super::port_forward::Target;
+use super::stall::while_connected;
 use super::upgrade::Io;
-use super::websocket::{CLOSE, QUEUE, goodbye, next_message, socket, write_queued};
+use super::websocket::{CLOSE, QUEUE, goodbye, next_message, ping, socket, write_queued};
 use crate::spdy::CLOSE_TIMEOUT;
 
 /// Messages of the client that wait for the pod to take them.
@@ -33,6 +34,7 @@ pub(super) async fn serve(io: Io, protocol: &str, ports: Vec<u16>, target: Arc<T
         let channel = Channel { number: index, coding, queue: queue.clone() };
         forwards.spawn(forward(channel, port, inbox, Arc::clone(&target)));
     }
+    let pings = queue.clone();
     let ending = async move {
         while forwards.join_next().await.is_some() {}
         let _ = queue.send(goodbye()).await;
@@ -47,7 +49,10 @@ pub(super) async fn serve(io: Io, protocol: &str, ports: Vec<u16>, target: Arc<T
                 Some((channel, bytes)) => {
                     if let Some(Some(input)) = input_of(&mut inputs, channel) {
                         // A port that takes no more is no reason to end the others.
-                        let _ = input.send(bytes).await;
+                        let sent = while_connected(input.send(bytes), || ping(&pings)).await;
+                        if sent.is_none() {
+                            return;
+                        }
                     }
                 }
                 None => {}

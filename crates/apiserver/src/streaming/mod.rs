@@ -7,6 +7,7 @@ mod outcome;
 mod pieces;
 mod port_forward;
 mod spdy_command;
+pub(crate) mod stall;
 mod tunnel;
 mod upgrade;
 mod websocket;

@@ -22,17 +22,17 @@ pub(super) async fn carry(io: Io, inner: DuplexStream) {
             }
         }
         let _ = to.shutdown().await;
+        Ok(())
     };
     let outgoing = async {
         let mut piece = vec![0; PIECE];
         while let Ok(count @ 1..) = from.read(&mut piece).await {
-            if sink.send(Message::binary(piece[..count].to_vec())).await.is_err() {
-                return;
-            }
+            sink.send(Message::binary(piece[..count].to_vec())).await?;
         }
-        let _ = sink.send(goodbye()).await;
+        sink.send(goodbye()).await
     };
-    tokio::join!(incoming, outgoing);
+    // A failed write ends the incoming direction too, which may be blocked.
+    let _ = tokio::try_join!(incoming, outgoing);
 }
 
 /// The two ends of a tunnel: one to [`carry`], one to talk to.

@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::outcome;
 use super::pieces::{Channel, Coding, copy, give};
+use super::stall::while_connected;
 use super::upgrade::Io;
 use crate::node_streams::{ExecSession, Input, Output, StreamOptions, TerminalSize};
 use crate::spdy::CLOSE_TIMEOUT;
@@ -91,6 +92,7 @@ pub(super) async fn serve(
     });
     let abort_output = output.abort_handle();
     let tells_status = protocol.starts_with("v5.") || protocol.starts_with("v4.");
+    let pings = queue.clone();
     let ending = async move {
         let outcome = exit.await;
         end.cancel();
@@ -114,7 +116,7 @@ pub(super) async fn serve(
             is_heard.cancel();
         }
     };
-    let reading = read_client(stream.inspect(answers), coding, stdin, resize);
+    let reading = read_client(stream.inspect(answers), coding, stdin, resize, pings);
     tokio::pin!(writing, reading);
     tokio::select! {
         // The client went: the command's input is closed by now; its output has no reader.
@@ -129,6 +131,12 @@ pub(super) async fn serve(
 /// A close. Without a code clients take the end for an accident.
 pub(super) fn goodbye() -> Message {
     Message::Close(Some(CloseFrame { code: CloseCode::Normal, reason: "".into() }))
+}
+
+/// Queues a ping if there is room. Returns false if the connection can no longer be written to.
+pub(super) fn ping(queue: &mpsc::Sender<Message>) -> bool {
+    let _ = queue.try_send(Message::Ping(Bytes::new()));
+    !queue.is_closed()
 }
 
 /// Sends what is queued, up to a close.
@@ -165,12 +173,13 @@ async fn read_client(
     coding: Coding,
     mut stdin: Option<Input>,
     resize: Option<mpsc::Sender<TerminalSize>>,
+    queue: mpsc::Sender<Message>,
 ) {
     while let Some(data) = next_message(&mut stream).await {
         match coding.read(&data) {
             Some((STDIN, input)) => {
                 let Some(sink) = stdin.as_mut() else { continue };
-                if give(sink, &input).await.is_err() {
+                if !matches!(while_connected(give(sink, &input), || ping(&queue)).await, Some(Ok(()))) {
                     // The command reads no more; its output still counts.
                     stdin = None;
                 }
