@@ -14,7 +14,7 @@ use tokio::sync::broadcast::error::RecvError;
 use crate::host::{Host, lock};
 use crate::inotify::{Watch, WatchFlags};
 use crate::worker::{self, Ended, Handle};
-use crate::{Error, fence, pod_volumes};
+use crate::{Error, fence, pod_volumes, references};
 
 /// How long the first look at all pods may take.
 const FIRST_LOOK: Duration = Duration::from_secs(5);
@@ -23,13 +23,15 @@ const FIRST_LOOK: Duration = Duration::from_secs(5);
 pub(crate) struct Manager {
     host: Arc<Host>,
     workers: Mutex<HashMap<String, Arc<Handle>>>,
+    /// Finished pods, which have no worker until they are deleted. Locked after `workers`.
+    retired: Mutex<HashMap<Key, Arc<Handle>>>,
     /// Sandboxes that ran before this stead did, and wait for the workers of their pods.
     found: Mutex<HashMap<String, SandboxStatus>>,
 }
 
 impl Manager {
     pub(crate) fn new(host: Arc<Host>) -> Arc<Self> {
-        Arc::new(Self { host, workers: Mutex::default(), found: Mutex::default() })
+        Arc::new(Self { host, workers: Mutex::default(), retired: Mutex::default(), found: Mutex::default() })
     }
 
     /// The worker of a pod.
@@ -39,7 +41,8 @@ impl Manager {
             return Some(Arc::clone(handle));
         }
         let key = Key::new(namespace, name);
-        workers.values().find(|handle| uid.is_empty() && handle.key == key).cloned()
+        let retired = || lock(&self.retired).get(&key).filter(|h| uid.is_empty() || h.uid == uid).cloned();
+        workers.values().find(|handle| uid.is_empty() && handle.key == key).cloned().or_else(retired)
     }
 
     /// Takes over what ran before, begins with the pods that the API has for this node, and follows changes.
@@ -140,7 +143,12 @@ impl Manager {
         }
     }
 
-    /// The workers of all pods.
+    /// Returns the finished pods.
+    pub(crate) fn retired(&self) -> Vec<Arc<Handle>> {
+        lock(&self.retired).values().cloned().collect()
+    }
+
+    /// The workers of all pods that have not retired.
     pub(crate) fn all(&self) -> Vec<Arc<Handle>> {
         lock(&self.workers).values().cloned().collect()
     }
@@ -157,9 +165,16 @@ impl Manager {
         let key = Key::of(&pod.metadata);
         let current = world.pods.get(&key.namespace, &key.name).filter(|pod| self.is_ours(pod));
         let uid = current.map_or("", |pod| uid_of(pod));
-        for former in self.all().iter().filter(|handle| handle.key == key && handle.uid != uid) {
+        let mut workers = lock(&self.workers);
+        let retired = lock(&self.retired).get(&key).cloned();
+        for former in workers.values().chain(&retired).filter(|handle| handle.key == key && handle.uid != uid)
+        {
             former.remove();
         }
+        if let Some(handle) = retired {
+            self.resume_if_needed(&mut workers, &handle);
+        }
+        drop(workers);
         if let Some(pod) = current {
             self.begin(Arc::clone(pod));
         }
@@ -168,23 +183,23 @@ impl Manager {
     /// Secrets, maps, claims and their volumes are what pods wait for. A node's labels and taints are what they are
     /// refused for.
     fn wake_dependents(&self, object: &Object) {
-        let (namespace, claim) = match object {
+        let own = (&object.metadata().namespace, &object.metadata().name);
+        let (kind, key) = match object {
             Object::Node(_) => return self.host.admission.wake(),
-            Object::Secret(_) | Object::ConfigMap(_) | Object::ServiceAccount(_) => {
-                (object.metadata().namespace.as_deref(), None)
-            }
-            Object::PersistentVolumeClaim(claim) => {
-                (claim.metadata.namespace.as_deref(), claim.metadata.name.as_deref())
-            }
+            Object::Secret(_) => ("Secret", own),
+            Object::ConfigMap(_) => ("ConfigMap", own),
+            Object::ServiceAccount(_) => ("ServiceAccount", own),
+            Object::PersistentVolumeClaim(_) => ("PersistentVolumeClaim", own),
             Object::PersistentVolume(volume) => {
                 let claim = volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref());
                 let Some(claim) = claim else { return };
-                (claim.namespace.as_deref(), claim.name.as_deref())
+                ("PersistentVolumeClaim", (&claim.namespace, &claim.name))
             }
             _ => return,
         };
-        for handle in lock(&self.workers).values().filter(|handle| namespace == Some(&handle.key.namespace)) {
-            if claim.is_none_or(|claim| planner::volume_binder::inventory::uses(&handle.pod(), claim)) {
+        let (Some(namespace), Some(name)) = key else { return };
+        for handle in lock(&self.workers).values().filter(|handle| handle.key.namespace == *namespace) {
+            if references::uses(&handle.pod(), kind, name) {
                 handle.dependency_changed();
             }
         }
@@ -197,6 +212,12 @@ impl Manager {
         if let Some(handle) = workers.get(&uid) {
             handle.update(pod);
             return Arc::clone(handle);
+        }
+        let retired = lock(&self.retired).get(&Key::of(&pod.metadata)).cloned();
+        if let Some(handle) = retired.filter(|handle| handle.uid == uid) {
+            handle.update(pod);
+            self.resume_if_needed(&mut workers, &handle);
+            return handle;
         }
         let found = lock(&self.found).remove(&uid).map(|sandbox| sandbox.pid);
         let ran_before = found.is_some() || has_begun(&pod);
@@ -212,17 +233,47 @@ impl Manager {
         }
         workers.insert(uid, Arc::clone(&handle));
         drop(workers);
-        let (manager, worker_handle) = (Arc::clone(self), Arc::clone(&handle));
+        self.spawn_worker(Arc::clone(&handle), found);
+        handle
+    }
+
+    fn spawn_worker(self: &Arc<Self>, handle: Arc<Handle>, found: Option<Option<u32>>) {
+        let manager = Arc::clone(self);
         self.host.work.spawn(async move {
             if manager.host.work.is_stopped() {
-                return worker::Worker::observe(Arc::clone(&manager.host), worker_handle, found).await;
+                return worker::Worker::observe(Arc::clone(&manager.host), handle, found).await;
             }
-            if worker::run(Arc::clone(&manager.host), Arc::clone(&worker_handle), found).await == Ended::Gone
-            {
-                manager.finished(&worker_handle);
+            match worker::run(Arc::clone(&manager.host), Arc::clone(&handle), found).await {
+                Ended::Gone => manager.finished(&handle),
+                Ended::Retired => manager.retire(handle),
+                Ended::Stopped => {}
             }
         });
-        handle
+    }
+
+    /// Takes a finished pod out of the workers, unless it was deleted since its worker last checked.
+    fn retire(self: &Arc<Self>, handle: Arc<Handle>) {
+        let mut workers = lock(&self.workers);
+        if !handle.can_retire() {
+            return self.spawn_worker(handle, None);
+        }
+        workers.remove(&handle.uid);
+        for next in
+            workers.values().filter(|other| other.key.namespace == handle.key.namespace && !other.has_run())
+        {
+            // It may be waiting for a PVC of the finished pod.
+            next.dependency_changed();
+        }
+        lock(&self.retired).insert(handle.key.clone(), handle);
+    }
+
+    /// Starts a worker for a retired pod that is being deleted.
+    fn resume_if_needed(self: &Arc<Self>, workers: &mut HashMap<String, Arc<Handle>>, handle: &Arc<Handle>) {
+        if !handle.can_retire() {
+            lock(&self.retired).remove(&handle.key);
+            workers.insert(handle.uid.clone(), Arc::clone(handle));
+            self.spawn_worker(Arc::clone(handle), None);
+        }
     }
 
     /// A pod has ended for good: its name is free for a successor, and so are its claims.

@@ -287,6 +287,17 @@ pub(crate) async fn teardown(host: &Arc<Host>, uid: &str) -> Result<(), VolumeEr
     remove(volumes_dir(host, uid)).await
 }
 
+/// Removes the remaining files of a finished pod without a sandbox, including volumes that a crash left behind.
+pub(crate) async fn keep_only_logs(host: &Arc<Host>, uid: &str) -> Result<(), VolumeError> {
+    teardown(host, uid).await?;
+    remove(host.pod_dir(uid).join("messages")).await
+}
+
+/// Removes the logs of a finished pod.
+pub(crate) async fn forget_logs(host: &Host, uid: &str) -> Result<(), VolumeError> {
+    remove(host.pod_dir(uid).join("logs")).await
+}
+
 /// Removes everything of the pod, its logs too.
 pub(crate) async fn forget(host: &Arc<Host>, uid: &str) -> Result<(), VolumeError> {
     host.tokens.forget(uid);

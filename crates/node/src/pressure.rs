@@ -188,10 +188,14 @@ impl Keeper {
     /// Removes what is left of pods that have ended (`DeleteAllUnusedContainers`).
     async fn clear_ended(&self) {
         let ended: Vec<_> = self.manager.all().into_iter().filter(|handle| handle.is_over()).collect();
-        ended.iter().for_each(|handle| handle.reclaim());
         let gone = futures::future::join_all(ended.iter().map(|handle| handle.left(Remains::Nothing)));
         // What takes longer is seen at the next look.
         let _ = timeout(CLEANUP, gone).await;
+        for handle in ended.into_iter().chain(self.manager.retired()) {
+            if let Err(error) = crate::pod_volumes::forget_logs(&self.host, &handle.uid).await {
+                tracing::warn!(pod = %handle.key.name, "{error}");
+            }
+        }
     }
 
     /// The pods of which something runs, and that nobody has ended yet.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use k8s_openapi::api::core::v1::{Container, Pod, Volume};
+use k8s_openapi::api::core::v1::{EnvFromSource, EnvVar, Pod, Volume};
 use planner::{ObjectRef, World, claim_phase, claimed_volumes};
 
 use crate::pull_secrets;
@@ -53,6 +53,18 @@ pub fn named_files(pod: &Pod) -> Vec<client::Named> {
     of(pod).into_iter().map(|(kind, name)| (kind, name.to_owned())).collect()
 }
 
+/// Returns whether the pod depends on the object of this kind and name in its namespace.
+pub(crate) fn uses(pod: &Pod, kind: &'static str, name: &str) -> bool {
+    match kind {
+        "PersistentVolumeClaim" => planner::volume_binder::inventory::uses(pod, name),
+        "ServiceAccount" => {
+            pod.spec.as_ref().and_then(|spec| spec.service_account_name.as_deref()).unwrap_or("default")
+                == name
+        }
+        _ => of(pod).contains(&(kind, name)),
+    }
+}
+
 fn object(kind: &str, namespace: &str, name: &str) -> ObjectRef {
     ObjectRef {
         api_version: "v1".to_owned(),
@@ -73,19 +85,23 @@ fn of(pod: &Pod) -> BTreeSet<Reference<'_>> {
     let spec = pod.spec.iter();
     let containers = spec.clone().flat_map(|spec| {
         let regular = spec.init_containers.iter().flatten().chain(&spec.containers);
-        regular.flat_map(of_container)
+        let ephemeral = spec.ephemeral_containers.iter().flatten().map(|c| (&c.env, &c.env_from));
+        let all = regular.map(|c| (&c.env, &c.env_from)).chain(ephemeral);
+        all.flat_map(|(env, from)| {
+            of_env(env.as_deref().unwrap_or_default(), from.as_deref().unwrap_or_default())
+        })
     });
     let volumes = spec.flat_map(|spec| spec.volumes.iter().flatten()).flat_map(of_volume);
     let pulls = pull_secrets::names(pod).map(|name| ("Secret", name));
     containers.chain(volumes).chain(pulls).filter(|(_, name)| !name.is_empty()).collect()
 }
 
-fn of_container(container: &Container) -> impl Iterator<Item = Reference<'_>> {
-    let single = container.env.iter().flatten().filter_map(|env| env.value_from.as_ref()).flat_map(|from| {
+fn of_env<'p>(env: &'p [EnvVar], env_from: &'p [EnvFromSource]) -> impl Iterator<Item = Reference<'p>> {
+    let single = env.iter().filter_map(|env| env.value_from.as_ref()).flat_map(|from| {
         let secret = from.secret_key_ref.as_ref().map(|key| ("Secret", key.name.as_str()));
         secret.into_iter().chain(from.config_map_key_ref.as_ref().map(|key| ("ConfigMap", key.name.as_str())))
     });
-    let whole = container.env_from.iter().flatten().flat_map(|from| {
+    let whole = env_from.iter().flat_map(|from| {
         let secret = from.secret_ref.as_ref().map(|whole| ("Secret", whole.name.as_str()));
         secret.into_iter().chain(from.config_map_ref.as_ref().map(|whole| ("ConfigMap", whole.name.as_str())))
     });
@@ -102,4 +118,34 @@ fn of_volume(volume: &Volume) -> impl Iterator<Item = Reference<'_>> {
     });
     let own = secret.map(|name| ("Secret", name)).into_iter().chain(map.map(|name| ("ConfigMap", name)));
     own.chain(projected)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pod_depends_only_on_the_objects_that_it_names() {
+        let pod = serde_json::json!({"spec": {
+            "serviceAccountName": "account",
+            "imagePullSecrets": [{"name": "pull"}],
+            "containers": [{"name": "c", "envFrom": [{"configMapRef": {"name": "env"}}]}],
+            "ephemeralContainers": [{"name": "e", "envFrom": [{"secretRef": {"name": "debug"}}]}],
+            "volumes": [{"name": "a", "projected": {"sources": [{"configMap": {"name": "file"}}]}},
+                {"name": "b", "persistentVolumeClaim": {"claimName": "data"}}]}});
+        let pod: Pod = serde_json::from_value(pod).unwrap();
+        let used = [
+            ("ServiceAccount", "account"),
+            ("Secret", "pull"),
+            ("ConfigMap", "env"),
+            ("Secret", "debug"),
+            ("ConfigMap", "file"),
+            ("PersistentVolumeClaim", "data"),
+        ];
+        for (kind, _) in used {
+            for (_, name) in used {
+                assert_eq!(uses(&pod, kind, name), used.contains(&(kind, name)), "{kind} {name}");
+            }
+        }
+    }
 }

@@ -25,7 +25,7 @@ use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use planner::Action;
 use planner::pod_actions::{
-    ContainerId, ImageState, PodAction, Record, Sandbox, Snapshot, Volumes, plan, plan_rejection,
+    ContainerId, ImageState, PodAction, Record, Sandbox, Snapshot, Volumes, is_terminal, plan, plan_rejection,
 };
 use planner::scheduler::ResizeRefusal;
 use planner::world::object_ref;
@@ -141,6 +141,8 @@ pub(crate) struct Worker {
 pub(crate) enum Ended {
     /// The pod is gone for good.
     Gone,
+    /// The pod has finished, and only its object and logs are left.
+    Retired,
     /// The node ends; the pod runs on.
     Stopped,
 }
@@ -151,6 +153,8 @@ enum Step {
     Wait(Option<Duration>),
     /// The pod is gone for good.
     Finished,
+    /// See [`Ended::Retired`].
+    Retired,
 }
 
 /// Why a step was not done; the next one tries again.
@@ -187,6 +191,7 @@ pub(crate) async fn run(host: Arc<Host>, handle: Arc<Handle>, found: Option<Opti
                 worker.handle.set_remains(Remains::Nothing);
                 return Ended::Gone;
             }
+            Ok(Step::Retired) => return Ended::Retired,
             Ok(Step::Wait(pause)) => {
                 failures = 0;
                 pause
@@ -264,6 +269,11 @@ impl Worker {
         self.handle.set_looked();
         if self.act(&plan.actions).await? {
             return Ok(Step::Finished);
+        }
+        if is_terminal(&pod) && remains(&snapshot) == Remains::Nothing && self.handle.can_retire() {
+            pod_volumes::keep_only_logs(&self.host, &self.handle.uid).await.map_err(|e| e.to_string())?;
+            self.host.admission.release(&self.handle.uid);
+            return Ok(Step::Retired);
         }
         let planned = plan.requeue_after.map(SignedDuration::unsigned_abs);
         // What is due and was not replaced is tried again soon, and not at once.

@@ -266,8 +266,14 @@ pub trait Strategy: Sync {
     }
 
     /// Whether the status of `new` tells only what whoever keeps it counts again after a crash, as compared to `old`:
-    /// such a write is flushed late, as those of [`Kind::late_status`] always are.
+    /// such a write is flushed late, as those of [`Kind::late_status`] are.
     fn is_retold(&self, _new: &Value, _old: &Value) -> bool {
+        false
+    }
+
+    /// Returns whether the status of `object` could not be reconstructed after a crash. Such a status is flushed before
+    /// it is acknowledged, in spite of [`Kind::late_status`].
+    fn has_final_status(&self, _object: &Value) -> bool {
         false
     }
 

@@ -209,8 +209,9 @@ impl Inner {
         let dir = self.config.root.join(&record.config.id);
         let sandbox = Sandbox::new(dir, record, hierarchies.clone(), self.events.clone());
         let sandbox = Arc::new(sandbox);
+        // Held until the sandbox is listed, or removing the last other sandbox would remove this one's cgroups.
+        let keep_shared_cgroups = self.cgroup_tree.read().await;
         let made = {
-            let _keep_shared_cgroups = self.cgroup_tree.read().await;
             let (inner, made) = (Arc::clone(self), Arc::clone(&sandbox));
             match blocking(move || inner.make(&made)).await {
                 Ok(()) => sandbox.connect().await,
@@ -218,6 +219,7 @@ impl Inner {
             }
         };
         if let Err(e) = made {
+            drop(keep_shared_cgroups);
             // Somebody may have taken them away.
             self.shares.forget();
             self.dismantle(&sandbox).await?;

@@ -186,7 +186,6 @@ impl Worker {
             pod,
             removed,
             evicted: None,
-            is_reclaimed: false,
             predecessor_running,
             host_ip: HOST_IP,
             sandbox: match &sight.sandbox {

@@ -330,7 +330,13 @@ impl ApiServer {
         let expect = Expect::Revision(current.revision);
         let value = (!goes).then(|| bytes.clone());
         let is_retold = || update.part == Part::Status && !goes && kind.strategy.is_retold(new, old);
-        let durability = if is_retold() { Durability::Late } else { durability(kind, update.part) };
+        let durability = if kind.strategy.has_final_status(new) {
+            Durability::Sync
+        } else if is_retold() {
+            Durability::Late
+        } else {
+            durability(kind, update.part)
+        };
         let written = self.write_in_turn(turn, &update.target.key(), value, expect, durability).await;
         Ok(written.map(|revision| {
             let stored = Stored { bytes, revision };

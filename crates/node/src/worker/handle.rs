@@ -30,7 +30,6 @@ pub(crate) struct Handle {
     removed: AtomicBool,
     /// Why it has to leave.
     evicted: Mutex<Option<Eviction>>,
-    reclaimed: AtomicBool,
     remains: watch::Sender<Remains>,
     predecessor: AtomicBool,
     pub(super) stale_records: AtomicBool,
@@ -49,7 +48,6 @@ impl Handle {
             pod: Mutex::new(pod),
             removed: AtomicBool::new(false),
             evicted: Mutex::default(),
-            reclaimed: AtomicBool::new(false),
             remains: watch::channel(Remains::Alive).0,
             predecessor: AtomicBool::new(false),
             stale_records: AtomicBool::new(true),
@@ -100,14 +98,9 @@ impl Handle {
         lock(&self.evicted).clone()
     }
 
-    /// What is left of the pod when it has ended is not to stay until somebody deletes it.
-    pub(crate) fn reclaim(&self) {
-        self.reclaimed.store(true, Ordering::Release);
-        self.wake();
-    }
-
-    pub(super) fn is_reclaimed(&self) -> bool {
-        self.reclaimed.load(Ordering::Acquire)
+    /// Returns whether the pod has finished and is not being deleted.
+    pub(crate) fn can_retire(&self) -> bool {
+        self.is_over() && !self.is_removed() && self.pod().metadata.deletion_timestamp.is_none()
     }
 
     pub(super) fn set_remains(&self, remains: Remains) {

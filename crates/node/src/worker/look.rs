@@ -116,7 +116,7 @@ impl Worker {
         let sandbox = match &state.sandbox {
             Surround::Absent => Sandbox::Absent,
             // What there may be of it is cleared away.
-            Surround::Failed { .. } if going => Sandbox::Dead,
+            Surround::Failed { .. } if going || self.handle.is_over() => Sandbox::Dead,
             Surround::Failed { retry_at, .. } if now() >= *retry_at => Sandbox::Absent,
             Surround::Failed { error, .. } => Sandbox::Starting { error: Some(error.clone()) },
             Surround::Alive { ip } => Sandbox::Alive { ip: ip.to_string() },
@@ -133,7 +133,6 @@ impl Worker {
             pod,
             removed,
             evicted: self.handle.evicted(),
-            is_reclaimed: self.handle.is_reclaimed(),
             predecessor_running: self.handle.has_predecessor(),
             host_ip: self.host.host_ip(),
             sandbox,

@@ -169,8 +169,6 @@ pub struct Snapshot<'a> {
     pub removed: bool,
     /// Why the pod has to leave, once the node has decided that.
     pub evicted: Option<Eviction>,
-    /// What is left of a pod that has ended is needed: its files and its logs go, too.
-    pub is_reclaimed: bool,
     /// A former pod of the same name still has processes here.
     pub predecessor_running: bool,
     /// The node's address.

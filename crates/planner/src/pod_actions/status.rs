@@ -170,6 +170,11 @@ fn container_status(
     let name = container.name.as_str();
     let told = snapshot.told(name);
     let Some(record) = snapshot.latest(name) else {
+        let is_terminated =
+            |told: &&ContainerStatus| told.state.as_ref().is_some_and(|s| s.terminated.is_some());
+        if let Some(last) = told.filter(is_terminated).filter(|_| snapshot.has_ended()) {
+            return last.clone();
+        }
         // A lost sandbox takes its records along: what the API was told stays the last word on them.
         let is_lost = snapshot.is_lost() || snapshot.is_over(container);
         let over = is_lost || snapshot.is_going() || snapshot.has_ended();
@@ -407,7 +412,9 @@ fn conditions(snapshot: &Snapshot<'_>, status: &PodStatus, now: Timestamp) -> Ve
     };
     let ended = over.is_some();
     let unfinished = names(&status.init_container_statuses, |c| !c.ready);
-    let initialized = is_initialized(snapshot);
+    // A finished pod has no records left to show it.
+    let was_initialized = told.all.iter().any(|held| held.type_ == "Initialized" && held.status == "True");
+    let initialized = is_initialized(snapshot) || snapshot.has_ended() && was_initialized;
     let why = unready("ContainersNotInitialized", "containers with incomplete status", &unfinished);
     let succeeded = status.phase.as_deref() == Some("Succeeded");
     let why = if initialized { over.clone().filter(|_| succeeded) } else { Some(why) };

@@ -33,18 +33,18 @@ pub(super) fn plan_removal(snapshot: &Snapshot<'_>, now: Timestamp, plan: &mut P
     plan.actions.push(PodAction::Finish);
 }
 
-/// A pod that has Succeeded or Failed: nothing runs on, its address and volumes are given back. Its logs stay until it
+/// A pod that has Succeeded or Failed: nothing runs on, its sandbox and volumes are given back. Its logs stay until it
 /// is deleted, or until the node needs their room; its exit codes stay in its status.
 pub(super) fn plan_end(snapshot: &Snapshot<'_>, plan: &mut PodPlan) {
     if !plan_stop(snapshot, plan) {
         return;
     }
-    if matches!(snapshot.sandbox, Sandbox::Alive { .. }) {
+    if matches!(snapshot.sandbox, Sandbox::Alive { .. } | Sandbox::Dead) {
         plan.actions.push(PodAction::StopSandbox);
     }
-    if snapshot.is_reclaimed && snapshot.sandbox != Sandbox::Absent {
-        let runs = snapshot.records.iter().map(|record| PodAction::RemoveContainer { id: record.id.clone() });
-        plan.actions.extend(runs.chain([PodAction::RemoveSandbox]));
+    // The status that is written before this plan is carried out is the final one.
+    if snapshot.sandbox == Sandbox::Dead {
+        plan.actions.push(PodAction::RemoveSandbox);
     }
     if matches!(snapshot.volumes, Volumes::Waiting { .. } | Volumes::Ready) {
         plan.actions.push(PodAction::TeardownVolumes);

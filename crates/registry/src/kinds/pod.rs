@@ -144,6 +144,12 @@ impl Strategy for Rules {
         errors
     }
 
+    /// The node discards the exit codes of a finished pod once its status has them.
+    fn has_final_status(&self, object: &Value) -> bool {
+        matches!(object["status"]["phase"].as_str(), Some("Succeeded" | "Failed"))
+            && object["metadata"]["deletionTimestamp"].is_null()
+    }
+
     fn validate_update(&self, new: &Value, old: &Value) -> Vec<FieldError> {
         let mut errors = Vec::new();
         if new.annotation(MIRROR_POD) != old.annotation(MIRROR_POD) {

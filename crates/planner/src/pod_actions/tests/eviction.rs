@@ -13,6 +13,7 @@ fn evicted(is_disruption: bool) -> Pod {
 /// What is told once its containers have ended.
 fn told(mut pod: Pod) -> PodStatus {
     pod.records.clear();
+    assert_eq!(Some(pod.plan().status), pod.pod.status);
     pod.ended("db", 0, 137).plan().status
 }
 
@@ -47,14 +48,12 @@ fn an_evicted_pod_ends_soon_and_begins_nothing_more() {
 }
 
 #[test]
-fn what_is_left_of_an_ended_pod_goes_when_its_room_is_needed() {
+fn a_finished_pod_loses_its_sandbox_and_keeps_its_status() {
     let mut pod = Pod::one().ended("db", 0, 1);
     pod.pod.status = Some(PodStatus { phase: Some("Failed".to_owned()), ..pod.plan().status });
     (pod.sandbox, pod.volumes) = (Sandbox::Dead, Volumes::Absent);
-    assert_eq!(pod.plan().actions, []);
-    pod.is_reclaimed = true;
-    let id = ContainerId { name: "db".to_owned(), attempt: 0 };
-    assert_eq!(pod.plan().actions, [PodAction::RemoveContainer { id }, PodAction::RemoveSandbox]);
+    assert_eq!(pod.plan().actions, [PodAction::StopSandbox, PodAction::RemoveSandbox]);
+    pod.pod.status = Some(pod.plan().status);
     // What it was stays in its status.
     pod.sandbox = Sandbox::Absent;
     pod.records.clear();
