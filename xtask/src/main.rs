@@ -45,6 +45,8 @@ enum Command {
     Examples(test::examples::Args),
     /// Let everything break around applications that are written to, and see that no write is lost
     Chaos(test::chaos::Args),
+    /// Repeat equal rounds of operations on one node and on three, and fail if a resource keeps growing
+    Soak(test::soak::Args),
     /// Upgrade several machines from an older release, one after the other, while pods run and clients write
     Upgrade(upgrade::Args),
     /// Build container images from Debian packages, for when no registry is in reach
@@ -82,6 +84,7 @@ fn main() -> ExitCode {
         Command::Test => test::run(),
         Command::Examples(args) => test::examples::run(&args),
         Command::Chaos(args) => test::chaos::run(&args),
+        Command::Soak(args) => test::soak::run(&args),
         Command::Upgrade(args) => upgrade::run(&args),
         Command::Images(args) => images::run(&args),
         Command::Tools => test::install(),

@@ -6,6 +6,7 @@ mod compile;
 pub(crate) mod examples;
 mod report;
 mod results;
+pub(crate) mod soak;
 mod suites;
 
 use std::path::PathBuf;
