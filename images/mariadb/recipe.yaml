@@ -1,9 +1,22 @@
-note: MariaDB as Debian packages it, without the script that makes a database at the first start.
+note: MariaDB as Debian packages it, initialised in the same steps as the official image.
 root:
-  from: mysql
+  debian:
+    packages: [gosu, mariadb-server, tzdata]
+    # The official image's user, so that volumes and securityContexts fit.
+    before: |
+      echo 'mysql:x:999:999::/var/lib/mysql:/bin/sh' >> "$1/etc/passwd"
+      echo 'mysql:x:999:' >> "$1/etc/group"
+    after: |
+      cd "$1"
+      rm -rf var/lib/mysql
+      sed -i '/^bind-address/d' etc/mysql/mariadb.conf.d/50-server.cnf
+      mkdir -p docker-entrypoint-initdb.d
+      install -d -o 999 -g 999 -m 0755 var/lib/mysql
+      install -d -o 999 -g 999 -m 1777 run/mysqld
 tags:
   "10.11": {}
 config:
+  entrypoint: [docker-entrypoint.sh]
   cmd: [mariadbd]
   env:
     PATH: /usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
