@@ -81,7 +81,7 @@ async fn why_reads_the_last_words_of_a_container_that_crashed() {
     crash(&stead).await;
     let told = stead.ok("why pod/db-0").await;
     let words: Vec<&str> = told.lines().filter(|line| line.contains("main of")).collect();
-    assert_eq!(words, ["      main of db-0 tail Some(5)"], "{told}");
+    assert_eq!(words, ["      main of db-0 tail Some(500)"], "{told}");
 }
 
 #[tokio::test]

@@ -14,12 +14,28 @@ const MESSAGES: &[(&str, &str)] = &[
     (POSTGRES_DATA, "PostgreSQL"),
     ("Invalid MySQL server downgrade", "MySQL"),
     ("Invalid MySQL server upgrade", "MySQL"),
+    ("on data directory built by version", "MySQL"),
+    ("Cannot boot server with lower version", "MySQL"),
+    ("from dictionary version", "MySQL"),
+    ("Data Dictionary version '", "MySQL"),
+    ("redo log was created with MySQL", "MySQL"),
+    ("redo log was created before MySQL", "MySQL"),
+    ("redo log was created with MariaDB", "MariaDB"),
+    ("UPGRADE PROBLEM: ", "MongoDB"),
+    ("version of MongoDB is too recent", "MongoDB"),
+    // Not "Failed to start up WiredTiger under any compatibility version", which also follows permission errors.
+    ("WiredTiger file version: this build only supports", "MongoDB"),
     ("Invalid featureCompatibilityVersion", "MongoDB"),
     ("Wrong mongod version", "MongoDB"),
     ("Can't handle RDB format version", "Redis"),
 ];
 /// Precedes the major version of the data (`ValidatePgVersion` in `miscinit.c`).
 const POSTGRES_DATA: &str = "initialized by PostgreSQL version ";
+
+/// Returns whether a database's output reports that a different version wrote its data.
+pub fn reports_version_mismatch(output: &str) -> bool {
+    MESSAGES.iter().any(|(message, _)| output.contains(message))
+}
 
 impl Walk<'_> {
     /// Returns the version mismatch that a container's last output reports, if any.

@@ -10,6 +10,7 @@ mod claim;
 mod closed;
 mod company;
 mod container;
+mod crashes;
 mod custom;
 mod data_version;
 mod fix;
@@ -46,6 +47,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::Value;
 
 pub use cause::{Cause, Chain, in_words};
+pub use crashes::RECENT_CRASH;
+pub use data_version::reports_version_mismatch;
 pub use fix::Fix;
 pub use full_volume::{VOLUME_FULL, reports_no_space, volume_full_message};
 pub use moving::MOVE;
@@ -85,7 +88,13 @@ pub fn explain(
 ) -> Chain {
     let mut walk = Walk { asked: object, ..Walk::new(world, events, now) };
     match canonical(world, kind) {
-        Some(kind) => walk.explain(kind, namespace, name),
+        Some(kind) => {
+            let mut chain = walk.explain(kind, namespace, name);
+            chain.causes.extend(walk.recent_crashes(|pod| {
+                pod.metadata.namespace.as_deref() == Some(namespace) && walk.includes_pod(kind, name, pod)
+            }));
+            chain
+        }
         None => Chain {
             causes: vec![Cause::new(format!("nothing is known about the kind {kind}")).fix(Fix::run(
                 Remedy::Inspect,

@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::Event;
 use serde::Serialize;
 
 use super::kinds::canonical;
-use super::{Chain, Walk};
+use super::{Cause, Chain, Walk};
 use crate::PLANNERS;
 use crate::world::World;
 
@@ -38,6 +38,8 @@ pub struct Survey {
     pub looked_at: usize,
     /// Those that wait for something that is not told with another one.
     pub waiting: Vec<Explained>,
+    /// Recent crashes of containers that are ready again.
+    pub crashes: Vec<Cause>,
 }
 
 /// The kinds with a namespace that planners are there for, each once.
@@ -73,6 +75,11 @@ pub fn survey(
     };
     let mut walk = Walk::new(world, events, now);
     let mut survey = Survey::default();
+    survey.crashes = walk.recent_crashes(|pod| {
+        namespace.is_none_or(|namespace| pod.metadata.namespace.as_deref() == Some(namespace))
+            && (kinds.contains(&"Pod")
+                || walk.maker(pod).is_some_and(|(owner, ..)| kinds.iter().any(|kind| *kind == owner)))
+    });
     for kind in kinds {
         let inside = namespace.filter(|_| !world.is_cluster_scoped(kind));
         let mut objects = inside.map_or_else(|| world.objects(), |namespace| world.objects_in(namespace));

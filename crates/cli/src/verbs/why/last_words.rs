@@ -1,17 +1,24 @@
 //! What containers wrote last before they failed: the nearest to a reason where they left none themselves.
 
+use std::cmp::Reverse;
+
 use apimachinery::meta::ObjectExt;
+use jiff::Timestamp;
+use planner::explain::RECENT_CRASH;
 use serde_json::Value;
 
+use super::excerpt::{TAIL, excerpt};
 use crate::session::Session;
 
 /// The logs of at most so many containers are read for their last words.
 const MOST_LOGS: usize = 8;
-/// How many lines of a log are last words.
-const LAST_LINES: &str = "5";
+/// The number of final lines that are searched for the cause. Stack traces and shutdown messages can follow it.
+const SEARCHED_LINES: usize = 500;
+/// The exit code after SIGKILL, whose cause is outside the program.
+const KILLED: i32 = 137;
 
-/// Puts the end of the log into statuses of containers that have failed without a termination message: what a
-/// program said last is the nearest to its reason. A log that cannot be read is no loss.
+/// Puts an excerpt of the log into the statuses of containers that have failed without a termination message.
+/// A log that cannot be read is no loss.
 ///
 /// Pods of `namespace`, or all, are looked at; those of `target` first.
 pub(super) async fn add(session: &Session, namespace: Option<&str>, target: &Value, pods: &mut [Value]) {
@@ -21,47 +28,62 @@ pub(super) async fn add(session: &Session, namespace: Option<&str>, target: &Val
         pod.uid() == target.uid() || pod.owner_references().iter().any(|owner| owner["uid"] == *target.uid())
     };
     let is_near = |pod: &Value| namespace.is_none_or(|namespace| pod.namespace() == namespace);
-    let mut order: Vec<usize> = (0..pods.len()).filter(|index| is_near(&pods[*index])).collect();
-    order.sort_by_key(|index| !is_asked_about(&pods[*index]));
-    let mut left = MOST_LOGS;
-    for index in order {
+    let mut runs: Vec<(usize, FailedRun)> = Vec::new();
+    for (index, pod) in pods.iter().enumerate().filter(|(_, pod)| is_near(pod)) {
+        runs.extend(failed_runs(pod).into_iter().map(|run| (index, run)));
+    }
+    // Current failures come before past ones, of which the newest are reported.
+    runs.sort_by_key(|(index, run)| {
+        (!is_asked_about(&pods[*index]), run.has_recovered.then_some(Reverse(run.exited)))
+    });
+    for (index, run) in runs.into_iter().take(MOST_LOGS) {
         let pod = &mut pods[index];
-        let (pod_namespace, pod_name) = (pod.namespace().to_owned(), pod.name().to_owned());
-        for list in ["initContainerStatuses", "containerStatuses"] {
-            for status in pod["status"][list].as_array_mut().into_iter().flatten() {
-                let Some((end, previous)) = wordless_end(status) else { continue };
-                if left == 0 {
-                    return;
-                }
-                left -= 1;
-                let container = status["name"].as_str().unwrap_or_default();
-                let log = resource.part_url(&pod_namespace, &pod_name, "log").with("container", container);
-                let log = log.with("tailLines", LAST_LINES).flag("previous", previous);
-                let said = session.api.get_text(&log).await;
-                if let (Ok(said), Some(message)) = (said, status.pointer_mut(end)) {
-                    *message = said.into();
-                }
-            }
+        let url =
+            resource.part_url(pod.namespace(), pod.name(), "log").with("container", run.container.as_str());
+        let Some(end) = pod.pointer_mut(&run.pointer) else { continue };
+        let lines = if end["exitCode"] == KILLED { TAIL } else { SEARCHED_LINES }.to_string();
+        let url =
+            url.with("tailLines", lines.as_str()).flag("timestamps", true).flag("previous", run.is_previous);
+        let Ok(log) = session.api.get_text(&url).await else { continue };
+        // With FallbackToLogsOnError, the message is either the program's own or the end of the log.
+        let last_line = end["message"].as_str().and_then(|message| message.trim_end().lines().next_back());
+        if last_line.is_none_or(|line| log.trim_end().ends_with(line)) {
+            end["message"] = excerpt(&log, run.exited).into();
         }
     }
 }
 
-/// Where the message of a failed run is missing, and whether that run is not the container's last any more.
-fn wordless_end(status: &mut Value) -> Option<(&'static str, bool)> {
-    let places = [
-        ("/state/terminated", "/state/terminated/message"),
-        ("/lastState/terminated", "/lastState/terminated/message"),
-    ];
-    if status["ready"] == true {
-        return None;
+/// A container's last run, whose log may explain its failure.
+struct FailedRun {
+    container: String,
+    /// The JSON pointer to its `terminated` state in the pod.
+    pointer: String,
+    /// While a container waits for its restart, its last run already counts as the previous one.
+    is_previous: bool,
+    has_recovered: bool,
+    exited: Option<Timestamp>,
+}
+
+fn failed_runs(pod: &Value) -> Vec<FailedRun> {
+    let mut runs = Vec::new();
+    for (specs, list) in [("initContainers", "initContainerStatuses"), ("containers", "containerStatuses")] {
+        for (index, status) in pod["status"][list].as_array().into_iter().flatten().enumerate() {
+            let is_previous = status["state"]["terminated"].is_null();
+            let state = if is_previous { "lastState" } else { "state" };
+            let end = &status[state]["terminated"];
+            let falls_back = pod["spec"][specs].as_array().into_iter().flatten().any(|spec| {
+                spec["name"] == status["name"] && spec["terminationMessagePolicy"] == "FallbackToLogsOnError"
+            });
+            let needs_log = falls_back || end["message"].as_str().is_none_or(str::is_empty);
+            let exited: Option<Timestamp> = end["finishedAt"].as_str().and_then(|time| time.parse().ok());
+            let is_recent = exited.is_some_and(|time| Timestamp::now().duration_since(time) <= RECENT_CRASH);
+            let has_recovered = status["ready"] == true;
+            if end.is_object() && end["exitCode"] != 0 && needs_log && (is_recent || !has_recovered) {
+                let container = status["name"].as_str().unwrap_or_default().to_owned();
+                let pointer = format!("/status/{list}/{index}/{state}/terminated");
+                runs.push(FailedRun { container, pointer, is_previous, has_recovered, exited });
+            }
+        }
     }
-    let (place, message) = places.into_iter().find(|(place, _)| status.pointer(place).is_some())?;
-    let end = status.pointer_mut(place)?;
-    let said = end["message"].as_str().unwrap_or_default();
-    if end["exitCode"] == 0 || !said.is_empty() {
-        return None;
-    }
-    end["message"] = "".into();
-    // While a container waits for its restart, its last run still counts as the previous one.
-    Some((message, place.starts_with("/last")))
+    runs
 }

@@ -1,5 +1,6 @@
 //! `why`: the chain of causes of what something waits for, as `planner::explain` finds it in what the API tells.
 
+mod excerpt;
 mod fetch;
 mod last_words;
 mod live;
@@ -114,9 +115,16 @@ impl Why {
         let kind = resource.map(|resource| resource.kind.as_str());
         let found = look(session, &world, &events, kind, namespace);
         let what = resource.map_or("objects", |resource| &resource.plural);
-        let text = tell(&found, what, namespace, self.all_namespaces);
+        let mut text = tell(&found, what, namespace, self.all_namespaces);
+        let mut data = as_data(&world, &found);
+        if !found.crashes.is_empty() {
+            let mut crashes = Chain { causes: found.crashes };
+            crashes.change_fixes(&|fix| session.flags.add_to(fix));
+            text += &crashes.to_string();
+            data["recentCrashes"] = json!(crashes.causes);
+        }
         note_hidden(session, &world)?;
-        self.print_as(session, &text, &as_data(&world, &found))
+        self.print_as(session, &text, &data)
     }
 }
 

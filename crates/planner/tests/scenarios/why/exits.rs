@@ -1,9 +1,9 @@
 //! Causes that are recognised in a container's last output.
 
-use planner::explain::{VOLUME_FULL, volume_full_message};
+use planner::explain::{VOLUME_FULL, survey, volume_full_message};
 use serde_json::{Value, json};
 
-use super::{container, moment, set_with, warning, why_with};
+use super::{after, container, moment, set_with, warning, why, why_with};
 
 /// Explains a container that ran from second 10 and failed with this output.
 fn explain(output: &str, events: Value) -> String {
@@ -46,4 +46,54 @@ fn only_a_measurement_of_the_last_run_overrides_the_path() {
 fn a_version_mismatch_without_an_earlier_revision_asks_for_the_image() {
     let why = explain("1:M # Can't handle RDB format version 12", json!([]));
     assert!(why.contains("another version of Redis: stead set image sts/web web=IMAGE\n"), "{why}");
+}
+
+#[test]
+fn version_mismatches_are_recognised_in_the_messages_of_each_engine() {
+    for (output, product) in [
+        ("Cannot boot server version 80033 on data directory built by version 80402.", "MySQL"),
+        ("Invalid MySQL server downgrade: Cannot downgrade from 90001 to 80402.", "MySQL"),
+        ("Upgrading the data dictionary from dictionary version '80300' is not supported.", "MySQL"),
+        ("Unsupported redo log format. The redo log was created with MariaDB 10.11.6.", "MariaDB"),
+        ("UPGRADE PROBLEM: Found an invalid featureCompatibilityVersion document", "MongoDB"),
+        ("This version of MongoDB is too recent to start up on the existing data files.", "MongoDB"),
+    ] {
+        let why = explain(output, json!([]));
+        assert!(why.contains(&format!("written by another version of {product}")), "{why}");
+    }
+    let why = explain("Failed to start up WiredTiger under any compatibility version.", json!([]));
+    assert!(!why.contains("version mismatch"), "{why}");
+}
+
+#[test]
+fn a_crash_is_reported_for_an_hour_by_the_pod_its_owner_and_its_service() {
+    let mut sim = after("set replicas=2\n ready web-0\n ready web-1");
+    for (pod, exit_code) in [("web-0", 139), ("web-1", 0)] {
+        let status = json!({"name": "web", "image": "web:1", "imageID": "", "ready": true, "restartCount": 1,
+            "state": {"running": {}}, "lastState": {"terminated": {"exitCode": exit_code, "finishedAt": moment(0)}}});
+        let ready = json!({"type": "Ready", "status": "True", "lastTransitionTime": moment(0)});
+        sim.pod_status(
+            pod,
+            &json!({"phase": "Running", "containerStatuses": [status], "conditions": [ready]}),
+        );
+    }
+    sim.settle();
+    sim.tick(14);
+    insta::assert_snapshot!(why(&sim, "pod/web-0"), @r"
+    pod/web-0 is Running and Ready for 14s
+    pod/web-0 crashed 14s ago (1 restart in total)
+    └ container web ended with exit code 139 (SIGSEGV) 14s ago
+    → read its log: stead logs web-0 -c web --previous
+    ");
+    for (object, crashes) in [("sts/web", 1), ("svc/web", 1), ("pod/web-1", 0), ("deploy/web", 0)] {
+        assert_eq!(why(&sim, object).matches("crashed").count(), crashes, "{object}");
+    }
+    for (kind, namespace, crashes) in
+        [(None, "default", 1), (Some("sts"), "default", 1), (Some("pvc"), "default", 0), (None, "other", 0)]
+    {
+        let found = survey(&sim.world, &[], kind, Some(namespace), sim.now).expect("a known kind");
+        assert_eq!(found.crashes.len(), crashes, "{kind:?} in {namespace}");
+    }
+    sim.tick(3600);
+    assert!(!why(&sim, "sts/web").contains("crashed"));
 }
