@@ -19,10 +19,11 @@ use crate::shell;
 const DISABLE: &str = "STEAD_NO_CONDA";
 /// The installation prefix, relative to the image's root.
 const PREFIX: &str = "opt/conda";
-/// Deletes the files that are not needed at run time. Runs in the prefix.
+/// Deletes the files and symbols that are not needed at run time. Runs in the prefix.
 const PRUNE: &str = "rm -rf conda-meta include man sbin lib/cmake lib/pkgconfig lib/node_modules/npm \
                      share/doc share/info share/locale share/man
-                     find . -type f \\( -name '*.a' -o -name '*.map' -o -name '*.d.ts' \\) -delete";
+                     find . -type f \\( -name '*.a' -o -name '*.map' -o -name '*.d.ts' \\) -delete
+                     find bin lib -maxdepth 1 -type f -size +20M -exec strip {} +";
 
 /// The `conda` section of a recipe.
 #[derive(Clone, Debug, Deserialize)]
