@@ -16,20 +16,66 @@ data:
     local  all          all       trust
     host   all          all  all  scram-sha-256
     host   replication  all  all  scram-sha-256
-  copy-primary.sh: |
-    set -eu
-    if [ "$HOSTNAME" = postgres-0 ] || [ -e "$PGDATA/PG_VERSION" ]; then
-      exit
+  # Fills an empty volume. The result is renamed to PGDATA only when it is complete, so this can be killed at any step
+  prepare.sh: |
+    #!/bin/bash
+    set -euo pipefail
+    trap 'exit 1' INT TERM
+    [ ! -e "$PGDATA/PG_VERSION" ] || exit 0
+    if [ "$EUID" = 0 ]; then
+      chown postgres "${PGDATA%/*}"
+      exec gosu postgres bash "$0"
     fi
-    # A server that is gone may not say so: after some seconds without a word, ask for it again
-    primary="host=postgres-0.database user=postgres tcp_user_timeout=10000 keepalives_idle=5 keepalives_interval=2"
-    # A copy takes its place only when it is whole
-    until rm -rf "$PGDATA.copy" && pg_basebackup --dbname="$primary" \
-        --pgdata="$PGDATA.copy" --write-recovery-conf --checkpoint=fast
-    do
-      sleep 1
-    done
-    mv "$PGDATA.copy" "$PGDATA"
+    new=$PGDATA.new
+    rm -rf "$new"
+
+    # The timeouts detect a server that vanished without closing its connections
+    server() {
+      echo "host=$1.database user=postgres connect_timeout=5 tcp_user_timeout=10000 keepalives_idle=5 keepalives_interval=2"
+    }
+    copy_from() {
+      pg_basebackup --dbname="$(server "$1")" --pgdata="$new" --write-recovery-conf --checkpoint=fast
+    }
+    # Prints a replica's WAL position once it has replayed all it has, or 0 if its volume is empty
+    position_of() {
+      if pg_isready --quiet --dbname="$(server "$1")"; then
+        psql "$(server "$1")" -Atc "select pg_last_wal_replay_lsn() - '0/0' from pg_stat_activity
+          where wait_event in ('RecoveryWalStream', 'RecoveryRetrieveRetryInterval')" | grep .
+      else
+        timeout 5 bash -c ": < /dev/tcp/$1.database/5433" 2> /dev/null && echo 0
+      fi
+    }
+
+    if [ "$HOSTNAME" != postgres-0 ]; then
+      # An open port 5433 tells postgres-0 that this volume is empty
+      perl -MIO::Socket -e '$s = IO::Socket::INET->new(LocalPort => 5433, Listen => 5, ReuseAddr => 1); 1 while $s->accept' &
+      echo "waiting for postgres-0 to copy its data"
+      until pg_isready --quiet --dbname="$(server postgres-0)" && rm -rf "$new" && copy_from postgres-0; do sleep 1; done
+    else
+      # This is either the first start or a lost volume. Only the replicas can tell, so all of them must respond
+      newest=0
+      for ((i = 1; i < REPLICAS; i++)); do
+        echo "this volume is empty: waiting for postgres-$i, which may have the data (REPLICAS=$REPLICAS)"
+        until position=$(position_of "postgres-$i"); do sleep 1; done
+        if ((position > newest)); then newest=$position donor=postgres-$i; fi
+      done
+      if ((newest == 0)); then
+        initdb --pgdata="$new" --auth=scram-sha-256 --pwfile=<(echo "$PGPASSWORD")
+      else
+        echo "restoring from $donor"
+        copy_from "$donor"
+        # A base backup can end before the donor's last transactions: stream those, then start a new timeline
+        pg_ctl --pgdata="$new" --timeout=3600 --options="--listen_addresses= --wal_keep_size=256MB" start
+        until [ "$(psql -Atc "select pg_last_wal_replay_lsn() - '0/0' >= $newest")" = t ]; do
+          pg_isready --quiet
+          sleep 1
+        done
+        pg_ctl --pgdata="$new" promote
+        pg_ctl --pgdata="$new" stop
+      fi
+    fi
+    mv -T "$new" "$PGDATA"
+    sync "${PGDATA%/*}"
 ---
 # Names for each server: postgres-0.database takes writes
 apiVersion: v1
@@ -38,6 +84,7 @@ metadata:
   name: database
 spec:
   clusterIP: None
+  publishNotReadyAddresses: true  # An empty postgres-0 contacts the replicas before they are Ready
   selector:
     app: postgres
   ports:
@@ -61,6 +108,7 @@ metadata:
 spec:
   serviceName: database
   replicas: 3
+  podManagementPolicy: Parallel  # The replicas must be able to start while postgres-0 waits for their data
   selector:
     matchLabels:
       app: postgres
@@ -75,10 +123,12 @@ spec:
         kubectl.kubernetes.io/default-container: postgres
     spec:
       initContainers:
-      - name: copy-primary
-        image: postgres:14
-        command: ["sh", "/etc/replication/copy-primary.sh"]
+      - name: prepare
+        image: postgres:17
+        command: ["bash", "/etc/replication/prepare.sh"]
         env:
+        - name: REPLICAS  # Keep it equal to spec.replicas
+          value: "3"
         - name: PGDATA
           value: /var/lib/postgresql/data/pgdata
         - name: PGPASSWORD
@@ -93,7 +143,7 @@ spec:
           mountPath: /etc/replication
       containers:
       - name: postgres
-        image: postgres:14
+        image: postgres:17
         args:
         - --hba_file=/etc/replication/pg_hba.conf
         - --wal_keep_size=256MB  # How far a replica may fall behind while it is away
@@ -108,15 +158,10 @@ spec:
               fieldPath: metadata.name
         - name: PGDATA
           value: /var/lib/postgresql/data/pgdata
-        - name: POSTGRES_PASSWORD
-          valueFrom:
-            secretKeyRef:
-              name: postgres-secret
-              key: password
         readinessProbe:
           exec:
             command:
-            - sh
+            - bash
             - -c
             - |
               pg_isready --host=127.0.0.1 --username=postgres || exit
