@@ -166,10 +166,8 @@ Try next (with kubectl in place of stead, if you have it):
   export PATH=\"{programs}:$PATH\" KUBECONFIG=\"{kubeconfig}\"
   stead delete pod postgres-0 && stead get pods -w        # the same name, volume and rows come back
   stead scale statefulset postgres --replicas=5           # 3, then 4
-  # The next line works only with the images built on this machine, whose tags 14 and 15 are the same PostgreSQL.
-  # A real 15 cannot read the data of a real 14 without pg_upgrade: all three replicas go down within seconds.
-  # `stead why sts/postgres` then reports the version mismatch and prints the command that goes back.
-  stead set image statefulset postgres postgres=postgres:15 && stead rollout status statefulset postgres
+  # A rolling update within a major version. Another major version cannot read the data without pg_upgrade.
+  stead set image statefulset postgres postgres=postgres:17.10 && stead rollout status statefulset postgres
   stead apply -f examples/postgres/client && stead wait pod app --for=condition=Ready
   stead exec app -- bash -c 'PGPASSWORD=swordfish psql -h $DB_PRIMARY_HOST -U postgres -c \"select * from visits\"'
   stead apply -f examples/mysql/mysql.yaml && stead why pod/mysql-0   # nobody made its Secret

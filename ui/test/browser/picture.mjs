@@ -22,7 +22,7 @@ try {
   for (const name of ["postgres-3", "cache-3"]) await settled(page, name);
   // One leaves its volume behind, and a new revision comes down to the third.
   await patch(page, "cache", { spec: { replicas: 3 } });
-  const image = "postgres:15";
+  const image = "postgres:17.10";
   const spec = { initContainers: [{ name: "prepare", image }], containers: [{ name: "postgres", image }] };
   await patch(page, "postgres", { spec: { template: { spec } } });
   await apartment(page, "postgres-1").getByText("replaced after postgres-2").waitFor();

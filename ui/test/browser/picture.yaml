@@ -18,11 +18,11 @@ spec:
       # The second replica of the new revision takes its time.
       initContainers:
       - name: prepare
-        image: postgres:14
-        command: [sh, -c, 'test "$STEAD_IMAGE_TAG $HOSTNAME" != "15 postgres-2" || sleep 1000000']
+        image: postgres:17
+        command: [sh, -c, 'test "$STEAD_IMAGE_TAG $HOSTNAME" != "17.10 postgres-2" || sleep 1000000']
       containers:
       - name: postgres
-        image: postgres:14
+        image: postgres:17
         env: [{name: POSTGRES_PASSWORD, value: swordfish}]
         volumeMounts: [{name: data, mountPath: /var/lib/postgresql/data}]
   volumeClaimTemplates:

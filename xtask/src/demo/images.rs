@@ -16,7 +16,7 @@ use crate::first_look::Line;
 use crate::{images, root, shell};
 
 /// The smallest one comes first: it shows whether a registry is in reach.
-const PUBLIC: [&str; 3] = ["busybox:latest", "postgres:14", "postgres:15"];
+const PUBLIC: [&str; 3] = ["busybox:latest", "postgres:17", "postgres:17.10"];
 /// The user's own program in the example; no registry has it.
 const OWN: &str = "myapp:latest";
 /// How long the smallest image may take.
@@ -58,7 +58,7 @@ impl Making {
             return Ok(());
         }
         if made == Which::All || !is_in_reach(stead, PUBLIC[0])? {
-            println!("images: made here from Debian's packages, under the names that the manifests use");
+            println!("images: built on this machine, under the names that the manifests use");
             return import(stead, &Which::All.names());
         }
         println!(

@@ -18,7 +18,7 @@ const SETS: &str = "ui/test/browser/picture.yaml";
 /// More than that makes the README slow to read.
 const MOST: u64 = 200_000;
 /// The images that the sets run.
-const IMAGES: [&str; 3] = ["postgres:15", "redis:7", "busybox"];
+const IMAGES: [&str; 3] = ["postgres:17.10", "redis:7", "busybox"];
 
 /// Starts a stead of its own, brings up the sets, and takes the picture.
 pub(super) fn make(program: Option<&Path>) -> Result<()> {

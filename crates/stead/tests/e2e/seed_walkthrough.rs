@@ -1,4 +1,4 @@
-//! The seed, walked from top to bottom: its PostgreSQL StatefulSet, unchanged, with real servers.
+//! The seed, walked from top to bottom: its PostgreSQL StatefulSet, on a supported version, with real servers.
 
 use crate::harness::{Client, Stead, Timeline};
 
@@ -57,6 +57,10 @@ impl Walk {
 
     fn rolled_out(&self) {
         self.stead.run("rollout status statefulset/postgres --timeout=120s");
+        // There is no readiness probe, and the image ignores its stop signal until the server runs.
+        for pod in self.stead.field("pods -l app=postgres", ".items[*].metadata.name").split_whitespace() {
+            self.stead.shell(pod, "until pg_isready -q -h 127.0.0.1; do sleep 0.1; done");
+        }
     }
 
     /// The pods that are there, by name.
@@ -167,7 +171,7 @@ impl Walk {
     }
 
     fn updates_roll_from_the_highest_down(&mut self) {
-        self.stead.run("set image statefulset/postgres postgres=postgres:15");
+        self.stead.run("set image statefulset/postgres postgres=postgres:17.10");
         self.rolled_out();
         assert_eq!(
             self.timeline.take(),
@@ -187,18 +191,18 @@ impl Walk {
             ],
             "each waits for the one before"
         );
-        assert_eq!(self.images(), "postgres:15 postgres:15 postgres:15");
+        assert_eq!(self.images(), "postgres:17.10 postgres:17.10 postgres:17.10");
         assert_eq!(self.sql("postgres-0.database", "select name from users"), "0");
     }
 
     fn a_partition_holds_the_lower_ordinals_back(&mut self) {
         self.partition(2);
-        self.stead.run("set image statefulset/postgres postgres=postgres:14");
+        self.stead.run("set image statefulset/postgres postgres=postgres:17");
         self.rolled_out();
-        assert_eq!(self.images(), "postgres:15 postgres:15 postgres:14");
+        assert_eq!(self.images(), "postgres:17.10 postgres:17.10 postgres:17");
         self.partition(0);
         self.rolled_out();
-        assert_eq!(self.images(), "postgres:14 postgres:14 postgres:14");
+        assert_eq!(self.images(), "postgres:17 postgres:17 postgres:17");
         self.timeline.take();
     }
 
@@ -206,14 +210,14 @@ impl Walk {
         self.stead.run(
             r#"patch statefulset postgres --type=merge -p '{"spec":{"updateStrategy":{"type":"OnDelete","rollingUpdate":null}}}'"#,
         );
-        self.stead.run("set image statefulset/postgres postgres=postgres:15");
+        self.stead.run("set image statefulset/postgres postgres=postgres:17.10");
         // The set has seen the new template, and leaves the pods alone.
         let generation = self.stead.field("statefulset postgres", ".metadata.generation");
         self.stead
             .wait(&format!("jsonpath={{.status.observedGeneration}}={generation}"), "statefulset/postgres");
         assert_eq!(self.timeline.take(), [""; 0]);
         self.stead.replace_pod("postgres-2");
-        assert_eq!(self.images(), "postgres:14 postgres:14 postgres:15");
+        assert_eq!(self.images(), "postgres:17 postgres:17 postgres:17.10");
         self.stead.run(
             r#"patch statefulset postgres --type=merge -p '{"spec":{"updateStrategy":{"type":"RollingUpdate"}}}'"#,
         );
@@ -237,7 +241,7 @@ impl Walk {
 
     fn a_crash_in_the_middle_of_a_roll_changes_nothing(&mut self) {
         self.partition(2);
-        self.stead.run("set image statefulset/postgres postgres=postgres:15");
+        self.stead.run("set image statefulset/postgres postgres=postgres:17.10");
         self.rolled_out();
         // One of three is replaced; the rest of the roll has just begun when stead dies.
         self.partition(0);
@@ -245,7 +249,7 @@ impl Walk {
         self.stead.up();
         self.timeline = Timeline::watch(&self.stead.kubeconfig());
         self.rolled_out();
-        assert_eq!(self.images(), "postgres:15 postgres:15 postgres:15");
+        assert_eq!(self.images(), "postgres:17.10 postgres:17.10 postgres:17.10");
         assert_eq!(self.sql("postgres-0.database", "select name from users"), "0");
         let seen = self.timeline.take();
         for pod in ["postgres-0", "postgres-1", "postgres-2"] {

@@ -10,7 +10,7 @@ fn replicas_follow_the_primary_whose_clients_do_not_notice_that_they_are_updated
     let stead = &example.stead;
     stead.shell("postgres-0", "PGPASSWORD=swordfish pgbench -h 127.0.0.1 -U postgres -i -q postgres 2>&1");
     stead.run(
-        "run pgbench --image=postgres:14 --restart=Never --env=PGPASSWORD=swordfish --command -- \
+        "run pgbench --image=postgres:17 --restart=Never --env=PGPASSWORD=swordfish --command -- \
          pgbench -h postgres-0.database -U postgres -n -c 2 -R 100 -P 1 -T 600 postgres",
     );
     stead.wait("condition=Ready", "pod/pgbench");
