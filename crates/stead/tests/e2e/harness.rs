@@ -13,6 +13,7 @@ mod power;
 mod processes;
 mod stead;
 mod timeline;
+mod wall_clock;
 
 pub(crate) use disk::Disk;
 pub(crate) use followed::Followed;
@@ -24,6 +25,7 @@ pub(crate) use power::{kill_all_of, records};
 pub(crate) use processes::{children_of, etcd_of, find_process, shim_of};
 pub(crate) use stead::{Client, Stead, example, root};
 pub(crate) use timeline::Timeline;
+pub(crate) use wall_clock::WallClock;
 
 use k8s_openapi::api::core::v1::{Pod, PodCondition};
 
