@@ -71,6 +71,13 @@ pub(crate) const NODE: Need = Need {
 pub(crate) const NPM: Need =
     Need { program: "npm", packages: &["npm"], why: "it fetches modules for Node.js" };
 
+/// For the scripts of examples and images.
+pub(crate) const SHELLCHECK: Need = Need {
+    program: "shellcheck",
+    packages: &["shellcheck"],
+    why: "tests check the examples' scripts with it",
+};
+
 /// For measuring disks.
 pub(crate) const FIO: Need =
     Need { program: "fio", packages: &["fio"], why: "the bench measures disks with it" };

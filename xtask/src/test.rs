@@ -112,8 +112,10 @@ fn check_and_build(runner: &Runner, report: &mut Report, on_ready: impl FnMut(Pr
 /// Installs all of Debian's packages that tests need.
 pub(crate) fn install() -> Result<()> {
     let system = [MMDEBSTRAP, BUSYBOX, IPROUTE2, NFTABLES, IPTABLES, SYSCTL, MKFS_EXT4, MKFS_XFS];
-    let needs =
-        system.into_iter().chain([clients::PYTHON, NODE, NPM, page::CHROMIUM]).chain(kernel::emulator());
+    let needs = system
+        .into_iter()
+        .chain([clients::PYTHON, NODE, NPM, page::CHROMIUM, setup::SHELLCHECK])
+        .chain(kernel::emulator());
     setup::ensure(&needs.collect::<Vec<_>>())
 }
 

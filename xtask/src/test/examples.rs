@@ -18,6 +18,8 @@ use crate::{images, sweep};
 const ONLINE: &str = "STEAD_ONLINE";
 /// Where the tests of examples begin: `examples::postgres::…`.
 const MODULE: &str = "examples::";
+/// The module of the fault matrix. Its tests run with the example that they belong to.
+const FAULTS: &str = "faults";
 /// How lines of tests begin that are for whoever runs them by name: why one cannot be run here, and what was measured.
 const TOLD: [&str; 2] = [SKIPPED, "measured: "];
 
@@ -38,7 +40,7 @@ pub(crate) struct Args {
 /// When one of them fails; what it said is printed.
 pub(crate) fn run(args: &Args) -> Result<()> {
     setup::need_root("cargo xtask examples")?;
-    setup::ensure_to_build(&[MMDEBSTRAP, BUSYBOX, IPROUTE2, MKFS_EXT4, MKFS_XFS])?;
+    setup::ensure_to_build(&[MMDEBSTRAP, BUSYBOX, IPROUTE2, MKFS_EXT4, MKFS_XFS, setup::SHELLCHECK])?;
     let (runner, places) = (Runner::new()?, Places::new()?);
     let tests = compile::end_to_end(&runner)?;
     if !args.online {
@@ -61,7 +63,8 @@ fn each(runner: &Runner, places: &Places, tests: &Program, args: &Args) -> Resul
         let start = Instant::now();
         let mut command = tests.command();
         let module = format!("{MODULE}{}::", name.replace('-', "_"));
-        surroundings.of(command.args([&module, "--show-output"]));
+        let faults = format!("{MODULE}{FAULTS}::{}::", name.replace('-', "_"));
+        surroundings.of(command.args([&module, &faults, "--show-output"]).env("STEAD_FAULTS", "all"));
         if args.online {
             command.env(ONLINE, "1");
         }
@@ -85,7 +88,10 @@ fn each(runner: &Runner, places: &Places, tests: &Program, args: &Args) -> Resul
 /// The examples that tests are named after, from what `--list` says: `postgres_replicated` tests `postgres-replicated`.
 fn names(list: &str) -> BTreeSet<String> {
     let tests = list.lines().filter_map(|line| line.strip_prefix(MODULE)?.strip_suffix(": test"));
-    tests.filter_map(|test| Some(test.split_once("::")?.0.replace('_', "-"))).collect()
+    tests
+        .filter_map(|test| Some(test.split_once("::")?.0.replace('_', "-")))
+        .filter(|name| name != FAULTS)
+        .collect()
 }
 
 #[cfg(test)]
@@ -95,7 +101,7 @@ mod tests {
     #[test]
     fn examples_are_the_modules_of_their_tests() {
         let list = "examples::etcd::a: test\nexamples::etcd::b: test\nexamples::a_b::c: test\nexamples::d: test\n\n\
-            4 tests, 0 benchmarks\n";
+            examples::faults::etcd::e: test\n5 tests, 0 benchmarks\n";
         assert_eq!(names(list), BTreeSet::from(["etcd".to_owned(), "a-b".to_owned()]));
     }
 }

@@ -3,7 +3,9 @@
 
 pub(crate) mod etcd;
 mod failover;
+mod faults;
 mod kafka;
+mod logs;
 mod mariadb_galera;
 mod mongodb;
 mod mysql;
@@ -17,6 +19,7 @@ mod rabbitmq;
 mod readmes;
 mod redis;
 mod redis_sentinel;
+mod scripts;
 mod web;
 mod writer;
 mod zookeeper;
@@ -80,15 +83,20 @@ pub(crate) fn answer(stead: &Stead, pod: &str, script: &str) -> String {
     answer
 }
 
-/// The archives with the images that an example's manifests name: the last word of a repository is that of the recipe.
-fn images(name: &str) -> BTreeSet<String> {
+/// Returns the text of an example's manifests, ordered by file name.
+fn manifests(name: &str) -> Vec<String> {
     let folder = example(name);
     let files = fs::read_dir(&folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
-    let files = files.map(|file| file.expect("a file").path());
+    let files: BTreeSet<_> = files.map(|file| file.expect("a file").path()).collect();
+    let files = files.iter().filter(|path| path.extension().is_some_and(|extension| extension == "yaml"));
+    files.map(|file| fs::read_to_string(file).expect("a manifest")).collect()
+}
+
+/// The archives with the images that an example's manifests name: the last word of a repository is that of the recipe.
+fn images(name: &str) -> BTreeSet<String> {
     // Clients use it.
     let mut images = BTreeSet::from(["busybox".to_owned()]);
-    for file in files.filter(|path| path.extension().is_some_and(|extension| extension == "yaml")) {
-        let text = fs::read_to_string(&file).expect("a manifest");
+    for text in manifests(name) {
         for document in serde_yaml_ng::Deserializer::from_str(&text) {
             collect(&Value::deserialize(document).expect("YAML"), &mut images);
         }

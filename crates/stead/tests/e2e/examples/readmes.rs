@@ -1,11 +1,16 @@
 //! The commands of the examples' READMEs work when they are pasted in the order of the index, into one stead.
+//! `STEAD_README=etcd,redis` limits the test to those examples.
 
 use std::collections::BTreeSet;
 use std::fs;
 
+use regex::Regex;
+
+use super::logs::Logs;
 use super::patterns::linked;
 use super::{images, is_online};
-use crate::harness::{Client, Stead, example};
+use crate::harness::images::skip_without;
+use crate::harness::{Client, Stead, command, example};
 
 /// Marks a README whose application has no image that can be built offline.
 const NEEDS_REGISTRY: &str = "**This needs a registry**";
@@ -14,16 +19,64 @@ fn readme(name: &str) -> String {
     fs::read_to_string(example(name).join("README.md")).expect("a README")
 }
 
-/// Pastes all code blocks of a README into a shell. A line that is marked as refused must fail.
-fn paste(stead: &Stead, name: &str) {
-    let commands: String = readme(name).split("```\n").skip(1).step_by(2).collect();
+/// Returns the code blocks and the inline `stead` and `kubectl` commands of a README in document order, and the
+/// other inline code.
+fn parse(readme: &str) -> (String, Vec<String>) {
+    let (mut commands, mut mentions) = (String::new(), Vec::new());
+    for (index, part) in readme.split("```").enumerate() {
+        if index % 2 == 1 {
+            commands += part.split_once('\n').expect("a code block").1.trim_end_matches(' ');
+            continue;
+        }
+        for span in part.split('`').skip(1).step_by(2) {
+            let span = span.lines().map(str::trim).collect::<Vec<_>>().join(" ");
+            if span.starts_with("stead ") || span.starts_with("kubectl ") {
+                commands += &format!("{span}\n");
+            } else {
+                mentions.push(span);
+            }
+        }
+    }
+    (commands, mentions)
+}
+
+/// Returns the inline code that looks like a command but is not part of any command that the test runs.
+fn untested_commands(readme: &str) -> Vec<String> {
+    let programs =
+        r"\w+ctl|\S+-cli|\S+\.sh|pg_\w+|psql|mysql\w*|mariadb\S*|mongosh|nats|rabbitmq-\w+|curl|cargo";
+    let statements = "show|select|create|alter|drop|set|start|stop|reset|change|wait|sentinel|replicaof";
+    let command =
+        Regex::new(&format!(r"(?i)^({programs}|{statements}) |^[\w.]+\(.*\)$")).expect("a valid pattern");
+    let (commands, mut mentions) = parse(readme);
+    // The folders `examples/NAME` and `images/NAME` define the valid arguments of these tasks.
+    let is_task = |span: &str| {
+        let words = span.trim_end_matches(" --online").strip_prefix("cargo xtask ");
+        words.is_some_and(|words| example("..").join(words.replace(' ', "/")).is_dir())
+    };
+    mentions.retain(|span| command.is_match(span) && !commands.contains(span) && !is_task(span));
+    mentions
+}
+
+/// Pastes commands into a shell. A line that is marked as refused must fail.
+pub(super) fn run_commands(stead: &Stead, commands: &str) {
+    let kubeconfig = stead.kubeconfig();
     let stead = stead.client_of(Client::Stead, "");
     let program = [stead.get_program()].into_iter().chain(stead.get_args());
     let program: Vec<String> = program.map(|word| format!("'{}'", word.to_string_lossy())).collect();
-    let mut script = format!("set -e -o pipefail\nstead() {{ {} \"$@\" </dev/null; }}\n", program.join(" "));
+    // A program instead of a function, so that `kill $!` reaches a command in the background.
+    let bin = kubeconfig.with_file_name("readme-bin");
+    fs::create_dir_all(&bin).expect("a directory");
+    let wrapper = format!("#!/bin/sh\nexec {} \"$@\"\n", program.join(" "));
+    let mut install = std::process::Command::new("install");
+    assert!(
+        command::feed(install.arg("/dev/stdin").arg(bin.join("stead")), wrapper.as_bytes()).status.success()
+    );
+    let mut script = format!("set -e -o pipefail\nPATH='{}':$PATH\n", bin.display());
+    script +=
+        "trap 'jobs -p | xargs -r kill || true' EXIT\ncommand -v kubectl || kubectl() { stead \"$@\"; }\n";
     let lacks_client = !is_online() && commands.contains("nats-box");
     if lacks_client {
-        println!("skipped: the client commands in the README of {name} need a registry");
+        println!("skipped: README commands that use nats-box need a registry");
     }
     for line in commands.lines().filter(|line| !(lacks_client && line.contains("box"))) {
         let is_refused = line.ends_with("# is refused");
@@ -32,9 +85,9 @@ fn paste(stead: &Stead, name: &str) {
     // Some lines wait until something is so: what never comes is a failure, too.
     let mut shell = std::process::Command::new("timeout");
     shell.args(["900", "bash", "-xc"]).arg(&script).current_dir(example("").parent().expect("the project"));
-    let output = shell.output().expect("bash runs");
+    let output = shell.env("KUBECONFIG", kubeconfig).output().expect("bash runs");
     let said = [output.stdout, output.stderr].map(|said| String::from_utf8_lossy(&said).into_owned());
-    assert!(output.status.success(), "{name}: {}\n{}", said[0], said[1]);
+    assert!(output.status.success(), "{}\n{}", said[0], said[1]);
 }
 
 #[test]
@@ -43,6 +96,10 @@ fn every_readme_works_after_those_before_it() {
     let folders = fs::read_dir(example("")).expect("examples/").flatten();
     assert_eq!(links.len(), folders.filter(|folder| folder.path().join("README.md").exists()).count());
     let names = links.iter().map(|link| link.trim_end_matches("/README.md"));
+    let selection = std::env::var("STEAD_README").ok();
+    let names =
+        names.filter(|name| selection.as_ref().is_none_or(|list| list.split(',').any(|item| item == *name)));
+    let names = names.filter(|name| !images(name).iter().any(|image| skip_without(image)));
     let (names, skipped): (Vec<&str>, Vec<&str>) =
         names.partition(|name| is_online() || !readme(name).contains(NEEDS_REGISTRY));
     skipped.iter().for_each(|name| println!("skipped: the README of {name} needs a registry"));
@@ -51,7 +108,31 @@ fn every_readme_works_after_those_before_it() {
     let stead = Stead::start("readmes", &images.iter().map(String::as_str).collect::<Vec<_>>());
     for name in names {
         println!("pasting the README of {name}");
-        paste(&stead, name);
+        let (logs, start) = (Logs::collect(&stead), std::time::Instant::now());
+        run_commands(&stead, &parse(&readme(name)).0);
+        logs.assert_no_script_errors(&stead, &super::faults::allowed_errors(name));
+        stead.run("delete events --field-selector reason=Unhealthy");
+        println!("measured: the README of {name} took {} s", start.elapsed().as_secs());
         assert_eq!(stead.run("get sts,pvc -o name"), "", "the README of {name} cleans up");
     }
+}
+
+#[test]
+fn every_command_in_running_text_is_tested() {
+    let links = linked(&example(""), "[a-z-]+/README.md");
+    let names = links.iter().map(|link| link.trim_end_matches("/README.md"));
+    let mut untested: Vec<_> = names.map(|name| (name, untested_commands(&readme(name)))).collect();
+    untested.retain(|(_, commands)| !commands.is_empty());
+    assert!(untested.is_empty(), "write these as complete commands: {untested:?}");
+}
+
+#[test]
+fn commands_in_running_text_are_run_or_reported() {
+    let readme = "`stead get\n  pods`, `rs.status()`, `replicas`\n```sh\nmongosh 'rs.status()'\n```\n\
+        `rs.stepDown()`, `etcdctl member remove ID`, `cargo xtask examples none`, `stead why`";
+    assert_eq!(parse(readme).0, "stead get pods\nmongosh 'rs.status()'\nstead why\n");
+    assert_eq!(
+        untested_commands(readme),
+        ["rs.stepDown()", "etcdctl member remove ID", "cargo xtask examples none"]
+    );
 }

@@ -1,0 +1,258 @@
+//! A running example, and the checks on its members.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod};
+use regex::Regex;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::entry::{Case, Entry, Fault};
+use super::inject;
+use crate::examples::logs::{Logs, script_errors};
+use crate::examples::{images, is_online, manifests};
+use crate::harness::{Client, PATIENCE, REST, Stead, command, is_ready, poll};
+
+/// The time for a pod to become Ready, including image pulls and restart backoff.
+pub(super) fn start_timeout() -> Duration {
+    Duration::from_secs(if is_online() { 20 * PATIENCE } else { 2 * PATIENCE })
+}
+
+pub(super) struct Cluster<'a> {
+    pub(super) entry: &'a Entry,
+    pub(super) stead: Stead,
+    pub(super) logs: Arc<Logs>,
+    /// The pod names.
+    pub(super) members: Vec<String>,
+    /// The database container.
+    pub(super) container: Container,
+    /// The writes that every member must hold.
+    pub(super) promised: BTreeSet<u64>,
+}
+
+impl<'a> Cluster<'a> {
+    /// Starts the example in a new stead, interrupts its first start if the case asks for that, and sets it up.
+    pub(super) fn deploy(name: &str, entry: &'a Entry, case: &Case) -> Self {
+        let mut manifest = manifests(name).join("\n---\n");
+        for (from, to) in &case.replace {
+            assert!(manifest.contains(from), "the manifests do not contain {from:?}");
+            manifest = manifest.replace(from, to);
+        }
+        let cluster = poll(|| {
+            let cluster = Self::new(name, entry, &manifest);
+            if case.fault == Fault::FirstStart {
+                cluster.interrupt_first_start(&manifest, case)?;
+            } else {
+                cluster.stead.apply(&manifest);
+            }
+            Ok(cluster)
+        });
+        cluster.wait_until_ready();
+        cluster.retry(&entry.setup);
+        cluster.check_probe();
+        cluster.logs.assert_no_script_errors(&cluster.stead, &entry.allowed_errors);
+        cluster
+    }
+
+    fn new(name: &str, entry: &'a Entry, manifest: &str) -> Self {
+        let mut objects = serde_yaml_ng::Deserializer::from_str(manifest)
+            .map(|yaml| Value::deserialize(yaml).expect("YAML"));
+        let set =
+            objects.find(|object| object["kind"] == "StatefulSet" && object["metadata"]["name"] == entry.set);
+        let set: StatefulSet = serde_json::from_value(set.expect("the set exists")).expect("a StatefulSet");
+        let spec = set.spec.expect("a spec");
+        let mut images = images(name);
+        images.extend(
+            entry.client.split(':').next().and_then(|path| path.rsplit('/').next()).map(str::to_owned),
+        );
+        let images: Vec<&str> = images.iter().filter(|_| !is_online()).map(String::as_str).collect();
+        let stead = Stead::start(&format!("faults-{name}"), &images);
+        let cluster = Self {
+            entry,
+            logs: Logs::collect(&stead),
+            stead,
+            members: (0..spec.replicas.unwrap_or(1))
+                .map(|ordinal| format!("{}-{ordinal}", entry.set))
+                .collect(),
+            container: spec.template.spec.expect("a pod spec").containers.remove(0),
+            promised: BTreeSet::new(),
+        };
+        cluster.start_client("client", REST);
+        cluster
+    }
+
+    fn interrupt_first_start(&self, manifest: &str, case: &Case) -> Result<(), String> {
+        let member = format!("{}-{}", self.entry.set, case.member);
+        assert!(self.members.contains(&member), "first-start needs an ordinal as its member");
+        let watch = format!(
+            r#"get pods -w --field-selector metadata.name={member} -o jsonpath='{{.metadata.uid}}{{"\n"}}'"#
+        );
+        let uids = self.stead.follow(&watch).with_patience(start_timeout());
+        self.stead.apply(manifest);
+        if !inject::interrupt(self, &member, &uids.line(), case.at.as_ref().expect("first-start needs `at`"))
+        {
+            println!("the container finished before the kill; deploying again");
+            return Err("the container always finishes before it can be killed".to_owned());
+        }
+        self.wait_for_pod(&member);
+        if let Err(output) = self.query(&member, &self.entry.ready) {
+            panic!("{member} is Ready but not initialised: {output}");
+        }
+        Ok(())
+    }
+
+    /// Runs the readiness probe, because the output of a probe that succeeds is not recorded.
+    fn check_probe(&self) {
+        let probe = self.container.readiness_probe.as_ref();
+        let Some(words) = probe.and_then(|probe| probe.exec.as_ref()?.command.as_ref()) else { return };
+        for member in &self.members {
+            let exec = format!("exec {member} -c {} --", self.container.name);
+            let output = command::run(self.stead.client_of(Client::Stead, &exec).args(words));
+            let stderr = String::from_utf8_lossy(&output.stderr);
+            assert!(
+                script_errors(&stderr, &self.entry.allowed_errors).is_empty(),
+                "probe of {member}: {stderr}"
+            );
+        }
+    }
+
+    pub(super) fn start_client(&self, name: &str, script: &str) {
+        let container = json!({"name": name, "image": self.entry.client, "command": ["sh", "-c", script.replace('$', "$$")]});
+        let spec =
+            json!({"restartPolicy": "Never", "terminationGracePeriodSeconds": 1, "containers": [container]});
+        self.stead.apply(
+            &json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec}).to_string(),
+        );
+        self.wait_for_pod(name);
+    }
+
+    fn pod(&self, name: &str) -> Option<Pod> {
+        serde_json::from_slice(&self.stead.try_run(&format!("get pod {name} -o json")).stdout).ok()
+    }
+
+    pub(super) fn uid(&self, pod: &str) -> String {
+        self.pod(pod).and_then(|pod| pod.metadata.uid).expect("the pod exists")
+    }
+
+    pub(super) fn container_status(&self, pod: &str, container: &str) -> Option<ContainerStatus> {
+        let status = self.pod(pod)?.status?;
+        let mut all = status.init_container_statuses.into_iter().chain(status.container_statuses).flatten();
+        all.find(|status| status.name == container)
+    }
+
+    /// Polls at a low rate: each attempt starts processes that compete with the database for CPU.
+    pub(super) fn eventually<T>(&self, mut attempt: impl FnMut() -> Result<T, String>) -> T {
+        poll(|| attempt().inspect_err(|_| std::thread::sleep(Duration::from_millis(500))))
+    }
+
+    fn exec(&self, target: &str, script: &str) -> Result<String, String> {
+        let mut exec = self.stead.client_of(Client::Stead, &format!("exec {target} -- sh -c"));
+        let output = command::run(exec.arg(format!("{}\n{script}", self.entry.functions)));
+        let [stdout, stderr] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+        if output.status.success() {
+            Ok(stdout.into_owned())
+        } else {
+            Err(format!("{script}\n{stdout}{stderr}"))
+        }
+    }
+
+    fn query(&self, member: &str, script: &str) -> Result<String, String> {
+        let database = format!("{member} -c {}", self.container.name);
+        self.exec(
+            if self.entry.in_member { &database } else { "client" },
+            &format!("member={member}\n{script}"),
+        )
+    }
+
+    /// Runs a script in the client pod until it succeeds.
+    pub(super) fn retry(&self, script: &str) {
+        self.eventually(|| self.exec("client", script));
+    }
+
+    /// Returns the pod that has a role or an ordinal.
+    pub(super) fn find(&self, role: &str) -> String {
+        if !["primary", "replica"].contains(&role) {
+            return format!("{}-{role}", self.entry.set);
+        }
+        let is_primary = |member: &&String| self.query(member, &self.entry.is_primary).is_ok();
+        let primary = self.eventually(|| self.members.iter().find(is_primary).ok_or("no primary".to_owned()));
+        let member = self.members.iter().find(|member| (*member == primary) == (role == "primary"));
+        member.expect("a replica").clone()
+    }
+
+    fn wait_for_pod(&self, pod: &str) {
+        self.stead.wait("create", &format!("pod/{pod}"));
+        self.stead
+            .run(&format!("wait --for=condition=Ready pod/{pod} --timeout={}s", start_timeout().as_secs()));
+    }
+
+    pub(super) fn wait_until_ready(&self) {
+        self.members.iter().for_each(|member| self.wait_for_pod(member));
+    }
+
+    pub(super) fn wait_until_stopped(&self, member: &str, reason: &str) {
+        let reason = Regex::new(reason).expect("a valid pattern");
+        self.stead.wait("create", &format!("pod/{member}"));
+        self.eventually(|| {
+            let why = self.stead.try_run(&format!("why pod/{member}")).stdout;
+            let mut output = String::from_utf8_lossy(&why).into_owned();
+            output.extend(self.logs.of_pod(&self.uid(member)).into_iter().map(|(_, text)| text));
+            assert!(!self.pod(member).is_some_and(|pod| is_ready(&pod)), "{member} is Ready: {output}");
+            reason.is_match(&output).then_some(()).ok_or(output)
+        });
+    }
+
+    fn read(&self, member: &str) -> Result<BTreeSet<u64>, String> {
+        let output = self.query(member, &self.entry.read)?;
+        let words = output.split(|letter: char| !letter.is_alphanumeric());
+        Ok(words.filter_map(|word| word.strip_prefix('w')?.parse().ok()).collect())
+    }
+
+    /// Lost data is a failed assertion, not a timeout, so that the test is not retried.
+    pub(super) fn wait_for_promised_writes(&self) {
+        for member in &self.members {
+            let start = std::time::Instant::now();
+            self.eventually(|| {
+                let missing = &self.promised - &self.read(member)?;
+                if missing.is_empty() {
+                    return Ok(());
+                }
+                let message = format!(
+                    "{member} lacks {} of {} writes: {missing:?}",
+                    missing.len(),
+                    self.promised.len()
+                );
+                assert!(start.elapsed().as_secs() < PATIENCE, "{message}");
+                Err(message)
+            });
+        }
+    }
+
+    pub(super) fn wait_for_equal_data(&self) {
+        self.eventually(|| {
+            let first = self.read(&self.members[0])?;
+            self.members[1..].iter().try_for_each(|member| {
+                let difference = &first ^ &self.read(member)?;
+                difference.is_empty().then_some(()).ok_or(format!("{member} has diverged: {difference:?}"))
+            })
+        });
+    }
+}
+
+impl Drop for Cluster<'_> {
+    fn drop(&mut self) {
+        for member in self.members.iter().filter(|_| std::thread::panicking()) {
+            let uid = self.pod(member).and_then(|pod| pod.metadata.uid).unwrap_or_default();
+            for (container, text) in self.logs.of_pod(&uid) {
+                let lines: Vec<&str> = text.lines().collect();
+                eprintln!(
+                    "--- {member}, {container}\n{}",
+                    lines[lines.len().saturating_sub(30)..].join("\n")
+                );
+            }
+        }
+    }
+}

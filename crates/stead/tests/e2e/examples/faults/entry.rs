@@ -1,0 +1,118 @@
+//! The format of `faults/NAME.yaml`.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use serde::Deserialize;
+
+/// How to use an example, and the expected outcome of each fault. Scripts are run by `sh`.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub(super) struct Entry {
+    /// The StatefulSet. Its first container is the database.
+    pub(super) set: String,
+    /// The image of the client pods.
+    pub(super) client: String,
+    /// The database has no image that can be built offline.
+    #[serde(default)]
+    pub(super) needs_registry: bool,
+    /// Runs `read`, `isPrimary` and `ready` in the member's database container instead of the client pod.
+    #[serde(default)]
+    pub(super) in_member: bool,
+    /// Prepended to every script.
+    #[serde(default)]
+    pub(super) functions: String,
+    /// Retried until it succeeds, once all pods are Ready for the first time.
+    #[serde(default)]
+    pub(super) setup: String,
+    /// The body of a function that stores the word `w$n` and succeeds if that was acknowledged.
+    pub(super) write: String,
+    /// Prints the words that `$member` holds.
+    pub(super) read: String,
+    /// Succeeds if `$member` is the primary.
+    pub(super) is_primary: String,
+    /// Retried before each fault until it succeeds.
+    #[serde(default)]
+    pub(super) settled: String,
+    /// Must succeed as soon as `$member` is Ready after an interrupted first start.
+    #[serde(default)]
+    pub(super) ready: String,
+    /// Patterns of expected log lines that look like script errors.
+    #[serde(default)]
+    pub(super) allowed_errors: Vec<String>,
+    /// Run in order, on the same pods where possible.
+    pub(super) cases: Vec<Case>,
+}
+
+impl Entry {
+    pub(super) fn load(name: &str) -> Self {
+        let path =
+            Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/e2e/examples/faults/{name}.yaml"));
+        let text =
+            std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+        serde_yaml_ng::from_str(&text).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
+    }
+}
+
+/// One fault and its expected outcome.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Case {
+    pub(super) fault: Fault,
+    /// `primary`, `replica` or an ordinal. `first-start` needs an ordinal.
+    #[serde(default = "primary")]
+    pub(super) member: String,
+    /// For `first-start`: the container that logs this pattern is killed.
+    pub(super) at: Option<String>,
+    /// Text to replace in the manifests, such as an image tag.
+    #[serde(default)]
+    pub(super) replace: BTreeMap<String, String>,
+    #[serde(default)]
+    pub(super) keeps: Keeps,
+    /// The member stays unready, and its log or `stead why` matches this pattern.
+    pub(super) stops: Option<String>,
+    /// The commands that recover a stopped `$member`.
+    pub(super) recover: Option<String>,
+    /// Set on cases that have found a bug: `cargo xtask test` runs them.
+    #[serde(default)]
+    pub(super) ci: bool,
+}
+
+fn primary() -> String {
+    "primary".to_owned()
+}
+
+impl Case {
+    /// Returns true if this case can reuse the pods of the previous one.
+    pub(super) fn can_follow(&self, previous: &Self) -> bool {
+        let is_running = previous.stops.is_none() || previous.recover.is_some();
+        is_running && self.fault != Fault::FirstStart && self.replace == previous.replace
+    }
+}
+
+#[derive(Clone, Copy, Debug, Deserialize, PartialEq)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Fault {
+    /// SIGKILL for a container during the member's first start.
+    FirstStart,
+    /// SIGKILL for the member's database container.
+    Kill,
+    /// SIGKILL for every member's database container.
+    KillAll,
+    /// The set is scaled to 0 and back.
+    StopAll,
+    /// The member crashes and loses its PVCs.
+    LoseVolume,
+    /// The member loses its PVCs while the set is scaled to 0.
+    LoseVolumeStopped,
+}
+
+/// The writes that the example's README promises to keep.
+#[derive(Clone, Copy, Default, Deserialize, PartialEq)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Keeps {
+    #[default]
+    Acknowledged,
+    /// Those that every member had before the fault.
+    Replicated,
+}

@@ -1,0 +1,85 @@
+//! Runs shellcheck on the scripts of the examples and of the image recipes.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::harness::{command, example};
+
+fn files(dir: &Path) -> Vec<PathBuf> {
+    let paths = fs::read_dir(dir).expect("a directory").map(|entry| entry.expect("an entry").path());
+    paths.flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] }).collect()
+}
+
+/// Returns the findings for a script. A shebang or a directive in the script overrides `shell`.
+fn shellcheck(shell: &str, script: &str) -> String {
+    let mut shellcheck = Command::new("shellcheck");
+    // SC1091: sourced files are checked separately.
+    shellcheck.args(["--norc", "--severity=info", "--exclude=SC1091"]);
+    if !script.starts_with("#!") && !script.contains("# shellcheck shell=") {
+        shellcheck.args(["--shell", shell]);
+    }
+    let output = command::feed(shellcheck.arg("-"), script.as_bytes());
+    assert!(output.status.success() || !output.stdout.is_empty(), "{output:?}");
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
+fn check_file(name: &str, text: &str) -> String {
+    let has_shebang = text.lines().next().is_some_and(|line| line.starts_with("#!") && line.ends_with("sh"));
+    if name.ends_with(".sh") || has_shebang { shellcheck("sh", text) } else { String::new() }
+}
+
+/// Checks the script in the `command` and `args` of a container, probe or hook.
+fn check_command(object: &Value) -> Option<String> {
+    let lists = ["command", "args"].into_iter().filter_map(|key| object[key].as_array());
+    let words: Vec<&str> = lists.flatten().filter_map(|word| word.as_str()).collect();
+    let mut words = words.into_iter();
+    let shell =
+        words.find_map(|word| word.rsplit('/').next().filter(|name| ["sh", "bash"].contains(name)))?;
+    words.find(|word| word.starts_with('-') && word.contains('c'))?;
+    Some(shellcheck(shell, words.next()?))
+}
+
+fn check_embedded(key: &str, value: &Value) -> String {
+    match value {
+        Value::String(text) => check_file(key, text),
+        Value::Array(items) => items.iter().map(|item| check_embedded("", item)).collect(),
+        Value::Object(fields) => {
+            fields.iter().map(|(key, value)| check_embedded(key, value)).chain(check_command(value)).collect()
+        }
+        _ => String::new(),
+    }
+}
+
+fn check_manifest(text: &str) -> String {
+    let documents = serde_yaml_ng::Deserializer::from_str(text);
+    documents.map(|document| check_embedded("", &Value::deserialize(document).expect("YAML"))).collect()
+}
+
+#[test]
+fn shellcheck_accepts_every_script() {
+    let mut report = String::new();
+    for path in [example(""), example("../images")].iter().flat_map(|dir| files(dir)) {
+        let (name, text) = (path.to_string_lossy(), fs::read_to_string(&path).expect("a text file"));
+        let findings = if name.ends_with(".yaml") { check_manifest(&text) } else { check_file(&name, &text) };
+        if !findings.is_empty() {
+            report += &format!("=== {name}{findings}");
+        }
+    }
+    assert!(report.is_empty(), "{report}");
+}
+
+#[test]
+fn embedded_scripts_are_checked() {
+    for manifest in [
+        "data: {start.sh: rm $1}",
+        "data: {start: \"#!/bin/bash\\nrm $1\"}",
+        "containers: [{command: [/bin/bash, -ec], args: [rm $1]}]",
+        "readinessProbe: {exec: {command: [sh, -e, -c, rm $1]}}",
+    ] {
+        assert!(check_manifest(manifest).contains("SC2086"), "{manifest}");
+    }
+}
