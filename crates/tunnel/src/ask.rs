@@ -8,18 +8,43 @@ use serde::{Deserialize, Serialize};
 
 use crate::node_streams::{ContainerRef, ExecOptions, LogOptions, StreamOptions};
 
+/// Numbers the requests of one connection, for [`Ask::Cancel`].
+pub(crate) const SESSION_HEADER: &str = "stead-session";
+
 /// A question. A node that is older than the server may not know it, and says so.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Ask {
-    Logs { container: ContainerRef, options: LogOptions },
-    Exec { container: ContainerRef, options: ExecOptions },
-    Attach { container: ContainerRef, options: StreamOptions },
-    PortForward { pod: ContainerRef, port: u16 },
-    Dial { address: SocketAddr, with_tls: bool },
+    Logs {
+        container: ContainerRef,
+        options: LogOptions,
+    },
+    Exec {
+        container: ContainerRef,
+        options: ExecOptions,
+    },
+    Attach {
+        container: ContainerRef,
+        options: StreamOptions,
+    },
+    PortForward {
+        pod: ContainerRef,
+        port: u16,
+    },
+    Dial {
+        address: SocketAddr,
+        with_tls: bool,
+    },
     Figures,
+    /// Ends the session whose request had this [`SESSION_HEADER`]. Older nodes refuse it.
+    Cancel {
+        session: u64,
+    },
     NodeUsage,
     PodsUsage,
-    Summary { node: String, with_disk: bool },
+    Summary {
+        node: String,
+        with_disk: bool,
+    },
 }
 
 /// A command has begun: which streams it has.

@@ -17,7 +17,7 @@ pub(crate) const PIPE: usize = 32 << 10;
 pub(crate) const KEEP_ALIVE: Duration = Duration::from_secs(3);
 pub(crate) const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the last bytes of somebody who has gone may take to arrive.
-const FAREWELL: Duration = Duration::from_secs(5);
+pub(crate) const FAREWELL: Duration = Duration::from_secs(5);
 /// How long a node may take to say what it uses: it measures for a second when nobody has asked lately.
 pub(crate) const MEASURING: Duration = Duration::from_secs(5);
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use apimachinery::status::Status;
 use bytes::Bytes;
@@ -15,10 +16,10 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::ask::{Ask, Refusal};
+use crate::ask::{Ask, Refusal, SESSION_HEADER};
 use crate::figures::{FigureSource, Measured};
 use crate::frames::{self, Body, Frame, Kind, Reader, Writer};
-use crate::limits::{MAX_SESSIONS, MEASURING};
+use crate::limits::{FAREWELL, MAX_SESSIONS, MEASURING};
 use crate::node_streams::{
     ContainerRef, ExecOptions, ExecSession, LogOptions, LogStream, NodeStreams, PodConnection, StreamOptions,
 };
@@ -29,6 +30,7 @@ pub struct Link {
     pub(crate) node: String,
     sender: SendRequest<Body>,
     sessions: Arc<Semaphore>,
+    next_session: AtomicU64,
 }
 
 /// Something that the node does for somebody, and what it has said of it last.
@@ -38,6 +40,35 @@ pub(crate) struct Talk {
     pub(crate) begun: Frame,
     pub(crate) node: String,
     pub(crate) permit: OwnedSemaphorePermit,
+    pub(crate) canceller: Canceller,
+}
+
+/// Ends a session out of band. Dropping its stream is not enough: hyper keeps a stream open while its request body is
+/// blocked by flow control, which lasts forever if the pod does not read its input.
+pub(crate) struct Canceller {
+    sender: SendRequest<Body>,
+    session: u64,
+}
+
+impl Canceller {
+    /// Cancels the session in the background, after its last input has had time to arrive.
+    pub(crate) fn cancel(mut self) {
+        tokio::spawn(async move {
+            tokio::time::sleep(FAREWELL).await;
+            let (to, body) = frames::body();
+            to.say(Kind::Ask, &Ask::Cancel { session: self.session }).await.ok()?;
+            drop(to);
+            let response = self.sender.send_request(request(body)).await.ok()?;
+            Reader::new(response.into_body()).next().await.ok()
+        });
+    }
+}
+
+fn request(body: Body) -> Request<Body> {
+    let mut request = Request::new(body);
+    *request.method_mut() = http::Method::POST;
+    *request.uri_mut() = http::Uri::from_static("http://node/");
+    request
 }
 
 /// What those are told who were talking to a node when its connection ended.
@@ -48,7 +79,12 @@ pub(crate) fn cut(node: &str) -> Status {
 
 impl Link {
     pub(crate) fn new(node: String, sender: SendRequest<Body>) -> Self {
-        Self { node, sender, sessions: Arc::new(Semaphore::new(MAX_SESSIONS)) }
+        Self {
+            node,
+            sender,
+            sessions: Arc::new(Semaphore::new(MAX_SESSIONS)),
+            next_session: AtomicU64::new(0),
+        }
     }
 
     /// Its name.
@@ -69,14 +105,14 @@ impl Link {
         let is_cut = || Refusal::from(&cut(node));
         let (to, body) = frames::body();
         to.say(Kind::Ask, ask).await.map_err(|error| Refusal::from(&error))?;
-        let mut request = Request::new(body);
-        *request.method_mut() = http::Method::POST;
-        *request.uri_mut() = http::Uri::from_static("http://node/");
+        let (mut request, session) = (request(body), self.next_session.fetch_add(1, Ordering::Relaxed));
+        request.headers_mut().insert(SESSION_HEADER, session.into());
         let answer = self.sender.clone().send_request(request).await.map_err(|_| is_cut())?;
         let mut from = Reader::new(answer.into_body());
         match from.next().await {
             Ok(Some(begun)) if begun.kind == Kind::Begun => {
-                Ok(Talk { from, to, begun, node: node.clone(), permit })
+                let canceller = Canceller { sender: self.sender.clone(), session };
+                Ok(Talk { from, to, begun, node: node.clone(), permit, canceller })
             }
             Ok(Some(refused)) => Err(refused.read().unwrap_or_else(|_| is_cut())),
             _ => Err(is_cut()),

@@ -1,9 +1,10 @@
 //! The node's end: answers what the server at the other end asks.
 
+use std::collections::HashMap;
 use std::convert::Infallible;
 use std::future::Future;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use apimachinery::status::Status;
 use futures::StreamExt;
@@ -16,7 +17,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use crate::ask::{Ask, Begun, Refusal};
+use crate::ask::{Ask, Begun, Refusal, SESSION_HEADER};
 use crate::figures::FigureSource;
 use crate::frames::{self, Body, Channel, Kind, Reader, Writer};
 use crate::limits::{
@@ -32,6 +33,22 @@ pub struct Answering {
     pub streams: Arc<dyn NodeStreams>,
     /// What it and its pods use.
     pub figures: Arc<dyn FigureSource>,
+}
+
+/// The running sessions of one connection, by [`SESSION_HEADER`].
+#[derive(Clone, Default)]
+struct Sessions(Arc<Mutex<HashMap<u64, CancellationToken>>>);
+
+impl Sessions {
+    fn lock(&self) -> MutexGuard<'_, HashMap<u64, CancellationToken>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn cancel(&self, session: u64) {
+        if let Some(token) = self.lock().remove(&session) {
+            token.cancel();
+        }
+    }
 }
 
 /// Answers over a connection until it ends.
@@ -55,29 +72,47 @@ pub async fn serve(
         // The server is trusted, and a client of its that goes while something is sent to it is nobody's fault.
         .max_local_error_reset_streams(None)
         .max_pending_accept_reset_streams(MAX_SESSIONS);
-    let service = service_fn(move |request| std::future::ready(begin(&node, request)));
+    let sessions = Sessions::default();
+    let service = service_fn(move |request| std::future::ready(begin(&node, sessions.clone(), request)));
     builder.serve_connection(io, service).await.map_err(io::Error::other)
 }
 
-fn begin(node: &Answering, request: Request<Incoming>) -> Result<Response<Body>, Infallible> {
+fn begin(
+    node: &Answering,
+    sessions: Sessions,
+    request: Request<Incoming>,
+) -> Result<Response<Body>, Infallible> {
     let (to, body) = frames::body();
+    let session =
+        request.headers().get(SESSION_HEADER).and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
     let from = Reader::new(request.into_body());
     let node = node.clone();
     tokio::spawn(async move {
         let gone = to.clone();
         let left = CancellationToken::new();
         let _guard = left.clone().drop_guard();
+        sessions.lock().extend(session.map(|session| (session, left.clone())));
         tokio::select! {
             biased;
             // Whoever asked has gone: what was begun is dropped, as if they had sat at this machine.
             () = gone.closed() => {}
-            () = answer(&node, from, &to, &left) => {}
+            () = left.cancelled() => {}
+            () = answer(&node, &sessions, from, &to, &left) => {}
+        }
+        if let Some(session) = session {
+            sessions.cancel(session);
         }
     });
     Ok(Response::new(body))
 }
 
-async fn answer(node: &Answering, mut from: Reader, to: &Writer, left: &CancellationToken) {
+async fn answer(
+    node: &Answering,
+    sessions: &Sessions,
+    mut from: Reader,
+    to: &Writer,
+    left: &CancellationToken,
+) {
     let Ok(Some(asked)) = from.next().await else { return };
     let ask = match asked.read::<Ask>() {
         Ok(ask) if asked.kind == Kind::Ask => ask,
@@ -101,6 +136,7 @@ async fn answer(node: &Answering, mut from: Reader, to: &Writer, left: &Cancella
         Ask::Dial { address, with_tls } => {
             connect(node.streams.dial(address, with_tls), (from, left), to).await
         }
+        Ask::Cancel { session } => return sessions.cancel(session),
         Ask::Figures => tell(to, node.figures.text().await.as_bytes()).await,
         Ask::NodeUsage => tell_json(to, &node.figures.nodes().await).await,
         Ask::PodsUsage => {

@@ -61,7 +61,7 @@ impl AsyncWrite for End {
 
 /// A connection to something that the node reaches.
 pub(crate) fn connection(talk: Talk) -> PodConnection {
-    let Talk { from, to, node, permit, .. } = talk;
+    let Talk { from, to, node, permit, canceller, .. } = talk;
     let left = CancellationToken::new();
     let (pipe, inner) = tokio::io::duplex(PIPE);
     let failure = Arc::default();
@@ -74,7 +74,7 @@ pub(crate) fn connection(talk: Talk) -> PodConnection {
         let ended = tokio::select! {
             biased;
             ended = ends.take(from) => ended,
-            () = left.cancelled() => return,
+            () = left.cancelled() => return canceller.cancel(),
         };
         if let Err(refusal) = ended {
             let _ = failure.set(refusal.unwrap_or_else(|| Refusal::from(&cut(&node))));
@@ -88,7 +88,7 @@ pub(crate) fn connection(talk: Talk) -> PodConnection {
 
 /// A command that the node runs.
 pub(crate) fn command(talk: Talk) -> ExecSession {
-    let Talk { from, to, begun, node, permit } = talk;
+    let Talk { from, to, begun, node, permit, canceller } = talk;
     let begun: Begun = begun.read().unwrap_or_default();
     let left = CancellationToken::new();
     let alive = Arc::new(left.clone().drop_guard());
@@ -115,7 +115,7 @@ pub(crate) fn command(talk: Talk) -> ExecSession {
         let ended = tokio::select! {
             biased;
             ended = ends.take(from) => ended,
-            () = left.cancelled() => return,
+            () = left.cancelled() => return canceller.cancel(),
         };
         let refused = |refusal: Option<Refusal>| refusal.map_or_else(|| cut(&node), Status::from);
         let _ = told.send(ended.map_err(refused));
