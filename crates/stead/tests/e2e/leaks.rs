@@ -2,7 +2,7 @@
 
 use std::io::Write;
 use std::net::TcpStream;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
@@ -10,7 +10,7 @@ use kube::api::{Api, AttachParams};
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::harness::{Client, Followed, Home, Stead, is_ready, poll, until};
+use crate::harness::{Client, Followed, Home, Hosts, Stead, command, is_ready, poll, until};
 use crate::soak::cluster::Cluster;
 use crate::soak::gauges;
 
@@ -107,6 +107,39 @@ fn disconnecting_spares_uploads_and_nohup() {
     until("the terminal's command is killed", || !home.stead("exec p -- ps").contains("6666"));
     assert!(home.stead("exec p -- ps").contains("sleep 5555"));
     until("the upload completes", || home.stead("exec p -- sh -c 'cat /uploaded; true'") == "data\n");
+}
+
+#[test]
+fn execs_probes_and_hooks_inherit_what_the_container_does() {
+    let hosts = Hosts::new(1);
+    let dir = tempfile::tempdir().unwrap();
+    // `install` writes the executable, because a descriptor of ours could leak into a fork and make it busy.
+    let wrapper = dir.path().join("stead");
+    let script = format!("#!/bin/sh\nulimit -Sn 512\nexec '{}' \"$@\"\n", env!("CARGO_BIN_EXE_stead"));
+    let installed = command::feed(Command::new("install").arg("/dev/stdin").arg(&wrapper), script.as_bytes());
+    assert!(installed.status.success(), "{installed:?}");
+    hosts[0].install(&wrapper);
+    let stead = hosts.up(0, &["busybox"], &[]);
+    let report = "cd /proc/self; cat limits oom_score_adj cgroup; \
+        grep -E \"^(Umask|[UG]id|Groups|Cap|NoNew|Seccomp|SigBlk|THP|Cpus_)\" /proc/self/status; true";
+    let save = |name: &str| format!("({report}) >/out/.{name}; mv /out/.{name} /out/{name}");
+    let handler = |name| json!({"exec": {"command": ["sh", "-c", save(name)]}});
+    let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p"}, "spec": {
+        "terminationGracePeriodSeconds": 0, "securityContext": {"runAsUser": 999, "fsGroup": 5},
+        "volumes": [{"name": "out", "emptyDir": {}}],
+        "containers": [{"name": "main", "image": "busybox", "volumeMounts": [{"name": "out", "mountPath": "/out"}],
+            "command": ["sh", "-c", format!("{}; echo saved; exec sleep 1000000", save("main"))],
+            "readinessProbe": handler("probe"), "lifecycle": {"postStart": handler("hook")}}]}});
+    stead.apply(&pod.to_string());
+    stead.wait("condition=Ready", "pod/p");
+    stead.says("p", "saved");
+    let of_exec = stead.shell("p", report);
+    assert!(of_exec.contains("Max open files") && of_exec.contains("CapBnd"), "{of_exec}");
+    for name in ["main", "probe", "hook"] {
+        assert_eq!(stead.shell("p", &format!("cat /out/{name}")), of_exec, "{name}");
+    }
+    let limit = |flag| stead.shell("p", &format!("ulimit {flag}")).trim().parse::<u64>().unwrap();
+    assert_eq!(limit("-Sn"), limit("-Hn").min(1 << 20));
 }
 
 #[test]

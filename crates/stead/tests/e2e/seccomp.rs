@@ -1,6 +1,13 @@
 //! The seccomp profiles that a pod may ask for.
 
-use crate::harness::Stead;
+use std::path::Path;
+use std::process::Command;
+
+use k8s_openapi::api::core::v1::Pod;
+use nix::libc::{SYS_io_uring_setup, SYS_mbind, SYS_set_mempolicy};
+use serde_json::json;
+
+use crate::harness::{Home, Stead, command};
 
 /// Allows everything but to make folders.
 const NO_FOLDERS: &str = r#"{"defaultAction": "SCMP_ACT_ALLOW",
@@ -56,4 +63,31 @@ fn a_profile_that_is_not_there_is_named_and_waited_for() {
     std::fs::create_dir_all(file.parent().unwrap()).unwrap();
     std::fs::write(&file, NO_FOLDERS).unwrap();
     stead.wait("condition=Ready", "pod/early");
+}
+
+#[test]
+fn sys_nice_allows_numa_calls_and_unconfined_allows_io_uring() {
+    // Prints 1 for each call that fails with EPERM. The containers use the host's perl, which Debian always has.
+    let calls = format!("{SYS_mbind}, {SYS_set_mempolicy}, {SYS_io_uring_setup}");
+    let script = format!("print((syscall($_, 0, 0, 0, 0, 0, 0) < 0 && $! == 1) + 0) for {calls}");
+    if command::run(Command::new("/usr/bin/perl").args(["-e", &script])).stdout != b"000" {
+        return println!("skipped: the host itself refuses NUMA calls or io_uring");
+    }
+    let home = Home::new("seccomp-settings");
+    let dirs = || ["/usr", "/lib", "/lib64"].into_iter().filter(|dir| Path::new(dir).exists());
+    let volumes: Vec<_> = dirs().map(|dir| json!({"name": dir[1..], "hostPath": {"path": dir}})).collect();
+    let mounts: Vec<_> =
+        dirs().map(|dir| json!({"name": dir[1..], "mountPath": dir, "readOnly": true})).collect();
+    for (name, context, refused) in [
+        ("default", json!({}), "111"),
+        ("numa", json!({"capabilities": {"add": ["SYS_NICE"]}}), "001"),
+        ("unconfined", json!({"seccompProfile": {"type": "Unconfined"}}), "000"),
+    ] {
+        home.create::<Pod>(json!({"metadata": {"name": name}, "spec": {"restartPolicy": "Never",
+            "securityContext": {"runAsUser": 999}, "volumes": volumes,
+            "containers": [{"name": "main", "image": "busybox", "securityContext": context, "volumeMounts": mounts,
+                "command": ["/usr/bin/perl", "-e", script]}]}}));
+        home.wait("jsonpath={.status.phase}=Succeeded", &format!("pod/{name}"));
+        assert_eq!(home.stead(&format!("logs {name}")).trim(), refused, "{name}");
+    }
 }

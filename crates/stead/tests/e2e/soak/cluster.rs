@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::harness::{Hosts, Stead, shim_of};
+use crate::harness::{Hosts, Stead, WallClock, shim_of, until};
 
 /// Serves HTTP and prints a line each second. PID 1 never reaps.
 const RESIDENT: &str =
@@ -23,25 +23,28 @@ pub(crate) struct Cluster {
     /// The workers, then the server, which is the order in which they are stopped.
     pub(crate) nodes: Vec<Node>,
     _hosts: Hosts,
+    /// The clock of all nodes.
+    pub(super) clock: WallClock,
 }
 
 impl Cluster {
     /// Starts the cluster, and moves the calling thread into the server's network namespace.
     pub(crate) fn start(count: u8) -> Self {
-        let hosts = Hosts::new(count);
+        let (clock, hosts) = (WallClock::new(), Hosts::new(count));
         let mut nodes: Vec<Node> = Vec::new();
         for host in 0..hosts.count() {
-            let stead = match nodes.last() {
+            let mut stead = match nodes.last() {
                 None => hosts.up(host, &["busybox"], &[]),
                 Some(server) => hosts.join(host, &server.stead.run("node token"), &["busybox"], &[]),
             };
+            clock.attach(&mut stead);
             let name = hosts[host].name().to_owned();
             nodes
                 .insert(0, Node { resident: format!("resident-{name}"), name, stead, cgroup: String::new() });
             nodes[0].cgroup = nodes[0].start_resident(&nodes[host].stead);
         }
         hosts[0].enter_network();
-        Self { nodes, _hosts: hosts }
+        Self { nodes, _hosts: hosts, clock }
     }
 
     /// Returns the server.
@@ -66,6 +69,7 @@ impl Node {
             json!({"exec": {"command": ["sh", "-c", PROBE]}, "periodSeconds": 1, "failureThreshold": 1});
         api.apply(&pod.to_string());
         api.wait("condition=Ready", &name);
+        until("the node serves logs", || api.try_run(&format!("logs {name}")).status.success());
         let shim = shim_of(&api.field(&name, ".metadata.uid")).expect("a shim");
         let cgroups = std::fs::read_to_string(format!("/proc/{shim}/cgroup")).expect("its cgroups");
         let top = cgroups.split(['/', '\n']).find(|part| part.starts_with("stead-"));

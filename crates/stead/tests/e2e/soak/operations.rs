@@ -11,7 +11,14 @@ use crate::harness::{PATIENCE, until};
 /// Takes the number of the round.
 pub(super) type Operation = fn(&Cluster, usize);
 
-pub(super) const ALL: &[Operation] = &[failing_probes, aborted_clients, jobs, namespace_with_pvcs];
+pub(super) const ALL: &[Operation] =
+    &[clock_steps, failing_probes, aborted_clients, jobs, namespace_with_pvcs];
+
+/// Gains an hour per round, so that tokens are renewed and events expire, but stays within the certificates' lifetime.
+fn clock_steps(cluster: &Cluster, round: usize) {
+    let forward = if round < 4000 { 7260 } else { 60 };
+    cluster.clock.step(if round.is_multiple_of(2) { forward } else { -60 });
+}
 
 fn failing_probes(cluster: &Cluster, _: usize) {
     for node in &cluster.nodes {
