@@ -3,12 +3,14 @@
 //! `InsecureSkipVerify`).
 
 use std::io;
+use std::net::IpAddr;
 use std::sync::{Arc, LazyLock};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -29,8 +31,20 @@ static CONFIG: LazyLock<Result<Arc<ClientConfig>, String>> = LazyLock::new(|| {
 /// # Errors
 /// When the other side does not.
 pub async fn connect(stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+    let peer = stream.peer_addr()?.ip();
+    connect_over(stream, peer).await
+}
+
+/// Like [`connect`], over any stream to `peer`.
+///
+/// # Errors
+/// When the handshake fails.
+pub async fn connect_over<S: AsyncRead + AsyncWrite + Unpin>(
+    stream: S,
+    peer: IpAddr,
+) -> io::Result<TlsStream<S>> {
     let config = CONFIG.as_ref().map_err(|why| io::Error::other(why.as_str()))?;
-    let name = ServerName::from(stream.peer_addr()?.ip());
+    let name = ServerName::from(peer);
     TlsConnector::from(Arc::clone(config)).connect(name, stream).await
 }
 

@@ -20,7 +20,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tower::{BoxError, ServiceExt, service_fn};
 
-use crate::{Proxy, for_url, root_cause};
+use crate::{KeepAlive, Proxy, for_url, root_cause};
 
 /// How long a direct connection is tried alone, before the proxy is tried too.
 const HEAD_START: Duration = Duration::from_millis(1500);
@@ -93,11 +93,11 @@ impl Route {
     }
 }
 
-async fn tcp(address: &str, options: SocketOptions) -> io::Result<TcpStream> {
+async fn tcp(address: &str, options: SocketOptions) -> io::Result<KeepAlive> {
     let stream = TcpStream::connect(address).await?;
     stream.set_nodelay(true)?;
     options(&stream)?;
-    Ok(stream)
+    Ok(KeepAlive::new(stream))
 }
 
 async fn through(
@@ -155,7 +155,7 @@ async fn http_connect(
     Ok(Box::new(TokioIo::new(hyper::upgrade::on(response).await?)))
 }
 
-async fn socks5(proxy: &Proxy, address: &str, stream: TcpStream) -> Result<Box<dyn Stream>, BoxError> {
+async fn socks5(proxy: &Proxy, address: &str, stream: KeepAlive) -> Result<Box<dyn Stream>, BoxError> {
     let mut stream = Some(TokioIo::new(stream));
     let connected = service_fn(move |_: Uri| {
         std::future::ready(stream.take().ok_or(io::Error::from(io::ErrorKind::NotConnected)))

@@ -3,15 +3,16 @@
 use http::Uri;
 use hyper_timeout::TimeoutConnector;
 use hyper_util::client::legacy;
+use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use kube::client::{Body, ConfigExt};
 use kube::config::{KubeConfigOptions, Kubeconfig, KubeconfigError};
 use kube::{Client, Config};
-use tower::{BoxError, ServiceBuilder, service_fn};
+use tower::{BoxError, ServiceBuilder, ServiceExt, service_fn};
 
 use crate::environment::port;
 use crate::url::KUBECONFIG;
-use crate::{InvalidProxy, Proxy, Route, for_url};
+use crate::{InvalidProxy, KeepAlive, Proxy, Route, Stream, for_url};
 
 /// Like [`Config::from_custom_kubeconfig`], but takes `proxy_url` only from the kubeconfig.
 ///
@@ -51,13 +52,7 @@ impl Route {
 /// When the certificates or credentials cannot be used.
 pub fn kube_client(mut config: Config, route: Route) -> kube::Result<Client> {
     (config.proxy_url, config.default_retry) = (None, false);
-    if matches!(route, Route::Direct) {
-        return Client::try_from(config);
-    }
-    let connector = service_fn(move |url: Uri| {
-        let (route, address) = (route.clone(), format!("{}:{}", url.host().unwrap_or_default(), port(&url)));
-        async move { route.connect(&address, |_| Ok(())).await.map(TokioIo::new) }
-    });
+    let connector = service_fn(move |url| connect(route.clone(), url));
     let mut connector = TimeoutConnector::new(config.rustls_https_connector_with_connector(connector)?);
     connector.set_connect_timeout(config.connect_timeout);
     connector.set_read_timeout(config.read_timeout);
@@ -70,4 +65,17 @@ pub fn kube_client(mut config: Config, route: Route) -> kube::Result<Client> {
         .map_err(BoxError::from)
         .service(legacy::Client::builder(TokioExecutor::new()).build::<_, Body>(connector));
     Ok(Client::new(service, config.default_namespace))
+}
+
+async fn connect(route: Route, url: Uri) -> Result<TokioIo<Box<dyn Stream>>, BoxError> {
+    let stream: Box<dyn Stream> = if matches!(route, Route::Direct) {
+        // It tries a host's IPv6 and IPv4 addresses in parallel.
+        let mut direct = HttpConnector::new();
+        direct.enforce_http(false);
+        Box::new(KeepAlive::new(direct.oneshot(url).await?.into_inner()))
+    } else {
+        let address = format!("{}:{}", url.host().unwrap_or_default(), port(&url));
+        route.connect(&address, |_| Ok(())).await?
+    };
+    Ok(TokioIo::new(stream))
 }

@@ -139,10 +139,11 @@ impl NodeStreams for NodeLink {
             let connecting = async {
                 let connection = TcpStream::connect(address).await?;
                 connection.set_nodelay(true)?;
+                let connection = proxy::KeepAlive::new(connection);
                 if !with_tls {
                     return Ok(Box::pin(connection) as PodConnection);
                 }
-                Ok(Box::pin(node::tls::connect(connection).await?) as PodConnection)
+                Ok(Box::pin(node::tls::connect_over(connection, address.ip()).await?) as PodConnection)
             };
             let connected = tokio::time::timeout(DIAL_TIMEOUT, connecting).await;
             connected.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?

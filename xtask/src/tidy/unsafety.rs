@@ -9,6 +9,7 @@ const MODULES: &[&str] = &[
     "crates/mover/src/files/sys.rs",
     "crates/network/src/diagnosis/sys.rs",
     "crates/node/src/async_fd.rs",
+    "crates/proxy/src/keepalive/sys.rs",
     "crates/runtime/src/cgroup/devices.rs",
     "crates/runtime/src/program.rs",
     "crates/runtime/src/shim/sys.rs",

@@ -13,6 +13,7 @@ use http::{Request, StatusCode};
 use hyper::body;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
+use proxy::KeepAlive;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
@@ -119,7 +120,7 @@ impl Connection {
         }
         let handshake = tokio::time::timeout(
             HANDSHAKE_TIMEOUT,
-            TlsAcceptor::from(Arc::clone(&self.issued.server)).accept(stream),
+            TlsAcceptor::from(Arc::clone(&self.issued.server)).accept(KeepAlive::new(stream)),
         );
         let tls = tokio::select! {
             biased;

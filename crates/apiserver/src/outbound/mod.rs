@@ -63,7 +63,7 @@ impl ApiServer {
     ) -> Result<PodConnection, String> {
         let place = Place::of(config)?;
         let stream = match &config.to {
-            Destination::Url(_) => Box::pin(dial(&place).await?) as PodConnection,
+            Destination::Url(_) => Box::pin(::proxy::KeepAlive::new(dial(&place).await?)) as PodConnection,
             Destination::Service { namespace, name, port, .. } => {
                 let (address, node) = self.behind_service(namespace, name, *port).await?;
                 let dialled = self.near(&node).dial(address, false).await;

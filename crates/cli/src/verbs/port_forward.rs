@@ -5,9 +5,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use apimachinery::meta::ObjectExt;
 use futures::stream::{FuturesUnordered, SplitSink, SplitStream};
 use futures::{SinkExt, StreamExt};
+use proxy::KeepAlive;
 use serde_json::Value;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::tcp::{ReadHalf, WriteHalf};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
@@ -208,7 +208,7 @@ async fn serve(session: &Session, url: &Url, listeners: &[(TcpListener, u16)]) -
 async fn forward(
     session: &Session,
     url: &Url,
-    mut connection: TcpStream,
+    connection: TcpStream,
     (here, remote): (u16, u16),
 ) -> Result<(), Error> {
     let url = url.clone().with("ports", remote.to_string());
@@ -217,7 +217,7 @@ async fn forward(
         .map_err(|error| Error::plain(format!("lost connection to pod: {error}")))?;
     let can_close = pod.supports_stream_close();
     let (sink, stream) = pod.into_stream().split();
-    let (from, to) = connection.split();
+    let (from, to) = tokio::io::split(KeepAlive::new(connection));
     let receiving = receive(stream, to);
     let sending = async {
         // Whoever stops sending may still want the answer.
@@ -237,7 +237,7 @@ async fn forward(
 type Socket<S> = WebSocketStream<S>;
 
 async fn send<S>(
-    mut from: ReadHalf<'_>,
+    mut from: ReadHalf<KeepAlive>,
     mut sink: SplitSink<Socket<S>, Message>,
     can_close: bool,
 ) -> Result<(), tokio_tungstenite::tungstenite::Error>
@@ -246,15 +246,18 @@ where
 {
     let mut piece = vec![0; PIECE];
     piece[0] = DATA;
-    while let Ok(count @ 1..) = from.read(&mut piece[1..]).await {
-        sink.send(Message::binary(piece[..=count].to_vec())).await?;
-    }
-    let end = if can_close { Message::binary(vec![CLOSE, DATA]) } else { Message::Close(None) };
+    let end = loop {
+        match from.read(&mut piece[1..]).await {
+            Ok(0) if can_close => break Message::binary(vec![CLOSE, DATA]),
+            Ok(0) | Err(_) => break Message::Close(None),
+            Ok(count) => sink.send(Message::binary(piece[..=count].to_vec())).await?,
+        }
+    };
     sink.send(end).await
 }
 
 /// Gives the user's side what the pod sends. Answers with what went wrong, if anything did.
-async fn receive<S>(mut stream: SplitStream<Socket<S>>, mut to: WriteHalf<'_>) -> Option<String>
+async fn receive<S>(mut stream: SplitStream<Socket<S>>, mut to: WriteHalf<KeepAlive>) -> Option<String>
 where
     S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin,
 {

@@ -132,7 +132,7 @@ impl Proxy {
         loop {
             let place = Arc::clone(&places).acquire_owned().await;
             let (connection, _) = listener.accept().await?;
-            tokio::spawn(serve(Arc::clone(&server), connection, place));
+            tokio::spawn(serve(Arc::clone(&server), proxy::KeepAlive::new(connection), place));
         }
     }
 

@@ -114,6 +114,7 @@ async fn serve(server: Rc<Server>, connection: TcpStream, place: OwnedSemaphoreP
     // Small answers must not wait for each other.
     let _ = connection.set_nodelay(true);
     let Ok(local) = connection.local_addr() else { return };
+    let connection = proxy::KeepAlive::new(connection);
     let answer = service_fn(|request| {
         let server = Rc::clone(&server);
         async move { Ok::<_, Infallible>(server.answer(request, local.ip()).await) }

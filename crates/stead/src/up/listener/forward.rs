@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use apiserver::ApiServer;
 use http::Method;
+use proxy::KeepAlive;
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -81,7 +82,7 @@ impl Upstream {
         client.set_nodelay(true)?;
         client.read_exact(&mut vec![0; self.peeked]).await?;
         let (last, local) = (LastWord::default(), self.stream.local_addr()?);
-        let [mut client, mut leader] = last.listen(client, self.stream);
+        let [mut client, mut leader] = last.listen(KeepAlive::new(client), KeepAlive::new(self.stream));
         let abandoned = async {
             replaced.await;
             if last.server_silence() < ALIVE_WITHIN {
