@@ -1,6 +1,8 @@
 //! List and watch: keeps a world current and tells listeners what changed
 //! (`k8s.io/client-go/tools/cache.Reflector`'s job).
 
+mod clock;
+
 use std::future::Future;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -11,6 +13,7 @@ use apimachinery::inject::Clock;
 use futures::AsyncBufReadExt;
 use http::Request;
 use http::header::ACCEPT;
+use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Pod;
 use kube::Client;
 use kube::core::WatchEvent;
@@ -20,10 +23,11 @@ use planner::{Change, Key, Object, World, scheduler};
 use registry::{COLLECTED, Collected};
 use serde_json::Value;
 use serde_json::value::RawValue;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use crate::clock_steps::StepDetector;
 use crate::custom;
 use crate::head::Head;
 use crate::paths::collection_path;
@@ -66,6 +70,9 @@ type Listener = Box<dyn Fn(&World, &Change) + Send + Sync>;
 pub struct Informers {
     pub(crate) client: Client,
     clock: Clock,
+    /// Locked before `world`.
+    step_detector: Mutex<StepDetector>,
+    clock_offset: watch::Sender<SignedDuration>,
     kinds: Vec<Collected>,
     /// Told when the kinds that definitions add may be others; `None` where nobody asks for them.
     pub(crate) defined: Option<Notify>,
@@ -114,6 +121,8 @@ impl Informers {
             defined,
             client,
             clock,
+            step_detector: Mutex::default(),
+            clock_offset: watch::Sender::default(),
             // Who follows single objects counts for one.
             unsynced: AtomicUsize::new(kinds.len() + usize::from(singles.is_some())),
             singles,
@@ -194,6 +203,8 @@ impl Informers {
             let this = Arc::clone(&self);
             tasks.spawn(async move { this.follow(Followed::built_in(&kind)).await });
         }
+        let this = Arc::clone(&self);
+        tasks.spawn(async move { this.watch_clock().await });
         tasks.spawn(custom::follow(Arc::clone(&self)));
         tasks.spawn(singles::follow(self));
         tasks
@@ -357,7 +368,7 @@ impl Informers {
     pub(crate) fn change(&self, take: impl FnOnce(&mut World) -> Vec<Change>) {
         let _in_order = self.order.lock().unwrap_or_else(PoisonError::into_inner);
         let changes = {
-            let (mut world, now) = (self.write(), self.clock.now());
+            let (mut world, now) = self.with_time(|| self.write());
             let changes = take(&mut world);
             for change in &changes {
                 world.heartbeats.hear(change, now);

@@ -6,6 +6,7 @@
 //! socket) and against somebody else's cluster.
 
 mod clients;
+mod clock_steps;
 mod custom;
 mod execute;
 mod foreign;

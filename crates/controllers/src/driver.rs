@@ -14,6 +14,7 @@ use planner::fencing::Fencing;
 use planner::resource_quota::may_have_room;
 use planner::scheduler::SCHEDULER_NAME;
 use planner::{Key, Object, Planner, Refusal, World};
+use tokio::sync::watch;
 
 use crate::fencing;
 use crate::figures::Figures;
@@ -42,7 +43,7 @@ struct Controller {
 }
 
 /// Runs `planners` against the API, each as its own user of `clients`, until `shutdown` resolves. The informers must be
-/// running. `host` is named as the source of events; plans are made as of what `clock` says, and counted in `figures`.
+/// running. `host` is named as the source of events; `clock` must be the informers' clock. Plans are counted in `figures`.
 pub async fn run(
     planners: &[&'static dyn Planner],
     clients: &Clients,
@@ -70,6 +71,8 @@ pub async fn run(
             figures: Arc::clone(figures),
         });
         controller.listen();
+        let (steps, stepped) = (informers.clock_steps(), Arc::clone(&controller));
+        tasks.spawn(async move { stepped.replan_after(steps).await });
         for _ in 0..WORKERS {
             let controller = Arc::clone(&controller);
             tasks.spawn(async move { controller.work().await });
@@ -95,6 +98,14 @@ impl Controller {
         });
         let world = self.informers.world();
         self.note(&world, &world.objects());
+    }
+
+    /// Queues every key after each clock step, which invalidates the delays that plans requested.
+    async fn replan_after(&self, mut steps: watch::Receiver<SignedDuration>) {
+        while steps.changed().await.is_ok() {
+            let world = self.informers.world();
+            self.note(&world, &world.objects());
+        }
     }
 
     fn note<'a>(&self, world: &World, objects: impl IntoIterator<Item = &'a Object>) {
@@ -132,7 +143,10 @@ impl Controller {
     }
 
     async fn step(&self, key: &Key) {
-        let mut plan = self.planner.plan(&self.informers.world(), key, self.clock.now());
+        let mut plan = {
+            let (world, now) = self.informers.world_and_time();
+            self.planner.plan(&world, key, now)
+        };
         self.figures.planned(self.planner.name(), key, &plan);
         if let Some(after) = plan.requeue_after {
             self.queue.add_after(key.clone(), after.max(SignedDuration::ZERO).unsigned_abs());

@@ -3,14 +3,14 @@
 use std::convert::Infallible;
 use std::future::pending;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU32, Ordering};
 use std::time::Duration;
 
 use apimachinery::inject::Clock;
 use client::{Clients, Informers};
 use http::{Method, Request, Response};
 use http_body_util::Full;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use kube::Client;
 use kube::client::Body;
 use planner::{Action, Key, Object, Plan, Planner, World};
@@ -41,6 +41,12 @@ fn api() -> (Client, UnboundedReceiver<Instant>) {
         }
     });
     (Client::new(service, "default"), creations)
+}
+
+/// A wall clock that advances with tokio's paused one.
+fn paused_clock() -> Clock {
+    let start = Instant::now();
+    Clock::new(move || Timestamp::UNIX_EPOCH + start.elapsed())
 }
 
 fn taken() -> Value {
@@ -87,16 +93,8 @@ fn drive(planner: &'static dyn Planner, client: Client, informers: &Arc<Informer
     let informers = Arc::clone(informers);
     tokio::spawn(async move {
         let clients = Clients::one(client);
-        controllers::run(
-            &[planner],
-            &clients,
-            informers,
-            "here",
-            Clock::new(Timestamp::now),
-            &Arc::default(),
-            pending(),
-        )
-        .await;
+        controllers::run(&[planner], &clients, informers, "here", paused_clock(), &Arc::default(), pending())
+            .await;
     });
 }
 
@@ -110,7 +108,7 @@ fn telling(names: UnboundedSender<String>) -> impl Fn(&Key) {
 #[tokio::test(start_paused = true)]
 async fn what_was_there_before_the_driver_is_planned() {
     let (client, _) = api();
-    let informers = Informers::new(client.clone(), Clock::new(Timestamp::now));
+    let informers = Informers::new(client.clone(), paused_clock());
     tokio::spawn(Arc::clone(&informers).run(pending()));
     informers.synced().await;
     let (names, mut planned) = unbounded_channel();
@@ -128,7 +126,7 @@ async fn what_was_there_before_the_driver_is_planned() {
 #[tokio::test(start_paused = true)]
 async fn a_planner_that_panics_over_one_key_goes_on_with_others_and_tries_that_one_again() {
     let (client, _) = api();
-    let informers = Informers::new(client.clone(), Clock::new(Timestamp::now));
+    let informers = Informers::new(client.clone(), paused_clock());
     let (names, mut planned) = unbounded_channel();
     // More often than there are workers.
     let (tell, panics) = (telling(names), AtomicU32::new(20));
@@ -150,7 +148,7 @@ async fn a_planner_that_panics_over_one_key_goes_on_with_others_and_tries_that_o
 #[tokio::test(start_paused = true)]
 async fn a_name_that_somebody_else_has_is_asked_for_less_and_less_often() {
     let (client, mut creations) = api();
-    let informers = Informers::new(client.clone(), Clock::new(Timestamp::now));
+    let informers = Informers::new(client.clone(), paused_clock());
     let planner = planner(|key| {
         let pod = json!({"apiVersion": "v1", "kind": "Pod",
             "metadata": {"name": format!("{}-x", key.name), "namespace": "default"}});
@@ -166,4 +164,25 @@ async fn a_name_that_somebody_else_has_is_asked_for_less_and_less_often() {
     }
     // 5 ms, 10, 20 … 5.12 s, then LONGEST_RETRY each.
     assert!(last - first > Duration::from_secs(30), "{:?}", last - first);
+}
+
+#[tokio::test(start_paused = true)]
+async fn keys_are_planned_again_within_a_minute_of_a_clock_step() {
+    let ((client, _), steady, hours) = (api(), paused_clock(), Arc::new(AtomicI64::new(0)));
+    let offset = Arc::clone(&hours);
+    let clock = Clock::new(move || steady.now() + SignedDuration::from_hours(offset.load(Ordering::SeqCst)));
+    let informers = Informers::new(client.clone(), clock);
+    let (names, mut planned) = unbounded_channel();
+    let tell = telling(names);
+    let planner = planner(move |key| {
+        tell(key);
+        Plan { requeue_after: Some(SignedDuration::from_hours(24)), ..Plan::default() }
+    });
+    drive(planner, client, &informers);
+    tokio::spawn(Arc::clone(&informers).run(pending()));
+    for (step, plans) in [(0, 2), (0, 0), (5, 2), (0, 0), (-9, 2)] {
+        hours.fetch_add(step, Ordering::SeqCst);
+        tokio::time::sleep(Duration::from_mins(1)).await;
+        assert_eq!(std::iter::from_fn(|| planned.try_recv().ok()).count(), plans, "step of {step} h");
+    }
 }

@@ -187,7 +187,7 @@ impl State {
     fn pause(&self, key: &Key, now: Timestamp) -> SignedDuration {
         let Some(refusals) = self.refused.get(key) else { return SignedDuration::ZERO };
         let doubled = FIRST_PAUSE.saturating_mul(1 << (refusals.in_a_row.max(1) - 1).min(10));
-        doubled.min(LONGEST_PAUSE) - now.duration_since(refusals.last)
+        doubled.min(LONGEST_PAUSE) - now.duration_since(refusals.last).abs()
     }
 
     fn note_refusal(&mut self, key: &Key, now: Timestamp) {

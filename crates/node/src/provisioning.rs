@@ -33,7 +33,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 /// Deleted volumes rest in the trash for this long.
 pub const KEEP_TRASH: Duration = Duration::from_secs(24 * 60 * 60);
 /// How often the trash is looked at.
-const TRASH_ROUND: Duration = Duration::from_secs(60 * 60);
+const TRASH_ROUND: Duration = Duration::from_secs(45);
 
 /// Follows claims and volumes for ever.
 pub(crate) async fn run(host: Arc<Host>) {

@@ -78,6 +78,13 @@ impl Tokens {
         }
     }
 
+    /// Makes all tokens of the pod due for renewal.
+    pub(crate) fn renew_now(&self, uid: &str) {
+        for held in self.lock().get_mut(uid).into_iter().flat_map(BTreeMap::values_mut) {
+            held.refresh_at = now();
+        }
+    }
+
     /// In how long a token of the pod is to be replaced; zero when that is due.
     pub(crate) fn due_in(&self, uid: &str) -> Option<Duration> {
         let all = self.lock();

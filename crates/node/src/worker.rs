@@ -3,6 +3,7 @@
 mod actions;
 mod admit;
 mod begin;
+mod clock;
 mod handle;
 mod kill;
 mod linger;
@@ -181,6 +182,7 @@ pub(crate) async fn run(host: Arc<Host>, handle: Arc<Handle>, found: Option<Opti
         worker.resume_post_start().await;
     }
     let mut failures: u32 = 0;
+    let mut clock_steps = worker.host.informers.clock_steps();
     loop {
         let outcome = worker.step().await;
         if !matches!(outcome, Err(StepError::Stale)) {
@@ -207,6 +209,7 @@ pub(crate) async fn run(host: Arc<Host>, handle: Arc<Handle>, found: Option<Opti
         tokio::select! {
             biased;
             () = worker.host.work.stopped() => return Ended::Stopped,
+            Ok(()) = clock_steps.changed() => worker.reset_deadlines(),
             () = worker.wait(pause) => {}
         }
     }

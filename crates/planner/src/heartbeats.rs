@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 
 use crate::nodes;
 use crate::objects::{name, namespace};
@@ -22,6 +22,13 @@ impl Heartbeats {
     /// When the node was last heard of; `None` where nobody listens.
     pub fn last(&self, node: &str) -> Option<Timestamp> {
         self.0.get(node).copied()
+    }
+
+    /// Follows a step of the wall clock, so that the age of each heartbeat stays the same.
+    pub fn shift(&mut self, step: SignedDuration) {
+        for last in self.0.values_mut() {
+            *last = last.checked_add(step).unwrap_or(*last);
+        }
     }
 
     /// Takes note of a change that was heard of at `now`: a node that appears, a lease that is renewed, a node that

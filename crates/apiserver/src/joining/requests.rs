@@ -29,6 +29,8 @@ const GROUP: &str = "certificates.k8s.io";
 const PLURAL: &str = "certificatesigningrequests";
 /// The pause after a failure.
 const AGAIN: Duration = Duration::from_secs(1);
+/// The longest wait for an expiry: the wall clock may step.
+const CLOCK_CHECK: Duration = Duration::from_secs(30);
 /// How long requests are kept that are answered, and others (upstream: `certificates/cleaner`).
 const KEEP_ANSWERED: SignedDuration = SignedDuration::from_hours(1);
 const KEEP_OPEN: SignedDuration = SignedDuration::from_hours(24);
@@ -58,7 +60,7 @@ impl ApiServer {
             };
             match pause {
                 None => changed.await,
-                Some(pause) => drop(tokio::time::timeout(pause, changed).await),
+                Some(pause) => drop(tokio::time::timeout(pause.min(CLOCK_CHECK), changed).await),
             }
         }
     }

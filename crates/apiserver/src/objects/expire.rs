@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::api::ApiServer;
 
 /// How often old objects are looked for.
-const ROUND: Duration = Duration::from_secs(60);
+const ROUND: Duration = Duration::from_secs(50);
 
 impl ApiServer {
     /// Forgets expired objects now and then, for ever.

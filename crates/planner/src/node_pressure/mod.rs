@@ -109,7 +109,7 @@ impl Pressure {
 
     /// What the node says of itself: a shortage that comes and goes is told once.
     pub fn conditions(&self, transition_period: SignedDuration, now: Timestamp) -> Vec<Condition> {
-        let lately = self.0.iter().filter(|(_, seen)| now.duration_since(**seen) < transition_period);
+        let lately = self.0.iter().filter(|(_, seen)| now.duration_since(**seen).abs() < transition_period);
         lately.map(|(condition, _)| *condition).collect()
     }
 }

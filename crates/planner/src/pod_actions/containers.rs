@@ -248,7 +248,7 @@ fn plan_restart(
     if is_resized(snapshot, container, ended) || is_outdated(snapshot, container, ended) {
         return plan_start(snapshot, container, ended.id.attempt + 1, ended.backoff_step, now, plan);
     }
-    if now < restart.at {
+    if restart.is_pending(now) {
         plan.requeue(restart.at.duration_since(now));
         let seconds = restart.delay.as_secs();
         plan.wait(

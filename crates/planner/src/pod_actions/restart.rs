@@ -69,6 +69,13 @@ pub(super) struct Restart {
     pub(super) step: u32,
 }
 
+impl Restart {
+    /// Returns whether the backoff is still running. A clock that has stepped back to before the exit ends it.
+    pub(super) fn is_pending(&self, now: Timestamp) -> bool {
+        now < self.at && self.at.duration_since(now) <= self.delay
+    }
+}
+
 /// The restart that follows an ended run; `None` while it has not ended.
 pub(super) fn next_restart(record: &Record) -> Option<Restart> {
     let RecordState::Exited { started_at, finished_at, .. } = &record.state else { return None };

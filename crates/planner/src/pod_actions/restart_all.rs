@@ -130,7 +130,7 @@ fn trigger<'s>(snapshot: &'s Snapshot<'_>) -> Option<&'s Record> {
 }
 
 fn backoff(snapshot: &Snapshot<'_>, now: Timestamp) -> Option<Restart> {
-    next_restart(trigger(snapshot)?).filter(|restart| now < restart.at)
+    next_restart(trigger(snapshot)?).filter(|restart| restart.is_pending(now))
 }
 
 /// Returns the containers whose last run is from before the pod started again.

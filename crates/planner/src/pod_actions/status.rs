@@ -337,7 +337,7 @@ fn backing_off(
     now: Timestamp,
 ) -> Option<(String, Option<String>)> {
     let restart = next_restart(record).filter(|_| will_restart(snapshot, container, record))?;
-    if now >= restart.at
+    if !restart.is_pending(now)
         || is_outdated(snapshot, container, record)
         || resize::is_resized(snapshot, container, record)
     {

@@ -292,6 +292,13 @@ fn a_crash_is_answered_at_once_the_first_time_and_after_a_back_off_then() {
 }
 
 #[test]
+fn backward_clock_step_does_not_extend_the_backoff() {
+    let mut pod = Pod::one().ended("db", 0, 1).ended("db", 1, 1);
+    pod.now -= SignedDuration::from_hours(1);
+    assert!(matches!(&pod.plan().actions[..], [PodAction::StartContainer { backoff_step: 2, .. }]));
+}
+
+#[test]
 fn back_off_doubles_up_to_five_minutes() {
     let seconds: Vec<i64> = (0..8).map(|step| backoff_delay(step).as_secs()).collect();
     assert_eq!(seconds, [0, 10, 20, 40, 80, 160, 300, 300]);

@@ -1,0 +1,27 @@
+//! The worker's response to a step of the wall clock.
+
+use jiff::Timestamp;
+use planner::pod_actions::ImageState;
+
+use super::{Surround, Worker};
+use crate::host::{lock, now};
+
+impl Worker {
+    /// Makes every retry due and renews the tokens. After a backward step the retries would be late by its size, and
+    /// the tokens not valid yet.
+    pub(super) fn reset_deadlines(&self) {
+        self.host.tokens.renew_now(&self.handle.uid);
+        let state = &mut *lock(&self.state);
+        let expire = |at: &mut Timestamp| *at = now().min(*at);
+        let refusals = state.refused.values_mut().chain(state.resize_errors.values_mut());
+        refusals.chain(&mut state.mount_failure).for_each(|refusal| expire(&mut refusal.retry_at));
+        if let Surround::Failed { retry_at, .. } = &mut state.sandbox {
+            expire(retry_at);
+        }
+        for image in state.images.values_mut() {
+            if let ImageState::Failed { retry_at: Some(at), .. } = image {
+                expire(at);
+            }
+        }
+    }
+}
