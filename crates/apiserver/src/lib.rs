@@ -33,7 +33,7 @@ mod streaming;
 mod user;
 
 pub use api::{ApiServer, Config};
-pub use authn::{KeyError, TokenKey};
+pub use authn::{CERTIFICATE_EXPIRED, KeyError, TokenKey};
 pub use connections::bind::{BindError, bind};
 pub use connections::incoming::Incoming;
 pub use exchange::body::Body;

@@ -27,6 +27,7 @@ use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
 use self::files::{Pair, Role};
+pub use self::inspect::has_same_key;
 use crate::authn::{Anybody, KeyError, TokenKey};
 
 /// Why certificates could not be read or made.

@@ -86,6 +86,7 @@ impl ApiService {
             parts.uri = uri;
         }
         let wishes = Wishes::of(&parts.uri, &parts.headers);
+        let expiry = client.expiry_warning(|| api.clock().now());
         let counting = api.clone();
         let counted = Arc::new(OnceLock::new());
         let (begun, method) = (Instant::now(), parts.method.clone());
@@ -124,7 +125,7 @@ impl ApiService {
             let (answer, permit) = answer.await;
             let counted = counted.get_or_init(|| Counted::refused(&method));
             counting.figures().note(counted, answer.status(), begun.elapsed());
-            let mut answer = wishes.fulfil(answer).await;
+            let mut answer = respond::warn(wishes.fulfil(answer).await, expiry.as_slice());
             // Nobody on the way is to keep a Secret (upstream: `WithCacheControl`).
             let caching = answer.headers_mut().entry(CACHE_CONTROL);
             caching.or_insert(HeaderValue::from_static("no-cache, private"));

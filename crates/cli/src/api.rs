@@ -1,6 +1,8 @@
 //! Requests to the API, answers as JSON, refusals as [`Error`].
 
 use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::BytesMut;
 use http::header::{ACCEPT, CONTENT_TYPE, USER_AGENT, WARNING};
@@ -23,6 +25,8 @@ pub(crate) const AS_JSON: &str = "application/json";
 const PROGRAM: &str = concat!("stead/", env!("CARGO_PKG_VERSION"));
 /// The longest line of a watch: an object may have 3 MB, and a table row carries one and a half.
 const LONGEST_LINE: usize = 16 << 20;
+/// The start of a warning that comes with every response, and is printed once.
+const EXPIRY_WARNING: &str = "the client certificate expires";
 
 /// The ways to say a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -91,11 +95,12 @@ pub(crate) struct Api {
     /// The command that starts the server, for the message when nobody answers.
     start: String,
     err: Out,
+    has_warned_of_expiry: Arc<AtomicBool>,
 }
 
 impl Api {
     pub(crate) fn new(client: kube::Client, server: String, start: String, err: Out) -> Self {
-        Self { client, server, start, err }
+        Self { client, server, start, err, has_warned_of_expiry: Arc::default() }
     }
 
     /// The same, for requests that the user has not made: what the server warns of is not told.
@@ -105,7 +110,7 @@ impl Api {
 
     /// The same, for requests of somebody else: what the server warns of is told there.
     pub(crate) fn telling(&self, err: Out) -> Self {
-        Self { err, ..self.clone() }
+        Self { err, has_warned_of_expiry: Arc::default(), ..self.clone() }
     }
 
     /// Where the server is.
@@ -136,6 +141,10 @@ impl Api {
         let response = self.client.send(request).await.map_err(|e| self.unreachable(&e))?;
         for warning in response.headers().get_all(WARNING) {
             if let Some(text) = warning.to_str().ok().and_then(warning_text) {
+                if text.starts_with(EXPIRY_WARNING) && self.has_warned_of_expiry.swap(true, Ordering::Relaxed)
+                {
+                    continue;
+                }
                 self.err.line(&format!("Warning: {text}"))?;
             }
         }

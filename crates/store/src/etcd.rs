@@ -383,7 +383,7 @@ fn prepare(options: &EtcdOptions) -> Result<(Arc<Client>, Names), OpenEtcdError>
         // Members on other machines may join that one.
         Endpoint::Unix(_) => options.tls.authority.is_some(),
     };
-    let tls = options.endpoints.now().iter().any(needs_tls).then(|| options.tls.load());
+    let tls = options.endpoints.now().iter().any(needs_tls).then(|| endpoint::Tls::load(&options.tls));
     let tls = tls.transpose().map_err(OpenEtcdError::Tls)?;
     Ok((Arc::new(Client::new(options.endpoints.clone(), tls)), Names::below(&options.prefix)))
 }

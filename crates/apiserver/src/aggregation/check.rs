@@ -145,7 +145,7 @@ impl ApiServer {
         path: &str,
     ) -> Result<Value, String> {
         let trust = if server.is_open { Trust::Anybody } else { Trust::Bundle(&server.client.ca_bundle) };
-        let tls = client(trust, self.front_proxy())?;
+        let tls = client(trust, self.front_proxy().as_deref())?;
         let url = format!("{}{path}", server.client.url().trim_end_matches('/'));
         let failed = |why: &dyn std::fmt::Display| {
             format!("{} {url:?}: {why}", if *method == Method::GET { "Get" } else { "Delete" })

@@ -1,6 +1,8 @@
 //! How other servers learn who asks: from headers, which they believe whoever has a certificate of an authority that
 //! this server publishes (upstream: `--requestheader-client-ca-file`; `transport.NewAuthProxyRoundTripper`).
 
+use std::sync::{Arc, PoisonError};
+
 use apimachinery::status::Status;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
@@ -40,8 +42,8 @@ impl ApiServer {
     pub async fn publish_front_proxy(&self, pki: &Pki) -> Result<(), Status> {
         let proxy = pki.front_proxy().map_err(Status::internal)?;
         let identity = Identity { certificate_pem: proxy.certificate_pem, key_pem: proxy.key_pem };
-        // The first one stays until the next start: it is good for years.
-        let _ = self.outbound().front_proxy.set(identity);
+        *self.outbound().front_proxy.lock().unwrap_or_else(PoisonError::into_inner) =
+            Some(Arc::new(identity));
         self.publish_data(registry::bootstrap::front_proxy_ca(&proxy.ca_pem)).await
     }
 }

@@ -81,7 +81,7 @@ impl ApiServer {
     }
 
     /// By what other servers know this one.
-    fn front_proxy(&self) -> Option<&Identity> {
-        self.outbound().front_proxy.get()
+    fn front_proxy(&self) -> Option<Arc<Identity>> {
+        self.outbound().front_proxy.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }

@@ -30,7 +30,7 @@ pub(crate) async fn pass_on(
     let host = url.authority().map(ToString::to_string).unwrap_or_default();
     let place = Place { host, prefix: String::new(), path: request.path.clone() };
     let trust = if server.is_open { Trust::Anybody } else { Trust::Bundle(&server.client.ca_bundle) };
-    let tls = client(trust, api.front_proxy()).map_err(|why| refuse(&why))?;
+    let tls = client(trust, api.front_proxy().as_deref()).map_err(|why| refuse(&why))?;
     let connection = api.connect_out(&server.client, tls).await.map_err(|why| refuse(&why))?;
     proxy::forward(connection, onward(request), &place, api.shutdown_token().clone()).await
 }

@@ -4,7 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use jiff::Timestamp;
+use apimachinery::status::Status;
+use apimachinery::time::format_seconds;
+use jiff::{SignedDuration, Timestamp};
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
@@ -13,13 +15,21 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 use crate::user::UserInfo;
 
+/// The cause in the `Status` for an expired client certificate.
+pub const CERTIFICATE_EXPIRED: &str = "CertificateExpired";
+/// How long before a certificate expires its user is warned.
+const WARNING_PERIOD: SignedDuration = SignedDuration::from_hours(30 * 24);
+/// Certificates with a shorter lifetime are meant to expire, and get no warning.
+const SHORT_LIVED: SignedDuration = SignedDuration::from_hours(24);
+
 /// What a client has shown of itself when its connection began.
 #[derive(Clone, Debug)]
 pub(crate) struct Client {
-    /// Whom it names; nobody, without a certificate or with one that is no good.
+    /// Whom it names; nobody, without a certificate or with one that is no good. It may have expired.
     pub(crate) user: Arc<UserInfo>,
     /// When the certificate ends; long ago, when it is no good. `None` without one.
     until: Option<Timestamp>,
+    is_long_lived: bool,
 }
 
 impl Client {
@@ -30,35 +40,81 @@ impl Client {
         now: Timestamp,
     ) -> Self {
         let Some((own, others)) = chain.split_first() else { return UserInfo::anonymous().into() };
-        let since_epoch = Duration::from_secs(u64::try_from(now.as_second()).unwrap_or_default());
+        let validity = validity(own);
+        // Expiry is checked for each request: the clock may step, and the error names the cause.
+        let at = validity.map_or(now, |(_, until)| now.min(until));
+        let since_epoch = Duration::from_secs(u64::try_from(at.as_second()).unwrap_or_default());
         let verified = verifier.verify_client_cert(own, others, UnixTime::since_unix_epoch(since_epoch));
         if let Err(error) = &verified {
             tracing::debug!(%error, "a client certificate is refused");
         }
-        let Some(until) = verified.ok().and_then(|_| end(own)) else {
+        let Some((from, until)) = verified.ok().and(validity) else {
             return Self { until: Some(Timestamp::MIN), ..UserInfo::anonymous().into() };
         };
         let user = UserInfo::from_certificate(own).unwrap_or_else(UserInfo::anonymous);
-        Self { until: Some(until), ..user.into() }
+        Self {
+            user: Arc::new(user),
+            until: Some(until),
+            is_long_lived: until.duration_since(from) >= SHORT_LIVED,
+        }
     }
 
     /// Whether there is a certificate, and it is no good, or not any more.
     pub(crate) fn is_refused(&self, now: Timestamp) -> bool {
         self.until.is_some_and(|until| until < now)
     }
+
+    /// Returns the error for a refused certificate. Only the holder of one that our CA signed learns the cause.
+    pub(crate) fn refusal(&self, now: Timestamp) -> Status {
+        let Some(until) = self.until.filter(|_| !self.user.is_anonymous()) else {
+            return Status::unauthorized();
+        };
+        let (until, now) = (format_seconds(until), format_seconds(now));
+        let message =
+            format!("the client certificate expired at {until} (server time: {now}): {}", self.fix());
+        let details = serde_json::json!({"causes": [{"reason": CERTIFICATE_EXPIRED}]});
+        Status { message, details, ..Status::unauthorized() }
+    }
+
+    /// Returns the warning for a certificate that expires soon.
+    pub(crate) fn expiry_warning(&self, now: impl FnOnce() -> Timestamp) -> Option<String> {
+        let until = self.until.filter(|_| self.is_long_lived && self.node().is_none())?;
+        let is_near = (SignedDuration::ZERO..=WARNING_PERIOD).contains(&until.duration_since(now()));
+        is_near
+            .then(|| format!("the client certificate expires at {}: {}", format_seconds(until), self.fix()))
+    }
+
+    fn node(&self) -> Option<&str> {
+        self.user.name.strip_prefix(registry::rbac::NODE_PREFIX)
+    }
+
+    fn fix(&self) -> String {
+        match self.node() {
+            Some(node) => {
+                format!("run `stead delete node {node}` on a server, then join again with a new token")
+            }
+            None if self.user.is_master() => "copy the kubeconfig again from the server's data directory \
+                                              (by default /var/lib/stead/kubeconfig)"
+                .to_owned(),
+            None => format!("ask an administrator for a new kubeconfig for user {}", self.user.name),
+        }
+    }
 }
 
 impl From<UserInfo> for Client {
     /// Somebody who needs no certificate.
     fn from(user: UserInfo) -> Self {
-        Self { user: Arc::new(user), until: None }
+        Self { user: Arc::new(user), until: None, is_long_lived: false }
     }
 }
 
-/// When a certificate ends.
-fn end(der: &[u8]) -> Option<Timestamp> {
+/// Returns the start and the end of a certificate's validity.
+fn validity(der: &[u8]) -> Option<(Timestamp, Timestamp)> {
     let (_, certificate) = X509Certificate::from_der(der).ok()?;
-    Timestamp::from_second(certificate.validity().not_after.timestamp()).ok()
+    let period = certificate.validity();
+    let [from, until] =
+        [period.not_before, period.not_after].map(|at| Timestamp::from_second(at.timestamp()).ok());
+    from.zip(until)
 }
 
 /// Lets every certificate through whose key the client has. Whose it is is asked later.
@@ -134,6 +190,22 @@ mod tests {
         let unknown = Client::of(&[stranger], &*pki.issued().clients, now);
         assert!(unknown.user.is_anonymous() && unknown.is_refused(now));
         assert!(!Client::of(&[], &*pki.issued().clients, now).is_refused(now), "who shows none is anonymous");
+    }
+
+    #[test]
+    fn expiry_is_announced_for_30_days_and_explained_only_for_our_certificates() {
+        let (ours, theirs) = (tempfile::tempdir().expect("a folder"), tempfile::tempdir().expect("a folder"));
+        let ((pki, admin), (_, stranger)) = (pki(ours.path()), pki(theirs.path()));
+        let (_, until) = validity(&admin).expect("a certificate");
+        let day = |days: i64| until + SignedDuration::from_hours(24 * days);
+        let [admin, stranger] =
+            [admin, stranger].map(|one| Client::of(&[one], &*pki.issued().clients, day(2)));
+        let is_warned = [-31, -30, 0, 1].map(|days| admin.expiry_warning(|| day(days)).is_some());
+        assert_eq!(is_warned, [false, true, true, false]);
+        assert!(admin.is_refused(day(2)) && !admin.is_refused(day(-1)));
+        assert!(admin.refusal(day(2)).message.contains("copy the kubeconfig again"));
+        assert!(stranger.is_refused(day(-1)));
+        assert_eq!(stranger.refusal(day(2)).message, "Unauthorized");
     }
 
     /// An authority, and a certificate of X.509's first version that it signed: good for a hundred years.

@@ -23,6 +23,7 @@ use crate::streaming::protocols;
 use crate::user::UserInfo;
 
 pub(crate) use bearer::verify;
+pub use certificate::CERTIFICATE_EXPIRED;
 pub(crate) use certificate::{Anybody, Client};
 pub use key::{KeyError, TokenKey};
 
@@ -52,7 +53,7 @@ pub(crate) async fn authenticate(
         })?;
         Arc::new(verified.user)
     } else if is_refused {
-        return Err(Status::unauthorized());
+        return Err(client.refusal(api.clock().now()));
     } else {
         Arc::clone(&client.user)
     };

@@ -135,7 +135,7 @@ impl Connection {
         let chain = tls.get_ref().1.peer_certificates().unwrap_or_default();
         let client = Client::of(chain, &*self.issued.clients, self.api.clock().now());
         // Without a certificate it is whoever is where it comes from.
-        let who = match client.user.is_anonymous() {
+        let who = match client.user.is_anonymous() || client.is_refused(self.api.clock().now()) {
             true => self.address.to_string(),
             false => client.user.name.clone(),
         };

@@ -10,6 +10,7 @@ pub(crate) mod own_objects;
 pub(crate) mod ownership;
 mod readable;
 pub(crate) mod recent;
+mod renewal;
 pub(crate) mod selection;
 pub(crate) mod skim;
 pub(crate) mod storage;

@@ -185,13 +185,13 @@ impl ApiServer {
 }
 
 /// As upstream's server, so that who applies the same fields hears whose they are.
-fn own_author() -> Author {
+pub(super) fn own_author() -> Author {
     let user = Arc::new(UserInfo::internal("system:apiserver"));
     Author::Client { manager: "kube-apiserver".to_owned(), user }
 }
 
 /// Where an object that the registry has written down belongs.
-fn own_target(object: &Value) -> Result<Target, Status> {
+pub(super) fn own_target(object: &Value) -> Result<Target, Status> {
     let said = |field: &str| object[field].as_str().unwrap_or_default();
     let kind = registry::by_gvk(said("apiVersion"), said("kind"))
         .ok_or_else(|| Status::internal(format!("no kind for the object {object}")))?;

@@ -6,7 +6,7 @@ mod trust;
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex};
 
 use registry::Scope;
 use registry::admission::webhooks::{ClientConfig, Destination, Webhooks};
@@ -32,7 +32,7 @@ pub(crate) struct Outbound {
     pub(crate) webhooks: Cache<Webhooks>,
     pub(crate) servers: Cache<Servers>,
     /// By what other servers know this one.
-    pub(crate) front_proxy: OnceLock<Identity>,
+    pub(crate) front_proxy: Mutex<Option<Arc<Identity>>>,
     pub(crate) told: Told,
     pub(crate) converted: Converted,
     idle: Idle,

@@ -11,6 +11,8 @@ use x509_parser::prelude::{FromDer, GeneralName, ParsedExtension, X509Certificat
 
 /// A certificate with less time left than this is made anew.
 const RENEWED_BEFORE: SignedDuration = SignedDuration::from_hours(365 * 24);
+/// The same for a CA, so that the copy in a kubeconfig outlives the client certificate beside it.
+const CA_RENEWED_BEFORE: SignedDuration = SignedDuration::from_hours(super::issue::LEAF_DAYS * 24);
 
 /// From when on a certificate is good, and when it is to be made anew; never, when it cannot be read.
 pub(super) fn fresh(pem: &str) -> Range<Timestamp> {
@@ -19,7 +21,8 @@ pub(super) fn fresh(pem: &str) -> Range<Timestamp> {
         let (_, certificate) = X509Certificate::from_der(&der).ok()?;
         let validity = certificate.validity();
         let end = Timestamp::from_second(validity.not_after.timestamp()).ok()?;
-        Some(Timestamp::from_second(validity.not_before.timestamp()).ok()?..end - RENEWED_BEFORE)
+        let margin = if certificate.is_ca() { CA_RENEWED_BEFORE } else { RENEWED_BEFORE };
+        Some(Timestamp::from_second(validity.not_before.timestamp()).ok()?..end - margin)
     };
     read().unwrap_or(Timestamp::MAX..Timestamp::MIN)
 }
@@ -71,4 +74,14 @@ pub(super) fn is_signed_by(pem: &str, ca_pem: &str) -> bool {
         _ => None,
     });
     wanted.is_some() && wanted == found
+}
+
+/// Returns whether two PEM certificates have the same public key, as a CA has before and after its renewal.
+pub fn has_same_key(one: &str, other: &str) -> bool {
+    let key = |pem: &str| {
+        let der = CertificateDer::from_pem_slice(pem.as_bytes()).ok()?;
+        let (_, certificate) = X509Certificate::from_der(&der).ok()?;
+        Some(certificate.public_key().raw.to_vec())
+    };
+    key(one).is_some_and(|one| Some(one) == key(other))
 }

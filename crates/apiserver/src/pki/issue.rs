@@ -14,10 +14,10 @@ use crate::user::SYSTEM_MASTERS;
 /// How long the CA is good for.
 const CA_DAYS: i64 = 3650;
 /// How long the other certificates are good for.
-const LEAF_DAYS: i64 = 1095;
+pub(super) const LEAF_DAYS: i64 = 1095;
 /// The first of December 2026, which was before this program. A clock that says an earlier day has no battery, and what
 /// is made by it must outlive its being set.
-const EARLIEST: i64 = 1_796_083_200;
+pub(super) const EARLIEST: i64 = 1_796_083_200;
 
 /// An authority. With the key of the one before, what that one has signed stays good, and so does every copy of it.
 pub(super) fn make_ca(now: Timestamp, name: &str, key: Option<KeyPair>) -> Result<Pair, PkiError> {
@@ -67,7 +67,7 @@ pub(super) fn make_client(
     sign(params, issuer)
 }
 
-fn sign(mut params: CertificateParams, issuer: &Issuer<'_, KeyPair>) -> Result<Pair, PkiError> {
+pub(super) fn sign(mut params: CertificateParams, issuer: &Issuer<'_, KeyPair>) -> Result<Pair, PkiError> {
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.use_authority_key_identifier_extension = true;
     let key = KeyPair::generate()?;
@@ -75,7 +75,7 @@ fn sign(mut params: CertificateParams, issuer: &Issuer<'_, KeyPair>) -> Result<P
     Ok(Pair { certificate_pem: certificate.pem(), key_pem: key.serialize_pem() })
 }
 
-fn params(
+pub(super) fn params(
     now: Timestamp,
     days: i64,
     common_name: &str,

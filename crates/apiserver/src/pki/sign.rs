@@ -2,11 +2,14 @@
 
 use std::time::Duration;
 
-use rcgen::{DnType, IsCa, Issuer, KeyPair};
+use rcgen::{DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair};
+use rustls_pki_types::CertificateDer;
+use rustls_pki_types::pem::PemObject;
 
 use super::files::{Pair, Role};
 use super::{Pki, PkiError, issue};
 use crate::joining::Asked;
+use crate::user::UserInfo;
 
 /// How long such a certificate is good for at most, and at least (upstream: `--cluster-signing-duration`, and
 /// `signer.duration`).
@@ -26,20 +29,15 @@ impl Pki {
     /// When the authority's files cannot be read, or the certificate cannot be made.
     pub(crate) fn sign(&self, asked: Asked, uid: Option<&str>) -> Result<String, PkiError> {
         let now = self.clock.now();
-        let ca = Pair::ensure(
-            &self.dir,
-            ("ca", Role::LoadedCa),
-            |_| true,
-            |key| issue::make_ca(now, "stead-ca", key),
-        )?;
-        let issuer = Issuer::from_ca_cert_pem(&ca.certificate_pem, KeyPair::from_pem(&ca.key_pem)?)?;
+        let issuer = self.issuer()?;
         let asked_for = asked.seconds.map_or(LONGEST, Duration::from_secs).clamp(SHORTEST, LONGEST);
         let mut request = asked.params;
         let params = &mut request.params;
         let epoch = rcgen::date_time_ymd(1970, 1, 1);
-        let issued = epoch + Duration::from_secs(now.as_second().max(0).unsigned_abs());
         // A server that boots with an unset clock must still accept its nodes, or they consider themselves removed.
         let is_membership = uid.is_some() && asked.seconds.is_none();
+        let earliest = if is_membership { issue::EARLIEST } else { 0 };
+        let issued = epoch + Duration::from_secs(now.as_second().max(earliest).unsigned_abs());
         params.not_before = if is_membership { epoch } else { issued - BACKDATE };
         params.not_after = issued + if asked_for < SHORT_LIVED { asked_for } else { asked_for - BACKDATE };
         // Whatever the request says.
@@ -49,5 +47,27 @@ impl Pki {
             params.distinguished_name.push(DnType::CustomDnType(UID.to_vec()), uid);
         }
         Ok(request.signed_by(&issuer)?.pem())
+    }
+
+    /// Returns a new certificate and key (PEM) for the node that `expired` names. A server uses it for its own node,
+    /// which can no longer request one. The uid is kept, so a removed node stays locked out.
+    ///
+    /// # Errors
+    /// When that certificate or the CA cannot be read.
+    pub fn reissue_node(&self, expired: &str) -> Result<(String, String), PkiError> {
+        let der = CertificateDer::from_pem_slice(expired.as_bytes()).ok();
+        let user = der.and_then(|der| UserInfo::from_certificate(&der));
+        let user = user.ok_or(rcgen::Error::CouldNotParseCertificate)?;
+        let mut params = issue::params(self.clock.now(), 365, &user.name, Some("system:nodes"))?;
+        params.distinguished_name.push(DnType::CustomDnType(UID.to_vec()), user.uid);
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+        let pair = issue::sign(params, &self.issuer()?)?;
+        Ok((pair.certificate_pem, pair.key_pem))
+    }
+
+    fn issuer(&self) -> Result<Issuer<'static, KeyPair>, PkiError> {
+        let make = |key| issue::make_ca(self.clock.now(), "stead-ca", key);
+        let ca = Pair::ensure(&self.dir, ("ca", Role::LoadedCa), |_| true, make)?;
+        Ok(Issuer::from_ca_cert_pem(&ca.certificate_pem, KeyPair::from_pem(&ca.key_pem)?)?)
     }
 }

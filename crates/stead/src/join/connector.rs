@@ -1,6 +1,7 @@
 //! How a machine finds its servers: any of them will do, and when one does not answer the next one is asked.
 
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
@@ -145,11 +146,36 @@ pub(crate) fn client(mut config: Config, servers: &Servers) -> Result<Client> {
     Ok(Client::new(service, "default"))
 }
 
-/// A client with what a kubeconfig has, which asks these servers.
+/// A client with what a kubeconfig has, which asks these servers. It reloads the file after a renewal.
 ///
 /// # Errors
 /// When it cannot be read.
 pub(crate) async fn admin(kubeconfig: &Path, servers: &Servers) -> Result<Client> {
+    let version =
+        |path: &Path| path.metadata().ok().map(|meta| (meta.ino(), meta.mtime(), meta.mtime_nsec()));
+    let loaded = tokio::sync::Mutex::new((version(kubeconfig), load(kubeconfig, servers).await?));
+    let shared = Arc::new((kubeconfig.to_owned(), servers.clone(), loaded));
+    let service = tower::service_fn(move |request: Request<Body>| {
+        let shared = Arc::clone(&shared);
+        async move {
+            let (path, servers, loaded) = &*shared;
+            let mut loaded = loaded.lock().await;
+            let current = version(path);
+            // While the file is unusable, the previous certificate may still be valid.
+            if current != loaded.0
+                && let Ok(client) = Box::pin(load(path, servers)).await
+            {
+                *loaded = (current, client);
+            }
+            let client = loaded.1.clone();
+            drop(loaded);
+            client.send(request).await
+        }
+    });
+    Ok(Client::new(service, "default"))
+}
+
+async fn load(kubeconfig: &Path, servers: &Servers) -> Result<Client> {
     let held = Kubeconfig::read_from(kubeconfig);
     let held = held.with_context(|| format!("cannot read {}", kubeconfig.display()))?;
     client(proxy::load_kubeconfig(held, &KubeConfigOptions::default()).await?, servers)

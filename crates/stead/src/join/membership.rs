@@ -3,13 +3,13 @@
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
+use apiserver::pki::{Pki, has_same_key};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use http::{Method, Request};
+use http::{Method, Request, Response};
 use jiff::{SignedDuration, Timestamp};
 use kube::client::Body;
 use kube::config::{KubeConfigOptions, Kubeconfig};
@@ -18,6 +18,7 @@ use network::Ipv4Cidr;
 use planner::machines::POD_CIDR;
 use planner::volume_binder::provisioner::{PROVISIONED_BY, PROVISIONER};
 use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
@@ -30,7 +31,9 @@ use crate::instance::Instance;
 /// A certificate with less time left than this is renewed: four months of a year.
 const RENEWED_BEFORE: SignedDuration = SignedDuration::from_hours(120 * 24);
 /// How often somebody looks whether it is time.
-const LOOK_AGAIN: Duration = Duration::from_hours(1);
+const LOOK_AGAIN: Duration = Duration::from_secs(10);
+/// The pause after a renewal that did not help.
+const RENEWAL_RETRY: Duration = Duration::from_secs(45);
 
 /// This machine as a node of a server elsewhere.
 pub(crate) struct Membership {
@@ -44,7 +47,6 @@ pub(crate) struct Membership {
     pub(crate) removed: CancellationToken,
     /// Where it is asked.
     pub(crate) servers: Servers,
-    current: Arc<RwLock<Client>>,
     path: PathBuf,
     purge_advice: String,
 }
@@ -95,19 +97,9 @@ impl Membership {
             .with_context(|| format!("{} is not a node's", path.display()))?;
         let (node, config) = (node.to_owned(), connection(config).await?);
         let server = Address(config.cluster_url.clone());
-        let current = Arc::new(RwLock::new(connector::client(config, &servers)?));
         let removed = CancellationToken::new();
-        let client = changing(Arc::clone(&current), removed.clone());
-        Ok(Self {
-            node,
-            server,
-            client,
-            removed,
-            servers,
-            current,
-            path,
-            purge_advice: instance.purge_advice(),
-        })
+        let client = detect_removal(connector::admin(&path, &servers).await?, removed.clone());
+        Ok(Self { node, server, client, removed, servers, path, purge_advice: instance.purge_advice() })
     }
 
     /// Whether the server still takes this machine for its node. That nobody answers proves nothing.
@@ -116,7 +108,7 @@ impl Membership {
     /// When the node was removed.
     pub(crate) async fn check(&self) -> Result<()> {
         match self.get(&format!("/api/v1/nodes/{}", self.node)).await {
-            Err(kube::Error::Api(status)) if status.code == 401 => bail!(
+            Err(kube::Error::Api(status)) if status.code == 401 && self.removed.is_cancelled() => bail!(
                 "node {} was removed from {}: join again with a new token, or {}",
                 self.node,
                 self.server,
@@ -220,38 +212,68 @@ impl Membership {
     pub(crate) async fn renew(&self) {
         loop {
             let is_due =
-                read(&self.path).is_ok_and(|config| is_due(&own(&config).certificate, Timestamp::now()));
-            if is_due && let Err(error) = self.renew_now().await {
-                tracing::warn!("cannot renew the certificate of node {}: {error:#}", self.node);
+                || read(&self.path).is_ok_and(|config| is_due(&own(&config).certificate, Timestamp::now()));
+            if is_due()
+                && let Err(error) = self.renew_now().await
+            {
+                tracing::warn!(
+                    "cannot renew the certificate of node {}: {}",
+                    self.node,
+                    crate::in_words(&error)
+                );
             }
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(if is_due() { RENEWAL_RETRY } else { LOOK_AGAIN }).await;
         }
     }
 
     /// Gets another certificate, and goes on with that.
     pub(super) async fn renew_now(&self) -> Result<()> {
         let given = certificate::obtain(&self.client, &self.node).await?;
-        let held = read(&self.path)?;
-        let server = held.clusters.first().and_then(|named| named.cluster.as_ref()?.server.clone());
-        let text = kubeconfig(&server.unwrap_or_default(), &authority(&held), &self.node, &given);
-        files::replace(&self.path, &text, 0o600)?;
-        let next = connector::client(connection(read(&self.path)?).await?, &self.servers)?;
-        *self.current.write().unwrap_or_else(PoisonError::into_inner) = next;
-        Ok(())
+        let known = String::from_utf8(authority(&read(&self.path)?))?;
+        // Servers of earlier releases refuse this request.
+        let published =
+            self.get("/api/v1/namespaces/kube-system/configmaps/kube-root-ca.crt").await.unwrap_or_default();
+        let renewed = published["data"]["ca.crt"].as_str().filter(|ca| has_same_key(ca, &known));
+        // Only the first certificate was compared.
+        let renewed = renewed.and_then(|ca| CertificateDer::from_pem_slice(ca.as_bytes()).ok());
+        self.save(&given, &renewed.map_or(known, |ca| pem(&ca)))
+    }
+
+    /// Replaces the certificate of a server's node if it has expired, after a long downtime or a clock step.
+    pub(crate) fn reissue_if_expired(&self, pki: &Pki) -> Result<()> {
+        let old = own(&read(&self.path)?).certificate;
+        if certificate::end(old.as_bytes()) > Timestamp::now() {
+            return Ok(());
+        }
+        let (certificate, key) = pki.reissue_node(&old)?;
+        self.save(&Certificate { certificate, key }, &pki.ca_pem())
+    }
+
+    fn save(&self, given: &Certificate, ca: &str) -> Result<()> {
+        let server =
+            read(&self.path)?.clusters.first().and_then(|named| named.cluster.as_ref()?.server.clone());
+        let text = kubeconfig(&server.unwrap_or_default(), ca.as_bytes(), &self.node, given);
+        files::replace(&self.path, &text, 0o600)
     }
 }
 
-/// A client that asks by whatever client is `current`, and notes when the server does not know it any more.
-fn changing(current: Arc<RwLock<Client>>, removed: CancellationToken) -> Client {
+/// Returns a client that cancels `removed` when the server rejects the node. An expired certificate is no removal: the
+/// server's clock may be wrong.
+fn detect_removal(client: Client, removed: CancellationToken) -> Client {
     let service = tower::service_fn(move |request: Request<Body>| {
-        let client = current.read().unwrap_or_else(PoisonError::into_inner).clone();
-        let removed = removed.clone();
+        let (client, removed) = (client.clone(), removed.clone());
         async move {
-            let answer = client.send(request).await?;
-            if answer.status() == 401 {
+            let response = client.send(request).await?;
+            if response.status() != 401 {
+                return Ok(response);
+            }
+            let (parts, body) = response.into_parts();
+            let body = body.collect_bytes().await?;
+            let status: Value = serde_json::from_slice(&body).unwrap_or_default();
+            if status["details"]["causes"][0]["reason"] != apiserver::CERTIFICATE_EXPIRED {
                 removed.cancel();
             }
-            Ok::<_, kube::Error>(answer)
+            Ok::<_, kube::Error>(Response::from_parts(parts, Body::from(body)))
         }
     });
     Client::new(service, "default")

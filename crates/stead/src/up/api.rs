@@ -58,7 +58,7 @@ pub(super) fn look_after_others(api: &ApiServer, pki: &Arc<Pki>, running: &Runni
         if let Err(status) = aggregator.publish_front_proxy(&certificates).await {
             tracing::warn!("other API servers will not know who asks them: {status}");
         }
-        aggregator.watch_servers().await;
+        tokio::join!(aggregator.watch_servers(), aggregator.renew_credentials(&certificates));
     });
     let (signer, certificates) = (api.clone(), Arc::clone(pki));
     running.server.spawn_until_stop(async move { signer.sign_certificates(&certificates).await });

@@ -3,6 +3,7 @@
 //!
 //! The node of each runs as on any machine that has joined, whoever leads, so that no pod notices a change.
 
+use std::convert::Infallible;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -92,9 +93,10 @@ pub(super) async fn run(up: &Up, asked: &InForce, instance: &Instance, running: 
     let seeker = Seeker::new(instance, candidate, &admin.file, reached.several());
     running.clients.spawn_until_stop(seeker.seek());
 
+    let membership = Membership::of_server(instance, here).await?;
+    membership.reissue_if_expired(&admin.pki)?;
     let node = async {
         begin(&switch, &mut obstacle).await?;
-        let membership = Membership::of_server(instance, here).await?;
         if membership.check().await.is_err() && membership.removed.is_cancelled() {
             return Ok(Next::Removed { at_start: true });
         }
@@ -109,6 +111,7 @@ pub(super) async fn run(up: &Up, asked: &InForce, instance: &Instance, running: 
     };
     let next = tokio::select! {
         ended = node => ended?,
+        never = admin.renew(&membership) => match never {},
         Some(verdict) = verdict.recv() => verdict.accept(instance)?,
     };
     if let Next::Removed { .. } = next {
@@ -142,7 +145,6 @@ async fn stay(up: &Up, running: &Running, admin: &Admin, membership: &Membership
     );
     tokio::select! {
         () = membership.renew() => {}
-        () = admin.renew() => {}
         () = membership.removed.cancelled() => {}
     }
     if *switch.answers().borrow() {
@@ -164,10 +166,11 @@ impl Admin {
     }
 
     /// Looks after the certificates, for ever: the clock may have been set.
-    async fn renew(&self) {
+    async fn renew(&self, membership: &Membership) -> Infallible {
         loop {
             tokio::time::sleep(LOOK_AGAIN).await;
             let renewed = self.pki.look_again().map_err(anyhow::Error::from).and_then(|_| self.write());
+            let renewed = renewed.and_then(|()| membership.reissue_if_expired(&self.pki));
             renewed.unwrap_or_else(|error| tracing::warn!("cannot renew the certificates: {error:#}"));
         }
     }

@@ -1,15 +1,13 @@
 //! Asks whichever member answers. One that does not is left for the next one, and a call is tried again until
 //! [`PATIENCE`] ends: so long a request waits when etcd elects a new leader.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use rustls::ClientConfig;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::endpoint::Endpoints;
+use super::endpoint::{Endpoints, Tls};
 use super::grpc::{Answers, Code, Connection, Failure};
 use super::wire::Message;
 
@@ -26,7 +24,7 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 /// The members, and the connection to the one that is asked now.
 pub(super) struct Client {
     endpoints: Endpoints,
-    tls: Option<Arc<ClientConfig>>,
+    tls: Option<Tls>,
     current: Mutex<Current>,
 }
 
@@ -44,7 +42,7 @@ pub(super) struct Answer {
 }
 
 impl Client {
-    pub(super) fn new(endpoints: Endpoints, tls: Option<Arc<ClientConfig>>) -> Self {
+    pub(super) fn new(endpoints: Endpoints, tls: Option<Tls>) -> Self {
         Self { endpoints, tls, current: Mutex::default() }
     }
 

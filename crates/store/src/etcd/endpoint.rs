@@ -161,6 +161,23 @@ impl TlsFiles {
     }
 }
 
+/// TLS settings that are read again for each connection, so that renewed files need no restart.
+pub(super) struct Tls {
+    files: TlsFiles,
+    initial: Arc<ClientConfig>,
+}
+
+impl Tls {
+    pub(super) fn load(files: &TlsFiles) -> Result<Self, String> {
+        Ok(Self { initial: files.load()?, files: files.clone() })
+    }
+
+    /// Falls back to the initial settings while the files are being replaced.
+    fn current(&self) -> Arc<ClientConfig> {
+        self.files.load().unwrap_or_else(|_| Arc::clone(&self.initial))
+    }
+}
+
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
     let none = |why: String| format!("{} holds no certificate{why}", path.display());
     let found = CertificateDer::pem_file_iter(path).map_err(|error| none(format!(": {error}")))?;
@@ -170,7 +187,7 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
 
 impl Endpoint {
     /// A new connection.
-    pub(super) async fn connect(&self, tls: Option<&Arc<ClientConfig>>) -> Result<Connection, String> {
+    pub(super) async fn connect(&self, tls: Option<&Tls>) -> Result<Connection, String> {
         match self {
             Self::Unix(path) => {
                 let stream = UnixStream::connect(path).await.map_err(|error| error.to_string())?;
@@ -184,7 +201,7 @@ impl Endpoint {
                 let origin = self.to_string();
                 let Some(tls) = tls.filter(|_| *is_secure) else { return speak(stream, &origin).await };
                 let name = ServerName::try_from(host.clone()).map_err(|error| error.to_string())?;
-                let stream = TlsConnector::from(Arc::clone(tls)).connect(name, stream).await;
+                let stream = TlsConnector::from(tls.current()).connect(name, stream).await;
                 speak(stream.map_err(|error| error.to_string())?, &origin).await
             }
         }
