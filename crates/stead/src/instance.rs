@@ -28,7 +28,7 @@ const FOLDERS: [&str; 6] = ["images", "network", "pki", "pods", "sandboxes", "vo
 /// The data of an etcd that stead looks after; only there while the state is in it.
 const ETCD: &str = "etcd";
 /// Files below the data directory.
-const FILES: [&str; 15] = [
+const FILES: [&str; 16] = [
     KEYS,
     NODE_KUBECONFIG,
     SERVERS,
@@ -39,6 +39,7 @@ const FILES: [&str; 15] = [
     SERVICE_CIDR,
     SETTINGS,
     LOG,
+    PREVIOUS_LOG,
     STATE,
     STATE_RESERVE,
     STATE_JOURNAL,
@@ -62,6 +63,7 @@ const NODE_KUBECONFIG: &str = "node-kubeconfig";
 const SERVERS: &str = "servers";
 /// The log of a detached stead.
 const LOG: &str = "stead.log";
+const PREVIOUS_LOG: &str = "stead.log.1";
 /// The keys that encrypt Secrets.
 const KEYS: &str = "encryption-keys";
 /// The store's file.
@@ -270,6 +272,11 @@ impl Instance {
     /// The log of a detached stead.
     pub(crate) fn log(&self) -> PathBuf {
         self.dir.join(LOG)
+    }
+
+    /// The log before its last rotation.
+    pub(crate) fn previous_log(&self) -> PathBuf {
+        self.dir.join(PREVIOUS_LOG)
     }
 
     /// Sockets and locks; gone after a reboot.

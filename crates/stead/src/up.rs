@@ -7,6 +7,7 @@ mod catch_up;
 mod detach;
 pub(crate) mod keys;
 mod listener;
+mod log_rotation;
 mod lost_keys;
 mod machine;
 mod memory;
@@ -162,6 +163,9 @@ pub(crate) fn run(up: &Up, invitation: Option<&Invitation>, data_dir: &Path) -> 
 /// Checks that the locked data directory is complete, and records its disks for the next start.
 fn prepare_data_dir(up: &Up, instance: &Instance) -> Result<()> {
     instance.refuse_half_restored()?;
+    if up.in_background {
+        log_rotation::start(instance.previous_log()).context("cannot start the log rotation")?;
+    }
     if let Some(warning) = lost_keys::check(instance, up.regenerate_missing_keys)? {
         advise(up.in_background, &warning);
     }

@@ -79,6 +79,8 @@ pub(super) fn leave_terminal() -> Result<()> {
 /// The sentence that stead has ended with, in what was written to its log since `start`.
 fn last_word(path: &Path, start: u64) -> Option<String> {
     let mut file = File::open(path).ok()?;
+    // A shorter log has been rotated.
+    let start = if file.metadata().ok()?.len() < start { 0 } else { start };
     file.seek(SeekFrom::Start(start)).ok()?;
     let mut text = String::new();
     file.read_to_string(&mut text).ok()?;
