@@ -112,18 +112,26 @@ fn flag_unless_default(dir: &Path) -> String {
     if is_default_data_dir(dir) { String::new() } else { data_dir_flag(dir) }
 }
 
-fn data_dir_flag(dir: &Path) -> String {
+/// Like [`flag_unless_default`], for commands in which `KUBECONFIG` takes precedence over the default directory.
+fn flag_unless_implied(dir: &Path) -> String {
+    let is_overridden =
+        std::env::var_os("KUBECONFIG").is_some_and(|file| Path::new(&file) != dir.join("kubeconfig"));
+    if is_overridden { data_dir_flag(dir) } else { flag_unless_default(dir) }
+}
+
+pub(crate) fn data_dir_flag(dir: &Path) -> String {
     format!(" --data-dir {}", shell_word(dir))
 }
 
 /// `stead VERB`, for the stead in a data directory and no other, as a shell reads it.
 pub fn command_line(verb: &str, data_dir: &Path) -> String {
-    format!("stead {verb}{}", flag_unless_default(data_dir))
+    let flag = if verb == "up" { flag_unless_default(data_dir) } else { flag_unless_implied(data_dir) };
+    format!("stead {verb}{flag}")
 }
 
 /// Adds `--data-dir` to each backquoted `stead` command in a message, unless the directory is the default one.
 pub fn with_data_dir(message: &str, data_dir: &Path) -> String {
-    let flag = flag_unless_default(data_dir);
+    let flag = flag_unless_implied(data_dir);
     let parts = message.split('`').enumerate().map(|(index, part)| {
         match index % 2 == 1 && part.starts_with("stead ") && !part.contains("--data-dir") {
             true => format!("{part}{flag}"),

@@ -1,11 +1,14 @@
 //! Which server to talk to.
 
+mod local;
+
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use kube::config::{KubeConfigOptions, Kubeconfig, KubeconfigError};
 use proxy::Route;
 
+pub use self::local::LocalTarget;
 use crate::api::Api;
 use crate::command_flags::{CommandFlags, command_line};
 use crate::error::Error;
@@ -89,7 +92,7 @@ impl Connection {
 
     /// The same for what works on a stead that there is, which a kubeconfig may name: the one in whose data directory
     /// that lies (`is_one` tells).
-    pub fn known_data_dir(&self, is_one: impl Fn(&Path) -> bool) -> PathBuf {
+    fn known_data_dir(&self, is_one: impl Fn(&Path) -> bool) -> PathBuf {
         let first_of = |paths: OsString| std::env::split_paths(&paths).next();
         let named = self.kubeconfig.clone().or_else(|| std::env::var_os("KUBECONFIG").and_then(first_of));
         // It may be a link, as ~/.kube/config.
@@ -98,11 +101,6 @@ impl Connection {
             Some(dir) => dir,
             None => self.data_dir(),
         }
-    }
-
-    /// The namespace that is meant: `--namespace`, or `default`.
-    pub fn namespace(&self) -> &str {
-        self.namespace.as_deref().unwrap_or("default")
     }
 
     /// Reads the kubeconfig. Nothing is sent yet.

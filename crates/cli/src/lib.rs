@@ -43,7 +43,7 @@ use std::process::ExitCode;
 
 pub use command_flags::{command_line, with_data_dir};
 pub use command_line::parse;
-pub use connection::{Connection, DEFAULT_DATA_DIR, is_default_data_dir};
+pub use connection::{Connection, DEFAULT_DATA_DIR, LocalTarget, is_default_data_dir};
 pub use duration::parse as parse_duration;
 pub use verbs::Command;
 pub use verbs::completion::Completion;

@@ -62,6 +62,13 @@ pub(crate) struct Backup {
     verb: Verb,
 }
 
+impl Backup {
+    /// Returns whether the command only reads a repository, and so needs no data directory.
+    pub(crate) fn only_lists(&self) -> bool {
+        matches!(self.verb, Verb::Ls { .. })
+    }
+}
+
 #[derive(Clone, Debug, clap::Subcommand)]
 enum Verb {
     /// Back up all objects and volumes; unchanged data is not stored again

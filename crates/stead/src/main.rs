@@ -92,19 +92,26 @@ fn main() -> ExitCode {
         return answered;
     }
     let args: Args = cli::parse(words).unwrap_or_else(|error| error.exit());
-    let data_dir = args.connection.known_data_dir(|dir| instance::Instance::find(dir).is_ok());
+    let target = || args.connection.local_target(apiserver::pki::has_same_key);
     // Errors of these commands advise other commands for the same data directory.
-    let is_local = matches!(args.command, Command::Image(_) | Command::Volume(_));
+    let with_advice = |result: anyhow::Result<()>, to: &cli::LocalTarget| {
+        result.map_err(|error| anyhow::anyhow!(cli::with_data_dir(&in_words(&error), &to.data_dir)))
+    };
     let result = match args.command {
         Command::Up(up) => up::run(&up, None, &args.connection.data_dir()),
         Command::Join(join) => join::run(&join, &args.connection.data_dir()),
-        Command::Stop => stop::run(&data_dir),
-        Command::Down(down) => down::run(&down, &data_dir),
-        Command::Image(image) => image::run(image, &data_dir),
-        Command::Volume(volume) => volume::run(&volume, &data_dir, args.connection.namespace()),
-        Command::Backup(backup) => backup::run(&backup, &data_dir),
-        Command::Secrets(secrets) => secrets::run(&secrets, &data_dir),
-        Command::Store(verbs) => state::run(&verbs, &data_dir),
+        Command::Stop => target().and_then(|to| stop::run(&to.data_dir)),
+        Command::Down(down) => target().and_then(|to| down::run(&down, &to.data_dir)),
+        Command::Image(image) => target().and_then(|to| with_advice(image::run(image, &to.data_dir), &to)),
+        Command::Volume(volume) => {
+            target().and_then(|to| with_advice(volume::run(&volume, &to.data_dir, &to.namespace), &to))
+        }
+        Command::Backup(backup) if backup.only_lists() => {
+            backup::run(&backup, &target().map_or_else(|_| args.connection.data_dir(), |to| to.data_dir))
+        }
+        Command::Backup(backup) => target().and_then(|to| backup::run(&backup, &to.data_dir)),
+        Command::Secrets(secrets) => target().and_then(|to| secrets::run(&secrets, &to.data_dir)),
+        Command::Store(verbs) => target().and_then(|to| state::run(&verbs, &to.data_dir)),
         Command::Client(command) => {
             let program = cli::Program { words: Args::command(), build: build() };
             return cli::run(command, &args.connection, program);
@@ -113,8 +120,7 @@ fn main() -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            let message = in_words(&error);
-            eprintln!("stead: {}", if is_local { cli::with_data_dir(&message, &data_dir) } else { message });
+            eprintln!("stead: {}", in_words(&error));
             ExitCode::FAILURE
         }
     }

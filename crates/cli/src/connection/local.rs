@@ -1,0 +1,152 @@
+//! Selects the data directory for commands that work on one, such as `volume`, `image`, `backup` and `down`.
+//!
+//! **With a kubeconfig, they never use the directory of another cluster.**
+
+use std::fs;
+use std::net::{IpAddr, ToSocketAddrs, UdpSocket};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Result, anyhow, bail};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use kube::config::Kubeconfig;
+
+use super::{Connection, DEFAULT_DATA_DIR, Source, read};
+use crate::command_flags::data_dir_flag;
+use crate::error::Error;
+
+/// Returns whether two PEM certificates are of the same CA, which may have been renewed.
+type SameCa = fn(&str, &str) -> bool;
+
+/// The data directory and the namespace that a command works on.
+#[derive(Debug)]
+pub struct LocalTarget {
+    /// The data directory. It may not exist.
+    pub data_dir: PathBuf,
+    /// From `--namespace`, else from the kubeconfig's context, else `default`.
+    pub namespace: String,
+}
+
+/// The parts of a kubeconfig's context that identify a cluster, and its namespace.
+struct Selected {
+    server: String,
+    ca: String,
+    namespace: Option<String>,
+}
+
+impl Connection {
+    /// Returns `--data-dir`; else the kubeconfig's own directory or the default one, if it belongs to the kubeconfig's
+    /// cluster; else, without a kubeconfig, the default one.
+    ///
+    /// # Errors
+    /// When the kubeconfig is unusable or selects another cluster. The message says where to run the command.
+    pub fn local_target(&self, same_ca: SameCa) -> Result<LocalTarget> {
+        let target = |data_dir, namespace: Option<String>| LocalTarget {
+            data_dir,
+            namespace: self.namespace.clone().or(namespace).unwrap_or_else(|| "default".to_owned()),
+        };
+        let files = self.kubeconfig_files();
+        if self.data_dir.is_some() || files.is_empty() {
+            return Ok(target(self.data_dir(), None));
+        }
+        let default = PathBuf::from(DEFAULT_DATA_DIR);
+        // KUBECONFIG may be exported before the first start, and a damaged file must not prevent `stead down`.
+        if let [file] = &files[..]
+            && file.ends_with("kubeconfig")
+            && Kubeconfig::read_from(file).ok().is_none_or(|config| config.clusters.is_empty())
+            && let Some(dir) = file.parent().filter(|dir| *dir == default || is_data_dir(dir))
+        {
+            return Ok(target(dir.to_owned(), None));
+        }
+        let selected = self.selected().map_err(|error| {
+            let why = error.to_string();
+            anyhow!("{}: name the data directory with --data-dir", why.trim_start_matches("error: "))
+        })?;
+        let matches = |dir: &PathBuf| is_data_dir(dir) && selected.is_cluster_of(dir, same_ca);
+        // A file may be a link, as ~/.kube/config often is.
+        let parents = files.iter().filter_map(|file| Some(file.canonicalize().ok()?.parent()?.to_owned()));
+        if let Some(dir) = parents.chain([default]).find(matches) {
+            return Ok(target(dir, selected.namespace.clone()));
+        }
+        let fix = match locked_dirs().into_iter().find(matches) {
+            Some(dir) => format!("run it again with{}", data_dir_flag(&dir)),
+            None => "run it as root on a machine of that cluster, with --data-dir".to_owned(),
+        };
+        bail!("this command needs the data directory of the kubeconfig's stead ({}): {fix}", selected.server)
+    }
+
+    fn kubeconfig_files(&self) -> Vec<PathBuf> {
+        if let Some(file) = &self.kubeconfig {
+            return vec![file.clone()];
+        }
+        let list = std::env::var_os("KUBECONFIG").unwrap_or_default();
+        std::env::split_paths(&list).filter(|file| !file.as_os_str().is_empty()).collect()
+    }
+
+    fn selected(&self) -> Result<Selected, Error> {
+        let config = match self.source()? {
+            Source::DataDir(_) => return Err(Error::plain("none of the files in KUBECONFIG exists")),
+            Source::File(path) => read(&path, Error::plain)?,
+            Source::Environment(config) => *config,
+        };
+        let context = self.context.as_deref().or(config.current_context.as_deref()).unwrap_or_default();
+        Selected::new(&config, context)
+            .ok_or_else(|| Error::plain(format!("the kubeconfig has no server for context {context:?}")))
+    }
+}
+
+impl Selected {
+    fn new(config: &Kubeconfig, context: &str) -> Option<Self> {
+        let context = config.contexts.iter().find(|named| named.name == context)?.context.as_ref()?;
+        let cluster = config.clusters.iter().find(|named| named.name == context.cluster)?.cluster.as_ref()?;
+        let inline =
+            cluster.certificate_authority_data.as_ref().and_then(|ca| BASE64_STANDARD.decode(ca).ok());
+        let ca =
+            inline.or_else(|| fs::read(cluster.certificate_authority.as_ref()?).ok()).unwrap_or_default();
+        let ca = String::from_utf8(ca).unwrap_or_default();
+        Some(Self { server: cluster.server.clone()?, ca, namespace: context.namespace.clone() })
+    }
+
+    /// The CA alone is not enough: a cluster that was restored from a backup has the CA of the original.
+    fn is_cluster_of(&self, dir: &Path, same_ca: SameCa) -> bool {
+        let config = Kubeconfig::read_from(dir.join("kubeconfig")).unwrap_or_default();
+        // Users may have added contexts to this file, or renamed ours.
+        let only =
+            || Self::new(&config, &config.contexts.first().filter(|_| config.clusters.len() == 1)?.name);
+        let Some(own) = Self::new(&config, "stead").or_else(only).filter(|own| same_ca(&own.ca, &self.ca))
+        else {
+            return false;
+        };
+        let servers = fs::read_to_string(dir.join("servers")).unwrap_or_default();
+        servers.lines().chain([own.address()]).any(|server| is_same_server(server, self.address()))
+    }
+
+    fn address(&self) -> &str {
+        self.server.trim_start_matches("https://").trim_end_matches('/')
+    }
+}
+
+/// Compares a data directory's `HOST:PORT` with a kubeconfig's. A server that listens on all addresses records loopback.
+fn is_same_server(recorded: &str, wanted: &str) -> bool {
+    let resolve = |address: &str| address.to_socket_addrs().into_iter().flatten().collect::<Vec<_>>();
+    let is_of_this_host = |ip: IpAddr| !ip.is_loopback() && UdpSocket::bind((ip, 0)).is_ok();
+    recorded == wanted
+        || resolve(recorded).iter().any(|own| {
+            let mut same_port = resolve(wanted).into_iter().filter(|other| other.port() == own.port());
+            same_port
+                .any(|other| other.ip() == own.ip() || own.ip().is_loopback() && is_of_this_host(other.ip()))
+        })
+}
+
+fn is_data_dir(dir: &Path) -> bool {
+    dir.join("images").is_dir() && dir.join("pki").is_dir()
+}
+
+/// Returns the directories whose file `lock` is open in a process that holds a `flock`, as each daemon does.
+fn locked_dirs() -> Vec<PathBuf> {
+    let locks = fs::read_to_string("/proc/locks").unwrap_or_default();
+    let holders =
+        locks.lines().filter(|line| line.contains("FLOCK")).filter_map(|line| line.split_whitespace().nth(4));
+    let descriptors = holders.filter_map(|pid| fs::read_dir(format!("/proc/{pid}/fd")).ok()).flatten();
+    let files = descriptors.filter_map(|entry| fs::read_link(entry.ok()?.path()).ok());
+    files.filter(|file| file.ends_with("lock")).filter_map(|file| file.parent().map(Path::to_owned)).collect()
+}
