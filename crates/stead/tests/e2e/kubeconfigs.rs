@@ -1,0 +1,66 @@
+//! Commands that work on a data directory, when a kubeconfig selects the cluster.
+
+use std::path::Path;
+use std::process::Command;
+
+use crate::harness::{Stead, command, root};
+
+/// Runs a command in a mount namespace where `default` is the default data directory. Returns stdout or stderr.
+fn run(default: &Stead, kubeconfigs: &[&Path], line: &str) -> Result<String, String> {
+    let script = r#"mount -t tmpfs none /var/lib; ln -s "$0" /var/lib/stead; exec "$@""#;
+    let mut program = Command::new("unshare");
+    program.args(["--mount", "sh", "-ec", script]).arg(default.dir()).arg(env!("CARGO_BIN_EXE_stead"));
+    program.args(line.split(' ')).env("KUBECONFIG", std::env::join_paths(kubeconfigs).unwrap());
+    let output = command::run(&mut program);
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
+}
+
+#[test]
+fn local_commands_never_act_on_another_cluster_than_the_kubeconfigs() {
+    if [&*root(), Path::new(env!("CARGO_BIN_EXE_stead"))].iter().any(|path| path.starts_with("/var/lib")) {
+        println!("skipped: the test hides /var/lib, which holds its own files");
+        return;
+    }
+    let default = Stead::start_with("default-dir", &["busybox"], &["--no-node"]);
+    let other = Stead::start_with("other-dir", &[], &["--no-node"]);
+    let home = tempfile::tempdir().unwrap();
+    let copy = |of: &Stead, name: &str, (from, to): (&str, &str)| {
+        let path = home.path().join(name);
+        std::fs::write(&path, std::fs::read_to_string(of.kubeconfig()).unwrap().replace(from, to)).unwrap();
+        path
+    };
+    let of_other = copy(&other, "other", (": stead", ": other"));
+    for line in [
+        "volume ls",
+        "image ls",
+        "image import none.tar",
+        "backup create none",
+        "backup restore none",
+        "secrets rotate-key",
+        "store show",
+        "stop",
+        "down --purge --yes",
+    ] {
+        let error = run(&default, &[&of_other], line).expect_err(line);
+        assert!(error.contains("run it again with --data-dir ") && error.contains("other-dir"), "{error}");
+    }
+
+    let uses_default =
+        |files: &[&Path], line| run(&default, files, line).map(|images| images.contains("busybox"));
+    assert_eq!(uses_default(&[], "image ls"), Ok(true));
+    assert_eq!(uses_default(&[&other.kubeconfig()], "image ls"), Ok(false));
+    assert_eq!(uses_default(&[&copy(&default, "named", ("127.0.0.1", "localhost"))], "image ls"), Ok(true));
+    let merged: [&Path; 2] = [&default.kubeconfig(), &of_other];
+    assert_eq!(uses_default(&merged, "image ls"), Ok(true));
+    assert!(uses_default(&merged, "image ls --context other").unwrap_err().contains("other-dir"));
+    assert!(uses_default(&merged, "image ls --context typo").unwrap_err().contains("typo"));
+    assert!(uses_default(&[&home.path().join("missing")], "image ls").unwrap_err().contains("--data-dir"));
+    // A cluster that was restored from a backup has the same CA.
+    let restored = copy(&default, "restored", ("127.0.0.1", "127.0.0.2"));
+    assert!(uses_default(&[&restored], "image ls").unwrap_err().contains("on a machine of that cluster"));
+
+    let of_team = copy(&default, "team", ("namespace: default", "namespace: team"));
+    let error = run(&default, &[&of_team], "volume snapshot none").unwrap_err();
+    assert!(error.contains("team"), "{error}");
+}
