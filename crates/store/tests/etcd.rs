@@ -239,11 +239,17 @@ async fn etcd_is_known_by_its_certificate_and_we_by_ours() {
         format!("--trusted-ca-file={}", file("ca.crt")),
         "--client-cert-auth".to_owned(),
     ];
-    let cluster = Cluster::one(&flags.iter().map(String::as_str).collect::<Vec<_>>());
+    let mut cluster = Cluster::one(&flags.iter().map(String::as_str).collect::<Vec<_>>());
     let endpoints: Vec<Endpoint> = vec![url.parse().unwrap()];
     let options = EtcdOptions { endpoints: endpoints.into(), tls: tls.clone(), ..cluster.options("/stead") };
     let store: Arc<dyn Store> = Arc::new(Etcd::open(&options).await.unwrap());
     store.write(put("/a", "1", None)).await.unwrap();
+
+    // Renewed files are used for the next connection.
+    cluster.kill(0);
+    certificates(folder.path());
+    cluster.revive(0);
+    store.write(put("/b", "1", None)).await.unwrap();
 
     let nobody = TlsFiles { certificate: None, key: None, ..tls.clone() };
     let stranger = tempfile::tempdir().unwrap();
