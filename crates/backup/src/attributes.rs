@@ -90,7 +90,11 @@ pub(crate) fn write(path: &Path, node: &Node) -> io::Result<()> {
         lsetxattr(path, &name, &attribute.value, XattrFlags::empty())?;
     }
     let Some(modified) = node.mtime else { return Ok(()) };
-    let time = |at: Timestamp| Timespec { tv_sec: at.as_second(), tv_nsec: at.subsec_nanosecond().into() };
+    // Before 1970 jiff's nanoseconds are negative, which the kernel rejects.
+    let time = |at: Timestamp| Timespec {
+        tv_sec: at.as_second() - i64::from(at.subsec_nanosecond() < 0),
+        tv_nsec: at.subsec_nanosecond().rem_euclid(1_000_000_000).into(),
+    };
     let times =
         Timestamps { last_access: time(node.atime.unwrap_or(modified)), last_modification: time(modified) };
     Ok(utimensat(CWD, path, &times, AtFlags::SYMLINK_NOFOLLOW)?)
@@ -126,4 +130,22 @@ fn extended(path: &Path) -> io::Result<Vec<Attribute>> {
         all.push(Attribute { name: name.to_owned(), value: value[..length].to_vec() });
     }
     Ok(all)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, UNIX_EPOCH};
+
+    use tempfile::NamedTempFile;
+
+    use super::*;
+
+    #[test]
+    fn restores_a_fractional_mtime_before_1970() {
+        let (source, target) = (NamedTempFile::new().unwrap(), NamedTempFile::new().unwrap());
+        let mtime = UNIX_EPOCH - Duration::from_millis(1250);
+        source.as_file().set_modified(mtime).unwrap();
+        write(target.path(), &read(source.path(), OsStr::new("file")).unwrap()).unwrap();
+        assert_eq!(target.as_file().metadata().unwrap().modified().unwrap(), mtime);
+    }
 }
