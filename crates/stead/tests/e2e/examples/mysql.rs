@@ -1,9 +1,12 @@
-//! The seed's three servers of MySQL, or of what stands for it.
+//! Three independent MySQL servers, and the tutorial's manifest that the example corrects.
 
 use super::{Example, is_online};
-use crate::harness::Stead;
+use crate::harness::images::skip_without;
+use crate::harness::{Stead, poll};
 
-/// What a server answers, asked by name from the pod of another, once it takes connections. A refusal is an answer.
+const TUTORIAL: &str = include_str!("mysql_tutorial.yaml");
+
+/// Runs a query from the pod `mysql-0` once the server accepts connections. Returns the rows or the error.
 pub(super) fn sql(stead: &Stead, server: &str, query: &str) -> String {
     let script = format!(
         "export MYSQL_PWD=swordfish; until mysqladmin -h {server} ping >/dev/null 2>&1; do sleep 0.1; done; \
@@ -12,19 +15,59 @@ pub(super) fn sql(stead: &Stead, server: &str, query: &str) -> String {
     stead.shell("mysql-0", &script).trim().to_owned()
 }
 
+/// Starts an empty stead that can run the MySQL images.
+pub(super) fn start(name: &str) -> Example {
+    Example { stead: Stead::start(name, if is_online() { &[] } else { &["mysql"] }) }
+}
+
+/// Waits until the explanation of an object contains all of `expected`.
+pub(super) fn explains(stead: &Stead, object: &str, expected: &[&str]) {
+    poll(|| {
+        let why = String::from_utf8_lossy(&stead.try_run(&format!("why {object}")).stdout).into_owned();
+        expected
+            .iter()
+            .all(|text| why.contains(text))
+            .then_some(())
+            .ok_or(format!("no {expected:?} in\n{why}"))
+    });
+}
+
 #[test]
-fn of_the_seeds_servers_the_first_takes_writes_and_each_has_an_id_of_its_own() {
-    if is_online() {
-        println!("skipped: upstream's mysql:8.0 has no `hostname` any more, which the seed's manifest calls");
+fn why_explains_both_faults_of_the_tutorial_and_the_example_repairs_them() {
+    if skip_without("mysql") {
         return;
     }
-    let example = Example::start("mysql");
+    let example = start("mysql-tutorial");
+    let stead = &example.stead;
+    stead.apply_example("mysql/credentials.yaml");
+    stead.apply(TUTORIAL);
+    explains(stead, "sts/mysql", &["hostname: command not found"]);
+
+    stead.run("delete sts mysql --cascade=foreground");
+    stead.apply(&TUTORIAL.replace("mysql:8.0", "mysql:8.0-debian").replace("replicas: 3", "replicas: 2"));
+    let cause = "running with the --super-read-only option";
+    explains(stead, "pod/mysql-1", &["is Running and Ready", "pod/mysql-1 crashed", cause]);
+    explains(stead, "sts/mysql", &["pod/mysql-1 crashed", cause]);
+    explains(stead, "", &["pod/mysql-1 crashed", cause]);
+    // Like the official image, this one leaves root without a password.
+    super::answer(stead, "mysql-1", "mysql -e \"do 1\"");
+    assert_eq!(sql(stead, "127.0.0.1", "create database kept"), "");
+
+    stead.apply_example("mysql");
+    stead.comes_back("mysql-2");
+    explains(stead, "pod/mysql-1", &["is not Ready", "ERROR 1130"]);
+    stead.run("delete pvc data-mysql-1 --wait=false");
+    stead.replace_pod("mysql-1");
     example.rolled_out("mysql");
-    let ids = ["1", "101", "102"];
-    for (ordinal, id) in ids.into_iter().enumerate() {
+    assert_eq!(sql(stead, "mysql-0.mysql", "use kept"), "");
+    for (ordinal, id) in ["1", "101", "102"].into_iter().enumerate() {
         let server = format!("mysql-{ordinal}.mysql");
-        assert_eq!(sql(&example.stead, &server, "select @@server_id"), id);
-        let said = sql(&example.stead, &server, "create database shop");
+        assert_eq!(sql(stead, &server, "select @@server_id, left(@@version, 3)"), format!("{id}\t8.4"));
+        let said = sql(stead, &server, "create database shop");
         assert_eq!(said.contains("read-only option"), ordinal != 0, "{server}: {said}");
+        assert!(stead.fails(&format!("exec mysql-{ordinal} -- mysql -e 'do 1'")).contains("Access denied"));
     }
+
+    stead.run("set image sts/mysql mysql=mysql:8.0");
+    explains(stead, "sts/mysql", &["written by another version of MySQL", "mysql=mysql:8.4"]);
 }
