@@ -14,6 +14,7 @@ metadata:
   name: mysql
 spec:
   clusterIP: None
+  publishNotReadyAddresses: true  # Servers contact each other before they are ready
   selector:
     app: mysql
   ports:
@@ -30,6 +31,161 @@ spec:
   ports:
   - port: 3306
 ---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: mysql-replication
+data:
+  replication.cnf: |
+    [mysqld]
+    log-bin=mysql-bin
+    # A replica commits each transaction together with its GTID, so it resumes at the right place after a crash
+    gtid-mode=ON
+    enforce-gtid-consistency=ON
+    relay-log-recovery=ON
+    replica-net-timeout=10
+  start.sh: |
+    #!/bin/bash
+    set -euo pipefail
+    trap 'exit 143' TERM
+    ordinal=${HOSTNAME##*-}
+    server=(mysqld --server-id=$((100 + ordinal)))
+
+    # The image takes a half-initialised volume for a complete one. The marker exists until it really is complete,
+    # and no client can connect before that.
+    data=/var/lib/mysql
+    marker=$data/.initialising
+    if [ -e $marker ] || [ -z "$(ls --ignore=lost+found $data)" ]; then
+      touch $marker
+      sync $data
+      find $data -mindepth 1 -maxdepth 1 ! -name '.*' ! -name lost+found -exec rm -r {} +
+      bash /etc/mysql/conf.d/initialise.sh "${server[@]}" &
+      wait $!  # Unlike a foreground command, this lets the trap run
+      rm $marker
+    fi
+    sync $data
+
+    [ "$ordinal" = 0 ] || server+=(--super-read-only --event-scheduler=OFF)
+    exec docker-entrypoint.sh "${server[@]}"
+  initialise.sh: |
+    #!/bin/bash
+    # Fills an empty volume. Meanwhile the server listens on port 3307, which shows mysql-0 that it has no data.
+    set -euo pipefail
+
+    # Usage: sql HOST STATEMENTS [PORT]
+    sql() { mysql --host="$1" --port="${3:-3306}" --connect-timeout=2 --raw -NBe "$2"; }
+    local_sql() { sql 127.0.0.1 "$1" 3307; }
+    is_up() { sql "$1" 'DO 1' "$2" 2> /tmp/error; }
+    contains() { [ "$(local_sql "SELECT GTID_SUBSET('$2', '$1')")" = 1 ]; }
+    follow() { sql "$1" "STOP REPLICA; CHANGE REPLICATION SOURCE TO SOURCE_HOST='$2'; START REPLICA"; }
+    # The readiness probe prints this status, so it appears in the pod's events
+    report() { grep -qsxF "$1" /tmp/status || echo "$1" | tee /tmp/status; }
+    pause() {
+      [ -d "/proc/$server" ] || { echo "mysqld exited during initialisation"; exit 1; }
+      report "$1"
+      sleep 1
+    }
+
+    # Usage: wait_while REPLICA CONDITION. Also returns if an error has stopped the replica.
+    wait_while() {
+      while true; do
+        is_behind=$(sql "$1" "SELECT applier.service_state = 'ON' AND $2
+          FROM performance_schema.replication_applier_status applier,
+            performance_schema.replication_connection_status receiver")
+        [ "$is_behind" = 1 ] || return 0
+        pause "waiting for $1 to catch up"
+      done
+    }
+
+    # Writes on the source are blocked during the dump, because a transaction would not cover schema changes
+    copy() {
+      report "copying the data of $1"
+      mysqldump --host="$1" --all-databases --routines --events --lock-all-tables --flush-privileges \
+        --source-data=2 --set-gtid-purged=ON > /tmp/dump
+      mysql --host=127.0.0.1 --port=3307 < /tmp/dump
+      rm /tmp/dump
+    }
+
+    # Sets `replicas` to the servers that have data, and `donor` to the one that has the most
+    find_data() {
+      replicas=() donor='' newest=''
+      for ((i = 1; ; i++)); do
+        host=mysql-$i.mysql
+        [ "$i" -lt "$MEMBERS" ] || getent hosts "$host" > /dev/null || break
+        while ! is_up "$host" 3306; do
+          error=$(< /tmp/error)
+          is_up "$host" 3307 && continue 2
+          pause "mysql-0 is empty and is waiting for mysql-$i, which may have data (${error#*: })"
+        done
+        replicas+=("$host")
+        sql "$host" 'START REPLICA SQL_THREAD'
+        wait_while "$host" 'NOT GTID_SUBSET(receiver.received_transaction_set, @@gtid_executed)'
+        gtids=$(sql "$host" 'SELECT @@gtid_executed')
+        if contains "$gtids" "$newest"; then
+          donor=$host newest=$gtids
+        elif ! contains "$newest" "$gtids"; then
+          echo "error: $donor and $host have diverged; delete the PVC and the pod of the one to discard"
+          exit 1
+        fi
+      done
+    }
+
+    # Without a binary log, the initialisation creates no GTIDs. Replicas get the time zones with the dump.
+    [ "$HOSTNAME" = mysql-0 ] || export MYSQL_INITDB_SKIP_TZINFO=1
+    docker-entrypoint.sh "$@" --port=3307 --socket=/var/run/mysqld/initialise.sock --mysqlx=OFF --skip-log-bin \
+      --event-scheduler=OFF &
+    server=$!
+    export MYSQL_PWD=$MYSQL_ROOT_PASSWORD
+    until is_up 127.0.0.1 3307; do pause "initialising the volume"; done
+
+    password=${REPLICATION_PASSWORD//\\/\\\\}
+    password=${password//\'/\'\'}
+    if [ "$HOSTNAME" != mysql-0 ]; then
+      until is_up mysql-0.mysql 3306; do pause "waiting to copy mysql-0 ($(cut -d ' ' -f 4- /tmp/error))"; done
+      copy mysql-0.mysql
+      # By default, MySQL 8.4 stops reconnecting after ten attempts
+      local_sql "CHANGE REPLICATION SOURCE TO SOURCE_HOST='mysql-0.mysql', SOURCE_USER='replica',
+        SOURCE_PASSWORD='$password', GET_SOURCE_PUBLIC_KEY=1, SOURCE_AUTO_POSITION=1,
+        SOURCE_CONNECT_RETRY=1, SOURCE_RETRY_COUNT=2000000000"
+    else
+      find_data
+      if [ -z "$donor" ]; then
+        local_sql "CREATE USER replica IDENTIFIED BY '$password'; GRANT REPLICATION SLAVE ON *.* TO replica"
+      else
+        # The copy has no binary log, so replicas that are behind must catch up from the donor
+        for host in "${replicas[@]}"; do
+          [ "$host" = "$donor" ] || follow "$host" "$donor"
+          wait_while "$host" "receiver.service_state != 'OFF' AND NOT GTID_SUBSET('$newest', @@gtid_executed)"
+          follow "$host" mysql-0.mysql
+        done
+        copy "$donor"
+      fi
+    fi
+    local_sql SHUTDOWN
+    wait $server
+    rm -f /tmp/status
+  ready.sh: |
+    #!/bin/bash
+    set -euo pipefail
+    export MYSQL_PWD=$MYSQL_ROOT_PASSWORD
+    sql() { mysql --host="$1" --connect-timeout=2 --raw -NBe "$2"; }
+
+    if cat /tmp/status 2> /dev/null; then exit 1; fi
+    gtids=$(sql 127.0.0.1 'SELECT @@gtid_executed')
+    [ "$HOSTNAME" != mysql-0 ] || exit 0
+    # While mysql-0 is down, replicas keep serving reads
+    is_subset=$(sql mysql-0.mysql "SELECT GTID_SUBSET('$gtids', @@gtid_executed)" 2> /dev/null) || exit 0
+    if [ "$is_subset" != 1 ]; then
+      echo "this replica has transactions that mysql-0 lacks"
+      exit 1
+    fi
+    status=$(mysql --host=127.0.0.1 --vertical --execute='SHOW REPLICA STATUS')
+    if [ "$(grep -c '_Running: Yes' <<< "$status")" != 2 ]; then
+      echo "replication is not running"
+      sed -n 's/^ *Last_.*_Error: //p' <<< "$status"
+      exit 1
+    fi
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -37,6 +193,7 @@ metadata:
 spec:
   serviceName: mysql
   replicas: 3
+  podManagementPolicy: Parallel  # An empty mysql-0 must check the replicas for data before it starts
   selector:
     matchLabels:
       app: mysql
@@ -47,46 +204,15 @@ spec:
     metadata:
       labels:
         app: mysql
-      annotations:
-        kubectl.kubernetes.io/default-container: mysql
     spec:
-      initContainers:
-      # What a server is, its ordinal says
-      - name: replicate
-        image: mysql:8.0
-        command:
-        - bash
-        - -c
-        - |
-          set -euo pipefail
-          ordinal=${HOSTNAME##*-}
-          conf=/etc/mysql/conf.d/replication.cnf
-          # The image runs this when it has made a database in an empty volume
-          first=/docker-entrypoint-initdb.d/replication.sql
-
-          printf '[mysqld]\nserver-id=%d\n' $((100 + ordinal)) > $conf
-          if [ "$ordinal" = 0 ]; then
-            echo log-bin=mysql-bin >> $conf
-            echo "CREATE USER replica@'%' IDENTIFIED BY '$REPLICATION_PASSWORD';" > $first
-            echo "GRANT REPLICATION SLAVE ON *.* TO replica@'%';" >> $first
-            exit
-          fi
-          printf 'read-only\nevent-scheduler=off\n' >> $conf  # What events do comes from mysql-0
-          if [ -d /var/lib/mysql/mysql ]; then
-            exit
-          fi
-          # All that mysql-0 has, and from where on to follow it. Writes wait meanwhile: users are in no transaction
-          until mysqldump --host=mysql-0.mysql --user=root --all-databases --routines --events \
-              --lock-all-tables --master-data --flush-privileges > /tmp/dump
-          do
-            sleep 1
-          done
-          # MySQL needs the last option; MariaDB, which does not know it, leaves it out
-          echo "CHANGE MASTER TO MASTER_HOST='mysql-0.mysql', MASTER_USER='replica', MASTER_CONNECT_RETRY=1,
-            MASTER_PASSWORD='$REPLICATION_PASSWORD' /*!80000 , GET_MASTER_PUBLIC_KEY=1 */;" > $first
-          cat /tmp/dump >> $first
+      containers:
+      - name: mysql
+        image: mysql:8.4
+        command: [bash, /etc/mysql/conf.d/start.sh]
         env:
-        - name: MYSQL_PWD
+        - name: MEMBERS  # An empty mysql-0 waits for this many servers, itself included: keep it equal to `replicas`
+          value: "3"
+        - name: MYSQL_ROOT_PASSWORD
           valueFrom:
             secretKeyRef:
               name: mysql-secret
@@ -96,36 +222,11 @@ spec:
             secretKeyRef:
               name: mysql-secret
               key: replication-password
-        volumeMounts:
-        - name: data
-          mountPath: /var/lib/mysql
-        - name: conf
-          mountPath: /etc/mysql/conf.d
-        - name: first-start
-          mountPath: /docker-entrypoint-initdb.d
-      containers:
-      - name: mysql
-        image: mysql:8.0
-        env:
-        - name: MYSQL_ROOT_PASSWORD
-          valueFrom:
-            secretKeyRef:
-              name: mysql-secret
-              key: password
         ports:
         - containerPort: 3306
         readinessProbe:
           exec:
-            command:
-            - bash
-            - -c
-            - |
-              export MYSQL_PWD=$MYSQL_ROOT_PASSWORD
-              mysqladmin --host=127.0.0.1 ping || exit
-              # While mysql-0 answers, a replica must follow it: else it has only what was once
-              if [ "${HOSTNAME##*-}" != 0 ] && mysqladmin --host=mysql-0.mysql --connect-timeout=2 ping; then
-                mysql --host=127.0.0.1 --execute='show slave status\G' | grep --count 'Slave_.*_Running: Yes' | grep 2
-              fi
+            command: [bash, /etc/mysql/conf.d/ready.sh]
           periodSeconds: 2
           timeoutSeconds: 5
         volumeMounts:
@@ -133,13 +234,10 @@ spec:
           mountPath: /var/lib/mysql
         - name: conf
           mountPath: /etc/mysql/conf.d
-        - name: first-start
-          mountPath: /docker-entrypoint-initdb.d
       volumes:
       - name: conf
-        emptyDir: {}
-      - name: first-start
-        emptyDir: {}
+        configMap:
+          name: mysql-replication
   volumeClaimTemplates:
   - metadata:
       name: data
