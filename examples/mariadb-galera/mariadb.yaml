@@ -50,6 +50,7 @@ data:
     # How long a member may be silent before the others go on without it, and how long one waits for a majority
     wsrep_provider_options="evs.keepalive_period=PT0.5S;evs.suspect_timeout=PT1.5S;pc.wait_prim_timeout=PT10S"
   start.sh: |
+    #!/bin/bash
     # Members join those that run. When none runs, the one with the newest data must begin, or what only it has would be
     # lost. So each says what it has, and nobody begins before all have.
     set -eu -o pipefail
@@ -57,21 +58,30 @@ data:
     cd /var/lib/mysql
     server="mariadbd --defaults-file=/etc/galera/galera.cnf"
 
-    # The number of the last write that is here: after a crash, InnoDB's log knows it
-    position=-1
-    if grep -qs '^uuid:.*[1-9a-f]' data/grastate.dat; then
+    # After a restart, these process IDs belong to other processes
+    rm -f data/*.pid
+
+    # The number of the last write that is here: after a crash, InnoDB's log knows it. A volume without a database (-3)
+    # or with an interrupted copy (-2) ranks below any complete one. Galera clears the UUID during a copy, but also
+    # during a schema change, so the file `joining` distinguishes the two.
+    position=-1 rank=
+    if [ ! -d data/mysql ]; then
+      rank=-3
+    elif [ -e joining ] && ! grep -qs '^uuid:.*[1-9a-f]' data/grastate.dat; then
+      rank=-2
+    else
       $server --wsrep-recover 2>&1 | tee /tmp/recovery
       position=$(sed -n 's/.*Recovered position: *\([^, ]*\).*/\1/p' /tmp/recovery)
     fi
 
     # Whoever asks at port 4569 is told, and so are we
-    me="${position##*:} $HOSTNAME"
+    me="${rank:-${position##*:}} $HOSTNAME"
     echo "$me" > /tmp/state
     socat TCP-LISTEN:4569,fork,reuseaddr EXEC:'cat /tmp/state' &
     said=
     while sleep 0.2; do
       echo "$me" > /tmp/waiting
-      member= busy=
+      member='' busy=''
       for other in $(getent ahostsv4 mariadb-pods | cut -d ' ' -f 1 | sort -u | grep -vxF "$POD_IP"); do
         state=$(timeout 1 bash -c "cat < /dev/tcp/$other/4569" 2> /dev/null) || continue
         if [ "$state" != started ]; then
@@ -100,22 +110,37 @@ data:
     echo started > /tmp/state
 
     if [ -z "$member" ]; then
+      if [ "$rank" = -2 ]; then
+        echo "error: no member has a complete copy of the data; restore a backup"
+        exit 1
+      fi
+      rm -f joining
       echo "this member begins, with writes up to ${position##*:}"
-      if [ ! -e data ]; then
+      if [ "$rank" = -3 ]; then
         rm -rf new
-        printf '%s\n' "FLUSH PRIVILEGES;" "CREATE USER root@'%' IDENTIFIED BY '$PASSWORD';" \
+        [ ! -e data ] || mv data "incomplete-$EPOCHSECONDS"
+        password=${PASSWORD//\\/\\\\}
+        password=${password//\'/\'\'}
+        printf '%s\n' "FLUSH PRIVILEGES;" "CREATE USER root@'%' IDENTIFIED BY '$password';" \
           "GRANT ALL ON *.* TO root@'%' WITH GRANT OPTION;" > /tmp/accounts.sql
         mariadb-install-db --no-defaults --datadir="$PWD/new" --skip-test-db --auth-root-socket-user=mysql \
           --extra-file=/tmp/accounts.sql
+        sync -f new
         mv new data
       elif [ -e data/grastate.dat ]; then
         sed -i 's/^safe_to_bootstrap:.*/safe_to_bootstrap: 1/' data/grastate.dat
+        # With a cleared UUID, Galera would number writes from 0 again, and older data would look newer
+        sed -i "s/^uuid: *[0-]*$/uuid: ${position%:*}/" data/grastate.dat
       fi
+    else
+      touch joining  # The readiness probe removes it
     fi
     mkdir -p data
+    sync .
     exec $server --wsrep-node-name="$HOSTNAME" --wsrep-node-address="$POD_IP" --wsrep-start-position="$position" \
       --wsrep-cluster-address="gcomm://$member"
   state.sh: |
+    #!/bin/bash
     # 4: in step with the others; 0: cut off from the majority
     mariadb -NB -e "select variable_value from information_schema.global_status where variable_name='wsrep_local_state'"
 ---
@@ -160,7 +185,7 @@ spec:
         - containerPort: 3306
         readinessProbe:
           exec:
-            command: [bash, -c, "bash /etc/galera/state.sh | grep -x 4"]
+            command: [bash, -c, "bash /etc/galera/state.sh | grep -x 4 && rm -f /var/lib/mysql/joining"]
           periodSeconds: 2
           timeoutSeconds: 2
         livenessProbe:  # Whoever is cut off starts again, and waits for the others
