@@ -81,6 +81,34 @@ kind: ConfigMap
 metadata:
   name: postgres-patroni
 data:
+  # Patroni does not recover from being killed while it fills an empty volume. This script discards such an attempt
+  start.sh: |
+    #!/bin/sh
+    set -eu
+    trap 'exit 1' TERM
+    # A copy gets pg_control last, and postmaster.opts exists once a server has run here
+    if [ ! -e /data/postgres/global/pg_control ] && [ ! -e /data/postgres/postmaster.opts ]; then
+      rm -rf /data/postgres
+    fi
+    # Only postgres-0 creates the database, so an unfinished attempt is always its own
+    if [ "$PATRONI_NAME" != postgres-0 ]; then
+      sed '/^bootstrap:/,$d' /etc/patroni/patroni.yml > /tmp/patroni.yml
+      exec patroni /tmp/patroni.yml
+    fi
+    account=/var/run/secrets/kubernetes.io/serviceaccount
+    endpoints=https://kubernetes.default.svc/api/v1/namespaces/$PATRONI_KUBERNETES_NAMESPACE/endpoints
+    api() {
+      curl -fsS --max-time 30 --cacert $account/ca.crt -H "Authorization: Bearer $(cat $account/token)" "$@"
+    }
+    # Patroni sets this annotation to "" before initdb, and to the database's ID before clients can write
+    config=$(api "$endpoints?fieldSelector=metadata.name=postgres-config")
+    if printf %s "$config" | grep -q '"initialize": *""'; then
+      echo "the first start was interrupted: starting over"
+      [ ! -e /data/postgres ] || mv /data/postgres "$(mktemp -d /data/interrupted.XXXXXX)"
+      api "$endpoints/postgres-config" -o /dev/null -X PATCH -H 'Content-Type: application/merge-patch+json' \
+        -d '{"metadata": {"annotations": {"initialize": null}}}'
+    fi
+    exec patroni /etc/patroni/patroni.yml
   patroni.yml: |
     scope: postgres
     kubernetes:
@@ -95,6 +123,7 @@ data:
       data_dir: /data/postgres
       bin_dir: /usr/lib/postgresql/15/bin
       pgpass: /tmp/pgpass
+      basebackup: [verbose, checkpoint: fast]
       # A server that cannot follow with the data it has gets a new copy: the one that takes writes has all that counts
       remove_data_directory_on_rewind_failure: true
       remove_data_directory_on_diverged_timelines: true
@@ -105,7 +134,7 @@ data:
       - local  all          all       trust
       - host   all          all  all  scram-sha-256
       - host   replication  all  all  scram-sha-256
-    bootstrap:
+    bootstrap:  # Keep this section last: start.sh cuts it off for the other servers
       initdb: [data-checksums, encoding: UTF8]
       # For all servers, and only read when the first begins; later: patronictl edit-config
       dcs:
@@ -144,7 +173,7 @@ spec:
       containers:
       - name: postgres
         image: ghcr.io/zalando/spilo-15:3.0-p1  # PostgreSQL 15 and Patroni
-        command: [patroni, /etc/patroni/patroni.yml]
+        command: [sh, /etc/patroni/start.sh]
         env:
         - name: POD_IP
           valueFrom:
