@@ -34,7 +34,7 @@ data:
       echo "host=$1.database user=postgres connect_timeout=5 tcp_user_timeout=10000 keepalives_idle=5 keepalives_interval=2"
     }
     copy_from() {
-      pg_basebackup --dbname="$(server "$1")" --pgdata="$new" --write-recovery-conf --checkpoint=fast
+      pg_basebackup --dbname="$(server "$1")" --pgdata="$new" --write-recovery-conf --checkpoint=fast --verbose
     }
     # Prints a replica's WAL position once it has replayed all it has, or 0 if its volume is empty
     position_of() {
@@ -48,6 +48,7 @@ data:
 
     if [ "$HOSTNAME" != postgres-0 ]; then
       # An open port 5433 tells postgres-0 that this volume is empty
+      # shellcheck disable=SC2016  # $s is Perl's
       perl -MIO::Socket -e '$s = IO::Socket::INET->new(LocalPort => 5433, Listen => 5, ReuseAddr => 1); 1 while $s->accept' &
       echo "waiting for postgres-0 to copy its data"
       until pg_isready --quiet --dbname="$(server postgres-0)" && rm -rf "$new" && copy_from postgres-0; do sleep 1; done
