@@ -49,7 +49,7 @@ enum Command {
     Soak(test::soak::Args),
     /// Upgrade several machines from an older release, one after the other, while pods run and clients write
     Upgrade(upgrade::Args),
-    /// Build container images from Debian packages, for when no registry is in reach
+    /// Build container images from Debian and conda-forge packages, for when no registry is in reach
     Images(images::Args),
     /// Install the packages of Debian that the tests need
     Tools,

@@ -106,7 +106,7 @@ pub(super) fn webhook_blocks_dependent(case: &Case<'_>) {
     unblock(case, "sts/db", &webhook);
 }
 
-/// The test images have one PostgreSQL version, so busybox stands in for the old one and writes its `PG_VERSION`. The
+/// busybox stands in for the old version and writes its `PG_VERSION`, so this also runs without conda-forge. The
 /// error comes from the real server.
 pub(super) fn postgres_version(case: &Case<'_>) {
     images::link_layers("postgres", case.stead.dir());
