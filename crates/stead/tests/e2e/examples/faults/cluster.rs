@@ -14,7 +14,7 @@ use super::entry::{Case, Entry, Fault};
 use super::inject;
 use crate::examples::logs::{Logs, script_errors};
 use crate::examples::{images, is_online, manifests};
-use crate::harness::{Client, PATIENCE, REST, Stead, command, is_ready, poll};
+use crate::harness::{Client, PATIENCE, REST, Stead, command, is_ready, poll, poll_for};
 
 /// The time for a pod to become Ready, including image pulls and restart backoff.
 pub(super) fn start_timeout() -> Duration {
@@ -214,20 +214,13 @@ impl<'a> Cluster<'a> {
     /// Lost data is a failed assertion, not a timeout, so that the test is not retried.
     pub(super) fn wait_for_promised_writes(&self) {
         for member in &self.members {
-            let start = std::time::Instant::now();
-            self.eventually(|| {
-                let missing = &self.promised - &self.read(member)?;
-                if missing.is_empty() {
-                    return Ok(());
-                }
-                let message = format!(
-                    "{member} lacks {} of {} writes: {missing:?}",
-                    missing.len(),
-                    self.promised.len()
-                );
-                assert!(start.elapsed().as_secs() < PATIENCE, "{message}");
-                Err(message)
-            });
+            let check = || {
+                let missing = &self.promised - &self.eventually(|| self.read(member));
+                missing.is_empty().then_some(()).ok_or(missing)
+            };
+            if let Err(missing) = poll_for(Duration::from_secs(PATIENCE), check) {
+                panic!("{member} lacks {} of {} writes: {missing:?}", missing.len(), self.promised.len());
+            }
         }
     }
 

@@ -105,6 +105,8 @@ pub(super) enum Fault {
     LoseVolume,
     /// The member loses its PVCs while the set is scaled to 0.
     LoseVolumeStopped,
+    /// The member and one other lose their PVCs while the set is scaled to 0.
+    LoseTwoVolumes,
 }
 
 /// The writes that the example's README promises to keep.

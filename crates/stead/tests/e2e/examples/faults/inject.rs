@@ -87,7 +87,12 @@ pub(super) fn inject(cluster: &Cluster<'_>, fault: Fault, member: &str) {
         Fault::KillAll => kill_databases(cluster, &cluster.members),
         Fault::StopAll => while_stopped(cluster, || {}),
         Fault::LoseVolumeStopped => {
-            while_stopped(cluster, || drop(stead.run(&format!("delete pvc {claims}"))))
+            while_stopped(cluster, || drop(stead.run(&format!("delete pvc {claims}"))));
+        }
+        Fault::LoseTwoVolumes => {
+            let other = cluster.members.iter().find(|other| *other != member).expect("two members");
+            let delete = format!("delete pvc {claims} {}", claims.replace(member, other));
+            while_stopped(cluster, || drop(stead.run(&delete)));
         }
         Fault::LoseVolume => {
             let uid = cluster.uid(member);
