@@ -10,6 +10,79 @@ spec:
   ports:
   - port: 6379
 ---
+# The addresses of all pods, including those that are not ready
+apiVersion: v1
+kind: Service
+metadata:
+  name: redis-peers
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector:
+    app: redis
+  ports:
+  - port: 6379
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: redis-scripts
+data:
+  # Replicas discard their data to copy redis-0, so an empty redis-0 first fetches the newest data from them
+  restore.sh: |
+    #!/bin/bash
+    set -eu
+    trap 'exit 1' TERM
+    if [ -e /data/appendonlydir ]; then exit; fi
+    if [ "$HOSTNAME" != redis-0 ]; then touch /data/empty; exit; fi
+    cli() { timeout 5 redis-cli -e -h "$pod" "$@" 2> /dev/null; }
+    while :; do
+      replicas=() copies=() unknown=
+      for pod in $(getent hosts redis-peers | cut -d ' ' -f 1); do
+        if [ "$pod" = "$POD_IP" ]; then continue; fi
+        if ! info=$(cli info) || ! grep -q ^loading:0 <<< "$info"; then unknown+=" $pod"; continue; fi
+        replicas+=("$pod")
+        if grep -q '^db[0-9]' <<< "$info"; then
+          offset=$(sed -n 's/^master_repl_offset:\([0-9]*\).*/\1/p' <<< "$info")
+          title=$(cli config get proc-title-template) || unknown+=" $pod"
+          copies+=("$offset ${title##*=} $pod")
+        fi
+      done
+      if [ -z "$unknown" ] && [ ${#replicas[@]} -ge $((SERVERS - 1)) ]; then break; fi
+      echo "waiting: this volume is empty, and only ${#replicas[@]} replicas have reported whether they have data"
+      sleep 1
+    done
+    if [ ${#copies[@]} = 0 ]; then exit; fi
+    pod=$(printf '%s\n' "${copies[@]}" | sort -k 1,1n -k 2,2n | tail -n 1 | cut -d ' ' -f 3)
+    echo "restoring the data from $pod"
+    mkdir -p /data/restore
+    cli replicaof no one  # A replica without a primary refuses to be copied
+    redis-cli -h "$pod" --rdb /data/restore/appendonly.aof.1.base.rdb
+    for pod in "${replicas[@]}"; do cli replicaof redis-0.redis 6379; done
+    echo 'file appendonly.aof.1.base.rdb seq 1 type b' > /data/restore/appendonly.aof.manifest
+    sync /data/restore/* /data/restore
+    mv /data/restore /data/appendonlydir
+  redis.sh: |
+    #!/bin/bash
+    set -eu
+    # Replication offsets do not survive a restart, so the time of the last write is published for restore.sh
+    written=$(find /data -name lost+found -prune -o -name 'appendonly.aof.*' -printf '%T@\n' | sort -n | tail -n 1)
+    [ "$HOSTNAME" = redis-0 ] || set -- --replicaof redis-0.redis 6379
+    exec docker-entrypoint.sh redis-server --dir /data --appendonly yes --appendfsync always \
+      --repl-diskless-sync-delay 0 --proc-title-template "{title} last-write=${written:-0}" "$@"
+  ready.sh: |
+    #!/bin/bash
+    set -eu
+    redis-cli ping | grep PONG  # Not while it reads its data
+    if [ -e /data/empty ]; then  # A new replica must have its first copy on disk
+      [ "$(redis-cli info | grep -cE '^(master_link_status:up|aof_rewrite_(in_progress|scheduled):0)')" = 3 ]
+      rm -f /data/empty
+    fi
+    # While redis-0 answers, a replica must follow it: else it has only what was once
+    if [ "$HOSTNAME" != redis-0 ] && timeout 2 redis-cli -h redis-0.redis ping; then
+      redis-cli info replication | grep master_link_status:up
+    fi
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -17,6 +90,7 @@ metadata:
 spec:
   serviceName: redis
   replicas: 3
+  podManagementPolicy: Parallel  # An empty redis-0 waits for the replicas
   selector:
     matchLabels:
       app: redis
@@ -24,37 +98,45 @@ spec:
     metadata:
       labels:
         app: redis
+      annotations:
+        kubectl.kubernetes.io/default-container: redis
     spec:
+      securityContext:  # The image's user
+        runAsUser: 999
+        runAsGroup: 999
+        fsGroup: 999
+      initContainers:
+      - name: restore
+        image: redis:7
+        command: [bash, /scripts/restore.sh]
+        env:
+        - name: SERVERS  # Keep equal to replicas
+          value: "3"
+        - name: POD_IP
+          valueFrom:
+            fieldRef:
+              fieldPath: status.podIP
+        volumeMounts: &mounts
+        - name: data
+          mountPath: /data
+        - name: scripts
+          mountPath: /scripts
       containers:
       - name: redis
         image: redis:7
-        command:
-        - sh
-        - -c
-        - |
-          set -- redis-server --dir /data --appendonly yes
-          if [ "$HOSTNAME" != redis-0 ]; then
-            set -- "$@" --replicaof redis-0.redis 6379
-          fi
-          exec docker-entrypoint.sh "$@"
+        command: [bash, /scripts/redis.sh]
         ports:
         - containerPort: 6379
         readinessProbe:
           exec:
-            command:
-            - sh
-            - -c
-            - |
-              redis-cli ping | grep PONG || exit  # Not while it reads its data
-              # While redis-0 answers, a replica must follow it: else it has only what was once
-              if [ "$HOSTNAME" != redis-0 ] && timeout 2 redis-cli -h redis-0.redis ping; then
-                redis-cli info replication | grep master_link_status:up
-              fi
+            command: [bash, /scripts/ready.sh]
           periodSeconds: 2
           timeoutSeconds: 5
-        volumeMounts:
-        - name: data
-          mountPath: /data
+        volumeMounts: *mounts
+      volumes:
+      - name: scripts
+        configMap:
+          name: redis-scripts
   volumeClaimTemplates:
   - metadata:
       name: data

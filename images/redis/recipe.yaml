@@ -2,6 +2,7 @@ note: Redis as Debian packages it, started the way users of the official image e
 root:
   # It has redis-server, too: a layer less to install
   from: postgres
+remove: [/usr/bin/curl, /usr/bin/openssl, /usr/bin/psql, /usr/lib/postgresql]
 tags:
   "7": {STEAD_IMAGE_TAG: "7"}
 config:

@@ -11,7 +11,7 @@ settled: |
   done
 cases:
 - {fault: first-start, member: "0", at: Redis is starting}
-- {fault: lose-volume-stopped, ci: true}
+- {fault: lose-volume-stopped, keeps: replicated, ci: true}
 - {fault: lose-volume, ci: true}
 - {fault: kill}
 - {fault: kill, member: replica}
