@@ -35,7 +35,7 @@ spec:
   replicas: 3
   podManagementPolicy: Parallel  # None is ready before most of them run
   persistentVolumeClaimRetentionPolicy:
-    whenScaled: Delete  # Who has left the cluster cannot come back with old data
+    whenScaled: Retain  # With Delete, scaling to 0 would erase all data
   selector:
     matchLabels:
       app: etcd
@@ -58,18 +58,18 @@ spec:
         - -ec
         - |
           name=$(hostname); ordinal=${name##*-}; peer=http://$name.etcd:2380
-          founders=$(seq 0 $((FOUNDERS - 1)))
+          ordinals=$(seq 0 $((FOUNDERS - 1)))
           ask() { timeout 5 wget -q -O - --post-data "$2" "http://etcd-client:2379/v3/cluster/member/$1"; }
           # Whether every founder answers, and none of them has ever been in a cluster
           nobody_began() {
-            for founder in $founders; do
+            for founder in $ordinals; do
               timeout 5 wget -q -O /tmp/known "http://etcd-$founder.etcd:2380/members" || return 1
               if grep -q clientURLs /tmp/known; then return 1; fi
             done
           }
 
           state=new
-          members=$(echo "$founders" | sed 's|.*|etcd-&=http://etcd-&.etcd:2380|' | paste -sd ,)
+          members=$(echo "$ordinals" | sed 's|.*|etcd-&=http://etcd-&.etcd:2380|' | paste -sd ,)
           if [ ! -d /var/lib/etcd/data/member/wal ]; then
             # Without data. Whoever asks is told so, where a member would say whom it knows.
             mkdir -p /tmp/nobody; echo '[]' > /tmp/nobody/members; httpd -p 2380 -h /tmp/nobody

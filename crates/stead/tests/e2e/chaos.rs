@@ -95,6 +95,8 @@ fn no_acknowledged_write_is_lost_and_every_set_recovers_when_everything_breaks()
     stead.apply(CLASS);
     for Application { manifest, .. } in &APPLICATIONS {
         let manifest = std::fs::read_to_string(example(manifest)).expect("a manifest");
+        // A member that has left etcd cannot return with its old data.
+        let manifest = manifest.replace("whenScaled: Retain", "whenScaled: Delete");
         // Large claims stay folders: an image takes all its room at once.
         stead.apply(&manifest.replace("storage: 256Mi", "storage: 256Mi\n      storageClassName: image"));
     }

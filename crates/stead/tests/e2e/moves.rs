@@ -224,9 +224,12 @@ fn members_move_one_after_the_other_while_writes_go_on_and_come_back() {
     let images = ["busybox", "mirrored-coreos-etcd"];
     let (here, there) = (hosts.up(0, &images, &[]), hosts.up(1, &images, &[]));
     here.apply_example("etcd/etcd.yaml");
+    here.run(
+        r#"patch sts etcd -p '{"spec":{"persistentVolumeClaimRetentionPolicy":{"whenScaled":"Delete"}}}'"#,
+    );
     here.apply(
         "{apiVersion: v1, kind: Pod, metadata: {name: writer}, spec: {terminationGracePeriodSeconds: 0, containers: \
-         [{name: c, image: 'rancher/mirrored-coreos-etcd:v3.5.9', command: [sleep, infinity]}]}}",
+         [{name: c, image: 'rancher/mirrored-coreos-etcd:with-shell', command: [sleep, infinity]}]}}",
     );
     here.wait("condition=Available", "sts/etcd");
     let command = line("etcd", "--to", &there, "--one-by-one");
@@ -261,7 +264,7 @@ fn members_move_one_after_the_other_while_writes_go_on_and_come_back() {
     assert_eq!(here.run("get pods -o name"), "pod/etcd-0\npod/etcd-1\npod/etcd-2\npod/writer\n");
     assert_eq!(here.run("get endpointslices -l stead.dev/move -o name"), "");
     here.run("delete pod writer");
-    let kept = here.shell("etcd-2", "etcdctl get row/ --prefix --keys-only");
+    let kept = here.run("exec etcd-2 -- etcdctl get row/ --prefix --keys-only");
     let kept: BTreeSet<&str> = kept.lines().collect();
     let lost: Vec<String> =
         writer.rest().into_iter().filter(|row| !kept.contains(&*format!("row/{row}"))).collect();

@@ -129,6 +129,7 @@ fn no_identity_runs_twice_and_no_acknowledged_write_is_lost_when_machines_fail()
 
 fn manifest(beats: &Path) -> String {
     let manifest = fs::read_to_string(example("etcd/etcd.yaml")).expect("a manifest");
+    let manifest = manifest.replace("etcd:v3.5.9", "etcd:with-shell");
     let manifest = ENDS.iter().fold(manifest.replace(START, START_WITH_CLOCK), |manifest, (end, more)| {
         assert_eq!(manifest.matches(end).count(), 1, "{end:?}");
         manifest.replace(end, more)

@@ -1,7 +1,7 @@
 //! Three members of etcd, which make a quorum, lose it, and find it again.
 
-use super::{Example, Writer, answer, none_is_missing, until};
-use crate::harness::Stead;
+use super::{Example, Writer, none_is_missing, until};
+use crate::harness::{Stead, poll};
 
 /// Writes `$n` through etcd's JSON gateway.
 pub(crate) const WRITE: &str = "timeout 1 wget -q -O - --post-data \
@@ -10,19 +10,27 @@ pub(crate) const WRITE: &str = "timeout 1 wget -q -O - --post-data \
 /// All that was written, asked from a member. One that has just come back may still count as Ready while it finds out
 /// who leads.
 pub(crate) fn held(stead: &Stead, member: &str) -> String {
-    answer(stead, member, "etcdctl get w --prefix --keys-only")
+    poll(|| etcdctl(stead, member, "get w --prefix --keys-only"))
+}
+
+/// Runs etcdctl in a member, whose image has no shell.
+fn etcdctl(stead: &Stead, member: &str, arguments: &str) -> Result<String, String> {
+    let output = stead.try_run(&format!("exec {member} -- etcdctl {arguments}"));
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
 }
 
 /// Takes a member that is to go for good out of the cluster, as README.md says. Answers whether it is out: who has not
 /// joined yet would do so afterwards.
 pub(crate) fn leave(stead: &Stead, member: &str) -> bool {
     let joined = format!("get pod {member} -o jsonpath='{{.status.initContainerStatuses[0].ready}}'");
-    let script = format!(
-        "list=$(etcdctl member list) && id=$(echo \"$list\" | grep //{member}.etcd:2380 | cut -d, -f1) && \
-         {{ [ -z \"$id\" ] || etcdctl member remove $id; }}"
-    );
-    stead.try_run(&joined).stdout == b"true"
-        && stead.try_run(&format!("exec etcd-0 -- sh -c '{script}'")).status.success()
+    if stead.try_run(&joined).stdout != b"true" {
+        return false;
+    }
+    let Ok(list) = etcdctl(stead, "etcd-0", "member list") else { return false };
+    let line = list.lines().find(|line| line.contains(&format!("//{member}.etcd:2380")));
+    let id = line.and_then(|line| line.split(',').next());
+    id.is_none_or(|id| etcdctl(stead, "etcd-0", &format!("member remove {id}")).is_ok())
 }
 
 /// The members that have joined, by name.
