@@ -32,9 +32,40 @@ spec:
     spec:
       securityContext:
         fsGroup: 1000  # The image's user
+      initContainers:
+      # A member with an empty volume must not vote: it could help to elect a leader that lacks acknowledged writes.
+      # It starts once the others have a quorum without it, or when all volumes are empty.
+      - name: join
+        image: busybox:latest
+        command:
+        - sh
+        - -ec
+        - |
+          if [ -e /volume/log ]; then exit; fi
+          trap 'exit 1' TERM
+          others() {
+            for pod in kafka-0 kafka-1 kafka-2; do
+              [ "$pod" = "$(hostname)" ] || "$1" "$pod.kafka" > /dev/null 2>&1 || return 1
+            done
+          }
+          healthy() { nc -w 5 "$1" 9092 -e true; }
+          empty() { timeout 5 wget -q -O - "http://$1:8099/state"; }
+          decided() { [ "$(empty "$1")" != waiting ]; }
+          mkdir -p /tmp/join; echo waiting > /tmp/join/state; httpd -p 8099 -h /tmp/join
+          until others empty; do
+            if others healthy; then exit; fi
+            echo "waiting: this volume is empty, and the other members are neither all healthy nor all empty"
+            sleep 1
+          done
+          echo "all volumes are empty: starting a new cluster"
+          echo decided > /tmp/join/state
+          until others decided; do sleep 0.5; done
+        volumeMounts:
+        - name: data
+          mountPath: /volume
       containers:
       - name: kafka
-        image: apache/kafka:3.9.1
+        image: apache/kafka:4.2.0
         env:
         - name: POD_NAME
           valueFrom:

@@ -67,9 +67,40 @@ spec:
       labels:
         app: nats
     spec:
+      initContainers:
+      # A member with an empty volume must not vote: it could help to elect a leader that lacks acknowledged writes.
+      # It starts once the others have a quorum without it, or when all volumes are empty.
+      - name: join
+        image: busybox:latest
+        command:
+        - sh
+        - -ec
+        - |
+          if [ -e /volume/jetstream ]; then exit; fi
+          trap 'exit 1' TERM
+          others() {
+            for pod in nats-0 nats-1 nats-2; do
+              [ "$pod" = "$(hostname)" ] || "$1" "$pod.nats" > /dev/null 2>&1 || return 1
+            done
+          }
+          healthy() { timeout 5 wget -q -O - "http://$1:8222/healthz"; }
+          empty() { timeout 5 wget -q -O - "http://$1:8099/state"; }
+          decided() { [ "$(empty "$1")" != waiting ]; }
+          mkdir -p /tmp/join; echo waiting > /tmp/join/state; httpd -p 8099 -h /tmp/join
+          until others empty; do
+            if others healthy; then exit; fi
+            echo "waiting: this volume is empty, and the other members are neither all healthy nor all empty"
+            sleep 1
+          done
+          echo "all volumes are empty: starting a new cluster"
+          echo decided > /tmp/join/state
+          until others decided; do sleep 0.5; done
+        volumeMounts:
+        - name: data
+          mountPath: /volume
       containers:
       - name: nats
-        image: nats:2.9
+        image: nats:2.14
         args: [--config, /etc/nats-config/nats.conf]
         env:
         - name: POD_NAME

@@ -47,7 +47,12 @@ data:
     cluster_formation.classic_config.nodes.1 = rabbit@rabbitmq-0.rabbitmq
     cluster_formation.classic_config.nodes.2 = rabbit@rabbitmq-1.rabbitmq
     cluster_formation.classic_config.nodes.3 = rabbit@rabbitmq-2.rabbitmq
-    cluster_partition_handling = pause_minority
+    # After the last retry, a node that has found no peers would start a cluster of its own
+    cluster_formation.discovery_retry_limit = 1000000
+    # Gives a node that joins a replica of each quorum queue that has fewer than three
+    quorum_queue.continuous_membership_reconciliation.enabled = true
+    quorum_queue.continuous_membership_reconciliation.target_group_size = 3
+    quorum_queue.continuous_membership_reconciliation.interval = 30000
     log.console = true
 ---
 apiVersion: apps/v1
@@ -57,7 +62,7 @@ metadata:
 spec:
   serviceName: rabbitmq
   replicas: 3
-  podManagementPolicy: Parallel  # After an outage, the first to start waits for the last that ran
+  podManagementPolicy: Parallel  # No node is ready before a majority runs
   selector:
     matchLabels:
       app: rabbitmq
@@ -66,9 +71,53 @@ spec:
       labels:
         app: rabbitmq
     spec:
+      initContainers:
+      # A member with an empty volume must not vote: it could help to elect a leader that lacks acknowledged writes.
+      # It starts once the others have a quorum without it, or when all volumes are empty.
+      - name: join
+        image: busybox:latest
+        command:
+        - sh
+        - -ec
+        - |
+          if [ -e /volume/mnesia ]; then exit; fi
+          trap 'exit 1' TERM
+          others() {
+            for pod in rabbitmq-0 rabbitmq-1 rabbitmq-2; do
+              [ "$pod" = "$(hostname)" ] || "$1" "$pod.rabbitmq" > /dev/null 2>&1 || return 1
+            done
+          }
+          healthy() { nc -w 5 "$1" 5672 -e true; }
+          empty() { timeout 5 wget -q -O - "http://$1:8099/state"; }
+          decided() { [ "$(empty "$1")" != waiting ]; }
+          mkdir -p /tmp/join; echo waiting > /tmp/join/state; httpd -p 8099 -h /tmp/join
+          until others empty; do
+            if others healthy; then touch /volume/rejoin; exit; fi
+            echo "waiting: this volume is empty, and the other members are neither all healthy nor all empty"
+            sleep 1
+          done
+          echo "all volumes are empty: starting a new cluster"
+          echo decided > /tmp/join/state
+          until others decided; do sleep 0.5; done
+        volumeMounts:
+        - name: data
+          mountPath: /volume
       containers:
       - name: rabbitmq
-        image: rabbitmq:3.13-management
+        image: rabbitmq:4.2-management
+        command:
+        - bash
+        - -ec
+        - |
+          # The cluster must forget a node that lost its volume, or it never gets new replicas of the queues
+          if [ -e /var/lib/rabbitmq/rejoin ]; then
+            peer=rabbit@rabbitmq-$(((${HOSTNAME##*-} + 1) % 3)).rabbitmq
+            ctl() { HOME=/tmp rabbitmqctl -n "$peer" "$@"; }
+            members=$(ctl eval 'rabbit_nodes:list_members().')
+            if [[ $members == *"$RABBITMQ_NODENAME"* ]]; then ctl forget_cluster_node "$RABBITMQ_NODENAME"; fi
+            rm /var/lib/rabbitmq/rejoin
+          fi
+          exec docker-entrypoint.sh rabbitmq-server
         env:
         - name: POD_NAME
           valueFrom:

@@ -44,6 +44,37 @@ spec:
       labels:
         app: zookeeper
     spec:
+      initContainers:
+      # A member with an empty volume must not vote: it could help to elect a leader that lacks acknowledged writes.
+      # It starts once the others have a quorum without it, or when all volumes are empty.
+      - name: join
+        image: busybox:latest
+        command:
+        - sh
+        - -ec
+        - |
+          if [ -e /volume/data/version-2/currentEpoch ]; then exit; fi
+          trap 'exit 1' TERM
+          others() {
+            for pod in zookeeper-0 zookeeper-1 zookeeper-2; do
+              [ "$pod" = "$(hostname)" ] || "$1" "$pod.zookeeper" > /dev/null 2>&1 || return 1
+            done
+          }
+          healthy() { { echo srvr; sleep 1; } | timeout 5 nc "$1" 2181 | grep ^Mode; }
+          empty() { timeout 5 wget -q -O - "http://$1:8099/state"; }
+          decided() { [ "$(empty "$1")" != waiting ]; }
+          mkdir -p /tmp/join; echo waiting > /tmp/join/state; httpd -p 8099 -h /tmp/join
+          until others empty; do
+            if others healthy; then exit; fi
+            echo "waiting: this volume is empty, and the other members are neither all healthy nor all empty"
+            sleep 1
+          done
+          echo "all volumes are empty: starting a new cluster"
+          echo decided > /tmp/join/state
+          until others decided; do sleep 0.5; done
+        volumeMounts:
+        - name: data
+          mountPath: /volume
       containers:
       - name: zookeeper
         image: zookeeper:3.8
@@ -53,6 +84,7 @@ spec:
         - -ec
         - |
           export ZOO_MY_ID=$((${HOSTNAME##*-} + 1))
+          rm -f /data/myid  # The image would keep an empty file from an interrupted first start
           exec /docker-entrypoint.sh zkServer.sh start-foreground
         env:
         - name: ZOO_SERVERS

@@ -1,12 +1,18 @@
-note: NATS server as Debian packages it (2.9); etcd is in the same layer, for the recipe mirrored-coreos-etcd.
+note: NATS server as Debian packages it (2.9), whatever the tag says; mirrored-coreos-etcd shares the layer.
 root:
   debian:
     packages: [nats-server, etcd-server, etcd-client]
     after: |
       cd "$1"
       rm -rf var/lib/etcd/* etc/nats-server.conf
+# The official image has no shell and no utilities. Tests that need them use the tag with-shell; examples must not.
+remove: &tools [/usr/bin/sh, /usr/bin/dash, /usr/bin/bash, /usr/bin/cat, /usr/bin/cp, /usr/bin/env, /usr/bin/grep,
+  /usr/bin/hostname, /usr/bin/ls, /usr/bin/rm, /usr/bin/sed, /usr/bin/sleep, /usr/bin/tar, /usr/bin/test,
+  /usr/bin/timeout]
+keep: {with-shell: *tools}
 tags:
-  "2.9": {}
+  with-shell: {}
+  "2.14": {}
 config:
   entrypoint: [nats-server]
   env:

@@ -15,6 +15,7 @@ if [[ ! -e $ZOO_CONF_DIR/zoo.cfg ]]; then
         echo "syncLimit=$ZOO_SYNC_LIMIT"
         echo "maxClientCnxns=$ZOO_MAX_CLIENT_CNXNS"
         echo "admin.enableServer=$ZOO_ADMINSERVER_ENABLED"
+        # shellcheck disable=SC2086 # Each word is a line.
         printf '%s\n' ${ZOO_SERVERS:-server.1=localhost:2888:3888;2181} $ZOO_CFG_EXTRA
     } > "$ZOO_CONF_DIR/zoo.cfg"
 fi

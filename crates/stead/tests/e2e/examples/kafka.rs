@@ -4,7 +4,7 @@ use super::{Example, Writer, is_online, nats, none_is_missing, until};
 use crate::harness::{Stead, example};
 
 /// The image that the manifest names.
-const IMAGE: &str = "image: apache/kafka:3.9.1";
+const IMAGE: &str = "image: apache/kafka:4.2.0";
 
 /// Runs NATS with what the manifest tells Kafka: an id, the peers, ports, and a folder for the log.
 const STAND_IN: &str = "exec nats-server --name broker-$KAFKA_NODE_ID --port 9092 --jetstream \
@@ -24,7 +24,7 @@ fn brokers_know_their_ids_and_peers_and_one_comes_back_with_its_log() {
     stead.run(&format!("apply --dry-run=server -f '{}'", manifest.display()));
     let manifest = std::fs::read_to_string(manifest).expect("the manifest");
     assert!(manifest.contains(IMAGE));
-    let stand_in = format!("image: nats:2.9\n        command: [sh, -c, {STAND_IN:?}]");
+    let stand_in = format!("image: nats:with-shell\n        command: [sh, -c, {STAND_IN:?}]");
     stead.apply(&manifest.replace(IMAGE, &stand_in));
     stead.run("rollout status statefulset/kafka");
 

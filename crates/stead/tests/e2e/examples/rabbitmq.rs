@@ -30,6 +30,9 @@ fn running(stead: &Stead) -> usize {
 
 #[test]
 fn a_queue_goes_on_without_one_node_which_joins_under_its_name_again() {
+    if crate::harness::images::skip_without("rabbitmq") {
+        return;
+    }
     let example = Example::start("rabbitmq");
     let stead = &example.stead;
     stead.run("run client --image=busybox:latest --command -- sh -c 'trap exit TERM; sleep 1000000 & wait'");
