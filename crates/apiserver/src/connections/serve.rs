@@ -7,12 +7,14 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use apimachinery::inject::Clock;
 use futures::future::BoxFuture;
-use http::header::{CONNECTION, HeaderValue};
+use http::header::{CONNECTION, DATE, HeaderValue};
 use http::{Request, StatusCode};
 use hyper::body;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
+use jiff::SignedDuration;
 use proxy::KeepAlive;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
@@ -28,6 +30,7 @@ use crate::connections::incoming::Incoming;
 use crate::connections::stall::Stall;
 use crate::exchange::origin::{self, WRITE_PATIENCE};
 use crate::exchange::respond::Answer;
+use crate::openapi::http_date;
 use crate::pki::{Issued, Pki};
 use crate::service::ApiService;
 
@@ -146,7 +149,7 @@ impl Connection {
         let is_h2 = tls.get_ref().1.alpn_protocol() == Some(b"h2");
         let drain = Arc::clone(&self.registration.drain);
         drain.handshake_done();
-        let service = DrainingService { inner: service, drain, is_h2 };
+        let service = DrainingService { inner: service, drain, is_h2, clock: self.api.clock().clone() };
         let builder = if is_h2 { builder().http2_only() } else { builder().http1_only() };
         let connection = builder
             .serve_connection_with_upgrades(
@@ -173,6 +176,7 @@ struct DrainingService {
     inner: ApiService,
     drain: Arc<Drain>,
     is_h2: bool,
+    clock: Clock,
 }
 
 impl hyper::service::Service<Request<body::Incoming>> for DrainingService {
@@ -182,13 +186,17 @@ impl hyper::service::Service<Request<body::Incoming>> for DrainingService {
 
     fn call(&self, request: Request<body::Incoming>) -> Self::Future {
         let handler: Self::Future = tower::Service::call(&mut self.inner.clone(), request);
-        let (drain, is_h2) = (Arc::clone(&self.drain), self.is_h2);
+        let (drain, is_h2, clock) = (Arc::clone(&self.drain), self.is_h2, self.clock.clone());
         Box::pin(async move {
             let handler = async move {
                 let Ok(response) = handler.await;
                 response
             };
             let mut response = drain.track(handler).await;
+            // hyper's cached date never moves backward, and joining nodes compare their clock with it.
+            if let Ok(date) = http_date(clock.now(), SignedDuration::ZERO) {
+                response.headers_mut().entry(DATE).or_insert(date);
+            }
             // HTTP/2 sends GOAWAY instead.
             if !is_h2 && drain.is_started() && response.status() != StatusCode::SWITCHING_PROTOCOLS {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));

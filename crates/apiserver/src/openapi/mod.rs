@@ -125,7 +125,7 @@ pub(crate) async fn document(
 }
 
 /// A moment as HTTP writes it (RFC 9110 section 5.6.7).
-fn http_date(now: Timestamp, later: SignedDuration) -> Result<HeaderValue, Status> {
+pub(crate) fn http_date(now: Timestamp, later: SignedDuration) -> Result<HeaderValue, Status> {
     let then = now.saturating_add(later).map_err(|e| Status::internal(e.to_string()))?;
     let text = then.strftime("%a, %d %b %Y %H:%M:%S GMT").to_string();
     HeaderValue::from_str(&text).map_err(|e| Status::internal(e.to_string()))
