@@ -305,3 +305,17 @@ async fn a_query_with_what_is_no_part_of_an_address_is_refused() {
     client.read_to_string(&mut answer).await.expect("answered, and closed");
     assert!(answer.starts_with("HTTP/1.1 400 "), "{answer}");
 }
+
+#[tokio::test]
+async fn renewed_front_proxy_certificate_is_used_without_a_restart() {
+    let (api, dir) = (api().await, tempfile::tempdir().expect("a directory"));
+    let mut used = Vec::new();
+    for time in ["2027-01-01T00:00:00Z", "2028-01-01T00:00:00Z", "2029-06-01T00:00:00Z"] {
+        let pki =
+            Pki::by_clock(dir.path(), &[], Clock::new(move || time.parse().expect("a time"))).expect("a PKI");
+        api.publish_front_proxy(&pki).await.expect("published");
+        let identity = api.outbound().front_proxy.lock().expect("a lock").clone().expect("an identity");
+        used.push(identity.certificate_pem.clone());
+    }
+    assert!(used[0] == used[1] && used[1] != used[2]);
+}

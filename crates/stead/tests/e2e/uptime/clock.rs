@@ -38,6 +38,21 @@ kind: Secret
 type: kubernetes.io/service-account-token
 metadata: {name: token, annotations: {kubernetes.io/service-account.name: default}}
 ";
+const SET_ON_WORKER: &str = r#"
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: db}
+spec:
+  selector: {matchLabels: {app: db}}
+  template:
+    metadata: {labels: {app: db}}
+    spec:
+      nodeSelector: {kubernetes.io/hostname: c}
+      terminationGracePeriodSeconds: 0
+      containers: [{name: c, image: busybox, command: [sleep, "1000000"], volumeMounts: [{name: data, mountPath: /data}]}]
+  volumeClaimTemplates:
+  - {metadata: {name: data}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}}
+"#;
 
 fn read(stead: &Stead, file: &str) -> String {
     std::fs::read_to_string(stead.dir().join(file)).unwrap()
@@ -121,8 +136,10 @@ fn servers_and_workers_renew_their_certificates_and_survive_expiry() {
     clock.attach(&mut a);
     let line = a.run("node token");
     let mut b = hosts.join(1, &format!("{line} --control-plane"), &[], &[]);
-    let mut worker = hosts.join(2, &line, &[], &[]);
+    let mut worker = hosts.join(2, &line, &["busybox"], &[]);
     clock.attach(&mut worker);
+    a.apply(SET_ON_WORKER);
+    until("the volume is written", || a.try_run("exec db-0 -- touch /data/kept").status.success());
     clock.attach(&mut b);
 
     // Every certificate except the CA's has expired.
@@ -134,13 +151,18 @@ fn servers_and_workers_renew_their_certificates_and_survive_expiry() {
     assert!(error.contains("certificate expired at") && error.contains("join again"), "{error}");
     // The standby fetches the key with the admin client that it created at startup.
     until("the key is rotated", || a.try_run("secrets rotate-key").status.success());
+    let renewed = [&a, &b].map(|server| BASE64_STANDARD.encode(read(server, "pki/ca.crt")));
+    until("the renewed CA is published", || {
+        let published =
+            a.try_run(r"get -n kube-system configmap kube-root-ca.crt -o jsonpath={.data.ca\.crt}");
+        renewed.contains(&BASE64_STANDARD.encode(published.stdout))
+    });
 
     // The clock was wrong. The worker is still running, and its certificate is now due for renewal.
     let old = read(&worker, "kubeconfig");
     clock.step(-2580 * DAY);
     until("the worker renews its certificate", || read(&worker, "kubeconfig") != old);
     let cluster = Kubeconfig::read_from(worker.kubeconfig()).unwrap().clusters.remove(0).cluster.unwrap();
-    let renewed = [&a, &b].map(|server| BASE64_STANDARD.encode(read(server, "pki/ca.crt")));
     assert!(renewed.contains(&cluster.certificate_authority_data.unwrap()));
     clock.step(100 * DAY);
     until_heartbeat(&a, "c", &clock);
@@ -152,4 +174,5 @@ fn servers_and_workers_renew_their_certificates_and_survive_expiry() {
     a.run(error.split('`').nth(1).and_then(|advice| advice.strip_prefix("stead ")).expect(&error));
     worker.run(&format!("{} --detach", a.run("node token").trim().trim_start_matches("stead ")));
     until_heartbeat(&a, "c", &clock);
+    until("the data is back", || a.try_run("exec db-0 -- cat /data/kept").status.success());
 }
