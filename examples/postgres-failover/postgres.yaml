@@ -226,13 +226,15 @@ spec:
             - sh
             - -c
             - |
+              # 503 means that Patroni's main loop hangs. No response is normal while Patroni starts
+              [ "$(curl -s -m 1 -o /dev/null -w '%{http_code}' http://127.0.0.1:8008/liveness)" != 503 ] || exit 1
               # When all servers start at once, Patroni may tell one to follow, and not whom: that one must start again.
               # While no server leads there is nobody to follow, and a restart would only hold up the election
               [ ! -e /data/postgres/standby.signal ] || grep -q ^primary_conninfo /data/postgres/postgresql.conf ||
                 curl -sf -o /dev/null http://127.0.0.1:8008/leader ||
                 ! curl -sf http://127.0.0.1:8008/cluster | grep -q '"role": "leader", "state": "running"'
           periodSeconds: 3
-          timeoutSeconds: 2
+          timeoutSeconds: 5
         volumeMounts:
         - name: data
           mountPath: /data
