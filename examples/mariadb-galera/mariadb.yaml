@@ -119,9 +119,9 @@ data:
       if [ "$rank" = -3 ]; then
         rm -rf new
         [ ! -e data ] || mv data "incomplete-$EPOCHSECONDS"
-        password=${PASSWORD//\\/\\\\}
-        password=${password//\'/\'\'}
-        printf '%s\n' "FLUSH PRIVILEGES;" "CREATE USER root@'%' IDENTIFIED BY '$password';" \
+        escaped=${PASSWORD//\\/\\\\}
+        escaped=${escaped//\'/\'\'}
+        printf '%s\n' "FLUSH PRIVILEGES;" "CREATE USER root@'%' IDENTIFIED BY '$escaped';" \
           "GRANT ALL ON *.* TO root@'%' WITH GRANT OPTION;" > /tmp/accounts.sql
         mariadb-install-db --no-defaults --datadir="$PWD/new" --skip-test-db --auth-root-socket-user=mysql \
           --extra-file=/tmp/accounts.sql

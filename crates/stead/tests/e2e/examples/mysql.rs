@@ -1,15 +1,19 @@
 //! Three independent MySQL servers, and the tutorial's manifest that the example corrects.
 
+use std::time::Duration;
+
 use super::{Example, is_online};
 use crate::harness::images::skip_without;
-use crate::harness::{Stead, poll};
+use crate::harness::{PATIENCE, Stead, within};
 
+/// A first start runs mysqld up to four times, which takes minutes on a busy machine.
+const START_TIMEOUT: Duration = Duration::from_secs(3 * PATIENCE);
 const TUTORIAL: &str = include_str!("mysql_tutorial.yaml");
 
 /// Runs a query from the pod `mysql-0` once the server accepts connections. Returns the rows or the error.
 pub(super) fn sql(stead: &Stead, server: &str, query: &str) -> String {
     let script = format!(
-        "export MYSQL_PWD=swordfish; until mysqladmin -h {server} ping >/dev/null 2>&1; do sleep 0.1; done; \
+        "export MYSQL_PWD=swordfish; until mysqladmin -h {server} ping >/dev/null 2>&1; do sleep 0.5; done; \
          mysql -h {server} -u root -N -e \"{query}\" 2>&1 || true"
     );
     stead.shell("mysql-0", &script).trim().to_owned()
@@ -22,14 +26,20 @@ pub(super) fn start(name: &str) -> Example {
 
 /// Waits until the explanation of an object contains all of `expected`.
 pub(super) fn explains(stead: &Stead, object: &str, expected: &[&str]) {
-    poll(|| {
+    within(START_TIMEOUT, &format!("`why {object}` contains {expected:?}"), || {
         let why = String::from_utf8_lossy(&stead.try_run(&format!("why {object}")).stdout).into_owned();
-        expected
-            .iter()
-            .all(|text| why.contains(text))
-            .then_some(())
-            .ok_or(format!("no {expected:?} in\n{why}"))
+        let is_explained = expected.iter().all(|text| why.contains(text));
+        if !is_explained {
+            // `why` lists every kind, so faster polling would slow the servers down.
+            std::thread::sleep(Duration::from_secs(2));
+        }
+        is_explained
     });
+}
+
+pub(super) fn wait_until_ready(stead: &Stead, pod: &str) {
+    stead.wait("create", &format!("pod/{pod}"));
+    stead.run(&format!("wait --for=condition=Ready pod/{pod} --timeout={}s", START_TIMEOUT.as_secs()));
 }
 
 #[test]
@@ -54,10 +64,11 @@ fn why_explains_both_faults_of_the_tutorial_and_the_example_repairs_them() {
     assert_eq!(sql(stead, "127.0.0.1", "create database kept"), "");
 
     stead.apply_example("mysql");
-    stead.comes_back("mysql-2");
+    wait_until_ready(stead, "mysql-2");
     explains(stead, "pod/mysql-1", &["is not Ready", "ERROR 1130"]);
     stead.run("delete pvc data-mysql-1 --wait=false");
-    stead.replace_pod("mysql-1");
+    stead.run("delete pod mysql-1");
+    wait_until_ready(stead, "mysql-1");
     example.rolled_out("mysql");
     assert_eq!(sql(stead, "mysql-0.mysql", "use kept"), "");
     for (ordinal, id) in ["1", "101", "102"].into_iter().enumerate() {

@@ -1,6 +1,6 @@
 //! A MySQL 8.0 primary with two replicas. The fault matrix and the README cover 8.4.
 
-use super::mysql::{explains, sql, start};
+use super::mysql::{explains, sql, start, wait_until_ready};
 use super::until;
 use crate::harness::images::skip_without;
 use crate::harness::{Stead, example};
@@ -15,7 +15,7 @@ fn replicas_start_with_a_copy_follow_the_primary_and_answer_reads() {
     let stead = &example.stead;
     stead.apply(&manifest.replace("mysql:8.4", "mysql:8.0").replace("pilotfish", r"it's\a$fish"));
     let primary = |query: &str| assert_eq!(sql(stead, "mysql-0.mysql", query), "", "{query}");
-    stead.comes_back("mysql-0");
+    wait_until_ready(stead, "mysql-0");
     assert_eq!(sql(stead, "mysql-0.mysql", "select left(@@version, 3)"), "8.0");
     primary("create database shop; create table shop.orders (id int primary key)");
     primary("create user clerk identified by \\\"x\\\"; grant all on shop.* to clerk");
@@ -47,7 +47,7 @@ fn replicas_start_with_a_copy_follow_the_primary_and_answer_reads() {
     delete_primary_volume(stead);
     explains(stead, "pod/mysql-0", &["is not Ready", "waiting for mysql-2, which may have data"]);
     set_label("yes");
-    stead.comes_back("mysql-0");
+    wait_until_ready(stead, "mysql-0");
     primary("insert into shop.orders values (5)");
     for server in ["mysql-0.mysql", "mysql-1.mysql", "mysql-2.mysql"] {
         until("every server has all rows", || orders(server) == "4");

@@ -7,8 +7,6 @@ write: sql mariadb "insert into shop.written values ($n)"
 read: sql "$member.mariadb-pods" 'select concat("w", n) from shop.written'
 # All members are equal, except that this one bootstraps the cluster in a tie.
 isPrimary: '[ "$member" = mariadb-0 ]'
-# The probes, while the server starts or stops.
-allowedErrors: ['ERROR (2002|2013|1047|1053) ']
 cases:
 - {fault: first-start, member: "0", at: 'Installing MariaDB'}
 - {fault: first-start, member: "1", at: 'Requesting state transfer: success'}

@@ -10,8 +10,6 @@ isPrimary: '[ "$member" = mysql-0 ]'
 ready: |
   [ "$(sql "$member" 'select count(*) from mysql.user
     where user in ("root", "replica") and authentication_string != ""')" = 3 ]
-# The readiness probe, while the server starts or stops.
-allowedErrors: ['ERROR (2003|2013|1053) ']
 cases:
 # The data directory exists, and root has no password yet.
 - {fault: first-start, member: "0", at: 'ready for connections', ci: true}
