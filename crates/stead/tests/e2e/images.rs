@@ -423,7 +423,8 @@ fn databases_made_here_have_a_place_for_their_sockets_whatever_user_they_run_as(
     );
     // Owner and mode are those of the official images.
     for (pod, folder, expected) in [
-        ("postgres", "/var/run/postgresql", "999:999:3777\n"),
+        // The image has 3777, which its entrypoint narrows.
+        ("postgres", "/var/run/postgresql", "999:999:3775\n"),
         ("mysql", "/var/run/mysqld", "999:999:1777\n"),
     ] {
         stead.wait("condition=Ready", &format!("pod/{pod}"));
