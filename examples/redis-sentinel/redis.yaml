@@ -87,10 +87,11 @@ data:
     redis-server --port 6380 --protected-mode no --save '' --dir /run/redis > /dev/null &  # Signals an empty volume
     cli() { timeout 5 redis-cli -e -h "$pod.redis-pods" "$@" 2> /dev/null; }
     while :; do
-      copies=() unknown='' candidate=''
+      copies=() unknown='' candidate='' running=0
       for pod in $(seq -f redis-%g 0 $((SERVERS - 1))); do
         if [ "$pod" = "$HOSTNAME" ] || cli -p 6380 ping > /dev/null; then continue; fi
         if ! info=$(cli info) || ! grep -q ^loading:0 <<< "$info"; then unknown+=" $pod"; continue; fi
+        running=$((running + 1))
         if grep -q ^role:master <<< "$info"; then echo "$pod" > /run/redis/primary; exit; fi
         if grep -q '^slave_priority:[1-9]' <<< "$info"; then candidate=$pod; fi
         if grep -q '^db[0-9]' <<< "$info"; then
@@ -102,7 +103,9 @@ data:
       if [ -n "$unknown" ]; then
         echo "waiting: this volume is empty, and these servers may have data but do not respond:$unknown"
       elif [ -n "$candidate" ]; then
-        echo "waiting: this volume is empty, and $candidate has data; electing it needs two Sentinels"
+        echo "waiting: this volume is empty, and $candidate has not taken over yet"
+        # With most volumes empty, too few Sentinels run for an election
+        if [ $((2 * running)) -le "$SERVERS" ]; then pod=$candidate cli -p 26379 sentinel failover redis || true; fi
       elif [ ${#copies[@]} = 0 ]; then
         exit 0
       else  # All were down, so none can be elected yet: allow it for the one with the newest data

@@ -17,3 +17,5 @@ cases:
 - {fault: kill, member: replica}
 - {fault: stop-all, ci: true}
 - {fault: kill-all}
+# A message that repeats shows that the wait is not transient.
+- {fault: lose-two-volumes, stops: '(?s)(waiting: no cluster has a leader.*){15}'}

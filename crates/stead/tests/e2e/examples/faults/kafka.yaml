@@ -18,3 +18,5 @@ cases:
 - {fault: kill}
 - {fault: kill, member: replica}
 - {fault: stop-all}
+# A message that repeats shows that the wait is not transient.
+- {fault: lose-two-volumes, stops: '(?s)(waiting: this volume is empty.*){15}'}

@@ -18,3 +18,4 @@ cases:
 - {fault: stop-all}
 - {fault: kill-all}
 - {fault: lose-volume-stopped, member: replica}
+- {fault: lose-two-volumes, keeps: replicated}

@@ -11,3 +11,4 @@ cases:
 - {fault: kill, member: replica}
 - {fault: stop-all}
 - {fault: kill-all}
+- {fault: lose-two-volumes, keeps: replicated}
