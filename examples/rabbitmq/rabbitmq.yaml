@@ -34,7 +34,13 @@ metadata:
   name: rabbitmq
 stringData:
   cookie: all-nodes-of-a-cluster-have-the-same
-  password: swordfish
+  # Imported on every start. RABBITMQ_DEFAULT_USER would be missing for good after an interrupted first start
+  definitions.json: |
+    {
+      "vhosts": [{"name": "/"}],
+      "users": [{"name": "admin", "password": "swordfish", "tags": ["administrator"]}],
+      "permissions": [{"user": "admin", "vhost": "/", "configure": ".*", "write": ".*", "read": ".*"}]
+    }
 ---
 apiVersion: v1
 kind: ConfigMap
@@ -53,6 +59,8 @@ data:
     quorum_queue.continuous_membership_reconciliation.enabled = true
     quorum_queue.continuous_membership_reconciliation.target_group_size = 3
     quorum_queue.continuous_membership_reconciliation.interval = 30000
+    definitions.import_backend = local_filesystem
+    definitions.local.path = /etc/rabbitmq/definitions.json
     log.console = true
 ---
 apiVersion: apps/v1
@@ -133,13 +141,6 @@ spec:
             secretKeyRef:
               name: rabbitmq
               key: cookie
-        - name: RABBITMQ_DEFAULT_USER
-          value: admin
-        - name: RABBITMQ_DEFAULT_PASS
-          valueFrom:
-            secretKeyRef:
-              name: rabbitmq
-              key: password
         # One scheduler that sleeps when there is nothing to do: enough to try it out
         - name: RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS
           value: +S 1:1 +sbwt none +sbwtdcpu none +sbwtdio none
@@ -159,12 +160,18 @@ spec:
         - name: config
           mountPath: /etc/rabbitmq/enabled_plugins
           subPath: enabled_plugins
+        - name: secret
+          mountPath: /etc/rabbitmq/definitions.json
+          subPath: definitions.json
         - name: data
           mountPath: /var/lib/rabbitmq
       volumes:
       - name: config
         configMap:
           name: rabbitmq-config
+      - name: secret
+        secret:
+          secretName: rabbitmq
   volumeClaimTemplates:
   - metadata:
       name: data

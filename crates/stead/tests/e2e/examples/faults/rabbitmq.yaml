@@ -19,7 +19,7 @@ read: |
 isPrimary: api rabbitmq-client queues/%2F/work | grep "\"leader\":\"rabbit@$member"
 ready: api "$member.rabbitmq" whoami | grep administrator
 cases:
-- {fault: first-start, member: "0", at: Running boot step database}
+- {fault: first-start, member: "0", at: registering projections}
 - {fault: lose-volume-stopped}
 - {fault: lose-volume}
 - {fault: kill}
