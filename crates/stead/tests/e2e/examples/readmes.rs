@@ -64,8 +64,8 @@ pub(super) fn run_commands(stead: &Stead, commands: &str) {
     let program = [stead.get_program()].into_iter().chain(stead.get_args());
     let program: Vec<String> = program.map(|word| format!("'{}'", word.to_string_lossy())).collect();
     // A program instead of a function, so that `kill $!` reaches a command in the background.
-    let bin = kubeconfig.with_file_name("readme-bin");
-    fs::create_dir_all(&bin).expect("a directory");
+    let scratch = tempfile::tempdir_in(crate::harness::root()).expect("a directory");
+    let bin = scratch.path();
     let wrapper = format!("#!/bin/sh\nexec {} \"$@\"\n", program.join(" "));
     let mut install = std::process::Command::new("install");
     assert!(
