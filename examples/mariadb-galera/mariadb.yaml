@@ -56,10 +56,14 @@ data:
     set -eu -o pipefail
     trap 'exit 1' TERM
     cd /var/lib/mysql
-    server="mariadbd --defaults-file=/etc/galera/galera.cnf"
+    cp /etc/galera/galera.cnf /tmp/  # The server keeps the resolved path, which an update of the ConfigMap deletes
+    server="mariadbd --defaults-file=/tmp/galera.cnf"
 
     # After a restart, these process IDs belong to other processes
     rm -f data/*.pid
+    # Join under a new identity. The old one would restore the quorum of a donor that is stuck in an interrupted copy,
+    # and its liveness probe would then never restart it.
+    rm -f data/gvwstate.dat
 
     # The number of the last write that is here: after a crash, InnoDB's log knows it. A volume without a database (-3)
     # or with an interrupted copy (-2) ranks below any complete one. Galera clears the UUID during a copy, but also
@@ -84,6 +88,7 @@ data:
       member='' busy=''
       for other in $(getent ahostsv4 mariadb-pods | cut -d ' ' -f 1 | sort -u | grep -vxF "$POD_IP"); do
         state=$(timeout 1 bash -c "cat < /dev/tcp/$other/4569" 2> /dev/null) || continue
+        [ -n "$state" ] || continue
         if [ "$state" != started ]; then
           echo "$state" >> /tmp/waiting
         elif timeout 1 bash -c ": < /dev/tcp/$other/3306" 2> /dev/null; then

@@ -9,7 +9,7 @@ read: sql "$member.mariadb-pods" 'select concat("w", n) from shop.written'
 isPrimary: '[ "$member" = mariadb-0 ]'
 cases:
 - {fault: first-start, member: "0", at: 'Installing MariaDB'}
-- {fault: first-start, member: "1", at: 'Requesting state transfer: success'}
+- {fault: first-start, member: "1", at: 'Requesting state transfer: success', ci: true}
 - {fault: kill, member: primary}
 - {fault: kill, member: replica}
 - {fault: stop-all}
