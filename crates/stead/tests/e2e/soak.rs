@@ -26,7 +26,8 @@ fn seconds(variable: &str) -> Duration {
 fn soak(cluster: &Cluster, operations: &[Operation]) -> Vec<&'static str> {
     let (start, nodes) = (Instant::now(), cluster.nodes.len());
     let mut samples: Vec<Vec<u32>> = Vec::new();
-    while samples.len() < trend::MIN_ROUNDS || start.elapsed() < seconds("STEAD_SOAK_SECONDS") {
+    let mut rounds = trend::MIN_ROUNDS;
+    while samples.len() < rounds || start.elapsed() < seconds("STEAD_SOAK_SECONDS") {
         let round = samples.len();
         operations.iter().for_each(|operation| operation(cluster, round));
         std::thread::sleep(seconds("STEAD_SOAK_PAUSE"));
@@ -35,18 +36,28 @@ fn soak(cluster: &Cluster, operations: &[Operation]) -> Vec<&'static str> {
         let values = values.collect::<Vec<_>>().join(", ");
         println!("nodes {nodes}, round {round}, {} s: {values}", start.elapsed().as_secs());
         samples.push(sample);
-    }
-    let mut growing = Vec::new();
-    for (index, gauge) in gauges::ALL.iter().enumerate() {
-        let values: Vec<u32> = samples.iter().map(|sample| sample[index]).collect();
-        let values = trend::after_warm_up(&values);
-        let (first, last, slope) = (values[0], values[values.len() - 1], trend::slope(values));
-        println!("nodes {nodes}, slope of {}: {slope:+.3} per round ({first} to {last})", gauge.name);
-        if trend::keeps_growing(values, gauge.tolerance) {
-            growing.push(gauge.name);
+        if samples.len() >= rounds && !growing(&samples).is_empty() {
+            rounds = trend::CONFIRMING_ROUNDS;
         }
     }
-    growing
+    for (index, gauge) in gauges::ALL.iter().enumerate() {
+        let values = series(&samples, index);
+        let (first, last, slope) = (values[0], values[values.len() - 1], trend::slope(&values));
+        println!("nodes {nodes}, slope of {}: {slope:+.3} per round ({first} to {last})", gauge.name);
+    }
+    growing(&samples)
+}
+
+/// Returns the values of one gauge after the warm-up.
+fn series(samples: &[Vec<u32>], gauge: usize) -> Vec<u32> {
+    trend::after_warm_up(samples).iter().map(|sample| sample[gauge]).collect()
+}
+
+fn growing(samples: &[Vec<u32>]) -> Vec<&'static str> {
+    let all = gauges::ALL.iter().enumerate();
+    let growing =
+        all.filter(|(index, gauge)| trend::keeps_growing(&series(samples, *index), gauge.tolerance));
+    growing.map(|(_, gauge)| gauge.name).collect()
 }
 
 /// Reads each gauge, and reads it again for a while if it has risen.
@@ -78,7 +89,7 @@ fn nothing_keeps_growing_on_three_nodes() {
 #[test]
 fn leaked_pods_are_detected() {
     let leak: Operation = |cluster, round| {
-        for copy in 0..3 {
+        for copy in 0..2 {
             let mut pod =
                 cluster.nodes[0].pod(&format!("leak-{round}-{copy}"), "sleep 1000000 & sleep 1000000");
             pod["spec"]["volumes"] = json!([{"name": "v", "emptyDir": {"medium": "Memory"}}]);

@@ -1,5 +1,6 @@
 //! The resources that a soak run watches. Each is summed over the nodes, and unaffected by other tests.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -109,6 +110,10 @@ pub(crate) fn metrics(cluster: &Cluster) -> String {
     nodes.chain(["/metrics".to_owned()]).map(|path| cluster.api().run(&format!("get --raw {path}"))).collect()
 }
 
+/// Series that differ only in the HTTP status count once: rare conflicts keep adding to that bounded set for hours.
 fn metric_series(cluster: &Cluster) -> usize {
-    metrics(cluster).lines().filter(|line| !line.starts_with('#')).count()
+    let text = metrics(cluster);
+    let series = text.lines().filter(|line| !line.starts_with('#'));
+    let (by_status, others): (Vec<_>, Vec<_>) = series.partition(|line| line.contains(",code="));
+    others.len() + by_status.iter().map(|line| line.split(",code=").next()).collect::<BTreeSet<_>>().len()
 }

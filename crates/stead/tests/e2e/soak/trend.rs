@@ -4,9 +4,11 @@
 const WINDOWS: usize = 6;
 /// Leaves one round per window after the warm-up.
 pub(super) const MIN_ROUNDS: usize = 8;
+/// Noise can rise for six rounds in a row, so a shorter run that shows growth is extended to this many.
+pub(super) const CONFIRMING_ROUNDS: usize = 18;
 
 /// Drops the first third of the samples.
-pub(super) fn after_warm_up(values: &[u32]) -> &[u32] {
+pub(super) fn after_warm_up<T>(values: &[T]) -> &[T] {
     &values[values.len() / 3..]
 }
 
