@@ -85,7 +85,11 @@ async fn exec_is_invisible_in_the_container_while_it_has_the_hosts_mounts() {
     });
     let argv = ["sh", "-c", "exit $$"].map(str::to_owned).into();
     let config = ExecConfig { argv, stdin: None, stdout: None, stderr: None, tty: false };
-    assert_eq!(runtime.exec("a-uid", "c.0", config).await.unwrap(), 2, "its PID in the container");
+    assert_eq!(
+        runtime.exec("a-uid", "c.0", config).await.unwrap(),
+        3,
+        "its PID in the container, after its supervisor's"
+    );
     assert_eq!(visible.join().unwrap(), [1]);
     runtime.remove_pod_sandbox("a-uid").await.unwrap();
 }

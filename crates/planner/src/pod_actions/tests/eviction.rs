@@ -13,7 +13,6 @@ fn evicted(is_disruption: bool) -> Pod {
 /// What is told once its containers have ended.
 fn told(mut pod: Pod) -> PodStatus {
     pod.records.clear();
-    assert_eq!(Some(pod.plan().status), pod.pod.status);
     pod.ended("db", 0, 137).plan().status
 }
 
@@ -57,6 +56,7 @@ fn a_finished_pod_loses_its_sandbox_and_keeps_its_status() {
     // What it was stays in its status.
     pod.sandbox = Sandbox::Absent;
     pod.records.clear();
+    assert_eq!(Some(pod.plan().status), pod.pod.status);
     insta::assert_snapshot!(pod.told(), @r"
     Failed ready=false
     db: terminated Error ready=false restarts=0
