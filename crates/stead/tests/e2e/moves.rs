@@ -232,7 +232,7 @@ fn members_move_one_after_the_other_while_writes_go_on_and_come_back() {
          [{name: c, image: 'rancher/mirrored-coreos-etcd:with-shell', command: [sleep, infinity]}]}}",
     );
     here.wait("condition=Available", "sts/etcd");
-    let command = line("etcd", "--to", &there, "--one-by-one");
+    let command = line("etcd", "--to", &there, "--one-by-one --image busybox:latest");
 
     let refusal = here.fails(&command);
     assert!(
@@ -260,7 +260,7 @@ fn members_move_one_after_the_other_while_writes_go_on_and_come_back() {
 
     // Whoever is still here finds the set there.
     here.shell("writer", "etcdctl --endpoints=http://etcd-client:2379 put row/last 1");
-    here.run(&line("etcd", "--to", &there, "--undo"));
+    here.run(&line("etcd", "--to", &there, "--undo --image busybox:latest"));
     assert_eq!(here.run("get pods -o name"), "pod/etcd-0\npod/etcd-1\npod/etcd-2\npod/writer\n");
     assert_eq!(here.run("get endpointslices -l stead.dev/move -o name"), "");
     here.run("delete pod writer");
