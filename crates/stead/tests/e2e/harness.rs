@@ -20,7 +20,7 @@ pub(crate) use followed::Followed;
 pub(crate) use home::{Home, Objects, client_of};
 pub(crate) use hosts::{Host, Hosts};
 pub(crate) use machine::Machine;
-pub(crate) use poll::{poll, poll_for, until, within};
+pub(crate) use poll::{poll, poll_for, throttle, until, within};
 pub(crate) use power::{kill_all_of, records};
 pub(crate) use processes::{children_of, etcd_of, find_process, shim_of};
 pub(crate) use stead::{Client, Stead, example, root};

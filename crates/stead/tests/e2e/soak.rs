@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use crate::harness::poll_for;
+use crate::harness::{poll_for, throttle};
 use cluster::Cluster;
 use operations::Operation;
 
@@ -30,7 +30,7 @@ fn soak(cluster: &Cluster, operations: &[Operation]) -> Vec<&'static str> {
     while samples.len() < rounds || start.elapsed() < seconds("STEAD_SOAK_SECONDS") {
         let round = samples.len();
         operations.iter().for_each(|operation| operation(cluster, round));
-        std::thread::sleep(seconds("STEAD_SOAK_PAUSE"));
+        throttle(seconds("STEAD_SOAK_PAUSE"));
         let sample = sample(cluster, samples.last());
         let values = gauges::ALL.iter().zip(&sample).map(|(gauge, value)| format!("{} {value}", gauge.name));
         let values = values.collect::<Vec<_>>().join(", ");

@@ -44,6 +44,11 @@ pub(crate) fn within(patience: Duration, what: &str, mut is_so: impl FnMut() -> 
     }
 }
 
+/// Idles to limit the CPU use of a long run. No assertion may depend on it.
+pub(crate) fn throttle(pause: Duration) {
+    std::thread::sleep(pause);
+}
+
 /// Fails the test because a wait expired. `cargo xtask test` recognises the prefix and retries such a test once.
 #[track_caller]
 pub(crate) fn timed_out(what: impl std::fmt::Display) -> ! {
