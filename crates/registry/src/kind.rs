@@ -325,10 +325,9 @@ pub trait Strategy: Sync {
         None
     }
 
-    /// The grace period in seconds that a delete of this object gives when the client names none; `None`
-    /// for kinds whose objects go at once. For pods: `spec.terminationGracePeriodSeconds`, 0 when the pod
-    /// is not bound to a node or has ended.
-    fn default_grace_period(&self, _object: &Value) -> Option<i64> {
+    /// Returns the grace period in seconds for a delete in which the client `requested` one or left it out
+    /// (upstream's `CheckGracefulDelete`). Returns `None` for kinds without graceful deletion.
+    fn grace_period(&self, _object: &Value, _requested: Option<i64>) -> Option<i64> {
         None
     }
 

@@ -70,14 +70,14 @@ fn a_pod_is_given_its_grace_period_once_it_may_be_running() {
     let check = |change: Value, expect: i64| {
         let mut pod = created(pods, sample("pods"));
         merge::apply(&mut pod, &change);
-        assert_eq!(pods.strategy.default_grace_period(&pod), Some(expect), "{change}");
+        assert_eq!(pods.strategy.grace_period(&pod, None), Some(expect), "{change}");
     };
     check(json!({}), 0);
     check(json!({"spec": {"nodeName": "n1"}}), 30);
     check(json!({"spec": {"nodeName": "n1", "terminationGracePeriodSeconds": 5}}), 5);
     check(json!({"spec": {"nodeName": "n1", "terminationGracePeriodSeconds": -1}}), 1);
     check(json!({"spec": {"nodeName": "n1"}, "status": {"phase": "Succeeded"}}), 0);
-    assert_eq!(kind("services").strategy.default_grace_period(&sample("services")), None);
+    assert_eq!(kind("services").strategy.grace_period(&sample("services"), None), None);
 }
 
 #[test]

@@ -232,7 +232,7 @@ fn ask_everything(kind: &Kind, object: &Value, other: &Value) {
     strategy.warnings(&new);
     strategy.row(object, now);
     strategy.selectable_fields(object);
-    strategy.default_grace_period(object);
+    strategy.grace_period(object, None);
     strategy.scale(object);
     strategy.set_replicas(&mut new, 1);
     strategy.emptying().mark_terminating(&mut new);

@@ -41,7 +41,7 @@ pub(crate) async fn delete(api: &ApiServer, request: &Request, target: &Target) 
         Outcome::Removed(stored) => {
             let mut gone = codec::decode(&stored)?;
             if target.kind.semantics.returns_deleted_object {
-                if target.kind.strategy.default_grace_period(&gone).is_some() && !gone.is_terminating() {
+                if target.kind.strategy.grace_period(&gone, None).is_some() && !gone.is_terminating() {
                     // So that nobody takes it for one that stays: upstream marks it before it goes.
                     life::mark_terminating(target.kind, &mut gone, api.clock().now(), 0);
                 }
@@ -188,7 +188,7 @@ pub(crate) fn check_preconditions(
 
 fn plan(target: &Target, mut object: Value, options: &DeleteOptions, now: Timestamp) -> Step {
     let kind = target.kind;
-    let grace = grace(kind.strategy.default_grace_period(&object), options.grace_period_seconds);
+    let grace = kind.strategy.grace_period(&object, options.grace_period_seconds).unwrap_or(0);
     let changed_finalizers =
         apply_propagation(&mut object, kind.semantics.garbage_collection, options.propagation);
     let held = !life::finalizers(&object).is_empty() || kind.strategy.emptying().is_held(&object);
@@ -210,22 +210,6 @@ fn plan(target: &Target, mut object: Value, options: &DeleteOptions, now: Timest
     }
     life::mark_terminating(kind, &mut object, now, grace);
     Step::Mark(object)
-}
-
-/// Seconds between asking and going: the client's wish within what the kind allows (`None`: none at all).
-fn grace(default: Option<i64>, wished: Option<i64>) -> i64 {
-    match (default, wished) {
-        (None | Some(0), _) => 0,
-        // Upstream takes negative periods for one second.
-        (Some(_), Some(wished)) => {
-            if wished < 0 {
-                1
-            } else {
-                wished
-            }
-        }
-        (Some(default), None) => default,
-    }
 }
 
 /// Sets the finalizers that tell the garbage collector what the client wants, or the kind where the client does not say

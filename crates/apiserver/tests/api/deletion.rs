@@ -330,3 +330,17 @@ async fn a_collection_is_deleted_under_the_client_s_own_conditions() {
     api.delete(CONFIG_MAPS).await.expect(200);
     api.get(&format!("{CONFIG_MAPS}/a")).await.refused(404);
 }
+
+#[tokio::test]
+async fn requested_grace_period_overrides_zero_in_the_spec_of_a_bound_pod() {
+    let api = Harness::start().await;
+    for (name, node, seconds, status) in [("bound", "n1", 60, 200), ("unbound", "", 0, 404)] {
+        let mut pod = pod(name);
+        pod["spec"]["terminationGracePeriodSeconds"] = json!(0);
+        pod["spec"]["nodeName"] = json!(node);
+        api.post(PODS, &pod).await.expect(201);
+        let deleted = api.delete(&format!("{PODS}/{name}?gracePeriodSeconds=60")).await.expect(200);
+        assert_eq!(deleted["metadata"]["deletionGracePeriodSeconds"], seconds);
+        api.get(&format!("{PODS}/{name}")).await.expect(status);
+    }
+}

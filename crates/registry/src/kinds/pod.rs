@@ -226,14 +226,14 @@ impl Strategy for Rules {
         ]
     }
 
-    fn default_grace_period(&self, pod: &Value) -> Option<i64> {
+    fn grace_period(&self, pod: &Value, requested: Option<i64>) -> Option<i64> {
         let spec = &pod["spec"];
         if text(&spec["nodeName"]).is_empty()
             || matches!(text(&pod["status"]["phase"]), "Succeeded" | "Failed")
         {
             return Some(0);
         }
-        let seconds = spec["terminationGracePeriodSeconds"].as_i64().unwrap_or(30);
+        let seconds = requested.or(spec["terminationGracePeriodSeconds"].as_i64()).unwrap_or(30);
         // A negative grace period is read as the shortest one.
         Some(if seconds < 0 { 1 } else { seconds })
     }
