@@ -43,7 +43,8 @@ struct Controller {
 }
 
 /// Runs `planners` against the API, each as its own user of `clients`, until `shutdown` resolves. The informers must be
-/// running. `host` is named as the source of events; `clock` must be the informers' clock. Plans are counted in `figures`.
+/// running. `host` is named as the source of events; `clock` must be the informers' clock.
+/// Plans are counted in `figures`.
 pub async fn run(
     planners: &[&'static dyn Planner],
     clients: &Clients,

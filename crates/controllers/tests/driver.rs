@@ -182,7 +182,11 @@ async fn keys_are_planned_again_within_a_minute_of_a_clock_step() {
     tokio::spawn(Arc::clone(&informers).run(pending()));
     for (step, plans) in [(0, 2), (0, 0), (5, 2), (0, 0), (-9, 2)] {
         hours.fetch_add(step, Ordering::SeqCst);
-        tokio::time::sleep(Duration::from_mins(1)).await;
-        assert_eq!(std::iter::from_fn(|| planned.try_recv().ok()).count(), plans, "step of {step} h");
+        let deadline = tokio::time::Instant::now() + Duration::from_mins(1);
+        let mut count = 0;
+        while let Ok(Some(_)) = tokio::time::timeout_at(deadline, planned.recv()).await {
+            count += 1;
+        }
+        assert_eq!(count, plans, "step of {step} h");
     }
 }

@@ -125,7 +125,8 @@ impl Selected {
     }
 }
 
-/// Compares a data directory's `HOST:PORT` with a kubeconfig's. A server that listens on all addresses records loopback.
+/// Compares a data directory's `HOST:PORT` with a kubeconfig's.
+/// A server that listens on all addresses records loopback.
 fn is_same_server(recorded: &str, wanted: &str) -> bool {
     let resolve = |address: &str| address.to_socket_addrs().into_iter().flatten().collect::<Vec<_>>();
     let is_of_this_host = |ip: IpAddr| !ip.is_loopback() && UdpSocket::bind((ip, 0)).is_ok();

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use regex::{Regex, RegexSet};
 
-use crate::harness::Stead;
+use crate::harness::{Stead, throttle};
 
 /// Diagnostics of shells and their utilities, and of databases that cannot parse a statement. Connection errors are
 /// expected while a member is down.
@@ -61,7 +61,7 @@ impl Logs {
         let weak = Arc::downgrade(&logs);
         std::thread::spawn(move || {
             while weak.upgrade().map(|logs| logs.refresh()).is_some() {
-                std::thread::sleep(Duration::from_millis(200));
+                throttle(Duration::from_millis(200));
             }
         });
         logs

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{Example, is_online};
 use crate::harness::images::skip_without;
-use crate::harness::{PATIENCE, Stead, within};
+use crate::harness::{PATIENCE, Stead, throttle, within};
 
 /// A first start runs mysqld up to four times, which takes minutes on a busy machine.
 const START_TIMEOUT: Duration = Duration::from_secs(3 * PATIENCE);
@@ -31,7 +31,7 @@ pub(super) fn explains(stead: &Stead, object: &str, expected: &[&str]) {
         let is_explained = expected.iter().all(|text| why.contains(text));
         if !is_explained {
             // `why` lists every kind, so faster polling would slow the servers down.
-            std::thread::sleep(Duration::from_secs(2));
+            throttle(Duration::from_secs(2));
         }
         is_explained
     });

@@ -44,7 +44,7 @@ pub(crate) fn within(patience: Duration, what: &str, mut is_so: impl FnMut() -> 
     }
 }
 
-/// Idles to limit the CPU use of a long run. No assertion may depend on it.
+/// Idles to limit the CPU use of a long run or a polling loop. No assertion may depend on it.
 pub(crate) fn throttle(pause: Duration) {
     std::thread::sleep(pause);
 }

@@ -14,7 +14,7 @@ use super::entry::{Case, Entry, Fault};
 use super::inject;
 use crate::examples::logs::{Logs, script_errors};
 use crate::examples::{images, is_online, manifests};
-use crate::harness::{Client, PATIENCE, REST, Stead, command, is_ready, poll, poll_for};
+use crate::harness::{Client, PATIENCE, REST, Stead, command, is_ready, poll, poll_for, throttle};
 
 /// The time for a pod to become Ready, including image pulls and restart backoff.
 pub(super) fn start_timeout() -> Duration {
@@ -145,7 +145,7 @@ impl<'a> Cluster<'a> {
 
     /// Polls at a low rate: each attempt starts processes that compete with the database for CPU.
     pub(super) fn eventually<T>(&self, mut attempt: impl FnMut() -> Result<T, String>) -> T {
-        poll(|| attempt().inspect_err(|_| std::thread::sleep(Duration::from_millis(500))))
+        poll(|| attempt().inspect_err(|_| throttle(Duration::from_millis(500))))
     }
 
     fn exec(&self, target: &str, script: &str) -> Result<String, String> {

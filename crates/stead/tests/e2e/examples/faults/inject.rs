@@ -9,7 +9,7 @@ use regex::Regex;
 
 use super::cluster::{Cluster, start_timeout};
 use super::entry::Fault;
-use crate::harness::{PATIENCE, until, within};
+use crate::harness::{PATIENCE, throttle, until, within};
 
 /// Signals the processes of one container of a pod, or of all its containers. Returns false if there are none.
 fn signal(uid: &str, container: Option<&str>, signal: Signal) -> bool {
@@ -32,7 +32,7 @@ pub(super) fn interrupt(cluster: &Cluster<'_>, member: &str, uid: &str, pattern:
         // An initialisation step can be shorter than the usual polling interval.
         let start = Instant::now();
         while found.is_none() && start.elapsed().as_secs() < PATIENCE {
-            std::thread::sleep(Duration::from_millis(10));
+            throttle(Duration::from_millis(10));
             found = cluster.logs.of_pod(uid).into_iter().find(|(_, text)| pattern.is_match(text));
         }
         found.is_some()
