@@ -13,7 +13,7 @@ fuzz::target!();
 
 fn check(input: &[u8]) -> Option<()> {
     let text = str::from_utf8(input).ok()?;
-    _ = Template::relaxed(text).map(|path| path.find(&POD));
+    _ = Template::parse_relaxed(text).map(|path| path.find(&POD));
     Template::parse(text).ok()?.render(&POD).ok().map(drop)
 }
 

@@ -2,7 +2,7 @@
 
 #![cfg_attr(fuzzing, no_main)]
 
-use apimachinery::apply::{self, Types, Writer};
+use apimachinery::apply::{self, TypeInfo, WriteContext};
 use apimachinery::patch::{json, merge, strategic, three_way};
 use apimachinery::schema::Schema;
 
@@ -19,7 +19,8 @@ fn check(input: &[u8]) -> Option<()> {
     merge::apply(&mut merged, &patch);
     _ = three_way::three_way_strategic(&object, &patch, &merged, pod);
     let now = jiff::Timestamp::UNIX_EPOCH;
-    let writer = Writer { manager: "m", subresource: "", api_version: "v1", types: Types::BuiltIn(pod), now };
+    let writer =
+        WriteContext { manager: "m", subresource: "", api_version: "v1", types: TypeInfo::BuiltIn(pod), now };
     apply::update(None, &mut merged, &writer);
     _ = apply::apply(Some(&merged), &object, true, &writer);
     _ = apply::apply(Some(&object), &patch, false, &writer);

@@ -2,7 +2,7 @@
 
 #![cfg_attr(fuzzing, no_main)]
 
-use apimachinery::ordinals::Reserved;
+use apimachinery::ordinals::ReservedOrdinals;
 use apimachinery::quantity::Quantity;
 use apimachinery::{duration, time};
 
@@ -22,7 +22,7 @@ fn check(input: &[u8]) -> Option<()> {
         time::parse(&time::format_seconds(time)).expect("a printed time is valid");
         time::parse(&time::format_micros(time)).expect("a printed time is valid");
     });
-    let ordinals = Reserved::parse(text).ok().map(|reserved| {
+    let ordinals = ReservedOrdinals::parse(text).ok().map(|reserved| {
         assert!(reserved.nth_free(0, 3).is_none_or(|ordinal| !reserved.contains(ordinal)));
     });
     quantity.or(time).or(ordinals).or(duration::parse(text).map(drop))

@@ -19,7 +19,7 @@ pub const WHEN_NODE_LOST: &str = "stead.dev/when-node-lost";
 pub const REBUILD: &str = "rebuild";
 
 /// All that users can ask of a StatefulSet.
-pub const OF_SETS: [&str; 3] = [RESERVE_ORDINALS, PAUSED, WHEN_NODE_LOST];
+pub const STATEFUL_SET_ANNOTATIONS: [&str; 3] = [RESERVE_ORDINALS, PAUSED, WHEN_NODE_LOST];
 
 /// The manifest that client-side apply has applied last (`k8s.io/api/core/v1.LastAppliedConfigAnnotation`).
 pub const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";

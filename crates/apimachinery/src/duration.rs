@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn spans_read_as_go_reads_them() {
+    fn durations_parse_as_in_go() {
         for (text, millis) in [
             ("0", 0),
             ("0s", 0),

@@ -86,7 +86,7 @@ impl ErrorType {
         }
     }
 
-    fn words(self) -> &'static str {
+    fn description(self) -> &'static str {
         match self {
             Self::Required => "Required value",
             Self::Invalid | Self::TypeInvalid => "Invalid value",
@@ -161,8 +161,8 @@ impl FieldError {
 
     /// The list has `count` items, and may have `max`.
     pub fn too_many(field: &Path, count: usize, max: usize) -> Self {
-        let words = format!("{count}: must have at most {max} items");
-        Self::new(ErrorType::TooMany, field, Value::Null, words)
+        let detail = format!("{count}: must have at most {max} items");
+        Self::new(ErrorType::TooMany, field, Value::Null, detail)
     }
 
     /// What the value names does not exist.
@@ -176,7 +176,7 @@ impl FieldError {
 
     /// The text without the field's path, as `Status` causes carry it.
     pub fn body(&self) -> String {
-        let mut text = self.error_type.words().to_owned();
+        let mut text = self.error_type.description().to_owned();
         if self.error_type.shows_value() {
             text += &format!(": {}", self.bad_value);
         }
@@ -198,9 +198,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_read_as_upstream_prints_them() {
+    fn error_messages_match_upstream() {
         let replicas = Path::new("spec").child("replicas");
-        let shown = [
+        let messages = [
             FieldError::invalid(&replicas, -1, "must be greater than or equal to 0").to_string(),
             FieldError::required(&Path::new("spec").child("containers").index(0).child("name"), "")
                 .to_string(),
@@ -209,7 +209,7 @@ mod tests {
             FieldError::duplicate(&Path::new("data").key("a/b"), "v").to_string(),
         ];
         assert_eq!(
-            shown,
+            messages,
             [
                 "spec.replicas: Invalid value: -1: must be greater than or equal to 0",
                 "spec.containers[0].name: Required value",

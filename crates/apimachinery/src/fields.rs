@@ -70,7 +70,7 @@ impl Selector {
     }
 
     /// The fields that must have a certain value, with that value.
-    pub fn demanded(&self) -> Vec<(String, String)> {
+    pub fn exact_matches(&self) -> Vec<(String, String)> {
         let equal = self.terms.iter().filter(|term| term.equal);
         equal.map(|term| (term.field.clone(), term.value.clone())).collect()
     }
@@ -86,7 +86,7 @@ impl Selector {
     }
 
     /// The text that `field` must equal, when the selector says so: `metadata.name=x` makes a list a get.
-    pub fn required(&self, field: &str) -> Option<&str> {
+    pub fn required_value(&self, field: &str) -> Option<&str> {
         self.terms.iter().find(|t| t.equal && t.field == field).map(|t| t.value.as_str())
     }
 
@@ -111,13 +111,13 @@ impl fmt::Display for Selector {
 fn split_terms(text: &str) -> Vec<&str> {
     let mut terms = Vec::new();
     let (mut start, mut escaped) = (0, false);
-    for (at, c) in text.char_indices() {
+    for (offset, c) in text.char_indices() {
         match c {
             _ if escaped => escaped = false,
             '\\' => escaped = true,
             ',' => {
-                terms.push(&text[start..at]);
-                start = at + 1;
+                terms.push(&text[start..offset]);
+                start = offset + 1;
             }
             _ => {}
         }
@@ -127,9 +127,11 @@ fn split_terms(text: &str) -> Vec<&str> {
 }
 
 fn split_term(term: &str) -> Option<(&str, bool, &str)> {
-    let at =
-        term.char_indices().find(|&(at, _)| term[at..].starts_with("!=") || term[at..].starts_with('='))?.0;
-    let (field, rest) = term.split_at(at);
+    let offset = term
+        .char_indices()
+        .find(|&(offset, _)| term[offset..].starts_with("!=") || term[offset..].starts_with('='))?
+        .0;
+    let (field, rest) = term.split_at(offset);
     ["!=", "==", "="].iter().find_map(|op| Some((field, *op != "!=", rest.strip_prefix(op)?)))
 }
 
@@ -163,15 +165,15 @@ mod tests {
 
     #[track_caller]
     fn check(text: &str, expect: &str) {
-        let shown = match Selector::parse(text) {
+        let actual = match Selector::parse(text) {
             Ok(selector) => selector.to_string(),
             Err(error) => error.to_string(),
         };
-        assert_eq!(shown, expect);
+        assert_eq!(actual, expect);
     }
 
     #[test]
-    fn selectors_are_read_and_printed() {
+    fn selectors_are_parsed_and_formatted() {
         check("", "");
         check("metadata.name=db-0", "metadata.name=db-0");
         check("metadata.name==db-0,status.phase!=Running", "metadata.name=db-0,status.phase!=Running");
@@ -185,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn every_term_must_hold() {
+    fn every_term_must_match() {
         let fields = |field: &str| match field {
             "metadata.name" => "db-0",
             "status.phase" => "Running",
@@ -197,6 +199,6 @@ mod tests {
         assert!(matches("spec.nodeName="));
         assert!(!matches("metadata.name=db-0,status.phase!=Running"));
         assert!(!matches("metadata.name=db-1"));
-        assert_eq!(Selector::parse("a!=b,a=c").expect("valid").required("a"), Some("c"));
+        assert_eq!(Selector::parse("a!=b,a=c").expect("valid").required_value("a"), Some("c"));
     }
 }

@@ -2,7 +2,7 @@
 //! not. For names that follow from something, never where somebody could gain by two that are alike.
 
 /// What the hash of nothing is with 64 bits: where [`extend_fnv1a_64`] begins.
-pub const FNV1A_64: u64 = 0xcbf2_9ce4_8422_2325;
+pub const FNV1A_64_OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
 
 /// The hash with 32 bits.
 pub fn fnv1a_32(bytes: impl IntoIterator<Item = u8>) -> u32 {
@@ -12,7 +12,7 @@ pub fn fnv1a_32(bytes: impl IntoIterator<Item = u8>) -> u32 {
 
 /// The hash with 64 bits.
 pub fn fnv1a_64(bytes: impl IntoIterator<Item = u8>) -> u64 {
-    extend_fnv1a_64(FNV1A_64, bytes)
+    extend_fnv1a_64(FNV1A_64_OFFSET_BASIS, bytes)
 }
 
 /// The hash of what `hash` is of, with more bytes behind it.
@@ -26,14 +26,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_reference_s_vectors_hold() {
+    fn matches_reference_vectors() {
         // Appendix C of the draft.
-        for (text, small, large) in [
+        for (text, hash_32, hash_64) in [
             ("", 0x811c_9dc5, 0xcbf2_9ce4_8422_2325),
             ("a", 0xe40c_292c, 0xaf63_dc4c_8601_ec8c),
             ("foobar", 0xbf9c_f968, 0x8594_4171_f739_67e8),
         ] {
-            assert_eq!((fnv1a_32(text.bytes()), fnv1a_64(text.bytes())), (small, large), "{text:?}");
+            assert_eq!((fnv1a_32(text.bytes()), fnv1a_64(text.bytes())), (hash_32, hash_64), "{text:?}");
         }
         assert_eq!(extend_fnv1a_64(fnv1a_64(*b"foo"), *b"bar"), fnv1a_64(*b"foobar"));
     }

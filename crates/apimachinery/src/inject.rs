@@ -84,19 +84,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_gives_the_same_numbers_each_time_and_another_seed_others() {
-        let drawn = |seed| {
+    fn sequence_is_determined_by_seed() {
+        let sequence = |seed| {
             let random = Random::seeded(seed);
             [random.next(), random.next(), random.next()]
         };
         // The algorithm's published numbers for this seed.
-        let known = [6_457_827_717_110_365_317, 3_203_168_211_198_807_973, 9_817_491_932_198_370_423];
-        assert_eq!(drawn(1_234_567), known);
-        assert_ne!(drawn(1), drawn(2));
+        let expected = [6_457_827_717_110_365_317, 3_203_168_211_198_807_973, 9_817_491_932_198_370_423];
+        assert_eq!(sequence(1_234_567), expected);
+        assert_ne!(sequence(1), sequence(2));
     }
 
     #[test]
-    fn numbers_below_a_bound_are_all_drawn_and_none_above() {
+    fn bounded_values_cover_exactly_the_range() {
         let random = Random::seeded(7);
         let mut seen = [false; 5];
         for _ in 0..200 {
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn clones_draw_from_one_source() {
+    fn clones_share_state() {
         let random = Random::seeded(7);
         assert_ne!(random.clone().next(), random.next());
     }

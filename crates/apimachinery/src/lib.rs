@@ -23,7 +23,6 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
-pub mod amounts;
 pub mod annotations;
 pub mod apply;
 pub mod cel;
@@ -33,6 +32,7 @@ pub mod fields;
 pub mod footprint;
 pub mod hash;
 pub mod inject;
+pub mod interner;
 pub mod jsonpath;
 pub mod labels;
 pub mod meta;
@@ -41,6 +41,7 @@ pub mod ordinals;
 pub mod patch;
 pub mod protobuf;
 pub mod quantity;
+pub mod resource_list;
 pub mod schedule;
 pub mod schema;
 pub mod spelling;
@@ -48,5 +49,4 @@ pub mod status;
 pub mod structural;
 pub mod sysctl;
 pub mod time;
-pub mod words;
 pub mod yaml;

@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_many_owners_one_controls() {
+    fn controller_is_found_among_owners() {
         let owners = json!([{"uid": "a"}, {"uid": "b", "controller": true}]);
         let owned = json!({"metadata": {"ownerReferences": owners}});
         assert_eq!((owned.owner_references().len(), owned.controller_uid()), (2, "b"));

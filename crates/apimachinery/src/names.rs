@@ -13,61 +13,61 @@ pub const PORT_NAME_MAX_LENGTH: usize = 15;
 /// The longest name that a generated suffix still fits behind, in bytes.
 const MAX_GENERATED_NAME_LENGTH: usize = 63;
 
-const QUALIFIED_NAME: Rule = Rule {
-    words: "must consist of alphanumeric characters, '-', '_' or '.', and must start and end with an \
+const QUALIFIED_NAME: RegexRule = RegexRule {
+    description: "must consist of alphanumeric characters, '-', '_' or '.', and must start and end with an \
             alphanumeric character",
     regex: "([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9]",
     examples: &["MyName", "my.name", "123-abc"],
 };
-const LABEL_VALUE: Rule = Rule {
-    words: "a valid label must be an empty string or consist of alphanumeric characters, '-', '_' or '.', and \
+const LABEL_VALUE: RegexRule = RegexRule {
+    description: "a valid label must be an empty string or consist of alphanumeric characters, '-', '_' or '.', and \
             must start and end with an alphanumeric character",
     regex: "(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?",
     examples: &["MyValue", "my_value", "12345"],
 };
-const DNS1123_LABEL: Rule = Rule {
-    words: "a lowercase RFC 1123 label must consist of lower case alphanumeric characters or '-', and must \
+const DNS1123_LABEL: RegexRule = RegexRule {
+    description: "a lowercase RFC 1123 label must consist of lower case alphanumeric characters or '-', and must \
             start and end with an alphanumeric character",
     regex: "[a-z0-9]([-a-z0-9]*[a-z0-9])?",
     examples: &["my-name", "123-abc"],
 };
-const DNS1123_SUBDOMAIN: Rule = Rule {
-    words: "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '-' or '.', \
+const DNS1123_SUBDOMAIN: RegexRule = RegexRule {
+    description: "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '-' or '.', \
             and must start and end with an alphanumeric character",
     regex: r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*",
     examples: &["example.com"],
 };
-const DNS1035_LABEL: Rule = Rule {
-    words: "a DNS-1035 label must consist of lower case alphanumeric characters or '-', start with an \
+const DNS1035_LABEL: RegexRule = RegexRule {
+    description: "a DNS-1035 label must consist of lower case alphanumeric characters or '-', start with an \
             alphabetic character, and end with an alphanumeric character",
     regex: "[a-z]([-a-z0-9]*[a-z0-9])?",
     examples: &["my-name", "abc-123"],
 };
-const ENV_VAR_NAME: Rule = Rule {
-    words: "a valid environment variable name must consist of alphabetic characters, digits, '_', '-', or \
+const ENV_VAR_NAME: RegexRule = RegexRule {
+    description: "a valid environment variable name must consist of alphabetic characters, digits, '_', '-', or \
             '.', and must not start with a digit",
     regex: "[-._a-zA-Z][-._a-zA-Z0-9]*",
     examples: &["my.env-name", "MY_ENV.NAME", "MyEnvName1"],
 };
-const CONFIG_MAP_KEY: Rule = Rule {
-    words: "a valid config key must consist of alphanumeric characters, '-', '_' or '.'",
+const CONFIG_MAP_KEY: RegexRule = RegexRule {
+    description: "a valid config key must consist of alphanumeric characters, '-', '_' or '.'",
     regex: "[-._a-zA-Z0-9]+",
     examples: &["key.name", "KEY_NAME", "key-name"],
 };
 
 /// A rule that upstream states as a regular expression: what it says when a name breaks it.
-struct Rule {
-    words: &'static str,
+struct RegexRule {
+    description: &'static str,
     regex: &'static str,
     examples: &'static [&'static str],
 }
 
-impl Rule {
-    fn broken(&self) -> String {
+impl RegexRule {
+    fn error_message(&self) -> String {
         let examples: Vec<String> = self.examples.iter().map(|e| format!("'{e}', ")).collect();
         format!(
             "{} (e.g. {}regex used for validation is '{}')",
-            self.words,
+            self.description,
             examples.join(" or "),
             self.regex
         )
@@ -76,98 +76,98 @@ impl Rule {
 
 /// A label of a DNS name: the names of namespaces, containers, volumes and services' pods.
 pub fn dns1123_label(value: &str) -> Result<(), String> {
-    let mut faults = Faults::default();
-    faults.longer_than(value, DNS1123_LABEL_MAX_LENGTH, "characters");
+    let mut violations = Violations::default();
+    violations.check_length(value, DNS1123_LABEL_MAX_LENGTH, "characters");
     if !is_dns1123_label(value) {
         // What is a subdomain but not a label has dots.
-        faults.add(if is_dns1123_subdomain(value) {
+        violations.add(if is_dns1123_subdomain(value) {
             "must not contain dots".to_owned()
         } else {
-            DNS1123_LABEL.broken()
+            DNS1123_LABEL.error_message()
         });
     }
-    faults.verdict()
+    violations.into_result()
 }
 
 /// A DNS name of one or more labels: the names of most objects.
 pub fn dns1123_subdomain(value: &str) -> Result<(), String> {
-    let mut faults = Faults::default();
-    faults.longer_than(value, DNS1123_SUBDOMAIN_MAX_LENGTH, "characters");
+    let mut violations = Violations::default();
+    violations.check_length(value, DNS1123_SUBDOMAIN_MAX_LENGTH, "characters");
     if !is_dns1123_subdomain(value) {
-        faults.add(DNS1123_SUBDOMAIN.broken());
+        violations.add(DNS1123_SUBDOMAIN.error_message());
     }
-    faults.verdict()
+    violations.into_result()
 }
 
 /// A DNS label that begins with a letter (RFC 1035): the names of services.
 pub fn dns1035_label(value: &str) -> Result<(), String> {
-    let mut faults = Faults::default();
-    faults.longer_than(value, DNS1123_LABEL_MAX_LENGTH, "characters");
+    let mut violations = Violations::default();
+    violations.check_length(value, DNS1123_LABEL_MAX_LENGTH, "characters");
     if !(is_dns1123_label(value) && value.starts_with(|c: char| c.is_ascii_lowercase())) {
-        faults.add(DNS1035_LABEL.broken());
+        violations.add(DNS1035_LABEL.error_message());
     }
-    faults.verdict()
+    violations.into_result()
 }
 
 /// A name with an optional DNS subdomain and `/` in front: keys of labels, annotations, finalizers, resources.
 pub fn qualified_name(value: &str) -> Result<(), String> {
-    let mut faults = Faults::default();
+    let mut violations = Violations::default();
     let mut parts = value.split('/');
     let name = match (parts.next(), parts.next(), parts.next()) {
         (Some(name), None, _) => name,
         (Some(prefix), Some(name), None) => {
             if prefix.is_empty() {
-                faults.add("prefix part must be non-empty");
-            } else if let Err(why) = dns1123_subdomain(prefix) {
-                faults.add(format!("prefix part {why}"));
+                violations.add("prefix part must be non-empty");
+            } else if let Err(reason) = dns1123_subdomain(prefix) {
+                violations.add(format!("prefix part {reason}"));
             }
             name
         }
         _ => {
             return Err(format!(
                 "a qualified name {} with an optional DNS subdomain prefix and '/' (e.g. 'example.com/MyName')",
-                QUALIFIED_NAME.broken()
+                QUALIFIED_NAME.error_message()
             ));
         }
     };
     if name.is_empty() {
-        faults.add("name part must be non-empty");
+        violations.add("name part must be non-empty");
     } else if name.len() > DNS1123_LABEL_MAX_LENGTH {
-        faults.add(format!("name part must be no more than {DNS1123_LABEL_MAX_LENGTH} bytes"));
+        violations.add(format!("name part must be no more than {DNS1123_LABEL_MAX_LENGTH} bytes"));
     }
     if !is_qualified(name) {
-        faults.add(format!("name part {}", QUALIFIED_NAME.broken()));
+        violations.add(format!("name part {}", QUALIFIED_NAME.error_message()));
     }
-    faults.verdict()
+    violations.into_result()
 }
 
 /// The value of a label; empty is fine.
 pub fn label_value(value: &str) -> Result<(), String> {
-    let mut faults = Faults::default();
-    faults.longer_than(value, LABEL_VALUE_MAX_LENGTH, "bytes");
+    let mut violations = Violations::default();
+    violations.check_length(value, LABEL_VALUE_MAX_LENGTH, "bytes");
     if !(value.is_empty() || is_qualified(value)) {
-        faults.add(LABEL_VALUE.broken());
+        violations.add(LABEL_VALUE.error_message());
     }
-    faults.verdict()
+    violations.into_result()
 }
 
 /// The name of a container's or a service's port (IANA service names, RFC 6335).
 pub fn port_name(value: &str) -> Result<(), String> {
-    let mut faults = Faults::default();
-    faults.longer_than(value, PORT_NAME_MAX_LENGTH, "characters");
+    let mut violations = Violations::default();
+    violations.check_length(value, PORT_NAME_MAX_LENGTH, "characters");
     if value.is_empty() || !value.bytes().all(is_lower_alphanumeric_or_dash) {
-        faults.add("must contain only alpha-numeric characters (a-z, 0-9), and hyphens (-)");
+        violations.add("must contain only alpha-numeric characters (a-z, 0-9), and hyphens (-)");
     }
     if !value.bytes().any(|b| b.is_ascii_lowercase()) {
-        faults.add("must contain at least one letter (a-z)");
+        violations.add("must contain at least one letter (a-z)");
     }
     if value.contains("--") {
-        faults.add("must not contain consecutive hyphens");
+        violations.add("must not contain consecutive hyphens");
     }
     if value.starts_with('-') || value.ends_with('-') {
-        faults.add("must not begin or end with a hyphen");
+        violations.add("must not begin or end with a hyphen");
     }
-    faults.verdict()
+    violations.into_result()
 }
 
 /// A port's number: 1 to 65535.
@@ -195,45 +195,45 @@ pub fn env_var_name(value: &str) -> Result<(), String> {
 /// The name of an environment variable as most programs expect it
 /// (upstream's `IsEnvVarName`): keys that `envFrom` turns into variables, `envFrom[].prefix`.
 pub fn strict_env_var_name(value: &str) -> Result<(), String> {
-    let mut faults = Faults::default();
-    let starts_well = value.starts_with(|c: char| !c.is_ascii_digit());
-    if !(starts_well && value.bytes().all(is_key_byte)) {
-        faults.add(ENV_VAR_NAME.broken());
+    let mut violations = Violations::default();
+    let has_valid_start = value.starts_with(|c: char| !c.is_ascii_digit());
+    if !(has_valid_start && value.bytes().all(is_key_byte)) {
+        violations.add(ENV_VAR_NAME.error_message());
     }
-    faults.climbs(value);
-    faults.verdict()
+    violations.check_path_traversal(value);
+    violations.into_result()
 }
 
 /// A key of a ConfigMap or a Secret, which becomes the name of a file.
 pub fn config_map_key(value: &str) -> Result<(), String> {
-    let mut faults = Faults::default();
-    faults.longer_than(value, DNS1123_SUBDOMAIN_MAX_LENGTH, "characters");
+    let mut violations = Violations::default();
+    violations.check_length(value, DNS1123_SUBDOMAIN_MAX_LENGTH, "characters");
     if value.is_empty() || !value.bytes().all(is_key_byte) {
-        faults.add(CONFIG_MAP_KEY.broken());
+        violations.add(CONFIG_MAP_KEY.error_message());
     }
-    faults.climbs(value);
-    faults.verdict()
+    violations.check_path_traversal(value);
+    violations.into_result()
 }
 
 /// A name that can stand as one segment of a URL's path: the loosest rule that any object's name obeys.
 pub fn path_segment_name(value: &str) -> Result<(), String> {
-    let mut faults = Faults::default();
+    let mut violations = Violations::default();
     if value == "." || value == ".." {
         return Err(format!("may not be '{value}'"));
     }
     for part in ["/", "%"] {
         if value.contains(part) {
-            faults.add(format!("may not contain '{part}'"));
+            violations.add(format!("may not contain '{part}'"));
         }
     }
-    faults.verdict()
+    violations.into_result()
 }
 
 /// The name that `metadata.generateName` and five random characters make. A long `base` is cut so that the
 /// result stays a DNS label (`k8s.io/apiserver/pkg/storage/names.SimpleNameGenerator`).
 pub fn generate_name(base: &str, suffix: &str) -> String {
-    let room = MAX_GENERATED_NAME_LENGTH.saturating_sub(suffix.len());
-    let mut end = base.len().min(room);
+    let max_base_len = MAX_GENERATED_NAME_LENGTH.saturating_sub(suffix.len());
+    let mut end = base.len().min(max_base_len);
     while !base.is_char_boundary(end) {
         end -= 1;
     }
@@ -246,21 +246,21 @@ pub const SUFFIX_ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
 
 /// Everything that is wrong with one name, in upstream's order.
 #[derive(Default)]
-struct Faults(Vec<String>);
+struct Violations(Vec<String>);
 
-impl Faults {
-    fn add(&mut self, fault: impl Into<String>) {
-        self.0.push(fault.into());
+impl Violations {
+    fn add(&mut self, violation: impl Into<String>) {
+        self.0.push(violation.into());
     }
 
-    fn longer_than(&mut self, value: &str, max: usize, unit: &str) {
+    fn check_length(&mut self, value: &str, max: usize, unit: &str) {
         if value.len() > max {
             self.add(format!("must be no more than {max} {unit}"));
         }
     }
 
     /// Names that become files may not lead out of their directory.
-    fn climbs(&mut self, value: &str) {
+    fn check_path_traversal(&mut self, value: &str) {
         if value == "." || value == ".." {
             self.add(format!("must not be '{value}'"));
         } else if value.starts_with("..") {
@@ -268,7 +268,7 @@ impl Faults {
         }
     }
 
-    fn verdict(self) -> Result<(), String> {
+    fn into_result(self) -> Result<(), String> {
         if self.0.is_empty() { Ok(()) } else { Err(self.0.join("; ")) }
     }
 }
@@ -312,9 +312,9 @@ mod tests {
         for name in good {
             assert_eq!(rule(name), Ok(()), "{name:?}");
         }
-        for (name, why) in bad {
-            let said = rule(name).expect_err(name);
-            assert!(said.contains(why), "{name:?}: {said}");
+        for (name, reason) in bad {
+            let message = rule(name).expect_err(name);
+            assert!(message.contains(reason), "{name:?}: {message}");
         }
     }
 

@@ -19,7 +19,7 @@ pub const MAX: i64 = i32::MAX as i64;
 /// # Ok::<(), apimachinery::ordinals::ParseError>(())
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Reserved {
+pub struct ReservedOrdinals {
     /// First and last of each range: ascending, and never two that touch.
     ranges: Vec<(i64, i64)>,
 }
@@ -32,10 +32,10 @@ pub enum ParseError {
     NotAnOrdinal(String),
     /// The range ends before it begins.
     #[error("the range {0} ends before it begins; write {1}")]
-    Backwards(String, String),
+    ReversedRange(String, String),
 }
 
-impl Reserved {
+impl ReservedOrdinals {
     /// Reads `1,4-6`. Blanks around numbers do no harm, and an empty text reserves nothing.
     ///
     /// # Errors
@@ -44,11 +44,11 @@ impl Reserved {
         let mut ranges = Vec::new();
         for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
             let (first, last) = part.split_once('-').unwrap_or((part, part));
-            let (Some(first), Some(last)) = (ordinal(first), ordinal(last)) else {
+            let (Some(first), Some(last)) = (parse_ordinal(first), parse_ordinal(last)) else {
                 return Err(ParseError::NotAnOrdinal(part.to_owned()));
             };
             if last < first {
-                return Err(ParseError::Backwards(part.to_owned(), format!("{last}-{first}")));
+                return Err(ParseError::ReversedRange(part.to_owned(), format!("{last}-{first}")));
             }
             ranges.push((first, last));
         }
@@ -56,7 +56,7 @@ impl Reserved {
         let mut reserved = Self::default();
         for (first, last) in ranges {
             match reserved.ranges.last_mut() {
-                Some(before) if first <= before.1 + 1 => before.1 = before.1.max(last),
+                Some(previous) if first <= previous.1 + 1 => previous.1 = previous.1.max(last),
                 _ => reserved.ranges.push((first, last)),
             }
         }
@@ -124,7 +124,7 @@ impl Reserved {
 }
 
 /// `1,4-6`, in order and without what is said twice.
-impl fmt::Display for Reserved {
+impl fmt::Display for ReservedOrdinals {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (index, (first, last)) in self.ranges.iter().enumerate() {
             let comma = if index == 0 { "" } else { "," };
@@ -138,7 +138,7 @@ impl fmt::Display for Reserved {
 }
 
 /// An ordinal in digits alone.
-fn ordinal(text: &str) -> Option<i64> {
+fn parse_ordinal(text: &str) -> Option<i64> {
     let text = text.trim();
     let all_digits = text.bytes().all(|byte| byte.is_ascii_digit());
     text.parse().ok().filter(|ordinal| all_digits && *ordinal <= MAX)
@@ -149,11 +149,11 @@ mod tests {
     use super::*;
 
     fn free(text: &str, start: i64, count: usize) -> Vec<i64> {
-        Reserved::parse(text).expect("a reservation").free_from(start).take(count).collect()
+        ReservedOrdinals::parse(text).expect("a reservation").free_from(start).take(count).collect()
     }
 
     #[test]
-    fn reserved_ordinals_are_stepped_over() {
+    fn reserved_ordinals_are_skipped() {
         assert_eq!(free("", 0, 3), [0, 1, 2]);
         assert_eq!(free("1", 0, 3), [0, 2, 3]);
         assert_eq!(free("0-2,4", 0, 3), [3, 5, 6]);
@@ -162,13 +162,14 @@ mod tests {
     }
 
     #[test]
-    fn a_rank_counts_the_free_ordinals_before() {
-        let reserved = Reserved::parse("1,4-6").expect("a reservation");
+    fn rank_counts_preceding_free_ordinals() {
+        let reserved = ReservedOrdinals::parse("1,4-6").expect("a reservation");
         for start in 0..9 {
             let free: Vec<i64> = reserved.free_from(start).take(20).collect();
             for ordinal in 0..20 {
-                let wanted = free.iter().position(|held| *held == ordinal).map(|at| at as i64);
-                assert_eq!(reserved.rank(start, ordinal), wanted, "{ordinal} from {start}");
+                let expected =
+                    free.iter().position(|candidate| *candidate == ordinal).map(|index| index as i64);
+                assert_eq!(reserved.rank(start, ordinal), expected, "{ordinal} from {start}");
             }
             for (rank, ordinal) in free.iter().enumerate() {
                 assert_eq!(reserved.nth_free(start, rank as i64), Some(*ordinal), "{rank} from {start}");
@@ -177,29 +178,30 @@ mod tests {
     }
 
     #[test]
-    fn what_is_free_is_counted_without_being_spelled_out() {
-        let count = |text, start| Reserved::parse(text).map(|reserved| reserved.free_count(start));
+    fn free_ordinals_are_counted_without_enumeration() {
+        let count = |text, start| ReservedOrdinals::parse(text).map(|reserved| reserved.free_count(start));
         assert_eq!(count("", 0), Ok(MAX + 1));
         assert_eq!(count("1,4-6", 5), Ok(MAX + 1 - 7));
         assert_eq!(count("3-2147483647", 1), Ok(2));
         assert_eq!(count("0-2147483647", 9), Ok(0));
-        assert_eq!(Reserved::default().nth_free(3, -1), None);
-        let last = |text| Reserved::parse(text).map(|reserved| reserved.nth_free(0, MAX - 1));
+        assert_eq!(ReservedOrdinals::default().nth_free(3, -1), None);
+        let last = |text| ReservedOrdinals::parse(text).map(|reserved| reserved.nth_free(0, MAX - 1));
         assert_eq!((last(""), last("7"), last("7,9")), (Ok(Some(MAX - 1)), Ok(Some(MAX)), Ok(None)));
     }
 
     #[test]
-    fn ranges_that_touch_or_overlap_become_one() {
-        assert_eq!(Reserved::parse("7,4-6, 5 - 9,1").map(|r| r.to_string()), Ok("1,4-9".to_owned()));
+    fn adjacent_or_overlapping_ranges_are_merged() {
+        assert_eq!(ReservedOrdinals::parse("7,4-6, 5 - 9,1").map(|r| r.to_string()), Ok("1,4-9".to_owned()));
     }
 
     #[test]
-    fn what_is_no_ordinal_is_refused_in_one_sentence() {
-        let refusal = |text| Reserved::parse(text).map_err(|error| error.to_string()).unwrap_err();
-        let words = r#"" is neither an ordinal nor a range; write for instance "1,4-6""#;
+    fn invalid_ordinals_are_rejected() {
+        let error_message =
+            |text| ReservedOrdinals::parse(text).map_err(|error| error.to_string()).unwrap_err();
+        let suffix = r#"" is neither an ordinal nor a range; write for instance "1,4-6""#;
         for bad in ["x", "-1", "1-", "+1", "2147483648", "1-2-3"] {
-            assert_eq!(refusal(bad), format!("\"{bad}{words}"));
+            assert_eq!(error_message(bad), format!("\"{bad}{suffix}"));
         }
-        assert_eq!(refusal("6-4"), "the range 6-4 ends before it begins; write 4-6");
+        assert_eq!(error_message("6-4"), "the range 6-4 ends before it begins; write 4-6");
     }
 }

@@ -39,9 +39,9 @@ pub enum Error {
     Suffix,
 }
 
-const NANOS: i128 = 1_000_000_000;
+const NANOS_PER_UNIT: i128 = 1_000_000_000;
 /// Larger amounts are cut to this one, as upstream does.
-const MAX_ALLOWED: i128 = i64::MAX as i128 * NANOS;
+const MAX_ALLOWED: i128 = i64::MAX as i128 * NANOS_PER_UNIT;
 /// More digits than this say nothing about any amount up to [`MAX_ALLOWED`] to the billionth.
 const MAX_LENGTH: usize = 128;
 
@@ -72,8 +72,8 @@ impl Quantity {
         }
         let (format, scale) = parse_suffix(suffix)?;
         let amount = match scale {
-            Scale::Ten(exponent) => decimal(whole, fraction, exponent),
-            Scale::Two(exponent) => binary(whole, fraction, exponent),
+            Scale::Ten(exponent) => decimal_nanos(whole, fraction, exponent),
+            Scale::Two(exponent) => binary_nanos(whole, fraction, exponent),
         };
         let nanos = amount.min(MAX_ALLOWED);
         Ok(Self { nanos: if negative { -nanos } else { nanos }, format })
@@ -93,38 +93,38 @@ impl Quantity {
 
     /// So many bytes, printed with binary suffixes.
     pub fn from_bytes(bytes: i64) -> Self {
-        Self { nanos: i128::from(bytes) * NANOS, format: Format::BinarySi }
+        Self { nanos: i128::from(bytes) * NANOS_PER_UNIT, format: Format::BinarySi }
     }
 
     /// So many whole units (cores, pods), printed with decimal suffixes.
     pub fn from_units(units: i64) -> Self {
-        Self { nanos: i128::from(units) * NANOS, format: Format::DecimalSi }
+        Self { nanos: i128::from(units) * NANOS_PER_UNIT, format: Format::DecimalSi }
     }
 
     /// So many thousandths (of a core), printed with decimal suffixes.
     pub fn from_millis(millis: i64) -> Self {
-        Self { nanos: i128::from(millis) * (NANOS / 1000), format: Format::DecimalSi }
+        Self { nanos: i128::from(millis) * (NANOS_PER_UNIT / 1000), format: Format::DecimalSi }
     }
 
     /// The same amount, printed with suffixes of this family.
     #[must_use]
-    pub fn shown_as(self, format: Format) -> Self {
+    pub fn with_format(self, format: Format) -> Self {
         Self { format, ..self }
     }
 
     /// The amount in whole units (bytes, cores), rounded up.
     pub fn value(self) -> i64 {
-        self.scaled(NANOS)
+        self.scaled(NANOS_PER_UNIT)
     }
 
     /// The amount in thousandths (of a core), rounded up; cut to what 64 bits hold.
     pub fn milli_value(self) -> i64 {
-        self.scaled(NANOS / 1000)
+        self.scaled(NANOS_PER_UNIT / 1000)
     }
 
     /// About the amount.
     pub fn as_f64(self) -> f64 {
-        self.nanos as f64 / NANOS as f64
+        self.nanos as f64 / NANOS_PER_UNIT as f64
     }
 
     /// Whether there is nothing.
@@ -158,24 +158,24 @@ impl Quantity {
     /// The same amount, rounded up to thousandths.
     #[must_use]
     pub fn round_up_to_millis(self) -> Self {
-        let milli = NANOS / 1000;
-        Self { nanos: units(self.nanos, milli) * milli, ..self }
+        let milli = NANOS_PER_UNIT / 1000;
+        Self { nanos: ceil_units(self.nanos, milli) * milli, ..self }
     }
 
     /// The same amount, rounded up to whole units.
     #[must_use]
     pub fn round_up_to_units(self) -> Self {
-        Self { nanos: units(self.nanos, NANOS) * NANOS, ..self }
+        Self { nanos: ceil_units(self.nanos, NANOS_PER_UNIT) * NANOS_PER_UNIT, ..self }
     }
 
     /// Whether there is no part of a whole.
     pub fn is_whole(self) -> bool {
-        self.nanos % NANOS == 0
+        self.nanos % NANOS_PER_UNIT == 0
     }
 
     fn scaled(self, unit: i128) -> i64 {
-        let up = units(self.nanos, unit);
-        i64::try_from(up).unwrap_or(if up > 0 { i64::MAX } else { i64::MIN })
+        let rounded = ceil_units(self.nanos, unit);
+        i64::try_from(rounded).unwrap_or(if rounded > 0 { i64::MAX } else { i64::MIN })
     }
 }
 
@@ -205,9 +205,9 @@ impl fmt::Display for Quantity {
         if self.nanos == 0 {
             return f.write_str("0");
         }
-        let whole = self.nanos % NANOS == 0;
-        if self.format == Format::BinarySi && whole && self.nanos.abs() >= 1024 * NANOS {
-            let (amount, power) = divide_out(self.nanos / NANOS, 1024, BINARY_SUFFIXES.len());
+        let whole = self.nanos % NANOS_PER_UNIT == 0;
+        if self.format == Format::BinarySi && whole && self.nanos.abs() >= 1024 * NANOS_PER_UNIT {
+            let (amount, power) = divide_out(self.nanos / NANOS_PER_UNIT, 1024, BINARY_SUFFIXES.len());
             return write!(f, "{amount}{}", power.checked_sub(1).map_or("", |i| BINARY_SUFFIXES[i]));
         }
         let (amount, power) = divide_out(self.nanos, 1000, DECIMAL_SUFFIXES.len() - 1);
@@ -220,10 +220,10 @@ impl fmt::Display for Quantity {
     }
 }
 
-/// Divides by `base` as often as it goes without a remainder, at most `most` times.
-fn divide_out(mut amount: i128, base: i128, most: usize) -> (i128, usize) {
+/// Divides by `base` as often as it goes without a remainder, at most `max_power` times.
+fn divide_out(mut amount: i128, base: i128, max_power: usize) -> (i128, usize) {
     let mut power = 0;
-    while power < most && amount % base == 0 {
+    while power < max_power && amount % base == 0 {
         amount /= base;
         power += 1;
     }
@@ -239,8 +239,8 @@ fn parse_suffix(suffix: &str) -> Result<(Format, Scale), Error> {
     if let Some((_, exponent)) = DECIMAL_SUFFIXES.iter().find(|(s, _)| *s == suffix) {
         return Ok((Format::DecimalSi, Scale::Ten(*exponent)));
     }
-    if let Some(at) = BINARY_SUFFIXES.iter().position(|s| *s == suffix) {
-        return Ok((Format::BinarySi, Scale::Two(10 * (u32::try_from(at).unwrap_or(0) + 1))));
+    if let Some(index) = BINARY_SUFFIXES.iter().position(|s| *s == suffix) {
+        return Ok((Format::BinarySi, Scale::Two(10 * (u32::try_from(index).unwrap_or(0) + 1))));
     }
     let Some(exponent) = suffix.strip_prefix(['e', 'E']) else {
         return Err(if suffix.chars().all(|c| "eEinumkKMGTP+-0123456789".contains(c)) {
@@ -253,7 +253,7 @@ fn parse_suffix(suffix: &str) -> Result<(Format, Scale), Error> {
 }
 
 /// `whole.fraction * 10^exponent` in billionths, rounded up, at most a little over [`MAX_ALLOWED`].
-fn decimal(whole: &str, fraction: &str, exponent: i32) -> i128 {
+fn decimal_nanos(whole: &str, fraction: &str, exponent: i32) -> i128 {
     // The digits that count stand left of the cut; one more that is not zero behind it rounds up.
     let fraction_digits = i32::try_from(fraction.len()).unwrap_or(i32::MAX);
     let mut shift = exponent.saturating_sub(fraction_digits).saturating_add(9);
@@ -275,25 +275,25 @@ fn decimal(whole: &str, fraction: &str, exponent: i32) -> i128 {
 }
 
 /// `whole.fraction * 2^exponent` in billionths, rounded up, at most a little over [`MAX_ALLOWED`].
-fn binary(whole: &str, fraction: &str, exponent: u32) -> i128 {
+fn binary_nanos(whole: &str, fraction: &str, exponent: u32) -> i128 {
     // Eighteen decimals are exact for any amount that people write; finer ones only round up.
-    const PLACES: usize = 18;
+    const DECIMAL_PLACES: usize = 18;
     const UNIT: i128 = 1_000_000_000_000_000_000;
     let mut parts: i128 = 0;
-    for place in 0..PLACES {
-        parts = parts * 10 + fraction.as_bytes().get(place).map_or(0, |b| i128::from(b - b'0'));
+    for digit_index in 0..DECIMAL_PLACES {
+        parts = parts * 10 + fraction.as_bytes().get(digit_index).map_or(0, |b| i128::from(b - b'0'));
     }
-    parts += i128::from(fraction.bytes().skip(PLACES).any(|b| b != b'0'));
+    parts += i128::from(fraction.bytes().skip(DECIMAL_PLACES).any(|b| b != b'0'));
     let whole = whole.bytes().fold(0, |n: i128, b| (n * 10 + i128::from(b - b'0')).min(MAX_ALLOWED));
-    let whole = whole.checked_mul(NANOS << exponent).unwrap_or(MAX_ALLOWED);
+    let whole = whole.checked_mul(NANOS_PER_UNIT << exponent).unwrap_or(MAX_ALLOWED);
     // parts < 2^60 and the shift is at most 60 bits, so that the product stays below 2^120.
     let shifted = parts << exponent;
-    let nanos = shifted / (UNIT / NANOS) + i128::from(shifted % (UNIT / NANOS) != 0);
+    let nanos = shifted / (UNIT / NANOS_PER_UNIT) + i128::from(shifted % (UNIT / NANOS_PER_UNIT) != 0);
     whole.saturating_add(nanos).min(MAX_ALLOWED)
 }
 
 /// How many units that is, rounded up.
-fn units(nanos: i128, unit: i128) -> i128 {
+fn ceil_units(nanos: i128, unit: i128) -> i128 {
     nanos.div_euclid(unit) + i128::from(nanos.rem_euclid(unit) != 0)
 }
 
@@ -306,16 +306,16 @@ mod tests {
 
     #[track_caller]
     fn check(text: &str, canonical: &str) {
-        let shown = match Quantity::parse(text) {
+        let actual = match Quantity::parse(text) {
             Ok(quantity) => quantity.to_string(),
             Err(error) => error.to_string(),
         };
-        assert!(shown.starts_with(canonical), "{text}: {shown}, not {canonical}");
+        assert!(actual.starts_with(canonical), "{text}: {actual}, not {canonical}");
         assert!(!canonical.is_empty());
     }
 
     #[test]
-    fn canonical_forms_are_upstreams() {
+    fn canonical_forms_match_upstream() {
         for (text, canonical) in [
             ("0", "0"),
             ("0Gi", "0"),
@@ -350,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_quantity_is_told() {
+    fn invalid_quantities_are_rejected() {
         for bad in ["", "-", ".", "1.2.3", "Gi", "1 Gi", "1Gb", "ten", "1,5"] {
             check(bad, "quantities must match");
         }
@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn amounts_round_up_to_the_unit_asked_for() {
+    fn values_round_up_to_requested_unit() {
         let quantity = |text| Quantity::parse(text).expect("a quantity");
         assert_eq!(quantity("1500m").value(), 2);
         assert_eq!(quantity("-1500m").value(), -1);
@@ -391,13 +391,13 @@ mod tests {
         #[test]
         fn the_canonical_form_is_the_same_amount(text in "[+-]?[0-9]{1,12}(\\.[0-9]{1,12})?(n|u|m|k|M|G|T|Ki|Mi|Gi|Ti|e[0-9]|e-[0-9])?") {
             let quantity = Quantity::parse(&text).expect("a quantity");
-            let again = Quantity::parse(&quantity.to_string()).expect("canonical");
-            prop_assert_eq!(quantity, again);
-            prop_assert_eq!(quantity.to_string(), again.to_string());
+            let reparsed = Quantity::parse(&quantity.to_string()).expect("canonical");
+            prop_assert_eq!(quantity, reparsed);
+            prop_assert_eq!(quantity.to_string(), reparsed.to_string());
         }
 
         #[test]
-        fn no_text_panics(text in ".{0,40}|[+-]?[0-9.]{0,40}[eEinumkKMGTP]{0,3}[-+]?[0-9]{0,12}") {
+        fn arbitrary_input_never_panics(text in ".{0,40}|[+-]?[0-9.]{0,40}[eEinumkKMGTP]{0,3}[-+]?[0-9]{0,12}") {
             if let Ok(quantity) = Quantity::parse(&text) {
                 prop_assert_eq!(Quantity::parse(&quantity.to_string()), Ok(quantity));
             }

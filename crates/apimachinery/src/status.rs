@@ -38,22 +38,22 @@ impl Status {
 
     /// 404: `pods "db-0" not found`. `resource` is `plural` or `plural.group`.
     pub fn not_found(resource: &str, name: &str) -> Self {
-        Self::about(404, "NotFound", resource, name, format!("{resource} {name:?} not found"))
+        Self::for_object(404, "NotFound", resource, name, format!("{resource} {name:?} not found"))
     }
 
     /// 409: the name is taken.
     pub fn already_exists(resource: &str, name: &str) -> Self {
-        Self::about(409, "AlreadyExists", resource, name, format!("{resource} {name:?} already exists"))
+        Self::for_object(409, "AlreadyExists", resource, name, format!("{resource} {name:?} already exists"))
     }
 
     /// 409: the write lost against another one, or a precondition failed.
-    pub fn conflict(resource: &str, name: &str, why: &str) -> Self {
-        Self::about(
+    pub fn conflict(resource: &str, name: &str, cause: &str) -> Self {
+        Self::for_object(
             409,
             "Conflict",
             resource,
             name,
-            format!("Operation cannot be fulfilled on {resource} {name:?}: {why}"),
+            format!("Operation cannot be fulfilled on {resource} {name:?}: {cause}"),
         )
     }
 
@@ -67,8 +67,14 @@ impl Status {
     }
 
     /// 403: not allowed, and why.
-    pub fn forbidden(resource: &str, name: &str, why: &str) -> Self {
-        Self::about(403, "Forbidden", resource, name, format!("{resource} {name:?} is forbidden: {why}"))
+    pub fn forbidden(resource: &str, name: &str, cause: &str) -> Self {
+        Self::for_object(
+            403,
+            "Forbidden",
+            resource,
+            name,
+            format!("{resource} {name:?} is forbidden: {cause}"),
+        )
     }
 
     /// 422: the object breaks rules. `kind` is `Kind` or `Kind.group`.
@@ -76,11 +82,11 @@ impl Status {
         // A long list of invalid items would otherwise produce a response hundreds of times the size of the request.
         const MAX_CAUSES: usize = 1000;
         let (errors, omitted) = errors.split_at(errors.len().min(MAX_CAUSES));
-        let mut words: Vec<String> = errors.iter().map(FieldError::to_string).collect();
+        let mut messages: Vec<String> = errors.iter().map(FieldError::to_string).collect();
         if !omitted.is_empty() {
-            words.push(format!("and {} more", omitted.len()));
+            messages.push(format!("and {} more", omitted.len()));
         }
-        let all = match words.as_slice() {
+        let summary = match messages.as_slice() {
             [one] => one.clone(),
             many => format!("[{}]", many.join(", ")),
         };
@@ -88,9 +94,9 @@ impl Status {
             .iter()
             .map(|e| json!({"reason": e.error_type.reason(), "message": e.body(), "field": e.field.as_str()}))
             .collect();
-        let (short, group) = kind.split_once('.').unwrap_or((kind, ""));
-        let mut status = Self::new(422, "Invalid", format!("{kind} {name:?} is invalid: {all}"));
-        status.details = details(name, group, short);
+        let (unqualified, group) = kind.split_once('.').unwrap_or((kind, ""));
+        let mut status = Self::new(422, "Invalid", format!("{kind} {name:?} is invalid: {summary}"));
+        status.details = details(name, group, unqualified);
         status.details["causes"] = Value::Array(causes);
         status
     }
@@ -162,9 +168,9 @@ impl Status {
         out
     }
 
-    fn about(code: u16, reason: &'static str, resource: &str, name: &str, message: String) -> Self {
-        let (short, group) = resource.split_once('.').unwrap_or((resource, ""));
-        Self { details: details(name, group, short), ..Self::new(code, reason, message) }
+    fn for_object(code: u16, reason: &'static str, resource: &str, name: &str, message: String) -> Self {
+        let (unqualified, group) = resource.split_once('.').unwrap_or((resource, ""));
+        Self { details: details(name, group, unqualified), ..Self::new(code, reason, message) }
     }
 }
 

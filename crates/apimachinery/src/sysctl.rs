@@ -5,7 +5,7 @@
 const MAX_LENGTH: usize = 253;
 
 /// What upstream says of a name that is none.
-const BROKEN: &str = "must have at most 253 characters and match regex \
+const INVALID_NAME_MESSAGE: &str = "must have at most 253 characters and match regex \
                       ^([a-z0-9]([-_a-z0-9]*[a-z0-9])?[\\./])*[a-z0-9]([-_a-z0-9]*[a-z0-9])?$";
 
 /// A namespace that a pod has of its own, and with it the parameters in it.
@@ -21,17 +21,19 @@ pub enum Namespace {
 ///
 /// # Errors
 /// Upstream's sentence.
-pub fn name(value: &str) -> Result<(), String> {
-    let outer = |b: Option<&u8>| b.is_some_and(|b| b.is_ascii_lowercase() || b.is_ascii_digit());
-    let inner = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'-' | b'_');
-    let is_word = |word: &str| {
-        let bytes = word.as_bytes();
-        outer(bytes.first()) && outer(bytes.last()) && bytes.iter().copied().all(inner)
+pub fn validate_name(value: &str) -> Result<(), String> {
+    let is_boundary_byte = |b: Option<&u8>| b.is_some_and(|b| b.is_ascii_lowercase() || b.is_ascii_digit());
+    let is_inner_byte = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'-' | b'_');
+    let is_segment = |segment: &str| {
+        let bytes = segment.as_bytes();
+        is_boundary_byte(bytes.first())
+            && is_boundary_byte(bytes.last())
+            && bytes.iter().copied().all(is_inner_byte)
     };
-    if value.len() <= MAX_LENGTH && value.split(['.', '/']).all(is_word) {
+    if value.len() <= MAX_LENGTH && value.split(['.', '/']).all(is_segment) {
         Ok(())
     } else {
-        Err(BROKEN.to_owned())
+        Err(INVALID_NAME_MESSAGE.to_owned())
     }
 }
 
@@ -39,18 +41,19 @@ pub fn name(value: &str) -> Result<(), String> {
 /// one then stands for a dot within a part, as in `net.ipv4.conf.eth0/100.rp_filter`.
 pub fn normalized(name: &str) -> String {
     match name.find(['.', '/']).map(|first| name.as_bytes()[first]) {
-        Some(b'/') => swapped(name),
+        Some(b'/') => swap_separators(name),
         _ => name.to_owned(),
     }
 }
 
-/// Where the kernel has the parameter, below `/proc/sys`. `None` for what is no [`name`]: it could lead anywhere.
+/// Where the kernel has the parameter, below `/proc/sys`. `None` for what is no [`validate_name`]: it could lead
+/// anywhere.
 pub fn path(name: &str) -> Option<String> {
-    self::name(name).ok()?;
-    Some(swapped(&normalized(name)))
+    self::validate_name(name).ok()?;
+    Some(swap_separators(&normalized(name)))
 }
 
-fn swapped(name: &str) -> String {
+fn swap_separators(name: &str) -> String {
     let swap = |c| match c {
         '.' => '/',
         '/' => '.',
@@ -77,10 +80,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_words_between_single_separators() {
+    fn names_are_segments_with_single_separators() {
         let long = format!("net.{}", "a".repeat(250));
         for good in ["kernel.sem", "net/core/somaxconn", "net.ipv4.conf.eth0/100.rp_filter", "a", "a-b_c.d"] {
-            assert_eq!(name(good), Ok(()), "{good}");
+            assert_eq!(validate_name(good), Ok(()), "{good}");
         }
         for bad in [
             "",
@@ -96,13 +99,13 @@ mod tests {
             "-a",
             &long,
         ] {
-            assert_eq!(name(bad), Err(BROKEN.to_owned()), "{bad:?}");
+            assert_eq!(validate_name(bad), Err(INVALID_NAME_MESSAGE.to_owned()), "{bad:?}");
             assert_eq!(path(bad), None, "{bad:?}");
         }
     }
 
     #[test]
-    fn both_spellings_lead_to_the_same_file() {
+    fn dot_and_slash_forms_map_to_same_path() {
         for (name, file) in [
             ("net.core.somaxconn", "net/core/somaxconn"),
             ("net/core/somaxconn", "net/core/somaxconn"),
@@ -114,13 +117,13 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_s_parameters_are_told_from_the_machine_s() {
+    fn namespaced_sysctls_are_distinguished_from_host_sysctls() {
         for ipc in ["kernel.sem", "kernel.shmmax", "kernel/msgmax", "fs.mqueue.msg_max"] {
             assert_eq!(namespace(ipc), Some(Namespace::Ipc), "{ipc}");
         }
         assert_eq!(namespace("net/core/somaxconn"), Some(Namespace::Network));
-        for machine in ["vm.swappiness", "kernel.hostname", "kernel.core_pattern", "net", "network.x"] {
-            assert_eq!(namespace(machine), None, "{machine}");
+        for host_sysctl in ["vm.swappiness", "kernel.hostname", "kernel.core_pattern", "net", "network.x"] {
+            assert_eq!(namespace(host_sysctl), None, "{host_sysctl}");
         }
     }
 }

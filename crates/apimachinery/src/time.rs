@@ -30,18 +30,19 @@ pub fn format_micros(time: Timestamp) -> String {
 pub fn parse(text: &str) -> Option<Timestamp> {
     // jiff reads more than RFC 3339 (no seconds, a space for `T`, a zone in brackets); clients of the API may not.
     let bytes = text.as_bytes();
-    let shape = |at: usize, wanted: u8| bytes.get(at) == Some(&wanted);
+    let has_byte = |index: usize, expected: u8| bytes.get(index) == Some(&expected);
     let digits =
         |range: std::ops::Range<usize>| bytes.get(range).is_some_and(|d| d.iter().all(u8::is_ascii_digit));
-    let date = digits(0..4) && shape(4, b'-') && digits(5..7) && shape(7, b'-') && digits(8..10);
-    let time = shape(10, b'T') && digits(11..13) && shape(13, b':') && digits(14..16) && shape(16, b':');
-    let ends_well = text.ends_with('Z')
+    let date = digits(0..4) && has_byte(4, b'-') && digits(5..7) && has_byte(7, b'-') && digits(8..10);
+    let time =
+        has_byte(10, b'T') && digits(11..13) && has_byte(13, b':') && digits(14..16) && has_byte(16, b':');
+    let has_valid_zone = text.ends_with('Z')
         || (bytes.len() >= 25
             && matches!(bytes[bytes.len() - 6], b'+' | b'-')
-            && shape(bytes.len() - 3, b':')
+            && has_byte(bytes.len() - 3, b':')
             && digits(bytes.len() - 2..bytes.len()));
     let after_seconds = matches!(bytes.get(19), Some(b'.' | b'Z' | b'+' | b'-'));
-    if !(date && time && digits(17..19) && after_seconds && ends_well) {
+    if !(date && time && digits(17..19) && after_seconds && has_valid_zone) {
         return None;
     }
     text.parse().ok().filter(|time| *time >= EARLIEST)
@@ -50,17 +51,17 @@ pub fn parse(text: &str) -> Option<Timestamp> {
 /// How long ago, as kubectl's AGE column says it: `45s`, `2m30s`, `5h`, `3d4h`, `400d`, `2y30d`
 /// (`k8s.io/apimachinery/pkg/util/duration.HumanDuration`).
 pub fn human_duration(duration: Duration) -> String {
-    let all = duration.as_secs();
-    match all {
-        _ if all < 2 * MINUTE => format!("{all}s"),
-        _ if all < 10 * MINUTE => two(all, MINUTE, "m", SECOND, "s"),
-        _ if all < 3 * HOUR => format!("{}m", all / MINUTE),
-        _ if all < 8 * HOUR => two(all, HOUR, "h", MINUTE, "m"),
-        _ if all < 2 * DAY => format!("{}h", all / HOUR),
-        _ if all < 8 * DAY => two(all, DAY, "d", HOUR, "h"),
-        _ if all < 2 * YEAR => format!("{}d", all / DAY),
-        _ if all < 8 * YEAR => two(all, YEAR, "y", DAY, "d"),
-        _ => format!("{}y", all / YEAR),
+    let seconds = duration.as_secs();
+    match seconds {
+        _ if seconds < 2 * MINUTE => format!("{seconds}s"),
+        _ if seconds < 10 * MINUTE => format_two_units(seconds, MINUTE, "m", SECOND, "s"),
+        _ if seconds < 3 * HOUR => format!("{}m", seconds / MINUTE),
+        _ if seconds < 8 * HOUR => format_two_units(seconds, HOUR, "h", MINUTE, "m"),
+        _ if seconds < 2 * DAY => format!("{}h", seconds / HOUR),
+        _ if seconds < 8 * DAY => format_two_units(seconds, DAY, "d", HOUR, "h"),
+        _ if seconds < 2 * YEAR => format!("{}d", seconds / DAY),
+        _ if seconds < 8 * YEAR => format_two_units(seconds, YEAR, "y", DAY, "d"),
+        _ => format!("{}y", seconds / YEAR),
     }
 }
 
@@ -75,10 +76,10 @@ pub fn human_age(then: Timestamp, now: Timestamp) -> String {
     }
 }
 
-fn two(all: u64, big: u64, big_unit: &str, small: u64, small_unit: &str) -> String {
-    match all % big / small {
-        0 => format!("{}{big_unit}", all / big),
-        rest => format!("{}{big_unit}{rest}{small_unit}", all / big),
+fn format_two_units(seconds: u64, big: u64, big_unit: &str, small: u64, small_unit: &str) -> String {
+    match seconds % big / small {
+        0 => format!("{}{big_unit}", seconds / big),
+        rest => format!("{}{big_unit}{rest}{small_unit}", seconds / big),
     }
 }
 
@@ -87,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn moments_print_in_utc() {
+    fn timestamps_format_in_utc() {
         let time: Timestamp = "2026-01-02T03:04:05.123456789+01:00".parse().expect("a timestamp");
         assert_eq!(format_seconds(time), "2026-01-02T02:04:05Z");
         assert_eq!(format_micros(time), "2026-01-02T02:04:05.123456Z");
@@ -119,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn ages_read_as_kubectl_prints_them() {
+    fn age_format_matches_kubectl() {
         let check = |seconds, expect: &str| assert_eq!(human_duration(Duration::from_secs(seconds)), expect);
         check(0, "0s");
         check(119, "119s");
@@ -138,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_a_little_behind_still_shows_an_age() {
+    fn age_tolerates_small_clock_skew() {
         let now: Timestamp = "2026-01-02T03:04:05Z".parse().expect("a timestamp");
         assert_eq!(human_age(now - Duration::from_secs(61), now), "61s");
         assert_eq!(human_age(now + Duration::from_millis(900), now), "0s");

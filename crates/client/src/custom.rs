@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use apimachinery::words::intern;
+use apimachinery::interner::intern;
 use planner::World;
 use tokio::task::{AbortHandle, JoinSet};
 

@@ -2,7 +2,7 @@
 
 use apimachinery::annotations::RESERVE_ORDINALS;
 use apimachinery::meta::ObjectExt;
-use apimachinery::ordinals::Reserved;
+use apimachinery::ordinals::ReservedOrdinals;
 use apimachinery::quantity::Quantity;
 use serde_json::{Value, json};
 
@@ -25,7 +25,8 @@ pub struct Claim {
 /// The ordinals of the set's pods, were it to have `replicas`. On stead it may leave some out.
 pub fn ordinals(set: &Value, replicas: i64) -> Vec<i64> {
     let start = set["spec"]["ordinals"]["start"].as_i64().unwrap_or(0);
-    let reserved = Reserved::parse(set.annotation(RESERVE_ORDINALS).unwrap_or_default()).unwrap_or_default();
+    let reserved =
+        ReservedOrdinals::parse(set.annotation(RESERVE_ORDINALS).unwrap_or_default()).unwrap_or_default();
     reserved.free_from(start).take(usize::try_from(replicas).unwrap_or(0)).collect()
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use apimachinery::annotations::{LAST_APPLIED, OF_SETS, PREFIX};
+use apimachinery::annotations::{LAST_APPLIED, PREFIX, STATEFUL_SET_ANNOTATIONS};
 use apimachinery::meta::ObjectExt;
 use serde_json::{Map, Value};
 
@@ -19,7 +19,8 @@ const OF_A_CLUSTER: [&str; 8] = [
 ];
 
 fn is_kept(annotation: &str) -> bool {
-    OF_SETS.contains(&annotation) || !OF_A_CLUSTER.iter().any(|of| annotation.starts_with(of))
+    STATEFUL_SET_ANNOTATIONS.contains(&annotation)
+        || !OF_A_CLUSTER.iter().any(|of| annotation.starts_with(of))
 }
 
 /// The object for the namespace of a new place, in which services have `taken` these ports of nodes.

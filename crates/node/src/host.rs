@@ -195,7 +195,7 @@ impl Host {
 
     /// Returns the node's current address as text. A host has few addresses over time, so they are interned.
     pub(crate) fn host_ip(&self) -> &'static str {
-        apimachinery::words::intern(&self.host_network.node_address().to_string())
+        apimachinery::interner::intern(&self.host_network.node_address().to_string())
     }
 
     /// The folder that has all that stead keeps.

@@ -15,7 +15,7 @@ pub mod replicas;
 use std::collections::BTreeSet;
 
 use apimachinery::annotations::{PAUSED, RESERVE_ORDINALS};
-use apimachinery::ordinals::Reserved;
+use apimachinery::ordinals::ReservedOrdinals;
 use apimachinery::quantity::Quantity;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::StatefulSet;
@@ -90,8 +90,8 @@ impl<'w> Judge<'w> {
         start.map_or(0, i64::from).max(0)
     }
 
-    fn reserved(&self) -> Reserved {
-        Reserved::parse(self.annotation(RESERVE_ORDINALS)).unwrap_or_default()
+    fn reserved(&self) -> ReservedOrdinals {
+        ReservedOrdinals::parse(self.annotation(RESERVE_ORDINALS)).unwrap_or_default()
     }
 
     fn count(&self) -> i64 {

@@ -155,7 +155,7 @@ pub fn demanded_fields(spec: &Value) -> Vec<(String, String)> {
         [value] if one["operator"] == "In" => Some((text(&one["key"]).to_owned(), text(value).to_owned())),
         _ => None,
     });
-    raw.demanded().into_iter().chain(single).collect()
+    raw.exact_matches().into_iter().chain(single).collect()
 }
 
 /// What a review of access asks for, with its [`demanded_fields`].

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::time::Duration;
 
-use apimachinery::hash::{FNV1A_64, extend_fnv1a_64};
+use apimachinery::hash::{FNV1A_64_OFFSET_BASIS, extend_fnv1a_64};
 
 use crate::faults::Fault;
 use crate::run::Extent;
@@ -70,7 +70,7 @@ pub(crate) struct Log {
 impl Log {
     pub(crate) fn new() -> Self {
         Self {
-            hash: FNV1A_64,
+            hash: FNV1A_64_OFFSET_BASIS,
             lines: VecDeque::new(),
             requests: 0,
             writes: 0,

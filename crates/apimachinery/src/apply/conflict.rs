@@ -1,7 +1,7 @@
 //! Fields that a configuration would take from their owners, in upstream's words
 //! (`managedfields/internal/conflict.go`).
 
-use super::managed::{Manager, Operation};
+use super::managed_fields::{Manager, Operation};
 
 /// A field that belongs to somebody else.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,7 +15,7 @@ pub struct Conflict {
 impl Conflict {
     /// `conflict with "kubectl-edit" using apps/v1`.
     pub fn cause(&self) -> String {
-        format!("conflict with {}", shown(&self.manager))
+        format!("conflict with {}", format_manager(&self.manager))
     }
 }
 
@@ -28,7 +28,7 @@ pub fn message(conflicts: &[Conflict]) -> String {
     let mut last = None;
     for conflict in conflicts {
         if last != Some(&conflict.manager) {
-            lines.push(format!("conflicts with {}:", shown(&conflict.manager)));
+            lines.push(format!("conflicts with {}:", format_manager(&conflict.manager)));
             last = Some(&conflict.manager);
         }
         lines.push(format!("- {}", conflict.path));
@@ -36,7 +36,7 @@ pub fn message(conflicts: &[Conflict]) -> String {
     format!("Apply failed with {} conflicts: {}", conflicts.len(), lines.join("\n"))
 }
 
-fn shown(manager: &Manager) -> String {
+fn format_manager(manager: &Manager) -> String {
     let mut out = format!("{:?}", manager.name);
     if !manager.subresource.is_empty() {
         out += &format!(" with subresource {:?}", manager.subresource);

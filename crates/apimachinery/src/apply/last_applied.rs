@@ -4,9 +4,9 @@
 use serde_json::Value;
 
 use super::compare::compare;
-use super::own::{Duplicates, fields_of};
-use super::place::Place;
-use super::set::Set;
+use super::field_set::FieldSet;
+use super::merge_strategy::MergeStrategy;
+use super::to_field_set::{Duplicates, extract_fields};
 use crate::annotations::{LAST_APPLIED, MAX_BYTES};
 use crate::meta::ObjectExt;
 
@@ -14,20 +14,22 @@ use crate::meta::ObjectExt;
 const KUBECTL: &str = "kubectl";
 
 /// The fields that the annotation sets and that still have its values: the manager may take them from others.
-pub(super) fn may_take(live: &Value, manager: &str, place: Place<'_>) -> Set {
+pub(super) fn allowed_conflicts(live: &Value, manager: &str, strategy: MergeStrategy<'_>) -> FieldSet {
     let config: Option<Value> = live
         .annotation(LAST_APPLIED)
         .filter(|_| manager == KUBECTL)
         .and_then(|text| serde_json::from_str(text).ok());
-    let Some(config) = config else { return Set::default() };
-    let Ok(fields) = fields_of(&config, place, Duplicates::OwnedAsOne) else { return Set::default() };
-    let drifted = compare(&config, live, place);
+    let Some(config) = config else { return FieldSet::default() };
+    let Ok(fields) = extract_fields(&config, strategy, Duplicates::Atomic) else {
+        return FieldSet::default();
+    };
+    let drifted = compare(&config, live, strategy);
     fields.difference(&drifted.changed).difference(&drifted.removed)
 }
 
 /// Keeps the annotation, where there is one, at what is applied, for who goes back to client-side apply. One that has
 /// become too long goes: that is why many go over to server-side apply.
-pub(super) fn renew(object: &mut Value, config: &Value, manager: &str) {
+pub(super) fn update_annotation(object: &mut Value, config: &Value, manager: &str) {
     if manager != KUBECTL || object.annotation(LAST_APPLIED).is_none() {
         return;
     }

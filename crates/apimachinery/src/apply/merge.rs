@@ -4,38 +4,44 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value};
 
-use super::place::Place;
+use super::merge_strategy::MergeStrategy;
 
 /// The live value with the configuration's on top: fields and items that the configuration does not speak of stay.
-pub(super) fn merge(live: Option<&Value>, config: &Value, place: Place<'_>) -> Value {
-    match (place, live, config) {
-        (Place::Fields(_), Some(Value::Object(live)), Value::Object(config)) => fields(live, config, place),
-        (Place::Fields(_), None | Some(Value::Null), Value::Object(config)) => {
-            fields(&Map::new(), config, place)
+pub(super) fn merge(live: Option<&Value>, config: &Value, strategy: MergeStrategy<'_>) -> Value {
+    match (strategy, live, config) {
+        (MergeStrategy::Fields(_), Some(Value::Object(live)), Value::Object(config)) => {
+            merge_fields(live, config, strategy)
         }
-        (Place::Set | Place::Keyed(_), Some(Value::Array(live)), Value::Array(config))
+        (MergeStrategy::Fields(_), None | Some(Value::Null), Value::Object(config)) => {
+            merge_fields(&Map::new(), config, strategy)
+        }
+        (MergeStrategy::Set | MergeStrategy::Keyed(_), Some(Value::Array(live)), Value::Array(config))
             if !config.is_empty() =>
         {
-            items(live, config, place)
+            merge_items(live, config, strategy)
         }
         // To speak of a map or a list and to say nothing about what is in it takes nothing out of it.
-        (Place::Fields(_), Some(live @ Value::Object(inside)), Value::Null) if !inside.is_empty() => {
+        (MergeStrategy::Fields(_), Some(live @ Value::Object(inner)), Value::Null) if !inner.is_empty() => {
             live.clone()
         }
-        (Place::Set | Place::Keyed(_), Some(live @ Value::Array(inside)), Value::Null | Value::Array(_))
-            if !inside.is_empty() =>
-        {
-            live.clone()
-        }
+        (
+            MergeStrategy::Set | MergeStrategy::Keyed(_),
+            Some(live @ Value::Array(inner)),
+            Value::Null | Value::Array(_),
+        ) if !inner.is_empty() => live.clone(),
         _ => config.clone(),
     }
 }
 
-fn fields(live: &Map<String, Value>, config: &Map<String, Value>, place: Place<'_>) -> Value {
+fn merge_fields(
+    live: &Map<String, Value>,
+    config: &Map<String, Value>,
+    strategy: MergeStrategy<'_>,
+) -> Value {
     let mut out = live.clone();
     for (name, value) in config {
-        let inside = place.inside(name).unwrap_or(Place::Leaf);
-        let merged = merge(live.get(name), value, inside);
+        let inner = strategy.child(name).unwrap_or(MergeStrategy::Leaf);
+        let merged = merge(live.get(name), value, inner);
         out.insert(name.clone(), merged);
     }
     Value::Object(out)
@@ -43,39 +49,39 @@ fn fields(live: &Map<String, Value>, config: &Map<String, Value>, place: Place<'
 
 /// Merges two lists. Items of both stand as the configuration orders them; items of the live list alone stay where
 /// they stood among those.
-fn items(live: &[Value], config: &[Value], place: Place<'_>) -> Value {
-    let step = |item: &Value| place.step_to(item).unwrap_or_default();
+fn merge_items(live: &[Value], config: &[Value], strategy: MergeStrategy<'_>) -> Value {
+    let step = |item: &Value| strategy.path_element(item).unwrap_or_default();
     let live_steps: Vec<String> = live.iter().map(step).collect();
     let config_steps: Vec<String> = config.iter().map(step).collect();
     let configured: BTreeSet<&String> = config_steps.iter().collect();
-    let mut known: BTreeMap<&String, Option<&Value>> = BTreeMap::new();
+    let mut live_items: BTreeMap<&String, Option<&Value>> = BTreeMap::new();
     for (step, item) in live_steps.iter().zip(live) {
         // An item that stands twice is not merged with: it is not clear with which.
-        known.entry(step).and_modify(|item| *item = None).or_insert(Some(item));
+        live_items.entry(step).and_modify(|item| *item = None).or_insert(Some(item));
     }
-    let mut shared = config_steps.iter().filter(|step| known.contains_key(step)).peekable();
+    let mut shared = config_steps.iter().filter(|step| live_items.contains_key(step)).peekable();
     let mut out = Vec::with_capacity(live.len().max(config.len()));
-    let (mut at_live, mut at_config) = (0, 0);
-    while at_live < live.len() || at_config < config.len() {
-        let ours = live_steps.get(at_live);
-        let theirs = config_steps.get(at_config);
+    let (mut live_index, mut config_index) = (0, 0);
+    while live_index < live.len() || config_index < config.len() {
+        let ours = live_steps.get(live_index);
+        let theirs = config_steps.get(config_index);
         match (ours, theirs) {
             (Some(ours), _) if !configured.contains(ours) => {
-                out.push(live[at_live].clone());
-                at_live += 1;
+                out.push(live[live_index].clone());
+                live_index += 1;
             }
             // It is in the configuration, and its turn comes or came there.
             (Some(ours), Some(theirs))
                 if ours != theirs && shared.peek().is_some_and(|next| *next != ours) =>
             {
-                at_live += 1;
+                live_index += 1;
             }
-            (Some(_), None) => at_live += 1,
+            (Some(_), None) => live_index += 1,
             (ours, Some(theirs)) => {
-                let merged = known.get(theirs).copied().flatten();
-                out.push(merge(merged, &config[at_config], place.item()));
-                at_config += 1;
-                at_live += usize::from(ours == Some(theirs));
+                let merged = live_items.get(theirs).copied().flatten();
+                out.push(merge(merged, &config[config_index], strategy.item()));
+                config_index += 1;
+                live_index += usize::from(ours == Some(theirs));
                 if shared.peek() == Some(&theirs) {
                     shared.next();
                 }

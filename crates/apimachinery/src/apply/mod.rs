@@ -9,21 +9,21 @@
 
 mod compare;
 mod conflict;
+mod field_manager;
+mod field_set;
 mod last_applied;
-mod managed;
+mod managed_fields;
 mod merge;
-mod own;
+mod merge_strategy;
 mod path;
-mod place;
-mod put;
+mod policy_patch;
 mod remove;
-mod set;
 #[cfg(test)]
 mod tests;
-mod write;
+mod to_field_set;
 
 pub use conflict::{Conflict, message};
-pub use managed::{Manager, Operation, same_but_for_times};
-pub use place::Types;
-pub use put::put;
-pub use write::{Refusal, Writer, apply, update};
+pub use field_manager::{ApplyError, WriteContext, apply, update};
+pub use managed_fields::{Manager, Operation, equal_ignoring_timestamps};
+pub use merge_strategy::TypeInfo;
+pub use policy_patch::apply_policy_patch;

@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 use crate::schema::strict_json;
 
 /// Stands for the field itself among the fields inside it.
-pub(super) const ITSELF: &str = ".";
+pub(super) const SELF_KEY: &str = ".";
 
 /// The step to a field.
 pub(super) fn field(name: &str) -> String {
@@ -30,9 +30,9 @@ pub(super) fn field_name(step: &str) -> Option<&str> {
 
 /// A step in its one form, whichever way a client spelled its JSON. `None` for what is no step.
 pub(super) fn canonical(step: &str) -> Option<String> {
-    let (form, rest) = step.split_once(':')?;
+    let (prefix, rest) = step.split_once(':')?;
     let parse = |json: &str| Some(strict_json::parse(json.as_bytes()).ok()?.value);
-    match form {
+    match prefix {
         "f" => Some(step.to_owned()),
         "k" => Some(format!("k:{}", parse(rest).filter(Value::is_object)?)),
         "v" => parse(rest).map(|item| value(&item)),
@@ -42,15 +42,15 @@ pub(super) fn canonical(step: &str) -> Option<String> {
 }
 
 /// A step as conflicts show it: `.image`, `[name="db"]`, `[="a/b"]`, `[3]` (upstream: `PathElement.String`).
-pub(super) fn show(step: &str) -> String {
+pub(super) fn display(step: &str) -> String {
     let parsed = |text: &str| serde_json::from_str::<Value>(text).unwrap_or_default();
     match step.split_once(':') {
         Some(("f", name)) => format!(".{name}"),
         Some(("k", keys)) => {
             let keys = parsed(keys);
             let keys = keys.as_object().into_iter().flatten();
-            let shown: Vec<String> = keys.map(|(name, value)| format!("{name}={value}")).collect();
-            format!("[{}]", shown.join(","))
+            let pairs: Vec<String> = keys.map(|(name, value)| format!("{name}={value}")).collect();
+            format!("[{}]", pairs.join(","))
         }
         Some(("v", value)) => format!("[={value}]"),
         Some((_, index)) => format!("[{index}]"),

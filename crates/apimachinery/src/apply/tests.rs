@@ -1,41 +1,41 @@
 mod cases;
 mod custom;
-mod laws;
-mod sets;
+mod field_sets;
+mod properties;
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::set::Set;
+use super::field_set::FieldSet;
 use super::*;
 use crate::schema::Schema;
 
 /// An object and who writes it; each write is a minute after the one before.
-struct Story {
+struct Scenario {
     api_version: &'static str,
     kind: &'static str,
     object: Option<Value>,
     minute: i64,
 }
 
-impl Story {
-    fn of(api_version: &'static str, kind: &'static str) -> Self {
+impl Scenario {
+    fn new(api_version: &'static str, kind: &'static str) -> Self {
         Self { api_version, kind, object: None, minute: 0 }
     }
 
-    fn writer<'a>(&mut self, manager: &'a str, subresource: &'a str) -> Writer<'a> {
+    fn writer<'a>(&mut self, manager: &'a str, subresource: &'a str) -> WriteContext<'a> {
         self.minute += 1;
-        Writer {
+        WriteContext {
             manager,
             subresource,
             api_version: self.api_version,
-            types: Types::BuiltIn(Schema::builtin().gvk(self.api_version, self.kind).expect("a kind")),
+            types: TypeInfo::BuiltIn(Schema::builtin().gvk(self.api_version, self.kind).expect("a kind")),
             now: Timestamp::from_second(1_767_225_600 + 60 * self.minute).expect("a time"),
         }
     }
 
     /// What is stored is in Go's form, as the API stores it.
-    fn complete(&self, mut object: Value) -> Value {
+    fn normalize_object(&self, mut object: Value) -> Value {
         object["apiVersion"] = self.api_version.into();
         object["kind"] = self.kind.into();
         object["metadata"]["name"] = "x".into();
@@ -45,11 +45,11 @@ impl Story {
     }
 
     fn update(&mut self, manager: &str, object: Value) -> &mut Self {
-        self.update_part(manager, "", object)
+        self.update_subresource(manager, "", object)
     }
 
-    fn update_part(&mut self, manager: &str, subresource: &str, object: Value) -> &mut Self {
-        let mut object = self.complete(object);
+    fn update_subresource(&mut self, manager: &str, subresource: &str, object: Value) -> &mut Self {
+        let mut object = self.normalize_object(object);
         let writer = self.writer(manager, subresource);
         update(self.object.as_ref(), &mut object, &writer);
         self.object = Some(object);
@@ -63,13 +63,13 @@ impl Story {
         self.update(manager, object)
     }
 
-    fn try_apply(&mut self, manager: &str, mut config: Value, force: bool) -> Result<(), Refusal> {
+    fn try_apply(&mut self, manager: &str, mut config: Value, force: bool) -> Result<(), ApplyError> {
         config["apiVersion"] = self.api_version.into();
         config["kind"] = self.kind.into();
         config["metadata"]["name"] = "x".into();
         let writer = self.writer(manager, "");
         let object = apply(self.object.as_ref(), &config, force, &writer)?;
-        self.object = Some(self.complete(object));
+        self.object = Some(self.normalize_object(object));
         Ok(())
     }
 
@@ -88,18 +88,18 @@ impl Story {
         let mut out = Vec::new();
         for entry in self.object()["metadata"]["managedFields"].as_array().into_iter().flatten() {
             let text = |field: &str| entry[field].as_str().unwrap_or_default();
-            let part = text("subresource");
-            let part = if part.is_empty() { String::new() } else { format!("/{part}") };
-            for path in Set::parse(&entry["fieldsV1"]).expect("fields").paths() {
-                out.push(format!("{} {}{part} {path}", text("operation"), text("manager")));
+            let subresource = text("subresource");
+            let subresource = if subresource.is_empty() { String::new() } else { format!("/{subresource}") };
+            for path in FieldSet::parse(&entry["fieldsV1"]).expect("fields").paths() {
+                out.push(format!("{} {}{subresource} {path}", text("operation"), text("manager")));
             }
         }
         out
     }
 }
 
-fn fields(text: &str) -> Set {
-    Set::parse(&serde_json::from_str(text).expect("JSON")).expect("fields")
+fn fields(text: &str) -> FieldSet {
+    FieldSet::parse(&serde_json::from_str(text).expect("JSON")).expect("fields")
 }
 
 fn config_map(data: impl Into<Value>) -> Value {

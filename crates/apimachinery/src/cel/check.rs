@@ -8,7 +8,7 @@ use super::Env;
 use super::issue::Issue;
 use super::library::{self, Function};
 use super::opaque::{AUTHORIZER, RESOURCE_CHECK};
-use super::syntax::{Access, Expr, How, Kind, Literal, Loop};
+use super::syntax::{Access, Comprehension, Expr, Kind, Literal, MacroKind};
 use super::timestamp::Timestamp;
 use super::types::Type;
 use super::well_known;
@@ -68,26 +68,27 @@ impl<'e> Checker<'e> {
         }
     }
 
-    pub(super) fn that_notes_types(self) -> Self {
+    pub(super) fn recording_types(self) -> Self {
         Self { types: Some(HashMap::new()), ..self }
     }
 
-    fn wrong(&mut self, at: usize, words: impl Into<String>) -> Type {
+    fn report(&mut self, offset: usize, message: impl Into<String>) -> Type {
         if self.issues.len() < MAX_REPORTED {
-            self.issues.push(Issue::new(at, words));
+            self.issues.push(Issue::new(offset, message));
         }
         Type::Dyn
     }
 
     pub(super) fn check(&mut self, expr: &Expr) -> Type {
-        let found = Some(self.find(expr)).filter(|found| found.size() <= MAX_TYPE_SIZE).unwrap_or(Type::Dyn);
+        let inferred =
+            Some(self.infer(expr)).filter(|inferred| inferred.size() <= MAX_TYPE_SIZE).unwrap_or(Type::Dyn);
         if let Some(types) = &mut self.types {
-            types.insert(std::ptr::from_ref(expr).addr(), found.clone());
+            types.insert(std::ptr::from_ref(expr).addr(), inferred.clone());
         }
-        found
+        inferred
     }
 
-    fn find(&mut self, expr: &Expr) -> Type {
+    fn infer(&mut self, expr: &Expr) -> Type {
         match &expr.kind {
             Kind::Literal(literal) => match literal {
                 Literal::Null => Type::Null,
@@ -98,14 +99,14 @@ impl<'e> Checker<'e> {
                 Literal::Text(_) => Type::String,
                 Literal::Bytes(_) => Type::Bytes,
             },
-            Kind::Name(name) => match self.name(expr.at, name) {
+            Kind::Name(name) => match self.check_identifier(expr.offset, name) {
                 // A variable defined as `variables` would otherwise nest the types of all earlier ones.
                 Type::Object(_) if **name == *"variables" => Type::Dyn,
-                found => found,
+                inferred => inferred,
             },
-            Kind::Select { of, field, how } => self.select(expr, of, field, *how),
+            Kind::Select { operand, field, kind: access } => self.select(expr, operand, field, *access),
             Kind::Call { name, function, specialized, is_member, args } => {
-                let result = self.call(expr.at, name, *function, *is_member, args);
+                let result = self.call(expr.offset, name, *function, *is_member, args);
                 if **name == *"sum"
                     && let Some(sum) = library::find(&format!("@sum.{result}"))
                 {
@@ -113,72 +114,74 @@ impl<'e> Checker<'e> {
                 }
                 result
             }
-            Kind::And(all) => self.logic(all, "_&&_"),
-            Kind::Or(all) => self.logic(all, "_||_"),
-            Kind::If(parts) => self.condition(expr.at, parts),
+            Kind::And(operands) => self.check_logical(operands, "_&&_"),
+            Kind::Or(operands) => self.check_logical(operands, "_||_"),
+            Kind::If(parts) => self.check_conditional(expr.offset, parts),
             Kind::List(items) => {
-                let mut joined = None;
+                let mut item_type = None;
                 for (is_optional, item) in items {
-                    joined = Some(self.joined(joined, item, *is_optional));
+                    item_type = Some(self.unify_item_type(item_type, item, *is_optional));
                 }
-                Type::list(joined.unwrap_or(Type::Dyn))
+                Type::list(item_type.unwrap_or(Type::Dyn))
             }
             Kind::Map(entries) => {
                 let (mut keys, mut values) = (None, None);
                 for (is_optional, key, value) in entries {
-                    keys = Some(self.joined(keys, key, false));
-                    values = Some(self.joined(values, value, *is_optional));
+                    keys = Some(self.unify_item_type(keys, key, false));
+                    values = Some(self.unify_item_type(values, value, *is_optional));
                 }
                 Type::map(keys.unwrap_or(Type::Dyn), values.unwrap_or(Type::Dyn))
             }
-            Kind::Made { name, fields } => self.made(expr.at, name, fields),
-            Kind::Loop(one) => self.repeat(expr.at, one),
+            Kind::ObjectLiteral { name, fields } => self.check_object_literal(expr.offset, name, fields),
+            Kind::Comprehension(comprehension) => self.check_comprehension(expr.offset, comprehension),
         }
     }
 
-    fn name(&mut self, at: usize, name: &Arc<str>) -> Type {
-        let local = self.locals.iter().rev().find(|(known, _)| known == name);
-        if let Some((_, found)) = local {
-            return found.clone();
+    fn check_identifier(&mut self, offset: usize, name: &Arc<str>) -> Type {
+        let local = self.locals.iter().rev().find(|(existing, _)| existing == name);
+        if let Some((_, inferred)) = local {
+            return inferred.clone();
         }
-        if let Some(found) = self.env.variable(name) {
-            return found.clone();
+        if let Some(inferred) = self.env.variable(name) {
+            return inferred.clone();
         }
         if is_type_name(name) {
             return Type::Type;
         }
-        self.wrong(at, format!("undeclared reference to '{name}' (in container '')"))
+        self.report(offset, format!("undeclared reference to '{name}' (in container '')"))
     }
 
-    fn select(&mut self, expr: &Expr, of: &Expr, field: &Arc<str>, how: Access) -> Type {
-        let whole = match &of.kind {
-            Kind::Name(name) if **name == *"variables" => self.name(of.at, name),
-            _ => self.check(of),
+    fn select(&mut self, expr: &Expr, operand: &Expr, field: &Arc<str>, access: Access) -> Type {
+        let operand_type = match &operand.kind {
+            Kind::Name(name) if **name == *"variables" => self.check_identifier(operand.offset, name),
+            _ => self.check(operand),
         };
-        let (inner, was_optional) = match &whole {
+        let (inner, was_optional) = match &operand_type {
             Type::Optional(inner) => ((**inner).clone(), true),
-            _ => (whole.clone(), false),
+            _ => (operand_type.clone(), false),
         };
-        let found = match inner.field(field) {
-            Some(found) => found,
+        let inferred = match inner.field(field) {
+            Some(inferred) => inferred,
             None if inner == Type::Opaque(AUTHORIZER) && **field == *"requestResource" => {
                 Type::Opaque(RESOURCE_CHECK)
             }
             None if matches!(inner, Type::Object(_) | Type::BuiltIn(_)) => {
-                self.wrong(expr.at, format!("undefined field '{field}'"))
+                self.report(expr.offset, format!("undefined field '{field}'"))
             }
-            None => self.wrong(expr.at, format!("type '{whole}' does not support field selection")),
+            None => {
+                self.report(expr.offset, format!("type '{operand_type}' does not support field selection"))
+            }
         };
-        match how {
-            Access::Test => Type::Bool,
-            Access::Plain if !was_optional => found,
-            _ => Type::optional(found),
+        match access {
+            Access::Presence => Type::Bool,
+            Access::Plain if !was_optional => inferred,
+            _ => Type::optional(inferred),
         }
     }
 
     fn call(
         &mut self,
-        at: usize,
+        offset: usize,
         name: &str,
         function: Option<&'static Function>,
         is_member: bool,
@@ -191,57 +194,61 @@ impl<'e> Checker<'e> {
             types.push(self.check(arg));
         }
         self.allows_mixed = allowed_mixed;
-        self.literals(name, is_member, args);
+        self.validate_literal_args(name, is_member, args);
         let Some(function) = function else {
-            return self.wrong(at, format!("undeclared reference to '{name}' (in container '')"));
+            return self.report(offset, format!("undeclared reference to '{name}' (in container '')"));
         };
         let mut result = None;
         for overload in function.overloads.iter().filter(|overload| !overload.is_dynamic) {
-            let mut letters = Vec::new();
-            let fits = overload.is_member == is_member
+            let mut bindings = Vec::new();
+            let is_match = overload.is_member == is_member
                 && overload.args.len() == types.len()
-                && overload.args.iter().zip(&types).all(|(wanted, given)| wanted.takes(given, &mut letters));
-            if !fits {
+                && overload
+                    .args
+                    .iter()
+                    .zip(&types)
+                    .all(|(expected, actual)| expected.is_assignable_from(actual, &mut bindings));
+            if !is_match {
                 continue;
             }
             // An empty literal takes its element type from the other arguments.
-            letters.clear();
-            for ((wanted, given), _) in
+            bindings.clear();
+            for ((expected, actual), _) in
                 overload.args.iter().zip(&types).zip(args).filter(|(_, arg)| !is_empty_literal(arg))
             {
-                wanted.takes(given, &mut letters);
+                expected.is_assignable_from(actual, &mut bindings);
             }
-            let found = overload.result.with(&letters);
+            let inferred = overload.result.substitute(&bindings);
             match &result {
-                None => result = Some(found),
-                Some(known) if *known == found => {}
+                None => result = Some(inferred),
+                Some(existing) if *existing == inferred => {}
                 // What it is shows when it is evaluated.
                 Some(_) => return Type::Dyn,
             }
         }
-        result.unwrap_or_else(|| self.no_overload(at, name, is_member, &types))
+        result.unwrap_or_else(|| self.no_overload(offset, name, is_member, &types))
     }
 
-    fn no_overload(&mut self, at: usize, name: &str, is_member: bool, types: &[Type]) -> Type {
-        let shown = |types: &[Type]| {
+    fn no_overload(&mut self, offset: usize, name: &str, is_member: bool, types: &[Type]) -> Type {
+        let format_types = |types: &[Type]| {
             types.iter().take(MAX_REPORTED).map(ToString::to_string).collect::<Vec<_>>().join(", ")
         };
         let applied = match types.split_first() {
-            Some((of, rest)) if is_member => format!("{of}.({})", shown(rest)),
-            _ => format!("({})", shown(types)),
+            Some((operand, rest)) if is_member => format!("{operand}.({})", format_types(rest)),
+            _ => format!("({})", format_types(types)),
         };
-        self.wrong(at, format!("found no matching overload for '{name}' applied to '{applied}'"))
+        self.report(offset, format!("found no matching overload for '{name}' applied to '{applied}'"))
     }
 
     /// What stands in the text is read now: nobody is to find out later that it is no regular expression.
-    fn literals(&mut self, name: &str, is_member: bool, args: &[Expr]) {
-        let literal = |arg: Option<&Expr>| match arg.map(|arg| (arg.at, &arg.kind)) {
-            Some((at, Kind::Literal(Literal::Text(text)))) => Some((at, Arc::clone(text))),
+    fn validate_literal_args(&mut self, name: &str, is_member: bool, args: &[Expr]) {
+        let literal = |arg: Option<&Expr>| match arg.map(|arg| (arg.offset, &arg.kind)) {
+            Some((offset, Kind::Literal(Literal::Text(text)))) => Some((offset, Arc::clone(text))),
             _ => None,
         };
         match name {
             "matches" | "find" | "findAll" => {
-                let Some((at, pattern)) = literal(args.get(1)) else { return };
+                let Some((offset, pattern)) = literal(args.get(1)) else { return };
                 if self.pattern_size > CACHE_SIZE || self.patterns.contains(&pattern) {
                     return;
                 }
@@ -250,44 +257,45 @@ impl<'e> Checker<'e> {
                         self.patterns.push(pattern);
                         self.pattern_size += parsed.size;
                         if self.pattern_size > CACHE_SIZE {
-                            self.wrong(at, "the regular expressions are too large in total: use fewer counted repetitions");
+                            self.report(offset, "the regular expressions are too large in total: use fewer counted repetitions");
                         }
                     }
-                    Err(_) => drop(self.wrong(at, format!("invalid {name} argument"))),
+                    Err(_) => drop(self.report(offset, format!("invalid {name} argument"))),
                 }
             }
             "duration" | "timestamp" if !is_member => {
-                let Some((at, text)) = literal(args.first()) else { return };
-                let is_right = if name == "duration" {
+                let Some((offset, text)) = literal(args.first()) else { return };
+                let is_valid = if name == "duration" {
                     duration::parse(&text).is_some()
                 } else {
                     Timestamp::parse(&text).is_some()
                 };
-                if !is_right {
-                    self.wrong(at, format!("invalid {name} argument"));
+                if !is_valid {
+                    self.report(offset, format!("invalid {name} argument"));
                 }
             }
             _ => {}
         }
     }
 
-    fn logic(&mut self, all: &[Expr], name: &str) -> Type {
-        for (nth, part) in all.iter().enumerate() {
-            let found = self.check(part);
-            if !is_truth(&found) {
-                let types = if nth == 0 { [found, Type::Bool] } else { [Type::Bool, found] };
-                self.no_overload(part.at, name, false, &types);
+    fn check_logical(&mut self, operands: &[Expr], name: &str) -> Type {
+        for (index, part) in operands.iter().enumerate() {
+            let inferred = self.check(part);
+            if !is_bool_or_dyn(&inferred) {
+                let types = if index == 0 { [inferred, Type::Bool] } else { [Type::Bool, inferred] };
+                self.no_overload(part.offset, name, false, &types);
             }
         }
         Type::Bool
     }
 
-    fn condition(&mut self, at: usize, parts: &[Expr; 3]) -> Type {
+    fn check_conditional(&mut self, offset: usize, parts: &[Expr; 3]) -> Type {
         let [condition, then, other] = parts.each_ref().map(|part| self.check(part));
-        let mut letters = Vec::new();
-        let fits = Type::Any('A').takes(&then, &mut letters) && Type::Any('A').takes(&other, &mut letters);
-        if !is_truth(&condition) || !fits {
-            return self.no_overload(at, "_?_:_", false, &[condition, then, other]);
+        let mut bindings = Vec::new();
+        let is_match = Type::Param('A').is_assignable_from(&then, &mut bindings)
+            && Type::Param('A').is_assignable_from(&other, &mut bindings);
+        if !is_bool_or_dyn(&condition) || !is_match {
+            return self.no_overload(offset, "_?_:_", false, &[condition, then, other]);
         }
         if then == other {
             then
@@ -301,82 +309,94 @@ impl<'e> Checker<'e> {
     }
 
     /// The type of a list's items so far, and of one more: literals hold values of one type.
-    fn joined(&mut self, known: Option<Type>, item: &Expr, is_optional: bool) -> Type {
-        let mut found = self.check(item);
+    fn unify_item_type(&mut self, existing: Option<Type>, item: &Expr, is_optional: bool) -> Type {
+        let mut inferred = self.check(item);
         if is_optional {
-            found = match found {
+            inferred = match inferred {
                 Type::Optional(inner) => (*inner).clone(),
                 Type::Dyn => Type::Dyn,
-                other => {
-                    self.wrong(item.at, format!("expected type 'optional_type(dyn)' but found '{other}'"))
-                }
+                other => self
+                    .report(item.offset, format!("expected type 'optional_type(dyn)' but found '{other}'")),
             };
         }
-        match known {
-            None => found,
-            Some(known) if known == found => known,
-            Some(known) if self.allows_mixed || known.takes(&found, &mut Vec::new()) => Type::Dyn,
-            Some(known) => self.wrong(item.at, format!("expected type '{known}' but found '{found}'")),
+        match existing {
+            None => inferred,
+            Some(existing) if existing == inferred => existing,
+            Some(existing)
+                if self.allows_mixed || existing.is_assignable_from(&inferred, &mut Vec::new()) =>
+            {
+                Type::Dyn
+            }
+            Some(existing) => {
+                self.report(item.offset, format!("expected type '{existing}' but found '{inferred}'"))
+            }
         }
     }
 
-    fn made(&mut self, at: usize, name: &Arc<str>, fields: &[(bool, Arc<str>, Expr)]) -> Type {
+    fn check_object_literal(
+        &mut self,
+        offset: usize,
+        name: &Arc<str>,
+        fields: &[(bool, Arc<str>, Expr)],
+    ) -> Type {
         if let Some(declared) = well_known::fields(name) {
             for (is_optional, field, value) in fields {
-                match declared.iter().find(|(known, _)| *known == &**field) {
-                    Some((_, wanted)) => self.joined(Some(wanted.clone()), value, *is_optional),
-                    None => self.wrong(value.at, format!("undefined field '{field}'")),
+                match declared.iter().find(|(existing, _)| *existing == &**field) {
+                    Some((_, expected)) => self.unify_item_type(Some(expected.clone()), value, *is_optional),
+                    None => self.report(value.offset, format!("undefined field '{field}'")),
                 };
             }
             return Type::Dyn;
         }
         let is_known = **name == *"Object" || name.starts_with("Object.") || **name == *"JSONPatch";
-        if !self.env.makes_objects || !is_known {
-            return self.wrong(at, format!("undeclared reference to '{name}' (in container '')"));
+        if !self.env.allows_object_literals || !is_known {
+            return self.report(offset, format!("undeclared reference to '{name}' (in container '')"));
         }
         for (_, field, value) in fields {
-            let found = match self.check(value) {
+            let inferred = match self.check(value) {
                 Type::List(list) => list.item.clone(),
                 other => other,
             };
-            let wanted = format!("{name}.{field}");
+            let expected = format!("{name}.{field}");
             if **name == *"JSONPatch" {
                 if !matches!(&**field, "op" | "path" | "from" | "value") {
-                    self.wrong(value.at, format!("undefined field '{field}'"));
+                    self.report(value.offset, format!("undefined field '{field}'"));
                 }
-            } else if matches!(&found, Type::Made(found) if **found != *wanted) {
-                self.wrong(
-                    value.at,
-                    format!("expected type of field '{field}' is '{wanted}' but provided type is '{found}'"),
+            } else if matches!(&inferred, Type::Constructed(inferred) if **inferred != *expected) {
+                self.report(
+                    value.offset,
+                    format!(
+                        "expected type of field '{field}' is '{expected}' but provided type is '{inferred}'"
+                    ),
                 );
             }
         }
-        Type::Made(Arc::clone(name))
+        Type::Constructed(Arc::clone(name))
     }
 
-    fn repeat(&mut self, at: usize, one: &Loop) -> Type {
-        let over = self.check(&one.over);
-        let is_optional = matches!(one.how, How::OptMap | How::OptFlatMap);
-        let entries = match &over {
+    fn check_comprehension(&mut self, offset: usize, comprehension: &Comprehension) -> Type {
+        let range_type = self.check(&comprehension.range);
+        let is_optional = matches!(comprehension.kind, MacroKind::OptMap | MacroKind::OptFlatMap);
+        let entries = match &range_type {
             Type::Optional(inner) if is_optional => Some(((**inner).clone(), Type::Dyn)),
             Type::Dyn => Some((Type::Dyn, Type::Dyn)),
             _ if is_optional => None,
-            other => other.entries(),
+            other => other.iteration_types(),
         };
         let Some((key, value)) = entries else {
-            let words = if is_optional {
-                format!("found no matching overload for 'hasValue' applied to '{over}.()'")
+            let message = if is_optional {
+                format!("found no matching overload for 'hasValue' applied to '{range_type}.()'")
             } else {
                 format!(
-                    "expression of type '{over}' cannot be range of a comprehension (must be list, map, or dynamic)"
+                    "expression of type '{range_type}' cannot be range of a comprehension (must be list, map, or dynamic)"
                 )
             };
-            return self.wrong(one.over.at, words);
+            return self.report(comprehension.range.offset, message);
         };
         // With one variable it stands for the items of a list, and for the keys of a map.
-        let item = if matches!(over, Type::List(_)) { value.clone() } else { key.clone() };
+        let item = if matches!(range_type, Type::List(_)) { value.clone() } else { key.clone() };
         let count = self.locals.len();
-        match one.names.as_slice() {
+        match comprehension.variables.as_slice() {
             [name] => self.locals.push((Arc::clone(name), item.clone())),
             [first, second] => {
                 self.locals.push((Arc::clone(first), key.clone()));
@@ -384,50 +404,50 @@ impl<'e> Checker<'e> {
             }
             _ => {}
         }
-        if let Some(filter) = &one.filter {
-            let found = self.check(filter);
-            self.must_be_true(filter.at, &found, "_?_:_");
+        if let Some(filter) = &comprehension.filter {
+            let inferred = self.check(filter);
+            self.require_bool(filter.offset, &inferred, "_?_:_");
         }
-        let body = self.check(&one.body);
+        let body = self.check(&comprehension.body);
         self.locals.truncate(count);
-        match one.how {
-            How::All => self.must_be_true(at, &body, "_&&_"),
-            How::Exists => self.must_be_true(at, &body, "_||_"),
-            How::ExistsOne => self.must_be_true(at, &body, "_?_:_"),
-            How::Filter => {
-                self.must_be_true(at, &body, "_?_:_");
+        match comprehension.kind {
+            MacroKind::All => self.require_bool(offset, &body, "_&&_"),
+            MacroKind::Exists => self.require_bool(offset, &body, "_||_"),
+            MacroKind::ExistsOne => self.require_bool(offset, &body, "_?_:_"),
+            MacroKind::Filter => {
+                self.require_bool(offset, &body, "_?_:_");
                 Type::list(item)
             }
-            How::SortBy
-                if matches!(over, Type::Map(_))
+            MacroKind::SortBy
+                if matches!(range_type, Type::Map(_))
                     || matches!(
                         body,
                         Type::List(_) | Type::Map(_) | Type::Object(_) | Type::Optional(_) | Type::Opaque(_)
                     ) =>
             {
-                self.no_overload(at, "sortBy", true, &[over, body])
+                self.no_overload(offset, "sortBy", true, &[range_type, body])
             }
-            How::SortBy => Type::list(item),
-            How::TransformMapEntry if !matches!(body, Type::Map(_) | Type::Dyn) => {
-                self.no_overload(at, "transformMapEntry", true, &[over, body])
+            MacroKind::SortBy => Type::list(item),
+            MacroKind::TransformMapEntry if !matches!(body, Type::Map(_) | Type::Dyn) => {
+                self.no_overload(offset, "transformMapEntry", true, &[range_type, body])
             }
-            How::Map => Type::list(body),
-            How::TransformMap => Type::map(key, body),
-            How::TransformMapEntry | How::OptFlatMap => body,
-            How::OptMap => Type::optional(body),
+            MacroKind::Map => Type::list(body),
+            MacroKind::TransformMap => Type::map(key, body),
+            MacroKind::TransformMapEntry | MacroKind::OptFlatMap => body,
+            MacroKind::OptMap => Type::optional(body),
         }
     }
 
-    fn must_be_true(&mut self, at: usize, found: &Type, name: &str) -> Type {
-        if !is_truth(found) {
-            self.no_overload(at, name, false, &[Type::Bool, found.clone()]);
+    fn require_bool(&mut self, offset: usize, inferred: &Type, name: &str) -> Type {
+        if !is_bool_or_dyn(inferred) {
+            self.no_overload(offset, name, false, &[Type::Bool, inferred.clone()]);
         }
         Type::Bool
     }
 }
 
-fn is_truth(found: &Type) -> bool {
-    matches!(found, Type::Bool | Type::Dyn)
+fn is_bool_or_dyn(inferred: &Type) -> bool {
+    matches!(inferred, Type::Bool | Type::Dyn)
 }
 
 fn is_empty_literal(expr: &Expr) -> bool {

@@ -51,15 +51,15 @@ pub fn escape(name: &str) -> Option<Cow<'_, str>> {
         return Some(name.into());
     }
     let (mut out, mut rest) = (String::with_capacity(name.len() + 16), name);
-    while let Some(letter) = rest.chars().next() {
+    while let Some(ch) = rest.chars().next() {
         match ESCAPES.iter().find(|(from, _)| rest.starts_with(from)) {
             Some((from, to)) => {
                 out += to;
                 rest = &rest[from.len()..];
             }
             None => {
-                out.push(letter);
-                rest = &rest[letter.len_utf8()..];
+                out.push(ch);
+                rest = &rest[ch.len_utf8()..];
             }
         }
     }
@@ -76,15 +76,15 @@ pub(super) fn unescape(name: &str) -> Cow<'_, str> {
         return word.to_owned().into();
     }
     let (mut out, mut rest) = (String::with_capacity(name.len()), name);
-    while let Some(letter) = rest.chars().next() {
+    while let Some(ch) = rest.chars().next() {
         match ESCAPES.iter().find(|(_, to)| rest.starts_with(to)) {
             Some((from, to)) => {
                 out += from;
                 rest = &rest[to.len()..];
             }
             None => {
-                out.push(letter);
-                rest = &rest[letter.len_utf8()..];
+                out.push(ch);
+                rest = &rest[ch.len_utf8()..];
             }
         }
     }
@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_escaped_and_found_again() {
+    fn escaping_round_trips() {
         let check = |name: &str, expect: Option<&str>| {
             assert_eq!(escape(name).as_deref(), expect, "{name}");
             if let Some(escaped) = expect {

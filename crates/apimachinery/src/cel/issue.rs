@@ -6,32 +6,32 @@ use std::fmt::Write as _;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Issue {
     /// The byte where it is.
-    pub(super) at: usize,
-    words: String,
+    pub(super) offset: usize,
+    message: String,
 }
 
 impl Issue {
-    pub(super) fn new(at: usize, words: impl Into<String>) -> Self {
-        Self { at, words: words.into() }
+    pub(super) fn new(offset: usize, message: impl Into<String>) -> Self {
+        Self { offset, message: message.into() }
     }
 
-    pub(super) fn syntax(at: usize, words: impl Into<String>) -> Self {
-        Self::new(at, format!("Syntax error: {}", words.into()))
+    pub(super) fn syntax(offset: usize, message: impl Into<String>) -> Self {
+        Self::new(offset, format!("Syntax error: {}", message.into()))
     }
 }
 
 /// All faults, each with its line and a mark below it.
-pub(super) fn shown(text: &str, issues: &[Issue]) -> String {
+pub(super) fn format_issues(text: &str, issues: &[Issue]) -> String {
     let mut out = String::new();
     for issue in issues {
         if !out.is_empty() {
             out.push('\n');
         }
-        let before = &text[..issue.at.min(text.len())];
-        let start = before.rfind('\n').map_or(0, |at| at + 1);
+        let before = &text[..issue.offset.min(text.len())];
+        let start = before.rfind('\n').map_or(0, |offset| offset + 1);
         let (line, column) = (before.matches('\n').count() + 1, before[start..].chars().count());
-        let shown = text[start..].split('\n').next().unwrap_or_default().replace('\t', " ");
-        let _ = write!(out, "ERROR: <input>:{line}:{}: {}\n | {shown}\n | ", column + 1, issue.words);
+        let source_line = text[start..].split('\n').next().unwrap_or_default().replace('\t', " ");
+        let _ = write!(out, "ERROR: <input>:{line}:{}: {}\n | {source_line}\n | ", column + 1, issue.message);
         out.extend(std::iter::repeat_n('.', column));
         out.push('^');
     }

@@ -18,15 +18,16 @@
 //! # Ok::<(), String>(())
 //! ```
 
-mod amount;
 mod check;
 mod cost;
+mod cost_meter;
 mod escape;
 mod eval;
 mod issue;
 mod library;
 mod opaque;
 mod parse;
+mod quantity;
 mod syntax;
 #[cfg(test)]
 mod tests;
@@ -35,7 +36,6 @@ mod token;
 mod types;
 mod value;
 mod well_known;
-mod work;
 
 use std::sync::Arc;
 
@@ -44,13 +44,13 @@ use syntax::Expr;
 
 use crate::structural::patterns::Pattern;
 
-pub use cost::{Extent, estimate};
+pub use cost::{SizeBounds, estimate};
+pub use cost_meter::EvalError;
 pub use escape::escape;
 pub use eval::Scope;
-pub use opaque::{AUTHORIZER, Authorizer, Decision, Opaque, Question};
-pub use types::{Keys, ListType, ObjectType, Type};
+pub use opaque::{AUTHORIZER, Authorizer, AuthzCheck, Decision, Opaque};
+pub use types::{ItemIdentity, ListType, ObjectType, Type};
 pub use value::{Key, List, Map, Text, Value};
-pub use work::Fault;
 
 /// What one evaluation may cost (upstream: `PerCallLimit`): about a tenth of a second.
 pub const CALL_LIMIT: u64 = 1_000_000;
@@ -61,30 +61,30 @@ pub const BUDGET: u64 = 10_000_000;
 #[derive(Clone, Debug, Default)]
 pub struct Env {
     variables: Vec<(String, Type)>,
-    makes_objects: bool,
+    allows_object_literals: bool,
 }
 
 impl Env {
     /// These variables.
     pub fn new(variables: impl IntoIterator<Item = (&'static str, Type)>) -> Self {
-        let variables = variables.into_iter().map(|(name, of)| (name.to_owned(), of)).collect();
-        Self { variables, makes_objects: false }
+        let variables = variables.into_iter().map(|(name, ty)| (name.to_owned(), ty)).collect();
+        Self { variables, allows_object_literals: false }
     }
 
     /// One variable more; it takes the place of another one of its name.
-    pub fn set(&mut self, name: &str, of: Type) {
-        self.variables.retain(|(known, _)| known != name);
-        self.variables.push((name.to_owned(), of));
+    pub fn set(&mut self, name: &str, ty: Type) {
+        self.variables.retain(|(declared, _)| declared != name);
+        self.variables.push((name.to_owned(), ty));
     }
 
     /// The same, where expressions may also make objects: `Object{…}`, `JSONPatch{…}`.
     #[must_use]
-    pub fn that_makes_objects(self) -> Self {
-        Self { makes_objects: true, ..self }
+    pub fn with_object_literals(self) -> Self {
+        Self { allows_object_literals: true, ..self }
     }
 
     fn variable(&self, name: &str) -> Option<&Type> {
-        self.variables.iter().find(|(known, _)| known == name).map(|(_, of)| of)
+        self.variables.iter().find(|(declared, _)| declared == name).map(|(_, ty)| ty)
     }
 }
 
@@ -102,11 +102,11 @@ impl Program {
     /// # Errors
     /// All that is wrong with it, with lines and columns, in upstream's words.
     pub fn compile(text: &str, env: &Env) -> Result<Self, String> {
-        let root = parse::parse(text).map_err(|fault| issue::shown(text, &[fault]))?;
+        let root = parse::parse(text).map_err(|error| issue::format_issues(text, &[error]))?;
         let mut checker = Checker::new(env);
         let result = checker.check(&root);
         if !checker.issues.is_empty() {
-            return Err(issue::shown(text, &checker.issues));
+            return Err(issue::format_issues(text, &checker.issues));
         }
         Ok(Self { root, result, patterns: checker.patterns })
     }
@@ -123,19 +123,19 @@ impl Program {
 
     /// Whether it asks for a variable.
     pub fn uses(&self, variable: &str) -> bool {
-        self.root.names(variable)
+        self.root.references(variable)
     }
 
     /// Evaluates it; what that costs is taken from the budget.
     ///
     /// # Errors
     /// When the expression makes no sense for these values, or costs more than it may.
-    pub fn evaluate<'a>(&'a self, scope: &mut Scope<'a>, budget: &mut u64) -> Result<Value<'a>, Fault> {
+    pub fn evaluate<'a>(&'a self, scope: &mut Scope<'a>, budget: &mut u64) -> Result<Value<'a>, EvalError> {
         let limit = CALL_LIMIT.min(*budget);
-        scope.work.limit(limit);
-        scope.work.know(&self.patterns);
+        scope.meter.set_limit(limit);
+        scope.meter.mark_precompiled(&self.patterns);
         let value = scope.eval(&self.root);
-        *budget -= limit - scope.work.left().min(limit);
+        *budget -= limit - scope.meter.remaining().min(limit);
         value
     }
 
@@ -143,10 +143,10 @@ impl Program {
     ///
     /// # Errors
     /// As [`Program::evaluate`], and when it gives neither true nor false.
-    pub fn is_true<'a>(&'a self, scope: &mut Scope<'a>, budget: &mut u64) -> Result<bool, Fault> {
+    pub fn is_true<'a>(&'a self, scope: &mut Scope<'a>, budget: &mut u64) -> Result<bool, EvalError> {
         match self.evaluate(scope, budget)? {
             Value::Bool(value) => Ok(value),
-            other => Err(Fault::new(format!("expected a bool but got {}", other.type_name()))),
+            other => Err(EvalError::new(format!("expected a bool but got {}", other.type_name()))),
         }
     }
 }

@@ -4,7 +4,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use super::amount::Amount;
+use super::quantity::CelQuantity;
 use crate::structural::formats::Url;
 
 /// A value of one of Kubernetes' own types.
@@ -17,13 +17,13 @@ pub enum Opaque<'a> {
     /// `url('https://example.com')`
     Url(Arc<Url>),
     /// `quantity('1Gi')`
-    Quantity(Arc<Amount>),
+    Quantity(Arc<CelQuantity>),
     /// `semver('1.2.3')`
     Semver(Arc<Semver>),
     /// `format.dns1123Label()`
     Format(&'static str),
     /// `authorizer`, and what is made of it.
-    Question(Arc<Question<'a>>),
+    AuthzCheck(Arc<AuthzCheck<'a>>),
     /// The answer.
     Decision(Arc<Decision>),
 }
@@ -32,23 +32,23 @@ pub enum Opaque<'a> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Semver {
     pub(super) numbers: [u64; 3],
-    pub(super) before: Vec<String>,
+    pub(super) prerelease: Vec<String>,
     pub(super) build: String,
 }
 
 /// Who can say what users may do.
 pub trait Authorizer: Sync {
     /// Whether it is allowed.
-    fn decide(&self, question: &Question<'_>) -> Decision;
+    fn authorize(&self, check: &AuthzCheck<'_>) -> Decision;
 }
 
 /// What somebody may want to do.
 #[derive(Clone)]
-pub struct Question<'a> {
+pub struct AuthzCheck<'a> {
     pub(super) authorizer: &'a dyn Authorizer,
-    pub(super) step: Step,
+    pub(super) stage: CheckStage,
     /// `NAMESPACE`, `NAME` of a ServiceAccount; `None`: whoever sends the request.
-    pub account: Option<(String, String)>,
+    pub service_account: Option<(String, String)>,
     /// The verb.
     pub verb: String,
     /// A path that is none of a resource's.
@@ -67,8 +67,8 @@ pub struct Question<'a> {
 
 /// How much of a question has been asked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Step {
-    Who,
+pub(super) enum CheckStage {
+    Principal,
     Path,
     Group,
     Resource,
@@ -83,27 +83,27 @@ pub struct Decision {
     pub reason: String,
 }
 
-impl<'a> Question<'a> {
+impl<'a> AuthzCheck<'a> {
     /// `authorizer`: who sends the request, and nothing more.
     pub fn new(authorizer: &'a dyn Authorizer) -> Self {
-        let none = String::new;
+        let empty = String::new;
         Self {
             authorizer,
-            step: Step::Who,
-            account: None,
-            verb: none(),
-            path: none(),
-            group: none(),
-            resource: none(),
-            subresource: none(),
-            namespace: none(),
-            name: none(),
+            stage: CheckStage::Principal,
+            service_account: None,
+            verb: empty(),
+            path: empty(),
+            group: empty(),
+            resource: empty(),
+            subresource: empty(),
+            namespace: empty(),
+            name: empty(),
         }
     }
 
     /// `authorizer.requestResource`: what the request is about.
     #[must_use]
-    pub fn about(
+    pub fn for_resource(
         mut self,
         group: &str,
         resource: &str,
@@ -111,7 +111,7 @@ impl<'a> Question<'a> {
         namespace: &str,
         name: &str,
     ) -> Self {
-        self.step = Step::Resource;
+        self.stage = CheckStage::Resource;
         self.group = group.to_owned();
         self.resource = resource.to_owned();
         self.subresource = subresource.to_owned();
@@ -121,9 +121,9 @@ impl<'a> Question<'a> {
     }
 }
 
-impl fmt::Debug for Question<'_> {
+impl fmt::Debug for AuthzCheck<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?} {} {}{}/{}", self.step, self.verb, self.path, self.group, self.resource)
+        write!(f, "{:?} {} {}{}/{}", self.stage, self.verb, self.path, self.group, self.resource)
     }
 }
 
@@ -149,11 +149,11 @@ impl Opaque<'_> {
             Self::Quantity(_) => QUANTITY,
             Self::Semver(_) => SEMVER,
             Self::Format(_) => FORMAT,
-            Self::Question(question) => match question.step {
-                Step::Who => AUTHORIZER,
-                Step::Path => PATH_CHECK,
-                Step::Group => GROUP_CHECK,
-                Step::Resource => RESOURCE_CHECK,
+            Self::AuthzCheck(check) => match check.stage {
+                CheckStage::Principal => AUTHORIZER,
+                CheckStage::Path => PATH_CHECK,
+                CheckStage::Group => GROUP_CHECK,
+                CheckStage::Resource => RESOURCE_CHECK,
             },
             Self::Decision(_) => DECISION,
         }
@@ -163,13 +163,13 @@ impl Opaque<'_> {
 impl PartialEq for Opaque<'_> {
     fn eq(&self, other: &Self) -> bool {
         match (self, other) {
-            (Self::Ip(one), Self::Ip(two)) => one == two,
-            (Self::Cidr(one, bits), Self::Cidr(two, others)) => one == two && bits == others,
-            (Self::Url(one), Self::Url(two)) => one == two,
-            (Self::Quantity(one), Self::Quantity(two)) => one.compare(**two).is_eq(),
-            (Self::Semver(one), Self::Semver(two)) => one.cmp_precedence(two).is_eq(),
-            (Self::Format(one), Self::Format(two)) => one == two,
-            (Self::Decision(one), Self::Decision(two)) => one == two,
+            (Self::Ip(left), Self::Ip(right)) => left == right,
+            (Self::Cidr(left, bits), Self::Cidr(right, other_bits)) => left == right && bits == other_bits,
+            (Self::Url(left), Self::Url(right)) => left == right,
+            (Self::Quantity(left), Self::Quantity(right)) => left.compare(**right).is_eq(),
+            (Self::Semver(left), Self::Semver(right)) => left.cmp_precedence(right).is_eq(),
+            (Self::Format(left), Self::Format(right)) => left == right,
+            (Self::Decision(left), Self::Decision(right)) => left == right,
             _ => false,
         }
     }

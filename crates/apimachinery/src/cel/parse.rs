@@ -7,27 +7,28 @@ use super::check::is_type_name;
 use super::escape::is_reserved;
 use super::issue::Issue;
 use super::library;
-use super::syntax::{Access, Expr, How, Kind, Literal, Loop};
-use super::token::{Token, tokens};
+use super::syntax::{Access, Comprehension, Expr, Kind, Literal, MacroKind};
+use super::token::{Token, tokenize};
 
 /// The longest text, in letters (upstream: `expressionSizeCodePointLimit`).
-const LONGEST: usize = 100_000;
+const MAX_EXPRESSION_LEN: usize = 100_000;
 /// The limit on nesting and on operator and member chains (upstream: `maxRecursionDepth`, plus the leaf).
-const DEEPEST: usize = 251;
+const MAX_RECURSION_DEPTH: usize = 251;
 
 /// The binary operators, from the lowest precedence to the highest.
 const PRECEDENCE: [&[&str]; 5] =
     [&["||"], &["&&"], &["==", "!=", "<", "<=", ">", ">=", "in"], &["+", "-"], &["*", "/", "%"]];
 
-type Parsed = Result<Expr, Issue>;
+type ParseResult = Result<Expr, Issue>;
 
-pub(super) fn parse(text: &str) -> Parsed {
+pub(super) fn parse(text: &str) -> ParseResult {
     let length = text.chars().count();
-    if length > LONGEST {
-        let words = format!("expression code point size exceeds limit: size: {length}, limit {LONGEST}");
-        return Err(Issue::new(0, words));
+    if length > MAX_EXPRESSION_LEN {
+        let message =
+            format!("expression code point size exceeds limit: size: {length}, limit {MAX_EXPRESSION_LEN}");
+        return Err(Issue::new(0, message));
     }
-    let mut parser = Parser { tokens: tokens(text)?, next: 0, depth: 0 };
+    let mut parser = Parser { tokens: tokenize(text)?, next: 0, depth: 0 };
     let root = parser.expression()?;
     match parser.peek() {
         Token::End => Ok(root),
@@ -50,7 +51,7 @@ impl Parser {
         &self.tokens[self.next].1
     }
 
-    fn at(&self) -> usize {
+    fn offset(&self) -> usize {
         self.tokens[self.next].0
     }
 
@@ -61,40 +62,43 @@ impl Parser {
     }
 
     /// Takes the sign when it comes next; answers with where it stood.
-    fn sign(&mut self, sign: &str) -> Option<usize> {
-        let at = self.at();
-        (matches!(self.peek(), Token::Sign(next) if *next == sign)).then(|| {
+    fn eat_symbol(&mut self, symbol: &str) -> Option<usize> {
+        let offset = self.offset();
+        (matches!(self.peek(), Token::Symbol(next) if *next == symbol)).then(|| {
             self.advance();
-            at
+            offset
         })
     }
 
-    fn expect(&mut self, sign: &str) -> Result<usize, Issue> {
-        self.sign(sign).ok_or_else(|| self.unexpected(&format!("'{sign}'")))
+    fn expect(&mut self, symbol: &str) -> Result<usize, Issue> {
+        self.eat_symbol(symbol).ok_or_else(|| self.unexpected(&format!("'{symbol}'")))
     }
 
-    fn unexpected(&self, wanted: &str) -> Issue {
+    fn unexpected(&self, expected: &str) -> Issue {
         let found = match self.peek() {
             Token::End => "<EOF>".to_owned(),
             Token::Name(name) => name.to_string(),
-            Token::Sign(sign) => (*sign).to_owned(),
+            Token::Symbol(symbol) => (*symbol).to_owned(),
             _ => "literal".to_owned(),
         };
-        Issue::syntax(self.at(), format!("mismatched input '{found}' expecting {wanted}"))
+        Issue::syntax(self.offset(), format!("mismatched input '{found}' expecting {expected}"))
     }
 
-    fn node(at: usize, kind: Kind) -> Parsed {
-        let mut node = Expr { at, height: 0, kind };
-        node.height = 1 + node.parts().iter().map(|part| part.height).max().unwrap_or_default();
-        if node.height > DEEPEST {
-            return Err(Issue::new(at, format!("expression recursion limit exceeded: {DEEPEST}")));
+    fn node(offset: usize, kind: Kind) -> ParseResult {
+        let mut node = Expr { offset, height: 0, kind };
+        node.height = 1 + node.children().iter().map(|part| part.height).max().unwrap_or_default();
+        if node.height > MAX_RECURSION_DEPTH {
+            return Err(Issue::new(
+                offset,
+                format!("expression recursion limit exceeded: {MAX_RECURSION_DEPTH}"),
+            ));
         }
         Ok(node)
     }
 
-    fn call(at: usize, name: &str, is_member: bool, args: Vec<Expr>) -> Parsed {
+    fn call(offset: usize, name: &str, is_member: bool, args: Vec<Expr>) -> ParseResult {
         Self::node(
-            at,
+            offset,
             Kind::Call {
                 name: name.into(),
                 function: library::find(name),
@@ -106,153 +110,156 @@ impl Parser {
     }
 
     /// `a ? b : c`
-    fn expression(&mut self) -> Parsed {
+    fn expression(&mut self) -> ParseResult {
         self.depth += 1;
-        if self.depth > DEEPEST {
-            return Err(Issue::new(self.at(), format!("expression recursion limit exceeded: {DEEPEST}")));
+        if self.depth > MAX_RECURSION_DEPTH {
+            return Err(Issue::new(
+                self.offset(),
+                format!("expression recursion limit exceeded: {MAX_RECURSION_DEPTH}"),
+            ));
         }
-        let mut whole = self.binary();
-        if let Some(at) = self.sign("?") {
-            whole = whole.and_then(|condition| self.conditional(at, condition));
+        let mut result = self.binary();
+        if let Some(offset) = self.eat_symbol("?") {
+            result = result.and_then(|condition| self.conditional(offset, condition));
         }
         self.depth -= 1;
-        whole
+        result
     }
 
-    fn conditional(&mut self, at: usize, condition: Expr) -> Parsed {
+    fn conditional(&mut self, offset: usize, condition: Expr) -> ParseResult {
         let then = self.binary()?;
         self.expect(":")?;
         let other = self.expression()?;
-        Self::node(at, Kind::If(Box::new([condition, then, other])))
+        Self::node(offset, Kind::If(Box::new([condition, then, other])))
     }
 
     /// Parses all operands before applying precedence, so that nested expressions do not recurse through each level.
-    fn binary(&mut self) -> Parsed {
+    fn binary(&mut self) -> ParseResult {
         let (first, mut rest) = (self.unary()?, Operations::new());
         loop {
-            let (at, operator) = match self.peek() {
-                Token::Sign(sign) if PRECEDENCE.iter().any(|level| level.contains(sign)) => {
-                    (self.at(), *sign)
+            let (offset, operator) = match self.peek() {
+                Token::Symbol(symbol) if PRECEDENCE.iter().any(|level| level.contains(symbol)) => {
+                    (self.offset(), *symbol)
                 }
-                Token::Name(name) if **name == *"in" => (self.at(), "in"),
+                Token::Name(name) if **name == *"in" => (self.offset(), "in"),
                 _ => return combine(first, &mut rest, &PRECEDENCE),
             };
             self.advance();
-            rest.push_back((at, operator, self.unary()?));
+            rest.push_back((offset, operator, self.unary()?));
         }
     }
 
-    fn unary(&mut self) -> Parsed {
-        if matches!(self.peek(), Token::Sign("!" | "-")) { self.prefixed() } else { self.member() }
+    fn unary(&mut self) -> ParseResult {
+        if matches!(self.peek(), Token::Symbol("!" | "-")) { self.prefixed() } else { self.member() }
     }
 
-    fn prefixed(&mut self) -> Parsed {
-        for (sign, name) in [("!", "!_"), ("-", "-_")] {
-            let Some(at) = self.sign(sign) else { continue };
+    fn prefixed(&mut self) -> ParseResult {
+        for (symbol, name) in [("!", "!_"), ("-", "-_")] {
+            let Some(offset) = self.eat_symbol(symbol) else { continue };
             // Two of them are none.
             let mut is_odd = true;
-            while self.sign(sign).is_some() {
+            while self.eat_symbol(symbol).is_some() {
                 is_odd = !is_odd;
             }
             let inner = match self.peek() {
-                Token::Int(_) | Token::Double(_) if sign == "-" && is_odd => return self.negative(at),
+                Token::Int(_) | Token::Double(_) if symbol == "-" && is_odd => return self.negative(offset),
                 _ => self.member()?,
             };
-            return if is_odd { Self::call(at, name, false, vec![inner]) } else { Ok(inner) };
+            return if is_odd { Self::call(offset, name, false, vec![inner]) } else { Ok(inner) };
         }
         self.member()
     }
 
     /// A number below zero: the least of them is none without its sign.
-    fn negative(&mut self, at: usize) -> Parsed {
+    fn negative(&mut self, offset: usize) -> ParseResult {
         let literal = match self.advance() {
             Token::Int(value) => 0_i64.checked_sub_unsigned(value).map(Literal::Int),
             Token::Double(value) => Some(Literal::Double(-value)),
             _ => None,
         };
-        let literal = literal.ok_or_else(|| Issue::syntax(at, "invalid int literal"))?;
-        let number = Self::node(at, Kind::Literal(literal))?;
+        let literal = literal.ok_or_else(|| Issue::syntax(offset, "invalid int literal"))?;
+        let number = Self::node(offset, Kind::Literal(literal))?;
         self.suffixes(number)
     }
 
-    fn member(&mut self) -> Parsed {
+    fn member(&mut self) -> ParseResult {
         let primary = self.primary()?;
         self.suffixes(primary)
     }
 
     /// `.field`, `.function(…)`, `[index]`, `.Type{…}`
-    fn suffixes(&mut self, mut of: Expr) -> Parsed {
+    fn suffixes(&mut self, mut operand: Expr) -> ParseResult {
         loop {
-            let at = self.at();
-            of = match self.peek() {
-                Token::Sign(".") => self.field_or_call(at, of),
-                Token::Sign("[") => self.index(at, of),
-                Token::Sign("{") => match qualified(&of) {
-                    Some(name) => self.made(at, name.into()),
+            let offset = self.offset();
+            operand = match self.peek() {
+                Token::Symbol(".") => self.field_or_call(offset, operand),
+                Token::Symbol("[") => self.index(offset, operand),
+                Token::Symbol("{") => match qualified_name(&operand) {
+                    Some(name) => self.object_literal(offset, name.into()),
                     None => break,
                 },
                 _ => break,
             }?;
         }
-        Ok(of)
+        Ok(operand)
     }
 
-    fn field_or_call(&mut self, at: usize, of: Expr) -> Parsed {
+    fn field_or_call(&mut self, offset: usize, operand: Expr) -> ParseResult {
         self.advance();
-        let how = if self.sign("?").is_some() { Access::Optional } else { Access::Plain };
+        let kind = if self.eat_symbol("?").is_some() { Access::Optional } else { Access::Plain };
         let field = match self.peek() {
             Token::Name(name) if !matches!(&**name, "true" | "false" | "null" | "in") => Arc::clone(name),
             _ => return Err(self.unexpected("a name")),
         };
         self.advance();
-        if how == Access::Plain
-            && let Some(open) = self.sign("(")
+        if kind == Access::Plain
+            && let Some(open) = self.eat_symbol("(")
         {
-            return member_call(open, of, &field, self.arguments(")")?);
+            return member_call(open, operand, &field, self.arguments(")")?);
         }
-        select(at, of, field, how)
+        select(offset, operand, field, kind)
     }
 
-    fn index(&mut self, at: usize, of: Expr) -> Parsed {
+    fn index(&mut self, offset: usize, operand: Expr) -> ParseResult {
         self.advance();
-        let name = if self.sign("?").is_some() { "_[?_]" } else { "_[_]" };
-        self.enclosed("]").and_then(|index| Self::call(at, name, false, vec![of, index]))
+        let name = if self.eat_symbol("?").is_some() { "_[?_]" } else { "_[_]" };
+        self.enclosed("]").and_then(|index| Self::call(offset, name, false, vec![operand, index]))
     }
 
     /// Parses an expression and its closing bracket.
-    fn enclosed(&mut self, end: &str) -> Parsed {
+    fn enclosed(&mut self, end: &str) -> ParseResult {
         self.expression().and_then(|inner| self.expect(end).map(|_| inner))
     }
 
-    fn primary(&mut self) -> Parsed {
-        let (at, before) = (self.at(), self.next);
+    fn primary(&mut self) -> ParseResult {
+        let (offset, before) = (self.offset(), self.next);
         match self.advance() {
-            Token::Name(name) if !is_reserved(&name) => match self.sign("(") {
+            Token::Name(name) if !is_reserved(&name) => match self.eat_symbol("(") {
                 Some(open) => self.arguments(")").and_then(|args| global_call(open, &name, args)),
-                None => Self::node(at, Kind::Name(name)),
+                None => Self::node(offset, Kind::Name(name)),
             },
-            Token::Sign("(") => self.enclosed(")"),
-            Token::Sign("[") => self.list(at),
-            Token::Sign("{") => self.map(at),
+            Token::Symbol("(") => self.enclosed(")"),
+            Token::Symbol("[") => self.list(offset),
+            Token::Symbol("{") => self.map(offset),
             // A leading dot asks for the outermost name, and there are no others.
-            Token::Sign(".") if matches!(self.peek(), Token::Name(_)) => self.primary(),
+            Token::Symbol(".") if matches!(self.peek(), Token::Name(_)) => self.primary(),
             _ => {
                 self.next = before;
-                self.literal(at)
+                self.literal(offset)
             }
         }
     }
 
-    fn literal(&mut self, at: usize) -> Parsed {
+    fn literal(&mut self, offset: usize) -> ParseResult {
         let literal = match self.peek().clone() {
             Token::Name(name) => match &*name {
                 "true" => Literal::Bool(true),
                 "false" => Literal::Bool(false),
                 "null" => Literal::Null,
-                word => return Err(Issue::syntax(at, format!("reserved identifier: {word}"))),
+                word => return Err(Issue::syntax(offset, format!("reserved identifier: {word}"))),
             },
             Token::Int(value) => {
-                let value = i64::try_from(value).map_err(|_| Issue::syntax(at, "invalid int literal"))?;
+                let value = i64::try_from(value).map_err(|_| Issue::syntax(offset, "invalid int literal"))?;
                 Literal::Int(value)
             }
             Token::Uint(value) => Literal::Uint(value),
@@ -262,12 +269,12 @@ impl Parser {
             _ => return Err(self.unexpected("an expression")),
         };
         self.advance();
-        Self::node(at, Kind::Literal(literal))
+        Self::node(offset, Kind::Literal(literal))
     }
 
     fn arguments(&mut self, end: &str) -> Result<Vec<Expr>, Issue> {
         let mut args = Vec::new();
-        while self.sign(end).is_none() {
+        while self.eat_symbol(end).is_none() {
             if !args.is_empty() {
                 self.expect(",")?;
             }
@@ -282,36 +289,36 @@ impl Parser {
         end: &str,
         mut entry: impl FnMut(&mut Self, bool) -> Result<T, Issue>,
     ) -> Result<Vec<T>, Issue> {
-        let mut all = Vec::new();
-        if self.sign(",").is_some() {
-            return self.expect(end).map(|_| all);
+        let mut entries = Vec::new();
+        if self.eat_symbol(",").is_some() {
+            return self.expect(end).map(|_| entries);
         }
-        while self.sign(end).is_none() {
-            let is_optional = self.sign("?").is_some();
-            all.push(entry(self, is_optional)?);
-            if self.sign(",").is_none() {
+        while self.eat_symbol(end).is_none() {
+            let is_optional = self.eat_symbol("?").is_some();
+            entries.push(entry(self, is_optional)?);
+            if self.eat_symbol(",").is_none() {
                 self.expect(end)?;
                 break;
             }
         }
-        Ok(all)
+        Ok(entries)
     }
 
-    fn list(&mut self, at: usize) -> Parsed {
+    fn list(&mut self, offset: usize) -> ParseResult {
         let items = self.entries("]", |parser, is_optional| Ok((is_optional, parser.expression()?)))?;
-        Self::node(at, Kind::List(items))
+        Self::node(offset, Kind::List(items))
     }
 
-    fn map(&mut self, at: usize) -> Parsed {
+    fn map(&mut self, offset: usize) -> ParseResult {
         let entries = self.entries("}", |parser, is_optional| {
             let key = parser.expression()?;
             parser.expect(":")?;
             Ok((is_optional, key, parser.expression()?))
         })?;
-        Self::node(at, Kind::Map(entries))
+        Self::node(offset, Kind::Map(entries))
     }
 
-    fn made(&mut self, at: usize, name: Arc<str>) -> Parsed {
+    fn object_literal(&mut self, offset: usize, name: Arc<str>) -> ParseResult {
         self.advance();
         let fields = self.entries("}", |parser, is_optional| {
             let Token::Name(field) = parser.peek().clone() else { return Err(parser.unexpected("a name")) };
@@ -319,24 +326,24 @@ impl Parser {
             parser.expect(":")?;
             Ok((is_optional, field, parser.expression()?))
         })?;
-        Self::node(at, Kind::Made { name, fields })
+        Self::node(offset, Kind::ObjectLiteral { name, fields })
     }
 }
 
 /// Applies the leading operations that belong to the given precedence levels.
-fn combine(first: Expr, rest: &mut Operations, levels: &[&[&str]]) -> Parsed {
+fn combine(first: Expr, rest: &mut Operations, levels: &[&[&str]]) -> ParseResult {
     let (Some((level, higher)), false) = (levels.split_first(), rest.is_empty()) else { return Ok(first) };
     let mut left = combine(first, rest, higher)?;
     // `&&` and `||` take any number of operands, so a long chain does not nest.
-    let (start, mut operands) = (rest.front().map_or(0, |(at, ..)| *at), Vec::new());
+    let (start, mut operands) = (rest.front().map_or(0, |(offset, ..)| *offset), Vec::new());
     while rest.front().is_some_and(|(_, operator, _)| level.contains(operator))
-        && let Some((at, operator, right)) = rest.pop_front()
+        && let Some((offset, operator, right)) = rest.pop_front()
     {
         let right = combine(right, rest, higher)?;
         match operator {
             "&&" | "||" => operands.push(right),
-            "in" => left = Parser::call(at, "@in", false, vec![left, right])?,
-            _ => left = Parser::call(at, &format!("_{operator}_"), false, vec![left, right])?,
+            "in" => left = Parser::call(offset, "@in", false, vec![left, right])?,
+            _ => left = Parser::call(offset, &format!("_{operator}_"), false, vec![left, right])?,
         }
     }
     if operands.is_empty() {
@@ -347,19 +354,21 @@ fn combine(first: Expr, rest: &mut Operations, levels: &[&[&str]]) -> Parsed {
 }
 
 /// `a.b.c`, when the expression is nothing but that.
-fn qualified(of: &Expr) -> Option<String> {
-    match &of.kind {
+fn qualified_name(operand: &Expr) -> Option<String> {
+    match &operand.kind {
         Kind::Name(name) => Some(name.to_string()),
-        Kind::Select { of, field, how: Access::Plain } => Some(format!("{}.{field}", qualified(of)?)),
+        Kind::Select { operand, field, kind: Access::Plain } => {
+            Some(format!("{}.{field}", qualified_name(operand)?))
+        }
         _ => None,
     }
 }
 
 /// Builds a field selection, unless it completes the name of a type or constant.
-fn select(at: usize, of: Expr, field: Arc<str>, how: Access) -> Parsed {
-    let mut node = Parser::node(at, Kind::Select { of: Box::new(of), field, how })?;
+fn select(offset: usize, operand: Expr, field: Arc<str>, kind: Access) -> ParseResult {
+    let mut node = Parser::node(offset, Kind::Select { operand: Box::new(operand), field, kind })?;
     // No such name has more than four parts.
-    match (node.height <= 4).then(|| qualified(&node)).flatten().as_deref() {
+    match (node.height <= 4).then(|| qualified_name(&node)).flatten().as_deref() {
         Some("google.protobuf.NullValue.NULL_VALUE") => node.kind = Kind::Literal(Literal::Int(0)),
         Some(name) if is_type_name(name) => node.kind = Kind::Name(name.into()),
         _ => {}
@@ -367,54 +376,66 @@ fn select(at: usize, of: Expr, field: Arc<str>, how: Access) -> Parsed {
     Ok(node)
 }
 
-fn global_call(at: usize, name: &str, mut args: Vec<Expr>) -> Parsed {
+fn global_call(offset: usize, name: &str, mut args: Vec<Expr>) -> ParseResult {
     if name != "has" || args.len() != 1 {
-        return Parser::call(at, name, false, args);
+        return Parser::call(offset, name, false, args);
     }
     match args.remove(0).kind {
-        Kind::Select { of, field, how: Access::Plain } => {
-            Parser::node(at, Kind::Select { of, field, how: Access::Test })
+        Kind::Select { operand, field, kind: Access::Plain } => {
+            Parser::node(offset, Kind::Select { operand, field, kind: Access::Presence })
         }
         // In `has(net.IP)`, `net` is a variable.
         Kind::Name(name) if name.starts_with("net.") => {
-            let of = Box::new(Parser::node(at, Kind::Name("net".into()))?);
-            Parser::node(at, Kind::Select { of, field: name["net.".len()..].into(), how: Access::Test })
+            let operand = Box::new(Parser::node(offset, Kind::Name("net".into()))?);
+            Parser::node(
+                offset,
+                Kind::Select { operand, field: name["net.".len()..].into(), kind: Access::Presence },
+            )
         }
-        _ => Err(Issue::new(at, "invalid argument to has() macro")),
+        _ => Err(Issue::new(offset, "invalid argument to has() macro")),
     }
 }
 
-fn member_call(at: usize, of: Expr, name: &str, mut args: Vec<Expr>) -> Parsed {
+fn member_call(offset: usize, operand: Expr, name: &str, mut args: Vec<Expr>) -> ParseResult {
     // `sets.contains(a, b)`: a function whose name has a dot.
-    let full = qualified(&of).map(|space| format!("{space}.{name}"));
+    let full = qualified_name(&operand).map(|namespace| format!("{namespace}.{name}"));
     if let Some(full) = full.filter(|full| library::find(full).is_some()) {
-        return Parser::call(at, &full, false, args);
+        return Parser::call(offset, &full, false, args);
     }
     let macros = match (name, args.len()) {
-        ("all", 2 | 3) => Some((How::All, args.len() - 1)),
-        ("exists", 2 | 3) => Some((How::Exists, args.len() - 1)),
-        ("exists_one", 2 | 3) | ("existsOne", 2 | 3) => Some((How::ExistsOne, args.len() - 1)),
-        ("sortBy", 2) => Some((How::SortBy, 1)),
-        ("filter", 2) => Some((How::Filter, 1)),
-        ("map", 2 | 3) => Some((How::Map, 1)),
-        ("transformList", 3 | 4) => Some((How::Map, 2)),
-        ("transformMap", 3 | 4) => Some((How::TransformMap, 2)),
-        ("transformMapEntry", 3 | 4) => Some((How::TransformMapEntry, 2)),
-        ("optMap", 2) => Some((How::OptMap, 1)),
-        ("optFlatMap", 2) => Some((How::OptFlatMap, 1)),
+        ("all", 2 | 3) => Some((MacroKind::All, args.len() - 1)),
+        ("exists", 2 | 3) => Some((MacroKind::Exists, args.len() - 1)),
+        ("exists_one", 2 | 3) | ("existsOne", 2 | 3) => Some((MacroKind::ExistsOne, args.len() - 1)),
+        ("sortBy", 2) => Some((MacroKind::SortBy, 1)),
+        ("filter", 2) => Some((MacroKind::Filter, 1)),
+        ("map", 2 | 3) => Some((MacroKind::Map, 1)),
+        ("transformList", 3 | 4) => Some((MacroKind::Map, 2)),
+        ("transformMap", 3 | 4) => Some((MacroKind::TransformMap, 2)),
+        ("transformMapEntry", 3 | 4) => Some((MacroKind::TransformMapEntry, 2)),
+        ("optMap", 2) => Some((MacroKind::OptMap, 1)),
+        ("optFlatMap", 2) => Some((MacroKind::OptFlatMap, 1)),
         _ => None,
     };
-    let Some((how, variables)) = macros else {
-        args.insert(0, of);
-        return Parser::call(at, name, true, args);
+    let Some((kind, variables)) = macros else {
+        args.insert(0, operand);
+        return Parser::call(offset, name, true, args);
     };
     let mut names = Vec::new();
     for variable in args.drain(..variables) {
         match variable.kind {
             Kind::Name(name) if !names.contains(&name) => names.push(name),
-            _ => return Err(Issue::new(variable.at, "argument must be a simple name")),
+            _ => return Err(Issue::new(variable.offset, "argument must be a simple name")),
         }
     }
-    let Some(body) = args.pop() else { return Err(Issue::new(at, "the macro has no expression")) };
-    Parser::node(at, Kind::Loop(Box::new(Loop { how, over: of, names, filter: args.pop(), body })))
+    let Some(body) = args.pop() else { return Err(Issue::new(offset, "the macro has no expression")) };
+    Parser::node(
+        offset,
+        Kind::Comprehension(Box::new(Comprehension {
+            kind,
+            range: operand,
+            variables: names,
+            filter: args.pop(),
+            body,
+        })),
+    )
 }

@@ -8,7 +8,7 @@ use super::library::Function;
 #[derive(Debug)]
 pub(super) struct Expr {
     /// The byte that errors point at.
-    pub(super) at: usize,
+    pub(super) offset: usize,
     /// How deep it nests.
     pub(super) height: usize,
     pub(super) kind: Kind,
@@ -19,9 +19,9 @@ pub(super) enum Kind {
     Literal(Literal),
     Name(Arc<str>),
     Select {
-        of: Box<Expr>,
+        operand: Box<Expr>,
         field: Arc<str>,
-        how: Access,
+        kind: Access,
     },
     /// A function or an operator; what it is called on comes first.
     Call {
@@ -41,11 +41,11 @@ pub(super) enum Kind {
     /// Keys and values.
     Map(Vec<(bool, Expr, Expr)>),
     /// `Object.spec{replicas: 3}`
-    Made {
+    ObjectLiteral {
         name: Arc<str>,
         fields: Vec<(bool, Arc<str>, Expr)>,
     },
-    Loop(Box<Loop>),
+    Comprehension(Box<Comprehension>),
 }
 
 #[derive(Clone, Debug)]
@@ -67,23 +67,23 @@ pub(super) enum Access {
     /// `a.?b`
     Optional,
     /// `has(a.b)`
-    Test,
+    Presence,
 }
 
 /// A macro that goes over a list or a map, or looks into an optional value.
 #[derive(Debug)]
-pub(super) struct Loop {
-    pub(super) how: How,
-    pub(super) over: Expr,
+pub(super) struct Comprehension {
+    pub(super) kind: MacroKind,
+    pub(super) range: Expr,
     /// With two names: places and items, or keys and values.
-    pub(super) names: Vec<Arc<str>>,
+    pub(super) variables: Vec<Arc<str>>,
     pub(super) filter: Option<Expr>,
     pub(super) body: Expr,
 }
 
 /// What becomes of each item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum How {
+pub(super) enum MacroKind {
     All,
     Exists,
     ExistsOne,
@@ -98,23 +98,27 @@ pub(super) enum How {
 
 impl Expr {
     /// The parts, as they stand in the text.
-    pub(super) fn parts(&self) -> Vec<&Self> {
+    pub(super) fn children(&self) -> Vec<&Self> {
         match &self.kind {
             Kind::Literal(_) | Kind::Name(_) => Vec::new(),
-            Kind::Select { of, .. } => vec![of],
+            Kind::Select { operand, .. } => vec![operand],
             Kind::Call { args, .. } => args.iter().collect(),
-            Kind::And(all) | Kind::Or(all) => all.iter().collect(),
+            Kind::And(operands) | Kind::Or(operands) => operands.iter().collect(),
             Kind::If(parts) => parts.iter().collect(),
             Kind::List(items) => items.iter().map(|(_, item)| item).collect(),
             Kind::Map(entries) => entries.iter().flat_map(|(_, key, value)| [key, value]).collect(),
-            Kind::Made { fields, .. } => fields.iter().map(|(_, _, value)| value).collect(),
-            Kind::Loop(one) => [&one.over].into_iter().chain(&one.filter).chain([&one.body]).collect(),
+            Kind::ObjectLiteral { fields, .. } => fields.iter().map(|(_, _, value)| value).collect(),
+            Kind::Comprehension(comprehension) => [&comprehension.range]
+                .into_iter()
+                .chain(&comprehension.filter)
+                .chain([&comprehension.body])
+                .collect(),
         }
     }
 
     /// Whether the variable is asked for anywhere.
-    pub(super) fn names(&self, variable: &str) -> bool {
+    pub(super) fn references(&self, variable: &str) -> bool {
         matches!(&self.kind, Kind::Name(name) if **name == *variable)
-            || self.parts().into_iter().any(|part| part.names(variable))
+            || self.children().into_iter().any(|child| child.references(variable))
     }
 }

@@ -1,30 +1,30 @@
 //! What expressions give, by the language's definition and Kubernetes' documentation, and what is refused.
 
-mod agreement;
 mod budget;
+mod upstream_compat;
 
 use serde_json::{Value as Json, json};
 
 use super::*;
 
-fn evaluate(text: &str, object: &Json, of: &Type) -> Result<String, String> {
-    let env = Env::new([("self", of.clone())]).that_makes_objects();
+fn evaluate(text: &str, object: &Json, ty: &Type) -> Result<String, String> {
+    let env = Env::new([("self", ty.clone())]).with_object_literals();
     let program = Program::compile(text, &env)?;
-    let mut scope = Scope::new([("self", Value::from_json(object, of))]);
-    let value = program.evaluate(&mut scope, &mut { BUDGET }).map_err(|fault| fault.to_string())?;
+    let mut scope = Scope::new([("self", Value::from_json(object, ty))]);
+    let value = program.evaluate(&mut scope, &mut { BUDGET }).map_err(|error| error.to_string())?;
     Ok(value.to_json().map_or_else(|| format!("{value:?}"), |json| json.to_string()))
 }
 
 /// Each line: an expression, ` => `, its value as JSON.
-fn check(table: &str, object: &Json, of: &Type) {
+fn check(table: &str, object: &Json, ty: &Type) {
     let lines = table.lines().map(str::trim).filter(|line| !line.is_empty());
-    let wrong = lines.filter_map(|line| {
+    let failures = lines.filter_map(|line| {
         let (text, expect) = line.rsplit_once(" => ").expect("a value");
-        let found = evaluate(text, object, of).unwrap_or_else(|error| format!("error: {error}"));
-        (found != expect).then(|| format!("{text}\n  expected {expect}\n  found    {found}"))
+        let actual = evaluate(text, object, ty).unwrap_or_else(|error| format!("error: {error}"));
+        (actual != expect).then(|| format!("{text}\n  expected {expect}\n  found    {actual}"))
     });
-    let wrong: Vec<String> = wrong.collect();
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    let failures: Vec<String> = failures.collect();
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
 #[test]
@@ -97,7 +97,7 @@ fn macros() {
 }
 
 #[test]
-fn texts_lists_and_sets() {
+fn strings_lists_and_sets() {
     let table = r#"
         'hello'.charAt(4) + 'hello'.charAt(5) => "o"
         'hello mellow'.indexOf('ello', 2) => 7
@@ -173,13 +173,13 @@ fn kubernetes_own_types() {
     check(table, &json!({}), &Type::Dyn);
 }
 
-fn typed() -> (Json, Type) {
+fn typed_fixture() -> (Json, Type) {
     let keyed = ListType {
         item: Type::object("item", [("name", Type::String), ("port", Type::Int)]),
-        keys: Keys::Fields(vec!["name".to_owned()]),
+        keys: ItemIdentity::Fields(vec!["name".to_owned()]),
     };
-    let set = ListType { item: Type::String, keys: Keys::Value };
-    let of = Type::object(
+    let set = ListType { item: Type::String, keys: ItemIdentity::Value };
+    let ty = Type::object(
         "selfType",
         [
             ("replicas", Type::Int),
@@ -198,12 +198,12 @@ fn typed() -> (Json, Type) {
     let object = json!({"replicas": 3, "weight": 1, "expires": "2024-01-01T00:00:00Z", "ttl": "1h", "key": "aGk=",
         "foo-bar": "x", "namespace": "n", "names": ["a", "b"], "any": "50%",
         "ports": [{"name": "a", "port": 1}, {"name": "b", "port": 2}], "labels": {"a-b": "c"}});
-    (object, of)
+    (object, ty)
 }
 
 #[test]
-fn schemas_say_what_values_are() {
-    let (object, of) = typed();
+fn schema_determines_value_types() {
+    let (object, ty) = typed_fixture();
     let table = r#"
         self.replicas + 1 => 4
         self.weight + 0.5 => 1.5
@@ -219,14 +219,14 @@ fn schemas_say_what_values_are() {
         has(self.labels) => true
     "#;
     let table: Vec<&str> = table.lines().filter(|line| !line.ends_with("=> error")).collect();
-    check(&table.join("\n"), &object, &of);
+    check(&table.join("\n"), &object, &ty);
 }
 
 #[test]
-fn what_can_never_work_is_refused_in_upstreams_words() {
-    let (_, of) = typed();
+fn compile_errors_match_upstream() {
+    let (_, ty) = typed_fixture();
     let check = |text: &str, expect: &str| {
-        let error = Program::compile(text, &Env::new([("self", of.clone())])).expect_err(text);
+        let error = Program::compile(text, &Env::new([("self", ty.clone())])).expect_err(text);
         assert!(error.starts_with(expect), "{text}\n  expected {expect}\n  found    {error}");
     };
     check(
@@ -262,10 +262,10 @@ fn what_can_never_work_is_refused_in_upstreams_words() {
 }
 
 #[test]
-fn what_makes_no_sense_for_a_value_is_an_error() {
+fn runtime_errors_are_reported() {
     let check = |text: &str, expect: &str| {
-        let found = evaluate(text, &json!({"a": 1, "list": []}), &Type::Dyn).expect_err(text);
-        assert_eq!(found, expect, "{text}");
+        let actual = evaluate(text, &json!({"a": 1, "list": []}), &Type::Dyn).expect_err(text);
+        assert_eq!(actual, expect, "{text}");
     };
     check("self.b", "no such key: b");
     check("self.list[0]", "index out of bounds: 0");

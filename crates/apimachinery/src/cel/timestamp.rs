@@ -6,15 +6,15 @@ use std::ops::RangeInclusive;
 use jiff::SignedDuration;
 use jiff::civil::{DateTime, date};
 
-use super::work::Fault;
+use super::cost_meter::EvalError;
 use crate::structural::formats::parse_date;
 
 const EPOCH: DateTime = date(1970, 1, 1).at(0, 0, 0, 0);
-const NANOS: i128 = 1_000_000_000;
+const NANOS_PER_SECOND: i128 = 1_000_000_000;
 /// The years 1 to 9999, in seconds since the epoch.
-const VALID: RangeInclusive<i64> = -62_135_596_800..=253_402_300_799;
+const VALID_SECONDS: RangeInclusive<i64> = -62_135_596_800..=253_402_300_799;
 /// The seconds in 400 years, after which dates and weekdays repeat.
-const CYCLE: i64 = 146_097 * 86_400;
+const GREGORIAN_CYCLE_SECONDS: i64 = 146_097 * 86_400;
 
 /// An instant and the UTC offset that it was written with.
 #[derive(Clone, Copy, Debug)]
@@ -52,9 +52,13 @@ impl Timestamp {
     }
 
     /// Adds a duration. The result must be within the years 1 to 9999.
-    pub(super) fn plus(self, duration: SignedDuration) -> Result<Self, Fault> {
+    pub(super) fn plus(self, duration: SignedDuration) -> Result<Self, EvalError> {
         let sum = Self { since_epoch: self.since_epoch.saturating_add(duration), ..self };
-        if VALID.contains(&sum.seconds()) { Ok(sum) } else { Err(Fault::new("timestamp overflow")) }
+        if VALID_SECONDS.contains(&sum.seconds()) {
+            Ok(sum)
+        } else {
+            Err(EvalError::new("timestamp overflow"))
+        }
     }
 
     /// The seconds since the epoch, rounded down.
@@ -64,14 +68,16 @@ impl Timestamp {
 
     /// Whether this is Go's zero time.
     pub(super) fn is_zero(self) -> bool {
-        self.since_epoch.as_nanos() == i128::from(*VALID.start()) * NANOS
+        self.since_epoch.as_nanos() == i128::from(*VALID_SECONDS.start()) * NANOS_PER_SECOND
     }
 
     /// Returns the year at an offset in seconds, and the date and time in a year that has the same calendar.
     pub(super) fn civil(self, offset: i32) -> (i64, DateTime) {
-        let cycles = self.seconds() / CYCLE;
-        let civil = EPOCH
-            .saturating_add(self.since_epoch + SignedDuration::from_secs(i64::from(offset) - cycles * CYCLE));
+        let cycles = self.seconds() / GREGORIAN_CYCLE_SECONDS;
+        let civil = EPOCH.saturating_add(
+            self.since_epoch
+                + SignedDuration::from_secs(i64::from(offset) - cycles * GREGORIAN_CYCLE_SECONDS),
+        );
         (i64::from(civil.year()) + cycles * 400, civil)
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use crate::schema::{Form, Item, Schema, Shape, TypeId};
+use crate::schema::{ElementType, FieldShape, JsonForm, Schema, TypeId};
 
 /// A type. Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,11 +42,11 @@ pub enum Type {
     /// An object of a built-in kind, or a part of one.
     BuiltIn(TypeId),
     /// An object that a mutation makes: `Object.spec`, `JSONPatch`.
-    Made(Arc<str>),
+    Constructed(Arc<str>),
     /// A value that only functions look into: `net.IP`.
     Opaque(&'static str),
     /// In signatures: any type, the same wherever the letter stands.
-    Any(char),
+    Param(char),
 }
 
 /// The type of a list.
@@ -55,15 +55,15 @@ pub struct ListType {
     /// What it holds.
     pub item: Type,
     /// What tells its items apart.
-    pub keys: Keys,
+    pub keys: ItemIdentity,
 }
 
 /// What tells the items of a list apart (`x-kubernetes-list-type`): it says when two lists are equal, and what `+` is.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum Keys {
+pub enum ItemIdentity {
     /// Their places.
     #[default]
-    Place,
+    Position,
     /// Their values: a set.
     Value,
     /// These fields: a map.
@@ -82,7 +82,7 @@ pub struct ObjectType {
 impl Type {
     /// A list of such values.
     pub fn list(item: Self) -> Self {
-        Self::List(Arc::new(ListType { item, keys: Keys::Place }))
+        Self::List(Arc::new(ListType { item, keys: ItemIdentity::Position }))
     }
 
     /// A map of such keys and values.
@@ -110,13 +110,13 @@ impl Type {
                 object.fields.get(name).or_else(|| object.fields.get(&*super::escape(name)?)).cloned()
             }
             Self::BuiltIn(id) => built_in_field(*id, name),
-            Self::Made(_) => Some(Self::Dyn),
+            Self::Constructed(_) => Some(Self::Dyn),
             _ => None,
         }
     }
 
     /// What a `for` over the value gives, with two variables: places and items, or keys and values.
-    pub(super) fn entries(&self) -> Option<(Self, Self)> {
+    pub(super) fn iteration_types(&self) -> Option<(Self, Self)> {
         match self {
             Self::Dyn => Some((Self::Dyn, Self::Dyn)),
             Self::List(list) => Some((Self::Int, list.item.clone())),
@@ -127,28 +127,30 @@ impl Type {
 
     /// Whether a value of type `other` may stand where this one is wanted. Letters of signatures come to mean the
     /// most general type that they meet.
-    pub(super) fn takes(&self, other: &Self, letters: &mut Vec<(char, Self)>) -> bool {
+    pub(super) fn is_assignable_from(&self, other: &Self, bindings: &mut Vec<(char, Self)>) -> bool {
         match (self, other) {
-            (Self::Any(letter), _) => {
-                let Some(at) = letters.iter().position(|(known, _)| known == letter) else {
-                    letters.push((*letter, other.clone()));
+            (Self::Param(param), _) => {
+                let Some(index) = bindings.iter().position(|(bound, _)| bound == param) else {
+                    bindings.push((*param, other.clone()));
                     return true;
                 };
-                let known = letters[at].1.clone();
-                if known == Self::Null || other.is_as_general_as(&known) {
-                    letters[at].1 = other.clone();
+                let bound = bindings[index].1.clone();
+                if bound == Self::Null || other.is_as_general_as(&bound) {
+                    bindings[index].1 = other.clone();
                 }
-                known.takes(other, letters) || other.takes(&known, letters)
+                bound.is_assignable_from(other, bindings) || other.is_assignable_from(&bound, bindings)
             }
             (Self::Dyn, _) | (_, Self::Dyn) => true,
-            (Self::List(one), Self::List(two)) => one.item.takes(&two.item, letters),
-            (Self::Map(one), Self::Map(two)) => one.0.takes(&two.0, letters) && one.1.takes(&two.1, letters),
-            (Self::Optional(one), Self::Optional(two)) => one.takes(two, letters),
+            (Self::List(left), Self::List(right)) => left.item.is_assignable_from(&right.item, bindings),
+            (Self::Map(left), Self::Map(right)) => {
+                left.0.is_assignable_from(&right.0, bindings) && left.1.is_assignable_from(&right.1, bindings)
+            }
+            (Self::Optional(left), Self::Optional(right)) => left.is_assignable_from(right, bindings),
             (
                 Self::Null,
                 Self::Object(_)
                 | Self::BuiltIn(_)
-                | Self::Made(_)
+                | Self::Constructed(_)
                 | Self::Timestamp
                 | Self::Duration
                 | Self::Opaque(_)
@@ -157,14 +159,14 @@ impl Type {
             | (
                 Self::Object(_)
                 | Self::BuiltIn(_)
-                | Self::Made(_)
+                | Self::Constructed(_)
                 | Self::Timestamp
                 | Self::Duration
                 | Self::Opaque(_)
                 | Self::Optional(_),
                 Self::Null,
             ) => true,
-            (one, two) => one == two,
+            (left, right) => left == right,
         }
     }
 
@@ -189,15 +191,14 @@ impl Type {
     }
 
     /// The type of a signature with what its letters have come to mean.
-    pub(super) fn with(&self, letters: &[(char, Self)]) -> Self {
+    pub(super) fn substitute(&self, bindings: &[(char, Self)]) -> Self {
         match self {
-            Self::Any(letter) => letters
-                .iter()
-                .find(|(known, _)| known == letter)
-                .map_or(Self::Dyn, |(_, meant)| meant.clone()),
-            Self::List(list) => Self::list(list.item.with(letters)),
-            Self::Map(entry) => Self::map(entry.0.with(letters), entry.1.with(letters)),
-            Self::Optional(inner) => Self::optional(inner.with(letters)),
+            Self::Param(param) => {
+                bindings.iter().find(|(bound, _)| bound == param).map_or(Self::Dyn, |(_, ty)| ty.clone())
+            }
+            Self::List(list) => Self::list(list.item.substitute(bindings)),
+            Self::Map(entry) => Self::map(entry.0.substitute(bindings), entry.1.substitute(bindings)),
+            Self::Optional(inner) => Self::optional(inner.substitute(bindings)),
             other => other.clone(),
         }
     }
@@ -212,21 +213,21 @@ fn built_in_field(id: TypeId, name: &str) -> Option<Type> {
     let name = super::escape::unescape(name);
     let field = schema.fields(id).iter().find(|field| field.name == name)?;
     let item = match field.shape.item() {
-        Item::String => Type::String,
-        Item::Bool => Type::Bool,
-        Item::Int32 | Item::Int64 => Type::Int,
-        Item::Double => Type::Double,
-        Item::Bytes => Type::Bytes,
-        Item::Type(inner) => match schema.form(inner) {
-            Form::Struct => Type::BuiltIn(inner),
-            Form::Time | Form::MicroTime => Type::Timestamp,
+        ElementType::String => Type::String,
+        ElementType::Bool => Type::Bool,
+        ElementType::Int32 | ElementType::Int64 => Type::Int,
+        ElementType::Double => Type::Double,
+        ElementType::Bytes => Type::Bytes,
+        ElementType::Type(inner) => match schema.json_form(inner) {
+            JsonForm::Struct => Type::BuiltIn(inner),
+            JsonForm::Time | JsonForm::MicroTime => Type::Timestamp,
             _ => Type::Dyn,
         },
     };
     Some(match field.shape {
-        Shape::One(_) => item,
-        Shape::List(_) => Type::list(item),
-        Shape::Map(_) => Type::map(Type::String, item),
+        FieldShape::One(_) => item,
+        FieldShape::List(_) => Type::list(item),
+        FieldShape::Map(_) => Type::map(Type::String, item),
     })
 }
 
@@ -250,9 +251,9 @@ impl fmt::Display for Type {
             Self::Optional(inner) => write!(f, "optional_type({inner})"),
             Self::Object(object) => write!(f, "{:.300}", object.name),
             Self::BuiltIn(id) => f.write_str(&Schema::builtin().openapi_name(*id)),
-            Self::Made(name) => write!(f, "{name:.300}"),
+            Self::Constructed(name) => write!(f, "{name:.300}"),
             Self::Opaque(name) => f.write_str(name),
-            Self::Any(letter) => write!(f, "{letter}"),
+            Self::Param(param) => write!(f, "{param}"),
         }
     }
 }

@@ -11,11 +11,11 @@ use base64::prelude::BASE64_STANDARD;
 use jiff::SignedDuration;
 use serde_json::Value as Json;
 
+use super::cost_meter::{CostMeter, EvalError};
 use super::escape::unescape;
 use super::opaque::Opaque;
 use super::timestamp::Timestamp;
-use super::types::{Keys, ListType, Type};
-use super::work::{Fault, Work};
+use super::types::{ItemIdentity, ListType, Type};
 use crate::footprint;
 use crate::structural::formats::parse_duration;
 
@@ -23,7 +23,7 @@ use crate::structural::formats::parse_duration;
 const LENIENT_BASE64: GeneralPurpose =
     GeneralPurpose::new(&base64::alphabet::STANDARD, PAD.with_decode_allow_trailing_bits(true));
 /// The work that converting one result to JSON may take: about 64 MiB of memory.
-const JSON_LIMIT: u64 = 2 << 20;
+const MAX_JSON_COST: u64 = 2 << 20;
 
 /// A value. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -83,39 +83,39 @@ impl Deref for Text<'_> {
 pub struct List<'a> {
     items: Items<'a>,
     /// What it says of its items; `None`: their places tell them apart.
-    pub(super) of: Option<Arc<ListType>>,
+    pub(super) list_type: Option<Arc<ListType>>,
 }
 
 #[derive(Clone, Debug)]
 enum Items<'a> {
     Json(&'a [Json], Type),
     /// The items and the list's [depth](Value::depth).
-    Made(Arc<[Value<'a>]>, u16),
+    Owned(Arc<[Value<'a>]>, u16),
 }
 
 impl<'a> List<'a> {
     pub(super) fn len(&self) -> usize {
         match &self.items {
             Items::Json(items, _) => items.len(),
-            Items::Made(items, _) => items.len(),
+            Items::Owned(items, _) => items.len(),
         }
     }
 
-    pub(super) fn get(&self, at: usize) -> Option<Value<'a>> {
+    pub(super) fn get(&self, index: usize) -> Option<Value<'a>> {
         match &self.items {
-            Items::Json(items, of) => items.get(at).map(|item| Value::from_json(item, of)),
-            Items::Made(items, _) => items.get(at).cloned(),
+            Items::Json(items, ty) => items.get(index).map(|item| Value::from_json(item, ty)),
+            Items::Owned(items, _) => items.get(index).cloned(),
         }
     }
 
     /// Copies the items, charging for each.
-    pub(super) fn to_vec(&self, work: &mut Work) -> Result<Vec<Value<'a>>, Fault> {
-        work.charge(self.len() as u64)?;
-        self.iter().map(|item| item.charged(work)).collect()
+    pub(super) fn to_vec(&self, meter: &mut CostMeter) -> Result<Vec<Value<'a>>, EvalError> {
+        meter.charge(self.len() as u64)?;
+        self.iter().map(|item| item.charged(meter)).collect()
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = Value<'a>> + '_ {
-        (0..self.len()).filter_map(|at| self.get(at))
+        (0..self.len()).filter_map(|index| self.get(index))
     }
 }
 
@@ -125,7 +125,7 @@ pub enum Map<'a> {
     /// What stands in JSON, and its type.
     Json(&'a serde_json::Map<String, Json>, Type),
     /// A map built by an expression, and its nesting depth.
-    Made(Arc<BTreeMap<Key, Value<'a>>>, u16),
+    Owned(Arc<BTreeMap<Key, Value<'a>>>, u16),
     /// An object that a mutation makes, with the name of its type and its nesting depth.
     Object(Arc<str>, Arc<BTreeMap<Arc<str>, Value<'a>>>, u16),
 }
@@ -152,7 +152,7 @@ pub enum Key {
 }
 
 impl Key {
-    fn rank(&self) -> (u8, i128, &str) {
+    fn sort_key(&self) -> (u8, i128, &str) {
         match self {
             Self::Bool(value) => (0, i128::from(*value), ""),
             Self::Int(value) => (1, i128::from(*value), ""),
@@ -171,7 +171,7 @@ impl Key {
 
 impl Ord for Key {
     fn cmp(&self, other: &Self) -> Ordering {
-        self.rank().cmp(&other.rank())
+        self.sort_key().cmp(&other.sort_key())
     }
 }
 
@@ -193,7 +193,7 @@ impl<'a> Map<'a> {
     pub(super) fn len(&self) -> usize {
         match self {
             Self::Json(fields, _) => fields.len(),
-            Self::Made(entries, _) => entries.len(),
+            Self::Owned(entries, _) => entries.len(),
             Self::Object(_, fields, _) => fields.len(),
         }
     }
@@ -201,11 +201,11 @@ impl<'a> Map<'a> {
     /// The value of a key that is looked up.
     pub(super) fn get(&self, key: &Key) -> Option<Value<'a>> {
         match (self, key) {
-            (Self::Json(fields, of), Key::Text(name)) => {
+            (Self::Json(fields, ty), Key::Text(name)) => {
                 let value = fields.get(&**name)?;
-                Some(Value::from_json(value, &of.field(name).unwrap_or(Type::Dyn)))
+                Some(Value::from_json(value, &ty.field(name).unwrap_or(Type::Dyn)))
             }
-            (Self::Made(entries, _), key) => entries.get(key).cloned(),
+            (Self::Owned(entries, _), key) => entries.get(key).cloned(),
             (Self::Object(_, fields, _), Key::Text(name)) => fields.get(name).cloned(),
             _ => None,
         }
@@ -214,25 +214,29 @@ impl<'a> Map<'a> {
     /// The value of a field, by the name that expressions use.
     pub(super) fn field(&self, name: &Arc<str>) -> Option<Value<'a>> {
         match self {
-            Self::Json(fields, of @ (Type::Object(_) | Type::BuiltIn(_))) => {
+            Self::Json(fields, ty @ (Type::Object(_) | Type::BuiltIn(_))) => {
                 // A null field of an object counts as absent, unlike a null value in a map.
                 let value = fields.get(&*unescape(name)).filter(|value| !value.is_null())?;
-                Some(Value::from_json(value, &of.field(name)?))
+                Some(Value::from_json(value, &ty.field(name)?))
             }
             _ => self.get(&Key::Text(Arc::clone(name))),
         }
     }
 
     /// Evaluates `map[key]`, where the fields of an object have their escaped names.
-    pub(super) fn index(&self, key: &Value<'_>, work: &mut Work) -> Result<Option<Value<'a>>, Fault> {
+    pub(super) fn index(
+        &self,
+        key: &Value<'_>,
+        meter: &mut CostMeter,
+    ) -> Result<Option<Value<'a>>, EvalError> {
         let found = match key.to_key() {
             Some(Key::Text(name)) => {
-                work.bytes(name.len())?;
+                meter.charge_bytes(name.len())?;
                 self.field(&name)
             }
             key => key.and_then(|key| self.get(&key)),
         };
-        found.map(|value| value.charged(work)).transpose()
+        found.map(|value| value.charged(meter)).transpose()
     }
 
     /// Returns a key of [`Self::entries`] as expressions see it.
@@ -247,14 +251,14 @@ impl<'a> Map<'a> {
 
     pub(super) fn entries(&self) -> Vec<(Value<'a>, Value<'a>)> {
         match self {
-            Self::Json(fields, of) => fields
+            Self::Json(fields, ty) => fields
                 .iter()
                 .map(|(name, value)| {
-                    let value = Value::from_json(value, &of.field(name).unwrap_or(Type::Dyn));
+                    let value = Value::from_json(value, &ty.field(name).unwrap_or(Type::Dyn));
                     (Value::String(Text::Borrowed(name)), value)
                 })
                 .collect(),
-            Self::Made(entries, _) => {
+            Self::Owned(entries, _) => {
                 entries.iter().map(|(key, value)| (Value::from_key(key), value.clone())).collect()
             }
             Self::Object(_, fields, _) => fields
@@ -273,47 +277,47 @@ impl<'a> Value<'a> {
 
     /// A list that was made.
     pub fn list(items: Vec<Self>) -> Self {
-        Self::list_of(items, None)
+        Self::typed_list(items, None)
     }
 
     /// A list that was made of others of this type.
-    pub(super) fn list_of(items: Vec<Self>, of: Option<Arc<ListType>>) -> Self {
-        let depth = depth_around(items.iter());
-        Self::List(List { items: Items::Made(items.into(), depth), of })
+    pub(super) fn typed_list(items: Vec<Self>, ty: Option<Arc<ListType>>) -> Self {
+        let depth = container_depth(items.iter());
+        Self::List(List { items: Items::Owned(items.into(), depth), list_type: ty })
     }
 
     pub(super) fn map(entries: BTreeMap<Key, Self>) -> Self {
-        let depth = depth_around(entries.values());
-        Self::Map(Map::Made(Arc::new(entries), depth))
+        let depth = container_depth(entries.values());
+        Self::Map(Map::Owned(Arc::new(entries), depth))
     }
 
     pub(super) fn object(name: Arc<str>, fields: BTreeMap<Arc<str>, Self>) -> Self {
-        let depth = depth_around(fields.values());
+        let depth = container_depth(fields.values());
         Self::Map(Map::Object(name, Arc::new(fields), depth))
     }
 
     /// A duration, which must fit 64 bits of nanoseconds.
-    pub(super) fn duration(value: SignedDuration) -> Result<Self, Fault> {
+    pub(super) fn duration(value: SignedDuration) -> Result<Self, EvalError> {
         i64::try_from(value.as_nanos())
             .map(|_| Self::Duration(value))
-            .map_err(|_| Fault::new("integer overflow"))
+            .map_err(|_| EvalError::new("integer overflow"))
     }
 
     /// The nesting depth of the containers that expressions built. Borrowed JSON has its own limit.
     pub(super) fn depth(&self) -> u16 {
         match self {
-            Self::List(List { items: Items::Made(_, depth), .. })
-            | Self::Map(Map::Made(_, depth) | Map::Object(_, _, depth)) => *depth,
+            Self::List(List { items: Items::Owned(_, depth), .. })
+            | Self::Map(Map::Owned(_, depth) | Map::Object(_, _, depth)) => *depth,
             Self::Optional(Some(inner)) => inner.depth() + 1,
             _ => 0,
         }
     }
 
     /// Charges for a value taken from a container, which may have been decoded or copied.
-    pub(super) fn charged(self, work: &mut Work) -> Result<Self, Fault> {
+    pub(super) fn charged(self, meter: &mut CostMeter) -> Result<Self, EvalError> {
         match &self {
-            Self::Bytes(bytes) => work.bytes(bytes.len())?,
-            Self::String(Text::Shared(text)) | Self::Type(text) => work.bytes(text.len())?,
+            Self::Bytes(bytes) => meter.charge_bytes(bytes.len())?,
+            Self::String(Text::Shared(text)) | Self::Type(text) => meter.charge_bytes(text.len())?,
             _ => {}
         }
         Ok(self)
@@ -353,52 +357,52 @@ impl<'a> Value<'a> {
     }
 
     /// What stands in JSON, read as a type says.
-    pub fn from_json(json: &'a Json, of: &Type) -> Self {
+    pub fn from_json(json: &'a Json, ty: &Type) -> Self {
         match json {
             Json::Null => Self::Null,
             Json::Bool(value) => Self::Bool(*value),
-            Json::Number(number) => match (of, number.as_i64()) {
+            Json::Number(number) => match (ty, number.as_i64()) {
                 (Type::Double, _) => Self::Double(number.as_f64().unwrap_or_default()),
                 (_, Some(value)) => Self::Int(value),
                 (Type::Int, None) => Self::Int(number.as_f64().unwrap_or_default() as i64),
                 _ => Self::Double(number.as_f64().unwrap_or_default()),
             },
-            Json::String(text) => read(text, of).unwrap_or(Self::String(Text::Borrowed(text))),
+            Json::String(text) => parse_formatted(text, ty).unwrap_or(Self::String(Text::Borrowed(text))),
             Json::Array(items) => {
-                let (item, of) = match of {
+                let (item, ty) = match ty {
                     Type::List(list) => {
-                        (list.item.clone(), (list.keys != Keys::Place).then(|| Arc::clone(list)))
+                        (list.item.clone(), (list.keys != ItemIdentity::Position).then(|| Arc::clone(list)))
                     }
                     _ => (Type::Dyn, None),
                 };
-                Self::List(List { items: Items::Json(items, item), of })
+                Self::List(List { items: Items::Json(items, item), list_type: ty })
             }
-            Json::Object(fields) => Self::Map(Map::Json(fields, of.clone())),
+            Json::Object(fields) => Self::Map(Map::Json(fields, ty.clone())),
         }
     }
 
     /// The value in JSON, as messages and patches need it; `None`: it has no form there, or is too large.
     pub fn to_json(&self) -> Option<Json> {
-        self.charge_expansion(&mut Work::new(JSON_LIMIT)).ok()?;
+        self.charge_expansion(&mut CostMeter::new(MAX_JSON_COST)).ok()?;
         self.expand()
     }
 
     /// Charges for the memory of the value's JSON form, in which each shared value is a copy.
-    pub(super) fn charge_expansion(&self, work: &mut Work) -> Result<(), Fault> {
-        work.charge(1)?;
+    pub(super) fn charge_expansion(&self, meter: &mut CostMeter) -> Result<(), EvalError> {
+        meter.charge(1)?;
         match self {
-            Self::String(text) => work.bytes(text.len()),
-            Self::Bytes(bytes) => work.bytes(bytes.len()),
-            Self::List(list) => list.iter().try_for_each(|item| item.charge_expansion(work)),
+            Self::String(text) => meter.charge_bytes(text.len()),
+            Self::Bytes(bytes) => meter.charge_bytes(bytes.len()),
+            Self::List(list) => list.iter().try_for_each(|item| item.charge_expansion(meter)),
             Self::Map(map) => {
-                work.bytes(footprint::MAP)?;
+                meter.charge_bytes(footprint::MAP_OVERHEAD)?;
                 for (key, value) in map.entries() {
-                    key.charge_expansion(work)?;
-                    value.charge_expansion(work)?;
+                    key.charge_expansion(meter)?;
+                    value.charge_expansion(meter)?;
                 }
                 Ok(())
             }
-            Self::Optional(Some(inner)) => inner.charge_expansion(work),
+            Self::Optional(Some(inner)) => inner.charge_expansion(meter),
             _ => Ok(()),
         }
     }
@@ -413,13 +417,13 @@ impl<'a> Value<'a> {
             Self::Double(value) => (*value).into(),
             Self::String(text) => (**text).into(),
             Self::Bytes(bytes) => BASE64_STANDARD.encode(bytes).into(),
-            Self::Timestamp(_) | Self::Duration(_) => super::library::shown(self)?.into(),
+            Self::Timestamp(_) | Self::Duration(_) => super::library::stringify(self)?.into(),
             Self::List(List { items: Items::Json(items, _), .. }) => items.to_vec().into(),
             Self::List(list) => list.iter().map(|item| item.expand()).collect::<Option<Vec<Json>>>()?.into(),
             Self::Map(Map::Json(fields, _)) => Json::Object((*fields).clone()),
             Self::Map(map) => {
                 let entry = |(key, value): (Self, Self)| {
-                    let key = super::library::shown(&key)?;
+                    let key = super::library::stringify(&key)?;
                     Some((key, value.expand()?))
                 };
                 let fields =
@@ -453,9 +457,9 @@ impl<'a> Value<'a> {
     }
 
     /// Whether a function takes the value where its signature says so.
-    pub(super) fn fits(&self, wanted: &Type) -> bool {
-        match (wanted, self) {
-            (Type::Any(_) | Type::Dyn, _)
+    pub(super) fn matches_type(&self, expected: &Type) -> bool {
+        match (expected, self) {
+            (Type::Param(_) | Type::Dyn, _)
             | (Type::Null, Self::Null)
             | (Type::Bool, Self::Bool(_))
             | (Type::Int, Self::Int(_))
@@ -469,20 +473,22 @@ impl<'a> Value<'a> {
             | (Type::Map(_), Self::Map(_))
             | (Type::Optional(_), Self::Optional(_)) => true,
             // Of the items the first one tells.
-            (Type::List(of), Self::List(list)) => list.get(0).is_none_or(|first| first.fits(&of.item)),
+            (Type::List(ty), Self::List(list)) => {
+                list.get(0).is_none_or(|first| first.matches_type(&ty.item))
+            }
             (Type::Opaque(name), Self::Opaque(value)) => *name == value.type_name(),
             _ => false,
         }
     }
 }
 
-fn depth_around<'v, 'a: 'v>(values: impl Iterator<Item = &'v Value<'a>>) -> u16 {
+fn container_depth<'v, 'a: 'v>(values: impl Iterator<Item = &'v Value<'a>>) -> u16 {
     values.map(Value::depth).max().unwrap_or(0) + 1
 }
 
 /// A text of a type that has another form in CEL.
-fn read<'a>(text: &str, of: &Type) -> Option<Value<'a>> {
-    match of {
+fn parse_formatted<'a>(text: &str, ty: &Type) -> Option<Value<'a>> {
+    match ty {
         Type::Timestamp => {
             let day = || Timestamp::parse(&format!("{text}T00:00:00Z"));
             Timestamp::parse(text).or_else(day).map(Value::Timestamp)

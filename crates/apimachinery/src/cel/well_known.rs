@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use jiff::SignedDuration;
 
-use super::library::Outcome;
+use super::cost_meter::EvalError;
+use super::library::EvalResult;
 use super::timestamp::Timestamp;
 use super::types::Type;
 use super::value::Value;
-use super::work::Fault;
 
 const PACKAGE: &str = "google.protobuf.";
 
@@ -40,7 +40,7 @@ pub(super) fn fields(name: &str) -> Option<Vec<(&'static str, Type)>> {
 }
 
 /// Returns the value of a literal, or `None` if its type is not a well-known one.
-pub(super) fn convert<'a>(name: &str, set: &BTreeMap<Arc<str>, Value<'a>>) -> Option<Outcome<'a>> {
+pub(super) fn convert<'a>(name: &str, set: &BTreeMap<Arc<str>, Value<'a>>) -> Option<EvalResult<'a>> {
     let value = match (set.values().next(), &fields(name)?.first()?.1) {
         (Some(value), _) if !set.contains_key("null_value") => value.clone(),
         (_, Type::Bool) => Value::Bool(false),
@@ -61,10 +61,10 @@ pub(super) fn convert<'a>(name: &str, set: &BTreeMap<Arc<str>, Value<'a>>) -> Op
         ("Timestamp", _) => Timestamp::UNIX_EPOCH.plus(duration).map(Value::Timestamp),
         ("FloatValue", Value::Double(value)) => Ok(Value::Double((value as f32).into())),
         ("Int32Value", Value::Int(value)) if i32::try_from(value).is_err() => {
-            Err(Fault::new("integer overflow"))
+            Err(EvalError::new("integer overflow"))
         }
         ("UInt32Value", Value::Uint(value)) if u32::try_from(value).is_err() => {
-            Err(Fault::new("unsigned integer overflow"))
+            Err(EvalError::new("unsigned integer overflow"))
         }
         (_, value) => Ok(value),
     })

@@ -6,7 +6,7 @@ use std::cmp::Ordering;
 
 use serde_json::Value;
 
-use super::{Error, Operator, Part, Step, text_of};
+use super::{Error, Operator, Part, Step, format_value};
 use crate::footprint;
 
 type Values<'a> = Vec<Cow<'a, Value>>;
@@ -20,13 +20,13 @@ struct Budget(Cell<usize>);
 
 impl Budget {
     fn new(input: &Value) -> Self {
-        Self(Cell::new(BASE_BUDGET + INPUT_FACTOR * footprint::of(input)))
+        Self(Cell::new(BASE_BUDGET + INPUT_FACTOR * footprint::estimate(input)))
     }
 
     fn charge(&self, bytes: usize) -> Result<(), Error> {
-        let left = self.0.get().checked_sub(bytes);
+        let remaining = self.0.get().checked_sub(bytes);
         self.0.set(
-            left.ok_or_else(|| {
+            remaining.ok_or_else(|| {
                 Error::new("the path selects too many values: use fewer unions and wildcards")
             })?,
         );
@@ -34,9 +34,9 @@ impl Budget {
     }
 
     /// Charges for the values that a step is about to visit.
-    fn step(&self, step: &Step, value: &Value) -> Result<(), Error> {
+    fn charge_step(&self, step: &Step, value: &Value) -> Result<(), Error> {
         let visited = match (step, value) {
-            (Step::Recursive, _) => return self.charge(footprint::of(value)),
+            (Step::Recursive, _) => return self.charge(footprint::estimate(value)),
             (Step::Union(branches), _) => branches.len(),
             (_, Value::Array(items)) => items.len(),
             (Step::Wildcard, Value::Object(fields)) => fields.len(),
@@ -48,24 +48,24 @@ impl Budget {
 
 pub(super) fn render(parts: &[Part], value: &Value) -> Result<String, Error> {
     let mut out = String::new();
-    each(parts, value, &Budget::new(value), &mut |text, values| {
+    visit_parts(parts, value, &Budget::new(value), &mut |text, values| {
         out.push_str(text);
-        let words: Vec<String> = values.iter().map(|v| text_of(v)).collect();
-        out.push_str(&words.join(" "));
+        let strings: Vec<String> = values.iter().map(|v| format_value(v)).collect();
+        out.push_str(&strings.join(" "));
     })?;
     Ok(out)
 }
 
 pub(super) fn find(parts: &[Part], value: &Value) -> Result<Vec<Value>, Error> {
     let mut found = Vec::new();
-    each(parts, value, &Budget::new(value), &mut |_, values| {
+    visit_parts(parts, value, &Budget::new(value), &mut |_, values| {
         found.extend(values.into_iter().map(Cow::into_owned));
     })?;
     Ok(found)
 }
 
 /// Calls `out` with every text, and with the values of every action.
-fn each(
+fn visit_parts(
     parts: &[Part],
     value: &Value,
     budget: &Budget,
@@ -79,12 +79,12 @@ fn each(
             }
             Part::Action(steps) => {
                 let values = walk(steps, budget, vec![Cow::Borrowed(value)])?;
-                values.iter().try_for_each(|value| budget.charge(footprint::of(value)))?;
+                values.iter().try_for_each(|value| budget.charge(footprint::estimate(value)))?;
                 out("", values);
             }
-            Part::Range(steps, inside) => {
+            Part::Range(steps, body) => {
                 for item in walk(steps, budget, vec![Cow::Borrowed(value)])? {
-                    each(inside, &item, budget, out)?;
+                    visit_parts(body, &item, budget, out)?;
                 }
             }
         }
@@ -94,28 +94,28 @@ fn each(
 
 fn walk<'a>(steps: &'a [Step], budget: &Budget, mut values: Values<'a>) -> Result<Values<'a>, Error> {
     for step in steps {
-        values.iter().try_for_each(|value| budget.step(step, value))?;
+        values.iter().try_for_each(|value| budget.charge_step(step, value))?;
         values = match step {
             Step::Text(text) => vec![Cow::Borrowed(text)],
             Step::Literal(literal) => values.iter().map(|_| Cow::Borrowed(literal)).collect(),
             Step::Field(name) => values.into_iter().filter_map(|value| child(value, name)).collect(),
             Step::Wildcard => values.into_iter().flat_map(children).collect(),
             Step::Recursive => {
-                let mut all = Vec::new();
-                values.into_iter().for_each(|value| descend(value, &mut all));
-                all
+                let mut results = Vec::new();
+                values.into_iter().for_each(|value| descend(value, &mut results));
+                results
             }
-            Step::Index(index) => each_list(values, |list| at(list, *index))?,
-            Step::Slice { start, end, step } => each_list(values, |list| slice(list, *start, *end, *step))?,
+            Step::Index(index) => map_lists(values, |list| item_at(list, *index))?,
+            Step::Slice { start, end, step } => map_lists(values, |list| slice(list, *start, *end, *step))?,
             Step::Union(branches) => {
-                let mut all = Vec::new();
+                let mut results = Vec::new();
                 for branch in branches {
-                    all.extend(walk(branch, budget, values.clone())?);
+                    results.extend(walk(branch, budget, values.clone())?);
                 }
-                all
+                results
             }
             Step::Filter { left, comparison } => {
-                each_list(values, |list| filter(list, budget, left, comparison.as_ref()))?
+                map_lists(values, |list| filter(list, budget, left, comparison.as_ref()))?
             }
         };
     }
@@ -140,40 +140,40 @@ fn children(value: Cow<'_, Value>) -> Values<'_> {
 }
 
 /// Every collection below and including the value, parents first.
-fn descend<'a>(value: Cow<'a, Value>, all: &mut Values<'a>) {
-    let below = children(value.clone());
-    if !below.is_empty() {
-        all.push(value);
-        below.into_iter().for_each(|child| descend(child, all));
+fn descend<'a>(value: Cow<'a, Value>, results: &mut Values<'a>) {
+    let nested = children(value.clone());
+    if !nested.is_empty() {
+        results.push(value);
+        nested.into_iter().for_each(|child| descend(child, results));
     }
 }
 
-/// Applies `take` to every list; `null` has no items, anything else is no list.
-fn each_list<'a>(
+/// Applies `select` to every list; `null` has no items, anything else is no list.
+fn map_lists<'a>(
     values: Values<'a>,
-    take: impl Fn(Values<'a>) -> Result<Values<'a>, Error>,
+    select: impl Fn(Values<'a>) -> Result<Values<'a>, Error>,
 ) -> Result<Values<'a>, Error> {
-    let mut all = Vec::new();
+    let mut results = Vec::new();
     for value in values {
         match value.as_ref() {
             Value::Null => {}
-            Value::Array(_) => all.extend(take(children(value))?),
+            Value::Array(_) => results.extend(select(children(value))?),
             other => return Err(Error::new(format!("{other} is not a list: it has no index"))),
         }
     }
-    Ok(all)
+    Ok(results)
 }
 
-fn at(mut list: Values<'_>, index: i64) -> Result<Values<'_>, Error> {
-    let from_start = place(index, list.len());
+fn item_at(mut list: Values<'_>, index: i64) -> Result<Values<'_>, Error> {
+    let from_start = resolve_index(index, list.len());
     match from_start {
-        Some(at) if at < list.len() => Ok(vec![list.swap_remove(at)]),
+        Some(position) if position < list.len() => Ok(vec![list.swap_remove(position)]),
         _ => Err(Error::new(format!("array index out of bounds: index {index}, length {}", list.len()))),
     }
 }
 
 /// An index from the start; `None` when it lies before it.
-fn place(index: i64, length: usize) -> Option<usize> {
+fn resolve_index(index: i64, length: usize) -> Option<usize> {
     match usize::try_from(index) {
         Ok(index) => Some(index),
         Err(_) => length.checked_sub(usize::try_from(index.unsigned_abs()).ok()?),
@@ -187,16 +187,18 @@ fn slice(
     step: Option<i64>,
 ) -> Result<Values<'_>, Error> {
     let length = list.len();
-    let outside =
+    let out_of_bounds =
         |index: i64| Error::new(format!("array index out of bounds: index {index}, length {length}"));
-    let from = start.map_or(Some(0), |index| place(index, length));
-    let to = end.map_or(Some(length), |index| place(index, length));
+    let from = start.map_or(Some(0), |index| resolve_index(index, length));
+    let to = end.map_or(Some(length), |index| resolve_index(index, length));
     if from == to {
         return Ok(Vec::new());
     }
-    let from = from.filter(|at| *at < length).ok_or_else(|| outside(start.unwrap_or_default()))?;
-    let to =
-        to.filter(|at| *at <= length).ok_or_else(|| outside(end.unwrap_or_default().saturating_sub(1)))?;
+    let from =
+        from.filter(|position| *position < length).ok_or_else(|| out_of_bounds(start.unwrap_or_default()))?;
+    let to = to
+        .filter(|position| *position <= length)
+        .ok_or_else(|| out_of_bounds(end.unwrap_or_default().saturating_sub(1)))?;
     if from > to {
         return Err(Error::new(format!("starting index {from} is greater than ending index {to}")));
     }
@@ -211,14 +213,14 @@ fn filter<'a>(
     left: &[Step],
     comparison: Option<&(Operator, Vec<Step>)>,
 ) -> Result<Values<'a>, Error> {
-    let mut kept = Vec::new();
+    let mut matching = Vec::new();
     for item in list {
-        let lefts = walk(left, budget, vec![Cow::Borrowed(item.as_ref())]);
+        let left_values = walk(left, budget, vec![Cow::Borrowed(item.as_ref())]);
         let keep = match comparison {
-            None => !lefts?.is_empty(),
+            None => !left_values?.is_empty(),
             Some((operator, right)) => {
-                let rights = walk(right, budget, vec![Cow::Borrowed(item.as_ref())])?;
-                match (lefts?.as_slice(), rights.as_slice()) {
+                let right_values = walk(right, budget, vec![Cow::Borrowed(item.as_ref())])?;
+                match (left_values?.as_slice(), right_values.as_slice()) {
                     ([], _) | (_, []) => false,
                     ([left], [right]) => compare(left, *operator, right)?,
                     _ => return Err(Error::new("can only compare one element at a time")),
@@ -226,10 +228,10 @@ fn filter<'a>(
             }
         };
         if keep {
-            kept.push(item);
+            matching.push(item);
         }
     }
-    Ok(kept)
+    Ok(matching)
 }
 
 fn compare(left: &Value, operator: Operator, right: &Value) -> Result<bool, Error> {

@@ -61,8 +61,8 @@ enum Operator {
 pub struct Error(String);
 
 impl Error {
-    fn new(why: impl Into<String>) -> Self {
-        Self(why.into())
+    fn new(message: impl Into<String>) -> Self {
+        Self(message.into())
     }
 }
 
@@ -79,7 +79,7 @@ impl Template {
     ///
     /// # Errors
     /// When the path is malformed.
-    pub fn relaxed(path: &str) -> Result<Self, Error> {
+    pub fn parse_relaxed(path: &str) -> Result<Self, Error> {
         let inner = match path.strip_prefix('{') {
             None => path,
             Some(rest) => rest.strip_suffix('}').ok_or_else(|| {
@@ -111,7 +111,7 @@ impl Template {
 }
 
 /// A value as text: strings as they are, collections as JSON.
-pub fn text_of(value: &Value) -> String {
+pub fn format_value(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
         Value::Null => "<nil>".to_owned(),
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[track_caller]
-    fn refused(template: &str) -> String {
+    fn error_message(template: &str) -> String {
         Template::parse(template).and_then(|t| t.render(&pods())).expect_err("an error").to_string()
     }
 
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_repeat_what_is_inside() {
+    fn range_repeats_its_body() {
         check("{range .items[*]}{.metadata.name}{\"\\n\"}{end}", "a\nb\nc\n");
         check("{range .items[*]}{.metadata.name}={.status.restarts};{end}done", "a=3;b=0;c=;done");
         check(
@@ -209,39 +209,39 @@ mod tests {
 
     #[test]
     fn templates_cannot_exhaust_the_stack_or_memory() {
-        assert!(refused(&"{range .}".repeat(100_000)).contains("nested more than"));
+        assert!(error_message(&"{range .}".repeat(100_000)).contains("nested more than"));
         let doubled = |times| "['','']".repeat(times);
         for template in [
             format!("{{{}}}", doubled(60)),
             format!("{{'{}'{}}}", "x".repeat(100_000), doubled(10)),
             "{range ['','']}".repeat(32) + &"{end}".repeat(32),
         ] {
-            assert!(refused(&template).contains("too many values"));
+            assert!(error_message(&template).contains("too many values"));
         }
     }
 
     #[test]
-    fn mistakes_are_told() {
-        assert_eq!(refused("{.items[7]}"), "array index out of bounds: index 7, length 3");
-        assert_eq!(refused("{.kind[0]}"), "\"List\" is not a list: it has no index");
-        assert_eq!(refused("{.items"), "unclosed action: a } is missing");
-        assert_eq!(refused("{.items[0}"), "unterminated array: a ] is missing");
-        assert_eq!(refused("{.items[x]}"), "invalid array index x");
-        assert_eq!(refused("{end}"), "not in range, nothing to end");
-        assert_eq!(refused("{range .items[*]}x"), "range without an {end}");
-        assert_eq!(refused("{foo}"), "unrecognized identifier foo: a field starts with a dot");
-        assert_eq!(refused("{\"x}"), "unterminated quoted string");
-        assert_eq!(refused("{.items[?(@.a==\"b]}"), "unterminated filter: )] is missing");
-        assert_eq!(refused("{.items[?(@.metadata.name<1)]}"), "cannot compare \"a\" with 1");
-        assert_eq!(refused("{.items[?(@.metadata.name=~\"a\")]}"), "unrecognized filter operator =~");
+    fn errors_are_reported() {
+        assert_eq!(error_message("{.items[7]}"), "array index out of bounds: index 7, length 3");
+        assert_eq!(error_message("{.kind[0]}"), "\"List\" is not a list: it has no index");
+        assert_eq!(error_message("{.items"), "unclosed action: a } is missing");
+        assert_eq!(error_message("{.items[0}"), "unterminated array: a ] is missing");
+        assert_eq!(error_message("{.items[x]}"), "invalid array index x");
+        assert_eq!(error_message("{end}"), "not in range, nothing to end");
+        assert_eq!(error_message("{range .items[*]}x"), "range without an {end}");
+        assert_eq!(error_message("{foo}"), "unrecognized identifier foo: a field starts with a dot");
+        assert_eq!(error_message("{\"x}"), "unterminated quoted string");
+        assert_eq!(error_message("{.items[?(@.a==\"b]}"), "unterminated filter: )] is missing");
+        assert_eq!(error_message("{.items[?(@.metadata.name<1)]}"), "cannot compare \"a\" with 1");
+        assert_eq!(error_message("{.items[?(@.metadata.name=~\"a\")]}"), "unrecognized filter operator =~");
     }
 
     #[test]
     fn single_paths_need_no_braces() {
         for path in ["{.metadata.name}", ".metadata.name", "metadata.name", "{metadata.name}"] {
-            let template = Template::relaxed(path).expect("a path");
+            let template = Template::parse_relaxed(path).expect("a path");
             assert_eq!(template.find(&pods()["items"][0]), Ok(vec![json!("a")]), "{path}");
         }
-        assert!(Template::relaxed("{.a").is_err());
+        assert!(Template::parse_relaxed("{.a").is_err());
     }
 }

@@ -13,34 +13,34 @@ const MAX_RANGES: usize = 32;
 /// Reads a whole template.
 pub(super) fn template(text: &str) -> Result<Vec<Part>, Error> {
     let mut rest = text;
-    let mut top = Vec::new();
+    let mut current = Vec::new();
     // The ranges that are open, each with what came before it.
     let mut ranges: Vec<(Vec<Step>, Vec<Part>)> = Vec::new();
     while !rest.is_empty() {
         let Some(brace) = rest.find('{') else {
-            top.push(Part::Text(rest.to_owned()));
+            current.push(Part::Text(rest.to_owned()));
             break;
         };
         if brace > 0 {
-            top.push(Part::Text(rest[..brace].to_owned()));
+            current.push(Part::Text(rest[..brace].to_owned()));
         }
         let mut scanner = Scanner { rest: &rest[brace + 1..] };
         match scanner.action()? {
-            Action::Steps(steps) => top.push(Part::Action(steps)),
+            Action::Steps(steps) => current.push(Part::Action(steps)),
             Action::Range(_) if ranges.len() >= MAX_RANGES => {
                 return Err(Error::new(format!("range is nested more than {MAX_RANGES} levels deep")));
             }
-            Action::Range(steps) => ranges.push((steps, std::mem::take(&mut top))),
+            Action::Range(steps) => ranges.push((steps, std::mem::take(&mut current))),
             Action::End => {
                 let (steps, before) =
                     ranges.pop().ok_or_else(|| Error::new("not in range, nothing to end"))?;
-                let inside = std::mem::replace(&mut top, before);
-                top.push(Part::Range(steps, inside));
+                let body = std::mem::replace(&mut current, before);
+                current.push(Part::Range(steps, body));
             }
         }
         rest = scanner.rest;
     }
-    if ranges.is_empty() { Ok(top) } else { Err(Error::new("range without an {end}")) }
+    if ranges.is_empty() { Ok(current) } else { Err(Error::new("range without an {end}")) }
 }
 
 enum Action {
@@ -59,14 +59,14 @@ impl<'a> Scanner<'a> {
         let mut steps = Vec::new();
         let mut keyword = None;
         loop {
-            if self.take("}") {
+            if self.eat("}") {
                 return Ok(match keyword {
                     None => Action::Steps(steps),
                     Some("range") => Action::Range(steps),
                     Some(_) => Action::End,
                 });
             }
-            if let Some(word) = self.word() {
+            if let Some(word) = self.identifier() {
                 match word {
                     "true" => steps.push(Step::Literal(Value::Bool(true))),
                     "false" => steps.push(Step::Literal(Value::Bool(false))),
@@ -88,7 +88,7 @@ impl<'a> Scanner<'a> {
         let mut scanner = Self { rest: text };
         let mut steps = Vec::new();
         while !scanner.rest.is_empty() {
-            match scanner.word() {
+            match scanner.identifier() {
                 Some("true") => steps.push(Step::Literal(Value::Bool(true))),
                 Some("false") => steps.push(Step::Literal(Value::Bool(false))),
                 Some(other) => {
@@ -100,7 +100,7 @@ impl<'a> Scanner<'a> {
         Ok(steps)
     }
 
-    fn take(&mut self, prefix: &str) -> bool {
+    fn eat(&mut self, prefix: &str) -> bool {
         match self.rest.strip_prefix(prefix) {
             Some(rest) => {
                 self.rest = rest;
@@ -111,7 +111,7 @@ impl<'a> Scanner<'a> {
     }
 
     /// A bare word: `range`, `end`, `true`.
-    fn word(&mut self) -> Option<&'a str> {
+    fn identifier(&mut self) -> Option<&'a str> {
         if !self.rest.starts_with(|c: char| c == '_' || c.is_alphabetic()) {
             return None;
         }
@@ -122,10 +122,10 @@ impl<'a> Scanner<'a> {
     }
 
     fn step(&mut self, steps: &mut Vec<Step>) -> Result<(), Error> {
-        if self.take("[?(") {
+        if self.eat("[?(") {
             return self.filter(steps);
         }
-        if self.take("..") {
+        if self.eat("..") {
             if steps.last() == Some(&Step::Recursive) {
                 return Err(Error::new("invalid multiple recursive descent"));
             }
@@ -159,11 +159,11 @@ impl<'a> Scanner<'a> {
         let mut name = String::new();
         let mut chars = self.rest.char_indices();
         let mut end = self.rest.len();
-        while let Some((at, c)) = chars.next() {
+        while let Some((offset, c)) = chars.next() {
             if c == '\\' {
                 name.extend(chars.next().map(|(_, escaped)| escaped));
             } else if TERMINATORS.contains(&c) {
-                end = at;
+                end = offset;
                 break;
             } else {
                 name.push(c);
@@ -180,10 +180,10 @@ impl<'a> Scanner<'a> {
     fn quoted(&mut self, quote: char) -> Result<String, Error> {
         let mut text = String::new();
         let mut chars = self.rest.char_indices().skip(1);
-        while let Some((at, c)) = chars.next() {
+        while let Some((offset, c)) = chars.next() {
             match c {
                 c if c == quote => {
-                    self.rest = &self.rest[at + 1..];
+                    self.rest = &self.rest[offset + 1..];
                     return Ok(text);
                 }
                 '\n' => break,
@@ -203,7 +203,7 @@ impl<'a> Scanner<'a> {
     fn number(&mut self) -> Result<Value, Error> {
         let signed = usize::from(self.rest.starts_with(['+', '-']));
         let digits =
-            self.rest[signed..].find(|c: char| c != '.' && !c.is_ascii_digit()).map(|at| at + signed);
+            self.rest[signed..].find(|c: char| c != '.' && !c.is_ascii_digit()).map(|offset| offset + signed);
         let (text, rest) = self.rest.split_at(digits.unwrap_or(self.rest.len()));
         self.rest = rest;
         let bare = text.strip_prefix('+').unwrap_or(text);
@@ -215,18 +215,18 @@ impl<'a> Scanner<'a> {
     /// `[0]`, `[1:3]`, `[*]`, `['key']`, `[0,2]`.
     fn brackets(&mut self, steps: &mut Vec<Step>) -> Result<(), Error> {
         let unterminated = || Error::new("unterminated array: a ] is missing");
-        let end = self.rest.find([']', '\n']).filter(|at| self.rest[*at..].starts_with(']'));
+        let end = self.rest.find([']', '\n']).filter(|offset| self.rest[*offset..].starts_with(']'));
         let end = end.ok_or_else(unterminated)?;
-        let inside = &self.rest[1..end];
+        let body = &self.rest[1..end];
         self.rest = &self.rest[end + 1..];
-        let parts: Vec<&str> = inside.split(',').map(str::trim).collect();
+        let parts: Vec<&str> = body.split(',').map(str::trim).collect();
         if parts.len() == 1 {
-            return bracket(inside, steps);
+            return parse_subscript(body, steps);
         }
         let mut union = Vec::new();
         for part in parts {
             let mut branch = Vec::new();
-            bracket(part, &mut branch)?;
+            parse_subscript(part, &mut branch)?;
             union.push(branch);
         }
         steps.push(Step::Union(union));
@@ -238,7 +238,7 @@ impl<'a> Scanner<'a> {
         let mut quote = None;
         let mut escaped = false;
         let mut end = None;
-        for (at, c) in self.rest.char_indices() {
+        for (offset, c) in self.rest.char_indices() {
             match (quote, c) {
                 _ if escaped => escaped = false,
                 (Some(_), '\\') => escaped = true,
@@ -246,23 +246,23 @@ impl<'a> Scanner<'a> {
                 (Some(_), _) => {}
                 (None, '"' | '\'') => quote = Some(c),
                 (None, ')') => {
-                    end = Some(at);
+                    end = Some(offset);
                     break;
                 }
                 (None, _) => {}
             }
         }
         let end = end.ok_or_else(unterminated)?;
-        let inside = &self.rest[..end];
+        let body = &self.rest[..end];
         self.rest = self.rest[end + 1..].strip_prefix(']').ok_or_else(unterminated)?;
         let is_operator = |c: char| matches!(c, '!' | '<' | '>' | '=' | '~');
-        let Some(at) = inside.find(['!', '<', '>', '=']).filter(|at| *at > 0) else {
-            steps.push(Step::Filter { left: Self::expression(inside)?, comparison: None });
+        let Some(offset) = body.find(['!', '<', '>', '=']).filter(|offset| *offset > 0) else {
+            steps.push(Step::Filter { left: Self::expression(body)?, comparison: None });
             return Ok(());
         };
-        let (left, rest) = inside.split_at(at);
-        let right_at = rest.find(|c| !is_operator(c)).unwrap_or(rest.len());
-        let (operator, right) = rest.split_at(right_at);
+        let (left, rest) = body.split_at(offset);
+        let right_start = rest.find(|c| !is_operator(c)).unwrap_or(rest.len());
+        let (operator, right) = rest.split_at(right_start);
         let operator = match operator {
             "==" => Operator::Equal,
             "!=" => Operator::NotEqual,
@@ -279,13 +279,13 @@ impl<'a> Scanner<'a> {
 }
 
 /// What stands inside brackets, unions taken apart.
-fn bracket(text: &str, steps: &mut Vec<Step>) -> Result<(), Error> {
+fn parse_subscript(text: &str, steps: &mut Vec<Step>) -> Result<(), Error> {
     let quoted = |quote: char| text.strip_prefix(quote).and_then(|rest| rest.strip_suffix(quote));
     if let Some(key) = quoted('\'').or_else(|| quoted('"')) {
         // The key is read like a path: dots part it, unless a backslash stands before them.
         let mut scanner = Scanner { rest: key };
         scanner.field(steps);
-        while scanner.take(".") {
+        while scanner.eat(".") {
             scanner.field(steps);
         }
         return Ok(());

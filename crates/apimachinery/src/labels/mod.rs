@@ -15,7 +15,7 @@ pub const IP_ADDRESS_MANAGED_BY: &str = "ipaddress.kubernetes.io/managed-by";
 /// The value of [`IP_ADDRESS_MANAGED_BY`] for addresses of services; those that others make are theirs.
 pub const IP_ALLOCATOR: &str = "ipallocator.k8s.io";
 /// On a Namespace: how the labels begin that choose its Pod Security Standards, before `enforce`, `warn` or `audit`.
-pub const POD_SECURITY: &str = "pod-security.kubernetes.io/";
+pub const POD_SECURITY_PREFIX: &str = "pod-security.kubernetes.io/";
 
 /// Something that has labels.
 pub trait Labels {
@@ -92,22 +92,22 @@ pub enum Error {
         expected: &'static str,
     },
     /// The key is no label key.
-    #[error("invalid label key {key:?}: {why}")]
+    #[error("invalid label key {key:?}: {reason}")]
     Key {
         /// The key.
         key: String,
         /// Which rule it breaks.
-        why: String,
+        reason: String,
     },
     /// The value can be no label's.
-    #[error("invalid value {value:?} for label key {key:?}: {why}")]
+    #[error("invalid value {value:?} for label key {key:?}: {reason}")]
     Value {
         /// The label's key.
         key: String,
         /// The value.
         value: String,
         /// Which rule it breaks.
-        why: String,
+        reason: String,
     },
     /// The number of values does not fit the operator.
     #[error("values for label key {key:?}: for {operator} {rule}")]
@@ -204,7 +204,7 @@ impl Selector {
             requirements.push(Requirement::new(key, Operator::In, [value.clone()])?);
         }
         for (key, operator, values) in match_expressions {
-            let operator = Operator::named(operator)?;
+            let operator = Operator::from_name(operator)?;
             requirements.push(Requirement::new(key, operator, values.iter().cloned())?);
         }
         Ok(Self::from_requirements(requirements))
@@ -212,17 +212,19 @@ impl Selector {
 
     /// Selects what has all of these labels, as a Service's `selector` does. None selects everything.
     pub fn from_set<'a>(labels: impl IntoIterator<Item = (&'a str, &'a str)>) -> Self {
-        let exactly = |(key, value): (&str, &str)| Requirement {
+        let equals = |(key, value): (&str, &str)| Requirement {
             key: key.to_owned(),
             operator: Operator::In,
             values: BTreeSet::from([value.to_owned()]),
         };
-        Self::from_requirements(labels.into_iter().map(exactly).collect())
+        Self::from_requirements(labels.into_iter().map(equals).collect())
     }
 
     /// Whether an object with these labels is selected.
     pub fn matches(&self, labels: &(impl Labels + ?Sized)) -> bool {
-        self.requirements.as_ref().is_some_and(|all| all.iter().all(|r| r.matches(labels.label(&r.key))))
+        self.requirements
+            .as_ref()
+            .is_some_and(|requirements| requirements.iter().all(|r| r.matches(labels.label(&r.key))))
     }
 
     /// Whether every object is selected.
@@ -255,15 +257,15 @@ impl fmt::Display for Selector {
 impl Requirement {
     fn new(key: &str, operator: Operator, values: impl IntoIterator<Item = String>) -> Result<Self, Error> {
         let values: BTreeSet<String> = values.into_iter().collect();
-        names::qualified_name(key).map_err(|why| Error::Key { key: key.to_owned(), why })?;
-        if let Some(rule) = operator.values_rule(&values) {
+        names::qualified_name(key).map_err(|reason| Error::Key { key: key.to_owned(), reason })?;
+        if let Some(rule) = operator.violated_values_rule(&values) {
             return Err(Error::Values { key: key.to_owned(), operator: operator.name(), rule });
         }
         for value in &values {
-            names::label_value(value).map_err(|why| Error::Value {
+            names::label_value(value).map_err(|reason| Error::Value {
                 key: key.to_owned(),
                 value: value.clone(),
-                why,
+                reason,
             })?;
         }
         Ok(Self { key: key.to_owned(), operator, values })
@@ -296,10 +298,10 @@ impl Requirement {
         }
     }
 
-    fn compare(&self, value: Option<&str>, holds: fn(i64, i64) -> bool) -> bool {
+    fn compare(&self, value: Option<&str>, predicate: fn(i64, i64) -> bool) -> bool {
         let number = |text: &str| text.parse::<i64>().ok();
         let bound = self.values.first().and_then(|v| number(v));
-        matches!((value.and_then(number), bound), (Some(label), Some(bound)) if holds(label, bound))
+        matches!((value.and_then(number), bound), (Some(label), Some(bound)) if predicate(label, bound))
     }
 }
 
@@ -321,7 +323,7 @@ impl fmt::Display for Requirement {
 }
 
 impl Operator {
-    fn named(name: &str) -> Result<Self, Error> {
+    fn from_name(name: &str) -> Result<Self, Error> {
         match name {
             "In" => Ok(Self::In),
             "NotIn" => Ok(Self::NotIn),
@@ -343,7 +345,7 @@ impl Operator {
     }
 
     /// The rule about the number of values that these break.
-    fn values_rule(self, values: &BTreeSet<String>) -> Option<&'static str> {
+    fn violated_values_rule(self, values: &BTreeSet<String>) -> Option<&'static str> {
         match self {
             Self::In | Self::NotIn => values.is_empty().then_some("the values must be non-empty"),
             Self::Exists | Self::DoesNotExist => (!values.is_empty()).then_some("there must be no values"),
@@ -369,7 +371,7 @@ fn expression_requirement(expression: &Value) -> Result<Requirement, Error> {
         }
         Some(_) => return Err(Error::Shape { field: "values", expected: "a list of strings" }),
     }
-    Requirement::new(text("key"), Operator::named(text("operator"))?, values)
+    Requirement::new(text("key"), Operator::from_name(text("operator"))?, values)
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use super::{Error, Operator, Requirement};
 
 #[derive(Clone, Copy, PartialEq)]
 enum Token<'a> {
-    Word(&'a str),
+    Identifier(&'a str),
     Symbol(&'a str),
     End,
 }
@@ -13,7 +13,7 @@ enum Token<'a> {
 impl<'a> Token<'a> {
     fn text(self) -> &'a str {
         match self {
-            Self::Word(text) | Self::Symbol(text) => text,
+            Self::Identifier(text) | Self::Symbol(text) => text,
             Self::End => "",
         }
     }
@@ -30,7 +30,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<Requirement>, Error> {
         match parser.next() {
             Token::End => return Ok(requirements),
             // A comma must be followed by something.
-            Token::Symbol(",") if matches!(parser.peek(), Token::Word(_) | Token::Symbol("!")) => {}
+            Token::Symbol(",") if matches!(parser.peek(), Token::Identifier(_) | Token::Symbol("!")) => {}
             Token::Symbol(",") => return Err(unexpected(parser.peek(), "identifier after ','")),
             other => return Err(unexpected(other, "',' or 'end of string'")),
         }
@@ -62,7 +62,7 @@ impl<'a> Parser<'a> {
         }
         let (word, rest) = self.rest.split_at(self.rest.find(special).unwrap_or(self.rest.len()));
         self.rest = rest;
-        Token::Word(word)
+        Token::Identifier(word)
     }
 
     fn peek(&self) -> Token<'a> {
@@ -75,7 +75,7 @@ impl<'a> Parser<'a> {
             self.next();
         }
         let key = match self.next() {
-            Token::Word(key) => key,
+            Token::Identifier(key) => key,
             other => return Err(unexpected(other, "identifier")),
         };
         if absent {
@@ -89,8 +89,8 @@ impl<'a> Parser<'a> {
             Token::Symbol("!=") => (Operator::NotIn, vec![self.value()?]),
             Token::Symbol(">") => (Operator::GreaterThan, vec![self.value()?]),
             Token::Symbol("<") => (Operator::LessThan, vec![self.value()?]),
-            Token::Word("in") => (Operator::In, self.set()?),
-            Token::Word("notin") => (Operator::NotIn, self.set()?),
+            Token::Identifier("in") => (Operator::In, self.set()?),
+            Token::Identifier("notin") => (Operator::NotIn, self.set()?),
             other => return Err(unexpected(other, "in, notin, =, ==, !=, gt, lt")),
         };
         Requirement::new(key, operator, values.into_iter().map(str::to_owned))
@@ -100,7 +100,7 @@ impl<'a> Parser<'a> {
     fn value(&mut self) -> Result<&'a str, Error> {
         match self.peek() {
             Token::End | Token::Symbol(",") => Ok(""),
-            Token::Word(value) => {
+            Token::Identifier(value) => {
                 self.next();
                 Ok(value)
             }
@@ -117,7 +117,7 @@ impl<'a> Parser<'a> {
         let mut values = Vec::new();
         loop {
             values.push(match self.peek() {
-                Token::Word(value) => {
+                Token::Identifier(value) => {
                     self.next();
                     value
                 }

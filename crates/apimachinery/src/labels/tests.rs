@@ -7,15 +7,15 @@ use super::*;
 
 #[track_caller]
 fn check(text: &str, expect: &str) {
-    let shown = match Selector::parse(text) {
+    let actual = match Selector::parse(text) {
         Ok(selector) => selector.to_string(),
         Err(error) => error.to_string(),
     };
-    assert_eq!(shown, expect, "{text}");
+    assert_eq!(actual, expect, "{text}");
 }
 
 #[test]
-fn query_form_is_read_and_printed() {
+fn selector_strings_are_parsed_and_formatted() {
     check("", "");
     check("  ", "");
     check("a", "a");
@@ -35,7 +35,7 @@ fn query_form_is_read_and_printed() {
 }
 
 #[test]
-fn what_is_no_selector_is_told() {
+fn invalid_selectors_are_reported() {
     check("a,", "unable to parse requirement: found '', expected: identifier after ','");
     check(",a", "unable to parse requirement: found ',', expected: identifier");
     check("a in x", "unable to parse requirement: found 'x', expected: '('");
@@ -52,12 +52,12 @@ fn labels_are_matched() {
     let labels: BTreeMap<String, String> =
         [("app", "db"), ("tier", "7")].map(|(k, v)| (k.to_owned(), v.to_owned())).into();
     let matches = |text: &str| Selector::parse(text).expect(text).matches(&labels);
-    for yes in
+    for matching in
         ["", "app", "app=db", "app!=web", "x!=y", "x notin (y)", "!x", "app in (web,db)", "tier>6", "tier<8"]
     {
-        assert!(matches(yes), "{yes}");
+        assert!(matches(matching), "{matching}");
     }
-    for no in [
+    for non_matching in [
         "x",
         "!app",
         "app=web",
@@ -69,17 +69,17 @@ fn labels_are_matched() {
         "x<1",
         "app=db,x",
     ] {
-        assert!(!matches(no), "{no}");
+        assert!(!matches(non_matching), "{non_matching}");
     }
 }
 
 #[test]
-fn label_selector_objects_are_read() {
+fn label_selector_objects_are_converted() {
     let labels = json!({"app": "db"});
-    let read = |selector| Selector::from_label_selector(&selector);
-    assert!(!read(json!(null)).expect("valid").matches(&labels.as_object()));
-    assert!(read(json!({})).expect("valid").is_everything());
-    let selector = read(json!({
+    let convert = |selector| Selector::from_label_selector(&selector);
+    assert!(!convert(json!(null)).expect("valid").matches(&labels.as_object()));
+    assert!(convert(json!({})).expect("valid").is_everything());
+    let selector = convert(json!({
         "matchLabels": {"app": "db"},
         "matchExpressions": [{"key": "tier", "operator": "NotIn", "values": ["b", "a"]}, {"key": "x", "operator": "DoesNotExist"}],
     }))
@@ -87,16 +87,16 @@ fn label_selector_objects_are_read() {
     assert_eq!(selector.to_string(), "app=db,tier notin (a,b),!x");
     assert!(selector.matches(&labels.as_object()));
 
-    let refused = |selector| read(selector).expect_err("no selector").to_string();
-    insta::assert_snapshot!(refused(json!({"matchExpressions": [{"key": "a", "operator": "Is"}]})),
+    let error_message = |selector| convert(selector).expect_err("no selector").to_string();
+    insta::assert_snapshot!(error_message(json!({"matchExpressions": [{"key": "a", "operator": "Is"}]})),
         @r#""Is" is not a valid label selector operator; use In, NotIn, Exists or DoesNotExist"#);
-    insta::assert_snapshot!(refused(json!({"matchExpressions": [{"key": "a", "operator": "In"}]})),
+    insta::assert_snapshot!(error_message(json!({"matchExpressions": [{"key": "a", "operator": "In"}]})),
         @r#"values for label key "a": for In the values must be non-empty"#);
-    insta::assert_snapshot!(refused(json!({"matchLabels": {"a": 1}})), @"label selector: matchLabels must be a map of strings");
+    insta::assert_snapshot!(error_message(json!({"matchLabels": {"a": 1}})), @"label selector: matchLabels must be a map of strings");
 }
 
 #[test]
-fn typed_selectors_are_read() {
+fn typed_selectors_are_converted() {
     let labels = BTreeMap::from([("app".to_owned(), "db".to_owned())]);
     let values = ["a".to_owned()];
     let selector = Selector::from_parts(&labels, [("tier", "In", &values[..])]).expect("valid");
@@ -106,7 +106,7 @@ fn typed_selectors_are_read() {
 
 proptest! {
     #[test]
-    fn printing_and_reading_agree(text in "[ab!=<>(), inot1]{0,24}") {
+    fn format_and_parse_round_trip(text in "[ab!=<>(), inot1]{0,24}") {
         if let Ok(selector) = Selector::parse(&text) {
             prop_assert_eq!(&Selector::parse(&selector.to_string()), &Ok(selector));
         }

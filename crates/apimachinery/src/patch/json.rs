@@ -1,7 +1,7 @@
 //! JSON patch (RFC 6902) over JSON pointers (RFC 6901).
 
 #[cfg(test)]
-mod laws;
+mod properties;
 
 use serde_json::Value;
 
@@ -19,21 +19,21 @@ pub const MAX_COPIED_BYTES: usize = 8 << 20;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The patch is not what RFC 6902 calls one.
-    #[error("json patch: operation {index}: {why}")]
+    #[error("json patch: operation {index}: {reason}")]
     Malformed {
         /// Which operation, from 0.
         index: usize,
         /// What is wrong with it.
-        why: &'static str,
+        reason: &'static str,
     },
     /// The patch is not even a list.
     #[error("json patch: must be a list of operations")]
     NotAList,
     /// More work than one request may ask for.
-    #[error("json patch: {what} exceed the limit of {limit}")]
+    #[error("json patch: {subject} exceed the limit of {limit}")]
     TooLarge {
         /// Of what there is too much.
-        what: &'static str,
+        subject: &'static str,
         /// How much there may be.
         limit: usize,
     },
@@ -62,7 +62,7 @@ pub enum Error {
 pub fn apply(object: &Value, patch: &Value) -> Result<Value, Error> {
     let operations = patch.as_array().ok_or(Error::NotAList)?;
     if operations.len() > MAX_OPERATIONS {
-        return Err(Error::TooLarge { what: "operations", limit: MAX_OPERATIONS });
+        return Err(Error::TooLarge { subject: "operations", limit: MAX_OPERATIONS });
     }
     let mut patched = object.clone();
     let mut copied = 0;
@@ -105,8 +105,8 @@ impl Operation<'_> {
                 self.add(object, path, value)
             }
             Some("test") => {
-                let found = find(object, path);
-                if equal(found.as_deref().unwrap_or(&Value::Null), self.value()) {
+                let actual = find(object, path);
+                if equal(actual.as_deref().unwrap_or(&Value::Null), self.value()) {
                     return Ok(());
                 }
                 Err(Error::TestFailed { index: self.index, path: path.to_owned() })
@@ -115,17 +115,17 @@ impl Operation<'_> {
         }
     }
 
-    fn malformed(&self, why: &'static str) -> Error {
-        Error::Malformed { index: self.index, why }
+    fn malformed(&self, reason: &'static str) -> Error {
+        Error::Malformed { index: self.index, reason }
     }
 
-    fn no_such(&self, path: &str) -> Error {
+    fn no_such_path(&self, path: &str) -> Error {
         Error::NoSuchPath { index: self.index, path: path.to_owned() }
     }
 
-    fn pointer(&self, field: &str, otherwise: &'static str) -> Result<&str, Error> {
+    fn pointer(&self, field: &str, error_reason: &'static str) -> Result<&str, Error> {
         let pointer = self.fields.get(field).and_then(Value::as_str);
-        pointer.filter(|p| p.is_empty() || p.starts_with('/')).ok_or_else(|| self.malformed(otherwise))
+        pointer.filter(|p| p.is_empty() || p.starts_with('/')).ok_or_else(|| self.malformed(error_reason))
     }
 
     fn from(&self) -> Result<&str, Error> {
@@ -141,13 +141,13 @@ impl Operation<'_> {
     /// Copies of copies could nest without bound, and what nests too deep overflows the stack of its readers.
     fn check_depth(path: &str, value: &Value) -> Result<(), Error> {
         if path.matches('/').count() + depth(value) > MAX_DEPTH {
-            return Err(Error::TooLarge { what: "levels of nesting", limit: MAX_DEPTH });
+            return Err(Error::TooLarge { subject: "levels of nesting", limit: MAX_DEPTH });
         }
         Ok(())
     }
 
     fn find<'v>(&self, object: &'v mut Value, path: &str) -> Result<&'v mut Value, Error> {
-        find(object, path).ok_or_else(|| self.no_such(path))
+        find(object, path).ok_or_else(|| self.no_such_path(path))
     }
 
     /// In an object the field need not be there: clients of Kubernetes count on that, whatever the RFC says.
@@ -174,11 +174,12 @@ impl Operation<'_> {
                 Ok(())
             }
             Value::Array(items) => {
-                let at = if last == "-" { Some(items.len()) } else { place(last, items.len() + 1) };
-                items.insert(at.ok_or_else(|| self.no_such(path))?, value);
+                let index =
+                    if last == "-" { Some(items.len()) } else { resolve_index(last, items.len() + 1) };
+                items.insert(index.ok_or_else(|| self.no_such_path(path))?, value);
                 Ok(())
             }
-            _ => Err(self.no_such(path)),
+            _ => Err(self.no_such_path(path)),
         }
     }
 
@@ -188,10 +189,10 @@ impl Operation<'_> {
         };
         let removed = match self.find(object, parent)? {
             Value::Object(fields) => fields.remove(&unescape(last)),
-            Value::Array(items) => place(last, items.len()).map(|at| items.remove(at)),
+            Value::Array(items) => resolve_index(last, items.len()).map(|index| items.remove(index)),
             _ => None,
         };
-        removed.ok_or_else(|| self.no_such(path))
+        removed.ok_or_else(|| self.no_such_path(path))
     }
 }
 
@@ -203,16 +204,16 @@ fn unescape(token: &str) -> String {
 fn find<'v>(object: &'v mut Value, pointer: &str) -> Option<&'v mut Value> {
     pointer.split('/').skip(1).try_fold(object, |value, token| match value {
         Value::Object(fields) => fields.get_mut(&unescape(token)),
-        Value::Array(items) => place(token, items.len()).and_then(|at| items.get_mut(at)),
+        Value::Array(items) => resolve_index(token, items.len()).and_then(|index| items.get_mut(index)),
         _ => None,
     })
 }
 
 /// The place that is meant in a list of so many. Below zero it counts from the end, as upstream's library has it.
-fn place(token: &str, places: usize) -> Option<usize> {
-    let at: isize = token.parse().ok()?;
-    let at = if at < 0 { places.checked_add_signed(at)? } else { at.unsigned_abs() };
-    (at < places).then_some(at)
+fn resolve_index(token: &str, len: usize) -> Option<usize> {
+    let index: isize = token.parse().ok()?;
+    let index = if index < 0 { len.checked_add_signed(index)? } else { index.unsigned_abs() };
+    (index < len).then_some(index)
 }
 
 /// Numbers are equal when their amounts are (RFC 6902, 4.6): `1` and `1.0`.
@@ -230,9 +231,9 @@ fn equal(a: &Value, b: &Value) -> bool {
 }
 
 fn count_copy(value: &Value, copied: &mut usize) -> Result<(), Error> {
-    *copied += footprint::of(value);
+    *copied += footprint::estimate(value);
     if *copied > MAX_COPIED_BYTES {
-        return Err(Error::TooLarge { what: "copied bytes", limit: MAX_COPIED_BYTES });
+        return Err(Error::TooLarge { subject: "copied bytes", limit: MAX_COPIED_BYTES });
     }
     Ok(())
 }
@@ -245,8 +246,8 @@ mod tests {
 
     #[track_caller]
     fn check(object: impl Into<Value>, patch: impl Into<Value>, expect: Result<Value, &str>) {
-        let found = apply(&object.into(), &patch.into()).map_err(|e| e.to_string());
-        assert_eq!(found, expect.map_err(str::to_owned));
+        let actual = apply(&object.into(), &patch.into()).map_err(|e| e.to_string());
+        assert_eq!(actual, expect.map_err(str::to_owned));
     }
 
     #[test]
@@ -283,50 +284,58 @@ mod tests {
     }
 
     #[test]
-    fn where_upstream_goes_beyond_the_rfc_so_does_this() {
-        let one = |op: &str, path: &str| json!([{"op": op, "path": path, "value": 9}]);
-        check(json!({"a": 1}), one("replace", "/b"), Ok(json!({"a": 1, "b": 9})));
-        check(json!({"a": [1, 2]}), one("replace", "/a/-1"), Ok(json!({"a": [1, 9]})));
-        check(json!({"a": [1, 2]}), one("add", "/a/-1"), Ok(json!({"a": [1, 2, 9]})));
-        check(json!({"a": [1, 2]}), one("remove", "/a/-2"), Ok(json!({"a": [2]})));
-        check(json!({"a": [{"b": 1}]}), one("replace", "/a/-1/b"), Ok(json!({"a": [{"b": 9}]})));
+    fn upstream_extensions_are_supported() {
+        let single_op = |op: &str, path: &str| json!([{"op": op, "path": path, "value": 9}]);
+        check(json!({"a": 1}), single_op("replace", "/b"), Ok(json!({"a": 1, "b": 9})));
+        check(json!({"a": [1, 2]}), single_op("replace", "/a/-1"), Ok(json!({"a": [1, 9]})));
+        check(json!({"a": [1, 2]}), single_op("add", "/a/-1"), Ok(json!({"a": [1, 2, 9]})));
+        check(json!({"a": [1, 2]}), single_op("remove", "/a/-2"), Ok(json!({"a": [2]})));
+        check(json!({"a": [{"b": 1}]}), single_op("replace", "/a/-1/b"), Ok(json!({"a": [{"b": 9}]})));
     }
 
     #[test]
-    fn what_cannot_be_done_is_told() {
-        let one = |op: &str, path: &str| json!([{"op": op, "path": path, "from": path, "value": 1}]);
+    fn invalid_operations_are_reported() {
+        let single_op = |op: &str, path: &str| json!([{"op": op, "path": path, "from": path, "value": 1}]);
         check(
             json!({"a": 2}),
-            one("test", "/a"),
+            single_op("test", "/a"),
             Err(r#"json patch: operation 0: testing value "/a" failed"#),
         );
-        check(json!({}), one("remove", "/a"), Err(r#"json patch: operation 0: "/a" does not exist"#));
-        check(json!({}), one("replace", "/a/b"), Err(r#"json patch: operation 0: "/a/b" does not exist"#));
+        check(json!({}), single_op("remove", "/a"), Err(r#"json patch: operation 0: "/a" does not exist"#));
+        check(
+            json!({}),
+            single_op("replace", "/a/b"),
+            Err(r#"json patch: operation 0: "/a/b" does not exist"#),
+        );
         check(
             json!({"a": [1]}),
-            one("replace", "/a/1"),
+            single_op("replace", "/a/1"),
             Err(r#"json patch: operation 0: "/a/1" does not exist"#),
         );
-        check(json!({}), one("add", "/a/b"), Err(r#"json patch: operation 0: "/a" does not exist"#));
+        check(json!({}), single_op("add", "/a/b"), Err(r#"json patch: operation 0: "/a" does not exist"#));
         check(
             json!({"a": [1]}),
-            one("add", "/a/2"),
+            single_op("add", "/a/2"),
             Err(r#"json patch: operation 0: "/a/2" does not exist"#),
         );
         check(
             json!({"a": [1]}),
-            one("add", "/a/-3"),
+            single_op("add", "/a/-3"),
             Err(r#"json patch: operation 0: "/a/-3" does not exist"#),
         );
-        check(json!({"a": 1}), one("add", "/a/b"), Err(r#"json patch: operation 0: "/a/b" does not exist"#));
+        check(
+            json!({"a": 1}),
+            single_op("add", "/a/b"),
+            Err(r#"json patch: operation 0: "/a/b" does not exist"#),
+        );
         check(
             json!({}),
-            one("grow", "/a"),
+            single_op("grow", "/a"),
             Err("json patch: operation 0: op must be add, remove, replace, move, copy or test"),
         );
         check(
             json!({}),
-            one("add", "a"),
+            single_op("add", "a"),
             Err("json patch: operation 0: needs a path, a JSON pointer like /spec/replicas"),
         );
         check(json!({}), json!([{"op": "add", "path": "/a"}]), Ok(json!({"a": null})));
@@ -339,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_operation_leaves_nothing_behind() {
+    fn failed_operation_fails_whole_patch() {
         let patch =
             json!([{"op": "add", "path": "/b", "value": 1}, {"op": "test", "path": "/a", "value": 2}]);
         assert!(matches!(apply(&json!({"a": 1}), &patch), Err(Error::TestFailed { index: 1, .. })));
@@ -350,11 +359,14 @@ mod tests {
         let big = json!({"b": ["x".repeat(1000)]});
         let double = json!({"op": "copy", "from": "/b", "path": "/b/-"});
         let patch = Value::Array(vec![double; 64]);
-        assert!(matches!(apply(&big, &patch), Err(Error::TooLarge { what: "copied bytes", .. })));
+        assert!(matches!(apply(&big, &patch), Err(Error::TooLarge { subject: "copied bytes", .. })));
         let nest = json!({"op": "copy", "from": "", "path": "/a"});
         let patch = Value::Array(vec![nest; 1000]);
-        assert!(matches!(apply(&json!({}), &patch), Err(Error::TooLarge { what: "levels of nesting", .. })));
+        assert!(matches!(
+            apply(&json!({}), &patch),
+            Err(Error::TooLarge { subject: "levels of nesting", .. })
+        ));
         let many = Value::Array(vec![json!({"op": "test", "path": "/b", "value": 1}); MAX_OPERATIONS + 1]);
-        assert!(matches!(apply(&big, &many), Err(Error::TooLarge { what: "operations", .. })));
+        assert!(matches!(apply(&big, &many), Err(Error::TooLarge { subject: "operations", .. })));
     }
 }

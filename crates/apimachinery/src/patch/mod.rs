@@ -4,6 +4,6 @@
 
 pub mod json;
 pub mod merge;
-mod place;
+mod patch_meta;
 pub mod strategic;
 pub mod three_way;

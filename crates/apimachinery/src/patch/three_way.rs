@@ -8,8 +8,8 @@
 use serde_json::{Map, Value};
 
 use super::merge;
-use super::place::Place;
-use super::strategic::{self, Changes, Error};
+use super::patch_meta::PatchSchema;
+use super::strategic::{self, DiffMode, Error};
 use crate::schema::TypeId;
 
 /// The strategic merge patch that brings `current` to what `modified` wants. `original` is what was applied
@@ -23,40 +23,40 @@ pub fn three_way_strategic(
     current: &Value,
     type_id: TypeId,
 ) -> Result<Value, Error> {
-    let wanted = wanted_strategic(original, modified, current, type_id)?;
-    Ok(strategic::two_way(current, &wanted, type_id))
+    let desired = desired_object(original, modified, current, type_id)?;
+    Ok(strategic::two_way(current, &desired, type_id))
 }
 
-fn wanted_strategic(
+fn desired_object(
     original: &Value,
     modified: &Value,
     current: &Value,
     type_id: TypeId,
 ) -> Result<Value, Error> {
-    let place = Place::of_type(type_id);
-    let object = |value: &Value, which: &str| match value {
+    let schema = PatchSchema::for_type(type_id);
+    let object = |value: &Value, label: &str| match value {
         Value::Object(fields) => Ok(fields.clone()),
-        _ => Err(Error::WrongType { field: which.to_owned(), expected: "an object" }),
+        _ => Err(Error::WrongType { field: label.to_owned(), expected: "an object" }),
     };
     let original = object(original, "last applied configuration")?;
     let modified = object(modified, "modified object")?;
-    let mut wanted = current.clone();
+    let mut desired = current.clone();
 
-    let deletions = strategic::diff(&original, &modified, place, Changes::DeletionsOnly);
-    strategic::apply(&mut wanted, &Value::Object(deletions), type_id)?;
-    let pruned = object(&wanted, "current object")?;
-    let additions = strategic::diff(&pruned, &modified, place, Changes::WithoutDeletions);
-    strategic::apply(&mut wanted, &Value::Object(additions), type_id)?;
-    Ok(wanted)
+    let deletions = strategic::diff(&original, &modified, schema, DiffMode::DeletionsOnly);
+    strategic::apply(&mut desired, &Value::Object(deletions), type_id)?;
+    let pruned = object(&desired, "current object")?;
+    let additions = strategic::diff(&pruned, &modified, schema, DiffMode::WithoutDeletions);
+    strategic::apply(&mut desired, &Value::Object(additions), type_id)?;
+    Ok(desired)
 }
 
 /// As [`three_way_strategic`], for kinds whose fields are not known: a JSON merge patch.
 pub fn three_way_merge(original: &Value, modified: &Value, current: &Value) -> Value {
-    let mut wanted = current.clone();
-    merge::apply(&mut wanted, &deletions(original, modified));
+    let mut desired = current.clone();
+    merge::apply(&mut desired, &deletions(original, modified));
     // Applied as a patch, the modified object sets all that it has and removes what it sets to null.
-    merge::apply(&mut wanted, modified);
-    merge::diff(current, &wanted)
+    merge::apply(&mut desired, modified);
+    merge::diff(current, &desired)
 }
 
 /// The merge patch that removes what `modified` lacks.
@@ -64,14 +64,14 @@ fn deletions(original: &Value, modified: &Value) -> Value {
     let (Value::Object(before), Value::Object(after)) = (original, modified) else {
         return Value::Object(Map::new());
     };
-    let gone = before.iter().filter_map(|(key, before)| match after.get(key) {
+    let removed = before.iter().filter_map(|(key, before)| match after.get(key) {
         None => Some((key.clone(), Value::Null)),
         Some(after) if before.is_object() && after.is_object() => {
             Some((key.clone(), deletions(before, after)))
         }
         Some(_) => None,
     });
-    Value::Object(gone.collect())
+    Value::Object(removed.collect())
 }
 
 #[cfg(test)]
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn what_others_set_stays_and_what_is_no_longer_wanted_goes() {
+    fn keeps_unmanaged_fields_and_removes_dropped_ones() {
         check(
             json!({"spec": {"replicas": 1, "paused": true}}),
             json!({"spec": {"replicas": 2}}),
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn items_of_others_stay_in_merged_lists() {
+    fn merged_lists_keep_unmanaged_items() {
         check(
             pod(json!({"containers": [{"name": "a", "image": "x"}, {"name": "b"}]})),
             pod(json!({"containers": [{"name": "a", "image": "y"}]})),
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn one_member_of_a_union_replaces_the_other_whoever_set_it() {
+    fn union_member_replaces_unmanaged_member() {
         check(
             json!({"spec": {"strategy": {"type": "RollingUpdate"}}}),
             json!({"spec": {"strategy": {"type": "Recreate"}}}),
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn kinds_that_are_not_known_merge_as_json() {
+    fn unknown_kinds_use_json_merge() {
         let patch = three_way_merge(
             &json!({"spec": {"a": 1, "b": {"c": 1}, "list": [1]}}),
             &json!({"spec": {"b": {"d": 2}, "list": [2]}}),

@@ -10,7 +10,7 @@ use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
 use super::{Error, MAGIC};
-use crate::schema::{Field, Form, Item, Schema, Shape, TypeId};
+use crate::schema::{ElementType, Field, FieldShape, JsonForm, Schema, TypeId};
 use crate::time;
 
 const VARINT: u32 = 0;
@@ -19,7 +19,7 @@ const BYTES: u32 = 2;
 /// The group of what is not an object of its own: metadata alone.
 const META_GROUP: &str = "meta.k8s.io/";
 
-type Raw<'a> = BTreeMap<Cow<'a, str>, &'a RawValue>;
+type RawObject<'a> = BTreeMap<Cow<'a, str>, &'a RawValue>;
 
 /// Writes the JSON of an object or a list as a body. `None` when there are no messages for its kind: custom resources
 /// and tables have none.
@@ -29,19 +29,19 @@ type Raw<'a> = BTreeMap<Cow<'a, str>, &'a RawValue>;
 /// # Errors
 /// When this is no JSON object, or a field holds what it cannot.
 pub fn encode(json: &[u8]) -> Result<Option<Vec<u8>>, Error> {
-    let object: Raw<'_> = parse(json)?;
-    let word =
+    let object: RawObject<'_> = parse(json)?;
+    let string_field =
         |name: &str| object.get(name).map_or(Ok(String::new()), |raw| parse::<String>(raw.get().as_bytes()));
-    let (api_version, kind) = (word("apiVersion")?, word("kind")?);
-    let Some(message) = Message::of(&api_version, &kind) else { return Ok(None) };
+    let (api_version, kind) = (string_field("apiVersion")?, string_field("kind")?);
+    let Some(message) = Message::for_kind(&api_version, &kind) else { return Ok(None) };
     let mut out = Vec::with_capacity(json.len() + 64);
     out.extend_from_slice(MAGIC);
-    nested(&mut out, 1, |out| {
+    write_nested(&mut out, 1, |out| {
         length_delimited(out, 1, api_version.as_bytes());
         length_delimited(out, 2, kind.as_bytes());
         Ok(())
     })?;
-    nested(&mut out, 2, |out| message.write(out, &object))?;
+    write_nested(&mut out, 2, |out| message.write(out, &object))?;
     // No encoding and no type of the content: both are this one.
     length_delimited(&mut out, 3, b"");
     length_delimited(&mut out, 4, b"");
@@ -54,12 +54,12 @@ pub fn encode(json: &[u8]) -> Result<Option<Vec<u8>>, Error> {
 /// # Errors
 /// As [`encode`].
 pub fn encode_event(json: &[u8]) -> Result<Option<Vec<u8>>, Error> {
-    let event: Raw<'_> = parse(json)?;
+    let event: RawObject<'_> = parse(json)?;
     let field = |name: &str| event.get(name).map_or("null", |raw| raw.get()).as_bytes();
     let Some(object) = encode(field("object"))? else { return Ok(None) };
     let mut out = vec![0; 4];
     length_delimited(&mut out, 1, parse::<String>(field("type"))?.as_bytes());
-    nested(&mut out, 2, |out| {
+    write_nested(&mut out, 2, |out| {
         length_delimited(out, 1, &object);
         Ok(())
     })?;
@@ -83,7 +83,7 @@ enum Message {
 }
 
 impl Message {
-    fn of(api_version: &str, kind: &str) -> Option<Self> {
+    fn for_kind(api_version: &str, kind: &str) -> Option<Self> {
         if api_version.starts_with(META_GROUP) {
             return match kind {
                 "PartialObjectMetadata" => Some(Self::Partial),
@@ -94,15 +94,15 @@ impl Message {
         Schema::builtin().message_type(api_version, kind).map(Self::Typed)
     }
 
-    fn write(self, out: &mut Vec<u8>, object: &Raw<'_>) -> Result<(), Error> {
+    fn write(self, out: &mut Vec<u8>, object: &RawObject<'_>) -> Result<(), Error> {
         match self {
-            Self::Typed(type_id) => top(out, object, type_id),
-            Self::Partial => metadata(out, object, "meta.v1.ObjectMeta"),
+            Self::Typed(type_id) => write_top_level(out, object, type_id),
+            Self::Partial => write_metadata(out, object, "meta.v1.ObjectMeta"),
             Self::PartialList => {
-                metadata(out, object, "meta.v1.ListMeta")?;
+                write_metadata(out, object, "meta.v1.ListMeta")?;
                 for item in items(object)? {
-                    nested(out, 2, |out| {
-                        metadata(out, &parse(item.get().as_bytes())?, "meta.v1.ObjectMeta")
+                    write_nested(out, 2, |out| {
+                        write_metadata(out, &parse(item.get().as_bytes())?, "meta.v1.ObjectMeta")
                     })?;
                 }
                 Ok(())
@@ -112,89 +112,105 @@ impl Message {
 }
 
 /// The items of a list as they stand.
-fn items<'a>(list: &Raw<'a>) -> Result<Vec<&'a RawValue>, Error> {
+fn items<'a>(list: &RawObject<'a>) -> Result<Vec<&'a RawValue>, Error> {
     list.get("items").map_or(Ok(None), |raw| parse(raw.get().as_bytes())).map(Option::unwrap_or_default)
 }
 
-fn metadata(out: &mut Vec<u8>, object: &Raw<'_>, type_name: &'static str) -> Result<(), Error> {
+fn write_metadata(out: &mut Vec<u8>, object: &RawObject<'_>, type_name: &'static str) -> Result<(), Error> {
     let fields: Option<Map<String, Value>> =
         object.get("metadata").map_or(Ok(None), |raw| parse(raw.get().as_bytes()))?;
     match Schema::builtin().type_named(type_name) {
-        Some(type_id) => nested(out, 1, |out| message(out, &fields.unwrap_or_default(), type_id)),
+        Some(type_id) => write_nested(out, 1, |out| write_message(out, &fields.unwrap_or_default(), type_id)),
         None => Ok(()),
     }
 }
 
 /// The fields of a whole object, of which only one is ever taken apart.
-fn top(out: &mut Vec<u8>, object: &Raw<'_>, type_id: TypeId) -> Result<(), Error> {
+fn write_top_level(out: &mut Vec<u8>, object: &RawObject<'_>, type_id: TypeId) -> Result<(), Error> {
     let schema = Schema::builtin();
     for field in schema.message_fields(type_id) {
-        if let (Shape::List(item), "items") = (field.shape, field.name) {
-            let at = At { of: type_id, field: field.name };
+        if let (FieldShape::List(item), "items") = (field.shape, field.name) {
+            let writer = FieldWriter { parent_type: type_id, field: field.name };
             for raw in items(object)? {
-                at.put(out, field.tag.into(), &parse(raw.get().as_bytes())?, item)?;
+                writer.write_value(out, field.tag.into(), &parse(raw.get().as_bytes())?, item)?;
             }
             continue;
         }
-        let alone: Map<String, Value> = if field.is_inlined() {
-            let taken = object.iter().map(|(name, raw)| Ok((name.to_string(), parse(raw.get().as_bytes())?)));
-            taken.collect::<Result<_, Error>>()?
+        let parsed_fields: Map<String, Value> = if field.is_inlined() {
+            let entries =
+                object.iter().map(|(name, raw)| Ok((name.to_string(), parse(raw.get().as_bytes())?)));
+            entries.collect::<Result<_, Error>>()?
         } else {
-            let taken =
+            let entries =
                 object.get(field.name).map(|raw| Ok((field.name.to_owned(), parse(raw.get().as_bytes())?)));
-            taken.into_iter().collect::<Result<_, Error>>()?
+            entries.into_iter().collect::<Result<_, Error>>()?
         };
-        one_field(out, &alone, field, type_id)?;
+        write_field(out, &parsed_fields, field, type_id)?;
     }
     Ok(())
 }
 
 /// The fields of a struct of this type.
-pub(super) fn message(out: &mut Vec<u8>, object: &Map<String, Value>, type_id: TypeId) -> Result<(), Error> {
+pub(super) fn write_message(
+    out: &mut Vec<u8>,
+    object: &Map<String, Value>,
+    type_id: TypeId,
+) -> Result<(), Error> {
     let fields = Schema::builtin().message_fields(type_id);
-    fields.iter().try_for_each(|field| one_field(out, object, field, type_id))
+    fields.iter().try_for_each(|field| write_field(out, object, field, type_id))
 }
 
-fn one_field(out: &mut Vec<u8>, object: &Map<String, Value>, field: &Field, of: TypeId) -> Result<(), Error> {
+fn write_field(
+    out: &mut Vec<u8>,
+    object: &Map<String, Value>,
+    field: &Field,
+    parent_type: TypeId,
+) -> Result<(), Error> {
     let tag = u32::from(field.tag);
-    if let (true, Shape::One(Item::Type(inner))) = (field.is_inlined(), field.shape) {
-        return nested(out, tag, |out| message(out, object, inner));
+    if let (true, FieldShape::One(ElementType::Type(inner))) = (field.is_inlined(), field.shape) {
+        return write_nested(out, tag, |out| write_message(out, object, inner));
     }
-    let at = At { of, field: field.name };
+    let writer = FieldWriter { parent_type, field: field.name };
     match (object.get(field.name), field.shape) {
-        (None | Some(Value::Null), Shape::One(item)) if !field.is_pointer() => zero(out, tag, item),
+        (None | Some(Value::Null), FieldShape::One(item)) if !field.is_pointer() => {
+            write_zero(out, tag, item)
+        }
         (None | Some(Value::Null), _) => Ok(()),
-        (Some(value), Shape::One(item)) => at.put(out, tag, value, item),
-        (Some(Value::Array(values)), Shape::List(item)) => at.put_all(out, tag, values, item),
-        (Some(Value::Object(entries)), Shape::Map(item)) => entries.iter().try_for_each(|(key, value)| {
-            nested(out, tag, |out| {
-                length_delimited(out, 1, key.as_bytes());
-                at.put(out, 2, value, item)
+        (Some(value), FieldShape::One(item)) => writer.write_value(out, tag, value, item),
+        (Some(Value::Array(values)), FieldShape::List(item)) => writer.write_repeated(out, tag, values, item),
+        (Some(Value::Object(entries)), FieldShape::Map(item)) => {
+            entries.iter().try_for_each(|(key, value)| {
+                write_nested(out, tag, |out| {
+                    length_delimited(out, 1, key.as_bytes());
+                    writer.write_value(out, 2, value, item)
+                })
             })
-        }),
-        _ => Err(at.wrong()),
+        }
+        _ => Err(writer.invalid_value()),
     }
 }
 
 /// What Go writes of a value that nobody has set and that is no pointer.
-fn zero(out: &mut Vec<u8>, tag: u32, item: Item) -> Result<(), Error> {
+fn write_zero(out: &mut Vec<u8>, tag: u32, item: ElementType) -> Result<(), Error> {
     match item {
-        Item::String => length_delimited(out, tag, b""),
-        Item::Bool | Item::Int32 | Item::Int64 => number(out, tag, 0),
-        Item::Double => fixed(out, tag, 0.0),
-        Item::Bytes => {}
-        Item::Type(type_id) => match Schema::builtin().form(type_id) {
+        ElementType::String => length_delimited(out, tag, b""),
+        ElementType::Bool | ElementType::Int32 | ElementType::Int64 => write_number(out, tag, 0),
+        ElementType::Double => write_fixed64(out, tag, 0.0),
+        ElementType::Bytes => {}
+        ElementType::Type(type_id) => match Schema::builtin().json_form(type_id) {
             // A list that is not there.
-            Form::WrappedList(_) => {}
-            Form::Struct => return nested(out, tag, |out| message(out, &Map::new(), type_id)),
-            Form::Quantity => {
-                return nested(out, tag, |out| {
+            JsonForm::WrappedList(_) => {}
+            JsonForm::Struct => {
+                return write_nested(out, tag, |out| write_message(out, &Map::new(), type_id));
+            }
+            JsonForm::Quantity => {
+                return write_nested(out, tag, |out| {
                     length_delimited(out, 1, b"0");
                     Ok(())
                 });
             }
-            Form::IntOrString => {
-                return nested(out, tag, |out| {
+            JsonForm::IntOrString => {
+                return write_nested(out, tag, |out| {
                     int_or_string(out, 0, 0, "");
                     Ok(())
                 });
@@ -207,140 +223,161 @@ fn zero(out: &mut Vec<u8>, tag: u32, item: Item) -> Result<(), Error> {
 
 /// Whose value is being written, for messages.
 #[derive(Clone, Copy)]
-struct At {
-    of: TypeId,
+struct FieldWriter {
+    parent_type: TypeId,
     field: &'static str,
 }
 
-impl At {
-    fn wrong(self) -> Error {
-        Error::WrongValue { message: Schema::builtin().type_name(self.of), field: self.field }
+impl FieldWriter {
+    fn invalid_value(self) -> Error {
+        Error::WrongValue { message: Schema::builtin().type_name(self.parent_type), field: self.field }
     }
 
     fn text(self, value: &Value) -> Result<&str, Error> {
-        value.as_str().ok_or_else(|| self.wrong())
+        value.as_str().ok_or_else(|| self.invalid_value())
     }
 
     /// A whole number, which JSON may also write as `3.0`.
-    fn whole(self, value: &Value) -> Result<i64, Error> {
+    fn integer(self, value: &Value) -> Result<i64, Error> {
         #[allow(clippy::cast_possible_truncation)] // whole, and no larger than a double can tell
-        let of_double = |number: f64| (number.fract() == 0.0).then_some(number as i64);
-        value.as_i64().or_else(|| value.as_f64().and_then(of_double)).ok_or_else(|| self.wrong())
+        let from_double = |number: f64| (number.fract() == 0.0).then_some(number as i64);
+        value.as_i64().or_else(|| value.as_f64().and_then(from_double)).ok_or_else(|| self.invalid_value())
     }
 
-    fn put_all(self, out: &mut Vec<u8>, tag: u32, values: &[Value], item: Item) -> Result<(), Error> {
-        values.iter().try_for_each(|value| self.put(out, tag, value, item))
+    fn write_repeated(
+        self,
+        out: &mut Vec<u8>,
+        tag: u32,
+        values: &[Value],
+        item: ElementType,
+    ) -> Result<(), Error> {
+        values.iter().try_for_each(|value| self.write_value(out, tag, value, item))
     }
 
-    fn put(self, out: &mut Vec<u8>, tag: u32, value: &Value, item: Item) -> Result<(), Error> {
+    fn write_value(self, out: &mut Vec<u8>, tag: u32, value: &Value, item: ElementType) -> Result<(), Error> {
         match item {
             // In a list or a map this is a zero.
-            _ if value.is_null() => return zero(out, tag, item),
-            Item::String => length_delimited(out, tag, self.text(value)?.as_bytes()),
-            Item::Bytes => {
-                let bytes = BASE64.decode(self.text(value)?).map_err(|_| self.wrong())?;
+            _ if value.is_null() => return write_zero(out, tag, item),
+            ElementType::String => length_delimited(out, tag, self.text(value)?.as_bytes()),
+            ElementType::Bytes => {
+                let bytes = BASE64.decode(self.text(value)?).map_err(|_| self.invalid_value())?;
                 length_delimited(out, tag, &bytes);
             }
-            Item::Bool => number(out, tag, value.as_bool().ok_or_else(|| self.wrong())?.into()),
-            Item::Int32 | Item::Int64 => number(out, tag, varint_of(self.whole(value)?)),
-            Item::Double => fixed(out, tag, value.as_f64().ok_or_else(|| self.wrong())?),
-            Item::Type(type_id) => return nested(out, tag, |out| self.typed(out, value, type_id)),
+            ElementType::Bool => {
+                write_number(out, tag, value.as_bool().ok_or_else(|| self.invalid_value())?.into())
+            }
+            ElementType::Int32 | ElementType::Int64 => {
+                write_number(out, tag, to_unsigned(self.integer(value)?))
+            }
+            ElementType::Double => {
+                write_fixed64(out, tag, value.as_f64().ok_or_else(|| self.invalid_value())?)
+            }
+            ElementType::Type(type_id) => {
+                return write_nested(out, tag, |out| self.write_typed(out, value, type_id));
+            }
         }
         Ok(())
     }
 
-    fn typed(self, out: &mut Vec<u8>, value: &Value, type_id: TypeId) -> Result<(), Error> {
-        match Schema::builtin().form(type_id) {
-            Form::Struct => return message(out, value.as_object().ok_or_else(|| self.wrong())?, type_id),
-            Form::WrappedList(item) => {
-                return self.put_all(out, 1, value.as_array().ok_or_else(|| self.wrong())?, item);
+    fn write_typed(self, out: &mut Vec<u8>, value: &Value, type_id: TypeId) -> Result<(), Error> {
+        match Schema::builtin().json_form(type_id) {
+            JsonForm::Struct => {
+                return write_message(out, value.as_object().ok_or_else(|| self.invalid_value())?, type_id);
             }
-            Form::Quantity => match value {
+            JsonForm::WrappedList(item) => {
+                return self.write_repeated(
+                    out,
+                    1,
+                    value.as_array().ok_or_else(|| self.invalid_value())?,
+                    item,
+                );
+            }
+            JsonForm::Quantity => match value {
                 Value::Number(number) => length_delimited(out, 1, number.to_string().as_bytes()),
                 text => length_delimited(out, 1, self.text(text)?.as_bytes()),
             },
-            Form::Time | Form::MicroTime => {
-                let moment = time::parse(self.text(value)?).ok_or_else(|| self.wrong())?;
-                number(out, 1, varint_of(moment.as_second()));
-                number(out, 2, varint_of(moment.subsec_nanosecond().into()));
+            JsonForm::Time | JsonForm::MicroTime => {
+                let timestamp = time::parse(self.text(value)?).ok_or_else(|| self.invalid_value())?;
+                write_number(out, 1, to_unsigned(timestamp.as_second()));
+                write_number(out, 2, to_unsigned(timestamp.subsec_nanosecond().into()));
             }
-            Form::IntOrString => match value {
+            JsonForm::IntOrString => match value {
                 Value::String(text) => int_or_string(out, 1, 0, text),
-                other => int_or_string(out, 0, self.whole(other)?, ""),
+                other => int_or_string(out, 0, self.integer(other)?, ""),
             },
-            Form::AnyObject | Form::Any => length_delimited(out, 1, value.to_string().as_bytes()),
-            Form::SchemaOrList | Form::SchemaOrBool | Form::SchemaOrStrings => {
-                return self.schema_or(out, value, type_id);
+            JsonForm::AnyObject | JsonForm::Any => length_delimited(out, 1, value.to_string().as_bytes()),
+            JsonForm::SchemaOrList | JsonForm::SchemaOrBool | JsonForm::SchemaOrStrings => {
+                return self.write_schema_union(out, value, type_id);
             }
         }
         Ok(())
     }
 
     /// `JSONSchemaPropsOr…`: a schema, or what may stand in its place.
-    fn schema_or(self, out: &mut Vec<u8>, value: &Value, type_id: TypeId) -> Result<(), Error> {
-        let field = Schema::builtin().field(type_id, "Schema").ok_or_else(|| self.wrong())?;
+    fn write_schema_union(self, out: &mut Vec<u8>, value: &Value, type_id: TypeId) -> Result<(), Error> {
+        let field = Schema::builtin().field(type_id, "Schema").ok_or_else(|| self.invalid_value())?;
         let (schema, tag) = (field.shape.item(), u32::from(field.tag));
-        match (Schema::builtin().form(type_id), value) {
-            (Form::SchemaOrBool, Value::Bool(allows)) => number(out, 1, (*allows).into()),
-            (Form::SchemaOrBool, _) => {
-                number(out, 1, 1);
-                return self.put(out, tag, value, schema);
+        match (Schema::builtin().json_form(type_id), value) {
+            (JsonForm::SchemaOrBool, Value::Bool(allows)) => write_number(out, 1, (*allows).into()),
+            (JsonForm::SchemaOrBool, _) => {
+                write_number(out, 1, 1);
+                return self.write_value(out, tag, value, schema);
             }
-            (Form::SchemaOrStrings, Value::Array(values)) => {
-                return self.put_all(out, 2, values, Item::String);
+            (JsonForm::SchemaOrStrings, Value::Array(values)) => {
+                return self.write_repeated(out, 2, values, ElementType::String);
             }
-            (_, Value::Array(values)) => return self.put_all(out, 2, values, schema),
-            _ => return self.put(out, tag, value, schema),
+            (_, Value::Array(values)) => return self.write_repeated(out, 2, values, schema),
+            _ => return self.write_value(out, tag, value, schema),
         }
         Ok(())
     }
 }
 
-fn int_or_string(out: &mut Vec<u8>, which: u64, int: i64, text: &str) {
-    number(out, 1, which);
-    number(out, 2, varint_of(int));
+fn int_or_string(out: &mut Vec<u8>, discriminant: u64, int: i64, text: &str) {
+    write_number(out, 1, discriminant);
+    write_number(out, 2, to_unsigned(int));
     length_delimited(out, 3, text.as_bytes());
 }
 
 /// A message within a message. Its length stands before it, and is known after it.
-pub(super) fn nested(
+pub(super) fn write_nested(
     out: &mut Vec<u8>,
     tag: u32,
     write: impl FnOnce(&mut Vec<u8>) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    tagged(out, tag, BYTES);
+    write_tag(out, tag, BYTES);
     let start = out.len();
     // Most are shorter than 128 bytes.
     out.push(0);
     write(out)?;
     let length = out.len() - start - 1;
-    let mut head = Vec::with_capacity(5);
-    varint(&mut head, length as u64);
-    out.splice(start..=start, head);
+    let mut length_prefix = Vec::with_capacity(5);
+    varint(&mut length_prefix, length as u64);
+    out.splice(start..=start, length_prefix);
     Ok(())
 }
 
 fn length_delimited(out: &mut Vec<u8>, tag: u32, value: &[u8]) {
-    tagged(out, tag, BYTES);
+    write_tag(out, tag, BYTES);
     varint(out, value.len() as u64);
     out.extend_from_slice(value);
 }
 
-fn number(out: &mut Vec<u8>, tag: u32, value: u64) {
-    tagged(out, tag, VARINT);
+fn write_number(out: &mut Vec<u8>, tag: u32, value: u64) {
+    write_tag(out, tag, VARINT);
     varint(out, value);
 }
 
-fn fixed(out: &mut Vec<u8>, tag: u32, value: f64) {
-    tagged(out, tag, FIXED64);
+fn write_fixed64(out: &mut Vec<u8>, tag: u32, value: f64) {
+    write_tag(out, tag, FIXED64);
     out.extend(value.to_le_bytes());
 }
 
-fn tagged(out: &mut Vec<u8>, tag: u32, wire: u32) {
+fn write_tag(out: &mut Vec<u8>, tag: u32, wire: u32) {
     varint(out, u64::from(tag << 3 | wire));
 }
 
-fn varint_of(number: i64) -> u64 {
+fn to_unsigned(number: i64) -> u64 {
     u64::from_le_bytes(number.to_le_bytes())
 }
 

@@ -12,10 +12,10 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::{Map, Number, Value};
 
 use super::Error;
-use super::wire::{Reader, Wire};
+use super::wire::{Reader, WireValue};
 use crate::footprint::{self, Budget};
 use crate::schema::strict_json::MAX_DEPTH;
-use crate::schema::{Field, Form, Item, Schema, Shape, TypeId};
+use crate::schema::{ElementType, Field, FieldShape, JsonForm, Schema, TypeId};
 
 pub(super) struct Decoder {
     pub(super) schema: &'static Schema,
@@ -23,8 +23,8 @@ pub(super) struct Decoder {
 }
 
 /// What the message says about one field.
-enum Found<'a> {
-    Nothing,
+enum FieldValue<'a> {
+    Absent,
     Scalar(Value),
     /// A message that has not been read yet; of several the runs of fields follow each other.
     Message(Cow<'a, [u8]>),
@@ -38,7 +38,7 @@ impl Decoder {
     }
 
     /// Puts a message's fields into `object`, which stands `depth` levels deep in the outcome.
-    pub(super) fn fields(
+    pub(super) fn decode_fields(
         &mut self,
         object: &mut Map<String, Value>,
         type_id: TypeId,
@@ -48,10 +48,10 @@ impl Decoder {
         if depth > MAX_DEPTH {
             return Err(Error::TooDeep);
         }
-        for (field, found) in
+        for (field, decoded) in
             self.schema.message_fields(type_id).iter().zip(self.scan(type_id, bytes, depth)?)
         {
-            if let Some(value) = self.finish(object, field, found, depth)? {
+            if let Some(value) = self.finish_field(object, field, decoded, depth)? {
                 self.spend()?;
                 object.insert(field.name.to_owned(), value);
             }
@@ -60,154 +60,172 @@ impl Decoder {
     }
 
     /// A list's item, a map's value or a field that is there.
-    pub(super) fn typed(&mut self, type_id: TypeId, bytes: &[u8], depth: usize) -> Result<Value, Error> {
+    pub(super) fn decode_typed(
+        &mut self,
+        type_id: TypeId,
+        bytes: &[u8],
+        depth: usize,
+    ) -> Result<Value, Error> {
         self.spend()?;
-        match self.schema.form(type_id) {
-            Form::Struct => {
+        match self.schema.json_form(type_id) {
+            JsonForm::Struct => {
                 let mut object = Map::new();
-                self.fields(&mut object, type_id, bytes, depth + 1)?;
-                self.budget.spend(if object.is_empty() { 0 } else { footprint::MAP })?;
+                self.decode_fields(&mut object, type_id, bytes, depth + 1)?;
+                self.budget.spend(if object.is_empty() { 0 } else { footprint::MAP_OVERHEAD })?;
                 Ok(Value::Object(object))
             }
-            form => self.special(form, type_id, bytes, depth),
+            form => self.decode_special(form, type_id, bytes, depth),
         }
     }
 
     /// What the message says about each of the type's fields, in the table's order.
-    fn scan<'a>(&mut self, type_id: TypeId, bytes: &'a [u8], depth: usize) -> Result<Vec<Found<'a>>, Error> {
+    fn scan<'a>(
+        &mut self,
+        type_id: TypeId,
+        bytes: &'a [u8],
+        depth: usize,
+    ) -> Result<Vec<FieldValue<'a>>, Error> {
         let fields = self.schema.message_fields(type_id);
-        let mut all: Vec<Found<'a>> = std::iter::repeat_with(|| Found::Nothing).take(fields.len()).collect();
+        let mut values: Vec<FieldValue<'a>> =
+            std::iter::repeat_with(|| FieldValue::Absent).take(fields.len()).collect();
         let mut reader = Reader::new(bytes, self.schema.type_name(type_id));
         while let Some((tag, wire)) = reader.next_field()? {
             // Numbers that are not known belong to newer clients.
-            let Some(at) = fields.iter().position(|f| u32::from(f.tag) == tag) else { continue };
-            self.take(&mut all[at], &fields[at], type_id, wire, depth)?;
+            let Some(index) = fields.iter().position(|f| u32::from(f.tag) == tag) else { continue };
+            self.merge_wire_value(&mut values[index], &fields[index], type_id, wire, depth)?;
         }
-        Ok(all)
+        Ok(values)
     }
 
-    fn take<'a>(
+    fn merge_wire_value<'a>(
         &mut self,
-        found: &mut Found<'a>,
+        decoded: &mut FieldValue<'a>,
         field: &Field,
         type_id: TypeId,
-        wire: Wire<'a>,
+        wire: WireValue<'a>,
         depth: usize,
     ) -> Result<(), Error> {
-        let wrong = || Error::WrongWireType { message: self.schema.type_name(type_id), field: field.name };
+        let wire_type_error =
+            || Error::WrongWireType { message: self.schema.type_name(type_id), field: field.name };
         match (field.shape, wire) {
-            (Shape::One(Item::Type(_)), Wire::Bytes(bytes)) => match found {
-                Found::Message(before) => {
+            (FieldShape::One(ElementType::Type(_)), WireValue::Bytes(bytes)) => match decoded {
+                FieldValue::Message(previous) => {
                     // Each level of nesting can hold its own copy.
-                    let copied = if let Cow::Borrowed(first) = before { first.len() } else { 0 };
+                    let copied = if let Cow::Borrowed(first) = previous { first.len() } else { 0 };
                     self.budget.spend(copied + bytes.len())?;
-                    before.to_mut().extend_from_slice(bytes);
+                    previous.to_mut().extend_from_slice(bytes);
                 }
-                _ => *found = Found::Message(Cow::Borrowed(bytes)),
+                _ => *decoded = FieldValue::Message(Cow::Borrowed(bytes)),
             },
-            (Shape::One(item), wire) => *found = Found::Scalar(scalar(item, wire).ok_or_else(wrong)?),
-            (Shape::List(item @ (Item::Bool | Item::Int32 | Item::Int64)), Wire::Bytes(packed)) => {
+            (FieldShape::One(item), wire) => {
+                *decoded = FieldValue::Scalar(scalar(item, wire).ok_or_else(wire_type_error)?)
+            }
+            (
+                FieldShape::List(item @ (ElementType::Bool | ElementType::Int32 | ElementType::Int64)),
+                WireValue::Bytes(packed),
+            ) => {
                 let mut reader = Reader::new(packed, field.name);
                 while let Some(number) = reader.next_packed()? {
                     self.spend()?;
-                    found.push(scalar(item, Wire::Varint(number)).ok_or_else(wrong)?);
+                    decoded.push(scalar(item, WireValue::Varint(number)).ok_or_else(wire_type_error)?);
                 }
             }
-            (Shape::List(Item::Type(inner)), Wire::Bytes(bytes)) => {
-                found.push(self.typed(inner, bytes, depth + 1)?);
+            (FieldShape::List(ElementType::Type(inner)), WireValue::Bytes(bytes)) => {
+                decoded.push(self.decode_typed(inner, bytes, depth + 1)?);
             }
-            (Shape::List(item), wire) => {
-                let value = scalar(item, wire).ok_or_else(wrong)?;
+            (FieldShape::List(item), wire) => {
+                let value = scalar(item, wire).ok_or_else(wire_type_error)?;
                 self.spend()?;
-                found.push(value);
+                decoded.push(value);
             }
-            (Shape::Map(item), Wire::Bytes(entry)) => {
+            (FieldShape::Map(item), WireValue::Bytes(entry)) => {
                 let (key, value) = self.map_entry(item, field, type_id, entry, depth)?;
-                self.budget.spend(if matches!(found, Found::Map(_)) {
-                    footprint::VALUE
+                self.budget.spend(if matches!(decoded, FieldValue::Map(_)) {
+                    footprint::VALUE_OVERHEAD
                 } else {
-                    footprint::MAP
+                    footprint::MAP_OVERHEAD
                 })?;
-                found.insert(key, value);
+                decoded.insert(key, value);
             }
-            (Shape::Map(_), _) => return Err(wrong()),
+            (FieldShape::Map(_), _) => return Err(wire_type_error()),
         }
         Ok(())
     }
 
     fn map_entry(
         &mut self,
-        item: Item,
+        item: ElementType,
         field: &Field,
         type_id: TypeId,
         entry: &[u8],
         depth: usize,
     ) -> Result<(String, Value), Error> {
-        let wrong = Error::WrongWireType { message: self.schema.type_name(type_id), field: field.name };
+        let wire_type_error =
+            Error::WrongWireType { message: self.schema.type_name(type_id), field: field.name };
         let (mut key, mut value) = (String::new(), None);
         let mut reader = Reader::new(entry, field.name);
         while let Some((tag, wire)) = reader.next_field()? {
             match (tag, wire, item) {
-                (1, Wire::Bytes(bytes), _) => key = String::from_utf8_lossy(bytes).into_owned(),
-                (2, Wire::Bytes(bytes), Item::Type(inner)) => {
-                    value = Some(self.typed(inner, bytes, depth + 1)?);
+                (1, WireValue::Bytes(bytes), _) => key = String::from_utf8_lossy(bytes).into_owned(),
+                (2, WireValue::Bytes(bytes), ElementType::Type(inner)) => {
+                    value = Some(self.decode_typed(inner, bytes, depth + 1)?);
                 }
-                (1, ..) | (2, _, Item::Type(_)) => return Err(wrong),
-                (2, wire, item) => value = Some(scalar(item, wire).ok_or_else(|| wrong.clone())?),
+                (1, ..) | (2, _, ElementType::Type(_)) => return Err(wire_type_error),
+                (2, wire, item) => value = Some(scalar(item, wire).ok_or_else(|| wire_type_error.clone())?),
                 _ => {}
             }
         }
         let value = match (value, item) {
             (Some(value), _) => value,
-            (None, Item::Type(inner)) => self.typed(inner, &[], depth + 1)?,
+            (None, ElementType::Type(inner)) => self.decode_typed(inner, &[], depth + 1)?,
             (None, item) => zero(item),
         };
         Ok((key, value))
     }
 
     /// The field's value in JSON; `None` when it is left out. An inlined struct's fields go into `object`.
-    fn finish(
+    fn finish_field(
         &mut self,
         object: &mut Map<String, Value>,
         field: &Field,
-        found: Found<'_>,
+        decoded: FieldValue<'_>,
         depth: usize,
     ) -> Result<Option<Value>, Error> {
         let absent = || Ok((!field.omit_empty()).then_some(Value::Null));
-        match (field.shape, found) {
-            (Shape::One(Item::Type(inner)), found) => {
-                let bytes = match found {
-                    Found::Message(bytes) => bytes,
+        match (field.shape, decoded) {
+            (FieldShape::One(ElementType::Type(inner)), decoded) => {
+                let bytes = match decoded {
+                    FieldValue::Message(bytes) => bytes,
                     _ if field.is_pointer() => return absent(),
-                    _ if matches!(self.schema.form(inner), Form::WrappedList(_)) => return absent(),
+                    _ if matches!(self.schema.json_form(inner), JsonForm::WrappedList(_)) => return absent(),
                     _ => Cow::Borrowed(&[][..]),
                 };
                 if field.is_inlined() {
-                    self.fields(object, inner, &bytes, depth)?;
+                    self.decode_fields(object, inner, &bytes, depth)?;
                     return Ok(None);
                 }
-                let value = self.typed(inner, &bytes, depth)?;
+                let value = self.decode_typed(inner, &bytes, depth)?;
                 Ok(Some(value).filter(|value| !(value.is_null() && field.omit_zero())))
             }
-            (Shape::One(_), Found::Scalar(value)) if field.is_pointer() => Ok(Some(value)),
-            (Shape::One(_), _) if field.is_pointer() => absent(),
-            (Shape::One(Item::Bytes), Found::Nothing) => absent(),
-            (Shape::One(item), found) => {
-                let value = if let Found::Scalar(value) = found { value } else { zero(item) };
+            (FieldShape::One(_), FieldValue::Scalar(value)) if field.is_pointer() => Ok(Some(value)),
+            (FieldShape::One(_), _) if field.is_pointer() => absent(),
+            (FieldShape::One(ElementType::Bytes), FieldValue::Absent) => absent(),
+            (FieldShape::One(item), decoded) => {
+                let value = if let FieldValue::Scalar(value) = decoded { value } else { zero(item) };
                 Ok(Some(value).filter(|value| !(field.omit_empty() && is_zero(value))))
             }
-            (_, Found::List(items)) if !items.is_empty() => Ok(Some(Value::Array(items))),
-            (_, Found::Map(entries)) if !entries.is_empty() => Ok(Some(Value::Object(entries))),
-            (Shape::List(_) | Shape::Map(_), _) => absent(),
+            (_, FieldValue::List(items)) if !items.is_empty() => Ok(Some(Value::Array(items))),
+            (_, FieldValue::Map(entries)) if !entries.is_empty() => Ok(Some(Value::Object(entries))),
+            (FieldShape::List(_) | FieldShape::Map(_), _) => absent(),
         }
     }
 
     pub(super) fn spend(&mut self) -> Result<(), Error> {
-        Ok(self.budget.spend(footprint::VALUE)?)
+        Ok(self.budget.spend(footprint::VALUE_OVERHEAD)?)
     }
 }
 
-impl Found<'_> {
+impl FieldValue<'_> {
     fn push(&mut self, value: Value) {
         match self {
             Self::List(items) => items.push(value),
@@ -226,14 +244,14 @@ impl Found<'_> {
 }
 
 /// A scalar from the wire; `None` when it is of another type. Integers of 32 bits are cut, as in Go.
-pub(super) fn scalar(item: Item, wire: Wire<'_>) -> Option<Value> {
+pub(super) fn scalar(item: ElementType, wire: WireValue<'_>) -> Option<Value> {
     Some(match (item, wire) {
-        (Item::String, Wire::Bytes(bytes)) => String::from_utf8_lossy(bytes).into_owned().into(),
-        (Item::Bytes, Wire::Bytes(bytes)) => BASE64.encode(bytes).into(),
-        (Item::Bool, Wire::Varint(number)) => (number != 0).into(),
-        (Item::Int32, Wire::Varint(number)) => int32(number).into(),
-        (Item::Int64, Wire::Varint(number)) => int64(number).into(),
-        (Item::Double, Wire::Fixed64(bits)) => double(f64::from_bits(bits)),
+        (ElementType::String, WireValue::Bytes(bytes)) => String::from_utf8_lossy(bytes).into_owned().into(),
+        (ElementType::Bytes, WireValue::Bytes(bytes)) => BASE64.encode(bytes).into(),
+        (ElementType::Bool, WireValue::Varint(number)) => (number != 0).into(),
+        (ElementType::Int32, WireValue::Varint(number)) => int32(number).into(),
+        (ElementType::Int64, WireValue::Varint(number)) => int64(number).into(),
+        (ElementType::Double, WireValue::Fixed64(bits)) => double(f64::from_bits(bits)),
         _ => return None,
     })
 }
@@ -249,20 +267,20 @@ pub(super) fn int32(number: u64) -> i32 {
 
 /// Whole numbers print as integers; what JSON cannot say is `null`.
 fn double(number: f64) -> Value {
-    const WHOLE_BELOW: f64 = 9_007_199_254_740_992.0;
-    if number.fract() == 0.0 && number.abs() < WHOLE_BELOW {
+    const MAX_EXACT_INTEGER: f64 = 9_007_199_254_740_992.0;
+    if number.fract() == 0.0 && number.abs() < MAX_EXACT_INTEGER {
         #[allow(clippy::cast_possible_truncation)] // whole, and below 2^53
         return (number as i64).into();
     }
     Number::from_f64(number).map_or(Value::Null, Value::Number)
 }
 
-fn zero(item: Item) -> Value {
+fn zero(item: ElementType) -> Value {
     match item {
-        Item::String | Item::Bytes => "".into(),
-        Item::Bool => false.into(),
-        Item::Int32 | Item::Int64 | Item::Double => 0.into(),
-        Item::Type(_) => Value::Null,
+        ElementType::String | ElementType::Bytes => "".into(),
+        ElementType::Bool => false.into(),
+        ElementType::Int32 | ElementType::Int64 | ElementType::Double => 0.into(),
+        ElementType::Type(_) => Value::Null,
     }
 }
 

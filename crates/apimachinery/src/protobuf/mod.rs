@@ -18,7 +18,7 @@ use crate::footprint::TooLarge;
 use crate::schema::Schema;
 use crate::schema::strict_json::MAX_DEPTH;
 use message::Decoder;
-use wire::{Reader, Wire};
+use wire::{Reader, WireValue};
 
 pub use encode::{encode, encode_event};
 
@@ -46,12 +46,12 @@ pub enum Error {
         kind: String,
     },
     /// The bytes end early, or are no protobuf.
-    #[error("protobuf: {context}: {what}")]
+    #[error("protobuf: {context}: {reason}")]
     Malformed {
         /// The type or field being read.
         context: &'static str,
         /// What is wrong.
-        what: &'static str,
+        reason: &'static str,
     },
     /// A field has another type in the message than it should.
     #[error("protobuf: {message}.{field} is of the wrong type")]
@@ -94,7 +94,7 @@ pub enum Error {
 /// # Errors
 /// When the body is not what its content type says, or names a kind without a built-in type.
 pub fn decode(body: &[u8], route: Option<(&str, &str)>) -> Result<Value, Error> {
-    let envelope = Envelope::read(body.strip_prefix(MAGIC).ok_or(Error::NoMagic)?)?;
+    let envelope = Envelope::parse(body.strip_prefix(MAGIC).ok_or(Error::NoMagic)?)?;
     let encoding =
         [&envelope.content_encoding, &envelope.content_type].into_iter().find(|text| !text.is_empty());
     if let Some(encoding) = encoding.filter(|text| *text != "application/vnd.kubernetes.protobuf") {
@@ -110,7 +110,7 @@ pub fn decode(body: &[u8], route: Option<(&str, &str)>) -> Result<Value, Error> 
     let mut object = Map::new();
     object.insert("kind".to_owned(), kind.into());
     object.insert("apiVersion".to_owned(), api_version.into());
-    Decoder::new().fields(&mut object, type_id, envelope.raw, 1)?;
+    Decoder::new().decode_fields(&mut object, type_id, envelope.raw, 1)?;
     Ok(Value::Object(object))
 }
 
@@ -125,28 +125,28 @@ struct Envelope<'a> {
 }
 
 impl<'a> Envelope<'a> {
-    fn read(bytes: &'a [u8]) -> Result<Self, Error> {
+    fn parse(bytes: &'a [u8]) -> Result<Self, Error> {
         const CONTEXT: &str = "envelope";
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let mut envelope = Self::default();
         let mut reader = Reader::new(bytes, CONTEXT);
         while let Some((tag, wire)) = reader.next_field()? {
             match (tag, wire) {
-                (1, Wire::Bytes(type_meta)) => {
+                (1, WireValue::Bytes(type_meta)) => {
                     let mut reader = Reader::new(type_meta, CONTEXT);
                     while let Some((tag, wire)) = reader.next_field()? {
                         match (tag, wire) {
-                            (1, Wire::Bytes(bytes)) => envelope.api_version = text(bytes),
-                            (2, Wire::Bytes(bytes)) => envelope.kind = text(bytes),
+                            (1, WireValue::Bytes(bytes)) => envelope.api_version = text(bytes),
+                            (2, WireValue::Bytes(bytes)) => envelope.kind = text(bytes),
                             _ => {}
                         }
                     }
                 }
-                (2, Wire::Bytes(bytes)) => envelope.raw = bytes,
-                (3, Wire::Bytes(bytes)) => envelope.content_encoding = text(bytes),
-                (4, Wire::Bytes(bytes)) => envelope.content_type = text(bytes),
+                (2, WireValue::Bytes(bytes)) => envelope.raw = bytes,
+                (3, WireValue::Bytes(bytes)) => envelope.content_encoding = text(bytes),
+                (4, WireValue::Bytes(bytes)) => envelope.content_type = text(bytes),
                 (1..=4, _) => {
-                    return Err(Error::Malformed { context: CONTEXT, what: "a field of the wrong type" });
+                    return Err(Error::Malformed { context: CONTEXT, reason: "a field of the wrong type" });
                 }
                 _ => {}
             }

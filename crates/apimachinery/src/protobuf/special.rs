@@ -5,56 +5,62 @@ use serde_json::Value;
 
 use super::Error;
 use super::message::{Decoder, int32, int64};
-use super::wire::{Reader, Wire};
+use super::wire::{Reader, WireValue};
 use crate::footprint::Budget;
 use crate::quantity::Quantity;
-use crate::schema::{Form, Item, Shape, TypeId, strict_json};
+use crate::schema::{ElementType, FieldShape, JsonForm, TypeId, strict_json};
 use crate::time;
 
 /// The first second of the year 1, Go's zero time.
 const ZERO_TIME_SECONDS: i64 = -62_135_596_800;
 
 impl Decoder {
-    pub(super) fn special(
+    pub(super) fn decode_special(
         &mut self,
-        form: Form,
+        form: JsonForm,
         type_id: TypeId,
         bytes: &[u8],
         depth: usize,
     ) -> Result<Value, Error> {
         let name = self.schema.type_name(type_id);
         match form {
-            Form::Struct => self.typed(type_id, bytes, depth),
-            Form::WrappedList(item) => self.wrapped_list(item, name, bytes),
-            Form::Quantity => quantity(bytes, name),
-            Form::Time => timestamp(bytes, name, |time| time::format_seconds(time.0)),
-            Form::MicroTime => timestamp(bytes, name, |time| time::format_micros(time.1)),
-            Form::IntOrString => int_or_string(bytes, name),
-            Form::AnyObject | Form::Any => embedded_json(bytes, name, depth, &mut self.budget),
-            Form::SchemaOrList | Form::SchemaOrBool | Form::SchemaOrStrings => {
-                self.schema_or(form, type_id, bytes, depth)
+            JsonForm::Struct => self.decode_typed(type_id, bytes, depth),
+            JsonForm::WrappedList(item) => self.wrapped_list(item, name, bytes),
+            JsonForm::Quantity => quantity(bytes, name),
+            JsonForm::Time => timestamp(bytes, name, |time| time::format_seconds(time.0)),
+            JsonForm::MicroTime => timestamp(bytes, name, |time| time::format_micros(time.1)),
+            JsonForm::IntOrString => int_or_string(bytes, name),
+            JsonForm::AnyObject | JsonForm::Any => embedded_json(bytes, name, depth, &mut self.budget),
+            JsonForm::SchemaOrList | JsonForm::SchemaOrBool | JsonForm::SchemaOrStrings => {
+                self.decode_schema_union(form, type_id, bytes, depth)
             }
         }
     }
 
-    fn wrapped_list(&mut self, item: Item, name: &'static str, bytes: &[u8]) -> Result<Value, Error> {
+    fn wrapped_list(&mut self, item: ElementType, name: &'static str, bytes: &[u8]) -> Result<Value, Error> {
         let mut items = Vec::new();
         let mut reader = Reader::new(bytes, name);
         while let Some((tag, wire)) = reader.next_field()? {
             if tag == 1 {
-                let wrong = Error::WrongWireType { message: name, field: "items" };
+                let wire_type_error = Error::WrongWireType { message: name, field: "items" };
                 self.spend()?;
-                items.push(super::message::scalar(item, wire).ok_or(wrong)?);
+                items.push(super::message::scalar(item, wire).ok_or(wire_type_error)?);
             }
         }
         Ok(Value::Array(items))
     }
 
     /// `JSONSchemaPropsOr…`: of a schema and something else, the one that is there.
-    fn schema_or(&mut self, form: Form, type_id: TypeId, bytes: &[u8], depth: usize) -> Result<Value, Error> {
+    fn decode_schema_union(
+        &mut self,
+        form: JsonForm,
+        type_id: TypeId,
+        bytes: &[u8],
+        depth: usize,
+    ) -> Result<Value, Error> {
         let name = self.schema.type_name(type_id);
         let schema_field = self.schema.field(type_id, "Schema");
-        let Some(Shape::One(Item::Type(schema_type))) = schema_field.map(|f| f.shape) else {
+        let Some(FieldShape::One(ElementType::Type(schema_type))) = schema_field.map(|f| f.shape) else {
             return Ok(Value::Null);
         };
         let schema_tag = schema_field.map_or(0, |f| u32::from(f.tag));
@@ -62,17 +68,17 @@ impl Decoder {
         let mut reader = Reader::new(bytes, name);
         while let Some((tag, wire)) = reader.next_field()? {
             match (wire, form) {
-                (Wire::Bytes(bytes), _) if tag == schema_tag => {
-                    schema = Some(self.typed(schema_type, bytes, depth)?);
+                (WireValue::Bytes(bytes), _) if tag == schema_tag => {
+                    schema = Some(self.decode_typed(schema_type, bytes, depth)?);
                 }
-                (Wire::Bytes(bytes), Form::SchemaOrList) if tag == 2 => {
-                    items.push(self.typed(schema_type, bytes, depth + 1)?);
+                (WireValue::Bytes(bytes), JsonForm::SchemaOrList) if tag == 2 => {
+                    items.push(self.decode_typed(schema_type, bytes, depth + 1)?);
                 }
-                (Wire::Bytes(bytes), Form::SchemaOrStrings) if tag == 2 => {
+                (WireValue::Bytes(bytes), JsonForm::SchemaOrStrings) if tag == 2 => {
                     self.spend()?;
                     items.push(String::from_utf8_lossy(bytes).into_owned().into());
                 }
-                (Wire::Varint(number), Form::SchemaOrBool) if tag == 1 => allows = number != 0,
+                (WireValue::Varint(number), JsonForm::SchemaOrBool) if tag == 1 => allows = number != 0,
                 (_, _) if tag > 2 => {}
                 _ => return Err(Error::WrongWireType { message: name, field: "Schema" }),
             }
@@ -80,7 +86,7 @@ impl Decoder {
         Ok(match (schema, form) {
             _ if !items.is_empty() => Value::Array(items),
             (Some(schema), _) => schema,
-            (None, Form::SchemaOrBool) => allows.into(),
+            (None, JsonForm::SchemaOrBool) => allows.into(),
             (None, _) => Value::Null,
         })
     }
@@ -91,7 +97,7 @@ fn quantity(bytes: &[u8], name: &'static str) -> Result<Value, Error> {
     let mut reader = Reader::new(bytes, name);
     while let Some((tag, wire)) = reader.next_field()? {
         match (tag, wire) {
-            (1, Wire::Bytes(bytes)) => text = Some(String::from_utf8_lossy(bytes).into_owned()),
+            (1, WireValue::Bytes(bytes)) => text = Some(String::from_utf8_lossy(bytes).into_owned()),
             (1, _) => return Err(Error::WrongWireType { message: name, field: "string" }),
             _ => {}
         }
@@ -113,8 +119,8 @@ fn timestamp(
     let mut reader = Reader::new(bytes, name);
     while let Some((tag, wire)) = reader.next_field()? {
         match (tag, wire) {
-            (1, Wire::Varint(number)) => seconds = int64(number),
-            (2, Wire::Varint(number)) => nanos = int32(number),
+            (1, WireValue::Varint(number)) => seconds = int64(number),
+            (2, WireValue::Varint(number)) => nanos = int32(number),
             (1 | 2, _) => return Err(Error::WrongWireType { message: name, field: "seconds" }),
             _ => {}
         }
@@ -122,10 +128,10 @@ fn timestamp(
     if bytes.is_empty() || seconds == ZERO_TIME_SECONDS {
         return Ok(Value::Null);
     }
-    let out_of_range = |_| Error::Malformed { context: name, what: "a time out of range" };
-    let whole = Timestamp::new(seconds, 0).map_err(out_of_range)?;
-    let fine = Timestamp::new(seconds, nanos).map_err(out_of_range)?;
-    Ok(print((whole, fine)).into())
+    let out_of_range = |_| Error::Malformed { context: name, reason: "a time out of range" };
+    let truncated = Timestamp::new(seconds, 0).map_err(out_of_range)?;
+    let precise = Timestamp::new(seconds, nanos).map_err(out_of_range)?;
+    Ok(print((truncated, precise)).into())
 }
 
 fn int_or_string(bytes: &[u8], name: &'static str) -> Result<Value, Error> {
@@ -133,9 +139,9 @@ fn int_or_string(bytes: &[u8], name: &'static str) -> Result<Value, Error> {
     let mut reader = Reader::new(bytes, name);
     while let Some((tag, wire)) = reader.next_field()? {
         match (tag, wire) {
-            (1, Wire::Varint(kind)) => is_string = kind == 1,
-            (2, Wire::Varint(value)) => number = int32(value),
-            (3, Wire::Bytes(bytes)) => text = String::from_utf8_lossy(bytes).into_owned(),
+            (1, WireValue::Varint(kind)) => is_string = kind == 1,
+            (2, WireValue::Varint(value)) => number = int32(value),
+            (3, WireValue::Bytes(bytes)) => text = String::from_utf8_lossy(bytes).into_owned(),
             (1..=3, _) => return Err(Error::WrongWireType { message: name, field: "type" }),
             _ => {}
         }
@@ -154,7 +160,7 @@ fn embedded_json(
     let mut reader = Reader::new(bytes, name);
     while let Some((tag, wire)) = reader.next_field()? {
         match (tag, wire) {
-            (1, Wire::Bytes(bytes)) => raw = bytes,
+            (1, WireValue::Bytes(bytes)) => raw = bytes,
             (1, _) => return Err(Error::WrongWireType { message: name, field: "raw" }),
             _ => {}
         }

@@ -25,7 +25,7 @@ fn samples() -> Vec<(Vec<u8>, Value)> {
 fn body(api_version: &str, kind: &str, message: &[u8]) -> Vec<u8> {
     let field = |tag: u32, bytes: &[u8]| {
         let mut field = Vec::new();
-        let written = encode::nested(&mut field, tag, |out| {
+        let written = encode::write_nested(&mut field, tag, |out| {
             out.extend_from_slice(bytes);
             Ok(())
         });
@@ -37,7 +37,7 @@ fn body(api_version: &str, kind: &str, message: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn bodies_read_as_the_json_of_the_same_object() {
+fn bodies_decode_to_equivalent_json() {
     let samples = samples();
     assert!(samples.len() >= 26);
     for (body, expect) in samples {
@@ -65,15 +65,15 @@ fn objects_are_written_byte_for_byte_as_upstream_writes_them() {
 }
 
 #[test]
-fn the_route_says_the_kind_when_the_body_does_not() {
+fn kind_defaults_to_route() {
     let expect = json!({"apiVersion": "v1", "kind": "DeleteOptions"});
     assert_eq!(decode(&body("", "", &[]), Some(("v1", "DeleteOptions"))), Ok(expect));
-    let said = decode(&body("v1", "ConfigMap", &[]), Some(("v1", "Pod"))).expect("read");
-    assert_eq!(said["kind"], "ConfigMap");
+    let decoded = decode(&body("v1", "ConfigMap", &[]), Some(("v1", "Pod"))).expect("read");
+    assert_eq!(decoded["kind"], "ConfigMap");
 }
 
 #[test]
-fn numbers_that_are_not_known_are_skipped() {
+fn unknown_field_numbers_are_skipped() {
     let message = [0xf8, 0x3f, 7, 0x0a, 3, 0x0a, 1, b'x'];
     assert_eq!(
         decode(&body("v1", "ConfigMap", &message), None).expect("read")["metadata"],
@@ -82,27 +82,27 @@ fn numbers_that_are_not_known_are_skipped() {
 }
 
 #[test]
-fn halves_of_a_message_merge() {
+fn repeated_message_occurrences_merge() {
     let message = [0x0a, 3, 0x0a, 1, b'x', 0x0a, 3, 0x1a, 1, b'y'];
-    let read = decode(&body("v1", "ConfigMap", &message), None).expect("read");
-    assert_eq!(read["metadata"], json!({"name": "x", "namespace": "y"}));
+    let decoded = decode(&body("v1", "ConfigMap", &message), None).expect("read");
+    assert_eq!(decoded["metadata"], json!({"name": "x", "namespace": "y"}));
 }
 
 #[test]
-fn what_cannot_be_read_is_told() {
-    let told = |body: &[u8]| decode(body, None).expect_err("refused").to_string();
-    insta::assert_snapshot!(told(b"{}"), @r"the body is no Kubernetes protobuf: it does not begin with k8s\0");
-    insta::assert_snapshot!(told(MAGIC), @r#"no kind "" is registered for version ""; send it as JSON"#);
-    insta::assert_snapshot!(told(&body("example.com/v1", "Thing", &[])), @r#"no kind "Thing" is registered for version "example.com/v1"; send it as JSON"#);
-    insta::assert_snapshot!(told(&body("v1", "Pod", &[0x0a, 5, 1])), @"protobuf: core.v1.Pod: the bytes end early");
-    insta::assert_snapshot!(told(&body("v1", "Pod", &[0x08, 1])), @"protobuf: core.v1.Pod.metadata is of the wrong type");
-    insta::assert_snapshot!(told(&body("v1", "Pod", &[0x0b])), @"protobuf: core.v1.Pod: a wire type that does not exist");
+fn decode_errors_are_reported() {
+    let error_message = |body: &[u8]| decode(body, None).expect_err("refused").to_string();
+    insta::assert_snapshot!(error_message(b"{}"), @r"the body is no Kubernetes protobuf: it does not begin with k8s\0");
+    insta::assert_snapshot!(error_message(MAGIC), @r#"no kind "" is registered for version ""; send it as JSON"#);
+    insta::assert_snapshot!(error_message(&body("example.com/v1", "Thing", &[])), @r#"no kind "Thing" is registered for version "example.com/v1"; send it as JSON"#);
+    insta::assert_snapshot!(error_message(&body("v1", "Pod", &[0x0a, 5, 1])), @"protobuf: core.v1.Pod: the bytes end early");
+    insta::assert_snapshot!(error_message(&body("v1", "Pod", &[0x08, 1])), @"protobuf: core.v1.Pod.metadata is of the wrong type");
+    insta::assert_snapshot!(error_message(&body("v1", "Pod", &[0x0b])), @"protobuf: core.v1.Pod: a wire type that does not exist");
     let data = [0x12, 3, 0x0a, 1, b'x'];
-    insta::assert_snapshot!(told(&body("apps/v1", "ControllerRevision", &data)), @"protobuf: embedded JSON: couldn't read the body as JSON: expected value at line 1 column 1");
+    insta::assert_snapshot!(error_message(&body("apps/v1", "ControllerRevision", &data)), @"protobuf: embedded JSON: couldn't read the body as JSON: expected value at line 1 column 1");
 }
 
 #[test]
-fn small_messages_cannot_stand_for_boundless_objects() {
+fn decoded_size_and_depth_are_limited() {
     // Each two bytes are an empty pod, with its metadata, spec and status.
     let pods = [0x12, 0].repeat(250_000);
     assert_eq!(decode(&body("v1", "PodList", &pods), None), Err(Error::TooLarge(TooLarge)));
@@ -128,18 +128,18 @@ fn small_messages_cannot_stand_for_boundless_objects() {
 
 proptest! {
     #[test]
-    fn no_bytes_panic(kind in prop::sample::select(vec!["Pod", "Event", "Secret", "PodList"]), message in prop::collection::vec(any::<u8>(), 0..256)) {
+    fn arbitrary_bytes_never_panic(kind in prop::sample::select(vec!["Pod", "Event", "Secret", "PodList"]), message in prop::collection::vec(any::<u8>(), 0..256)) {
         let _ = decode(&message, None);
         let _ = decode(&body("v1", kind, &message), None);
     }
 
     #[test]
-    fn no_damage_panics(at in any::<prop::sample::Index>(), damage in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..4), cut in any::<prop::sample::Index>()) {
+    fn corrupted_samples_never_panic(sample_index in any::<prop::sample::Index>(), corruptions in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..4), cut in any::<prop::sample::Index>()) {
         let samples = samples();
-        let (mut body, _) = at.get(&samples).clone();
-        for (place, byte) in damage {
-            let place = place.index(body.len());
-            body[place] = byte;
+        let (mut body, _) = sample_index.get(&samples).clone();
+        for (position, byte) in corruptions {
+            let position = position.index(body.len());
+            body[position] = byte;
         }
         let _ = decode(&body, None);
         let _ = decode(&body[..cut.index(body.len())], None);
@@ -157,15 +157,15 @@ proptest! {
         for kind in Schema::builtin().kinds() {
             let mut json = any_object::any_object(&random, kind.type_id, 0);
             let mut message = Vec::new();
-            encode::message(&mut message, &json, kind.type_id).expect("a valid object");
+            encode::write_message(&mut message, &json, kind.type_id).expect("a valid object");
             let sent = body(kind.api_version, kind.kind, &message);
             json.insert("apiVersion".to_owned(), kind.api_version.into());
             json.insert("kind".to_owned(), kind.kind.into());
-            let (mut json, read) = (Value::Object(json), decode(&sent, None));
-            let mut read = read.map_err(|error| TestCaseError::fail(format!("{}: {error}", kind.kind)))?;
+            let (mut json, decoded) = (Value::Object(json), decode(&sent, None));
+            let mut decoded = decoded.map_err(|error| TestCaseError::fail(format!("{}: {error}", kind.kind)))?;
             normalize(&mut json, kind.type_id);
-            normalize(&mut read, kind.type_id);
-            prop_assert_eq!(read, json, "{}", kind.kind);
+            normalize(&mut decoded, kind.type_id);
+            prop_assert_eq!(decoded, json, "{}", kind.kind);
         }
     }
 }

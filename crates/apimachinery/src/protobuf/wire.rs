@@ -4,7 +4,7 @@ use super::Error;
 
 /// A field's value as it stands on the wire.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Wire<'a> {
+pub(super) enum WireValue<'a> {
     Varint(u64),
     Fixed64(u64),
     /// No Kubernetes type has such a field; it is read to be skipped.
@@ -24,7 +24,7 @@ impl<'a> Reader<'a> {
     }
 
     /// The next field's number and value; `None` at the end.
-    pub(super) fn next_field(&mut self) -> Result<Option<(u32, Wire<'a>)>, Error> {
+    pub(super) fn next_field(&mut self) -> Result<Option<(u32, WireValue<'a>)>, Error> {
         if self.rest.is_empty() {
             return Ok(None);
         }
@@ -32,15 +32,15 @@ impl<'a> Reader<'a> {
         let tag = u32::try_from(key >> 3).ok().filter(|tag| (1..1 << 29).contains(tag));
         let tag = tag.ok_or_else(|| self.malformed("a field number out of range"))?;
         let wire = match key & 7 {
-            0 => Wire::Varint(self.varint()?),
-            1 => Wire::Fixed64(self.fixed64()?),
+            0 => WireValue::Varint(self.varint()?),
+            1 => WireValue::Fixed64(self.fixed64()?),
             2 => {
                 let length = usize::try_from(self.varint()?).unwrap_or(usize::MAX);
-                Wire::Bytes(self.take(length)?)
+                WireValue::Bytes(self.take(length)?)
             }
             5 => {
                 self.take(4)?;
-                Wire::Fixed32
+                WireValue::Fixed32
             }
             _ => return Err(self.malformed("a wire type that does not exist")),
         };
@@ -52,8 +52,8 @@ impl<'a> Reader<'a> {
         if self.rest.is_empty() { Ok(None) } else { self.varint().map(Some) }
     }
 
-    fn malformed(&self, what: &'static str) -> Error {
-        Error::Malformed { context: self.context, what }
+    fn malformed(&self, reason: &'static str) -> Error {
+        Error::Malformed { context: self.context, reason }
     }
 
     fn take(&mut self, length: usize) -> Result<&'a [u8], Error> {

@@ -2,52 +2,51 @@
 
 use jiff::SignedDuration;
 
-use super::{Calendar, Times};
+use super::{CronFields, Recurrence};
 use crate::duration;
 
 /// A field's lowest and highest number, and what people may write in place of numbers.
 struct Field {
-    lowest: u32,
-    highest: u32,
+    min: u32,
+    max: u32,
     names: &'static [&'static str],
 }
 
-const MINUTES: Field = Field { lowest: 0, highest: 59, names: &[] };
-const HOURS: Field = Field { lowest: 0, highest: 23, names: &[] };
-const DAYS: Field = Field { lowest: 1, highest: 31, names: &[] };
+const MINUTES: Field = Field { min: 0, max: 59, names: &[] };
+const HOURS: Field = Field { min: 0, max: 23, names: &[] };
+const DAYS: Field = Field { min: 1, max: 31, names: &[] };
 const MONTHS: Field = Field {
-    lowest: 1,
-    highest: 12,
+    min: 1,
+    max: 12,
     names: &["jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"],
 };
-const WEEKDAYS: Field =
-    Field { lowest: 0, highest: 6, names: &["sun", "mon", "tue", "wed", "thu", "fri", "sat"] };
+const WEEKDAYS: Field = Field { min: 0, max: 6, names: &["sun", "mon", "tue", "wed", "thu", "fri", "sat"] };
 
-pub(super) fn times(text: &str) -> Result<Times, String> {
+pub(super) fn parse_recurrence(text: &str) -> Result<Recurrence, String> {
     if text.is_empty() {
         return Err("empty spec string".to_owned());
     }
     if text.starts_with('@') {
-        return described(text);
+        return parse_descriptor(text);
     }
     let fields: Vec<&str> = text.split_whitespace().collect();
     let [minutes, hours, days, months, weekdays] = fields[..] else {
         return Err(format!("expected exactly 5 fields, found {}: [{}]", fields.len(), fields.join(" ")));
     };
     // With steps a star is a choice like any other.
-    let is_open = |field: &str| field.split(',').any(|part| matches!(part, "*" | "?" | "*/1" | "?/1"));
-    Ok(Times::Calendar(Calendar {
-        minutes: MINUTES.read(minutes)?,
-        hours: HOURS.read(hours)?,
-        days: DAYS.read(days)?,
-        months: MONTHS.read(months)?,
-        weekdays: WEEKDAYS.read(weekdays)?,
-        needs_both: is_open(days) || is_open(weekdays),
+    let is_wildcard = |field: &str| field.split(',').any(|part| matches!(part, "*" | "?" | "*/1" | "?/1"));
+    Ok(Recurrence::CronFields(CronFields {
+        minutes: MINUTES.parse(minutes)?,
+        hours: HOURS.parse(hours)?,
+        days: DAYS.parse(days)?,
+        months: MONTHS.parse(months)?,
+        weekdays: WEEKDAYS.parse(weekdays)?,
+        requires_day_and_weekday: is_wildcard(days) || is_wildcard(weekdays),
     }))
 }
 
-fn described(text: &str) -> Result<Times, String> {
-    times(match text {
+fn parse_descriptor(text: &str) -> Result<Recurrence, String> {
+    parse_recurrence(match text {
         "@yearly" | "@annually" => "0 0 1 1 *",
         "@monthly" => "0 0 1 * *",
         "@weekly" => "0 0 * * 0",
@@ -60,22 +59,24 @@ fn described(text: &str) -> Result<Times, String> {
             let period = duration::parse(period)
                 .ok_or_else(|| format!("failed to parse duration {text}: invalid duration"))?;
             // Nothing is due more than once a second, nor at parts of one.
-            return Ok(Times::Every(SignedDuration::from_secs(period.as_secs().max(1))));
+            return Ok(Recurrence::Every(SignedDuration::from_secs(period.as_secs().max(1))));
         }
     })
 }
 
 impl Field {
     /// The numbers that a list of ranges names, as bits.
-    fn read(&self, text: &str) -> Result<u64, String> {
-        text.split(',').filter(|part| !part.is_empty()).try_fold(0, |bits, part| Ok(bits | self.range(part)?))
+    fn parse(&self, text: &str) -> Result<u64, String> {
+        text.split(',')
+            .filter(|part| !part.is_empty())
+            .try_fold(0, |bits, part| Ok(bits | self.parse_range(part)?))
     }
 
     /// `5`, `2-10`, `*/15`, `mon-fri`, `10/5` (from ten on, every fifth).
-    fn range(&self, text: &str) -> Result<u64, String> {
+    fn parse_range(&self, text: &str) -> Result<u64, String> {
         let mut parts = text.split('/');
-        let (range, step, more) = (parts.next().unwrap_or_default(), parts.next(), parts.next());
-        if more.is_some() {
+        let (range, step, extra) = (parts.next().unwrap_or_default(), parts.next(), parts.next());
+        if extra.is_some() {
             return Err(format!("too many slashes: {text}"));
         }
         let mut ends = range.split('-');
@@ -83,43 +84,43 @@ impl Field {
         if ends.next().is_some() {
             return Err(format!("too many hyphens: {text}"));
         }
-        let is_open = matches!(first, "*" | "?");
-        let begin = if is_open { self.lowest } else { self.number(first)? };
+        let is_wildcard = matches!(first, "*" | "?");
+        let start = if is_wildcard { self.min } else { self.parse_number(first)? };
         let end = match (last, step) {
-            (Some(last), _) => self.number(last)?,
-            (None, None) if !is_open => begin,
-            (None, _) => self.highest,
+            (Some(last), _) => self.parse_number(last)?,
+            (None, None) if !is_wildcard => start,
+            (None, _) => self.max,
         };
-        let step = step.map_or(Ok(1), number)?;
-        let wrong = |what: String| Err(format!("{what}: {text}"));
-        if begin < self.lowest {
-            return wrong(format!("beginning of range ({begin}) below minimum ({})", self.lowest));
+        let step = step.map_or(Ok(1), parse_number)?;
+        let error = |reason: String| Err(format!("{reason}: {text}"));
+        if start < self.min {
+            return error(format!("beginning of range ({start}) below minimum ({})", self.min));
         }
-        if end > self.highest {
-            return wrong(format!("end of range ({end}) above maximum ({})", self.highest));
+        if end > self.max {
+            return error(format!("end of range ({end}) above maximum ({})", self.max));
         }
-        if begin > end {
-            return wrong(format!("beginning of range ({begin}) beyond end of range ({end})"));
+        if start > end {
+            return error(format!("beginning of range ({start}) beyond end of range ({end})"));
         }
         if step == 0 {
-            return wrong("step of range should be a positive number".to_owned());
+            return error("step of range should be a positive number".to_owned());
         }
-        let numbers = (begin..=end).step_by(usize::try_from(step).unwrap_or(usize::MAX));
+        let numbers = (start..=end).step_by(usize::try_from(step).unwrap_or(usize::MAX));
         Ok(numbers.fold(0, |bits, number| bits | (1 << number)))
     }
 
-    fn number(&self, text: &str) -> Result<u32, String> {
-        let place = self.names.iter().position(|name| name.eq_ignore_ascii_case(text));
-        match place.and_then(|place| u32::try_from(place).ok()) {
-            Some(place) => Ok(self.lowest + place),
-            None => number(text),
+    fn parse_number(&self, text: &str) -> Result<u32, String> {
+        let index = self.names.iter().position(|name| name.eq_ignore_ascii_case(text));
+        match index.and_then(|index| u32::try_from(index).ok()) {
+            Some(index) => Ok(self.min + index),
+            None => parse_number(text),
         }
     }
 }
 
-fn number(text: &str) -> Result<u32, String> {
+fn parse_number(text: &str) -> Result<u32, String> {
     let failed =
-        |why: &str| format!("failed to parse int from {text}: strconv.Atoi: parsing {text:?}: {why}");
+        |reason: &str| format!("failed to parse int from {text}: strconv.Atoi: parsing {text:?}: {reason}");
     text.parse::<u32>().map_err(|error| match error.kind() {
         std::num::IntErrorKind::PosOverflow => failed("value out of range"),
         _ => failed("invalid syntax"),

@@ -1,17 +1,17 @@
 use jiff::{SignedDuration, Timestamp};
 use proptest::prelude::*;
 
-use super::{Schedule, Times};
+use super::{Recurrence, Schedule};
 
-fn at(text: &str) -> Timestamp {
+fn timestamp(text: &str) -> Timestamp {
     text.parse().unwrap()
 }
 
 #[test]
-fn schedules_are_read_as_upstream_reads_them() {
+fn schedules_parse_as_upstream() {
     let check = |text: &str, zone: Option<&str>, after: &str, expect: &str| {
-        let next = Schedule::parse(text, zone).unwrap().next(at(after));
-        assert_eq!(next, Some(at(expect)), "{text} after {after}");
+        let next = Schedule::parse(text, zone).unwrap().next(timestamp(after));
+        assert_eq!(next, Some(timestamp(expect)), "{text} after {after}");
     };
     check("*/15 * * * *", None, "2026-01-01T00:00:00Z", "2026-01-01T00:15:00Z");
     check("*/15 * * * *", None, "2026-01-01T00:14:59Z", "2026-01-01T00:15:00Z");
@@ -28,12 +28,12 @@ fn schedules_are_read_as_upstream_reads_them() {
 }
 
 #[test]
-fn clocks_that_are_put_forward_or_back_are_followed() {
+fn daylight_saving_transitions_are_handled() {
     let times = |text: &str, from: &str| {
         let schedule = Schedule::parse(text, Some("America/New_York")).unwrap();
-        let first = schedule.next(at(from));
-        let next = |at: &Timestamp| schedule.next(*at);
-        std::iter::successors(first, next).take(3).map(|at| at.to_string()).collect::<Vec<_>>()
+        let first = schedule.next(timestamp(from));
+        let next = |time: &Timestamp| schedule.next(*time);
+        std::iter::successors(first, next).take(3).map(|time| time.to_string()).collect::<Vec<_>>()
     };
     // On March 8 half past two does not exist.
     let spring = ["2026-03-09T06:30:00Z", "2026-03-10T06:30:00Z", "2026-03-11T06:30:00Z"];
@@ -44,7 +44,7 @@ fn clocks_that_are_put_forward_or_back_are_followed() {
 }
 
 #[test]
-fn what_is_no_schedule_is_refused_in_upstream_s_words() {
+fn parse_errors_match_upstream() {
     let check = |text: &str, expect: &str| assert_eq!(Schedule::parse(text, None).unwrap_err(), expect);
     check("", "empty spec string");
     check("* * * *", "expected exactly 5 fields, found 4: [* * * *]");
@@ -62,10 +62,10 @@ fn what_is_no_schedule_is_refused_in_upstream_s_words() {
 }
 
 #[test]
-fn a_day_that_never_comes_is_never_due() {
+fn impossible_date_never_fires() {
     let schedule = Schedule::parse("0 0 30 2 *", None).unwrap();
-    assert_eq!(schedule.next(at("2026-01-01T00:00:00Z")), None);
-    assert_eq!(schedule.latest(at("2020-01-01T00:00:00Z"), at("2026-01-01T00:00:00Z")), None);
+    assert_eq!(schedule.next(timestamp("2026-01-01T00:00:00Z")), None);
+    assert_eq!(schedule.latest(timestamp("2020-01-01T00:00:00Z"), timestamp("2026-01-01T00:00:00Z")), None);
 }
 
 /// A field with lists, ranges and steps, mostly within its bounds.
@@ -76,7 +76,7 @@ fn field(lowest: u32, highest: u32) -> impl Strategy<Value = String> {
         3 => number().prop_map(|number| number.to_string()),
         2 => (number(), number()).prop_map(|(a, b)| format!("{}-{}", a.min(b), a.max(b))),
         2 => (1_u32..9).prop_map(|step| format!("*/{step}")),
-        1 => (number(), 1_u32..9).prop_map(|(begin, step)| format!("{begin}/{step}")),
+        1 => (number(), 1_u32..9).prop_map(|(start, step)| format!("{start}/{step}")),
     ];
     prop::collection::vec(part, 1..3).prop_map(|parts| parts.join(","))
 }
@@ -95,29 +95,29 @@ proptest! {
 
     /// The next and the last time are those that somebody finds who looks at the clock each minute.
     #[test]
-    fn times_are_those_that_a_clock_shows(
+    fn search_matches_minute_by_minute_scan(
         text in fields(), zone in prop::sample::select(&ZONES[..]), second in 1_767_225_600_i64..1_830_000_000
     ) {
         let schedule = Schedule::parse(&text, Some(zone)).unwrap();
-        let Times::Calendar(calendar) = &schedule.times else { unreachable!("fields make a calendar") };
-        let is_due = |at: &Timestamp| {
-            let local = schedule.zone.to_datetime(*at);
-            calendar.has_day(local.date()) && calendar.has_time(local)
+        let Recurrence::CronFields(calendar) = &schedule.recurrence else { unreachable!("fields make a calendar") };
+        let is_due = |time: &Timestamp| {
+            let local = schedule.time_zone.to_datetime(*time);
+            calendar.matches_day(local.date()) && calendar.matches_time(local)
         };
         let minutes = (0..3 * 1440).map(|minute| Timestamp::from_second((second / 60 + minute) * 60).unwrap());
-        let due: Vec<Timestamp> = minutes.filter(is_due).filter(|at| at.as_second() > second).collect();
-        let (begin, end) = (
+        let due: Vec<Timestamp> = minutes.filter(is_due).filter(|time| time.as_second() > second).collect();
+        let (start, end) = (
             Timestamp::from_second(second).unwrap(),
             Timestamp::from_second((second / 60 + 3 * 1440) * 60 - 1).unwrap(),
         );
-        prop_assert_eq!(schedule.next(begin).filter(|at| *at <= end), due.first().copied());
-        prop_assert_eq!(schedule.latest(begin, end), due.last().copied());
-        prop_assert_eq!(schedule.count(begin, end, 100), due.len().min(100));
+        prop_assert_eq!(schedule.next(start).filter(|time| *time <= end), due.first().copied());
+        prop_assert_eq!(schedule.latest(start, end), due.last().copied());
+        prop_assert_eq!(schedule.count(start, end, 100), due.len().min(100));
     }
 
     /// Whatever somebody writes is read or refused, and what is read has times that go on.
     #[test]
-    fn no_text_does_harm(text in "[0-9*?/,@a-z -]{0,24}|@every [0-9]{1,20}[a-z]{1,2}") {
+    fn arbitrary_input_never_panics(text in "[0-9*?/,@a-z -]{0,24}|@every [0-9]{1,20}[a-z]{1,2}") {
         if let Ok(schedule) = Schedule::parse(&text, None) {
             let now = Timestamp::from_second(1_767_225_600).unwrap();
             if let Some(next) = schedule.next(now) {

@@ -7,13 +7,13 @@
 pub(crate) mod base64;
 pub mod check;
 pub mod descriptions;
+pub(crate) mod lazy_path;
 pub mod normalize;
 pub mod strict_json;
 mod suggest;
 mod table;
 #[cfg(test)]
 mod tests;
-pub(crate) mod trail;
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -36,7 +36,7 @@ pub struct TypeId(u16);
 #[derive(Debug)]
 struct Type {
     name: &'static str,
-    form: Form,
+    json_form: JsonForm,
     has_type_meta: bool,
     /// As they travel in protobuf: an inlined struct is one field without a name.
     message_fields: Box<[Field]>,
@@ -46,11 +46,11 @@ struct Type {
 
 /// How values of a type stand in JSON.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Form {
+pub enum JsonForm {
     /// An object with the type's fields.
     Struct,
     /// A list; in protobuf a message around it (`authentication/v1.ExtraValue`, `meta/v1.Verbs`).
-    WrappedList(Item),
+    WrappedList(ElementType),
     /// `api/resource.Quantity`: a string or a number.
     Quantity,
     /// `meta/v1.Time`: RFC 3339 to the second.
@@ -73,7 +73,7 @@ pub enum Form {
 
 /// A value that a field holds, or that the field's list or map holds many of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Item {
+pub enum ElementType {
     /// Text.
     String,
     /// True or false.
@@ -92,18 +92,18 @@ pub enum Item {
 
 /// How many values a field holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Shape {
+pub enum FieldShape {
     /// One.
-    One(Item),
+    One(ElementType),
     /// A list.
-    List(Item),
+    List(ElementType),
     /// A map from strings.
-    Map(Item),
+    Map(ElementType),
 }
 
-impl Shape {
+impl FieldShape {
     /// What the field holds one or many of.
-    pub fn item(self) -> Item {
+    pub fn item(self) -> ElementType {
         match self {
             Self::One(item) | Self::List(item) | Self::Map(item) => item,
         }
@@ -141,7 +141,7 @@ pub struct Field {
     /// Its name in JSON; empty for an inlined struct.
     pub name: &'static str,
     /// What it holds.
-    pub shape: Shape,
+    pub shape: FieldShape,
     /// Its number in protobuf.
     pub tag: u16,
     flags: u8,
@@ -161,33 +161,33 @@ impl Field {
     const NOT_IN_JSON: u8 = 32;
     const REQUIRED: u8 = 64;
 
-    fn has(&self, flag: u8) -> bool {
+    fn has_flag(&self, flag: u8) -> bool {
         self.flags & flag != 0
     }
 
     /// Empty values are left out of JSON (Go's `omitempty`: zero scalars, empty lists and maps; not structs).
     pub fn omit_empty(&self) -> bool {
-        self.has(Self::OMIT_EMPTY)
+        self.has_flag(Self::OMIT_EMPTY)
     }
 
     /// A zero struct is left out of JSON (Go's `omitzero`).
     pub fn omit_zero(&self) -> bool {
-        self.has(Self::OMIT_ZERO)
+        self.has_flag(Self::OMIT_ZERO)
     }
 
     /// Presence counts: an absent value differs from a zero one.
     pub fn is_pointer(&self) -> bool {
-        self.has(Self::POINTER)
+        self.has_flag(Self::POINTER)
     }
 
     /// The field's own fields stand in its parent's JSON.
     pub fn is_inlined(&self) -> bool {
-        self.has(Self::INLINED)
+        self.has_flag(Self::INLINED)
     }
 
     /// OpenAPI calls the field required.
     pub fn is_required(&self) -> bool {
-        self.has(Self::REQUIRED)
+        self.has_flag(Self::REQUIRED)
     }
 
     /// How server-side apply treats the list.
@@ -253,8 +253,8 @@ impl Schema {
 
     /// What the facts and the descriptions are read from: whoever makes something of them can tell by it whether that
     /// would be the same again.
-    pub fn data() -> [&'static [u8]; 2] {
-        [TABLE.as_bytes(), descriptions::PACKED]
+    pub fn raw_data() -> [&'static [u8]; 2] {
+        [TABLE.as_bytes(), descriptions::COMPRESSED]
     }
 
     /// The Kubernetes release that the table describes: `1.36`.
@@ -267,7 +267,7 @@ impl Schema {
     pub fn gvk(&self, api_version: &str, kind: &str) -> Option<TypeId> {
         let key = self.kinds.get_key_value(&(api_version, kind) as &(&str, &str));
         key.map(|(_, id)| *id).or_else(|| {
-            let anywhere = [
+            let common_kinds = [
                 "DeleteOptions",
                 "CreateOptions",
                 "UpdateOptions",
@@ -276,7 +276,7 @@ impl Schema {
                 "ListOptions",
                 "Status",
             ];
-            anywhere.contains(&kind).then(|| self.type_named(&format!("meta.v1.{kind}")))?
+            common_kinds.contains(&kind).then(|| self.type_named(&format!("meta.v1.{kind}")))?
         })
     }
 
@@ -295,13 +295,13 @@ impl Schema {
     /// All types, sorted by name.
     pub fn types(&self) -> impl Iterator<Item = TypeId> {
         (0..self.types.len())
-            .map(|at| TypeId(u16::try_from(at).expect("the parser bounds the number of types")))
+            .map(|index| TypeId(u16::try_from(index).expect("the parser bounds the number of types")))
     }
 
     /// The type that the table calls `name`, for instance `core.v1.PodSpec`.
     pub fn type_named(&self, name: &str) -> Option<TypeId> {
-        let at = self.types.binary_search_by(|t| t.name.cmp(name)).ok()?;
-        Some(TypeId(u16::try_from(at).ok()?))
+        let index = self.types.binary_search_by(|t| t.name.cmp(name)).ok()?;
+        Some(TypeId(u16::try_from(index).ok()?))
     }
 
     /// The table's name for a type, for instance `core.v1.PodSpec`.
@@ -327,8 +327,8 @@ impl Schema {
     }
 
     /// How the type's values stand in JSON.
-    pub fn form(&self, type_id: TypeId) -> Form {
-        self.get(type_id).form
+    pub fn json_form(&self, type_id: TypeId) -> JsonForm {
+        self.get(type_id).json_form
     }
 
     /// Whether the type's objects say `apiVersion` and `kind`, which are not among its fields.
@@ -354,8 +354,8 @@ impl Schema {
     }
 
     /// What a `JSONSchemaPropsOr…` holds when it holds a schema.
-    fn schema_inside(&self, type_id: TypeId) -> Item {
-        self.field(type_id, "Schema").map_or(Item::String, |f| f.shape.item())
+    fn inner_schema_type(&self, type_id: TypeId) -> ElementType {
+        self.field(type_id, "Schema").map_or(ElementType::String, |f| f.shape.item())
     }
 
     fn get(&self, type_id: TypeId) -> &Type {

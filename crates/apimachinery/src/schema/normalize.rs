@@ -7,7 +7,7 @@
 use serde_json::{Map, Value};
 
 use super::check::is_type_meta;
-use super::{Field, Form, Item, Schema, Shape, TypeId, base64};
+use super::{ElementType, Field, FieldShape, JsonForm, Schema, TypeId, base64};
 use crate::footprint::{self, Budget, TooLarge};
 use crate::quantity::Quantity;
 use crate::time;
@@ -17,153 +17,163 @@ use crate::time;
 /// zeros that Go always tells, which typed clients insist on; quantities and times take their canonical form. What has
 /// the wrong type stays: [`check`](super::check::check) tells it.
 pub fn normalize(value: &mut Value, type_id: TypeId) {
-    typed(Schema::builtin(), value, type_id);
+    normalize_typed(Schema::builtin(), value, type_id);
 }
 
 /// Checks that [`normalize`] and defaulting would not inflate the value: a `{}` in a list can stand for several nested
 /// structs.
 ///
 /// # Errors
-/// When the added structs would exceed [`footprint::LIMIT`].
+/// When the added structs would exceed [`footprint::MAX_DECODED_BYTES`].
 pub fn check_size(value: &Value, type_id: TypeId) -> Result<(), TooLarge> {
     count_added(Schema::builtin(), value, type_id, &mut Budget::default())
 }
 
 fn count_added(schema: &Schema, value: &Value, type_id: TypeId, budget: &mut Budget) -> Result<(), TooLarge> {
-    if schema.form(type_id) != Form::Struct {
+    if schema.json_form(type_id) != JsonForm::Struct {
         return Ok(());
     }
     if value.as_object().is_none_or(Map::is_empty) {
-        budget.spend(footprint::VALUE + footprint::MAP)?;
+        budget.spend(footprint::VALUE_OVERHEAD + footprint::MAP_OVERHEAD)?;
     }
     for field in schema.fields(type_id) {
-        let Item::Type(inner) = field.shape.item() else { continue };
+        let ElementType::Type(inner) = field.shape.item() else { continue };
         let mut count = |value| count_added(schema, value, inner, budget);
         match (field.shape, &value[field.name]) {
-            (Shape::One(_), Value::Null) if field.is_pointer() => {}
-            (Shape::One(_), value) => count(value)?,
-            (Shape::List(_), Value::Array(items)) => items.iter().try_for_each(count)?,
-            (Shape::Map(_), Value::Object(entries)) => entries.values().try_for_each(count)?,
+            (FieldShape::One(_), Value::Null) if field.is_pointer() => {}
+            (FieldShape::One(_), value) => count(value)?,
+            (FieldShape::List(_), Value::Array(items)) => items.iter().try_for_each(count)?,
+            (FieldShape::Map(_), Value::Object(entries)) => entries.values().try_for_each(count)?,
             _ => {}
         }
     }
     Ok(())
 }
 
-fn typed(schema: &Schema, value: &mut Value, type_id: TypeId) {
-    match schema.form(type_id) {
-        Form::Struct => {
+fn normalize_typed(schema: &Schema, value: &mut Value, type_id: TypeId) {
+    match schema.json_form(type_id) {
+        JsonForm::Struct => {
             if let Value::Object(fields) = value {
-                structure(schema, fields, type_id);
+                normalize_struct(schema, fields, type_id);
             }
         }
-        Form::WrappedList(item) => shape(schema, value, Shape::List(item)),
-        Form::SchemaOrList | Form::SchemaOrBool => {
-            let inside = schema.schema_inside(type_id);
+        JsonForm::WrappedList(item) => normalize_shape(schema, value, FieldShape::List(item)),
+        JsonForm::SchemaOrList | JsonForm::SchemaOrBool => {
+            let element = schema.inner_schema_type(type_id);
             match value {
-                Value::Array(_) => shape(schema, value, Shape::List(inside)),
-                _ => self::item(schema, value, inside),
+                Value::Array(_) => normalize_shape(schema, value, FieldShape::List(element)),
+                _ => self::normalize_element(schema, value, element),
             }
         }
-        Form::SchemaOrStrings if value.is_object() => item(schema, value, schema.schema_inside(type_id)),
-        Form::Quantity => {
+        JsonForm::SchemaOrStrings if value.is_object() => {
+            normalize_element(schema, value, schema.inner_schema_type(type_id))
+        }
+        JsonForm::Quantity => {
             if let Ok(quantity) = Quantity::from_value(value) {
                 *value = quantity.to_string().into();
             }
         }
-        Form::Time => rewrite(value, |text| time::parse(text).map(time::format_seconds)),
-        Form::MicroTime => rewrite(value, |text| time::parse(text).map(time::format_micros)),
-        Form::SchemaOrStrings | Form::IntOrString | Form::AnyObject | Form::Any => {}
+        JsonForm::Time => rewrite(value, |text| time::parse(text).map(time::format_seconds)),
+        JsonForm::MicroTime => rewrite(value, |text| time::parse(text).map(time::format_micros)),
+        JsonForm::SchemaOrStrings | JsonForm::IntOrString | JsonForm::AnyObject | JsonForm::Any => {}
     }
 }
 
-fn structure(schema: &Schema, fields: &mut Map<String, Value>, type_id: TypeId) {
+fn normalize_struct(schema: &Schema, fields: &mut Map<String, Value>, type_id: TypeId) {
     let has_type_meta = schema.has_type_meta(type_id);
     fields.retain(|name, value| match schema.field(type_id, name) {
         Some(_) if value.is_null() => false,
         Some(field) => {
-            shape(schema, value, field.shape);
+            normalize_shape(schema, value, field.shape);
             !(field.omit_empty() && !field.is_pointer() && is_empty(schema, field, value))
         }
         None => has_type_meta && is_type_meta(name),
     });
     for field in schema.fields(type_id).iter().filter(|field| !field.is_pointer()) {
-        let Shape::One(item) = field.shape else { continue };
-        let is_always_told = match item {
+        let FieldShape::One(item) = field.shape else { continue };
+        let is_always_serialized = match item {
             // Go writes a missing required time as null, which clients generated from OpenAPI cannot read.
-            Item::Type(inner) if schema.form(inner) == Form::Time => field.is_required(),
-            Item::Type(inner) => schema.form(inner) == Form::Struct,
-            Item::String | Item::Bool | Item::Int32 | Item::Int64 | Item::Double => !field.omit_empty(),
+            ElementType::Type(inner) if schema.json_form(inner) == JsonForm::Time => field.is_required(),
+            ElementType::Type(inner) => schema.json_form(inner) == JsonForm::Struct,
+            ElementType::String
+            | ElementType::Bool
+            | ElementType::Int32
+            | ElementType::Int64
+            | ElementType::Double => !field.omit_empty(),
             _ => false,
         };
-        if is_always_told && !fields.contains_key(field.name) {
-            fields.insert(field.name.to_owned(), zero(schema, item));
+        if is_always_serialized && !fields.contains_key(field.name) {
+            fields.insert(field.name.to_owned(), zero_value(schema, item));
         }
     }
 }
 
 /// What Go tells of a field that nobody has set.
-fn zero(schema: &Schema, item: Item) -> Value {
+fn zero_value(schema: &Schema, item: ElementType) -> Value {
     match item {
-        Item::Type(inner) => match schema.form(inner) {
-            Form::Struct => {
+        ElementType::Type(inner) => match schema.json_form(inner) {
+            JsonForm::Struct => {
                 let mut fields = Map::new();
-                structure(schema, &mut fields, inner);
+                normalize_struct(schema, &mut fields, inner);
                 Value::Object(fields)
             }
-            Form::Quantity => "0".into(),
-            Form::IntOrString => 0.into(),
-            Form::Time => time::ZERO.into(),
-            Form::WrappedList(_) => Value::Array(Vec::new()),
+            JsonForm::Quantity => "0".into(),
+            JsonForm::IntOrString => 0.into(),
+            JsonForm::Time => time::ZERO.into(),
+            JsonForm::WrappedList(_) => Value::Array(Vec::new()),
             _ => Value::Null,
         },
-        Item::String | Item::Bytes => "".into(),
-        Item::Bool => false.into(),
+        ElementType::String | ElementType::Bytes => "".into(),
+        ElementType::Bool => false.into(),
         _ => 0.into(),
     }
 }
 
 /// The status that an object has before anybody has told one, as Go has it. `None` where its type has none then.
-pub fn first_status(type_id: TypeId) -> Option<Value> {
+pub fn initial_status(type_id: TypeId) -> Option<Value> {
     let schema = Schema::builtin();
     let status = schema.field(type_id, "status").filter(|field| !field.is_pointer())?;
-    let Shape::One(Item::Type(inner)) = status.shape else { return None };
-    (schema.form(inner) == Form::Struct).then(|| zero(schema, Item::Type(inner)))
+    let FieldShape::One(ElementType::Type(inner)) = status.shape else { return None };
+    (schema.json_form(inner) == JsonForm::Struct).then(|| zero_value(schema, ElementType::Type(inner)))
 }
 
-fn shape(schema: &Schema, value: &mut Value, shape: Shape) {
-    let inside = shape.item();
+fn normalize_shape(schema: &Schema, value: &mut Value, shape: FieldShape) {
+    let element = shape.item();
     match (shape, value) {
-        (Shape::One(_), value) => item(schema, value, inside),
-        (Shape::List(_), Value::Array(values)) => values.iter_mut().for_each(|v| item(schema, v, inside)),
-        (Shape::Map(_), Value::Object(values)) => values.values_mut().for_each(|v| item(schema, v, inside)),
+        (FieldShape::One(_), value) => normalize_element(schema, value, element),
+        (FieldShape::List(_), Value::Array(values)) => {
+            values.iter_mut().for_each(|v| normalize_element(schema, v, element))
+        }
+        (FieldShape::Map(_), Value::Object(values)) => {
+            values.values_mut().for_each(|v| normalize_element(schema, v, element))
+        }
         _ => {}
     }
 }
 
-fn item(schema: &Schema, value: &mut Value, item: Item) {
+fn normalize_element(schema: &Schema, value: &mut Value, item: ElementType) {
     match item {
         // In a map or a list, Go decodes null as the zero value.
-        _ if value.is_null() => *value = zero(schema, item),
-        Item::Type(type_id) => typed(schema, value, type_id),
-        Item::Bytes => rewrite(value, base64::canonical),
+        _ if value.is_null() => *value = zero_value(schema, item),
+        ElementType::Type(type_id) => normalize_typed(schema, value, type_id),
+        ElementType::Bytes => rewrite(value, base64::canonical),
         _ => {}
     }
 }
 
-fn rewrite(value: &mut Value, form: impl Fn(&str) -> Option<String>) {
-    if let Some(better) = value.as_str().and_then(form) {
-        *value = better.into();
+fn rewrite(value: &mut Value, canonicalize: impl Fn(&str) -> Option<String>) {
+    if let Some(canonical) = value.as_str().and_then(canonicalize) {
+        *value = canonical.into();
     }
 }
 
 /// Whether the field's value is what it would be if it were not there. Structs are there even when empty.
 fn is_empty(schema: &Schema, field: &Field, value: &Value) -> bool {
-    if let Shape::One(Item::Type(inner)) = field.shape {
-        return match schema.form(inner) {
-            Form::Quantity => Quantity::from_value(value).is_ok_and(Quantity::is_zero),
-            Form::IntOrString => value == 0 || value == "",
-            Form::WrappedList(_) => value.as_array().is_some_and(Vec::is_empty),
+    if let FieldShape::One(ElementType::Type(inner)) = field.shape {
+        return match schema.json_form(inner) {
+            JsonForm::Quantity => Quantity::from_value(value).is_ok_and(Quantity::is_zero),
+            JsonForm::IntOrString => value == 0 || value == "",
+            JsonForm::WrappedList(_) => value.as_array().is_some_and(Vec::is_empty),
             _ => false,
         };
     }

@@ -5,7 +5,7 @@ use std::fmt;
 use serde::de::{DeserializeSeed, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
 
-use super::trail::Trail;
+use super::lazy_path::LazyPath;
 use crate::footprint::{self, Budget};
 
 /// How deep lists and objects may nest. The deepest built-in object has about 20 levels; a
@@ -39,7 +39,7 @@ impl Parsed {
 /// Reads one JSON value and nothing behind it.
 ///
 /// # Errors
-/// When the text is not JSON, nests deeper than [`MAX_DEPTH`], or exceeds [`footprint::LIMIT`].
+/// When the text is not JSON, nests deeper than [`MAX_DEPTH`], or exceeds [`footprint::MAX_DECODED_BYTES`].
 pub fn parse(text: &[u8]) -> Result<Parsed, Error> {
     parse_at(text, 0, &mut Budget::default())
 }
@@ -48,8 +48,8 @@ pub fn parse(text: &[u8]) -> Result<Parsed, Error> {
 pub(crate) fn parse_at(text: &[u8], depth: usize, budget: &mut Budget) -> Result<Parsed, Error> {
     let mut duplicates = Vec::new();
     let mut reader = serde_json::Deserializer::from_slice(text);
-    let value =
-        Seed { trail: &Trail::top(), depth, duplicates: &mut duplicates, budget }.deserialize(&mut reader)?;
+    let value = ValueSeed { location: &LazyPath::root(), depth, duplicates: &mut duplicates, budget }
+        .deserialize(&mut reader)?;
     reader.end()?;
     duplicates.sort();
     duplicates.dedup();
@@ -57,14 +57,14 @@ pub(crate) fn parse_at(text: &[u8], depth: usize, budget: &mut Budget) -> Result
 }
 
 /// Reads one value at a place.
-struct Seed<'a> {
-    trail: &'a Trail<'a>,
+struct ValueSeed<'a> {
+    location: &'a LazyPath<'a>,
     depth: usize,
     duplicates: &'a mut Vec<String>,
     budget: &'a mut Budget,
 }
 
-impl Seed<'_> {
+impl ValueSeed<'_> {
     fn check_depth<E: serde::de::Error>(&self) -> Result<(), E> {
         if self.depth < MAX_DEPTH {
             return Ok(());
@@ -73,16 +73,16 @@ impl Seed<'_> {
     }
 }
 
-impl<'de> DeserializeSeed<'de> for Seed<'_> {
+impl<'de> DeserializeSeed<'de> for ValueSeed<'_> {
     type Value = Value;
 
     fn deserialize<D: serde::Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
-        self.budget.spend(footprint::VALUE).map_err(serde::de::Error::custom)?;
+        self.budget.spend(footprint::VALUE_OVERHEAD).map_err(serde::de::Error::custom)?;
         deserializer.deserialize_any(self)
     }
 }
 
-impl<'de> Visitor<'de> for Seed<'_> {
+impl<'de> Visitor<'de> for ValueSeed<'_> {
     type Value = Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -118,9 +118,9 @@ impl<'de> Visitor<'de> for Seed<'_> {
         self.check_depth()?;
         let mut list = Vec::new();
         loop {
-            let trail = self.trail.index(list.len());
-            let seed = Seed {
-                trail: &trail,
+            let location = self.location.index(list.len());
+            let seed = ValueSeed {
+                location: &location,
                 depth: self.depth + 1,
                 duplicates: self.duplicates,
                 budget: self.budget,
@@ -136,14 +136,14 @@ impl<'de> Visitor<'de> for Seed<'_> {
         self.check_depth()?;
         let mut map = Map::new();
         while let Some(key) = entries.next_key::<String>()? {
-            let bytes = key.len() + if map.is_empty() { footprint::MAP } else { 0 };
+            let bytes = key.len() + if map.is_empty() { footprint::MAP_OVERHEAD } else { 0 };
             self.budget.spend(bytes).map_err(serde::de::Error::custom)?;
-            let trail = self.trail.field(&key);
+            let location = self.location.field(&key);
             if map.contains_key(&key) && self.duplicates.len() < MAX_DUPLICATES {
-                self.duplicates.push(trail.path().to_string());
+                self.duplicates.push(location.path().to_string());
             }
-            let seed = Seed {
-                trail: &trail,
+            let seed = ValueSeed {
+                location: &location,
                 depth: self.depth + 1,
                 duplicates: self.duplicates,
                 budget: self.budget,

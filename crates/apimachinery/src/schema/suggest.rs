@@ -4,7 +4,7 @@ use std::fmt;
 
 use crate::spelling;
 
-use super::{Item, Schema, Shape, TypeId};
+use super::{ElementType, FieldShape, Schema, TypeId};
 
 /// How many structs below the wrong place are looked into for the field.
 const MAX_DEPTH: usize = 3;
@@ -13,37 +13,37 @@ const MAX_DEPTH: usize = 3;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Suggestion {
     /// A field with nearly the same name.
-    Near(&'static str),
+    Similar(&'static str),
     /// A field of just this name, further inside.
-    Inside(String),
+    Nested(String),
 }
 
 impl fmt::Display for Suggestion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Near(name) => write!(f, "did you mean {name:?}?"),
-            Self::Inside(path) => write!(f, "did you mean {path:?}, further inside?"),
+            Self::Similar(name) => write!(f, "did you mean {name:?}?"),
+            Self::Nested(path) => write!(f, "did you mean {path:?}, further inside?"),
         }
     }
 }
 
 impl Suggestion {
-    pub(super) fn find(schema: &Schema, type_id: TypeId, wrong: &str) -> Option<Self> {
-        let near = spelling::nearest(wrong, schema.fields(type_id).iter().map(|field| field.name));
-        if let Some(name) = near {
-            return Some(Self::Near(name));
+    pub(super) fn find(schema: &Schema, type_id: TypeId, unknown: &str) -> Option<Self> {
+        let similar = spelling::nearest(unknown, schema.fields(type_id).iter().map(|field| field.name));
+        if let Some(name) = similar {
+            return Some(Self::Similar(name));
         }
-        (1..=MAX_DEPTH).find_map(|depth| inside(schema, type_id, wrong, depth)).map(Self::Inside)
+        (1..=MAX_DEPTH).find_map(|depth| find_nested(schema, type_id, unknown, depth)).map(Self::Nested)
     }
 }
 
 /// The path, `depth` structs down, of a field called `name`.
-fn inside(schema: &Schema, type_id: TypeId, name: &str, depth: usize) -> Option<String> {
+fn find_nested(schema: &Schema, type_id: TypeId, name: &str, depth: usize) -> Option<String> {
     schema.fields(type_id).iter().find_map(|field| {
-        let Shape::One(Item::Type(inner)) = field.shape else { return None };
+        let FieldShape::One(ElementType::Type(inner)) = field.shape else { return None };
         let rest = match depth {
             1 => schema.field(inner, name)?.name.to_owned(),
-            _ => inside(schema, inner, name, depth - 1)?,
+            _ => find_nested(schema, inner, name, depth - 1)?,
         };
         Some(format!("{}.{rest}", field.name))
     })

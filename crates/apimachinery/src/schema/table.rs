@@ -17,14 +17,14 @@
 
 use std::collections::BTreeMap;
 
-use super::{Field, Form, Item, Schema, Shape, Topology, Type, TypeId};
+use super::{ElementType, Field, FieldShape, JsonForm, Schema, Topology, Type, TypeId};
 
 /// A line of the table that cannot be read.
 #[derive(Debug, thiserror::Error)]
-#[error("field table, line {line}: {what}: {text:?}")]
+#[error("field table, line {line}: {reason}: {text:?}")]
 pub(super) struct Error {
     line: usize,
-    what: &'static str,
+    reason: &'static str,
     text: &'static str,
 }
 
@@ -32,17 +32,17 @@ pub(super) fn parse(text: &'static str) -> Result<Schema, Error> {
     let mut names: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix("type ")).collect();
     names.sort_unstable();
     if names.len() > usize::from(u16::MAX) {
-        return Err(Error { line: 0, what: "too many types", text: "" });
+        return Err(Error { line: 0, reason: "too many types", text: "" });
     }
-    let mut reader =
-        Reader { names, kinds: BTreeMap::new(), fields: BTreeMap::new(), current: None, release: "" };
-    for (at, text) in text.lines().enumerate() {
-        reader.line(text).map_err(|what| Error { line: at + 1, what, text })?;
+    let mut parser =
+        TableParser { names, kinds: BTreeMap::new(), fields: BTreeMap::new(), current: None, release: "" };
+    for (index, text) in text.lines().enumerate() {
+        parser.line(text).map_err(|reason| Error { line: index + 1, reason, text })?;
     }
-    Ok(reader.finish())
+    Ok(parser.finish())
 }
 
-struct Reader {
+struct TableParser {
     names: Vec<&'static str>,
     kinds: BTreeMap<(&'static str, &'static str), TypeId>,
     fields: BTreeMap<TypeId, Vec<Field>>,
@@ -50,21 +50,21 @@ struct Reader {
     release: &'static str,
 }
 
-impl Reader {
+impl TableParser {
     fn line(&mut self, line: &'static str) -> Result<(), &'static str> {
-        let mut words = line.split(' ');
-        match words.next().unwrap_or_default() {
+        let mut tokens = line.split(' ');
+        match tokens.next().unwrap_or_default() {
             "" | "#" => {}
-            "release" => self.release = words.next().ok_or("no release")?,
+            "release" => self.release = tokens.next().ok_or("no release")?,
             "kind" => {
                 let (api_version, kind) =
-                    words.next().and_then(|gvk| gvk.rsplit_once('/')).ok_or("no group, version and kind")?;
-                let id = self.type_id(words.next().unwrap_or_default())?;
+                    tokens.next().and_then(|gvk| gvk.rsplit_once('/')).ok_or("no group, version and kind")?;
+                let id = self.type_id(tokens.next().unwrap_or_default())?;
                 self.kinds.insert((api_version, kind), id);
             }
-            "type" => self.current = Some(self.type_id(words.next().unwrap_or_default())?),
+            "type" => self.current = Some(self.type_id(tokens.next().unwrap_or_default())?),
             tag => {
-                let field = self.field(tag.parse().map_err(|_| "no tag")?, words)?;
+                let field = self.field(tag.parse().map_err(|_| "no tag")?, tokens)?;
                 let current = self.current.ok_or("a field before any type")?;
                 self.fields.entry(current).or_default().push(field);
             }
@@ -73,13 +73,13 @@ impl Reader {
     }
 
     fn type_id(&self, name: &str) -> Result<TypeId, &'static str> {
-        let at = self.names.binary_search(&name).map_err(|_| "unknown type")?;
-        Ok(TypeId(u16::try_from(at).map_err(|_| "too many types")?))
+        let index = self.names.binary_search(&name).map_err(|_| "unknown type")?;
+        Ok(TypeId(u16::try_from(index).map_err(|_| "too many types")?))
     }
 
-    fn field(&self, tag: u16, mut words: impl Iterator<Item = &'static str>) -> Result<Field, &'static str> {
-        let name = words.next().ok_or("no name")?;
-        let shape = self.shape(words.next().ok_or("no type")?)?;
+    fn field(&self, tag: u16, mut tokens: impl Iterator<Item = &'static str>) -> Result<Field, &'static str> {
+        let name = tokens.next().ok_or("no name")?;
+        let shape = self.shape(tokens.next().ok_or("no type")?)?;
         let mut field = Field {
             name: if name == "." { "" } else { name },
             shape,
@@ -91,9 +91,9 @@ impl Reader {
             patch_strategy: "",
             patch_merge_key: "",
         };
-        for word in words {
-            match word.split_once('=') {
-                None => field.flags = flags(word)?,
+        for token in tokens {
+            match token.split_once('=') {
+                None => field.flags = flags(token)?,
                 Some(("list", topology)) => field.list_type = Some(self::topology(topology)?),
                 Some(("map", topology)) => field.map_type = Some(self::topology(topology)?),
                 Some(("keys", keys)) => field.list_map_keys = keys,
@@ -105,32 +105,32 @@ impl Reader {
         Ok(field)
     }
 
-    fn shape(&self, text: &str) -> Result<Shape, &'static str> {
+    fn shape(&self, text: &str) -> Result<FieldShape, &'static str> {
         if let Some(item) = text.strip_prefix("[]") {
-            return Ok(Shape::List(self.item(item)?));
+            return Ok(FieldShape::List(self.item(item)?));
         }
         if let Some(item) = text.strip_prefix("{}") {
-            return Ok(Shape::Map(self.item(item)?));
+            return Ok(FieldShape::Map(self.item(item)?));
         }
-        Ok(Shape::One(self.item(text)?))
+        Ok(FieldShape::One(self.item(text)?))
     }
 
-    fn item(&self, text: &str) -> Result<Item, &'static str> {
+    fn item(&self, text: &str) -> Result<ElementType, &'static str> {
         Ok(match text {
-            "s" => Item::String,
-            "b" => Item::Bool,
-            "j" => Item::Int32,
-            "i" => Item::Int64,
-            "d" => Item::Double,
-            "y" => Item::Bytes,
-            name => Item::Type(self.type_id(name)?),
+            "s" => ElementType::String,
+            "b" => ElementType::Bool,
+            "j" => ElementType::Int32,
+            "i" => ElementType::Int64,
+            "d" => ElementType::Double,
+            "y" => ElementType::Bytes,
+            name => ElementType::Type(self.type_id(name)?),
         })
     }
 
     fn finish(mut self) -> Schema {
         let mut types: Vec<Type> = Vec::with_capacity(self.names.len());
-        for (at, name) in self.names.iter().enumerate() {
-            let id = TypeId(u16::try_from(at).unwrap_or(u16::MAX));
+        for (index, name) in self.names.iter().enumerate() {
+            let id = TypeId(u16::try_from(index).unwrap_or(u16::MAX));
             let flat_fields = self
                 .fields
                 .get(&id)
@@ -138,16 +138,16 @@ impl Reader {
                 .map(|fields| self.flatten(fields).into_boxed_slice());
             types.push(Type {
                 name,
-                form: Form::Struct,
+                json_form: JsonForm::Struct,
                 has_type_meta: false,
                 message_fields: Box::default(),
                 flat_fields,
             });
         }
-        for (at, ty) in types.iter_mut().enumerate() {
-            let id = TypeId(u16::try_from(at).unwrap_or(u16::MAX));
+        for (index, ty) in types.iter_mut().enumerate() {
+            let id = TypeId(u16::try_from(index).unwrap_or(u16::MAX));
             ty.message_fields = self.fields.remove(&id).unwrap_or_default().into_boxed_slice();
-            ty.form = form(ty.name, &ty.message_fields);
+            ty.json_form = json_form(ty.name, &ty.message_fields);
             ty.has_type_meta = is_options(ty.name);
         }
         for id in self.kinds.values() {
@@ -160,7 +160,7 @@ impl Reader {
         let mut flat = Vec::with_capacity(fields.len());
         for field in fields {
             match field.shape {
-                Shape::One(Item::Type(inner)) if field.is_inlined() => {
+                FieldShape::One(ElementType::Type(inner)) if field.is_inlined() => {
                     let inner = self.fields.get(&inner).map(Vec::as_slice).unwrap_or_default();
                     flat.extend(self.flatten(inner));
                 }
@@ -199,20 +199,20 @@ fn is_options(name: &str) -> bool {
 }
 
 /// The types whose JSON is written by code upstream, not by their fields.
-fn form(name: &str, fields: &[Field]) -> Form {
+fn json_form(name: &str, fields: &[Field]) -> JsonForm {
     match name {
-        "api.resource.Quantity" => Form::Quantity,
-        "meta.v1.Time" => Form::Time,
-        "meta.v1.MicroTime" => Form::MicroTime,
-        "util.intstr.IntOrString" => Form::IntOrString,
-        "runtime.RawExtension" | "meta.v1.FieldsV1" => Form::AnyObject,
-        "x:apiextensions.v1.JSON" => Form::Any,
-        "x:apiextensions.v1.JSONSchemaPropsOrArray" => Form::SchemaOrList,
-        "x:apiextensions.v1.JSONSchemaPropsOrBool" => Form::SchemaOrBool,
-        "x:apiextensions.v1.JSONSchemaPropsOrStringArray" => Form::SchemaOrStrings,
+        "api.resource.Quantity" => JsonForm::Quantity,
+        "meta.v1.Time" => JsonForm::Time,
+        "meta.v1.MicroTime" => JsonForm::MicroTime,
+        "util.intstr.IntOrString" => JsonForm::IntOrString,
+        "runtime.RawExtension" | "meta.v1.FieldsV1" => JsonForm::AnyObject,
+        "x:apiextensions.v1.JSON" => JsonForm::Any,
+        "x:apiextensions.v1.JSONSchemaPropsOrArray" => JsonForm::SchemaOrList,
+        "x:apiextensions.v1.JSONSchemaPropsOrBool" => JsonForm::SchemaOrBool,
+        "x:apiextensions.v1.JSONSchemaPropsOrStringArray" => JsonForm::SchemaOrStrings,
         _ => match fields {
-            [only] if only.has(Field::WRAPPER) => Form::WrappedList(only.shape.item()),
-            _ => Form::Struct,
+            [only] if only.has_flag(Field::WRAPPER) => JsonForm::WrappedList(only.shape.item()),
+            _ => JsonForm::Struct,
         },
     }
 }

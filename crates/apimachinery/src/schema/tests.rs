@@ -15,14 +15,14 @@ fn stateful_set(spec: impl Into<Value>) -> Value {
 }
 
 /// What strict decoding says about a StatefulSet with this spec, a line each.
-fn said(spec: Value) -> String {
+fn strict_errors(spec: Value) -> String {
     let checked = check(&stateful_set(spec), type_of("apps/v1", "StatefulSet"));
     let errors = checked.errors.iter().map(ToString::to_string);
     errors.chain(checked.unknown.iter().map(ToString::to_string)).collect::<Vec<_>>().join("\n")
 }
 
 #[test]
-fn the_compiled_in_table_is_whole() {
+fn embedded_table_is_complete() {
     let schema = Schema::builtin();
     assert_eq!(schema.release(), "1.36");
     assert_eq!(schema.types().count(), 799);
@@ -36,14 +36,16 @@ fn the_compiled_in_table_is_whole() {
 }
 
 #[test]
-fn facts_of_fields_are_found() {
+fn field_metadata_is_available() {
     let schema = Schema::builtin();
     let pod_spec = schema.type_named("core.v1.PodSpec").expect("known");
     let containers = schema.field(pod_spec, "containers").expect("known");
     assert!(containers.is_required() && containers.merges() && !containers.omit_empty());
     assert_eq!(containers.patch_merge_key(), Some("name"));
     assert_eq!(containers.list_type(), Some(Topology::Map));
-    let Shape::List(Item::Type(container)) = containers.shape else { panic!("a list of structs") };
+    let FieldShape::List(ElementType::Type(container)) = containers.shape else {
+        panic!("a list of structs")
+    };
     let ports = schema.field(container, "ports").expect("known");
     assert_eq!(ports.list_map_keys().collect::<Vec<_>>(), ["containerPort", "protocol"]);
     assert_eq!(ports.patch_merge_key(), Some("containerPort"));
@@ -53,7 +55,7 @@ fn facts_of_fields_are_found() {
 }
 
 #[test]
-fn inlined_structs_stand_among_the_fields() {
+fn inlined_structs_are_flattened() {
     let schema = Schema::builtin();
     let volume = schema.type_named("core.v1.Volume").expect("known");
     assert!(schema.field(volume, "emptyDir").is_some());
@@ -70,7 +72,7 @@ fn options_are_known_under_every_group() {
 }
 
 #[test]
-fn a_good_object_has_nothing_to_say() {
+fn valid_object_has_no_errors() {
     let spec = json!({
         "replicas": 3, "serviceName": "db", "selector": {"matchLabels": {"app": "db"}},
         "template": {"metadata": {"labels": {"app": "db"}, "creationTimestamp": null}, "spec": {"containers": [{
@@ -79,15 +81,15 @@ fn a_good_object_has_nothing_to_say() {
         }]}},
         "volumeClaimTemplates": [{"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "data"}}],
     });
-    assert_eq!(said(spec), "");
+    assert_eq!(strict_errors(spec), "");
 }
 
 #[test]
-fn unknown_fields_are_named_with_what_was_meant() {
-    assert_snapshot!(said(json!({"replica": 3})), @r#"unknown field "spec.replica" (did you mean "replicas"?)"#);
-    assert_snapshot!(said(json!({"containers": []})),
+fn unknown_fields_get_suggestions() {
+    assert_snapshot!(strict_errors(json!({"replica": 3})), @r#"unknown field "spec.replica" (did you mean "replicas"?)"#);
+    assert_snapshot!(strict_errors(json!({"containers": []})),
         @r#"unknown field "spec.containers" (did you mean "template.spec.containers", further inside?)"#);
-    assert_snapshot!(said(json!({"template": {"kind": "Pod", "spec": {"containers": [{"nmae": "a", "Image": "b", "zzzzz": 1}]}}})), @r#"
+    assert_snapshot!(strict_errors(json!({"template": {"kind": "Pod", "spec": {"containers": [{"nmae": "a", "Image": "b", "zzzzz": 1}]}}})), @r#"
     unknown field "spec.template.kind"
     unknown field "spec.template.spec.containers[0].Image" (did you mean "image"?)
     unknown field "spec.template.spec.containers[0].nmae" (did you mean "name"?)
@@ -96,16 +98,16 @@ fn unknown_fields_are_named_with_what_was_meant() {
 }
 
 #[test]
-fn wrong_types_are_told_with_path_value_and_wish() {
-    assert_snapshot!(said(json!({"replicas": "three"})), @r#"spec.replicas: Invalid value: "three": must be an integer"#);
-    assert_snapshot!(said(json!({"replicas": 3.5})), @"spec.replicas: Invalid value: 3.5: must be an integer");
-    assert_snapshot!(said(json!({"replicas": 3_000_000_000_u64})),
+fn type_errors_include_path_value_and_expected_type() {
+    assert_snapshot!(strict_errors(json!({"replicas": "three"})), @r#"spec.replicas: Invalid value: "three": must be an integer"#);
+    assert_snapshot!(strict_errors(json!({"replicas": 3.5})), @"spec.replicas: Invalid value: 3.5: must be an integer");
+    assert_snapshot!(strict_errors(json!({"replicas": 3_000_000_000_u64})),
         @"spec.replicas: Invalid value: 3000000000: must be between -2147483648 and 2147483647");
-    assert_snapshot!(said(json!({"serviceName": 7, "template": []})), @r#"
+    assert_snapshot!(strict_errors(json!({"serviceName": 7, "template": []})), @r#"
     spec.serviceName: Invalid value: 7: must be a string; put it in quotes
     spec.template: Invalid value: "array": must be an object
     "#);
-    assert_snapshot!(said(json!({"template": {"metadata": {"labels": {"a/b": true}}, "spec": {
+    assert_snapshot!(strict_errors(json!({"template": {"metadata": {"labels": {"a/b": true}}, "spec": {
         "hostNetwork": "yes",
         "containers": [{"resources": {"limits": {"memory": "1GB"}}, "livenessProbe": {"httpGet": {"port": []}}, "command": "sh"}],
     }}})), @r#"
@@ -118,17 +120,17 @@ fn wrong_types_are_told_with_path_value_and_wish() {
 }
 
 #[test]
-fn a_secrets_value_is_not_repeated() {
+fn secret_values_are_hidden_in_errors() {
     let secret =
         json!({"apiVersion": "v1", "kind": "Secret", "data": {"password": "hunter2", "ok": "aHVudGVyMg=="}});
     let errors = check(&secret, type_of("v1", "Secret")).errors;
-    let said: Vec<String> = errors.iter().map(ToString::to_string).collect();
-    assert_eq!(said, [r#"data[password]: Invalid value: "(hidden)": must be bytes in base64"#]);
+    let messages: Vec<String> = errors.iter().map(ToString::to_string).collect();
+    assert_eq!(messages, [r#"data[password]: Invalid value: "(hidden)": must be bytes in base64"#]);
 }
 
 /// Go reads bits behind the last byte, and lines of any length, and writes neither.
 #[test]
-fn bytes_have_one_form() {
+fn base64_is_canonicalized() {
     let secret = |data: &str| json!({"apiVersion": "v1", "kind": "Secret", "data": {"a": data}});
     for data in ["aGk=", "aGl=", "aG\r\nk="] {
         let (mut written, type_id) = (secret(data), type_of("v1", "Secret"));
@@ -147,16 +149,18 @@ fn times_and_schemas_are_checked() {
 
     let crd = |schema: Value| json!({"spec": {"versions": [{"schema": {"openAPIV3Schema": {"properties": {"a": schema}}}}]}});
     let crd_type = type_of("apiextensions.k8s.io/v1", "CustomResourceDefinition");
-    let said = |schema| {
+    let error_count = |schema| {
         let checked = check(&crd(schema), crd_type);
         checked.errors.len() + checked.unknown.len()
     };
     assert_eq!(
-        said(json!({"items": {"type": "string"}, "additionalProperties": true, "default": {"x": [1]}})),
+        error_count(
+            json!({"items": {"type": "string"}, "additionalProperties": true, "default": {"x": [1]}})
+        ),
         0
     );
     assert_eq!(
-        said(json!({"items": 1, "additionalProperties": "x", "additionalItems": {"tpe": "string"}})),
+        error_count(json!({"items": 1, "additionalProperties": "x", "additionalItems": {"tpe": "string"}})),
         3
     );
 }
@@ -169,7 +173,7 @@ fn normalized(spec: Value) -> Value {
 }
 
 #[test]
-fn what_the_types_do_not_hold_goes() {
+fn unknown_and_null_fields_are_dropped() {
     let spec = normalized(json!({"replica": 3, "replicas": null, "selector": {"matchLabels": {"a": null}}}));
     assert_eq!(
         spec,
@@ -179,7 +183,7 @@ fn what_the_types_do_not_hold_goes() {
 }
 
 #[test]
-fn zeros_go_where_only_presence_could_tell_them() {
+fn omitempty_zero_values_are_dropped() {
     let spec = normalized(json!({
         "replicas": 0, "minReadySeconds": 0, "serviceName": "", "podManagementPolicy": "",
         "template": {"spec": {
@@ -220,7 +224,7 @@ fn values_take_their_canonical_form() {
 }
 
 #[test]
-fn both_encodings_of_an_object_have_one_form() {
+fn json_and_protobuf_normalize_identically() {
     for line in include_str!("../../testdata/protobuf.jsonl").lines() {
         let sample: Value = serde_json::from_str(line).expect("a sample");
         let object = sample["json"].clone();
@@ -253,19 +257,19 @@ fn drop_empty(value: &mut Value) {
 }
 
 #[test]
-fn keys_that_stand_twice_are_told() {
+fn duplicate_keys_are_reported() {
     let parsed =
         strict_json::parse(br#"{"a": 1, "spec": {"b": [{"c": 1, "c": 2}], "b": []}, "a": 2}"#).expect("JSON");
     assert_eq!(parsed.value, json!({"a": 2, "spec": {"b": []}}));
-    let said: Vec<String> = parsed.messages().collect();
+    let messages: Vec<String> = parsed.messages().collect();
     assert_eq!(
-        said,
+        messages,
         [r#"duplicate field "a""#, r#"duplicate field "spec.b""#, r#"duplicate field "spec.b[0].c""#]
     );
 }
 
 #[test]
-fn broken_and_bottomless_json_is_refused() {
+fn malformed_and_deeply_nested_json_is_rejected() {
     for text in ["", "{", "{} {}", "nul", "{\"a\":1,}", "\u{feff}{}"] {
         assert!(strict_json::parse(text.as_bytes()).is_err(), "{text}");
     }

@@ -14,7 +14,7 @@ pub(crate) use time::{parse_date, parse_duration};
 pub(crate) use uri::Url;
 
 /// Every format that is checked, without dashes.
-const KNOWN: [&str; 26] = [
+const KNOWN_FORMATS: [&str; 26] = [
     "bsonobjectid",
     "byte",
     "cidr",
@@ -45,7 +45,7 @@ const KNOWN: [&str; 26] = [
 
 /// Whether a text is compared with the format at all.
 pub(super) fn is_known(format: &str) -> bool {
-    !format.is_empty() && KNOWN.contains(&&*format.replace('-', ""))
+    !format.is_empty() && KNOWN_FORMATS.contains(&&*format.replace('-', ""))
 }
 
 /// Whether the text has the format.
@@ -128,9 +128,9 @@ fn is_mac(text: &str) -> bool {
 
 fn is_rgb(text: &str) -> bool {
     let is_byte = |part: &str| part.parse::<u8>().is_ok_and(|value| value.to_string() == part);
-    let inside = text.strip_prefix("rgb(").and_then(|text| text.strip_suffix(')'));
-    inside.is_some_and(|inside| {
-        inside.split(',').count() == 3 && inside.split(',').map(str::trim_ascii).all(is_byte)
+    let components = text.strip_prefix("rgb(").and_then(|text| text.strip_suffix(')'));
+    components.is_some_and(|components| {
+        components.split(',').count() == 3 && components.split(',').map(str::trim_ascii).all(is_byte)
     })
 }
 
@@ -163,8 +163,8 @@ fn luhn(digits: &[u8]) -> bool {
         .iter()
         .rev()
         .enumerate()
-        .map(|(at, digit)| {
-            let value = u32::from(digit - b'0') * if at % 2 == 1 { 2 } else { 1 };
+        .map(|(index, digit)| {
+            let value = u32::from(digit - b'0') * if index % 2 == 1 { 2 } else { 1 };
             if value > 9 { value - 9 } else { value }
         })
         .sum();
@@ -172,15 +172,15 @@ fn luhn(digits: &[u8]) -> bool {
 }
 
 fn is_isbn10(text: &str) -> bool {
-    let letters: Vec<char> = text.chars().filter(|c| !is_isbn_separator(*c)).collect();
-    let value = |(at, letter): (usize, &char)| match letter {
-        'X' if at == 9 => Some(10),
+    let chars: Vec<char> = text.chars().filter(|c| !is_isbn_separator(*c)).collect();
+    let value = |(index, ch): (usize, &char)| match ch {
+        'X' if index == 9 => Some(10),
         other => other.to_digit(10),
     };
-    let values: Option<Vec<u32>> = letters.iter().enumerate().map(value).collect();
+    let values: Option<Vec<u32>> = chars.iter().enumerate().map(value).collect();
     values.is_some_and(|values| {
         values.len() == 10
-            && (1..).zip(values).map(|(at, v): (u32, u32)| at * v).sum::<u32>().is_multiple_of(11)
+            && (1..).zip(values).map(|(index, v): (u32, u32)| index * v).sum::<u32>().is_multiple_of(11)
     })
 }
 
@@ -196,7 +196,7 @@ fn is_isbn13(text: &str) -> bool {
     let sum: u32 = digits
         .iter()
         .enumerate()
-        .map(|(at, digit)| u32::from(digit - b'0') * if at % 2 == 1 { 3 } else { 1 })
+        .map(|(index, digit)| u32::from(digit - b'0') * if index % 2 == 1 { 3 } else { 1 })
         .sum();
     sum.is_multiple_of(10)
 }
@@ -206,7 +206,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_have_their_formats() {
+    fn string_formats_are_validated() {
         let check = |format: &str, good: &[&str], bad: &[&str]| {
             assert!(is_known(format), "{format}");
             good.iter().for_each(|text| assert!(fits(format, text), "{format}: {text}"));

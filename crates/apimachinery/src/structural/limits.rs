@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::Node;
+use super::SchemaNode;
 use crate::field::{FieldError, Path};
 use crate::footprint;
 
@@ -13,12 +13,12 @@ pub(super) const MAX_REPORT_BYTES: usize = 1 << 20;
 /// The limit on the total length of all paths in a schema, which errors and CEL type names repeat.
 const MAX_PATH_BYTES: usize = 64 << 20;
 /// The limit on the memory that defaults add to one object. Nested list defaults multiply.
-const MAX_DEFAULT_BYTES: usize = footprint::LIMIT;
+const MAX_DEFAULT_BYTES: usize = footprint::MAX_DECODED_BYTES;
 
 /// Whether enough errors were found to stop looking for more.
 pub(super) fn is_full(errors: &[FieldError]) -> bool {
     let bytes = |error: &FieldError| {
-        error.field.as_str().len() + error.detail.len() + footprint::of(&error.bad_value)
+        error.field.as_str().len() + error.detail.len() + footprint::estimate(&error.bad_value)
     };
     errors.len() >= MAX_ERRORS || errors.iter().map(bytes).sum::<usize>() >= MAX_REPORT_BYTES
 }
@@ -44,35 +44,35 @@ fn path_bytes(value: &Value, length: usize) -> usize {
 }
 
 /// Rejects an object whose missing defaults are too large to fill in.
-pub(super) fn check_defaults(object: &Value, root: Node<'_>) -> Option<FieldError> {
+pub(super) fn check_defaults(object: &Value, root: SchemaNode<'_>) -> Option<FieldError> {
     charge_defaults(Some(object), root, &mut { MAX_DEFAULT_BYTES }).is_none().then(|| {
         let detail = format!("the schema's defaults would take more than {} MiB of memory: use fewer list items or smaller defaults", MAX_DEFAULT_BYTES >> 20);
         FieldError::forbidden(&Path::new("<nil>"), detail)
     })
 }
 
-fn charge_defaults(value: Option<&Value>, node: Node<'_>, left: &mut usize) -> Option<()> {
+fn charge_defaults(value: Option<&Value>, node: SchemaNode<'_>, remaining: &mut usize) -> Option<()> {
     let mut value = value.filter(|value| !value.is_null() || node.is_nullable());
     if value.is_none() {
         value = node.default();
-        *left = left.checked_sub(value.map_or(0, footprint::of))?;
+        *remaining = remaining.checked_sub(value.map_or(0, footprint::estimate))?;
     }
     match value {
         Some(Value::Object(fields)) => {
             for (name, property) in node.properties().into_iter().flatten() {
-                let (value, property) = (fields.get(name), Node(property));
+                let (value, property) = (fields.get(name), SchemaNode(property));
                 if value.is_none() && property.default().is_some() {
-                    *left = left.checked_sub(name.len() + footprint::MAP / 4)?;
+                    *remaining = remaining.checked_sub(name.len() + footprint::MAP_OVERHEAD / 4)?;
                 }
-                charge_defaults(value, property, left)?;
+                charge_defaults(value, property, remaining)?;
             }
-            if let Some(inside) = node.additional().flatten() {
-                fields.values().try_for_each(|value| charge_defaults(Some(value), inside, left))?;
+            if let Some(child) = node.additional_properties().flatten() {
+                fields.values().try_for_each(|value| charge_defaults(Some(value), child, remaining))?;
             }
         }
         Some(Value::Array(items)) => {
-            if let Some(inside) = node.items() {
-                items.iter().try_for_each(|item| charge_defaults(Some(item), inside, left))?;
+            if let Some(child) = node.items() {
+                items.iter().try_for_each(|item| charge_defaults(Some(item), child, remaining))?;
             }
         }
         _ => {}

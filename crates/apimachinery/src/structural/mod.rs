@@ -4,23 +4,23 @@
 //! A [`Structural`] reads its OpenAPI schema as it stands in the definition. Only regular expressions and rules in CEL
 //! are compiled, when they are first needed.
 
+mod cel_types;
 mod check;
+mod combinators;
 mod defaults;
 mod embedded;
-mod extent;
 pub(crate) mod formats;
+mod keywords;
 mod limits;
 mod lists;
-mod nested;
 pub(crate) mod patterns;
-mod plain;
 mod prune;
 mod ratchet;
 mod rules;
-mod sound;
+mod size_bounds;
 #[cfg(test)]
 mod tests;
-mod typed;
+mod validation;
 
 use std::sync::OnceLock;
 
@@ -32,15 +32,15 @@ use rules::Rules;
 
 pub(crate) use formats::fits as has_format;
 pub use rules::check_costs;
-pub use sound::check_schema;
+pub use validation::check_schema;
 
 /// The type that objects with this schema have in CEL, called so.
 pub fn object_type(schema: &Value, name: &str) -> Type {
-    typed::type_of(Node(schema), true, name).unwrap_or(Type::Dyn)
+    cel_types::type_of(SchemaNode(schema), true, name).unwrap_or(Type::Dyn)
 }
 
 /// What every object says of itself; schemas need not speak of it.
-const META: [&str; 3] = ["apiVersion", "kind", "metadata"];
+const META_FIELDS: [&str; 3] = ["apiVersion", "kind", "metadata"];
 
 /// The schema of a kind in one version.
 #[derive(Debug, Default)]
@@ -68,7 +68,7 @@ impl Structural {
         defaults::drop_nulls(object, Some(self.root()));
         // Validation reports an object that exceeds the limit.
         if limits::check_defaults(object, self.root()).is_none() {
-            defaults::fill(object, Some(self.root()));
+            defaults::apply_defaults(object, Some(self.root()));
         }
     }
 
@@ -92,14 +92,14 @@ impl Structural {
             }
             _ => Vec::new(),
         };
-        errors.extend(self.check_whole(object, Some(old)));
+        errors.extend(self.check_object_wide(object, Some(old)));
         errors.extend(self.check_rules(object, Some(old), &errors));
         errors
     }
 
     /// Reports the nulls that [`Self::set_defaults`] would drop. Server-side apply rejects them.
     pub fn check_nulls(&self, object: &Value) -> Vec<FieldError> {
-        check::nulls(self.root(), object)
+        check::check_nulls(self.root(), object)
     }
 
     fn check_values(&self, object: &Value, old: Option<&Value>) -> Vec<FieldError> {
@@ -107,16 +107,16 @@ impl Structural {
         let mut embedded = embedded::check(object, self.root());
         // A truncated report could hide new errors behind old ones.
         if let Some(old) = old.filter(|_| !embedded.is_empty() && !limits::is_full(&embedded)) {
-            let known = embedded::check(old, self.root());
-            embedded.retain(|error| !known.contains(error));
+            let old_errors = embedded::check(old, self.root());
+            embedded.retain(|error| !old_errors.contains(error));
         }
         errors.extend(embedded);
-        errors.extend(self.check_whole(object, old));
+        errors.extend(self.check_object_wide(object, old));
         errors
     }
 
     /// Runs the checks that ratchet for the object as a whole: each applies only if the old object passes it.
-    fn check_whole(&self, object: &Value, old: Option<&Value>) -> Vec<FieldError> {
+    fn check_object_wide(&self, object: &Value, old: Option<&Value>) -> Vec<FieldError> {
         let root = self.root();
         let mut errors = lists::check(object, root);
         if !errors.is_empty() && old.is_some_and(|old| !lists::check(old, root).is_empty()) {
@@ -131,23 +131,23 @@ impl Structural {
 
     /// Evaluates the CEL rules, unless `errors` show that the object lacks the types and bounds that they rely on.
     fn check_rules(&self, object: &Value, old: Option<&Value>, errors: &[FieldError]) -> Vec<FieldError> {
-        let rules = self.rules.get_or_init(|| Rules::read(self.root(), true));
+        let rules = self.rules.get_or_init(|| Rules::compile(self.root(), true));
         let Some(rules) = rules else { return Vec::new() };
-        let blocks = |error: &FieldError| {
+        let is_blocking = |error: &FieldError| {
             use ErrorType::{NotSupported, Required, TooLong, TooMany, TypeInvalid};
             matches!(error.error_type, NotSupported | Required | TooLong | TooMany | TypeInvalid)
         };
-        if errors.iter().any(blocks) {
-            let words = "some validation rules were not checked because the object was invalid; correct the existing errors \
+        if errors.iter().any(is_blocking) {
+            let detail = "some validation rules were not checked because the object was invalid; correct the existing errors \
                 to complete validation";
-            return vec![FieldError::invalid(&Path::new("<nil>"), Value::Null, words)];
+            return vec![FieldError::invalid(&Path::new("<nil>"), Value::Null, detail)];
         }
         rules.check(self.root(), object, old, &Path::root())
     }
 
     /// The schema of the whole object.
-    pub(crate) fn root(&self) -> Node<'_> {
-        Node(&self.schema)
+    pub(crate) fn root(&self) -> SchemaNode<'_> {
+        SchemaNode(&self.schema)
     }
 }
 
@@ -155,12 +155,16 @@ impl Structural {
 /// too, and stays.
 fn drop_descriptions(schema: &mut Value) {
     let Value::Object(fields) = schema else { return };
-    fields.retain(|word, _| !matches!(word.as_str(), "description" | "example" | "externalDocs" | "title"));
-    for (word, value) in fields {
-        match (word.as_str(), value) {
+    fields.retain(|keyword, _| {
+        !matches!(keyword.as_str(), "description" | "example" | "externalDocs" | "title")
+    });
+    for (keyword, value) in fields {
+        match (keyword.as_str(), value) {
             ("properties", Value::Object(properties)) => properties.values_mut().for_each(drop_descriptions),
             ("items" | "additionalProperties" | "not", inner) => drop_descriptions(inner),
-            ("allOf" | "anyOf" | "oneOf", Value::Array(all)) => all.iter_mut().for_each(drop_descriptions),
+            ("allOf" | "anyOf" | "oneOf", Value::Array(schemas)) => {
+                schemas.iter_mut().for_each(drop_descriptions)
+            }
             _ => {}
         }
     }
@@ -168,22 +172,22 @@ fn drop_descriptions(schema: &mut Value) {
 
 /// A schema within a schema.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Node<'a>(&'a Value);
+pub(crate) struct SchemaNode<'a>(&'a Value);
 
-impl<'a> Node<'a> {
+impl<'a> SchemaNode<'a> {
     /// Whether the word stands in it as `true`.
-    fn says(self, word: &str) -> bool {
-        self.0.get(word) == Some(&Value::Bool(true))
+    fn is_true(self, keyword: &str) -> bool {
+        self.0.get(keyword) == Some(&Value::Bool(true))
     }
 
     /// Whether a keyword has a value other than the zero value of its Go type.
-    fn is_set(self, word: &str) -> bool {
-        match self.0.get(word) {
+    fn is_set(self, keyword: &str) -> bool {
+        match self.0.get(keyword) {
             None | Some(Value::Null | Value::Bool(false)) => false,
-            Some(Value::String(text)) => !text.is_empty() || matches!(word, "default" | "$ref"),
-            Some(Value::Array(items)) => !items.is_empty() || word == "default",
+            Some(Value::String(text)) => !text.is_empty() || matches!(keyword, "default" | "$ref"),
+            Some(Value::Array(items)) => !items.is_empty() || keyword == "default",
             Some(Value::Object(fields)) => {
-                !fields.is_empty() || !matches!(word, "definitions" | "patternProperties")
+                !fields.is_empty() || !matches!(keyword, "definitions" | "patternProperties")
             }
             Some(_) => true,
         }
@@ -201,19 +205,19 @@ impl<'a> Node<'a> {
     }
 
     /// A text, empty when there is none.
-    fn text(self, word: &str) -> &'a str {
-        self.0.get(word).and_then(Value::as_str).unwrap_or_default()
+    fn text(self, keyword: &str) -> &'a str {
+        self.0.get(keyword).and_then(Value::as_str).unwrap_or_default()
     }
 
     /// A list, empty when there is none.
-    fn list(self, word: &str) -> &'a [Value] {
-        self.0.get(word).and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default()
+    fn list(self, keyword: &str) -> &'a [Value] {
+        self.0.get(keyword).and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default()
     }
 
     /// A bound such as `maxItems`; one below zero is zero.
-    fn limit(self, word: &str) -> Option<u64> {
-        let said = self.0.get(word)?;
-        said.as_u64().or_else(|| said.as_i64().map(|_| 0))
+    fn limit(self, keyword: &str) -> Option<u64> {
+        let value = self.0.get(keyword)?;
+        value.as_u64().or_else(|| value.as_i64().map(|_| 0))
     }
 
     /// `type`.
@@ -222,26 +226,26 @@ impl<'a> Node<'a> {
     }
 
     fn is_nullable(self) -> bool {
-        self.says("nullable")
+        self.is_true("nullable")
     }
 
     fn is_int_or_string(self) -> bool {
-        self.says("x-kubernetes-int-or-string")
+        self.is_true("x-kubernetes-int-or-string")
     }
 
     /// Whether fields stay that it does not know.
-    pub(crate) fn preserves(self) -> bool {
-        self.says("x-kubernetes-preserve-unknown-fields")
+    pub(crate) fn preserves_unknown_fields(self) -> bool {
+        self.is_true("x-kubernetes-preserve-unknown-fields")
     }
 
     /// Whether values are objects that say what they are.
     pub(crate) fn is_embedded(self) -> bool {
-        self.says("x-kubernetes-embedded-resource")
+        self.is_true("x-kubernetes-embedded-resource")
     }
 
     /// Whether it says what is in an object.
     pub(crate) fn has_fields(self) -> bool {
-        self.properties().is_some_and(|all| !all.is_empty()) || self.additional().is_some()
+        self.properties().is_some_and(|schemas| !schemas.is_empty()) || self.additional_properties().is_some()
     }
 
     fn default(self) -> Option<&'a Value> {
@@ -254,25 +258,25 @@ impl<'a> Node<'a> {
 
     /// The schema that names the field.
     pub(crate) fn property(self, name: &str) -> Option<Self> {
-        self.properties()?.get(name).map(Node)
+        self.properties()?.get(name).map(SchemaNode)
     }
 
     /// What the fields hold that nothing names; `Some(None)`: anything.
-    fn additional(self) -> Option<Option<Self>> {
+    fn additional_properties(self) -> Option<Option<Self>> {
         match self.0.get("additionalProperties")? {
             Value::Bool(allows) => allows.then_some(None),
-            schema => Some(Some(Node(schema))),
+            schema => Some(Some(SchemaNode(schema))),
         }
     }
 
     /// The schema of a field, by its name or as one of many; `Some(None)`: it may be there and hold anything.
     pub(crate) fn field(self, name: &str) -> Option<Option<Self>> {
-        self.property(name).map(Some).or_else(|| self.additional())
+        self.property(name).map(Some).or_else(|| self.additional_properties())
     }
 
     /// The schema of a list's items.
     pub(crate) fn items(self) -> Option<Self> {
-        self.0.get("items").map(Node)
+        self.0.get("items").map(SchemaNode)
     }
 
     /// `atomic`, `set` or `map`; lists are atomic when it does not say.
@@ -301,7 +305,7 @@ impl<'a> Node<'a> {
     }
 
     /// What the field `name` holds when nobody says it.
-    pub(crate) fn default_of(self, name: &str) -> Option<&'a Value> {
+    pub(crate) fn property_default(self, name: &str) -> Option<&'a Value> {
         self.property(name)?.default()
     }
 }

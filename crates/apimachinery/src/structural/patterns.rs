@@ -57,7 +57,7 @@ impl Pattern {
     /// Parses a pattern in Go's syntax.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let Translated { text, states, size } =
-            translate(text).map_err(|why| format!("error parsing regexp: {why}"))?;
+            translate(text).map_err(|reason| format!("error parsing regexp: {reason}"))?;
         Ok(Self { translated: text, regex: OnceLock::new(), states, size })
     }
 
@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn expressions_mean_what_go_means_by_them() {
+    fn patterns_match_as_in_go() {
         let check = |pattern: &str, text: &str, expect: bool| {
             let parsed = Pattern::parse(pattern).unwrap_or_else(|error| panic!("{pattern}: {error}"));
             assert_eq!(parsed.regex().expect(pattern).is_match(text), expect, "{pattern} {text}");

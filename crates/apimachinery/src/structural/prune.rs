@@ -3,14 +3,14 @@
 use serde_json::Value;
 
 use super::limits::MAX_REPORT_BYTES;
-use super::{META, Node};
-use crate::schema::trail::Trail;
+use super::{META_FIELDS, SchemaNode};
+use crate::schema::lazy_path::LazyPath;
 
 /// Prunes a whole object, which says what it is without being asked; answers with the paths of what was dropped.
-pub(super) fn prune(object: &mut Value, root: Node<'_>) -> Vec<String> {
+pub(super) fn prune(object: &mut Value, root: SchemaNode<'_>) -> Vec<String> {
     let mut pruner = Pruner { dropped: Vec::new(), bytes: 0 };
     if let Value::Object(fields) = object {
-        pruner.fields(fields, Some(root), true, root.preserves(), &Trail::top());
+        pruner.prune_fields(fields, Some(root), true, root.preserves_unknown_fields(), &LazyPath::root());
     }
     pruner.dropped.sort();
     pruner.dropped
@@ -23,45 +23,57 @@ struct Pruner {
 }
 
 impl Pruner {
-    /// `keeps`: this is the item of a list that keeps what is not known.
-    fn value(&mut self, value: &mut Value, node: Option<Node<'_>>, keeps: bool, trail: &Trail<'_>) {
-        let keeps = keeps || node.is_some_and(Node::preserves);
+    /// `preserve_unknown`: this is the item of a list that keeps what is not known.
+    fn prune_value(
+        &mut self,
+        value: &mut Value,
+        node: Option<SchemaNode<'_>>,
+        preserve_unknown: bool,
+        location: &LazyPath<'_>,
+    ) {
+        let preserve_unknown = preserve_unknown || node.is_some_and(SchemaNode::preserves_unknown_fields);
         match value {
             Value::Object(fields) => {
-                self.fields(fields, node, node.is_some_and(Node::is_embedded), keeps, trail);
+                self.prune_fields(
+                    fields,
+                    node,
+                    node.is_some_and(SchemaNode::is_embedded),
+                    preserve_unknown,
+                    location,
+                );
             }
             Value::Array(items) => {
-                let inside = node.and_then(Node::items);
-                if keeps && inside.is_none() {
+                let child = node.and_then(SchemaNode::items);
+                if preserve_unknown && child.is_none() {
                     return;
                 }
-                for (at, item) in items.iter_mut().enumerate() {
-                    self.value(item, inside, keeps, &trail.index(at));
+                for (index, item) in items.iter_mut().enumerate() {
+                    self.prune_value(item, child, preserve_unknown, &location.index(index));
                 }
             }
             _ => {}
         }
     }
 
-    fn fields(
+    fn prune_fields(
         &mut self,
         fields: &mut serde_json::Map<String, Value>,
-        node: Option<Node<'_>>,
+        node: Option<SchemaNode<'_>>,
         is_resource: bool,
-        keeps: bool,
-        trail: &Trail<'_>,
+        preserve_unknown: bool,
+        location: &LazyPath<'_>,
     ) {
         fields.retain(|name, value| {
-            if is_resource && META.contains(&name.as_str()) {
+            if is_resource && META_FIELDS.contains(&name.as_str()) {
                 return true;
             }
-            let here = trail.field(name);
+            let field_location = location.field(name);
             match node.and_then(|node| node.field(name)) {
-                Some(inside) => self.value(value, inside, false, &here),
-                None if keeps => {}
+                Some(child) => self.prune_value(value, child, false, &field_location),
+                None if preserve_unknown => {}
                 None if self.bytes >= MAX_REPORT_BYTES => return false,
                 None => {
-                    let path = here.path().to_string();
+                    let path = field_location.path().to_string();
                     self.bytes += path.len();
                     self.dropped.push(path);
                     return false;

@@ -7,16 +7,16 @@ use std::collections::HashMap;
 
 use serde_json::Value;
 
-use super::Node;
+use super::SchemaNode;
 
 /// The items of a list before an update.
 pub(super) struct OldItems<'a> {
-    node: Node<'a>,
+    node: SchemaNode<'a>,
     by_key: HashMap<Vec<Option<&'a Value>>, &'a Value>,
 }
 
 impl<'a> OldItems<'a> {
-    pub(super) fn new(node: Node<'a>, old: Option<&'a Value>) -> Self {
+    pub(super) fn new(node: SchemaNode<'a>, old: Option<&'a Value>) -> Self {
         let items = old.and_then(Value::as_array).filter(|_| node.list_type() == "map");
         // Reversed, so that the first of several items with one key is kept.
         Self { node, by_key: items.into_iter().flatten().rev().map(|item| (key(node, item), item)).collect() }
@@ -28,13 +28,13 @@ impl<'a> OldItems<'a> {
     }
 }
 
-fn key<'a>(node: Node<'_>, item: &'a Value) -> Vec<Option<&'a Value>> {
+fn key<'a>(node: SchemaNode<'_>, item: &'a Value) -> Vec<Option<&'a Value>> {
     node.list_map_keys().map(|name| item.get(name)).collect()
 }
 
 /// Whether two values are equal, ignoring the order of `map` lists.
-pub(super) fn is_unchanged(node: Node<'_>, new: &Value, old: &Value) -> bool {
-    let same = |node: Option<Node<'_>>, new: &Value, old: Option<&Value>| {
+pub(super) fn is_unchanged(node: SchemaNode<'_>, new: &Value, old: &Value) -> bool {
+    let same = |node: Option<SchemaNode<'_>>, new: &Value, old: Option<&Value>| {
         old.is_some_and(|old| node.map_or_else(|| new == old, |node| is_unchanged(node, new, old)))
     };
     match (new, old) {

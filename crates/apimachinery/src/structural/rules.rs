@@ -13,29 +13,29 @@ use std::collections::BTreeMap;
 
 use serde_json::Value as Json;
 
-use super::Node;
+use super::SchemaNode;
+use super::cel_types::type_of;
 use super::limits::is_full;
 use super::ratchet::{OldItems, is_unchanged};
-use super::typed::type_of;
-use crate::cel::{BUDGET, Env, Fault, Program, Scope, Type, Value, escape};
+use crate::cel::{BUDGET, Env, EvalError, Program, Scope, Type, Value, escape};
 use crate::field::{ErrorType, FieldError, Path};
 
 pub use budget::check_costs;
 pub(super) use definition::check as check_rules;
 
-const WORD: &str = "x-kubernetes-validations";
+const VALIDATIONS_KEYWORD: &str = "x-kubernetes-validations";
 /// How errors call the type of what a rule is about.
-const SELF: &str = "selfType";
+const SELF_TYPE_NAME: &str = "selfType";
 /// The longest message that an expression may make, in bytes (upstream: `MaxEvaluatedMessageExpressionSizeBytes`).
-const LONGEST_MESSAGE: usize = 5 * 1024;
+const MAX_MESSAGE_BYTES: usize = 5 * 1024;
 
 /// The rules of a schema and of those within it; there are none where nobody has written any.
 #[derive(Debug)]
 pub(super) struct Rules {
-    own: Vec<Rule>,
-    of: Type,
+    node_rules: Vec<Rule>,
+    typed: Type,
     /// The `type` of the schema, which errors show for the value.
-    shown: String,
+    type_name: String,
     items: Option<Box<Rules>>,
     fields: BTreeMap<String, Rules>,
     additional: Option<Box<Rules>>,
@@ -50,71 +50,80 @@ struct Rule {
     message_program: Option<Program>,
     reason: ErrorType,
     /// Where below the value the fault is; the root: it is the value's own.
-    place: Path,
+    field_path: Path,
     uses_old: bool,
     is_old_optional: bool,
 }
 
 impl Rules {
-    pub(super) fn read(node: Node<'_>, is_resource: bool) -> Option<Self> {
-        Self::of(node, type_of(node, is_resource, SELF))
+    pub(super) fn compile(node: SchemaNode<'_>, is_resource: bool) -> Option<Self> {
+        Self::typed(node, type_of(node, is_resource, SELF_TYPE_NAME))
     }
 
-    fn of(node: Node<'_>, of: Option<Type>) -> Option<Self> {
-        let inside = |inner: Node<'_>, known: Option<Type>| {
-            let of = known.or_else(|| type_of(inner, inner.is_embedded(), SELF));
-            Self::of(inner, of)
+    fn typed(node: SchemaNode<'_>, self_type: Option<Type>) -> Option<Self> {
+        let child = |inner: SchemaNode<'_>, known_type: Option<Type>| {
+            let self_type = known_type.or_else(|| type_of(inner, inner.is_embedded(), SELF_TYPE_NAME));
+            Self::typed(inner, self_type)
         };
-        let part = match &of {
+        let element_type = match &self_type {
             Some(Type::List(list)) => Some(list.item.clone()),
             Some(Type::Map(entry)) => Some(entry.1.clone()),
             _ => None,
         };
-        let items = node.items().and_then(|items| inside(items, part.clone())).map(Box::new);
-        let additional = node.additional().flatten().and_then(|inner| inside(inner, part)).map(Box::new);
+        let items = node.items().and_then(|items| child(items, element_type.clone())).map(Box::new);
+        let additional =
+            node.additional_properties().flatten().and_then(|inner| child(inner, element_type)).map(Box::new);
         let mut fields = BTreeMap::new();
         for (name, property) in node.properties().into_iter().flatten() {
-            let known = match &of {
+            let known_type = match &self_type {
                 Some(Type::Object(object)) => {
                     escape(name).and_then(|name| object.fields.get(&*name).cloned())
                 }
                 _ => None,
             };
-            if let Some(rules) = inside(Node(property), known) {
+            if let Some(rules) = child(SchemaNode(property), known_type) {
                 fields.insert(name.clone(), rules);
             }
         }
-        let of = of.unwrap_or(Type::Dyn);
-        let own: Vec<Rule> = written(node).filter_map(|rule| Rule::read(rule, node, &of).ok()).collect();
-        let is_bare = own.is_empty() && items.is_none() && additional.is_none() && fields.is_empty();
-        (!is_bare).then(|| Self { own, of, shown: node.type_name().to_owned(), items, fields, additional })
+        let self_type = self_type.unwrap_or(Type::Dyn);
+        let node_rules: Vec<Rule> =
+            declared_rules(node).filter_map(|rule| Rule::compile(rule, node, &self_type).ok()).collect();
+        let is_empty = node_rules.is_empty() && items.is_none() && additional.is_none() && fields.is_empty();
+        (!is_empty).then(|| Self {
+            node_rules,
+            typed: self_type,
+            type_name: node.type_name().to_owned(),
+            items,
+            fields,
+            additional,
+        })
     }
 
     /// What the rules say against a value. `old` is what stood in its place: rules that compare the two are asked only
     /// where there is something, and others only complain of what has changed since.
     pub(super) fn check(
         &self,
-        node: Node<'_>,
+        node: SchemaNode<'_>,
         new: &Json,
         old: Option<&Json>,
         path: &Path,
     ) -> Vec<FieldError> {
-        let mut check = Check { errors: Vec::new(), budget: BUDGET };
-        let _ = check.value(self, node, new, old, false, path);
-        check.errors
+        let mut validator = RuleValidator { errors: Vec::new(), budget: BUDGET };
+        let _ = validator.check_value(self, node, new, old, false, path);
+        validator.errors
     }
 }
 
 /// The rules that stand in a schema, and in what it combines by `allOf`.
-fn written(node: Node<'_>) -> impl Iterator<Item = &Json> {
-    let combined = node.list("allOf").iter().flat_map(|inner| Node(inner).list(WORD));
-    node.list(WORD).iter().chain(combined)
+fn declared_rules(node: SchemaNode<'_>) -> impl Iterator<Item = &Json> {
+    let combined = node.list("allOf").iter().flat_map(|inner| SchemaNode(inner).list(VALIDATIONS_KEYWORD));
+    node.list(VALIDATIONS_KEYWORD).iter().chain(combined)
 }
 
 /// What is wrong with a rule: the word of the rule that it is about, and how.
 #[derive(Debug)]
-struct Mistake {
-    word: &'static str,
+struct RuleError {
+    field: &'static str,
     detail: String,
 }
 
@@ -123,46 +132,47 @@ fn is_old_optional(rule: &Json) -> bool {
 }
 
 /// What a rule sees.
-fn env(rule: &Json, of: &Type) -> Env {
-    let old = if is_old_optional(rule) { Type::optional(of.clone()) } else { of.clone() };
-    Env::new([("self", of.clone()), ("oldSelf", old)])
+fn env(rule: &Json, self_type: &Type) -> Env {
+    let old = if is_old_optional(rule) { Type::optional(self_type.clone()) } else { self_type.clone() };
+    Env::new([("self", self_type.clone()), ("oldSelf", old)])
 }
 
 impl Rule {
-    fn read(rule: &Json, node: Node<'_>, of: &Type) -> Result<Self, Mistake> {
-        let said = |word: &str| rule[word].as_str().unwrap_or_default().trim().to_owned();
-        let wrong = |word, detail: String| Mistake { word, detail };
-        let env = env(rule, of);
-        let text = said("rule");
+    fn compile(rule: &Json, node: SchemaNode<'_>, self_type: &Type) -> Result<Self, RuleError> {
+        let string_field = |field: &str| rule[field].as_str().unwrap_or_default().trim().to_owned();
+        let rule_error = |field, detail: String| RuleError { field, detail };
+        let env = env(rule, self_type);
+        let text = string_field("rule");
         let program = Program::compile(&text, &env);
-        let program = program.map_err(|why| wrong("rule", format!("compilation failed: {why}")))?;
+        let program = program.map_err(|cause| rule_error("rule", format!("compilation failed: {cause}")))?;
         if !matches!(program.result(), Type::Bool | Type::Dyn) {
-            return Err(wrong("rule", "cel expression must evaluate to a bool".to_owned()));
+            return Err(rule_error("rule", "cel expression must evaluate to a bool".to_owned()));
         }
-        let message_program = match said("messageExpression") {
+        let message_program = match string_field("messageExpression") {
             expression if expression.is_empty() => None,
             expression => {
                 let compiled = Program::compile(&expression, &env);
-                let compiled = compiled.map_err(|why| {
-                    wrong("messageExpression", format!("messageExpression compilation failed: {why}"))
+                let compiled = compiled.map_err(|cause| {
+                    rule_error("messageExpression", format!("messageExpression compilation failed: {cause}"))
                 })?;
                 if !matches!(compiled.result(), Type::String | Type::Dyn) {
-                    let words = "messageExpression must evaluate to a string";
-                    return Err(wrong("messageExpression", words.to_owned()));
+                    let error_message = "messageExpression must evaluate to a string";
+                    return Err(rule_error("messageExpression", error_message.to_owned()));
                 }
                 Some(compiled)
             }
         };
-        let place = match rule["fieldPath"].as_str().unwrap_or_default() {
+        let error_path = match rule["fieldPath"].as_str().unwrap_or_default() {
             "" => Path::root(),
-            text => field_path::read(text, node)
-                .map_err(|why| wrong("fieldPath", format!("fieldPath must be a valid path: {why}")))?,
+            text => field_path::parse(text, node).map_err(|cause| {
+                rule_error("fieldPath", format!("fieldPath must be a valid path: {cause}"))
+            })?,
         };
         Ok(Self {
             uses_old: program.uses("oldSelf"),
             program,
             text,
-            message: said("message"),
+            message: string_field("message"),
             message_program,
             reason: match rule["reason"].as_str().unwrap_or_default() {
                 "FieldValueForbidden" => ErrorType::Forbidden,
@@ -170,7 +180,7 @@ impl Rule {
                 "FieldValueDuplicate" => ErrorType::Duplicate,
                 _ => ErrorType::Invalid,
             },
-            place,
+            field_path: error_path,
             is_old_optional: is_old_optional(rule),
         })
     }
@@ -182,125 +192,127 @@ impl Rule {
 }
 
 /// No further rule is asked: the budget is spent.
-struct Spent;
+struct BudgetExhausted;
 
-struct Check {
+struct RuleValidator {
     errors: Vec<FieldError>,
     budget: u64,
 }
 
-impl Check {
+impl RuleValidator {
     /// `ratchets`: an enclosing value is unchanged, so only transition rules can reject this one.
-    fn value(
+    fn check_value(
         &mut self,
         rules: &Rules,
-        node: Node<'_>,
+        node: SchemaNode<'_>,
         new: &Json,
         old: Option<&Json>,
         ratchets: bool,
         path: &Path,
-    ) -> Result<(), Spent> {
+    ) -> Result<(), BudgetExhausted> {
         if new.is_null() {
             return Ok(());
         }
-        let is_type = matches!(path.as_str(), "apiVersion" | "kind");
-        let ratchets = ratchets || !is_type && old.is_some_and(|old| is_unchanged(node, new, old));
-        self.own(rules, new, old.filter(|old| !old.is_null()), ratchets, path)?;
-        if let (Json::Array(items), Some(inside), Some(schema)) = (new, &rules.items, node.items()) {
+        let is_type_meta = matches!(path.as_str(), "apiVersion" | "kind");
+        let ratchets = ratchets || !is_type_meta && old.is_some_and(|old| is_unchanged(node, new, old));
+        self.check_node_rules(rules, new, old.filter(|old| !old.is_null()), ratchets, path)?;
+        if let (Json::Array(items), Some(child), Some(schema)) = (new, &rules.items, node.items()) {
             let old = OldItems::new(node, old);
-            for (at, item) in items.iter().enumerate() {
-                self.value(inside, schema, item, old.get(item), ratchets, &path.index(at))?;
+            for (index, item) in items.iter().enumerate() {
+                self.check_value(child, schema, item, old.get(item), ratchets, &path.index(index))?;
             }
         }
         for (name, value) in new.as_object().into_iter().flatten() {
-            let (inside, path) = match (rules.fields.get(name), &rules.additional) {
-                (Some(inside), _) => (inside, path.child(name)),
-                (None, Some(inside)) => (&**inside, path.key(name)),
+            let (child, path) = match (rules.fields.get(name), &rules.additional) {
+                (Some(child), _) => (child, path.child(name)),
+                (None, Some(child)) => (&**child, path.key(name)),
                 (None, None) => continue,
             };
             let Some(schema) = node.field(name).flatten() else { continue };
-            self.value(inside, schema, value, old.and_then(|old| old.get(name)), ratchets, &path)?;
+            self.check_value(child, schema, value, old.and_then(|old| old.get(name)), ratchets, &path)?;
         }
         Ok(())
     }
 
-    fn own(
+    fn check_node_rules(
         &mut self,
         rules: &Rules,
         new: &Json,
         old: Option<&Json>,
         ratchets: bool,
         path: &Path,
-    ) -> Result<(), Spent> {
-        for rule in &rules.own {
+    ) -> Result<(), BudgetExhausted> {
+        for rule in &rules.node_rules {
             if rule.uses_old && old.is_none() && !rule.is_old_optional {
                 continue;
             }
-            let before = || match old.map(|old| Value::from_json(old, &rules.of)) {
+            let old_self = || match old.map(|old| Value::from_json(old, &rules.typed)) {
                 old if rule.is_old_optional => Value::Optional(old.map(std::sync::Arc::new)),
                 old => old.unwrap_or(Value::Null),
             };
-            let mut scope = Scope::new([("self", Value::from_json(new, &rules.of)), ("oldSelf", before())]);
+            let mut scope =
+                Scope::new([("self", Value::from_json(new, &rules.typed)), ("oldSelf", old_self())]);
             let outcome = rule.program.is_true(&mut scope, &mut self.budget);
-            let invalid = |words: String| FieldError::invalid(path, rules.shown.as_str(), words);
+            let invalid =
+                |error_message: String| FieldError::invalid(path, rules.type_name.as_str(), error_message);
             match outcome {
                 Ok(true) => {}
-                _ if is_full(&self.errors) => return Err(Spent),
+                _ if is_full(&self.errors) => return Err(BudgetExhausted),
                 Ok(false) => {
                     if rule.uses_old || !ratchets {
-                        let error = self.refusal(rule, rules, &mut scope, path);
+                        let error = self.violation(rule, rules, &mut scope, path);
                         self.errors.push(error);
                     }
                 }
-                Err(Fault::Failed(why)) => {
-                    self.errors.push(invalid(format!("{why} evaluating rule: {}", rule.name())));
+                Err(EvalError::Failed(cause)) => {
+                    self.errors.push(invalid(format!("{cause} evaluating rule: {}", rule.name())));
                 }
-                Err(Fault::Exhausted) => {
-                    let words = match self.budget {
+                Err(EvalError::CostLimitExceeded) => {
+                    let error_message = match self.budget {
                         0 => "validation failed due to running out of cost budget, no further validation rules will be run"
                             .to_owned(),
                         _ => format!(
                             "'{}': no further validation rules will be run due to call cost exceeds limit for rule: {}",
-                            Fault::Exhausted,
+                            EvalError::CostLimitExceeded,
                             rule.name()
                         ),
                     };
-                    self.errors.push(invalid(words));
-                    return Err(Spent);
+                    self.errors.push(invalid(error_message));
+                    return Err(BudgetExhausted);
                 }
             }
         }
         Ok(())
     }
 
-    fn refusal<'a>(
+    fn violation<'a>(
         &mut self,
         rule: &'a Rule,
         rules: &Rules,
         scope: &mut Scope<'a>,
         path: &Path,
     ) -> FieldError {
-        let made = rule.message_program.as_ref().and_then(|program| {
+        let evaluated = rule.message_program.as_ref().and_then(|program| {
             let Ok(Value::String(text)) = program.evaluate(scope, &mut self.budget) else { return None };
             let text = text.trim().to_owned();
-            (!text.is_empty() && text.len() <= LONGEST_MESSAGE && !text.contains('\n')).then_some(text)
+            (!text.is_empty() && text.len() <= MAX_MESSAGE_BYTES && !text.contains('\n')).then_some(text)
         });
-        let detail = made.unwrap_or_else(|| match rule.message.as_str() {
+        let detail = evaluated.unwrap_or_else(|| match rule.message.as_str() {
             "" => format!("failed rule: {}", rule.text),
             message => message.to_owned(),
         });
-        let place = match rule.place.as_str() {
+        let error_path = match rule.field_path.as_str() {
             // As upstream calls the whole object.
             "" if path.as_str().is_empty() => Path::new("<nil>"),
             "" => path.clone(),
-            below if below.starts_with('[') => Path::new(&format!("{path}{below}")),
-            below => path.child(below),
+            relative if relative.starts_with('[') => Path::new(&format!("{path}{relative}")),
+            relative => path.child(relative),
         };
         match rule.reason {
-            ErrorType::Forbidden => FieldError::forbidden(&place, detail),
-            ErrorType::Required => FieldError::required(&place, detail),
-            ErrorType::Duplicate => FieldError::duplicate(&place, rules.shown.as_str()),
-            _ => FieldError::invalid(&place, rules.shown.as_str(), detail),
+            ErrorType::Forbidden => FieldError::forbidden(&error_path, detail),
+            ErrorType::Required => FieldError::required(&error_path, detail),
+            ErrorType::Duplicate => FieldError::duplicate(&error_path, rules.type_name.as_str()),
+            _ => FieldError::invalid(&error_path, rules.type_name.as_str(), detail),
         }
     }
 }

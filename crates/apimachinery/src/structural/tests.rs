@@ -1,5 +1,5 @@
-mod agreement;
 mod limits;
+mod upstream_compat;
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
@@ -9,7 +9,7 @@ use super::*;
 
 /// A schema of a few fields, each of some type, some with defaults.
 fn any_schema() -> impl Strategy<Value = Value> {
-    let scalar = (0..5_u8, any::<bool>()).prop_map(|(pick, nullable)| match pick {
+    let scalar = (0..5_u8, any::<bool>()).prop_map(|(query, nullable)| match query {
         0 => json!({"type": "integer", "nullable": nullable}),
         1 => json!({"type": "integer", "default": 7, "nullable": nullable}),
         2 => json!({"type": "string", "default": "x", "nullable": nullable}),
@@ -41,17 +41,20 @@ fn any_value() -> impl Strategy<Value = Value> {
 }
 
 /// The paths of all fields, items by their place.
-fn paths(value: &Value, here: &str, out: &mut Vec<String>) {
+fn paths(value: &Value, prefix: &str, out: &mut Vec<String>) {
     match value {
         Value::Object(fields) => {
             for (name, value) in fields {
-                let path = if here.is_empty() { name.clone() } else { format!("{here}.{name}") };
+                let path = if prefix.is_empty() { name.clone() } else { format!("{prefix}.{name}") };
                 out.push(path.clone());
                 paths(value, &path, out);
             }
         }
         Value::Array(items) => {
-            items.iter().enumerate().for_each(|(at, item)| paths(item, &format!("{here}[{at}]"), out));
+            items
+                .iter()
+                .enumerate()
+                .for_each(|(index, item)| paths(item, &format!("{prefix}[{index}]"), out));
         }
         _ => {}
     }
@@ -61,7 +64,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 256, rng_seed: RngSeed::Fixed(26), ..ProptestConfig::default() })]
 
     #[test]
-    fn pruning_drops_what_is_unknown_and_says_so(schema in any_schema(), value in any_value()) {
+    fn pruning_removes_and_reports_unknown_fields(schema in any_schema(), value in any_value()) {
         let schema = Structural::new(&json!({"type": "object", "properties": {"spec": schema}}));
         let object = json!({"apiVersion": "a/v1", "kind": "A", "metadata": {"any": 1}, "spec": value, "more": 1});
         let (mut pruned, mut before, mut after) = (object.clone(), Vec::new(), Vec::new());
@@ -69,18 +72,18 @@ proptest! {
         paths(&object, "", &mut before);
         paths(&pruned, "", &mut after);
         // Each field stays, is told, or stood in one that is.
-        let is_told = |path: &String| dropped.iter().any(|gone| {
-            path.strip_prefix(gone.as_str()).is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
+        let is_reported = |path: &String| dropped.iter().any(|removed| {
+            path.strip_prefix(removed.as_str()).is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
         });
         for path in &before {
-            prop_assert!(after.contains(path) != is_told(path), "{path}");
+            prop_assert!(after.contains(path) != is_reported(path), "{path}");
         }
         prop_assert!(dropped.contains(&"more".to_owned()));
         prop_assert_eq!(schema.prune(&mut pruned), Vec::<String>::new());
     }
 
     #[test]
-    fn defaults_change_nothing_that_was_said_and_come_once(schema in any_schema(), value in any_value()) {
+    fn defaulting_preserves_set_values_and_is_idempotent(schema in any_schema(), value in any_value()) {
         let schema = Structural::new(&json!({"type": "object", "properties": {"spec": schema}}));
         let object = json!({"spec": value});
         let mut once = object.clone();
@@ -95,14 +98,14 @@ proptest! {
             object.pointer(&format!("/{}", path.replace(['.', '['], "/").replace(']', ""))).cloned()
         };
         for path in before {
-            let said = value(&object, &path).expect("a value");
-            let is_scalar = !said.is_null() && !said.is_object() && !said.is_array();
-            prop_assert!(!is_scalar || value(&once, &path) == Some(said), "{path}");
+            let original = value(&object, &path).expect("a value");
+            let is_scalar = !original.is_null() && !original.is_object() && !original.is_array();
+            prop_assert!(!is_scalar || value(&once, &path) == Some(original), "{path}");
         }
     }
 }
 
-fn refused(schema: &Value, spec: &Value) -> Vec<String> {
+fn validation_errors(schema: &Value, spec: &Value) -> Vec<String> {
     let schema = Structural::new(&json!({"type": "object", "properties": {"spec": schema}}));
     schema
         .check(&json!({"apiVersion": "a/v1", "kind": "A", "spec": spec}))
@@ -112,8 +115,9 @@ fn refused(schema: &Value, spec: &Value) -> Vec<String> {
 }
 
 #[test]
-fn values_are_refused_in_upstreams_words() {
-    let check = |schema: Value, value: Value, expect: &[&str]| assert_eq!(refused(&schema, &value), expect);
+fn value_errors_match_upstream() {
+    let check =
+        |schema: Value, value: Value, expect: &[&str]| assert_eq!(validation_errors(&schema, &value), expect);
     let object = |properties: Value| json!({"type": "object", "properties": properties, "required": ["a"]});
     check(object(json!({"a": {"type": "integer"}})), json!({"a": 1}), &[]);
     check(object(json!({"a": {"type": "integer"}})), json!({}), &["spec.a: Required value"]);
@@ -172,33 +176,38 @@ fn values_are_refused_in_upstreams_words() {
 }
 
 #[test]
-fn schemas_are_refused_in_upstreams_words() {
+fn schema_errors_match_upstream() {
     let check = |spec: Value, expect: &[&str]| {
         let schema = json!({"type": "object", "properties": {"spec": spec}});
         let errors = check_schema(&schema, &Path::new("openAPIV3Schema"));
         let errors: Vec<String> = errors.iter().map(ToString::to_string).collect();
         assert_eq!(errors, expect);
     };
-    let at = "openAPIV3Schema.properties[spec]";
+    let prefix = "openAPIV3Schema.properties[spec]";
     check(json!({"type": "string", "default": "x"}), &[]);
-    check(json!({}), &[&format!("{at}.type: Required value: must not be empty for specified object fields")]);
-    check(json!({"type": "array"}), &[&format!("{at}.items: Required value: must be specified")]);
+    check(
+        json!({}),
+        &[&format!("{prefix}.type: Required value: must not be empty for specified object fields")],
+    );
+    check(json!({"type": "array"}), &[&format!("{prefix}.items: Required value: must be specified")]);
     check(
         json!({"type": "object", "anyOf": [{"properties": {"a": {"type": "string"}}}]}),
-        &[&format!("{at}.anyOf[0].properties[a].type: Forbidden: must be empty to be structural")],
+        &[&format!("{prefix}.anyOf[0].properties[a].type: Forbidden: must be empty to be structural")],
     );
     check(
         json!({"type": "integer", "default": "x"}),
-        &[&format!(r#"{at}.default: Invalid value: "string":  in body must be of type integer: "string""#)],
+        &[&format!(
+            r#"{prefix}.default: Invalid value: "string":  in body must be of type integer: "string""#
+        )],
     );
     check(
         json!({"type": "object", "properties": {"a": {"type": "string"}}, "default": {"b": 1}}),
-        &[&format!(r#"{at}.default: Invalid value: {{"b":1}}: must not have unknown fields"#)],
+        &[&format!(r#"{prefix}.default: Invalid value: {{"b":1}}: must not have unknown fields"#)],
     );
     check(
         json!({"type": "string", "uniqueItems": true}),
         &[&format!(
-            "{at}.uniqueItems: Forbidden: uniqueItems cannot be set to true since the runtime complexity becomes quadratic"
+            "{prefix}.uniqueItems: Forbidden: uniqueItems cannot be set to true since the runtime complexity becomes quadratic"
         )],
     );
     check(

@@ -20,31 +20,34 @@ const MAX_DUPLICATES: usize = 100;
 
 /// Why a text is no YAML that stead reads.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("line {line}: {why}")]
+#[error("line {line}: {message}")]
 pub struct Error {
     /// Where, counted from 1.
     pub line: usize,
     /// What is wrong.
-    pub why: String,
+    pub message: String,
 }
 
 impl Error {
-    fn at(line: usize, why: impl Into<String>) -> Self {
-        Self { line, why: why.into() }
+    fn at(line: usize, message: impl Into<String>) -> Self {
+        Self { line, message: message.into() }
     }
 
     /// What the scanner says, and where it comes from the two slips that everybody makes: what to do.
-    fn of_scan(error: &ScanError, text: &str) -> Self {
-        let (line, why) = (error.marker().line(), error.info());
+    fn from_scan_error(error: &ScanError, text: &str) -> Self {
+        let (line, message) = (error.marker().line(), error.info());
         let is_tabbed = |line: &str| line.trim_start_matches(' ').starts_with('\t');
-        if why.contains("tab") {
+        if message.contains("tab") {
             // The scanner names the line in which the value began.
             let mut lines = text.lines().zip(1..).skip(line.saturating_sub(1));
-            let found = lines.find(|(text, _)| is_tabbed(text)).map_or(line, |(_, found)| found);
-            return Self { line: found, why: "a tab indents this line: indent with spaces".to_owned() };
+            let tab_line = lines.find(|(text, _)| is_tabbed(text)).map_or(line, |(_, tab_line)| tab_line);
+            return Self {
+                line: tab_line,
+                message: "a tab indents this line: indent with spaces".to_owned(),
+            };
         }
-        let hint = if why.contains("expected key") { "; is the indentation right?" } else { "" };
-        Self { line, why: why + hint }
+        let hint = if message.contains("expected key") { "; is the indentation right?" } else { "" };
+        Self { line, message: message + hint }
     }
 }
 
@@ -73,11 +76,11 @@ pub struct Duplicate {
 /// When the text is no YAML, when a key stands twice in a map, when it nests deeper than [`MAX_DEPTH`], or
 /// when its aliases make far too much of it.
 pub fn parse(text: &str) -> Result<Vec<Value>, Error> {
-    let Parsed { documents, duplicates } = read(text, Budget(usize::MAX))?;
+    let Parsed { documents, duplicates } = parse_with_budget(text, Budget(usize::MAX))?;
     match duplicates.into_iter().next() {
         None => Ok(documents),
         Some(Duplicate { line, key }) => {
-            Err(Error { line, why: format!("key {key:?} stands twice in this map") })
+            Err(Error { line, message: format!("key {key:?} stands twice in this map") })
         }
     }
 }
@@ -85,25 +88,26 @@ pub fn parse(text: &str) -> Result<Vec<Value>, Error> {
 /// As [`parse`], but tells the keys that stand twice beside what was read.
 ///
 /// # Errors
-/// As [`parse`], except for duplicates. This function reads request bodies, so [`footprint::LIMIT`] also applies.
+/// As [`parse`], except for duplicates. This function reads request bodies, so [`footprint::MAX_DECODED_BYTES`] also
+/// applies.
 pub fn parse_leniently(text: &str) -> Result<Parsed, Error> {
-    read(text, Budget::default())
+    parse_with_budget(text, Budget::default())
 }
 
-fn read(text: &str, budget: Budget) -> Result<Parsed, Error> {
+fn parse_with_budget(text: &str, budget: Budget) -> Result<Parsed, Error> {
     let mut options = Options::default();
     options.set_emit_comments(false);
     let copies = Budget(COPY_ALLOWANCE + COPY_RATIO * text.len());
     let mut builder = Builder { budget, copies, ..Builder::default() };
     for event in Parser::new_from_str_with_options(text, options) {
-        let (event, span) = event.map_err(|error| Error::of_scan(&error, text))?;
-        builder.take(event, span)?;
+        let (event, span) = event.map_err(|error| Error::from_scan_error(&error, text))?;
+        builder.handle_event(event, span)?;
     }
     Ok(Parsed { documents: builder.documents, duplicates: builder.duplicates })
 }
 
 /// A collection that is not closed yet.
-enum Open {
+enum OpenCollection {
     List { items: Vec<Value>, anchor: usize },
     Map { fields: Map<String, Value>, merged: Map<String, Value>, key: Option<Key>, anchor: usize },
 }
@@ -119,20 +123,23 @@ enum Key {
 struct Builder {
     documents: Vec<Value>,
     duplicates: Vec<Duplicate>,
-    open: Vec<Open>,
+    open: Vec<OpenCollection>,
     anchors: HashMap<usize, Value>,
     budget: Budget,
     copies: Budget,
 }
 
 impl Builder {
-    fn take(&mut self, event: Event<'_>, span: Span) -> Result<(), Error> {
+    fn handle_event(&mut self, event: Event<'_>, span: Span) -> Result<(), Error> {
         let line = span.start.line();
-        let fail = |why: &str| Error::at(line, why);
+        let fail = |message: &str| Error::at(line, message);
         match event {
             Event::DocumentStart(..) => self.anchors.clear(),
             Event::Scalar(text, style, anchor, tag) => {
-                self.spend(text.len() + if self.expects_key() { 0 } else { footprint::VALUE }, line)?;
+                self.spend(
+                    text.len() + if self.expects_key() { 0 } else { footprint::VALUE_OVERHEAD },
+                    line,
+                )?;
                 let is_plain = style == ScalarStyle::Plain;
                 if tag.as_deref().map_or(is_plain, |tag| tag::name(tag) == "merge")
                     && text == "<<"
@@ -142,48 +149,53 @@ impl Builder {
                     return Ok(());
                 }
                 let value = match tag.as_deref() {
-                    Some(tag) => tag::resolve(&text, tag).map_err(|why| Error::at(line, why))?,
+                    Some(tag) => tag::resolve(&text, tag).map_err(|message| Error::at(line, message))?,
                     None if is_plain => scalar::resolve(&text),
                     None => Value::String(text.into_owned()),
                 };
-                self.place(value, anchor, line)?;
+                self.insert_value(value, anchor, line)?;
             }
             Event::SequenceStart(_, anchor, _) => {
-                self.open(Open::List { items: Vec::new(), anchor }, line)?;
+                self.open(OpenCollection::List { items: Vec::new(), anchor }, line)?;
             }
             Event::MappingStart(_, anchor, _) => {
-                let map = Open::Map { fields: Map::new(), merged: Map::new(), key: None, anchor };
+                let map = OpenCollection::Map { fields: Map::new(), merged: Map::new(), key: None, anchor };
                 self.open(map, line)?;
             }
             Event::SequenceEnd | Event::MappingEnd => {
                 let (value, anchor) = match self.open.pop() {
-                    Some(Open::List { items, anchor }) => (Value::Array(items), anchor),
-                    Some(Open::Map { fields, merged, anchor, .. }) => (with_merged(fields, merged), anchor),
+                    Some(OpenCollection::List { items, anchor }) => (Value::Array(items), anchor),
+                    Some(OpenCollection::Map { fields, merged, anchor, .. }) => {
+                        (with_merged(fields, merged), anchor)
+                    }
                     None => return Err(fail("a collection ends that never started")),
                 };
                 let has_entries = value.as_object().is_some_and(|fields| !fields.is_empty());
-                self.spend(footprint::VALUE + if has_entries { footprint::MAP } else { 0 }, line)?;
-                self.place(value, anchor, line)?;
+                self.spend(
+                    footprint::VALUE_OVERHEAD + if has_entries { footprint::MAP_OVERHEAD } else { 0 },
+                    line,
+                )?;
+                self.insert_value(value, anchor, line)?;
             }
             Event::Alias(anchor) => {
                 let value = self.anchors.get(&anchor).cloned();
                 let value = value.ok_or_else(|| fail("an alias inside the value that it names"))?;
-                self.copied(&value, line)?;
-                self.place(value, 0, line)?;
+                self.charge_copy(&value, line)?;
+                self.insert_value(value, 0, line)?;
             }
             _ => {}
         }
         Ok(())
     }
 
-    fn open(&mut self, collection: Open, line: usize) -> Result<(), Error> {
+    fn open(&mut self, collection: OpenCollection, line: usize) -> Result<(), Error> {
         self.open.push(collection);
         if self.open.len() > MAX_DEPTH { Err(too_deep(line)) } else { Ok(()) }
     }
 
     /// Counts what a copy of the value takes, here.
-    fn copied(&mut self, value: &Value, line: usize) -> Result<(), Error> {
-        let (bytes, depth) = (footprint::of(value), footprint::depth(value));
+    fn charge_copy(&mut self, value: &Value, line: usize) -> Result<(), Error> {
+        let (bytes, depth) = (footprint::estimate(value), footprint::depth(value));
         if self.copies.spend(bytes).is_err() {
             return Err(Error::at(
                 line,
@@ -200,26 +212,26 @@ impl Builder {
     }
 
     fn expects_key(&self) -> bool {
-        matches!(self.open.last(), Some(Open::Map { key: None, .. }))
+        matches!(self.open.last(), Some(OpenCollection::Map { key: None, .. }))
     }
 
     fn set_key(&mut self, new: Key) {
-        if let Some(Open::Map { key, .. }) = self.open.last_mut() {
+        if let Some(OpenCollection::Map { key, .. }) = self.open.last_mut() {
             *key = Some(new);
         }
     }
 
     /// Puts a finished value where it belongs.
-    fn place(&mut self, value: Value, anchor: usize, line: usize) -> Result<(), Error> {
+    fn insert_value(&mut self, value: Value, anchor: usize, line: usize) -> Result<(), Error> {
         if anchor != 0 {
-            self.copied(&value, line)?;
+            self.charge_copy(&value, line)?;
             self.anchors.insert(anchor, value.clone());
         }
-        let fail = |why: &str| Error::at(line, why);
+        let fail = |message: &str| Error::at(line, message);
         match self.open.last_mut() {
             None => self.documents.push(value),
-            Some(Open::List { items, .. }) => items.push(value),
-            Some(Open::Map { fields, merged, key, .. }) => match key.take() {
+            Some(OpenCollection::List { items, .. }) => items.push(value),
+            Some(OpenCollection::Map { fields, merged, key, .. }) => match key.take() {
                 None => *key = Some(Key::Field(key_text(&value).ok_or_else(|| {
                     fail("the key of a map must be a word, not a list or a map; is a quote or a brace missing?")
                 })?)),
@@ -279,12 +291,12 @@ mod tests {
     }
 
     #[track_caller]
-    fn refused(text: &str) -> String {
+    fn parse_error(text: &str) -> String {
         parse(text).expect_err("no YAML").to_string()
     }
 
     #[test]
-    fn quotes_decide_what_is_text() {
+    fn quoted_scalars_are_strings() {
         check(
             "a: yes\nb: 'yes'\nc: \"0644\"\nd: 0644\ne: !!str 5\nf: |\n  1\ng: ~\nh:\n",
             &[
@@ -315,57 +327,66 @@ mod tests {
 
     #[test]
     fn errors_name_the_line() {
-        assert_eq!(refused("a: 1\nb: 2\na: 3\n"), "line 3: key \"a\" stands twice in this map");
-        assert!(refused("a:\n  - b\n c: d\n").starts_with("line 3: "));
-        assert!(refused("{{ .Values.name }}: x\n").starts_with("line 1: the key of a map must be a word"));
+        assert_eq!(parse_error("a: 1\nb: 2\na: 3\n"), "line 3: key \"a\" stands twice in this map");
+        assert!(parse_error("a:\n  - b\n c: d\n").starts_with("line 3: "));
+        assert!(
+            parse_error("{{ .Values.name }}: x\n").starts_with("line 1: the key of a map must be a word")
+        );
     }
 
     #[test]
-    fn slips_in_indentation_are_told_as_such() {
+    fn indentation_errors_include_a_hint() {
         for text in ["a: 1\nb:\n\tc: 2\n", "a: 1\nb: x\n\tc: 2\n", "a: 1\nb: 2\n\t- c\n"] {
-            assert_eq!(refused(text), "line 3: a tab indents this line: indent with spaces", "{text:?}");
+            assert_eq!(parse_error(text), "line 3: a tab indents this line: indent with spaces", "{text:?}");
         }
-        let said = refused("a:\n  b: 1\n c: 2\n");
-        assert!(said.starts_with("line 3: ") && said.ends_with("; is the indentation right?"), "{said}");
+        let message = parse_error("a:\n  b: 1\n c: 2\n");
+        assert!(
+            message.starts_with("line 3: ") && message.ends_with("; is the indentation right?"),
+            "{message}"
+        );
     }
 
     #[test]
-    fn the_last_of_two_counts_where_duplicates_are_forgiven() {
+    fn lenient_parsing_keeps_last_duplicate() {
         let parsed = parse_leniently("a: 1\nb: {c: 1, c: 2}\na: 3\n").expect("YAML");
         assert_eq!(parsed.documents, [json!({"a": 3, "b": {"c": 2}})]);
-        let told: Vec<String> = parsed.duplicates.iter().map(ToString::to_string).collect();
-        assert_eq!(told, ["line 2: key \"c\" already set in map", "line 3: key \"a\" already set in map"]);
+        let messages: Vec<String> = parsed.duplicates.iter().map(ToString::to_string).collect();
+        assert_eq!(
+            messages,
+            ["line 2: key \"c\" already set in map", "line 3: key \"a\" already set in map"]
+        );
     }
 
     #[test]
     fn only_maps_are_merged() {
         assert_eq!(
-            refused("a:\n  <<: 5\n"),
+            parse_error("a:\n  <<: 5\n"),
             "line 2: what is merged with << must be a map or a list of maps"
         );
     }
 
     #[test]
-    fn aliases_cannot_ask_for_endless_memory() {
+    fn alias_expansion_is_bounded() {
         let mut bomb = "l0: &l0 [x, x, x, x, x, x, x, x, x, x]\n".to_owned();
         for level in 1..9 {
-            let below = vec![format!("*l{}", level - 1); 10].join(", ");
-            bomb += &format!("l{level}: &l{level} [{below}]\n");
+            let aliases = vec![format!("*l{}", level - 1); 10].join(", ");
+            bomb += &format!("l{level}: &l{level} [{aliases}]\n");
         }
-        assert!(refused(&bomb).contains("excessive aliasing"));
+        assert!(parse_error(&bomb).contains("excessive aliasing"));
         let long = format!("a: &a {}\nb: [{}]\n", "x".repeat(1 << 20), vec!["*a"; 1000].join(", "));
-        assert!(refused(&long).contains("excessive aliasing"));
+        assert!(parse_error(&long).contains("excessive aliasing"));
     }
 
     #[test]
     fn depth_is_bounded_through_aliases_too() {
         let nested = |levels: usize| format!("{}{}", "[".repeat(levels), "]".repeat(levels));
         assert!(parse(&nested(MAX_DEPTH)).is_ok());
-        assert!(refused(&nested(MAX_DEPTH + 1)).contains("nests deeper than"));
+        assert!(parse_error(&nested(MAX_DEPTH + 1)).contains("nests deeper than"));
         let half = MAX_DEPTH / 2 + 1;
         let (open, close) = ("[".repeat(half), "]".repeat(half));
         assert!(
-            refused(&format!("a: &a {}\nb: {open}*a{close}\n", nested(half))).contains("nests deeper than")
+            parse_error(&format!("a: &a {}\nb: {open}*a{close}\n", nested(half)))
+                .contains("nests deeper than")
         );
     }
 

@@ -3,7 +3,7 @@
 use serde_json::{Number, Value};
 
 /// Above this a float no longer holds every whole number (2^53).
-const LARGEST_WHOLE: f64 = 9_007_199_254_740_992.0;
+const MAX_EXACT_INTEGER: f64 = 9_007_199_254_740_992.0;
 
 /// The value of a plain scalar.
 pub(super) fn resolve(text: &str) -> Value {
@@ -59,17 +59,17 @@ fn float(text: &str) -> Option<Number> {
     };
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
     let digits = |part: &str| part.bytes().all(|b| b.is_ascii_digit());
-    let exponent_is_fine = exponent.is_none_or(|e| {
+    let is_exponent_valid = exponent.is_none_or(|e| {
         let e = e.strip_prefix(['+', '-']).unwrap_or(e);
         !e.is_empty() && digits(e)
     });
     let has_digits = !whole.is_empty() || !fraction.is_empty();
-    if !(digits(whole) && digits(fraction) && has_digits && exponent_is_fine) {
+    if !(digits(whole) && digits(fraction) && has_digits && is_exponent_valid) {
         return None;
     }
     let value: f64 = text.parse().ok()?;
     // Go writes whole floats into JSON without a fraction: `1e3` is 1000.
-    let is_whole = value.fract() == 0.0 && value.abs() < LARGEST_WHOLE;
+    let is_whole = value.fract() == 0.0 && value.abs() < MAX_EXACT_INTEGER;
     if is_whole {
         format!("{value:.0}").parse::<i64>().ok().map(Number::from)
     } else {
@@ -78,18 +78,18 @@ fn float(text: &str) -> Option<Number> {
 }
 
 /// Whether a text in plain style would be read back as that same text, by readers of full YAML 1.1 too.
-pub(super) fn stays_text(text: &str) -> bool {
+pub(super) fn resolves_to_string(text: &str) -> bool {
     let is_non_finite =
         matches!(text.trim_start_matches(['+', '-']), ".inf" | ".Inf" | ".INF" | ".nan" | ".NaN" | ".NAN");
     resolve(text).is_string()
         && !is_non_finite
         && !is_sexagesimal(text)
-        && !is_moment(text)
+        && !is_timestamp(text)
         && !matches!(text, "<<" | "=")
 }
 
 /// `2024-01-02`, alone or with a time: a timestamp to others.
-pub(super) fn is_moment(text: &str) -> bool {
+pub(super) fn is_timestamp(text: &str) -> bool {
     let (date, time) = match text.split_once(['T', 't', ' ']) {
         Some((date, time)) => (date, Some(time)),
         None => (text, None),
@@ -110,8 +110,9 @@ fn is_sexagesimal(text: &str) -> bool {
     let Some((first, rest)) = body.split_once(':') else { return false };
     let rest = rest.split_once('.').map_or(rest, |(whole, _)| whole);
     let digits = |part: &str| !part.is_empty() && part.bytes().all(|b| b.is_ascii_digit() || b == b'_');
-    let sixty = |part: &str| digits(part) && part.len() <= 2 && part.parse().is_ok_and(|n: u8| n < 60);
-    first.starts_with(|c: char| c.is_ascii_digit()) && digits(first) && rest.split(':').all(sixty)
+    let is_base60_digit =
+        |part: &str| digits(part) && part.len() <= 2 && part.parse().is_ok_and(|n: u8| n < 60);
+    first.starts_with(|c: char| c.is_ascii_digit()) && digits(first) && rest.split(':').all(is_base60_digit)
 }
 
 #[cfg(test)]
@@ -121,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn plain_words_mean_what_kubectl_takes_them_for() {
+    fn plain_scalars_resolve_as_in_kubectl() {
         let check = |text: &str, expect: Value| assert_eq!(resolve(text), expect, "{text}");
         check("yes", json!(true));
         check("Off", json!(false));
@@ -150,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn words_that_would_change_meaning_do_not_stay_text() {
+    fn ambiguous_strings_need_quotes() {
         for word in [
             "true",
             "no",
@@ -164,10 +165,10 @@ mod tests {
             "2024-01-02",
             "2024-01-02T03:04:05Z",
         ] {
-            assert!(!stays_text(word), "{word}");
+            assert!(!resolves_to_string(word), "{word}");
         }
         for word in ["a", "postgres:14", "10Gi", "12:75", "10.42.0.1", "2024-01-02-x", "2024-01"] {
-            assert!(stays_text(word), "{word}");
+            assert!(resolves_to_string(word), "{word}");
         }
     }
 }

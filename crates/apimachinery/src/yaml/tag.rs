@@ -21,7 +21,7 @@ pub(super) fn resolve(text: &str, tag: &Tag) -> Result<Value, String> {
         "float" => value.is_number(),
         "bool" => value.is_boolean(),
         "null" => value.is_null(),
-        "timestamp" => scalar::is_moment(text),
+        "timestamp" => scalar::is_timestamp(text),
         "binary" => return binary(text),
         _ => return Ok(text.into()),
     };
@@ -74,7 +74,7 @@ mod tests {
     #[test]
     fn a_value_must_match_its_tag() {
         for text in ["!!binary aGk", "!!binary aG k=", "!!timestamp soon", "!!int 1.5", "!!bool 1"] {
-            assert!(parse(text).expect_err(text).why.ends_with("remove the tag"), "{text}");
+            assert!(parse(text).expect_err(text).message.ends_with("remove the tag"), "{text}");
         }
     }
 }

@@ -11,16 +11,16 @@ const MAX_IMPLICIT_KEY: usize = 1000;
 pub fn to_string(value: &Value) -> String {
     let mut out = String::new();
     if is_block(value) {
-        block(&mut out, value, 0);
+        write_block(&mut out, value, 0);
     } else {
-        inline(&mut out, value, 0);
+        write_inline(&mut out, value, 0);
         out.push('\n');
     }
     out
 }
 
 /// A collection that is not empty, one line for each entry.
-fn block(out: &mut String, value: &Value, indent: usize) {
+fn write_block(out: &mut String, value: &Value, indent: usize) {
     match value {
         Value::Object(fields) => {
             for (index, (key, value)) in fields.iter().enumerate() {
@@ -29,14 +29,14 @@ fn block(out: &mut String, value: &Value, indent: usize) {
                     pad(out, indent);
                 }
                 let start = out.len();
-                text(out, key, indent, false);
+                write_string(out, key, indent, false);
                 if out.len() - start > MAX_IMPLICIT_KEY {
                     out.insert_str(start, "? ");
                     out.push('\n');
                     pad(out, indent);
                 }
                 out.push(':');
-                entry(out, value, indent, indent + 2);
+                write_map_value(out, value, indent, indent + 2);
             }
         }
         Value::Array(items) => {
@@ -46,9 +46,9 @@ fn block(out: &mut String, value: &Value, indent: usize) {
                 }
                 out.push_str("- ");
                 if is_block(item) {
-                    block(out, item, indent + 2);
+                    write_block(out, item, indent + 2);
                 } else {
-                    inline(out, item, indent + 2);
+                    write_inline(out, item, indent + 2);
                     out.push('\n');
                 }
             }
@@ -58,15 +58,15 @@ fn block(out: &mut String, value: &Value, indent: usize) {
 }
 
 /// What stands after a key's colon.
-fn entry(out: &mut String, value: &Value, list_indent: usize, map_indent: usize) {
+fn write_map_value(out: &mut String, value: &Value, list_indent: usize, map_indent: usize) {
     if is_block(value) {
         let indent = if value.is_array() { list_indent } else { map_indent };
         out.push('\n');
         pad(out, indent);
-        block(out, value, indent);
+        write_block(out, value, indent);
     } else {
         out.push(' ');
-        inline(out, value, map_indent);
+        write_inline(out, value, map_indent);
         out.push('\n');
     }
 }
@@ -79,9 +79,9 @@ fn is_block(value: &Value) -> bool {
     }
 }
 
-fn inline(out: &mut String, value: &Value, indent: usize) {
+fn write_inline(out: &mut String, value: &Value, indent: usize) {
     match value {
-        Value::String(words) => text(out, words, indent, true),
+        Value::String(string) => write_string(out, string, indent, true),
         Value::Object(_) => out.push_str("{}"),
         Value::Array(_) => out.push_str("[]"),
         other => out.push_str(&other.to_string()),
@@ -93,16 +93,16 @@ fn pad(out: &mut String, indent: usize) {
 }
 
 /// A text in the lightest style that is read back as the same text.
-fn text(out: &mut String, words: &str, indent: usize, may_be_block: bool) {
-    if words.contains('\n') && may_be_block && fits_literal(words) {
-        literal(out, words, indent);
-    } else if !scalar::stays_text(words) || words.contains(|c: char| !is_printable(c)) {
-        double_quoted(out, words);
-    } else if fits_plain(words) {
-        out.push_str(words);
+fn write_string(out: &mut String, string: &str, indent: usize, may_be_block: bool) {
+    if string.contains('\n') && may_be_block && fits_literal(string) {
+        write_literal(out, string, indent);
+    } else if !scalar::resolves_to_string(string) || string.contains(|c: char| !is_printable(c)) {
+        write_double_quoted(out, string);
+    } else if fits_plain(string) {
+        out.push_str(string);
     } else {
         out.push('\'');
-        out.push_str(&words.replace('\'', "''"));
+        out.push_str(&string.replace('\'', "''"));
         out.push('\'');
     }
 }
@@ -113,33 +113,33 @@ fn is_printable(c: char) -> bool {
         && !matches!(c, '\u{2028}' | '\u{2029}')
 }
 
-fn fits_plain(words: &str) -> bool {
-    let first = words.chars().next().unwrap_or(' ');
-    let second_is_space = words.chars().nth(1).is_none_or(|c| c == ' ');
-    let starts_badly = matches!(
+fn fits_plain(string: &str) -> bool {
+    let first = string.chars().next().unwrap_or(' ');
+    let second_is_space = string.chars().nth(1).is_none_or(|c| c == ' ');
+    let starts_with_indicator = matches!(
         first,
         ' ' | '#' | ',' | '[' | ']' | '{' | '}' | '&' | '*' | '!' | '|' | '>' | '\'' | '"' | '%' | '@' | '`'
     ) || (matches!(first, '-' | '?' | ':') && second_is_space);
-    let is_marker = words.starts_with("---") || words.starts_with("...");
-    let breaks_off = words.contains(": ") || words.contains(" #");
-    !(starts_badly || is_marker || breaks_off || words.ends_with([' ', ':']))
+    let is_marker = string.starts_with("---") || string.starts_with("...");
+    let has_separator = string.contains(": ") || string.contains(" #");
+    !(starts_with_indicator || is_marker || has_separator || string.ends_with([' ', ':']))
 }
 
-fn fits_literal(words: &str) -> bool {
-    words.chars().all(|c| c == '\n' || is_printable(c)) && !words.contains(" \n") && !words.ends_with(' ')
+fn fits_literal(string: &str) -> bool {
+    string.chars().all(|c| c == '\n' || is_printable(c)) && !string.contains(" \n") && !string.ends_with(' ')
 }
 
-fn literal(out: &mut String, words: &str, indent: usize) {
+fn write_literal(out: &mut String, string: &str, indent: usize) {
     let indent = indent.max(2);
     out.push('|');
-    if words.starts_with([' ', '\n']) {
+    if string.starts_with([' ', '\n']) {
         // The block's indent cannot be told from its first line, so it is said, relative to the parent's.
         out.push('2');
     }
-    let body = match words.strip_suffix('\n') {
+    let body = match string.strip_suffix('\n') {
         None => {
             out.push('-');
-            words
+            string
         }
         Some(body) => {
             if body.ends_with('\n') || body.is_empty() {
@@ -157,9 +157,9 @@ fn literal(out: &mut String, words: &str, indent: usize) {
     }
 }
 
-fn double_quoted(out: &mut String, words: &str) {
+fn write_double_quoted(out: &mut String, string: &str) {
     out.push('"');
-    for c in words.chars() {
+    for c in string.chars() {
         match c {
             '"' => out.push_str("\\\""),
             '\\' => out.push_str("\\\\"),
@@ -236,7 +236,7 @@ spec:
     }
 
     #[test]
-    fn every_text_is_read_back_as_it_was() {
+    fn strings_round_trip() {
         let texts = [
             "",
             " ",
@@ -291,10 +291,10 @@ spec:
             "a\n\n b\n",
             "\n a",
         ];
-        for words in texts {
-            let value = json!({"k": words, "l": [words], words: 1, "m": {"n": [{"o": words}]}});
+        for string in texts {
+            let value = json!({"k": string, "l": [string], string: 1, "m": {"n": [{"o": string}]}});
             let yaml = to_string(&value);
-            assert_eq!(parse(&yaml).unwrap_or_else(|e| panic!("{words:?}: {e}\n{yaml}")), [value], "{yaml}");
+            assert_eq!(parse(&yaml).unwrap_or_else(|e| panic!("{string:?}: {e}\n{yaml}")), [value], "{yaml}");
         }
     }
 

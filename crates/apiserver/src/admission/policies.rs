@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use apimachinery::apply::Types;
+use apimachinery::apply::TypeInfo;
 use apimachinery::meta::ObjectExt;
 use apimachinery::schema::Schema;
 use apimachinery::status::Status;
@@ -239,11 +239,11 @@ impl Inquiry<'_> {
         let is_part = seen.object["kind"] != kind.kind;
         let custom = kind.strategy.custom().filter(|_| !is_part);
         let types = match &custom {
-            Some(custom) => Types::Custom(&custom.schema),
+            Some(custom) => TypeInfo::Custom(&custom.schema),
             None => {
                 let said = |field: &str| seen.object[field].as_str().unwrap_or_default();
                 let known = Schema::builtin().gvk(said("apiVersion"), said("kind"));
-                Types::BuiltIn(
+                TypeInfo::BuiltIn(
                     known.ok_or_else(|| format!("the fields of a {} are not known", said("kind")))?,
                 )
             }

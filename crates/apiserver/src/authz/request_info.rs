@@ -111,7 +111,7 @@ fn selected_name(fields: &[(String, String)]) -> Option<String> {
 /// What a field selector demands; nothing, when it cannot be read: the handler says why.
 fn selected_fields(query: &Query) -> Vec<(String, String)> {
     let selector = query.get("fieldSelector").and_then(|text| Selector::parse(text).ok()).unwrap_or_default();
-    selector.demanded()
+    selector.exact_matches()
 }
 
 #[cfg(test)]

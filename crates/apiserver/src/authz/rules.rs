@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use apimachinery::cel::{Authorizer, Decision, Question};
+use apimachinery::cel::{Authorizer, AuthzCheck, Decision};
 use apimachinery::status::Status;
 use registry::nodes::{self, Graph, Opinion};
 use registry::rbac::{Attributes, Policy};
@@ -37,9 +37,11 @@ impl<'a> Rules<'a> {
 }
 
 impl Authorizer for Rules<'_> {
-    fn decide(&self, question: &Question<'_>) -> Decision {
-        let account =
-            question.account.as_ref().map(|(namespace, name)| UserInfo::service_account(namespace, name));
+    fn authorize(&self, question: &AuthzCheck<'_>) -> Decision {
+        let account = question
+            .service_account
+            .as_ref()
+            .map(|(namespace, name)| UserInfo::service_account(namespace, name));
         let asked = Attributes {
             verb: &question.verb,
             group: &question.group,

@@ -6,7 +6,7 @@ use apimachinery::field::{FieldError, Path};
 use apimachinery::footprint::TooLarge;
 use apimachinery::protobuf;
 use apimachinery::schema::Schema;
-use apimachinery::schema::check::{self, Checked};
+use apimachinery::schema::check::{self, CheckResult};
 use apimachinery::schema::{normalize, strict_json};
 use apimachinery::status::Status;
 use apimachinery::yaml;
@@ -174,7 +174,7 @@ pub(crate) fn check_kind(
     let mut strange = Vec::new();
     if let Some(type_id) = Schema::builtin().type_named("meta.v1.PartialObjectMetadata") {
         let mut head = json!({"metadata": object["metadata"].take()});
-        let Checked { errors, unknown } = check::check(&head, type_id);
+        let CheckResult { errors, unknown } = check::check(&head, type_id);
         if !errors.is_empty() {
             return Err(misfit(Faults::Types(errors)));
         }
@@ -203,7 +203,7 @@ pub(crate) fn check_shape(
     let said = |field: &str| object.get(field).and_then(Value::as_str).unwrap_or_default().to_owned();
     let (api_version, kind) = (said("apiVersion"), said("kind"));
     let Some(type_id) = Schema::builtin().gvk(&api_version, &kind) else { return Ok(()) };
-    let Checked { errors, unknown } = check::check(object, type_id);
+    let CheckResult { errors, unknown } = check::check(object, type_id);
     if !errors.is_empty() {
         return Err(Misfit { api_version, kind, faults: Faults::Types(errors) });
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use apimachinery::apply::{self, Refusal};
+use apimachinery::apply::{self, ApplyError};
 use apimachinery::footprint;
 use apimachinery::meta::ObjectExt;
 use apimachinery::status::Status;
@@ -173,9 +173,9 @@ impl<'a> Configuration<'a> {
 }
 
 /// Upstream: `managedfields.NewConflictError`; what is no configuration is told as its typed conversion tells it.
-fn refused(target: &Target, refusal: Refusal) -> Status {
+fn refused(target: &Target, refusal: ApplyError) -> Status {
     match refusal {
-        Refusal::Conflicts(conflicts) => {
+        ApplyError::Conflicts(conflicts) => {
             let causes: Vec<Value> = conflicts
                 .iter()
                 .map(|c| json!({"reason": "FieldManagerConflict", "message": c.cause(), "field": c.path}))
@@ -184,7 +184,7 @@ fn refused(target: &Target, refusal: Refusal) -> Status {
             status.details = json!({"causes": causes});
             status
         }
-        Refusal::Malformed(why) => {
+        ApplyError::Malformed(why) => {
             let Target { kind, namespace, name, .. } = target;
             let about = format!("{namespace}/{name}; {}/{}, Kind={}", kind.group, kind.version, kind.kind);
             Status::new(500, "", format!("failed to create typed patch object ({about}): {why}"))

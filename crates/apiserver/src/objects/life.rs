@@ -3,9 +3,9 @@
 
 use std::collections::HashSet;
 
-use apimachinery::amounts::bounded_grace_seconds;
 use apimachinery::field::FieldError;
 use apimachinery::meta::ObjectExt;
+use apimachinery::resource_list::bounded_grace_seconds;
 use apimachinery::schema::{Schema, normalize};
 use apimachinery::status::Status;
 use apimachinery::time;
@@ -42,7 +42,7 @@ pub(crate) fn begin(kind: &Kind, object: &mut Value, namespace: &str, now: Times
     if kind.has(Subresource::Status) && !kind.semantics.keeps_status_on_create {
         let type_id = Schema::builtin().gvk(&kind.api_version(), kind.kind);
         remove(object, "status");
-        if let Some(status) = type_id.and_then(normalize::first_status) {
+        if let Some(status) = type_id.and_then(normalize::initial_status) {
             object["status"] = status;
         }
     }

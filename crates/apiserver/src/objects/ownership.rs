@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use apimachinery::apply::{self, Types, Writer};
+use apimachinery::apply::{self, TypeInfo, WriteContext};
 use apimachinery::field::{FieldError, Path};
 use apimachinery::meta::ObjectExt;
 use apimachinery::schema::Schema;
@@ -127,13 +127,13 @@ pub(crate) fn writer<'a>(
     api_version: &'a str,
     manager: &'a str,
     now: Timestamp,
-) -> Option<Writer<'a>> {
+) -> Option<WriteContext<'a>> {
     let types = match custom {
-        Some(custom) => Types::Custom(&custom.schema),
-        None => Types::BuiltIn(Schema::builtin().gvk(api_version, target.kind.kind)?),
+        Some(custom) => TypeInfo::Custom(&custom.schema),
+        None => TypeInfo::BuiltIn(Schema::builtin().gvk(api_version, target.kind.kind)?),
     };
     let subresource = target.subresource.map(route::path_word).unwrap_or_default();
-    Some(Writer { manager, subresource, api_version, types, now })
+    Some(WriteContext { manager, subresource, api_version, types, now })
 }
 
 /// Takes from an object what it says of its owners, before the server completes it.
@@ -168,7 +168,7 @@ pub(crate) fn keep(
 /// A change that only says that it was made is none (upstream: `IgnoreManagedFieldsTimestampsTransformer`).
 pub(crate) fn forget_mere_times(new: &mut Value, old: &Value) {
     let (before, after) = (&old["metadata"][FIELD], &new["metadata"][FIELD]);
-    if before != after && says_the_same(new, old) && apply::same_but_for_times(after, before) {
+    if before != after && says_the_same(new, old) && apply::equal_ignoring_timestamps(after, before) {
         set(new, before.clone());
     }
 }

@@ -74,7 +74,7 @@ impl Selection {
 
     /// The one name that can be shown, when the selector says so.
     pub(crate) fn name(&self) -> Option<&str> {
-        self.fields.as_ref()?.required("metadata.name")
+        self.fields.as_ref()?.required_value("metadata.name")
     }
 
     /// For a watch: what others have just looked at is not read again.

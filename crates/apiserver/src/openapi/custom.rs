@@ -69,10 +69,10 @@ pub(super) fn schemas(
 /// What every object and every list says of itself.
 fn add_meta(properties: &mut Value, meta: &str, descriptions: &Descriptions) {
     for field in ["apiVersion", "kind"] {
-        properties[field] = json!({"type": "string", "description": descriptions.of_field(PLAIN, field)});
+        properties[field] = json!({"type": "string", "description": descriptions.for_field(PLAIN, field)});
     }
     properties["metadata"] = json!({
-        "description": descriptions.of_field(PLAIN, "metadata"),
+        "description": descriptions.for_field(PLAIN, "metadata"),
         "allOf": [{"$ref": format!("#/components/schemas/io.k8s.apimachinery.pkg.apis.meta.v1.{meta}")}],
     });
 }

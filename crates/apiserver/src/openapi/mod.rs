@@ -77,7 +77,7 @@ pub(crate) fn index(request: &Request, kinds: &Catalogue, others: &Others<'_>) -
 fn address(kinds: &Catalogue, path: &str, group: &str, version: &str) -> String {
     static COMMON: OnceLock<String> = OnceLock::new();
     let common = COMMON.get_or_init(|| {
-        let [facts, descriptions] = Schema::data();
+        let [facts, descriptions] = Schema::raw_data();
         conditional::hash(&[facts, descriptions, MAKERS.concat().as_bytes()].concat())
     });
     let offered = discovery::resources(kinds, group, version).unwrap_or_default();
@@ -111,7 +111,7 @@ pub(crate) async fn document(
     }
     let render = async {
         let kinds = api.kinds().await?;
-        serde_json::to_vec(&build(&kinds, group, version, &Descriptions::unpack(), false))
+        serde_json::to_vec(&build(&kinds, group, version, &Descriptions::load(), false))
             .map_err(Status::internal)
     };
     let inputs = Inputs { path, media_type: "application/json", catalogue: &catalogue, foreign_hash: "" };

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use apimachinery::schema::descriptions::Descriptions;
-use apimachinery::schema::{Field, Form, Item, Schema, Shape, TypeId};
+use apimachinery::schema::{ElementType, Field, FieldShape, JsonForm, Schema, TypeId};
 use serde_json::{Map, Value, json};
 
 use super::gvk;
@@ -58,27 +58,29 @@ impl<'a> Schemas<'a> {
                 continue;
             }
             let mut described = self.describe(id, &mut waiting);
-            said(&mut described, self.descriptions.of_type(self.schema.type_name(id)));
+            said(&mut described, self.descriptions.for_type(self.schema.type_name(id)));
             self.made.insert(self.schema.openapi_name(id), described);
         }
     }
 
     fn describe(&self, id: TypeId, waiting: &mut Vec<TypeId>) -> Value {
-        match self.schema.form(id) {
-            Form::Struct => {}
-            Form::WrappedList(item) => return json!({"type": "array", "items": self.item(item, waiting)}),
-            Form::Quantity => return json!({"oneOf": [{"type": "string"}, {"type": "number"}]}),
-            Form::Time | Form::MicroTime => return json!({"type": "string", "format": "date-time"}),
-            Form::IntOrString => {
+        match self.schema.json_form(id) {
+            JsonForm::Struct => {}
+            JsonForm::WrappedList(item) => return json!({"type": "array", "items": self.item(item, waiting)}),
+            JsonForm::Quantity => return json!({"oneOf": [{"type": "string"}, {"type": "number"}]}),
+            JsonForm::Time | JsonForm::MicroTime => return json!({"type": "string", "format": "date-time"}),
+            JsonForm::IntOrString => {
                 return json!({"oneOf": [{"type": "integer"}, {"type": "string"}], "format": "int-or-string"});
             }
-            Form::AnyObject => return json!({"type": "object"}),
-            Form::Any | Form::SchemaOrList | Form::SchemaOrBool | Form::SchemaOrStrings => return json!({}),
+            JsonForm::AnyObject => return json!({"type": "object"}),
+            JsonForm::Any | JsonForm::SchemaOrList | JsonForm::SchemaOrBool | JsonForm::SchemaOrStrings => {
+                return json!({});
+            }
         }
         let type_name = self.schema.type_name(id);
         let mut properties = Map::new();
         let mut add = |name: &str, mut property: Value| {
-            said(&mut property, self.descriptions.of_field(type_name, name));
+            said(&mut property, self.descriptions.for_field(type_name, name));
             properties.insert(name.to_owned(), property);
         };
         if self.schema.has_type_meta(id) {
@@ -101,15 +103,15 @@ impl<'a> Schemas<'a> {
 
     fn property(&self, field: &Field, waiting: &mut Vec<TypeId>) -> Value {
         let mut property = match field.shape {
-            Shape::One(item) => self.item(item, waiting),
-            Shape::List(item) => json!({"type": "array", "items": self.defaulted(item, waiting)}),
-            Shape::Map(item) => {
+            FieldShape::One(item) => self.item(item, waiting),
+            FieldShape::List(item) => json!({"type": "array", "items": self.defaulted(item, waiting)}),
+            FieldShape::Map(item) => {
                 json!({"type": "object", "additionalProperties": self.defaulted(item, waiting)})
             }
         };
-        if let Shape::One(item) = field.shape
+        if let FieldShape::One(item) = field.shape
             && !field.is_pointer()
-            && (!field.omit_empty() || matches!(item, Item::Type(_)))
+            && (!field.omit_empty() || matches!(item, ElementType::Type(_)))
         {
             self.zero(&mut property, item);
         }
@@ -133,32 +135,32 @@ impl<'a> Schemas<'a> {
     }
 
     /// The schema of an item of a list or a map, with what an item is when nothing is said.
-    fn defaulted(&self, item: Item, waiting: &mut Vec<TypeId>) -> Value {
+    fn defaulted(&self, item: ElementType, waiting: &mut Vec<TypeId>) -> Value {
         let mut schema = self.item(item, waiting);
         self.zero(&mut schema, item);
         schema
     }
 
     /// Says what Go makes of a value that is not there, for types that have no words of their own for it.
-    fn zero(&self, schema: &mut Value, item: Item) {
+    fn zero(&self, schema: &mut Value, item: ElementType) {
         schema["default"] = match item {
-            Item::String => json!(""),
-            Item::Bool => json!(false),
-            Item::Int32 | Item::Int64 | Item::Double => json!(0),
-            Item::Type(id) if self.schema.form(id) == Form::Struct => json!({}),
-            Item::Bytes | Item::Type(_) => return,
+            ElementType::String => json!(""),
+            ElementType::Bool => json!(false),
+            ElementType::Int32 | ElementType::Int64 | ElementType::Double => json!(0),
+            ElementType::Type(id) if self.schema.json_form(id) == JsonForm::Struct => json!({}),
+            ElementType::Bytes | ElementType::Type(_) => return,
         };
     }
 
-    fn item(&self, item: Item, waiting: &mut Vec<TypeId>) -> Value {
+    fn item(&self, item: ElementType, waiting: &mut Vec<TypeId>) -> Value {
         match item {
-            Item::String => json!({"type": "string"}),
-            Item::Bool => json!({"type": "boolean"}),
-            Item::Int32 => json!({"type": "integer", "format": "int32"}),
-            Item::Int64 => json!({"type": "integer", "format": "int64"}),
-            Item::Double => json!({"type": "number", "format": "double"}),
-            Item::Bytes => json!({"type": "string", "format": "byte"}),
-            Item::Type(id) => {
+            ElementType::String => json!({"type": "string"}),
+            ElementType::Bool => json!({"type": "boolean"}),
+            ElementType::Int32 => json!({"type": "integer", "format": "int32"}),
+            ElementType::Int64 => json!({"type": "integer", "format": "int64"}),
+            ElementType::Double => json!({"type": "number", "format": "double"}),
+            ElementType::Bytes => json!({"type": "string", "format": "byte"}),
+            ElementType::Type(id) => {
                 waiting.push(id);
                 // Beside a reference nothing else may stand (OpenAPI 3.0): hence the list of one.
                 json!({"allOf": [reference(self.schema, id)]})

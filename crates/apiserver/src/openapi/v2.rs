@@ -53,7 +53,7 @@ fn each(
     mut path: impl FnMut(&str, &Value),
     mut definition: impl FnMut(&str, &Value),
 ) {
-    let descriptions = Descriptions::unpack();
+    let descriptions = Descriptions::load();
     let mut known = BTreeSet::new();
     for (_, group, version) in discovery::group_version_paths(&kinds.catalogue) {
         let mut document = super::build(kinds, group, version, &descriptions, true);

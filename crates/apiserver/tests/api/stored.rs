@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use apimachinery::schema::{Item, Schema};
+use apimachinery::schema::{ElementType, Schema};
 use registry::{KINDS, Kind, Scope, Subresource};
 use serde_json::{Value, json};
 use store::Store;
@@ -147,7 +147,7 @@ fn has_conditions(kind: &Kind) -> bool {
     let schema = Schema::builtin();
     let type_id = schema.gvk(&kind.api_version(), kind.kind).expect("a known kind");
     let status = schema.field(type_id, "status").expect("a status");
-    let Item::Type(status) = status.shape.item() else { panic!("a status of {}", kind.kind) };
+    let ElementType::Type(status) = status.shape.item() else { panic!("a status of {}", kind.kind) };
     schema.field(status, "conditions").is_some()
 }
 

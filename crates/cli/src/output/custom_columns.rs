@@ -1,6 +1,6 @@
 //! `-o custom-columns=NAME:.metadata.name,…`.
 
-use apimachinery::jsonpath::{Template, text_of};
+use apimachinery::jsonpath::{Template, format_value};
 use serde_json::Value;
 
 use super::table;
@@ -49,7 +49,7 @@ impl CustomColumns {
     }
 
     fn push(&mut self, heading: &str, path: &str) -> Result<(), String> {
-        let template = Template::relaxed(path).map_err(|e| format!("column {heading}: {e}"))?;
+        let template = Template::parse_relaxed(path).map_err(|e| format!("column {heading}: {e}"))?;
         self.headings.push(heading.to_owned());
         self.paths.push(template);
         Ok(())
@@ -73,7 +73,7 @@ impl CustomColumns {
             let mut row = Vec::new();
             for path in &self.paths {
                 let found = path.find(item).map_err(|e| Error::plain(e.to_string()))?;
-                let words: Vec<String> = found.iter().filter(|v| !v.is_null()).map(text_of).collect();
+                let words: Vec<String> = found.iter().filter(|v| !v.is_null()).map(format_value).collect();
                 row.push(if words.is_empty() { NONE.to_owned() } else { words.join(",") });
             }
             rows.push(row);

@@ -316,7 +316,7 @@ fn plain_table(answer: &Value, pick: &Pick) -> Value {
 
 /// Orders by what stands at a path; what has nothing there comes first.
 fn sort<T>(items: &mut [T], path: &str, object: impl Fn(&T) -> &Value) -> Result<(), Error> {
-    let template = Template::relaxed(path).map_err(|e| Error::plain(e.to_string()))?;
+    let template = Template::parse_relaxed(path).map_err(|e| Error::plain(e.to_string()))?;
     let key = |item: &T| template.find(object(item)).ok().and_then(|found| found.into_iter().next());
     if !items.is_empty() && items.iter().all(|item| key(item).is_none()) {
         return Err(Error::plain(format!(

@@ -3,7 +3,7 @@
 use std::str::FromStr;
 use std::time::Duration;
 
-use apimachinery::jsonpath::{Template, text_of};
+use apimachinery::jsonpath::{Template, format_value};
 use apimachinery::meta::ObjectExt;
 use jiff::SignedDuration;
 use serde_json::Value;
@@ -96,7 +96,7 @@ impl Goal {
             Some("") => return Err("jsonpath wait has to have a value after the =".to_owned()),
             Some(value) => Some(value.trim_matches('\'').trim_matches('"').to_owned()),
         };
-        let path = Template::relaxed(path).map_err(|e| format!("error parsing {path}: {e}"))?;
+        let path = Template::parse_relaxed(path).map_err(|e| format!("error parsing {path}: {e}"))?;
         Ok(Self::Path(PathGoal { path, value }))
     }
 
@@ -116,7 +116,7 @@ impl Goal {
                     ([Value::Array(_) | Value::Object(_)], Some(_)) => Err(Error::plain(
                         "jsonpath leads to a nested object or list, not to a value to compare with",
                     )),
-                    ([one], Some(value)) => Ok(text_of(one) == *value),
+                    ([one], Some(value)) => Ok(format_value(one) == *value),
                     ([_], None) => Ok(true),
                 }
             }

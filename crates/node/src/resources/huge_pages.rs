@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use apimachinery::amounts::{add, huge_page_size, of_pod};
 use apimachinery::quantity::Quantity;
+use apimachinery::resource_list::{add, huge_page_size, pod_total};
 use k8s_openapi::api::core::v1::{Container, Pod};
 use volumes::Medium;
 
@@ -37,7 +37,7 @@ pub(super) fn pod_limits(pod: &Pod) -> BTreeMap<u64, u64> {
     let Some(spec) = &pod.spec else { return BTreeMap::new() };
     let init = spec.init_containers.iter().flatten();
     let init = init.map(|c| (c.restart_policy.as_deref() == Some("Always"), amounts(limits(c))));
-    let mut total = of_pod(spec.containers.iter().map(|c| amounts(limits(c))), init, pod_level(pod));
+    let mut total = pod_total(spec.containers.iter().map(|c| amounts(limits(c))), init, pod_level(pod));
     add(&mut total, amounts(spec.overhead.as_ref()));
     by_page_size(total)
 }

@@ -229,7 +229,7 @@ fn survival(pid: u32) -> String {
 }
 
 fn seconds(grace: i64) -> Duration {
-    Duration::from_secs(apimachinery::amounts::bounded_grace_seconds(grace).unsigned_abs())
+    Duration::from_secs(apimachinery::resource_list::bounded_grace_seconds(grace).unsigned_abs())
 }
 
 /// The number of the signal that asks a container to end: its own, or its image's, SIGTERM when neither names one.

@@ -46,7 +46,7 @@ pub(super) fn make(view: &View<'_>, schedule: &Schedule, due: &Due, plan: &mut P
     let template = view.spec.job_template.clone();
     let meta = template.metadata.unwrap_or_default();
     let mut annotations = meta.annotations.unwrap_or_default();
-    annotations.insert(SCHEDULED.to_owned(), schedule.local(due.at));
+    annotations.insert(SCHEDULED.to_owned(), schedule.format_local(due.at));
     let job = Job {
         metadata: ObjectMeta {
             name: Some(own.clone()),
@@ -66,7 +66,7 @@ pub(super) fn make(view: &View<'_>, schedule: &Schedule, due: &Due, plan: &mut P
         let message = format!(
             "Missed {} before {}: nobody made jobs then, and {own} is the only one that is made up for",
             in_words(due.missed),
-            schedule.local(due.at)
+            schedule.format_local(due.at)
         );
         plan.record(&about, EventType::Warning, reasons::MISSED_SCHEDULE, message);
     }

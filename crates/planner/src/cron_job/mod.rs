@@ -83,7 +83,7 @@ impl Planner for CronJobPlanner {
         let spec = &cron.spec;
         let schedule = due::schedule(spec).ok()?;
         Some(match schedule.next(now) {
-            Some(next) => format!("makes its next job at {}", schedule.local(next)),
+            Some(next) => format!("makes its next job at {}", schedule.format_local(next)),
             None => format!("never makes a job: no day is one that {:?} speaks of", spec.schedule),
         })
     }
@@ -138,7 +138,7 @@ impl View<'_> {
         if self.spec.concurrency_policy.as_deref() == Some("Forbid")
             && let Some(first) = running.first()
         {
-            let (due, job) = (schedule.local(due.at), spoken(&object_ref(&***first)));
+            let (due, job) = (schedule.format_local(due.at), spoken(&object_ref(&***first)));
             let message =
                 format!("the job of {due} waits for {job} to end, as spec.concurrencyPolicy is Forbid");
             plan.wait(cron, &***first, reasons::JOB_ALREADY_ACTIVE, message);

@@ -1,6 +1,6 @@
 //! What a planner is about to do, and was refused the last time.
 
-use apimachinery::labels::POD_SECURITY;
+use apimachinery::labels::POD_SECURITY_PREFIX;
 use codec::Codec;
 use k8s_openapi::api::core::v1::{Event, Pod};
 
@@ -95,7 +95,7 @@ fn out_of_bounds(message: &str, namespace: &str) -> Option<Fix> {
     }
     if message.contains("violates PodSecurity") {
         let home = if namespace.is_empty() { "default" } else { namespace };
-        let command = format!("stead label ns {home} --overwrite {POD_SECURITY}enforce=privileged");
+        let command = format!("stead label ns {home} --overwrite {POD_SECURITY_PREFIX}enforce=privileged");
         return Some(Fix::run(Remedy::AllowPrivileged, "change the template; or allow such pods", command));
     }
     let is_bounded = ["Container", "Pod", "PersistentVolumeClaim"].iter().any(|of| {

@@ -119,7 +119,7 @@ fn propose(usage: &Use<'_>, target: &MetricTarget) -> Result<(Proposal, String),
 /// Memory reads as it does elsewhere, in powers of 1024 (`buildQuantity`).
 fn shown(resource: &str, proposal: Proposal) -> MetricValueStatus {
     let average = Quantity::from_millis(proposal.average);
-    let average = if resource == "memory" { average.shown_as(Format::BinarySi) } else { average };
+    let average = if resource == "memory" { average.with_format(Format::BinarySi) } else { average };
     MetricValueStatus {
         average_utilization: proposal.utilization,
         average_value: Some(resource::Quantity(average.to_string())),

@@ -4,7 +4,7 @@
 
 mod conditions;
 
-use apimachinery::labels::POD_SECURITY;
+use apimachinery::labels::POD_SECURITY_PREFIX;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Namespace;
 use serde_json::{Map, Value, json};
@@ -89,7 +89,7 @@ impl Planner for NamespacePlanner {
         let phase = namespace.status.as_ref()?.phase.as_deref()?;
         let modes = [("enforce", "refuses"), ("warn", "warns of"), ("audit", "logs")];
         let standards = modes.into_iter().filter_map(|(mode, does)| {
-            let level = namespace.metadata.labels.as_ref()?.get(&format!("{POD_SECURITY}{mode}"))?;
+            let level = namespace.metadata.labels.as_ref()?.get(&format!("{POD_SECURITY_PREFIX}{mode}"))?;
             (level != "privileged")
                 .then(|| format!("; it {does} pods that violate the Pod Security Standard {level}"))
         });

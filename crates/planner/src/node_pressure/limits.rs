@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use apimachinery::amounts::of_pod;
 use apimachinery::quantity::Quantity;
+use apimachinery::resource_list::pod_total;
 use k8s_openapi::api::core::v1::{Container, Pod, Volume};
 
 use super::rank::PodUse;
@@ -75,5 +75,5 @@ fn total_limit(pod: &Pod) -> Option<Quantity> {
     let of = |container| BTreeMap::from_iter(limit(container).map(|limit| (RESOURCE, limit)));
     let init = spec.init_containers.iter().flatten();
     let init = init.map(|container| (is_sidecar(container), of(container)));
-    of_pod(spec.containers.iter().map(of), init, BTreeMap::new()).get(RESOURCE).copied()
+    pod_total(spec.containers.iter().map(of), init, BTreeMap::new()).get(RESOURCE).copied()
 }

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use apimachinery::amounts::{add, at_least, is_of_whole_pods, of_pod};
 use apimachinery::quantity::Quantity;
+use apimachinery::resource_list::{add, is_pod_level_resource, merge_max, pod_total};
 use k8s_openapi::api::core::v1::{Container, Pod, PodSpec, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
 
@@ -67,7 +67,7 @@ fn named(requests: &Asked<'_>, limits: &Asked<'_>) -> Amounts {
 fn total(pod: &Pod, side: Side) -> Asked<'_> {
     let Some(spec) = &pod.spec else { return Asked::new() };
     let init = spec.init_containers.iter().flatten();
-    let mut total = of_pod(
+    let mut total = pod_total(
         spec.containers.iter().map(|container| held(pod, container, side)),
         init.map(|container| (is_sidecar(container), held(pod, container, side))),
         amounts(side.of(spec.resources.as_ref())),
@@ -92,8 +92,8 @@ fn held<'p>(pod: &'p Pod, container: &'p Container, side: Side) -> Asked<'p> {
         true => Asked::new(),
         false => amounts(side.of(container.resources.as_ref())),
     };
-    at_least(&mut most, &amounts(allocated));
-    at_least(&mut most, &amounts(has));
+    merge_max(&mut most, &amounts(allocated));
+    merge_max(&mut most, &amounts(has));
     most
 }
 
@@ -124,5 +124,5 @@ pub(super) fn unsaid<'h>(pod: &Pod, bounded: impl Iterator<Item = &'h str>) -> O
 /// Whether the pod as a whole says what it asks for (`IsPodLevelResourcesSet`).
 fn has_resources(spec: &PodSpec) -> bool {
     let lists = [Side::Requests, Side::Limits].map(|side| amounts(side.of(spec.resources.as_ref())));
-    lists.iter().flat_map(BTreeMap::keys).any(|name| is_of_whole_pods(name))
+    lists.iter().flat_map(BTreeMap::keys).any(|name| is_pod_level_resource(name))
 }

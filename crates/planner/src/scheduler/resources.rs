@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use apimachinery::amounts::{add, at_least, of_pod};
 use apimachinery::quantity::Quantity;
+use apimachinery::resource_list::{add, merge_max, pod_total};
 use k8s_openapi::api::core::v1::{Container, ContainerPort, Node, Pod};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
 
@@ -127,7 +127,7 @@ pub(crate) fn ports_on_host(pod: &Pod) -> impl Iterator<Item = &ContainerPort> {
 pub(super) fn requests(pod: &Pod) -> Amounts<'_> {
     let Some(spec) = spec(pod) else { return Amounts::new() };
     let init = spec.init_containers.iter().flatten();
-    let mut requests = of_pod(
+    let mut requests = pod_total(
         spec.containers.iter().map(|container| held_requests(pod, container)),
         init.map(|container| (is_sidecar(container), held_requests(pod, container))),
         amounts(spec.resources.as_ref().and_then(|resources| resources.requests.as_ref())),
@@ -179,8 +179,8 @@ fn held_requests<'p>(pod: &'p Pod, container: &'p Container) -> Amounts<'p> {
     let refused = condition(pod, RESIZE_PENDING).and_then(|pending| pending.reason.as_deref());
     let has_any = held.is_some() || allocated.is_some();
     let mut most = if refused == Some("Infeasible") && has_any { Amounts::new() } else { amounts(asked) };
-    at_least(&mut most, &amounts(allocated));
-    at_least(&mut most, &amounts(held));
+    merge_max(&mut most, &amounts(allocated));
+    merge_max(&mut most, &amounts(held));
     most
 }
 

@@ -43,7 +43,7 @@ impl FromStr for SysctlPattern {
         } else {
             beginning.strip_suffix(['.', '-', '_']).unwrap_or(beginning)
         };
-        sysctl::name(word).map_err(|why| format!("{text:?} {why}, and may end with *"))?;
+        sysctl::validate_name(word).map_err(|why| format!("{text:?} {why}, and may end with *"))?;
         if sysctl::namespace(beginning).is_none() {
             return Err(format!("{text:?} is not known to be namespaced: a pod would change the machine"));
         }

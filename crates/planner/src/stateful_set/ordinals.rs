@@ -1,7 +1,7 @@
 //! Which ordinals a set wants: as many as it has replicas, from its start on, without the reserved ones.
 
 use apimachinery::annotations::RESERVE_ORDINALS;
-use apimachinery::ordinals::Reserved;
+use apimachinery::ordinals::ReservedOrdinals;
 use k8s_openapi::api::apps::v1::StatefulSet;
 
 use crate::objects::annotation;
@@ -11,7 +11,7 @@ use crate::objects::annotation;
 pub struct Ordinals {
     start: i64,
     count: i64,
-    reserved: Reserved,
+    reserved: ReservedOrdinals,
 }
 
 impl Ordinals {
@@ -19,7 +19,7 @@ impl Ordinals {
     /// API lets none in.
     pub fn of(set: &StatefulSet) -> Self {
         let start = start_ordinal(set);
-        let reserved = annotation(&set.metadata, RESERVE_ORDINALS).map(Reserved::parse);
+        let reserved = annotation(&set.metadata, RESERVE_ORDINALS).map(ReservedOrdinals::parse);
         let reserved = reserved.and_then(Result::ok).unwrap_or_default();
         Self { start, count: replicas(set).min(reserved.free_count(start)), reserved }
     }
@@ -46,7 +46,7 @@ impl Ordinals {
     }
 
     /// What is left out.
-    pub fn reserved(&self) -> &Reserved {
+    pub fn reserved(&self) -> &ReservedOrdinals {
         &self.reserved
     }
 

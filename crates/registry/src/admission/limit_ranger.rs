@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use apimachinery::amounts as sums;
 use apimachinery::meta::ObjectExt;
 use apimachinery::quantity::Quantity;
+use apimachinery::resource_list as sums;
 use serde_json::Value;
 
 use super::{Plugin, Remarks, joined};
@@ -209,7 +209,7 @@ fn of_claim(limit: &Value, claim: &Value) -> Vec<String> {
 fn total(spec: &Value, side: &str) -> Amounts {
     let asked = |container: &Value| amounts(&container["resources"][side]);
     let init = items(&spec["initContainers"]).iter();
-    sums::of_pod(
+    sums::pod_total(
         items(&spec["containers"]).iter().map(asked),
         init.map(|container| (container["restartPolicy"] == "Always", asked(container))),
         amounts(&spec["resources"][side]),

@@ -1,6 +1,6 @@
 //! The columns of custom resources (upstream: `registry/customresource/tableconvertor`).
 
-use apimachinery::jsonpath::{Template, text_of};
+use apimachinery::jsonpath::{Template, format_value};
 use apimachinery::time;
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -49,7 +49,7 @@ impl PrinterColumn {
         let Some(first) = found.and_then(|found| found.into_iter().next()) else { return Value::Null };
         match (text(&self.definition["type"]), &first) {
             (_, Value::Null) => Value::Null,
-            ("string", _) => text_of(&first).into(),
+            ("string", _) => format_value(&first).into(),
             ("integer", Value::Number(number)) => {
                 // As Go turns a fraction into a whole number.
                 let whole = || number.as_f64().map(|number| number.trunc() as i64);

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use apimachinery::interner::intern;
 use apimachinery::meta::ObjectExt;
-use apimachinery::words::intern;
 use serde_json::Value;
 
 use super::lent::{Lent, Names};

@@ -2,8 +2,8 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
+use apimachinery::interner::intern;
 use apimachinery::structural::Structural;
-use apimachinery::words::intern;
 use jiff::Timestamp;
 use serde_json::Value;
 

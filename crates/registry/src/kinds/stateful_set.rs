@@ -3,12 +3,14 @@
 mod growth;
 mod immutable;
 
-use apimachinery::annotations::{self, OF_SETS, PAUSED, REBUILD, RESERVE_ORDINALS, WHEN_NODE_LOST};
+use apimachinery::annotations::{
+    self, PAUSED, REBUILD, RESERVE_ORDINALS, STATEFUL_SET_ANNOTATIONS, WHEN_NODE_LOST,
+};
 use apimachinery::field::{FieldError, Path};
 use apimachinery::labels::Selector;
 use apimachinery::meta::ObjectExt;
 use apimachinery::names;
-use apimachinery::ordinals::Reserved;
+use apimachinery::ordinals::ReservedOrdinals;
 use jiff::Timestamp;
 use serde_json::Value;
 
@@ -185,9 +187,13 @@ impl Strategy for Rules {
         let annotations = Path::new("metadata").child("annotations");
         let strange = entries(&set["metadata"]["annotations"])
             .map(|(key, _)| key.as_str())
-            .filter(|key| key.starts_with(annotations::PREFIX) && !OF_SETS.contains(key));
+            .filter(|key| key.starts_with(annotations::PREFIX) && !STATEFUL_SET_ANNOTATIONS.contains(key));
         warnings.extend(strange.map(|key| {
-            format!("{}: stead reads only {} of a set", annotations.key(key), OF_SETS.join(", "))
+            format!(
+                "{}: stead reads only {} of a set",
+                annotations.key(key),
+                STATEFUL_SET_ANNOTATIONS.join(", ")
+            )
         }));
         warnings.extend(warn_of_long_name(set));
         warnings.extend(pod_spec::pod_warnings(&path.child("template"), &spec["template"]));
@@ -276,7 +282,7 @@ fn validate_max_unavailable(errors: &mut Errors, path: &Path, value: &Value) {
 fn validate_own_annotations(errors: &mut Errors, set: &Value) {
     let (path, annotations) = (Path::new("metadata").child("annotations"), &set["metadata"]["annotations"]);
     if let Some(reserved) = annotations[RESERVE_ORDINALS].as_str()
-        && let Err(why) = Reserved::parse(reserved)
+        && let Err(why) = ReservedOrdinals::parse(reserved)
     {
         errors.add(FieldError::invalid(&path.key(RESERVE_ORDINALS), reserved, why.to_string()));
     }
@@ -298,7 +304,7 @@ fn validate_own_annotations(errors: &mut Errors, set: &Value) {
 /// when they are made.
 fn warn_of_long_name(set: &Value) -> Option<String> {
     let reserved =
-        Reserved::parse(text(&set["metadata"]["annotations"][RESERVE_ORDINALS])).unwrap_or_default();
+        ReservedOrdinals::parse(text(&set["metadata"]["annotations"][RESERVE_ORDINALS])).unwrap_or_default();
     let start = number(&set["spec"]["ordinals"]["start"]);
     let last = reserved.nth_free(start, number(&set["spec"]["replicas"]) - 1)?;
     let pod = format!("{}-{last}", set.name());

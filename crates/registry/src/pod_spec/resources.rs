@@ -2,10 +2,10 @@
 
 use std::cmp::Ordering;
 
-use apimachinery::amounts::huge_page_size;
 use apimachinery::field::{FieldError, Path};
 use apimachinery::names;
 use apimachinery::quantity::Quantity;
+use apimachinery::resource_list::huge_page_size;
 use serde_json::{Map, Value};
 
 use crate::check::{ErrorList, Errors};

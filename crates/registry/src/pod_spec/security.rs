@@ -38,7 +38,7 @@ pub(super) fn validate_sysctls(errors: &mut Errors, path: &Path, spec: &Value) {
     let list = items(&spec["securityContext"]["sysctls"]);
     for (i, sysctl) in list.iter().enumerate() {
         let (at, name) = (path.index(i).child("name"), text(&sysctl["name"]));
-        check::required_name(errors, &at, name, sysctl::name);
+        check::required_name(errors, &at, name, sysctl::validate_name);
         if !name.is_empty() && list[..i].iter().any(|before| before["name"] == name) {
             errors.add(FieldError::duplicate(&at, name));
         }

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use apimachinery::amounts::{is_of_whole_pods, of_pod};
 use apimachinery::field::{FieldError, Path};
 use apimachinery::quantity::Quantity;
+use apimachinery::resource_list::{is_pod_level_resource, pod_total};
 use serde_json::{Map, Value};
 
 use super::resources;
@@ -34,7 +34,7 @@ pub(super) fn default_requests(spec: &mut Map<String, Value>) {
         return;
     }
     let mut defaults = limits.clone();
-    defaults.retain(|name, _| is_of_whole_pods(name));
+    defaults.retain(|name, _| is_pod_level_resource(name));
     defaults.extend(total("requests").filter(|(name, _)| resources::overcommits(name)));
     let Some(Value::Object(resources)) = spec.get_mut("resources") else { return };
     resources.insert("limits".to_owned(), limits.into());
@@ -47,11 +47,11 @@ pub(super) fn default_requests(spec: &mut Map<String, Value>) {
 /// Sums the containers' `requests` or `limits` of pod-level resources (`AggregateContainerRequests`).
 fn aggregate<'a>(init: &'a Value, regular: &'a Value, list: &str) -> BTreeMap<&'a str, Quantity> {
     let of = |container: &'a Value| -> BTreeMap<&'a str, Quantity> {
-        let amounts = entries(&container["resources"][list]).filter(|(name, _)| is_of_whole_pods(name));
+        let amounts = entries(&container["resources"][list]).filter(|(name, _)| is_pod_level_resource(name));
         amounts.filter_map(|(name, value)| Some((name.as_str(), Quantity::from_value(value).ok()?))).collect()
     };
     let init = items(init).iter().map(|container| (container["restartPolicy"] == "Always", of(container)));
-    of_pod(items(regular).iter().map(of), init, BTreeMap::new())
+    pod_total(items(regular).iter().map(of), init, BTreeMap::new())
 }
 
 /// `resources` of the pod (`validatePodResources`).
@@ -67,7 +67,7 @@ pub(super) fn validate(errors: &mut Errors, path: &Path, spec: &Value) {
     for list in ["limits", "requests"] {
         for (resource, value) in entries(&whole[list]) {
             let at = path.child(list).key(resource);
-            if !is_of_whole_pods(resource) {
+            if !is_pod_level_resource(resource) {
                 check::one_of(errors, &at, &resource.as_str().into(), &SUPPORTED);
             }
             resources::validate_quantity(errors, &at, value);
@@ -86,7 +86,7 @@ pub(super) fn validate(errors: &mut Errors, path: &Path, spec: &Value) {
             }
         }
     }
-    for (resource, limit) in entries(&whole["limits"]).filter(|(name, _)| is_of_whole_pods(name)) {
+    for (resource, limit) in entries(&whole["limits"]).filter(|(name, _)| is_pod_level_resource(name)) {
         let Ok(most) = Quantity::from_value(limit) else { continue };
         for (i, container) in items(&spec["containers"]).iter().enumerate() {
             let own = &container["resources"]["limits"][resource];

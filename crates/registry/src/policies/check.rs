@@ -35,7 +35,7 @@ pub(crate) fn check_policy(errors: &mut Errors, policy: &Value) {
     let mut env = env(&Type::Dyn, params);
     check_conditions(errors, &spec["matchConditions"], &path.child("matchConditions"), &env);
     if !spec["mutations"].is_null() {
-        env = env.that_makes_objects();
+        env = env.with_object_literals();
     }
     let (mut types, mut seen) = (Vec::new(), BTreeSet::new());
     for (at, variable) in items(&spec["variables"]).iter().enumerate() {

@@ -1,6 +1,6 @@
 //! What a MutatingAdmissionPolicy does to an object (upstream: `policy/mutating/patch`).
 
-use apimachinery::apply::{self, Types};
+use apimachinery::apply::{self, TypeInfo};
 use apimachinery::cel::{Env, Program, Scope, Type};
 use apimachinery::patch::json;
 use apimachinery::schema::{Schema, check};
@@ -21,8 +21,8 @@ pub(super) struct Mutation {
 /// The field that holds the expression, and the type that it gives.
 pub(super) fn form(mutation: &Value) -> (&'static str, Type) {
     match text(&mutation["patchType"]) {
-        "JSONPatch" => ("jsonPatch", Type::list(Type::Made("JSONPatch".into()))),
-        _ => ("applyConfiguration", Type::Made("Object".into())),
+        "JSONPatch" => ("jsonPatch", Type::list(Type::Constructed("JSONPatch".into()))),
+        _ => ("applyConfiguration", Type::Constructed("Object".into())),
     }
 }
 
@@ -39,7 +39,7 @@ impl Mutation {
         object: &Value,
         scope: &mut Scope<'a>,
         budget: &mut u64,
-        types: Types<'_>,
+        types: TypeInfo<'_>,
     ) -> Result<Value, String> {
         let made = self
             .program
@@ -49,7 +49,8 @@ impl Mutation {
         let mut mutated = if self.is_patch {
             json::apply(object, &made).map_err(|error| format!("error applying JSON Patch: {error}"))?
         } else {
-            apply::put(object, made, types).map_err(|why| format!("error applying patch: {why}"))?
+            apply::apply_policy_patch(object, made, types)
+                .map_err(|why| format!("error applying patch: {why}"))?
         };
         decode(&mut mutated, types).map_err(|why| format!("the mutated object is invalid: {why}"))?;
         Ok(mutated)
@@ -57,11 +58,11 @@ impl Mutation {
 }
 
 /// Decodes a mutated object like a request body. The other fields of a custom resource are checked by its schema.
-fn decode(object: &mut Value, types: Types<'_>) -> Result<(), String> {
+fn decode(object: &mut Value, types: TypeInfo<'_>) -> Result<(), String> {
     match (types, object.get_mut("metadata")) {
-        (Types::BuiltIn(type_id), _) => check::decode(object, type_id),
-        (Types::Custom(_), None) => Err("it has no metadata".to_owned()),
-        (Types::Custom(_), Some(metadata)) => {
+        (TypeInfo::BuiltIn(type_id), _) => check::decode(object, type_id),
+        (TypeInfo::Custom(_), None) => Err("it has no metadata".to_owned()),
+        (TypeInfo::Custom(_), Some(metadata)) => {
             let type_id = Schema::builtin().type_named("meta.v1.ObjectMeta");
             type_id.map_or(Ok(()), |type_id| check::decode(metadata, type_id))
         }

@@ -1,6 +1,6 @@
 //! A policy, with its expressions ready to be evaluated (upstream: `policy/validating/validator.go`).
 
-use apimachinery::apply::Types;
+use apimachinery::apply::TypeInfo;
 use apimachinery::cel::{BUDGET, Env, Program, Scope, Type, Value as Cel};
 use apimachinery::meta::ObjectExt;
 use serde_json::Value;
@@ -80,7 +80,7 @@ impl Policy {
             mutations: Vec::new(),
             broken: None,
         };
-        if let Err(why) = policy.compile(spec, env(&Type::Dyn, params).that_makes_objects()) {
+        if let Err(why) = policy.compile(spec, env(&Type::Dyn, params).with_object_literals()) {
             policy.broken = Some(why);
         }
         policy
@@ -150,7 +150,7 @@ impl Policy {
     ///
     /// # Errors
     /// When an expression fails, or what it gives cannot be applied.
-    pub fn mutate(&self, seen: &Seen<'_>, types: Types<'_>) -> Result<Value, String> {
+    pub fn mutate(&self, seen: &Seen<'_>, types: TypeInfo<'_>) -> Result<Value, String> {
         let mut object = seen.object.clone();
         if !self.is_asked(seen)? {
             return Ok(object);

@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use apimachinery::cel::{AUTHORIZER, Authorizer, Env, Opaque, Question, Scope, Type, Value as Cel};
+use apimachinery::cel::{AUTHORIZER, Authorizer, AuthzCheck, Env, Opaque, Scope, Type, Value as Cel};
 use apimachinery::schema::Schema;
 use serde_json::Value;
 
@@ -27,9 +27,9 @@ impl<'a> Seen<'a> {
     /// The variables of expressions.
     pub(super) fn scope(&self) -> Scope<'a> {
         let any = |value: &'a Value| Cel::from_json(value, &Type::Dyn);
-        let ask = |question| Cel::Opaque(Opaque::Question(std::sync::Arc::new(question)));
+        let ask = |question| Cel::Opaque(Opaque::AuthzCheck(std::sync::Arc::new(question)));
         let said = |pointer: &str| self.request.pointer(pointer).and_then(Value::as_str).unwrap_or_default();
-        let about = Question::new(self.authorizer).about(
+        let about = AuthzCheck::new(self.authorizer).for_resource(
             said("/requestResource/group"),
             said("/requestResource/resource"),
             said("/requestSubResource"),
@@ -42,7 +42,7 @@ impl<'a> Seen<'a> {
             ("request", any(self.request)),
             ("namespaceObject", Cel::from_json(self.namespace, &namespace_type())),
             ("params", any(self.params)),
-            ("authorizer", ask(Question::new(self.authorizer))),
+            ("authorizer", ask(AuthzCheck::new(self.authorizer))),
             ("authorizer.requestResource", ask(about)),
         ])
     }

@@ -1,5 +1,5 @@
-use apimachinery::apply::Types;
-use apimachinery::cel::{Authorizer, Decision, Question};
+use apimachinery::apply::TypeInfo;
+use apimachinery::cel::{Authorizer, AuthzCheck, Decision};
 use apimachinery::schema::Schema;
 use serde_json::json;
 
@@ -9,7 +9,7 @@ use super::*;
 struct Readers;
 
 impl Authorizer for Readers {
-    fn decide(&self, question: &Question<'_>) -> Decision {
+    fn authorize(&self, question: &AuthzCheck<'_>) -> Decision {
         let reason =
             format!("{} {}/{} in {}", question.verb, question.group, question.resource, question.namespace);
         Decision { allowed: question.verb == "get", reason }
@@ -96,7 +96,7 @@ fn conditions_leave_out_whom_they_do_not_mean() {
 #[test]
 fn mutations_merge_by_schema_or_patch() {
     let (request, object) = (request(), deployment(1));
-    let types = Types::BuiltIn(Schema::builtin().gvk("apps/v1", "Deployment").expect("a type"));
+    let types = TypeInfo::BuiltIn(Schema::builtin().gvk("apps/v1", "Deployment").expect("a type"));
     let mutated = |mutations: Value| {
         let policy = Policy::read(&policy(&json!({"mutations": mutations, "reinvocationPolicy": "Never"})));
         policy.mutate(&seen(&request, &object, &Value::Null), types)

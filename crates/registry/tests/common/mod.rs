@@ -48,7 +48,7 @@ pub(crate) fn sample(plural: &str) -> Value {
 pub(crate) fn created(kind: &Kind, mut object: Value) -> Value {
     let type_id = Schema::builtin().gvk(&kind.api_version(), kind.kind).expect("a known kind");
     let is_fresh = kind.has(Subresource::Status) && !kind.semantics.keeps_status_on_create;
-    if let Some(status) = normalize::first_status(type_id).filter(|_| is_fresh) {
+    if let Some(status) = normalize::initial_status(type_id).filter(|_| is_fresh) {
         object["status"] = status;
     }
     kind.strategy.set_defaults(&mut object);

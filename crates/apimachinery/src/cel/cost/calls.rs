@@ -1,23 +1,23 @@
 //! What calls of functions cost, besides their arguments.
 
-use super::extent::{Place, Range};
-use super::{Estimate, Estimator, Inside};
+use super::size_bounds::{SchemaLocation, SizeRange};
+use super::{EntrySize, Estimate, Estimator};
 use crate::cel::opaque::{FORMAT, URL};
 use crate::cel::syntax::{Expr, Kind, Literal};
 use crate::cel::types::Type;
 
 /// A look at a letter.
-const LETTER: f64 = 0.1;
+const CHAR_COST: f64 = 0.1;
 /// A letter of a regular expression, for each that it looks at.
-const PATTERN: f64 = 0.25;
+const REGEX_CHAR_COST: f64 = 0.25;
 /// What asking the authorizer costs: two questions fit into one expression.
-const QUESTION: u64 = 350_000;
+const AUTHZ_CHECK_COST: u64 = 350_000;
 /// How long the regular expressions of named formats are at the most.
-const FORMAT_PATTERN: f64 = 128.0;
+const MAX_FORMAT_REGEX_LEN: f64 = 128.0;
 /// The longest name of such a format.
-const FORMAT_NAME: u64 = 64;
+const MAX_FORMAT_NAME_LEN: u64 = 64;
 /// The bytes of an address.
-const ADDRESS: u64 = 16;
+const IP_ADDRESS_BYTES: u64 = 16;
 
 /// So many, each for this much, rounded up.
 #[expect(
@@ -26,8 +26,8 @@ const ADDRESS: u64 = 16;
     clippy::cast_precision_loss,
     reason = "too much is the most"
 )]
-fn scaled(count: u64, each: f64) -> u64 {
-    (count as f64 * each).ceil() as u64
+fn scaled(count: u64, factor: f64) -> u64 {
+    (count as f64 * factor).ceil() as u64
 }
 
 /// A function that is called with these arguments; the one that it is called on comes first.
@@ -39,7 +39,7 @@ struct Call<'c, 's> {
 }
 
 /// What it costs, and how large its result is, where that can be said.
-type Priced = (u64, Option<Range>);
+type CallEstimate = (u64, Option<SizeRange>);
 
 impl<'s> Estimator<'s> {
     pub(super) fn call(&mut self, name: &str, is_member: bool, exprs: &[Expr]) -> Estimate<'s> {
@@ -49,203 +49,218 @@ impl<'s> Estimator<'s> {
         let first = args.first().cloned().unwrap_or_default();
         match name {
             "dyn" => {
-                return Estimate { cost: total.saturating_add(1), place: Place::Nowhere, ..first };
+                return Estimate {
+                    cost: total.saturating_add(1),
+                    location: SchemaLocation::Computed,
+                    ..first
+                };
             }
             "_[_]" => {
-                let size = first.inside.map(|inside| inside.value);
-                let place = first.place.items(self.root);
-                return Estimate { cost: total.saturating_add(1), size, place, inside: None };
+                let size = first.entry_size.map(|entry_size| entry_size.value);
+                let location = first.location.items(self.root);
+                return Estimate { cost: total.saturating_add(1), size, location, entry_size: None };
             }
             _ => {}
         }
         let call = Call { args: &args, types: &types, exprs, is_member };
-        let (cost, size) = call.priced(name, self.root);
-        let inside = match (name, args.as_slice()) {
-            ("_+_", [one, other]) => Inside::or(one.inside, other.inside),
+        let (cost, size) = call.estimate(name, self.root);
+        let entry_size = match (name, args.as_slice()) {
+            ("_+_", [one, other]) => EntrySize::union(one.entry_size, other.entry_size),
             _ => None,
         };
-        Estimate { cost: total.saturating_add(cost), size, inside, place: Place::Nowhere }
+        Estimate { cost: total.saturating_add(cost), size, entry_size, location: SchemaLocation::Computed }
     }
 }
 
 impl Call<'_, '_> {
-    fn size(&self, at: usize) -> Range {
-        self.args.get(at).map_or(Range::ANY, Estimate::size)
+    fn size(&self, index: usize) -> SizeRange {
+        self.args.get(index).map_or(SizeRange::ANY, Estimate::size)
     }
 
-    fn letters(&self, at: usize) -> u64 {
-        scaled(self.size(at).most, LETTER)
+    fn scan_cost(&self, index: usize) -> u64 {
+        scaled(self.size(index).max, CHAR_COST)
     }
 
     /// The value of an integer literal, or zero if it is negative.
-    fn literal(&self, at: usize) -> Option<u64> {
-        match self.exprs.get(at)?.kind {
+    fn literal(&self, index: usize) -> Option<u64> {
+        match self.exprs.get(index)?.kind {
             Kind::Literal(Literal::Int(value)) => Some(u64::try_from(value).unwrap_or(0)),
             _ => None,
         }
     }
 
-    fn is(&self, at: usize, of: &Type) -> bool {
-        self.types.get(at) == Some(of)
+    fn arg_has_type(&self, index: usize, operand: &Type) -> bool {
+        self.types.get(index) == Some(operand)
     }
 
-    fn priced(&self, name: &str, root: &super::Extent) -> Priced {
-        let of = self.size(0);
+    fn estimate(&self, name: &str, root: &super::SizeBounds) -> CallEstimate {
+        let operand = self.size(0);
         match name {
-            "check" => (QUESTION, None),
+            "check" => (AUTHZ_CHECK_COST, None),
             "_==_" | "_!=_" => (self.equality(name), None),
             "_<_" | "_<=_" | "_>_" | "_>=_" => {
-                let letters = scaled(of.most.min(self.size(1).most), LETTER);
+                let scan_cost = scaled(operand.max.min(self.size(1).max), CHAR_COST);
                 let cost = match self.types.first() {
-                    Some(Type::String | Type::Bytes) => letters,
-                    Some(Type::Dyn) => letters.max(1),
+                    Some(Type::String | Type::Bytes) => scan_cost,
+                    Some(Type::Dyn) => scan_cost.max(1),
                     _ => 1,
                 };
                 (cost, None)
             }
-            "_+_" => self.sum(),
+            "_+_" => self.addition(),
             "@in" => match self.types.get(1) {
                 Some(Type::Map(_)) => (1, None),
-                Some(Type::List(_)) => (self.size(1).most, None),
-                _ => (self.size(1).most.max(1), None),
+                Some(Type::List(_)) => (self.size(1).max, None),
+                _ => (self.size(1).max.max(1), None),
             },
             "isSorted" | "sum" | "max" | "min" | "indexOf" | "lastIndexOf" => (self.traversal(root), None),
-            "matches" if self.is_member => (self.pattern(), None),
-            "find" | "findAll" => (self.pattern(), Some(Range { least: 0, most: of.most })),
-            "contains" => (self.letters(0).saturating_mul(self.letters(1)), None),
-            "startsWith" | "endsWith" => (self.letters(1), None),
+            "matches" if self.is_member => (self.regex_cost(), None),
+            "find" | "findAll" => (self.regex_cost(), Some(SizeRange { min: 0, max: operand.max })),
+            "contains" => (self.scan_cost(0).saturating_mul(self.scan_cost(1)), None),
+            "startsWith" | "endsWith" => (self.scan_cost(1), None),
             "url" | "jsonpatch.escapeKey" | "lowerAscii" | "upperAscii" | "substring" | "trim" => {
-                (self.letters(0), Some(of))
+                (self.scan_cost(0), Some(operand))
             }
-            "replace" => (scaled(of.most, 2.0 * LETTER), Some(self.replaced())),
-            "split" => (scaled(of.most, 2.0 * LETTER), Some(Range { least: 0, most: self.pieces() })),
+            "replace" => (scaled(operand.max, 2.0 * CHAR_COST), Some(self.replace_size())),
+            "split" => (
+                scaled(operand.max, 2.0 * CHAR_COST),
+                Some(SizeRange { min: 0, max: self.max_split_parts() }),
+            ),
             // Upstream also charges for these calls. Earlier releases did not, and their CRDs must stay valid.
-            "sort" | "distinct" | "reverse" | "flatten" => (1, Some(of)),
+            "sort" | "distinct" | "reverse" | "flatten" => (1, Some(operand)),
             "slice" => (
                 1,
-                Some(Range {
-                    least: 0,
-                    most: self.literal(2).unwrap_or(of.most).saturating_sub(self.literal(1).unwrap_or(0)),
+                Some(SizeRange {
+                    min: 0,
+                    max: self.literal(2).unwrap_or(operand.max).saturating_sub(self.literal(1).unwrap_or(0)),
                 }),
             ),
-            "lists.range" => (1, self.literal(0).map(Range::exactly)),
-            "join" => self.joined(root),
-            "format" if self.is_member => (self.letters(0), None),
-            "ip.isCanonical" => (scaled(of.most, 2.0 * LETTER), None),
+            "lists.range" => (1, self.literal(0).map(SizeRange::exactly)),
+            "join" => self.join_estimate(root),
+            "format" if self.is_member => (self.scan_cost(0), None),
+            "ip.isCanonical" => (scaled(operand.max, 2.0 * CHAR_COST), None),
             "ip" if self.is_member => (1, None),
             "ip" | "cidr" | "isIP" | "isCIDR" | "quantity" | "isQuantity" | "semver" | "isSemver" => {
-                (self.letters(0), None)
+                (self.scan_cost(0), None)
             }
             "containsIP" | "containsCIDR" => {
-                let read = if self.is(1, &Type::String) { self.letters(1) } else { 0 };
-                let mask = if name == "containsCIDR" { scaled(ADDRESS, LETTER) + 1 } else { 0 };
-                (read.saturating_add(scaled(2 * ADDRESS, LETTER) + mask), None)
+                let parse_cost = if self.arg_has_type(1, &Type::String) { self.scan_cost(1) } else { 0 };
+                let mask = if name == "containsCIDR" { scaled(IP_ADDRESS_BYTES, CHAR_COST) + 1 } else { 0 };
+                (parse_cost.saturating_add(scaled(2 * IP_ADDRESS_BYTES, CHAR_COST) + mask), None)
             }
-            "validate" => (scaled(self.letters(1), FORMAT_PATTERN * PATTERN), None),
-            _ => self.converted(name),
+            "validate" => (scaled(self.scan_cost(1), MAX_FORMAT_REGEX_LEN * REGEX_CHAR_COST), None),
+            _ => self.conversion(name),
         }
     }
 
-    fn converted(&self, name: &str) -> Priced {
-        let of = self.size(0);
-        let larger = |by: u64, more: u64| Range {
-            least: of.least.saturating_add(more),
-            most: of.most.saturating_mul(by).saturating_add(more),
+    fn conversion(&self, name: &str) -> CallEstimate {
+        let operand = self.size(0);
+        let larger = |factor: u64, extra: u64| SizeRange {
+            min: operand.min.saturating_add(extra),
+            max: operand.max.saturating_mul(factor).saturating_add(extra),
         };
         match name {
-            "bytes" if self.is(0, &Type::String) => (self.letters(0), Some(larger(4, 0))),
-            "string" if self.is(0, &Type::Bytes) => {
-                (self.letters(0), Some(Range { least: of.least / 4, most: of.most }))
+            "bytes" if self.arg_has_type(0, &Type::String) => (self.scan_cost(0), Some(larger(4, 0))),
+            "string" if self.arg_has_type(0, &Type::Bytes) => {
+                (self.scan_cost(0), Some(SizeRange { min: operand.min / 4, max: operand.max }))
             }
             // For `dyn`, such as an int-or-string, upstream takes the size from the only overload that reports one.
-            "string" if self.is(0, &Type::Dyn) => (1, Some(Range { least: of.least / 4, most: of.most })),
-            "bytes" if self.is(0, &Type::Dyn) => (1, Some(larger(4, 0))),
-            "strings.quote" => (self.letters(0), Some(larger(2, 2))),
+            "string" if self.arg_has_type(0, &Type::Dyn) => {
+                (1, Some(SizeRange { min: operand.min / 4, max: operand.max }))
+            }
+            "bytes" if self.arg_has_type(0, &Type::Dyn) => (1, Some(larger(4, 0))),
+            "strings.quote" => (self.scan_cost(0), Some(larger(2, 2))),
             _ => (1, None),
         }
     }
 
     fn equality(&self, name: &str) -> u64 {
         match self.types.first() {
-            Some(Type::Opaque(FORMAT)) if name == "_==_" => scaled(FORMAT_NAME, LETTER),
-            Some(Type::Opaque(of)) if name == "_==_" && *of != URL => 1,
-            _ => scaled(self.size(0).most.min(self.size(1).most), LETTER),
+            Some(Type::Opaque(FORMAT)) if name == "_==_" => scaled(MAX_FORMAT_NAME_LEN, CHAR_COST),
+            Some(Type::Opaque(operand)) if name == "_==_" && *operand != URL => 1,
+            _ => scaled(self.size(0).max.min(self.size(1).max), CHAR_COST),
         }
     }
 
     /// `+` joins texts and lists, too.
-    fn sum(&self) -> Priced {
+    fn addition(&self) -> CallEstimate {
         let size = self.size(0).plus(self.size(1));
         let (has_list, has_text) = (
-            self.types.iter().any(|of| matches!(of, Type::List(_))),
-            self.types.iter().any(|of| matches!(of, Type::String | Type::Bytes)),
+            self.types.iter().any(|operand| matches!(operand, Type::List(_))),
+            self.types.iter().any(|operand| matches!(operand, Type::String | Type::Bytes)),
         );
         match (has_list, has_text) {
             (true, _) => (1, Some(size)),
-            (_, true) => (scaled(size.most, LETTER), Some(size)),
-            _ if self.types.iter().all(|of| *of == Type::Dyn) => {
-                (scaled(size.most, LETTER).max(1), Some(size))
+            (_, true) => (scaled(size.max, CHAR_COST), Some(size)),
+            _ if self.types.iter().all(|operand| *operand == Type::Dyn) => {
+                (scaled(size.max, CHAR_COST).max(1), Some(size))
             }
             _ => (1, None),
         }
     }
 
     /// A look at each item, and at its letters if it has any.
-    fn traversal(&self, root: &super::Extent) -> u64 {
-        let Some(Type::List(list)) = self.types.first() else { return self.letters(0) };
-        let letters = match list.item {
-            Type::String | Type::Bytes => scaled(self.item(root).most, LETTER),
+    fn traversal(&self, root: &super::SizeBounds) -> u64 {
+        let Some(Type::List(list)) = self.types.first() else { return self.scan_cost(0) };
+        let scan_cost = match list.item {
+            Type::String | Type::Bytes => scaled(self.item_size(root).max, CHAR_COST),
             _ => 0,
         };
-        self.size(0).most.saturating_mul(letters.saturating_add(1))
+        self.size(0).max.saturating_mul(scan_cost.saturating_add(1))
     }
 
     /// How much an item of the list holds that the function is called on.
-    fn item(&self, root: &super::Extent) -> Range {
-        match self.args.first().map(|of| of.place) {
-            Some(place @ Place::At(_)) => place.items(root).size().unwrap_or(Range::ANY),
-            _ => Range::ANY,
+    fn item_size(&self, root: &super::SizeBounds) -> SizeRange {
+        match self.args.first().map(|operand| operand.location) {
+            Some(location @ SchemaLocation::Declared(_)) => {
+                location.items(root).size().unwrap_or(SizeRange::ANY)
+            }
+            _ => SizeRange::ANY,
         }
     }
 
-    fn pattern(&self) -> u64 {
-        let letters = scaled(self.size(0).most.saturating_add(1), LETTER);
-        letters.saturating_mul(scaled(self.size(1).most, PATTERN))
+    fn regex_cost(&self) -> u64 {
+        let scan_cost = scaled(self.size(0).max.saturating_add(1), CHAR_COST);
+        scan_cost.saturating_mul(scaled(self.size(1).max, REGEX_CHAR_COST))
     }
 
     /// How long a text is in which some letters were replaced.
-    fn replaced(&self) -> Range {
-        let (of, from, to) = (self.size(0), self.size(1), self.size(2));
+    fn replace_size(&self) -> SizeRange {
+        let (operand, from, to) = (self.size(0), self.size(1), self.size(2));
         let times = |length: u64, one: u64| scaled(length, 1.0 / one as f64);
-        let (most, rest) = match from.least {
+        let (max, rest) = match from.min {
             // Something comes before and after each letter.
-            0 => (of.most.saturating_add(1), of.most),
-            least if to.most <= least => (0, of.most),
-            least => (times(of.most, least), 0),
+            0 => (operand.max.saturating_add(1), operand.max),
+            min if to.max <= min => (0, operand.max),
+            min => (times(operand.max, min), 0),
         };
-        let (least, kept) = match from.most {
-            0 => (of.least.saturating_add(1), of.least),
-            most if most <= to.least => (0, of.least),
-            most => (times(of.least, most), 0),
+        let (min, kept) = match from.max {
+            0 => (operand.min.saturating_add(1), operand.min),
+            max if max <= to.min => (0, operand.min),
+            max => (times(operand.min, max), 0),
         };
-        Range { least, most }.times(to).plus(Range { least: kept, most: rest })
+        SizeRange { min, max }.times(to).plus(SizeRange { min: kept, max: rest })
     }
 
     /// Into how many parts a text is split at the most.
-    fn pieces(&self) -> u64 {
+    fn max_split_parts(&self) -> u64 {
         match self.exprs.get(2).map(|limit| &limit.kind) {
             Some(Kind::Literal(Literal::Int(limit))) => limit.cast_unsigned(),
-            _ => self.size(0).most,
+            _ => self.size(0).max,
         }
     }
 
-    fn joined(&self, root: &super::Extent) -> Priced {
+    fn join_estimate(&self, root: &super::SizeBounds) -> CallEstimate {
         let count = self.size(0);
-        let mut size = if self.is(0, &Type::Dyn) { Range::exactly(0) } else { count.times(self.item(root)) };
+        let mut size = if self.arg_has_type(0, &Type::Dyn) {
+            SizeRange::exactly(0)
+        } else {
+            count.times(self.item_size(root))
+        };
         if self.args.len() > 1 {
-            let gaps = Range { least: count.least.saturating_sub(1), most: count.most.saturating_sub(1) };
+            let gaps = SizeRange { min: count.min.saturating_sub(1), max: count.max.saturating_sub(1) };
             size = size.plus(self.size(1).times(gaps));
         }
-        (scaled(size.most, LETTER), Some(size))
+        (scaled(size.max, CHAR_COST), Some(size))
     }
 }

@@ -3,28 +3,28 @@
 //! schema does not bound counts as large as a request may be, and what no schema speaks of as larger still.
 
 mod calls;
-mod extent;
+mod size_bounds;
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
 use super::check::Checker;
-use super::syntax::{Access, Expr, How, Kind, Literal, Loop};
+use super::syntax::{Access, Comprehension, Expr, Kind, Literal, MacroKind};
 use super::types::Type;
 use super::{Env, parse};
-use extent::{Place, Range};
+use size_bounds::{SchemaLocation, SizeRange};
 
-pub use extent::Extent;
+pub use size_bounds::SizeBounds;
 
-const NEW_LIST: u64 = 10;
-const NEW_MAP: u64 = 30;
-const NEW_OBJECT: u64 = 40;
+const LIST_CREATE_COST: u64 = 10;
+const MAP_CREATE_COST: u64 = 30;
+const OBJECT_CREATE_COST: u64 = 40;
 
 /// The most that one evaluation may cost, with variables that hold what `root` says. `None`: the expression makes no
 /// sense, which [`super::Program::compile`] explains.
-pub fn estimate(text: &str, env: &Env, root: &Extent) -> Option<u64> {
+pub fn estimate(text: &str, env: &Env, root: &SizeBounds) -> Option<u64> {
     let expr = parse::parse(text).ok()?;
-    let mut checker = Checker::new(env).that_notes_types();
+    let mut checker = Checker::new(env).recording_types();
     checker.check(&expr);
     if !checker.issues.is_empty() {
         return None;
@@ -37,42 +37,46 @@ pub fn estimate(text: &str, env: &Env, root: &Extent) -> Option<u64> {
 #[derive(Clone, Debug, Default)]
 struct Estimate<'s> {
     cost: u64,
-    place: Place<'s>,
+    location: SchemaLocation<'s>,
     /// How much it holds, where that can be said.
-    size: Option<Range>,
-    inside: Option<Inside>,
+    size: Option<SizeRange>,
+    entry_size: Option<EntrySize>,
 }
 
 /// How much the entries of a list or a map hold that an expression has made.
 #[derive(Clone, Copy, Debug)]
-struct Inside {
-    key: Range,
-    value: Range,
+struct EntrySize {
+    key: SizeRange,
+    value: SizeRange,
     is_list: bool,
 }
 
 impl Estimate<'_> {
-    fn size(&self) -> Range {
-        self.size.unwrap_or(Range::ANY)
+    fn size(&self) -> SizeRange {
+        self.size.unwrap_or(SizeRange::ANY)
     }
 }
 
-impl Inside {
-    fn or(one: Option<Self>, other: Option<Self>) -> Option<Self> {
-        let (one, other) = one.zip(other)?;
-        Some(Self { key: one.key.or(other.key), value: one.value.or(other.value), is_list: one.is_list })
+impl EntrySize {
+    fn union(first: Option<Self>, other: Option<Self>) -> Option<Self> {
+        let (first, other) = first.zip(other)?;
+        Some(Self {
+            key: first.key.union(other.key),
+            value: first.value.union(other.value),
+            is_list: first.is_list,
+        })
     }
 }
 
 /// A variable of a macro.
 struct Local<'s> {
     name: Arc<str>,
-    place: Place<'s>,
-    size: Option<Range>,
+    location: SchemaLocation<'s>,
+    size: Option<SizeRange>,
 }
 
 struct Estimator<'s> {
-    root: &'s Extent,
+    root: &'s SizeBounds,
     /// By the address of the part.
     types: HashMap<usize, Type>,
     locals: Vec<Local<'s>>,
@@ -84,44 +88,48 @@ impl<'s> Estimator<'s> {
     }
 
     fn cost(&mut self, expr: &Expr) -> Estimate<'s> {
-        let mut found = match &expr.kind {
+        let mut result = match &expr.kind {
             Kind::Literal(literal) => {
-                Estimate { size: Some(Range::exactly(length(literal))), ..Estimate::default() }
+                Estimate { size: Some(SizeRange::exactly(length(literal))), ..Estimate::default() }
             }
             Kind::Name(name) => self.name(name),
-            Kind::Select { of, field, how } => self.select(of, field, *how),
+            Kind::Select { operand, field, kind: access } => self.select(operand, field, *access),
             Kind::Call { name, is_member, args, .. } => self.call(name, *is_member, args),
-            Kind::And(all) | Kind::Or(all) => {
-                let costs = all.iter().map(|part| self.cost(part).cost);
+            Kind::And(operands) | Kind::Or(operands) => {
+                let costs = operands.iter().map(|part| self.cost(part).cost);
                 Estimate { cost: costs.fold(0, u64::saturating_add), ..Estimate::default() }
             }
             Kind::If(parts) => self.condition(parts),
             Kind::List(items) => {
-                let (mut cost, mut value) = (NEW_LIST, None::<Range>);
+                let (mut cost, mut value) = (LIST_CREATE_COST, None::<SizeRange>);
                 for (_, item) in items {
                     let item = self.cost(item);
                     cost = cost.saturating_add(item.cost);
-                    value = Some(value.map_or(item.size(), |value| value.or(item.size())));
+                    value = Some(value.map_or(item.size(), |value| value.union(item.size())));
                 }
-                let value = value.unwrap_or(Range::exactly(0));
-                let inside = Some(Inside { key: Range::exactly(1), value, is_list: true });
-                let size = Some(Range::exactly(items.len() as u64));
-                Estimate { cost, size, inside, place: Place::Nowhere }
+                let value = value.unwrap_or(SizeRange::exactly(0));
+                let entry_size = Some(EntrySize { key: SizeRange::exactly(1), value, is_list: true });
+                let size = Some(SizeRange::exactly(items.len() as u64));
+                Estimate { cost, size, entry_size, location: SchemaLocation::Computed }
             }
             Kind::Map(entries) => self.map(entries),
-            Kind::Made { fields, .. } => {
+            Kind::ObjectLiteral { fields, .. } => {
                 let costs = fields.iter().map(|(_, _, value)| self.cost(value).cost);
-                Estimate { cost: costs.fold(NEW_OBJECT, u64::saturating_add), ..Estimate::default() }
+                Estimate { cost: costs.fold(OBJECT_CREATE_COST, u64::saturating_add), ..Estimate::default() }
             }
-            Kind::Loop(one) if matches!(one.how, How::OptMap | How::OptFlatMap) => self.look_into(one),
-            Kind::Loop(one) => self.repeat(one),
+            Kind::Comprehension(comprehension)
+                if matches!(comprehension.kind, MacroKind::OptMap | MacroKind::OptFlatMap) =>
+            {
+                self.optional_macro(comprehension)
+            }
+            Kind::Comprehension(comprehension) => self.comprehension(comprehension),
         };
-        let by_type = || is_scalar(self.type_of(expr)).then_some(Range::exactly(1));
-        found.size = found.size.or_else(|| found.place.size()).or_else(by_type);
-        if let (None, Kind::Name(name)) = (found.size, &expr.kind) {
-            found.size = self.local(name).and_then(|local| local.size);
+        let by_type = || is_scalar(self.type_of(expr)).then_some(SizeRange::exactly(1));
+        result.size = result.size.or_else(|| result.location.size()).or_else(by_type);
+        if let (None, Kind::Name(name)) = (result.size, &expr.kind) {
+            result.size = self.local(name).and_then(|local| local.size);
         }
-        found
+        result
     }
 
     fn local(&self, name: &str) -> Option<&Local<'s>> {
@@ -129,107 +137,117 @@ impl<'s> Estimator<'s> {
     }
 
     fn name(&self, name: &str) -> Estimate<'s> {
-        let place = self.local(name).map_or(Place::At(self.root), |local| local.place);
-        Estimate { cost: 1, place, ..Estimate::default() }
+        let location = self.local(name).map_or(SchemaLocation::Declared(self.root), |local| local.location);
+        Estimate { cost: 1, location, ..Estimate::default() }
     }
 
-    fn select(&mut self, of: &Expr, field: &str, how: Access) -> Estimate<'s> {
-        let whole = self.cost(of);
-        let is_looked_up = matches!(self.type_of(of), Type::Map(_) | Type::Object(_) | Type::BuiltIn(_));
-        let cost = match how {
-            Access::Test => return Estimate { cost: whole.cost, ..Estimate::default() },
+    fn select(&mut self, operand: &Expr, field: &str, access: Access) -> Estimate<'s> {
+        let operand_estimate = self.cost(operand);
+        let is_looked_up = matches!(self.type_of(operand), Type::Map(_) | Type::Object(_) | Type::BuiltIn(_));
+        let cost = match access {
+            Access::Presence => return Estimate { cost: operand_estimate.cost, ..Estimate::default() },
             Access::Optional => {
-                return Estimate { cost: whole.cost.saturating_add(1), ..Estimate::default() };
+                return Estimate { cost: operand_estimate.cost.saturating_add(1), ..Estimate::default() };
             }
-            Access::Plain => whole.cost.saturating_add(u64::from(is_looked_up)),
+            Access::Plain => operand_estimate.cost.saturating_add(u64::from(is_looked_up)),
         };
-        Estimate { cost, place: whole.place.field(self.root, field), ..Estimate::default() }
+        Estimate { cost, location: operand_estimate.location.field(self.root, field), ..Estimate::default() }
     }
 
     fn condition(&mut self, parts: &[Expr; 3]) -> Estimate<'s> {
         let [condition, then, other] = parts.each_ref().map(|part| self.cost(part));
         Estimate {
             cost: condition.cost.saturating_add(then.cost.max(other.cost)),
-            size: Some(then.size().or(other.size())),
-            inside: Inside::or(then.inside, other.inside),
-            place: Place::Nowhere,
+            size: Some(then.size().union(other.size())),
+            entry_size: EntrySize::union(then.entry_size, other.entry_size),
+            location: SchemaLocation::Computed,
         }
     }
 
     fn map(&mut self, entries: &[(bool, Expr, Expr)]) -> Estimate<'s> {
-        let (mut cost, mut sizes) = (NEW_MAP, None::<(Range, Range)>);
+        let (mut cost, mut sizes) = (MAP_CREATE_COST, None::<(SizeRange, SizeRange)>);
         for (_, key, value) in entries {
             let (key, value) = (self.cost(key), self.cost(value));
             cost = cost.saturating_add(key.cost).saturating_add(value.cost);
-            let known = sizes.unwrap_or((key.size(), value.size()));
-            sizes = Some((known.0.or(key.size()), known.1.or(value.size())));
+            let previous = sizes.unwrap_or((key.size(), value.size()));
+            sizes = Some((previous.0.union(key.size()), previous.1.union(value.size())));
         }
-        let (key, value) = sizes.unwrap_or((Range::exactly(0), Range::exactly(0)));
-        let inside = Some(Inside { key, value, is_list: false });
-        let size = Some(Range::exactly(entries.len() as u64));
-        Estimate { cost, size, inside, place: Place::Nowhere }
+        let (key, value) = sizes.unwrap_or((SizeRange::exactly(0), SizeRange::exactly(0)));
+        let entry_size = Some(EntrySize { key, value, is_list: false });
+        let size = Some(SizeRange::exactly(entries.len() as u64));
+        Estimate { cost, size, entry_size, location: SchemaLocation::Computed }
     }
 
     /// `a.optMap(x, …)` reads as `a.hasValue() ? optional.of(…) : optional.none()`, with `x` for `a.value()`.
-    fn look_into(&mut self, one: &Loop) -> Estimate<'s> {
-        let over = self.cost(&one.over);
-        let inner = match self.type_of(&one.over) {
+    fn optional_macro(&mut self, comprehension: &Comprehension) -> Estimate<'s> {
+        let range = self.cost(&comprehension.range);
+        let inner = match self.type_of(&comprehension.range) {
             Type::Optional(inner) => (**inner).clone(),
             _ => Type::Dyn,
         };
-        let size = is_scalar(&inner).then_some(Range::exactly(1));
+        let size = is_scalar(&inner).then_some(SizeRange::exactly(1));
         let count = self.locals.len();
-        let names = one.names.iter().cloned();
-        self.locals.extend(names.map(|name| Local { name, place: Place::Nowhere, size }));
-        let body = self.cost(&one.body).cost;
+        let names = comprehension.variables.iter().cloned();
+        self.locals.extend(names.map(|name| Local { name, location: SchemaLocation::Computed, size }));
+        let body = self.cost(&comprehension.body).cost;
         self.locals.truncate(count);
-        let wraps = u64::from(one.how == How::OptMap);
-        let look = over.cost.saturating_add(1);
-        let cost = look.saturating_add(look).saturating_add(body).saturating_add(NEW_LIST + wraps);
+        let wraps = u64::from(comprehension.kind == MacroKind::OptMap);
+        let access_cost = range.cost.saturating_add(1);
+        let cost = access_cost
+            .saturating_add(access_cost)
+            .saturating_add(body)
+            .saturating_add(LIST_CREATE_COST + wraps);
         Estimate { cost, ..Estimate::default() }
     }
 
     /// What the macro becomes: a loop that starts with something, looks in each turn whether it goes on, takes a step,
     /// and has a result in the end.
-    fn repeat(&mut self, one: &Loop) -> Estimate<'s> {
-        let over = self.cost(&one.over);
-        let is_list =
-            over.inside.map_or(matches!(self.type_of(&one.over), Type::List(_)), |inside| inside.is_list);
+    fn comprehension(&mut self, comprehension: &Comprehension) -> Estimate<'s> {
+        let range = self.cost(&comprehension.range);
+        let is_list = range
+            .entry_size
+            .map_or(matches!(self.type_of(&comprehension.range), Type::List(_)), |entry_size| {
+                entry_size.is_list
+            });
         let count = self.locals.len();
-        let key = (over.place.keys(self.root, is_list), over.inside.map(|inside| inside.key));
-        let value = (over.place.items(self.root), over.inside.map(|inside| inside.value));
+        let key =
+            (range.location.keys(self.root, is_list), range.entry_size.map(|entry_size| entry_size.key));
+        let value = (range.location.items(self.root), range.entry_size.map(|entry_size| entry_size.value));
         let item = if is_list { value } else { key };
-        let known = if one.names.len() == 1 { vec![item] } else { vec![key, value] };
-        let names = one.names.iter().cloned().zip(known);
-        self.locals.extend(names.map(|(name, (place, size))| Local { name, place, size }));
-        let filter = one.filter.as_ref().map_or(0, |filter| self.cost(filter).cost);
-        let body = self.cost(&one.body);
+        let bindings = if comprehension.variables.len() == 1 { vec![item] } else { vec![key, value] };
+        let names = comprehension.variables.iter().cloned().zip(bindings);
+        self.locals.extend(names.map(|(name, (location, size))| Local { name, location, size }));
+        let filter = comprehension.filter.as_ref().map_or(0, |filter| self.cost(filter).cost);
+        let body = self.cost(&comprehension.body);
         self.locals.truncate(count);
-        let (start, turn, end) = match one.how {
-            How::All => (0, 3, 1),
-            How::Exists => (0, 4, 1),
-            How::ExistsOne => (0, 2, 2),
-            How::Filter => (NEW_LIST, 3 + NEW_LIST, 1),
-            How::TransformMap => (NEW_MAP, 3, 1),
-            How::TransformMapEntry => (NEW_MAP, 2, 1),
-            How::Map | How::SortBy | How::OptMap | How::OptFlatMap => (NEW_LIST, 2 + NEW_LIST, 1),
+        let (start, iteration_cost, end) = match comprehension.kind {
+            MacroKind::All => (0, 3, 1),
+            MacroKind::Exists => (0, 4, 1),
+            MacroKind::ExistsOne => (0, 2, 2),
+            MacroKind::Filter => (LIST_CREATE_COST, 3 + LIST_CREATE_COST, 1),
+            MacroKind::TransformMap => (MAP_CREATE_COST, 3, 1),
+            MacroKind::TransformMapEntry => (MAP_CREATE_COST, 2, 1),
+            MacroKind::Map | MacroKind::SortBy | MacroKind::OptMap | MacroKind::OptFlatMap => {
+                (LIST_CREATE_COST, 2 + LIST_CREATE_COST, 1)
+            }
         };
-        let turn = body.cost.saturating_add(filter).saturating_add(turn);
-        let turns = over.size().most.saturating_mul(turn);
-        let value = match one.how {
-            How::Map => Some(body.size()),
-            How::Filter | How::SortBy => Some(item.0.size().or(item.1).unwrap_or(Range::ANY)),
+        let iteration_cost = body.cost.saturating_add(filter).saturating_add(iteration_cost);
+        let loop_cost = range.size().max.saturating_mul(iteration_cost);
+        let value = match comprehension.kind {
+            MacroKind::Map => Some(body.size()),
+            MacroKind::Filter | MacroKind::SortBy => Some(item.0.size().or(item.1).unwrap_or(SizeRange::ANY)),
             _ => None,
         };
-        let inside = value.map(|value| Inside {
-            key: Range::exactly(1),
-            value: value.or(Range::exactly(0)),
+        let entry_size = value.map(|value| EntrySize {
+            key: SizeRange::exactly(1),
+            value: value.union(SizeRange::exactly(0)),
             is_list: true,
         });
-        let makes_many = !matches!(one.how, How::All | How::Exists | How::ExistsOne);
-        let size = if makes_many { over.size() } else { Range::exactly(1) };
-        let cost = over.cost.saturating_add(start + end).saturating_add(turns);
-        Estimate { cost, size: Some(size), inside, place: Place::Nowhere }
+        let returns_collection =
+            !matches!(comprehension.kind, MacroKind::All | MacroKind::Exists | MacroKind::ExistsOne);
+        let size = if returns_collection { range.size() } else { SizeRange::exactly(1) };
+        let cost = range.cost.saturating_add(start + end).saturating_add(loop_cost);
+        Estimate { cost, size: Some(size), entry_size, location: SchemaLocation::Computed }
     }
 }
 
@@ -242,8 +260,8 @@ fn length(literal: &Literal) -> u64 {
 }
 
 /// Whether all values of the type are equally large.
-fn is_scalar(of: &Type) -> bool {
-    match of {
+fn is_scalar(ty: &Type) -> bool {
+    match ty {
         Type::Bool | Type::Double | Type::Duration | Type::Int | Type::Timestamp | Type::Uint => true,
         Type::Optional(inner) => is_scalar(inner),
         _ => false,

@@ -5,25 +5,25 @@ use std::sync::Arc;
 use jiff::SignedDuration;
 
 use super::strings::go_exponent;
-use super::{Entry, Outcome, no_overload};
+use super::{Declaration, EvalResult, no_overload};
+use crate::cel::cost_meter::{CostMeter, EvalError};
 use crate::cel::opaque::Opaque;
 use crate::cel::timestamp::Timestamp as Moment;
 use crate::cel::value::Value::{self, Bool, Bytes, Double, Duration, Int, String, Timestamp, Uint};
-use crate::cel::work::{Fault, Work};
 use crate::duration;
 
-pub(super) const FUNCTIONS: &[Entry] = &[
-    ("type(A): type", |args, work| match args {
-        [value] => Value::Type(value.type_name().into()).charged(work),
+pub(super) const FUNCTIONS: &[Declaration] = &[
+    ("type(A): type", |args, meter| match args {
+        [value] => Value::Type(value.type_name().into()).charged(meter),
         _ => no_overload(),
     }),
-    ("dyn(A): dyn", same),
-    ("bool(bool): bool", same),
+    ("dyn(A): dyn", identity),
+    ("bool(bool): bool", identity),
     ("bool(string): bool", |args, _| match args {
         [String(text)] => match &**text {
             "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(Bool(true)),
             "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(Bool(false)),
-            _ => Err(Fault::new("type conversion error from 'string' to 'bool'")),
+            _ => Err(EvalError::new("type conversion error from 'string' to 'bool'")),
         },
         _ => no_overload(),
     }),
@@ -45,25 +45,26 @@ pub(super) const FUNCTIONS: &[Entry] = &[
     ("string(int): string", string),
     ("string(uint): string", string),
     ("string(double): string", string),
-    ("string(string): string", same),
+    ("string(string): string", identity),
     ("string(bytes): string", string),
     ("string(timestamp): string", string),
     ("string(duration): string", string),
     ("string(ip): string", string),
     ("string(cidr): string", string),
-    ("bytes(bytes): bytes", same),
-    ("bytes(string): bytes", |args, work| match args {
+    ("bytes(bytes): bytes", identity),
+    ("bytes(string): bytes", |args, meter| match args {
         [String(text)] => {
-            work.letters(text.len())?;
+            meter.charge_chars(text.len())?;
             Ok(Bytes(text.as_bytes().into()))
         }
         _ => no_overload(),
     }),
-    ("timestamp(timestamp): timestamp", same),
-    ("timestamp(string): timestamp", |args, work| match args {
+    ("timestamp(timestamp): timestamp", identity),
+    ("timestamp(string): timestamp", |args, meter| match args {
         [String(text)] => {
-            work.bytes(text.len())?;
-            let parsed = Moment::parse(text).ok_or_else(|| refused("string", "google.protobuf.Timestamp"))?;
+            meter.charge_bytes(text.len())?;
+            let parsed =
+                Moment::parse(text).ok_or_else(|| conversion_error("string", "google.protobuf.Timestamp"))?;
             parsed.plus(SignedDuration::ZERO).map(Timestamp)
         }
         _ => no_overload(),
@@ -72,68 +73,70 @@ pub(super) const FUNCTIONS: &[Entry] = &[
         [Int(seconds)] => Moment::UNIX_EPOCH.plus(SignedDuration::from_secs(*seconds)).map(Timestamp),
         _ => no_overload(),
     }),
-    ("duration(duration): duration", same),
-    ("duration(string): duration", |args, work| match args {
+    ("duration(duration): duration", identity),
+    ("duration(string): duration", |args, meter| match args {
         [String(text)] => {
-            work.letters(text.len())?;
-            duration::parse(text).map(Duration).ok_or_else(|| refused("string", "google.protobuf.Duration"))
+            meter.charge_chars(text.len())?;
+            duration::parse(text)
+                .map(Duration)
+                .ok_or_else(|| conversion_error("string", "google.protobuf.Duration"))
         }
         _ => no_overload(),
     }),
 ];
 
-fn refused(from: &str, to: &str) -> Fault {
-    Fault::new(format!("type conversion error from '{from}' to '{to}'"))
+fn conversion_error(from: &str, to: &str) -> EvalError {
+    EvalError::new(format!("type conversion error from '{from}' to '{to}'"))
 }
 
-fn same<'a>(args: &[Value<'a>], _: &mut Work) -> Outcome<'a> {
-    args.first().cloned().ok_or_else(|| Fault::new("no such overload"))
+fn identity<'a>(args: &[Value<'a>], _: &mut CostMeter) -> EvalResult<'a> {
+    args.first().cloned().ok_or_else(|| EvalError::new("no such overload"))
 }
 
-fn int<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {
-    charge_parsing(args, work)?;
-    let overflow = || Fault::new("integer overflow");
+fn int<'a>(args: &[Value<'a>], meter: &mut CostMeter) -> EvalResult<'a> {
+    charge_parsing(args, meter)?;
+    let overflow = || EvalError::new("integer overflow");
     let value = match args {
         [Int(value)] => *value,
         [Uint(value)] => i64::try_from(*value).map_err(|_| overflow())?,
         [Double(value)] if value.abs() < i64::MAX as f64 => *value as i64,
         [Double(_)] => return Err(overflow()),
-        [String(text)] => text.parse().map_err(|_| refused("string", "int"))?,
-        [Timestamp(moment)] => moment.seconds(),
+        [String(text)] => text.parse().map_err(|_| conversion_error("string", "int"))?,
+        [Timestamp(timestamp)] => timestamp.seconds(),
         [Duration(value)] => i64::try_from(value.as_nanos()).map_err(|_| overflow())?,
         _ => return no_overload(),
     };
     Ok(Int(value))
 }
 
-fn uint<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {
-    charge_parsing(args, work)?;
-    let overflow = || Fault::new("unsigned integer overflow");
+fn uint<'a>(args: &[Value<'a>], meter: &mut CostMeter) -> EvalResult<'a> {
+    charge_parsing(args, meter)?;
+    let overflow = || EvalError::new("unsigned integer overflow");
     let value = match args {
         [Uint(value)] => *value,
         [Int(value)] => u64::try_from(*value).map_err(|_| overflow())?,
         #[expect(clippy::cast_sign_loss, reason = "it is none below zero")]
         [Double(value)] if *value >= 0.0 && *value < u64::MAX as f64 => *value as u64,
         [Double(_)] => return Err(overflow()),
-        [String(text)] => text.parse().map_err(|_| refused("string", "uint"))?,
+        [String(text)] => text.parse().map_err(|_| conversion_error("string", "uint"))?,
         _ => return no_overload(),
     };
     Ok(Uint(value))
 }
 
-fn double<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {
-    charge_parsing(args, work)?;
+fn double<'a>(args: &[Value<'a>], meter: &mut CostMeter) -> EvalResult<'a> {
+    charge_parsing(args, meter)?;
     Ok(Double(match args {
         [Double(value)] => *value,
         [Int(value)] => *value as f64,
         [Uint(value)] => *value as f64,
-        [String(text)] => parse_double(text).ok_or_else(|| refused("string", "double"))?,
+        [String(text)] => parse_double(text).ok_or_else(|| conversion_error("string", "double"))?,
         _ => return no_overload(),
     }))
 }
 
-fn charge_parsing(args: &[Value<'_>], work: &mut Work) -> Result<(), Fault> {
-    if let [String(text)] = args { work.bytes(text.len()) } else { Ok(()) }
+fn charge_parsing(args: &[Value<'_>], meter: &mut CostMeter) -> Result<(), EvalError> {
+    if let [String(text)] = args { meter.charge_bytes(text.len()) } else { Ok(()) }
 }
 
 /// Like Go's `strconv.ParseFloat`, which accepts underscores between digits, and hexadecimal such as `0x1.8p3`.
@@ -141,7 +144,7 @@ fn parse_double(text: &str) -> Option<f64> {
     let is_digit = |c: char| c.is_ascii_hexdigit();
     if !text
         .match_indices('_')
-        .all(|(at, _)| text[..at].ends_with(is_digit) && text[at + 1..].starts_with(is_digit))
+        .all(|(offset, _)| text[..offset].ends_with(is_digit) && text[offset + 1..].starts_with(is_digit))
     {
         return None;
     }
@@ -157,36 +160,36 @@ fn parse_double(text: &str) -> Option<f64> {
     Some(if sign == "-" { -value } else { value })
 }
 
-fn string<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {
+fn string<'a>(args: &[Value<'a>], meter: &mut CostMeter) -> EvalResult<'a> {
     let [value] = args else { return no_overload() };
     if let Bytes(bytes) = value {
-        work.letters(bytes.len())?;
+        meter.charge_chars(bytes.len())?;
     }
-    shown(value).map(Value::text).ok_or_else(|| refused(value.type_name(), "string"))
+    stringify(value).map(Value::text).ok_or_else(|| conversion_error(value.type_name(), "string"))
 }
 
 /// The value as `string(…)` gives it; `None`: it has no such form.
-pub(in crate::cel) fn shown(value: &Value<'_>) -> Option<std::string::String> {
+pub(in crate::cel) fn stringify(value: &Value<'_>) -> Option<std::string::String> {
     Some(match value {
         Bool(value) => value.to_string(),
         Int(value) => value.to_string(),
         Uint(value) => value.to_string(),
-        Double(value) => number(*value),
+        Double(value) => format_double(*value),
         String(text) => text.to_string(),
         Bytes(bytes) => std::string::String::from_utf8(bytes.to_vec()).ok()?,
-        Timestamp(moment) => moment.to_string(),
+        Timestamp(timestamp) => timestamp.to_string(),
         Duration(span) => format!("{}s", span.as_secs_f64()),
         Value::Type(name) => Arc::clone(name).to_string(),
         Value::Opaque(Opaque::Ip(address)) => address.to_string(),
         Value::Opaque(Opaque::Cidr(address, bits)) => format!("{address}/{bits}"),
         Value::Opaque(Opaque::Quantity(quantity)) => quantity.exact.to_string(),
-        Value::Opaque(Opaque::Url(url)) => url.whole.clone(),
+        Value::Opaque(Opaque::Url(url)) => url.normalized.clone(),
         _ => return None,
     })
 }
 
 /// As Go's `%g` writes numbers.
-fn number(value: f64) -> std::string::String {
+fn format_double(value: f64) -> std::string::String {
     if value.is_infinite() {
         return if value > 0.0 { "+Inf" } else { "-Inf" }.to_owned();
     }

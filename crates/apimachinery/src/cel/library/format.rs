@@ -1,25 +1,25 @@
 //! `string.format` and `strings.quote` of cel-go's strings extension, version 2. That version formats doubles for the
 //! locale `en_US` and writes the contents of lists and maps as CEL literals.
 
-use super::{Entry, Outcome, no_overload, shown};
+use super::{Declaration, EvalResult, no_overload, stringify};
+use crate::cel::cost_meter::{CostMeter, EvalError};
 use crate::cel::value::Value::{self, Bool, Bytes, Double, Int, List, Map, Uint};
-use crate::cel::work::{Fault, Work};
 
 const DEFAULT_PRECISION: usize = 6;
 const SUPERSCRIPTS: [char; 10] = ['⁰', '¹', '²', '³', '⁴', '⁵', '⁶', '⁷', '⁸', '⁹'];
 
-pub(super) const FUNCTIONS: &[Entry] = &[
+pub(super) const FUNCTIONS: &[Declaration] = &[
     ("(string).format(list<dyn>): string", format),
-    ("strings.quote(string): string", |args, work| {
+    ("strings.quote(string): string", |args, meter| {
         let [Value::String(text)] = args else { return no_overload() };
-        work.letters(text.len())?;
+        meter.charge_chars(text.len())?;
         Ok(Value::text(quote(text, |_| true)))
     }),
 ];
 
-fn format<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {
+fn format<'a>(args: &[Value<'a>], meter: &mut CostMeter) -> EvalResult<'a> {
     let [Value::String(text), List(values)] = args else { return no_overload() };
-    work.letters(text.len())?;
+    meter.charge_chars(text.len())?;
     let (mut out, mut next) = (String::new(), 0);
     let mut chars = text.chars().peekable();
     while let Some(c) = chars.next() {
@@ -30,27 +30,30 @@ fn format<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {
         let precision = chars.next_if_eq(&'.').and_then(|_| {
             std::iter::from_fn(|| chars.next_if(char::is_ascii_digit)).collect::<String>().parse::<u8>().ok()
         });
-        let value = values.get(next).ok_or_else(|| Fault::new(format!("index {next} out of range")))?;
+        let value = values.get(next).ok_or_else(|| EvalError::new(format!("index {next} out of range")))?;
         next += 1;
         let formatted = match (chars.next().unwrap_or_default(), &value) {
-            ('s', List(_) | Map(_) | Value::Null) => literal(&value, work)?,
+            ('s', List(_) | Map(_) | Value::Null) => literal(&value, meter)?,
             (verb, _) => scalar(verb, &value, precision.map_or(DEFAULT_PRECISION, usize::from))
                 .ok_or_else(|| unsupported(verb, &value))?,
         };
-        work.letters(formatted.len())?;
+        meter.charge_chars(formatted.len())?;
         out += &formatted;
     }
     Ok(Value::text(out))
 }
 
-fn unsupported(verb: char, value: &Value<'_>) -> Fault {
-    Fault::new(format!("error during formatting: %{verb} cannot show a value of type {}", value.type_name()))
+fn unsupported(verb: char, value: &Value<'_>) -> EvalError {
+    EvalError::new(format!(
+        "error during formatting: %{verb} cannot show a value of type {}",
+        value.type_name()
+    ))
 }
 
 fn scalar(verb: char, value: &Value<'_>, precision: usize) -> Option<String> {
     let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect();
     Some(match (verb, value) {
-        ('s', _) | ('d', Int(_) | Uint(_)) => shown(value)?,
+        ('s', _) | ('d', Int(_) | Uint(_)) => stringify(value)?,
         ('f' | 'e', Value::String(text)) if matches!(&**text, "NaN" | "Infinity" | "-Infinity") => {
             scalar(verb, &Double(text.parse().ok()?), precision)?
         }
@@ -85,8 +88,8 @@ fn localized(value: f64, magnitude: impl Fn(f64) -> String) -> String {
 
 fn fixed(value: f64, precision: usize) -> String {
     let mut text = format!("{value:.precision$}");
-    for at in (1..text.find('.').unwrap_or(text.len())).rev().skip(2).step_by(3) {
-        text.insert(at, ',');
+    for offset in (1..text.find('.').unwrap_or(text.len())).rev().skip(2).step_by(3) {
+        text.insert(offset, ',');
     }
     text
 }
@@ -101,17 +104,17 @@ fn scientific(value: f64) -> String {
 }
 
 /// Formats a value inside a list or map. Shared values expand exponentially, so each part is charged.
-fn literal(value: &Value<'_>, work: &mut Work) -> Result<String, Fault> {
-    let plain = || shown(value).ok_or_else(|| unsupported('s', value));
+fn literal(value: &Value<'_>, meter: &mut CostMeter) -> Result<String, EvalError> {
+    let plain = || stringify(value).ok_or_else(|| unsupported('s', value));
     let text = match value {
         List(list) => {
-            let items = list.iter().map(|item| literal(&item, work)).collect::<Result<Vec<_>, _>>()?;
+            let items = list.iter().map(|item| literal(&item, meter)).collect::<Result<Vec<_>, _>>()?;
             format!("[{}]", items.join(", "))
         }
         Map(map) => {
             let mut entries = Vec::new();
             for (key, value) in map.entries() {
-                entries.push([literal(&key, work)?, literal(&value, work)?]);
+                entries.push([literal(&key, meter)?, literal(&value, meter)?]);
             }
             entries.sort();
             format!("{{{}}}", entries.iter().map(|entry| entry.join(":")).collect::<Vec<_>>().join(", "))
@@ -124,7 +127,7 @@ fn literal(value: &Value<'_>, work: &mut Work) -> Result<String, Fault> {
         Value::Duration(_) => format!("duration(\"{}\")", plain()?),
         _ => plain()?,
     };
-    work.letters(text.len())?;
+    meter.charge_chars(text.len())?;
     Ok(text)
 }
 

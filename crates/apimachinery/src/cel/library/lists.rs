@@ -6,100 +6,105 @@ use std::sync::Arc;
 
 use jiff::SignedDuration;
 
-use super::{Entry, Outcome, no_overload};
-use crate::cel::types::Keys;
+use super::{Declaration, EvalResult, no_overload};
+use crate::cel::cost_meter::{CostMeter, EvalError};
+use crate::cel::types::ItemIdentity;
 use crate::cel::value::Value::{self, Bool, Bytes, Double, Duration, Int, Map, String, Timestamp, Uint};
 use crate::cel::value::{Key, List};
-use crate::cel::work::{Fault, Work};
 
-pub(super) const FUNCTIONS: &[Entry] = &[
+pub(super) const FUNCTIONS: &[Declaration] = &[
     ("size(list<A>): int", size),
     ("size(map<A, B>): int", size),
     ("(list<A>).size(): int", size),
     ("(map<A, B>).size(): int", size),
-    ("@in(A, list<A>): bool", |args, work| match args {
-        [item, Value::List(list)] => Ok(Bool(place(list, item, work)?.is_some())),
+    ("@in(A, list<A>): bool", |args, meter| match args {
+        [item, Value::List(list)] => Ok(Bool(position_of(list, item, meter)?.is_some())),
         _ => no_overload(),
     }),
-    ("@in(A, map<A, B>): bool", |args, work| match args {
-        [key, Map(map)] => Ok(Bool(map.index(key, work)?.is_some())),
+    ("@in(A, map<A, B>): bool", |args, meter| match args {
+        [key, Map(map)] => Ok(Bool(map.index(key, meter)?.is_some())),
         _ => no_overload(),
     }),
-    ("_[_](list<A>, int): A", at),
-    ("dynamic _[_](list<A>, dyn): A", at),
-    ("_[_](map<A, B>, A): B", at),
-    ("(list<A>).isSorted(): bool", |args, work| {
-        let items = traversed(args, work)?;
+    ("_[_](list<A>, int): A", subscript),
+    ("dynamic _[_](list<A>, dyn): A", subscript),
+    ("_[_](map<A, B>, A): B", subscript),
+    ("(list<A>).isSorted(): bool", |args, meter| {
+        let items = receiver_items(args, meter)?;
         Ok(Bool(items.windows(2).all(|pair| compare(&pair[0], &pair[1]).is_none_or(Ordering::is_le))))
     }),
-    ("(list<A>).sum(): A", |args, work| sum(args, work, Int(0))),
-    ("(list<A>).@sum.uint(): A", |args, work| sum(args, work, Uint(0))),
-    ("(list<A>).@sum.double(): A", |args, work| sum(args, work, Double(0.0))),
-    ("(list<A>).@sum.duration(): A", |args, work| sum(args, work, Duration(SignedDuration::ZERO))),
-    ("(list<A>).min(): A", |args, work| extreme(args, work, "min", Ordering::is_lt)),
-    ("(list<A>).max(): A", |args, work| extreme(args, work, "max", Ordering::is_gt)),
-    ("(list<A>).indexOf(A): int", |args, work| match args {
-        [Value::List(list), item] => Ok(Int(place(list, item, work)?.map_or(-1, |at| at as i64))),
+    ("(list<A>).sum(): A", |args, meter| sum(args, meter, Int(0))),
+    ("(list<A>).@sum.uint(): A", |args, meter| sum(args, meter, Uint(0))),
+    ("(list<A>).@sum.double(): A", |args, meter| sum(args, meter, Double(0.0))),
+    ("(list<A>).@sum.duration(): A", |args, meter| sum(args, meter, Duration(SignedDuration::ZERO))),
+    ("(list<A>).min(): A", |args, meter| min_or_max(args, meter, "min", Ordering::is_lt)),
+    ("(list<A>).max(): A", |args, meter| min_or_max(args, meter, "max", Ordering::is_gt)),
+    ("(list<A>).indexOf(A): int", |args, meter| match args {
+        [Value::List(list), item] => {
+            Ok(Int(position_of(list, item, meter)?.map_or(-1, |position| position as i64)))
+        }
         _ => no_overload(),
     }),
-    ("(list<A>).lastIndexOf(A): int", |args, work| {
+    ("(list<A>).lastIndexOf(A): int", |args, meter| {
         let [_, item] = args else { return no_overload() };
-        let items = traversed(args, work)?;
-        for (at, one) in items.iter().enumerate().rev() {
-            if equal(one, item, work)? {
-                return Ok(Int(at as i64));
+        let items = receiver_items(args, meter)?;
+        for (position, candidate) in items.iter().enumerate().rev() {
+            if equal(candidate, item, meter)? {
+                return Ok(Int(position as i64));
             }
         }
         Ok(Int(-1))
     }),
-    ("(list<A>).slice(int, int): list<A>", |args, work| {
-        let items = traversed(args, work)?;
+    ("(list<A>).slice(int, int): list<A>", |args, meter| {
+        let items = receiver_items(args, meter)?;
         let [_, Int(from), Int(to)] = args else { return no_overload() };
         let range = usize::try_from(*from).ok().zip(usize::try_from(*to).ok());
         let part = range.and_then(|(from, to)| items.get(from..to));
-        let words = || Fault::new(format!("cannot slice({from}, {to}), list has {} elements", items.len()));
-        Ok(Value::list(part.ok_or_else(words)?.to_vec()))
+        let error =
+            || EvalError::new(format!("cannot slice({from}, {to}), list has {} elements", items.len()));
+        Ok(Value::list(part.ok_or_else(error)?.to_vec()))
     }),
-    ("(list<A>).reverse(): list<A>", |args, work| {
-        let mut items = traversed(args, work)?;
+    ("(list<A>).reverse(): list<A>", |args, meter| {
+        let mut items = receiver_items(args, meter)?;
         items.reverse();
         Ok(Value::list(items))
     }),
-    ("(list<A>).sort(): list<A>", |args, work| {
-        let items = traversed(args, work)?;
-        sort_by_keys(items.clone(), &items, work)
+    ("(list<A>).sort(): list<A>", |args, meter| {
+        let items = receiver_items(args, meter)?;
+        sort_by_keys(items.clone(), &items, meter)
     }),
-    ("(list<A>).distinct(): list<A>", |args, work| {
-        let mut kept: Vec<Value<'_>> = Vec::new();
-        for item in traversed(args, work)? {
-            if !holds(&kept, &item, work)? {
-                kept.push(item);
+    ("(list<A>).distinct(): list<A>", |args, meter| {
+        let mut unique: Vec<Value<'_>> = Vec::new();
+        for item in receiver_items(args, meter)? {
+            if !contains_item(&unique, &item, meter)? {
+                unique.push(item);
             }
         }
-        Ok(Value::list(kept))
+        Ok(Value::list(unique))
     }),
     ("(list<dyn>).flatten(): list<dyn>", flatten),
     ("(list<dyn>).flatten(int): list<dyn>", flatten),
-    ("lists.range(int): list<int>", |args, work| {
+    ("lists.range(int): list<int>", |args, meter| {
         let [Int(count)] = args else { return no_overload() };
-        work.charge(u64::try_from(*count).unwrap_or_default())?;
+        meter.charge(u64::try_from(*count).unwrap_or_default())?;
         Ok(Value::list((0..*count).map(Int).collect()))
     }),
 ];
 
-pub(super) const SETS: &[Entry] = &[
-    ("sets.contains(list<A>, list<A>): bool", |args, work| match args {
-        [Value::List(all), Value::List(some)] => Ok(Bool(contains(all, some, work)?)),
+pub(super) const SETS: &[Declaration] = &[
+    ("sets.contains(list<A>, list<A>): bool", |args, meter| match args {
+        [Value::List(superset), Value::List(subset)] => Ok(Bool(contains_all(superset, subset, meter)?)),
         _ => no_overload(),
     }),
-    ("sets.equivalent(list<A>, list<A>): bool", |args, work| match args {
-        [Value::List(a), Value::List(b)] => Ok(Bool(contains(a, b, work)? && contains(b, a, work)?)),
+    ("sets.equivalent(list<A>, list<A>): bool", |args, meter| match args {
+        [Value::List(a), Value::List(b)] => {
+            Ok(Bool(contains_all(a, b, meter)? && contains_all(b, a, meter)?))
+        }
         _ => no_overload(),
     }),
-    ("sets.intersects(list<A>, list<A>): bool", |args, work| {
+    ("sets.intersects(list<A>, list<A>): bool", |args, meter| {
         let [Value::List(a), Value::List(b)] = args else { return no_overload() };
         for item in b.iter() {
-            if place(a, &item, work)?.is_some() {
+            if position_of(a, &item, meter)?.is_some() {
                 return Ok(Bool(true));
             }
         }
@@ -107,7 +112,7 @@ pub(super) const SETS: &[Entry] = &[
     }),
 ];
 
-fn size<'a>(args: &[Value<'a>], _: &mut Work) -> Outcome<'a> {
+fn size<'a>(args: &[Value<'a>], _: &mut CostMeter) -> EvalResult<'a> {
     match args {
         [Value::List(list)] => Ok(Int(list.len() as i64)),
         [Map(map)] => Ok(Int(map.len() as i64)),
@@ -116,16 +121,18 @@ fn size<'a>(args: &[Value<'a>], _: &mut Work) -> Outcome<'a> {
 }
 
 /// `list[2]`, `map['key']`
-fn at<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {
+fn subscript<'a>(args: &[Value<'a>], meter: &mut CostMeter) -> EvalResult<'a> {
     match args {
         [Value::List(list), index] => {
             let Some(index) = as_index(index) else { return no_overload() };
-            let found = usize::try_from(index).ok().and_then(|at| list.get(at));
-            found.ok_or_else(|| Fault::new(format!("index out of bounds: {index}")))
+            let found = usize::try_from(index).ok().and_then(|position| list.get(position));
+            found.ok_or_else(|| EvalError::new(format!("index out of bounds: {index}")))
         }
         [Map(map), key] => {
-            let found = map.index(key, work)?;
-            found.ok_or_else(|| Fault::new(format!("no such key: {}", super::shown(key).unwrap_or_default())))
+            let found = map.index(key, meter)?;
+            found.ok_or_else(|| {
+                EvalError::new(format!("no such key: {}", super::stringify(key).unwrap_or_default()))
+            })
         }
         _ => no_overload(),
     }
@@ -141,24 +148,24 @@ pub(super) fn as_index(index: &Value<'_>) -> Option<i64> {
     }
 }
 
-fn sum<'a>(args: &[Value<'a>], work: &mut Work, zero: Value<'a>) -> Outcome<'a> {
+fn sum<'a>(args: &[Value<'a>], meter: &mut CostMeter, zero: Value<'a>) -> EvalResult<'a> {
     let (Some(add), [Value::List(list)]) = (super::find("_+_"), args) else { return no_overload() };
     let mut items = list.iter();
     let first = items.next().unwrap_or(zero);
-    items.try_fold(first, |sum, item| add.call(false, &[sum, item], work))
+    items.try_fold(first, |sum, item| add.call(false, &[sum, item], meter))
 }
 
-fn flatten<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {
+fn flatten<'a>(args: &[Value<'a>], meter: &mut CostMeter) -> EvalResult<'a> {
     let mut levels = if let Some(Int(levels)) = args.get(1) { *levels } else { 1 };
     if levels < 0 {
-        return Err(Fault::new("level must be non-negative"));
+        return Err(EvalError::new("level must be non-negative"));
     }
-    let mut flat = traversed(args, work)?;
+    let mut flat = receiver_items(args, meter)?;
     while levels > 0 && flat.iter().any(|item| matches!(item, Value::List(_))) {
         levels -= 1;
         for item in std::mem::take(&mut flat) {
             match item {
-                Value::List(inner) => flat.extend(inner.to_vec(work)?),
+                Value::List(inner) => flat.extend(inner.to_vec(meter)?),
                 other => flat.push(other),
             }
         }
@@ -170,18 +177,18 @@ fn flatten<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {
 pub(in crate::cel) fn sort_by_keys<'a>(
     items: Vec<Value<'a>>,
     keys: &[Value<'a>],
-    work: &mut Work,
-) -> Outcome<'a> {
+    meter: &mut CostMeter,
+) -> EvalResult<'a> {
     for key in keys {
-        work.charge(8)?;
+        meter.charge(8)?;
         if let String(text) = key {
-            work.letters(text.len())?;
+            meter.charge_chars(text.len())?;
         }
         if key.type_name() != keys[0].type_name() {
-            return Err(Fault::new("list elements must have the same type"));
+            return Err(EvalError::new("list elements must have the same type"));
         }
         if keys.len() > 1 && compare(key, key).is_none() {
-            return Err(Fault::new("list elements must be comparable"));
+            return Err(EvalError::new("list elements must be comparable"));
         }
     }
     let mut pairs: Vec<_> = keys.iter().zip(items).collect();
@@ -190,45 +197,50 @@ pub(in crate::cel) fn sort_by_keys<'a>(
 }
 
 /// The items of the list that a function is called on.
-fn traversed<'a>(args: &[Value<'a>], work: &mut Work) -> Result<Vec<Value<'a>>, Fault> {
-    let Some(Value::List(list)) = args.first() else { return Err(Fault::new("no such overload")) };
-    list.to_vec(work)
+fn receiver_items<'a>(args: &[Value<'a>], meter: &mut CostMeter) -> Result<Vec<Value<'a>>, EvalError> {
+    let Some(Value::List(list)) = args.first() else { return Err(EvalError::new("no such overload")) };
+    list.to_vec(meter)
 }
 
-fn extreme<'a>(args: &[Value<'a>], work: &mut Work, name: &str, is_so: fn(Ordering) -> bool) -> Outcome<'a> {
-    let mut items = traversed(args, work)?.into_iter();
+fn min_or_max<'a>(
+    args: &[Value<'a>],
+    meter: &mut CostMeter,
+    name: &str,
+    is_better: fn(Ordering) -> bool,
+) -> EvalResult<'a> {
+    let mut items = receiver_items(args, meter)?.into_iter();
     let Some(mut best) = items.next() else {
-        return Err(Fault::new(format!("{name} called on empty list")));
+        return Err(EvalError::new(format!("{name} called on empty list")));
     };
     for item in items {
-        if compare(&item, &best).is_some_and(is_so) {
+        if compare(&item, &best).is_some_and(is_better) {
             best = item;
         }
     }
     Ok(best)
 }
 
-fn place(list: &List<'_>, item: &Value<'_>, work: &mut Work) -> Result<Option<usize>, Fault> {
-    for (at, one) in list.iter().enumerate() {
-        if equal(&one, item, work)? {
-            return Ok(Some(at));
+fn position_of(list: &List<'_>, item: &Value<'_>, meter: &mut CostMeter) -> Result<Option<usize>, EvalError> {
+    for (position, candidate) in list.iter().enumerate() {
+        if equal(&candidate, item, meter)? {
+            return Ok(Some(position));
         }
     }
     Ok(None)
 }
 
-fn holds(items: &[Value<'_>], item: &Value<'_>, work: &mut Work) -> Result<bool, Fault> {
-    for one in items {
-        if equal(one, item, work)? {
+fn contains_item(items: &[Value<'_>], item: &Value<'_>, meter: &mut CostMeter) -> Result<bool, EvalError> {
+    for candidate in items {
+        if equal(candidate, item, meter)? {
             return Ok(true);
         }
     }
     Ok(false)
 }
 
-fn contains(all: &List<'_>, some: &List<'_>, work: &mut Work) -> Result<bool, Fault> {
-    for item in some.iter() {
-        if place(all, &item, work)?.is_none() {
+fn contains_all(superset: &List<'_>, subset: &List<'_>, meter: &mut CostMeter) -> Result<bool, EvalError> {
+    for item in subset.iter() {
+        if position_of(superset, &item, meter)?.is_none() {
             return Ok(false);
         }
     }
@@ -236,35 +248,39 @@ fn contains(all: &List<'_>, some: &List<'_>, work: &mut Work) -> Result<bool, Fa
 }
 
 /// `a + b`: sets hold each item once, and of two items of a map the later one stays, where the first one was.
-pub(super) fn joined<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {
+pub(super) fn concat<'a>(args: &[Value<'a>], meter: &mut CostMeter) -> EvalResult<'a> {
     let [Value::List(a), Value::List(b)] = args else { return no_overload() };
-    let (mut items, b) = (a.to_vec(work)?, b.to_vec(work)?);
-    let Some(of) = &a.of else {
+    let (mut items, b) = (a.to_vec(meter)?, b.to_vec(meter)?);
+    let Some(list_type) = &a.list_type else {
         items.extend(b);
         return Ok(Value::list(items));
     };
-    let mut known: Vec<std::string::String> = Vec::with_capacity(items.len());
+    let mut identities: Vec<std::string::String> = Vec::with_capacity(items.len());
     for item in &items {
-        known.push(weighed(item, &of.keys, work)?);
+        identities.push(item_identity(item, &list_type.keys, meter)?);
     }
-    let places: std::collections::HashMap<std::string::String, usize> =
-        known.into_iter().enumerate().map(|(at, identity)| (identity, at)).collect();
+    let positions: std::collections::HashMap<std::string::String, usize> =
+        identities.into_iter().enumerate().map(|(position, identity)| (identity, position)).collect();
     let mut added = HashSet::new();
     for item in b {
-        let identity = weighed(&item, &of.keys, work)?;
-        match places.get(&identity) {
-            Some(at) => items[*at] = item,
+        let identity = item_identity(&item, &list_type.keys, meter)?;
+        match positions.get(&identity) {
+            Some(position) => items[*position] = item,
             None if added.insert(identity) => items.push(item),
             None => {}
         }
     }
-    Ok(Value::list_of(items, Some(Arc::clone(of))))
+    Ok(Value::typed_list(items, Some(Arc::clone(list_type))))
 }
 
 /// Returns the text that identifies an item of a `set` or `map` list.
-fn weighed(item: &Value<'_>, keys: &Keys, work: &mut Work) -> Result<std::string::String, Fault> {
+fn item_identity(
+    item: &Value<'_>,
+    keys: &ItemIdentity,
+    meter: &mut CostMeter,
+) -> Result<std::string::String, EvalError> {
     let identity = match (keys, item) {
-        (Keys::Fields(names), Map(map)) => Value::list(
+        (ItemIdentity::Fields(names), Map(map)) => Value::list(
             names
                 .iter()
                 .map(|name| map.get(&Key::Text(name.as_str().into())).unwrap_or(Value::Null))
@@ -273,39 +289,39 @@ fn weighed(item: &Value<'_>, keys: &Keys, work: &mut Work) -> Result<std::string
         (_, Timestamp(value)) => return Ok(value.since_epoch.as_nanos().to_string()),
         _ => item.clone(),
     };
-    identity.charge_expansion(work)?;
+    identity.charge_expansion(meter)?;
     Ok(identity.to_json().unwrap_or_default().to_string())
 }
 
 /// Whether two values are the same. Numbers of different types are when they say the same, and lists that are sets or
 /// maps in whatever order they stand.
-pub(in crate::cel) fn equal(a: &Value<'_>, b: &Value<'_>, work: &mut Work) -> Result<bool, Fault> {
-    work.charge(1)?;
+pub(in crate::cel) fn equal(a: &Value<'_>, b: &Value<'_>, meter: &mut CostMeter) -> Result<bool, EvalError> {
+    meter.charge(1)?;
     Ok(match (a, b) {
         (String(a), String(b)) => {
-            work.bytes(a.len().min(b.len()))?;
+            meter.charge_bytes(a.len().min(b.len()))?;
             **a == **b
         }
         (Bytes(a), Bytes(b)) => {
-            work.bytes(a.len().min(b.len()))?;
+            meter.charge_bytes(a.len().min(b.len()))?;
             a == b
         }
-        (Value::List(a), Value::List(b)) => return lists_equal(a, b, work),
+        (Value::List(a), Value::List(b)) => return lists_equal(a, b, meter),
         (Map(a), Map(b)) => {
             if a.len() != b.len() {
                 return Ok(false);
             }
-            work.charge(a.len() as u64)?;
+            meter.charge(a.len() as u64)?;
             for (key, value) in a.entries() {
                 let other = key.to_key().and_then(|key| b.get(&key));
-                if !other.map_or(Ok(false), |other| equal(&value, &other, work))? {
+                if !other.map_or(Ok(false), |other| equal(&value, &other, meter))? {
                     return Ok(false);
                 }
             }
             true
         }
         (Value::Optional(a), Value::Optional(b)) => match (a, b) {
-            (Some(a), Some(b)) => return equal(a, b, work),
+            (Some(a), Some(b)) => return equal(a, b, meter),
             (a, b) => a.is_none() && b.is_none(),
         },
         (Value::Null, Value::Null) => true,
@@ -315,13 +331,13 @@ pub(in crate::cel) fn equal(a: &Value<'_>, b: &Value<'_>, work: &mut Work) -> Re
     })
 }
 
-fn lists_equal(a: &List<'_>, b: &List<'_>, work: &mut Work) -> Result<bool, Fault> {
+fn lists_equal(a: &List<'_>, b: &List<'_>, meter: &mut CostMeter) -> Result<bool, EvalError> {
     if a.len() != b.len() {
         return Ok(false);
     }
-    let Some(of) = &a.of else {
+    let Some(list_type) = &a.list_type else {
         for (a, b) in a.iter().zip(b.iter()) {
-            if !equal(&a, &b, work)? {
+            if !equal(&a, &b, meter)? {
                 return Ok(false);
             }
         }
@@ -329,11 +345,11 @@ fn lists_equal(a: &List<'_>, b: &List<'_>, work: &mut Work) -> Result<bool, Faul
     };
     let mut others = std::collections::HashMap::new();
     for item in b.iter() {
-        others.insert(weighed(&item, &of.keys, work)?, item);
+        others.insert(item_identity(&item, &list_type.keys, meter)?, item);
     }
     for item in a.iter() {
-        let other = others.get(&weighed(&item, &of.keys, work)?);
-        if !other.map_or(Ok(false), |other| equal(&item, other, work))? {
+        let other = others.get(&item_identity(&item, &list_type.keys, meter)?);
+        if !other.map_or(Ok(false), |other| equal(&item, other, meter))? {
             return Ok(false);
         }
     }

@@ -1,9 +1,9 @@
 //! The functions and operators of CEL: each is a line in a table, with its signature and what it does.
 //!
-//! Names of types in signatures are those of `type_named`; a capital letter is any type, the same wherever it stands.
+//! Names of types in signatures are those of `parse_type`; a capital letter is any type, the same wherever it stands.
 //! What comes before the dot in brackets is what a function is called on: `(string).size(): int`.
 
-mod access;
+mod authz;
 mod convert;
 mod format;
 mod lists;
@@ -18,23 +18,23 @@ mod versions;
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
+use super::cost_meter::{CostMeter, EvalError};
 use super::opaque::{
     AUTHORIZER, CIDR, DECISION, FORMAT, GROUP_CHECK, IP, PATH_CHECK, QUANTITY, RESOURCE_CHECK, SEMVER, URL,
 };
 use super::types::Type;
 use super::value::Value;
-use super::work::{Fault, Work};
 
-pub(super) use convert::shown;
+pub(super) use convert::stringify;
 pub(super) use lists::{compare, equal, sort_by_keys};
 pub(super) use optional::{none, some};
 
 /// What comes of a call.
-pub(super) type Outcome<'a> = Result<Value<'a>, Fault>;
+pub(super) type EvalResult<'a> = Result<Value<'a>, EvalError>;
 /// What a function does. Its arguments are of the types that its signature says.
-pub(super) type Run = for<'a> fn(&[Value<'a>], &mut Work) -> Outcome<'a>;
+pub(super) type Implementation = for<'a> fn(&[Value<'a>], &mut CostMeter) -> EvalResult<'a>;
 /// A line of a table.
-type Entry = (&'static str, Run);
+type Declaration = (&'static str, Implementation);
 
 /// All functions of one name.
 #[derive(Debug)]
@@ -47,7 +47,7 @@ pub(super) struct Overload {
     pub(super) is_member: bool,
     pub(super) args: Vec<Type>,
     pub(super) result: Type,
-    run: Run,
+    run: Implementation,
     /// Whether only the evaluator knows it: cel-go accepts more for `dyn` arguments than it declares.
     pub(super) is_dynamic: bool,
 }
@@ -65,11 +65,11 @@ static FUNCTIONS: LazyLock<HashMap<&'static str, Function>> = LazyLock::new(|| {
         network::FUNCTIONS,
         quantities::FUNCTIONS,
         versions::FUNCTIONS,
-        access::FUNCTIONS,
+        authz::FUNCTIONS,
     ];
     let mut functions: HashMap<&'static str, Function> = HashMap::new();
     for &(signature, run) in tables.into_iter().flatten() {
-        let (name, overload) = read(signature, run);
+        let (name, overload) = parse_signature(signature, run);
         functions.entry(name).or_insert_with(|| Function { overloads: Vec::new() }).overloads.push(overload);
     }
     functions
@@ -82,18 +82,23 @@ pub(super) fn find(name: &str) -> Option<&'static Function> {
 
 impl Function {
     /// Calls the one that takes these arguments.
-    pub(super) fn call<'a>(&self, is_member: bool, args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {
-        work.charge(1)?;
-        let takes = |overload: &&Overload| {
+    pub(super) fn call<'a>(
+        &self,
+        is_member: bool,
+        args: &[Value<'a>],
+        meter: &mut CostMeter,
+    ) -> EvalResult<'a> {
+        meter.charge(1)?;
+        let accepts = |overload: &&Overload| {
             overload.is_member == is_member
                 && overload.args.len() == args.len()
-                && overload.args.iter().zip(args).all(|(wanted, arg)| arg.fits(wanted))
+                && overload.args.iter().zip(args).all(|(expected, arg)| arg.matches_type(expected))
         };
-        match self.overloads.iter().find(takes) {
+        match self.overloads.iter().find(accepts) {
             Some(overload) => {
-                let result = (overload.run)(args, work)?;
+                let result = (overload.run)(args, meter)?;
                 if let Value::Bytes(bytes) = &result {
-                    work.letters(bytes.len())?;
+                    meter.charge_chars(bytes.len())?;
                 }
                 Ok(result)
             }
@@ -103,48 +108,48 @@ impl Function {
 }
 
 /// The arguments are none that the function takes.
-fn no_overload<'a>() -> Outcome<'a> {
-    Err(Fault::new("no such overload"))
+fn no_overload<'a>() -> EvalResult<'a> {
+    Err(EvalError::new("no such overload"))
 }
 
 /// Reads a line of a table.
-fn read(signature: &'static str, run: Run) -> (&'static str, Overload) {
+fn parse_signature(signature: &'static str, run: Implementation) -> (&'static str, Overload) {
     let (is_dynamic, signature) =
         signature.strip_prefix("dynamic ").map_or((false, signature), |rest| (true, rest));
     let (head, result) = signature.rsplit_once("): ").unwrap_or((signature, "dyn"));
-    let (of, head) = match head.strip_prefix('(').and_then(|head| head.split_once(").")) {
-        Some((of, head)) => (Some(of), head),
+    let (receiver, head) = match head.strip_prefix('(').and_then(|head| head.split_once(").")) {
+        Some((receiver, head)) => (Some(receiver), head),
         None => (None, head),
     };
     let (name, args) = head.split_once('(').unwrap_or((head, ""));
-    let args = of.into_iter().chain(parts(args)).map(type_named).collect();
-    (name, Overload { is_member: of.is_some(), args, result: type_named(result), run, is_dynamic })
+    let args = receiver.into_iter().chain(split_type_list(args)).map(parse_type).collect();
+    (name, Overload { is_member: receiver.is_some(), args, result: parse_type(result), run, is_dynamic })
 }
 
 /// What stands between the commas that are in no bracket.
-fn parts(text: &'static str) -> Vec<&'static str> {
-    let (mut depth, mut start, mut found) = (0, 0, Vec::new());
-    for (at, letter) in text.char_indices() {
-        match letter {
+fn split_type_list(text: &'static str) -> Vec<&'static str> {
+    let (mut depth, mut start, mut types) = (0, 0, Vec::new());
+    for (offset, ch) in text.char_indices() {
+        match ch {
             '<' => depth += 1,
             '>' => depth -= 1,
             ',' if depth == 0 => {
-                found.push(&text[start..at]);
-                start = at + 1;
+                types.push(&text[start..offset]);
+                start = offset + 1;
             }
             _ => {}
         }
     }
     if !text.is_empty() {
-        found.push(&text[start..]);
+        types.push(&text[start..]);
     }
-    found
+    types
 }
 
-fn type_named(name: &'static str) -> Type {
+fn parse_type(name: &'static str) -> Type {
     let name = name.trim();
     if let Some((outer, inner)) = name.strip_suffix('>').and_then(|name| name.split_once('<')) {
-        let mut inner = parts(inner).into_iter().map(type_named);
+        let mut inner = split_type_list(inner).into_iter().map(parse_type);
         let mut next = || inner.next().unwrap_or(Type::Dyn);
         return match outer {
             "list" => Type::list(next()),
@@ -175,7 +180,7 @@ fn type_named(name: &'static str) -> Type {
         "resource" => Type::Opaque(RESOURCE_CHECK),
         "decision" => Type::Opaque(DECISION),
         _ => match name.as_bytes() {
-            [letter @ b'A'..=b'Z'] => Type::Any(char::from(*letter)),
+            [ch @ b'A'..=b'Z'] => Type::Param(char::from(*ch)),
             _ => Type::Dyn,
         },
     }
@@ -186,10 +191,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn signatures_are_read() {
-        let shown = |name: &str| -> Vec<String> {
+    fn signatures_are_parsed() {
+        let signatures = |name: &str| -> Vec<String> {
             let function = find(name).unwrap_or_else(|| panic!("{name}"));
-            let one = |overload: &Overload| {
+            let format_overload = |overload: &Overload| {
                 let args: Vec<String> = overload.args.iter().map(ToString::to_string).collect();
                 format!(
                     "{}({}): {}",
@@ -198,12 +203,12 @@ mod tests {
                     overload.result
                 )
             };
-            function.overloads.iter().map(one).collect()
+            function.overloads.iter().map(format_overload).collect()
         };
-        assert_eq!(shown("sets.contains"), ["(list(A), list(A)): bool"]);
-        assert_eq!(shown("isSorted"), [".(list(A)): bool"]);
-        assert_eq!(shown("format.dns1123Label"), ["(): kubernetes.NamedFormat"]);
-        assert_eq!(shown("@in"), ["(A, list(A)): bool", "(A, map(A, B)): bool"]);
-        assert!(shown("size").contains(&".(string): int".to_owned()));
+        assert_eq!(signatures("sets.contains"), ["(list(A), list(A)): bool"]);
+        assert_eq!(signatures("isSorted"), [".(list(A)): bool"]);
+        assert_eq!(signatures("format.dns1123Label"), ["(): kubernetes.NamedFormat"]);
+        assert_eq!(signatures("@in"), ["(A, list(A)): bool", "(A, map(A, B)): bool"]);
+        assert!(signatures("size").contains(&".(string): int".to_owned()));
     }
 }

@@ -4,64 +4,68 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use super::{Entry, Outcome, no_overload};
+use super::{Declaration, EvalResult, no_overload};
+use crate::cel::cost_meter::{CostMeter, EvalError};
 use crate::cel::opaque::Opaque;
 use crate::cel::value::Key;
 use crate::cel::value::Value::{self, Bool, Int, String};
-use crate::cel::work::{Fault, Work};
 use crate::structural::formats::Url;
 
-pub(super) const FUNCTIONS: &[Entry] = &[
-    ("ip(string): ip", |args, work| Ok(ip(read(args, 0, work, address)?))),
-    ("isIP(string): bool", |args, work| Ok(Bool(read(args, 0, work, |text| Ok(address(text).is_ok()))?))),
-    ("ip.isCanonical(string): bool", |args, work| {
-        Ok(Bool(read(args, 0, work, |text| Ok(address(text)?.to_string() == text))?))
+pub(super) const FUNCTIONS: &[Declaration] = &[
+    ("ip(string): ip", |args, meter| Ok(ip(parse_arg(args, 0, meter, parse_ip)?))),
+    ("isIP(string): bool", |args, meter| {
+        Ok(Bool(parse_arg(args, 0, meter, |text| Ok(parse_ip(text).is_ok()))?))
     }),
-    ("(ip).family(): int", |args, _| Ok(Int(if own(args)?.is_ipv4() { 4 } else { 6 }))),
-    ("(ip).isUnspecified(): bool", |args, _| Ok(Bool(own(args)?.is_unspecified()))),
-    ("(ip).isLoopback(): bool", |args, _| Ok(Bool(own(args)?.is_loopback()))),
+    ("ip.isCanonical(string): bool", |args, meter| {
+        Ok(Bool(parse_arg(args, 0, meter, |text| Ok(parse_ip(text)?.to_string() == text))?))
+    }),
+    ("(ip).family(): int", |args, _| Ok(Int(if receiver_ip(args)?.is_ipv4() { 4 } else { 6 }))),
+    ("(ip).isUnspecified(): bool", |args, _| Ok(Bool(receiver_ip(args)?.is_unspecified()))),
+    ("(ip).isLoopback(): bool", |args, _| Ok(Bool(receiver_ip(args)?.is_loopback()))),
     ("(ip).isLinkLocalMulticast(): bool", |args, _| {
-        Ok(Bool(match own(args)? {
+        Ok(Bool(match receiver_ip(args)? {
             IpAddr::V4(address) => address.octets()[..3] == [224, 0, 0],
             IpAddr::V6(address) => address.segments()[0] & 0xff0f == 0xff02,
         }))
     }),
-    ("(ip).isLinkLocalUnicast(): bool", |args, _| Ok(Bool(is_link_local(own(args)?)))),
+    ("(ip).isLinkLocalUnicast(): bool", |args, _| Ok(Bool(is_link_local(receiver_ip(args)?)))),
     ("(ip).isGlobalUnicast(): bool", |args, _| {
-        let address = own(args)?;
+        let address = receiver_ip(args)?;
         let is_broadcast = matches!(address, IpAddr::V4(address) if address.is_broadcast());
         let is_other = address.is_unspecified() || address.is_loopback() || address.is_multicast();
         Ok(Bool(!is_broadcast && !is_other && !is_link_local(address)))
     }),
-    ("cidr(string): cidr", |args, work| {
-        let (address, bits) = read(args, 0, work, network)?;
+    ("cidr(string): cidr", |args, meter| {
+        let (address, bits) = parse_arg(args, 0, meter, parse_cidr)?;
         Ok(Value::Opaque(Opaque::Cidr(address, bits)))
     }),
-    ("isCIDR(string): bool", |args, work| Ok(Bool(read(args, 0, work, |text| Ok(network(text).is_ok()))?))),
-    ("(cidr).containsIP(string): bool", |args, work| {
-        let address = read(args, 1, work, address)?;
-        Ok(Bool(holds(own_network(args)?, (address, width(address)))))
+    ("isCIDR(string): bool", |args, meter| {
+        Ok(Bool(parse_arg(args, 0, meter, |text| Ok(parse_cidr(text).is_ok()))?))
+    }),
+    ("(cidr).containsIP(string): bool", |args, meter| {
+        let address = parse_arg(args, 1, meter, parse_ip)?;
+        Ok(Bool(cidr_contains(receiver_cidr(args)?, (address, bit_length(address)))))
     }),
     ("(cidr).containsIP(ip): bool", |args, _| match args {
         [_, Value::Opaque(Opaque::Ip(address))] => {
-            Ok(Bool(holds(own_network(args)?, (*address, width(*address)))))
+            Ok(Bool(cidr_contains(receiver_cidr(args)?, (*address, bit_length(*address)))))
         }
         _ => no_overload(),
     }),
-    ("(cidr).containsCIDR(string): bool", |args, work| {
-        let other = read(args, 1, work, network)?;
-        Ok(Bool(holds(own_network(args)?, other)))
+    ("(cidr).containsCIDR(string): bool", |args, meter| {
+        let other = parse_arg(args, 1, meter, parse_cidr)?;
+        Ok(Bool(cidr_contains(receiver_cidr(args)?, other)))
     }),
     ("(cidr).containsCIDR(cidr): bool", |args, _| match args {
         [_, Value::Opaque(Opaque::Cidr(address, bits))] => {
-            Ok(Bool(holds(own_network(args)?, (*address, *bits))))
+            Ok(Bool(cidr_contains(receiver_cidr(args)?, (*address, *bits))))
         }
         _ => no_overload(),
     }),
-    ("(cidr).ip(): ip", |args, _| Ok(ip(own_network(args)?.0))),
-    ("(cidr).prefixLength(): int", |args, _| Ok(Int(own_network(args)?.1.into()))),
+    ("(cidr).ip(): ip", |args, _| Ok(ip(receiver_cidr(args)?.0))),
+    ("(cidr).prefixLength(): int", |args, _| Ok(Int(receiver_cidr(args)?.1.into()))),
     ("(cidr).masked(): cidr", |args, _| {
-        let (address, bits) = own_network(args)?;
+        let (address, bits) = receiver_cidr(args)?;
         let masked = match address {
             IpAddr::V4(_) => {
                 IpAddr::V4(u32::try_from(masked(address, bits) >> 96).unwrap_or_default().into())
@@ -70,18 +74,20 @@ pub(super) const FUNCTIONS: &[Entry] = &[
         };
         Ok(Value::Opaque(Opaque::Cidr(masked, bits)))
     }),
-    ("url(string): url", |args, work| Ok(Value::Opaque(Opaque::Url(Arc::new(read(args, 0, work, url)?))))),
-    ("isURL(string): bool", |args, work| {
-        Ok(Bool(read(args, 0, work, |text| Ok(Url::validate(text).is_ok()))?))
+    ("url(string): url", |args, meter| {
+        Ok(Value::Opaque(Opaque::Url(Arc::new(parse_arg(args, 0, meter, url)?))))
     }),
-    ("(url).getScheme(): string", |args, work| part(args, work, |url| &url.scheme)),
-    ("(url).getHost(): string", |args, work| part(args, work, |url| &url.host)),
-    ("(url).getHostname(): string", |args, work| part(args, work, |url| url.host_and_port().0)),
-    ("(url).getPort(): string", |args, work| part(args, work, |url| url.host_and_port().1)),
-    ("(url).getEscapedPath(): string", |args, work| part(args, work, |url| &url.path)),
-    ("(url).getQuery(): map<string, list<string>>", |args, work| {
+    ("isURL(string): bool", |args, meter| {
+        Ok(Bool(parse_arg(args, 0, meter, |text| Ok(Url::validate(text).is_ok()))?))
+    }),
+    ("(url).getScheme(): string", |args, meter| url_component(args, meter, |url| &url.scheme)),
+    ("(url).getHost(): string", |args, meter| url_component(args, meter, |url| &url.host)),
+    ("(url).getHostname(): string", |args, meter| url_component(args, meter, |url| url.host_and_port().0)),
+    ("(url).getPort(): string", |args, meter| url_component(args, meter, |url| url.host_and_port().1)),
+    ("(url).getEscapedPath(): string", |args, meter| url_component(args, meter, |url| &url.path)),
+    ("(url).getQuery(): map<string, list<string>>", |args, meter| {
         let [Value::Opaque(Opaque::Url(url))] = args else { return no_overload() };
-        work.charge(url.query.len() as u64 + 20)?;
+        meter.charge(url.query.len() as u64 + 20)?;
         let mut query: BTreeMap<Key, Vec<Value<'_>>> = BTreeMap::new();
         for (name, value) in url.parameters() {
             query.entry(Key::Text(name.into())).or_default().push(Value::text(value));
@@ -91,15 +97,15 @@ pub(super) const FUNCTIONS: &[Entry] = &[
 ];
 
 /// Reads the text among the arguments.
-fn read<T>(
+fn parse_arg<T>(
     args: &[Value<'_>],
-    at: usize,
-    work: &mut Work,
-    read: impl Fn(&str) -> Result<T, std::string::String>,
-) -> Result<T, Fault> {
-    let Some(String(text)) = args.get(at) else { return Err(Fault::new("no such overload")) };
-    work.letters(text.len())?;
-    read(text).map_err(Fault::new)
+    index: usize,
+    meter: &mut CostMeter,
+    parse: impl Fn(&str) -> Result<T, std::string::String>,
+) -> Result<T, EvalError> {
+    let Some(String(text)) = args.get(index) else { return Err(EvalError::new("no such overload")) };
+    meter.charge_chars(text.len())?;
+    parse(text).map_err(EvalError::new)
 }
 
 fn ip<'a>(address: IpAddr) -> Value<'a> {
@@ -107,21 +113,21 @@ fn ip<'a>(address: IpAddr) -> Value<'a> {
 }
 
 /// The address that a function is called on.
-fn own(args: &[Value<'_>]) -> Result<IpAddr, Fault> {
+fn receiver_ip(args: &[Value<'_>]) -> Result<IpAddr, EvalError> {
     match args.first() {
         Some(Value::Opaque(Opaque::Ip(address))) => Ok(*address),
-        _ => Err(Fault::new("no such overload")),
+        _ => Err(EvalError::new("no such overload")),
     }
 }
 
-fn own_network(args: &[Value<'_>]) -> Result<(IpAddr, u8), Fault> {
+fn receiver_cidr(args: &[Value<'_>]) -> Result<(IpAddr, u8), EvalError> {
     match args.first() {
         Some(Value::Opaque(Opaque::Cidr(address, bits))) => Ok((*address, *bits)),
-        _ => Err(Fault::new("no such overload")),
+        _ => Err(EvalError::new("no such overload")),
     }
 }
 
-fn address(text: &str) -> Result<IpAddr, std::string::String> {
+fn parse_ip(text: &str) -> Result<IpAddr, std::string::String> {
     let address: IpAddr = text
         .parse()
         .map_err(|error| format!("IP Address {text:?} parse error during conversion from string: {error}"))?;
@@ -133,30 +139,32 @@ fn address(text: &str) -> Result<IpAddr, std::string::String> {
     }
 }
 
-fn network(text: &str) -> Result<(IpAddr, u8), std::string::String> {
-    let wrong = || format!("network address parse error during conversion from string: {text:?} is no CIDR");
-    let (front, bits) = text.split_once('/').ok_or_else(wrong)?;
-    let is_plain = bits == "0" || !bits.starts_with(['0', '+']);
-    let bits: u8 = bits.parse().ok().filter(|_| is_plain).ok_or_else(wrong)?;
-    let address = address(front).map_err(|_| wrong())?;
-    if bits > width(address) { Err(wrong()) } else { Ok((address, bits)) }
+fn parse_cidr(text: &str) -> Result<(IpAddr, u8), std::string::String> {
+    let error = || format!("network address parse error during conversion from string: {text:?} is no CIDR");
+    let (ip_text, bits) = text.split_once('/').ok_or_else(error)?;
+    let is_canonical = bits == "0" || !bits.starts_with(['0', '+']);
+    let bits: u8 = bits.parse().ok().filter(|_| is_canonical).ok_or_else(error)?;
+    let address = parse_ip(ip_text).map_err(|_| error())?;
+    if bits > bit_length(address) { Err(error()) } else { Ok((address, bits)) }
 }
 
-fn width(address: IpAddr) -> u8 {
+fn bit_length(address: IpAddr) -> u8 {
     if address.is_ipv4() { 32 } else { 128 }
 }
 
 /// The first bits of an address; those of version 4 stand at the top.
 fn masked(address: IpAddr, bits: u8) -> u128 {
-    let whole = match address {
+    let raw = match address {
         IpAddr::V4(address) => u128::from(u32::from(address)) << 96,
         IpAddr::V6(address) => address.into(),
     };
-    if bits == 0 { 0 } else { whole & (u128::MAX << (128 - u32::from(bits))) }
+    if bits == 0 { 0 } else { raw & (u128::MAX << (128 - u32::from(bits))) }
 }
 
-fn holds(all: (IpAddr, u8), part: (IpAddr, u8)) -> bool {
-    all.0.is_ipv4() == part.0.is_ipv4() && all.1 <= part.1 && masked(all.0, all.1) == masked(part.0, all.1)
+fn cidr_contains(outer: (IpAddr, u8), inner: (IpAddr, u8)) -> bool {
+    outer.0.is_ipv4() == inner.0.is_ipv4()
+        && outer.1 <= inner.1
+        && masked(outer.0, outer.1) == masked(inner.0, outer.1)
 }
 
 fn is_link_local(address: IpAddr) -> bool {
@@ -166,13 +174,13 @@ fn is_link_local(address: IpAddr) -> bool {
     }
 }
 
-fn part<'a>(args: &[Value<'a>], work: &mut Work, part: fn(&Url) -> &str) -> Outcome<'a> {
+fn url_component<'a>(args: &[Value<'a>], meter: &mut CostMeter, part: fn(&Url) -> &str) -> EvalResult<'a> {
     match args {
-        [Value::Opaque(Opaque::Url(url))] => Value::text(part(url)).charged(work),
+        [Value::Opaque(Opaque::Url(url))] => Value::text(part(url)).charged(meter),
         _ => no_overload(),
     }
 }
 
 fn url(text: &str) -> Result<Url, std::string::String> {
-    Url::parse(text).map_err(|why| format!("URL parse error during conversion from string: {why}"))
+    Url::parse(text).map_err(|reason| format!("URL parse error during conversion from string: {reason}"))
 }

@@ -4,47 +4,47 @@ use std::cmp::Ordering;
 
 use jiff::SignedDuration;
 
-use super::{Entry, Outcome, compare, equal, no_overload};
+use super::{Declaration, EvalResult, compare, equal, no_overload};
+use crate::cel::cost_meter::{CostMeter, EvalError};
 use crate::cel::value::Value::{self, Bool, Bytes, Double, Duration, Int, List, String, Timestamp, Uint};
-use crate::cel::work::{Fault, Work};
 
-pub(super) const FUNCTIONS: &[Entry] = &[
-    ("_+_(int, int): int", |args, _| ints(args, i64::checked_add)),
-    ("_+_(uint, uint): uint", |args, _| uints(args, u64::checked_add)),
-    ("_+_(double, double): double", |args, _| doubles(args, |a, b| a + b)),
-    ("_+_(string, string): string", join),
-    ("_+_(bytes, bytes): bytes", join),
-    ("_+_(list<A>, list<A>): list<A>", |args, work| super::lists::joined(args, work)),
-    ("_+_(timestamp, duration): timestamp", |args, _| later(args, false)),
+pub(super) const FUNCTIONS: &[Declaration] = &[
+    ("_+_(int, int): int", |args, _| int_op(args, i64::checked_add)),
+    ("_+_(uint, uint): uint", |args, _| uint_op(args, u64::checked_add)),
+    ("_+_(double, double): double", |args, _| double_op(args, |a, b| a + b)),
+    ("_+_(string, string): string", concat),
+    ("_+_(bytes, bytes): bytes", concat),
+    ("_+_(list<A>, list<A>): list<A>", |args, meter| super::lists::concat(args, meter)),
+    ("_+_(timestamp, duration): timestamp", |args, _| shift_timestamp(args, false)),
     ("_+_(duration, timestamp): timestamp", |args, _| match args {
-        [span, moment] => later(&[moment.clone(), span.clone()], false),
+        [duration, timestamp] => shift_timestamp(&[timestamp.clone(), duration.clone()], false),
         _ => no_overload(),
     }),
-    ("_+_(duration, duration): duration", |args, _| spans(args, SignedDuration::checked_add)),
-    ("_-_(int, int): int", |args, _| ints(args, i64::checked_sub)),
-    ("_-_(uint, uint): uint", |args, _| uints(args, u64::checked_sub)),
-    ("_-_(double, double): double", |args, _| doubles(args, |a, b| a - b)),
-    ("_-_(timestamp, duration): timestamp", |args, _| later(args, true)),
+    ("_+_(duration, duration): duration", |args, _| duration_op(args, SignedDuration::checked_add)),
+    ("_-_(int, int): int", |args, _| int_op(args, i64::checked_sub)),
+    ("_-_(uint, uint): uint", |args, _| uint_op(args, u64::checked_sub)),
+    ("_-_(double, double): double", |args, _| double_op(args, |a, b| a - b)),
+    ("_-_(timestamp, duration): timestamp", |args, _| shift_timestamp(args, true)),
     ("_-_(timestamp, timestamp): duration", |args, _| match args {
         [Timestamp(a), Timestamp(b)] => Value::duration(a.since_epoch - b.since_epoch),
         _ => no_overload(),
     }),
-    ("_-_(duration, duration): duration", |args, _| spans(args, SignedDuration::checked_sub)),
-    ("_*_(int, int): int", |args, _| ints(args, i64::checked_mul)),
-    ("_*_(uint, uint): uint", |args, _| uints(args, u64::checked_mul)),
-    ("_*_(double, double): double", |args, _| doubles(args, |a, b| a * b)),
+    ("_-_(duration, duration): duration", |args, _| duration_op(args, SignedDuration::checked_sub)),
+    ("_*_(int, int): int", |args, _| int_op(args, i64::checked_mul)),
+    ("_*_(uint, uint): uint", |args, _| uint_op(args, u64::checked_mul)),
+    ("_*_(double, double): double", |args, _| double_op(args, |a, b| a * b)),
     ("_/_(int, int): int", |args, _| {
-        not_by_zero(args, "division").and_then(|()| ints(args, i64::checked_div))
+        check_divisor(args, "division").and_then(|()| int_op(args, i64::checked_div))
     }),
     ("_/_(uint, uint): uint", |args, _| {
-        not_by_zero(args, "division").and_then(|()| uints(args, u64::checked_div))
+        check_divisor(args, "division").and_then(|()| uint_op(args, u64::checked_div))
     }),
-    ("_/_(double, double): double", |args, _| doubles(args, |a, b| a / b)),
+    ("_/_(double, double): double", |args, _| double_op(args, |a, b| a / b)),
     ("_%_(int, int): int", |args, _| {
-        not_by_zero(args, "modulus").and_then(|()| ints(args, i64::checked_rem))
+        check_divisor(args, "modulus").and_then(|()| int_op(args, i64::checked_rem))
     }),
     ("_%_(uint, uint): uint", |args, _| {
-        not_by_zero(args, "modulus").and_then(|()| uints(args, u64::checked_rem))
+        check_divisor(args, "modulus").and_then(|()| uint_op(args, u64::checked_rem))
     }),
     ("-_(int): int", |args, _| match args {
         [Int(value)] => value.checked_neg().map(Int).ok_or_else(overflow),
@@ -62,12 +62,12 @@ pub(super) const FUNCTIONS: &[Entry] = &[
         [Bool(value)] => Ok(Bool(!value)),
         _ => no_overload(),
     }),
-    ("_==_(A, A): bool", |args, work| match args {
-        [a, b] => Ok(Bool(equal(a, b, work)?)),
+    ("_==_(A, A): bool", |args, meter| match args {
+        [a, b] => Ok(Bool(equal(a, b, meter)?)),
         _ => no_overload(),
     }),
-    ("_!=_(A, A): bool", |args, work| match args {
-        [a, b] => Ok(Bool(!equal(a, b, work)?)),
+    ("_!=_(A, A): bool", |args, meter| match args {
+        [a, b] => Ok(Bool(!equal(a, b, meter)?)),
         _ => no_overload(),
     }),
     ("_<_(int, int): bool", less),
@@ -84,137 +84,141 @@ pub(super) const FUNCTIONS: &[Entry] = &[
     ("_<_(uint, int): bool", less),
     ("_<_(double, int): bool", less),
     ("_<_(double, uint): bool", less),
-    ("_<=_(int, int): bool", at_most),
-    ("_<=_(uint, uint): bool", at_most),
-    ("_<=_(double, double): bool", at_most),
-    ("_<=_(string, string): bool", at_most),
-    ("_<=_(bool, bool): bool", at_most),
-    ("_<=_(bytes, bytes): bool", at_most),
-    ("_<=_(timestamp, timestamp): bool", at_most),
-    ("_<=_(duration, duration): bool", at_most),
-    ("_<=_(int, double): bool", at_most),
-    ("_<=_(int, uint): bool", at_most),
-    ("_<=_(uint, double): bool", at_most),
-    ("_<=_(uint, int): bool", at_most),
-    ("_<=_(double, int): bool", at_most),
-    ("_<=_(double, uint): bool", at_most),
-    ("_>_(int, int): bool", more),
-    ("_>_(uint, uint): bool", more),
-    ("_>_(double, double): bool", more),
-    ("_>_(string, string): bool", more),
-    ("_>_(bool, bool): bool", more),
-    ("_>_(bytes, bytes): bool", more),
-    ("_>_(timestamp, timestamp): bool", more),
-    ("_>_(duration, duration): bool", more),
-    ("_>_(int, double): bool", more),
-    ("_>_(int, uint): bool", more),
-    ("_>_(uint, double): bool", more),
-    ("_>_(uint, int): bool", more),
-    ("_>_(double, int): bool", more),
-    ("_>_(double, uint): bool", more),
-    ("_>=_(int, int): bool", at_least),
-    ("_>=_(uint, uint): bool", at_least),
-    ("_>=_(double, double): bool", at_least),
-    ("_>=_(string, string): bool", at_least),
-    ("_>=_(bool, bool): bool", at_least),
-    ("_>=_(bytes, bytes): bool", at_least),
-    ("_>=_(timestamp, timestamp): bool", at_least),
-    ("_>=_(duration, duration): bool", at_least),
-    ("_>=_(int, double): bool", at_least),
-    ("_>=_(int, uint): bool", at_least),
-    ("_>=_(uint, double): bool", at_least),
-    ("_>=_(uint, int): bool", at_least),
-    ("_>=_(double, int): bool", at_least),
-    ("_>=_(double, uint): bool", at_least),
+    ("_<=_(int, int): bool", less_or_equal),
+    ("_<=_(uint, uint): bool", less_or_equal),
+    ("_<=_(double, double): bool", less_or_equal),
+    ("_<=_(string, string): bool", less_or_equal),
+    ("_<=_(bool, bool): bool", less_or_equal),
+    ("_<=_(bytes, bytes): bool", less_or_equal),
+    ("_<=_(timestamp, timestamp): bool", less_or_equal),
+    ("_<=_(duration, duration): bool", less_or_equal),
+    ("_<=_(int, double): bool", less_or_equal),
+    ("_<=_(int, uint): bool", less_or_equal),
+    ("_<=_(uint, double): bool", less_or_equal),
+    ("_<=_(uint, int): bool", less_or_equal),
+    ("_<=_(double, int): bool", less_or_equal),
+    ("_<=_(double, uint): bool", less_or_equal),
+    ("_>_(int, int): bool", greater),
+    ("_>_(uint, uint): bool", greater),
+    ("_>_(double, double): bool", greater),
+    ("_>_(string, string): bool", greater),
+    ("_>_(bool, bool): bool", greater),
+    ("_>_(bytes, bytes): bool", greater),
+    ("_>_(timestamp, timestamp): bool", greater),
+    ("_>_(duration, duration): bool", greater),
+    ("_>_(int, double): bool", greater),
+    ("_>_(int, uint): bool", greater),
+    ("_>_(uint, double): bool", greater),
+    ("_>_(uint, int): bool", greater),
+    ("_>_(double, int): bool", greater),
+    ("_>_(double, uint): bool", greater),
+    ("_>=_(int, int): bool", greater_or_equal),
+    ("_>=_(uint, uint): bool", greater_or_equal),
+    ("_>=_(double, double): bool", greater_or_equal),
+    ("_>=_(string, string): bool", greater_or_equal),
+    ("_>=_(bool, bool): bool", greater_or_equal),
+    ("_>=_(bytes, bytes): bool", greater_or_equal),
+    ("_>=_(timestamp, timestamp): bool", greater_or_equal),
+    ("_>=_(duration, duration): bool", greater_or_equal),
+    ("_>=_(int, double): bool", greater_or_equal),
+    ("_>=_(int, uint): bool", greater_or_equal),
+    ("_>=_(uint, double): bool", greater_or_equal),
+    ("_>=_(uint, int): bool", greater_or_equal),
+    ("_>=_(double, int): bool", greater_or_equal),
+    ("_>=_(double, uint): bool", greater_or_equal),
 ];
 
-fn overflow() -> Fault {
-    Fault::new("integer overflow")
+fn overflow() -> EvalError {
+    EvalError::new("integer overflow")
 }
 
-fn ints<'a>(args: &[Value<'a>], operation: fn(i64, i64) -> Option<i64>) -> Outcome<'a> {
+fn int_op<'a>(args: &[Value<'a>], operation: fn(i64, i64) -> Option<i64>) -> EvalResult<'a> {
     match args {
         [Int(a), Int(b)] => operation(*a, *b).map(Int).ok_or_else(overflow),
         _ => no_overload(),
     }
 }
 
-fn uints<'a>(args: &[Value<'a>], operation: fn(u64, u64) -> Option<u64>) -> Outcome<'a> {
+fn uint_op<'a>(args: &[Value<'a>], operation: fn(u64, u64) -> Option<u64>) -> EvalResult<'a> {
     match args {
         [Uint(a), Uint(b)] => {
-            operation(*a, *b).map(Uint).ok_or_else(|| Fault::new("unsigned integer overflow"))
+            operation(*a, *b).map(Uint).ok_or_else(|| EvalError::new("unsigned integer overflow"))
         }
         _ => no_overload(),
     }
 }
 
-fn doubles<'a>(args: &[Value<'a>], operation: fn(f64, f64) -> f64) -> Outcome<'a> {
+fn double_op<'a>(args: &[Value<'a>], operation: fn(f64, f64) -> f64) -> EvalResult<'a> {
     match args {
         [Double(a), Double(b)] => Ok(Double(operation(*a, *b))),
         _ => no_overload(),
     }
 }
 
-fn not_by_zero(args: &[Value<'_>], what: &str) -> Result<(), Fault> {
+fn check_divisor(args: &[Value<'_>], operation: &str) -> Result<(), EvalError> {
     match args {
-        [_, Int(0) | Uint(0)] => Err(Fault::new(format!("{what} by zero"))),
+        [_, Int(0) | Uint(0)] => Err(EvalError::new(format!("{operation} by zero"))),
         _ => Ok(()),
     }
 }
 
 /// A moment, and a span of time that is added or taken away.
-fn later<'a>(args: &[Value<'a>], is_before: bool) -> Outcome<'a> {
-    let [Timestamp(moment), Duration(span)] = args else { return no_overload() };
-    moment.plus(if is_before { -*span } else { *span }).map(Timestamp)
+fn shift_timestamp<'a>(args: &[Value<'a>], subtract: bool) -> EvalResult<'a> {
+    let [Timestamp(timestamp), Duration(duration)] = args else { return no_overload() };
+    timestamp.plus(if subtract { -*duration } else { *duration }).map(Timestamp)
 }
 
-fn spans<'a>(
+fn duration_op<'a>(
     args: &[Value<'a>],
     operation: fn(SignedDuration, SignedDuration) -> Option<SignedDuration>,
-) -> Outcome<'a> {
+) -> EvalResult<'a> {
     match args {
         [Duration(a), Duration(b)] => operation(*a, *b).ok_or_else(overflow).and_then(Value::duration),
         _ => no_overload(),
     }
 }
 
-fn join<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {
+fn concat<'a>(args: &[Value<'a>], meter: &mut CostMeter) -> EvalResult<'a> {
     match args {
         [String(a), String(b)] => {
-            work.letters(a.len() + b.len())?;
+            meter.charge_chars(a.len() + b.len())?;
             Ok(Value::text([&**a, &**b].concat()))
         }
         [Bytes(a), Bytes(b)] => {
-            work.letters(a.len() + b.len())?;
+            meter.charge_chars(a.len() + b.len())?;
             Ok(Bytes([&**a, &**b].concat().into()))
         }
         _ => no_overload(),
     }
 }
 
-fn ordered<'a>(args: &[Value<'a>], work: &mut Work, is_so: fn(Ordering) -> bool) -> Outcome<'a> {
+fn compare_with<'a>(
+    args: &[Value<'a>],
+    meter: &mut CostMeter,
+    predicate: fn(Ordering) -> bool,
+) -> EvalResult<'a> {
     let [a, b] = args else { return no_overload() };
     if let (String(a), String(b)) = (a, b) {
-        work.letters(a.len().min(b.len()))?;
+        meter.charge_chars(a.len().min(b.len()))?;
     }
     match (a, b) {
         (List(_), _) | (_, List(_)) => no_overload(),
-        _ => Ok(Bool(compare(a, b).is_some_and(is_so))),
+        _ => Ok(Bool(compare(a, b).is_some_and(predicate))),
     }
 }
 
-fn less<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {
-    ordered(args, work, Ordering::is_lt)
+fn less<'a>(args: &[Value<'a>], meter: &mut CostMeter) -> EvalResult<'a> {
+    compare_with(args, meter, Ordering::is_lt)
 }
 
-fn at_most<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {
-    ordered(args, work, Ordering::is_le)
+fn less_or_equal<'a>(args: &[Value<'a>], meter: &mut CostMeter) -> EvalResult<'a> {
+    compare_with(args, meter, Ordering::is_le)
 }
 
-fn more<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {
-    ordered(args, work, Ordering::is_gt)
+fn greater<'a>(args: &[Value<'a>], meter: &mut CostMeter) -> EvalResult<'a> {
+    compare_with(args, meter, Ordering::is_gt)
 }
 
-fn at_least<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {
-    ordered(args, work, Ordering::is_ge)
+fn greater_or_equal<'a>(args: &[Value<'a>], meter: &mut CostMeter) -> EvalResult<'a> {
+    compare_with(args, meter, Ordering::is_ge)
 }

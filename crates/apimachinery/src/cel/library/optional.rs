@@ -1,11 +1,11 @@
 //! Values that may be absent (cel-go's `OptionalTypes`).
 
 use super::lists::as_index;
-use super::{Entry, Outcome, no_overload};
+use super::{Declaration, EvalResult, no_overload};
+use crate::cel::cost_meter::{CostMeter, EvalError};
 use crate::cel::value::Value::{self, Bool, Bytes, Double, Int, List, Map, Optional, String, Uint};
-use crate::cel::work::{Fault, Work};
 
-pub(super) const FUNCTIONS: &[Entry] = &[
+pub(super) const FUNCTIONS: &[Declaration] = &[
     ("optional.of(A): optional<A>", |args, _| match args {
         [value] => Ok(some(value.clone())),
         _ => no_overload(),
@@ -22,27 +22,27 @@ pub(super) const FUNCTIONS: &[Entry] = &[
     }),
     ("(optional<A>).value(): A", |args, _| match args {
         [Optional(Some(value))] => Ok((**value).clone()),
-        [Optional(None)] => Err(Fault::new("optional.none() dereference")),
+        [Optional(None)] => Err(EvalError::new("optional.none() dereference")),
         _ => no_overload(),
     }),
     ("(optional<A>).or(optional<A>): optional<A>", alternative),
     ("(optional<A>).orValue(A): A", alternative),
-    ("_[?_](list<A>, int): optional<A>", looked_up),
-    ("_[?_](map<A, B>, A): optional<B>", looked_up),
-    ("_[?_](optional<list<A>>, int): optional<A>", looked_up),
-    ("_[?_](optional<map<A, B>>, A): optional<B>", looked_up),
-    ("_[_](optional<list<A>>, int): optional<A>", looked_up),
-    ("_[_](optional<map<A, B>>, A): optional<B>", looked_up),
-    ("dynamic _[?_](dyn, dyn): dyn", looked_up),
-    ("dynamic _[_](optional<A>, dyn): dyn", looked_up),
+    ("_[?_](list<A>, int): optional<A>", optional_index),
+    ("_[?_](map<A, B>, A): optional<B>", optional_index),
+    ("_[?_](optional<list<A>>, int): optional<A>", optional_index),
+    ("_[?_](optional<map<A, B>>, A): optional<B>", optional_index),
+    ("_[_](optional<list<A>>, int): optional<A>", optional_index),
+    ("_[_](optional<map<A, B>>, A): optional<B>", optional_index),
+    ("dynamic _[?_](dyn, dyn): dyn", optional_index),
+    ("dynamic _[_](optional<A>, dyn): dyn", optional_index),
     ("optional.unwrap(list<optional<A>>): list<A>", unwrap),
     ("(list<optional<A>>).unwrapOpt(): list<A>", unwrap),
-    ("(list<A>).first(): optional<A>", |args, work| match args {
-        [list] => looked_up(&[list.clone(), Int(0)], work),
+    ("(list<A>).first(): optional<A>", |args, meter| match args {
+        [list] => optional_index(&[list.clone(), Int(0)], meter),
         _ => no_overload(),
     }),
-    ("(list<A>).last(): optional<A>", |args, work| match args {
-        [list @ List(items)] => looked_up(&[list.clone(), Int(items.len() as i64 - 1)], work),
+    ("(list<A>).last(): optional<A>", |args, meter| match args {
+        [list @ List(items)] => optional_index(&[list.clone(), Int(items.len() as i64 - 1)], meter),
         _ => no_overload(),
     }),
 ];
@@ -58,31 +58,31 @@ pub(in crate::cel) fn none<'a>() -> Value<'a> {
 }
 
 /// The evaluator calls `or` and `orValue` only on an absent value.
-fn alternative<'a>(args: &[Value<'a>], _: &mut Work) -> Outcome<'a> {
+fn alternative<'a>(args: &[Value<'a>], _: &mut CostMeter) -> EvalResult<'a> {
     args.last().cloned().map_or_else(no_overload, Ok)
 }
 
-fn looked_up<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {
+fn optional_index<'a>(args: &[Value<'a>], meter: &mut CostMeter) -> EvalResult<'a> {
     let found = match args {
-        [Optional(Some(of)), key] => return looked_up(&[(**of).clone(), key.clone()], work),
+        [Optional(Some(inner)), key] => return optional_index(&[(**inner).clone(), key.clone()], meter),
         [List(list), index] => {
             let Some(index) = as_index(index) else { return no_overload() };
             usize::try_from(index)
                 .ok()
-                .and_then(|at| list.get(at))
-                .map(|item| item.charged(work))
+                .and_then(|position| list.get(position))
+                .map(|item| item.charged(meter))
                 .transpose()?
         }
-        [Map(map), key] => map.index(key, work)?,
+        [Map(map), key] => map.index(key, meter)?,
         _ => None,
     };
     Ok(found.map_or_else(none, some))
 }
 
-fn unwrap<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {
+fn unwrap<'a>(args: &[Value<'a>], meter: &mut CostMeter) -> EvalResult<'a> {
     let [List(list)] = args else { return no_overload() };
     let mut present = Vec::new();
-    for item in list.to_vec(work)? {
+    for item in list.to_vec(meter)? {
         let Optional(value) = item else { return no_overload() };
         present.extend(value.as_deref().cloned());
     }

@@ -1,23 +1,23 @@
 //! Amounts of resources (upstream: `pkg/cel/library/quantity.go`).
 
-use super::{Entry, Outcome, no_overload};
-use crate::cel::amount::Amount;
+use super::{Declaration, EvalResult, no_overload};
+use crate::cel::cost_meter::{CostMeter, EvalError};
 use crate::cel::opaque::Opaque;
+use crate::cel::quantity::CelQuantity;
 use crate::cel::value::Value::{self, Bool, Double, Int, String};
-use crate::cel::work::{Fault, Work};
 
-pub(super) const FUNCTIONS: &[Entry] = &[
-    ("quantity(string): quantity", |args, work| match args {
+pub(super) const FUNCTIONS: &[Declaration] = &[
+    ("quantity(string): quantity", |args, meter| match args {
         [String(text)] => {
-            work.letters(text.len())?;
-            Amount::parse(text).map(amount).map_err(|error| Fault::new(error.to_string()))
+            meter.charge_chars(text.len())?;
+            CelQuantity::parse(text).map(quantity_value).map_err(|error| EvalError::new(error.to_string()))
         }
         _ => no_overload(),
     }),
-    ("isQuantity(string): bool", |args, work| match args {
+    ("isQuantity(string): bool", |args, meter| match args {
         [String(text)] => {
-            work.letters(text.len())?;
-            Ok(Bool(Amount::parse(text).is_ok()))
+            meter.charge_chars(text.len())?;
+            Ok(Bool(CelQuantity::parse(text).is_ok()))
         }
         _ => no_overload(),
     }),
@@ -27,26 +27,30 @@ pub(super) const FUNCTIONS: &[Entry] = &[
         Ok(Bool(matches!(args, [Value::Opaque(Opaque::Quantity(quantity))] if quantity.is_integer())))
     }),
     ("(quantity).asInteger(): int", |args, _| {
-        whole(args).map(Int).ok_or_else(|| Fault::new("cannot convert value to integer"))
+        integer_value(args).map(Int).ok_or_else(|| EvalError::new("cannot convert value to integer"))
     }),
     ("(quantity).asApproximateFloat(): double", |args, _| match args {
         [Value::Opaque(Opaque::Quantity(quantity))] => Ok(Double(quantity.to_float())),
         _ => no_overload(),
     }),
-    ("(quantity).add(quantity): quantity", |args, _| both(args, |a, b| amount(a.plus(b)))),
-    ("(quantity).add(int): quantity", |args, _| both(args, |a, b| amount(a.plus(b)))),
-    ("(quantity).sub(quantity): quantity", |args, _| both(args, |a, b| amount(a.plus(b.negated())))),
-    ("(quantity).sub(int): quantity", |args, _| both(args, |a, b| amount(a.plus(b.negated())))),
-    ("(quantity).isGreaterThan(quantity): bool", |args, _| both(args, |a, b| Bool(a.compare(b).is_gt()))),
-    ("(quantity).isLessThan(quantity): bool", |args, _| both(args, |a, b| Bool(a.compare(b).is_lt()))),
-    ("(quantity).compareTo(quantity): int", |args, _| both(args, |a, b| Int(a.compare(b) as i64))),
+    ("(quantity).add(quantity): quantity", |args, _| binary_op(args, |a, b| quantity_value(a.plus(b)))),
+    ("(quantity).add(int): quantity", |args, _| binary_op(args, |a, b| quantity_value(a.plus(b)))),
+    ("(quantity).sub(quantity): quantity", |args, _| {
+        binary_op(args, |a, b| quantity_value(a.plus(b.negated())))
+    }),
+    ("(quantity).sub(int): quantity", |args, _| binary_op(args, |a, b| quantity_value(a.plus(b.negated())))),
+    ("(quantity).isGreaterThan(quantity): bool", |args, _| {
+        binary_op(args, |a, b| Bool(a.compare(b).is_gt()))
+    }),
+    ("(quantity).isLessThan(quantity): bool", |args, _| binary_op(args, |a, b| Bool(a.compare(b).is_lt()))),
+    ("(quantity).compareTo(quantity): int", |args, _| binary_op(args, |a, b| Int(a.compare(b) as i64))),
 ];
 
-fn amount<'a>(quantity: Amount) -> Value<'a> {
+fn quantity_value<'a>(quantity: CelQuantity) -> Value<'a> {
     Value::Opaque(Opaque::Quantity(quantity.into()))
 }
 
-fn sign<'a>(args: &[Value<'a>], _: &mut Work) -> Outcome<'a> {
+fn sign<'a>(args: &[Value<'a>], _: &mut CostMeter) -> EvalResult<'a> {
     match args {
         [Value::Opaque(Opaque::Quantity(quantity))] => Ok(Int(if quantity.exact.is_zero() {
             0
@@ -59,17 +63,20 @@ fn sign<'a>(args: &[Value<'a>], _: &mut Work) -> Outcome<'a> {
     }
 }
 
-fn whole(args: &[Value<'_>]) -> Option<i64> {
+fn integer_value(args: &[Value<'_>]) -> Option<i64> {
     match args {
         [Value::Opaque(Opaque::Quantity(quantity))] => quantity.to_integer(),
         _ => None,
     }
 }
 
-fn both<'a>(args: &[Value<'a>], operation: impl Fn(Amount, Amount) -> Value<'a>) -> Outcome<'a> {
+fn binary_op<'a>(
+    args: &[Value<'a>],
+    operation: impl Fn(CelQuantity, CelQuantity) -> Value<'a>,
+) -> EvalResult<'a> {
     match args {
         [Value::Opaque(Opaque::Quantity(a)), Value::Opaque(Opaque::Quantity(b))] => Ok(operation(**a, **b)),
-        [Value::Opaque(Opaque::Quantity(a)), Int(b)] => Ok(operation(**a, Amount::from_int(*b))),
+        [Value::Opaque(Opaque::Quantity(a)), Int(b)] => Ok(operation(**a, CelQuantity::from_int(*b))),
         _ => no_overload(),
     }
 }

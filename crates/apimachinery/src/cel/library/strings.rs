@@ -1,70 +1,75 @@
 //! Texts: the standard functions, `ext.Strings` of cel-go (version 2), and Kubernetes' regular expressions. Places are
 //! counted in letters, not in bytes.
 
-use super::{Entry, Outcome, no_overload, shown};
+use super::{Declaration, EvalResult, no_overload, stringify};
+use crate::cel::cost_meter::{CostMeter, EvalError};
 use crate::cel::value::Text;
 use crate::cel::value::Value::{self, Bool, Bytes, Int, List, String};
-use crate::cel::work::{Fault, Work};
 
-pub(super) const FUNCTIONS: &[Entry] = &[
+pub(super) const FUNCTIONS: &[Declaration] = &[
     ("size(string): int", size),
     ("size(bytes): int", size),
     ("(string).size(): int", size),
     ("(bytes).size(): int", size),
-    ("(string).contains(string): bool", |args, work| {
-        let (text, part) = two(args)?;
-        work.letters(text.len() + part.len())?;
-        Ok(Bool(text.contains(part)))
+    ("(string).contains(string): bool", |args, meter| {
+        let (text, needle) = string_args(args)?;
+        meter.charge_chars(text.len() + needle.len())?;
+        Ok(Bool(text.contains(needle)))
     }),
-    ("(string).startsWith(string): bool", |args, work| {
-        let (text, part) = two(args)?;
-        work.letters(part.len())?;
-        Ok(Bool(text.starts_with(part)))
+    ("(string).startsWith(string): bool", |args, meter| {
+        let (text, needle) = string_args(args)?;
+        meter.charge_chars(needle.len())?;
+        Ok(Bool(text.starts_with(needle)))
     }),
-    ("(string).endsWith(string): bool", |args, work| {
-        let (text, part) = two(args)?;
-        work.letters(part.len())?;
-        Ok(Bool(text.ends_with(part)))
+    ("(string).endsWith(string): bool", |args, meter| {
+        let (text, needle) = string_args(args)?;
+        meter.charge_chars(needle.len())?;
+        Ok(Bool(text.ends_with(needle)))
     }),
     ("(string).matches(string): bool", matches),
     ("matches(string, string): bool", matches),
-    ("(string).find(string): string", |args, work| {
-        let (text, pattern) = two(args)?;
-        let pattern = work.pattern(pattern, text.len())?;
+    ("(string).find(string): string", |args, meter| {
+        let (text, pattern) = string_args(args)?;
+        let pattern = meter.charge_pattern(pattern, text.len())?;
         Ok(Value::text(
-            pattern.regex().map_err(Fault::new)?.find(text).map(|found| found.as_str()).unwrap_or_default(),
+            pattern
+                .regex()
+                .map_err(EvalError::new)?
+                .find(text)
+                .map(|found| found.as_str())
+                .unwrap_or_default(),
         ))
     }),
-    ("(string).findAll(string): list<string>", |args, work| find_all(args, usize::MAX, work)),
-    ("(string).findAll(string, int): list<string>", |args, work| match args {
-        [_, _, Int(most)] => find_all(args, usize::try_from(*most).unwrap_or(usize::MAX), work),
+    ("(string).findAll(string): list<string>", |args, meter| find_all(args, usize::MAX, meter)),
+    ("(string).findAll(string, int): list<string>", |args, meter| match args {
+        [_, _, Int(limit)] => find_all(args, usize::try_from(*limit).unwrap_or(usize::MAX), meter),
         _ => no_overload(),
     }),
-    ("(string).charAt(int): string", |args, work| {
-        let [String(text), Int(at)] = args else { return no_overload() };
-        work.letters(text.len())?;
+    ("(string).charAt(int): string", |args, meter| {
+        let [String(text), Int(index)] = args else { return no_overload() };
+        meter.charge_chars(text.len())?;
         let count = text.chars().count();
-        let at = usize::try_from(*at).ok().filter(|at| *at <= count);
-        let at = at.ok_or_else(|| {
-            Fault::new(format!("index out of range: {}", shown(&args[1]).unwrap_or_default()))
+        let index = usize::try_from(*index).ok().filter(|index| *index <= count);
+        let index = index.ok_or_else(|| {
+            EvalError::new(format!("index out of range: {}", stringify(&args[1]).unwrap_or_default()))
         })?;
-        Ok(Value::text(text.chars().nth(at).map(|letter| letter.to_string()).unwrap_or_default()))
+        Ok(Value::text(text.chars().nth(index).map(|letter| letter.to_string()).unwrap_or_default()))
     }),
-    ("(string).indexOf(string): int", |args, work| index_of(args, false, work)),
-    ("(string).indexOf(string, int): int", |args, work| index_of(args, false, work)),
-    ("(string).lastIndexOf(string): int", |args, work| index_of(args, true, work)),
-    ("(string).lastIndexOf(string, int): int", |args, work| index_of(args, true, work)),
-    ("(string).lowerAscii(): string", |args, work| changed(args, work, str::to_ascii_lowercase)),
-    ("(string).upperAscii(): string", |args, work| changed(args, work, str::to_ascii_uppercase)),
-    ("(string).trim(): string", |args, work| changed(args, work, |text| text.trim().to_owned())),
-    ("(string).replace(string, string): string", |args, work| replace(args, usize::MAX, work)),
-    ("(string).replace(string, string, int): string", |args, work| match args {
-        [_, _, _, Int(most)] => replace(args, usize::try_from(*most).unwrap_or(usize::MAX), work),
+    ("(string).indexOf(string): int", |args, meter| index_of(args, false, meter)),
+    ("(string).indexOf(string, int): int", |args, meter| index_of(args, false, meter)),
+    ("(string).lastIndexOf(string): int", |args, meter| index_of(args, true, meter)),
+    ("(string).lastIndexOf(string, int): int", |args, meter| index_of(args, true, meter)),
+    ("(string).lowerAscii(): string", |args, meter| map_string(args, meter, str::to_ascii_lowercase)),
+    ("(string).upperAscii(): string", |args, meter| map_string(args, meter, str::to_ascii_uppercase)),
+    ("(string).trim(): string", |args, meter| map_string(args, meter, |text| text.trim().to_owned())),
+    ("(string).replace(string, string): string", |args, meter| replace(args, usize::MAX, meter)),
+    ("(string).replace(string, string, int): string", |args, meter| match args {
+        [_, _, _, Int(limit)] => replace(args, usize::try_from(*limit).unwrap_or(usize::MAX), meter),
         _ => no_overload(),
     }),
-    ("(string).split(string): list<string>", |args, work| split(args, usize::MAX, work)),
-    ("(string).split(string, int): list<string>", |args, work| match args {
-        [_, _, Int(most)] => split(args, usize::try_from(*most).unwrap_or(usize::MAX), work),
+    ("(string).split(string): list<string>", |args, meter| split(args, usize::MAX, meter)),
+    ("(string).split(string, int): list<string>", |args, meter| match args {
+        [_, _, Int(limit)] => split(args, usize::try_from(*limit).unwrap_or(usize::MAX), meter),
         _ => no_overload(),
     }),
     ("(string).substring(int): string", substring),
@@ -74,17 +79,17 @@ pub(super) const FUNCTIONS: &[Entry] = &[
 ];
 
 /// The two texts that a function is about.
-fn two<'s>(args: &'s [Value<'_>]) -> Result<(&'s str, &'s str), Fault> {
+fn string_args<'s>(args: &'s [Value<'_>]) -> Result<(&'s str, &'s str), EvalError> {
     match args {
         [String(text), String(other), ..] => Ok((&**text, &**other)),
-        _ => Err(Fault::new("no such overload")),
+        _ => Err(EvalError::new("no such overload")),
     }
 }
 
-fn size<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {
+fn size<'a>(args: &[Value<'a>], meter: &mut CostMeter) -> EvalResult<'a> {
     match args {
         [String(text)] => {
-            work.bytes(text.len() / 8)?;
+            meter.charge_bytes(text.len() / 8)?;
             Ok(Int(text.chars().count() as i64))
         }
         [Bytes(bytes)] => Ok(Int(bytes.len() as i64)),
@@ -92,112 +97,116 @@ fn size<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {
     }
 }
 
-fn matches<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {
-    let (text, pattern) = two(args)?;
-    Ok(Bool(work.pattern(pattern, text.len())?.regex().map_err(Fault::new)?.is_match(text)))
+fn matches<'a>(args: &[Value<'a>], meter: &mut CostMeter) -> EvalResult<'a> {
+    let (text, pattern) = string_args(args)?;
+    Ok(Bool(meter.charge_pattern(pattern, text.len())?.regex().map_err(EvalError::new)?.is_match(text)))
 }
 
-fn find_all<'a>(args: &[Value<'a>], most: usize, work: &mut Work) -> Outcome<'a> {
-    let (text, pattern) = two(args)?;
-    let pattern = work.pattern(pattern, text.len())?;
-    let mut all = Vec::new();
-    for found in pattern.regex().map_err(Fault::new)?.find_iter(text).take(most) {
-        work.charge(1)?;
-        all.push(Value::text(found.as_str()));
+fn find_all<'a>(args: &[Value<'a>], limit: usize, meter: &mut CostMeter) -> EvalResult<'a> {
+    let (text, pattern) = string_args(args)?;
+    let pattern = meter.charge_pattern(pattern, text.len())?;
+    let mut results = Vec::new();
+    for found in pattern.regex().map_err(EvalError::new)?.find_iter(text).take(limit) {
+        meter.charge(1)?;
+        results.push(Value::text(found.as_str()));
     }
-    Ok(Value::list(all))
+    Ok(Value::list(results))
 }
 
-fn changed<'a>(args: &[Value<'a>], work: &mut Work, change: fn(&str) -> std::string::String) -> Outcome<'a> {
+fn map_string<'a>(
+    args: &[Value<'a>],
+    meter: &mut CostMeter,
+    change: fn(&str) -> std::string::String,
+) -> EvalResult<'a> {
     let [String(text)] = args else { return no_overload() };
-    work.letters(text.len())?;
+    meter.charge_chars(text.len())?;
     Ok(Value::text(change(text)))
 }
 
 /// The byte where a letter begins, or where the text ends.
-fn byte(text: &str, letter: i64) -> Result<usize, Fault> {
-    let place = usize::try_from(letter)
-        .ok()
-        .and_then(|letter| text.char_indices().map(|(at, _)| at).chain([text.len()]).nth(letter));
-    place.ok_or_else(|| Fault::new(format!("index out of range: {letter}")))
+fn byte_offset(text: &str, char_index: i64) -> Result<usize, EvalError> {
+    let offset = usize::try_from(char_index).ok().and_then(|char_index| {
+        text.char_indices().map(|(index, _)| index).chain([text.len()]).nth(char_index)
+    });
+    offset.ok_or_else(|| EvalError::new(format!("index out of range: {char_index}")))
 }
 
-fn index_of<'a>(args: &[Value<'a>], is_last: bool, work: &mut Work) -> Outcome<'a> {
-    let (text, part) = two(args)?;
-    work.letters((text.len() + part.len()) * 2)?;
+fn index_of<'a>(args: &[Value<'a>], is_last: bool, meter: &mut CostMeter) -> EvalResult<'a> {
+    let (text, needle) = string_args(args)?;
+    meter.charge_chars((text.len() + needle.len()) * 2)?;
     let found = match (args.get(2), is_last) {
-        (Some(Int(from)), _) if part.is_empty() => return Ok(Int(*from)),
+        (Some(Int(from)), _) if needle.is_empty() => return Ok(Int(*from)),
         (Some(Int(from)), _) if *from >= text.chars().count() as i64 => None,
         (Some(Int(from)), false) => {
-            let from = byte(text, *from)?;
-            text[from..].find(part).map(|at| at + from)
+            let from = byte_offset(text, *from)?;
+            text[from..].find(needle).map(|index| index + from)
         }
         // It begins there at the latest.
         (Some(Int(to)), true) => {
-            let end = byte(text, *to)?.saturating_add(part.len()).min(text.len());
+            let end = byte_offset(text, *to)?.saturating_add(needle.len()).min(text.len());
             let end = text.floor_char_boundary(end);
-            text[..end].rfind(part)
+            text[..end].rfind(needle)
         }
-        (_, false) => text.find(part),
-        (_, true) => text.rfind(part),
+        (_, false) => text.find(needle),
+        (_, true) => text.rfind(needle),
     };
-    Ok(Int(found.map_or(-1, |at| text[..at].chars().count() as i64)))
+    Ok(Int(found.map_or(-1, |index| text[..index].chars().count() as i64)))
 }
 
-fn replace<'a>(args: &[Value<'a>], most: usize, work: &mut Work) -> Outcome<'a> {
+fn replace<'a>(args: &[Value<'a>], limit: usize, meter: &mut CostMeter) -> EvalResult<'a> {
     let [String(text), String(old), String(new), ..] = args else { return no_overload() };
-    work.letters(text.len() * 2)?;
-    let count = text.matches(&**old).take(most).count();
-    work.letters(count.saturating_mul(new.len()))?;
-    Ok(Value::text(text.replacen(&**old, new, most)))
+    meter.charge_chars(text.len() * 2)?;
+    let count = text.matches(&**old).take(limit).count();
+    meter.charge_chars(count.saturating_mul(new.len()))?;
+    Ok(Value::text(text.replacen(&**old, new, limit)))
 }
 
-fn split<'a>(args: &[Value<'a>], most: usize, work: &mut Work) -> Outcome<'a> {
-    let (text, separator) = two(args)?;
-    work.letters(text.len() * 2)?;
-    if most == 0 {
+fn split<'a>(args: &[Value<'a>], limit: usize, meter: &mut CostMeter) -> EvalResult<'a> {
+    let (text, separator) = string_args(args)?;
+    meter.charge_chars(text.len() * 2)?;
+    if limit == 0 {
         return Ok(Value::list(Vec::new()));
     }
-    work.charge(text.splitn(most, separator).count() as u64)?;
+    meter.charge(text.splitn(limit, separator).count() as u64)?;
     let parts: Vec<Value<'a>> = if separator.is_empty() {
         let mut parts = Vec::new();
         let mut rest = text;
-        while let Some(letter) = rest.chars().next().filter(|_| parts.len() + 1 < most) {
-            parts.push(Value::text(&rest[..letter.len_utf8()]));
-            rest = &rest[letter.len_utf8()..];
+        while let Some(ch) = rest.chars().next().filter(|_| parts.len() + 1 < limit) {
+            parts.push(Value::text(&rest[..ch.len_utf8()]));
+            rest = &rest[ch.len_utf8()..];
         }
         parts.extend((!rest.is_empty()).then(|| Value::text(rest)));
         parts
     } else {
-        text.splitn(most, separator).map(Value::text).collect()
+        text.splitn(limit, separator).map(Value::text).collect()
     };
     Ok(Value::list(parts))
 }
 
-fn substring<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {
+fn substring<'a>(args: &[Value<'a>], meter: &mut CostMeter) -> EvalResult<'a> {
     let [String(text), Int(from), ..] = args else { return no_overload() };
-    work.letters(text.len())?;
+    meter.charge_chars(text.len())?;
     let to = match args.get(2) {
         Some(Int(to)) if to < from => {
-            return Err(Fault::new(format!("invalid substring range. start: {from}, end: {to}")));
+            return Err(EvalError::new(format!("invalid substring range. start: {from}, end: {to}")));
         }
-        Some(Int(to)) => byte(text, *to)?,
+        Some(Int(to)) => byte_offset(text, *to)?,
         _ => text.len(),
     };
-    Ok(Value::text(&text[byte(text, *from)?..to]))
+    Ok(Value::text(&text[byte_offset(text, *from)?..to]))
 }
 
-fn join<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {
+fn join<'a>(args: &[Value<'a>], meter: &mut CostMeter) -> EvalResult<'a> {
     let Some(List(list)) = args.first() else { return no_overload() };
     let separator = match args.get(1) {
         Some(String(separator)) => separator.clone(),
         _ => Text::Borrowed(""),
     };
     let mut joined = std::string::String::new();
-    for (at, item) in list.iter().enumerate() {
+    for (index, item) in list.iter().enumerate() {
         let String(item) = &item else { return no_overload() };
-        work.letters((item.len() + separator.len()) * 2 + 10)?;
-        if at > 0 {
+        meter.charge_chars((item.len() + separator.len()) * 2 + 10)?;
+        if index > 0 {
             joined += &separator;
         }
         joined += item;

@@ -2,12 +2,12 @@
 
 use jiff::civil::DateTime;
 
-use super::{Entry, Outcome};
+use super::{Declaration, EvalResult};
+use crate::cel::cost_meter::{CostMeter, EvalError};
 use crate::cel::value::Value::{self, Duration, Int, String, Timestamp};
-use crate::cel::work::{Fault, Work};
 use crate::schedule;
 
-pub(super) const FUNCTIONS: &[Entry] = &[
+pub(super) const FUNCTIONS: &[Declaration] = &[
     ("(timestamp).getFullYear(): int", year),
     ("(timestamp).getFullYear(string): int", year),
     ("(timestamp).getMonth(): int", month),
@@ -35,7 +35,7 @@ pub(super) const FUNCTIONS: &[Entry] = &[
 ];
 
 /// Returns the UTC offset in seconds, at a Unix time, of a zone such as `Europe/Berlin`, `+02:00`, `-7:30`
-fn offset(name: &str, at: i64) -> Result<i32, Fault> {
+fn offset(name: &str, time: i64) -> Result<i32, EvalError> {
     let (sign, digits) = match name.as_bytes().first() {
         Some(b'-') => (-1, &name[1..]),
         Some(b'+') => (1, &name[1..]),
@@ -54,76 +54,76 @@ fn offset(name: &str, at: i64) -> Result<i32, Fault> {
         Some(offset) => Ok(offset),
         None if matches!(name, "" | "Local") => Ok(0),
         None => {
-            let at = jiff::Timestamp::from_second(at).unwrap_or(jiff::Timestamp::MAX);
-            Ok(schedule::zone(name).map_err(Fault::new)?.to_offset(at).seconds())
+            let time = jiff::Timestamp::from_second(time).unwrap_or(jiff::Timestamp::MAX);
+            Ok(schedule::time_zone(name).map_err(EvalError::new)?.to_offset(time).seconds())
         }
     }
 }
 
-fn civil(args: &[Value<'_>], work: &mut Work) -> Result<(i64, DateTime), Fault> {
+fn civil(args: &[Value<'_>], meter: &mut CostMeter) -> Result<(i64, DateTime), EvalError> {
     match args {
         [Timestamp(value)] => Ok(value.civil(0)),
         [Timestamp(value), String(name)] => {
             // Loading a time zone parses its rules.
-            work.charge(100)?;
+            meter.charge(100)?;
             Ok(value.civil(offset(name, value.seconds())?))
         }
-        _ => Err(Fault::new("no such overload")),
+        _ => Err(EvalError::new("no such overload")),
     }
 }
 
-fn part<'a>(args: &[Value<'a>], work: &mut Work, part: fn(DateTime) -> i64) -> Outcome<'a> {
-    Ok(Int(part(civil(args, work)?.1)))
+fn component<'a>(args: &[Value<'a>], meter: &mut CostMeter, extract: fn(DateTime) -> i64) -> EvalResult<'a> {
+    Ok(Int(extract(civil(args, meter)?.1)))
 }
 
-fn year<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {
-    Ok(Int(civil(args, work)?.0))
+fn year<'a>(args: &[Value<'a>], meter: &mut CostMeter) -> EvalResult<'a> {
+    Ok(Int(civil(args, meter)?.0))
 }
 
-fn month<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {
-    part(args, work, |moment| i64::from(moment.month()) - 1)
+fn month<'a>(args: &[Value<'a>], meter: &mut CostMeter) -> EvalResult<'a> {
+    component(args, meter, |datetime| i64::from(datetime.month()) - 1)
 }
 
-fn date<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {
-    part(args, work, |moment| moment.day().into())
+fn date<'a>(args: &[Value<'a>], meter: &mut CostMeter) -> EvalResult<'a> {
+    component(args, meter, |datetime| datetime.day().into())
 }
 
-fn day_of_month<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {
-    part(args, work, |moment| i64::from(moment.day()) - 1)
+fn day_of_month<'a>(args: &[Value<'a>], meter: &mut CostMeter) -> EvalResult<'a> {
+    component(args, meter, |datetime| i64::from(datetime.day()) - 1)
 }
 
-fn day_of_week<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {
-    part(args, work, |moment| moment.weekday().to_sunday_zero_offset().into())
+fn day_of_week<'a>(args: &[Value<'a>], meter: &mut CostMeter) -> EvalResult<'a> {
+    component(args, meter, |datetime| datetime.weekday().to_sunday_zero_offset().into())
 }
 
-fn day_of_year<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {
-    part(args, work, |moment| i64::from(moment.day_of_year()) - 1)
+fn day_of_year<'a>(args: &[Value<'a>], meter: &mut CostMeter) -> EvalResult<'a> {
+    component(args, meter, |datetime| i64::from(datetime.day_of_year()) - 1)
 }
 
-fn hours<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {
+fn hours<'a>(args: &[Value<'a>], meter: &mut CostMeter) -> EvalResult<'a> {
     match args {
-        [Duration(span)] => Ok(Int(span.as_hours())),
-        _ => part(args, work, |moment| moment.hour().into()),
+        [Duration(duration)] => Ok(Int(duration.as_hours())),
+        _ => component(args, meter, |datetime| datetime.hour().into()),
     }
 }
 
-fn minutes<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {
+fn minutes<'a>(args: &[Value<'a>], meter: &mut CostMeter) -> EvalResult<'a> {
     match args {
-        [Duration(span)] => Ok(Int(span.as_mins())),
-        _ => part(args, work, |moment| moment.minute().into()),
+        [Duration(duration)] => Ok(Int(duration.as_mins())),
+        _ => component(args, meter, |datetime| datetime.minute().into()),
     }
 }
 
-fn seconds<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {
+fn seconds<'a>(args: &[Value<'a>], meter: &mut CostMeter) -> EvalResult<'a> {
     match args {
-        [Duration(span)] => Ok(Int(span.as_secs())),
-        _ => part(args, work, |moment| moment.second().into()),
+        [Duration(duration)] => Ok(Int(duration.as_secs())),
+        _ => component(args, meter, |datetime| datetime.second().into()),
     }
 }
 
-fn milliseconds<'a>(args: &[Value<'a>], work: &mut Work) -> Outcome<'a> {
+fn milliseconds<'a>(args: &[Value<'a>], meter: &mut CostMeter) -> EvalResult<'a> {
     match args {
-        [Duration(span)] => Ok(Int(i64::try_from(span.as_millis()).unwrap_or(i64::MAX))),
-        _ => part(args, work, |moment| moment.millisecond().into()),
+        [Duration(duration)] => Ok(Int(i64::try_from(duration.as_millis()).unwrap_or(i64::MAX))),
+        _ => component(args, meter, |datetime| datetime.millisecond().into()),
     }
 }

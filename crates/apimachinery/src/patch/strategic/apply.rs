@@ -4,12 +4,12 @@ use std::collections::{HashMap, HashSet};
 
 use serde_json::{Map, Value};
 
-use super::order::{identities, in_order};
+use super::order::{identities, reorder};
 use super::{
     DELETE_FROM_LIST, DIRECTIVE, Error, RETAIN_KEYS, SET_ORDER, identity, is_directive, is_replace_marker,
     without_directives,
 };
-use crate::patch::place::{Facts, Place};
+use crate::patch::patch_meta::{PatchMeta, PatchSchema};
 use crate::schema::TypeId;
 
 /// Changes an object of the type as `patch` says. On an error the object is half changed: work on a copy.
@@ -17,15 +17,15 @@ use crate::schema::TypeId;
 /// # Errors
 /// When the patch has the wrong shape, an unknown directive, or a list's item without its key.
 pub fn apply(object: &mut Value, patch: &Value, type_id: TypeId) -> Result<(), Error> {
-    let wrong = || Error::WrongType { field: "patch".to_owned(), expected: "an object" };
-    let (Value::Object(object), Value::Object(patch)) = (object, patch) else { return Err(wrong()) };
-    merge_map(object, patch, Place::of_type(type_id))
+    let type_error = || Error::WrongType { field: "patch".to_owned(), expected: "an object" };
+    let (Value::Object(object), Value::Object(patch)) = (object, patch) else { return Err(type_error()) };
+    merge_map(object, patch, PatchSchema::for_type(type_id))
 }
 
 pub(super) fn merge_map(
     original: &mut Map<String, Value>,
     patch: &Map<String, Value>,
-    place: Place,
+    schema: PatchSchema,
 ) -> Result<(), Error> {
     match patch.get(DIRECTIVE) {
         None => {}
@@ -36,7 +36,7 @@ pub(super) fn merge_map(
                 return Ok(());
             }
             Some("replace") => {
-                if let Some(Value::Object(fields)) = without_directives(&Value::Object(patch.clone()), place)
+                if let Some(Value::Object(fields)) = without_directives(&Value::Object(patch.clone()), schema)
                 {
                     *original = fields;
                 }
@@ -46,7 +46,7 @@ pub(super) fn merge_map(
         },
     }
     retain_keys(original, patch)?;
-    let orders = orders(original, patch, place)?;
+    let orders = element_orders(original, patch, schema)?;
     for (key, values) in patch {
         if let Some(name) = key.strip_prefix(DELETE_FROM_LIST) {
             let values = values.as_array().ok_or_else(|| not_a_list(key))?;
@@ -57,13 +57,14 @@ pub(super) fn merge_map(
         }
     }
     for (key, value) in patch.iter().filter(|(key, _)| !is_directive(key)) {
-        merge_field(original, key, value, &place.field(key))?;
+        merge_field(original, key, value, &schema.field(key))?;
     }
     for order in orders {
         if let Some(Value::Array(list)) = original.get_mut(order.name) {
-            let merge_key = place.field(order.name).merge_key;
-            let wanted = identities(order.wanted, merge_key);
-            *list = in_order(std::mem::take(list), &wanted, &identities(&order.before, merge_key), merge_key);
+            let merge_key = schema.field(order.name).merge_key;
+            let desired = identities(order.desired, merge_key);
+            *list =
+                reorder(std::mem::take(list), &desired, &identities(&order.original, merge_key), merge_key);
         }
     }
     Ok(())
@@ -87,27 +88,27 @@ fn retain_keys(original: &mut Map<String, Value>, patch: &Map<String, Value>) ->
 }
 
 /// An order that the patch asks a list to have, and the list as it was before.
-struct Order<'a> {
+struct ElementOrder<'a> {
     name: &'a str,
-    wanted: &'a [Value],
-    before: Vec<Value>,
+    desired: &'a [Value],
+    original: Vec<Value>,
 }
 
-fn orders<'a>(
+fn element_orders<'a>(
     original: &Map<String, Value>,
     patch: &'a Map<String, Value>,
-    place: Place,
-) -> Result<Vec<Order<'a>>, Error> {
+    schema: PatchSchema,
+) -> Result<Vec<ElementOrder<'a>>, Error> {
     let mut orders = Vec::new();
-    for (key, wanted) in patch {
+    for (key, desired) in patch {
         if let Some(name) = key.strip_prefix(SET_ORDER) {
-            let wanted = wanted.as_array().ok_or_else(|| not_a_list(key))?;
+            let desired = desired.as_array().ok_or_else(|| not_a_list(key))?;
             let change = patch.get(name).and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
-            if !wanted.is_empty() && !stand_in_order(change, wanted, place.field(name).merge_key) {
-                return Err(Error::Disordered { field: name.to_owned() });
+            if !desired.is_empty() && !matches_element_order(change, desired, schema.field(name).merge_key) {
+                return Err(Error::OrderMismatch { field: name.to_owned() });
             }
-            let before = original.get(name).and_then(Value::as_array).cloned().unwrap_or_default();
-            orders.push(Order { name, wanted, before });
+            let original = original.get(name).and_then(Value::as_array).cloned().unwrap_or_default();
+            orders.push(ElementOrder { name, desired, original });
         }
     }
     Ok(orders)
@@ -115,36 +116,36 @@ fn orders<'a>(
 
 /// Whether the items that a patch sets stand in the order that it asks for, with others between them or not (upstream:
 /// `validatePatchWithSetOrderList`).
-fn stand_in_order(change: &[Value], wanted: &[Value], merge_key: Option<&str>) -> bool {
-    let mut wanted = identities(wanted, merge_key).into_iter();
+fn matches_element_order(change: &[Value], desired: &[Value], merge_key: Option<&str>) -> bool {
+    let mut desired = identities(desired, merge_key).into_iter();
     let set = change.iter().filter(|item| item.get(DIRECTIVE).is_none_or(|directive| directive == "merge"));
-    set.filter_map(|item| identity(item, merge_key)).all(|id| wanted.any(|next| next == id))
+    set.filter_map(|item| identity(item, merge_key)).all(|id| desired.any(|next| next == id))
 }
 
 fn merge_field(
     original: &mut Map<String, Value>,
     key: &str,
     change: &Value,
-    facts: &Facts,
+    meta: &PatchMeta,
 ) -> Result<(), Error> {
     if change.is_null() {
         original.remove(key);
         return Ok(());
     }
     match (original.get_mut(key), change) {
-        (_, _) if matches!(facts.place, Place::Opaque) => {}
-        (Some(Value::Object(fields)), Value::Object(change)) if !facts.replaces => {
-            return merge_map(fields, change, facts.place);
+        (_, _) if matches!(meta.schema, PatchSchema::Opaque) => {}
+        (Some(Value::Object(fields)), Value::Object(change)) if !meta.replaces => {
+            return merge_map(fields, change, meta.schema);
         }
-        (Some(Value::Array(items)), Value::Array(change)) if facts.merges => {
-            return match facts.merge_key {
-                Some(merge_key) => merge_items(items, change, key, merge_key, facts.place),
+        (Some(Value::Array(items)), Value::Array(change)) if meta.merges => {
+            return match meta.merge_key {
+                Some(merge_key) => merge_items(items, change, key, merge_key, meta.schema),
                 None => merge_scalars(items, change, key),
             };
         }
         _ => {}
     }
-    match without_directives(change, facts.place) {
+    match without_directives(change, meta.schema) {
         Some(value) => original.insert(key.to_owned(), value),
         None => original.remove(key),
     };
@@ -156,9 +157,9 @@ fn merge_scalars(items: &mut Vec<Value>, change: &[Value], field: &str) -> Resul
         return Err(Error::WrongType { field: field.to_owned(), expected: "a list of scalars" });
     }
     let before = items.clone();
-    let mut held: HashSet<&Value> = before.iter().collect();
-    items.extend(change.iter().filter(|value| held.insert(value)).cloned());
-    *items = in_order(std::mem::take(items), &identities(change, None), &identities(&before, None), None);
+    let mut present: HashSet<&Value> = before.iter().collect();
+    items.extend(change.iter().filter(|value| present.insert(value)).cloned());
+    *items = reorder(std::mem::take(items), &identities(change, None), &identities(&before, None), None);
     Ok(())
 }
 
@@ -167,17 +168,17 @@ fn merge_items(
     change: &[Value],
     field: &str,
     merge_key: &'static str,
-    place: Place,
+    schema: PatchSchema,
 ) -> Result<(), Error> {
     if change.iter().any(is_replace_marker) {
-        let all = without_directives(&Value::Array(change.to_vec()), place);
-        if let Some(Value::Array(all)) = all {
-            *items = all;
+        let replacement = without_directives(&Value::Array(change.to_vec()), schema);
+        if let Some(Value::Array(replacement)) = replacement {
+            *items = replacement;
         }
         return Ok(());
     }
     let before = items.clone();
-    let (mut gone, mut changes) = (HashSet::new(), Vec::new());
+    let (mut deleted, mut changes) = (HashSet::new(), Vec::new());
     for item in change {
         let Value::Object(fields) = item else {
             return Err(Error::WrongType { field: field.to_owned(), expected: "a list of objects" });
@@ -185,27 +186,28 @@ fn merge_items(
         let no_key = || Error::NoMergeKey { field: field.to_owned(), merge_key };
         let id = fields.get(merge_key).ok_or_else(no_key)?;
         if fields.get(DIRECTIVE).is_some_and(|directive| directive == "delete") {
-            gone.insert(id);
+            deleted.insert(id);
         } else {
             changes.push((id, item, fields));
         }
     }
     // As upstream: what is deleted goes before anything is set.
-    items.retain(|item| identity(item, Some(merge_key)).is_none_or(|id| !gone.contains(id)));
+    items.retain(|item| identity(item, Some(merge_key)).is_none_or(|id| !deleted.contains(id)));
     // Of several with the same key the first is meant.
-    let places = items.iter().enumerate().rev();
-    let places = places.filter_map(|(at, item)| Some((identity(item, Some(merge_key))?.clone(), at)));
-    let mut places: HashMap<Value, usize> = places.collect();
+    let positions = items.iter().enumerate().rev();
+    let positions =
+        positions.filter_map(|(index, item)| Some((identity(item, Some(merge_key))?.clone(), index)));
+    let mut positions: HashMap<Value, usize> = positions.collect();
     for (id, item, fields) in changes {
-        match places.get(id).and_then(|at| items.get_mut(*at)) {
-            Some(Value::Object(found)) => merge_map(found, fields, place)?,
+        match positions.get(id).and_then(|index| items.get_mut(*index)) {
+            Some(Value::Object(existing)) => merge_map(existing, fields, schema)?,
             _ => {
-                places.insert(id.clone(), items.len());
-                items.extend(without_directives(item, place));
+                positions.insert(id.clone(), items.len());
+                items.extend(without_directives(item, schema));
             }
         }
     }
-    let (wanted, before) = (identities(change, Some(merge_key)), identities(&before, Some(merge_key)));
-    *items = in_order(std::mem::take(items), &wanted, &before, Some(merge_key));
+    let (desired, before) = (identities(change, Some(merge_key)), identities(&before, Some(merge_key)));
+    *items = reorder(std::mem::take(items), &desired, &before, Some(merge_key));
     Ok(())
 }

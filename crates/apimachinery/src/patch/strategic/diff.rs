@@ -3,11 +3,11 @@
 use serde_json::{Map, Value};
 
 use super::{DELETE_FROM_LIST, DIRECTIVE, RETAIN_KEYS, SET_ORDER, identity};
-use crate::patch::place::{Facts, Place};
+use crate::patch::patch_meta::{PatchMeta, PatchSchema};
 
 /// Which differences a patch shall tell.
 #[derive(Clone, Copy, PartialEq)]
-pub(in crate::patch) enum Changes {
+pub(in crate::patch) enum DiffMode {
     All,
     /// What `modified` has more or otherwise; not what it lacks.
     WithoutDeletions,
@@ -15,12 +15,12 @@ pub(in crate::patch) enum Changes {
     DeletionsOnly,
 }
 
-impl Changes {
-    fn adds(self) -> bool {
+impl DiffMode {
+    fn includes_additions(self) -> bool {
         self != Self::DeletionsOnly
     }
 
-    fn deletes(self) -> bool {
+    fn includes_deletions(self) -> bool {
         self != Self::WithoutDeletions
     }
 }
@@ -28,21 +28,21 @@ impl Changes {
 pub(in crate::patch) fn diff(
     original: &Map<String, Value>,
     modified: &Map<String, Value>,
-    place: Place,
-    changes: Changes,
+    schema: PatchSchema,
+    mode: DiffMode,
 ) -> Map<String, Value> {
     let mut patch = Map::new();
     for (key, after) in modified {
         match original.get(key) {
             Some(before) if before == after => {}
-            Some(before) => diff_field(&mut patch, key, before, after, &place.field(key), changes),
-            None if changes.adds() => {
+            Some(before) => diff_field(&mut patch, key, before, after, &schema.field(key), mode),
+            None if mode.includes_additions() => {
                 patch.insert(key.clone(), after.clone());
             }
             None => {}
         }
     }
-    if changes.deletes() {
+    if mode.includes_deletions() {
         for key in original.keys().filter(|key| !modified.contains_key(*key)) {
             patch.insert(key.clone(), Value::Null);
         }
@@ -55,29 +55,29 @@ fn diff_field(
     key: &str,
     before: &Value,
     after: &Value,
-    facts: &Facts,
-    changes: Changes,
+    meta: &PatchMeta,
+    mode: DiffMode,
 ) {
     match (before, after) {
-        (Value::Object(before), Value::Object(after)) if !facts.replaces && !is_opaque(facts) => {
-            let inner = diff_object(before, after, facts, changes);
+        (Value::Object(before), Value::Object(after)) if !meta.replaces && !is_opaque(meta) => {
+            let inner = diff_object(before, after, meta, mode);
             if !inner.is_empty() {
                 patch.insert(key.to_owned(), Value::Object(inner));
             }
         }
-        (Value::Array(before), Value::Array(after)) if facts.merges => match facts.merge_key {
-            Some(merge_key) => diff_items(patch, key, merge_key, (before, after), facts, changes),
-            None => diff_scalars(patch, key, (before, after), changes),
+        (Value::Array(before), Value::Array(after)) if meta.merges => match meta.merge_key {
+            Some(merge_key) => diff_items(patch, key, merge_key, (before, after), meta, mode),
+            None => diff_scalars(patch, key, (before, after), mode),
         },
-        _ if changes.adds() => {
+        _ if mode.includes_additions() => {
             patch.insert(key.to_owned(), after.clone());
         }
         _ => {}
     }
 }
 
-fn is_opaque(facts: &Facts) -> bool {
-    matches!(facts.place, Place::Opaque)
+fn is_opaque(meta: &PatchMeta) -> bool {
+    matches!(meta.schema, PatchSchema::Opaque)
 }
 
 /// As [`diff`], and says which keys remain where the struct asks for it: it is a union, of which one member's
@@ -85,12 +85,12 @@ fn is_opaque(facts: &Facts) -> bool {
 fn diff_object(
     before: &Map<String, Value>,
     after: &Map<String, Value>,
-    facts: &Facts,
-    changes: Changes,
+    meta: &PatchMeta,
+    mode: DiffMode,
 ) -> Map<String, Value> {
-    let mut patch = diff(before, after, facts.place, changes);
+    let mut patch = diff(before, after, meta.schema, mode);
     let differs = !patch.is_empty() || before.keys().any(|key| !after.contains_key(key));
-    if facts.retains_keys && differs {
+    if meta.retains_keys && differs {
         let mut keys: Vec<&str> =
             after.iter().filter(|(_, value)| !value.is_null()).map(|(key, _)| key.as_str()).collect();
         keys.sort_unstable();
@@ -105,14 +105,14 @@ fn diff_scalars(
     patch: &mut Map<String, Value>,
     key: &str,
     (before, after): (&[Value], &[Value]),
-    changes: Changes,
+    mode: DiffMode,
 ) {
     let missing_in = |from: &[Value], list: &[Value]| -> Vec<Value> {
         from.iter().filter(|value| !list.contains(value)).cloned().collect()
     };
-    let added = if changes.adds() { missing_in(after, before) } else { Vec::new() };
-    let deleted = if changes.deletes() { missing_in(before, after) } else { Vec::new() };
-    let reordered = changes.adds();
+    let added = if mode.includes_additions() { missing_in(after, before) } else { Vec::new() };
+    let deleted = if mode.includes_deletions() { missing_in(before, after) } else { Vec::new() };
+    let reordered = mode.includes_additions();
     if !added.is_empty() {
         patch.insert(key.to_owned(), Value::Array(added));
     }
@@ -130,18 +130,18 @@ fn diff_items(
     key: &str,
     merge_key: &'static str,
     (before, after): (&[Value], &[Value]),
-    facts: &Facts,
-    changes: Changes,
+    meta: &PatchMeta,
+    mode: DiffMode,
 ) {
-    if !can_be_told_apart(before, merge_key) || !can_be_told_apart(after, merge_key) {
+    if !has_unique_keys(before, merge_key) || !has_unique_keys(after, merge_key) {
         // Items with equal keys (a port for TCP and UDP) cannot be merged one by one.
-        if changes.adds() {
+        if mode.includes_additions() {
             let marker = Value::Object(Map::from_iter([(DIRECTIVE.to_owned(), "replace".into())]));
             patch.insert(key.to_owned(), std::iter::once(marker).chain(after.iter().cloned()).collect());
         }
         return;
     }
-    if before.is_empty() && changes.adds() {
+    if before.is_empty() && mode.includes_additions() {
         patch.insert(key.to_owned(), Value::Array(after.to_vec()));
         return;
     }
@@ -151,26 +151,26 @@ fn diff_items(
     let mut items = Vec::new();
     for item in after {
         let Some(id) = identity(item, Some(merge_key)) else { continue };
-        match find(before, id).map(|at| (&before[at], item)) {
+        match find(before, id).map(|index| (&before[index], item)) {
             Some((Value::Object(before), Value::Object(after))) => {
-                let mut inner = diff_object(before, after, facts, changes);
+                let mut inner = diff_object(before, after, meta, mode);
                 if !inner.is_empty() {
                     inner.insert(merge_key.to_owned(), id.clone());
                     items.push(Value::Object(inner));
                 }
             }
-            _ if changes.adds() => items.push(item.clone()),
+            _ if mode.includes_additions() => items.push(item.clone()),
             _ => {}
         }
     }
-    if changes.deletes() {
-        let gone = before.iter().filter_map(|item| identity(item, Some(merge_key)));
-        for id in gone.filter(|id| find(after, id).is_none()) {
+    if mode.includes_deletions() {
+        let old_ids = before.iter().filter_map(|item| identity(item, Some(merge_key)));
+        for id in old_ids.filter(|id| find(after, id).is_none()) {
             let fields = [(merge_key.to_owned(), id.clone()), (DIRECTIVE.to_owned(), "delete".into())];
             items.push(Value::Object(Map::from_iter(fields)));
         }
     }
-    if !items.is_empty() || changes.adds() {
+    if !items.is_empty() || mode.includes_additions() {
         let order = after.iter().filter_map(|item| identity(item, Some(merge_key)));
         let order = order.map(|id| Value::Object(Map::from_iter([(merge_key.to_owned(), id.clone())])));
         patch.insert(format!("{SET_ORDER}{key}"), order.collect());
@@ -180,9 +180,9 @@ fn diff_items(
     }
 }
 
-fn can_be_told_apart(items: &[Value], merge_key: &str) -> bool {
-    items.iter().enumerate().all(|(at, item)| {
+fn has_unique_keys(items: &[Value], merge_key: &str) -> bool {
+    items.iter().enumerate().all(|(index, item)| {
         let id = identity(item, Some(merge_key));
-        id.is_some() && !items[..at].iter().any(|other| identity(other, Some(merge_key)) == id)
+        id.is_some() && !items[..index].iter().any(|other| identity(other, Some(merge_key)) == id)
     })
 }

@@ -15,11 +15,11 @@ mod order;
 pub(super) mod tests;
 
 pub use apply::apply;
-pub(super) use diff::{Changes, diff};
+pub(super) use diff::{DiffMode, diff};
 
 use serde_json::{Map, Value};
 
-use super::place::Place;
+use super::patch_meta::PatchSchema;
 use crate::schema::TypeId;
 
 const DIRECTIVE: &str = "$patch";
@@ -58,7 +58,7 @@ pub enum Error {
     #[error(
         "strategic merge patch: the items of {field:?} are not in the order of \"$setElementOrder/{field}\""
     )]
-    Disordered {
+    OrderMismatch {
         /// The list's name.
         field: String,
     },
@@ -78,7 +78,7 @@ pub enum Error {
 pub fn two_way(original: &Value, modified: &Value, type_id: TypeId) -> Value {
     match (original, modified) {
         (Value::Object(original), Value::Object(modified)) => {
-            Value::Object(diff(original, modified, Place::of_type(type_id), Changes::All))
+            Value::Object(diff(original, modified, PatchSchema::for_type(type_id), DiffMode::All))
         }
         _ => modified.clone(),
     }
@@ -98,22 +98,28 @@ fn is_directive(key: &str) -> bool {
 
 /// What a patch's value is when there is nothing to merge it with: without directives and without nulls.
 /// `None` for what is to be deleted.
-fn without_directives(patch: &Value, place: Place) -> Option<Value> {
-    match (patch, place) {
-        (_, Place::Opaque) => Some(patch.clone()),
+fn without_directives(patch: &Value, schema: PatchSchema) -> Option<Value> {
+    match (patch, schema) {
+        (_, PatchSchema::Opaque) => Some(patch.clone()),
         (Value::Object(fields), _) => {
             if fields.get(DIRECTIVE).is_some_and(|d| d == "delete") {
                 return None;
             }
-            let plain = fields.iter().filter(|(key, value)| !is_directive(key) && !value.is_null());
-            let kept = plain.filter_map(|(key, value)| {
-                Some((key.clone(), without_directives(value, place.field(key).place)?))
+            let data_fields = fields.iter().filter(|(key, value)| !is_directive(key) && !value.is_null());
+            let kept = data_fields.filter_map(|(key, value)| {
+                Some((key.clone(), without_directives(value, schema.field(key).schema)?))
             });
             Some(Value::Object(kept.collect::<Map<_, _>>()))
         }
         (Value::Array(items), _) => {
-            let replaced = |item: &&Value| !is_replace_marker(item);
-            Some(items.iter().filter(replaced).filter_map(|item| without_directives(item, place)).collect())
+            let is_data_item = |item: &&Value| !is_replace_marker(item);
+            Some(
+                items
+                    .iter()
+                    .filter(is_data_item)
+                    .filter_map(|item| without_directives(item, schema))
+                    .collect(),
+            )
         }
         _ => Some(patch.clone()),
     }

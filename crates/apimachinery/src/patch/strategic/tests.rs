@@ -16,7 +16,7 @@ fn check(object: impl Into<Value>, patch: impl Into<Value>, expect: impl Into<Va
 }
 
 #[track_caller]
-fn refused(object: impl Into<Value>, patch: impl Into<Value>, expect: &str) {
+fn assert_rejected(object: impl Into<Value>, patch: impl Into<Value>, expect: &str) {
     let error = apply(&mut object.into(), &patch.into(), pod()).expect_err("refused");
     assert_eq!(error.to_string(), expect);
 }
@@ -103,7 +103,7 @@ fn retain_keys_clears_the_other_members_of_a_union() {
         volumes(json!({"name": "v", "configMap": {"name": "c"}, "$retainKeys": ["name", "configMap"]})),
         volumes(json!({"name": "v", "configMap": {"name": "c"}})),
     );
-    refused(
+    assert_rejected(
         volumes(json!({"name": "v"})),
         volumes(json!({"name": "v", "emptyDir": {}, "$retainKeys": ["name"]})),
         r#"strategic merge patch: "emptyDir" is set, but not in $retainKeys"#,
@@ -133,7 +133,7 @@ fn atomic_lists_are_replaced() {
 }
 
 #[test]
-fn data_that_looks_like_a_patch_is_data() {
+fn directives_in_opaque_data_are_preserved() {
     let revision = Schema::builtin().gvk("apps/v1", "ControllerRevision").expect("a built-in kind");
     let data = json!({"data": {"spec": {"template": {"$patch": "replace", "x": null}}}});
     let mut object = json!({"data": {"old": 1}});
@@ -143,34 +143,38 @@ fn data_that_looks_like_a_patch_is_data() {
 }
 
 #[test]
-fn malformed_patches_are_refused() {
-    refused(json!({}), json!([]), r#"strategic merge patch: "patch" must be an object"#);
-    refused(
+fn malformed_patches_are_rejected() {
+    assert_rejected(json!({}), json!([]), r#"strategic merge patch: "patch" must be an object"#);
+    assert_rejected(
         containers(json!([{"name": "a"}])),
         containers(json!([{"image": "x"}])),
         r#"strategic merge patch: an item of "containers" does not contain the declared merge key "name""#,
     );
-    refused(
+    assert_rejected(
         containers(json!([{"name": "a"}])),
         json!({"spec": {"$setElementOrder/containers": [{"name": "b"}, {"name": "a"}],
             "containers": [{"name": "a"}, {"name": "b"}]}}),
         r#"strategic merge patch: the items of "containers" are not in the order of "$setElementOrder/containers""#,
     );
-    refused(
+    assert_rejected(
         containers(json!([])),
         containers(json!(["a"])),
         r#"strategic merge patch: "containers" must be a list of objects"#,
     );
-    refused(
+    assert_rejected(
         json!({}),
         json!({"$patch": "burn"}),
         r#"strategic merge patch: unknown $patch "burn"; it must be replace, delete or merge"#,
     );
-    refused(json!({}), json!({"$retainKeys": "a"}), r#"strategic merge patch: "$retainKeys" must be a list"#);
+    assert_rejected(
+        json!({}),
+        json!({"$retainKeys": "a"}),
+        r#"strategic merge patch: "$retainKeys" must be a list"#,
+    );
 }
 
 #[test]
-fn a_difference_is_told_as_kubectl_tells_it() {
+fn diff_matches_kubectl() {
     let patch = two_way(
         &json!({"metadata": {"finalizers": ["a", "b"]}, "spec": {"containers": [{"name": "a", "image": "x"}, {"name": "b"}]}}),
         &json!({"metadata": {"finalizers": ["b"]}, "spec": {"containers": [{"name": "c"}, {"name": "a", "image": "y"}]}}),
@@ -213,7 +217,7 @@ pub(in crate::patch) fn any_json() -> impl Strategy<Value = Value> {
 }
 
 /// A struct with any of these fields.
-fn some_of(fields: Vec<(&'static str, BoxedStrategy<Value>)>) -> BoxedStrategy<Value> {
+fn any_struct(fields: Vec<(&'static str, BoxedStrategy<Value>)>) -> BoxedStrategy<Value> {
     let fields: Vec<_> = fields
         .into_iter()
         .map(|(name, value)| {
@@ -224,7 +228,7 @@ fn some_of(fields: Vec<(&'static str, BoxedStrategy<Value>)>) -> BoxedStrategy<V
 }
 
 /// A list of structs, each with its own `key`.
-fn keyed(key: &'static str, item: BoxedStrategy<Value>) -> BoxedStrategy<Value> {
+fn any_keyed_list(key: &'static str, item: BoxedStrategy<Value>) -> BoxedStrategy<Value> {
     let named = prop::collection::btree_map("[a-d]", item, 0..4)
         .prop_map(|items| items.into_iter().collect::<Vec<_>>());
     named
@@ -254,17 +258,17 @@ fn any_pod() -> impl Strategy<Value = Value> {
     let port = (0..3_i64, "TCP|UDP")
         .prop_map(|(port, protocol)| json!({"containerPort": port, "protocol": protocol}));
     let ports = prop::collection::vec(port, 0..3).prop_map(Value::from).boxed();
-    let env = keyed("name", some_of(vec![("value", text()), ("valueFrom", any_object())]));
-    let container = some_of(vec![("image", text()), ("command", set()), ("env", env), ("ports", ports)]);
-    let volume = some_of(vec![("emptyDir", any_object()), ("configMap", labels())]);
-    let spec = some_of(vec![
-        ("containers", keyed("name", container)),
-        ("volumes", keyed("name", volume)),
+    let env = any_keyed_list("name", any_struct(vec![("value", text()), ("valueFrom", any_object())]));
+    let container = any_struct(vec![("image", text()), ("command", set()), ("env", env), ("ports", ports)]);
+    let volume = any_struct(vec![("emptyDir", any_object()), ("configMap", labels())]);
+    let spec = any_struct(vec![
+        ("containers", any_keyed_list("name", container)),
+        ("volumes", any_keyed_list("name", volume)),
         ("nodeSelector", labels()),
         ("nodeName", text()),
     ]);
-    some_of(vec![
-        ("metadata", some_of(vec![("labels", labels()), ("finalizers", set())])),
+    any_struct(vec![
+        ("metadata", any_struct(vec![("labels", labels()), ("finalizers", set())])),
         ("spec", spec),
         ("unknown", any_json().boxed()),
     ])
@@ -284,7 +288,7 @@ proptest! {
     }
 
     #[test]
-    fn equal_objects_differ_by_nothing(object in any_pod()) {
+    fn equal_objects_have_empty_diff(object in any_pod()) {
         prop_assert_eq!(two_way(&object, &object, pod()), json!({}));
     }
 

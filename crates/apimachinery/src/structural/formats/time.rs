@@ -21,9 +21,10 @@ const UNITS: [(&[&str], &str, i64); 8] = [
 
 /// Parses `YYYY-MM-DD`.
 pub(crate) fn parse_date(text: &str) -> Option<Date> {
-    let fits =
-        |(at, byte): (usize, u8)| if at == 4 || at == 7 { byte == b'-' } else { byte.is_ascii_digit() };
-    (text.len() == 10 && text.bytes().enumerate().all(fits)).then(|| text.parse().ok())?
+    let is_valid_byte = |(index, byte): (usize, u8)| {
+        if index == 4 || index == 7 { byte == b'-' } else { byte.is_ascii_digit() }
+    };
+    (text.len() == 10 && text.bytes().enumerate().all(is_valid_byte)).then(|| text.parse().ok())?
 }
 
 /// kube-openapi checks neither the range of the offset, nor the fraction's separator, nor text after a second `T`.

@@ -13,21 +13,21 @@ pub struct Url {
     /// The query as written.
     pub(crate) query: String,
     /// The whole URL, with the scheme and path normalized.
-    pub(crate) whole: String,
+    pub(crate) normalized: String,
 }
 
 impl Url {
     /// Validates an absolute URL or path, like `url.ParseRequestURI`.
     pub(crate) fn validate(text: &str) -> Result<(), String> {
-        Self::split(text, true).map(drop).map_err(|why| format!("parse {text:?}: {why}"))
+        Self::split(text, true).map(drop).map_err(|reason| format!("parse {text:?}: {reason}"))
     }
 
     /// Parses a URL that passes [`Self::validate`], like `url.Parse`, which also recognizes `#fragment` and `//host`.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         Self::validate(text)?;
-        let (front, fragment) = text.split_at(text.find('#').unwrap_or(text.len()));
-        let mut url = Self::split(front, false).map_err(|why| format!("parse {text:?}: {why}"))?;
-        url.whole += fragment;
+        let (base, fragment) = text.split_at(text.find('#').unwrap_or(text.len()));
+        let mut url = Self::split(base, false).map_err(|reason| format!("parse {text:?}: {reason}"))?;
+        url.normalized += fragment;
         Ok(url)
     }
 
@@ -54,13 +54,13 @@ impl Url {
         };
         let middle = &text[scheme.len()..text.len() - query.len() - path.len()];
         let (scheme, path) = (scheme.to_ascii_lowercase(), encode_path(path).ok_or("invalid URL escape")?);
-        let whole = format!("{scheme}{middle}{path}{query}");
+        let normalized = format!("{scheme}{middle}{path}{query}");
         Ok(Self {
             scheme,
             host: host(authority)?,
             path,
             query: query.get(1..).unwrap_or_default().to_owned(),
-            whole,
+            normalized,
         })
     }
 

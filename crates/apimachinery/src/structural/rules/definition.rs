@@ -3,10 +3,10 @@
 
 use serde_json::Value as Json;
 
-use super::super::Node;
+use super::super::SchemaNode;
+use super::super::cel_types::type_of;
 use super::super::limits::is_full;
-use super::super::typed::type_of;
-use super::{Mistake, Rule, SELF, WORD, written};
+use super::{Rule, RuleError, SELF_TYPE_NAME, VALIDATIONS_KEYWORD, declared_rules};
 use crate::cel::Type;
 use crate::field::{FieldError, Path};
 
@@ -14,136 +14,146 @@ const REASONS: [&str; 4] =
     ["FieldValueDuplicate", "FieldValueForbidden", "FieldValueInvalid", "FieldValueRequired"];
 
 /// Checks the rules of a whole schema that stands at `path`.
-pub(in super::super) fn check(node: Node<'_>, path: &Path) -> Vec<FieldError> {
+pub(in super::super) fn check(node: SchemaNode<'_>, path: &Path) -> Vec<FieldError> {
     let mut errors = Vec::new();
     walk(node, true, path, None, &mut errors);
     errors
 }
 
-/// `unmatched`: the list whose items cannot be found again in an older version of it.
+/// `uncorrelatable`: the list whose items cannot be found again in an older version of it.
 fn walk(
-    node: Node<'_>,
+    node: SchemaNode<'_>,
     is_resource: bool,
     path: &Path,
-    unmatched: Option<&Path>,
+    uncorrelatable: Option<&Path>,
     errors: &mut Vec<FieldError>,
 ) {
-    let of = written(node).next().and_then(|_| type_of(node, is_resource, SELF));
-    own(node, of.as_ref(), path, unmatched, errors);
-    for (at, inner) in node.list("allOf").iter().enumerate() {
+    let self_type = declared_rules(node).next().and_then(|_| type_of(node, is_resource, SELF_TYPE_NAME));
+    check_node_rules(node, self_type.as_ref(), path, uncorrelatable, errors);
+    for (index, inner) in node.list("allOf").iter().enumerate() {
         // Its rules are about the same value.
-        let place = path.child("allOf").index(at);
-        for (nth, rule) in Node(inner).list(WORD).iter().enumerate() {
-            compile(rule, node, of.as_ref(), &place.child(WORD).index(nth), unmatched, errors);
+        let rule_path = path.child("allOf").index(index);
+        for (rule_index, rule) in SchemaNode(inner).list(VALIDATIONS_KEYWORD).iter().enumerate() {
+            compile(
+                rule,
+                node,
+                self_type.as_ref(),
+                &rule_path.child(VALIDATIONS_KEYWORD).index(rule_index),
+                uncorrelatable,
+                errors,
+            );
         }
     }
     if let Some(items) = node.items() {
-        let unmatched = unmatched.or((node.list_type() != "map").then_some(path));
-        walk(items, items.is_embedded(), &path.child("items"), unmatched, errors);
+        let uncorrelatable = uncorrelatable.or((node.list_type() != "map").then_some(path));
+        walk(items, items.is_embedded(), &path.child("items"), uncorrelatable, errors);
     }
     for (name, property) in node.properties().into_iter().flatten() {
-        let property = Node(property);
-        walk(property, property.is_embedded(), &path.child("properties").key(name), unmatched, errors);
+        let property = SchemaNode(property);
+        walk(property, property.is_embedded(), &path.child("properties").key(name), uncorrelatable, errors);
     }
-    if let Some(Some(inside)) = node.additional() {
-        walk(inside, inside.is_embedded(), &path.child("additionalProperties"), unmatched, errors);
+    if let Some(Some(child)) = node.additional_properties() {
+        walk(child, child.is_embedded(), &path.child("additionalProperties"), uncorrelatable, errors);
     }
 }
 
-fn own(
-    node: Node<'_>,
-    of: Option<&Type>,
+fn check_node_rules(
+    node: SchemaNode<'_>,
+    self_type: Option<&Type>,
     path: &Path,
-    unmatched: Option<&Path>,
+    uncorrelatable: Option<&Path>,
     errors: &mut Vec<FieldError>,
 ) {
-    for (at, rule) in node.list(WORD).iter().enumerate() {
-        let (place, before) = (path.child(WORD).index(at), errors.len());
-        words(rule, &place, errors);
-        if errors.len() == before {
-            compile(rule, node, of, &place, unmatched, errors);
+    for (index, rule) in node.list(VALIDATIONS_KEYWORD).iter().enumerate() {
+        let (rule_path, error_count) = (path.child(VALIDATIONS_KEYWORD).index(index), errors.len());
+        check_rule_fields(rule, &rule_path, errors);
+        if errors.len() == error_count {
+            compile(rule, node, self_type, &rule_path, uncorrelatable, errors);
         }
     }
 }
 
 /// What a rule says besides its expressions.
-fn words(rule: &Json, path: &Path, errors: &mut Vec<FieldError>) {
-    let said = |word: &str| rule[word].as_str().unwrap_or_default();
+fn check_rule_fields(rule: &Json, path: &Path, errors: &mut Vec<FieldError>) {
+    let string_field = |key: &str| rule[key].as_str().unwrap_or_default();
     let has_breaks = |text: &str| text.trim().contains(['\n', '\r']);
-    let (text, message) = (said("rule"), said("message"));
-    let at = path.child("message");
+    let (text, message) = (string_field("rule"), string_field("message"));
+    let message_path = path.child("message");
     if text.trim().is_empty() {
         errors.push(FieldError::required(&path.child("rule"), "rule is not specified"));
     } else if !message.is_empty() && message.trim().is_empty() {
-        errors.push(FieldError::invalid(&at, message, "message must be non-empty if specified"));
+        errors.push(FieldError::invalid(&message_path, message, "message must be non-empty if specified"));
     } else if has_breaks(message) {
-        errors.push(FieldError::invalid(&at, message, "message must not contain line breaks"));
+        errors.push(FieldError::invalid(&message_path, message, "message must not contain line breaks"));
     } else if has_breaks(text) && message.is_empty() {
-        errors.push(FieldError::required(&at, "message must be specified if rule contains line breaks"));
+        errors.push(FieldError::required(
+            &message_path,
+            "message must be specified if rule contains line breaks",
+        ));
     }
-    let expression = said("messageExpression");
+    let expression = string_field("messageExpression");
     if !expression.is_empty() && expression.trim().is_empty() {
-        let words = "messageExpression must be non-empty if specified";
-        errors.push(FieldError::required(&path.child("messageExpression"), words));
+        let detail = "messageExpression must be non-empty if specified";
+        errors.push(FieldError::required(&path.child("messageExpression"), detail));
     }
-    let reason = said("reason");
+    let reason = string_field("reason");
     if !reason.is_empty() && !REASONS.contains(&reason) {
         errors.push(FieldError::not_supported(&path.child("reason"), reason, &REASONS));
     }
-    let field = said("fieldPath");
+    let field = string_field("fieldPath");
     if !field.is_empty() && field.trim().is_empty() {
-        let words = "fieldPath must be non-empty if specified";
-        errors.push(FieldError::invalid(&path.child("fieldPath"), field, words));
+        let detail = "fieldPath must be non-empty if specified";
+        errors.push(FieldError::invalid(&path.child("fieldPath"), field, detail));
     }
 }
 
 fn compile(
     rule: &Json,
-    node: Node<'_>,
-    of: Option<&Type>,
+    node: SchemaNode<'_>,
+    self_type: Option<&Type>,
     path: &Path,
-    unmatched: Option<&Path>,
+    uncorrelatable: Option<&Path>,
     errors: &mut Vec<FieldError>,
 ) {
     if is_full(errors) {
         return;
     }
-    let Some(of) = of else {
-        let words = format!(
+    let Some(self_type) = self_type else {
+        let detail = format!(
             "rule declared on schema that does not support validation rules type: '{}' \
              x-kubernetes-preserve-unknown-fields: '{}'",
             node.type_name(),
-            node.preserves()
+            node.preserves_unknown_fields()
         );
-        errors.push(FieldError::invalid(&path.child("rule"), rule.clone(), words));
+        errors.push(FieldError::invalid(&path.child("rule"), rule.clone(), detail));
         return;
     };
-    match Rule::read(rule, node, of).and_then(require_re2) {
-        Err(mistake) => {
-            let value = if mistake.word == "fieldPath" { rule["fieldPath"].clone() } else { rule.clone() };
-            errors.push(FieldError::invalid(&path.child(mistake.word), value, mistake.detail));
+    match Rule::compile(rule, node, self_type).and_then(require_re2) {
+        Err(error) => {
+            let value = if error.field == "fieldPath" { rule["fieldPath"].clone() } else { rule.clone() };
+            errors.push(FieldError::invalid(&path.child(error.field), value, error.detail));
         }
-        Ok(read) if read.uses_old => {
-            if let Some(list) = unmatched {
-                let words = format!(
+        Ok(compiled) if compiled.uses_old => {
+            if let Some(list) = uncorrelatable {
+                let detail = format!(
                     "oldSelf cannot be used on the uncorrelatable portion of the schema within {list}"
                 );
-                errors.push(FieldError::invalid(&path.child("rule"), rule["rule"].clone(), words));
+                errors.push(FieldError::invalid(&path.child("rule"), rule["rule"].clone(), detail));
             }
         }
         Ok(_) if !rule["optionalOldSelf"].is_null() => {
-            let words = "may not be set if oldSelf is not used in rule";
+            let detail = "may not be set if oldSelf is not used in rule";
             let value = rule["optionalOldSelf"].clone();
-            errors.push(FieldError::invalid(&path.child("optionalOldSelf"), value, words));
+            errors.push(FieldError::invalid(&path.child("optionalOldSelf"), value, detail));
         }
         Ok(_) => {}
     }
 }
 
 /// Rejects the patterns that compile only for the sake of stored rules.
-fn require_re2(rule: Rule) -> Result<Rule, Mistake> {
+fn require_re2(rule: Rule) -> Result<Rule, RuleError> {
     match rule.program.check_patterns() {
         Ok(()) => Ok(rule),
-        Err(why) => Err(Mistake { word: "rule", detail: format!("compilation failed: {why}") }),
+        Err(reason) => Err(RuleError { field: "rule", detail: format!("compilation failed: {reason}") }),
     }
 }

@@ -21,16 +21,16 @@ fn object(spec: &Value) -> Value {
     json!({"apiVersion": "example.com/v1", "kind": "A", "metadata": {"name": "a"}, "spec": spec})
 }
 
-fn refused(rules: &Value, new: &Value, old: Option<&Value>) -> Vec<String> {
+fn validation_errors(rules: &Value, new: &Value, old: Option<&Value>) -> Vec<String> {
     let schema = Structural::new(&schema(rules));
     let old = old.map(object);
     schema.validate(&object(new), old.as_ref()).iter().map(ToString::to_string).collect()
 }
 
 #[test]
-fn rules_refuse_in_the_words_that_they_say() {
+fn failed_rules_report_their_messages() {
     let check = |rule: Value, spec: Value, expect: &[&str]| {
-        assert_eq!(refused(&json!([rule]), &spec, None), expect, "{rule} {spec}");
+        assert_eq!(validation_errors(&json!([rule]), &spec, None), expect, "{rule} {spec}");
     };
     let sum = json!({"rule": "self.x + self.y > 0"});
     check(sum.clone(), json!({"x": 1, "y": 0}), &[]);
@@ -41,18 +41,19 @@ fn rules_refuse_in_the_words_that_they_say() {
     );
     let missing = "spec: Invalid value: \"object\": no such key: y evaluating rule: self.x + self.y > 0";
     check(sum, json!({"x": 0}), &[missing]);
-    let told =
+    let with_expression =
         json!({"rule": "self.x > 3", "message": "too few", "messageExpression": "'x is ' + string(self.x)"});
-    check(told, json!({"x": 2}), &["spec: Invalid value: \"object\": x is 2"]);
+    check(with_expression, json!({"x": 2}), &["spec: Invalid value: \"object\": x is 2"]);
     let broken = json!({"rule": "self.x > 3", "message": "too few", "messageExpression": "self.name"});
     check(broken, json!({"x": 2}), &["spec: Invalid value: \"object\": too few"]);
-    let placed = json!({"rule": "has(self.name)", "message": "it needs one", "reason": "FieldValueRequired", "fieldPath": ".name"});
-    check(placed, json!({}), &["spec.name: Required value: it needs one"]);
-    let either = json!({"rule": "type(self.port) == string ? self.port.endsWith('x') : self.port > 0"});
-    check(either.clone(), json!({"port": "8x"}), &[]);
-    check(either.clone(), json!({"port": 8}), &[]);
+    let with_field_path = json!({"rule": "has(self.name)", "message": "it needs one", "reason": "FieldValueRequired", "fieldPath": ".name"});
+    check(with_field_path, json!({}), &["spec.name: Required value: it needs one"]);
+    let int_or_string =
+        json!({"rule": "type(self.port) == string ? self.port.endsWith('x') : self.port > 0"});
+    check(int_or_string.clone(), json!({"port": "8x"}), &[]);
+    check(int_or_string.clone(), json!({"port": 8}), &[]);
     check(
-        either,
+        int_or_string,
         json!({"port": "8"}),
         &[
             "spec: Invalid value: \"object\": failed rule: type(self.port) == string ? self.port.endsWith('x') : self.port > 0",
@@ -70,15 +71,15 @@ fn rules_refuse_in_the_words_that_they_say() {
 }
 
 #[test]
-fn rules_about_changes_are_asked_where_there_was_something() {
+fn transition_rules_require_an_old_value() {
     let check = |rule: Value, new: Value, old: Option<Value>, expect: usize| {
-        let found = refused(&json!([rule]), &new, old.as_ref());
-        assert_eq!(found.len(), expect, "{new} after {old:?}: {found:?}");
+        let errors = validation_errors(&json!([rule]), &new, old.as_ref());
+        assert_eq!(errors.len(), expect, "{new} after {old:?}: {errors:?}");
     };
-    let fixed = json!({"rule": "self.x == oldSelf.x"});
-    check(fixed.clone(), json!({"x": 2}), None, 0);
-    check(fixed.clone(), json!({"x": 2}), Some(json!({"x": 2})), 0);
-    check(fixed, json!({"x": 2}), Some(json!({"x": 1})), 1);
+    let immutable = json!({"rule": "self.x == oldSelf.x"});
+    check(immutable.clone(), json!({"x": 2}), None, 0);
+    check(immutable.clone(), json!({"x": 2}), Some(json!({"x": 2})), 0);
+    check(immutable, json!({"x": 2}), Some(json!({"x": 1})), 1);
     let optional = json!({"rule": "oldSelf.hasValue() || self.x == 1", "optionalOldSelf": true});
     check(optional.clone(), json!({"x": 2}), None, 1);
     check(optional, json!({"x": 2}), Some(json!({"x": 1})), 0);
@@ -89,10 +90,10 @@ fn rules_about_changes_are_asked_where_there_was_something() {
 }
 
 #[test]
-fn what_was_wrong_before_stays_writable_until_it_is_touched() {
+fn unchanged_invalid_values_are_ratcheted() {
     let rules = json!([{"rule": "self.x > 3"}]);
     let check = |new: Value, old: Value, expect: usize| {
-        assert_eq!(refused(&rules, &new, Some(&old)).len(), expect, "{new} after {old}");
+        assert_eq!(validation_errors(&rules, &new, Some(&old)).len(), expect, "{new} after {old}");
     };
     check(json!({"x": 1}), json!({"x": 1}), 0);
     check(json!({"x": 1, "y": 1}), json!({"x": 1}), 1);
@@ -102,11 +103,11 @@ fn what_was_wrong_before_stays_writable_until_it_is_touched() {
 }
 
 #[test]
-fn a_rule_that_costs_too_much_ends_and_says_so() {
+fn rule_exceeding_cost_limit_is_reported() {
     let rules = json!([{"rule": "self.tags.all(a, self.tags.all(b, self.tags.all(c, a + b != c)))", "message": "no"}]);
-    let found = refused(&rules, &json!({"tags": vec!["x"; 1000]}), None);
+    let errors = validation_errors(&rules, &json!({"tags": vec!["x"; 1000]}), None);
     assert_eq!(
-        found,
+        errors,
         [
             "spec: Invalid value: \"object\": 'operation cancelled: actual cost limit exceeded': no further validation rules \
          will be run due to call cost exceeds limit for rule: no",
@@ -115,14 +116,14 @@ fn a_rule_that_costs_too_much_ends_and_says_so() {
 }
 
 #[test]
-fn a_definition_with_rules_that_make_no_sense_is_refused() {
+fn crd_with_invalid_rules_is_rejected() {
     let path = Path::new("openAPIV3Schema");
     let check = |rule: Value, expect: &[&str]| {
-        let found: Vec<String> =
+        let errors: Vec<String> =
             check_schema(&schema(&json!([rule])), &path).iter().map(FieldError::to_string).collect();
-        let at = "openAPIV3Schema.properties[spec].x-kubernetes-validations[0].";
-        let expect: Vec<String> = expect.iter().map(|words| format!("{at}{words}")).collect();
-        assert_eq!(found, expect, "{rule}");
+        let prefix = "openAPIV3Schema.properties[spec].x-kubernetes-validations[0].";
+        let expect: Vec<String> = expect.iter().map(|message| format!("{prefix}{message}")).collect();
+        assert_eq!(errors, expect, "{rule}");
     };
     check(json!({"rule": "self.x > 0"}), &[]);
     check(
@@ -164,20 +165,20 @@ fn a_definition_with_rules_that_make_no_sense_is_refused() {
         json!({"rule": "true", "optionalOldSelf": true}),
         &["optionalOldSelf: Invalid value: true: may not be set if oldSelf is not used in rule"],
     );
-    let mut unmatched = schema(&json!([]));
-    unmatched["properties"]["spec"]["properties"]["tags"]["items"]["x-kubernetes-validations"] =
+    let mut uncorrelatable = schema(&json!([]));
+    uncorrelatable["properties"]["spec"]["properties"]["tags"]["items"]["x-kubernetes-validations"] =
         json!([{"rule": "self == oldSelf"}]);
-    let found = check_schema(&unmatched, &path);
+    let errors = check_schema(&uncorrelatable, &path);
     assert!(
-        found[0].detail.ends_with("within openAPIV3Schema.properties[spec].properties[tags]"),
-        "{found:?}"
+        errors[0].detail.ends_with("within openAPIV3Schema.properties[spec].properties[tags]"),
+        "{errors:?}"
     );
-    let mut wrong = schema(&json!([]));
-    wrong["properties"]["spec"]["properties"]["x"] =
+    let mut invalid_default = schema(&json!([]));
+    invalid_default["properties"]["spec"]["properties"]["x"] =
         json!({"type": "integer", "default": 1, "x-kubernetes-validations": [{"rule": "self > 1"}]});
-    let found: Vec<String> = check_schema(&wrong, &path).iter().map(ToString::to_string).collect();
+    let errors: Vec<String> = check_schema(&invalid_default, &path).iter().map(ToString::to_string).collect();
     assert_eq!(
-        found,
+        errors,
         [
             "openAPIV3Schema.properties[spec].properties[x].default: Invalid value: \"integer\": failed rule: self > 1",
         ]

@@ -14,9 +14,12 @@ fn defaults_that_multiply_are_rejected() {
 #[test]
 fn reports_are_bounded() {
     let items = json!(vec![json!({"unknown": 1}); 5000]);
-    assert_eq!(refused(&json!({"items": {"type": "string"}}), &items).len(), 100);
-    assert_eq!(refused(&json!({"items": {"x-kubernetes-embedded-resource": true}}), &items).len(), 100);
-    assert_eq!(refused(&json!({"items": {"enum": ["x".repeat(600_000)]}}), &items).len(), 2);
+    assert_eq!(validation_errors(&json!({"items": {"type": "string"}}), &items).len(), 100);
+    assert_eq!(
+        validation_errors(&json!({"items": {"x-kubernetes-embedded-resource": true}}), &items).len(),
+        100
+    );
+    assert_eq!(validation_errors(&json!({"items": {"enum": ["x".repeat(600_000)]}}), &items).len(), 2);
     let (schema, key) = (Structural::new(&json!({"additionalProperties": {}})), "k".repeat(500));
     let mut object = json!({&key: items});
     assert!((2000..2100).contains(&schema.prune(&mut object).len()));

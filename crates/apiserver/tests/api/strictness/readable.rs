@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use apimachinery::inject::Random;
 use apimachinery::patch::merge;
-use apimachinery::schema::{Form, Item, Schema, Shape, TypeId, check};
+use apimachinery::schema::{ElementType, FieldShape, JsonForm, Schema, TypeId, check};
 use planner::{Object, World};
 use registry::{COLLECTED, KINDS, Subresource};
 use serde_json::{Value, json};
@@ -34,27 +34,27 @@ fn edge_cases(type_id: TypeId, seen: &mut BTreeSet<TypeId>) -> Vec<Value> {
     for field in schema.fields(type_id) {
         let mut items = vec![Value::Null];
         match field.shape.item() {
-            Item::Type(inner) if schema.form(inner) == Form::Struct => {
+            ElementType::Type(inner) if schema.json_form(inner) == JsonForm::Struct => {
                 items.push(json!({}));
                 if seen.insert(inner) {
                     items.extend(edge_cases(inner, seen));
                 }
             }
-            Item::Type(_) => items.extend([
+            ElementType::Type(_) => items.extend([
                 json!(0),
                 json!(1e30),
                 json!(""),
                 json!("0000-01-01T00:00:00+01:00"),
                 json!("2016-12-31T23:59:60Z"),
             ]),
-            Item::Int32 | Item::Int64 => items.extend([json!(i32::MIN), json!(i64::MAX)]),
-            Item::Bytes => items.push(json!("aG\nl=")),
-            Item::String | Item::Bool | Item::Double => {}
+            ElementType::Int32 | ElementType::Int64 => items.extend([json!(i32::MIN), json!(i64::MAX)]),
+            ElementType::Bytes => items.push(json!("aG\nl=")),
+            ElementType::String | ElementType::Bool | ElementType::Double => {}
         }
         cases.extend(items.into_iter().map(|item| match field.shape {
-            Shape::One(_) => json!({field.name: item}),
-            Shape::List(_) => json!({field.name: [item]}),
-            Shape::Map(_) => json!({field.name: {"cpu": item}}),
+            FieldShape::One(_) => json!({field.name: item}),
+            FieldShape::List(_) => json!({field.name: [item]}),
+            FieldShape::Map(_) => json!({field.name: {"cpu": item}}),
         }));
     }
     cases

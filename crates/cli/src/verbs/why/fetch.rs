@@ -1,7 +1,7 @@
 //! What `why` reads: everything that planners know, as far as it can matter, and events.
 
+use apimachinery::interner::intern;
 use apimachinery::meta::ObjectExt;
-use apimachinery::words::intern;
 use futures::future::try_join_all;
 use k8s_openapi::api::core::v1::Event;
 use planner::World;

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use apimachinery::field::{FieldError, Path};
-use apimachinery::labels::POD_SECURITY;
+use apimachinery::labels::POD_SECURITY_PREFIX;
 use serde_json::Value;
 
 use crate::check::ErrorList;
@@ -58,7 +58,8 @@ impl Policy {
         let labels = &namespace["metadata"]["labels"];
         let mut errors = Vec::new();
         let mut read = |mode: &str, otherwise: Level| {
-            let (name, version) = (format!("{POD_SECURITY}{mode}"), format!("{POD_SECURITY}{mode}-version"));
+            let (name, version) =
+                (format!("{POD_SECURITY_PREFIX}{mode}"), format!("{POD_SECURITY_PREFIX}{mode}-version"));
             let said = (labels.get(&name), labels.get(&version));
             let level = said.0.map(|level| parse_level(text(level)).map_err(|why| (name, level, why)));
             let version = said.1.map(|said| parse_version(text(said)).map_err(|why| (version, said, why)));

@@ -6,114 +6,129 @@ mod tests;
 
 use serde_json::Value as Json;
 
-use super::super::Node;
-use super::super::extent::{LARGEST_REQUEST, Measured, measure};
+use super::super::SchemaNode;
+use super::super::cel_types::type_of;
 use super::super::limits::check_paths;
-use super::super::typed::type_of;
-use super::{SELF, WORD, env};
+use super::super::size_bounds::{MAX_REQUEST_BYTES, SizeEstimate, estimate_size};
+use super::{SELF_TYPE_NAME, VALIDATIONS_KEYWORD, env};
 use crate::cel::{Type, estimate};
 use crate::field::{FieldError, Path};
 
 /// What one rule may cost for an object (upstream: `StaticEstimatedCostLimit`).
-const RULE_LIMIT: u64 = 10_000_000;
+const MAX_RULE_COST: u64 = 10_000_000;
 /// What all rules of a schema may (upstream: `StaticEstimatedCRDCostLimit`).
-const SCHEMA_LIMIT: u64 = 100_000_000;
+const MAX_SCHEMA_COST: u64 = 100_000_000;
 /// How many rules are named that make a schema too expensive.
-const NAMED: usize = 4;
+const MAX_REPORTED_RULES: usize = 4;
 
 /// What the rules of a schema could cost too much, which stands at `path` in a definition.
 pub fn check_costs(schema: &Json, path: &Path) -> Vec<FieldError> {
-    let mut bill = Bill::default();
+    let mut totals = CostTotals::default();
     // `check_schema` reports an oversized schema.
     if check_paths(schema, path).is_none() {
-        walk(Node(schema), true, path, Some(1), &mut bill);
+        walk(SchemaNode(schema), true, path, Some(1), &mut totals);
     }
-    bill.finish(path)
+    totals.finish(path)
 }
 
 #[derive(Default)]
-struct Bill {
+struct CostTotals {
     errors: Vec<FieldError>,
     total: u64,
     /// The rules that cost most.
-    largest: Vec<(u64, Path)>,
+    most_expensive: Vec<(u64, Path)>,
 }
 
-impl Bill {
-    fn add(&mut self, what: &str, cost: u64, path: Path) {
-        if cost > RULE_LIMIT {
-            self.errors.push(FieldError::forbidden(&path, too_much(what, cost, RULE_LIMIT)));
+impl CostTotals {
+    fn add(&mut self, label: &str, cost: u64, path: Path) {
+        if cost > MAX_RULE_COST {
+            self.errors.push(FieldError::forbidden(&path, over_budget_message(label, cost, MAX_RULE_COST)));
         }
         self.total = self.total.saturating_add(cost);
-        if cost >= SCHEMA_LIMIT / 100 {
-            self.largest.push((cost, path));
+        if cost >= MAX_SCHEMA_COST / 100 {
+            self.most_expensive.push((cost, path));
         }
     }
 
     fn finish(mut self, path: &Path) -> Vec<FieldError> {
-        if self.total <= SCHEMA_LIMIT {
+        if self.total <= MAX_SCHEMA_COST {
             return self.errors;
         }
-        self.largest.sort_by_key(|(cost, _)| std::cmp::Reverse(*cost));
-        for (_, path) in self.largest.iter().take(NAMED) {
-            let words =
+        self.most_expensive.sort_by_key(|(cost, _)| std::cmp::Reverse(*cost));
+        for (_, path) in self.most_expensive.iter().take(MAX_REPORTED_RULES) {
+            let detail =
                 "contributed to estimated rule cost total exceeding cost limit for entire OpenAPIv3 schema";
-            self.errors.push(FieldError::forbidden(path, words));
+            self.errors.push(FieldError::forbidden(path, detail));
         }
-        let what = "x-kubernetes-validations estimated rule cost total for entire OpenAPIv3 schema";
-        self.errors.push(FieldError::forbidden(path, too_much(what, self.total, SCHEMA_LIMIT)));
+        let label = "x-kubernetes-validations estimated rule cost total for entire OpenAPIv3 schema";
+        self.errors
+            .push(FieldError::forbidden(path, over_budget_message(label, self.total, MAX_SCHEMA_COST)));
         self.errors
     }
 }
 
-fn too_much(what: &str, cost: u64, limit: u64) -> String {
-    let times = cost as f64 / limit as f64;
-    let factor = match times {
-        times if times > 100.0 => "more than 100x".to_owned(),
+fn over_budget_message(label: &str, cost: u64, limit: u64) -> String {
+    let ratio = cost as f64 / limit as f64;
+    let factor = match ratio {
+        ratio if ratio > 100.0 => "more than 100x".to_owned(),
         // Nobody is told that it is 1.0 times as much.
-        times if times < 1.5 => format!("{times:.6}x"),
-        times => format!("{times:.1}x"),
+        ratio if ratio < 1.5 => format!("{ratio:.6}x"),
+        ratio => format!("{ratio:.1}x"),
     };
     format!(
-        "{what} exceeds budget by factor of {factor} (try simplifying the rule, or adding maxItems, maxProperties, and \
+        "{label} exceeds budget by factor of {factor} (try simplifying the rule, or adding maxItems, maxProperties, and \
          maxLength where arrays, maps, and strings are declared)"
     )
 }
 
-/// `times`: how many such values an object may have; `None`: nothing above them says it.
-fn walk(node: Node<'_>, is_resource: bool, path: &Path, times: Option<u64>, bill: &mut Bill) {
+/// `cardinality`: how many such values an object may have; `None`: nothing above them says it.
+fn walk(
+    node: SchemaNode<'_>,
+    is_resource: bool,
+    path: &Path,
+    cardinality: Option<u64>,
+    totals: &mut CostTotals,
+) {
     let subject = node
-        .list(WORD)
+        .list(VALIDATIONS_KEYWORD)
         .first()
-        .and_then(|_| type_of(node, is_resource, SELF).zip(measure(node, is_resource)));
-    for (at, rule) in node.list(WORD).iter().enumerate() {
-        let place = path.child(WORD).index(at);
-        let Some(costs) = subject.as_ref().and_then(|(of, measured)| costs(rule, of, measured)) else {
+        .and_then(|_| type_of(node, is_resource, SELF_TYPE_NAME).zip(estimate_size(node, is_resource)));
+    for (index, rule) in node.list(VALIDATIONS_KEYWORD).iter().enumerate() {
+        let rule_path = path.child(VALIDATIONS_KEYWORD).index(index);
+        let Some(costs) = subject.as_ref().and_then(|(self_type, size)| costs(rule, self_type, size)) else {
             continue;
         };
-        let times = times.unwrap_or(costs.times);
-        bill.add("estimated rule cost", costs.rule.saturating_mul(times), place.child("rule"));
+        let cardinality = cardinality.unwrap_or(costs.max_cardinality);
+        totals.add("estimated rule cost", costs.rule.saturating_mul(cardinality), rule_path.child("rule"));
         if let Some(message) = costs.message {
-            bill.add("estimated messageExpression cost", message, place.child("messageExpression"));
+            totals.add("estimated messageExpression cost", message, rule_path.child("messageExpression"));
         }
     }
-    let below = times.zip(children(node)).map(|(times, each)| times.saturating_mul(each));
+    let child_cardinality = cardinality
+        .zip(max_children(node))
+        .map(|(cardinality, per_parent)| cardinality.saturating_mul(per_parent));
     if let Some(items) = node.items() {
-        walk(items, items.is_embedded(), &path.child("items"), below, bill);
+        walk(items, items.is_embedded(), &path.child("items"), child_cardinality, totals);
     }
     for (name, property) in node.properties().into_iter().flatten() {
-        let property = Node(property);
-        walk(property, property.is_embedded(), &path.child("properties").key(name), below, bill);
+        let property = SchemaNode(property);
+        walk(
+            property,
+            property.is_embedded(),
+            &path.child("properties").key(name),
+            child_cardinality,
+            totals,
+        );
     }
-    if let Some(Some(inside)) = node.additional() {
-        walk(inside, inside.is_embedded(), &path.child("additionalProperties"), below, bill);
+    if let Some(Some(child)) = node.additional_properties() {
+        walk(child, child.is_embedded(), &path.child("additionalProperties"), child_cardinality, totals);
     }
 }
 
 /// How many values a value holds of each schema within its own; `None`: nothing bounds them.
-fn children(node: Node<'_>) -> Option<u64> {
+fn max_children(node: SchemaNode<'_>) -> Option<u64> {
     match node.type_name() {
-        "object" if node.additional().is_some() => node.limit("maxProperties"),
+        "object" if node.additional_properties().is_some() => node.limit("maxProperties"),
         "array" => node.limit("maxItems"),
         _ => Some(1),
     }
@@ -123,17 +138,17 @@ struct Costs {
     rule: u64,
     message: Option<u64>,
     /// How many such values fit into a request.
-    times: u64,
+    max_cardinality: u64,
 }
 
 /// `None` for a rule that makes no sense, which is refused for that.
-fn costs(rule: &Json, of: &Type, (extent, least): &Measured) -> Option<Costs> {
-    let env = env(rule, of);
-    let said = |word: &str| rule[word].as_str().map(str::trim).filter(|text| !text.is_empty());
-    let cost = |text: &str| estimate(text, &env, extent);
+fn costs(rule: &Json, self_type: &Type, (bounds, min_bytes): &SizeEstimate) -> Option<Costs> {
+    let env = env(rule, self_type);
+    let expression = |field: &str| rule[field].as_str().map(str::trim).filter(|text| !text.is_empty());
+    let cost = |text: &str| estimate(text, &env, bounds);
     Some(Costs {
-        rule: cost(said("rule")?)?,
-        message: said("messageExpression").and_then(cost),
-        times: LARGEST_REQUEST / (least + 1),
+        rule: cost(expression("rule")?)?,
+        message: expression("messageExpression").and_then(cost),
+        max_cardinality: MAX_REQUEST_BYTES / (min_bytes + 1),
     })
 }

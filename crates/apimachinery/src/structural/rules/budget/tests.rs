@@ -7,11 +7,12 @@ use super::*;
 fn check(schema: &Value, bound: u64, rule: &str, unbounded: u64, bounded: u64) {
     let cost = |schema: &Value| {
         let rule = json!({"rule": rule});
-        let (of, measured) =
-            type_of(Node(schema), false, SELF).zip(measure(Node(schema), false)).expect("a type");
-        costs(&rule, &of, &measured).unwrap_or_else(|| panic!("{rule} makes no sense")).rule
+        let (self_type, size) = type_of(SchemaNode(schema), false, SELF_TYPE_NAME)
+            .zip(estimate_size(SchemaNode(schema), false))
+            .expect("a type");
+        costs(&rule, &self_type, &size).unwrap_or_else(|| panic!("{rule} makes no sense")).rule
     };
-    let with = |bound: Option<u64>| {
+    let with_bound = |bound: Option<u64>| {
         let text = schema.to_string();
         let text = match bound {
             Some(bound) => text.replace("\"N\"", &bound.to_string()),
@@ -19,7 +20,11 @@ fn check(schema: &Value, bound: u64, rule: &str, unbounded: u64, bounded: u64) {
         };
         serde_json::from_str::<Value>(&text).expect("a schema")
     };
-    assert_eq!((cost(&with(None)), cost(&with(Some(bound)))), (unbounded, bounded), "{rule} for {schema}");
+    assert_eq!(
+        (cost(&with_bound(None)), cost(&with_bound(Some(bound)))),
+        (unbounded, bounded),
+        "{rule} for {schema}"
+    );
 }
 
 fn text() -> Value {
@@ -41,13 +46,13 @@ fn object() -> Value {
 }
 
 #[test]
-fn loops_cost_as_much_as_fits_into_a_request_or_the_schema_allows() {
-    let plain = |name: &str| json!({"type": name});
-    let (number, time) = (plain("number"), |format: &str| json!({"type": "string", "format": format}));
+fn loop_cost_is_bounded_by_request_size_or_schema() {
+    let scalar = |name: &str| json!({"type": name});
+    let (number, time) = (scalar("number"), |format: &str| json!({"type": "string", "format": format}));
     let any = "self.all(x, true)";
     check(&list(&number), 10, any, 4_718_591, 32);
-    check(&list(&plain("string")), 20, any, 3_145_727, 62);
-    check(&list(&plain("boolean")), 5, any, 1_887_437, 17);
+    check(&list(&scalar("string")), 20, any, 3_145_727, 62);
+    check(&list(&scalar("boolean")), 5, any, 1_887_437, 17);
     check(&list(&json!({"type": "array", "items": number})), 100, any, 3_145_727, 302);
     check(&list(&object()), 50, any, 555_128, 152);
     check(&list(&json!({"x-kubernetes-int-or-string": true})), 10, any, 4_718_591, 32);
@@ -55,7 +60,7 @@ fn loops_cost_as_much_as_fits_into_a_request_or_the_schema_allows() {
     check(&list(&time("date")), 15, any, 725_936, 47);
     check(&list(&time("date-time")), 25, any, 428_963, 77);
     check(&map(&number), 10, any, 1_348_169, 32);
-    check(&map(&plain("string")), 3, any, 1_179_647, 11);
+    check(&map(&scalar("string")), 3, any, 1_179_647, 11);
     check(&map(&object()), 20, any, 428_963, 62);
     check(&map(&json!({"type": "object", "additionalProperties": number})), 10, any, 1_179_647, 32);
     check(&list(&number), 3 * 1024 * 2048, "self.all(x, x == 0.0)", 6_291_454, 25_165_826);
@@ -65,7 +70,7 @@ fn loops_cost_as_much_as_fits_into_a_request_or_the_schema_allows() {
 }
 
 #[test]
-fn texts_cost_by_their_letters() {
+fn string_cost_scales_with_length() {
     check(&text(), 10, "self.contains('test')", 314_574, 5);
     check(&text(), 15, "self.startsWith('test')", 2, 2);
     check(&text(), 4, "size(self + 'hello') > size('hello')", 314_578, 7);
@@ -90,45 +95,45 @@ fn texts_cost_by_their_letters() {
 }
 
 #[test]
-fn what_is_looked_up_costs_a_step() {
-    let plain = |name: &str| json!({"type": name});
-    let number = plain("number");
+fn lookup_costs_one_step() {
+    let scalar = |name: &str| json!({"type": name});
+    let number = scalar("number");
     check(&list(&number), 5000, "self[1] == 0.0", 2, 2);
-    check(&list(&plain("string")), 8, "self[1] == self[1]", 314_577, 314_577);
+    check(&list(&scalar("string")), 8, "self[1] == self[1]", 314_577, 314_577);
     check(&list(&json!({"x-kubernetes-int-or-string": true})), 10, "self[0] == 5", 3, 3);
     check(&list(&object()), 422, "self[0] == null", 2, 2);
     check(&list(&json!({"type": "array", "items": number})), 51, "self[0][0] == -1.0", 3, 3);
     let maps = list(&json!({"type": "object", "additionalProperties": number}));
     check(&maps, 12, "self.all(x, x.y == 25.2)", 6_291_452, 74);
     check(&maps, 3000, "self[0].x > 2.0", 4, 4);
-    let moments = json!({"type": "string", "format": "date-time"});
-    check(&map(&moments), 7, "self['a'] == self['b']", 8, 8);
-    check(&list(&moments), 99, "self[2].getMinutes() == 45", 4, 4);
-    check(&map(&plain("integer")), 10, "oldSelf.size() == self.size()", 5, 5);
+    let timestamps = json!({"type": "string", "format": "date-time"});
+    check(&map(&timestamps), 7, "self['a'] == self['b']", 8, 8);
+    check(&list(&timestamps), 99, "self[2].getMinutes() == 45", 4, 4);
+    check(&map(&scalar("integer")), 10, "oldSelf.size() == self.size()", 5, 5);
     check(&list(&map(&object())), 10, "self.all(x, x['y'].required == 'z')", 7_340_027, 72);
 }
 
-fn refused(spec: &Value) -> Vec<String> {
+fn cost_errors(spec: &Value) -> Vec<String> {
     let schema = json!({"type": "object", "properties": {"spec": spec}});
     check_costs(&schema, &Path::new("schema")).iter().map(ToString::to_string).collect()
 }
 
 #[test]
-fn definitions_whose_rules_could_cost_too_much_are_refused_in_upstreams_words() {
-    let tags = |items: Option<u64>, letters: Option<u64>| {
-        let items = json!({"type": "array", "maxItems": items, "items": {"type": "string", "maxLength": letters},
+fn expensive_rules_are_rejected_with_upstream_messages() {
+    let tags = |items: Option<u64>, max_length: Option<u64>| {
+        let items = json!({"type": "array", "maxItems": items, "items": {"type": "string", "maxLength": max_length},
             "x-kubernetes-validations": [{"rule": "self.all(x, x.contains('gpu'))"}]});
-        refused(&json!({"type": "object", "properties": {"tags": items}}))
+        cost_errors(&json!({"type": "object", "properties": {"tags": items}}))
     };
     let hint = "(try simplifying the rule, or adding maxItems, maxProperties, and maxLength where arrays, maps, and \
         strings are declared)";
-    let at = "schema.properties[spec].properties[tags].x-kubernetes-validations[0].rule: Forbidden:";
+    let prefix = "schema.properties[spec].properties[tags].x-kubernetes-validations[0].rule: Forbidden:";
     assert_eq!(
         tags(None, None),
         [
-            format!("{at} estimated rule cost exceeds budget by factor of more than 100x {hint}"),
+            format!("{prefix} estimated rule cost exceeds budget by factor of more than 100x {hint}"),
             format!(
-                "{at} contributed to estimated rule cost total exceeding cost limit for entire OpenAPIv3 schema"
+                "{prefix} contributed to estimated rule cost total exceeding cost limit for entire OpenAPIv3 schema"
             ),
             format!(
                 "schema: Forbidden: x-kubernetes-validations estimated rule cost total for entire OpenAPIv3 schema exceeds \
@@ -137,21 +142,23 @@ fn definitions_whose_rules_could_cost_too_much_are_refused_in_upstreams_words() 
         ]
     );
     // The largest lists that upstream's 1.36 takes, found by trying.
-    for (letters, items) in [(16, 909_090), (63, 333_333), (253, 94_339), (1024, 24_154)] {
-        assert_eq!(tags(Some(items), Some(letters)), <[String; 0]>::default(), "{letters}");
-        assert!(!tags(Some(items + 1), Some(letters)).is_empty(), "{letters}");
+    for (max_length, items) in [(16, 909_090), (63, 333_333), (253, 94_339), (1024, 24_154)] {
+        assert_eq!(tags(Some(items), Some(max_length)), <[String; 0]>::default(), "{max_length}");
+        assert!(!tags(Some(items + 1), Some(max_length)).is_empty(), "{max_length}");
     }
     assert_eq!(
         tags(Some(1_000_000), Some(16)),
-        [format!("{at} estimated rule cost exceeds budget by factor of 1.100000x {hint}")]
+        [format!("{prefix} estimated rule cost exceeds budget by factor of 1.100000x {hint}")]
     );
 }
 
 #[test]
-fn a_rule_within_a_list_is_paid_for_each_item() {
-    let ports = |most: Option<u64>| {
-        refused(&json!({"type": "array", "maxItems": most, "items": {"type": "object", "properties": {
-            "name": {"type": "string", "maxLength": 1000, "x-kubernetes-validations": [{"rule": "self.matches('^[a-z]+$')"}]}}}}))
+fn item_rule_cost_is_multiplied_by_list_size() {
+    let ports = |max_items: Option<u64>| {
+        cost_errors(
+            &json!({"type": "array", "maxItems": max_items, "items": {"type": "object", "properties": {
+            "name": {"type": "string", "maxLength": 1000, "x-kubernetes-validations": [{"rule": "self.matches('^[a-z]+$')"}]}}}}),
+        )
     };
     assert_eq!(ports(Some(1000)), <[String; 0]>::default());
     assert!(
@@ -162,9 +169,12 @@ fn a_rule_within_a_list_is_paid_for_each_item() {
     assert!(ports(None)[0].contains("exceeds budget by factor of"), "{:?}", ports(None));
     let message = json!({"type": "object", "properties": {"a": {"type": "integer"}}, "x-kubernetes-validations": [
         {"rule": "self.a < 3", "messageExpression": "'it is ' + string(self.a)"}]});
-    let found = refused(&message);
-    assert!(found[0].contains("messageExpression: Forbidden: estimated messageExpression cost"), "{found:?}");
-    let shown = json!({"type": "object", "properties": {"a": {"type": "integer"}}, "x-kubernetes-validations": [
+    let errors = cost_errors(&message);
+    assert!(
+        errors[0].contains("messageExpression: Forbidden: estimated messageExpression cost"),
+        "{errors:?}"
+    );
+    let formatted = json!({"type": "object", "properties": {"a": {"type": "integer"}}, "x-kubernetes-validations": [
         {"rule": "self.a < 3", "messageExpression": "'it is %d'.format([self.a])"}]});
-    assert_eq!(refused(&shown), <[String; 0]>::default());
+    assert_eq!(cost_errors(&formatted), <[String; 0]>::default());
 }

@@ -46,7 +46,7 @@ fn check_zone(errors: &mut Errors, path: &Path, value: &Value) {
         "timeZone must be nil or non-empty string".to_owned()
     } else if zone.eq_ignore_ascii_case("Local") {
         "timeZone must be an explicit time zone as defined in https://www.iana.org/time-zones".to_owned()
-    } else if let Err(why) = schedule::zone(zone) {
+    } else if let Err(why) = schedule::time_zone(zone) {
         why
     } else {
         return;

@@ -9,90 +9,94 @@ use crate::structural::patterns::Pattern;
 
 /// Why an expression has no value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Fault {
+pub enum EvalError {
     /// Its evaluation would cost more than it may.
-    Exhausted,
+    CostLimitExceeded,
     /// It makes no sense for these values: `division by zero`.
     Failed(String),
 }
 
-impl Fault {
-    pub(super) fn new(words: impl Into<String>) -> Self {
-        Self::Failed(words.into())
+impl EvalError {
+    pub(super) fn new(message: impl Into<String>) -> Self {
+        Self::Failed(message.into())
     }
 }
 
-impl std::fmt::Display for Fault {
+impl std::fmt::Display for EvalError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Exhausted => f.write_str("operation cancelled: actual cost limit exceeded"),
-            Self::Failed(words) => f.write_str(words),
+            Self::CostLimitExceeded => f.write_str("operation cancelled: actual cost limit exceeded"),
+            Self::Failed(message) => f.write_str(message),
         }
     }
 }
 
-impl std::error::Error for Fault {}
+impl std::error::Error for EvalError {}
 
 /// The work that is left, and what was made ready on the way.
 #[derive(Debug)]
-pub(super) struct Work {
-    left: u64,
+pub(super) struct CostMeter {
+    remaining: u64,
     /// The patterns whose compilation is not charged, or was charged already.
     patterns: HashSet<Arc<str>>,
 }
 
-impl Work {
+impl CostMeter {
     pub(super) fn new(limit: u64) -> Self {
-        Self { left: limit, patterns: HashSet::new() }
+        Self { remaining: limit, patterns: HashSet::new() }
     }
 
-    pub(super) fn left(&self) -> u64 {
-        self.left
+    pub(super) fn remaining(&self) -> u64 {
+        self.remaining
     }
 
-    pub(super) fn limit(&mut self, limit: u64) {
-        self.left = limit;
+    pub(super) fn set_limit(&mut self, limit: u64) {
+        self.remaining = limit;
     }
 
-    pub(super) fn know(&mut self, patterns: &[Arc<str>]) {
+    pub(super) fn mark_precompiled(&mut self, patterns: &[Arc<str>]) {
         self.patterns.extend(patterns.iter().cloned());
     }
 
     /// So many steps.
-    pub(super) fn charge(&mut self, steps: u64) -> Result<(), Fault> {
-        match self.left.checked_sub(steps) {
-            Some(left) => {
-                self.left = left;
+    pub(super) fn charge(&mut self, steps: u64) -> Result<(), EvalError> {
+        match self.remaining.checked_sub(steps) {
+            Some(remaining) => {
+                self.remaining = remaining;
                 Ok(())
             }
             None => {
-                self.left = 0;
-                Err(Fault::Exhausted)
+                self.remaining = 0;
+                Err(EvalError::CostLimitExceeded)
             }
         }
     }
 
     /// A look at so many letters, or so many that are written.
-    pub(super) fn letters(&mut self, count: usize) -> Result<(), Fault> {
+    pub(super) fn charge_chars(&mut self, count: usize) -> Result<(), EvalError> {
         self.charge((count as u64).div_ceil(10))
     }
 
     /// A regular expression that is about to look at so many letters.
-    pub(super) fn pattern(&mut self, pattern: &str, letters: usize) -> Result<Arc<Pattern>, Fault> {
+    pub(super) fn charge_pattern(
+        &mut self,
+        pattern: &str,
+        input_len: usize,
+    ) -> Result<Arc<Pattern>, EvalError> {
         if !self.patterns.contains(pattern) {
             self.charge(pattern.len() as u64 + 100)?;
-            self.charge(Pattern::parse(pattern).map_err(Fault::new)?.size)?;
+            self.charge(Pattern::parse(pattern).map_err(EvalError::new)?.size)?;
             self.patterns.insert(pattern.into());
         }
-        let found = Pattern::cached(pattern).map_err(Fault::new)?;
+        let compiled = Pattern::cached(pattern).map_err(EvalError::new)?;
         // Upstream charges by the pattern's length alone. Only very large repetitions cost more here.
-        let each = (pattern.len() as u64).div_ceil(4).max(found.states / 64).max(1);
-        self.charge((letters as u64 + 1).div_ceil(10).saturating_mul(each))?;
-        Ok(found)
+        let pattern_cost = (pattern.len() as u64).div_ceil(4).max(compiled.states / 64).max(1);
+        self.charge((input_len as u64 + 1).div_ceil(10).saturating_mul(pattern_cost))?;
+        Ok(compiled)
     }
 
     /// Charges for scanning or copying bytes in a step that was already charged, so short strings are free.
-    pub(super) fn bytes(&mut self, count: usize) -> Result<(), Fault> {
+    pub(super) fn charge_bytes(&mut self, count: usize) -> Result<(), EvalError> {
         self.charge(count as u64 / 32)
     }
 }

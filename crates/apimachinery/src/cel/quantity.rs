@@ -6,18 +6,18 @@ use std::cmp::Ordering;
 use crate::quantity::{Error, Format, Quantity};
 
 /// The magnitude at which a [`Quantity`] saturates.
-const LIMIT: f64 = i64::MAX as f64;
+const MAX_EXACT_MAGNITUDE: f64 = i64::MAX as f64;
 
 /// A quantity that is exact within 64 bits and approximate beyond.
 #[derive(Clone, Copy, Debug)]
-pub struct Amount {
+pub struct CelQuantity {
     pub(super) exact: Quantity,
     approximate: f64,
     /// The power of ten in upstream's `int64` representation; `None` if it uses a big decimal.
     scale: Option<i32>,
 }
 
-impl Amount {
+impl CelQuantity {
     pub(super) fn parse(text: &str) -> Result<Self, Error> {
         let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
         let (number, suffix) = unsigned
@@ -50,7 +50,7 @@ impl Amount {
     }
 
     fn is_saturated(self) -> bool {
-        self.approximate.abs() > LIMIT
+        self.approximate.abs() > MAX_EXACT_MAGNITUDE
     }
 
     pub(super) fn negated(self) -> Self {

@@ -6,8 +6,8 @@ use std::sync::OnceLock;
 use serde_json::{Map, Value, json};
 
 use super::path;
-use crate::schema::{Field, Form, Item, Schema, Shape, Topology, TypeId};
-use crate::structural::{Node, Structural};
+use crate::schema::{ElementType, Field, FieldShape, JsonForm, Schema, Topology, TypeId};
+use crate::structural::{SchemaNode, Structural};
 
 /// Structs that have one owner each (`+structType=atomic`; in OpenAPI `x-kubernetes-map-type: atomic` on the type,
 /// which the table of fields has no place for).
@@ -59,7 +59,7 @@ const DEFAULT_KEYS: [(&str, &str, &str); 3] = [
 
 /// What says who may own what of an object.
 #[derive(Clone, Copy, Debug)]
-pub enum Types<'a> {
+pub enum TypeInfo<'a> {
     /// The facts about a type that is built in.
     BuiltIn(TypeId),
     /// The schema of a custom resource.
@@ -68,7 +68,7 @@ pub enum Types<'a> {
 
 /// How apply treats a value.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Place<'a> {
+pub(super) enum MergeStrategy<'a> {
     /// As one: it has one owner, and is replaced.
     Leaf,
     /// Field by field, or entry by entry.
@@ -76,7 +76,7 @@ pub(super) enum Place<'a> {
     /// Item by item; an item is its value.
     Set,
     /// Item by item; an item is known by its keys.
-    Keyed(Keys<'a>),
+    Keyed(ListKeys<'a>),
 }
 
 /// What is known of the fields of an object.
@@ -85,96 +85,96 @@ pub(super) enum Fields<'a> {
     /// Those of a type that is built in.
     Struct(TypeId),
     /// Entries of a map.
-    Map(Item),
+    Map(ElementType),
     /// Those that a schema names.
-    Schema(Node<'a>),
+    Schema(SchemaNode<'a>),
     /// The same of an object that says what it is.
-    Resource(Node<'a>),
+    Resource(SchemaNode<'a>),
     /// Nothing (upstream: `DeducedParseableType`).
     Any,
 }
 
 /// What tells the items of a list apart.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Keys<'a> {
+pub(super) enum ListKeys<'a> {
     Field(&'static Field),
-    Schema(Node<'a>),
+    Schema(SchemaNode<'a>),
 }
 
-impl<'a> Place<'a> {
+impl<'a> MergeStrategy<'a> {
     /// The place of a whole object.
-    pub(super) fn of(types: Types<'a>) -> Self {
+    pub(super) fn for_object(types: TypeInfo<'a>) -> Self {
         match types {
-            Types::BuiltIn(type_id) => Self::of_type(type_id),
-            Types::Custom(schema) => Self::Fields(Fields::Resource(schema.root())),
+            TypeInfo::BuiltIn(type_id) => Self::for_type(type_id),
+            TypeInfo::Custom(schema) => Self::Fields(Fields::Resource(schema.root())),
         }
     }
 
-    fn of_type(type_id: TypeId) -> Self {
-        let granular = Schema::builtin().form(type_id) == Form::Struct && !is_atomic(type_id);
+    fn for_type(type_id: TypeId) -> Self {
+        let granular = Schema::builtin().json_form(type_id) == JsonForm::Struct && !is_atomic(type_id);
         if granular { Self::Fields(Fields::Struct(type_id)) } else { Self::Leaf }
     }
 
-    fn of_item(item: Item) -> Self {
+    fn for_item(item: ElementType) -> Self {
         match item {
-            Item::Type(type_id) => Self::of_type(type_id),
+            ElementType::Type(type_id) => Self::for_type(type_id),
             _ => Self::Leaf,
         }
     }
 
-    fn of_field(field: &'static Field) -> Self {
+    fn for_field(field: &'static Field) -> Self {
         match (field.shape, field.list_type(), field.map_type()) {
-            (Shape::List(_), Some(Topology::Set), _) => Self::Set,
-            (Shape::List(_), Some(Topology::Map), _) => Self::Keyed(Keys::Field(field)),
-            (Shape::List(_), ..) | (_, _, Some(Topology::Atomic)) => Self::Leaf,
-            (Shape::Map(item), ..) => Self::Fields(Fields::Map(item)),
-            (Shape::One(item), ..) => Self::of_item(item),
+            (FieldShape::List(_), Some(Topology::Set), _) => Self::Set,
+            (FieldShape::List(_), Some(Topology::Map), _) => Self::Keyed(ListKeys::Field(field)),
+            (FieldShape::List(_), ..) | (_, _, Some(Topology::Atomic)) => Self::Leaf,
+            (FieldShape::Map(item), ..) => Self::Fields(Fields::Map(item)),
+            (FieldShape::One(item), ..) => Self::for_item(item),
         }
     }
 
-    fn of_schema(node: Node<'a>) -> Self {
+    fn for_schema(node: SchemaNode<'a>) -> Self {
         match node.list_type() {
             "set" => Self::Set,
-            "map" => Self::Keyed(Keys::Schema(node)),
+            "map" => Self::Keyed(ListKeys::Schema(node)),
             _ if node.is_atomic_map() || node.is_list() => Self::Leaf,
             _ if node.is_embedded() => Self::Fields(Fields::Resource(node)),
             _ if node.has_fields() => Self::Fields(Fields::Schema(node)),
-            _ if node.preserves() => Self::Fields(Fields::Any),
+            _ if node.preserves_unknown_fields() => Self::Fields(Fields::Any),
             _ if node.is_object() => Self::Fields(Fields::Schema(node)),
             _ => Self::Leaf,
         }
     }
 
     /// The place of the field or entry `name`; `None` when there is no such field.
-    pub(super) fn inside(self, name: &str) -> Option<Self> {
+    pub(super) fn child(self, name: &str) -> Option<Self> {
         let Self::Fields(fields) = self else { return None };
         match fields {
             Fields::Struct(type_id) => {
                 let schema = Schema::builtin();
                 let is_type_meta = || schema.has_type_meta(type_id) && matches!(name, "apiVersion" | "kind");
                 match schema.field(type_id, name) {
-                    Some(field) => Some(Self::of_field(field)),
+                    Some(field) => Some(Self::for_field(field)),
                     None => is_type_meta().then_some(Self::Leaf),
                 }
             }
-            Fields::Map(item) => Some(Self::of_item(item)),
+            Fields::Map(item) => Some(Self::for_item(item)),
             Fields::Resource(_) if matches!(name, "apiVersion" | "kind") => Some(Self::Leaf),
             Fields::Resource(_) if name == "metadata" => {
-                Schema::builtin().type_named("meta.v1.ObjectMeta").map(Self::of_type)
+                Schema::builtin().type_named("meta.v1.ObjectMeta").map(Self::for_type)
             }
             Fields::Schema(node) | Fields::Resource(node) => match node.field(name) {
-                Some(Some(inside)) => Some(Self::of_schema(inside)),
+                Some(Some(child)) => Some(Self::for_schema(child)),
                 Some(None) => Some(Self::Fields(Fields::Any)),
-                None => node.preserves().then_some(Self::Fields(Fields::Any)),
+                None => node.preserves_unknown_fields().then_some(Self::Fields(Fields::Any)),
             },
             Fields::Any => Some(self),
         }
     }
 
     /// Whether the field is one by its name, and no entry of a map.
-    pub(super) fn names(self, name: &str) -> bool {
+    pub(super) fn is_named_field(self, name: &str) -> bool {
         match self {
-            Self::Fields(Fields::Struct(_)) => self.inside(name).is_some(),
+            Self::Fields(Fields::Struct(_)) => self.child(name).is_some(),
             Self::Fields(Fields::Schema(node)) => node.property(name).is_some(),
             Self::Fields(Fields::Resource(node)) => {
                 matches!(name, "apiVersion" | "kind" | "metadata") || node.property(name).is_some()
@@ -186,39 +186,45 @@ impl<'a> Place<'a> {
     /// The place of the list's items.
     pub(super) fn item(self) -> Self {
         match self {
-            Self::Keyed(Keys::Field(field)) => Self::of_item(field.shape.item()),
-            Self::Keyed(Keys::Schema(node)) => node.items().map_or(Self::Leaf, Self::of_schema),
+            Self::Keyed(ListKeys::Field(field)) => Self::for_item(field.shape.item()),
+            Self::Keyed(ListKeys::Schema(node)) => node.items().map_or(Self::Leaf, Self::for_schema),
             _ => Self::Leaf,
         }
     }
 
     /// Where a step leads to.
-    pub(super) fn step(self, step: &str) -> Self {
-        path::field_name(step).map_or(self.item(), |name| self.inside(name).unwrap_or(Self::Leaf))
+    pub(super) fn descend(self, step: &str) -> Self {
+        path::field_name(step).map_or(self.item(), |name| self.child(name).unwrap_or(Self::Leaf))
     }
 
     /// What a struct holds in Go when nobody set the field: what is no pointer is always there, and is written
     /// unless it is empty and may be left out.
-    pub(super) fn unset(self, name: &str) -> Option<&'static Value> {
+    pub(super) fn zero_value(self, name: &str) -> Option<&'static Value> {
         static EMPTY: OnceLock<[Value; 5]> = OnceLock::new();
         let Self::Fields(Fields::Struct(type_id)) = self else { return None };
         let field = Schema::builtin().field(type_id, name).filter(|field| !field.is_pointer())?;
-        let [structure, null, text, no, zero] =
+        let [structure, null, text, false_value, zero] =
             EMPTY.get_or_init(|| [json!({}), Value::Null, json!(""), json!(false), json!(0)]);
         match field.shape {
-            Shape::One(Item::Type(inner)) if Schema::builtin().form(inner) == Form::Struct => Some(structure),
+            FieldShape::One(ElementType::Type(inner))
+                if Schema::builtin().json_form(inner) == JsonForm::Struct =>
+            {
+                Some(structure)
+            }
             _ if field.omit_empty() => None,
-            Shape::List(_) | Shape::Map(_) | Shape::One(Item::Type(_) | Item::Bytes) => Some(null),
-            Shape::One(Item::String) => Some(text),
-            Shape::One(Item::Bool) => Some(no),
-            Shape::One(Item::Int32 | Item::Int64 | Item::Double) => Some(zero),
+            FieldShape::List(_)
+            | FieldShape::Map(_)
+            | FieldShape::One(ElementType::Type(_) | ElementType::Bytes) => Some(null),
+            FieldShape::One(ElementType::String) => Some(text),
+            FieldShape::One(ElementType::Bool) => Some(false_value),
+            FieldShape::One(ElementType::Int32 | ElementType::Int64 | ElementType::Double) => Some(zero),
         }
     }
 
     /// The step to an item of this list (upstream: `typed/helpers.go`, `listItemToPathElement`).
-    pub(super) fn step_to(self, item: &Value) -> Result<String, String> {
+    pub(super) fn path_element(self, item: &Value) -> Result<String, String> {
         match (self, item) {
-            (Self::Keyed(keys), Value::Object(fields)) => keys.step(fields),
+            (Self::Keyed(keys), Value::Object(fields)) => keys.path_element(fields),
             (Self::Keyed(_), Value::Null) => {
                 Err("associative list with keys may not have a null element".to_owned())
             }
@@ -235,8 +241,8 @@ impl<'a> Place<'a> {
     }
 }
 
-impl Keys<'_> {
-    fn step(self, fields: &Map<String, Value>) -> Result<String, String> {
+impl ListKeys<'_> {
+    fn path_element(self, fields: &Map<String, Value>) -> Result<String, String> {
         let names: Vec<&str> = match self {
             Self::Field(field) => field.list_map_keys().collect(),
             Self::Schema(node) => node.list_map_keys().collect(),
@@ -245,7 +251,7 @@ impl Keys<'_> {
         for name in names {
             let default = || match self {
                 Self::Field(field) => default_key(field, name),
-                Self::Schema(node) => node.items()?.default_of(name).cloned(),
+                Self::Schema(node) => node.items()?.property_default(name).cloned(),
             };
             let value = fields.get(name).cloned().or_else(default).ok_or_else(|| {
                 format!(
@@ -260,16 +266,16 @@ impl Keys<'_> {
 }
 
 fn default_key(field: &Field, key: &str) -> Option<Value> {
-    let Item::Type(type_id) = field.shape.item() else { return None };
+    let ElementType::Type(type_id) = field.shape.item() else { return None };
     let name = Schema::builtin().type_name(type_id);
-    let default = DEFAULT_KEYS.iter().find(|(ty, of, _)| *ty == name && *of == key);
+    let default = DEFAULT_KEYS.iter().find(|(ty, key_name, _)| *ty == name && *key_name == key);
     default.map(|(_, _, value)| (*value).into())
 }
 
 fn is_atomic(type_id: TypeId) -> bool {
     static ATOMIC: OnceLock<BTreeSet<TypeId>> = OnceLock::new();
-    let known = |name: &&str| Schema::builtin().type_named(name);
-    ATOMIC.get_or_init(|| ATOMIC_STRUCTS.iter().filter_map(known).collect()).contains(&type_id)
+    let lookup = |name: &&str| Schema::builtin().type_named(name);
+    ATOMIC.get_or_init(|| ATOMIC_STRUCTS.iter().filter_map(lookup).collect()).contains(&type_id)
 }
 
 #[cfg(test)]
@@ -277,7 +283,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_struct_with_one_owner_is_a_type_of_the_table() {
+    fn atomic_structs_exist_in_schema() {
         for name in ATOMIC_STRUCTS.iter().chain(DEFAULT_KEYS.iter().map(|(name, ..)| name)) {
             assert!(Schema::builtin().type_named(name).is_some(), "{name}");
         }

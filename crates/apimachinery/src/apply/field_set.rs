@@ -5,32 +5,32 @@
 
 use serde_json::{Map, Value};
 
-use super::path::{self, ITSELF};
+use super::path::{self, SELF_KEY};
 
 /// A set of fields of an object.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Set(pub(super) Map<String, Value>);
+pub(super) struct FieldSet(pub(super) Map<String, Value>);
 
 /// FieldsV1 that cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "fieldsV1: {0:?} is no step of a path: it must begin with f:, k:, v: or i:, and an object must follow"
 )]
-pub(super) struct Malformed(pub(super) String);
+pub(super) struct MalformedFieldsV1(pub(super) String);
 
-impl Set {
+impl FieldSet {
     /// Reads FieldsV1. An error when a key is no step, or a value no object.
-    pub(super) fn parse(fields: &Value) -> Result<Self, Malformed> {
-        let Value::Object(fields) = fields else { return Err(Malformed(fields.to_string())) };
+    pub(super) fn parse(fields: &Value) -> Result<Self, MalformedFieldsV1> {
+        let Value::Object(fields) = fields else { return Err(MalformedFieldsV1(fields.to_string())) };
         let mut out = Map::new();
-        for (step, below) in fields.iter().filter(|(step, _)| *step != ITSELF) {
-            let Value::Object(inside) = below else { return Err(Malformed(step.clone())) };
-            let canonical = path::canonical(step).ok_or_else(|| Malformed(step.clone()))?;
+        for (step, children) in fields.iter().filter(|(step, _)| *step != SELF_KEY) {
+            let Value::Object(entries) = children else { return Err(MalformedFieldsV1(step.clone())) };
+            let canonical = path::canonical(step).ok_or_else(|| MalformedFieldsV1(step.clone()))?;
             let node = Node {
-                member: inside.is_empty() || inside.contains_key(ITSELF),
-                below: Self::parse(below)?.0,
+                member: entries.is_empty() || entries.contains_key(SELF_KEY),
+                children: Self::parse(children)?.0,
             };
-            node.stand_in(&mut out, canonical);
+            node.insert_into(&mut out, canonical);
         }
         Ok(Self(out))
     }
@@ -51,8 +51,8 @@ impl Set {
     }
 
     /// Takes out the fields that the other has. A field below one that the other has stays.
-    pub(super) fn take_out(&mut self, other: &Self) {
-        take_out(&mut self.0, &other.0);
+    pub(super) fn subtract(&mut self, other: &Self) {
+        subtract(&mut self.0, &other.0);
     }
 
     /// The fields of either.
@@ -65,7 +65,7 @@ impl Set {
     /// The fields that the other does not have. A field below one that the other has stays.
     pub(super) fn difference(&self, other: &Self) -> Self {
         let mut out = self.clone();
-        out.take_out(other);
+        out.subtract(other);
         out
     }
 
@@ -76,14 +76,14 @@ impl Set {
 
     /// The paths of its fields, as conflicts show them, in order.
     pub(super) fn paths(&self) -> Vec<String> {
-        fn collect(fields: &Map<String, Value>, above: &str, out: &mut Vec<String>) {
-            for (step, below) in fields.iter().filter(|(step, _)| *step != ITSELF) {
-                let here = format!("{above}{}", path::show(step));
-                if is_member(below) {
-                    out.push(here.clone());
+        fn collect(fields: &Map<String, Value>, prefix: &str, out: &mut Vec<String>) {
+            for (step, children) in fields.iter().filter(|(step, _)| *step != SELF_KEY) {
+                let field_path = format!("{prefix}{}", path::display(step));
+                if is_member(children) {
+                    out.push(field_path.clone());
                 }
-                if let Value::Object(below) = below {
-                    collect(below, &here, out);
+                if let Value::Object(children) = children {
+                    collect(children, &field_path, out);
                 }
             }
         }
@@ -94,8 +94,8 @@ impl Set {
 }
 
 /// Whether a field whose value in the JSON is this belongs to the set, and not only fields below it.
-pub(super) fn is_member(below: &Value) -> bool {
-    below.as_object().is_none_or(|fields| fields.is_empty() || fields.contains_key(ITSELF))
+pub(super) fn is_member(children: &Value) -> bool {
+    children.as_object().is_none_or(|fields| fields.is_empty() || fields.contains_key(SELF_KEY))
 }
 
 /// A field under construction.
@@ -104,38 +104,38 @@ pub(super) struct Node {
     /// The field itself belongs to the set.
     pub(super) member: bool,
     /// What belongs to it below.
-    pub(super) below: Map<String, Value>,
+    pub(super) children: Map<String, Value>,
 }
 
 impl Node {
     /// A field with nothing below.
     pub(super) fn leaf() -> Self {
-        Self { member: true, below: Map::new() }
+        Self { member: true, children: Map::new() }
     }
 
     /// Whether nothing of it belongs to the set.
-    pub(super) fn is_nowhere(&self) -> bool {
-        !self.member && self.below.is_empty()
+    pub(super) fn is_empty(&self) -> bool {
+        !self.member && self.children.is_empty()
     }
 
     /// Puts it among the fields of its parent, if anything of it belongs to the set.
-    pub(super) fn stand_in(mut self, parent: &mut Map<String, Value>, step: String) {
-        if self.is_nowhere() {
+    pub(super) fn insert_into(mut self, parent: &mut Map<String, Value>, step: String) {
+        if self.is_empty() {
             return;
         }
-        if self.member && !self.below.is_empty() {
-            self.below.insert(ITSELF.to_owned(), Value::Object(Map::new()));
+        if self.member && !self.children.is_empty() {
+            self.children.insert(SELF_KEY.to_owned(), Value::Object(Map::new()));
         }
-        parent.insert(step, Value::Object(self.below));
+        parent.insert(step, Value::Object(self.children));
     }
 }
 
 fn add(fields: &mut Map<String, Value>, others: &Map<String, Value>) {
-    for (step, theirs) in others.iter().filter(|(step, _)| *step != ITSELF) {
+    for (step, theirs) in others.iter().filter(|(step, _)| *step != SELF_KEY) {
         match (fields.get_mut(step), theirs) {
-            (Some(ours), Value::Object(their_below)) => {
+            (Some(ours), Value::Object(their_children)) => {
                 let member = is_member(ours) || is_member(theirs);
-                change_below(ours, member, |below| add(below, their_below));
+                update_children(ours, member, |children| add(children, their_children));
             }
             _ => {
                 fields.insert(step.clone(), theirs.clone());
@@ -144,11 +144,11 @@ fn add(fields: &mut Map<String, Value>, others: &Map<String, Value>) {
     }
 }
 
-fn take_out(fields: &mut Map<String, Value>, others: &Map<String, Value>) {
-    for (step, theirs) in others.iter().filter(|(step, _)| *step != ITSELF) {
-        let (Some(ours), Value::Object(their_below)) = (fields.get_mut(step), theirs) else { continue };
+fn subtract(fields: &mut Map<String, Value>, others: &Map<String, Value>) {
+    for (step, theirs) in others.iter().filter(|(step, _)| *step != SELF_KEY) {
+        let (Some(ours), Value::Object(their_children)) = (fields.get_mut(step), theirs) else { continue };
         let member = is_member(ours) && !is_member(theirs);
-        if !change_below(ours, member, |below| take_out(below, their_below)) {
+        if !update_children(ours, member, |children| subtract(children, their_children)) {
             fields.remove(step);
         }
     }
@@ -156,13 +156,13 @@ fn take_out(fields: &mut Map<String, Value>, others: &Map<String, Value>) {
 
 /// Changes what stands below a field, and says whether the field itself belongs to the set from now on. Whether
 /// anything of it is left.
-fn change_below(field: &mut Value, member: bool, change: impl FnOnce(&mut Map<String, Value>)) -> bool {
-    let Value::Object(below) = field else { return member };
-    below.remove(ITSELF);
-    change(below);
-    let is_left = member || !below.is_empty();
-    if member && !below.is_empty() {
-        below.insert(ITSELF.to_owned(), Value::Object(Map::new()));
+fn update_children(field: &mut Value, member: bool, change: impl FnOnce(&mut Map<String, Value>)) -> bool {
+    let Value::Object(children) = field else { return member };
+    children.remove(SELF_KEY);
+    change(children);
+    let is_non_empty = member || !children.is_empty();
+    if member && !children.is_empty() {
+        children.insert(SELF_KEY.to_owned(), Value::Object(Map::new()));
     }
-    is_left
+    is_non_empty
 }

@@ -4,13 +4,13 @@ use std::cmp::Reverse;
 
 use serde_json::{Map, Value, json};
 
-use super::set::{Malformed, Set};
+use super::field_set::{FieldSet, MalformedFieldsV1};
 
 /// How many entries of plain writes an object has; the oldest are put together (upstream:
 /// `DefaultMaxUpdateManagers`).
 const MAX_UPDATE_MANAGERS: usize = 10;
 /// Who owns what the entries owned that were put together.
-const ANCIENT: &str = "ancient-changes";
+const ANCIENT_CHANGES_MANAGER: &str = "ancient-changes";
 
 /// How a manager came to own fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,7 +22,7 @@ pub enum Operation {
 }
 
 impl Operation {
-    fn word(self) -> &'static str {
+    fn as_str(self) -> &'static str {
         match self {
             Self::Apply => "Apply",
             Self::Update => "Update",
@@ -45,7 +45,7 @@ pub struct Manager {
 
 impl Manager {
     /// Whether two entries are one manager's: who applies is the same in every version.
-    pub(super) fn is(&self, other: &Self) -> bool {
+    pub(super) fn is_same_as(&self, other: &Self) -> bool {
         let same_version = self.operation == Operation::Apply || self.api_version == other.api_version;
         same_version
             && self.name == other.name
@@ -60,30 +60,30 @@ pub(super) struct Entry {
     pub(super) manager: Manager,
     /// RFC 3339 in UTC to the second; so texts sort as times do. Empty when nobody knows.
     pub(super) time: String,
-    pub(super) fields: Set,
+    pub(super) fields: FieldSet,
 }
 
 /// Why `managedFields` that a client sent is not taken; the object keeps what it had.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Unusable {
+pub(super) enum DecodeError {
     #[error("an entry has no operation, apiVersion or fieldsType that is known")]
     Entry,
     #[error(transparent)]
-    Fields(#[from] Malformed),
+    Fields(#[from] MalformedFieldsV1),
 }
 
 /// Reads a list that a client sent; `null` is an empty one.
-pub(super) fn decode(list: Value) -> Result<Vec<Entry>, Unusable> {
+pub(super) fn decode(list: Value) -> Result<Vec<Entry>, DecodeError> {
     let mut entries: Vec<Entry> = Vec::new();
     for item in items(list) {
         let is_known = item["fieldsType"] == "FieldsV1";
-        let Entry { manager, time, fields } = Entry::read(item).ok_or(Unusable::Entry)?;
+        let Entry { manager, time, fields } = Entry::parse(item).ok_or(DecodeError::Entry)?;
         if manager.api_version.is_empty() || !is_known {
-            return Err(Unusable::Entry);
+            return Err(DecodeError::Entry);
         }
-        let fields = Set::parse(&fields.into_value())?;
-        match entries.iter_mut().find(|entry| entry.manager.is(&manager)) {
-            Some(same) => same.fields.add(&fields),
+        let fields = FieldSet::parse(&fields.into_value())?;
+        match entries.iter_mut().find(|entry| entry.manager.is_same_as(&manager)) {
+            Some(existing) => existing.fields.add(&fields),
             None => entries.push(Entry { manager, time, fields }),
         }
     }
@@ -91,8 +91,8 @@ pub(super) fn decode(list: Value) -> Result<Vec<Entry>, Unusable> {
 }
 
 /// Reads the list of an object that is stored: [`encode`] wrote it.
-pub(super) fn stored(list: Value) -> Vec<Entry> {
-    items(list).into_iter().filter_map(Entry::read).collect()
+pub(super) fn decode_stored(list: Value) -> Vec<Entry> {
+    items(list).into_iter().filter_map(Entry::parse).collect()
 }
 
 fn items(list: Value) -> Vec<Value> {
@@ -105,19 +105,19 @@ fn items(list: Value) -> Vec<Value> {
 /// The list in its order: those who applied first, each group by time; without those who own nothing.
 pub(super) fn encode(mut entries: Vec<Entry>) -> Option<Value> {
     entries.retain(|entry| !entry.fields.is_empty());
-    entries.sort_by(|a, b| a.rank().cmp(&b.rank()));
+    entries.sort_by(|a, b| a.sort_key().cmp(&b.sort_key()));
     (!entries.is_empty()).then(|| entries.into_iter().map(Entry::into_value).collect())
 }
 
 impl Entry {
     /// What decides where it stands in the list.
-    fn rank(&self) -> (Operation, &str, &str, &str, &str) {
+    fn sort_key(&self) -> (Operation, &str, &str, &str, &str) {
         let Manager { name, operation, api_version, subresource } = &self.manager;
         (*operation, &self.time, name, api_version, subresource)
     }
 
     /// Reads an entry as it stands. `None` when nobody knows such an operation, or its fields are no object.
-    fn read(mut item: Value) -> Option<Self> {
+    fn parse(mut item: Value) -> Option<Self> {
         let item = item.as_object_mut()?;
         let mut text = |field: &str| match item.remove(field) {
             Some(Value::String(text)) => text,
@@ -136,8 +136,8 @@ impl Entry {
         };
         let time = text("time");
         let fields = match item.remove("fieldsV1") {
-            None => Set::default(),
-            Some(Value::Object(fields)) => Set(fields),
+            None => FieldSet::default(),
+            Some(Value::Object(fields)) => FieldSet(fields),
             Some(_) => return None,
         };
         Some(Self { manager, time, fields })
@@ -147,7 +147,7 @@ impl Entry {
         let mut out = Map::new();
         let mut put = |field: &str, value: Value| out.insert(field.to_owned(), value);
         put("manager", self.manager.name.into());
-        put("operation", self.manager.operation.word().into());
+        put("operation", self.manager.operation.as_str().into());
         put("apiVersion", self.manager.api_version.into());
         put("fieldsType", "FieldsV1".into());
         put("fieldsV1", self.fields.into_value());
@@ -162,10 +162,10 @@ impl Entry {
 }
 
 /// Puts the oldest entries of plain writes together until there are no more than the bound, one for each version.
-pub(super) fn cap(entries: &mut Vec<Entry>) {
+pub(super) fn cap_update_managers(entries: &mut Vec<Entry>) {
     let is_update = |entry: &Entry| entry.manager.operation == Operation::Update;
-    let mut over = entries.iter().filter(|e| is_update(e)).count().saturating_sub(MAX_UPDATE_MANAGERS);
-    if over == 0 {
+    let mut excess = entries.iter().filter(|e| is_update(e)).count().saturating_sub(MAX_UPDATE_MANAGERS);
+    if excess == 0 {
         return;
     }
     // Newest first, so that the oldest are at the end, where they can be taken off.
@@ -174,14 +174,14 @@ pub(super) fn cap(entries: &mut Vec<Entry>) {
     let mut ancient: Vec<Entry> = Vec::new();
     while let Some(oldest) = updates.pop() {
         match ancient.iter_mut().find(|e| e.manager.api_version == oldest.manager.api_version) {
-            Some(bucket) if over > 0 => {
+            Some(bucket) if excess > 0 => {
                 bucket.fields.add(&oldest.fields);
                 bucket.time = oldest.time;
-                ANCIENT.clone_into(&mut bucket.manager.name);
+                ANCIENT_CHANGES_MANAGER.clone_into(&mut bucket.manager.name);
                 bucket.manager.subresource.clear();
-                over -= 1;
+                excess -= 1;
             }
-            None if over > 0 => ancient.push(oldest),
+            None if excess > 0 => ancient.push(oldest),
             _ => kept.push(oldest),
         }
     }
@@ -190,8 +190,8 @@ pub(super) fn cap(entries: &mut Vec<Entry>) {
 }
 
 /// Whether two values of `managedFields` say the same, whenever it was written.
-pub fn same_but_for_times(left: &Value, right: &Value) -> bool {
-    let plain = |list: &Value| match list {
+pub fn equal_ignoring_timestamps(left: &Value, right: &Value) -> bool {
+    let strip_timestamps = |list: &Value| match list {
         Value::Array(entries) => {
             let mut entries = entries.clone();
             for entry in &mut entries {
@@ -203,7 +203,7 @@ pub fn same_but_for_times(left: &Value, right: &Value) -> bool {
         }
         other => other.clone(),
     };
-    plain(left) == plain(right)
+    strip_timestamps(left) == strip_timestamps(right)
 }
 
 /// Whether the client asks to forget who owns what: one empty entry (upstream: `isResetManagedFields`).

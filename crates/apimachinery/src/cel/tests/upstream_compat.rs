@@ -3,24 +3,24 @@
 use super::*;
 
 /// Asserts that each line is true.
-fn holds_for(lines: &str, object: &Json, of: &Type) {
+fn assert_true_for(lines: &str, object: &Json, ty: &Type) {
     let table: String = lines.trim().lines().map(|line| format!("{line} => true\n")).collect();
-    check(&table, object, of);
+    check(&table, object, ty);
 }
 
-fn holds(lines: &str) {
-    holds_for(lines, &json!({"nothing": null, "number": 3}), &Type::Dyn);
+fn assert_true(lines: &str) {
+    assert_true_for(lines, &json!({"nothing": null, "number": 3}), &Type::Dyn);
 }
 
 #[test]
 fn null_is_absent_in_objects_and_present_in_maps() {
     let object = json!({"replicas": null, "labels": {"a": null}});
-    holds_for(
+    assert_true_for(
         "!has(self.replicas) && !self.?replicas.hasValue() && has(self.labels.a) && self == self",
         &object,
-        &typed().1,
+        &typed_fixture().1,
     );
-    holds("has(self.nothing) && !has(self.nothing.a) && self.number.?a.orValue(true)");
+    assert_true("has(self.nothing) && !has(self.nothing.a) && self.number.?a.orValue(true)");
 }
 
 #[test]
@@ -31,12 +31,12 @@ fn fields_have_escaped_and_reserved_names() {
         type(self) == map && self.ttl == duration('168h')
         [{'IP': 1}].all(net, has(net.IP))
     ";
-    holds_for(lines, &json!({"namespace": "n", "foo-bar": "x", "ttl": "7d"}), &typed().1);
+    assert_true_for(lines, &json!({"namespace": "n", "foo-bar": "x", "ttl": "7d"}), &typed_fixture().1);
 }
 
 #[test]
 fn timestamps_keep_their_offset_and_full_range() {
-    holds(
+    assert_true(
         "
         string(timestamp('2026-03-01T00:30:00.250-07:30') - duration('1h')) == '2026-02-28T23:30:00.25-07:30'
         timestamp('2026-03-01T01:00:00+02:00') == timestamp('2026-02-28T23:00:00Z')
@@ -55,7 +55,7 @@ fn timestamps_keep_their_offset_and_full_range() {
 
 #[test]
 fn lists_and_maps() {
-    holds(
+    assert_true(
         "
         ['ccc', 'b', 'a', 'dd'].sortBy(s, size(s)) == ['b', 'a', 'dd', 'ccc']
         [[[1], [2]], [[3]]].flatten(2) == [1, 2, 3] && [[1]].flatten(0) == [[1]]
@@ -69,26 +69,26 @@ fn lists_and_maps() {
 
 #[test]
 fn list_functions_have_bounded_cost_estimates() {
-    let (env, extent) =
-        (Env::new([("self", Type::list(Type::Int))]), Extent { most: 5, ..Extent::default() });
+    let (env, bounds) =
+        (Env::new([("self", Type::list(Type::Int))]), SizeBounds { max: 5, ..SizeBounds::default() });
     for list in ["self.sort()", "self.sortBy(x, -x)", "self.distinct()", "self.slice(1, 3)", "lists.range(5)"]
     {
-        let cost = estimate(&format!("{list}.all(x, x > 0)"), &env, &extent);
+        let cost = estimate(&format!("{list}.all(x, x > 0)"), &env, &bounds);
         assert!(cost.is_some_and(|cost| cost < 200), "{list}: {cost:?}");
     }
 }
 
 #[test]
 fn conversions_of_dyn_keep_its_size_bound() {
-    let (env, extent) = (Env::new([("self", Type::Dyn)]), Extent { most: 5, ..Extent::default() });
+    let (env, bounds) = (Env::new([("self", Type::Dyn)]), SizeBounds { max: 5, ..SizeBounds::default() });
     for text in ["string(self).matches('a')", "bytes(self) == bytes(self)", "self.join() == 'a'"] {
-        assert!(estimate(text, &env, &extent).is_some_and(|cost| cost < 10), "{text}");
+        assert!(estimate(text, &env, &bounds).is_some_and(|cost| cost < 10), "{text}");
     }
 }
 
 #[test]
 fn optionals() {
-    holds(
+    assert_true(
         "
         self.?number.orValue(self.missing) == 3 && self.?number.or(self.missing).hasValue()
         [self.?number, self.?missing].unwrapOpt() == [3] && optional.unwrap([self.?missing]) == []
@@ -100,7 +100,7 @@ fn optionals() {
 
 #[test]
 fn strings_and_conversions() {
-    holds(
+    assert_true(
         r#"
         '%.1f %e %x %f'.format([-1234567.25, 0.025, -26, 'Infinity']) == '-1,234,567.2 2.500000×10⁻⁰² -1a ∞'
         '%s'.format([['a\n', 0.5, {2: b'x', 10: null}]]) == '["a\\n", 0.500000, {10:null, 2:b"x"}]'
@@ -116,7 +116,7 @@ fn strings_and_conversions() {
 
 #[test]
 fn kubernetes_libraries() {
-    holds("
+    assert_true("
         url('https://h/p?a=1&b=%zz#top').getQuery() == {'a': ['1']} && url('//h/p#top').getEscapedPath() == '/p'
         url('HTTP://h') == url('http://h') && url('mailto:a@b').getEscapedPath() == ''
         quantity('20E').isGreaterThan(quantity('10E')) && quantity('20E').sub(quantity('19E')) == quantity('1E')
@@ -127,7 +127,7 @@ fn kubernetes_libraries() {
 
 #[test]
 fn some_expressions_that_upstream_rejects_are_accepted() {
-    holds(
+    assert_true(
         "'%.1f'.format([2]) == '2.0' && [optional.of(1), null].size() == 2 && quantity('2000m').asInteger() == 2",
     );
 }

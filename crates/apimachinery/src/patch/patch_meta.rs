@@ -1,14 +1,14 @@
 //! Where in a type a strategic merge is: what is known there about the fields below.
 
-use crate::schema::{Form, Item, Schema, Shape, TypeId};
+use crate::schema::{ElementType, FieldShape, JsonForm, Schema, TypeId};
 
 /// The type of a value, as far as patches care.
 #[derive(Clone, Copy)]
-pub(super) enum Place {
+pub(super) enum PatchSchema {
     /// An object with the type's fields.
     Struct(TypeId),
     /// A map whose values are all of one type.
-    Map(Item),
+    Map(ElementType),
     /// Not described: maps merge, lists are replaced.
     Unknown,
     /// Any JSON, taken as one value: what looks like a directive inside is data
@@ -17,9 +17,9 @@ pub(super) enum Place {
 }
 
 /// What a strategic merge must know of one field.
-pub(super) struct Facts {
+pub(super) struct PatchMeta {
     /// The field's own place; for a list that of its items.
-    pub(super) place: Place,
+    pub(super) schema: PatchSchema,
     /// The list is merged, not replaced.
     pub(super) merges: bool,
     /// The field that tells a merged list's items apart; none for scalars.
@@ -30,41 +30,41 @@ pub(super) struct Facts {
     pub(super) retains_keys: bool,
 }
 
-impl Facts {
-    fn plain(place: Place) -> Self {
-        Self { place, merges: false, merge_key: None, replaces: false, retains_keys: false }
+impl PatchMeta {
+    fn without_strategy(schema: PatchSchema) -> Self {
+        Self { schema, merges: false, merge_key: None, replaces: false, retains_keys: false }
     }
 }
 
-impl Place {
-    pub(super) fn of_type(type_id: TypeId) -> Self {
-        match Schema::builtin().form(type_id) {
-            Form::Struct => Self::Struct(type_id),
-            Form::AnyObject | Form::Any => Self::Opaque,
+impl PatchSchema {
+    pub(super) fn for_type(type_id: TypeId) -> Self {
+        match Schema::builtin().json_form(type_id) {
+            JsonForm::Struct => Self::Struct(type_id),
+            JsonForm::AnyObject | JsonForm::Any => Self::Opaque,
             _ => Self::Unknown,
         }
     }
 
-    fn of_item(item: Item) -> Self {
+    fn for_item(item: ElementType) -> Self {
         match item {
-            Item::Type(type_id) => Self::of_type(type_id),
+            ElementType::Type(type_id) => Self::for_type(type_id),
             _ => Self::Unknown,
         }
     }
 
-    pub(super) fn field(self, name: &str) -> Facts {
+    pub(super) fn field(self, name: &str) -> PatchMeta {
         let type_id = match self {
             Self::Struct(type_id) => type_id,
-            Self::Map(item) => return Facts::plain(Self::of_item(item)),
-            Self::Unknown | Self::Opaque => return Facts::plain(self),
+            Self::Map(item) => return PatchMeta::without_strategy(Self::for_item(item)),
+            Self::Unknown | Self::Opaque => return PatchMeta::without_strategy(self),
         };
         let Some(field) = Schema::builtin().field(type_id, name) else {
-            return Facts::plain(Self::Unknown);
+            return PatchMeta::without_strategy(Self::Unknown);
         };
-        Facts {
-            place: match field.shape {
-                Shape::One(item) | Shape::List(item) => Self::of_item(item),
-                Shape::Map(item) => Self::Map(item),
+        PatchMeta {
+            schema: match field.shape {
+                FieldShape::One(item) | FieldShape::List(item) => Self::for_item(item),
+                FieldShape::Map(item) => Self::Map(item),
             },
             merges: field.merges(),
             merge_key: field.patch_merge_key(),

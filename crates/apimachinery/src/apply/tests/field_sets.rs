@@ -5,7 +5,7 @@ use serde_json::json;
 use super::*;
 
 #[test]
-fn fields_v1_reads_and_prints_the_same() {
+fn fields_v1_round_trips() {
     for text in [
         "{}",
         r#"{"f:data":{".":{},"f:a":{}}}"#,
@@ -17,7 +17,7 @@ fn fields_v1_reads_and_prints_the_same() {
 }
 
 #[test]
-fn steps_have_one_spelling() {
+fn path_elements_are_canonicalized() {
     let spaced = r#"{"k:{\"protocol\": \"TCP\", \"containerPort\": 80}":{}}"#;
     assert_eq!(
         fields(spaced).into_value().to_string(),
@@ -26,26 +26,26 @@ fn steps_have_one_spelling() {
 }
 
 #[test]
-fn what_is_no_step_is_refused() {
+fn invalid_path_element_is_rejected() {
     for bad in [json!({"data": {}}), json!({"x:a": {}}), json!({"k:[": {}}), json!({"i:a": {}}), json!([])] {
-        assert!(Set::parse(&bad).is_err(), "{bad}");
+        assert!(FieldSet::parse(&bad).is_err(), "{bad}");
     }
-    assert!(Set::parse(&json!({"f:a": 1})).is_err());
+    assert!(FieldSet::parse(&json!({"f:a": 1})).is_err());
 }
 
 #[test]
-fn a_field_and_what_stands_below_it_are_told_apart() {
+fn field_is_distinct_from_its_children() {
     let both = fields(r#"{"f:a":{".":{},"f:b":{}}}"#);
-    let below = fields(r#"{"f:a":{"f:b":{}}}"#);
-    let above = fields(r#"{"f:a":{}}"#);
-    assert_eq!(both.difference(&above), below);
-    assert_eq!(both.difference(&below), above);
-    assert_eq!(above.union(&below), both);
-    assert!(above.intersection(&below).is_empty());
+    let child = fields(r#"{"f:a":{"f:b":{}}}"#);
+    let parent = fields(r#"{"f:a":{}}"#);
+    assert_eq!(both.difference(&parent), child);
+    assert_eq!(both.difference(&child), parent);
+    assert_eq!(parent.union(&child), both);
+    assert!(parent.intersection(&child).is_empty());
 }
 
 #[test]
-fn paths_read_as_upstream_shows_them() {
+fn path_format_matches_upstream() {
     let set = fields(
         r#"{"f:spec":{"f:replicas":{},"f:ports":{"k:{\"containerPort\":80,\"protocol\":\"TCP\"}":{".":{},
         "f:name":{}}}},"f:metadata":{"f:finalizers":{"v:\"a\"":{}}},"f:x":{"i:3":{}}}"#,

@@ -7,15 +7,15 @@ use std::sync::{Mutex, PoisonError};
 /// The word, for as long as the program runs. It is kept once, however often it comes: a definition that comes and
 /// goes leaves its names behind, some hundred bytes, and nothing when it comes again. For names alone: what can be as
 /// long as somebody likes is no word.
-pub fn intern(word: &str) -> &'static str {
-    static WORDS: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
-    let mut words = WORDS.lock().unwrap_or_else(PoisonError::into_inner);
-    match words.get(word) {
-        Some(known) => known,
+pub fn intern(name: &str) -> &'static str {
+    static INTERNED: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
+    let mut interned = INTERNED.lock().unwrap_or_else(PoisonError::into_inner);
+    match interned.get(name) {
+        Some(existing) => existing,
         None => {
-            let word: &'static str = Box::leak(word.into());
-            words.insert(word);
-            word
+            let name: &'static str = Box::leak(name.into());
+            interned.insert(name);
+            name
         }
     }
 }
@@ -25,7 +25,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_word_is_kept_once() {
+    fn equal_strings_are_interned_once() {
         let first = intern("crontabs");
         assert_eq!(first, "crontabs");
         assert!(std::ptr::eq(first, intern(&["cron", "tabs"].concat())));

@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::Node;
-use crate::cel::{Keys, ListType, ObjectType, Type, escape};
+use super::SchemaNode;
+use crate::cel::{ItemIdentity, ListType, ObjectType, Type, escape};
 
 /// `None`: expressions do not see such values. `is_resource`: they say what they are, as any object does.
-pub(super) fn type_of(node: Node<'_>, is_resource: bool, name: &str) -> Option<Type> {
+pub(super) fn type_of(node: SchemaNode<'_>, is_resource: bool, name: &str) -> Option<Type> {
     if node.is_int_or_string() {
         return Some(Type::Dyn);
     }
@@ -17,15 +17,15 @@ pub(super) fn type_of(node: Node<'_>, is_resource: bool, name: &str) -> Option<T
             let items = node.items()?;
             let item = type_of(items, items.is_embedded(), &format!("{name}.@idx"))?;
             let keys = match node.list_type() {
-                "set" => Keys::Value,
-                "map" => Keys::Fields(node.list_map_keys().map(str::to_owned).collect()),
-                _ => Keys::Place,
+                "set" => ItemIdentity::Value,
+                "map" => ItemIdentity::Fields(node.list_map_keys().map(str::to_owned).collect()),
+                _ => ItemIdentity::Position,
             };
             Type::List(Arc::new(ListType { item, keys }))
         }
-        "object" => match node.additional() {
-            Some(Some(inside)) => {
-                Type::map(Type::String, type_of(inside, inside.is_embedded(), &format!("{name}.@elem"))?)
+        "object" => match node.additional_properties() {
+            Some(Some(child)) => {
+                Type::map(Type::String, type_of(child, child.is_embedded(), &format!("{name}.@elem"))?)
             }
             _ => object(node, is_resource, name),
         },
@@ -42,13 +42,13 @@ pub(super) fn type_of(node: Node<'_>, is_resource: bool, name: &str) -> Option<T
     })
 }
 
-fn object(node: Node<'_>, is_resource: bool, name: &str) -> Type {
+fn object(node: SchemaNode<'_>, is_resource: bool, name: &str) -> Type {
     let mut fields = BTreeMap::new();
     for (field, property) in node.properties().into_iter().flatten() {
-        let property = Node(property);
-        let inside = type_of(property, property.is_embedded(), &format!("{name}.{field}"));
-        if let (Some(escaped), Some(inside)) = (escape(field), inside) {
-            fields.insert(escaped.into_owned(), inside);
+        let property = SchemaNode(property);
+        let child = type_of(property, property.is_embedded(), &format!("{name}.{field}"));
+        if let (Some(escaped), Some(child)) = (escape(field), child) {
+            fields.insert(escaped.into_owned(), child);
         }
     }
     if is_resource && !node.declares_meta() {

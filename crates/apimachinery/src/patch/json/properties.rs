@@ -8,20 +8,24 @@ use super::*;
 use crate::patch::strategic::tests::any_json;
 
 /// The document with what stands at the pointer replaced by what `change` makes of it; `None` when that fails.
-fn at(document: &Value, tokens: &[String], change: &dyn Fn(&Value, &str) -> Option<Value>) -> Option<Value> {
+fn update_at(
+    document: &Value,
+    tokens: &[String],
+    change: &dyn Fn(&Value, &str) -> Option<Value>,
+) -> Option<Value> {
     match tokens {
         [] => None,
         [last] => change(document, last),
         [first, rest @ ..] => match document {
             Value::Object(fields) => {
-                let inner = at(fields.get(first)?, rest, change)?;
+                let inner = update_at(fields.get(first)?, rest, change)?;
                 let mut fields = fields.clone();
                 fields.insert(first.clone(), inner);
                 Some(Value::Object(fields))
             }
             Value::Array(items) => {
                 let index: usize = first.parse().ok()?;
-                let inner = at(items.get(index)?, rest, change)?;
+                let inner = update_at(items.get(index)?, rest, change)?;
                 let (before, after) = items.split_at(index);
                 Some([before, &[inner], &after[1..]].concat().into())
             }
@@ -45,7 +49,7 @@ fn add(document: &Value, tokens: &[String], value: &Value) -> Option<Value> {
     if tokens.is_empty() {
         return Some(value.clone());
     }
-    at(document, tokens, &|parent, token| match parent {
+    update_at(document, tokens, &|parent, token| match parent {
         Value::Object(fields) => {
             let others = fields.iter().filter(|(key, _)| *key != token);
             let others = others.map(|(key, value)| (key.clone(), value.clone()));
@@ -61,7 +65,7 @@ fn add(document: &Value, tokens: &[String], value: &Value) -> Option<Value> {
 }
 
 fn remove(document: &Value, tokens: &[String]) -> Option<Value> {
-    at(document, tokens, &|parent, token| match parent {
+    update_at(document, tokens, &|parent, token| match parent {
         Value::Object(fields) if fields.contains_key(token) => {
             let others = fields.iter().filter(|(key, _)| *key != token);
             Some(Value::Object(others.map(|(key, value)| (key.clone(), value.clone())).collect()))
@@ -119,7 +123,7 @@ fn any_op() -> impl Strategy<Value = Op> {
 
 proptest! {
     #[test]
-    fn any_patch_makes_what_the_rfc_says(document in any_json(), ops in prop::collection::vec(any_op(), 1..4)) {
+    fn patch_matches_reference_model(document in any_json(), ops in prop::collection::vec(any_op(), 1..4)) {
         let patch: Value = ops.iter().map(Op::to_json).collect();
         let expect = ops.iter().try_fold(document.clone(), |document, op| model(&document, op));
         prop_assert_eq!(apply(&document, &patch).ok(), expect, "{}", patch);

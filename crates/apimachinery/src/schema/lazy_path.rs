@@ -3,41 +3,41 @@
 use crate::field::Path;
 
 #[derive(Clone, Copy)]
-pub(crate) struct Trail<'a> {
+pub(crate) struct LazyPath<'a> {
     /// `None`: the top of the object.
-    last: Option<(&'a Trail<'a>, Step<'a>)>,
+    last: Option<(&'a LazyPath<'a>, Segment<'a>)>,
 }
 
 #[derive(Clone, Copy)]
-enum Step<'a> {
+enum Segment<'a> {
     Field(&'a str),
     Index(usize),
     Key(&'a str),
 }
 
-impl<'a> Trail<'a> {
-    pub(crate) fn top() -> Self {
+impl<'a> LazyPath<'a> {
+    pub(crate) fn root() -> Self {
         Self { last: None }
     }
 
     pub(crate) fn field(&'a self, name: &'a str) -> Self {
-        Self { last: Some((self, Step::Field(name))) }
+        Self { last: Some((self, Segment::Field(name))) }
     }
 
     pub(crate) fn index(&'a self, index: usize) -> Self {
-        Self { last: Some((self, Step::Index(index))) }
+        Self { last: Some((self, Segment::Index(index))) }
     }
 
     pub(crate) fn key(&'a self, key: &'a str) -> Self {
-        Self { last: Some((self, Step::Key(key))) }
+        Self { last: Some((self, Segment::Key(key))) }
     }
 
     pub(crate) fn path(&self) -> Path {
         match self.last {
             None => Path::root(),
-            Some((above, Step::Field(name))) => above.path().child(truncated(name)),
-            Some((above, Step::Index(index))) => above.path().index(index),
-            Some((above, Step::Key(key))) => above.path().key(truncated(key)),
+            Some((parent, Segment::Field(name))) => parent.path().child(truncated(name)),
+            Some((parent, Segment::Index(index))) => parent.path().index(index),
+            Some((parent, Segment::Key(key))) => parent.path().key(truncated(key)),
         }
     }
 }
