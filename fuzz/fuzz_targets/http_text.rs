@@ -5,18 +5,18 @@
 
 #[path = "../../crates/apiserver/src/proxy/links.rs"]
 mod links;
-#[path = "../../crates/apiserver/src/exchange/negotiate.rs"]
+#[path = "../../crates/apiserver/src/endpoints/negotiate.rs"]
 mod negotiate;
-#[path = "../../crates/apiserver/src/exchange/query.rs"]
+#[path = "../../crates/apiserver/src/endpoints/query.rs"]
 mod query;
 
 use bytes::Bytes;
 use futures::{StreamExt, executor, stream};
 use http::{HeaderMap, HeaderValue, header};
 
-/// The fields of the proxy's `Place` that `links` reads.
+/// The fields of the proxy's `ProxyTarget` that `links` reads.
 #[derive(Clone)]
-struct Place {
+struct ProxyTarget {
     host: String,
     prefix: String,
 }
@@ -28,11 +28,14 @@ fn check(input: &[u8]) -> Option<()> {
     let mut headers = HeaderMap::new();
     if let Ok(accept) = HeaderValue::from_bytes(input) {
         headers.insert(header::ACCEPT, accept);
-        _ = negotiate::form(&headers, None, negotiate::Shown::List, true);
+        _ = negotiate::representation(&headers, None, negotiate::ResponseShape::List, true);
         negotiate::aggregated_discovery(&headers);
     }
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/html"));
-    let page = links::Page::in_answer(&headers, &Place { host: "pod".into(), prefix: "/proxy".into() })?;
+    let page = links::HtmlRewriter::for_response(
+        &headers,
+        &ProxyTarget { host: "pod".into(), prefix: "/proxy".into() },
+    )?;
     let chunks: Vec<_> = input.chunks(17).map(|chunk| Ok(Bytes::copy_from_slice(chunk))).collect();
     executor::block_on_stream(page.rewrite_all(stream::iter(chunks).boxed()))
         .try_for_each(|chunk| chunk.ok().map(drop))

@@ -34,10 +34,10 @@ impl NodeStreams for Echo {
     ) -> BoxFuture<'a, Result<ExecSession, Status>> {
         Box::pin(async move {
             let code = options.command.last().and_then(|c| c.parse().ok()).unwrap_or(0);
-            let said = format!("{:?}\n", options.command);
+            let output = format!("{:?}\n", options.command);
             Ok(ExecSession {
                 stdin: None,
-                stdout: Some(Box::pin(std::io::Cursor::new(said))),
+                stdout: Some(Box::pin(std::io::Cursor::new(output))),
                 stderr: None,
                 resize: None,
                 exit: std::future::ready(Ok(code)).boxed(),

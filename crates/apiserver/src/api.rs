@@ -20,26 +20,26 @@ use tunnel::Tunnels;
 
 use crate::admission::Admission;
 use crate::aggregation;
-use crate::aside::Aside;
 use crate::authn::{self, Client, TokenKey};
 use crate::authz::Cache;
+use crate::blocking::BlockingExecutor;
 use crate::connections::client_limit::ClientLimit;
 use crate::connections::fairness::{FairQueue, RequestPermit};
-use crate::exchange::body::RequestBody;
-use crate::exchange::negotiate::Shown;
-use crate::exchange::origin::{Connection, Origin};
-use crate::exchange::query::Query;
-use crate::exchange::respond::{self, Answer};
-use crate::exchange::route::{self, Route, Target};
-use crate::exchange::timeout;
-use crate::figures::{FigureSource, Figures};
+use crate::endpoints::body::RequestBody;
+use crate::endpoints::negotiate::ResponseShape;
+use crate::endpoints::origin::{Connection, Origin};
+use crate::endpoints::query::Query;
+use crate::endpoints::respond::{self, ApiResponse};
+use crate::endpoints::route::{self, Route, Target};
+use crate::endpoints::timeout;
 use crate::handlers;
 use crate::joining::members::Members;
-use crate::joining::servers::{self, Several};
+use crate::joining::servers::{self, HaState};
+use crate::metrics::{FigureSource, Metrics};
 use crate::node_streams::NodeStreams;
-use crate::objects::attributes::Lately;
-use crate::objects::life::Part;
-use crate::objects::recent::Recent;
+use crate::objects::attributes::AttributeCache;
+use crate::objects::object_cache::ObjectCache;
+use crate::objects::rest::UpdateScope;
 use crate::outbound::Outbound;
 use crate::service::ApiService;
 use crate::user::UserInfo;
@@ -48,7 +48,7 @@ use crate::{discovery, openapi};
 /// The largest body of a request (upstream: `MaxRequestBodyBytes`).
 pub(crate) const MAX_BODY_BYTES: usize = 3 << 20;
 /// What comes with a larger one takes long to read and to check.
-const LARGE_BODY: usize = 64 << 10;
+const LARGE_BODY_BYTES: usize = 64 << 10;
 
 /// Watches at once, of all clients. Each is a place in the history, and what its connection holds.
 const MAX_WATCHES: usize = 20_000;
@@ -87,8 +87,8 @@ pub struct ApiServer {
 struct Inner {
     config: Config,
     admission: Admission,
-    lately: Arc<Lately>,
-    recent: Recent,
+    watch_event_cache: Arc<AttributeCache>,
+    object_cache: ObjectCache,
     policy: Cache<Policy>,
     graph: Cache<Graph>,
     members: Cache<Members>,
@@ -99,10 +99,10 @@ struct Inner {
     shutdown: CancellationToken,
     queue: FairQueue,
     watches: ClientLimit,
-    several: Several,
+    ha_state: HaState,
     connections: AtomicU64,
-    figures: Figures,
-    aside: Aside,
+    metrics: Metrics,
+    blocking: BlockingExecutor,
     openapi: openapi::DocumentCache,
 }
 
@@ -136,8 +136,8 @@ impl ApiServer {
         let inner = Inner {
             config,
             admission: Admission::default(),
-            lately: Arc::default(),
-            recent: Recent::default(),
+            watch_event_cache: Arc::default(),
+            object_cache: ObjectCache::default(),
             policy: Cache::default(),
             graph: Cache::default(),
             members: Cache::default(),
@@ -148,10 +148,10 @@ impl ApiServer {
             shutdown: CancellationToken::new(),
             queue: FairQueue::new(),
             watches: ClientLimit::new(MAX_WATCHES),
-            several: Several::default(),
+            ha_state: HaState::default(),
             connections: AtomicU64::new(0),
-            figures: Figures::new(),
-            aside: Aside::new(),
+            metrics: Metrics::new(),
+            blocking: BlockingExecutor::new(),
             openapi: openapi::DocumentCache::default(),
         };
         Self { inner: Arc::new(inner) }
@@ -170,12 +170,12 @@ impl ApiServer {
     }
 
     /// Who else counts: what they say stands in `/metrics`, and behind metrics.k8s.io. The first to say so stays.
-    pub fn show_figures(&self, others: Arc<dyn FigureSource>) {
-        self.inner.figures.show(others);
+    pub fn set_metrics_source(&self, source: Arc<dyn FigureSource>) {
+        self.inner.metrics.set_source(source);
     }
 
-    pub(crate) fn figures(&self) -> &Figures {
-        &self.inner.figures
+    pub(crate) fn metrics(&self) -> &Metrics {
+        &self.inner.metrics
     }
 
     /// Ends all watches and log streams, so that connections can close.
@@ -223,34 +223,34 @@ impl ApiServer {
     }
 
     /// What it has when it may be one of several.
-    pub(crate) fn several(&self) -> &Several {
-        &self.inner.several
+    pub(crate) fn ha_state(&self) -> &HaState {
+        &self.inner.ha_state
     }
 
     /// Waits until it is the client's turn.
-    pub(crate) async fn permit(
+    pub(crate) async fn acquire_permit(
         &self,
         user: &str,
         origin: &Origin,
-        has_rested: bool,
+        has_yielded: bool,
     ) -> Result<Option<RequestPermit>, Status> {
         let Origin::Connection(connection) = origin else { return Ok(None) };
-        let permit = self.inner.queue.permit(user, connection.number).await?;
+        let permit = self.inner.queue.permit(user, connection.id).await?;
         // Most of what handlers do is done without a pause. Here others get in between, unless they just did.
-        if !has_rested {
+        if !has_yielded {
             tokio::task::yield_now().await;
         }
         Ok(Some(permit))
     }
 
     /// What watches have looked at last.
-    pub(crate) fn lately(&self) -> &Arc<Lately> {
-        &self.inner.lately
+    pub(crate) fn watch_event_cache(&self) -> &Arc<AttributeCache> {
+        &self.inner.watch_event_cache
     }
 
     /// Objects that were read or written last.
-    pub(crate) fn recent(&self) -> &Recent {
-        &self.inner.recent
+    pub(crate) fn object_cache(&self) -> &ObjectCache {
+        &self.inner.object_cache
     }
 
     pub(crate) fn token_key(&self) -> &TokenKey {
@@ -292,28 +292,30 @@ impl ApiServer {
     }
 
     /// Answers a request, also when its handler fails.
-    pub(crate) async fn answer(&self, route: Route, request: Request) -> Answer {
-        let (path, is_large) = (request.path.clone(), request.body.len() >= LARGE_BODY);
-        let limit = match timeout::of(&route, &request) {
+    pub(crate) async fn handle_request(&self, route: Route, request: Request) -> ApiResponse {
+        let (path, is_large) = (request.path.clone(), request.body.len() >= LARGE_BODY_BYTES);
+        let limit = match timeout::from_request(&route, &request) {
             Ok(limit) => limit,
-            Err(status) => return respond::refusal(&status),
+            Err(status) => return respond::error_response(&status),
         };
         let handler = std::pin::pin!(self.dispatch(route, request));
         let work = AssertUnwindSafe(timeout::enforce(limit, handler)).catch_unwind();
-        match if is_large { self.inner.aside.run(work).await } else { work.await } {
-            Ok(Ok(answer)) => answer,
-            Ok(Err(status)) => respond::refusal(&status),
+        match if is_large { self.inner.blocking.run(work).await } else { work.await } {
+            Ok(Ok(response)) => response,
+            Ok(Err(status)) => respond::error_response(&status),
             Err(_) => {
                 tracing::error!(path, "a handler panicked");
-                respond::refusal(&Status::internal("a handler of stead failed; its log says why"))
+                respond::error_response(&Status::internal("a handler of stead failed; its log says why"))
             }
         }
     }
 
-    async fn dispatch(&self, route: Route, request: Request) -> Result<Answer, Status> {
+    async fn dispatch(&self, route: Route, request: Request) -> Result<ApiResponse, Status> {
         let route = match route {
             Route::Resource(target) => return self.resource(request, target).await,
-            Route::Server(server) => return aggregation::pass_on(self, request, &server).await,
+            Route::Server(server) => {
+                return aggregation::proxy_to_aggregated_server(self, request, &server).await;
+            }
             Route::Tunnel => return handlers::tunnel::tunnel(self, request),
             Route::Servers(task) => return servers::admit(self, request, task.as_deref()).await,
             other => other,
@@ -322,21 +324,23 @@ impl ApiServer {
             return Err(Status::method_not_allowed());
         }
         match route {
-            Route::Metrics => Ok(self.inner.figures.answer().await),
+            Route::Metrics => Ok(self.inner.metrics.render().await),
             Route::Health => {
-                let check = request.path.split('/').find(|word| !word.is_empty()).unwrap_or_default();
+                let check = request.path.split('/').find(|segment| !segment.is_empty()).unwrap_or_default();
                 Ok(respond::health(check, request.query.all("verbose").next().is_some()))
             }
-            Route::OpenIdConfiguration => Ok(authn::configuration()),
+            Route::OpenIdConfiguration => Ok(authn::openid_configuration()),
             Route::KeySet => Ok(authn::key_set(self.token_key())),
             Route::OpenApiV2 => openapi::document_v2(self, &self.inner.openapi, &request).await,
             Route::OpenApiIndex => {
-                Ok(openapi::index(&request, &*self.catalogue().await?, &self.others().await?))
+                Ok(openapi::index(&request, &*self.catalogue().await?, &self.aggregated_apis().await?))
             }
             Route::OpenApi(group_version) => {
                 openapi::document(self, &self.inner.openapi, &request, &group_version).await
             }
-            other => discovery::answer(&*self.catalogue().await?, &self.others().await?, &other, &request),
+            other => {
+                discovery::handle(&*self.catalogue().await?, &self.aggregated_apis().await?, &other, &request)
+            }
         }
     }
 
@@ -347,42 +351,42 @@ impl ApiServer {
         let definitions = if catalogue.custom().next().is_none() {
             Vec::new()
         } else {
-            self.objects(&format!("/{group}/{plural}/")).await?
+            self.list_objects(&format!("/{group}/{plural}/")).await?
         };
         Ok(openapi::Kinds { catalogue, definitions })
     }
 
-    async fn resource(&self, mut request: Request, target: Target) -> Result<Answer, Status> {
+    async fn resource(&self, mut request: Request, target: Target) -> Result<ApiResponse, Status> {
         request.version = route::version_at(&request.path, target.kind);
         // Who would not understand the answer changes nothing.
         if !matches!(request.method, Method::GET | Method::HEAD) {
-            let is_asked = reviews::question(target.kind).is_some()
+            let is_create_only = reviews::question(target.kind).is_some()
                 || matches!(
                     target.subresource,
                     Some(Subresource::Token | Subresource::Binding | Subresource::Eviction)
                 );
-            let shown = match target.name.is_empty() && request.method == Method::DELETE {
-                _ if is_asked => Shown::Verdict,
-                true => Shown::List,
-                false => Shown::One,
+            let shape = match target.name.is_empty() && request.method == Method::DELETE {
+                _ if is_create_only => ResponseShape::Review,
+                true => ResponseShape::List,
+                false => ResponseShape::Single,
             };
-            handlers::form(&request, &target, shown)?;
+            handlers::representation(&request, &target, shape)?;
         }
         let deprecation = target.kind.strategy.deprecation();
-        let answer = match target.subresource {
+        let response = match target.subresource {
             None if target.name.is_empty() => self.collection(request, target).await,
             None => self.object(request, target).await,
             Some(part) => self.subresource(request, target, part).await,
         };
-        answer.map(|answer| respond::warn(answer, deprecation.map(Cow::into_owned).as_slice()))
+        response.map(|response| respond::with_warnings(response, deprecation.map(Cow::into_owned).as_slice()))
     }
 
-    async fn collection(&self, request: Request, target: Target) -> Result<Answer, Status> {
+    async fn collection(&self, request: Request, target: Target) -> Result<ApiResponse, Status> {
         if registry::measured(target.kind).is_some() {
-            return handlers::measured::measured(self, &request, &target).await;
+            return handlers::resource_metrics::handle(self, &request, &target).await;
         }
-        if let Some(question) = reviews::question(target.kind) {
-            return handlers::review::review(self, &request, &target, question).await;
+        if let Some(review_kind) = reviews::question(target.kind) {
+            return handlers::review::review(self, &request, &target, review_kind).await;
         }
         match request.method {
             Method::GET if request.query.flag("watch") => {
@@ -390,7 +394,7 @@ impl ApiServer {
             }
             Method::GET => handlers::list::list(self, &request, &target).await,
             // Over all namespaces there is only reading.
-            _ if !target.has_place() => Err(Status::method_not_allowed()),
+            _ if !target.is_fully_scoped() => Err(Status::method_not_allowed()),
             Method::POST => handlers::create::create(self, &request, &target).await,
             Method::DELETE if discovery::verbs(target.kind).contains(&"deletecollection") => {
                 handlers::delete_collection::delete_collection(self, &request, &target).await
@@ -399,9 +403,9 @@ impl ApiServer {
         }
     }
 
-    async fn object(&self, request: Request, target: Target) -> Result<Answer, Status> {
+    async fn object(&self, request: Request, target: Target) -> Result<ApiResponse, Status> {
         if registry::measured(target.kind).is_some() {
-            return handlers::measured::measured(self, &request, &target).await;
+            return handlers::resource_metrics::handle(self, &request, &target).await;
         }
         if reviews::question(target.kind).is_some() {
             return Err(Status::method_not_allowed());
@@ -420,13 +424,15 @@ impl ApiServer {
         request: Request,
         target: Target,
         part: Subresource,
-    ) -> Result<Answer, Status> {
+    ) -> Result<ApiResponse, Status> {
         match (part, &request.method) {
             (Subresource::Status, _) => handlers::status::status(self, &request, &target).await,
             (Subresource::EphemeralContainers, _) => {
-                handlers::status::part(self, &request, &target, Part::EphemeralContainers).await
+                handlers::status::handle_part(self, &request, &target, UpdateScope::EphemeralContainers).await
             }
-            (Subresource::Resize, _) => handlers::status::part(self, &request, &target, Part::Resize).await,
+            (Subresource::Resize, _) => {
+                handlers::status::handle_part(self, &request, &target, UpdateScope::Resize).await
+            }
             (Subresource::Approval, _) => handlers::approval::approval(self, &request, &target).await,
             (Subresource::Scale, _) => handlers::scale::scale(self, &request, &target).await,
             (Subresource::Finalize, &Method::PUT) => {

@@ -7,17 +7,19 @@ use serde_json::Value;
 
 use crate::node_streams::ContainerRef;
 
-/// The container `wanted`, or the only one. 400 when there is a choice or no such container.
-pub(crate) fn choose(pod: &Value, wanted: Option<&str>) -> Result<ContainerRef, Status> {
+/// The container `requested`, or the only one. 400 when there is a choice or no such container.
+pub(crate) fn choose(pod: &Value, requested: Option<&str>) -> Result<ContainerRef, Status> {
     let name = pod.name();
     let (containers, init) = (names(pod, "containers"), names(pod, "initContainers"));
-    let container = match (wanted, containers.as_slice()) {
-        (Some(wanted), _) => {
+    let container = match (requested, containers.as_slice()) {
+        (Some(requested), _) => {
             let ephemeral = names(pod, "ephemeralContainers");
-            if ![&containers, &init, &ephemeral].iter().any(|list| list.contains(&wanted)) {
-                return Err(Status::bad_request(format!("container {wanted} is not valid for pod {name}")));
+            if ![&containers, &init, &ephemeral].iter().any(|list| list.contains(&requested)) {
+                return Err(Status::bad_request(format!(
+                    "container {requested} is not valid for pod {name}"
+                )));
             }
-            wanted
+            requested
         }
         (None, [only]) => *only,
         (None, []) => {
@@ -49,7 +51,7 @@ pub(crate) fn pod_ref(pod: &Value) -> ContainerRef {
 }
 
 /// The same, unless the pod has no node yet.
-pub(crate) fn on_node(container: ContainerRef) -> Result<ContainerRef, Status> {
+pub(crate) fn require_scheduled(container: ContainerRef) -> Result<ContainerRef, Status> {
     if container.node.is_empty() {
         return Err(Status::bad_request(format!("pod {} does not have a host assigned", container.pod)));
     }
@@ -66,15 +68,15 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_choice_of_containers_must_be_made_by_the_client() {
+    fn multi_container_pod_requires_container_name() {
         let pod = json!({"metadata": {"name": "p"}, "spec": {
             "containers": [{"name": "a"}, {"name": "b"}], "initContainers": [{"name": "i"}]}});
-        let refusal = |wanted| choose(&pod, wanted).expect_err("no container").message;
+        let error_message = |requested| choose(&pod, requested).expect_err("no container").message;
         assert_eq!(
-            refusal(None),
+            error_message(None),
             "a container name must be specified for pod p, choose one of: [a b] or one of the init containers: [i]"
         );
-        assert_eq!(refusal(Some("x")), "container x is not valid for pod p");
+        assert_eq!(error_message(Some("x")), "container x is not valid for pod p");
         assert_eq!(choose(&pod, Some("i")).expect("an init container").container, "i");
         let single = json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "a"}]}});
         assert_eq!(choose(&single, None).expect("the only one").container, "a");

@@ -15,18 +15,18 @@ use registry::{Catalogue, Kind, Scope, Subresource, VERSIONS, reviews, version_r
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-use crate::aggregation::Told;
+use crate::aggregation::DiscoveryCache;
 use crate::api::Request;
-use crate::exchange::negotiate;
-use crate::exchange::respond::{self, Answer};
-use crate::exchange::route::{Route, path_word};
+use crate::endpoints::negotiate;
+use crate::endpoints::respond::{self, ApiResponse};
+use crate::endpoints::route::{Route, path_segment};
 
 /// What can be done with objects of every kind.
 const VERBS: &[&str] = &["create", "delete", "deletecollection", "get", "list", "patch", "update", "watch"];
 
 /// The groups as upstream ranks them: for a word that several groups know, clients take the first
 /// (upstream: `apiVersionPriorities` in pkg/controlplane/apiserver/apis.go).
-const RANKS: &[&str] = &[
+const GROUP_PRIORITIES: &[&str] = &[
     "apiregistration.k8s.io",
     "apps",
     "events.k8s.io",
@@ -50,74 +50,75 @@ const RANKS: &[&str] = &[
 ];
 
 /// What other servers have that requests are passed on to.
-pub(crate) struct Others<'a> {
+pub(crate) struct AggregatedApis<'a> {
     pub(crate) servers: Arc<Servers>,
-    pub(crate) told: &'a Told,
+    pub(crate) discovery_cache: &'a DiscoveryCache,
 }
 
-impl Others<'_> {
+impl AggregatedApis<'_> {
     /// Their versions of a group that this server does not have itself.
-    fn of_group(&self, kinds: &Catalogue, group: &str) -> Vec<&Arc<Server>> {
-        let own = versions(kinds, group);
-        let is_theirs = |server: &&Arc<Server>| !own.contains(&&*server.version);
-        self.servers.of_group(group).into_iter().filter(is_theirs).collect()
+    fn servers_for_group(&self, kinds: &Catalogue, group: &str) -> Vec<&Arc<Server>> {
+        let local = versions(kinds, group);
+        let is_remote = |server: &&Arc<Server>| !local.contains(&&*server.version);
+        self.servers.of_group(group).into_iter().filter(is_remote).collect()
     }
 
     /// Their groups that this server does not have at all.
     fn groups<'s>(&'s self, kinds: &Catalogue) -> Vec<&'s str> {
-        let own = groups(kinds);
-        self.servers.groups().into_iter().filter(|group| !own.contains(group)).collect()
+        let local = groups(kinds);
+        self.servers.groups().into_iter().filter(|group| !local.contains(group)).collect()
     }
 }
 
 /// The APIServices of the groups that are built in, as upstream makes them
 /// (`pkg/controlplane/apiserver/aggregator.go`).
-pub(crate) fn own_services() -> Vec<Value> {
+pub(crate) fn builtin_api_services() -> Vec<Value> {
     let kinds = Catalogue::default();
     let mut all = group_version_paths(&kinds);
     // Who installs a server of metrics makes that one.
     all.retain(|(_, group, version)| {
-        let mut theirs = registry::served().filter(|kind| kind.group == *group && kind.version == *version);
-        theirs.any(|kind| registry::measured(kind).is_none())
+        let mut group_kinds =
+            registry::served().filter(|kind| kind.group == *group && kind.version == *version);
+        group_kinds.any(|kind| registry::measured(kind).is_none())
     });
     let service = |(_, group, version): &(String, &str, &str)| {
-        let rank = RANKS.iter().position(|known| known == group).unwrap_or(RANKS.len());
+        let rank = GROUP_PRIORITIES.iter().position(|known| known == group).unwrap_or(GROUP_PRIORITIES.len());
         let priority = if group.is_empty() { 18_000 } else { 17_900 - 100 * rank };
         let versions = versions(&kinds, group);
         // The preferred version comes first, and has the highest number.
-        let place = versions.iter().position(|known| known == version).unwrap_or_default();
+        let index = versions.iter().position(|known| known == version).unwrap_or_default();
         json!({
             "apiVersion": format!("{GROUP}/v1"), "kind": "APIService",
             "metadata": {"name": format!("{version}.{group}"),
                 "labels": {"kube-aggregator.kubernetes.io/automanaged": "onstart"}},
             "spec": {"group": group, "version": version, "groupPriorityMinimum": priority,
-                "versionPriority": 15 * (versions.len() - place)},
+                "versionPriority": 15 * (versions.len() - index)},
         })
     };
     all.iter().map(service).collect()
 }
 
 /// Answers the routes of discovery.
-pub(crate) fn answer(
+pub(crate) fn handle(
     kinds: &Catalogue,
-    others: &Others<'_>,
+    aggregated_apis: &AggregatedApis<'_>,
     route: &Route,
     request: &Request,
-) -> Result<Answer, Status> {
+) -> Result<ApiResponse, Status> {
     let aggregated = negotiate::aggregated_discovery(&request.headers);
     let value = match route {
-        Route::Root => paths(kinds, others),
+        Route::Root => paths(kinds, aggregated_apis),
         Route::Version => version(),
         Route::CoreVersions => match aggregated {
             Some(version) => return Ok(aggregated::list(kinds, None, request, version)),
             None => core_versions(kinds),
         },
         Route::Groups => match aggregated {
-            Some(version) => return Ok(aggregated::list(kinds, Some(others), request, version)),
-            None => group_list(kinds, others),
+            Some(version) => return Ok(aggregated::list(kinds, Some(aggregated_apis), request, version)),
+            None => group_list(kinds, aggregated_apis),
         },
         Route::Group(name) => {
-            let mut group = group(kinds, others, name).ok_or_else(Status::no_such_path)?;
+            let mut group = group(kinds, aggregated_apis, name).ok_or_else(Status::no_such_path)?;
             group["kind"] = "APIGroup".into();
             group["apiVersion"] = "v1".into();
             group
@@ -127,17 +128,19 @@ pub(crate) fn answer(
         }
         _ => return Err(Status::no_such_path()),
     };
-    let mut answer = respond::json_value(StatusCode::OK, &value);
+    let mut response = respond::json_value(StatusCode::OK, &value);
     if matches!(route, Route::CoreVersions | Route::Groups) {
-        answer.headers_mut().insert(VARY, HeaderValue::from_static("Accept"));
+        response.headers_mut().insert(VARY, HeaderValue::from_static("Accept"));
     }
-    Ok(answer)
+    Ok(response)
 }
 
 /// The groups by rank, core left out.
 fn groups(kinds: &Catalogue) -> Vec<&'static str> {
     let mut groups: Vec<&str> = kinds.served().map(|kind| kind.group).filter(|g| !g.is_empty()).collect();
-    let rank = |group: &str| RANKS.iter().position(|known| *known == group).unwrap_or(RANKS.len());
+    let rank = |group: &str| {
+        GROUP_PRIORITIES.iter().position(|known| *known == group).unwrap_or(GROUP_PRIORITIES.len())
+    };
     groups.sort_unstable_by_key(|group| (rank(group), *group));
     groups.dedup();
     groups
@@ -161,9 +164,9 @@ fn kinds_of(kinds: &Catalogue, group: &str, version: &str) -> Vec<&'static Kind>
 }
 
 /// The parts of a kind's objects, by the words in their paths.
-fn parts(kind: &'static Kind) -> Vec<Subresource> {
+fn subresources(kind: &'static Kind) -> Vec<Subresource> {
     let mut parts = kind.subresources.to_vec();
-    parts.sort_unstable_by_key(|part| path_word(*part));
+    parts.sort_unstable_by_key(|subresource| path_segment(*subresource));
     parts
 }
 
@@ -176,8 +179,8 @@ pub(crate) fn verbs(kind: &Kind) -> Vec<&'static str> {
     if registry::measured(kind).is_some() {
         return vec!["get", "list"];
     }
-    let together = !kind.has(Subresource::Finalize);
-    VERBS.iter().copied().filter(|verb| together || *verb != "deletecollection").collect()
+    let allows_delete_collection = !kind.has(Subresource::Finalize);
+    VERBS.iter().copied().filter(|verb| allows_delete_collection || *verb != "deletecollection").collect()
 }
 
 /// `api/v1`, `apis/apps/v1`, …: all versions of all groups.
@@ -194,13 +197,13 @@ pub(crate) fn group_version_paths(kinds: &Catalogue) -> Vec<(String, &'static st
     all
 }
 
-fn paths(kinds: &Catalogue, others: &Others<'_>) -> Value {
+fn paths(kinds: &Catalogue, aggregated_apis: &AggregatedApis<'_>) -> Value {
     let mut paths: Vec<String> = ["/api", "/apis"].map(str::to_owned).into();
     paths.extend(group_version_paths(kinds).into_iter().map(|(path, ..)| format!("/{path}")));
     paths.extend(groups(kinds).into_iter().map(|group| format!("/apis/{group}")));
-    let theirs = others.servers.all();
-    paths.extend(theirs.map(|server| format!("/apis/{}/{}", server.group, server.version)));
-    paths.extend(others.groups(kinds).into_iter().map(|group| format!("/apis/{group}")));
+    let servers = aggregated_apis.servers.all();
+    paths.extend(servers.map(|server| format!("/apis/{}/{}", server.group, server.version)));
+    paths.extend(aggregated_apis.groups(kinds).into_iter().map(|group| format!("/apis/{group}")));
     let rest = [
         "/.well-known/openid-configuration",
         "/healthz",
@@ -222,11 +225,11 @@ fn paths(kinds: &Catalogue, others: &Others<'_>) -> Value {
 fn version() -> Value {
     let release = Schema::builtin().release();
     let (major, minor) = release.split_once('.').unwrap_or((release, "0"));
-    let before = minor.parse::<u32>().map_or(0, |minor| minor.saturating_sub(1));
+    let previous_minor = minor.parse::<u32>().map_or(0, |minor| minor.saturating_sub(1));
     json!({
         "major": major, "minor": minor,
         "emulationMajor": major, "emulationMinor": minor,
-        "minCompatibilityMajor": major, "minCompatibilityMinor": before.to_string(),
+        "minCompatibilityMajor": major, "minCompatibilityMinor": previous_minor.to_string(),
         "gitVersion": format!("v{release}.0+stead{}", env!("CARGO_PKG_VERSION")),
         "gitCommit": "", "gitTreeState": "clean", "buildDate": "1970-01-01T00:00:00Z",
         "goVersion": "none", "compiler": "rustc",
@@ -238,17 +241,17 @@ fn core_versions(kinds: &Catalogue) -> Value {
     json!({"kind": "APIVersions", "versions": versions(kinds, ""), "serverAddressByClientCIDRs": []})
 }
 
-fn group_list(kinds: &Catalogue, others: &Others<'_>) -> Value {
-    let names = groups(kinds).into_iter().chain(others.groups(kinds));
-    let groups: Vec<Value> = names.filter_map(|name| group(kinds, others, name)).collect();
+fn group_list(kinds: &Catalogue, aggregated_apis: &AggregatedApis<'_>) -> Value {
+    let names = groups(kinds).into_iter().chain(aggregated_apis.groups(kinds));
+    let groups: Vec<Value> = names.filter_map(|name| group(kinds, aggregated_apis, name)).collect();
     json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": groups})
 }
 
-fn group(kinds: &Catalogue, others: &Others<'_>, name: &str) -> Option<Value> {
-    let theirs = others.of_group(kinds, name);
+fn group(kinds: &Catalogue, aggregated_apis: &AggregatedApis<'_>, name: &str) -> Option<Value> {
+    let servers = aggregated_apis.servers_for_group(kinds, name);
     let versions: Vec<Value> = versions(kinds, name)
         .into_iter()
-        .chain(theirs.iter().map(|server| &*server.version))
+        .chain(servers.iter().map(|server| &*server.version))
         .map(|version| json!({"groupVersion": format!("{name}/{version}"), "version": version}))
         .collect();
     let preferred = versions.first().filter(|_| !name.is_empty())?.clone();
@@ -283,13 +286,13 @@ pub(crate) fn resources(kinds: &Catalogue, group: &str, version: &str) -> Option
             resource["categories"] = json!(kind.categories);
         }
         resources.push(resource);
-        for part in parts(kind) {
-            let shown = shown(kind, part);
-            let mut resource = json!({"name": format!("{}/{}", kind.plural, path_word(part)), "singularName": "",
-                "namespaced": is_namespaced(kind), "kind": shown.kind, "verbs": shown.verbs});
-            if (shown.group, shown.version) != (kind.group, kind.version) {
-                resource["group"] = shown.group.into();
-                resource["version"] = shown.version.into();
+        for subresource in subresources(kind) {
+            let info = subresource_info(kind, subresource);
+            let mut resource = json!({"name": format!("{}/{}", kind.plural, path_segment(subresource)), "singularName": "",
+                "namespaced": is_namespaced(kind), "kind": info.kind, "verbs": info.verbs});
+            if (info.group, info.version) != (kind.group, kind.version) {
+                resource["group"] = info.group.into();
+                resource["version"] = info.version.into();
             }
             resources.push(resource);
         }
@@ -300,7 +303,7 @@ pub(crate) fn resources(kinds: &Catalogue, group: &str, version: &str) -> Option
 }
 
 /// What a subresource speaks of, and what can be done with it.
-pub(crate) struct Shown {
+pub(crate) struct SubresourceInfo {
     pub(crate) group: &'static str,
     pub(crate) version: &'static str,
     pub(crate) kind: &'static str,
@@ -308,29 +311,37 @@ pub(crate) struct Shown {
 }
 
 /// What a part of this kind's objects speaks of.
-pub(crate) fn shown(of: &'static Kind, part: Subresource) -> Shown {
-    let own = |kind, verbs| Shown { group: of.group, version: of.version, kind, verbs };
-    match part {
+pub(crate) fn subresource_info(parent: &'static Kind, subresource: Subresource) -> SubresourceInfo {
+    let local = |kind, verbs| SubresourceInfo { group: parent.group, version: parent.version, kind, verbs };
+    match subresource {
         Subresource::Status
         | Subresource::EphemeralContainers
         | Subresource::Resize
-        | Subresource::Approval => own(of.kind, &["get", "patch", "update"]),
-        Subresource::Scale => {
-            Shown { group: "autoscaling", version: "v1", kind: "Scale", verbs: &["get", "patch", "update"] }
+        | Subresource::Approval => local(parent.kind, &["get", "patch", "update"]),
+        Subresource::Scale => SubresourceInfo {
+            group: "autoscaling",
+            version: "v1",
+            kind: "Scale",
+            verbs: &["get", "patch", "update"],
+        },
+        Subresource::Log => local(parent.kind, &["get"]),
+        Subresource::Exec => local("PodExecOptions", &["create", "get"]),
+        Subresource::Attach => local("PodAttachOptions", &["create", "get"]),
+        Subresource::Proxy => {
+            local(proxy_options(parent.kind), &["create", "delete", "get", "patch", "update"])
         }
-        Subresource::Log => own(of.kind, &["get"]),
-        Subresource::Exec => own("PodExecOptions", &["create", "get"]),
-        Subresource::Attach => own("PodAttachOptions", &["create", "get"]),
-        Subresource::Proxy => own(proxy_options(of.kind), &["create", "delete", "get", "patch", "update"]),
-        Subresource::PortForward => own("PodPortForwardOptions", &["create", "get"]),
-        Subresource::Binding => own("Binding", &["create"]),
+        Subresource::PortForward => local("PodPortForwardOptions", &["create", "get"]),
+        Subresource::Binding => local("Binding", &["create"]),
         Subresource::Eviction => {
-            Shown { group: "policy", version: "v1", kind: "Eviction", verbs: &["create"] }
+            SubresourceInfo { group: "policy", version: "v1", kind: "Eviction", verbs: &["create"] }
         }
-        Subresource::Finalize => own(of.kind, &["update"]),
-        Subresource::Token => {
-            Shown { group: "authentication.k8s.io", version: "v1", kind: "TokenRequest", verbs: &["create"] }
-        }
+        Subresource::Finalize => local(parent.kind, &["update"]),
+        Subresource::Token => SubresourceInfo {
+            group: "authentication.k8s.io",
+            version: "v1",
+            kind: "TokenRequest",
+            verbs: &["create"],
+        },
     }
 }
 

@@ -11,16 +11,16 @@
 mod admission;
 mod aggregation;
 mod api;
-mod aside;
 mod authn;
 mod authz;
+mod blocking;
 mod connections;
 mod container;
 mod discovery;
-mod exchange;
-pub mod figures;
+mod endpoints;
 mod handlers;
 mod joining;
+pub mod metrics;
 mod nodes;
 mod objects;
 mod openapi;
@@ -36,7 +36,7 @@ pub use api::{ApiServer, Config};
 pub use authn::{CERTIFICATE_EXPIRED, KeyError, TokenKey};
 pub use connections::bind::{BindError, bind};
 pub use connections::incoming::Incoming;
-pub use exchange::body::Body;
+pub use endpoints::body::Body;
 pub use joining::servers::{Admission, Server};
 pub use service::ApiService;
 pub use tunnel::node_streams;
@@ -44,7 +44,7 @@ pub use user::UserInfo;
 
 /// An object as the store keeps it, under `registry::key`: for who fills a store that nobody serves yet from a backup.
 /// It stays in its version: its webhook does not run yet, which would have to convert it.
-pub fn stored(kind: &registry::Kind, object: &serde_json::Value) -> bytes::Bytes {
-    let own = object["apiVersion"].as_str().map_or_else(|| kind.api_version(), str::to_owned);
-    objects::codec::encode_in(&own, kind, object)
+pub fn encode_for_storage(kind: &registry::Kind, object: &serde_json::Value) -> bytes::Bytes {
+    let api_version = object["apiVersion"].as_str().map_or_else(|| kind.api_version(), str::to_owned);
+    objects::codec::encode_in_version(&api_version, kind, object)
 }

@@ -9,26 +9,26 @@ use futures::future::join_all;
 use serde_json::Value;
 
 use crate::api::ApiServer;
-use crate::figures::{FigureSource, Measured};
+use crate::metrics::{FigureSource, Measured};
 use crate::node_streams::NodeStreams;
 
 /// What pods use, by namespace and name.
-type OfPods = BTreeMap<(String, String), Measured>;
+type UsageByPod = BTreeMap<(String, String), Measured>;
 
 /// What pods use, as their nodes say it. A node that is connected is asked about its own pods alone.
 #[derive(Default)]
 pub(crate) struct PodsUsage {
-    here: OfPods,
-    connected: BTreeMap<String, OfPods>,
+    local: UsageByPod,
+    connected: BTreeMap<String, UsageByPod>,
 }
 
 impl PodsUsage {
     /// What the pod uses.
-    pub(crate) fn of(&self, pod: &Value) -> Option<&Measured> {
+    pub(crate) fn get(&self, pod: &Value) -> Option<&Measured> {
         let node = pod["spec"]["nodeName"].as_str().unwrap_or_default();
         self.connected
             .get(node)
-            .unwrap_or(&self.here)
+            .unwrap_or(&self.local)
             .get(&(pod.namespace().to_owned(), pod.name().to_owned()))
     }
 }
@@ -39,12 +39,12 @@ impl ApiServer {
     /// # Errors
     /// 503 when it runs elsewhere and is not connected.
     pub(crate) fn node(&self, name: &str) -> Result<Arc<dyn NodeStreams>, Status> {
-        if let Some(link) = self.tunnels().find(name) {
-            return Ok(link);
+        if let Some(tunnel) = self.tunnels().find(name) {
+            return Ok(tunnel);
         }
-        let here = self.streams();
-        if here.are_of(name) {
-            return Ok(Arc::clone(here));
+        let local = self.streams();
+        if local.are_of(name) {
+            return Ok(Arc::clone(local));
         }
         let message = format!(
             "node {name} is not connected to this server: see that its machine is on and that stead runs there \
@@ -54,41 +54,45 @@ impl ApiServer {
     }
 
     /// The one that is nearest to the node's pods: the node if it is connected, else whoever is here.
-    pub(crate) fn near(&self, node: &str) -> Arc<dyn NodeStreams> {
+    pub(crate) fn node_or_local(&self, node: &str) -> Arc<dyn NodeStreams> {
         self.node(node).unwrap_or_else(|_| Arc::clone(self.streams()))
     }
 
     /// Whether anybody measures.
-    pub(crate) fn has_figures(&self) -> bool {
-        self.figures().others().is_some() || !self.tunnels().all().is_empty()
+    pub(crate) fn has_metrics_source(&self) -> bool {
+        self.metrics().source().is_some() || !self.tunnels().all().is_empty()
     }
 
     /// What nodes use, by name.
     pub(crate) async fn nodes_usage(&self) -> BTreeMap<String, Measured> {
-        let links = self.tunnels().all();
-        let asked = self.figures().others().map(|here| here.nodes()).into_iter();
-        join_all(asked.chain(links.iter().map(|link| link.nodes()))).await.into_iter().flatten().collect()
+        let tunnels = self.tunnels().all();
+        let local_request = self.metrics().source().map(|local| local.nodes()).into_iter();
+        join_all(local_request.chain(tunnels.iter().map(|tunnel| tunnel.nodes())))
+            .await
+            .into_iter()
+            .flatten()
+            .collect()
     }
 
     /// What pods use.
     pub(crate) async fn pods_usage(&self) -> PodsUsage {
-        let links = self.tunnels().all();
-        let here = async {
-            match self.figures().others() {
-                Some(here) => here.pods().await,
+        let tunnels = self.tunnels().all();
+        let local = async {
+            match self.metrics().source() {
+                Some(local) => local.pods().await,
                 None => BTreeMap::new(),
             }
         };
-        let connected = links.iter().map(async |link| (link.node().to_owned(), link.pods().await));
-        let (here, connected) = tokio::join!(here, join_all(connected));
-        PodsUsage { here, connected: connected.into_iter().collect() }
+        let connected = tunnels.iter().map(async |tunnel| (tunnel.node().to_owned(), tunnel.pods().await));
+        let (local, connected) = tokio::join!(local, join_all(connected));
+        PodsUsage { local, connected: connected.into_iter().collect() }
     }
 
     /// The one that counts what happens on the node.
-    pub(crate) fn figures_of(&self, node: &str) -> Option<Arc<dyn FigureSource>> {
+    pub(crate) fn node_metrics_source(&self, node: &str) -> Option<Arc<dyn FigureSource>> {
         match self.tunnels().find(node) {
-            Some(link) => Some(link),
-            None => self.figures().others().filter(|_| self.streams().are_of(node)).cloned(),
+            Some(tunnel) => Some(tunnel),
+            None => self.metrics().source().filter(|_| self.streams().are_of(node)).cloned(),
         }
     }
 }

@@ -26,9 +26,9 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
-use self::files::{Pair, Role};
+use self::files::{CertKeyPair, Role};
 pub use self::inspect::has_same_key;
-use crate::authn::{Anybody, KeyError, TokenKey};
+use crate::authn::{DeferredCertVerifier, KeyError, TokenKey};
 
 /// Why certificates could not be read or made.
 #[derive(Debug, thiserror::Error)]
@@ -57,7 +57,7 @@ pub enum PkiError {
     },
     /// A certificate could not be made.
     #[error("cannot make a certificate: {0}")]
-    Make(#[from] rcgen::Error),
+    Generate(#[from] rcgen::Error),
     /// The key of tokens could not be made.
     #[error(transparent)]
     Tokens(#[from] KeyError),
@@ -71,7 +71,7 @@ pub struct Pki {
     dir: PathBuf,
     names: Mutex<BTreeSet<String>>,
     clock: Clock,
-    issued: Mutex<Arc<Issued>>,
+    certificates: Mutex<Arc<Certificates>>,
     tokens: Arc<TokenKey>,
 }
 
@@ -83,15 +83,15 @@ pub(crate) struct FrontProxy {
 }
 
 /// The certificates that are in use.
-pub(crate) struct Issued {
+pub(crate) struct Certificates {
     ca_pem: String,
-    admin: Pair,
+    admin: CertKeyPair,
     /// What the TLS listener works with.
     pub(crate) server: Arc<rustls::ServerConfig>,
     /// What tells whether a client's certificate is one of ours.
-    pub(crate) clients: Arc<dyn ClientCertVerifier>,
+    pub(crate) client_verifier: Arc<dyn ClientCertVerifier>,
     /// While the clock is in here, none has to be made anew.
-    fresh: Range<Timestamp>,
+    fresh_period: Range<Timestamp>,
 }
 
 impl Pki {
@@ -102,14 +102,14 @@ impl Pki {
     /// # Errors
     /// When files cannot be read or written, or hold something else.
     pub fn load_or_create(dir: &Path, names: &[String]) -> Result<Self, PkiError> {
-        Self::by_clock(dir, names, Clock::new(Timestamp::now))
+        Self::with_clock(dir, names, Clock::new(Timestamp::now))
     }
 
     /// The same, by another clock than the system's.
     ///
     /// # Errors
     /// As [`Pki::load_or_create`].
-    pub fn by_clock(dir: &Path, names: &[String], clock: Clock) -> Result<Self, PkiError> {
+    pub fn with_clock(dir: &Path, names: &[String], clock: Clock) -> Result<Self, PkiError> {
         fs::DirBuilder::new()
             .recursive(true)
             .mode(0o700)
@@ -118,8 +118,8 @@ impl Pki {
         let (dir, names) = (dir.to_owned(), server_names(names));
         // First, so that the admin's certificate proves that this key has existed.
         let tokens = Arc::new(files::token_key(&dir)?);
-        let issued = Mutex::new(Arc::new(Issued::ensure(&dir, Role::Ca, &names, clock.now())?));
-        Ok(Self { dir, names: Mutex::new(names), clock, issued, tokens })
+        let certificates = Mutex::new(Arc::new(Certificates::ensure(&dir, Role::Ca, &names, clock.now())?));
+        Ok(Self { dir, names: Mutex::new(names), clock, certificates, tokens })
     }
 
     /// Makes anew what is no longer good, or not yet: the clock may have been set, or years may have gone by. Whether
@@ -127,9 +127,9 @@ impl Pki {
     ///
     /// # Errors
     /// When files cannot be read or written, or hold something else: all stays as it was.
-    pub fn look_again(&self) -> Result<bool, PkiError> {
+    pub fn renew_if_needed(&self) -> Result<bool, PkiError> {
         let now = self.clock.now();
-        if self.issued().fresh.contains(&now) {
+        if self.certificates().fresh_period.contains(&now) {
             return Ok(false);
         }
         self.issue(now).map(|()| true)
@@ -139,22 +139,22 @@ impl Pki {
     ///
     /// # Errors
     /// As [`Pki::load_or_create`].
-    pub fn rename(&self, names: &[String]) -> Result<(), PkiError> {
+    pub fn set_server_names(&self, names: &[String]) -> Result<(), PkiError> {
         let names = server_names(names);
         {
-            let mut held = self.names.lock().unwrap_or_else(PoisonError::into_inner);
-            if *held == names {
+            let mut current = self.names.lock().unwrap_or_else(PoisonError::into_inner);
+            if *current == names {
                 return Ok(());
             }
-            *held = names;
+            *current = names;
         }
         self.issue(self.clock.now())
     }
 
     fn issue(&self, now: Timestamp) -> Result<(), PkiError> {
         let names = self.names.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let issued = Arc::new(Issued::ensure(&self.dir, Role::LoadedCa, &names, now)?);
-        *self.issued.lock().unwrap_or_else(PoisonError::into_inner) = issued;
+        let certificates = Arc::new(Certificates::ensure(&self.dir, Role::LoadedCa, &names, now)?);
+        *self.certificates.lock().unwrap_or_else(PoisonError::into_inner) = certificates;
         Ok(())
     }
 
@@ -164,13 +164,13 @@ impl Pki {
     }
 
     /// The certificates as they are now.
-    pub(crate) fn issued(&self) -> Arc<Issued> {
-        Arc::clone(&self.issued.lock().unwrap_or_else(PoisonError::into_inner))
+    pub(crate) fn certificates(&self) -> Arc<Certificates> {
+        Arc::clone(&self.certificates.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// The certificate (PEM) that clients trust.
     pub fn ca_pem(&self) -> String {
-        self.issued().ca_pem.clone()
+        self.certificates().ca_pem.clone()
     }
 
     /// By what other servers know this one, when it says who asks them: an authority of its own, so that no client's
@@ -180,21 +180,21 @@ impl Pki {
     /// When files cannot be read or written, or hold something else.
     pub(crate) fn front_proxy(&self) -> Result<FrontProxy, PkiError> {
         let now = self.clock.now();
-        let is_fresh = |pem: &str| inspect::fresh(pem).contains(&now);
-        let make_ca = |key| issue::make_ca(now, "front-proxy-ca", key);
-        let ca = Pair::ensure(&self.dir, ("front-proxy-ca", Role::Ca), is_fresh, make_ca)?;
+        let is_fresh = |pem: &str| inspect::fresh_period(pem).contains(&now);
+        let create_ca = |key| issue::create_ca(now, "front-proxy-ca", key);
+        let ca = CertKeyPair::ensure(&self.dir, ("front-proxy-ca", Role::Ca), is_fresh, create_ca)?;
         let issuer = Issuer::from_ca_cert_pem(&ca.certificate_pem, KeyPair::from_pem(&ca.key_pem)?)?;
-        let is_good = |pem: &str| is_fresh(pem) && inspect::is_signed_by(pem, &ca.certificate_pem);
-        let make = |_| issue::make_client(now, &issuer, "front-proxy-client", None);
-        let client = Pair::ensure(&self.dir, ("front-proxy-client", Role::Leaf), is_good, make)?;
-        let Pair { certificate_pem, key_pem } = client;
+        let is_valid = |pem: &str| is_fresh(pem) && inspect::is_signed_by(pem, &ca.certificate_pem);
+        let create = |_| issue::create_client(now, &issuer, "front-proxy-client", None);
+        let client = CertKeyPair::ensure(&self.dir, ("front-proxy-client", Role::Leaf), is_valid, create)?;
+        let CertKeyPair { certificate_pem, key_pem } = client;
         Ok(FrontProxy { ca_pem: ca.certificate_pem, certificate_pem, key_pem })
     }
 
     /// A kubeconfig for the admin, all certificates inside. `server` is the URL, `name` names cluster,
     /// user and context.
     pub fn kubeconfig(&self, server: &str, name: &str) -> String {
-        let Issued { ca_pem, admin, .. } = &*self.issued();
+        let Certificates { ca_pem, admin, .. } = &*self.certificates();
         let [ca, certificate, key] =
             [ca_pem, &admin.certificate_pem, &admin.key_pem].map(|pem| BASE64.encode(pem));
         format!(
@@ -206,29 +206,31 @@ impl Pki {
     }
 }
 
-impl Issued {
+impl Certificates {
     fn ensure(dir: &Path, role: Role, names: &BTreeSet<String>, now: Timestamp) -> Result<Self, PkiError> {
-        let is_fresh = |pem: &str| inspect::fresh(pem).contains(&now);
-        let ca = Pair::ensure(dir, ("ca", role), is_fresh, |key| issue::make_ca(now, "stead-ca", key))?;
+        let is_fresh = |pem: &str| inspect::fresh_period(pem).contains(&now);
+        let ca =
+            CertKeyPair::ensure(dir, ("ca", role), is_fresh, |key| issue::create_ca(now, "stead-ca", key))?;
         let key = KeyPair::from_pem(&ca.key_pem)?;
         let issuer = Issuer::from_ca_cert_pem(&ca.certificate_pem, key)?;
-        let is_good = |pem: &str| is_fresh(pem) && inspect::is_signed_by(pem, &ca.certificate_pem);
-        let server = Pair::ensure(
+        let is_valid = |pem: &str| is_fresh(pem) && inspect::is_signed_by(pem, &ca.certificate_pem);
+        let server = CertKeyPair::ensure(
             dir,
             ("server", Role::Leaf),
-            |pem| is_good(pem) && inspect::names_of(pem) == *names,
-            |_| issue::make_server(now, &issuer, names),
+            |pem| is_valid(pem) && inspect::subject_alt_names(pem) == *names,
+            |_| issue::create_server(now, &issuer, names),
         )?;
-        let admin = Pair::ensure(dir, ("admin", Role::Leaf), is_good, |_| issue::make_admin(now, &issuer))?;
-        let all = [&ca, &server, &admin].map(|pair| inspect::fresh(&pair.certificate_pem));
-        let fresh = all.into_iter().reduce(|a, b| a.start.max(b.start)..a.end.min(b.end));
-        let (config, clients) = server_config(&ca.certificate_pem, &server)?;
+        let admin =
+            CertKeyPair::ensure(dir, ("admin", Role::Leaf), is_valid, |_| issue::create_admin(now, &issuer))?;
+        let periods = [&ca, &server, &admin].map(|pair| inspect::fresh_period(&pair.certificate_pem));
+        let fresh_period = periods.into_iter().reduce(|a, b| a.start.max(b.start)..a.end.min(b.end));
+        let (config, client_verifier) = server_config(&ca.certificate_pem, &server)?;
         Ok(Self {
             ca_pem: ca.certificate_pem,
             admin,
             server: Arc::new(config),
-            clients,
-            fresh: fresh.unwrap_or(Timestamp::MIN..Timestamp::MAX),
+            client_verifier,
+            fresh_period: fresh_period.unwrap_or(Timestamp::MIN..Timestamp::MAX),
         })
     }
 }
@@ -256,9 +258,9 @@ fn server_names(extra: &[String]) -> BTreeSet<String> {
 /// How the server speaks, and what tells whether a client's certificate is one of ours.
 fn server_config(
     ca_pem: &str,
-    server: &Pair,
+    server: &CertKeyPair,
 ) -> Result<(rustls::ServerConfig, Arc<dyn ClientCertVerifier>), PkiError> {
-    let tls = |why: &dyn std::fmt::Display| PkiError::Tls(why.to_string());
+    let tls = |error: &dyn std::fmt::Display| PkiError::Tls(error.to_string());
     let mut roots = RootCertStore::empty();
     let ca = CertificateDer::from_pem_slice(ca_pem.as_bytes()).map_err(|e| tls(&e))?;
     roots.add(ca).map_err(|e| tls(&e))?;
@@ -274,7 +276,7 @@ fn server_config(
     let mut config = rustls::ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(|e| tls(&e))?
-        .with_client_cert_verifier(Arc::new(Anybody(Arc::clone(&verifier))))
+        .with_client_cert_verifier(Arc::new(DeferredCertVerifier(Arc::clone(&verifier))))
         .with_single_cert(chain, key)
         .map_err(|e| tls(&e))?;
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];

@@ -17,22 +17,22 @@ use registry::{Catalogue, Subresource};
 use crate::api::{ApiServer, Request};
 use crate::authn::{self, Client};
 use crate::authz::{self, RequestInfo};
-use crate::exchange::arrival::{collect, refuse};
-use crate::exchange::body::RequestBody;
-use crate::exchange::finish::Wishes;
-use crate::exchange::old_watches;
-use crate::exchange::origin::Origin;
-use crate::exchange::query::Query;
-use crate::exchange::respond::{self, Answer};
-use crate::exchange::route::{self, Route, Target};
-use crate::figures::Counted;
+use crate::endpoints::body::RequestBody;
+use crate::endpoints::legacy_watch;
+use crate::endpoints::origin::Origin;
+use crate::endpoints::query::Query;
+use crate::endpoints::request_body::{collect, discard_and_reject};
+use crate::endpoints::respond::{self, ApiResponse};
+use crate::endpoints::response_encoding::ResponseFormat;
+use crate::endpoints::route::{self, Route, Target};
+use crate::metrics::RequestClass;
 use crate::user::UserInfo;
 
 /// Others had their turn while nothing was done for a client for so long: less than it takes to hear an answer and ask
 /// again.
-const REST: Duration = Duration::from_micros(50);
+const MIN_IDLE_PERIOD: Duration = Duration::from_micros(50);
 
-type Answering = BoxFuture<'static, Result<Answer, Infallible>>;
+type ResponseFuture = BoxFuture<'static, Result<ApiResponse, Infallible>>;
 
 /// [`ApiServer`] as a tower service, for one client.
 #[derive(Clone)]
@@ -47,16 +47,16 @@ where
     B: http_body::Body<Data = Bytes> + Send + 'static,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
-    type Response = Answer;
+    type Response = ApiResponse;
     type Error = Infallible;
-    type Future = Answering;
+    type Future = ResponseFuture;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         Poll::Ready(Ok(()))
     }
 
     fn call(&mut self, request: http::Request<B>) -> Self::Future {
-        self.clone().answer(request.map(|body| body.map_err(Into::into).boxed_unsync()))
+        self.clone().handle(request.map(|body| body.map_err(Into::into).boxed_unsync()))
     }
 }
 
@@ -67,83 +67,83 @@ impl ApiService {
 
     /// Answers one request, whatever its body came as. Without a type parameter: so all handlers are compiled in this
     /// crate, and not again in each program that asks them.
-    fn answer(self, request: http::Request<RequestBody>) -> Answering {
-        self.answer_one(request)
+    fn handle(self, request: http::Request<RequestBody>) -> ResponseFuture {
+        self.handle_generic(request)
     }
 
     /// The compiler understands that this can be sent to another thread only as long as it does not know the body's
     /// type (<https://github.com/rust-lang/rust/issues/102211>).
-    fn answer_one<B>(self, request: http::Request<B>) -> Answering
+    fn handle_generic<B>(self, request: http::Request<B>) -> ResponseFuture
     where
         B: http_body::Body<Data = Bytes> + Send + 'static,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
         let Self { api, client, origin } = self;
-        let has_rested = origin.note_work() >= REST;
-        let served = origin.clone();
+        let has_yielded = origin.record_activity() >= MIN_IDLE_PERIOD;
+        let response_origin = origin.clone();
         let (mut parts, body) = request.into_parts();
-        if let Some(uri) = old_watches::in_todays_words(&parts.method, &parts.uri) {
+        if let Some(uri) = legacy_watch::rewrite_uri(&parts.method, &parts.uri) {
             parts.uri = uri;
         }
-        let wishes = Wishes::of(&parts.uri, &parts.headers);
+        let format = ResponseFormat::negotiate(&parts.uri, &parts.headers);
         let expiry = client.expiry_warning(|| api.clock().now());
-        let counting = api.clone();
-        let counted = Arc::new(OnceLock::new());
-        let (begun, method) = (Instant::now(), parts.method.clone());
-        let told = Arc::clone(&counted);
-        let answer = async move {
+        let metrics_api = api.clone();
+        let class = Arc::new(OnceLock::new());
+        let (start, method) = (Instant::now(), parts.method.clone());
+        let class_slot = Arc::clone(&class);
+        let response = async move {
             // Who may not ask is refused before anybody looks at the body.
-            let (user, route) = match admit(&api, &client, &parts).await {
+            let (user, route) = match authorize_and_route(&api, &client, &parts).await {
                 Ok(admitted) => admitted,
-                Err(status) => return (refuse(&status, &parts.headers, body).await, None),
+                Err(status) => return (discard_and_reject(&status, &parts.headers, body).await, None),
             };
-            authn::forget_token(&mut parts.headers);
-            let _ = told.set(Counted::of(&route, &parts.method, parts.uri.query()));
-            let turn = match route {
+            authn::strip_token_protocol(&mut parts.headers);
+            let _ = class_slot.set(RequestClass::from_route(&route, &parts.method, parts.uri.query()));
+            let acquired = match route {
                 // Whoever looks after stead must learn that it lives, most of all when there is much to do.
                 Route::Health => Ok(None),
                 // How long it takes is up to somebody else (upstream: `longRunningRequestCheck`).
-                _ if is_passed_on(&route) => Ok(None),
-                _ => api.permit(&user.name, &origin, has_rested).await,
+                _ if is_proxied(&route) => Ok(None),
+                _ => api.acquire_permit(&user.name, &origin, has_yielded).await,
             };
-            let permit = match turn {
+            let permit = match acquired {
                 Ok(permit) => permit,
-                Err(status) => return (refuse(&status, &parts.headers, body).await, None),
+                Err(status) => return (discard_and_reject(&status, &parts.headers, body).await, None),
             };
-            let (body, stream) = if is_passed_on(&route) {
+            let (body, stream) = if is_proxied(&route) {
                 (Bytes::new(), Some(Mutex::new(body.map_err(Into::into).boxed_unsync())))
             } else {
                 match collect(body).await {
                     Ok(body) => (body, None),
-                    Err(status) => return (respond::refusal(&status), None),
+                    Err(status) => return (respond::error_response(&status), None),
                 }
             };
-            let request = arrived(&api, parts, (body, stream), (user, origin));
-            (api.answer(route, request).await, permit)
+            let request = build_request(&api, parts, (body, stream), (user, origin));
+            (api.handle_request(route, request).await, permit)
         };
         Box::pin(async move {
-            let (answer, permit) = answer.await;
-            let counted = counted.get_or_init(|| Counted::refused(&method));
-            counting.figures().note(counted, answer.status(), begun.elapsed());
-            let mut answer = respond::warn(wishes.fulfil(answer).await, expiry.as_slice());
+            let (response, permit) = response.await;
+            let class = class.get_or_init(|| RequestClass::unrouted(&method));
+            metrics_api.metrics().record(class, response.status(), start.elapsed());
+            let mut response = respond::with_warnings(format.apply(response).await, expiry.as_slice());
             // Nobody on the way is to keep a Secret (upstream: `WithCacheControl`).
-            let caching = answer.headers_mut().entry(CACHE_CONTROL);
+            let caching = response.headers_mut().entry(CACHE_CONTROL);
             caching.or_insert(HeaderValue::from_static("no-cache, private"));
-            if let (Origin::Connection(connection), Some(permit)) = (&served, permit) {
-                answer = answer.map(|body| body.given_in_pieces(connection, permit));
+            if let (Origin::Connection(connection), Some(permit)) = (&response_origin, permit) {
+                response = response.map(|body| body.into_chunked(connection, permit));
             }
-            served.note_work();
-            if matches!(served, Origin::Process) && !method.is_safe() {
+            response_origin.record_activity();
+            if matches!(response_origin, Origin::Process) && !method.is_safe() {
                 // Who watches hears of it before whoever wrote it looks at what was heard, and plans anew.
                 tokio::task::yield_now().await;
             }
-            Ok(if method == Method::HEAD { respond::without_body(answer) } else { answer })
+            Ok(if method == Method::HEAD { respond::without_body(response) } else { response })
         })
     }
 }
 
 /// The request as handlers see it.
-fn arrived(
+fn build_request(
     api: &ApiServer,
     mut parts: http::request::Parts,
     (body, stream): (Bytes, Option<Mutex<RequestBody>>),
@@ -166,7 +166,7 @@ fn arrived(
 }
 
 /// Who asks, and for what, if they may.
-async fn admit(
+async fn authorize_and_route(
     api: &ApiServer,
     client: &Client,
     parts: &http::request::Parts,
@@ -176,9 +176,9 @@ async fn admit(
     if !user.is_master() {
         let info = RequestInfo::new(&parts.method, path, parts.uri.query().unwrap_or_default());
         let allowed = authz::authorize(api, &user, &info.attributes()).await;
-        match (allowed, info.narrower()) {
-            (Err(refusal), Some(narrower)) => {
-                authz::authorize(api, &user, &narrower).await.map_err(|_| refusal)?;
+        match (allowed, info.fine_grained_attributes()) {
+            (Err(denied), Some(narrower)) => {
+                authz::authorize(api, &user, &narrower).await.map_err(|_| denied)?;
             }
             (allowed, _) => allowed?,
         }
@@ -200,6 +200,6 @@ async fn admit(
 }
 
 /// Whether the request is somebody else's to read.
-fn is_passed_on(route: &Route) -> bool {
+fn is_proxied(route: &Route) -> bool {
     matches!(route, Route::Resource(Target { subresource: Some(Subresource::Proxy), .. }) | Route::Server(_))
 }

@@ -20,7 +20,7 @@ pub(crate) const AUTHENTICATED: &str = "system:authenticated";
 pub(crate) const UNAUTHENTICATED: &str = "system:unauthenticated";
 
 /// The part of a certificate's subject that is the user's uid.
-const UID: Oid<'_> = oid!(1.3.6.1.4.1.57683.2);
+const UID_OID: Oid<'_> = oid!(1.3.6.1.4.1.57683.2);
 
 /// What a user's `extra` calls the certificate or token by which the user is known (KEP-4193).
 const CREDENTIAL_ID: &str = "authentication.kubernetes.io/credential-id";
@@ -91,7 +91,7 @@ impl UserInfo {
         let (_, certificate) = X509Certificate::from_der(der).ok()?;
         let subject = certificate.subject();
         let name = subject.iter_common_name().last()?.as_str().ok()?.to_owned();
-        let mut uids = subject.iter_attributes().filter(|attribute| *attribute.attr_type() == UID);
+        let mut uids = subject.iter_attributes().filter(|attribute| *attribute.attr_type() == UID_OID);
         let uid = uids.next().map_or(Some(""), |uid| uid.as_str().ok())?.to_owned();
         if uids.next().is_some() {
             return None;
@@ -104,9 +104,9 @@ impl UserInfo {
             .chain(has_joined.then_some(JOINED_NODES))
             .map(str::to_owned)
             .collect();
-        let print =
+        let fingerprint =
             digest(&SHA256, der).as_ref().iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-        let extra = (CREDENTIAL_ID.to_owned(), vec![format!("X509SHA256={print}")]);
+        let extra = (CREDENTIAL_ID.to_owned(), vec![format!("X509SHA256={fingerprint}")]);
         (!name.is_empty()).then(|| Self { name, uid, groups, extra: [extra].into() })
     }
 
@@ -172,7 +172,7 @@ mod tests {
         ROS5Km6BRQvED4npNNJPar0pCb6+AHI9Cx+4FxtPhw==";
 
     #[test]
-    fn a_certificate_names_its_user_as_upstream_reads_it() {
+    fn certificate_subject_maps_to_user_like_upstream() {
         let user = UserInfo::from_certificate(&BASE64_STANDARD.decode(CERTIFICATE).expect("base64"));
         let user = user.expect("somebody");
         assert_eq!((&*user.name, &*user.uid), ("last", "u1"));

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
-use apiserver::figures::{FigureSource, Measured, Usage};
+use apiserver::metrics::{FigureSource, Measured, Usage};
 use client::Informers;
 use futures::future::BoxFuture;
 use serde_json::Value;

@@ -1,10 +1,10 @@
 //! What a write needs other objects for, besides the one that is written: addresses and classes that a kind gives
 //! (`Strategy::admit`, `Strategy::consult`), upstream's admission plugins (`registry::admission`), and room in quotas.
 
-mod parts;
 mod plugins;
 mod policies;
 mod quota;
+mod subresources;
 mod webhooks;
 
 use std::sync::Arc;
@@ -21,19 +21,20 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 use crate::api::ApiServer;
 use crate::authn::ISSUER;
 use crate::authz::Cache;
-use crate::exchange::route::{self, Target};
+use crate::endpoints::route::{self, Target};
 use crate::objects::ownership::Author;
 use crate::objects::storage::random_suffix;
 
 pub(crate) use webhooks::Stage;
 
 /// Metadata that the server assigns to a new object. Upstream does so after mutating admission.
-const ASSIGNED: [&str; 3] = ["uid", "creationTimestamp", "generation"];
+const SERVER_ASSIGNED_FIELDS: [&str; 3] = ["uid", "creationTimestamp", "generation"];
 
 /// Restores the metadata that mutating admission cannot change. It may name a new object, but not rename a stored one.
 fn restore_metadata(mutated: &mut Value, original: &Value, is_create: bool) {
-    let fixed = ASSIGNED.into_iter().chain(["namespace", "resourceVersion", "managedFields"]);
-    for field in fixed.chain((!is_create).then_some("name")) {
+    let immutable =
+        SERVER_ASSIGNED_FIELDS.into_iter().chain(["namespace", "resourceVersion", "managedFields"]);
+    for field in immutable.chain((!is_create).then_some("name")) {
         match original["metadata"].get(field) {
             Some(value) => mutated.meta_mut().insert(field.to_owned(), value.clone()),
             None => mutated.meta_mut().remove(field),
@@ -44,26 +45,30 @@ fn restore_metadata(mutated: &mut Value, original: &Value, is_create: bool) {
 /// What writes share that look at other objects.
 #[derive(Default)]
 pub(crate) struct Admission {
-    turn: Arc<Mutex<()>>,
-    ledger: quota::Ledger,
+    write_lock: Arc<Mutex<()>>,
+    quota_tracker: quota::QuotaTracker,
     policies: Cache<Policies>,
 }
 
 /// While this lives, what was decided about a write stays true.
-pub(crate) struct Turn {
+pub(crate) struct AdmissionGuard {
     /// No other object is written whose kind looks at other objects.
     lock: Option<OwnedMutexGuard<()>>,
     /// Nobody else gets the room that the write takes.
     #[expect(dead_code, reason = "it is held, not read")]
-    charge: Option<quota::Charge>,
+    quota_reservation: Option<quota::ReservationGuard>,
 }
 
 /// A write of an object, or of a part of it, as decisions see it.
-pub(crate) fn attempt<'a>(target: &'a Target, new: &'a Value, old: Option<&'a Value>) -> Write<'a> {
+pub(crate) fn admission_attributes<'a>(
+    target: &'a Target,
+    new: &'a Value,
+    old: Option<&'a Value>,
+) -> Write<'a> {
     Write {
         operation: if old.is_some() { Operation::Update } else { Operation::Create },
         kind: target.kind,
-        subresource: target.subresource.map(route::path_word).unwrap_or_default(),
+        subresource: target.subresource.map(route::path_segment).unwrap_or_default(),
         namespace: &target.namespace,
         name: &target.name,
         new,
@@ -79,51 +84,55 @@ impl ApiServer {
         kind: &Kind,
         new: &mut Value,
         old: Option<&Value>,
-    ) -> Result<Option<Turn>, Status> {
+    ) -> Result<Option<AdmissionGuard>, Status> {
         let (reads, allocates) = (kind.strategy.admission_reads(), kind.semantics.allocates);
         let defines = kind.semantics.defines_kinds;
         if reads.is_empty() && !allocates && !defines {
             return Ok(None);
         }
-        let turn = Arc::clone(&self.admission().turn).lock_owned().await;
+        let guard = Arc::clone(&self.admission().write_lock).lock_owned().await;
         let allocations = if allocates { self.allocations().await? } else { Arc::default() };
         let catalogue = if defines { self.catalogue().await? } else { Arc::default() };
-        let mut view = View { api: self, lists: Vec::new(), allocations, catalogue };
+        let mut view = AdmissionView { api: self, lists: Vec::new(), allocations, catalogue };
         for plural in reads {
             let Some(kind) = registry::KINDS.iter().find(|k| k.plural == *plural) else { continue };
-            view.lists.push((plural, self.objects(&registry::storage_prefix(kind)).await?));
+            view.lists.push((plural, self.list_objects(&registry::storage_prefix(kind)).await?));
         }
         kind.strategy.admit(new, old, &view)?;
-        Ok(Some(Turn { lock: Some(turn), charge: None }))
+        Ok(Some(AdmissionGuard { lock: Some(guard), quota_reservation: None }))
     }
 
     /// Lets the kind complete a new object by those that it names.
-    pub(crate) async fn consult(&self, target: &Target, object: &mut Value) -> Result<(), Status> {
-        let asked = target.kind.strategy.consults(object);
-        if asked.is_empty() {
+    pub(crate) async fn default_from_references(
+        &self,
+        target: &Target,
+        object: &mut Value,
+    ) -> Result<(), Status> {
+        let requested = target.kind.strategy.consults(object);
+        if requested.is_empty() {
             return Ok(());
         }
-        let mut view = View::of(self);
-        for (plural, name) in asked {
+        let mut view = AdmissionView::empty(self);
+        for (plural, name) in requested {
             let Some(kind) = registry::KINDS.iter().find(|kind| kind.plural == plural) else { continue };
-            let found = match name {
-                None => self.objects(&registry::storage_prefix(kind)).await?,
+            let stored = match name {
+                None => self.list_objects(&registry::storage_prefix(kind)).await?,
                 Some(name) => {
                     let (namespace, name) = name.split_once('/').unwrap_or((&target.namespace, &name));
                     let key = registry::key(kind, namespace, name);
-                    let (found, _) =
+                    let (stored, _) =
                         self.store().get(&key).await.map_err(|error| Status::internal(error.to_string()))?;
-                    let found = found.map(|found| self.recent().read(&found.into())).transpose()?;
-                    found.into_iter().collect()
+                    let stored = stored.map(|stored| self.object_cache().read(&stored.into())).transpose()?;
+                    stored.into_iter().collect()
                 }
             };
-            view.lists.push((plural, found));
+            view.lists.push((plural, stored));
         }
         target.kind.strategy.consult(object, &view, &random_suffix(self.random()))
     }
 
     /// Nobody grants what they do not have.
-    pub(crate) async fn refuse_escalation(
+    pub(crate) async fn reject_escalation(
         &self,
         kind: &Kind,
         author: &Author,
@@ -148,40 +157,41 @@ impl ApiServer {
 
     /// Refuses new objects in namespaces that are not there (404) or on their way out (403)
     /// (upstream: the admission plugin NamespaceLifecycle).
-    pub(crate) async fn check_namespace_is_open(&self, target: &Target) -> Result<(), Status> {
+    pub(crate) async fn check_namespace_active(&self, target: &Target) -> Result<(), Status> {
         let (kind, namespace) = (&registry::NAMESPACE, &target.namespace);
-        let place = Target { kind, namespace: String::new(), name: namespace.clone(), subresource: None };
-        let object = self.recent().read(&self.read(&place).await?)?;
+        let namespace_target =
+            Target { kind, namespace: String::new(), name: namespace.clone(), subresource: None };
+        let object = self.object_cache().read(&self.read(&namespace_target).await?)?;
         if !object.is_terminating() {
             return Ok(());
         }
-        let why =
+        let message =
             format!("unable to create new content in namespace {namespace} because it is being terminated");
-        let mut status = Status::forbidden(&target.kind.resource(), &target.name, &why);
+        let mut status = Status::forbidden(&target.kind.resource(), &target.name, &message);
         status.details["causes"] = json!([{"reason": "NamespaceTerminating",
             "message": format!("namespace {namespace} is being terminated"), "field": "metadata.namespace"}]);
         Err(status)
     }
 }
 
-struct View<'a> {
+struct AdmissionView<'a> {
     api: &'a ApiServer,
     lists: Vec<(&'static str, Vec<Arc<Value>>)>,
     allocations: Arc<Allocations>,
     catalogue: Arc<Catalogue>,
 }
 
-impl<'a> View<'a> {
+impl<'a> AdmissionView<'a> {
     /// A view that shows nothing yet.
-    fn of(api: &'a ApiServer) -> Self {
-        View { api, lists: Vec::new(), allocations: Arc::default(), catalogue: Arc::default() }
+    fn empty(api: &'a ApiServer) -> Self {
+        AdmissionView { api, lists: Vec::new(), allocations: Arc::default(), catalogue: Arc::default() }
     }
 }
 
-impl ClusterView for View<'_> {
+impl ClusterView for AdmissionView<'_> {
     fn list(&self, plural: &str) -> Vec<&Value> {
-        let asked = self.lists.iter().filter(|(p, _)| *p == plural);
-        asked.flat_map(|(_, items)| items).map(AsRef::as_ref).collect()
+        let requested = self.lists.iter().filter(|(p, _)| *p == plural);
+        requested.flat_map(|(_, items)| items).map(AsRef::as_ref).collect()
     }
 
     fn allocations(&self) -> &Allocations {

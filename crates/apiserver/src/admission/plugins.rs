@@ -8,15 +8,20 @@ use registry::admission::{PLUGINS, Plugin};
 use registry::nodes::Write;
 use serde_json::Value;
 
-use super::{View, attempt};
+use super::{AdmissionView, admission_attributes};
 use crate::api::ApiServer;
-use crate::exchange::route::Target;
+use crate::endpoints::route::Target;
 
 impl ApiServer {
     /// Lets the plugins complete a new object.
-    pub(crate) async fn complete(&self, target: &Target, object: &mut Value) -> Result<(), Status> {
+    pub(crate) async fn run_mutating_plugins(
+        &self,
+        target: &Target,
+        object: &mut Value,
+    ) -> Result<(), Status> {
         for plugin in PLUGINS.iter().filter(|plugin| plugin.completes()) {
-            if let Some(view) = self.beside(*plugin, &attempt(target, object, None)).await? {
+            if let Some(view) = self.plugin_view(*plugin, &admission_attributes(target, object, None)).await?
+            {
                 plugin.complete(object, &view);
             }
         }
@@ -27,43 +32,48 @@ impl ApiServer {
     ///
     /// # Errors
     /// 403.
-    pub(crate) async fn review(&self, write: &Write<'_>) -> Result<Vec<String>, Status> {
+    pub(crate) async fn run_validating_plugins(&self, write: &Write<'_>) -> Result<Vec<String>, Status> {
         let (mut warnings, resource) = (Vec::new(), write.kind.resource());
         for plugin in PLUGINS {
-            let Some(view) = self.beside(*plugin, write).await? else { continue };
-            let remarks =
-                plugin.review(write, &view).map_err(|why| Status::forbidden(&resource, write.name, &why))?;
-            for remark in &remarks.audit {
-                tracing::warn!(resource, namespace = write.namespace, name = write.name, "{remark}");
+            let Some(view) = self.plugin_view(*plugin, write).await? else { continue };
+            let outcome = plugin
+                .review(write, &view)
+                .map_err(|reason| Status::forbidden(&resource, write.name, &reason))?;
+            for message in &outcome.audit {
+                tracing::warn!(resource, namespace = write.namespace, name = write.name, "{message}");
             }
-            warnings.extend(remarks.warnings);
+            warnings.extend(outcome.warnings);
         }
         Ok(warnings)
     }
 
     /// What the plugin wants to see for this write; `None` when that is not its business.
-    async fn beside(&self, plugin: &dyn Plugin, write: &Write<'_>) -> Result<Option<View<'_>>, Status> {
+    async fn plugin_view(
+        &self,
+        plugin: &dyn Plugin,
+        write: &Write<'_>,
+    ) -> Result<Option<AdmissionView<'_>>, Status> {
         let reads = plugin.reads(write);
         if reads.is_empty() {
             return Ok(None);
         }
-        let home = if write.kind.scope == Scope::Cluster { write.name } else { write.namespace };
-        let mut view = View::of(self);
+        let namespace = if write.kind.scope == Scope::Cluster { write.name } else { write.namespace };
+        let mut view = AdmissionView::empty(self);
         for plural in reads {
             let Some(kind) = registry::KINDS.iter().find(|kind| kind.plural == *plural) else { continue };
-            let found = match kind.scope {
-                Scope::Namespaced => self.objects(&registry::namespace_prefix(kind, home)).await?,
+            let stored = match kind.scope {
+                Scope::Namespaced => self.list_objects(&registry::namespace_prefix(kind, namespace)).await?,
                 // The namespace itself.
-                Scope::Cluster => self.find(&registry::key(kind, "", home)).await?.into_iter().collect(),
+                Scope::Cluster => self.find(&registry::key(kind, "", namespace)).await?.into_iter().collect(),
             };
-            view.lists.push((plural, found));
+            view.lists.push((plural, stored));
         }
         Ok(Some(view))
     }
 
     /// The object under a key, if there is one.
     pub(crate) async fn find(&self, key: &str) -> Result<Option<Arc<Value>>, Status> {
-        let (found, _) = self.store().get(key).await.map_err(|error| Status::internal(error.to_string()))?;
-        found.map(|found| self.recent().read(&found.into())).transpose()
+        let (stored, _) = self.store().get(key).await.map_err(|error| Status::internal(error.to_string()))?;
+        stored.map(|stored| self.object_cache().read(&stored.into())).transpose()
     }
 }

@@ -13,21 +13,21 @@ use registry::policies::{Binding, Denial, Params, Policies, Policy, Purpose, See
 use serde_json::{Value, json};
 
 use crate::api::ApiServer;
-use crate::authz::Rules;
-use crate::exchange::options::DeleteOptions;
-use crate::exchange::route::{self, Target};
-use crate::objects::life::{self, Part};
+use crate::authz::AuthorizerSnapshot;
+use crate::endpoints::options::DeleteOptions;
+use crate::endpoints::route::{self, Target};
 use crate::objects::ownership::Author;
+use crate::objects::rest::{self, UpdateScope};
 use crate::user::UserInfo;
 
 /// Who is the server itself: a policy that fails does not keep it from starting.
-const OWN: &str = "system:apiserver";
+const API_SERVER_USER: &str = "system:apiserver";
 
 /// A request, as far as there may be policies about it; `None`: nobody has bound any.
-pub(crate) struct Case<'a>(Option<Inquiry<'a>>);
+pub(crate) struct PolicyAdmission<'a>(Option<PolicyRequest<'a>>);
 
 /// What policies are told of a request.
-struct Inquiry<'a> {
+struct PolicyRequest<'a> {
     policies: Arc<Policies>,
     target: &'a Target,
     user: &'a UserInfo,
@@ -39,92 +39,92 @@ struct Inquiry<'a> {
 }
 
 /// A policy that is put to use for a request.
-struct Concern {
+struct MatchedBinding {
     policy: Arc<Policy>,
     binding: Arc<Binding>,
     /// It is asked with each of them; one without any is asked with null.
     params: Vec<Arc<Value>>,
     /// Why it cannot be asked.
-    fault: Option<String>,
+    config_error: Option<String>,
 }
 
 impl ApiServer {
     /// A write of an object, for the policies that there are.
-    pub(crate) async fn case<'a>(
+    pub(crate) async fn policy_admission<'a>(
         &self,
         target: &'a Target,
         author: &'a Author,
         operation: &'static str,
         dry_run: bool,
-    ) -> Result<Case<'a>, Status> {
-        let Some(user) = author.user() else { return Ok(Case(None)) };
-        let word = if operation == "CREATE" { "CreateOptions" } else { "UpdateOptions" };
-        let mut options = json!({"kind": word, "apiVersion": "meta.k8s.io/v1"});
+    ) -> Result<PolicyAdmission<'a>, Status> {
+        let Some(user) = author.user() else { return Ok(PolicyAdmission(None)) };
+        let options_kind = if operation == "CREATE" { "CreateOptions" } else { "UpdateOptions" };
+        let mut options = json!({"kind": options_kind, "apiVersion": "meta.k8s.io/v1"});
         if let Author::Client { manager, .. } = author {
             options["fieldManager"] = manager.as_str().into();
         }
         if dry_run {
             options["dryRun"] = json!(["All"]);
         }
-        self.case_of(target, user, operation, options).await
+        self.policy_admission_with_options(target, user, operation, options).await
     }
 
     /// Lets policies judge the end of an object. What they only warn of goes to the log.
-    pub(crate) async fn judge_deletion(
+    pub(crate) async fn check_deletion_policies(
         &self,
         target: &Target,
         user: &UserInfo,
-        asked: &DeleteOptions,
+        delete_options: &DeleteOptions,
     ) -> Result<(), Status> {
         let mut options = json!({"kind": "DeleteOptions", "apiVersion": "meta.k8s.io/v1"});
-        if asked.dry_run {
+        if delete_options.dry_run {
             options["dryRun"] = json!(["All"]);
         }
-        if let Some(seconds) = asked.grace_period_seconds {
+        if let Some(seconds) = delete_options.grace_period_seconds {
             options["gracePeriodSeconds"] = seconds.into();
         }
-        let case = self.case_of(target, user, "DELETE", options).await?;
-        if case.0.is_none() {
+        let admission = self.policy_admission_with_options(target, user, "DELETE", options).await?;
+        if admission.0.is_none() {
             return Ok(());
         }
-        let object = self.recent().read(&self.read(target).await?)?;
+        let object = self.object_cache().read(&self.read(target).await?)?;
         let mut warnings = Vec::new();
-        case.judge(self, &Value::Null, Some(&object), &mut warnings).await?;
-        warnings.iter().for_each(|words| tracing::warn!(name = target.name, "{words}"));
+        admission.validate(self, &Value::Null, Some(&object), &mut warnings).await?;
+        warnings.iter().for_each(|warning| tracing::warn!(name = target.name, "{warning}"));
         Ok(())
     }
 
     /// A request with these options, for the policies that there are.
-    pub(super) async fn case_of<'a>(
+    pub(super) async fn policy_admission_with_options<'a>(
         &self,
         target: &'a Target,
         user: &'a UserInfo,
         operation: &'static str,
         options: Value,
-    ) -> Result<Case<'a>, Status> {
+    ) -> Result<PolicyAdmission<'a>, Status> {
         let policies = self.admission().policies.current(self.store()).await?;
         let is_idle = policies.is_idle(Purpose::Mutate) && policies.is_idle(Purpose::Validate);
-        if is_idle || user.name == OWN {
-            return Ok(Case(None));
+        if is_idle || user.name == API_SERVER_USER {
+            return Ok(PolicyAdmission(None));
         }
         let namespace = self.namespace(&target.namespace).await?;
-        Ok(Case(Some(Inquiry { policies, target, user, operation, options, namespace })))
+        Ok(PolicyAdmission(Some(PolicyRequest { policies, target, user, operation, options, namespace })))
     }
 }
 
-impl Case<'_> {
+impl PolicyAdmission<'_> {
     /// Lets policies change the part of an object that is written. In the second round those have a turn again that
     /// want to look at what others have changed since.
-    pub(crate) async fn change(
+    pub(crate) async fn mutate(
         &self,
         api: &ApiServer,
-        part: Part,
+        part: UpdateScope,
         new: &mut Value,
         old: Option<&Value>,
-        rounds: &mut Rounds,
+        reinvocation: &mut Rounds,
     ) -> Result<(), Status> {
         match &self.0 {
-            Some(inquiry) => inquiry.change(api, part, new, old, rounds).await,
+            Some(request) => request.mutate(api, part, new, old, reinvocation).await,
             None => Ok(()),
         }
     }
@@ -133,7 +133,7 @@ impl Case<'_> {
     ///
     /// # Errors
     /// The first refusal.
-    pub(crate) async fn judge(
+    pub(crate) async fn validate(
         &self,
         api: &ApiServer,
         new: &Value,
@@ -141,18 +141,18 @@ impl Case<'_> {
         warnings: &mut Vec<String>,
     ) -> Result<(), Status> {
         match &self.0 {
-            Some(inquiry) => inquiry.judge(api, new, old, warnings).await,
+            Some(request) => request.validate(api, new, old, warnings).await,
             None => Ok(()),
         }
     }
 }
 
-impl Inquiry<'_> {
+impl PolicyRequest<'_> {
     fn subject<'s>(&'s self, new: &'s Value, old: &'s Value) -> Subject<'s> {
         Subject {
             kind: self.target.kind,
             operation: self.operation,
-            subresource: self.target.subresource.map(route::path_word).unwrap_or_default(),
+            subresource: self.target.subresource.map(route::path_segment).unwrap_or_default(),
             name: &self.target.name,
             new,
             old,
@@ -164,121 +164,59 @@ impl Inquiry<'_> {
     /// to connect to it, is of a kind of its own.
     fn request(&self, new: &Value) -> Value {
         let Kind { group, version, kind, plural, .. } = self.target.kind;
-        let said = |field: &str| new[field].as_str().unwrap_or_default();
-        let (own, name) = (said("apiVersion"), said("kind"));
-        let named = if name.is_empty() || name == *kind {
+        let string_field = |field: &str| new[field].as_str().unwrap_or_default();
+        let (api_version, name) = (string_field("apiVersion"), string_field("kind"));
+        let gvk = if name.is_empty() || name == *kind {
             json!({"group": group, "version": version, "kind": kind})
         } else {
-            let (group, version) = own.split_once('/').unwrap_or(("", own));
+            let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
             json!({"group": group, "version": version, "kind": name})
         };
         let resource = json!({"group": group, "version": version, "resource": plural});
-        let mut request = json!({"kind": named, "resource": resource, "requestKind": named,
+        let mut request = json!({"kind": gvk, "resource": resource, "requestKind": gvk,
             "requestResource": resource, "name": self.target.name, "operation": self.operation,
             "dryRun": !self.options["dryRun"].is_null(), "userInfo": self.user.to_json(), "options": self.options});
-        let part = self.target.subresource.map(route::path_word).unwrap_or_default();
-        let words =
-            [("subResource", part), ("requestSubResource", part), ("namespace", &self.target.namespace)];
-        for (field, word) in words.into_iter().filter(|(_, word)| !word.is_empty()) {
-            request[field] = word.into();
+        let subresource = self.target.subresource.map(route::path_segment).unwrap_or_default();
+        let optional_fields = [
+            ("subResource", subresource),
+            ("requestSubResource", subresource),
+            ("namespace", &self.target.namespace),
+        ];
+        for (field, value) in optional_fields.into_iter().filter(|(_, value)| !value.is_empty()) {
+            request[field] = value.into();
         }
         request
     }
 
-    async fn change(
+    async fn mutate(
         &self,
         api: &ApiServer,
-        part: Part,
+        part: UpdateScope,
         new: &mut Value,
         old: Option<&Value>,
-        rounds: &mut Rounds,
-    ) -> Result<(), Status> {
-        let before = old.unwrap_or(&Value::Null);
-        let concerns = self.concerns(api, Purpose::Mutate, new, before).await?;
-        // The changes of one round may be what brings a policy in: a binding goes by its place in memory.
-        let place = |concern: &Concern| Arc::as_ptr(&concern.binding).addr();
-        if !concerns.iter().any(|concern| rounds.has_turn(place(concern))) {
-            return Ok(());
-        }
-        let (rules, request) = (Rules::of(api, self.user).await?, self.request(new));
-        for concern in &concerns {
-            if !rounds.has_turn(place(concern)) {
-                continue;
-            }
-            let refuse = |why: &str| match concern.policy.ignores_failures {
-                true => Ok(()),
-                false => Err(self.refused(&Denial::new(why.to_owned()), Purpose::Mutate, concern)),
-            };
-            concern.fault.as_deref().map_or(Ok(()), refuse)?;
-            let mut has_changed = false;
-            for params in &concern.params {
-                let namespace = &*self.namespace;
-                let seen = Seen {
-                    request: &request,
-                    object: new,
-                    old_object: before,
-                    namespace,
-                    params,
-                    authorizer: &rules,
-                };
-                match self.changed(&concern.policy, &seen) {
-                    Ok(object) => {
-                        has_changed |= object != *new;
-                        *new = object;
-                    }
-                    Err(why) => refuse(&why)?,
-                }
-            }
-            rounds.note(place(concern), concern.policy.looks_again, has_changed);
-        }
-        old.map_or(Ok(()), |old| life::carry_over(self.target.kind, part, new, old))
-    }
-
-    fn changed(&self, policy: &Policy, seen: &Seen<'_>) -> Result<Value, String> {
-        let kind = self.target.kind;
-        let is_part = seen.object["kind"] != kind.kind;
-        let custom = kind.strategy.custom().filter(|_| !is_part);
-        let types = match &custom {
-            Some(custom) => TypeInfo::Custom(&custom.schema),
-            None => {
-                let said = |field: &str| seen.object[field].as_str().unwrap_or_default();
-                let known = Schema::builtin().gvk(said("apiVersion"), said("kind"));
-                TypeInfo::BuiltIn(
-                    known.ok_or_else(|| format!("the fields of a {} are not known", said("kind")))?,
-                )
-            }
-        };
-        let mut object = policy.mutate(seen, types)?;
-        if is_part {
-            return Ok(object);
-        }
-        super::restore_metadata(&mut object, seen.object, self.operation == "CREATE");
-        kind.strategy.set_defaults(&mut object);
-        Ok(object)
-    }
-
-    async fn judge(
-        &self,
-        api: &ApiServer,
-        new: &Value,
-        old: Option<&Value>,
-        warnings: &mut Vec<String>,
+        reinvocation: &mut Rounds,
     ) -> Result<(), Status> {
         let old_object = old.unwrap_or(&Value::Null);
-        let concerns = self.concerns(api, Purpose::Validate, new, old_object).await?;
-        if concerns.is_empty() {
+        let bindings = self.matched_bindings(api, Purpose::Mutate, new, old_object).await?;
+        // The changes of one round may be what brings a policy in: a binding goes by its place in memory.
+        let binding_id = |matched: &MatchedBinding| Arc::as_ptr(&matched.binding).addr();
+        if !bindings.iter().any(|matched| reinvocation.has_turn(binding_id(matched))) {
             return Ok(());
         }
-        let (rules, request) = (Rules::of(api, self.user).await?, self.request(new));
-        let mut refusal = None;
-        for concern in &concerns {
-            let mut denials = Vec::new();
-            if let Some(why) = concern.fault.as_ref().filter(|_| !concern.policy.ignores_failures) {
-                denials.push(Denial::new(why.clone()));
+        let (rules, request) = (AuthorizerSnapshot::for_user(api, self.user).await?, self.request(new));
+        for matched in &bindings {
+            if !reinvocation.has_turn(binding_id(matched)) {
+                continue;
             }
-            for params in &concern.params {
+            let handle_failure = |reason: &str| match matched.policy.ignores_failures {
+                true => Ok(()),
+                false => Err(self.denial_status(&Denial::new(reason.to_owned()), Purpose::Mutate, matched)),
+            };
+            matched.config_error.as_deref().map_or(Ok(()), handle_failure)?;
+            let mut has_changed = false;
+            for params in &matched.params {
                 let namespace = &*self.namespace;
-                let seen = Seen {
+                let activation = Seen {
                     request: &request,
                     object: new,
                     old_object,
@@ -286,51 +224,117 @@ impl Inquiry<'_> {
                     params,
                     authorizer: &rules,
                 };
-                denials.extend(concern.policy.judge(&seen));
+                match self.apply_policy(&matched.policy, &activation) {
+                    Ok(object) => {
+                        has_changed |= object != *new;
+                        *new = object;
+                    }
+                    Err(reason) => handle_failure(&reason)?,
+                }
+            }
+            reinvocation.note(binding_id(matched), matched.policy.looks_again, has_changed);
+        }
+        old.map_or(Ok(()), |old| rest::before_update(self.target.kind, part, new, old))
+    }
+
+    fn apply_policy(&self, policy: &Policy, activation: &Seen<'_>) -> Result<Value, String> {
+        let kind = self.target.kind;
+        let is_subresource = activation.object["kind"] != kind.kind;
+        let custom = kind.strategy.custom().filter(|_| !is_subresource);
+        let types = match &custom {
+            Some(custom) => TypeInfo::Custom(&custom.schema),
+            None => {
+                let string_field = |field: &str| activation.object[field].as_str().unwrap_or_default();
+                let type_id = Schema::builtin().gvk(string_field("apiVersion"), string_field("kind"));
+                TypeInfo::BuiltIn(
+                    type_id
+                        .ok_or_else(|| format!("the fields of a {} are not known", string_field("kind")))?,
+                )
+            }
+        };
+        let mut object = policy.mutate(activation, types)?;
+        if is_subresource {
+            return Ok(object);
+        }
+        super::restore_metadata(&mut object, activation.object, self.operation == "CREATE");
+        kind.strategy.set_defaults(&mut object);
+        Ok(object)
+    }
+
+    async fn validate(
+        &self,
+        api: &ApiServer,
+        new: &Value,
+        old: Option<&Value>,
+        warnings: &mut Vec<String>,
+    ) -> Result<(), Status> {
+        let old_object = old.unwrap_or(&Value::Null);
+        let bindings = self.matched_bindings(api, Purpose::Validate, new, old_object).await?;
+        if bindings.is_empty() {
+            return Ok(());
+        }
+        let (rules, request) = (AuthorizerSnapshot::for_user(api, self.user).await?, self.request(new));
+        let mut rejection = None;
+        for matched in &bindings {
+            let mut denials = Vec::new();
+            if let Some(reason) = matched.config_error.as_ref().filter(|_| !matched.policy.ignores_failures) {
+                denials.push(Denial::new(reason.clone()));
+            }
+            for params in &matched.params {
+                let namespace = &*self.namespace;
+                let activation = Seen {
+                    request: &request,
+                    object: new,
+                    old_object,
+                    namespace,
+                    params,
+                    authorizer: &rules,
+                };
+                denials.extend(matched.policy.judge(&activation));
             }
             for denial in denials {
-                self.answer(concern, &denial, &mut refusal, warnings);
+                self.apply_validation_actions(matched, &denial, &mut rejection, warnings);
             }
         }
-        refusal.map_or(Ok(()), Err)
+        rejection.map_or(Ok(()), Err)
     }
 
     /// What follows from a denial, by the actions of the binding.
-    fn answer(
+    fn apply_validation_actions(
         &self,
-        concern: &Concern,
+        matched: &MatchedBinding,
         denial: &Denial,
-        refusal: &mut Option<Status>,
+        rejection: &mut Option<Status>,
         warnings: &mut Vec<String>,
     ) {
-        for action in &concern.binding.actions {
+        for action in &matched.binding.actions {
             if action == "Deny" {
-                refusal.get_or_insert_with(|| self.refused(denial, Purpose::Validate, concern));
+                rejection.get_or_insert_with(|| self.denial_status(denial, Purpose::Validate, matched));
                 continue;
             }
-            let words = format!(
+            let message = format!(
                 "Validation failed for ValidatingAdmissionPolicy '{}' with binding '{}': {}",
-                concern.policy.name, concern.binding.name, denial.message
+                matched.policy.name, matched.binding.name, denial.message
             );
             if action == "Warn" {
-                warnings.push(words);
+                warnings.push(message);
             } else {
-                tracing::warn!(name = self.target.name, user = self.user.name, "{words}");
+                tracing::warn!(name = self.target.name, user = self.user.name, "{message}");
             }
         }
     }
 
     /// Upstream: `policy/validating/dispatcher.go`. Who is kept out because a policy does not work hears how to get
     /// past it.
-    fn refused(&self, denial: &Denial, purpose: Purpose, concern: &Concern) -> Status {
-        let word = if purpose == Purpose::Mutate { "Mutating" } else { "Validating" };
-        let (policy, binding) = (&concern.policy.name, &concern.binding.name);
+    fn denial_status(&self, denial: &Denial, purpose: Purpose, matched: &MatchedBinding) -> Status {
+        let policy_type = if purpose == Purpose::Mutate { "Mutating" } else { "Validating" };
+        let (policy, binding) = (&matched.policy.name, &matched.binding.name);
         let mut message = format!(
-            "{word}AdmissionPolicy '{policy}' with binding '{binding}' denied request: {}",
+            "{policy_type}AdmissionPolicy '{policy}' with binding '{binding}' denied request: {}",
             denial.message
         );
         if denial.is_failure {
-            let kind = word.to_lowercase();
+            let kind = policy_type.to_lowercase();
             message += &format!(
                 "; the policy itself fails: correct it, or get past it with \"kubectl delete {kind}admissionpolicybinding \
                  {binding}\""
@@ -347,27 +351,27 @@ impl Inquiry<'_> {
         status
     }
 
-    async fn concerns(
+    async fn matched_bindings(
         &self,
         api: &ApiServer,
         purpose: Purpose,
         new: &Value,
         old: &Value,
-    ) -> Result<Vec<Concern>, Status> {
-        let mut concerns = Vec::new();
-        for found in self.policies.concerned(purpose, &self.subject(new, old)) {
-            let (policy, binding) = (Arc::clone(found.policy), Arc::clone(found.binding));
-            let params = match found.fault {
+    ) -> Result<Vec<MatchedBinding>, Status> {
+        let mut bindings = Vec::new();
+        for candidate in self.policies.concerned(purpose, &self.subject(new, old)) {
+            let (policy, binding) = (Arc::clone(candidate.policy), Arc::clone(candidate.binding));
+            let params = match candidate.fault {
                 None => self.params(api, &policy, &binding).await?,
-                Some(why) => Err(why),
+                Some(reason) => Err(reason),
             };
-            let (params, fault) = match params {
+            let (params, config_error) = match params {
                 Ok(params) => (params, None),
-                Err(why) => (Vec::new(), Some(format!("failed to configure binding: {why}"))),
+                Err(reason) => (Vec::new(), Some(format!("failed to configure binding: {reason}"))),
             };
-            concerns.push(Concern { policy, binding, params, fault });
+            bindings.push(MatchedBinding { policy, binding, params, config_error });
         }
-        Ok(concerns)
+        Ok(bindings)
     }
 
     /// The parameters of a policy, or why there are none to be had.
@@ -382,16 +386,16 @@ impl Inquiry<'_> {
             let catalogue = api.catalogue().await?;
             kind = catalogue.served().find(|kind| kind.kind == name && kind.api_version() == *api_version);
             if kind.is_none() {
-                let words = "failed to find resource referenced by paramKind";
-                return Ok(Err(format!("{words}: '{api_version}, Kind={name}'")));
+                let message = "failed to find resource referenced by paramKind";
+                return Ok(Err(format!("{message}: '{api_version}, Kind={name}'")));
             }
         }
-        let found = match (binding.params(kind, &self.target.namespace), kind) {
-            (Err(why), _) => return Ok(Err(why)),
+        let params = match (binding.params(kind, &self.target.namespace), kind) {
+            (Err(reason), _) => return Ok(Err(reason)),
             (Ok(Params::Named(namespace, name)), Some(kind)) => {
-                let place = Target { kind, namespace, name, subresource: None };
-                match api.read(&place).await {
-                    Ok(stored) => vec![api.recent().read(&stored)?],
+                let param_target = Target { kind, namespace, name, subresource: None };
+                match api.read(&param_target).await {
+                    Ok(stored) => vec![api.object_cache().read(&stored)?],
                     Err(status) if status.code == 404 => Vec::new(),
                     Err(status) => return Err(status),
                 }
@@ -401,12 +405,12 @@ impl Inquiry<'_> {
                     "" => registry::storage_prefix(kind),
                     namespace => registry::namespace_prefix(kind, namespace),
                 };
-                let mut all = api.objects(&prefix).await?;
-                all.retain(|object| selector.matches(&object.meta_map("labels")));
-                all
+                let mut objects = api.list_objects(&prefix).await?;
+                objects.retain(|object| selector.matches(&object.meta_map("labels")));
+                objects
             }
             (Ok(_), _) => return Ok(Ok(vec![Arc::default()])),
         };
-        Ok(if found.is_empty() { binding.without_params().map(|()| found) } else { Ok(found) })
+        Ok(if params.is_empty() { binding.without_params().map(|()| params) } else { Ok(params) })
     }
 }

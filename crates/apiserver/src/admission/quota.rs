@@ -1,11 +1,11 @@
 //! Room in the quotas of a namespace (`apiserver/pkg/admission/plugin/resourcequota`).
 //!
 //! Upstream writes a quota's status before each object, and corrects it later. Here what is used is counted: from what
-//! the store has written ([`Books`]), which costs nobody a look at all objects, and from what is being written now
-//! ([`Promises`]).
+//! the store has written ([`UsageCache`]), which costs nobody a look at all objects, and from what is being written now
+//! ([`Reservations`]).
 
-mod books;
-mod promises;
+mod reservations;
+mod usage;
 
 use std::sync::Arc;
 
@@ -16,19 +16,19 @@ use registry::Scope;
 use registry::nodes::{Operation, Write};
 use store::Error;
 
-use self::books::Books;
-pub(super) use self::promises::Charge;
-use self::promises::{Mark, Pending, Promise, Promises};
-use super::Turn;
+pub(super) use self::reservations::ReservationGuard;
+use self::reservations::{PendingReservations, Reservation, Reservations, WriteId};
+use self::usage::UsageCache;
+use super::AdmissionGuard;
 use crate::api::ApiServer;
 
 const QUOTAS: &str = "resourcequotas";
 
 /// What counts against the quotas of the namespaces that have any.
 #[derive(Default)]
-pub(super) struct Ledger {
-    books: tokio::sync::Mutex<Books>,
-    promises: Arc<Promises>,
+pub(super) struct QuotaTracker {
+    usage: tokio::sync::Mutex<UsageCache>,
+    reservations: Arc<Reservations>,
 }
 
 impl ApiServer {
@@ -36,71 +36,75 @@ impl ApiServer {
     ///
     /// # Errors
     /// 403 when a quota has none.
-    pub(crate) async fn charge(
+    pub(crate) async fn reserve_quota(
         &self,
-        turn: Option<Turn>,
+        guard: Option<AdmissionGuard>,
         write: &Write<'_>,
         dry_run: bool,
-    ) -> Result<Option<Turn>, Status> {
-        let can_take = write.operation == Operation::Create || Item::can_grow(&write.kind.resource());
-        if !can_take || write.kind.scope == Scope::Cluster {
-            return Ok(turn);
+    ) -> Result<Option<AdmissionGuard>, Status> {
+        let can_consume = write.operation == Operation::Create || Item::can_grow(&write.kind.resource());
+        if !can_consume || write.kind.scope == Scope::Cluster {
+            return Ok(guard);
         }
         let quotas = registry::resource_prefix(QUOTAS, write.namespace);
-        let quotas = self.store().list(&quotas, None, 1, None).await.map_err(|error| failed(&error))?;
+        let quotas =
+            self.store().list(&quotas, None, 1, None).await.map_err(|error| internal_error(&error))?;
         if quotas.items.is_empty() {
-            return Ok(turn);
+            return Ok(guard);
         }
-        let charge = self.admission().ledger.charge(self, write, dry_run).await?;
-        Ok(match (turn, charge) {
+        let reservation_guard = self.admission().quota_tracker.reserve_quota(self, write, dry_run).await?;
+        Ok(match (guard, reservation_guard) {
             (None, None) => None,
-            (turn, charge) => Some(Turn { lock: turn.and_then(|turn| turn.lock), charge }),
+            (guard, reservation_guard) => Some(AdmissionGuard {
+                lock: guard.and_then(|guard| guard.lock),
+                quota_reservation: reservation_guard,
+            }),
         })
     }
 }
 
-impl Ledger {
-    async fn charge(
+impl QuotaTracker {
+    async fn reserve_quota(
         &self,
         api: &ApiServer,
         write: &Write<'_>,
         dry_run: bool,
-    ) -> Result<Option<Charge>, Status> {
+    ) -> Result<Option<ReservationGuard>, Status> {
         let resource = write.kind.resource();
-        let unreadable = |error: serde_json::Error| Status::internal(error.to_string());
-        let new = Item::read(&resource, write.new.clone()).map_err(unreadable)?;
+        let decode_error = |error: serde_json::Error| Status::internal(error.to_string());
+        let new = Item::read(&resource, write.new.clone()).map_err(decode_error)?;
         let old = (write.operation == Operation::Update).then(|| Item::read(&resource, write.old.clone()));
-        let old = old.transpose().map_err(unreadable)?;
-        let mut books = self.books.lock().await;
+        let old = old.transpose().map_err(decode_error)?;
+        let mut usage = self.usage.lock().await;
         // Before the store is asked: what ends in between is found by what it tells.
-        let mut pending = Pending::of(&self.promises);
-        let accounts = books
+        let mut pending = PendingReservations::snapshot(&self.reservations);
+        let accounts = usage
             .accounts(api.store(), write.namespace, &mut pending)
             .await
-            .map_err(|error| failed(&error))?;
-        let (now, mut taken) = (api.clock().now(), Vec::new());
+            .map_err(|error| internal_error(&error))?;
+        let (now, mut amounts) = (api.clock().now(), Vec::new());
         for account in accounts {
-            let promised = pending.against(write.namespace, account.name());
-            let asked = account
-                .charge(&promised, &new, old.as_ref(), now)
-                .map_err(|why| Status::forbidden(&resource, write.name, &why))?;
-            if !asked.is_empty() {
-                taken.push((account.name().to_owned(), asked));
+            let reserved = pending.reserved_for(write.namespace, account.name());
+            let requested = account
+                .charge(&reserved, &new, old.as_ref(), now)
+                .map_err(|reason| Status::forbidden(&resource, write.name, &reason))?;
+            if !requested.is_empty() {
+                amounts.push((account.name().to_owned(), requested));
             }
         }
-        if dry_run || taken.is_empty() {
+        if dry_run || amounts.is_empty() {
             return Ok(None);
         }
-        let mark = match write.operation {
-            Operation::Update => Mark::Replaces(write.old.resource_version().parse().unwrap_or_default()),
-            Operation::Create | Operation::Delete => Mark::Uid(write.new.uid().to_owned()),
+        let write_id = match write.operation {
+            Operation::Update => WriteId::Replaces(write.old.resource_version().parse().unwrap_or_default()),
+            Operation::Create | Operation::Delete => WriteId::Uid(write.new.uid().to_owned()),
         };
         let key = registry::key(write.kind, write.namespace, write.name);
-        let promise = Promise { key, namespace: write.namespace.to_owned(), mark, taken };
-        Ok(Some(self.promises.keep(promise)))
+        let reservation = Reservation { key, namespace: write.namespace.to_owned(), write_id, amounts };
+        Ok(Some(self.reservations.reserve(reservation)))
     }
 }
 
-fn failed(error: &Error) -> Status {
+fn internal_error(error: &Error) -> Status {
     Status::internal(error.to_string())
 }

@@ -17,19 +17,19 @@ use registry::policies::Seen;
 use registry::{Kind, Subresource, VERSIONS};
 use serde_json::{Value, json};
 
-use super::Turn;
+use super::AdmissionGuard;
 use crate::api::ApiServer;
-use crate::authz::Rules;
-use crate::exchange::content;
-use crate::exchange::options::{DeleteOptions, FieldValidation};
-use crate::exchange::route::{self, Target};
+use crate::authz::AuthorizerSnapshot;
+use crate::endpoints::content;
+use crate::endpoints::options::{DeleteOptions, FieldValidation};
+use crate::endpoints::route::{self, Target};
 use crate::handlers::scale;
-use crate::objects::life::{self, Part};
 use crate::objects::ownership::Author;
+use crate::objects::rest::{self, UpdateScope};
 use crate::user::UserInfo;
 
 /// Who is the server itself.
-const OWN: &str = "system:apiserver";
+const API_SERVER_USER: &str = "system:apiserver";
 
 /// The step of a write at which webhooks are called.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,7 +43,7 @@ pub(crate) enum Stage {
 }
 
 /// A request that webhooks may be asked about.
-pub(super) struct Asked<'a> {
+pub(super) struct WebhookRequest<'a> {
     hooks: Arc<Webhooks>,
     target: &'a Target,
     operation: Operation,
@@ -51,23 +51,23 @@ pub(super) struct Asked<'a> {
     dry_run: bool,
     options: Value,
     /// Metadata fields that webhooks do not see.
-    hidden: &'static [&'static str],
+    hidden_fields: &'static [&'static str],
     /// The kind, first as it was asked for, then in its other versions.
-    forms: Vec<&'static Kind>,
+    versions: Vec<&'static Kind>,
     /// The namespace that the request is in.
     namespace: Arc<Value>,
 }
 
 impl ApiServer {
     /// The request, as far as there are webhooks; `None`: nobody is asked.
-    pub(super) async fn asked<'a>(
+    pub(super) async fn webhook_request<'a>(
         &self,
         target: &'a Target,
         operation: Operation,
         user: &'a UserInfo,
         options: Value,
-    ) -> Result<Option<Asked<'a>>, Status> {
-        if target.kind.group == GROUP || user.name == OWN {
+    ) -> Result<Option<WebhookRequest<'a>>, Status> {
+        if target.kind.group == GROUP || user.name == API_SERVER_USER {
             return Ok(None);
         }
         let hooks = self.outbound().webhooks.current(self.store()).await?;
@@ -77,28 +77,38 @@ impl ApiServer {
         let dry_run = !options["dryRun"].is_null();
         let kind = target.kind;
         let others = VERSIONS.iter().filter(|version| std::ptr::eq(version.stored, kind));
-        let mut forms: Vec<&'static Kind> = vec![kind];
-        forms.extend(others.map(|version| &version.served));
+        let mut versions: Vec<&'static Kind> = vec![kind];
+        versions.extend(others.map(|version| &version.served));
         if kind.strategy.custom().is_some() {
             let catalogue = self.catalogue().await?;
             let is_other = |other: &&Kind| {
                 other.group == kind.group && other.plural == kind.plural && other.version != kind.version
             };
-            forms.extend(catalogue.custom().filter(is_other));
+            versions.extend(catalogue.custom().filter(is_other));
         }
-        let namespace = self.namespace(home(target)).await?;
-        Ok(Some(Asked { hooks, target, operation, user, dry_run, options, hidden: &[], forms, namespace }))
+        let namespace = self.namespace(request_namespace(target)).await?;
+        Ok(Some(WebhookRequest {
+            hooks,
+            target,
+            operation,
+            user,
+            dry_run,
+            options,
+            hidden_fields: &[],
+            versions,
+            namespace,
+        }))
     }
 
     /// A write, for the webhooks that there are.
-    pub(crate) async fn hooks<'a>(
+    pub(crate) async fn webhook_admission<'a>(
         &self,
         target: &'a Target,
         author: &'a Author,
         stage: Stage,
         dry_run: bool,
-    ) -> Result<Hooks<'a>, Status> {
-        let Some(user) = author.user() else { return Ok(Hooks(None)) };
+    ) -> Result<WebhookAdmission<'a>, Status> {
+        let Some(user) = author.user() else { return Ok(WebhookAdmission(None)) };
         let (operation, kind) = match stage {
             Stage::MutateNew | Stage::ValidateNew => (Operation::Create, "CreateOptions"),
             Stage::Update => (Operation::Update, "UpdateOptions"),
@@ -107,37 +117,39 @@ impl ApiServer {
         if let Author::Client { manager, .. } = author {
             options["fieldManager"] = manager.as_str().into();
         }
-        let mut asked = self.asked(target, operation, user, options).await?;
-        if let Some(asked) = asked.as_mut().filter(|_| stage == Stage::MutateNew) {
-            asked.hidden = &super::ASSIGNED;
+        let mut request = self.webhook_request(target, operation, user, options).await?;
+        if let Some(request) = request.as_mut().filter(|_| stage == Stage::MutateNew) {
+            request.hidden_fields = &super::SERVER_ASSIGNED_FIELDS;
         }
-        Ok(Hooks(asked))
+        Ok(WebhookAdmission(request))
     }
 
     /// Shows the webhooks an object that goes.
     pub(crate) async fn admit_deletion(
         &self,
         target: &Target,
-        asked: &DeleteOptions,
+        request: &DeleteOptions,
         old: &Value,
         warnings: &mut Vec<String>,
     ) -> Result<(), Status> {
-        let Some(user) = &asked.user else { return Ok(()) };
-        let mut options = options("DeleteOptions", asked.dry_run);
-        if let Some(seconds) = asked.grace_period_seconds {
+        let Some(user) = &request.user else { return Ok(()) };
+        let mut options = options("DeleteOptions", request.dry_run);
+        if let Some(seconds) = request.grace_period_seconds {
             options["gracePeriodSeconds"] = seconds.into();
         }
-        if let Some(propagation) = asked.propagation {
+        if let Some(propagation) = request.propagation {
             options["propagationPolicy"] = format!("{propagation:?}").into();
         }
-        let Some(asked) = self.asked(target, Operation::Delete, user, options).await? else { return Ok(()) };
-        asked.change(self, &mut Value::Null, old, warnings).await?;
-        asked.judge(self, &Value::Null, old, &mut None, warnings).await.map(drop)
+        let Some(request) = self.webhook_request(target, Operation::Delete, user, options).await? else {
+            return Ok(());
+        };
+        request.mutate(self, &mut Value::Null, old, warnings).await?;
+        request.validate(self, &Value::Null, old, &mut None, warnings).await.map(drop)
     }
 }
 
 /// The namespace that a request is in; a namespace is in itself.
-fn home(target: &Target) -> &str {
+fn request_namespace(target: &Target) -> &str {
     if webhooks::is_namespace(target.kind) { &target.name } else { &target.namespace }
 }
 
@@ -150,76 +162,79 @@ pub(super) fn options(kind: &str, dry_run: bool) -> Value {
 }
 
 /// A write, as far as there may be webhooks about it; `None`: there are none.
-pub(crate) struct Hooks<'a>(Option<Asked<'a>>);
+pub(crate) struct WebhookAdmission<'a>(Option<WebhookRequest<'a>>);
 
-impl Hooks<'_> {
+impl WebhookAdmission<'_> {
     /// Lets webhooks change the part of an object that is written. Then begins the second round of the policies.
-    pub(crate) async fn change(
+    pub(crate) async fn mutate(
         &self,
         api: &ApiServer,
-        part: Part,
+        part: UpdateScope,
         new: &mut Value,
         old: Option<&Value>,
         (policies, warnings): (&mut Rounds, &mut Vec<String>),
     ) -> Result<(), Status> {
         policies.begin_second();
-        let Some(asked) = &self.0 else { return Ok(()) };
-        if !asked.change(api, new, old.unwrap_or(&Value::Null), warnings).await? {
+        let Some(request) = &self.0 else { return Ok(()) };
+        if !request.mutate(api, new, old.unwrap_or(&Value::Null), warnings).await? {
             return Ok(());
         }
         policies.note_change();
-        old.map_or(Ok(()), |old| life::carry_over(asked.target.kind, part, new, old))
+        old.map_or(Ok(()), |old| rest::before_update(request.target.kind, part, new, old))
     }
 
     /// Lets webhooks judge what is about to be done. Whoever has a turn gives it back meanwhile, and gets another one.
     ///
     /// # Errors
     /// The first refusal.
-    pub(crate) async fn judge(
+    pub(crate) async fn validate(
         &self,
         api: &ApiServer,
         new: &mut Value,
         old: Option<&Value>,
-        mut turn: Option<Turn>,
+        mut guard: Option<AdmissionGuard>,
         warnings: &mut Vec<String>,
-    ) -> Result<Option<Turn>, Status> {
-        let Some(asked) = &self.0 else { return Ok(turn) };
-        match asked.judge(api, new, old.unwrap_or(&Value::Null), &mut turn, warnings).await? {
-            true => api.admit(asked.target.kind, new, old).await,
-            false => Ok(turn),
+    ) -> Result<Option<AdmissionGuard>, Status> {
+        let Some(request) = &self.0 else { return Ok(guard) };
+        match request.validate(api, new, old.unwrap_or(&Value::Null), &mut guard, warnings).await? {
+            true => api.admit(request.target.kind, new, old).await,
+            false => Ok(guard),
         }
     }
 }
 
-impl Asked<'_> {
+impl WebhookRequest<'_> {
     /// Lets the webhooks change what is sent. Whether one did.
-    pub(super) async fn change(
+    pub(super) async fn mutate(
         &self,
         api: &ApiServer,
         new: &mut Value,
         old: &Value,
         warnings: &mut Vec<String>,
     ) -> Result<bool, Status> {
-        let (mut rounds, mut has_changed) = (Rounds::default(), false);
+        let (mut reinvocation, mut has_changed) = (Rounds::default(), false);
         for is_second in [false, true] {
             if is_second {
                 if !has_changed {
                     break;
                 }
                 let before = new.clone();
-                self.complete_anew(api, new).await?;
+                self.rerun_mutating_plugins(api, new).await?;
                 if *new != before {
-                    rounds.note_change();
+                    reinvocation.note_change();
                 }
-                rounds.begin_second();
+                reinvocation.begin_second();
             }
-            for (place, webhook) in self.hooks.mutating().enumerate() {
-                if !rounds.has_turn(place) {
+            for (index, webhook) in self.hooks.mutating().enumerate() {
+                if !reinvocation.has_turn(index) {
                     continue;
                 }
-                let Some(form) = self.wanted_by(api, webhook, new, old).await? else { continue };
-                let changed = self.let_change(api, webhook, form, new, old, warnings).await?;
-                rounds.note(place, webhook.is_reinvoked, changed);
+                let Some(versioned_kind) = self.match_webhook(api, webhook, new, old).await? else {
+                    continue;
+                };
+                let changed =
+                    self.call_mutating_webhook(api, webhook, versioned_kind, new, old, warnings).await?;
+                reinvocation.note(index, webhook.is_reinvoked, changed);
                 has_changed |= changed;
             }
         }
@@ -227,63 +242,68 @@ impl Asked<'_> {
     }
 
     /// What webhooks add gets the defaults of the namespace, and the token of the pod's account, as all else.
-    async fn complete_anew(&self, api: &ApiServer, new: &mut Value) -> Result<(), Status> {
+    async fn rerun_mutating_plugins(&self, api: &ApiServer, new: &mut Value) -> Result<(), Status> {
         if self.operation == Operation::Create && self.target.subresource.is_none() {
-            api.complete(self.target, new).await?;
-            api.consult(self.target, new).await?;
+            api.run_mutating_plugins(self.target, new).await?;
+            api.default_from_references(self.target, new).await?;
         }
         Ok(())
     }
 
     /// Lets the webhooks judge what is about to be done. Nobody else waits for them: the turn is given back, and the
     /// answer is whether there was one.
-    pub(super) async fn judge(
+    pub(super) async fn validate(
         &self,
         api: &ApiServer,
         new: &Value,
         old: &Value,
-        turn: &mut Option<Turn>,
+        guard: &mut Option<AdmissionGuard>,
         warnings: &mut Vec<String>,
     ) -> Result<bool, Status> {
-        let mut wanted = Vec::new();
+        let mut matched = Vec::new();
         for webhook in self.hooks.validating() {
-            if let Some(form) = self.wanted_by(api, webhook, new, old).await? {
-                wanted.push((webhook, form));
+            if let Some(versioned_kind) = self.match_webhook(api, webhook, new, old).await? {
+                matched.push((webhook, versioned_kind));
             }
         }
-        if wanted.is_empty() {
+        if matched.is_empty() {
             return Ok(false);
         }
-        let had_turn = turn.take().is_some();
-        let answers = wanted.into_iter().map(|(webhook, form)| self.ask(api, webhook, form, new, old, false));
-        let mut refusal = None;
-        for answer in join_all(answers).await {
-            match answer {
-                Err(status) => refusal = refusal.or(Some(status)),
+        let had_guard = guard.take().is_some();
+        let responses = matched.into_iter().map(|(webhook, versioned_kind)| {
+            self.call_webhook(api, webhook, versioned_kind, new, old, false)
+        });
+        let mut rejection = None;
+        for response in join_all(responses).await {
+            match response {
+                Err(status) => rejection = rejection.or(Some(status)),
                 Ok(None) => {}
-                Ok(Some(answer)) => {
-                    warnings.extend(answer.warnings);
-                    refusal = refusal.or(answer.verdict.err());
+                Ok(Some(response)) => {
+                    warnings.extend(response.warnings);
+                    rejection = rejection.or(response.verdict.err());
                 }
             }
         }
-        refusal.map_or(Ok(had_turn), Err)
+        rejection.map_or(Ok(had_guard), Err)
     }
 
     /// In which form the webhook is to see the request, if it is.
-    async fn wanted_by(
+    async fn match_webhook(
         &self,
         api: &ApiServer,
         webhook: &Webhook,
         new: &Value,
         old: &Value,
     ) -> Result<Option<&'static Kind>, Status> {
-        let Some(form) = self.form_for(webhook, new, old) else { return Ok(None) };
-        let Some(conditions) = &webhook.conditions else { return Ok(Some(form)) };
-        let (new, old) = (self.shown(api, form, new).await?, self.shown(api, form, old).await?);
-        let review = self.review(webhook, form, &new, &old, "");
-        let rules = Rules::of(api, self.user).await?;
-        let seen = Seen {
+        let Some(versioned_kind) = self.matching_version(webhook, new, old) else { return Ok(None) };
+        let Some(conditions) = &webhook.conditions else { return Ok(Some(versioned_kind)) };
+        let (new, old) = (
+            self.convert_for_webhook(api, versioned_kind, new).await?,
+            self.convert_for_webhook(api, versioned_kind, old).await?,
+        );
+        let review = self.build_review(webhook, versioned_kind, &new, &old, "");
+        let rules = AuthorizerSnapshot::for_user(api, self.user).await?;
+        let activation = Seen {
             request: &review["request"],
             object: &new,
             old_object: &old,
@@ -291,66 +311,74 @@ impl Asked<'_> {
             params: &Value::Null,
             authorizer: &rules,
         };
-        match conditions.hold(&seen) {
-            Ok(hold) => Ok(hold.then_some(form)),
+        match conditions.hold(&activation) {
+            Ok(is_match) => Ok(is_match.then_some(versioned_kind)),
             Err(_) if webhook.ignores_failure => Ok(None),
-            Err(why) => Err(Status::forbidden(&self.target.kind.resource(), &self.target.name, &why)),
+            Err(cause) => Err(Status::forbidden(&self.target.kind.resource(), &self.target.name, &cause)),
         }
     }
 
-    fn form_for(&self, webhook: &Webhook, new: &Value, old: &Value) -> Option<&'static Kind> {
+    fn matching_version(&self, webhook: &Webhook, new: &Value, old: &Value) -> Option<&'static Kind> {
         // A namespace that is written has the labels that it gets.
-        let is_own =
+        let is_namespace_write =
             webhooks::is_namespace(self.target.kind) && self.target.subresource.is_none() && !new.is_null();
-        let namespace = if is_own { new } else { &self.namespace };
-        webhook.wants(&self.subject(new, old), &self.forms, namespace)
+        let namespace = if is_namespace_write { new } else { &self.namespace };
+        webhook.wants(&self.subject(new, old), &self.versions, namespace)
     }
 
     fn subject<'s>(&'s self, new: &'s Value, old: &'s Value) -> Subject<'s> {
         Subject {
             operation: self.operation,
-            subresource: self.target.subresource.map(route::path_word).unwrap_or_default(),
-            namespace: home(self.target),
+            subresource: self.target.subresource.map(route::path_segment).unwrap_or_default(),
+            namespace: request_namespace(self.target),
             new,
             old,
         }
     }
 
-    async fn let_change(
+    async fn call_mutating_webhook(
         &self,
         api: &ApiServer,
         webhook: &Webhook,
-        form: &'static Kind,
+        versioned_kind: &'static Kind,
         new: &mut Value,
         old: &Value,
         warnings: &mut Vec<String>,
     ) -> Result<bool, Status> {
-        let Some(answer) = self.ask(api, webhook, form, new, old, true).await? else { return Ok(false) };
-        warnings.extend(answer.warnings);
-        let Some(patch) = answer.verdict? else { return Ok(false) };
-        let shown = self.shown(api, form, new).await?;
-        let mut patched = webhooks::patched(webhook, &shown, &patch)?;
-        if patched == shown {
+        let Some(response) = self.call_webhook(api, webhook, versioned_kind, new, old, true).await? else {
+            return Ok(false);
+        };
+        warnings.extend(response.warnings);
+        let Some(patch) = response.verdict? else { return Ok(false) };
+        let converted = self.convert_for_webhook(api, versioned_kind, new).await?;
+        let mut patched = webhooks::patched(webhook, &converted, &patch)?;
+        if patched == converted {
             return Ok(false);
         }
-        let misfit = |why: Status| {
+        let invalid_object = |cause: Status| {
             Status::internal(format!(
                 "admission webhook {:?} made an object that is none: {}",
-                webhook.name, why.message
+                webhook.name, cause.message
             ))
         };
         if self.target.subresource == Some(Subresource::Scale) {
             *new = scale::write_back(self.target, new, &patched)?;
             return Ok(true);
         }
-        let is_part = !is_whole(self.target, new);
-        content::check_kind(form, &mut patched, FieldValidation::Ignore, Vec::new(), &mut Vec::new())
-            .map_err(|why| misfit(why.into()))?;
-        if is_part {
+        let is_subresource = !is_main_resource(self.target, new);
+        content::check_kind(
+            versioned_kind,
+            &mut patched,
+            FieldValidation::Ignore,
+            Vec::new(),
+            &mut Vec::new(),
+        )
+        .map_err(|cause| invalid_object(cause.into()))?;
+        if is_subresource {
             *new = patched;
             return Ok(true);
         }
-        let mut changed = api.convert(form, self.target.kind, patched).await?;
+        let mut changed = api.convert(versioned_kind, self.target.kind, patched).await?;
         super::restore_metadata(&mut changed, new, self.operation == Operation::Create);
         self.target.kind.strategy.set_defaults(&mut changed);
         *new = changed;
@@ -358,43 +386,56 @@ impl Asked<'_> {
     }
 
     /// An object as a webhook sees it.
-    async fn shown(&self, api: &ApiServer, form: &'static Kind, object: &Value) -> Result<Value, Status> {
-        if object.is_null() || !is_whole(self.target, object) {
+    async fn convert_for_webhook(
+        &self,
+        api: &ApiServer,
+        versioned_kind: &'static Kind,
+        object: &Value,
+    ) -> Result<Value, Status> {
+        if object.is_null() || !is_main_resource(self.target, object) {
             return Ok(object.clone());
         }
         if self.target.subresource == Some(Subresource::Scale) {
-            return scale::show(self.target, object);
+            return scale::scale_from_object(self.target, object);
         }
-        let mut shown = api.convert(self.target.kind, form, object.clone()).await?;
-        for field in self.hidden {
-            shown.meta_mut().remove(*field);
+        let mut converted = api.convert(self.target.kind, versioned_kind, object.clone()).await?;
+        for field in self.hidden_fields {
+            converted.meta_mut().remove(*field);
         }
-        Ok(shown)
+        Ok(converted)
     }
 
     /// What a webhook is told, of objects in the form that it wants.
-    fn review(&self, webhook: &Webhook, form: &Kind, new: &Value, old: &Value, uid: &str) -> Value {
-        let said = |field: &str| new[field].as_str().unwrap_or_default();
-        let part = (!new.is_null() && said("kind") != form.kind).then(|| (said("apiVersion"), said("kind")));
-        let question = Question {
+    fn build_review(
+        &self,
+        webhook: &Webhook,
+        versioned_kind: &Kind,
+        new: &Value,
+        old: &Value,
+        uid: &str,
+    ) -> Value {
+        let string_field = |field: &str| new[field].as_str().unwrap_or_default();
+        let subresource_kind = (!new.is_null() && string_field("kind") != versioned_kind.kind)
+            .then(|| (string_field("apiVersion"), string_field("kind")));
+        let request = Question {
             subject: self.subject(new, old),
-            form,
+            form: versioned_kind,
             requested: self.target.kind,
-            part,
+            part: subresource_kind,
             name: &self.target.name,
             user: &self.user.to_json(),
             dry_run: self.dry_run,
             options: &self.options,
         };
-        question.review(webhook, uid)
+        request.review(webhook, uid)
     }
 
     /// Asks a webhook. `None`: it does not answer, and that is to be ignored.
-    async fn ask(
+    async fn call_webhook(
         &self,
         api: &ApiServer,
         webhook: &Webhook,
-        form: &'static Kind,
+        versioned_kind: &'static Kind,
         new: &Value,
         old: &Value,
         mutates: bool,
@@ -402,27 +443,33 @@ impl Asked<'_> {
         if self.dry_run && !webhook.takes_dry_run {
             return Err(webhooks::denied_dry_run(webhook));
         }
-        let (new, old) = (self.shown(api, form, new).await?, self.shown(api, form, old).await?);
+        let (new, old) = (
+            self.convert_for_webhook(api, versioned_kind, new).await?,
+            self.convert_for_webhook(api, versioned_kind, old).await?,
+        );
         let (uid, seconds) = (api.new_id(), webhook.timeout_seconds);
-        let review = self.review(webhook, form, &new, &old, &uid);
+        let review = self.build_review(webhook, versioned_kind, &new, &old, &uid);
         let query = format!("?timeout={seconds}s");
-        let asked = api.ask_out(&webhook.client, &query, &review, Duration::from_secs(seconds)).await;
-        let answer = asked.map_err(|why| format!("failed to call webhook: {why}")).and_then(|answer| {
-            Answer::read(webhook, &uid, mutates, &answer)
-                .map_err(|why| format!("received invalid webhook response: {why}"))
-        });
-        match answer {
-            Ok(answer) => Ok(Some(answer)),
-            Err(why) if webhook.ignores_failure => {
-                tracing::warn!(webhook = webhook.name, "it did not answer, which is ignored: {why}");
+        let result = api.post_json(&webhook.client, &query, &review, Duration::from_secs(seconds)).await;
+        let response =
+            result.map_err(|cause| format!("failed to call webhook: {cause}")).and_then(|response| {
+                Answer::read(webhook, &uid, mutates, &response)
+                    .map_err(|cause| format!("received invalid webhook response: {cause}"))
+            });
+        match response {
+            Ok(response) => Ok(Some(response)),
+            Err(cause) if webhook.ignores_failure => {
+                tracing::warn!(webhook = webhook.name, "it did not answer, which is ignored: {cause}");
                 Ok(None)
             }
-            Err(why) => Err(Status::internal(format!("failed calling webhook {:?}: {why}", webhook.name))),
+            Err(cause) => {
+                Err(Status::internal(format!("failed calling webhook {:?}: {cause}", webhook.name)))
+            }
         }
     }
 }
 
 /// Whether it is an object of the target's kind, and not what is posted to a part of one.
-fn is_whole(target: &Target, object: &Value) -> bool {
+fn is_main_resource(target: &Target, object: &Value) -> bool {
     object["kind"] == target.kind.kind
 }

@@ -13,7 +13,7 @@ use crate::pki::Pki;
 use crate::user::UserInfo;
 
 /// What no name of a header has.
-const NO_TOKEN: &AsciiSet = &CONTROLS
+const NON_TOKEN_CHARS: &AsciiSet = &CONTROLS
     .add(b' ')
     .add(b'"')
     .add(b'%')
@@ -44,32 +44,32 @@ impl ApiServer {
         let identity = Identity { certificate_pem: proxy.certificate_pem, key_pem: proxy.key_pem };
         *self.outbound().front_proxy.lock().unwrap_or_else(PoisonError::into_inner) =
             Some(Arc::new(identity));
-        self.publish_data(registry::bootstrap::front_proxy_ca(&proxy.ca_pem)).await
+        self.publish_config_map(registry::bootstrap::front_proxy_ca(&proxy.ca_pem)).await
     }
 }
 
 /// Says in the headers who asks, and nothing that the client has said about that.
-pub(crate) fn headers_for(headers: &mut HeaderMap, user: &UserInfo) {
+pub(crate) fn set_auth_proxy_headers(headers: &mut HeaderMap, user: &UserInfo) {
     // What is said to be about this connection alone would be dropped on the way: that is not the client's to say.
     headers.remove(header::CONNECTION);
-    let strange = headers.keys().filter(|name| name.as_str().starts_with("x-remote-"));
-    for name in strange.cloned().collect::<Vec<_>>() {
+    let client_supplied = headers.keys().filter(|name| name.as_str().starts_with("x-remote-"));
+    for name in client_supplied.cloned().collect::<Vec<_>>() {
         headers.remove(name);
     }
-    let mut say = |name: String, value: &str| {
+    let mut append_header = |name: String, value: &str| {
         if let (Ok(name), Ok(value)) = (HeaderName::try_from(name), HeaderValue::from_bytes(value.as_bytes()))
         {
             headers.append(name, value);
         }
     };
-    say("x-remote-user".to_owned(), &user.name);
+    append_header("x-remote-user".to_owned(), &user.name);
     if !user.uid.is_empty() {
-        say("x-remote-uid".to_owned(), &user.uid);
+        append_header("x-remote-uid".to_owned(), &user.uid);
     }
-    user.groups.iter().for_each(|group| say("x-remote-group".to_owned(), group));
+    user.groups.iter().for_each(|group| append_header("x-remote-group".to_owned(), group));
     for (key, values) in &user.extra {
-        let key = utf8_percent_encode(&key.to_lowercase(), NO_TOKEN).to_string();
-        values.iter().for_each(|value| say(format!("x-remote-extra-{key}"), value));
+        let key = utf8_percent_encode(&key.to_lowercase(), NON_TOKEN_CHARS).to_string();
+        values.iter().for_each(|value| append_header(format!("x-remote-extra-{key}"), value));
     }
 }
 
@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_else_says_who_asks() {
+    fn client_identity_headers_are_replaced() {
         let mut headers = HeaderMap::new();
         for (name, value) in [
             ("x-remote-user", "admin"),
@@ -90,14 +90,14 @@ mod tests {
         }
         let mut user = UserInfo::new("ada", &["a", "b"]);
         user.extra.insert("example.com/Team".to_owned(), vec!["x".to_owned()]);
-        headers_for(&mut headers, &user);
-        let mut said: Vec<String> = headers
+        set_auth_proxy_headers(&mut headers, &user);
+        let mut actual: Vec<String> = headers
             .iter()
             .map(|(name, value)| format!("{name}: {}", value.to_str().expect("text")))
             .collect();
-        said.sort();
+        actual.sort();
         assert_eq!(
-            said,
+            actual,
             [
                 "accept: *",
                 "x-remote-extra-example.com%2fteam: x",

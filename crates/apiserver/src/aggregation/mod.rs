@@ -1,11 +1,11 @@
-//! Other API servers behind this one: requests for their groups are passed on ([`pass_on`]), and somebody looks after
-//! whether they answer ([`check`]). Which there are, APIServices say (`registry::aggregation`); those of custom
+//! Other API servers behind this one: requests for their groups are passed on ([`forward`]), and somebody looks after
+//! whether they answer ([`availability`]). Which there are, APIServices say (`registry::aggregation`); those of custom
 //! resources are made here ([`register`]).
 
-mod check;
-mod empty;
+mod availability;
+mod forward;
 mod front_proxy;
-mod pass_on;
+mod namespace_deletion;
 mod register;
 
 use std::collections::HashMap;
@@ -16,65 +16,69 @@ use registry::aggregation::{Server, Servers};
 use serde_json::Value;
 
 use crate::api::ApiServer;
-use crate::discovery::Others;
+use crate::discovery::AggregatedApis;
 use crate::outbound::Identity;
 
-pub(crate) use empty::empty;
-pub(crate) use front_proxy::headers_for;
-pub(crate) use pass_on::pass_on;
+pub(crate) use forward::proxy_to_aggregated_server;
+pub(crate) use front_proxy::set_auth_proxy_headers;
+pub(crate) use namespace_deletion::delete_namespace_content;
 
 /// What the servers have said of themselves when they were last looked at, by the names of their APIServices.
 #[derive(Default)]
-pub(crate) struct Told(Mutex<HashMap<String, Arc<Offer>>>);
+pub(crate) struct DiscoveryCache(Mutex<HashMap<String, Arc<ServerDiscovery>>>);
 
 /// What a server offers in its version of the group.
 #[derive(Debug, Default, PartialEq)]
-pub(crate) struct Offer {
+pub(crate) struct ServerDiscovery {
     /// `meta/v1.APIResourceList`.
     pub(crate) resources: Value,
     /// Where its OpenAPI document is, if it has one.
     pub(crate) openapi: Option<String>,
 }
 
-impl Told {
+impl DiscoveryCache {
     /// What a server offers; nothing, as long as it has not answered.
-    pub(crate) fn of(&self, server: &Server) -> Arc<Offer> {
-        let told = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        told.get(&server.name).cloned().unwrap_or_default()
+    pub(crate) fn get(&self, server: &Server) -> Arc<ServerDiscovery> {
+        let cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        cache.get(&server.name).cloned().unwrap_or_default()
     }
 
-    fn note(&self, server: &Server, offer: Offer) {
-        let mut told = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        told.insert(server.name.clone(), Arc::new(offer));
+    fn insert(&self, server: &Server, discovery: ServerDiscovery) {
+        let mut cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        cache.insert(server.name.clone(), Arc::new(discovery));
     }
 
     /// Forgets those that are no more.
-    fn keep(&self, servers: &Servers) {
-        let mut told = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        told.retain(|name, _| servers.all().any(|server| server.name == *name));
+    fn retain_servers(&self, servers: &Servers) {
+        let mut cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        cache.retain(|name, _| servers.all().any(|server| server.name == *name));
     }
 }
 
 impl ApiServer {
     /// The other servers, as of now.
-    pub(crate) async fn servers(&self) -> Result<Arc<Servers>, Status> {
+    pub(crate) async fn aggregated_servers(&self) -> Result<Arc<Servers>, Status> {
         self.outbound().servers.current(self.store()).await
     }
 
     /// The same with what they offer.
-    pub(crate) async fn others(&self) -> Result<Others<'_>, Status> {
-        Ok(Others { servers: self.servers().await?, told: &self.outbound().told })
+    pub(crate) async fn aggregated_apis(&self) -> Result<AggregatedApis<'_>, Status> {
+        Ok(AggregatedApis {
+            servers: self.aggregated_servers().await?,
+            discovery_cache: &self.outbound().discovery_cache,
+        })
     }
 
     /// Who answers for a path, if that is another server.
     pub(crate) async fn server_for(&self, path: &str) -> Result<Option<Arc<Server>>, Status> {
-        let servers = self.servers().await?;
+        let servers = self.aggregated_servers().await?;
         if servers.is_empty() {
             return Ok(None);
         }
         let path = path.trim_start_matches('/');
-        let mut words = path.strip_prefix("openapi/v3/").unwrap_or(path).split('/');
-        let (Some("apis"), Some(group), Some(version)) = (words.next(), words.next(), words.next()) else {
+        let mut segments = path.strip_prefix("openapi/v3/").unwrap_or(path).split('/');
+        let (Some("apis"), Some(group), Some(version)) = (segments.next(), segments.next(), segments.next())
+        else {
             return Ok(None);
         };
         Ok(servers.serving(group, version).cloned())

@@ -10,35 +10,35 @@ use registry::{Kind, storage_prefix};
 use serde_json::{Value, json};
 
 use crate::api::ApiServer;
-use crate::exchange::route::Target;
+use crate::endpoints::route::Target;
 use crate::objects::ownership::Author;
-use crate::objects::storage::refused;
+use crate::objects::storage::error_status;
 
 /// The label of APIServices that the server makes and removes by itself, and its value for these.
 const AUTOMANAGED: &str = "kube-aggregator.kubernetes.io/automanaged";
-const WITH_DEFINITION: &str = "true";
+const AUTOMANAGED_FOR_CRD: &str = "true";
 /// How such groups and versions rank.
 const GROUP_PRIORITY: u64 = 1000;
 const VERSION_PRIORITY: u64 = 100;
 
 impl ApiServer {
     /// Makes the APIServices that are missing, and removes those whose definitions are gone.
-    pub(super) async fn register_definitions(&self) -> Result<(), Status> {
+    pub(super) async fn sync_crd_api_services(&self) -> Result<(), Status> {
         let Some(kind) = registry::by_resource(GROUP, "v1", PLURAL) else { return Ok(()) };
         let catalogue = self.catalogue().await?;
         let custom = catalogue.custom().filter(|kind| !is_built_in(kind.group, kind.version));
-        let mut wanted: BTreeMap<String, &Kind> =
+        let mut desired: BTreeMap<String, &Kind> =
             custom.map(|kind| (format!("{}.{}", kind.version, kind.group), kind)).collect();
-        for service in self.objects(&storage_prefix(kind)).await? {
-            let is_missed = wanted.remove(service.name()).is_none();
-            if is_missed && service.label(AUTOMANAGED) == Some(WITH_DEFINITION) {
-                self.remove_service(kind, &service).await?;
+        for service in self.list_objects(&storage_prefix(kind)).await? {
+            let is_obsolete = desired.remove(service.name()).is_none();
+            if is_obsolete && service.label(AUTOMANAGED) == Some(AUTOMANAGED_FOR_CRD) {
+                self.delete_api_service(kind, &service).await?;
             }
         }
-        for (name, custom) in wanted {
-            let object = service(&name, custom);
-            let target = place(kind, &name);
-            match self.make(&target, object, false, &Author::Server, &mut Vec::new()).await {
+        for (name, custom) in desired {
+            let object = build_api_service(&name, custom);
+            let target = api_service_target(kind, &name);
+            match self.create_object(&target, object, false, &Author::Server, &mut Vec::new()).await {
                 Err(status) if status.reason != "AlreadyExists" => return Err(status),
                 _ => {}
             }
@@ -46,23 +46,23 @@ impl ApiServer {
         Ok(())
     }
 
-    async fn remove_service(&self, kind: &'static Kind, service: &Value) -> Result<(), Status> {
-        let target = place(kind, service.name());
+    async fn delete_api_service(&self, kind: &'static Kind, service: &Value) -> Result<(), Status> {
+        let target = api_service_target(kind, service.name());
         let revision = service.resource_version().parse().unwrap_or_default();
-        match self.remove(&target, revision).await.map_err(|error| refused(&target, error)) {
+        match self.remove(&target, revision).await.map_err(|error| error_status(&target, error)) {
             Err(status) if !matches!(status.reason, "Conflict" | "NotFound") => Err(status),
             _ => Ok(()),
         }
     }
 }
 
-fn place(kind: &'static Kind, name: &str) -> Target {
+fn api_service_target(kind: &'static Kind, name: &str) -> Target {
     Target { kind, namespace: String::new(), name: name.to_owned(), subresource: None }
 }
 
-fn service(name: &str, kind: &Kind) -> Value {
+fn build_api_service(name: &str, kind: &Kind) -> Value {
     json!({"apiVersion": format!("{GROUP}/v1"), "kind": "APIService",
-        "metadata": {"name": name, "labels": {AUTOMANAGED: WITH_DEFINITION}},
+        "metadata": {"name": name, "labels": {AUTOMANAGED: AUTOMANAGED_FOR_CRD}},
         "spec": {"group": kind.group, "version": kind.version, "groupPriorityMinimum": GROUP_PRIORITY,
             "versionPriority": VERSION_PRIORITY}})
 }

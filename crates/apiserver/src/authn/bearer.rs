@@ -6,13 +6,13 @@ use serde_json::Value;
 
 use super::ISSUER;
 use crate::api::ApiServer;
-use crate::exchange::route::Target;
+use crate::endpoints::route::Target;
 use crate::joining::token;
 use crate::objects::codec;
 use crate::user::UserInfo;
 
 /// A token that is good.
-pub(crate) struct Verified {
+pub(crate) struct VerifiedToken {
     /// Whose it is.
     pub(crate) user: UserInfo,
     /// Those of the audiences asked for that it is meant for.
@@ -27,42 +27,44 @@ pub(crate) async fn verify(
     api: &ApiServer,
     token: &str,
     audiences: &[&str],
-) -> Result<Result<Verified, String>, Status> {
+) -> Result<Result<VerifiedToken, String>, Status> {
     if let Some(bootstrapper) = token::identify(api, token).await? {
-        let is_meant = |audience: &&&str| **audience == ISSUER;
-        let audiences: Vec<String> = audiences.iter().filter(is_meant).map(|a| (*a).to_owned()).collect();
+        let is_api_audience = |audience: &&&str| **audience == ISSUER;
+        let audiences: Vec<String> =
+            audiences.iter().filter(is_api_audience).map(|a| (*a).to_owned()).collect();
         let user = bootstrapper.filter(|_| !audiences.is_empty());
         return Ok(user
-            .map(|user| Verified { user, audiences })
+            .map(|user| VerifiedToken { user, audiences })
             .ok_or_else(|| "invalid bearer token".to_owned()));
     }
-    let Some(claims) = api.token_key().open(token).filter(|claims| claims["iss"] == ISSUER) else {
+    let Some(claims) = api.token_key().verify(token).filter(|claims| claims["iss"] == ISSUER) else {
         return Ok(Err("invalid bearer token".to_owned()));
     };
-    let said = |audience: &&&str| match &claims["aud"] {
+    let is_token_audience = |audience: &&&str| match &claims["aud"] {
         Value::Array(all) => all.iter().any(|one| one == *audience),
         one => one == *audience,
     };
-    let audiences: Vec<String> = audiences.iter().filter(said).map(|a| (*a).to_owned()).collect();
+    let audiences: Vec<String> =
+        audiences.iter().filter(is_token_audience).map(|a| (*a).to_owned()).collect();
     if audiences.is_empty() {
         return Ok(Err(format!("token audiences {} is invalid for the target audiences", claims["aud"])));
     }
     let now = api.clock().now();
-    let anchors = match tokens::anchors(&claims, now) {
-        Ok(anchors) => anchors,
-        Err(why) => return Ok(Err(why)),
+    let bound_refs = match tokens::anchors(&claims, now) {
+        Ok(bound_refs) => bound_refs,
+        Err(reason) => return Ok(Err(reason)),
     };
-    for anchor in &anchors {
-        if let Err(why) = anchor.check(find(api, anchor).await?.as_ref(), token, now) {
-            return Ok(Err(why));
+    for bound_ref in &bound_refs {
+        if let Err(reason) = bound_ref.check(get_bound_object(api, bound_ref).await?.as_ref(), token, now) {
+            return Ok(Err(reason));
         }
     }
-    Ok(Ok(Verified { user: bearer(&anchors[0], &claims), audiences }))
+    Ok(Ok(VerifiedToken { user: user_from_claims(&bound_refs[0], &claims), audiences }))
 }
 
-async fn find(api: &ApiServer, anchor: &Anchor) -> Result<Option<Value>, Status> {
-    let Some(kind) = registry::by_resource("", "v1", anchor.plural) else { return Ok(None) };
-    let (namespace, name) = (anchor.namespace.clone(), anchor.name.clone());
+async fn get_bound_object(api: &ApiServer, bound_ref: &Anchor) -> Result<Option<Value>, Status> {
+    let Some(kind) = registry::by_resource("", "v1", bound_ref.plural) else { return Ok(None) };
+    let (namespace, name) = (bound_ref.namespace.clone(), bound_ref.name.clone());
     match api.read(&Target { kind, namespace, name, subresource: None }).await {
         Ok(stored) => codec::decode(&stored).map(Some),
         Err(status) if status.reason == "NotFound" => Ok(None),
@@ -70,7 +72,7 @@ async fn find(api: &ApiServer, anchor: &Anchor) -> Result<Option<Value>, Status>
     }
 }
 
-fn bearer(account: &Anchor, claims: &Value) -> UserInfo {
+fn user_from_claims(account: &Anchor, claims: &Value) -> UserInfo {
     let mut user = UserInfo::service_account(&account.namespace, &account.name);
     user.uid.clone_from(&account.uid);
     for (key, value) in tokens::extra(claims) {

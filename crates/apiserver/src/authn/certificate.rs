@@ -20,7 +20,7 @@ pub const CERTIFICATE_EXPIRED: &str = "CertificateExpired";
 /// How long before a certificate expires its user is warned.
 const WARNING_PERIOD: SignedDuration = SignedDuration::from_hours(30 * 24);
 /// Certificates with a shorter lifetime are meant to expire, and get no warning.
-const SHORT_LIVED: SignedDuration = SignedDuration::from_hours(24);
+const MIN_LIFETIME_FOR_WARNING: SignedDuration = SignedDuration::from_hours(24);
 
 /// What a client has shown of itself when its connection began.
 #[derive(Clone, Debug)]
@@ -28,67 +28,75 @@ pub(crate) struct Client {
     /// Whom it names; nobody, without a certificate or with one that is no good. It may have expired.
     pub(crate) user: Arc<UserInfo>,
     /// When the certificate ends; long ago, when it is no good. `None` without one.
-    until: Option<Timestamp>,
+    expires_at: Option<Timestamp>,
     is_long_lived: bool,
 }
 
 impl Client {
     /// By the certificates that the client sent, its own first, at the time `now`.
-    pub(crate) fn of(
+    pub(crate) fn from_chain(
         chain: &[CertificateDer<'_>],
         verifier: &dyn ClientCertVerifier,
         now: Timestamp,
     ) -> Self {
-        let Some((own, others)) = chain.split_first() else { return UserInfo::anonymous().into() };
-        let validity = validity(own);
+        let Some((leaf, intermediates)) = chain.split_first() else { return UserInfo::anonymous().into() };
+        let validity = validity(leaf);
         // Expiry is checked for each request: the clock may step, and the error names the cause.
-        let at = validity.map_or(now, |(_, until)| now.min(until));
+        let at = validity.map_or(now, |(_, not_after)| now.min(not_after));
         let since_epoch = Duration::from_secs(u64::try_from(at.as_second()).unwrap_or_default());
-        let verified = verifier.verify_client_cert(own, others, UnixTime::since_unix_epoch(since_epoch));
+        let verified =
+            verifier.verify_client_cert(leaf, intermediates, UnixTime::since_unix_epoch(since_epoch));
         if let Err(error) = &verified {
             tracing::debug!(%error, "a client certificate is refused");
         }
-        let Some((from, until)) = verified.ok().and(validity) else {
-            return Self { until: Some(Timestamp::MIN), ..UserInfo::anonymous().into() };
+        let Some((not_before, not_after)) = verified.ok().and(validity) else {
+            return Self { expires_at: Some(Timestamp::MIN), ..UserInfo::anonymous().into() };
         };
-        let user = UserInfo::from_certificate(own).unwrap_or_else(UserInfo::anonymous);
+        let user = UserInfo::from_certificate(leaf).unwrap_or_else(UserInfo::anonymous);
         Self {
             user: Arc::new(user),
-            until: Some(until),
-            is_long_lived: until.duration_since(from) >= SHORT_LIVED,
+            expires_at: Some(not_after),
+            is_long_lived: not_after.duration_since(not_before) >= MIN_LIFETIME_FOR_WARNING,
         }
     }
 
     /// Whether there is a certificate, and it is no good, or not any more.
-    pub(crate) fn is_refused(&self, now: Timestamp) -> bool {
-        self.until.is_some_and(|until| until < now)
+    pub(crate) fn is_rejected(&self, now: Timestamp) -> bool {
+        self.expires_at.is_some_and(|not_after| not_after < now)
     }
 
     /// Returns the error for a refused certificate. Only the holder of one that our CA signed learns the cause.
-    pub(crate) fn refusal(&self, now: Timestamp) -> Status {
-        let Some(until) = self.until.filter(|_| !self.user.is_anonymous()) else {
+    pub(crate) fn rejection_status(&self, now: Timestamp) -> Status {
+        let Some(not_after) = self.expires_at.filter(|_| !self.user.is_anonymous()) else {
             return Status::unauthorized();
         };
-        let (until, now) = (format_seconds(until), format_seconds(now));
-        let message =
-            format!("the client certificate expired at {until} (server time: {now}): {}", self.fix());
+        let (not_after, now) = (format_seconds(not_after), format_seconds(now));
+        let message = format!(
+            "the client certificate expired at {not_after} (server time: {now}): {}",
+            self.renewal_hint()
+        );
         let details = serde_json::json!({"causes": [{"reason": CERTIFICATE_EXPIRED}]});
         Status { message, details, ..Status::unauthorized() }
     }
 
     /// Returns the warning for a certificate that expires soon.
     pub(crate) fn expiry_warning(&self, now: impl FnOnce() -> Timestamp) -> Option<String> {
-        let until = self.until.filter(|_| self.is_long_lived && self.node().is_none())?;
-        let is_near = (SignedDuration::ZERO..=WARNING_PERIOD).contains(&until.duration_since(now()));
-        is_near
-            .then(|| format!("the client certificate expires at {}: {}", format_seconds(until), self.fix()))
+        let not_after = self.expires_at.filter(|_| self.is_long_lived && self.node().is_none())?;
+        let expires_soon = (SignedDuration::ZERO..=WARNING_PERIOD).contains(&not_after.duration_since(now()));
+        expires_soon.then(|| {
+            format!(
+                "the client certificate expires at {}: {}",
+                format_seconds(not_after),
+                self.renewal_hint()
+            )
+        })
     }
 
     fn node(&self) -> Option<&str> {
         self.user.name.strip_prefix(registry::rbac::NODE_PREFIX)
     }
 
-    fn fix(&self) -> String {
+    fn renewal_hint(&self) -> String {
         match self.node() {
             Some(node) => {
                 format!("run `stead delete node {node}` on a server, then join again with a new token")
@@ -104,7 +112,7 @@ impl Client {
 impl From<UserInfo> for Client {
     /// Somebody who needs no certificate.
     fn from(user: UserInfo) -> Self {
-        Self { user: Arc::new(user), until: None, is_long_lived: false }
+        Self { user: Arc::new(user), expires_at: None, is_long_lived: false }
     }
 }
 
@@ -112,16 +120,16 @@ impl From<UserInfo> for Client {
 fn validity(der: &[u8]) -> Option<(Timestamp, Timestamp)> {
     let (_, certificate) = X509Certificate::from_der(der).ok()?;
     let period = certificate.validity();
-    let [from, until] =
+    let [not_before, not_after] =
         [period.not_before, period.not_after].map(|at| Timestamp::from_second(at.timestamp()).ok());
-    from.zip(until)
+    not_before.zip(not_after)
 }
 
 /// Lets every certificate through whose key the client has. Whose it is is asked later.
 #[derive(Debug)]
-pub(crate) struct Anybody(pub(crate) Arc<dyn ClientCertVerifier>);
+pub(crate) struct DeferredCertVerifier(pub(crate) Arc<dyn ClientCertVerifier>);
 
-impl ClientCertVerifier for Anybody {
+impl ClientCertVerifier for DeferredCertVerifier {
     fn client_auth_mandatory(&self) -> bool {
         false
     }
@@ -180,49 +188,52 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_counts_until_it_ends_and_a_stranger_s_never() {
+    fn expired_and_untrusted_certificates_are_rejected() {
         let (ours, theirs) = (tempfile::tempdir().expect("a folder"), tempfile::tempdir().expect("a folder"));
-        let ((pki, admin), (_, stranger)) = (pki(ours.path()), pki(theirs.path()));
+        let ((pki, admin), (_, untrusted)) = (pki(ours.path()), pki(theirs.path()));
         let now = Timestamp::now();
-        let known = Client::of(&[admin], &*pki.issued().clients, now);
-        assert!(known.user.is_master() && !known.is_refused(now));
-        assert!(known.is_refused(now + SignedDuration::from_hours(100 * 366 * 24)));
-        let unknown = Client::of(&[stranger], &*pki.issued().clients, now);
-        assert!(unknown.user.is_anonymous() && unknown.is_refused(now));
-        assert!(!Client::of(&[], &*pki.issued().clients, now).is_refused(now), "who shows none is anonymous");
+        let known = Client::from_chain(&[admin], &*pki.certificates().client_verifier, now);
+        assert!(known.user.is_master() && !known.is_rejected(now));
+        assert!(known.is_rejected(now + SignedDuration::from_hours(100 * 366 * 24)));
+        let unknown = Client::from_chain(&[untrusted], &*pki.certificates().client_verifier, now);
+        assert!(unknown.user.is_anonymous() && unknown.is_rejected(now));
+        assert!(
+            !Client::from_chain(&[], &*pki.certificates().client_verifier, now).is_rejected(now),
+            "who shows none is anonymous"
+        );
     }
 
     #[test]
     fn expiry_is_announced_for_30_days_and_explained_only_for_our_certificates() {
         let (ours, theirs) = (tempfile::tempdir().expect("a folder"), tempfile::tempdir().expect("a folder"));
-        let ((pki, admin), (_, stranger)) = (pki(ours.path()), pki(theirs.path()));
-        let (_, until) = validity(&admin).expect("a certificate");
-        let day = |days: i64| until + SignedDuration::from_hours(24 * days);
-        let [admin, stranger] =
-            [admin, stranger].map(|one| Client::of(&[one], &*pki.issued().clients, day(2)));
+        let ((pki, admin), (_, untrusted)) = (pki(ours.path()), pki(theirs.path()));
+        let (_, not_after) = validity(&admin).expect("a certificate");
+        let day = |days: i64| not_after + SignedDuration::from_hours(24 * days);
+        let [admin, untrusted] = [admin, untrusted]
+            .map(|cert| Client::from_chain(&[cert], &*pki.certificates().client_verifier, day(2)));
         let is_warned = [-31, -30, 0, 1].map(|days| admin.expiry_warning(|| day(days)).is_some());
         assert_eq!(is_warned, [false, true, true, false]);
-        assert!(admin.is_refused(day(2)) && !admin.is_refused(day(-1)));
-        assert!(admin.refusal(day(2)).message.contains("copy the kubeconfig again"));
-        assert!(stranger.is_refused(day(-1)));
-        assert_eq!(stranger.refusal(day(2)).message, "Unauthorized");
+        assert!(admin.is_rejected(day(2)) && !admin.is_rejected(day(-1)));
+        assert!(admin.rejection_status(day(2)).message.contains("copy the kubeconfig again"));
+        assert!(untrusted.is_rejected(day(-1)));
+        assert_eq!(untrusted.rejection_status(day(2)).message, "Unauthorized");
     }
 
     /// An authority, and a certificate of X.509's first version that it signed: good for a hundred years.
-    const OLD: [&str; 2] = [
+    const V1_CHAIN: [&str; 2] = [
         include_str!("../../tests/certificates/authority.pem"),
         include_str!("../../tests/certificates/version-1.pem"),
     ];
 
     #[test]
-    fn a_certificate_of_the_first_version_is_no_stranger_s_and_refused_all_the_same() {
-        let [authority, old] = OLD.map(|pem| CertificateDer::from_pem_slice(pem.as_bytes()).expect("PEM"));
+    fn x509_v1_certificate_from_trusted_ca_is_rejected() {
+        let [ca, old] = V1_CHAIN.map(|pem| CertificateDer::from_pem_slice(pem.as_bytes()).expect("PEM"));
         let mut roots = rustls::RootCertStore::empty();
-        roots.add(authority).expect("an authority");
+        roots.add(ca).expect("an authority");
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let ours = rustls::server::WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
         let now = Timestamp::now();
-        let client = Client::of(&[old], &*ours.build().expect("a verifier"), now);
-        assert!(client.user.is_anonymous() && client.is_refused(now));
+        let client = Client::from_chain(&[old], &*ours.build().expect("a verifier"), now);
+        assert!(client.user.is_anonymous() && client.is_rejected(now));
     }
 }

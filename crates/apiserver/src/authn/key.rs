@@ -55,14 +55,14 @@ impl TokenKey {
     /// A token that says this (RFC 7515 section 7.1).
     pub(crate) fn sign(&self, claims: &Value) -> Result<String, KeyError> {
         let header = json!({"alg": "ES256", "kid": self.id});
-        let signed = format!("{}.{}", encoded(&header), encoded(claims));
+        let signed = format!("{}.{}", encode_segment(&header), encode_segment(claims));
         let signature = self.pair.sign(&self.random, signed.as_bytes());
         let signature = signature.map_err(|_| KeyError("the machine has no chance to give".to_owned()))?;
         Ok(format!("{signed}.{}", BASE64.encode(signature)))
     }
 
     /// What a token says that this key has signed; `None` for any other text.
-    pub(crate) fn open(&self, token: &str) -> Option<Value> {
+    pub(crate) fn verify(&self, token: &str) -> Option<Value> {
         let (signed, signature) = token.rsplit_once('.')?;
         let (header, claims) = signed.split_once('.')?;
         let header: Value = serde_json::from_slice(&BASE64.decode(header).ok()?).ok()?;
@@ -84,7 +84,7 @@ impl TokenKey {
     }
 }
 
-fn encoded(value: &Value) -> String {
+fn encode_segment(value: &Value) -> String {
     BASE64.encode(value.to_string())
 }
 
@@ -93,26 +93,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_opens_its_own_tokens_and_no_others() {
+    fn key_verifies_only_its_own_tokens() {
         let (key, other) = (TokenKey::generate().unwrap(), TokenKey::generate().unwrap());
         let claims = json!({"sub": "somebody"});
         let token = key.sign(&claims).unwrap();
-        assert_eq!(key.open(&token), Some(claims.clone()));
-        assert_eq!(other.open(&token), None);
+        assert_eq!(key.verify(&token), Some(claims.clone()));
+        assert_eq!(other.verify(&token), None);
         let parts: Vec<&str> = token.split('.').collect();
-        let forged = format!("{}.{}.{}", parts[0], encoded(&json!({"sub": "admin"})), parts[2]);
-        let unsigned = format!("{}.{}.", encoded(&json!({"alg": "none"})), parts[1]);
+        let forged = format!("{}.{}.{}", parts[0], encode_segment(&json!({"sub": "admin"})), parts[2]);
+        let unsigned = format!("{}.{}.", encode_segment(&json!({"alg": "none"})), parts[1]);
         for bad in [forged.as_str(), unsigned.as_str(), parts[1], "", "a.b.c", "...."] {
-            assert_eq!(key.open(bad), None, "{bad}");
+            assert_eq!(key.verify(bad), None, "{bad}");
         }
     }
 
     #[test]
-    fn a_key_is_the_same_after_it_was_written_down() {
+    fn key_round_trips_through_pem() {
         let pem = TokenKey::new_pem().unwrap();
-        let (first, again) = (TokenKey::from_pem(&pem).unwrap(), TokenKey::from_pem(&pem).unwrap());
-        assert_eq!(first.key_set(), again.key_set());
-        assert!(again.open(&first.sign(&json!({"a": 1})).unwrap()).is_some());
+        let (first, reloaded) = (TokenKey::from_pem(&pem).unwrap(), TokenKey::from_pem(&pem).unwrap());
+        assert_eq!(first.key_set(), reloaded.key_set());
+        assert!(reloaded.verify(&first.sign(&json!({"a": 1})).unwrap()).is_some());
         assert!(TokenKey::from_pem("no key").is_err());
     }
 }

@@ -17,21 +17,21 @@ use http::{HeaderMap, StatusCode};
 use serde_json::json;
 
 use crate::api::ApiServer;
-use crate::exchange::respond::{self, Answer};
+use crate::endpoints::respond::{self, ApiResponse};
 use crate::joining::members;
 use crate::streaming::protocols;
 use crate::user::UserInfo;
 
 pub(crate) use bearer::verify;
 pub use certificate::CERTIFICATE_EXPIRED;
-pub(crate) use certificate::{Anybody, Client};
+pub(crate) use certificate::{Client, DeferredCertVerifier};
 pub use key::{KeyError, TokenKey};
 
 /// Who signs tokens, and the audience of those that are for this API (kubeadm's default).
 pub(crate) const ISSUER: &str = "https://kubernetes.default.svc.cluster.local";
 
 /// What a protocol of a WebSocket begins with that is no protocol, but a token.
-const TOKEN_PROTOCOL: &str = "base64url.bearer.authorization.k8s.io.";
+const TOKEN_PROTOCOL_PREFIX: &str = "base64url.bearer.authorization.k8s.io.";
 
 /// Who asks, as the connection and the headers have it.
 ///
@@ -42,24 +42,24 @@ pub(crate) async fn authenticate(
     client: &Client,
     headers: &HeaderMap,
 ) -> Result<Arc<UserInfo>, Status> {
-    let is_refused = client.is_refused(api.clock().now());
-    let user = if !is_refused && !client.user.is_anonymous() {
+    let is_rejected = client.is_rejected(api.clock().now());
+    let user = if !is_rejected && !client.user.is_anonymous() {
         members::check(api, &client.user).await?;
         Arc::clone(&client.user)
     } else if let Some(token) = token(headers)? {
-        let verified = verify(api, &token, &[ISSUER]).await?.map_err(|why| {
-            tracing::debug!("a bearer token is refused: {why}");
+        let verified = verify(api, &token, &[ISSUER]).await?.map_err(|reason| {
+            tracing::debug!("a bearer token is refused: {reason}");
             Status::unauthorized()
         })?;
         Arc::new(verified.user)
-    } else if is_refused {
-        return Err(client.refusal(api.clock().now()));
+    } else if is_rejected {
+        return Err(client.rejection_status(api.clock().now()));
     } else {
         Arc::clone(&client.user)
     };
-    match impersonation::wanted(headers)? {
+    match impersonation::parse_headers(headers)? {
         None => Ok(user),
-        Some(wanted) => impersonation::impersonate(api, &user, wanted).await.map(Arc::new),
+        Some(impersonated) => impersonation::impersonate(api, &user, impersonated).await.map(Arc::new),
     }
 }
 
@@ -74,30 +74,30 @@ fn token(headers: &HeaderMap) -> Result<Option<Cow<'_, str>>, Status> {
         return Ok(Some(token.trim().into()));
     }
     let (tokens, others): (Vec<&str>, Vec<&str>) =
-        protocols(headers).partition(|protocol| protocol.starts_with(TOKEN_PROTOCOL));
+        protocols(headers).partition(|protocol| protocol.starts_with(TOKEN_PROTOCOL_PREFIX));
     let [token] = tokens.as_slice() else {
         return if tokens.is_empty() { Ok(None) } else { Err(Status::unauthorized()) };
     };
-    let token = BASE64_URL_SAFE_NO_PAD.decode(&token[TOKEN_PROTOCOL.len()..]).ok();
+    let token = BASE64_URL_SAFE_NO_PAD.decode(&token[TOKEN_PROTOCOL_PREFIX.len()..]).ok();
     let token = token.and_then(|bytes| String::from_utf8(bytes).ok());
     // One of the protocols is told to the client, and it must not be that.
     token.filter(|_| !others.is_empty()).map(|token| Some(token.into())).ok_or_else(Status::unauthorized)
 }
 
 /// Takes the token from among the protocols: nobody behind the server is to see it.
-pub(crate) fn forget_token(headers: &mut HeaderMap) {
-    if !protocols(headers).any(|protocol| protocol.starts_with(TOKEN_PROTOCOL)) {
+pub(crate) fn strip_token_protocol(headers: &mut HeaderMap) {
+    if !protocols(headers).any(|protocol| protocol.starts_with(TOKEN_PROTOCOL_PREFIX)) {
         return;
     }
     let others: Vec<&str> =
-        protocols(headers).filter(|protocol| !protocol.starts_with(TOKEN_PROTOCOL)).collect();
+        protocols(headers).filter(|protocol| !protocol.starts_with(TOKEN_PROTOCOL_PREFIX)).collect();
     if let Ok(others) = HeaderValue::try_from(others.join(", ")) {
         headers.insert(SEC_WEBSOCKET_PROTOCOL, others);
     }
 }
 
 /// The OpenID provider's metadata: where whoever is shown a token finds the keys.
-pub(crate) fn configuration() -> Answer {
+pub(crate) fn openid_configuration() -> ApiResponse {
     respond::json_value(
         StatusCode::OK,
         &json!({
@@ -111,7 +111,7 @@ pub(crate) fn configuration() -> Answer {
 }
 
 /// The public keys.
-pub(crate) fn key_set(key: &TokenKey) -> Answer {
+pub(crate) fn key_set(key: &TokenKey) -> ApiResponse {
     let bytes = key.key_set().to_string();
     respond::typed(StatusCode::OK, "application/jwk-set+json", bytes)
 }

@@ -2,7 +2,7 @@
 //! and everybody as Roles and bindings say (`registry::rbac`), in upstream's words
 //! (`apiserver/pkg/endpoints/handlers/responsewriters/errors.go`).
 
-mod follow;
+mod index_cache;
 mod request_info;
 pub(crate) mod restriction;
 mod rules;
@@ -15,13 +15,13 @@ use registry::rbac::{Attributes, Decision};
 use serde_json::Value;
 
 use crate::api::ApiServer;
-use crate::exchange::route::{self, Target};
+use crate::endpoints::route::{self, Target};
 use crate::objects::ownership::Author;
 use crate::user::UserInfo;
 
-pub(crate) use follow::Cache;
+pub(crate) use index_cache::Cache;
 pub(crate) use request_info::RequestInfo;
-pub(crate) use rules::Rules;
+pub(crate) use rules::AuthorizerSnapshot;
 
 /// Lets the user do what is asked, or says who may not do what, and where.
 ///
@@ -30,10 +30,10 @@ pub(crate) use rules::Rules;
 pub(crate) async fn authorize(
     api: &ApiServer,
     user: &UserInfo,
-    asked: &Attributes<'_>,
+    attributes: &Attributes<'_>,
 ) -> Result<(), Status> {
-    let decision = decide(api, user, asked).await?;
-    if decision.allowed { Ok(()) } else { Err(refuse(user, asked, &decision.reason)) }
+    let decision = decide(api, user, attributes).await?;
+    if decision.allowed { Ok(()) } else { Err(forbidden(user, attributes, &decision.reason)) }
 }
 
 /// Lets who writes make what a put or a patch did not find: that takes the right to make it, too.
@@ -46,7 +46,7 @@ pub(crate) async fn authorize_creation(
     target: &Target,
 ) -> Result<(), Status> {
     match author.user() {
-        Some(user) => authorize(api, user, &creation(target)).await,
+        Some(user) => authorize(api, user, &create_attributes(target)).await,
         None => Ok(()),
     }
 }
@@ -61,19 +61,15 @@ pub(crate) async fn authorize_stream(
     user: &UserInfo,
     target: &Target,
 ) -> Result<(), Status> {
-    authorize(api, user, &creation(target)).await
+    authorize(api, user, &create_attributes(target)).await
 }
 
 /// Lets the user make what tells them something: that takes the right to read it.
 ///
 /// # Errors
 /// 403.
-pub(crate) async fn authorize_reading(
-    api: &ApiServer,
-    user: &UserInfo,
-    target: &Target,
-) -> Result<(), Status> {
-    authorize(api, user, &Attributes { verb: "get", ..creation(target) }).await
+pub(crate) async fn authorize_get(api: &ApiServer, user: &UserInfo, target: &Target) -> Result<(), Status> {
+    authorize(api, user, &Attributes { verb: "get", ..create_attributes(target) }).await
 }
 
 /// Requires the `pods/exec` permission for an update that changes a pod's snapshot commands.
@@ -91,23 +87,24 @@ pub(crate) async fn authorize_snapshot_commands(
         return Ok(());
     }
     let Some(key) = commands::changed_annotation(new, old) else { return Ok(()) };
-    let exec = Attributes { subresource: route::path_word(Subresource::Exec), ..creation(target) };
+    let exec =
+        Attributes { subresource: route::path_segment(Subresource::Exec), ..create_attributes(target) };
     if decide(api, user, &exec).await?.allowed {
         return Ok(());
     }
-    let why = format!(
+    let detail = format!(
         "changing metadata.annotations[{key}] needs that permission, because snapshots run commands in the pod"
     );
-    Err(refuse(user, &exec, &why))
+    Err(forbidden(user, &exec, &detail))
 }
 
 /// The right to make what the target names.
-fn creation(target: &Target) -> Attributes<'_> {
+fn create_attributes(target: &Target) -> Attributes<'_> {
     Attributes {
         verb: "create",
         group: target.kind.group,
         resource: target.kind.plural,
-        subresource: target.subresource.map(route::path_word).unwrap_or_default(),
+        subresource: target.subresource.map(route::path_segment).unwrap_or_default(),
         namespace: &target.namespace,
         name: &target.name,
         ..Attributes::default()
@@ -121,62 +118,62 @@ fn creation(target: &Target) -> Attributes<'_> {
 pub(crate) async fn decide(
     api: &ApiServer,
     user: &UserInfo,
-    asked: &Attributes<'_>,
+    attributes: &Attributes<'_>,
 ) -> Result<Decision, Status> {
     if user.is_master() {
         return Ok(Decision { allowed: true, reason: String::new() });
     }
-    let mut why = String::new();
+    let mut detail = String::new();
     if let Some(node) = nodes::identify(user.subject()) {
-        match node_opinion(api, node, asked).await? {
+        match node_opinion(api, node, attributes).await? {
             Opinion::Allow => return Ok(Decision { allowed: true, reason: String::new() }),
-            Opinion::None(reason) => why = reason,
+            Opinion::None(reason) => detail = reason,
         }
     }
-    let mut decision = api.policy().await?.decide(user.subject(), asked);
-    if !decision.allowed && !why.is_empty() {
-        let reasons = [why, decision.reason];
+    let mut decision = api.policy().await?.decide(user.subject(), attributes);
+    if !decision.allowed && !detail.is_empty() {
+        let reasons = [detail, decision.reason];
         decision.reason =
             reasons.into_iter().filter(|reason| !reason.is_empty()).collect::<Vec<_>>().join("\n");
     }
     Ok(decision)
 }
 
-async fn node_opinion(api: &ApiServer, node: &str, asked: &Attributes<'_>) -> Result<Opinion, Status> {
-    if nodes::looks_at_pods(asked) {
-        Ok(nodes::authorize(node, &*api.graph().await?, asked))
+async fn node_opinion(api: &ApiServer, node: &str, attributes: &Attributes<'_>) -> Result<Opinion, Status> {
+    if nodes::looks_at_pods(attributes) {
+        Ok(nodes::authorize(node, &*api.graph().await?, attributes))
     } else {
-        Ok(nodes::authorize(node, &Graph::default(), asked))
+        Ok(nodes::authorize(node, &Graph::default(), attributes))
     }
 }
 
-fn refuse(user: &UserInfo, asked: &Attributes<'_>, reason: &str) -> Status {
-    let (who, verb) = (&user.name, asked.verb);
-    let mut why = if let Some(path) = asked.path {
-        format!("User {who:?} cannot {verb} path {path:?}")
+fn forbidden(user: &UserInfo, attributes: &Attributes<'_>, reason: &str) -> Status {
+    let (username, verb) = (&user.name, attributes.verb);
+    let mut detail = if let Some(path) = attributes.path {
+        format!("User {username:?} cannot {verb} path {path:?}")
     } else {
-        let part = if asked.subresource.is_empty() { "" } else { "/" };
-        let place = match asked.namespace {
+        let separator = if attributes.subresource.is_empty() { "" } else { "/" };
+        let scope = match attributes.namespace {
             "" => "at the cluster scope".to_owned(),
             namespace => format!("in the namespace {namespace:?}"),
         };
         format!(
-            "User {who:?} cannot {verb} resource \"{}{part}{}\" in API group {:?} {place}",
-            asked.resource, asked.subresource, asked.group
+            "User {username:?} cannot {verb} resource \"{}{separator}{}\" in API group {:?} {scope}",
+            attributes.resource, attributes.subresource, attributes.group
         )
     };
     if !reason.is_empty() {
-        why = format!("{why}: {reason}");
+        detail = format!("{detail}: {reason}");
     }
-    let resource = match asked.group {
-        "" => asked.resource.to_owned(),
-        group => format!("{}.{group}", asked.resource),
+    let resource = match attributes.group {
+        "" => attributes.resource.to_owned(),
+        group => format!("{}.{group}", attributes.resource),
     };
-    let mut status = Status::forbidden(&resource, asked.name, &why);
-    if asked.path.is_some() {
-        status.message = format!("forbidden: {why}");
-    } else if asked.name.is_empty() {
-        status.message = format!("{resource} is forbidden: {why}");
+    let mut status = Status::forbidden(&resource, attributes.name, &detail);
+    if attributes.path.is_some() {
+        status.message = format!("forbidden: {detail}");
+    } else if attributes.name.is_empty() {
+        status.message = format!("{resource} is forbidden: {detail}");
     }
     status
 }

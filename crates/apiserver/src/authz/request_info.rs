@@ -7,10 +7,10 @@ use http::Method;
 use percent_encoding::percent_decode_str;
 use registry::rbac::Attributes;
 
-use crate::exchange::query::Query;
+use crate::endpoints::query::Query;
 
 /// The parts of a namespace that are not resources within it.
-const NAMESPACE_PARTS: [&str; 2] = ["finalize", "status"];
+const NAMESPACE_SUBRESOURCES: [&str; 2] = ["finalize", "status"];
 
 /// A request as rules look at it.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub(crate) struct RequestInfo {
     path: Option<String>,
     fields: Vec<(String, String)>,
     /// What this is about, of what a node uses and counts; else empty.
-    node_part: &'static str,
+    node_subresource: &'static str,
 }
 
 impl RequestInfo {
@@ -34,11 +34,11 @@ impl RequestInfo {
             .filter(|part| !part.is_empty())
             .map(|part| percent_decode_str(part).decode_utf8_lossy().into_owned())
             .collect();
-        let words: Vec<&str> = parts.iter().map(String::as_str).collect();
-        match words.as_slice() {
-            ["api", _, rest @ ..] if !rest.is_empty() => Self::of_resource(method, "", rest, query),
+        let segments: Vec<&str> = parts.iter().map(String::as_str).collect();
+        match segments.as_slice() {
+            ["api", _, rest @ ..] if !rest.is_empty() => Self::for_resource(method, "", rest, query),
             ["apis", group, _, rest @ ..] if !rest.is_empty() => {
-                Self::of_resource(method, group, rest, query)
+                Self::for_resource(method, group, rest, query)
             }
             _ => {
                 Self { verb: method.as_str().to_lowercase(), path: Some(path.to_owned()), ..Self::default() }
@@ -46,17 +46,17 @@ impl RequestInfo {
         }
     }
 
-    fn of_resource(method: &Method, group: &str, mut rest: &[&str], query: &str) -> Self {
+    fn for_resource(method: &Method, group: &str, mut rest: &[&str], query: &str) -> Self {
         let mut info = Self { group: group.to_owned(), ..Self::default() };
-        if let ["namespaces", namespace, within @ ..] = rest {
+        if let ["namespaces", namespace, namespaced @ ..] = rest {
             info.namespace = (*namespace).to_owned();
-            if within.first().is_some_and(|first| !NAMESPACE_PARTS.contains(first)) {
-                rest = within;
+            if namespaced.first().is_some_and(|first| !NAMESPACE_SUBRESOURCES.contains(first)) {
+                rest = namespaced;
             }
         }
-        let word = |index: usize| rest.get(index).map(|word| (*word).to_owned()).unwrap_or_default();
-        (info.resource, info.name, info.subresource) = (word(0), word(1), word(2));
-        info.node_part = match rest {
+        let segment = |index: usize| rest.get(index).map(|segment| (*segment).to_owned()).unwrap_or_default();
+        (info.resource, info.name, info.subresource) = (segment(0), segment(1), segment(2));
+        info.node_subresource = match rest {
             ["nodes", _, "proxy", "stats", ..] if group.is_empty() => "stats",
             ["nodes", _, "proxy", "metrics", ..] if group.is_empty() => "metrics",
             _ => "",
@@ -83,9 +83,9 @@ impl RequestInfo {
     }
 
     /// A narrower right that lets the request pass, too (upstream: `KubeletFineGrainedAuthz`).
-    pub(crate) fn narrower(&self) -> Option<Attributes<'_>> {
-        let is_reading = !self.node_part.is_empty() && self.verb == "get";
-        is_reading.then(|| Attributes { subresource: self.node_part, ..self.attributes() })
+    pub(crate) fn fine_grained_attributes(&self) -> Option<Attributes<'_>> {
+        let is_reading = !self.node_subresource.is_empty() && self.verb == "get";
+        is_reading.then(|| Attributes { subresource: self.node_subresource, ..self.attributes() })
     }
 
     pub(crate) fn attributes(&self) -> Attributes<'_> {
@@ -121,19 +121,24 @@ mod tests {
     fn check(method: &Method, path: &str, expect: &str) {
         let (path, query) = path.split_once('?').unwrap_or((path, ""));
         let info = RequestInfo::new(method, path, query);
-        let asked = info.attributes();
-        let shown = match asked.path {
-            Some(path) => format!("{} {path}", asked.verb),
+        let attributes = info.attributes();
+        let actual = match attributes.path {
+            Some(path) => format!("{} {path}", attributes.verb),
             None => format!(
                 "{} {}/{}/{} in {:?}, name {:?}",
-                asked.verb, asked.group, asked.resource, asked.subresource, asked.namespace, asked.name
+                attributes.verb,
+                attributes.group,
+                attributes.resource,
+                attributes.subresource,
+                attributes.namespace,
+                attributes.name
             ),
         };
-        assert_eq!(shown, expect, "{method} {path}");
+        assert_eq!(actual, expect, "{method} {path}");
     }
 
     #[test]
-    fn requests_ask_for_what_upstream_takes_them_to_ask_for() {
+    fn request_attributes_match_upstream() {
         check(&Method::GET, "/api/v1/pods", "list /pods/ in \"\", name \"\"");
         check(&Method::GET, "/api/v1/pods?watch=true", "watch /pods/ in \"\", name \"\"");
         check(&Method::GET, "/api/v1/namespaces/a/pods/p/log", "get /pods/log in \"a\", name \"p\"");

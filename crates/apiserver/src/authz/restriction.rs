@@ -10,8 +10,8 @@ use registry::{Kind, Scope};
 use serde_json::Value;
 
 use crate::api::ApiServer;
-use crate::exchange::options::DeleteOptions;
-use crate::exchange::route::{self, Target};
+use crate::endpoints::options::DeleteOptions;
+use crate::endpoints::route::{self, Target};
 use crate::handlers::delete::check_preconditions;
 use crate::user::UserInfo;
 
@@ -31,27 +31,27 @@ pub(crate) async fn admit(
     let write = Write {
         operation,
         kind: target.kind,
-        subresource: target.subresource.map(route::path_word).unwrap_or_default(),
+        subresource: target.subresource.map(route::path_segment).unwrap_or_default(),
         namespace: &target.namespace,
         name: &target.name,
         new,
         old,
     };
-    let other = match nodes::other_in_question(node, &write) {
+    let related = match nodes::other_in_question(node, &write) {
         Some((plural, name)) => read(api, plural, &target.namespace, name).await?,
         None => Arc::default(),
     };
-    nodes::admit(node, &write, &other)?;
+    nodes::admit(node, &write, &related)?;
     admit_extensions(api, user, node, &write).await?;
     if write.subresource == "token"
-        && let Some(asked) = nodes::audience(new, &other, write.namespace, write.name)
-        && !super::decide(api, user, &asked).await?.allowed
+        && let Some(attributes) = nodes::audience(new, &related, write.namespace, write.name)
+        && !super::decide(api, user, &attributes).await?.allowed
     {
-        let why = format!(
+        let reason = format!(
             "audience {:?} not found in pod spec volume, {} is not authorized to request tokens for this audience",
-            asked.resource, user.name
+            attributes.resource, user.name
         );
-        return Err(Status::forbidden(&target.kind.resource(), &target.name, &why));
+        return Err(Status::forbidden(&target.kind.resource(), &target.name, &reason));
     }
     Ok(())
 }
@@ -71,16 +71,18 @@ async fn admit_extensions(
     if user.is_joined_node() && write.operation == Operation::Create && resource == registry::NODE.plural {
         return Err(Status::already_exists(&resource, write.name));
     }
-    let checked = NodeWrite {
+    let node_write = NodeWrite {
         node,
         has_joined: user.is_joined_node(),
         resource: &resource,
         new: write.new,
         old: write.old,
     };
-    let world = load_related(api, &checked).await?;
-    node_restriction::admit(&checked, &world).map_err(|denial| match denial {
-        Denial::Forbidden(why) => Status::forbidden(&resource, write.name, &format!("node {node:?} {why}")),
+    let world = load_related(api, &node_write).await?;
+    node_restriction::admit(&node_write, &world).map_err(|denial| match denial {
+        Denial::Forbidden(reason) => {
+            Status::forbidden(&resource, write.name, &format!("node {node:?} {reason}"))
+        }
         Denial::ClaimGone(claim) => Status::not_found("persistentvolumeclaims", &claim),
     })
 }
@@ -97,7 +99,7 @@ async fn load_related(api: &ApiServer, write: &NodeWrite<'_>) -> Result<Box<Worl
         let (kind_name, kind) = known.ok_or_else(|| Status::internal("no such kind"))?;
         let objects = match &lookup.key {
             Some((namespace, name)) => Vec::from_iter(api.find(&registry::key(kind, namespace, name)).await?),
-            None => api.objects(&registry::storage_prefix(kind)).await?,
+            None => api.list_objects(&registry::storage_prefix(kind)).await?,
         };
         for object in objects {
             // One unreadable Node must not block the others.
@@ -111,7 +113,7 @@ async fn load_related(api: &ApiServer, write: &NodeWrite<'_>) -> Result<Box<Worl
 
 /// [`admit`] for a delete or an eviction. A node that means another object than the one that is there hears that: it
 /// may be late.
-pub(crate) async fn admit_end(
+pub(crate) async fn admit_deletion(
     api: &ApiServer,
     user: &UserInfo,
     target: &Target,
@@ -121,7 +123,7 @@ pub(crate) async fn admit_end(
     if nodes::identify(user.subject()).is_none() {
         return Ok(());
     }
-    let old = api.recent().read(&api.read(target).await?)?;
+    let old = api.object_cache().read(&api.read(target).await?)?;
     check_preconditions(target, &old, options)?;
     admit(api, user, target, operation, &Value::Null, &old).await
 }
@@ -130,5 +132,5 @@ async fn read(api: &ApiServer, plural: &str, namespace: &str, name: String) -> R
     let kind: &'static Kind =
         registry::by_resource("", "v1", plural).ok_or_else(|| Status::internal("no such kind"))?;
     let namespace = if kind.scope == Scope::Namespaced { namespace.to_owned() } else { String::new() };
-    api.recent().read(&api.read(&Target { kind, namespace, name, subresource: None }).await?)
+    api.object_cache().read(&api.read(&Target { kind, namespace, name, subresource: None }).await?)
 }

@@ -11,14 +11,14 @@ use crate::api::ApiServer;
 use crate::user::UserInfo;
 
 /// The rules as of now, and who asks.
-pub(crate) struct Rules<'a> {
+pub(crate) struct AuthorizerSnapshot<'a> {
     user: &'a UserInfo,
     policy: Arc<Policy>,
     graph: Arc<Graph>,
 }
 
-impl<'a> Rules<'a> {
-    pub(crate) async fn of(api: &ApiServer, user: &'a UserInfo) -> Result<Self, Status> {
+impl<'a> AuthorizerSnapshot<'a> {
+    pub(crate) async fn for_user(api: &ApiServer, user: &'a UserInfo) -> Result<Self, Status> {
         let graph = match nodes::identify(user.subject()) {
             Some(_) => api.graph().await?,
             None => Arc::default(),
@@ -26,33 +26,34 @@ impl<'a> Rules<'a> {
         Ok(Self { user, policy: api.policy().await?, graph })
     }
 
-    fn allows(&self, user: &UserInfo, asked: &Attributes<'_>) -> (bool, String) {
-        let by_node = nodes::identify(user.subject()).map(|node| nodes::authorize(node, &self.graph, asked));
-        if user.is_master() || matches!(by_node, Some(Opinion::Allow)) {
+    fn allows(&self, user: &UserInfo, attributes: &Attributes<'_>) -> (bool, String) {
+        let node_opinion =
+            nodes::identify(user.subject()).map(|node| nodes::authorize(node, &self.graph, attributes));
+        if user.is_master() || matches!(node_opinion, Some(Opinion::Allow)) {
             return (true, String::new());
         }
-        let decision = self.policy.decide(user.subject(), asked);
+        let decision = self.policy.decide(user.subject(), attributes);
         (decision.allowed, decision.reason)
     }
 }
 
-impl Authorizer for Rules<'_> {
-    fn authorize(&self, question: &AuthzCheck<'_>) -> Decision {
-        let account = question
+impl Authorizer for AuthorizerSnapshot<'_> {
+    fn authorize(&self, request: &AuthzCheck<'_>) -> Decision {
+        let account = request
             .service_account
             .as_ref()
             .map(|(namespace, name)| UserInfo::service_account(namespace, name));
-        let asked = Attributes {
-            verb: &question.verb,
-            group: &question.group,
-            resource: &question.resource,
-            subresource: &question.subresource,
-            namespace: &question.namespace,
-            name: &question.name,
-            path: (!question.path.is_empty()).then_some(question.path.as_str()),
+        let attributes = Attributes {
+            verb: &request.verb,
+            group: &request.group,
+            resource: &request.resource,
+            subresource: &request.subresource,
+            namespace: &request.namespace,
+            name: &request.name,
+            path: (!request.path.is_empty()).then_some(request.path.as_str()),
             ..Attributes::default()
         };
-        let (allowed, reason) = self.allows(account.as_ref().unwrap_or(self.user), &asked);
+        let (allowed, reason) = self.allows(account.as_ref().unwrap_or(self.user), &attributes);
         Decision { allowed, reason }
     }
 }

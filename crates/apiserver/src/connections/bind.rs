@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_taken_port_is_named() {
+    async fn error_names_address_in_use() {
         let first = bind(([127, 0, 0, 1], 0).into()).await.expect("a free port");
         let address = first.local_addr().expect("bound");
         let error = bind(address).await.expect_err("taken");

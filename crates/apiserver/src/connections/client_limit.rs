@@ -7,13 +7,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 /// Counts who has how many. Cheap to clone: all clones are one.
 #[derive(Clone)]
 pub(crate) struct ClientLimit {
-    in_all: usize,
-    taken: Arc<Mutex<Taken>>,
+    total: usize,
+    usage: Arc<Mutex<Usage>>,
 }
 
 #[derive(Default)]
-struct Taken {
-    in_all: usize,
+struct Usage {
+    total: usize,
     by_client: HashMap<String, usize>,
 }
 
@@ -25,31 +25,31 @@ pub(crate) struct Permit {
 
 impl ClientLimit {
     /// So many in all.
-    pub(crate) fn new(in_all: usize) -> Self {
-        Self { in_all, taken: Arc::default() }
+    pub(crate) fn new(total: usize) -> Self {
+        Self { total, usage: Arc::default() }
     }
 
     /// One for the client; `None` when it has as many as are left, or all are taken.
-    pub(crate) fn take(&self, client: &str) -> Option<Permit> {
-        let mut taken = self.taken.lock().unwrap_or_else(PoisonError::into_inner);
-        let own = taken.by_client.get(client).copied().unwrap_or_default();
-        if own >= self.in_all - taken.in_all {
+    pub(crate) fn try_acquire(&self, client: &str) -> Option<Permit> {
+        let mut usage = self.usage.lock().unwrap_or_else(PoisonError::into_inner);
+        let client_count = usage.by_client.get(client).copied().unwrap_or_default();
+        if client_count >= self.total - usage.total {
             return None;
         }
-        taken.in_all += 1;
-        taken.by_client.insert(client.to_owned(), own + 1);
+        usage.total += 1;
+        usage.by_client.insert(client.to_owned(), client_count + 1);
         Some(Permit { limit: self.clone(), client: client.to_owned() })
     }
 }
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        let mut taken = self.limit.taken.lock().unwrap_or_else(PoisonError::into_inner);
-        taken.in_all -= 1;
-        if let Some(own) = taken.by_client.get_mut(&self.client) {
-            *own -= 1;
-            if *own == 0 {
-                taken.by_client.remove(&self.client);
+        let mut usage = self.limit.usage.lock().unwrap_or_else(PoisonError::into_inner);
+        usage.total -= 1;
+        if let Some(client_count) = usage.by_client.get_mut(&self.client) {
+            *client_count -= 1;
+            if *client_count == 0 {
+                usage.by_client.remove(&self.client);
             }
         }
     }
@@ -60,19 +60,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_takes_what_others_may_need_and_what_is_given_back_is_free() {
+    fn limit_leaves_capacity_for_others_and_reuses_released_permits() {
         let limit = ClientLimit::new(12);
-        let all_of = |client| std::iter::from_fn(|| limit.take(client)).collect::<Vec<_>>();
-        let mut greedy = all_of("a");
+        let acquire_all = |client| std::iter::from_fn(|| limit.try_acquire(client)).collect::<Vec<_>>();
+        let mut greedy = acquire_all("a");
         assert_eq!(greedy.len(), 6);
-        let others = [all_of("b"), all_of("c")];
+        let others = [acquire_all("b"), acquire_all("c")];
         assert_eq!(others.each_ref().map(Vec::len), [3, 2], "there is something left for everybody");
-        let last = [limit.take("d"), limit.take("e")];
+        let last = [limit.try_acquire("d"), limit.try_acquire("e")];
         assert_eq!(last.each_ref().map(Option::is_some), [true, false], "that is all");
         greedy.pop();
-        assert!(limit.take("e").is_some());
+        assert!(limit.try_acquire("e").is_some());
         assert!(
-            !limit.taken.lock().expect("counted").by_client.contains_key("e"),
+            !limit.usage.lock().expect("counted").by_client.contains_key("e"),
             "nothing is kept of who has none"
         );
     }

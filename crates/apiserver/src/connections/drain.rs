@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use crate::exchange::respond::{self, Answer};
+use crate::endpoints::respond::{self, ApiResponse};
 
 /// How long after the TLS handshake the first request is still expected.
 const FIRST_REQUEST_WINDOW: Duration = Duration::from_secs(2);
@@ -40,7 +40,7 @@ struct Activity {
 impl Drain {
     /// Starts the window for the first request.
     pub(super) fn handshake_done(&self) {
-        self.activity.send_modify(|now| now.expected_until = Some(Instant::now() + FIRST_REQUEST_WINDOW));
+        self.activity.send_modify(|state| state.expected_until = Some(Instant::now() + FIRST_REQUEST_WINDOW));
     }
 
     pub(super) fn is_started(&self) -> bool {
@@ -48,8 +48,8 @@ impl Drain {
     }
 
     /// Runs a request's handler, for at most [`DRAIN_TIMEOUT`] once the connection is draining.
-    pub(super) async fn track(&self, handler: impl Future<Output = Answer>) -> Answer {
-        self.activity.send_modify(|now| now.pending += 1);
+    pub(super) async fn track(&self, handler: impl Future<Output = ApiResponse>) -> ApiResponse {
+        self.activity.send_modify(|state| state.pending += 1);
         let _pending = PendingRequest(self);
         let expired = async {
             self.started.cancelled().await;
@@ -58,7 +58,7 @@ impl Drain {
         tokio::select! {
             biased;
             response = handler => response,
-            () = expired => respond::refusal(&Status::new(
+            () = expired => respond::error_response(&Status::new(
                 504,
                 "Timeout",
                 "the server is shutting down and the request did not finish in time; it may have been applied",
@@ -70,8 +70,8 @@ impl Drain {
     pub(super) async fn can_shut_down(&self) {
         self.started.cancelled().await;
         let mut activity = self.activity.subscribe();
-        let now = activity.wait_for(|now| now.expected_until.is_some()).await.map(|now| *now);
-        if let Ok(Activity { pending: 0, expected_until: Some(deadline) }) = now {
+        let state = activity.wait_for(|state| state.expected_until.is_some()).await.map(|state| *state);
+        if let Ok(Activity { pending: 0, expected_until: Some(deadline) }) = state {
             let _ = timeout_at(deadline, activity.changed()).await;
         }
     }
@@ -82,9 +82,9 @@ struct PendingRequest<'d>(&'d Drain);
 
 impl Drop for PendingRequest<'_> {
     fn drop(&mut self) {
-        self.0.activity.send_modify(|now| {
-            now.pending -= 1;
-            now.expected_until = Some(Instant::now() + NEXT_REQUEST_WINDOW);
+        self.0.activity.send_modify(|state| {
+            state.pending -= 1;
+            state.expected_until = Some(Instant::now() + NEXT_REQUEST_WINDOW);
         });
     }
 }
@@ -111,7 +111,7 @@ impl OpenConnections {
         let Some(drain) = self.lock().get(&peer).cloned() else { return };
         drain.started.cancel();
         drain.can_shut_down().await;
-        let _ = drain.activity.subscribe().wait_for(|now| now.pending == 0).await;
+        let _ = drain.activity.subscribe().wait_for(|state| state.pending == 0).await;
     }
 }
 
@@ -125,7 +125,7 @@ pub(super) struct Registration {
 impl Drop for Registration {
     fn drop(&mut self) {
         self.all.lock().remove(&self.peer);
-        self.drain.activity.send_modify(|now| now.expected_until = Some(Instant::now()));
+        self.drain.activity.send_modify(|state| state.expected_until = Some(Instant::now()));
     }
 }
 
@@ -149,8 +149,8 @@ mod tests {
             sleep(duration).await;
             respond::json_bytes(StatusCode::OK, "{}")
         });
-        let (took, response) = tokio::join!(drained, request);
-        (response.status().as_u16(), took)
+        let (elapsed, response) = tokio::join!(drained, request);
+        (response.status().as_u16(), elapsed)
     }
 
     #[tokio::test(start_paused = true)]

@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 /// Bounds how many there are at once. Cheap to clone: all clones are one.
 #[derive(Clone)]
 pub(crate) struct HandshakeLimit {
-    most: usize,
+    max_pending: usize,
     state: Arc<Mutex<State>>,
 }
 
@@ -17,33 +17,33 @@ pub(crate) struct HandshakeLimit {
 struct State {
     /// The oldest first. Dropping the sender tells a connection to close.
     waiting: VecDeque<(u64, oneshot::Sender<()>)>,
-    next: u64,
+    next_id: u64,
 }
 
 /// One handshake, until it is dropped.
 pub(crate) struct Handshake {
     limit: HandshakeLimit,
-    number: u64,
-    stays: oneshot::Receiver<()>,
+    id: u64,
+    eviction: oneshot::Receiver<()>,
 }
 
 impl HandshakeLimit {
     /// At most so many at once.
-    pub(crate) fn new(most: usize) -> Self {
-        Self { most, state: Arc::default() }
+    pub(crate) fn new(max_pending: usize) -> Self {
+        Self { max_pending, state: Arc::default() }
     }
 
     /// Begins one more; the oldest makes room where there are too many.
     pub(crate) fn begin(&self) -> Handshake {
-        let (sender, stays) = oneshot::channel();
+        let (sender, eviction) = oneshot::channel();
         let mut state = self.lock();
-        let number = state.next;
-        state.next += 1;
-        if state.waiting.len() >= self.most {
+        let id = state.next_id;
+        state.next_id += 1;
+        if state.waiting.len() >= self.max_pending {
             state.waiting.pop_front();
         }
-        state.waiting.push_back((number, sender));
-        Handshake { limit: self.clone(), number, stays }
+        state.waiting.push_back((id, sender));
+        Handshake { limit: self.clone(), id, eviction }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -53,16 +53,16 @@ impl HandshakeLimit {
 
 impl Handshake {
     /// Resolves when it has to make room for others.
-    pub(crate) async fn displaced(&mut self) {
-        let _ = (&mut self.stays).await;
+    pub(crate) async fn evicted(&mut self) {
+        let _ = (&mut self.eviction).await;
     }
 }
 
 impl Drop for Handshake {
     fn drop(&mut self) {
         let mut state = self.limit.lock();
-        if let Ok(at) = state.waiting.binary_search_by_key(&self.number, |(number, _)| *number) {
-            state.waiting.remove(at);
+        if let Ok(index) = state.waiting.binary_search_by_key(&self.id, |(id, _)| *id) {
+            state.waiting.remove(index);
         }
     }
 }
@@ -74,15 +74,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_oldest_makes_room_and_one_that_is_done_takes_none() {
+    fn oldest_handshake_is_evicted_and_finished_ones_free_slots() {
         let limit = HandshakeLimit::new(2);
-        let is_displaced = |handshake: &mut Handshake| handshake.displaced().now_or_never().is_some();
+        let is_evicted = |handshake: &mut Handshake| handshake.evicted().now_or_never().is_some();
         let [mut first, mut second] = [limit.begin(), limit.begin()];
-        assert!(!is_displaced(&mut first) && !is_displaced(&mut second));
+        assert!(!is_evicted(&mut first) && !is_evicted(&mut second));
         let mut third = limit.begin();
-        assert!(is_displaced(&mut first) && !is_displaced(&mut second) && !is_displaced(&mut third));
+        assert!(is_evicted(&mut first) && !is_evicted(&mut second) && !is_evicted(&mut third));
         drop((first, second));
         let mut fourth = limit.begin();
-        assert!(!is_displaced(&mut third) && !is_displaced(&mut fourth));
+        assert!(!is_evicted(&mut third) && !is_evicted(&mut fourth));
     }
 }

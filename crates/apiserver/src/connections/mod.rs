@@ -7,4 +7,4 @@ pub(crate) mod fairness;
 pub(crate) mod handshakes;
 pub(crate) mod incoming;
 pub(crate) mod serve;
-pub(crate) mod stall;
+pub(crate) mod write_timeout;

@@ -27,11 +27,11 @@ use crate::connections::client_limit::ClientLimit;
 use crate::connections::drain::{DRAIN_TIMEOUT, Drain, Registration};
 use crate::connections::handshakes::{Handshake, HandshakeLimit};
 use crate::connections::incoming::Incoming;
-use crate::connections::stall::Stall;
-use crate::exchange::origin::{self, WRITE_PATIENCE};
-use crate::exchange::respond::Answer;
+use crate::connections::write_timeout::WriteTimeoutStream;
+use crate::endpoints::origin::{self, WATCH_WRITE_TIMEOUT};
+use crate::endpoints::respond::ApiResponse;
 use crate::openapi::http_date;
-use crate::pki::{Issued, Pki};
+use crate::pki::{Certificates, Pki};
 use crate::service::ApiService;
 
 /// Connections at once. One client may have half of them, and further ones are closed.
@@ -48,11 +48,11 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// connections (90 s), so that it is the client who closes.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(120);
 /// A silent HTTP/2 connection is asked for a sign of life this often.
-const KEEP_ALIVE: Duration = Duration::from_secs(30);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(30);
 /// How long the last responses may take to be sent at shutdown.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// A pause when the system has no more file descriptors to accept with.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 
 impl ApiServer {
     /// Serves until `shutdown` resolves, then ends watches and drains every accepted connection.
@@ -65,15 +65,15 @@ impl ApiServer {
         let (tasks, draining) = (TaskTracker::new(), CancellationToken::new());
         let (connections, handshakes) =
             (ClientLimit::new(MAX_CONNECTIONS), HandshakeLimit::new(MAX_HANDSHAKES));
-        let begin = |(stream, address): (TcpStream, SocketAddr)| {
+        let spawn_connection = |(stream, address): (TcpStream, SocketAddr)| {
             let connection = Connection {
                 api: self.clone(),
-                issued: pki.issued(),
-                registration: self.several().connections.register(address, &draining),
+                certificates: pki.certificates(),
+                registration: self.ha_state().connections.register(address, &draining),
                 limit: connections.clone(),
                 address: address.ip(),
             };
-            connection.begin(stream, handshakes.begin(), &tasks);
+            connection.spawn(stream, handshakes.begin(), &tasks);
         };
         tokio::pin!(shutdown);
         loop {
@@ -83,14 +83,14 @@ impl ApiServer {
                 accepted = listener.accept() => accepted,
             };
             match accepted {
-                Ok(accepted) => begin(accepted),
+                Ok(accepted) => spawn_connection(accepted),
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept a connection");
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                    tokio::time::sleep(ACCEPT_BACKOFF).await;
                 }
             }
         }
-        listener.into_backlog().into_iter().for_each(begin);
+        listener.into_backlog().into_iter().for_each(spawn_connection);
         draining.cancel();
         tasks.close();
         self.end_streams();
@@ -102,7 +102,7 @@ impl ApiServer {
 
 struct Connection {
     api: ApiServer,
-    issued: Arc<Issued>,
+    certificates: Arc<Certificates>,
     registration: Registration,
     limit: ClientLimit,
     address: IpAddr,
@@ -110,20 +110,20 @@ struct Connection {
 
 impl Connection {
     /// Serves it beside others. Nothing here depends on where it came from: it is compiled in this crate alone.
-    fn begin(self, stream: TcpStream, handshake: Handshake, tasks: &TaskTracker) {
-        let cut = self.api.several().cut.clone();
+    fn spawn(self, stream: TcpStream, handshake: Handshake, tasks: &TaskTracker) {
+        let abort = self.api.ha_state().abort.clone();
         tasks.spawn(async move {
-            cut.run_until_cancelled(self.run(stream, handshake)).await;
+            abort.run_until_cancelled(self.run(stream, handshake)).await;
         });
     }
 
-    async fn run(self, stream: TcpStream, mut begun: Handshake) {
+    async fn run(self, stream: TcpStream, mut handshake_guard: Handshake) {
         if let Err(error) = stream.set_nodelay(true) {
             tracing::debug!(%error, "a connection without TCP_NODELAY");
         }
         let handshake = tokio::time::timeout(
             HANDSHAKE_TIMEOUT,
-            TlsAcceptor::from(Arc::clone(&self.issued.server)).accept(KeepAlive::new(stream)),
+            TlsAcceptor::from(Arc::clone(&self.certificates.server)).accept(KeepAlive::new(stream)),
         );
         let tls = tokio::select! {
             biased;
@@ -132,18 +132,18 @@ impl Connection {
                 Ok(Err(error)) => return tracing::debug!(%error, "a TLS handshake failed"),
                 Err(_) => return,
             },
-            () = begun.displaced() => return tracing::debug!(address = %self.address, "too many handshakes"),
+            () = handshake_guard.evicted() => return tracing::debug!(address = %self.address, "too many handshakes"),
         };
-        drop(begun);
+        drop(handshake_guard);
         let chain = tls.get_ref().1.peer_certificates().unwrap_or_default();
-        let client = Client::of(chain, &*self.issued.clients, self.api.clock().now());
+        let client = Client::from_chain(chain, &*self.certificates.client_verifier, self.api.clock().now());
         // Without a certificate it is whoever is where it comes from.
-        let who = match client.user.is_anonymous() || client.is_refused(self.api.clock().now()) {
+        let client_key = match client.user.is_anonymous() || client.is_rejected(self.api.clock().now()) {
             true => self.address.to_string(),
             false => client.user.name.clone(),
         };
-        let Some(_permit) = self.limit.take(&who) else {
-            return tracing::warn!(who, "too many connections of one client");
+        let Some(_permit) = self.limit.try_acquire(&client_key) else {
+            return tracing::warn!(client_key, "too many connections of one client");
         };
         let (origin, service) = self.api.connection(client);
         let is_h2 = tls.get_ref().1.alpn_protocol() == Some(b"h2");
@@ -153,12 +153,12 @@ impl Connection {
         let builder = if is_h2 { builder().http2_only() } else { builder().http1_only() };
         let connection = builder
             .serve_connection_with_upgrades(
-                TokioIo::new(Stall::new(tls, WRITE_PATIENCE, Arc::clone(&origin))),
+                TokioIo::new(WriteTimeoutStream::new(tls, WATCH_WRITE_TIMEOUT, Arc::clone(&origin))),
                 service,
             )
             .into_owned();
         tokio::pin!(connection);
-        let served = async {
+        let serving = async {
             tokio::select! {
                 biased;
                 outcome = connection.as_mut() => return outcome.map_err(|error| error.to_string()),
@@ -167,7 +167,7 @@ impl Connection {
             connection.as_mut().graceful_shutdown();
             connection.await.map_err(|error| error.to_string())
         };
-        serve_until_stuck(served, &origin).await;
+        serve_until_stuck(serving, &origin).await;
     }
 }
 
@@ -180,9 +180,9 @@ struct DrainingService {
 }
 
 impl hyper::service::Service<Request<body::Incoming>> for DrainingService {
-    type Response = Answer;
+    type Response = ApiResponse;
     type Error = Infallible;
-    type Future = BoxFuture<'static, Result<Answer, Infallible>>;
+    type Future = BoxFuture<'static, Result<ApiResponse, Infallible>>;
 
     fn call(&self, request: Request<body::Incoming>) -> Self::Future {
         let handler: Self::Future = tower::Service::call(&mut self.inner.clone(), request);
@@ -208,15 +208,15 @@ impl hyper::service::Service<Request<body::Incoming>> for DrainingService {
 
 /// Serves the connection to its end, or until something that it carries is stuck: dropping it cuts its client off.
 async fn serve_until_stuck<E: Display>(
-    served: impl Future<Output = Result<(), E>>,
+    serving: impl Future<Output = Result<(), E>>,
     origin: &origin::Connection,
 ) {
     tokio::select! {
         biased;
-        outcome = served => if let Err(error) = outcome {
+        outcome = serving => if let Err(error) = outcome {
             tracing::debug!(%error, "a connection broke");
         },
-        () = origin.stuck() => tracing::debug!("a client takes nothing of what is sent to it"),
+        () = origin.stalled() => tracing::debug!("a client takes nothing of what is sent to it"),
     }
 }
 
@@ -232,7 +232,7 @@ fn builder() -> auto::Builder<TokioExecutor> {
         .timer(TokioTimer::new())
         .max_concurrent_streams(MAX_STREAMS)
         .max_header_list_size(MAX_HEADER_BYTES as u32)
-        .keep_alive_interval(KEEP_ALIVE);
+        .keep_alive_interval(KEEP_ALIVE_INTERVAL);
     builder
 }
 

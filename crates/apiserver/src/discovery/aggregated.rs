@@ -4,24 +4,26 @@ use http::header::{CACHE_CONTROL, HeaderValue, VARY};
 use registry::{Catalogue, Kind};
 use serde_json::{Value, json};
 
-use super::{Others, groups, is_namespaced, kinds_of, parts, shown, verbs, versions};
+use super::{
+    AggregatedApis, groups, is_namespaced, kinds_of, subresource_info, subresources, verbs, versions,
+};
 use crate::api::Request;
-use crate::exchange::conditional;
-use crate::exchange::respond::Answer;
-use crate::exchange::route::path_word;
+use crate::endpoints::conditional;
+use crate::endpoints::respond::ApiResponse;
+use crate::endpoints::route::path_segment;
 
 /// The document in this version of its form: of the core group, or of the named ones and those that others have.
 pub(super) fn list(
     kinds: &Catalogue,
-    others: Option<&Others<'_>>,
+    aggregated_apis: Option<&AggregatedApis<'_>>,
     request: &Request,
     version: &str,
-) -> Answer {
-    let items: Vec<Value> = match others {
+) -> ApiResponse {
+    let items: Vec<Value> = match aggregated_apis {
         None => vec![aggregated_group(kinds, None, "")],
-        Some(others) => {
-            let names = groups(kinds).into_iter().chain(others.groups(kinds));
-            names.map(|name| aggregated_group(kinds, Some(others), name)).collect()
+        Some(aggregated_apis) => {
+            let names = groups(kinds).into_iter().chain(aggregated_apis.groups(kinds));
+            names.map(|name| aggregated_group(kinds, Some(aggregated_apis), name)).collect()
         }
     };
     let list = json!({"kind": "APIGroupDiscoveryList", "apiVersion": format!("apidiscovery.k8s.io/{version}"),
@@ -32,13 +34,13 @@ pub(super) fn list(
         "application/json;g=apidiscovery.k8s.io;v=v2beta1;as=APIGroupDiscoveryList"
     };
     let bytes = serde_json::to_vec(&list).expect("a JSON value can be written");
-    let mut answer = conditional::typed(request, media_type, bytes);
-    answer.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("public"));
-    answer.headers_mut().insert(VARY, HeaderValue::from_static("Accept"));
-    answer
+    let mut response = conditional::typed(request, media_type, bytes);
+    response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("public"));
+    response.headers_mut().insert(VARY, HeaderValue::from_static("Accept"));
+    response
 }
 
-fn aggregated_group(kinds: &Catalogue, others: Option<&Others<'_>>, group: &str) -> Value {
+fn aggregated_group(kinds: &Catalogue, aggregated_apis: Option<&AggregatedApis<'_>>, group: &str) -> Value {
     let mut versions: Vec<Value> = versions(kinds, group)
         .into_iter()
         .map(|version| {
@@ -47,12 +49,18 @@ fn aggregated_group(kinds: &Catalogue, others: Option<&Others<'_>>, group: &str)
             json!({"version": version, "resources": resources, "freshness": "Current"})
         })
         .collect();
-    let theirs = others.map(|others| others.of_group(kinds, group)).unwrap_or_default();
-    for server in theirs {
-        let offer = others.map(|others| others.told.of(server)).unwrap_or_default();
+    let servers = aggregated_apis
+        .map(|aggregated_apis| aggregated_apis.servers_for_group(kinds, group))
+        .unwrap_or_default();
+    for server in servers {
+        let discovered = aggregated_apis
+            .map(|aggregated_apis| aggregated_apis.discovery_cache.get(server))
+            .unwrap_or_default();
         let freshness = if server.trouble.is_none() { "Current" } else { "Stale" };
-        versions.push(json!({"version": server.version, "resources": told_resources(&offer.resources),
-            "freshness": freshness}));
+        versions.push(
+            json!({"version": server.version, "resources": convert_resource_list(&discovered.resources),
+            "freshness": freshness}),
+        );
     }
     let metadata = if group.is_empty() { json!({}) } else { json!({"name": group}) };
     json!({"metadata": metadata, "versions": versions})
@@ -60,35 +68,35 @@ fn aggregated_group(kinds: &Catalogue, others: Option<&Others<'_>>, group: &str)
 
 /// The resources of an `APIResourceList`, in the words of this document
 /// (upstream: `endpoints.ConvertGroupVersionIntoToDiscovery`).
-fn told_resources(list: &Value) -> Vec<Value> {
+fn convert_resource_list(list: &Value) -> Vec<Value> {
     let all = || list["resources"].as_array().into_iter().flatten();
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let kind = |resource: &Value| json!({"group": text(&resource["group"]), "version": text(&resource["version"]), "kind": text(&resource["kind"])});
-    let whole = all().filter(|resource| !text(&resource["name"]).contains('/'));
-    whole
+    let top_level = all().filter(|resource| !text(&resource["name"]).contains('/'));
+    top_level
         .map(|resource| {
             let name = text(&resource["name"]);
             let scope = if resource["namespaced"] == true { "Namespaced" } else { "Cluster" };
             let singular = match text(&resource["singularName"]) {
-                said if said.is_empty() => text(&resource["kind"]).to_lowercase(),
-                said => said,
+                declared if declared.is_empty() => text(&resource["kind"]).to_lowercase(),
+                declared => declared,
             };
-            let mut shown = json!({"resource": name, "responseKind": kind(resource), "scope": scope,
+            let mut entry = json!({"resource": name, "responseKind": kind(resource), "scope": scope,
                 "singularResource": singular, "verbs": resource["verbs"]});
             for field in ["shortNames", "categories"] {
                 if resource[field].is_array() {
-                    shown[field] = resource[field].clone();
+                    entry[field] = resource[field].clone();
                 }
             }
             let parts = all().filter_map(|part| {
-                let word = text(&part["name"]).strip_prefix(&format!("{name}/"))?.to_owned();
-                Some(json!({"subresource": word, "verbs": part["verbs"], "responseKind": kind(part)}))
+                let subresource_name = text(&part["name"]).strip_prefix(&format!("{name}/"))?.to_owned();
+                Some(json!({"subresource": subresource_name, "verbs": part["verbs"], "responseKind": kind(part)}))
             });
             let parts: Vec<Value> = parts.collect();
             if !parts.is_empty() {
-                shown["subresources"] = parts.into();
+                entry["subresources"] = parts.into();
             }
-            shown
+            entry
         })
         .collect()
 }
@@ -96,9 +104,9 @@ fn told_resources(list: &Value) -> Vec<Value> {
 fn aggregated_resource(kind: &'static Kind) -> Value {
     // What is of the version that it stands in does not name it again, as upstream has it.
     let response_kind =
-        |group: &str, version: &str, of: &str| match (group, version) == (kind.group, kind.version) {
-            true => json!({"group": "", "version": "", "kind": of}),
-            false => json!({"group": group, "version": version, "kind": of}),
+        |group: &str, version: &str, kind_name: &str| match (group, version) == (kind.group, kind.version) {
+            true => json!({"group": "", "version": "", "kind": kind_name}),
+            false => json!({"group": group, "version": version, "kind": kind_name}),
         };
     let mut resource = json!({
         "resource": kind.plural, "responseKind": response_kind(kind.group, kind.version, kind.kind),
@@ -111,12 +119,12 @@ fn aggregated_resource(kind: &'static Kind) -> Value {
     if !kind.categories.is_empty() {
         resource["categories"] = json!(kind.categories);
     }
-    let parts: Vec<Value> = parts(kind)
+    let parts: Vec<Value> = subresources(kind)
         .into_iter()
         .map(|part| {
-            let shown = shown(kind, part);
-            json!({"subresource": path_word(part), "verbs": shown.verbs,
-                "responseKind": response_kind(shown.group, shown.version, shown.kind)})
+            let entry = subresource_info(kind, part);
+            json!({"subresource": path_segment(part), "verbs": entry.verbs,
+                "responseKind": response_kind(entry.group, entry.version, entry.kind)})
         })
         .collect();
     if !parts.is_empty() {

@@ -12,20 +12,20 @@ use serde_json::{Value, json};
 use super::update::check_name;
 use crate::api::{ApiServer, Request};
 use crate::authz;
-use crate::exchange::content;
-use crate::exchange::options::WriteOptions;
-use crate::exchange::respond::Answer;
-use crate::exchange::route::Target;
+use crate::endpoints::content;
+use crate::endpoints::options::WriteOptions;
+use crate::endpoints::respond::ApiResponse;
+use crate::endpoints::route::Target;
 use crate::objects::codec::Stored;
-use crate::objects::life::{self, Part};
 use crate::objects::ownership::{self, Author};
+use crate::objects::rest::{self, UpdateScope};
 use crate::objects::storage::Update;
 
 /// How often who lost a race to make or to change the object looks again.
 const MAX_ATTEMPTS: usize = 3;
 
 /// A request to apply, read.
-struct Configuration<'a> {
+struct ApplyRequest<'a> {
     object: Value,
     manager: &'a str,
     force: bool,
@@ -37,20 +37,20 @@ pub(crate) async fn apply(
     api: &ApiServer,
     request: &Request,
     target: &Target,
-    part: Part,
-) -> Result<Answer, Status> {
+    part: UpdateScope,
+) -> Result<ApiResponse, Status> {
     let mut warnings = Vec::new();
     let served = request.version.map_or(target.kind, |version| &version.served);
-    let mut config = Configuration::read(request, &served.api_version(), served.kind, &mut warnings)?;
+    let mut config = ApplyRequest::read(request, &served.api_version(), served.kind, &mut warnings)?;
     if let Some(version) = request.version {
         // A copy: what a whole object would have besides is not applied.
-        let mut whole = config.object.clone();
-        content::check_shape(&mut whole, config.options.field_validation, Vec::new(), &mut warnings)?;
+        let mut copy = config.object.clone();
+        content::check_schema(&mut copy, config.options.field_validation, Vec::new(), &mut warnings)?;
         version.to_stored(&mut config.object);
     }
-    life::keep_only_written(target.kind, part, &mut config.object);
+    rest::drop_reset_fields(target.kind, part, &mut config.object);
     let (code, stored) = config.write(api, target, part, &mut warnings).await?;
-    super::show(api, request, target, code, &stored, &warnings).await
+    super::object_response(api, request, target, code, &stored, &warnings).await
 }
 
 /// Applies a Scale: the object with the replicas that it says, which are all that the manager owns by this path.
@@ -60,10 +60,10 @@ pub(crate) async fn apply_scale(
     target: &Target,
     warnings: &mut Vec<String>,
 ) -> Result<Stored, Status> {
-    let mut config = Configuration::read(request, "autoscaling/v1", "Scale", warnings)?;
+    let mut config = ApplyRequest::read(request, "autoscaling/v1", "Scale", warnings)?;
     // Before its form is that of Go's types, in which zero is as good as absent.
     let replicas = config.object["spec"]["replicas"].as_i64();
-    content::check_shape(&mut config.object, config.options.field_validation, Vec::new(), warnings)?;
+    content::check_schema(&mut config.object, config.options.field_validation, Vec::new(), warnings)?;
     let mut scaled = json!({"apiVersion": target.kind.api_version(), "kind": target.kind.kind, "spec": {}});
     scaled["metadata"] = config.object["metadata"].take();
     if let Some(replicas) = replicas {
@@ -71,11 +71,14 @@ pub(crate) async fn apply_scale(
     }
     config.object = scaled;
     // What is not there is not made: a Scale is no whole object.
-    let update = config.update(target, Part::Main, warnings);
-    Ok(api.update(update, |old, said| config.put_into(api, target, Some(old), said)).await?.into_stored())
+    let update = config.update(target, UpdateScope::Main, warnings);
+    Ok(api
+        .update(update, |old, attempt_warnings| config.merge_into(api, target, Some(old), attempt_warnings))
+        .await?
+        .into_stored())
 }
 
-impl<'a> Configuration<'a> {
+impl<'a> ApplyRequest<'a> {
     /// Reads a configuration of this kind of object.
     fn read(
         request: &'a Request,
@@ -84,19 +87,19 @@ impl<'a> Configuration<'a> {
         warnings: &mut Vec<String>,
     ) -> Result<Self, Status> {
         let options = WriteOptions::from_request(request)?;
-        let manager = ownership::applier(request)?;
+        let manager = ownership::apply_manager(request)?;
         let object = content::decode_applied(request, options.field_validation, warnings)?;
-        let said = |field: &str| object[field].as_str().unwrap_or_default();
-        if said("apiVersion") != api_version {
+        let string_field = |field: &str| object[field].as_str().unwrap_or_default();
+        if string_field("apiVersion") != api_version {
             return Err(Status::bad_request(format!(
                 "Incorrect version specified in apply patch. Specified patch version: {}, expected: {api_version}",
-                said("apiVersion")
+                string_field("apiVersion")
             )));
         }
-        if said("kind") != kind {
+        if string_field("kind") != kind {
             return Err(Status::bad_request(format!(
                 "the kind in the apply patch ({}) does not match the kind of the path ({kind})",
-                said("kind")
+                string_field("kind")
             )));
         }
         if !object["metadata"]["managedFields"].is_null() {
@@ -112,38 +115,48 @@ impl<'a> Configuration<'a> {
         &self,
         api: &ApiServer,
         target: &Target,
-        part: Part,
+        part: UpdateScope,
         warnings: &mut Vec<String>,
     ) -> Result<(StatusCode, Stored), Status> {
         for attempt in 1.. {
             let update = self.update(target, part, warnings);
-            match api.update(update, |old, said| self.put_into(api, target, Some(old), said)).await {
-                Err(status) if status.reason == "NotFound" && part == Part::Main => {}
-                done => return Ok((StatusCode::OK, done?.into_stored())),
+            match api
+                .update(update, |old, attempt_warnings| {
+                    self.merge_into(api, target, Some(old), attempt_warnings)
+                })
+                .await
+            {
+                Err(status) if status.reason == "NotFound" && part == UpdateScope::Main => {}
+                result => return Ok((StatusCode::OK, result?.into_stored())),
             }
             if !self.object.uid().is_empty() {
-                let why = format!(
+                let reason = format!(
                     "uid mismatch: the provided object specified uid {}, and no existing object was found",
                     self.object.uid()
                 );
-                return Err(Status::conflict(&target.kind.resource(), &target.name, &why));
+                return Err(Status::conflict(&target.kind.resource(), &target.name, &reason));
             }
             authz::authorize_creation(api, &self.author, target).await?;
-            let object = self.put_into(api, target, None, warnings)?;
-            match api.make(target, object, self.options.dry_run, &self.author, warnings).await {
+            let object = self.merge_into(api, target, None, warnings)?;
+            match api.create_object(target, object, self.options.dry_run, &self.author, warnings).await {
                 // Somebody else made it in between.
                 Err(status) if status.reason == "AlreadyExists" && attempt < MAX_ATTEMPTS => {}
-                made => return Ok((StatusCode::CREATED, made?)),
+                created => return Ok((StatusCode::CREATED, created?)),
             }
         }
         unreachable!("the last attempt returns")
     }
 
-    fn update<'u>(&'u self, target: &'u Target, part: Part, warnings: &'u mut Vec<String>) -> Update<'u> {
-        Update { target, part, dry_run: self.options.dry_run, author: &self.author, warnings }
+    fn update<'u>(
+        &'u self,
+        target: &'u Target,
+        scope: UpdateScope,
+        warnings: &'u mut Vec<String>,
+    ) -> Update<'u> {
+        Update { target, scope, dry_run: self.options.dry_run, author: &self.author, warnings }
     }
 
-    fn put_into(
+    fn merge_into(
         &self,
         api: &ApiServer,
         target: &Target,
@@ -160,21 +173,21 @@ impl<'a> Configuration<'a> {
             ))
         })?;
         let mut object = apply::apply(live, &self.object, self.force, &writer)
-            .map_err(|refusal| refused(target, refusal))?;
+            .map_err(|error| error_status(target, error))?;
         live.map_or(Ok(()), |live| footprint::check_growth(live, &object)).map_err(content::too_large)?;
         check_name(target, &object)?;
         content::check_kind(target.kind, &mut object, self.options.field_validation, Vec::new(), warnings)?;
         if let Some(custom) = &custom {
             // Upstream drops nulls while decoding an object, a step that an applied configuration skips.
-            life::refuse_invalid(target.kind, &object, &custom.schema.check_nulls(&object))?;
+            rest::reject_invalid(target.kind, &object, &custom.schema.check_nulls(&object))?;
         }
         Ok(object)
     }
 }
 
 /// Upstream: `managedfields.NewConflictError`; what is no configuration is told as its typed conversion tells it.
-fn refused(target: &Target, refusal: ApplyError) -> Status {
-    match refusal {
+fn error_status(target: &Target, error: ApplyError) -> Status {
+    match error {
         ApplyError::Conflicts(conflicts) => {
             let causes: Vec<Value> = conflicts
                 .iter()
@@ -184,10 +197,11 @@ fn refused(target: &Target, refusal: ApplyError) -> Status {
             status.details = json!({"causes": causes});
             status
         }
-        ApplyError::Malformed(why) => {
+        ApplyError::Malformed(reason) => {
             let Target { kind, namespace, name, .. } = target;
-            let about = format!("{namespace}/{name}; {}/{}, Kind={}", kind.group, kind.version, kind.kind);
-            Status::new(500, "", format!("failed to create typed patch object ({about}): {why}"))
+            let object_ref =
+                format!("{namespace}/{name}; {}/{}, Kind={}", kind.group, kind.version, kind.kind);
+            Status::new(500, "", format!("failed to create typed patch object ({object_ref}): {reason}"))
         }
     }
 }

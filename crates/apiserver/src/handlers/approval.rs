@@ -7,16 +7,20 @@ use registry::rbac::Attributes;
 use super::status;
 use crate::api::{ApiServer, Request};
 use crate::authz;
-use crate::exchange::respond::Answer;
-use crate::exchange::route::Target;
+use crate::endpoints::respond::ApiResponse;
+use crate::endpoints::route::Target;
 use crate::objects::codec;
-use crate::objects::life::Part;
+use crate::objects::rest::UpdateScope;
 
-pub(crate) async fn approval(api: &ApiServer, request: &Request, target: &Target) -> Result<Answer, Status> {
+pub(crate) async fn approval(
+    api: &ApiServer,
+    request: &Request,
+    target: &Target,
+) -> Result<ApiResponse, Status> {
     if request.method != Method::GET {
         authorize(api, request, target, "approve").await?;
     }
-    status::part(api, request, target, Part::Approval).await
+    status::handle_part(api, request, target, UpdateScope::Approval).await
 }
 
 /// Who grants requests, or signs them, needs the right to do so for the signer that they name, or for all of its domain
@@ -27,16 +31,16 @@ pub(super) async fn authorize(
     target: &Target,
     verb: &'static str,
 ) -> Result<(), Status> {
-    let asked = codec::decode(&api.read(target).await?)?;
-    let signer = asked["spec"]["signerName"].as_str().unwrap_or_default();
+    let csr = codec::decode(&api.read(target).await?)?;
+    let signer = csr["spec"]["signerName"].as_str().unwrap_or_default();
     let domain = format!("{}/*", signer.split('/').next().unwrap_or_default());
     for name in [signer, &domain] {
         let (group, resource) = (target.kind.group, "signers");
-        let right = Attributes { verb, group, resource, name, ..Attributes::default() };
-        if authz::decide(api, &request.user, &right).await?.allowed {
+        let attributes = Attributes { verb, group, resource, name, ..Attributes::default() };
+        if authz::decide(api, &request.user, &attributes).await?.allowed {
             return Ok(());
         }
     }
-    let why = format!("user not permitted to {verb} requests with signerName {signer:?}");
-    Err(Status::forbidden(&target.kind.resource(), &target.name, &why))
+    let reason = format!("user not permitted to {verb} requests with signerName {signer:?}");
+    Err(Status::forbidden(&target.kind.resource(), &target.name, &reason))
 }

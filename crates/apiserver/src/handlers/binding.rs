@@ -10,27 +10,31 @@ use serde_json::{Value, json};
 use super::token;
 use crate::api::{ApiServer, Request};
 use crate::authz;
-use crate::exchange::content;
-use crate::exchange::options::WriteOptions;
-use crate::exchange::respond::{self, Answer};
-use crate::exchange::route::Target;
-use crate::objects::life::{self, Part};
+use crate::endpoints::content;
+use crate::endpoints::options::WriteOptions;
+use crate::endpoints::respond::{self, ApiResponse};
+use crate::endpoints::route::Target;
 use crate::objects::ownership::Author;
+use crate::objects::rest::{self, UpdateScope};
 use crate::objects::storage::Update;
 
 /// What is bound stands in the path, or in the Binding alone.
-pub(crate) async fn binding(api: &ApiServer, request: &Request, target: &Target) -> Result<Answer, Status> {
+pub(crate) async fn binding(
+    api: &ApiServer,
+    request: &Request,
+    target: &Target,
+) -> Result<ApiResponse, Status> {
     let options = WriteOptions::from_request(request)?;
     let mut warnings = Vec::new();
     let mut binding = content::decode(request, "v1", "Binding", options.field_validation, &mut warnings)?;
-    let mut named = target.clone();
+    let mut pod_target = target.clone();
     if target.subresource.is_none() {
-        let mut bound = registry::KINDS.iter().filter(|kind| kind.has(Subresource::Binding));
-        named.kind = bound.next().ok_or_else(Status::no_such_path)?;
-        named.subresource = Some(Subresource::Binding);
-        binding.name().clone_into(&mut named.name);
+        let mut bindable_kinds = registry::KINDS.iter().filter(|kind| kind.has(Subresource::Binding));
+        pod_target.kind = bindable_kinds.next().ok_or_else(Status::no_such_path)?;
+        pod_target.subresource = Some(Subresource::Binding);
+        binding.name().clone_into(&mut pod_target.name);
     }
-    let target = &named;
+    let target = &pod_target;
     if binding["target"]["name"].as_str().unwrap_or_default().is_empty() {
         return Err(Status::bad_request("target.name: Required value: the name of a node"));
     }
@@ -39,35 +43,40 @@ pub(crate) async fn binding(api: &ApiServer, request: &Request, target: &Target)
     }
     if let Some(annotations) = binding.meta_map("annotations") {
         // A Binding's annotations are copied to the pod.
-        let old = api.recent().read(&api.read(target).await?)?;
+        let old = api.object_cache().read(&api.read(target).await?)?;
         let mut new = Value::clone(&old);
         merge::apply(&mut new, &json!({"metadata": {"annotations": annotations}}));
         authz::authorize_snapshot_commands(api, &request.user, target, &new, &old).await?;
     }
-    api.admit_posted(request, target, &mut binding, options.dry_run, &mut warnings).await?;
-    let node = token::node(api, &binding["target"]["name"]).await?;
+    api.admit_subresource_create(request, target, &mut binding, options.dry_run, &mut warnings).await?;
+    let node = token::find_node(api, &binding["target"]["name"]).await?;
     let resource = target.kind.resource();
     let author = &Author::Server;
-    let update =
-        Update { target, part: Part::Given, dry_run: options.dry_run, author, warnings: &mut warnings };
-    let refuse = |why: String| Status::conflict(&format!("{resource}/binding"), &target.name, &why);
+    let update = Update {
+        target,
+        scope: UpdateScope::Unrestricted,
+        dry_run: options.dry_run,
+        author,
+        warnings: &mut warnings,
+    };
+    let conflict = |reason: String| Status::conflict(&format!("{resource}/binding"), &target.name, &reason);
     let change = |old: &Value, _: &mut Vec<String>| {
         // It may be about an earlier object of that name.
         let versions = [binding.resource_version(), old.resource_version()];
-        life::check_precondition("UID", binding.uid(), old.uid())
-            .and_then(|()| life::check_precondition("ResourceVersion", versions[0], versions[1]))
-            .map_err(refuse)?;
+        rest::check_precondition("UID", binding.uid(), old.uid())
+            .and_then(|()| rest::check_precondition("ResourceVersion", versions[0], versions[1]))
+            .map_err(conflict)?;
         let mut new = old.clone();
         target
             .kind
             .strategy
             .pod_parts()
             .bind(&mut new, &binding, node.as_ref(), request.clock.now())
-            .map_err(refuse)?;
+            .map_err(conflict)?;
         Ok(new)
     };
     api.update(update, change).await?;
     let success =
         json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "code": 201});
-    Ok(respond::warn(respond::json_value(StatusCode::CREATED, &success), &warnings))
+    Ok(respond::with_warnings(respond::json_value(StatusCode::CREATED, &success), &warnings))
 }

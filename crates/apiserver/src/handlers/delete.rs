@@ -12,12 +12,12 @@ use store::{Durability, Error, Expect};
 
 use crate::api::{ApiServer, Request};
 use crate::authz::restriction;
-use crate::exchange::options::{DeleteOptions, Propagation};
-use crate::exchange::respond::{self, Answer};
-use crate::exchange::route::Target;
+use crate::endpoints::options::{DeleteOptions, Propagation};
+use crate::endpoints::respond::{self, ApiResponse};
+use crate::endpoints::route::Target;
 use crate::objects::codec::{self, Stored};
 use crate::objects::custom;
-use crate::objects::life::{self, Part};
+use crate::objects::rest::{self, UpdateScope};
 use crate::objects::storage::{self, Outcome};
 
 /// The garbage collector frees the dependents and then takes this finalizer off.
@@ -27,38 +27,43 @@ const FOREGROUND: &str = "foregroundDeletion";
 /// How often a delete that lost a race is tried again before the client hears of it.
 const MAX_ATTEMPTS: usize = 16;
 
-pub(crate) async fn delete(api: &ApiServer, request: &Request, target: &Target) -> Result<Answer, Status> {
+pub(crate) async fn delete(
+    api: &ApiServer,
+    request: &Request,
+    target: &Target,
+) -> Result<ApiResponse, Status> {
     let options = DeleteOptions::from_request(request)?;
-    restriction::admit_end(api, &request.user, target, Operation::Delete, &options).await?;
-    api.judge_deletion(target, &request.user, &options).await?;
+    restriction::admit_deletion(api, &request.user, target, Operation::Delete, &options).await?;
+    api.check_deletion_policies(target, &request.user, &options).await?;
     let warning = target.kind.semantics.delete_warning.filter(|_| options.propagation.is_none());
     let mut warnings = Vec::new();
     match delete_object(api, target, &options, &mut warnings).await? {
         Outcome::Kept(stored) => {
             warnings.extend(warning.map(str::to_owned));
-            super::show(api, request, target, StatusCode::OK, &stored, &warnings).await
+            super::object_response(api, request, target, StatusCode::OK, &stored, &warnings).await
         }
         Outcome::Removed(stored) => {
-            let mut gone = codec::decode(&stored)?;
+            let mut deleted = codec::decode(&stored)?;
             if target.kind.semantics.returns_deleted_object {
-                if target.kind.strategy.grace_period(&gone, None).is_some() && !gone.is_terminating() {
+                if target.kind.strategy.grace_period(&deleted, None).is_some() && !deleted.is_terminating() {
                     // So that nobody takes it for one that stays: upstream marks it before it goes.
-                    life::mark_terminating(target.kind, &mut gone, api.clock().now(), 0);
+                    rest::mark_terminating(target.kind, &mut deleted, api.clock().now(), 0);
                 }
-                let stored = Stored { bytes: codec::encode(target.kind, &gone), ..stored };
-                return super::show(api, request, target, StatusCode::OK, &stored, &warnings).await;
+                let stored = Stored { bytes: codec::encode(target.kind, &deleted), ..stored };
+                return super::object_response(api, request, target, StatusCode::OK, &stored, &warnings)
+                    .await;
             }
             let success = json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success",
-                "details": {"name": target.name, "group": target.kind.group, "kind": target.kind.plural, "uid": gone.uid()}});
-            Ok(respond::warn(respond::json_value(StatusCode::OK, &success), &warnings))
+                "details": {"name": target.name, "group": target.kind.group, "kind": target.kind.plural, "uid": deleted.uid()}});
+            Ok(respond::with_warnings(respond::json_value(StatusCode::OK, &success), &warnings))
         }
     }
 }
 
 /// What a delete does to the object as it is now.
-enum Step {
+enum DeleteAction {
     /// Its deletion is under way already and nothing changes.
-    Nothing,
+    NoChange,
     /// It is marked and waits.
     Mark(Value),
     /// It goes now.
@@ -72,63 +77,63 @@ pub(crate) async fn delete_object(
     options: &DeleteOptions,
     warnings: &mut Vec<String>,
 ) -> Result<Outcome, Status> {
-    delete_noting(api, target, options, |_, _| {}, warnings).await
+    delete_with_hook(api, target, options, |_, _| {}, warnings).await
 }
 
-/// [`delete_object`]; an object that does not go at once is told by `note`, with the mark of its deletion, why.
-pub(crate) async fn delete_noting(
+/// [`delete_object`]; an object that does not go at once is told by `on_mark`, with the mark of its deletion, why.
+pub(crate) async fn delete_with_hook(
     api: &ApiServer,
     target: &Target,
     options: &DeleteOptions,
-    note: fn(&mut Value, Timestamp),
+    on_mark: fn(&mut Value, Timestamp),
     warnings: &mut Vec<String>,
 ) -> Result<Outcome, Status> {
-    let outcome = delete_as(api, target, options, note, warnings).await;
+    let outcome = delete_in_version(api, target, options, on_mark, warnings).await;
     match outcome {
         // Whoever removes an operator with all that it has made removes the webhook, too.
-        Err(status) if custom::is_unconverted(&status) => match api.in_stored_version(target).await? {
-            Some(stored) => delete_as(api, &stored, options, note, warnings).await,
+        Err(status) if custom::is_conversion_error(&status) => match api.in_stored_version(target).await? {
+            Some(stored) => delete_in_version(api, &stored, options, on_mark, warnings).await,
             None => Err(status),
         },
         outcome => outcome,
     }
 }
 
-async fn delete_as(
+async fn delete_in_version(
     api: &ApiServer,
     target: &Target,
     options: &DeleteOptions,
-    note: fn(&mut Value, Timestamp),
+    on_mark: fn(&mut Value, Timestamp),
     warnings: &mut Vec<String>,
 ) -> Result<Outcome, Status> {
-    if let Some(why) = target.kind.strategy.forbids_delete(&target.name) {
-        return Err(Status::forbidden(&target.kind.resource(), &target.name, why));
+    if let Some(reason) = target.kind.strategy.forbids_delete(&target.name) {
+        return Err(Status::forbidden(&target.kind.resource(), &target.name, reason));
     }
     for _ in 0..MAX_ATTEMPTS {
         let current = api.read(target).await?;
-        let object = api.recent().take(&current)?;
+        let object = api.object_cache().take(&current)?;
         check_preconditions(target, &object, options)?;
         // Who asks for what is under way already changes nothing, or ends a wait.
         if !object.is_terminating() || options.grace_period_seconds == Some(0) {
             api.admit_deletion(target, options, &object, warnings).await?;
         }
         let now = api.clock().now();
-        let done = match plan(target, object, options, now) {
-            Step::Nothing => return Ok(Outcome::Kept(current)),
-            Step::Remove if options.dry_run => return Ok(Outcome::Removed(current)),
-            Step::Remove => {
+        let result = match plan(target, object, options, now) {
+            DeleteAction::NoChange => return Ok(Outcome::Kept(current)),
+            DeleteAction::Remove if options.dry_run => return Ok(Outcome::Removed(current)),
+            DeleteAction::Remove => {
                 let expect = Expect::Revision(current.revision);
                 let removed = api.write(&target.key(), None, expect, durability(target, options)).await;
                 removed.map(|revision| Outcome::Removed(Stored { revision, ..current }))
             }
-            Step::Mark(mut marked) => {
-                note(&mut marked, now);
+            DeleteAction::Mark(mut marked) => {
+                on_mark(&mut marked, now);
                 mark(api, target, marked, &current, options).await?.map(Outcome::Kept)
             }
         };
-        match done {
+        match result {
             Err(Error::Conflict { .. }) => {}
-            other => return other.map_err(|e| storage::refused(target, e)),
+            other => return other.map_err(|e| storage::error_status(target, e)),
         }
     }
     Err(Status::stale(&target.kind.resource(), &target.name))
@@ -149,7 +154,7 @@ async fn mark(
     let written = api.write(&target.key(), Some(bytes.clone()), expect, durability(target, options)).await;
     Ok(written.map(|revision| {
         let stored = Stored { bytes, revision };
-        api.keep_recent(target.kind, &stored, marked);
+        api.cache_written(target.kind, &stored, marked);
         stored
     }))
 }
@@ -157,9 +162,9 @@ async fn mark(
 /// When a deletion must be on disk. Who would ask for it again need not wait, where the machine tells what becomes of
 /// the object: on disk is always what was there at one moment, and from there the same follows.
 fn durability(target: &Target, options: &DeleteOptions) -> Durability {
-    match options.is_repeated && target.kind.late_status {
+    match options.allow_deferred_sync && target.kind.late_status {
         true => Durability::Late,
-        false => storage::durability(target.kind, Part::Main),
+        false => storage::durability(target.kind, UpdateScope::Main),
     }
 }
 
@@ -169,47 +174,47 @@ pub(crate) fn check_preconditions(
     object: &Value,
     options: &DeleteOptions,
 ) -> Result<(), Status> {
-    let refuse = |what: &str, wanted: &str, found: &str| {
-        let fate = if what == "UID" { "deleted and then recreated" } else { "modified" };
-        let why = format!(
-            "the {what} in the precondition ({wanted}) does not match the {what} in record ({found}). \
-             The object might have been {fate}"
+    let conflict = |field: &str, expected: &str, actual: &str| {
+        let cause = if field == "UID" { "deleted and then recreated" } else { "modified" };
+        let reason = format!(
+            "the {field} in the precondition ({expected}) does not match the {field} in record ({actual}). \
+             The object might have been {cause}"
         );
-        Err(Status::conflict(&target.kind.resource(), &target.name, &why))
+        Err(Status::conflict(&target.kind.resource(), &target.name, &reason))
     };
     match (&options.uid, &options.resource_version) {
-        (Some(uid), _) if uid != object.uid() => refuse("UID", uid, object.uid()),
+        (Some(uid), _) if uid != object.uid() => conflict("UID", uid, object.uid()),
         (_, Some(version)) if version != object.resource_version() => {
-            refuse("ResourceVersion", version, object.resource_version())
+            conflict("ResourceVersion", version, object.resource_version())
         }
         _ => Ok(()),
     }
 }
 
-fn plan(target: &Target, mut object: Value, options: &DeleteOptions, now: Timestamp) -> Step {
+fn plan(target: &Target, mut object: Value, options: &DeleteOptions, now: Timestamp) -> DeleteAction {
     let kind = target.kind;
     let grace = kind.strategy.grace_period(&object, options.grace_period_seconds).unwrap_or(0);
     let changed_finalizers =
         apply_propagation(&mut object, kind.semantics.garbage_collection, options.propagation);
-    let held = !life::finalizers(&object).is_empty() || kind.strategy.emptying().is_held(&object);
+    let is_blocked = !rest::finalizers(&object).is_empty() || kind.strategy.emptying().is_held(&object);
     if object.is_terminating() {
         // An unbounded wait never began, or what is left of it may only be shortened.
         let shortened = match options.grace_period_seconds {
-            Some(_) => life::shorten_grace(&mut object, grace),
+            Some(_) => rest::shorten_grace(&mut object, grace),
             None => false,
         };
-        let waits = life::grace_period(&object).unwrap_or_default() > 0;
-        return match (held || waits, shortened || changed_finalizers) {
-            (false, _) => Step::Remove,
-            (true, true) => Step::Mark(object),
-            (true, false) => Step::Nothing,
+        let has_grace_period = rest::grace_period(&object).unwrap_or_default() > 0;
+        return match (is_blocked || has_grace_period, shortened || changed_finalizers) {
+            (false, _) => DeleteAction::Remove,
+            (true, true) => DeleteAction::Mark(object),
+            (true, false) => DeleteAction::NoChange,
         };
     }
-    if grace == 0 && !held {
-        return Step::Remove;
+    if grace == 0 && !is_blocked {
+        return DeleteAction::Remove;
     }
-    life::mark_terminating(kind, &mut object, now, grace);
-    Step::Mark(object)
+    rest::mark_terminating(kind, &mut object, now, grace);
+    DeleteAction::Mark(object)
 }
 
 /// Sets the finalizers that tell the garbage collector what the client wants, or the kind where the client does not say
@@ -217,15 +222,15 @@ fn plan(target: &Target, mut object: Value, options: &DeleteOptions, now: Timest
 fn apply_propagation(
     object: &mut Value,
     default: GarbageCollectionPolicy,
-    wished: Option<Propagation>,
+    requested: Option<Propagation>,
 ) -> bool {
-    let before: Vec<String> = life::finalizers(object).into_iter().map(str::to_owned).collect();
-    let (others, said): (Vec<String>, Vec<String>) =
+    let before: Vec<String> = rest::finalizers(object).into_iter().map(str::to_owned).collect();
+    let (others, gc_finalizers): (Vec<String>, Vec<String>) =
         before.iter().cloned().partition(|f| f != ORPHAN && f != FOREGROUND);
-    let propagation = match (default, wished) {
+    let propagation = match (default, requested) {
         (GarbageCollectionPolicy::Unsupported, _) => Propagation::Background,
-        (_, Some(wished)) => wished,
-        (GarbageCollectionPolicy::OrphanDependents, None) if said.is_empty() => Propagation::Orphan,
+        (_, Some(requested)) => requested,
+        (GarbageCollectionPolicy::OrphanDependents, None) if gc_finalizers.is_empty() => Propagation::Orphan,
         (_, None) => return false,
     };
     let mut after = others;
@@ -237,7 +242,7 @@ fn apply_propagation(
     if after == before {
         return false;
     }
-    life::set_finalizers(object, &after);
+    rest::set_finalizers(object, &after);
     true
 }
 
@@ -249,13 +254,13 @@ mod tests {
     use store::{Memory, Page, Revision, Store, Versioned, Watch, Write};
 
     use super::*;
-    use crate::connections::serve::tests::{api_over, ask};
+    use crate::connections::serve::tests::{api_with_store, send_request};
     use crate::user::UserInfo;
 
     /// A store that knows which writes of pods had to wait for the disk.
-    struct Noting(Memory, Mutex<Vec<Durability>>);
+    struct RecordingStore(Memory, Mutex<Vec<Durability>>);
 
-    impl Store for Noting {
+    impl Store for RecordingStore {
         fn get(&self, key: &str) -> BoxFuture<'_, Result<(Option<Versioned>, Revision), Error>> {
             self.0.get(key)
         }
@@ -291,9 +296,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_a_controller_would_delete_again_need_not_wait_for_the_disk() {
-        let store = Arc::new(Noting(Memory::new(), Mutex::default()));
-        let api = api_over(Arc::<Noting>::clone(&store)).await;
+    async fn controller_deletes_use_deferred_sync() {
+        let store = Arc::new(RecordingStore(Memory::new(), Mutex::default()));
+        let api = api_with_store(Arc::<RecordingStore>::clone(&store)).await;
         let controller = || api.service(UserInfo::internal("controller"));
         let (_connection, client) = api.connection(UserInfo::internal("client"));
         for (name, service) in [("db-0", controller()), ("db-1", client)] {
@@ -301,12 +306,12 @@ mod tests {
                 "containers": [{"name": "c", "image": "busybox"}]}});
             let (pods, none) = ("/api/v1/namespaces/default/pods", String::new);
             // It has a grace period: it is marked, and its node takes it away.
-            let (one, gone) = (format!("{pods}/{name}"), format!("{pods}/{name}?gracePeriodSeconds=0"));
-            assert_eq!(ask(controller(), "POST", pods, pod.to_string()).await.status(), 201);
-            assert_eq!(ask(service, "DELETE", &one, none()).await.status(), 200);
-            assert_eq!(ask(controller(), "DELETE", &gone, none()).await.status(), 200);
+            let (pod_path, gone) = (format!("{pods}/{name}"), format!("{pods}/{name}?gracePeriodSeconds=0"));
+            assert_eq!(send_request(controller(), "POST", pods, pod.to_string()).await.status(), 201);
+            assert_eq!(send_request(service, "DELETE", &pod_path, none()).await.status(), 200);
+            assert_eq!(send_request(controller(), "DELETE", &gone, none()).await.status(), 200);
         }
-        let (now, later) = (Durability::Sync, Durability::Late);
-        assert_eq!(*store.1.lock().expect("no panic"), [now, later, later, now, now, later]);
+        let (now, deferred) = (Durability::Sync, Durability::Late);
+        assert_eq!(*store.1.lock().expect("no panic"), [now, deferred, deferred, now, now, deferred]);
     }
 }

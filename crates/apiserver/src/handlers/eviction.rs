@@ -11,13 +11,13 @@ use serde_json::{Value, json};
 use super::delete;
 use crate::api::{ApiServer, Request};
 use crate::authz::restriction;
-use crate::exchange::content;
-use crate::exchange::options::{DeleteOptions, WriteOptions};
-use crate::exchange::respond::{self, Answer};
-use crate::exchange::route::Target;
+use crate::endpoints::content;
+use crate::endpoints::options::{DeleteOptions, WriteOptions};
+use crate::endpoints::respond::{self, ApiResponse};
+use crate::endpoints::route::Target;
 use crate::objects::codec;
-use crate::objects::life::Part;
 use crate::objects::ownership::Author;
+use crate::objects::rest::UpdateScope;
 use crate::objects::storage::Update;
 
 /// How often an eviction that lost a race is tried again before the client hears of it (`EvictionsRetry`).
@@ -25,7 +25,11 @@ const MAX_ATTEMPTS: usize = 20;
 /// When to ask again after that, in seconds.
 const RETRY_AFTER_SECONDS: u64 = 10;
 
-pub(crate) async fn eviction(api: &ApiServer, request: &Request, target: &Target) -> Result<Answer, Status> {
+pub(crate) async fn eviction(
+    api: &ApiServer,
+    request: &Request,
+    target: &Target,
+) -> Result<ApiResponse, Status> {
     let write = WriteOptions::from_request(request)?;
     let mut warnings = Vec::new();
     let mut eviction =
@@ -35,75 +39,86 @@ pub(crate) async fn eviction(api: &ApiServer, request: &Request, target: &Target
     }
     let mut options = DeleteOptions::from_json(&eviction["deleteOptions"])?;
     options.dry_run |= write.dry_run;
-    restriction::admit_end(api, &request.user, target, Operation::Create, &options).await?;
-    api.admit_posted(request, target, &mut eviction, options.dry_run, &mut warnings).await?;
+    restriction::admit_deletion(api, &request.user, target, Operation::Create, &options).await?;
+    api.admit_subresource_create(request, target, &mut eviction, options.dry_run, &mut warnings).await?;
     evict(api, target, &options).await?;
     let success =
         json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "code": 201});
-    Ok(respond::warn(respond::json_value(StatusCode::CREATED, &success), &warnings))
+    Ok(respond::with_warnings(respond::json_value(StatusCode::CREATED, &success), &warnings))
 }
 
 async fn evict(api: &ApiServer, target: &Target, options: &DeleteOptions) -> Result<(), Status> {
-    let wants_version = options.resource_version.is_some();
+    let has_version_precondition = options.resource_version.is_some();
     for _ in 0..MAX_ATTEMPTS {
         let object = codec::decode(&api.read(target).await?)?;
         // What will be refused must not cost a budget anything.
         delete::check_preconditions(target, &object, options)?;
-        let as_it_is = || DeleteOptions {
+        let pin_version = || DeleteOptions {
             resource_version: Some(object.resource_version().to_owned()),
             ..options.clone()
         };
-        let (guarded, budget) = match consider(api, target, &object).await? {
+        let (guarded, budget) = match check_budgets(api, target, &object).await? {
             Verdict::Free | Verdict::Unasked { unless_changed: false } => (None, None),
-            Verdict::Unasked { unless_changed: true } => (Some(as_it_is()), None),
-            Verdict::Unhealthy(budget) => (Some(as_it_is()), Some(budget)),
-            Verdict::Pays(budget) => match pay(api, target, options, &budget).await {
+            Verdict::Unasked { unless_changed: true } => (Some(pin_version()), None),
+            Verdict::Unhealthy(budget) => (Some(pin_version()), Some(budget)),
+            Verdict::Pays(budget) => match decrement_budget(api, target, options, &budget).await {
                 // Somebody took the budget away: look again which one is asked.
                 Err(status) if status.reason == "NotFound" => continue,
-                paid => {
-                    paid?;
+                decremented => {
+                    decremented?;
                     (None, None)
                 }
             },
         };
-        let options = guarded.as_ref().filter(|_| !wants_version).unwrap_or(options);
-        match delete::delete_noting(api, target, options, eviction::mark, &mut Vec::new()).await {
-            Err(status) if status.reason == "Conflict" && guarded.is_some() && !wants_version => {
+        let options = guarded.as_ref().filter(|_| !has_version_precondition).unwrap_or(options);
+        match delete::delete_with_hook(api, target, options, eviction::mark, &mut Vec::new()).await {
+            Err(status) if status.reason == "Conflict" && guarded.is_some() && !has_version_precondition => {
                 if let Some(budget) = budget {
                     return Err(eviction::still_processed(&budget));
                 }
             }
-            done => return done.map(drop),
+            result => return result.map(drop),
         }
     }
     Err(Status::stale(&target.kind.resource(), &target.name))
 }
 
-async fn consider(api: &ApiServer, target: &Target, object: &Value) -> Result<Verdict, Status> {
+async fn check_budgets(api: &ApiServer, target: &Target, object: &Value) -> Result<Verdict, Status> {
     if let Some(verdict) = eviction::goes_unasked(object) {
         return Ok(verdict);
     }
     let prefix = registry::namespace_prefix(eviction::budgets(), &target.namespace);
-    eviction::consider(object, api.objects(&prefix).await?.iter().map(AsRef::as_ref))
+    eviction::consider(object, api.list_objects(&prefix).await?.iter().map(AsRef::as_ref))
 }
 
 /// Takes the eviction out of the budget; under its version, so that nothing is spent twice.
-async fn pay(api: &ApiServer, target: &Target, options: &DeleteOptions, budget: &str) -> Result<(), Status> {
-    let place = Target {
+async fn decrement_budget(
+    api: &ApiServer,
+    target: &Target,
+    options: &DeleteOptions,
+    budget: &str,
+) -> Result<(), Status> {
+    let budget_target = Target {
         kind: eviction::budgets(),
         namespace: target.namespace.clone(),
         name: budget.to_owned(),
         subresource: Some(Subresource::Status),
     };
     let (author, warnings) = (&Author::Server, &mut Vec::new());
-    let update = Update { target: &place, part: Part::Status, dry_run: options.dry_run, author, warnings };
-    let spend = |old: &Value, _: &mut Vec<String>| eviction::spend(old, &target.name, api.clock().now());
-    match api.update(update, spend).await {
+    let update = Update {
+        target: &budget_target,
+        scope: UpdateScope::Status,
+        dry_run: options.dry_run,
+        author,
+        warnings,
+    };
+    let decrement = |old: &Value, _: &mut Vec<String>| eviction::spend(old, &target.name, api.clock().now());
+    match api.update(update, decrement).await {
         Err(status) if status.reason == "Conflict" => {
             let message = format!("couldn't update PodDisruptionBudget {budget:?} due to conflicts");
             let status = Status::new(504, "Timeout", format!("Timeout: {message}"));
-            Err(respond::again_after(status, RETRY_AFTER_SECONDS))
+            Err(respond::with_retry_after(status, RETRY_AFTER_SECONDS))
         }
-        done => done.map(drop),
+        result => result.map(drop),
     }
 }

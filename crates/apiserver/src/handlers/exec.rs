@@ -6,33 +6,36 @@ use serde_json::{Value, json};
 use crate::api::{ApiServer, Request};
 use crate::authz;
 use crate::container;
-use crate::exchange::query::Query;
-use crate::exchange::respond::Answer;
-use crate::exchange::route::Target;
+use crate::endpoints::query::Query;
+use crate::endpoints::respond::ApiResponse;
+use crate::endpoints::route::Target;
 use crate::node_streams::{ContainerRef, ExecOptions, StreamOptions};
 use crate::objects::codec;
 use crate::streaming::{self, Protocols, Upgrade};
 
 /// v1 has no version in its name, here and below.
-const WEBSOCKET: &[&str] = &[
+const WEBSOCKET_PROTOCOLS: &[&str] = &[
     "v5.channel.k8s.io",
     "v4.channel.k8s.io",
     "v4.base64.channel.k8s.io",
     "channel.k8s.io",
     "base64.channel.k8s.io",
 ];
-const SPDY: &[&str] = &["v4.channel.k8s.io", "v3.channel.k8s.io", "v2.channel.k8s.io", "channel.k8s.io"];
+const SPDY_PROTOCOLS: &[&str] =
+    &["v4.channel.k8s.io", "v3.channel.k8s.io", "v2.channel.k8s.io", "channel.k8s.io"];
 
-pub(crate) async fn exec(api: &ApiServer, request: Request, target: &Target) -> Result<Answer, Status> {
+pub(crate) async fn exec(api: &ApiServer, request: Request, target: &Target) -> Result<ApiResponse, Status> {
     authz::authorize_stream(api, &request.user, target).await?;
     let options = exec_options(&request.query)?;
     let streams = options.streams;
     let container = running_container(api, &request, target).await?;
-    let mut shown = shown(streams, &container);
-    shown["command"] = options.command.clone().into();
-    api.admit_connection(&request, target, "PodExecOptions", shown).await?;
-    let upgrade =
-        Upgrade::from_request(request, &Protocols { what: "exec", websocket: WEBSOCKET, spdy: SPDY })?;
+    let mut options_json = admission_options(streams, &container);
+    options_json["command"] = options.command.clone().into();
+    api.admit_connection(&request, target, "PodExecOptions", options_json).await?;
+    let upgrade = Upgrade::from_request(
+        request,
+        &Protocols { operation: "exec", websocket: WEBSOCKET_PROTOCOLS, spdy: SPDY_PROTOCOLS },
+    )?;
     let shutdown = api.shutdown_token().clone();
     let api = api.clone();
     // After the handshake: a client that is refused before it takes us for a server without WebSockets.
@@ -40,13 +43,20 @@ pub(crate) async fn exec(api: &ApiServer, request: Request, target: &Target) -> 
     Ok(streaming::command(upgrade, streams, session, shutdown))
 }
 
-pub(crate) async fn attach(api: &ApiServer, request: Request, target: &Target) -> Result<Answer, Status> {
+pub(crate) async fn attach(
+    api: &ApiServer,
+    request: Request,
+    target: &Target,
+) -> Result<ApiResponse, Status> {
     authz::authorize_stream(api, &request.user, target).await?;
     let streams = stream_options(&request.query)?;
     let container = running_container(api, &request, target).await?;
-    api.admit_connection(&request, target, "PodAttachOptions", shown(streams, &container)).await?;
-    let upgrade =
-        Upgrade::from_request(request, &Protocols { what: "attach", websocket: WEBSOCKET, spdy: SPDY })?;
+    api.admit_connection(&request, target, "PodAttachOptions", admission_options(streams, &container))
+        .await?;
+    let upgrade = Upgrade::from_request(
+        request,
+        &Protocols { operation: "attach", websocket: WEBSOCKET_PROTOCOLS, spdy: SPDY_PROTOCOLS },
+    )?;
     let shutdown = api.shutdown_token().clone();
     let api = api.clone();
     let session = async move { api.node(&container.node)?.attach(&container, streams).await };
@@ -54,7 +64,7 @@ pub(crate) async fn attach(api: &ApiServer, request: Request, target: &Target) -
 }
 
 /// The options as webhooks see them.
-fn shown(streams: StreamOptions, container: &ContainerRef) -> Value {
+fn admission_options(streams: StreamOptions, container: &ContainerRef) -> Value {
     let StreamOptions { stdin, stdout, stderr, tty } = streams;
     let mut options = json!({"container": container.container});
     for (name, _) in
@@ -73,7 +83,7 @@ async fn running_container(
 ) -> Result<ContainerRef, Status> {
     let pod: Value = codec::decode(&api.read(target).await?)?;
     let container = container::choose(&pod, request.query.get("container"))?;
-    container::on_node(container)
+    container::require_scheduled(container)
 }
 
 /// Reads `core/v1.PodExecOptions` (upstream: `ValidatePodExecOptions` and its defaults).

@@ -11,56 +11,67 @@ use super::delete;
 use super::update::check_name;
 use crate::aggregation;
 use crate::api::{ApiServer, Request};
-use crate::exchange::content;
-use crate::exchange::options::{DeleteOptions, WriteOptions};
-use crate::exchange::respond::Answer;
-use crate::exchange::route::Target;
+use crate::endpoints::content;
+use crate::endpoints::options::{DeleteOptions, WriteOptions};
+use crate::endpoints::respond::ApiResponse;
+use crate::endpoints::route::Target;
 use crate::objects::codec;
-use crate::objects::life::Part;
 use crate::objects::ownership::Author;
+use crate::objects::rest::UpdateScope;
 use crate::objects::storage::Update;
 
-pub(crate) async fn finalize(api: &ApiServer, request: &Request, target: &Target) -> Result<Answer, Status> {
+pub(crate) async fn finalize(
+    api: &ApiServer,
+    request: &Request,
+    target: &Target,
+) -> Result<ApiResponse, Status> {
     let options = WriteOptions::from_request(request)?;
     let mut warnings = Vec::new();
-    let sent = content::decode_kind(request, target.kind, options.field_validation, &mut warnings)?;
-    check_name(target, &sent)?;
-    let author = &Author::of(request)?;
+    let submitted = content::decode_kind(request, target.kind, options.field_validation, &mut warnings)?;
+    check_name(target, &submitted)?;
+    let author = &Author::from_request(request)?;
     let change = |old: &Value, _: &mut Vec<String>| {
         let mut new = old.clone();
         // Whoever frees a namespace that is stuck takes off its own finalizers in the same request.
-        new["metadata"] = sent["metadata"].clone();
-        target.kind.strategy.emptying().finalize(&mut new, &sent);
+        new["metadata"] = submitted["metadata"].clone();
+        target.kind.strategy.emptying().finalize(&mut new, &submitted);
         Ok(new)
     };
     // Who is refused has emptied nothing.
-    let trial = Update { target, part: Part::Given, dry_run: true, author, warnings: &mut Vec::new() };
+    let trial =
+        Update { target, scope: UpdateScope::Unrestricted, dry_run: true, author, warnings: &mut Vec::new() };
     let mut stored = api.update(trial, change).await?.into_stored();
     if !options.dry_run {
-        empty(api, target, &codec::decode(&stored)?).await?;
-        let update = Update { target, part: Part::Given, dry_run: false, author, warnings: &mut warnings };
+        delete_remaining_content(api, target, &codec::decode(&stored)?).await?;
+        let update = Update {
+            target,
+            scope: UpdateScope::Unrestricted,
+            dry_run: false,
+            author,
+            warnings: &mut warnings,
+        };
         stored = api.update(update, change).await?.into_stored();
     }
-    super::show(api, request, target, StatusCode::OK, &stored, &warnings).await
+    super::object_response(api, request, target, StatusCode::OK, &stored, &warnings).await
 }
 
 /// Who lets a namespace go has emptied it of what they know of. What they do not look at, and what came in at the
 /// last moment, goes now: nothing may outlive its namespace unseen.
-async fn empty(api: &ApiServer, target: &Target, finalized: &Value) -> Result<(), Status> {
+async fn delete_remaining_content(api: &ApiServer, target: &Target, finalized: &Value) -> Result<(), Status> {
     if !finalized.is_terminating() || target.kind.strategy.emptying().is_held(finalized) {
         return Ok(());
     }
     let kinds = api.catalogue().await?;
     for kind in kinds.stored().filter(|kind| kind.scope == Scope::Namespaced) {
-        for object in api.objects(&registry::namespace_prefix(kind, &target.name)).await? {
+        for object in api.list_objects(&registry::namespace_prefix(kind, &target.name)).await? {
             let namespace = target.name.clone();
-            let one = Target { kind, namespace, name: object.name().to_owned(), subresource: None };
+            let item_target = Target { kind, namespace, name: object.name().to_owned(), subresource: None };
             let options = DeleteOptions::default();
-            match delete::delete_object(api, &one, &options, &mut Vec::new()).await {
+            match delete::delete_object(api, &item_target, &options, &mut Vec::new()).await {
                 Err(status) if status.reason != "NotFound" => return Err(status),
                 _ => {}
             }
         }
     }
-    if is_namespace(target.kind) { aggregation::empty(api, target).await } else { Ok(()) }
+    if is_namespace(target.kind) { aggregation::delete_namespace_content(api, target).await } else { Ok(()) }
 }

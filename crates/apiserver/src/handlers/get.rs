@@ -4,18 +4,19 @@ use apimachinery::status::Status;
 use http::StatusCode;
 
 use crate::api::{ApiServer, Request};
-use crate::exchange::respond::Answer;
-use crate::exchange::route::Target;
-use crate::exchange::{deletion_wait, list_options};
+use crate::endpoints::respond::ApiResponse;
+use crate::endpoints::route::Target;
+use crate::endpoints::{deletion_wait, list_options};
 use crate::objects::storage;
 
-pub(crate) async fn get(api: &ApiServer, request: &Request, target: &Target) -> Result<Answer, Status> {
+pub(crate) async fn get(api: &ApiServer, request: &Request, target: &Target) -> Result<ApiResponse, Status> {
     if let Some(text) = request.query.get("resourceVersion") {
-        let asked = list_options::revision(text);
-        let asked = asked.map_err(|e| Status::bad_request(format!("invalid resource version: {e}")))?;
-        storage::check_happened(api, asked)?;
+        let requested = list_options::revision(text);
+        let requested =
+            requested.map_err(|e| Status::bad_request(format!("invalid resource version: {e}")))?;
+        storage::check_revision_reached(api, requested)?;
     }
-    deletion_wait::note(api, request, target);
+    deletion_wait::record_get(api, request, target);
     let stored = api.read(target).await?;
-    super::show(api, request, target, StatusCode::OK, &stored, &[]).await
+    super::object_response(api, request, target, StatusCode::OK, &stored, &[]).await
 }

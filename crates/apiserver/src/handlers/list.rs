@@ -6,33 +6,34 @@ use http::StatusCode;
 use store::{Error, Revision};
 
 use crate::api::{ApiServer, Request};
-use crate::exchange::continue_token::{Continue, Token};
-use crate::exchange::deletion_wait;
-use crate::exchange::list_options::{ListOptions, Moment};
-use crate::exchange::negotiate::Shown;
-use crate::exchange::respond::{self, Answer};
-use crate::exchange::route::Target;
-use crate::exchange::table::ListMeta;
+use crate::endpoints::continue_token::{Continue, Token};
+use crate::endpoints::deletion_wait;
+use crate::endpoints::list_options::{ListOptions, ReadPoint};
+use crate::endpoints::negotiate::ResponseShape;
+use crate::endpoints::respond::{self, ApiResponse};
+use crate::endpoints::route::Target;
+use crate::endpoints::table::ListMeta;
 use crate::objects::codec::Stored;
 use crate::objects::selection::Selection;
 use crate::objects::storage;
 
 /// How many objects are looked at in one step when a selector leaves some out of a page.
-const SCAN_STEP: usize = 500;
+const SCAN_BATCH_SIZE: usize = 500;
 /// Upstream: `inconsistentContinue` in apiserver/pkg/storage/etcd3/errors.go.
-const FORGOTTEN_PAGE: &str = "The provided continue parameter is too old to display a consistent list result. You can \
+const EXPIRED_CONTINUE_MESSAGE: &str = "The provided continue parameter is too old to display a consistent list result. You can \
      start a new list without the continue parameter, or use the continue token in this response to retrieve the \
      remainder of the results. Continuing with the provided token results in an inconsistent list - objects that were \
      created, modified, or deleted between the time the first chunk was returned and now may show up in the list.";
 /// Upstream: `expired` there.
-const FORGOTTEN_LIST: &str = "The resourceVersion for the provided list is too old.";
+const EXPIRED_LIST_MESSAGE: &str = "The resourceVersion for the provided list is too old.";
 
-pub(crate) async fn list(api: &ApiServer, request: &Request, target: &Target) -> Result<Answer, Status> {
-    let renderer = super::renderer(request, target, Shown::List)?;
+pub(crate) async fn list(api: &ApiServer, request: &Request, target: &Target) -> Result<ApiResponse, Status> {
+    let renderer = super::renderer(request, target, ResponseShape::List)?;
     let mut options = ListOptions::from_query(&request.query)?;
     let selection = Selection::from_request(request, target)?;
-    if options.moment == Moment::Newest(None) {
-        options.moment = deletion_wait::moment(request, target, &selection).unwrap_or(options.moment);
+    if options.read_point == ReadPoint::Newest(None) {
+        options.read_point =
+            deletion_wait::take_read_point(request, target, &selection).unwrap_or(options.read_point);
     }
     let (items, meta) = select(api, &options, target, &selection).await?;
     Ok(respond::json_bytes(StatusCode::OK, renderer.list(&items, &meta)?))
@@ -45,54 +46,54 @@ pub(crate) async fn select(
     target: &Target,
     selection: &Selection,
 ) -> Result<(Vec<Stored>, ListMeta), Status> {
-    let asked = revision(api, options)?;
+    let requested = revision(api, options)?;
     if let Some(name) = selection.name()
-        && target.has_place()
+        && target.is_fully_scoped()
         && options.continued().is_none()
     {
-        return select_one(api, options, target, selection, name, asked).await;
+        return select_one(api, options, target, selection, name, requested).await;
     }
     let prefix = target.prefix();
-    let step = match options.limit {
+    let batch_size = match options.limit {
         0 => 0,
         limit if selection.is_everything() => limit,
-        limit => limit.max(SCAN_STEP),
+        limit => limit.max(SCAN_BATCH_SIZE),
     };
     let mut items: Vec<Stored> = Vec::new();
-    let mut after = match &options.moment {
-        Moment::Continued(token) => Some(format!("{prefix}{}", token.start)),
-        Moment::Newest(_) | Moment::Exactly(_) => None,
+    let mut after = match &options.read_point {
+        ReadPoint::Continued(token) => Some(format!("{prefix}{}", token.start)),
+        ReadPoint::Newest(_) | ReadPoint::Exactly(_) => None,
     };
-    let mut revision = asked;
+    let mut revision = requested;
     loop {
-        let page = api.store().list(&prefix, after.as_deref(), step, revision).await;
-        let page = page.map_err(|error| refused(target, options, error))?;
+        let page = api.store().list(&prefix, after.as_deref(), batch_size, revision).await;
+        let page = page.map_err(|error| error_status(target, options, error))?;
         revision = Some(page.revision);
-        let mut unseen = page.items.len() as u64 + page.remaining;
+        let mut unscanned = page.items.len() as u64 + page.remaining;
         let keys: Vec<_> = page.items.iter().map(|item| item.key.clone()).collect();
         let mut found: Vec<Stored> = page.items.into_iter().map(Stored::from).collect();
         if !options.as_stored {
             api.all_as_served(target.kind, &mut found).await?;
         }
         for (key, item) in keys.into_iter().zip(found) {
-            unseen -= 1;
+            unscanned -= 1;
             if selection.matches(&item.bytes)? {
                 items.push(item);
             }
-            if options.limit > 0 && items.len() == options.limit && unseen > 0 {
+            if options.limit > 0 && items.len() == options.limit && unscanned > 0 {
                 let start = key[prefix.len()..].to_owned();
-                let issued = match &options.moment {
-                    Moment::Continued(Token { issued: Some(issued), .. }) => *issued,
+                let issued = match &options.read_point {
+                    ReadPoint::Continued(Token { issued: Some(issued), .. }) => *issued,
                     _ => api.clock().now().as_second(),
                 };
-                let token = Token { at: Continue::At(page.revision), start, issued: Some(issued) };
-                let remaining = selection.is_everything().then_some(unseen);
+                let token = Token { snapshot: Continue::At(page.revision), start, issued: Some(issued) };
+                let remaining = selection.is_everything().then_some(unscanned);
                 let continue_token = Some(token.encode());
                 return Ok((items, ListMeta { revision: page.revision, continue_token, remaining }));
             }
             after = Some(key.to_string());
         }
-        if unseen == 0 || step == 0 {
+        if unscanned == 0 || batch_size == 0 {
             return Ok((items, ListMeta { revision: page.revision, ..ListMeta::default() }));
         }
     }
@@ -104,19 +105,19 @@ async fn select_one(
     target: &Target,
     selection: &Selection,
     name: &str,
-    asked: Option<Revision>,
+    requested: Option<Revision>,
 ) -> Result<(Vec<Stored>, ListMeta), Status> {
     let key = registry::key(target.kind, &target.namespace, name);
-    let found = match asked {
+    let found = match requested {
         None => api.store().get(&key).await,
         // Of the keys that begin with it, it is the first.
         Some(_) => api
             .store()
-            .list(&key, None, 1, asked)
+            .list(&key, None, 1, requested)
             .await
             .map(|page| (page.items.into_iter().find(|item| *item.key == key), page.revision)),
     };
-    let (found, revision) = found.map_err(|error| refused(target, options, error))?;
+    let (found, revision) = found.map_err(|error| error_status(target, options, error))?;
     let mut items = Vec::new();
     if let Some(found) = found {
         let found = api.as_served(target.kind, found.into()).await?;
@@ -127,30 +128,30 @@ async fn select_one(
 
 /// The revision that the store is asked for; `None`: the newest.
 fn revision(api: &ApiServer, options: &ListOptions) -> Result<Option<Revision>, Status> {
-    match &options.moment {
-        Moment::Newest(Some(asked)) => {
-            storage::check_happened(api, *asked)?;
+    match &options.read_point {
+        ReadPoint::Newest(Some(requested)) => {
+            storage::check_revision_reached(api, *requested)?;
             Ok(None)
         }
-        Moment::Newest(None) => Ok(None),
-        Moment::Exactly(asked) => Ok(Some(*asked)),
-        Moment::Continued(token) if token.is_expired(api.clock().now()) => Err(expired(token)),
-        Moment::Continued(Token { at: Continue::At(revision), .. }) => Ok(Some(*revision)),
-        Moment::Continued(Token { at: Continue::Newest, .. }) => Ok(None),
+        ReadPoint::Newest(None) => Ok(None),
+        ReadPoint::Exactly(requested) => Ok(Some(*requested)),
+        ReadPoint::Continued(token) if token.is_expired(api.clock().now()) => Err(expired(token)),
+        ReadPoint::Continued(Token { snapshot: Continue::At(revision), .. }) => Ok(Some(*revision)),
+        ReadPoint::Continued(Token { snapshot: Continue::Newest, .. }) => Ok(None),
     }
 }
 
 /// A state that is forgotten is 410. Who was in the middle of it is told how to go on without it.
-fn refused(target: &Target, options: &ListOptions, error: Error) -> Status {
-    match (error, &options.moment) {
-        (Error::Compacted { .. }, Moment::Continued(token)) => expired(token),
-        (Error::Compacted { .. }, _) => Status::expired(FORGOTTEN_LIST),
-        (other, _) => storage::refused(target, other),
+fn error_status(target: &Target, options: &ListOptions, error: Error) -> Status {
+    match (error, &options.read_point) {
+        (Error::Compacted { .. }, ReadPoint::Continued(token)) => expired(token),
+        (Error::Compacted { .. }, _) => Status::expired(EXPIRED_LIST_MESSAGE),
+        (other, _) => storage::error_status(target, other),
     }
 }
 
 /// Returns a 410 with a token that continues from the same key at the newest revision.
 fn expired(token: &Token) -> Status {
-    let next = Token { at: Continue::Newest, start: token.start.clone(), issued: None };
-    Status { continue_token: next.encode(), ..Status::expired(FORGOTTEN_PAGE) }
+    let next = Token { snapshot: Continue::Newest, start: token.start.clone(), issued: None };
+    Status { continue_token: next.encode(), ..Status::expired(EXPIRED_CONTINUE_MESSAGE) }
 }

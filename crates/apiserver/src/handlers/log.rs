@@ -8,28 +8,32 @@ use futures::{StreamExt, stream};
 use http::StatusCode;
 use jiff::{SignedDuration, Timestamp};
 
-use super::socket::{Handshake, Messages};
+use super::socket::{Handshake, MessageEncoding};
 use crate::api::{ApiServer, Request};
 use crate::container;
-use crate::exchange::body::Body;
-use crate::exchange::query::Query;
-use crate::exchange::respond::{self, Answer};
-use crate::exchange::route::Target;
+use crate::endpoints::body::Body;
+use crate::endpoints::query::Query;
+use crate::endpoints::respond::{self, ApiResponse};
+use crate::endpoints::route::Target;
 use crate::node_streams::{LogOptions, LogSource};
 use crate::objects::codec;
 
 const TEXT: &str = "text/plain";
 
 /// How the log is sent over a WebSocket, by the protocol that the client wants (`wsstream.NewDefaultReaderProtocols`).
-const PROTOCOLS: [(&str, Messages); 2] =
-    [("binary.k8s.io", Messages::Bytes), ("base64.binary.k8s.io", Messages::Base64)];
+const PROTOCOLS: [(&str, MessageEncoding); 2] =
+    [("binary.k8s.io", MessageEncoding::Bytes), ("base64.binary.k8s.io", MessageEncoding::Base64)];
 
-pub(crate) async fn log(api: &ApiServer, mut request: Request, target: &Target) -> Result<Answer, Status> {
+pub(crate) async fn log(
+    api: &ApiServer,
+    mut request: Request,
+    target: &Target,
+) -> Result<ApiResponse, Status> {
     let options = log_options(&request.query, &target.name, request.clock.now())?;
     let pod = codec::decode(&api.read(target).await?)?;
     let container = container::choose(&pod, request.query.get("container"))?;
     let socket = match Handshake::from_request(&mut request)? {
-        Some(handshake) => Some((spoken(&handshake.offered)?, handshake)),
+        Some(handshake) => Some((negotiate_protocol(&handshake.offered)?, handshake)),
         None => None,
     };
     // As upstream: a pod that no node has yet has an empty log.
@@ -38,25 +42,25 @@ pub(crate) async fn log(api: &ApiServer, mut request: Request, target: &Target) 
         false => api.node(&container.node)?.logs(&container, options).await?.boxed(),
     };
     let log = log.take_until(api.shutdown_token().clone().cancelled_owned()).boxed();
-    if let Some(((protocol, messages), handshake)) = socket {
+    if let Some(((protocol, encoding), handshake)) = socket {
         // The first message says that there is a connection.
-        let begin = stream::once(async { Ok(Bytes::new()) });
-        return Ok(handshake.serve(protocol, messages, begin.chain(log).boxed()));
+        let first_message = stream::once(async { Ok(Bytes::new()) });
+        return Ok(handshake.serve(protocol, encoding, first_message.chain(log).boxed()));
     }
-    let mut answer = respond::typed(StatusCode::OK, TEXT, Bytes::new());
-    *answer.body_mut() = Body::stream(log);
-    Ok(answer)
+    let mut response = respond::typed(StatusCode::OK, TEXT, Bytes::new());
+    *response.body_mut() = Body::stream(log);
+    Ok(response)
 }
 
 /// The dearest protocol that we speak, too; none, where the client names none.
-fn spoken(offered: &[String]) -> Result<(Option<&'static str>, Messages), Status> {
-    let known = |offered: &String| PROTOCOLS.into_iter().find(|(protocol, _)| protocol == offered);
-    match offered.iter().find_map(known) {
-        Some((protocol, messages)) => Ok((Some(protocol), messages)),
-        None if offered.is_empty() => Ok((None, Messages::Bytes)),
+fn negotiate_protocol(offered: &[String]) -> Result<(Option<&'static str>, MessageEncoding), Status> {
+    let supported = |offered: &String| PROTOCOLS.into_iter().find(|(protocol, _)| protocol == offered);
+    match offered.iter().find_map(supported) {
+        Some((protocol, encoding)) => Ok((Some(protocol), encoding)),
+        None if offered.is_empty() => Ok((None, MessageEncoding::Bytes)),
         None => {
-            let known = PROTOCOLS.map(|(protocol, _)| protocol).join(", ");
-            Err(Status::bad_request(format!("a log is sent over a WebSocket as one of {known}")))
+            let supported = PROTOCOLS.map(|(protocol, _)| protocol).join(", ");
+            Err(Status::bad_request(format!("a log is sent over a WebSocket as one of {supported}")))
         }
     }
 }
@@ -64,19 +68,19 @@ fn spoken(offered: &[String]) -> Result<(Option<&'static str>, Messages), Status
 /// Reads `core/v1.PodLogOptions` (upstream: `ValidatePodLogOptions`).
 fn log_options(query: &Query, pod: &str, now: Timestamp) -> Result<LogOptions, Status> {
     let mut errors = Vec::new();
-    let mut at_least = |least: i64, name: &str, words: &str| -> Result<Option<i64>, Status> {
-        let said = query.number(name)?;
-        if let Some(n) = said.filter(|n| *n < least) {
-            errors.push(FieldError::invalid(&Path::new(name), n, words));
+    let mut at_least = |min: i64, name: &str, detail: &str| -> Result<Option<i64>, Status> {
+        let value = query.number(name)?;
+        if let Some(n) = value.filter(|n| *n < min) {
+            errors.push(FieldError::invalid(&Path::new(name), n, detail));
         }
-        Ok(said)
+        Ok(value)
     };
     let tail_lines = at_least(0, "tailLines", "must be greater than or equal to 0")?;
     let limit_bytes = at_least(1, "limitBytes", "must be greater than 0")?;
     let since_seconds = at_least(1, "sinceSeconds", "must be greater than 0")?;
     if since_seconds.is_some() && query.get("sinceTime").is_some() {
-        let words = "at most one of `sinceTime` or `sinceSeconds` may be specified";
-        errors.push(FieldError::forbidden(&Path::new("sinceTime"), words));
+        let detail = "at most one of `sinceTime` or `sinceSeconds` may be specified";
+        errors.push(FieldError::forbidden(&Path::new("sinceTime"), detail));
     }
     let since_time = match query.get("sinceTime") {
         None => None,
@@ -86,7 +90,7 @@ fn log_options(query: &Query, pod: &str, now: Timestamp) -> Result<LogOptions, S
             ))
         })?),
     };
-    let stream = source(&mut errors, query.get("stream"), tail_lines.is_some());
+    let stream = parse_stream(&mut errors, query.get("stream"), tail_lines.is_some());
     if !errors.is_empty() {
         return Err(Status::invalid("PodLogOptions", pod, &errors));
     }
@@ -104,9 +108,9 @@ fn log_options(query: &Query, pod: &str, now: Timestamp) -> Result<LogOptions, S
 }
 
 /// Which stream is asked for. One alone has no tail: how many of the last lines are its own is not known.
-fn source(errors: &mut Vec<FieldError>, named: Option<&str>, has_tail: bool) -> LogSource {
+fn parse_stream(errors: &mut Vec<FieldError>, requested: Option<&str>, has_tail: bool) -> LogSource {
     let path = Path::new("stream");
-    let source = match named {
+    let source = match requested {
         None | Some("All") => return LogSource::All,
         Some("Stdout") => LogSource::Stdout,
         Some("Stderr") => LogSource::Stderr,
@@ -116,8 +120,8 @@ fn source(errors: &mut Vec<FieldError>, named: Option<&str>, has_tail: bool) -> 
         }
     };
     if has_tail {
-        let words = "`tailLines` and specific `stream` are mutually exclusive for now";
-        errors.push(FieldError::forbidden(&path, words));
+        let detail = "`tailLines` and specific `stream` are mutually exclusive for now";
+        errors.push(FieldError::forbidden(&path, detail));
     }
     source
 }
@@ -127,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn options_that_make_no_sense_are_refused_by_name() {
+    fn invalid_options_are_rejected_with_field_name() {
         let check = |query: &str| log_options(&Query::parse(query), "db-0", Timestamp::UNIX_EPOCH);
         assert_eq!(
             check("tailLines=-1&stream=Stdout").expect_err("negative").message,

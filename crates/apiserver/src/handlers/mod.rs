@@ -14,10 +14,10 @@ pub(crate) mod finalize;
 pub(crate) mod get;
 pub(crate) mod list;
 pub(crate) mod log;
-pub(crate) mod measured;
 pub(crate) mod patch;
 pub(crate) mod port_forward;
 pub(crate) mod proxy;
+pub(crate) mod resource_metrics;
 pub(crate) mod review;
 pub(crate) mod scale;
 mod socket;
@@ -33,40 +33,45 @@ use http::StatusCode;
 use registry::Kind;
 
 use crate::api::{ApiServer, Request};
-use crate::exchange::negotiate::{self, Form, Shown};
-use crate::exchange::respond::{self, Answer};
-use crate::exchange::route::Target;
-use crate::exchange::table::Renderer;
+use crate::endpoints::negotiate::{self, Representation, ResponseShape};
+use crate::endpoints::respond::{self, ApiResponse};
+use crate::endpoints::route::Target;
+use crate::endpoints::table::Renderer;
 use crate::objects::codec::Stored;
 
 /// How the client wants objects of the target's kind.
-fn renderer(request: &Request, target: &Target, shown: Shown) -> Result<Renderer, Status> {
-    let form = form(request, target, shown)?;
-    Ok(Renderer::new(target.kind, form, request.clock.clone()).in_version(request.version))
+fn renderer(request: &Request, target: &Target, shape: ResponseShape) -> Result<Renderer, Status> {
+    let negotiated = representation(request, target, shape)?;
+    Ok(Renderer::new(target.kind, negotiated, request.clock.clone()).in_version(request.version))
 }
 
 /// The shape of the answer, if the client understands any.
-pub(crate) fn form(request: &Request, target: &Target, shown: Shown) -> Result<Form, Status> {
+pub(crate) fn representation(
+    request: &Request,
+    target: &Target,
+    shape: ResponseShape,
+) -> Result<Representation, Status> {
     let include = request.query.get("includeObject");
-    negotiate::form(&request.headers, include, shown, has_messages(target.kind))
+    negotiate::representation(&request.headers, include, shape, supports_protobuf(target.kind))
 }
 
 /// Whether objects of the kind can be written in protobuf.
-fn has_messages(kind: &Kind) -> bool {
+fn supports_protobuf(kind: &Kind) -> bool {
     Schema::builtin().message_type(&kind.api_version(), kind.kind).is_some()
 }
 
 /// The answer that shows one object.
-async fn show(
+async fn object_response(
     api: &ApiServer,
     request: &Request,
     target: &Target,
     code: StatusCode,
     stored: &Stored,
     warnings: &[String],
-) -> Result<Answer, Status> {
+) -> Result<ApiResponse, Status> {
     // What was just written may be stored in another version than the client's.
     let stored = api.as_served(target.kind, stored.clone()).await?;
-    let answer = respond::json_bytes(code, renderer(request, target, Shown::One)?.one(&stored)?);
-    Ok(respond::warn(answer, warnings))
+    let response =
+        respond::json_bytes(code, renderer(request, target, ResponseShape::Single)?.render_object(&stored)?);
+    Ok(respond::with_warnings(response, warnings))
 }

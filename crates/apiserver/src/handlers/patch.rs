@@ -9,35 +9,39 @@ use serde_json::Value;
 
 use super::update::check_name;
 use crate::api::{ApiServer, Request};
-use crate::exchange::content;
-use crate::exchange::options::WriteOptions;
-use crate::exchange::patching::{self, Patch};
-use crate::exchange::respond::Answer;
-use crate::exchange::route::Target;
-use crate::objects::life::Part;
+use crate::endpoints::content;
+use crate::endpoints::options::WriteOptions;
+use crate::endpoints::patching::{self, Patch};
+use crate::endpoints::respond::ApiResponse;
+use crate::endpoints::route::Target;
 use crate::objects::ownership::Author;
+use crate::objects::rest::UpdateScope;
 use crate::objects::storage::Update;
 
-pub(crate) async fn patch(api: &ApiServer, request: &Request, target: &Target) -> Result<Answer, Status> {
-    patch_part(api, request, target, Part::Main).await
+pub(crate) async fn patch(
+    api: &ApiServer,
+    request: &Request,
+    target: &Target,
+) -> Result<ApiResponse, Status> {
+    patch_part(api, request, target, UpdateScope::Main).await
 }
 
-/// Patches the part of the object that `part` names.
+/// Patches the part of the object that `scope` names.
 pub(crate) async fn patch_part(
     api: &ApiServer,
     request: &Request,
     target: &Target,
-    part: Part,
-) -> Result<Answer, Status> {
+    scope: UpdateScope,
+) -> Result<ApiResponse, Status> {
     if patching::is_apply(request) {
-        return super::apply::apply(api, request, target, part).await;
+        return super::apply::apply(api, request, target, scope).await;
     }
     let options = WriteOptions::from_request(request)?;
-    let author = Author::of(request)?;
+    let author = Author::from_request(request)?;
     let patch = Patch::from_request(request)?;
     let mut warnings = Vec::new();
-    let update = Update { target, part, dry_run: options.dry_run, author: &author, warnings: &mut warnings };
-    let shown = request.version.map_or(target.kind, |version| &version.served);
+    let update = Update { target, scope, dry_run: options.dry_run, author: &author, warnings: &mut warnings };
+    let served_kind = request.version.map_or(target.kind, |version| &version.served);
     let change = |stored: &Value, warnings: &mut Vec<String>| {
         let old = in_version(request.version, stored);
         let mut new = patch.apply(&old)?;
@@ -47,15 +51,21 @@ pub(crate) async fn patch_part(
             }
         }
         check_name(target, &new)?;
-        content::check_kind(shown, &mut new, options.field_validation, patch.duplicates.clone(), warnings)
-            .map_err(|misfit| misfit.of_patch(&target.name))?;
+        content::check_kind(
+            served_kind,
+            &mut new,
+            options.field_validation,
+            patch.duplicates.clone(),
+            warnings,
+        )
+        .map_err(|error| error.into_patch_status(&target.name))?;
         if let Some(version) = request.version {
             version.to_stored(&mut new);
         }
         Ok(new)
     };
     let stored = api.update(update, change).await?.into_stored();
-    super::show(api, request, target, StatusCode::OK, &stored, &warnings).await
+    super::object_response(api, request, target, StatusCode::OK, &stored, &warnings).await
 }
 
 /// The stored object as a client of this version sees it.

@@ -7,14 +7,14 @@ use serde_json::{Value, json};
 use crate::api::{ApiServer, Request};
 use crate::authz;
 use crate::container;
-use crate::exchange::query::Query;
-use crate::exchange::respond::Answer;
-use crate::exchange::route::Target;
+use crate::endpoints::query::Query;
+use crate::endpoints::respond::ApiResponse;
+use crate::endpoints::route::Target;
 use crate::objects::codec;
 use crate::streaming::{self, PortTarget, Protocols, Upgrade};
 
 const PROTOCOLS: Protocols = Protocols {
-    what: "port-forward",
+    operation: "port-forward",
     websocket: &[
         "SPDY/3.1+portforward.k8s.io",
         "v5.channel.k8s.io",
@@ -30,23 +30,23 @@ pub(crate) async fn port_forward(
     api: &ApiServer,
     request: Request,
     target: &Target,
-) -> Result<Answer, Status> {
+) -> Result<ApiResponse, Status> {
     authz::authorize_stream(api, &request.user, target).await?;
     let pod: Value = codec::decode(&api.read(target).await?)?;
-    let pod_ref = container::on_node(container::pod_ref(&pod))?;
+    let pod_ref = container::require_scheduled(container::pod_ref(&pod))?;
     if pod["status"]["phase"] != "Running" {
         let phase = pod["status"]["phase"].as_str().unwrap_or_default();
         return Err(Status::bad_request(format!(
             "unable to forward port because pod is not running. Current status={phase}"
         )));
     }
-    let asked: Vec<u64> = request.query.all("ports").filter_map(|port| port.parse().ok()).collect();
-    let shown = if asked.is_empty() { json!({}) } else { json!({"ports": asked}) };
-    api.admit_connection(&request, target, "PodPortForwardOptions", shown).await?;
+    let requested_ports: Vec<u64> = request.query.all("ports").filter_map(|port| port.parse().ok()).collect();
+    let options = if requested_ports.is_empty() { json!({}) } else { json!({"ports": requested_ports}) };
+    api.admit_connection(&request, target, "PodPortForwardOptions", options).await?;
     let ports = request.query.clone();
     let upgrade = Upgrade::from_request(request, &PROTOCOLS)?;
-    let in_channels = !upgrade.is_spdy() && !upgrade.protocol().starts_with("SPDY/");
-    let ports = if in_channels { ports_of(&ports)? } else { Vec::new() };
+    let uses_channels = !upgrade.is_spdy() && !upgrade.protocol().starts_with("SPDY/");
+    let ports = if uses_channels { parse_ports(&ports)? } else { Vec::new() };
     let shutdown = api.shutdown_token().clone();
     let (pod, uid) = (pod.name().to_owned(), pod.uid().to_owned());
     let api = api.clone();
@@ -61,12 +61,12 @@ pub(crate) async fn port_forward(
 }
 
 /// Reads `core/v1.PodPortForwardOptions` (upstream: `portforward.NewV4Options`).
-fn ports_of(query: &Query) -> Result<Vec<u16>, Status> {
-    let words = query.all("ports").flat_map(|list| list.split(',')).filter(|word| !word.is_empty());
-    let ports: Vec<u16> = words
-        .map(|word| {
-            word.parse().ok().filter(|port| *port > 0).ok_or_else(|| {
-                Status::bad_request(format!("ports: Invalid value: {word:?}: must be a port, 1 to 65535"))
+fn parse_ports(query: &Query) -> Result<Vec<u16>, Status> {
+    let values = query.all("ports").flat_map(|list| list.split(',')).filter(|value| !value.is_empty());
+    let ports: Vec<u16> = values
+        .map(|value| {
+            value.parse().ok().filter(|port| *port > 0).ok_or_else(|| {
+                Status::bad_request(format!("ports: Invalid value: {value:?}: must be a port, 1 to 65535"))
             })
         })
         .collect::<Result<_, _>>()?;
@@ -87,13 +87,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ports_come_in_lists_and_repeated() {
-        let check = |query: &str| ports_of(&Query::parse(query)).map_err(|refusal| refusal.message);
+    fn ports_may_be_comma_separated_or_repeated() {
+        let check = |query: &str| parse_ports(&Query::parse(query)).map_err(|error| error.message);
         assert_eq!(check("ports=80,81&ports=5432"), Ok(vec![80, 81, 5432]));
         assert_eq!(check(""), Err("query parameter \"ports\" is required".to_owned()));
         for wrong in ["0", "65536", "http"] {
-            let refusal = check(&format!("ports={wrong}")).expect_err(wrong);
-            assert_eq!(refusal, format!("ports: Invalid value: {wrong:?}: must be a port, 1 to 65535"));
+            let error = check(&format!("ports={wrong}")).expect_err(wrong);
+            assert_eq!(error, format!("ports: Invalid value: {wrong:?}: must be a port, 1 to 65535"));
         }
         let many = vec!["1"; MAX_PORTS + 1].join(",");
         assert_eq!(

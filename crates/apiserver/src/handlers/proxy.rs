@@ -9,22 +9,22 @@ use http::{HeaderValue, Method, Response, StatusCode};
 use serde_json::{Value, json};
 
 use crate::api::{ApiServer, Request};
-use crate::exchange::body::{Body, RequestBody};
-use crate::exchange::respond::{self, Answer};
-use crate::exchange::route::Target;
-use crate::figures;
+use crate::endpoints::body::{Body, RequestBody};
+use crate::endpoints::respond::{self, ApiResponse};
+use crate::endpoints::route::Target;
+use crate::metrics;
 use crate::objects::codec;
-use crate::proxy::{self, Name, Place};
+use crate::proxy::{self, ProxyTarget, SchemeNamePort};
 
 /// What a node and its pods use.
 const SUMMARY: &str = "/stats/summary";
 /// What it counts, for Prometheus.
 const METRICS: &str = "/metrics";
 
-pub(crate) async fn proxy(api: &ApiServer, request: Request, target: &Target) -> Result<Answer, Status> {
+pub(crate) async fn proxy(api: &ApiServer, request: Request, target: &Target) -> Result<ApiResponse, Status> {
     let Some((prefix, path)) = split(&request.path, target) else { return Err(Status::no_such_path()) };
     let kind = target.kind.singular;
-    let name = Name::parse(kind, &target.name)?;
+    let name = SchemeNamePort::parse(kind, &target.name)?;
     let object = Target { name: name.name.to_owned(), subresource: None, ..target.clone() };
     let object: Value = codec::decode(&api.read(&object).await?)?;
     let options = match kind {
@@ -34,32 +34,37 @@ pub(crate) async fn proxy(api: &ApiServer, request: Request, target: &Target) ->
     };
     api.admit_connection(&request, target, options, json!({"path": path})).await?;
     let (address, node) = match kind {
-        "pod" => (proxy::of_pod(&object, &name)?, node_of(&object)),
-        "service" => behind_service(api, &target.namespace, &object, &name).await?,
-        _ => return ask_node(api, &request, name.name, path).await,
+        "pod" => (proxy::pod_address(&object, &name)?, node_of(&object)),
+        "service" => pick_service_endpoint(api, &target.namespace, &object, &name).await?,
+        _ => return serve_kubelet_path(api, &request, name.name, path).await,
     };
-    let asks = matches!(request.method, Method::GET | Method::HEAD);
-    if path.is_empty() && asks && !request.headers.contains_key(UPGRADE) {
-        return Ok(with_slash(&request));
+    let is_read = matches!(request.method, Method::GET | Method::HEAD);
+    if path.is_empty() && is_read && !request.headers.contains_key(UPGRADE) {
+        return Ok(redirect_with_slash(&request));
     }
-    let place = Place { host: address.to_string(), prefix: prefix.to_owned(), path: path.to_owned() };
+    let backend = ProxyTarget { host: address.to_string(), prefix: prefix.to_owned(), path: path.to_owned() };
     let connection = api
-        .near(&node)
+        .node_or_local(&node)
         .dial(address, name.https)
         .await
         .map_err(|e| proxy::unreachable(&format!("dial tcp {address}: {e}")))?;
     let shutdown = api.shutdown_token().clone();
-    proxy::forward(connection, onward(request), &place, shutdown).await
+    proxy::forward(connection, into_http_request(request), &backend, shutdown).await
 }
 
 /// What upstream's kubelet would answer, as far as it is known here.
-async fn ask_node(api: &ApiServer, request: &Request, node: &str, path: &str) -> Result<Answer, Status> {
+async fn serve_kubelet_path(
+    api: &ApiServer,
+    request: &Request,
+    node: &str,
+    path: &str,
+) -> Result<ApiResponse, Status> {
     if matches!(path, SUMMARY | METRICS) && request.method == Method::GET {
         // It says why when it cannot be asked.
         api.node(node)?;
-        if let Some(source) = api.figures_of(node) {
+        if let Some(source) = api.node_metrics_source(node) {
             if path == METRICS {
-                return Ok(figures::open_metrics(source.text().await));
+                return Ok(metrics::open_metrics(source.text().await));
             }
             let with_disk = !request.query.flag("only_cpu_and_memory");
             if let Some(summary) = source.summary(node, with_disk).await {
@@ -67,11 +72,11 @@ async fn ask_node(api: &ApiServer, request: &Request, node: &str, path: &str) ->
             }
         }
     }
-    let why = format!(
+    let message = format!(
         "node {node} serves no kubelet API but {SUMMARY} and {METRICS}: ask this API for logs, exec, attach and port-forward of its \
          pods"
     );
-    Err(Status::new(501, "NotImplemented", why))
+    Err(Status::new(501, "NotImplemented", message))
 }
 
 fn node_of(pod: &Value) -> String {
@@ -79,20 +84,20 @@ fn node_of(pod: &Value) -> String {
 }
 
 /// The address of a pod that stands behind a service, and its node.
-async fn behind_service(
+async fn pick_service_endpoint(
     api: &ApiServer,
     namespace: &str,
     service: &Value,
-    name: &Name<'_>,
+    name: &SchemeNamePort<'_>,
 ) -> Result<(SocketAddr, String), Status> {
     let slices = endpoint_slices(api, namespace).await?;
-    for endpoint in proxy::of_service(service, &slices, name, api.random().next() as usize)? {
+    for endpoint in proxy::service_pod_endpoints(service, &slices, name, api.random().next() as usize)? {
         let (kind, namespace, name) = (&registry::POD, namespace.to_owned(), endpoint.pod.clone());
         let Ok(stored) = api.read(&Target { kind, namespace, name, subresource: None }).await else {
             continue;
         };
         let pod = codec::decode(&stored)?;
-        if endpoint.is_of(&pod) {
+        if endpoint.belongs_to(&pod) {
             return Ok((endpoint.address, node_of(&pod)));
         }
     }
@@ -100,42 +105,42 @@ async fn behind_service(
 }
 
 async fn endpoint_slices(api: &ApiServer, namespace: &str) -> Result<Vec<Arc<Value>>, Status> {
-    api.objects(&registry::namespace_prefix(&registry::ENDPOINT_SLICE, namespace)).await
+    api.list_objects(&registry::namespace_prefix(&registry::ENDPOINT_SLICE, namespace)).await
 }
 
 /// The request as it came in, its body still to come.
-pub(crate) fn onward(request: Request) -> http::Request<RequestBody> {
-    let mut onward = http::Request::new(
+pub(crate) fn into_http_request(request: Request) -> http::Request<RequestBody> {
+    let mut forwarded = http::Request::new(
         request
             .stream
             .map(|stream| stream.into_inner().unwrap_or_else(PoisonError::into_inner))
             .unwrap_or_default(),
     );
-    *onward.method_mut() = request.method;
-    *onward.uri_mut() = request.uri;
-    *onward.headers_mut() = request.headers;
+    *forwarded.method_mut() = request.method;
+    *forwarded.uri_mut() = request.uri;
+    *forwarded.headers_mut() = request.headers;
     if let Some(upgrade) = request.upgrade {
-        onward.extensions_mut().insert(upgrade);
+        forwarded.extensions_mut().insert(upgrade);
     }
-    onward
+    forwarded
 }
 
 /// The path up to `/proxy`, and what follows.
 fn split<'a>(path: &'a str, target: &Target) -> Option<(&'a str, &'a str)> {
-    let words = if target.namespace.is_empty() { 5 } else { 7 };
-    let end = path.match_indices('/').nth(words).map_or(path.len(), |(at, _)| at);
+    let segment_count = if target.namespace.is_empty() { 5 } else { 7 };
+    let end = path.match_indices('/').nth(segment_count).map_or(path.len(), |(index, _)| index);
     let (prefix, rest) = path.split_at(end);
     prefix.ends_with("/proxy").then_some((prefix, rest))
 }
 
 /// Relative links need a path that ends in a slash (upstream: `proxyRedirectsforRootPath`).
-fn with_slash(request: &Request) -> Answer {
+fn redirect_with_slash(request: &Request) -> ApiResponse {
     let query = request.uri.query().map(|query| format!("?{query}")).unwrap_or_default();
-    let mut answer = Response::new(Body::empty());
-    *answer.status_mut() = StatusCode::MOVED_PERMANENTLY;
-    let moved = HeaderValue::from_str(&format!("{}/{query}", request.path));
-    answer.headers_mut().extend(moved.map(|moved| (LOCATION, moved)));
-    answer
+    let mut response = Response::new(Body::empty());
+    *response.status_mut() = StatusCode::MOVED_PERMANENTLY;
+    let location = HeaderValue::from_str(&format!("{}/{query}", request.path));
+    response.headers_mut().extend(location.map(|location| (LOCATION, location)));
+    response
 }
 
 #[cfg(test)]
@@ -143,21 +148,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_follows_the_proxy_is_the_pods_own_path() {
+    fn path_after_proxy_is_passed_to_backend() {
         let check = |path: &str| {
-            let crate::exchange::route::Route::Resource(target) =
-                crate::exchange::route::parse(path, &registry::Catalogue::default()).ok()?
+            let crate::endpoints::route::Route::Resource(target) =
+                crate::endpoints::route::parse(path, &registry::Catalogue::default()).ok()?
             else {
                 return None;
             };
             split(path, &target).map(|(prefix, rest)| (prefix.to_owned(), rest.to_owned()))
         };
         let pod = "/api/v1/namespaces/default/pods/http:p:80/proxy";
-        let found = |prefix: &str, rest: &str| Some((prefix.to_owned(), rest.to_owned()));
-        assert_eq!(check(pod), found(pod, ""));
-        assert_eq!(check(&format!("{pod}/")), found(pod, "/"));
-        assert_eq!(check(&format!("{pod}/a//b%2Fc/")), found(pod, "/a//b%2Fc/"));
-        assert_eq!(check("/api/v1/nodes/n/proxy/stats"), found("/api/v1/nodes/n/proxy", "/stats"));
+        let expected = |prefix: &str, rest: &str| Some((prefix.to_owned(), rest.to_owned()));
+        assert_eq!(check(pod), expected(pod, ""));
+        assert_eq!(check(&format!("{pod}/")), expected(pod, "/"));
+        assert_eq!(check(&format!("{pod}/a//b%2Fc/")), expected(pod, "/a//b%2Fc/"));
+        assert_eq!(check("/api/v1/nodes/n/proxy/stats"), expected("/api/v1/nodes/n/proxy", "/stats"));
         assert_eq!(check("/api/v1//namespaces/default/pods/p/proxy/x"), None, "no path of ours");
     }
 }

@@ -11,48 +11,48 @@ use super::binding;
 use crate::api::{ApiServer, Request};
 use crate::authn;
 use crate::authz;
-use crate::exchange::content;
-use crate::exchange::options::WriteOptions;
-use crate::exchange::respond::{self, Answer};
-use crate::exchange::route::Target;
+use crate::endpoints::content;
+use crate::endpoints::options::WriteOptions;
+use crate::endpoints::respond::{self, ApiResponse};
+use crate::endpoints::route::Target;
 use crate::user::UserInfo;
 
 pub(crate) async fn review(
     api: &ApiServer,
     request: &Request,
     target: &Target,
-    question: Question,
-) -> Result<Answer, Status> {
+    review_kind: Question,
+) -> Result<ApiResponse, Status> {
     if request.method != Method::POST || !target.name.is_empty() {
         return Err(Status::method_not_allowed());
     }
-    if question == Question::Binding {
+    if review_kind == Question::Binding {
         return binding::binding(api, request, target).await;
     }
     let options = WriteOptions::from_request(request)?;
     let mut warnings = Vec::new();
     let mut review = content::decode_kind(request, target.kind, options.field_validation, &mut warnings)?;
     crate::objects::storage::check_namespace(target, &review)?;
-    reviews::check(target.kind, question, &review, &target.namespace)?;
-    review["status"] = answer(api, request, question, &review["spec"]).await?;
+    reviews::check(target.kind, review_kind, &review, &target.namespace)?;
+    review["status"] = review_status(api, request, review_kind, &review["spec"]).await?;
     if !target.namespace.is_empty() {
         review.meta_mut().insert("namespace".to_owned(), target.namespace.clone().into());
     }
-    Ok(respond::warn(respond::json_value(StatusCode::CREATED, &review), &warnings))
+    Ok(respond::with_warnings(respond::json_value(StatusCode::CREATED, &review), &warnings))
 }
 
-async fn answer(
+async fn review_status(
     api: &ApiServer,
     request: &Request,
-    question: Question,
+    review_kind: Question,
     spec: &Value,
 ) -> Result<Value, Status> {
-    match question {
+    match review_kind {
         Question::Binding => unreachable!("done, and not answered"),
         Question::WhoAmI => Ok(json!({"userInfo": request.user.to_json()})),
-        Question::Token => token(api, spec).await,
-        Question::MayI => access(api, &request.user, spec).await,
-        Question::MayThey => access(api, &UserInfo::from_review(spec), spec).await,
+        Question::Token => review_token(api, spec).await,
+        Question::MayI => review_access(api, &request.user, spec).await,
+        Question::MayThey => review_access(api, &UserInfo::from_review(spec), spec).await,
         Question::WhatMayI => {
             let namespace = spec["namespace"].as_str().unwrap_or_default();
             let policy = api.policy().await?;
@@ -66,13 +66,13 @@ async fn answer(
     }
 }
 
-async fn access(api: &ApiServer, user: &UserInfo, spec: &Value) -> Result<Value, Status> {
+async fn review_access(api: &ApiServer, user: &UserInfo, spec: &Value) -> Result<Value, Status> {
     let fields = reviews::demanded_fields(spec);
-    let asked = reviews::attributes(spec, &fields);
-    Ok(reviews::decided(&authz::decide(api, user, &asked).await?))
+    let attributes = reviews::attributes(spec, &fields);
+    Ok(reviews::decided(&authz::decide(api, user, &attributes).await?))
 }
 
-async fn token(api: &ApiServer, spec: &Value) -> Result<Value, Status> {
+async fn review_token(api: &ApiServer, spec: &Value) -> Result<Value, Status> {
     let mut audiences: Vec<&str> =
         spec["audiences"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
     if audiences.is_empty() {
@@ -83,6 +83,6 @@ async fn token(api: &ApiServer, spec: &Value) -> Result<Value, Status> {
         Ok(verified) => {
             json!({"authenticated": true, "user": verified.user.to_json(), "audiences": verified.audiences})
         }
-        Err(why) => json!({"user": {}, "error": why}),
+        Err(reason) => json!({"user": {}, "error": reason}),
     })
 }

@@ -10,19 +10,23 @@ use serde_json::{Value, json};
 use super::apply;
 use super::update::check_name;
 use crate::api::{ApiServer, Request};
-use crate::exchange::content;
-use crate::exchange::options::WriteOptions;
-use crate::exchange::patching::{self, Patch};
-use crate::exchange::respond::Answer;
-use crate::exchange::route::Target;
+use crate::endpoints::content;
+use crate::endpoints::options::WriteOptions;
+use crate::endpoints::patching::{self, Patch};
+use crate::endpoints::respond::ApiResponse;
+use crate::endpoints::route::Target;
 use crate::objects::codec::{self, Stored};
-use crate::objects::life::Part;
 use crate::objects::ownership::Author;
+use crate::objects::rest::UpdateScope;
 use crate::objects::storage::Update;
 
 const API_VERSION: &str = "autoscaling/v1";
 
-pub(crate) async fn scale(api: &ApiServer, request: &Request, target: &Target) -> Result<Answer, Status> {
+pub(crate) async fn scale(
+    api: &ApiServer,
+    request: &Request,
+    target: &Target,
+) -> Result<ApiResponse, Status> {
     let mut warnings = Vec::new();
     let stored = match request.method {
         Method::GET => api.read(target).await?,
@@ -34,10 +38,17 @@ pub(crate) async fn scale(api: &ApiServer, request: &Request, target: &Target) -
         _ => return Err(Status::method_not_allowed()),
     };
     let stored = api.as_served(target.kind, stored).await?;
-    let scale = show(target, &codec::decode(&stored)?)?;
+    let scale = scale_from_object(target, &codec::decode(&stored)?)?;
     let stored = Stored { bytes: codec::encode(&SCALE, &scale), ..stored };
-    super::show(api, request, &Target { kind: &SCALE, ..target.clone() }, StatusCode::OK, &stored, &warnings)
-        .await
+    super::object_response(
+        api,
+        request,
+        &Target { kind: &SCALE, ..target.clone() },
+        StatusCode::OK,
+        &stored,
+        &warnings,
+    )
+    .await
 }
 
 async fn put(
@@ -47,11 +58,11 @@ async fn put(
     warnings: &mut Vec<String>,
 ) -> Result<Stored, Status> {
     let options = WriteOptions::from_request(request)?;
-    let sent = content::decode(request, API_VERSION, "Scale", options.field_validation, warnings)?;
-    check_name(target, &sent)?;
-    let author = &Author::of(request)?;
-    let update = Update { target, part: Part::Main, dry_run: options.dry_run, author, warnings };
-    Ok(api.update(update, |old, _| write_back(target, old, &sent)).await?.into_stored())
+    let submitted = content::decode(request, API_VERSION, "Scale", options.field_validation, warnings)?;
+    check_name(target, &submitted)?;
+    let author = &Author::from_request(request)?;
+    let update = Update { target, scope: UpdateScope::Main, dry_run: options.dry_run, author, warnings };
+    Ok(api.update(update, |old, _| write_back(target, old, &submitted)).await?.into_stored())
 }
 
 async fn patch(
@@ -62,19 +73,19 @@ async fn patch(
 ) -> Result<Stored, Status> {
     let options = WriteOptions::from_request(request)?;
     let patch = Patch::from_request(request)?;
-    let author = &Author::of(request)?;
-    let update = Update { target, part: Part::Main, dry_run: options.dry_run, author, warnings };
+    let author = &Author::from_request(request)?;
+    let update = Update { target, scope: UpdateScope::Main, dry_run: options.dry_run, author, warnings };
     let change = |old: &Value, warnings: &mut Vec<String>| {
-        let mut sent = patch.apply(&show(target, old)?)?;
-        content::check_shape(&mut sent, options.field_validation, patch.duplicates.clone(), warnings)
-            .map_err(|misfit| misfit.of_patch(&target.name))?;
-        write_back(target, old, &sent)
+        let mut submitted = patch.apply(&scale_from_object(target, old)?)?;
+        content::check_schema(&mut submitted, options.field_validation, patch.duplicates.clone(), warnings)
+            .map_err(|error| error.into_patch_status(&target.name))?;
+        write_back(target, old, &submitted)
     };
     Ok(api.update(update, change).await?.into_stored())
 }
 
 /// What `/scale` shows of an object.
-pub(crate) fn show(target: &Target, object: &Value) -> Result<Value, Status> {
+pub(crate) fn scale_from_object(target: &Target, object: &Value) -> Result<Value, Status> {
     let scale = target.kind.strategy.scale(object).ok_or_else(Status::no_such_path)?;
     let mut status = json!({"replicas": scale.status_replicas});
     if !scale.selector.is_empty() {

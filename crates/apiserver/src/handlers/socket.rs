@@ -21,20 +21,20 @@ use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 
 use crate::api::Request;
-use crate::exchange::body::Body;
-use crate::exchange::respond::Answer;
+use crate::endpoints::body::Body;
+use crate::endpoints::respond::ApiResponse;
 use crate::streaming::protocols;
 
 /// The largest message of a client, who has nothing to say here.
-const MAX_MESSAGE: usize = 4 << 10;
+const MAX_MESSAGE_BYTES: usize = 4 << 10;
 /// How much is written at once.
-const BUFFER: usize = 64 << 10;
+const WRITE_BUFFER_BYTES: usize = 64 << 10;
 /// How long a client may take for one message.
 const SEND_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What becomes of a piece.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Messages {
+pub(super) enum MessageEncoding {
     /// A message of text for each line.
     Lines,
     /// One of bytes.
@@ -43,13 +43,13 @@ pub(super) enum Messages {
     Base64,
 }
 
-impl Messages {
-    fn of(self, piece: &[u8]) -> Vec<Message> {
+impl MessageEncoding {
+    fn encode(self, chunk: &[u8]) -> Vec<Message> {
         let text = |line: &[u8]| Message::text(String::from_utf8_lossy(line).into_owned());
         match self {
-            Self::Lines => piece.split_inclusive(|byte| *byte == b'\n').map(text).collect(),
-            Self::Bytes => vec![Message::binary(piece.to_vec())],
-            Self::Base64 => vec![Message::text(BASE64_STANDARD.encode(piece))],
+            Self::Lines => chunk.split_inclusive(|byte| *byte == b'\n').map(text).collect(),
+            Self::Bytes => vec![Message::binary(chunk.to_vec())],
+            Self::Base64 => vec![Message::text(BASE64_STANDARD.encode(chunk))],
         }
     }
 }
@@ -65,8 +65,8 @@ pub(super) struct Handshake {
 impl Handshake {
     /// `None` when the client wants plain HTTP. 400 for half a handshake.
     pub(super) fn from_request(request: &mut Request) -> Result<Option<Self>, Status> {
-        if !has_word(&request.headers, &UPGRADE, "websocket")
-            || !has_word(&request.headers, &CONNECTION, "upgrade")
+        if !has_header_token(&request.headers, &UPGRADE, "websocket")
+            || !has_header_token(&request.headers, &CONNECTION, "upgrade")
         {
             return Ok(None);
         }
@@ -86,12 +86,12 @@ impl Handshake {
     pub(super) fn serve(
         self,
         protocol: Option<&str>,
-        messages: Messages,
-        pieces: BoxStream<'static, io::Result<Bytes>>,
-    ) -> Answer {
-        let mut answer = Response::new(Body::empty());
-        *answer.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
-        let headers = answer.headers_mut();
+        encoding: MessageEncoding,
+        chunks: BoxStream<'static, io::Result<Bytes>>,
+    ) -> ApiResponse {
+        let mut response = Response::new(Body::empty());
+        *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
+        let headers = response.headers_mut();
         headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
         headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
         headers.insert(SEC_WEBSOCKET_ACCEPT, self.accept);
@@ -102,27 +102,27 @@ impl Handshake {
         tokio::spawn(async move {
             let Ok(connection) = upgrade.await else { return };
             let config = WebSocketConfig::default()
-                .max_message_size(Some(MAX_MESSAGE))
-                .max_frame_size(Some(MAX_MESSAGE))
-                .read_buffer_size(MAX_MESSAGE)
-                .write_buffer_size(BUFFER);
+                .max_message_size(Some(MAX_MESSAGE_BYTES))
+                .max_frame_size(Some(MAX_MESSAGE_BYTES))
+                .read_buffer_size(MAX_MESSAGE_BYTES)
+                .write_buffer_size(WRITE_BUFFER_BYTES);
             let socket = TokioIo::new(connection);
             let socket = WebSocketStream::from_raw_socket(socket, Role::Server, Some(config)).await;
-            carry(socket, messages, pieces).await;
+            send_stream(socket, encoding, chunks).await;
         });
-        answer
+        response
     }
 }
 
-async fn carry(
+async fn send_stream(
     socket: WebSocketStream<TokioIo<hyper::upgrade::Upgraded>>,
-    messages: Messages,
-    mut pieces: BoxStream<'static, io::Result<Bytes>>,
+    encoding: MessageEncoding,
+    mut chunks: BoxStream<'static, io::Result<Bytes>>,
 ) {
     let (mut sink, mut stream) = socket.split();
     let writing = async {
-        while let Some(Ok(piece)) = pieces.next().await {
-            for message in messages.of(&piece) {
+        while let Some(Ok(chunk)) = chunks.next().await {
+            for message in encoding.encode(&chunk) {
                 let sent = tokio::time::timeout(SEND_TIMEOUT, sink.feed(message)).await;
                 if !matches!(sent, Ok(Ok(()))) {
                     return;
@@ -142,7 +142,7 @@ async fn carry(
     }
 }
 
-fn has_word(headers: &HeaderMap, name: &HeaderName, word: &str) -> bool {
+fn has_header_token(headers: &HeaderMap, name: &HeaderName, token: &str) -> bool {
     let values = headers.get_all(name).into_iter().filter_map(|v| v.to_str().ok());
-    values.flat_map(|value| value.split(',')).any(|part| part.trim().eq_ignore_ascii_case(word))
+    values.flat_map(|value| value.split(',')).any(|part| part.trim().eq_ignore_ascii_case(token))
 }

@@ -6,25 +6,29 @@ use registry::Subresource;
 
 use super::{approval, get, patch, update};
 use crate::api::{ApiServer, Request};
-use crate::exchange::respond::Answer;
-use crate::exchange::route::Target;
-use crate::objects::life::Part;
+use crate::endpoints::respond::ApiResponse;
+use crate::endpoints::route::Target;
+use crate::objects::rest::UpdateScope;
 
-pub(crate) async fn status(api: &ApiServer, request: &Request, target: &Target) -> Result<Answer, Status> {
+pub(crate) async fn status(
+    api: &ApiServer,
+    request: &Request,
+    target: &Target,
+) -> Result<ApiResponse, Status> {
     // What somebody else grants is signed in the status.
     if request.method != Method::GET && target.kind.has(Subresource::Approval) {
         approval::authorize(api, request, target, "sign").await?;
     }
-    part(api, request, target, Part::Status).await
+    handle_part(api, request, target, UpdateScope::Status).await
 }
 
 /// Reads the object, or writes `part` of it.
-pub(crate) async fn part(
+pub(crate) async fn handle_part(
     api: &ApiServer,
     request: &Request,
     target: &Target,
-    part: Part,
-) -> Result<Answer, Status> {
+    part: UpdateScope,
+) -> Result<ApiResponse, Status> {
     match request.method {
         Method::GET => get::get(api, request, target).await,
         Method::PUT => update::put(api, request, target, part).await,

@@ -12,48 +12,52 @@ use serde_json::{Value, json};
 use crate::api::{ApiServer, Request};
 use crate::authn::ISSUER;
 use crate::authz::restriction;
-use crate::exchange::content;
-use crate::exchange::options::WriteOptions;
-use crate::exchange::respond::{self, Answer};
-use crate::exchange::route::Target;
+use crate::endpoints::content;
+use crate::endpoints::options::WriteOptions;
+use crate::endpoints::respond::{self, ApiResponse};
+use crate::endpoints::route::Target;
 use crate::objects::codec;
 
-pub(crate) async fn token(api: &ApiServer, request: &Request, target: &Target) -> Result<Answer, Status> {
+pub(crate) async fn token(
+    api: &ApiServer,
+    request: &Request,
+    target: &Target,
+) -> Result<ApiResponse, Status> {
     let options = WriteOptions::from_request(request)?;
     let mut warnings = Vec::new();
-    let mut asked = content::decode(
+    let mut token_request = content::decode(
         request,
         "authentication.k8s.io/v1",
         "TokenRequest",
         options.field_validation,
         &mut warnings,
     )?;
-    restriction::admit(api, &request.user, target, Operation::Create, &asked, &Value::Null).await?;
-    api.admit_posted(request, target, &mut asked, options.dry_run, &mut warnings).await?;
+    restriction::admit(api, &request.user, target, Operation::Create, &token_request, &Value::Null).await?;
+    api.admit_subresource_create(request, target, &mut token_request, options.dry_run, &mut warnings).await?;
     let account = codec::decode(&api.read(&Target { subresource: None, ..target.clone() }).await?)?;
-    if !asked.uid().is_empty() && asked.uid() != account.uid() {
-        let why = format!(
+    if !token_request.uid().is_empty() && token_request.uid() != account.uid() {
+        let reason = format!(
             "the UID in the token request ({}) does not match the UID of the service account ({})",
-            asked.uid(),
+            token_request.uid(),
             account.uid()
         );
-        return Err(Status::conflict(&target.kind.resource(), &target.name, &why));
+        return Err(Status::conflict(&target.kind.resource(), &target.name, &reason));
     }
-    tokens::set_defaults(&mut asked, &target.namespace, &target.name, ISSUER);
-    tokens::check(&asked, &target.namespace, &target.name)?;
-    let bound = match tokens::bound(&asked)? {
+    tokens::set_defaults(&mut token_request, &target.namespace, &target.name, ISSUER);
+    tokens::check(&token_request, &target.namespace, &target.name)?;
+    let bound = match tokens::bound(&token_request)? {
         None => None,
         Some(bound) => Some(read(api, bound.kind, &target.namespace, bound.name).await?),
     };
     if let Some(object) = &bound {
-        tokens::check_bound(&asked, &target.name, object)?;
+        tokens::check_bound(&token_request, &target.name, object)?;
     }
     let node = match &bound {
-        Some(object) => node(api, &object["spec"]["nodeName"]).await?,
+        Some(object) => find_node(api, &object["spec"]["nodeName"]).await?,
         None => None,
     };
-    let (claims, renew) = tokens::claims(&Grant {
-        request: &asked,
+    let (claims, expiration) = tokens::claims(&Grant {
+        request: &token_request,
         account: &account,
         bound: bound.as_ref(),
         node: node.as_ref(),
@@ -62,8 +66,9 @@ pub(crate) async fn token(api: &ApiServer, request: &Request, target: &Target) -
         now: api.clock().now(),
     });
     let signed = api.token_key().sign(&claims).map_err(Status::internal)?;
-    asked["status"] = json!({"token": signed, "expirationTimestamp": time::format_seconds(renew)});
-    Ok(respond::warn(respond::json_value(StatusCode::CREATED, &asked), &warnings))
+    token_request["status"] =
+        json!({"token": signed, "expirationTimestamp": time::format_seconds(expiration)});
+    Ok(respond::with_warnings(respond::json_value(StatusCode::CREATED, &token_request), &warnings))
 }
 
 async fn read(api: &ApiServer, kind: &'static Kind, namespace: &str, name: String) -> Result<Value, Status> {
@@ -72,7 +77,7 @@ async fn read(api: &ApiServer, kind: &'static Kind, namespace: &str, name: Strin
 }
 
 /// The node of this name, if there is one.
-pub(super) async fn node(api: &ApiServer, name: &Value) -> Result<Option<Value>, Status> {
+pub(super) async fn find_node(api: &ApiServer, name: &Value) -> Result<Option<Value>, Status> {
     let name = name.as_str().unwrap_or_default();
     if name.is_empty() {
         return Ok(None);

@@ -8,10 +8,10 @@ use http::{Method, Response, StatusCode};
 use registry::nodes;
 
 use crate::api::{ApiServer, Request};
-use crate::exchange::body::Body;
-use crate::exchange::respond::Answer;
+use crate::endpoints::body::Body;
+use crate::endpoints::respond::ApiResponse;
 
-pub(crate) fn tunnel(api: &ApiServer, mut request: Request) -> Result<Answer, Status> {
+pub(crate) fn tunnel(api: &ApiServer, mut request: Request) -> Result<ApiResponse, Status> {
     if request.method != Method::POST {
         return Err(Status::method_not_allowed());
     }
@@ -23,8 +23,8 @@ pub(crate) fn tunnel(api: &ApiServer, mut request: Request) -> Result<Answer, St
     let node = node.to_owned();
     // A newer node may speak others, too (RFC 9110 section 7.8).
     let offered = request.headers.get(UPGRADE).and_then(|offered| offered.to_str().ok()).unwrap_or_default();
-    let is_spoken = offered.split(',').any(|protocol| protocol.trim() == ::tunnel::PROTOCOL);
-    let connection = request.upgrade.take().filter(|_| is_spoken).ok_or_else(|| {
+    let is_supported = offered.split(',').any(|protocol| protocol.trim() == ::tunnel::PROTOCOL);
+    let connection = request.upgrade.take().filter(|_| is_supported).ok_or_else(|| {
         Status::bad_request(format!(
             "unable to upgrade: a node speaks {} here, over an HTTP/1.1 connection of its own",
             ::tunnel::PROTOCOL
@@ -32,22 +32,22 @@ pub(crate) fn tunnel(api: &ApiServer, mut request: Request) -> Result<Answer, St
     })?;
     let (tunnels, shutdown) = (Arc::clone(api.tunnels()), api.shutdown_token().clone());
     tokio::spawn(async move {
-        let holding = async {
-            let held = match connection.await {
+        let serving = async {
+            let result = match connection.await {
                 Ok(connection) => tunnels.hold(&node, connection).await.map_err(|error| error.to_string()),
                 Err(error) => Err(error.to_string()),
             };
             tracing::info!(
                 node,
                 "a node is no longer connected{}",
-                held.map_or_else(|e| format!(": {e}"), |()| String::new())
+                result.map_or_else(|e| format!(": {e}"), |()| String::new())
             );
         };
-        shutdown.run_until_cancelled(holding).await;
+        shutdown.run_until_cancelled(serving).await;
     });
-    let mut answer = Response::new(Body::empty());
-    *answer.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
-    answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("Upgrade"));
-    answer.headers_mut().insert(UPGRADE, HeaderValue::from_static(::tunnel::PROTOCOL));
-    Ok(answer)
+    let mut response = Response::new(Body::empty());
+    *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
+    response.headers_mut().insert(CONNECTION, HeaderValue::from_static("Upgrade"));
+    response.headers_mut().insert(UPGRADE, HeaderValue::from_static(::tunnel::PROTOCOL));
+    Ok(response)
 }

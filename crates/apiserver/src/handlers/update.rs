@@ -7,59 +7,64 @@ use serde_json::Value;
 
 use crate::api::{ApiServer, Request};
 use crate::authz;
-use crate::exchange::content;
-use crate::exchange::options::WriteOptions;
-use crate::exchange::respond::Answer;
-use crate::exchange::route::Target;
-use crate::objects::life::{self, Part};
+use crate::endpoints::content;
+use crate::endpoints::options::WriteOptions;
+use crate::endpoints::respond::ApiResponse;
+use crate::endpoints::route::Target;
 use crate::objects::ownership::Author;
+use crate::objects::rest::{self, UpdateScope};
 use crate::objects::storage::{self, Update};
 
-pub(crate) async fn update(api: &ApiServer, request: &Request, target: &Target) -> Result<Answer, Status> {
-    put(api, request, target, Part::Main).await
+pub(crate) async fn update(
+    api: &ApiServer,
+    request: &Request,
+    target: &Target,
+) -> Result<ApiResponse, Status> {
+    put(api, request, target, UpdateScope::Main).await
 }
 
-/// Replaces the part of the object that `part` names.
+/// Replaces the part of the object that `scope` names.
 pub(crate) async fn put(
     api: &ApiServer,
     request: &Request,
     target: &Target,
-    part: Part,
-) -> Result<Answer, Status> {
+    scope: UpdateScope,
+) -> Result<ApiResponse, Status> {
     let options = WriteOptions::from_request(request)?;
-    let author = Author::of(request)?;
+    let author = Author::from_request(request)?;
     let mut warnings = Vec::new();
-    let sent = content::decode_kind(request, target.kind, options.field_validation, &mut warnings)?;
-    check_name(target, &sent)?;
-    let may_make = part == Part::Main && target.kind.semantics.allows_create_on_update;
-    let update = Update { target, part, dry_run: options.dry_run, author: &author, warnings: &mut warnings };
-    let change = |_: &Value, _: &mut Vec<String>| Ok(sent.clone());
+    let submitted = content::decode_kind(request, target.kind, options.field_validation, &mut warnings)?;
+    check_name(target, &submitted)?;
+    let may_create = scope == UpdateScope::Main && target.kind.semantics.allows_create_on_update;
+    let update = Update { target, scope, dry_run: options.dry_run, author: &author, warnings: &mut warnings };
+    let change = |_: &Value, _: &mut Vec<String>| Ok(submitted.clone());
     match api.update(update, change).await {
-        Err(status) if may_make && status.reason == "NotFound" => {
-            make(api, request, target, sent, options, &author, warnings).await
+        Err(status) if may_create && status.reason == "NotFound" => {
+            create_on_update(api, request, target, submitted, options, &author, warnings).await
         }
         updated => {
-            super::show(api, request, target, StatusCode::OK, &updated?.into_stored(), &warnings).await
+            super::object_response(api, request, target, StatusCode::OK, &updated?.into_stored(), &warnings)
+                .await
         }
     }
 }
 
 /// Makes what a put did not find.
-async fn make(
+async fn create_on_update(
     api: &ApiServer,
     request: &Request,
     target: &Target,
-    sent: Value,
+    submitted: Value,
     options: WriteOptions,
     author: &Author,
     mut warnings: Vec<String>,
-) -> Result<Answer, Status> {
-    life::check_precondition("UID", sent.uid(), "")
-        .map_err(|why| Status::conflict(&target.kind.resource(), &target.name, &why))?;
-    request.version.map_or(Ok(()), |version| version.check(&sent))?;
+) -> Result<ApiResponse, Status> {
+    rest::check_precondition("UID", submitted.uid(), "")
+        .map_err(|reason| Status::conflict(&target.kind.resource(), &target.name, &reason))?;
+    request.version.map_or(Ok(()), |version| version.check(&submitted))?;
     authz::authorize_creation(api, author, target).await?;
-    let stored = api.make(target, sent, options.dry_run, author, &mut warnings).await?;
-    super::show(api, request, target, StatusCode::CREATED, &stored, &warnings).await
+    let stored = api.create_object(target, submitted, options.dry_run, author, &mut warnings).await?;
+    super::object_response(api, request, target, StatusCode::CREATED, &stored, &warnings).await
 }
 
 /// The object's name and namespace must be those of the path.

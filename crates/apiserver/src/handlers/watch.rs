@@ -1,9 +1,9 @@
 //! GET with `watch=true`: changes as lines of JSON or frames of protobuf, from a revision on
 //! (upstream: apiserver/pkg/endpoints/handlers/watch.go; WatchList: KEP-3157; bookmarks: KEP-956).
 
-mod feed;
+mod encoder;
 mod frames;
-mod lines;
+mod watcher;
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -15,17 +15,17 @@ use futures::stream::{self, BoxStream};
 use store::Revision;
 use tokio::time::Instant;
 
-use self::feed::{Bookmarks, Feed};
-use self::lines::Lines;
+use self::encoder::EventEncoder;
+use self::watcher::{Bookmarks, Watcher};
 use super::list;
-use super::socket::{Handshake, Messages};
+use super::socket::{Handshake, MessageEncoding};
 use crate::api::{ApiServer, Request};
-use crate::exchange::deletion_wait;
-use crate::exchange::list_options::{ListOptions, Start, WatchOptions};
-use crate::exchange::negotiate::{self, MediaType, Shown};
-use crate::exchange::origin::WatchPermit;
-use crate::exchange::respond::{self, Answer};
-use crate::exchange::route::Target;
+use crate::endpoints::deletion_wait;
+use crate::endpoints::list_options::{ListOptions, Start, WatchOptions};
+use crate::endpoints::negotiate::{self, MediaType, ResponseShape};
+use crate::endpoints::origin::WatchPermit;
+use crate::endpoints::respond::{self, ApiResponse};
+use crate::endpoints::route::Target;
 use crate::objects::codec::Stored;
 use crate::objects::selection::Selection;
 use crate::objects::storage;
@@ -33,35 +33,41 @@ use crate::objects::storage;
 /// How long a watch lives at the least when the client does not say (upstream: `--min-request-timeout`).
 const DEFAULT_TIMEOUT_SECONDS: u64 = 1800;
 /// How much longer it lives at the most: so that not all come back at once.
-const DEFAULT_TIMEOUT_SPREAD: u64 = 1800;
+const DEFAULT_TIMEOUT_JITTER_SECONDS: u64 = 1800;
 /// The longest that a watch may live, whatever the client says: the clock ends somewhere.
 const MAX_TIMEOUT_SECONDS: u64 = 365 * 24 * 3600;
 
-pub(crate) async fn watch(api: &ApiServer, mut request: Request, target: &Target) -> Result<Answer, Status> {
+pub(crate) async fn watch(
+    api: &ApiServer,
+    mut request: Request,
+    target: &Target,
+) -> Result<ApiResponse, Status> {
     if api.shutdown_token().is_cancelled() {
         // Else clients would come back at once to a watch that ends at once.
         return Err(Status::new(503, "ServiceUnavailable", "stead is stopping; try again when it is back"));
     }
-    let renderer = super::renderer(&request, target, Shown::Watch)?;
+    let renderer = super::renderer(&request, target, ResponseShape::Watch)?;
     let options = WatchOptions::from_query(target.kind, &request.query)?;
-    let selection = Selection::from_request(&request, target)?.remembering(api.lately());
-    let permit = WatchPermit::take(api.watches(), &request.origin, &request.user.name)?;
+    let selection = Selection::from_request(&request, target)?.with_cache(api.watch_event_cache());
+    let permit = WatchPermit::acquire(api.watches(), &request.origin, &request.user.name)?;
     let socket = Handshake::from_request(&mut request)?;
     let as_stored = request.query.flag("asStored");
-    let mut listed = ListOptions { as_stored, ..ListOptions::EVERYTHING };
+    let mut list_options = ListOptions { as_stored, ..ListOptions::EVERYTHING };
     if options.start == Start::Initial(None) {
-        listed.moment = deletion_wait::moment(&request, target, &selection).unwrap_or(listed.moment);
+        list_options.read_point =
+            deletion_wait::take_read_point(&request, target, &selection).unwrap_or(list_options.read_point);
     }
-    let (initial, revision) = begin(api, &options.start, target, (&selection, &listed)).await?;
+    let (initial, revision) = initial_state(api, &options.start, target, (&selection, &list_options)).await?;
     let changes = api.store().watch(&watched_prefix(target, &selection), revision);
-    let lines = Lines { target: target.clone(), renderer, selection, columns_told: false, as_stored };
+    let encoder =
+        EventEncoder { target: target.clone(), renderer, selection, columns_sent: false, as_stored };
     let events: BoxStream<'static, std::io::Result<Bytes>> = match changes {
         Ok(changes) => {
             let end = Instant::now() + lifetime(api, &options);
-            let feed = Feed {
-                lines,
+            let watcher = Watcher {
+                encoder,
                 initial,
-                end_of_initial: options.tells_end,
+                end_of_initial: options.sends_initial_events_end,
                 changes: Some(changes),
                 revision,
                 bookmarks: Bookmarks::new(options.bookmarks, end),
@@ -69,37 +75,43 @@ pub(crate) async fn watch(api: &ApiServer, mut request: Request, target: &Target
                 api: api.clone(),
                 permit,
             };
-            feed.into_stream()
+            watcher.into_stream()
         }
         // As upstream's watch cache: the request succeeds and its only event is the error.
-        Err(error) => stream::iter([Ok(lines.error(&storage::refused(target, error)))]).boxed(),
+        Err(error) => stream::iter([Ok(encoder.error(&storage::error_status(target, error)))]).boxed(),
     };
     if let Some(handshake) = socket {
         let protocol = handshake.offered.first().cloned();
-        return Ok(handshake.serve(protocol.as_deref(), Messages::Lines, events));
+        return Ok(handshake.serve(protocol.as_deref(), MessageEncoding::Lines, events));
     }
-    Ok(match negotiate::media_type(&request.headers, Shown::Watch, super::has_messages(target.kind)) {
-        MediaType::Protobuf => respond::stream(frames::MEDIA_TYPE, frames::of_lines(events)),
-        _ => respond::stream(MediaType::Json.name(), events),
-    })
+    Ok(
+        match negotiate::media_type(
+            &request.headers,
+            ResponseShape::Watch,
+            super::supports_protobuf(target.kind),
+        ) {
+            MediaType::Protobuf => respond::stream(frames::MEDIA_TYPE, frames::from_json_lines(events)),
+            _ => respond::stream(MediaType::Json.name(), events),
+        },
+    )
 }
 
 /// What the watch tells first, and the revision after which it goes on.
-async fn begin(
+async fn initial_state(
     api: &ApiServer,
     start: &Start,
     target: &Target,
-    (selection, listed): (&Selection, &ListOptions),
+    (selection, list_options): (&Selection, &ListOptions),
 ) -> Result<(VecDeque<Stored>, Revision), Status> {
     match start {
         Start::Now => Ok((VecDeque::new(), api.store().revision())),
         Start::After(revision) => {
-            storage::check_happened(api, *revision)?;
+            storage::check_revision_reached(api, *revision)?;
             Ok((VecDeque::new(), *revision))
         }
-        Start::Initial(asked) => {
-            storage::check_happened(api, asked.unwrap_or_default())?;
-            let (items, meta) = list::select(api, listed, target, selection).await?;
+        Start::Initial(min_revision) => {
+            storage::check_revision_reached(api, min_revision.unwrap_or_default())?;
+            let (items, meta) = list::select(api, list_options, target, selection).await?;
             Ok((items.into(), meta.revision))
         }
     }
@@ -108,14 +120,14 @@ async fn begin(
 fn lifetime(api: &ApiServer, options: &WatchOptions) -> Duration {
     let seconds = options
         .timeout_seconds
-        .unwrap_or_else(|| DEFAULT_TIMEOUT_SECONDS + api.random().below(DEFAULT_TIMEOUT_SPREAD));
+        .unwrap_or_else(|| DEFAULT_TIMEOUT_SECONDS + api.random().below(DEFAULT_TIMEOUT_JITTER_SECONDS));
     Duration::from_secs(seconds.min(MAX_TIMEOUT_SECONDS))
 }
 
 /// A watch for one name looks at the keys that begin with it.
 fn watched_prefix(target: &Target, selection: &Selection) -> String {
     match selection.name() {
-        Some(name) if target.has_place() => registry::key(target.kind, &target.namespace, name),
+        Some(name) if target.is_fully_scoped() => registry::key(target.kind, &target.namespace, name),
         _ => target.prefix(),
     }
 }

@@ -24,7 +24,7 @@ impl Members {
 
     /// Whether a node that came in as this user is still the one of its name. A certificate that says no uid was not
     /// made for a node that came in here, and is its maker's business.
-    fn have(&self, user: &UserInfo) -> bool {
+    fn is_member(&self, user: &UserInfo) -> bool {
         let Some(name) = user.name.strip_prefix(NODE_PREFIX) else { return true };
         user.uid.is_empty() || self.0.get(name) == Some(&user.uid)
     }
@@ -36,7 +36,7 @@ impl Members {
 /// 401.
 pub(crate) async fn check(api: &ApiServer, user: &UserInfo) -> Result<(), Status> {
     // Most users are none, and nobody looks at the nodes for them.
-    if user.uid.is_empty() || !user.name.starts_with(NODE_PREFIX) || api.members().await?.have(user) {
+    if user.uid.is_empty() || !user.name.starts_with(NODE_PREFIX) || api.members().await?.is_member(user) {
         return Ok(());
     }
     Err(Status::unauthorized())
@@ -49,18 +49,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_certificate_counts_for_the_node_that_it_was_made_for_and_no_successor() {
+    fn certificate_is_valid_only_for_its_node_uid() {
         let user = |name: &str, uid: &str| UserInfo {
             uid: uid.to_owned(),
             ..UserInfo::new(name, &["system:nodes"])
         };
         let mut members = Members::default();
         members.apply("b", Some(&json!({"metadata": {"name": "b", "uid": "1"}})));
-        assert!(members.have(&user("system:node:b", "1")));
-        assert!(!members.have(&user("system:node:b", "2")));
-        assert!(!members.have(&user("system:node:c", "1")));
-        assert!(members.have(&user("system:node:c", "")) && members.have(&user("ada", "1")));
+        assert!(members.is_member(&user("system:node:b", "1")));
+        assert!(!members.is_member(&user("system:node:b", "2")));
+        assert!(!members.is_member(&user("system:node:c", "1")));
+        assert!(members.is_member(&user("system:node:c", "")) && members.is_member(&user("ada", "1")));
         members.apply("b", None);
-        assert!(!members.have(&user("system:node:b", "1")));
+        assert!(!members.is_member(&user("system:node:b", "1")));
     }
 }

@@ -19,11 +19,11 @@ use tokio_util::sync::CancellationToken;
 
 use crate::api::{ApiServer, Request};
 use crate::connections::drain::OpenConnections;
-use crate::exchange::respond::{self, Answer};
-use crate::exchange::route::Target;
+use crate::endpoints::respond::{self, ApiResponse};
+use crate::endpoints::route::Target;
 use crate::objects::codec;
-use crate::objects::life::Part;
 use crate::objects::ownership::Author;
+use crate::objects::rest::UpdateScope;
 use crate::objects::storage::Update;
 
 /// One of the servers of a state.
@@ -38,29 +38,30 @@ pub struct Server {
 }
 
 impl Server {
-    fn of(node: &Value) -> Option<Self> {
+    fn from_node(node: &Value) -> Option<Self> {
         let address = node.annotation(SERVER)?.parse().ok()?;
         let mut conditions = node["status"]["conditions"].as_array().into_iter().flatten();
-        let is_ready = conditions.any(|held| held["type"] == "Ready" && held["status"] == "True");
+        let is_ready =
+            conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "True");
         Some(Self { name: node.name().to_owned(), address, is_ready })
     }
 }
 
 /// Decides whether another server may come in, and what it is given then.
 pub trait Admission: Send + Sync {
-    /// The answer for a server that says of itself what `asked` has.
+    /// The answer for a server that says of itself what `body` has.
     ///
     /// # Errors
     /// With the sentence that the person reads who wants it in.
-    fn admit<'a>(&'a self, api: &'a ApiServer, asked: Value) -> BoxFuture<'a, Result<Value, Status>>;
+    fn admit<'a>(&'a self, api: &'a ApiServer, body: Value) -> BoxFuture<'a, Result<Value, Status>>;
 
     /// The answer to what is asked of all servers together, at `/servers/TASK`. Only those may ask who may do anything.
     ///
     /// # Errors
     /// With the sentence that the person reads who asks.
-    fn carry_out<'a>(&'a self, task: &'a str, asked: Value) -> BoxFuture<'a, Result<Value, Status>> {
+    fn run_task<'a>(&'a self, task: &'a str, body: Value) -> BoxFuture<'a, Result<Value, Status>> {
         Box::pin(async move {
-            let _ = (task, asked);
+            let _ = (task, body);
             Err(Status::no_such_path())
         })
     }
@@ -68,35 +69,39 @@ pub trait Admission: Send + Sync {
 
 /// What a server that may be one of several has besides.
 #[derive(Default)]
-pub(crate) struct Several {
+pub(crate) struct HaState {
     admission: OnceLock<Arc<dyn Admission>>,
     /// Ends all connections at once.
-    pub(crate) cut: CancellationToken,
+    pub(crate) abort: CancellationToken,
     /// Lets another server drain a connection that it forwards to this one.
     pub(crate) connections: OpenConnections,
 }
 
 /// `POST /servers`: another server wants to come in; `POST /servers/TASK`: something is asked of all.
-pub(crate) async fn admit(api: &ApiServer, request: Request, task: Option<&str>) -> Result<Answer, Status> {
+pub(crate) async fn admit(
+    api: &ApiServer,
+    request: Request,
+    task: Option<&str>,
+) -> Result<ApiResponse, Status> {
     if request.method != Method::POST {
         return Err(Status::method_not_allowed());
     }
-    let admission = api.several().admission.get().ok_or_else(Status::no_such_path)?;
-    let asked = serde_json::from_slice::<Value>(&request.body);
-    let asked = asked.map_err(|error| Status::bad_request(format!("this is no JSON: {error}")))?;
-    let answer = match task {
-        Some(ApiServer::DRAIN_TASK) => drain(api, &asked).await?,
-        Some(task) => admission.carry_out(task, asked).await?,
-        None => admission.admit(api, asked).await?,
+    let admission = api.ha_state().admission.get().ok_or_else(Status::no_such_path)?;
+    let body = serde_json::from_slice::<Value>(&request.body);
+    let body = body.map_err(|error| Status::bad_request(format!("this is no JSON: {error}")))?;
+    let response = match task {
+        Some(ApiServer::DRAIN_TASK) => drain(api, &body).await?,
+        Some(task) => admission.run_task(task, body).await?,
+        None => admission.admit(api, body).await?,
     };
-    Ok(respond::json_value(StatusCode::OK, &answer))
+    Ok(respond::json_value(StatusCode::OK, &response))
 }
 
 async fn drain(api: &ApiServer, body: &Value) -> Result<Value, Status> {
     let peer = &body["peer"];
     let invalid = || Status::bad_request(format!("peer is {peer}: it must be an IP address and a port"));
     let peer = peer.as_str().and_then(|peer| peer.parse().ok()).ok_or_else(invalid)?;
-    api.several().connections.drain(peer).await;
+    api.ha_state().connections.drain(peer).await;
     Ok(json!({}))
 }
 
@@ -106,13 +111,13 @@ impl ApiServer {
     pub const DRAIN_TASK: &str = "drain";
 
     /// Who lets other servers in. The first to say so stays.
-    pub fn admit_servers(&self, admission: Arc<dyn Admission>) {
-        let _ = self.several().admission.set(admission);
+    pub fn set_server_admission(&self, admission: Arc<dyn Admission>) {
+        let _ = self.ha_state().admission.set(admission);
     }
 
     /// Answers nobody any more: all connections end, in the middle of a word if need be.
-    pub fn cut_off(&self) {
-        self.several().cut.cancel();
+    pub fn abort_connections(&self) {
+        self.ha_state().abort.cancel();
         self.end_streams();
     }
 
@@ -134,7 +139,7 @@ impl ApiServer {
             }
             new
         };
-        self.keep_own(node, change).await?;
+        self.upsert_system_object(node, change).await?;
         Ok(codec::decode(&self.read(&node_target(name)).await?)?.uid().to_owned())
     }
 
@@ -146,20 +151,20 @@ impl ApiServer {
     pub async fn publish_leader(
         &self,
         leader: &str,
-        place: &str,
+        store_location: &str,
         voters: Option<&BTreeSet<String>>,
     ) -> Result<(), Status> {
         let mut servers = self.peers().await?;
         // There is one at any time, for whoever looks meanwhile.
         servers.sort_by_key(|server| server.name != leader);
         for Server { name, .. } in servers {
-            let leads = name == leader;
-            let votes = voters.map(|voters| voters.contains(&name));
+            let is_leader = name == leader;
+            let is_voter = voters.map(|voters| voters.contains(&name));
             let change = |meta: &mut Value| {
-                set(meta, "annotations", LEADER, leads.then_some(place));
-                set(meta, "labels", LEADER_ROLE, leads.then_some(""));
-                if let Some(votes) = votes {
-                    set(meta, "annotations", VOTER, votes.then_some("true"));
+                set_metadata_entry(meta, "annotations", LEADER, is_leader.then_some(store_location));
+                set_metadata_entry(meta, "labels", LEADER_ROLE, is_leader.then_some(""));
+                if let Some(is_voter) = is_voter {
+                    set_metadata_entry(meta, "annotations", VOTER, is_voter.then_some("true"));
                 }
             };
             self.change_node(&name, change).await?;
@@ -181,15 +186,17 @@ impl ApiServer {
     /// When the store fails.
     pub async fn retire_server(&self, name: &str) -> Result<(), Status> {
         let change = |meta: &mut Value| {
-            [LEADER, JOINED, VOTER].into_iter().for_each(|key| set(meta, "annotations", key, None));
-            set(meta, "labels", LEADER_ROLE, None);
+            [LEADER, JOINED, VOTER]
+                .into_iter()
+                .for_each(|key| set_metadata_entry(meta, "annotations", key, None));
+            set_metadata_entry(meta, "labels", LEADER_ROLE, None);
         };
         self.change_node(name, change).await
     }
 
     /// Gives a node an annotation, or takes it away.
     async fn annotate_node(&self, name: &str, key: &str, value: Option<&str>) -> Result<(), Status> {
-        self.change_node(name, |meta| set(meta, "annotations", key, value)).await
+        self.change_node(name, |meta| set_metadata_entry(meta, "annotations", key, value)).await
     }
 
     /// Changes the metadata of a node. One that is gone needs no change.
@@ -200,7 +207,7 @@ impl ApiServer {
             Ok(new)
         };
         let (target, author, warnings) = (node_target(name), &Author::Server, &mut Vec::new());
-        let update = Update { target: &target, part: Part::Main, dry_run: false, author, warnings };
+        let update = Update { target: &target, scope: UpdateScope::Main, dry_run: false, author, warnings };
         match self.update(update, change).await {
             Err(status) if status.reason != "NotFound" => Err(status),
             _ => Ok(()),
@@ -212,8 +219,8 @@ impl ApiServer {
     /// # Errors
     /// When the store fails.
     pub async fn peers(&self) -> Result<Vec<Server>, Status> {
-        let nodes = self.objects(&registry::storage_prefix(&registry::NODE)).await?;
-        let mut servers: Vec<Server> = nodes.iter().filter_map(|node| Server::of(node)).collect();
+        let nodes = self.list_objects(&registry::storage_prefix(&registry::NODE)).await?;
+        let mut servers: Vec<Server> = nodes.iter().filter_map(|node| Server::from_node(node)).collect();
         servers.sort();
         Ok(servers)
     }
@@ -232,10 +239,10 @@ impl ApiServer {
 }
 
 /// Puts a value into a map of the metadata, or takes it away.
-fn set(meta: &mut Value, map: &str, key: &str, value: Option<&str>) {
+fn set_metadata_entry(meta: &mut Value, map: &str, key: &str, value: Option<&str>) {
     match (meta[map].as_object_mut(), value) {
-        (Some(held), Some(value)) => drop(held.insert(key.to_owned(), value.into())),
-        (Some(held), None) => drop(held.remove(key)),
+        (Some(entries), Some(value)) => drop(entries.insert(key.to_owned(), value.into())),
+        (Some(entries), None) => drop(entries.remove(key)),
         (None, Some(value)) => meta[map] = json!({key: value}),
         (None, None) => {}
     }

@@ -23,7 +23,7 @@ pub(super) enum Signer {
 }
 
 impl Signer {
-    pub(super) fn of(request: &Value) -> Option<Self> {
+    pub(super) fn from_csr(request: &Value) -> Option<Self> {
         match request["spec"]["signerName"].as_str()? {
             "kubernetes.io/kube-apiserver-client" => Some(Self::Client),
             "kubernetes.io/kube-apiserver-client-kubelet" => Some(Self::Node),
@@ -34,21 +34,21 @@ impl Signer {
 }
 
 /// What is asked for.
-pub(crate) struct Asked {
+pub(crate) struct ParsedCsr {
     /// With the key, whose owner has signed it.
     pub(crate) params: CertificateSigningRequestParams,
     /// How long the certificate is to be good for, in seconds.
-    pub(crate) seconds: Option<u64>,
+    pub(crate) expiration_seconds: Option<u64>,
     common_name: String,
     organizations: Vec<String>,
 }
 
-impl Asked {
+impl ParsedCsr {
     /// Reads a CertificateSigningRequest.
     ///
     /// # Errors
     /// When there is no good request in it; one sentence.
-    pub(super) fn read(request: &Value) -> Result<Self, String> {
+    pub(super) fn parse(request: &Value) -> Result<Self, String> {
         let spec = &request["spec"];
         let bytes = BASE64_STANDARD.decode(spec["request"].as_str().unwrap_or_default());
         let bytes = bytes.map_err(|_| "spec.request is not base64".to_owned())?;
@@ -69,7 +69,12 @@ impl Asked {
         let organizations = names(subject.iter_organization().collect());
         // What it is for, the object says, and not the request in it.
         (params.params.key_usages, params.params.extended_key_usages) = usages(&spec["usages"])?;
-        Ok(Self { params, seconds: spec["expirationSeconds"].as_u64(), common_name, organizations })
+        Ok(Self {
+            params,
+            expiration_seconds: spec["expirationSeconds"].as_u64(),
+            common_name,
+            organizations,
+        })
     }
 
     /// The node that the certificate would be of.
@@ -78,7 +83,7 @@ impl Asked {
     }
 
     /// Whether who asks has the name already that the certificate would give.
-    pub(super) fn is_by(&self, user: &str) -> bool {
+    pub(super) fn has_subject(&self, user: &str) -> bool {
         self.common_name == user
     }
 
@@ -88,13 +93,15 @@ impl Asked {
     /// In upstream's words.
     pub(super) fn check(&self, signer: Signer) -> Result<(), String> {
         let params = &self.params.params;
-        let wanted = match signer {
+        let required_usage = match signer {
             Signer::Serving => ExtendedKeyUsagePurpose::ServerAuth,
             Signer::Client | Signer::Node => ExtendedKeyUsagePurpose::ClientAuth,
         };
-        if params.extended_key_usages != [wanted] {
-            let wanted = if signer == Signer::Serving { "server auth" } else { "client auth" };
-            return Err(format!("usages did not match [digital signature key encipherment {wanted}]"));
+        if params.extended_key_usages != [required_usage] {
+            let required_usage = if signer == Signer::Serving { "server auth" } else { "client auth" };
+            return Err(format!(
+                "usages did not match [digital signature key encipherment {required_usage}]"
+            ));
         }
         if signer == Signer::Client {
             return match self.organizations.as_slice() {
@@ -126,9 +133,9 @@ impl Asked {
 type Usages = (Vec<KeyUsagePurpose>, Vec<ExtendedKeyUsagePurpose>);
 
 /// What the certificate is to be used for.
-fn usages(said: &Value) -> Result<Usages, String> {
+fn usages(requested: &Value) -> Result<Usages, String> {
     let (mut key, mut extended) = (Vec::new(), Vec::new());
-    for usage in said.as_array().into_iter().flatten().filter_map(Value::as_str) {
+    for usage in requested.as_array().into_iter().flatten().filter_map(Value::as_str) {
         match usage {
             "digital signature" => key.push(KeyUsagePurpose::DigitalSignature),
             "key encipherment" => key.push(KeyUsagePurpose::KeyEncipherment),
@@ -147,30 +154,30 @@ mod tests {
 
     use super::*;
 
-    fn asked(name: &str, group: &str, alternative: &[&str], usages: &[&str]) -> Result<Asked, String> {
-        let names: Vec<String> = alternative.iter().map(|name| (*name).to_owned()).collect();
+    fn parsed_csr(name: &str, group: &str, sans: &[&str], usages: &[&str]) -> Result<ParsedCsr, String> {
+        let names: Vec<String> = sans.iter().map(|name| (*name).to_owned()).collect();
         let mut params = CertificateParams::new(names).expect("names");
         params.distinguished_name = DistinguishedName::new();
         params.distinguished_name.push(DnType::CommonName, name);
         params.distinguished_name.push(DnType::OrganizationName, group);
         let key = KeyPair::generate().expect("a key");
         let pem = params.serialize_request(&key).and_then(|request| request.pem()).expect("a request");
-        Asked::read(&json!({"spec": {"request": BASE64_STANDARD.encode(pem), "usages": usages}}))
+        ParsedCsr::parse(&json!({"spec": {"request": BASE64_STANDARD.encode(pem), "usages": usages}}))
     }
 
     const CLIENT: &[&str] = &["digital signature", "client auth"];
     const SERVER: &[&str] = &["digital signature", "key encipherment", "server auth"];
 
     #[test]
-    fn each_signer_signs_what_upstream_s_does() {
-        let check = |signer, name, group, alternative, usages| {
-            asked(name, group, alternative, usages).and_then(|asked| asked.check(signer)).err()
+    fn signer_validation_matches_upstream() {
+        let check = |signer, name, group, sans, usages| {
+            parsed_csr(name, group, sans, usages).and_then(|csr| csr.check(signer)).err()
         };
-        let fine = None::<String>;
-        assert_eq!(check(Signer::Node, "system:node:b", "system:nodes", &[], CLIENT), fine);
-        assert_eq!(check(Signer::Serving, "system:node:b", "system:nodes", &["b"], SERVER), fine);
-        assert_eq!(check(Signer::Client, "ada", "people", &[], CLIENT), fine);
-        for (refused, why) in [
+        let no_error = None::<String>;
+        assert_eq!(check(Signer::Node, "system:node:b", "system:nodes", &[], CLIENT), no_error);
+        assert_eq!(check(Signer::Serving, "system:node:b", "system:nodes", &["b"], SERVER), no_error);
+        assert_eq!(check(Signer::Client, "ada", "people", &[], CLIENT), no_error);
+        for (error, expected) in [
             (check(Signer::Node, "ada", "system:nodes", &[], CLIENT), "common name"),
             (check(Signer::Node, "system:node:b", "system:masters", &[], CLIENT), "organization"),
             (check(Signer::Node, "system:node:b", "system:nodes", &["b"], CLIENT), "subjectAltNames"),
@@ -179,14 +186,14 @@ mod tests {
             (check(Signer::Client, "ada", "system:masters", &[], CLIENT), "not allowed"),
             (check(Signer::Client, "ada", "people", &[], &["client auth", "cert sign"]), "cert sign"),
         ] {
-            assert!(refused.as_ref().is_some_and(|refused| refused.contains(why)), "{why}: {refused:?}");
+            assert!(error.as_ref().is_some_and(|error| error.contains(expected)), "{expected}: {error:?}");
         }
     }
 
     #[test]
-    fn what_is_no_request_is_refused() {
+    fn malformed_csr_is_rejected() {
         for request in ["", "eA==", "?"] {
-            assert!(Asked::read(&json!({"spec": {"request": request}})).is_err(), "{request}");
+            assert!(ParsedCsr::parse(&json!({"spec": {"request": request}})).is_err(), "{request}");
         }
     }
 }

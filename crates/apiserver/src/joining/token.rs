@@ -10,21 +10,21 @@ use ring::digest::{SHA256, digest};
 use serde_json::Value;
 
 use crate::api::ApiServer;
-use crate::exchange::route::Target;
+use crate::endpoints::route::Target;
 use crate::objects::codec;
 use crate::user::{AUTHENTICATED, UserInfo};
 
 /// The type of the Secrets.
-const TYPE: &str = "bootstrap.kubernetes.io/token";
+const SECRET_TYPE: &str = "bootstrap.kubernetes.io/token";
 /// What the names of the Secrets begin with.
-const PREFIX: &str = "bootstrap-token-";
+const SECRET_NAME_PREFIX: &str = "bootstrap-token-";
 /// All who come with such a token are in this group, and may be in others whose names begin so.
 const GROUP: &str = "system:bootstrappers";
 /// How long the two parts of a token are.
 const LENGTHS: [usize; 2] = [6, 16];
 
 /// The two parts of a bootstrap token, if the text has that form.
-fn parts(token: &str) -> Option<[&str; 2]> {
+fn split_token(token: &str) -> Option<[&str; 2]> {
     let (id, secret) = token.split_once('.')?;
     let is_part = |part: &str, length| {
         part.len() == length && part.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit())
@@ -37,43 +37,45 @@ fn parts(token: &str) -> Option<[&str; 2]> {
 /// # Errors
 /// When the store fails.
 pub(crate) async fn identify(api: &ApiServer, token: &str) -> Result<Option<Option<UserInfo>>, Status> {
-    let Some([id, secret]) = parts(token) else { return Ok(None) };
-    let (kind, namespace, name) = (&registry::SECRET, "kube-system".to_owned(), format!("{PREFIX}{id}"));
-    let held = match api.read(&Target { kind, namespace, name, subresource: None }).await {
+    let Some([id, secret]) = split_token(token) else { return Ok(None) };
+    let (kind, namespace, name) =
+        (&registry::SECRET, "kube-system".to_owned(), format!("{SECRET_NAME_PREFIX}{id}"));
+    let stored_secret = match api.read(&Target { kind, namespace, name, subresource: None }).await {
         Ok(stored) => codec::decode(&stored)?,
         Err(status) if status.reason == "NotFound" => return Ok(Some(None)),
         Err(status) => return Err(status),
     };
-    Ok(Some(judge(&held, [id, secret], api.clock().now())))
+    Ok(Some(validate_token(&stored_secret, [id, secret], api.clock().now())))
 }
 
-fn judge(held: &Value, [id, secret]: [&str; 2], now: Timestamp) -> Option<UserInfo> {
+fn validate_token(stored_secret: &Value, [id, secret]: [&str; 2], now: Timestamp) -> Option<UserInfo> {
     let text = |field: &str| {
-        let bytes = BASE64_STANDARD.decode(held["data"][field].as_str()?).ok()?;
+        let bytes = BASE64_STANDARD.decode(stored_secret["data"][field].as_str()?).ok()?;
         String::from_utf8(bytes).ok()
     };
     // Of digests, how long comparing takes tells nothing.
-    let is_theirs = text("token-secret").is_some_and(|held| {
-        digest(&SHA256, held.as_bytes()).as_ref() == digest(&SHA256, secret.as_bytes()).as_ref()
+    let is_match = text("token-secret").is_some_and(|stored_secret| {
+        digest(&SHA256, stored_secret.as_bytes()).as_ref() == digest(&SHA256, secret.as_bytes()).as_ref()
     });
-    let has_ended = match text("expiration") {
+    let is_expired = match text("expiration") {
         // A time that cannot be read is over.
         Some(end) if !end.is_empty() => end.parse::<Timestamp>().map_or(true, |end| end <= now),
         _ => false,
     };
-    let is_good = held["type"] == TYPE
-        && held.meta_str("deletionTimestamp").is_empty()
-        && is_theirs
+    let is_valid = stored_secret["type"] == SECRET_TYPE
+        && stored_secret.meta_str("deletionTimestamp").is_empty()
+        && is_match
         && text("token-id").as_deref() == Some(id)
-        && !has_ended
+        && !is_expired
         && text("usage-bootstrap-authentication").as_deref() == Some("true");
-    let others = text("auth-extra-groups").unwrap_or_default();
-    let others: Vec<&str> = others.split(',').map(str::trim).filter(|group| !group.is_empty()).collect();
-    let is_theirs = |group: &&str| group.strip_prefix(GROUP).is_some_and(|rest| rest.starts_with(':'));
-    if !is_good || !others.iter().all(is_theirs) {
+    let extra_groups = text("auth-extra-groups").unwrap_or_default();
+    let extra_groups: Vec<&str> =
+        extra_groups.split(',').map(str::trim).filter(|group| !group.is_empty()).collect();
+    let is_match = |group: &&str| group.strip_prefix(GROUP).is_some_and(|rest| rest.starts_with(':'));
+    if !is_valid || !extra_groups.iter().all(is_match) {
         return None;
     }
-    let groups = [&[GROUP], &*others, &[AUTHENTICATED]].concat();
+    let groups = [&[GROUP], &*extra_groups, &[AUTHENTICATED]].concat();
     Some(UserInfo::new(&format!("system:bootstrap:{id}"), &groups))
 }
 
@@ -87,27 +89,28 @@ mod tests {
 
     fn secret(change: &[(&str, &str)]) -> Value {
         let mut data = json!({});
-        let said = [
+        let defaults = [
             ("token-id", "abcdef"),
             ("token-secret", SECRET),
             ("usage-bootstrap-authentication", "true"),
             ("expiration", "2026-12-22T11:00:00Z"),
             ("auth-extra-groups", "system:bootstrappers:a"),
         ];
-        for (field, value) in said.iter().chain(change) {
+        for (field, value) in defaults.iter().chain(change) {
             data[*field] = BASE64_STANDARD.encode(value).into();
         }
-        json!({"metadata": {"name": "bootstrap-token-abcdef"}, "type": TYPE, "data": data})
+        json!({"metadata": {"name": "bootstrap-token-abcdef"}, "type": SECRET_TYPE, "data": data})
     }
 
     #[test]
-    fn a_token_is_good_until_it_ends_and_for_what_it_says() {
+    fn token_is_validated_against_its_secret() {
         let now: Timestamp = "2026-12-22T10:00:00Z".parse().unwrap();
-        let ask = |secret: &Value, said: &str| judge(secret, ["abcdef", said], now);
-        let user = ask(&secret(&[]), SECRET).expect("a user");
+        let authenticate =
+            |secret: &Value, presented: &str| validate_token(secret, ["abcdef", presented], now);
+        let user = authenticate(&secret(&[]), SECRET).expect("a user");
         assert_eq!(user.name, "system:bootstrap:abcdef");
         assert_eq!(user.groups, ["system:bootstrappers", "system:bootstrappers:a", "system:authenticated"]);
-        assert!(ask(&secret(&[]), "0123456789abcdee").is_none());
+        assert!(authenticate(&secret(&[]), "0123456789abcdee").is_none());
         for change in [
             ("expiration", "2026-12-22T10:00:00Z"),
             ("expiration", "tomorrow"),
@@ -115,19 +118,19 @@ mod tests {
             ("token-id", "abcdeg"),
             ("auth-extra-groups", "system:masters"),
         ] {
-            assert!(ask(&secret(&[change]), SECRET).is_none(), "{change:?}");
+            assert!(authenticate(&secret(&[change]), SECRET).is_none(), "{change:?}");
         }
         let mut other = secret(&[]);
         other["type"] = "Opaque".into();
-        assert!(ask(&other, SECRET).is_none());
-        assert!(ask(&secret(&[("expiration", "")]), SECRET).is_some(), "one without an end");
+        assert!(authenticate(&other, SECRET).is_none());
+        assert!(authenticate(&secret(&[("expiration", "")]), SECRET).is_some(), "one without an end");
     }
 
     #[test]
-    fn other_tokens_are_no_business_of_these() {
-        assert_eq!(parts("abcdef.0123456789abcdef"), Some(["abcdef", "0123456789abcdef"]));
+    fn other_token_formats_are_ignored() {
+        assert_eq!(split_token("abcdef.0123456789abcdef"), Some(["abcdef", "0123456789abcdef"]));
         for other in ["abcdef", "ABCDEF.0123456789abcdef", "a.b.c", "abcdef.0123456789abcde", ""] {
-            assert_eq!(parts(other), None, "{other}");
+            assert_eq!(split_token(other), None, "{other}");
         }
     }
 }

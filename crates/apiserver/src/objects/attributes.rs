@@ -12,12 +12,12 @@ use registry::Kind;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::objects::skim::Skimmed;
+use crate::objects::shallow::ShallowObject;
 
-/// How many objects [`Lately`] knows the attributes of.
-const HELD: usize = 512;
+/// How many objects [`AttributeCache`] knows the attributes of.
+const MAX_ENTRIES: usize = 512;
 /// The largest of them, in bytes: they stay in memory for as long.
-const LARGEST: usize = 32 << 10;
+const MAX_OBJECT_BYTES: usize = 32 << 10;
 
 /// An object, as far as selectors ask.
 #[derive(Debug, PartialEq)]
@@ -31,7 +31,7 @@ pub(crate) struct Attributes {
 
 /// As much of an object as most selectors look at.
 #[derive(Deserialize)]
-struct Shallow<'a> {
+struct MetadataOnly<'a> {
     #[serde(borrow)]
     metadata: ShallowMeta<'a>,
 }
@@ -47,26 +47,26 @@ struct ShallowMeta<'a> {
 }
 
 impl Attributes {
-    /// Reads them; the kind's own fields, for which more of the object is read, only when `deep`.
-    pub(crate) fn read(kind: &Kind, bytes: &[u8], deep: bool) -> Result<Self, Status> {
-        let broken = |e: serde_json::Error| {
+    /// Reads them; the kind's own fields, for which more of the object is read, only when `with_fields`.
+    pub(crate) fn read(kind: &Kind, bytes: &[u8], with_fields: bool) -> Result<Self, Status> {
+        let invalid_json = |e: serde_json::Error| {
             Status::internal(format!("the store holds an object that is no JSON: {e}"))
         };
-        if deep && kind.strategy.custom().is_some() {
+        if with_fields && kind.strategy.custom().is_some() {
             // Its fields may lie anywhere.
-            return Ok(Self::of(kind, &serde_json::from_slice(bytes).map_err(broken)?));
+            return Ok(Self::from_object(kind, &serde_json::from_slice(bytes).map_err(invalid_json)?));
         }
-        if deep {
-            let Skimmed(object) = serde_json::from_slice(bytes).map_err(broken)?;
-            return Ok(Self::of(kind, &object));
+        if with_fields {
+            let ShallowObject(object) = serde_json::from_slice(bytes).map_err(invalid_json)?;
+            return Ok(Self::from_object(kind, &object));
         }
-        let Shallow { metadata } = serde_json::from_slice(bytes).map_err(broken)?;
+        let MetadataOnly { metadata } = serde_json::from_slice(bytes).map_err(invalid_json)?;
         let (name, namespace) = (metadata.name.into_owned(), metadata.namespace.into_owned());
         Ok(Self { name, namespace, labels: metadata.labels, fields: None })
     }
 
     /// All that selectors can ask of an object.
-    fn of(kind: &Kind, object: &Value) -> Self {
+    fn from_object(kind: &Kind, object: &Value) -> Self {
         let labels = object.meta_map("labels").into_iter().flatten();
         Self {
             name: object.name().to_owned(),
@@ -82,8 +82,8 @@ impl Attributes {
             "metadata.name" => &self.name,
             "metadata.namespace" => &self.namespace,
             _ => {
-                let mut own = self.fields.iter().flatten();
-                own.find(|(name, _)| *name == field).map(|(_, value)| value.as_str()).unwrap_or_default()
+                let mut fields = self.fields.iter().flatten();
+                fields.find(|(name, _)| *name == field).map(|(_, value)| value.as_str()).unwrap_or_default()
             }
         }
     }
@@ -91,23 +91,23 @@ impl Attributes {
 
 /// The attributes of the objects that were written, or that watches have asked about, last.
 #[derive(Default)]
-pub(crate) struct Lately(Mutex<Held>);
+pub(crate) struct AttributeCache(Mutex<CacheEntries>);
 
 #[derive(Default)]
-struct Held {
+struct CacheEntries {
     /// By the place in memory where the object's bytes begin. While they are held here, no others are there.
-    by_place: HashMap<usize, (Bytes, Arc<Attributes>)>,
+    by_address: HashMap<usize, (Bytes, Arc<Attributes>)>,
     /// The oldest first.
     order: VecDeque<usize>,
 }
 
-impl Lately {
+impl AttributeCache {
     /// Notes the attributes of an object that is about to be written as `bytes`: nobody has to read them out of these.
-    pub(crate) fn note(&self, kind: &Kind, object: &Value, bytes: &Bytes) {
+    pub(crate) fn insert(&self, kind: &Kind, object: &Value, bytes: &Bytes) {
         // In each version a custom kind may offer other fields.
         let is_stored = kind.strategy.custom().is_none_or(|custom| custom.is_stored());
-        if bytes.len() <= LARGEST && is_stored {
-            self.lock().hold(bytes, Arc::new(Attributes::of(kind, object)));
+        if bytes.len() <= MAX_OBJECT_BYTES && is_stored {
+            self.lock().insert(bytes, Arc::new(Attributes::from_object(kind, object)));
         }
     }
 
@@ -115,40 +115,40 @@ impl Lately {
     pub(crate) fn attributes(
         &self,
         kind: &Kind,
-        told: &Bytes,
-        deep: bool,
+        bytes: &Bytes,
+        with_fields: bool,
     ) -> Result<Arc<Attributes>, Status> {
-        let known = self.lock().by_place.get(&place(told)).map(|(_, known)| Arc::clone(known));
-        if let Some(known) = known.filter(|known| known.fields.is_some() || !deep) {
-            return Ok(known);
+        let cached = self.lock().by_address.get(&buffer_address(bytes)).map(|(_, cached)| Arc::clone(cached));
+        if let Some(cached) = cached.filter(|cached| cached.fields.is_some() || !with_fields) {
+            return Ok(cached);
         }
-        let read = Arc::new(Attributes::read(kind, told, deep)?);
-        if told.len() <= LARGEST {
-            self.lock().hold(told, Arc::clone(&read));
+        let parsed = Arc::new(Attributes::read(kind, bytes, with_fields)?);
+        if bytes.len() <= MAX_OBJECT_BYTES {
+            self.lock().insert(bytes, Arc::clone(&parsed));
         }
-        Ok(read)
+        Ok(parsed)
     }
 
-    fn lock(&self) -> MutexGuard<'_, Held> {
+    fn lock(&self) -> MutexGuard<'_, CacheEntries> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Held {
-    fn hold(&mut self, bytes: &Bytes, attributes: Arc<Attributes>) {
-        let place = place(bytes);
-        if self.by_place.insert(place, (bytes.clone(), attributes)).is_none() {
-            self.order.push_back(place);
+impl CacheEntries {
+    fn insert(&mut self, bytes: &Bytes, attributes: Arc<Attributes>) {
+        let address = buffer_address(bytes);
+        if self.by_address.insert(address, (bytes.clone(), attributes)).is_none() {
+            self.order.push_back(address);
         }
-        if self.order.len() > HELD
+        if self.order.len() > MAX_ENTRIES
             && let Some(oldest) = self.order.pop_front()
         {
-            self.by_place.remove(&oldest);
+            self.by_address.remove(&oldest);
         }
     }
 }
 
-fn place(bytes: &Bytes) -> usize {
+fn buffer_address(bytes: &Bytes) -> usize {
     bytes.as_ptr().addr()
 }
 
@@ -164,43 +164,47 @@ mod tests {
     }
 
     #[test]
-    fn an_object_is_read_once_and_again_only_for_more() {
+    fn object_is_reparsed_only_for_kind_fields() {
         let kind = registry::by_word("pod").expect("a kind");
-        let lately = Lately::default();
-        let ask = |told: &Bytes, deep| lately.attributes(kind, told, deep).expect("JSON");
+        let cache = AttributeCache::default();
+        let lookup = |bytes: &Bytes, with_fields| cache.attributes(kind, bytes, with_fields).expect("JSON");
         let (_, first) = pod("a");
-        let shallow = ask(&first, false);
+        let shallow = lookup(&first, false);
         assert_eq!((shallow.field("metadata.name"), shallow.field("spec.nodeName")), ("db-0", ""));
-        let deep = ask(&first, true);
-        assert_eq!(deep.field("spec.nodeName"), "a");
-        assert!(Arc::ptr_eq(&deep, &ask(&first.clone(), false)));
-        assert_eq!(ask(&pod("b").1, true).field("spec.nodeName"), "b", "other bytes, another object");
+        let with_fields = lookup(&first, true);
+        assert_eq!(with_fields.field("spec.nodeName"), "a");
+        assert!(Arc::ptr_eq(&with_fields, &lookup(&first.clone(), false)));
+        assert_eq!(lookup(&pod("b").1, true).field("spec.nodeName"), "b", "other bytes, another object");
     }
 
     #[test]
-    fn what_is_written_is_not_read_at_all() {
+    fn written_object_is_not_parsed() {
         let kind = registry::by_word("pod").expect("a kind");
-        let lately = Lately::default();
+        let cache = AttributeCache::default();
         let (object, bytes) = pod("a");
-        let read = Attributes::read(kind, &bytes, true).expect("JSON");
-        lately.note(kind, &object, &bytes);
-        let noted = lately.lock().by_place.values().next().map(|(_, noted)| Arc::clone(noted)).expect("it");
-        assert!(Arc::ptr_eq(&noted, &lately.attributes(kind, &bytes, true).expect("JSON")));
-        assert_eq!(*noted, read);
+        let parsed = Attributes::read(kind, &bytes, true).expect("JSON");
+        cache.insert(kind, &object, &bytes);
+        let cached =
+            cache.lock().by_address.values().next().map(|(_, cached)| Arc::clone(cached)).expect("it");
+        assert!(Arc::ptr_eq(&cached, &cache.attributes(kind, &bytes, true).expect("JSON")));
+        assert_eq!(*cached, parsed);
     }
 
     #[test]
-    fn only_so_many_are_held_and_none_that_is_large() {
+    fn cache_is_bounded_and_skips_large_objects() {
         let kind = registry::by_word("pod").expect("a kind");
-        let lately = Lately::default();
-        let all: Vec<Bytes> = (0..HELD + 10).map(|_| pod("a").1).collect();
+        let cache = AttributeCache::default();
+        let all: Vec<Bytes> = (0..MAX_ENTRIES + 10).map(|_| pod("a").1).collect();
         for bytes in &all {
-            lately.attributes(kind, bytes, true).expect("JSON");
+            cache.attributes(kind, bytes, true).expect("JSON");
         }
-        let large = pod(&"a".repeat(LARGEST)).1;
-        lately.attributes(kind, &large, true).expect("JSON");
-        let held = lately.lock();
-        assert_eq!((held.by_place.len(), held.order.len()), (HELD, HELD));
-        assert!(!held.by_place.contains_key(&place(&all[0])) && !held.by_place.contains_key(&place(&large)));
+        let large = pod(&"a".repeat(MAX_OBJECT_BYTES)).1;
+        cache.attributes(kind, &large, true).expect("JSON");
+        let entries = cache.lock();
+        assert_eq!((entries.by_address.len(), entries.order.len()), (MAX_ENTRIES, MAX_ENTRIES));
+        assert!(
+            !entries.by_address.contains_key(&buffer_address(&all[0]))
+                && !entries.by_address.contains_key(&buffer_address(&large))
+        );
     }
 }

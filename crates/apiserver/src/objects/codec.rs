@@ -25,10 +25,10 @@ impl From<Versioned> for Stored {
 
 /// What every stored object of the kind begins with.
 pub(crate) fn prefix(kind: &Kind) -> String {
-    prefix_in(&kind.api_version(), kind)
+    prefix_for_version(&kind.api_version(), kind)
 }
 
-pub(crate) fn prefix_in(api_version: &str, kind: &Kind) -> String {
+pub(crate) fn prefix_for_version(api_version: &str, kind: &Kind) -> String {
     format!(r#"{{"apiVersion":"{api_version}","kind":"{}","metadata":{{"#, kind.kind)
 }
 
@@ -36,32 +36,32 @@ pub(crate) fn prefix_in(api_version: &str, kind: &Kind) -> String {
 pub(crate) fn encode(kind: &Kind, object: &Value) -> Bytes {
     // A custom kind may be stored in another version than the one that is asked for.
     match kind.strategy.custom().and_then(|custom| Some((custom.to_storage(object)?, custom))) {
-        None => encode_in(&kind.api_version(), kind, object),
-        Some((stored, custom)) => encode_in(custom.stored_api_version(), kind, &stored),
+        None => encode_in_version(&kind.api_version(), kind, object),
+        Some((stored, custom)) => encode_in_version(custom.stored_api_version(), kind, &stored),
     }
 }
 
 /// The object with this `apiVersion`.
-pub(crate) fn encode_in(api_version: &str, kind: &Kind, object: &Value) -> Bytes {
-    let mut out = prefix_in(api_version, kind).into_bytes();
+pub(crate) fn encode_in_version(api_version: &str, kind: &Kind, object: &Value) -> Bytes {
+    let mut out = prefix_for_version(api_version, kind).into_bytes();
     let mut first = true;
     for (key, value) in object.get("metadata").and_then(Value::as_object).into_iter().flatten() {
         if key != "resourceVersion" {
-            field(&mut out, &mut first, key, value);
+            write_field(&mut out, &mut first, key, value);
         }
     }
     out.push(b'}');
     first = false;
     for (key, value) in object.as_object().into_iter().flatten() {
         if !matches!(key.as_str(), "apiVersion" | "kind" | "metadata") {
-            field(&mut out, &mut first, key, value);
+            write_field(&mut out, &mut first, key, value);
         }
     }
     out.push(b'}');
     Bytes::from(out)
 }
 
-fn field(out: &mut Vec<u8>, first: &mut bool, key: &str, value: &Value) {
+fn write_field(out: &mut Vec<u8>, first: &mut bool, key: &str, value: &Value) {
     if !std::mem::take(first) {
         out.push(b',');
     }
@@ -104,7 +104,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn revision_is_put_in_when_reading_and_left_out_when_writing() {
+    fn resource_version_is_added_on_read_and_omitted_on_write() {
         let kind = registry::by_word("configmap").expect("a kind");
         let object = json!({"kind": "ConfigMap", "apiVersion": "v1", "data": {"a": "b"},
             "metadata": {"name": "x", "resourceVersion": "4"}});
@@ -113,10 +113,10 @@ mod tests {
             stored.bytes,
             r#"{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"x"},"data":{"a":"b"}}"#
         );
-        let mut shown = Vec::new();
-        write_object(&mut shown, &prefix(kind), &stored.bytes, stored.revision);
+        let mut output = Vec::new();
+        write_object(&mut output, &prefix(kind), &stored.bytes, stored.revision);
         assert_eq!(
-            String::from_utf8(shown).expect("text"),
+            String::from_utf8(output).expect("text"),
             r#"{"apiVersion":"v1","kind":"ConfigMap","metadata":{"resourceVersion":"7","name":"x"},"data":{"a":"b"}}"#
         );
         assert_eq!(decode(&stored).expect("JSON").resource_version(), "7");

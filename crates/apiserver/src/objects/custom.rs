@@ -11,63 +11,63 @@ use serde_json::Value;
 use store::{Durability, Error, Expect};
 
 use crate::api::ApiServer;
-use crate::exchange::route::Target;
+use crate::endpoints::route::Target;
 use crate::objects::codec::{self, Stored};
-use crate::objects::{life, readable, storage};
+use crate::objects::{readable, rest, storage};
 
 /// How many converted objects are held, and the largest of them, in bytes.
-const HELD: usize = 512;
-const LARGEST: usize = 32 << 10;
+const MAX_CACHE_ENTRIES: usize = 512;
+const MAX_CACHED_BYTES: usize = 32 << 10;
 /// How long a webhook may take to convert objects (upstream: the time-out of its client).
 const TIMEOUT_SECONDS: u64 = 30;
 
 /// What webhooks have converted last: everybody who watches a kind is told of the same objects.
 #[derive(Default)]
-pub(crate) struct Converted(Mutex<VecDeque<Held>>);
+pub(crate) struct ConversionCache(Mutex<VecDeque<CacheEntry>>);
 
-struct Held {
+struct CacheEntry {
     /// The kind in the version that was asked for, and what its definition said.
     to: (usize, u64),
     from: Stored,
     bytes: Bytes,
 }
 
-impl Converted {
+impl ConversionCache {
     fn find(&self, to: (usize, u64), from: &Stored) -> Option<Bytes> {
-        let held = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_it = |held: &&Held| {
-            held.to == to && held.from.revision == from.revision && held.from.bytes == from.bytes
+        let cached = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_match = |cached: &&CacheEntry| {
+            cached.to == to && cached.from.revision == from.revision && cached.from.bytes == from.bytes
         };
-        held.iter().rev().find(is_it).map(|held| held.bytes.clone())
+        cached.iter().rev().find(is_match).map(|cached| cached.bytes.clone())
     }
 
-    fn hold(&self, to: (usize, u64), from: Stored, bytes: &Bytes) {
-        if bytes.len() > LARGEST {
+    fn insert(&self, to: (usize, u64), from: Stored, bytes: &Bytes) {
+        if bytes.len() > MAX_CACHED_BYTES {
             return;
         }
-        let mut held = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if held.len() == HELD {
-            held.pop_front();
+        let mut cached = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if cached.len() == MAX_CACHE_ENTRIES {
+            cached.pop_front();
         }
-        held.push_back(Held { to, from, bytes: bytes.clone() });
+        cached.push_back(CacheEntry { to, from, bytes: bytes.clone() });
     }
 }
 
 /// What refusals begin with when a webhook does not convert an object (upstream's words).
-const UNCONVERTED: &str = "conversion webhook for ";
+const CONVERSION_ERROR_PREFIX: &str = "conversion webhook for ";
 
 /// Whether a request was refused because a webhook does not convert an object.
-pub(crate) fn is_unconverted(status: &Status) -> bool {
-    status.message.starts_with(UNCONVERTED)
+pub(crate) fn is_conversion_error(status: &Status) -> bool {
+    status.message.starts_with(CONVERSION_ERROR_PREFIX)
 }
 
 /// Refuses new objects of a kind whose definition is being deleted (upstream: `crdHandler.ServeHTTP`).
-pub(crate) fn check_stays(kind: &Kind) -> Result<(), Status> {
+pub(crate) fn check_crd_not_terminating(kind: &Kind) -> Result<(), Status> {
     if !kind.strategy.custom().is_some_and(|custom| custom.is_terminating) {
         return Ok(());
     }
-    let why = "create not allowed while custom resource definition is terminating";
-    Err(Status { message: why.to_owned(), ..Status::method_not_allowed() })
+    let reason = "create not allowed while custom resource definition is terminating";
+    Err(Status { message: reason.to_owned(), ..Status::method_not_allowed() })
 }
 
 impl ApiServer {
@@ -77,36 +77,36 @@ impl ApiServer {
         if kind.strategy.custom().is_none() {
             return Ok(stored);
         }
-        let mut one = vec![stored];
-        self.all_as_served(kind, &mut one).await?;
-        Ok(one.remove(0))
+        let mut batch = vec![stored];
+        self.all_as_served(kind, &mut batch).await?;
+        Ok(batch.remove(0))
     }
 
     /// The same for many, with one question to whoever converts them.
-    pub(crate) async fn all_as_served(&self, kind: &Kind, all: &mut [Stored]) -> Result<(), Status> {
+    pub(crate) async fn all_as_served(&self, kind: &Kind, items: &mut [Stored]) -> Result<(), Status> {
         let Some(custom) = kind.strategy.custom() else { return Ok(()) };
         let prefix = codec::prefix(kind);
         let to = (std::ptr::from_ref(kind).addr(), custom.fingerprint());
-        let (mut left, mut objects) = (Vec::new(), Vec::new());
-        for stored in all.iter_mut() {
+        let (mut remaining, mut objects) = (Vec::new(), Vec::new());
+        for stored in items.iter_mut() {
             if stored.revision > custom.since && stored.bytes.starts_with(prefix.as_bytes()) {
                 continue;
             }
             if custom.conversion.is_some()
-                && let Some(bytes) = self.outbound().converted.find(to, stored)
+                && let Some(bytes) = self.outbound().conversion_cache.find(to, stored)
             {
                 stored.bytes = bytes;
                 continue;
             }
             objects.push(codec::decode(stored)?);
-            left.push(stored);
+            remaining.push(stored);
         }
-        let converted = self.converted_to(&custom, &kind.api_version(), objects).await?;
-        for (stored, mut object) in left.into_iter().zip(converted) {
+        let converted = self.convert_with_webhook(&custom, &kind.api_version(), objects).await?;
+        for (stored, mut object) in remaining.into_iter().zip(converted) {
             custom.from_storage(&mut object);
-            let bytes = codec::encode_in(&kind.api_version(), kind, &object);
+            let bytes = codec::encode_in_version(&kind.api_version(), kind, &object);
             if custom.conversion.is_some() {
-                self.outbound().converted.hold(to, stored.clone(), &bytes);
+                self.outbound().conversion_cache.insert(to, stored.clone(), &bytes);
             }
             stored.bytes = bytes;
         }
@@ -120,14 +120,14 @@ impl ApiServer {
             && !custom.is_stored()
         {
             let objects = vec![object.clone()];
-            let stored = self.converted_to(&custom, custom.stored_api_version(), objects).await?;
+            let stored = self.convert_with_webhook(&custom, custom.stored_api_version(), objects).await?;
             let bytes = codec::encode(kind, &stored[0]);
             readable::check_keys(&bytes)?;
             return Ok(bytes);
         }
         let bytes = codec::encode(kind, object);
         readable::check_keys(&bytes)?;
-        self.lately().note(kind, object, &bytes);
+        self.watch_event_cache().insert(kind, object, &bytes);
         Ok(bytes)
     }
 
@@ -136,8 +136,8 @@ impl ApiServer {
     pub(crate) async fn is_in_old_version(&self, target: &Target) -> Result<bool, Status> {
         let Some(custom) = target.kind.strategy.custom() else { return Ok(false) };
         let (found, _) =
-            self.store().get(&target.key()).await.map_err(|error| storage::refused(target, error))?;
-        let prefix = codec::prefix_in(custom.stored_api_version(), target.kind);
+            self.store().get(&target.key()).await.map_err(|error| storage::error_status(target, error))?;
+        let prefix = codec::prefix_for_version(custom.stored_api_version(), target.kind);
         Ok(found.is_some_and(|found| !found.value.starts_with(prefix.as_bytes())))
     }
 
@@ -145,7 +145,7 @@ impl ApiServer {
     /// served.
     pub(crate) async fn in_stored_version(&self, target: &Target) -> Result<Option<Target>, Status> {
         let (found, _) =
-            self.store().get(&target.key()).await.map_err(|error| storage::refused(target, error))?;
+            self.store().get(&target.key()).await.map_err(|error| storage::error_status(target, error))?;
         let Some(found) = found else { return Ok(None) };
         let object = codec::decode(&found.into())?;
         let version =
@@ -167,7 +167,7 @@ impl ApiServer {
             return Ok(object);
         }
         if let Some(custom) = to.strategy.custom() {
-            object = self.converted_to(&custom, &to.api_version(), vec![object]).await?.remove(0);
+            object = self.convert_with_webhook(&custom, &to.api_version(), vec![object]).await?.remove(0);
             custom.from_storage(&mut object);
         }
         for version in VERSIONS {
@@ -181,29 +181,31 @@ impl ApiServer {
     }
 
     /// Lets the webhook of a kind convert objects that have another version.
-    async fn converted_to(
+    async fn convert_with_webhook(
         &self,
         custom: &CustomVersion,
         desired: &str,
         mut objects: Vec<Value>,
     ) -> Result<Vec<Value>, Status> {
         let Some(conversion) = &custom.conversion else { return Ok(objects) };
-        let is_other = |object: &&mut Value| object["apiVersion"] != desired;
-        let others: Vec<&mut Value> = objects.iter_mut().filter(is_other).collect();
-        let asked: Vec<Value> = others.iter().map(|object| (**object).clone()).collect();
-        let Some(first) = asked.first() else { return Ok(objects) };
-        let said = |field: &str| first[field].as_str().unwrap_or_default();
-        let of = format!("{UNCONVERTED}{}, Kind={}", said("apiVersion"), said("kind"));
-        let refuse = |why: String| Status::new(500, "", format!("{of} {why}"));
+        let needs_conversion = |object: &&mut Value| object["apiVersion"] != desired;
+        let to_convert: Vec<&mut Value> = objects.iter_mut().filter(needs_conversion).collect();
+        let originals: Vec<Value> = to_convert.iter().map(|object| (**object).clone()).collect();
+        let Some(first) = originals.first() else { return Ok(objects) };
+        let string_field = |field: &str| first[field].as_str().unwrap_or_default();
+        let context =
+            format!("{CONVERSION_ERROR_PREFIX}{}, Kind={}", string_field("apiVersion"), string_field("kind"));
+        let conversion_error = |reason: String| Status::new(500, "", format!("{context} {reason}"));
         let uid = self.new_id();
-        let review = conversion.review(&uid, desired, &asked);
+        let review = conversion.review(&uid, desired, &originals);
         let query = format!("?timeout={TIMEOUT_SECONDS}s");
         let timeout = Duration::from_secs(TIMEOUT_SECONDS);
-        let answer = self.ask_out(&conversion.client, &query, &review, timeout).await;
-        let answer = answer.map_err(|why| refuse(format!("failed: {why}")))?;
-        let converted = conversion.converted(&uid, desired, &asked, answer).map_err(refuse)?;
-        for (place, converted) in others.into_iter().zip(converted) {
-            *place = converted;
+        let response = self.post_json(&conversion.client, &query, &review, timeout).await;
+        let response = response.map_err(|reason| conversion_error(format!("failed: {reason}")))?;
+        let converted =
+            conversion.converted(&uid, desired, &originals, response).map_err(conversion_error)?;
+        for (slot, converted) in to_convert.into_iter().zip(converted) {
+            *slot = converted;
         }
         Ok(objects)
     }
@@ -211,20 +213,23 @@ impl ApiServer {
     /// Removes what is left of the objects of a definition that goes. Most often nothing is: its controller has
     /// deleted them. Whoever takes its finalizer off by hand does not wait for that, and no later definition of the
     /// same names is to find them.
-    pub(crate) async fn forget_custom(&self, kind: &Kind, definition: &Value) -> Result<(), Status> {
-        if !kind.semantics.defines_kinds || !life::may_go(kind, definition) {
+    pub(crate) async fn purge_custom_resources(&self, kind: &Kind, definition: &Value) -> Result<(), Status> {
+        if !kind.semantics.defines_kinds || !rest::should_delete(kind, definition) {
             return Ok(());
         }
-        let said = |pointer: &str| definition.pointer(pointer).and_then(Value::as_str).unwrap_or_default();
-        let (group, plural) = (said("/spec/group"), said("/spec/names/plural"));
+        let string_field =
+            |pointer: &str| definition.pointer(pointer).and_then(Value::as_str).unwrap_or_default();
+        let (group, plural) = (string_field("/spec/group"), string_field("/spec/names/plural"));
         if registry::served().any(|kind| kind.group == group && kind.plural == plural) {
             return Ok(());
         }
         let failed = |error: Error| Status::internal(error.to_string());
-        let left = self.store().list(&format!("/{group}/{plural}/"), None, 0, None).await.map_err(failed)?;
-        for item in left.items {
-            let gone = self.write(&item.key, None, Expect::Revision(item.revision), Durability::Late).await;
-            gone.map_err(failed)?;
+        let remaining =
+            self.store().list(&format!("/{group}/{plural}/"), None, 0, None).await.map_err(failed)?;
+        for item in remaining.items {
+            let deleted =
+                self.write(&item.key, None, Expect::Revision(item.revision), Durability::Late).await;
+            deleted.map_err(failed)?;
         }
         Ok(())
     }

@@ -9,13 +9,13 @@ use serde_json::Value;
 use crate::api::ApiServer;
 
 /// How often old objects are looked for.
-const ROUND: Duration = Duration::from_secs(50);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(50);
 
 impl ApiServer {
     /// Forgets expired objects now and then, for ever.
     pub async fn expire(&self) {
         loop {
-            tokio::time::sleep(ROUND).await;
+            tokio::time::sleep(SWEEP_INTERVAL).await;
             self.expire_once(self.clock().now()).await;
         }
     }
@@ -32,7 +32,7 @@ impl ApiServer {
             };
             for item in page.items {
                 let object: Value = serde_json::from_slice(&item.value).unwrap_or_default();
-                if kind.strategy.expires_at(&object).is_some_and(|at| at <= now) {
+                if kind.strategy.expires_at(&object).is_some_and(|expiry| expiry <= now) {
                     let write = store::Write {
                         key: item.key,
                         value: None,
@@ -62,7 +62,7 @@ mod tests {
     use crate::node_streams::NoStreams;
 
     #[tokio::test]
-    async fn old_events_are_forgotten_and_leases_and_young_events_stay() {
+    async fn only_expired_events_are_deleted() {
         let store = Memory::new();
         let put = |key: &str, object: Value| Write {
             key: key.into(),
@@ -89,8 +89,8 @@ mod tests {
             random: Random::seeded(1),
         });
         api.expire_once("2026-01-01T02:00:00Z".parse().unwrap()).await;
-        let left = store.list("/", None, 0, None).await.unwrap().items;
-        let keys: Vec<&str> = left.iter().map(|item| &*item.key).collect();
+        let remaining = store.list("/", None, 0, None).await.unwrap().items;
+        let keys: Vec<&str> = remaining.iter().map(|item| &*item.key).collect();
         assert_eq!(keys, ["/coordination.k8s.io/leases/kube-node-lease/n", "/core/events/default/young"]);
     }
 }

@@ -8,9 +8,9 @@ use registry::{Subresource, storage_prefix};
 use serde_json::Value;
 
 use crate::api::ApiServer;
-use crate::exchange::route::Target;
-use crate::objects::life::Part;
+use crate::endpoints::route::Target;
 use crate::objects::ownership::Author;
+use crate::objects::rest::UpdateScope;
 use crate::objects::storage::Update;
 
 impl ApiServer {
@@ -18,8 +18,10 @@ impl ApiServer {
     pub(crate) async fn mark_flow_schemas(&self) -> Result<(), Status> {
         let kinds = [SCHEMAS, LEVELS].map(|plural| registry::by_resource(GROUP, "v1", plural));
         let [Some(schemas), Some(levels)] = kinds else { return Ok(()) };
-        let (all, levels) =
-            (self.objects(&storage_prefix(schemas)).await?, self.objects(&storage_prefix(levels)).await?);
+        let (all, levels) = (
+            self.list_objects(&storage_prefix(schemas)).await?,
+            self.list_objects(&storage_prefix(levels)).await?,
+        );
         let levels: Vec<&str> = levels.iter().map(|level| level.name()).collect();
         let now = self.clock().now();
         let stale = all.iter().filter(|schema| marked(schema, &levels, now).is_some());
@@ -32,7 +34,8 @@ impl ApiServer {
                 Ok(marked(old, &levels, now).unwrap_or_else(|| old.clone()))
             };
             let (author, warnings) = (&Author::Server, &mut Vec::new());
-            let update = Update { target: &target, part: Part::Status, dry_run: false, author, warnings };
+            let update =
+                Update { target: &target, scope: UpdateScope::Status, dry_run: false, author, warnings };
             match self.update(update, change).await {
                 Err(status) if status.reason != "NotFound" => Err(status),
                 _ => Ok(()),

@@ -14,13 +14,13 @@ use registry::CustomVersion;
 use serde_json::Value;
 
 use crate::api::Request;
-use crate::exchange::options;
-use crate::exchange::route::{self, Target};
+use crate::endpoints::options;
+use crate::endpoints::route::{self, Target};
 use crate::user::UserInfo;
 
 /// The longest name of a manager, in bytes (upstream: `FieldManagerMaxLength`).
-const MAX_MANAGER: usize = 128;
-const FIELD: &str = "managedFields";
+const MAX_MANAGER_BYTES: usize = 128;
+const MANAGED_FIELDS: &str = "managedFields";
 
 /// Who a write is.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,20 +45,21 @@ impl Author {
     /// The client that sends the request: what it calls itself in `fieldManager`, else the program in its
     /// `User-Agent` (upstream: `managerOrUserAgent`), else, for who calls from inside the process, the program that
     /// does its job upstream.
-    pub(crate) fn of(request: &Request) -> Result<Self, Status> {
+    pub(crate) fn from_request(request: &Request) -> Result<Self, Status> {
         if let Some(manager) = request.query.get("fieldManager") {
             check_manager(&request.method, manager)?;
             return Ok(Self::Client { manager: manager.to_owned(), user: Arc::clone(&request.user) });
         }
-        let program = request.headers.get(USER_AGENT).map(|agent| String::from_utf8_lossy(agent.as_bytes()));
-        let name = match &program {
+        let user_agent =
+            request.headers.get(USER_AGENT).map(|agent| String::from_utf8_lossy(agent.as_bytes()));
+        let name = match &user_agent {
             Some(agent) => agent.split('/').next().unwrap_or_default(),
-            None => program_of(&request.user.name),
+            None => upstream_component(&request.user.name),
         };
         let mut bytes = 0;
         let fits = |c: &char| {
             bytes += c.len_utf8();
-            bytes <= MAX_MANAGER
+            bytes <= MAX_MANAGER_BYTES
         };
         let manager = name.chars().filter(|c| !c.is_control()).take_while(fits).collect();
         Ok(Self::Client { manager, user: Arc::clone(&request.user) })
@@ -74,7 +75,7 @@ impl Author {
 }
 
 /// The program that such a user is upstream, by the name of the user.
-fn program_of(user: &str) -> &str {
+fn upstream_component(user: &str) -> &str {
     match user.trim_start_matches("system:").split_once(':') {
         Some(("serviceaccount", _)) => "kube-controller-manager",
         Some(("node", _)) => "kubelet",
@@ -83,10 +84,10 @@ fn program_of(user: &str) -> &str {
 }
 
 /// The name that a request to apply must give.
-pub(crate) fn applier(request: &Request) -> Result<&str, Status> {
+pub(crate) fn apply_manager(request: &Request) -> Result<&str, Status> {
     let Some(manager) = request.query.get("fieldManager") else {
         let path = Path::new("fieldManager");
-        return Err(options::refused(
+        return Err(options::invalid_options(
             &request.method,
             FieldError::required(&path, "is required for apply patch"),
         ));
@@ -98,24 +99,24 @@ pub(crate) fn applier(request: &Request) -> Result<&str, Status> {
 /// Upstream: `ValidateFieldManager`.
 fn check_manager(method: &Method, manager: &str) -> Result<(), Status> {
     let path = Path::new("fieldManager");
-    if manager.len() > MAX_MANAGER {
-        return Err(options::refused(method, FieldError::too_long(&path, MAX_MANAGER)));
+    if manager.len() > MAX_MANAGER_BYTES {
+        return Err(options::invalid_options(method, FieldError::too_long(&path, MAX_MANAGER_BYTES)));
     }
     if manager.chars().any(char::is_control) {
-        let why = "invalid character; should only contain printable characters";
-        return Err(options::refused(method, FieldError::invalid(&path, manager, why)));
+        let detail = "invalid character; should only contain printable characters";
+        return Err(options::invalid_options(method, FieldError::invalid(&path, manager, detail)));
     }
     Ok(())
 }
 
 /// A `force` that says nothing is a slip (upstream: `ValidatePatchOptions`).
-pub(crate) fn refuse_force(request: &Request) -> Result<(), Status> {
+pub(crate) fn reject_force(request: &Request) -> Result<(), Status> {
     match request.query.get("force") {
         None => Ok(()),
         Some(_) => {
             let path = Path::new("force");
             let error = FieldError::forbidden(&path, "may not be specified for non-apply patch");
-            Err(options::refused(&request.method, error))
+            Err(options::invalid_options(&request.method, error))
         }
     }
 }
@@ -132,62 +133,66 @@ pub(crate) fn writer<'a>(
         Some(custom) => TypeInfo::Custom(&custom.schema),
         None => TypeInfo::BuiltIn(Schema::builtin().gvk(api_version, target.kind.kind)?),
     };
-    let subresource = target.subresource.map(route::path_word).unwrap_or_default();
+    let subresource = target.subresource.map(route::path_segment).unwrap_or_default();
     Some(WriteContext { manager, subresource, api_version, types, now })
 }
 
 /// Takes from an object what it says of its owners, before the server completes it.
-pub(crate) fn take(object: &mut Value) -> Value {
-    object.meta_mut().remove(FIELD).unwrap_or_default()
+pub(crate) fn take_managed_fields(object: &mut Value) -> Value {
+    object.meta_mut().remove(MANAGED_FIELDS).unwrap_or_default()
 }
 
-/// Says in a completed object who owns what. `sent` is what [`take`] took; `old` is `None` for a new object.
-pub(crate) fn keep(
+/// Says in a completed object who owns what. `submitted` is what [`take_managed_fields`] took; `old` is `None` for a
+/// new object.
+pub(crate) fn update_managed_fields(
     target: &Target,
     author: &Author,
-    sent: Value,
+    submitted: Value,
     new: &mut Value,
     old: Option<&Value>,
     now: Timestamp,
 ) {
     let list = match author {
-        Author::Applied { .. } => sent,
+        Author::Applied { .. } => submitted,
         Author::Client { manager, .. } => {
-            set(new, sent);
+            set_managed_fields(new, submitted);
             let (api_version, custom) = (target.kind.api_version(), target.kind.strategy.custom());
             if let Some(writer) = writer(target, custom.as_deref(), &api_version, manager, now) {
                 apply::update(old, new, &writer);
             }
             return;
         }
-        Author::Server => old.map(|old| old["metadata"][FIELD].clone()).unwrap_or_default(),
+        Author::Server => old.map(|old| old["metadata"][MANAGED_FIELDS].clone()).unwrap_or_default(),
     };
-    set(new, list);
+    set_managed_fields(new, list);
 }
 
 /// A change that only says that it was made is none (upstream: `IgnoreManagedFieldsTimestampsTransformer`).
-pub(crate) fn forget_mere_times(new: &mut Value, old: &Value) {
-    let (before, after) = (&old["metadata"][FIELD], &new["metadata"][FIELD]);
-    if before != after && says_the_same(new, old) && apply::equal_ignoring_timestamps(after, before) {
-        set(new, before.clone());
+pub(crate) fn ignore_timestamp_only_changes(new: &mut Value, old: &Value) {
+    let (before, after) = (&old["metadata"][MANAGED_FIELDS], &new["metadata"][MANAGED_FIELDS]);
+    if before != after
+        && equal_except_managed_fields(new, old)
+        && apply::equal_ignoring_timestamps(after, before)
+    {
+        set_managed_fields(new, before.clone());
     }
 }
 
 /// Whether two versions of an object differ in nothing but who owns what. Most often the status tells, which comes
 /// last.
-fn says_the_same(new: &Value, old: &Value) -> bool {
-    fields_but("metadata", new).eq(fields_but("metadata", old))
-        && fields_but(FIELD, &new["metadata"]).eq(fields_but(FIELD, &old["metadata"]))
+fn equal_except_managed_fields(new: &Value, old: &Value) -> bool {
+    fields_except("metadata", new).eq(fields_except("metadata", old))
+        && fields_except(MANAGED_FIELDS, &new["metadata"]).eq(fields_except(MANAGED_FIELDS, &old["metadata"]))
 }
 
-fn fields_but<'a>(name: &'static str, object: &'a Value) -> impl Iterator<Item = (&'a String, &'a Value)> {
+fn fields_except<'a>(name: &'static str, object: &'a Value) -> impl Iterator<Item = (&'a String, &'a Value)> {
     object.as_object().into_iter().flatten().rev().filter(move |(field, _)| *field != name)
 }
 
-fn set(object: &mut Value, list: Value) {
+fn set_managed_fields(object: &mut Value, list: Value) {
     if list.is_null() {
-        object.meta_mut().remove(FIELD);
+        object.meta_mut().remove(MANAGED_FIELDS);
     } else {
-        object.meta_mut().insert(FIELD.to_owned(), list);
+        object.meta_mut().insert(MANAGED_FIELDS.to_owned(), list);
     }
 }

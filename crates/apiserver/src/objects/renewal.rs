@@ -6,9 +6,9 @@ use apimachinery::status::Status;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::Value;
 
-use super::life::Part;
-use super::own_objects::{own_author, own_target};
+use super::rest::UpdateScope;
 use super::storage::Update;
+use super::system_objects::{system_author, target_for_object};
 use crate::api::ApiServer;
 use crate::pki::{self, Pki};
 
@@ -37,7 +37,7 @@ impl ApiServer {
     /// Replaces earlier certificates of this CA. One Secret that cannot be updated does not block the others.
     async fn update_token_secrets(&self, ca: &str) -> Result<(), Status> {
         // New Secrets copy the published certificate.
-        self.publish_authority(ca).await?;
+        self.publish_ca(ca).await?;
         let Some(kind) = registry::by_resource("", "v1", "secrets") else { return Ok(()) };
         let page = self.store().list(&registry::storage_prefix(kind), None, 0, None).await;
         let mut outcome = Ok(());
@@ -46,8 +46,9 @@ impl ApiServer {
             if !is_outdated(&secret, ca) {
                 continue;
             }
-            let (target, author, warnings) = (&own_target(&secret)?, &own_author(), &mut Vec::new());
-            let update = Update { target, part: Part::Main, dry_run: false, author, warnings };
+            let (target, author, warnings) =
+                (&target_for_object(&secret)?, &system_author(), &mut Vec::new());
+            let update = Update { target, scope: UpdateScope::Main, dry_run: false, author, warnings };
             let updated = self.update(update, |old, _: &mut Vec<String>| {
                 let mut new = old.clone();
                 if is_outdated(old, ca) {

@@ -9,8 +9,8 @@ use registry::{Kind, Version};
 use serde_json::Value;
 
 use crate::api::Request;
-use crate::exchange::route::Target;
-use crate::objects::attributes::{Attributes, Lately};
+use crate::endpoints::route::Target;
+use crate::objects::attributes::{AttributeCache, Attributes};
 
 /// What an object must satisfy to be shown.
 pub(crate) struct Selection {
@@ -18,8 +18,8 @@ pub(crate) struct Selection {
     labels: Option<labels::Selector>,
     fields: Option<fields::Selector>,
     /// Whether a field besides the name and the namespace is asked for: then more of the object is read.
-    deep: bool,
-    lately: Option<Arc<Lately>>,
+    needs_kind_fields: bool,
+    attribute_cache: Option<Arc<AttributeCache>>,
 }
 
 /// Upstream's kinds with fields of their own say it in other words than those without
@@ -51,20 +51,20 @@ impl Selection {
             .map(|selector| stored_fields(selector, request.version))
             .transpose()?
             .filter(|f| !f.is_empty());
-        let mut deep = false;
+        let mut needs_kind_fields = false;
         if let Some(fields) = &fields {
-            let offered = kind.strategy.selectable_fields(&Value::Null);
+            let selectable = kind.strategy.selectable_fields(&Value::Null);
             for term in fields.terms() {
                 if matches!(term.field.as_str(), "metadata.name" | "metadata.namespace") {
                     continue;
                 }
-                if !offered.iter().any(|(field, _)| *field == term.field) {
-                    return Err(unknown_field(&term.field, offered.is_empty()));
+                if !selectable.iter().any(|(field, _)| *field == term.field) {
+                    return Err(unknown_field(&term.field, selectable.is_empty()));
                 }
-                deep = true;
+                needs_kind_fields = true;
             }
         }
-        Ok(Self { kind, labels, fields, deep, lately: None })
+        Ok(Self { kind, labels, fields, needs_kind_fields, attribute_cache: None })
     }
 
     /// Whether every object is shown.
@@ -78,8 +78,8 @@ impl Selection {
     }
 
     /// For a watch: what others have just looked at is not read again.
-    pub(crate) fn remembering(self, lately: &Arc<Lately>) -> Self {
-        Self { lately: Some(Arc::clone(lately)), ..self }
+    pub(crate) fn with_cache(self, attribute_cache: &Arc<AttributeCache>) -> Self {
+        Self { attribute_cache: Some(Arc::clone(attribute_cache)), ..self }
     }
 
     /// Whether the stored object is shown.
@@ -87,21 +87,21 @@ impl Selection {
         if self.is_everything() {
             return Ok(true);
         }
-        Ok(self.admits(&Attributes::read(self.kind, bytes, self.deep)?))
+        Ok(self.matches_attributes(&Attributes::read(self.kind, bytes, self.needs_kind_fields)?))
     }
 
     /// The same for one that a watch has told of.
-    pub(crate) fn shows(&self, told: &Bytes) -> Result<bool, Status> {
-        match &self.lately {
-            Some(lately) if !self.is_everything() => {
-                let attributes = lately.attributes(self.kind, told, self.deep)?;
-                Ok(self.admits(&attributes))
+    pub(crate) fn matches_cached(&self, bytes: &Bytes) -> Result<bool, Status> {
+        match &self.attribute_cache {
+            Some(attribute_cache) if !self.is_everything() => {
+                let attributes = attribute_cache.attributes(self.kind, bytes, self.needs_kind_fields)?;
+                Ok(self.matches_attributes(&attributes))
             }
-            _ => self.matches(told),
+            _ => self.matches(bytes),
         }
     }
 
-    fn admits(&self, attributes: &Attributes) -> bool {
+    fn matches_attributes(&self, attributes: &Attributes) -> bool {
         self.fields.as_ref().is_none_or(|fields| fields.matches(|field| attributes.field(field)))
             && self.labels.as_ref().is_none_or(|labels| labels.matches(&attributes.labels))
     }
@@ -117,7 +117,7 @@ fn stored_fields(
         if matches!(field.as_str(), "metadata.name" | "metadata.namespace") {
             continue;
         }
-        let known = version.field_labels.iter().find(|(asked, _)| asked == field);
+        let known = version.field_labels.iter().find(|(label, _)| label == field);
         let (_, stored) =
             known.ok_or_else(|| Status::bad_request(format!("field label not supported: {field}")))?;
         (*stored).clone_into(field);

@@ -17,17 +17,17 @@ use serde_json::{Value, json};
 use store::{Durability, Error, Expect, Revision, Write};
 use tokio::task::JoinError;
 
-use crate::admission::{self, Stage, Turn};
+use crate::admission::{self, AdmissionGuard, Stage};
 use crate::api::ApiServer;
 use crate::authz;
 use crate::authz::restriction;
-use crate::exchange::respond::again_after;
-use crate::exchange::route::Target;
-use crate::exchange::warnings;
+use crate::endpoints::respond::with_retry_after;
+use crate::endpoints::route::Target;
+use crate::endpoints::warnings;
 use crate::objects::codec::Stored;
 use crate::objects::custom;
-use crate::objects::life::{self, Part};
 use crate::objects::ownership::{self, Author};
+use crate::objects::rest::{self, UpdateScope};
 
 /// How often an update that lost a race is tried again before the client hears of it.
 const MAX_UPDATE_ATTEMPTS: usize = 16;
@@ -37,7 +37,7 @@ const MAX_NAME_ATTEMPTS: usize = 8;
 /// (upstream: `k8s.io/apimachinery/pkg/util/rand`).
 const NAME_ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
 /// How many of them a generated name ends with.
-const NAME_SUFFIX: usize = 5;
+const NAME_SUFFIX_LEN: usize = 5;
 
 /// What a write ended in.
 pub(crate) enum Outcome {
@@ -58,7 +58,7 @@ impl Outcome {
 /// An update under way.
 pub(crate) struct Update<'a> {
     pub(crate) target: &'a Target,
-    pub(crate) part: Part,
+    pub(crate) scope: UpdateScope,
     pub(crate) dry_run: bool,
     pub(crate) author: &'a Author,
     pub(crate) warnings: &'a mut Vec<String>,
@@ -67,13 +67,13 @@ pub(crate) struct Update<'a> {
 impl ApiServer {
     /// The object, or 404.
     pub(crate) async fn read(&self, target: &Target) -> Result<Stored, Status> {
-        let (found, _) = self.store().get(&target.key()).await.map_err(|e| refused(target, e))?;
+        let (found, _) = self.store().get(&target.key()).await.map_err(|e| error_status(target, e))?;
         let found = found.ok_or_else(|| Status::not_found(&target.kind.resource(), &target.name))?;
         self.as_served(target.kind, found.into()).await
     }
 
     /// Makes an object: completes it, applies the kind's rules, stores it.
-    pub(crate) async fn make(
+    pub(crate) async fn create_object(
         &self,
         target: &Target,
         object: Value,
@@ -84,7 +84,7 @@ impl ApiServer {
         if !object.resource_version().is_empty() {
             return Err(Status::bad_request("resourceVersion should not be set on objects to be created"));
         }
-        custom::check_stays(target.kind)?;
+        custom::check_crd_not_terminating(target.kind)?;
         check_namespace(target, &object)?;
         let requested = Target { name: object.name().to_owned(), ..target.clone() };
         let prefix = object.meta_str("generateName").to_owned();
@@ -95,13 +95,13 @@ impl ApiServer {
             object.meta_mut().insert("name".to_owned(), target.name.as_str().into());
         }
         if !object.name().is_empty() || object.meta_str("generateName").is_empty() {
-            return self.make_named(&requested, object, dry_run, author, warnings).await;
+            return self.create_named(&requested, object, dry_run, author, warnings).await;
         }
         for attempt in 1.. {
             let mut named = object.clone();
             let name = names::generate_name(object.meta_str("generateName"), &random_suffix(self.random()));
             named.meta_mut().insert("name".to_owned(), name.into());
-            match self.make_named(&requested, named, dry_run, author, warnings).await {
+            match self.create_named(&requested, named, dry_run, author, warnings).await {
                 Err(status) if status.reason == "AlreadyExists" && attempt < MAX_NAME_ATTEMPTS => {}
                 Err(status) if status.reason == "AlreadyExists" => return Err(no_unique_name(status)),
                 outcome => return outcome,
@@ -122,37 +122,37 @@ impl ApiServer {
         let kind = target.kind;
         let uid = self.new_id();
         let now = self.clock().now();
-        let sent = ownership::take(&mut object);
-        life::begin(kind, &mut object, &target.namespace, now, uid);
-        warnings.extend(life::drop_double_owners(&mut object));
+        let managed_fields = ownership::take_managed_fields(&mut object);
+        rest::before_create(kind, &mut object, &target.namespace, now, uid);
+        warnings.extend(rest::dedup_owner_references(&mut object));
         kind.strategy.set_defaults(&mut object);
-        ownership::keep(target, author, sent, &mut object, None, now);
-        self.complete(target, &mut object).await?;
+        ownership::update_managed_fields(target, author, managed_fields, &mut object, None, now);
+        self.run_mutating_plugins(target, &mut object).await?;
         kind.strategy.prepare_for_create(&mut object);
         if let Some(user) = author.user() {
             kind.strategy.set_author(&mut object, &user.to_json());
         }
         if kind.scope == Scope::Namespaced {
-            self.check_namespace_is_open(target).await?;
+            self.check_namespace_active(target).await?;
         }
         if let Some(user) = author.user() {
             restriction::admit(self, user, target, Operation::Create, &object, &Value::Null).await?;
             if kind.strategy.is_given_secrets(&object) {
-                authz::authorize_reading(self, user, target).await?;
+                authz::authorize_get(self, user, target).await?;
             }
         }
-        let case = self.case(target, author, "CREATE", dry_run).await?;
-        let mut rounds = Rounds::default();
-        case.change(self, Part::Main, &mut object, None, &mut rounds).await?;
-        self.consult(target, &mut object).await?;
-        let hooks = self.hooks(target, author, Stage::MutateNew, dry_run).await?;
-        hooks.change(self, Part::Main, &mut object, None, (&mut rounds, warnings)).await?;
-        case.change(self, Part::Main, &mut object, None, &mut rounds).await?;
+        let policies = self.policy_admission(target, author, "CREATE", dry_run).await?;
+        let mut reinvocation = Rounds::default();
+        policies.mutate(self, UpdateScope::Main, &mut object, None, &mut reinvocation).await?;
+        self.default_from_references(target, &mut object).await?;
+        let hooks = self.webhook_admission(target, author, Stage::MutateNew, dry_run).await?;
+        hooks.mutate(self, UpdateScope::Main, &mut object, None, (&mut reinvocation, warnings)).await?;
+        policies.mutate(self, UpdateScope::Main, &mut object, None, &mut reinvocation).await?;
         Ok(object)
     }
 
     /// Validates and stores a new object under its final name.
-    async fn make_named(
+    async fn create_named(
         &self,
         requested: &Target,
         mut object: Value,
@@ -166,20 +166,24 @@ impl ApiServer {
         kind.strategy.prepare_for_create(&mut object);
         // Upstream: `AdmissionToValidateObjectFunc`.
         let reviewed = if requested.name.is_empty() { &target } else { requested };
-        let case = self.case(reviewed, author, "CREATE", dry_run).await?;
-        let hooks = self.hooks(reviewed, author, Stage::ValidateNew, dry_run).await?;
-        let turn = self.admit(kind, &mut object, None).await?;
+        let policies = self.policy_admission(reviewed, author, "CREATE", dry_run).await?;
+        let hooks = self.webhook_admission(reviewed, author, Stage::ValidateNew, dry_run).await?;
+        let guard = self.admit(kind, &mut object, None).await?;
         let mut errors = registry::validate_object_meta(kind, &object);
         errors.extend(kind.strategy.validate(&object));
         errors.extend(kind.strategy.validate_create(&object));
-        life::refuse_invalid(kind, &object, &errors)?;
-        case.judge(self, &object, None, warnings).await?;
-        self.refuse_escalation(kind, author, &object, None).await?;
-        warnings.extend(self.review(&admission::attempt(&target, &object, None)).await?);
-        let turn = hooks.judge(self, &mut object, None, turn, warnings).await?;
-        let turn = self.charge(turn, &admission::attempt(&target, &object, None), dry_run).await?;
+        rest::reject_invalid(kind, &object, &errors)?;
+        policies.validate(self, &object, None, warnings).await?;
+        self.reject_escalation(kind, author, &object, None).await?;
+        warnings.extend(
+            self.run_validating_plugins(&admission::admission_attributes(&target, &object, None)).await?,
+        );
+        let guard = hooks.validate(self, &mut object, None, guard, warnings).await?;
+        let guard = self
+            .reserve_quota(guard, &admission::admission_attributes(&target, &object, None), dry_run)
+            .await?;
         let bytes = self.encode(kind, &object).await?;
-        let warn = || warnings::of_new(kind, &object);
+        let warn = || warnings::on_create(kind, &object);
         if dry_run {
             warnings.extend(warn());
             return match self.read(&target).await {
@@ -187,14 +191,14 @@ impl ApiServer {
                 Err(_) => Ok(Stored { bytes, revision: 0 }),
             };
         }
-        let (key, durability) = (target.key(), durability(kind, Part::Main));
-        let write = self.write_in_turn(turn, &key, Some(bytes.clone()), Expect::Absent, durability);
+        let (key, durability) = (target.key(), durability(kind, UpdateScope::Main));
+        let write = self.write_with_guard(guard, &key, Some(bytes.clone()), Expect::Absent, durability);
         // While the disk is at work.
-        let (written, said) = future::join(write, async { warn() }).await;
-        let revision = written.map_err(|e| refused(&target, e))?;
-        warnings.extend(said);
+        let (written, create_warnings) = future::join(write, async { warn() }).await;
+        let revision = written.map_err(|e| error_status(&target, e))?;
+        warnings.extend(create_warnings);
         let stored = Stored { bytes, revision };
-        self.keep_recent(kind, &stored, object);
+        self.cache_written(kind, &stored, object);
         Ok(stored)
     }
 
@@ -209,118 +213,122 @@ impl ApiServer {
         let target = update.target;
         for _ in 0..MAX_UPDATE_ATTEMPTS {
             let current = self.read(target).await?;
-            let mut old = self.recent().take(&current)?;
-            if update.part.is_of_spec() {
+            let mut old = self.object_cache().take(&current)?;
+            if update.scope.affects_spec() {
                 // An older release may have stored it: what has got a default since is not a change.
                 target.kind.strategy.set_defaults(&mut old);
             }
             let mut warnings = Vec::new();
             let mut new = change(&old, &mut warnings)?;
-            warnings.extend(life::drop_double_owners(&mut new));
-            let turn = self.complete_update(&update, &mut new, &old, &mut warnings).await?;
+            warnings.extend(rest::dedup_owner_references(&mut new));
+            let guard = self.admit_update(&update, &mut new, &old, &mut warnings).await?;
             if !update.dry_run {
-                self.forget_custom(target.kind, &new).await?;
+                self.purge_custom_resources(target.kind, &new).await?;
             }
-            if update.part == Part::Main {
-                warnings.extend(warnings::of_change(target.kind, &new, &old));
+            if update.scope == UpdateScope::Main {
+                warnings.extend(warnings::on_update(target.kind, &new, &old));
             }
-            match self.store_update(&update, turn, &new, &old, current).await? {
+            match self.store_update(&update, guard, &new, &old, current).await? {
                 Err(Error::Conflict { .. }) => {}
                 Ok(outcome) => {
                     if let Outcome::Kept(stored) = &outcome {
-                        self.keep_recent(target.kind, stored, new);
+                        self.cache_written(target.kind, stored, new);
                     }
                     update.warnings.append(&mut warnings);
                     return Ok(outcome);
                 }
-                Err(other) => return Err(refused(target, other)),
+                Err(other) => return Err(error_status(target, other)),
             }
         }
         Err(Status::stale(&target.kind.resource(), &target.name))
     }
 
     /// Applies the kind's rules to a change.
-    async fn complete_update(
+    async fn admit_update(
         &self,
         update: &Update<'_>,
         new: &mut Value,
         old: &Value,
         warnings: &mut Vec<String>,
-    ) -> Result<Option<Turn>, Status> {
-        let Update { target, part, author, dry_run, .. } = *update;
+    ) -> Result<Option<AdmissionGuard>, Status> {
+        let Update { target, scope, author, dry_run, .. } = *update;
         let kind = target.kind;
         check_version(target, new, old)?;
-        let sent = ownership::take(new);
+        let managed_fields = ownership::take_managed_fields(new);
         if let Some(user) = author.user() {
             restriction::admit(self, user, target, Operation::Update, new, old).await?;
         }
-        life::carry_over(kind, part, new, old)?;
+        rest::before_update(kind, scope, new, old)?;
         if let Some(user) = author.user() {
             authz::authorize_snapshot_commands(self, user, target, new, old).await?;
         }
-        if part.is_of_spec() {
+        if scope.affects_spec() {
             kind.strategy.set_defaults(new);
         }
-        ownership::keep(target, author, sent, new, Some(old), self.clock().now());
-        let mut turn = None;
+        ownership::update_managed_fields(target, author, managed_fields, new, Some(old), self.clock().now());
+        let mut guard = None;
         let mut errors = Vec::new();
-        let case = self.case(target, author, "UPDATE", dry_run).await?;
-        let mut rounds = Rounds::default();
-        case.change(self, part, new, Some(old), &mut rounds).await?;
-        let hooks = self.hooks(target, author, Stage::Update, dry_run).await?;
-        hooks.change(self, part, new, Some(old), (&mut rounds, warnings)).await?;
-        case.change(self, part, new, Some(old), &mut rounds).await?;
-        if part == Part::Main {
+        let policies = self.policy_admission(target, author, "UPDATE", dry_run).await?;
+        let mut reinvocation = Rounds::default();
+        policies.mutate(self, scope, new, Some(old), &mut reinvocation).await?;
+        let hooks = self.webhook_admission(target, author, Stage::Update, dry_run).await?;
+        hooks.mutate(self, scope, new, Some(old), (&mut reinvocation, warnings)).await?;
+        policies.mutate(self, scope, new, Some(old), &mut reinvocation).await?;
+        if scope == UpdateScope::Main {
             kind.strategy.prepare_for_update(new, old);
-            turn = self.admit(kind, new, Some(old)).await?;
+            guard = self.admit(kind, new, Some(old)).await?;
             errors = kind.strategy.validate(new);
             errors.extend(kind.strategy.validate_update(new, old));
-            life::raise_generation(kind, new, old);
+            rest::bump_generation(kind, new, old);
         }
-        if matches!(part, Part::EphemeralContainers | Part::Resize) {
+        if matches!(scope, UpdateScope::EphemeralContainers | UpdateScope::Resize) {
             errors = kind.strategy.validate(new);
-            errors.extend(match part {
-                Part::Resize => kind.strategy.pod_parts().validate_resize(new, old),
+            errors.extend(match scope {
+                UpdateScope::Resize => kind.strategy.pod_parts().validate_resize(new, old),
                 _ => kind.strategy.pod_parts().validate_ephemeral_containers(new, old),
             });
-            life::raise_generation(kind, new, old);
+            rest::bump_generation(kind, new, old);
         }
-        if part == Part::Approval {
-            life::date_conditions(new, old, self.clock().now());
+        if scope == UpdateScope::Approval {
+            rest::populate_condition_timestamps(new, old, self.clock().now());
             errors = kind.strategy.validate(new);
         }
-        if part == Part::Status {
+        if scope == UpdateScope::Status {
             kind.strategy.prepare_for_status_update(new, old);
             errors = kind.strategy.validate_status(new, old);
         }
         errors.splice(0..0, registry::validate_object_meta_update(new, old));
         errors.splice(0..0, registry::validate_object_meta(kind, new));
-        let errors = life::news(kind, errors, old);
-        life::refuse_invalid(kind, new, &errors)?;
-        case.judge(self, new, Some(old), warnings).await?;
-        self.refuse_escalation(kind, author, new, Some(old)).await?;
-        if part.is_of_spec() {
-            warnings.extend(self.review(&admission::attempt(target, new, Some(old))).await?);
+        let errors = rest::ratchet_errors(kind, errors, old);
+        rest::reject_invalid(kind, new, &errors)?;
+        policies.validate(self, new, Some(old), warnings).await?;
+        self.reject_escalation(kind, author, new, Some(old)).await?;
+        if scope.affects_spec() {
+            warnings.extend(
+                self.run_validating_plugins(&admission::admission_attributes(target, new, Some(old))).await?,
+            );
         }
-        turn = hooks.judge(self, new, Some(old), turn, warnings).await?;
-        if part.is_of_spec() {
-            turn = self.charge(turn, &admission::attempt(target, new, Some(old)), dry_run).await?;
+        guard = hooks.validate(self, new, Some(old), guard, warnings).await?;
+        if scope.affects_spec() {
+            guard = self
+                .reserve_quota(guard, &admission::admission_attributes(target, new, Some(old)), dry_run)
+                .await?;
         }
-        ownership::forget_mere_times(new, old);
-        Ok(turn)
+        ownership::ignore_timestamp_only_changes(new, old);
+        Ok(guard)
     }
 
     async fn store_update(
         &self,
         update: &Update<'_>,
-        turn: Option<Turn>,
+        guard: Option<AdmissionGuard>,
         new: &Value,
         old: &Value,
         current: Stored,
     ) -> Result<Result<Outcome, Error>, Status> {
         let kind = update.target.kind;
-        let goes = life::may_go(kind, new);
-        if new == old && !goes && !self.is_in_old_version(update.target).await? {
+        let should_delete = rest::should_delete(kind, new);
+        if new == old && !should_delete && !self.is_in_old_version(update.target).await? {
             return Ok(Ok(Outcome::Kept(current)));
         }
         let bytes = self.encode(kind, new).await?;
@@ -328,32 +336,34 @@ impl ApiServer {
             return Ok(Ok(Outcome::Kept(Stored { bytes, revision: current.revision })));
         }
         let expect = Expect::Revision(current.revision);
-        let value = (!goes).then(|| bytes.clone());
-        let is_retold = || update.part == Part::Status && !goes && kind.strategy.is_retold(new, old);
+        let value = (!should_delete).then(|| bytes.clone());
+        let is_recomputable =
+            || update.scope == UpdateScope::Status && !should_delete && kind.strategy.is_retold(new, old);
         let durability = if kind.strategy.has_final_status(new) {
             Durability::Sync
-        } else if is_retold() {
+        } else if is_recomputable() {
             Durability::Late
         } else {
-            durability(kind, update.part)
+            durability(kind, update.scope)
         };
-        let written = self.write_in_turn(turn, &update.target.key(), value, expect, durability).await;
+        let written = self.write_with_guard(guard, &update.target.key(), value, expect, durability).await;
         Ok(written.map(|revision| {
             let stored = Stored { bytes, revision };
-            if goes { Outcome::Removed(stored) } else { Outcome::Kept(stored) }
+            if should_delete { Outcome::Removed(stored) } else { Outcome::Kept(stored) }
         }))
     }
 
     /// Removes the object if it is still the one that was read.
     pub(crate) async fn remove(&self, target: &Target, expect: Revision) -> Result<Revision, Error> {
-        self.write(&target.key(), None, Expect::Revision(expect), durability(target.kind, Part::Main)).await
+        self.write(&target.key(), None, Expect::Revision(expect), durability(target.kind, UpdateScope::Main))
+            .await
     }
 
     /// Keeps what was written as a value: it may be changed soon. Events and leases are not.
-    pub(crate) fn keep_recent(&self, kind: &Kind, stored: &Stored, object: Value) {
+    pub(crate) fn cache_written(&self, kind: &Kind, stored: &Stored, object: Value) {
         let is_stored = kind.strategy.custom().is_none_or(|custom| custom.is_stored());
         if !kind.ephemeral && is_stored {
-            self.recent().note(stored, object);
+            self.object_cache().insert_written(stored, object);
         }
     }
 
@@ -370,19 +380,19 @@ impl ApiServer {
 
     /// Stores bytes. The turn of who looked at other objects ends when that is done, also when the client has gone and
     /// nobody waits for it any more.
-    async fn write_in_turn(
+    async fn write_with_guard(
         &self,
-        turn: Option<Turn>,
+        guard: Option<AdmissionGuard>,
         key: &str,
         value: Option<Bytes>,
         expect: Expect,
         durability: Durability,
     ) -> Result<Revision, Error> {
-        let Some(turn) = turn else { return self.write(key, value, expect, durability).await };
+        let Some(guard) = guard else { return self.write(key, value, expect, durability).await };
         let (api, key) = (self.clone(), key.to_owned());
         let written = tokio::spawn(async move {
             let written = api.write(&key, value, expect, durability).await;
-            drop(turn);
+            drop(guard);
             written
         });
         match written.await.map_err(JoinError::try_into_panic) {
@@ -393,17 +403,17 @@ impl ApiServer {
     }
 
     /// All objects whose keys begin with `prefix`.
-    pub(crate) async fn objects(&self, prefix: &str) -> Result<Vec<Arc<Value>>, Status> {
+    pub(crate) async fn list_objects(&self, prefix: &str) -> Result<Vec<Arc<Value>>, Status> {
         let page = self.store().list(prefix, None, 0, None).await;
         let page = page.map_err(|e| Status::internal(e.to_string()))?;
-        page.items.into_iter().map(|item| self.recent().read(&item.into())).collect()
+        page.items.into_iter().map(|item| self.object_cache().read(&item.into())).collect()
     }
 }
 
 /// When a write of this part of an object must be on disk.
-pub(crate) fn durability(kind: &Kind, part: Part) -> Durability {
-    let late = kind.ephemeral || (part == Part::Status && kind.late_status);
-    if late { Durability::Late } else { Durability::Sync }
+pub(crate) fn durability(kind: &Kind, scope: UpdateScope) -> Durability {
+    let is_deferred = kind.ephemeral || (scope == UpdateScope::Status && kind.late_status);
+    if is_deferred { Durability::Late } else { Durability::Sync }
 }
 
 /// A write replaces the version that it names. "0" asks for any, as upstream has it.
@@ -434,35 +444,35 @@ pub(crate) fn check_namespace(target: &Target, object: &Value) -> Result<(), Sta
 }
 
 /// A store's error as a refusal.
-pub(crate) fn refused(target: &Target, error: Error) -> Status {
+pub(crate) fn error_status(target: &Target, error: Error) -> Status {
     let resource = target.kind.resource();
     match error {
         Error::Exists { .. } => Status::already_exists(&resource, &target.name),
         Error::Conflict { .. } => Status::stale(&resource, &target.name),
-        Error::Compacted { asked, oldest } => {
-            Status::expired(format!("too old resource version: {asked} ({oldest})"))
+        Error::Compacted { asked: requested, oldest } => {
+            Status::expired(format!("too old resource version: {requested} ({oldest})"))
         }
-        Error::Future { asked, newest } => too_large_version(asked, newest),
+        Error::Future { asked: requested, newest } => too_large_version(requested, newest),
         Error::TooLarge { .. } => Status::new(413, "RequestEntityTooLarge", error.to_string()),
         // Whoever leads then answers.
-        Error::NotLeading => again_after(Status::new(503, "ServiceUnavailable", error.to_string()), 1),
-        Error::Backend(why) => Status::internal(why),
+        Error::NotLeading => with_retry_after(Status::new(503, "ServiceUnavailable", error.to_string()), 1),
+        Error::Backend(message) => Status::internal(message),
     }
 }
 
 /// 504 while a revision has not happened.
-pub(crate) fn check_happened(api: &ApiServer, asked: Revision) -> Result<(), Status> {
+pub(crate) fn check_revision_reached(api: &ApiServer, requested: Revision) -> Result<(), Status> {
     let newest = api.store().revision();
-    if asked > newest { Err(too_large_version(asked, newest)) } else { Ok(()) }
+    if requested > newest { Err(too_large_version(requested, newest)) } else { Ok(()) }
 }
 
 /// 504 for a revision that has not happened yet (upstream: `storage.NewTooLargeResourceVersionError`).
-fn too_large_version(asked: Revision, newest: Revision) -> Status {
-    let message = format!("Too large resource version: {asked}, current: {newest}");
+fn too_large_version(requested: Revision, newest: Revision) -> Status {
+    let message = format!("Too large resource version: {requested}, current: {newest}");
     let mut status = Status::new(504, "Timeout", format!("Timeout: {message}"));
     status.details =
         json!({"causes": [{"reason": "ResourceVersionTooLarge", "message": "Too large resource version"}]});
-    again_after(status, 1)
+    with_retry_after(status, 1)
 }
 
 /// Names an object that has no name yet by its `generateName` in a refusal (upstream: `admission.NewForbidden`).
@@ -474,13 +484,13 @@ fn name_by_prefix(mut status: Status, prefix: &str) -> Status {
 /// Upstream: `errors.NewGenerateNameConflict`.
 fn no_unique_name(mut status: Status) -> Status {
     status.message += ", the server was not able to generate a unique name for the object";
-    again_after(status, 1)
+    with_retry_after(status, 1)
 }
 
 pub(crate) fn random_suffix(random: &Random) -> String {
     let letter = |_| {
-        let drawn = usize::try_from(random.below(NAME_ALPHABET.len() as u64)).unwrap_or(0);
-        char::from(NAME_ALPHABET[drawn])
+        let index = usize::try_from(random.below(NAME_ALPHABET.len() as u64)).unwrap_or(0);
+        char::from(NAME_ALPHABET[index])
     };
-    (0..NAME_SUFFIX).map(letter).collect()
+    (0..NAME_SUFFIX_LEN).map(letter).collect()
 }

@@ -13,11 +13,11 @@ use registry::Catalogue;
 use tokio::sync::Mutex;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::exchange::conditional;
-use crate::exchange::respond::Answer;
+use crate::endpoints::conditional;
+use crate::endpoints::respond::ApiResponse;
 
 /// How long a rendered body stays in memory.
-const BODY_LIFETIME: Duration = Duration::from_mins(5);
+const BODY_TTL: Duration = Duration::from_mins(5);
 
 /// Holds at most one entry for each served document and media type.
 #[derive(Default)]
@@ -29,13 +29,13 @@ pub(super) struct Inputs<'a> {
     pub(super) media_type: &'static str,
     pub(super) catalogue: &'a Arc<Catalogue>,
     /// The hash of the aggregated servers' documents that are merged in.
-    pub(super) foreign_hash: &'a str,
+    pub(super) aggregated_hash: &'a str,
 }
 
 struct Entry {
     /// Compared by address: while this reference exists, `Arc::make_mut` moves a catalogue that changes.
     catalogue: Weak<Catalogue>,
-    foreign_hash: String,
+    aggregated_hash: String,
     tag: String,
     body: Weak<Bytes>,
     /// Owns the body until it expires.
@@ -49,30 +49,30 @@ impl DocumentCache {
         headers: &HeaderMap,
         inputs: Inputs<'_>,
         render: impl Future<Output = Result<Vec<u8>, Status>>,
-    ) -> Result<Answer, Status> {
-        let Inputs { path, media_type, catalogue, foreign_hash } = inputs;
+    ) -> Result<ApiResponse, Status> {
+        let Inputs { path, media_type, catalogue, aggregated_hash } = inputs;
         let (key, catalogue) = ((path.to_owned(), media_type), Arc::downgrade(catalogue));
         let mut entries = self.0.lock().await;
         entries.retain(|_, entry| entry.catalogue.ptr_eq(&catalogue));
-        if let Some(entry) = entries.get(&key).filter(|entry| entry.foreign_hash == foreign_hash) {
-            if conditional::is_known(headers, &entry.tag) {
-                return Ok(conditional::tagged(media_type, &entry.tag, None));
+        if let Some(entry) = entries.get(&key).filter(|entry| entry.aggregated_hash == aggregated_hash) {
+            if conditional::matches_etag(headers, &entry.tag) {
+                return Ok(conditional::with_etag(media_type, &entry.tag, None));
             }
             if let Some(body) = entry.body.upgrade() {
-                return Ok(conditional::tagged(media_type, &entry.tag, Some(Bytes::clone(&body))));
+                return Ok(conditional::with_etag(media_type, &entry.tag, Some(Bytes::clone(&body))));
             }
         }
         let rendered = Arc::new(Bytes::from(render.await?));
         let (tag, body) = (conditional::entity_tag(&rendered), Arc::downgrade(&rendered));
-        let sent = (!conditional::is_known(headers, &tag)).then(|| Bytes::clone(&rendered));
-        let response = conditional::tagged(media_type, &tag, sent);
+        let sent = (!conditional::matches_etag(headers, &tag)).then(|| Bytes::clone(&rendered));
+        let response = conditional::with_etag(media_type, &tag, sent);
         let expiry = AbortOnDropHandle::new(tokio::spawn(async move {
-            tokio::time::sleep(BODY_LIFETIME).await;
+            tokio::time::sleep(BODY_TTL).await;
             drop(rendered);
         }));
         entries.insert(
             key,
-            Entry { catalogue, foreign_hash: foreign_hash.to_owned(), tag, body, _expiry: expiry },
+            Entry { catalogue, aggregated_hash: aggregated_hash.to_owned(), tag, body, _expiry: expiry },
         );
         Ok(response)
     }
@@ -87,21 +87,21 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn renders_only_when_the_inputs_change_or_an_expired_body_is_needed() {
         let (cache, mut catalogue) = (DocumentCache::default(), Arc::<Catalogue>::default());
-        let get = async |catalogue: &Arc<Catalogue>, foreign_hash: &str, tag: &str| {
+        let get = async |catalogue: &Arc<Catalogue>, aggregated_hash: &str, tag: &str| {
             let headers = HeaderMap::from_iter([(IF_NONE_MATCH, tag.parse().unwrap())]);
             let mut has_rendered = false;
             let render = async {
                 has_rendered = true;
                 Ok(b"{}".to_vec())
             };
-            let inputs = Inputs { path: "v2", media_type: "application/json", catalogue, foreign_hash };
+            let inputs = Inputs { path: "v2", media_type: "application/json", catalogue, aggregated_hash };
             let status = cache.respond(&headers, inputs, render).await.unwrap().status();
             (status.as_u16(), has_rendered)
         };
         let tag = conditional::entity_tag(b"{}");
         assert_eq!(get(&catalogue, "a", "").await, (200, true));
         assert_eq!(get(&catalogue, "a", "").await, (200, false));
-        tokio::time::sleep(BODY_LIFETIME * 2).await;
+        tokio::time::sleep(BODY_TTL * 2).await;
         assert_eq!(get(&catalogue, "a", &tag).await, (304, false));
         assert_eq!(get(&catalogue, "a", "").await, (200, true));
         assert_eq!(get(&catalogue, "b", &tag).await, (304, true));

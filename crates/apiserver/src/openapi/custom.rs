@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 use super::gvk;
 
 /// A type whose fields `apiVersion`, `kind` and `metadata` are described in the words that hold for all objects.
-const PLAIN: &str = "core.v1.ConfigMap";
+const GENERIC_DESCRIPTION_TYPE: &str = "core.v1.ConfigMap";
 
 /// The name of a custom kind's schema: `com.example.stable.v1.CronTab`.
 pub(super) fn name(api_version: &str, kind: &str) -> String {
@@ -24,7 +24,7 @@ pub(super) fn schemas(
     kind: &Kind,
     definitions: &[Arc<Value>],
     descriptions: &Descriptions,
-    is_plain: bool,
+    for_v2: bool,
 ) -> Vec<(String, Value)> {
     let api_version = kind.api_version();
     let defines = |definition: &&Arc<Value>| {
@@ -36,10 +36,10 @@ pub(super) fn schemas(
     let version = versions.find(|version| version["name"] == kind.version);
     let mut schema = version.map(|version| version["schema"]["openAPIV3Schema"].clone()).unwrap_or_default();
     // Clients of the older words take fields for all there are, and would refuse what is preserved.
-    let is_open = is_plain && schema["x-kubernetes-preserve-unknown-fields"] == true;
+    let is_open = for_v2 && schema["x-kubernetes-preserve-unknown-fields"] == true;
     if is_open || !schema.is_object() {
         schema = json!({});
-    } else if is_plain {
+    } else if for_v2 {
         simplify(&mut schema);
     }
     if !is_open {
@@ -69,10 +69,11 @@ pub(super) fn schemas(
 /// What every object and every list says of itself.
 fn add_meta(properties: &mut Value, meta: &str, descriptions: &Descriptions) {
     for field in ["apiVersion", "kind"] {
-        properties[field] = json!({"type": "string", "description": descriptions.for_field(PLAIN, field)});
+        properties[field] =
+            json!({"type": "string", "description": descriptions.for_field(GENERIC_DESCRIPTION_TYPE, field)});
     }
     properties["metadata"] = json!({
-        "description": descriptions.for_field(PLAIN, "metadata"),
+        "description": descriptions.for_field(GENERIC_DESCRIPTION_TYPE, "metadata"),
         "allOf": [{"$ref": format!("#/components/schemas/io.k8s.apimachinery.pkg.apis.meta.v1.{meta}")}],
     });
 }
@@ -80,8 +81,8 @@ fn add_meta(properties: &mut Value, meta: &str, descriptions: &Descriptions) {
 /// Takes out what clients of the older words cannot read (upstream: `ToStructuralOpenAPIV2`).
 fn simplify(schema: &mut Value) {
     let Value::Object(fields) = schema else { return };
-    for word in ["allOf", "oneOf", "anyOf", "not", "default"] {
-        fields.remove(word);
+    for keyword in ["allOf", "oneOf", "anyOf", "not", "default"] {
+        fields.remove(keyword);
     }
     let is_nullable = fields.remove("nullable").is_some_and(|nullable| nullable == true);
     let preserves = fields.get("x-kubernetes-preserve-unknown-fields") == Some(&Value::Bool(true));

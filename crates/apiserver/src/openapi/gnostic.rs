@@ -34,34 +34,36 @@ impl Message {
         list.as_array().into_iter().flatten().for_each(|text| self.text(field, text));
     }
 
-    fn truth(&mut self, field: u32, value: &Value) {
+    fn boolean(&mut self, field: u32, value: &Value) {
         if value == true {
             self.varint(u64::from(field) << 3);
             self.varint(1);
         }
     }
 
-    /// The message that `make` makes of the value, when there is one.
-    fn message(&mut self, field: u32, value: &Value, make: fn(&Value) -> Message) {
+    /// The message that `encode` makes of the value, when there is one.
+    fn message(&mut self, field: u32, value: &Value, encode: fn(&Value) -> Message) {
         if !value.is_null() {
-            self.bytes(field, &make(value).0);
+            self.bytes(field, &encode(value).0);
         }
     }
 
-    fn messages(&mut self, field: u32, list: &Value, make: fn(&Value) -> Message) {
-        list.as_array().into_iter().flatten().for_each(|value| self.message(field, value, make));
+    fn messages(&mut self, field: u32, list: &Value, encode: fn(&Value) -> Message) {
+        list.as_array().into_iter().flatten().for_each(|value| self.message(field, value, encode));
     }
 
     /// A map as pairs of names and values.
-    fn pairs(&mut self, field: u32, map: &Value, make: fn(&Value) -> Message) {
+    fn pairs(&mut self, field: u32, map: &Value, encode: fn(&Value) -> Message) {
         for (name, value) in map.as_object().into_iter().flatten() {
-            self.bytes(field, &named(name, &make(value)).0);
+            self.bytes(field, &named(name, &encode(value)).0);
         }
     }
 
     /// What is not OpenAPI's own: `x-kubernetes-…`, as YAML, of which JSON is a part.
-    fn extensions(&mut self, field: u32, of: &Value) {
-        for (name, value) in of.as_object().into_iter().flatten().filter(|(name, _)| name.starts_with("x-")) {
+    fn extensions(&mut self, field: u32, object: &Value) {
+        for (name, value) in
+            object.as_object().into_iter().flatten().filter(|(name, _)| name.starts_with("x-"))
+        {
             self.bytes(field, &named(name, &any(value)).0);
         }
     }
@@ -83,7 +85,7 @@ fn any(value: &Value) -> Message {
 }
 
 /// A message around another one.
-fn around(field: u32, inner: &Message) -> Message {
+fn wrap(field: u32, inner: &Message) -> Message {
     let mut outer = Message::default();
     outer.bytes(field, &inner.0);
     outer
@@ -149,8 +151,8 @@ fn operation(operation: &Value) -> Message {
 fn response(response: &Value) -> Message {
     let mut message = Message::default();
     message.text(1, &response["description"]);
-    message.message(2, &response["schema"], |value| around(1, &schema(value)));
-    around(1, &message)
+    message.message(2, &response["schema"], |value| wrap(1, &schema(value)));
+    wrap(1, &message)
 }
 
 /// `ParametersItem`: which message it is depends on where the parameter stands.
@@ -161,24 +163,24 @@ fn parameter(parameter: &Value) -> Message {
             message.text(1, &parameter["description"]);
             message.text(2, &parameter["name"]);
             message.text(3, &parameter["in"]);
-            message.truth(4, &parameter["required"]);
+            message.boolean(4, &parameter["required"]);
             message.message(5, &parameter["schema"], schema);
-            around(1, &message)
+            wrap(1, &message)
         }
-        place => {
+        location => {
             // A parameter of the query may be empty: that shifts the numbers after it.
             let (kind, type_field, unique_field) =
-                if place == Some("path") { (4, 5, 18) } else { (3, 6, 20) };
-            message.truth(1, &parameter["required"]);
+                if location == Some("path") { (4, 5, 18) } else { (3, 6, 20) };
+            message.boolean(1, &parameter["required"]);
             message.text(2, &parameter["in"]);
             message.text(3, &parameter["description"]);
             message.text(4, &parameter["name"]);
             message.text(type_field, &parameter["type"]);
-            message.truth(unique_field, &parameter["uniqueItems"]);
-            around(2, &around(kind, &message))
+            message.boolean(unique_field, &parameter["uniqueItems"]);
+            wrap(2, &wrap(kind, &message))
         }
     };
-    around(1, &inner)
+    wrap(1, &inner)
 }
 
 fn schema(value: &Value) -> Message {
@@ -187,13 +189,13 @@ fn schema(value: &Value) -> Message {
     message.text(2, &value["format"]);
     message.text(4, &value["description"]);
     message.texts(19, &value["required"]);
-    message.message(21, &value["additionalProperties"], |value| around(1, &schema(value)));
+    message.message(21, &value["additionalProperties"], |value| wrap(1, &schema(value)));
     message.message(22, &value["type"], |value| {
         let mut types = Message::default();
         types.text(1, value);
         types
     });
-    message.message(23, &value["items"], |value| around(1, &schema(value)));
+    message.message(23, &value["items"], |value| wrap(1, &schema(value)));
     message.message(25, &value["properties"], |properties| {
         let mut message = Message::default();
         message.pairs(1, properties, schema);
@@ -223,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn long_texts_have_long_lengths() {
+    fn long_string_uses_multi_byte_length() {
         let mut message = Message::default();
         message.bytes(1, &[b'a'; 300]);
         assert_eq!(message.0[..3], [0x0a, 0xac, 0x02]);

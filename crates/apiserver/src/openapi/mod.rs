@@ -21,23 +21,23 @@ use registry::{Catalogue, Kind, Scope, Source, Subresource, reviews};
 use serde_json::{Map, Value, json};
 
 use crate::api::{ApiServer, Request};
-use crate::discovery::{self, Others};
-use crate::exchange::conditional;
-use crate::exchange::respond::{self, Answer};
-use crate::exchange::route::path_word;
+use crate::discovery::{self, AggregatedApis};
+use crate::endpoints::conditional;
+use crate::endpoints::respond::{self, ApiResponse};
+use crate::endpoints::route::path_segment;
 use cache::Inputs;
 use types::Schemas;
 
 pub(crate) use cache::DocumentCache;
 
 /// How long a client may keep a document whose hash stands in its address: another document has another address.
-const KEPT: SignedDuration = SignedDuration::from_hours(365 * 24);
+const CLIENT_CACHE_TTL: SignedDuration = SignedDuration::from_hours(365 * 24);
 /// The media type of `/openapi/v2` in protobuf, as Go reads it in an answer (clients ask for it with an `@` that is
 /// no part of any media type).
 const PROTOBUF_V2: &str = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf";
 
 /// What documents are made by, beside the facts: where it changes, documents may.
-const MAKERS: [&str; 5] = [
+const GENERATOR_SOURCES: [&str; 5] = [
     include_str!("mod.rs"),
     include_str!("custom.rs"),
     include_str!("operations.rs"),
@@ -54,19 +54,19 @@ pub(crate) struct Kinds {
 
 /// What another API server says of its version of a group, in the older words: the beginning of its paths, and its
 /// whole document.
-pub(crate) type Foreign = (String, Value);
+pub(crate) type AggregatedDocument = (String, Value);
 
 /// `/openapi/v3`: where the documents are, with a hash of each so that clients can keep them.
-pub(crate) fn index(request: &Request, kinds: &Catalogue, others: &Others<'_>) -> Answer {
+pub(crate) fn index(request: &Request, kinds: &Catalogue, aggregated: &AggregatedApis<'_>) -> ApiResponse {
     let mut paths = Map::new();
     for (path, group, version) in discovery::group_version_paths(kinds) {
-        let address = address(kinds, &path, group, version);
-        paths.insert(path, json!({"serverRelativeURL": address}));
+        let url = document_url(kinds, &path, group, version);
+        paths.insert(path, json!({"serverRelativeURL": url}));
     }
-    for server in others.servers.all() {
-        if let Some(address) = &others.told.of(server).openapi {
+    for server in aggregated.servers.all() {
+        if let Some(url) = &aggregated.discovery_cache.get(server).openapi {
             let path = format!("apis/{}/{}", server.group, server.version);
-            paths.insert(path, json!({"serverRelativeURL": address}));
+            paths.insert(path, json!({"serverRelativeURL": url}));
         }
     }
     conditional::json(request, &json!({"paths": paths}))
@@ -74,18 +74,19 @@ pub(crate) fn index(request: &Request, kinds: &Catalogue, others: &Others<'_>) -
 
 /// Where a document is. The hash is of all that the document is made from: to make each document for the index's sake
 /// would take seconds in a program that is not optimised, and memory that an idle one does without.
-fn address(kinds: &Catalogue, path: &str, group: &str, version: &str) -> String {
+fn document_url(kinds: &Catalogue, path: &str, group: &str, version: &str) -> String {
     static COMMON: OnceLock<String> = OnceLock::new();
     let common = COMMON.get_or_init(|| {
-        let [facts, descriptions] = Schema::raw_data();
-        conditional::hash(&[facts, descriptions, MAKERS.concat().as_bytes()].concat())
+        let [schema_data, descriptions] = Schema::raw_data();
+        conditional::hash(&[schema_data, descriptions, GENERATOR_SOURCES.concat().as_bytes()].concat())
     });
-    let offered = discovery::resources(kinds, group, version).unwrap_or_default();
+    let resources = discovery::resources(kinds, group, version).unwrap_or_default();
     let custom = kinds.custom().filter(|kind| kind.group == group && kind.version == version);
-    let said: Vec<u64> = custom.filter_map(|kind| Some(kind.strategy.custom()?.fingerprint())).collect();
+    let fingerprints: Vec<u64> =
+        custom.filter_map(|kind| Some(kind.strategy.custom()?.fingerprint())).collect();
     format!(
         "/openapi/v3/{path}?hash={}",
-        conditional::hash(format!("{common} {offered} {said:?}").as_bytes())
+        conditional::hash(format!("{common} {resources} {fingerprints:?}").as_bytes())
     )
 }
 
@@ -95,18 +96,18 @@ pub(crate) async fn document(
     cache: &DocumentCache,
     request: &Request,
     path: &str,
-) -> Result<Answer, Status> {
+) -> Result<ApiResponse, Status> {
     let catalogue = api.catalogue().await?;
     let all = discovery::group_version_paths(&catalogue);
     let (_, group, version) = all.into_iter().find(|(p, ..)| p == path).ok_or_else(Status::no_such_path)?;
-    let asked = request.query.get("hash");
-    if let Some(asked) = asked {
-        let address = address(&catalogue, path, group, version);
-        if !address.ends_with(&format!("?hash={asked}")) {
-            let mut moved = respond::typed(StatusCode::MOVED_PERMANENTLY, "text/plain; charset=utf-8", "");
-            let location = HeaderValue::from_str(&address).map_err(|e| Status::internal(e.to_string()))?;
-            moved.headers_mut().insert(LOCATION, location);
-            return Ok(moved);
+    let requested_hash = request.query.get("hash");
+    if let Some(requested_hash) = requested_hash {
+        let url = document_url(&catalogue, path, group, version);
+        if !url.ends_with(&format!("?hash={requested_hash}")) {
+            let mut redirect = respond::typed(StatusCode::MOVED_PERMANENTLY, "text/plain; charset=utf-8", "");
+            let location = HeaderValue::from_str(&url).map_err(|e| Status::internal(e.to_string()))?;
+            redirect.headers_mut().insert(LOCATION, location);
+            return Ok(redirect);
         }
     }
     let render = async {
@@ -114,19 +115,19 @@ pub(crate) async fn document(
         serde_json::to_vec(&build(&kinds, group, version, &Descriptions::load(), false))
             .map_err(Status::internal)
     };
-    let inputs = Inputs { path, media_type: "application/json", catalogue: &catalogue, foreign_hash: "" };
-    let mut answer = cache.respond(&request.headers, inputs, render).await?;
-    if asked.is_some() {
-        let headers = answer.headers_mut();
+    let inputs = Inputs { path, media_type: "application/json", catalogue: &catalogue, aggregated_hash: "" };
+    let mut response = cache.respond(&request.headers, inputs, render).await?;
+    if requested_hash.is_some() {
+        let headers = response.headers_mut();
         headers.insert(CACHE_CONTROL, HeaderValue::from_static("public, immutable"));
-        headers.insert(EXPIRES, http_date(request.clock.now(), KEPT)?);
+        headers.insert(EXPIRES, http_date(request.clock.now(), CLIENT_CACHE_TTL)?);
     }
-    Ok(answer)
+    Ok(response)
 }
 
 /// A moment as HTTP writes it (RFC 9110 section 5.6.7).
-pub(crate) fn http_date(now: Timestamp, later: SignedDuration) -> Result<HeaderValue, Status> {
-    let then = now.saturating_add(later).map_err(|e| Status::internal(e.to_string()))?;
+pub(crate) fn http_date(now: Timestamp, offset: SignedDuration) -> Result<HeaderValue, Status> {
+    let then = now.saturating_add(offset).map_err(|e| Status::internal(e.to_string()))?;
     let text = then.strftime("%a, %d %b %Y %H:%M:%S GMT").to_string();
     HeaderValue::from_str(&text).map_err(|e| Status::internal(e.to_string()))
 }
@@ -136,25 +137,25 @@ pub(crate) async fn document_v2(
     api: &ApiServer,
     cache: &DocumentCache,
     request: &Request,
-) -> Result<Answer, Status> {
+) -> Result<ApiResponse, Status> {
     let wants_protobuf = |text: &str| text.contains("proto-openapi.spec.v2") && text.contains("+protobuf");
     let is_protobuf =
         request.headers.get_all(ACCEPT).iter().any(|value| value.to_str().is_ok_and(wants_protobuf));
-    let (others, catalogue) = (api.foreign_documents().await?, api.catalogue().await?);
-    let foreign_hash = &conditional::hash(&serde_json::to_vec(&others).map_err(Status::internal)?);
+    let (aggregated, catalogue) = (api.aggregated_openapi_documents().await?, api.catalogue().await?);
+    let aggregated_hash = &conditional::hash(&serde_json::to_vec(&aggregated).map_err(Status::internal)?);
     let render = async {
         let kinds = api.kinds().await?;
-        Ok(if is_protobuf { v2::protobuf(&kinds, &others) } else { v2::json(&kinds, &others) })
+        Ok(if is_protobuf { v2::protobuf(&kinds, &aggregated) } else { v2::json(&kinds, &aggregated) })
     };
     let media_type = if is_protobuf { PROTOBUF_V2 } else { "application/json" };
-    let inputs = Inputs { path: "v2", media_type, catalogue: &catalogue, foreign_hash };
-    let mut answer = cache.respond(&request.headers, inputs, render).await?;
-    answer.headers_mut().insert(VARY, HeaderValue::from_static("Accept"));
-    Ok(answer)
+    let inputs = Inputs { path: "v2", media_type, catalogue: &catalogue, aggregated_hash };
+    let mut response = cache.respond(&request.headers, inputs, render).await?;
+    response.headers_mut().insert(VARY, HeaderValue::from_static("Accept"));
+    Ok(response)
 }
 
-/// The document of a group's version. `is_plain`: of custom kinds it says no more than the older words can say.
-fn build(kinds: &Kinds, group: &str, version: &str, descriptions: &Descriptions, is_plain: bool) -> Value {
+/// The document of a group's version. `for_v2`: of custom kinds it says no more than the older words can say.
+fn build(kinds: &Kinds, group: &str, version: &str, descriptions: &Descriptions, for_v2: bool) -> Value {
     // Of what objects use there are no public definitions.
     let Kinds { catalogue, definitions } = kinds;
     let kinds = catalogue.served().filter(|k| !matches!(registry::measured(k), Some(Source::Usage(_))));
@@ -166,12 +167,14 @@ fn build(kinds: &Kinds, group: &str, version: &str, descriptions: &Descriptions,
         schemas.add(&kind.api_version(), kind.kind);
         schemas.add(&kind.api_version(), &kind.list_kind());
         if kind.strategy.custom().is_some() {
-            custom.extend(custom::schemas(kind, definitions, descriptions, is_plain));
+            custom.extend(custom::schemas(kind, definitions, descriptions, for_v2));
             schemas.add_named("meta.v1.ObjectMeta");
             schemas.add_named("meta.v1.ListMeta");
         }
-        for shown in parts(kind).map(|part| discovery::shown(kind, part)) {
-            schemas.add(&api_version(shown.group, shown.version), shown.kind);
+        for info in
+            object_subresources(kind).map(|subresource| discovery::subresource_info(kind, subresource))
+        {
+            schemas.add(&api_version(info.group, info.version), info.kind);
         }
     }
     schemas.add("v1", "DeleteOptions");
@@ -192,10 +195,10 @@ fn add_paths(paths: &mut Map<String, Value>, kind: &'static Kind) {
     } else {
         format!("/apis/{}/{}", kind.group, kind.version)
     };
-    let is_question = reviews::question(kind).is_some();
+    let is_review = reviews::question(kind).is_some();
     let collection = if kind.scope == Scope::Namespaced {
-        if !is_question {
-            paths.insert(format!("{root}/{}", kind.plural), operations::everywhere(kind));
+        if !is_review {
+            paths.insert(format!("{root}/{}", kind.plural), operations::all_namespaces(kind));
         }
         format!("{root}/namespaces/{{namespace}}/{}", kind.plural)
     } else {
@@ -203,23 +206,23 @@ fn add_paths(paths: &mut Map<String, Value>, kind: &'static Kind) {
     };
     let item = format!("{collection}/{{name}}");
     paths.insert(collection, operations::collection(kind));
-    for part in parts(kind) {
-        let path = format!("{item}/{}", path_word(part));
-        paths.insert(path, operations::part(kind, part));
+    for subresource in object_subresources(kind) {
+        let path = format!("{item}/{}", path_segment(subresource));
+        paths.insert(path, operations::subresource(kind, subresource));
     }
-    if !is_question {
-        paths.insert(item, operations::one(kind));
+    if !is_review {
+        paths.insert(item, operations::item(kind));
     }
 }
 
 /// The parts that are objects; the others are streams.
-fn parts(kind: &'static Kind) -> impl Iterator<Item = Subresource> {
+fn object_subresources(kind: &'static Kind) -> impl Iterator<Item = Subresource> {
     use Subresource::{Attach, Exec, Log, PortForward, Proxy};
-    kind.subresources.iter().copied().filter(move |part| {
-        let shown = discovery::shown(kind, *part);
-        let is_known = Schema::builtin().gvk(&api_version(shown.group, shown.version), shown.kind).is_some();
+    kind.subresources.iter().copied().filter(move |subresource| {
+        let info = discovery::subresource_info(kind, *subresource);
+        let is_known = Schema::builtin().gvk(&api_version(info.group, info.version), info.kind).is_some();
         (is_known || kind.strategy.custom().is_some())
-            && !matches!(part, Log | Exec | Attach | PortForward | Proxy)
+            && !matches!(subresource, Log | Exec | Attach | PortForward | Proxy)
     })
 }
 

@@ -7,8 +7,8 @@ use serde_json::{Map, Value, json};
 use super::types::reference;
 use super::{api_version, gvk};
 use crate::discovery;
-use crate::exchange::patching;
-use crate::exchange::route::path_word;
+use crate::endpoints::patching;
+use crate::endpoints::route::path_segment;
 
 /// A parameter of a query: its name, its type, what it does.
 type Parameter = (&'static str, &'static str, &'static str);
@@ -78,8 +78,9 @@ const LIST: &[Parameter] = &[
 ];
 
 /// The list of a kind's objects in all namespaces.
-pub(super) fn everywhere(kind: &'static Kind) -> Value {
-    let list = Operation { id: ("list", "", "ForAllNamespaces"), ..Operation::of(kind, "list", LIST) };
+pub(super) fn all_namespaces(kind: &'static Kind) -> Value {
+    let list =
+        Operation { id: ("list", "", "ForAllNamespaces"), ..Operation::for_action(kind, "list", LIST) };
     json!({"get": Operation { namespaced: false, ..list }.json()})
 }
 
@@ -88,52 +89,54 @@ pub(super) fn collection(kind: &'static Kind) -> Value {
     let verbs = discovery::verbs(kind);
     let mut operations = json!({});
     if verbs.contains(&"create") {
-        operations["post"] = Operation::of(kind, "post", WRITE).json();
+        operations["post"] = Operation::for_action(kind, "post", WRITE).json();
     }
     if verbs.contains(&"list") {
-        operations["get"] = Operation { id: ("list", "", ""), ..Operation::of(kind, "list", LIST) }.json();
+        operations["get"] =
+            Operation { id: ("list", "", ""), ..Operation::for_action(kind, "list", LIST) }.json();
     }
     if verbs.contains(&"deletecollection") {
         let id = ("delete", "Collection", "");
-        let delete = Operation { id, ..Operation::of(kind, "deletecollection", DELETE_COLLECTION) };
+        let delete = Operation { id, ..Operation::for_action(kind, "deletecollection", DELETE_COLLECTION) };
         operations["delete"] = delete.json();
     }
-    operations["parameters"] = place(kind, false);
+    operations["parameters"] = path_parameters(kind, false);
     operations
 }
 
 /// What can be done with one object.
-pub(super) fn one(kind: &'static Kind) -> Value {
-    let mut operations = json!({"get": Operation::of(kind, "get", &[PRETTY]).json()});
+pub(super) fn item(kind: &'static Kind) -> Value {
+    let mut operations = json!({"get": Operation::for_action(kind, "get", &[PRETTY]).json()});
     if discovery::verbs(kind).contains(&"update") {
-        operations["put"] = Operation::of(kind, "put", WRITE).json();
-        operations["patch"] = Operation::of(kind, "patch", PATCH).json();
-        operations["delete"] = Operation::of(kind, "delete", DELETE).json();
+        operations["put"] = Operation::for_action(kind, "put", WRITE).json();
+        operations["patch"] = Operation::for_action(kind, "patch", PATCH).json();
+        operations["delete"] = Operation::for_action(kind, "delete", DELETE).json();
     }
-    operations["parameters"] = place(kind, true);
+    operations["parameters"] = path_parameters(kind, true);
     operations
 }
 
 /// What can be done with a part of an object.
-pub(super) fn part(kind: &'static Kind, part: Subresource) -> Value {
-    let mut all = json!({"parameters": place(kind, true)});
-    for verb in discovery::shown(kind, part).verbs {
+pub(super) fn subresource(kind: &'static Kind, subresource: Subresource) -> Value {
+    let mut all = json!({"parameters": path_parameters(kind, true)});
+    for verb in discovery::subresource_info(kind, subresource).verbs {
         let (method, parameters) = match *verb {
             "create" => ("post", WRITE),
             "update" => ("put", WRITE),
             "patch" => ("patch", PATCH),
             _ => ("get", &[PRETTY][..]),
         };
-        let operation = Operation { part: Some(part), ..Operation::of(kind, method, parameters) };
+        let operation =
+            Operation { subresource: Some(subresource), ..Operation::for_action(kind, method, parameters) };
         all[method] = operation.json();
     }
     all
 }
 
 /// The parameters in the path.
-fn place(kind: &Kind, named: bool) -> Value {
-    let parameter = |name: &str, says: &str| {
-        json!({"name": name, "in": "path", "required": true, "description": says,
+fn path_parameters(kind: &Kind, named: bool) -> Value {
+    let parameter = |name: &str, description: &str| {
+        json!({"name": name, "in": "path", "required": true, "description": description,
             "schema": {"type": "string", "uniqueItems": true}})
     };
     let name = named.then(|| parameter("name", &format!("name of the {}", kind.kind)));
@@ -151,50 +154,51 @@ struct Operation {
     /// What stands in the id before the group and version, before the kind, and at the end.
     id: (&'static str, &'static str, &'static str),
     namespaced: bool,
-    part: Option<Subresource>,
+    subresource: Option<Subresource>,
 }
 
 impl Operation {
-    fn of(kind: &'static Kind, action: &'static str, parameters: &'static [Parameter]) -> Self {
-        let word = match action {
+    fn for_action(kind: &'static Kind, action: &'static str, parameters: &'static [Parameter]) -> Self {
+        let verb = match action {
             "post" => "create",
             "get" => "read",
             "put" => "replace",
             other => other,
         };
         let namespaced = kind.scope == Scope::Namespaced;
-        Self { kind, action, parameters, id: (word, "", ""), namespaced, part: None }
+        Self { kind, action, parameters, id: (verb, "", ""), namespaced, subresource: None }
     }
 
     /// The group, version and kind of what is sent and answered.
-    fn spoken(&self) -> (&'static str, &'static str, &'static str) {
-        match self.part.map(|part| discovery::shown(self.kind, part)) {
-            Some(shown) => (shown.group, shown.version, shown.kind),
+    fn body_gvk(&self) -> (&'static str, &'static str, &'static str) {
+        match self.subresource.map(|subresource| discovery::subresource_info(self.kind, subresource)) {
+            Some(info) => (info.group, info.version, info.kind),
             None => (self.kind.group, self.kind.version, self.kind.kind),
         }
     }
 
     fn json(&self) -> Value {
-        let (group, version, kind) = self.spoken();
-        let own = match self.action {
+        let (group, version, kind) = self.body_gvk();
+        let body_schema = match self.action {
             "list" => schema_of(&api_version(group, version), &self.kind.list_kind()),
             "delete" | "deletecollection" => schema_of("v1", "Status"),
             _ => schema_of(&api_version(group, version), kind),
         };
-        let answers: &[&str] = match self.action {
+        let media_types: &[&str] = match self.action {
             "list" => &["application/json", "application/json;stream=watch"],
             _ => &["application/json"],
         };
-        let query = |(name, ty, says): &Parameter| {
-            json!({"name": name, "in": "query", "description": says,
+        let query = |(name, ty, description): &Parameter| {
+            json!({"name": name, "in": "query", "description": description,
                 "schema": {"type": ty, "uniqueItems": true}})
         };
         let mut responses = json!({"401": {"description": "Unauthorized"}});
-        for (code, words) in self.codes() {
-            responses[*code] = json!({"description": words, "content": content(answers, &own)});
+        for (code, reason_phrase) in self.codes() {
+            responses[*code] =
+                json!({"description": reason_phrase, "content": content(media_types, &body_schema)});
         }
         let mut operation = json!({
-            "description": self.says(),
+            "description": self.description(),
             "operationId": self.operation_id(),
             "tags": [tag(self.kind)],
             "parameters": self.parameters.iter().map(query).collect::<Vec<Value>>(),
@@ -202,15 +206,15 @@ impl Operation {
             "x-kubernetes-action": self.action,
             "x-kubernetes-group-version-kind": gvk(group, version, kind),
         });
-        let sent = match self.action {
-            "post" | "put" => Some((true, content(&["*/*"], &own))),
+        let request_body = match self.action {
+            "post" | "put" => Some((true, content(&["*/*"], &body_schema))),
             "patch" => Some((true, content(patching::media_types(self.kind), &json!({"type": "object"})))),
             "delete" | "deletecollection" => {
                 Some((false, content(&["*/*"], &schema_of("v1", "DeleteOptions"))))
             }
             _ => None,
         };
-        if let Some((required, content)) = sent {
+        if let Some((required, content)) = request_body {
             operation["requestBody"] = json!({"content": content});
             if required {
                 operation["requestBody"]["required"] = true.into();
@@ -232,15 +236,18 @@ impl Operation {
         }
     }
 
-    fn says(&self) -> String {
+    fn description(&self) -> String {
         let kind = self.kind.kind;
-        let of = self.part.map(|part| format!("{} of ", path_word(part))).unwrap_or_default();
+        let prefix = self
+            .subresource
+            .map(|subresource| format!("{} of ", path_segment(subresource)))
+            .unwrap_or_default();
         match self.action {
             "list" => format!("list or watch objects of kind {kind}"),
-            "post" => format!("create {of}a {kind}"),
-            "get" => format!("read {of}the specified {kind}"),
-            "put" => format!("replace {of}the specified {kind}"),
-            "patch" => format!("partially update {of}the specified {kind}"),
+            "post" => format!("create {prefix}a {kind}"),
+            "get" => format!("read {prefix}the specified {kind}"),
+            "put" => format!("replace {prefix}the specified {kind}"),
+            "patch" => format!("partially update {prefix}the specified {kind}"),
             "deletecollection" => format!("delete collection of {kind}"),
             _ => format!("delete a {kind}"),
         }
@@ -250,28 +257,33 @@ impl Operation {
     fn operation_id(&self) -> String {
         let (verb, before, after) = self.id;
         let namespaced = if self.namespaced { "Namespaced" } else { "" };
-        let part = self.part.map(|part| capital(path_word(part))).unwrap_or_default();
-        let (group, version) = (group_words(self.kind.group), capital(self.kind.version));
-        format!("{verb}{}{version}{before}{namespaced}{}{part}{after}", capital(&group), self.kind.kind)
+        let subresource =
+            self.subresource.map(|subresource| capitalize(path_segment(subresource))).unwrap_or_default();
+        let (group, version) = (group_camel_case(self.kind.group), capitalize(self.kind.version));
+        format!(
+            "{verb}{}{version}{before}{namespaced}{}{subresource}{after}",
+            capitalize(&group),
+            self.kind.kind
+        )
     }
 }
 
 /// `apps_v1`, `rbacAuthorization_v1`.
 fn tag(kind: &Kind) -> String {
-    format!("{}_{}", group_words(kind.group), kind.version)
+    format!("{}_{}", group_camel_case(kind.group), kind.version)
 }
 
 /// The group without the domain, as one word: `core`, `apps`, `rbacAuthorization`.
-fn group_words(group: &str) -> String {
+fn group_camel_case(group: &str) -> String {
     if group.is_empty() {
         return "core".to_owned();
     }
     let mut words = group.trim_end_matches(".k8s.io").split('.');
     let first = words.next().unwrap_or_default().to_owned();
-    words.fold(first, |all, word| all + &capital(word))
+    words.fold(first, |all, word| all + &capitalize(word))
 }
 
-fn capital(word: &str) -> String {
+fn capitalize(word: &str) -> String {
     let mut letters = word.chars();
     letters.next().map(|first| first.to_uppercase().chain(letters).collect()).unwrap_or_default()
 }

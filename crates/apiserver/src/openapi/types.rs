@@ -12,7 +12,7 @@ use super::gvk;
 pub(super) struct Schemas<'a> {
     schema: &'static Schema,
     descriptions: &'a Descriptions,
-    made: Map<String, Value>,
+    definitions: Map<String, Value>,
     seen: BTreeSet<TypeId>,
 }
 
@@ -23,11 +23,11 @@ pub(super) fn reference(schema: &Schema, id: TypeId) -> Value {
 
 impl<'a> Schemas<'a> {
     pub(super) fn new(schema: &'static Schema, descriptions: &'a Descriptions) -> Self {
-        Self { schema, descriptions, made: Map::new(), seen: BTreeSet::new() }
+        Self { schema, descriptions, definitions: Map::new(), seen: BTreeSet::new() }
     }
 
     pub(super) fn into_json(self) -> Map<String, Value> {
-        self.made
+        self.definitions
     }
 
     /// Adds a kind and all that it is made of.
@@ -36,13 +36,13 @@ impl<'a> Schemas<'a> {
         self.add_type(id);
         let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
         let name = self.schema.openapi_name(id);
-        let entry = self.made.entry(name).or_insert_with(|| json!({}));
-        let known = &mut entry["x-kubernetes-group-version-kind"];
+        let entry = self.definitions.entry(name).or_insert_with(|| json!({}));
+        let gvks = &mut entry["x-kubernetes-group-version-kind"];
         let this = gvk(group, version, kind);
-        match known.as_array_mut() {
+        match gvks.as_array_mut() {
             Some(list) if list.contains(&this) => {}
             Some(list) => list.push(this),
-            None => *known = json!([this]),
+            None => *gvks = json!([this]),
         }
     }
 
@@ -52,21 +52,21 @@ impl<'a> Schemas<'a> {
     }
 
     fn add_type(&mut self, first: TypeId) {
-        let mut waiting = vec![first];
-        while let Some(id) = waiting.pop() {
+        let mut pending = vec![first];
+        while let Some(id) = pending.pop() {
             if !self.seen.insert(id) {
                 continue;
             }
-            let mut described = self.describe(id, &mut waiting);
-            said(&mut described, self.descriptions.for_type(self.schema.type_name(id)));
-            self.made.insert(self.schema.openapi_name(id), described);
+            let mut definition = self.describe(id, &mut pending);
+            set_description(&mut definition, self.descriptions.for_type(self.schema.type_name(id)));
+            self.definitions.insert(self.schema.openapi_name(id), definition);
         }
     }
 
-    fn describe(&self, id: TypeId, waiting: &mut Vec<TypeId>) -> Value {
+    fn describe(&self, id: TypeId, pending: &mut Vec<TypeId>) -> Value {
         match self.schema.json_form(id) {
             JsonForm::Struct => {}
-            JsonForm::WrappedList(item) => return json!({"type": "array", "items": self.item(item, waiting)}),
+            JsonForm::WrappedList(item) => return json!({"type": "array", "items": self.item(item, pending)}),
             JsonForm::Quantity => return json!({"oneOf": [{"type": "string"}, {"type": "number"}]}),
             JsonForm::Time | JsonForm::MicroTime => return json!({"type": "string", "format": "date-time"}),
             JsonForm::IntOrString => {
@@ -80,7 +80,7 @@ impl<'a> Schemas<'a> {
         let type_name = self.schema.type_name(id);
         let mut properties = Map::new();
         let mut add = |name: &str, mut property: Value| {
-            said(&mut property, self.descriptions.for_field(type_name, name));
+            set_description(&mut property, self.descriptions.for_field(type_name, name));
             properties.insert(name.to_owned(), property);
         };
         if self.schema.has_type_meta(id) {
@@ -89,31 +89,31 @@ impl<'a> Schemas<'a> {
         }
         let mut required = Vec::new();
         for field in self.schema.fields(id) {
-            add(field.name, self.property(field, waiting));
+            add(field.name, self.property(field, pending));
             if field.is_required() {
                 required.push(field.name);
             }
         }
-        let mut described = json!({"type": "object", "properties": properties});
+        let mut definition = json!({"type": "object", "properties": properties});
         if !required.is_empty() {
-            described["required"] = json!(required);
+            definition["required"] = json!(required);
         }
-        described
+        definition
     }
 
-    fn property(&self, field: &Field, waiting: &mut Vec<TypeId>) -> Value {
+    fn property(&self, field: &Field, pending: &mut Vec<TypeId>) -> Value {
         let mut property = match field.shape {
-            FieldShape::One(item) => self.item(item, waiting),
-            FieldShape::List(item) => json!({"type": "array", "items": self.defaulted(item, waiting)}),
+            FieldShape::One(item) => self.item(item, pending),
+            FieldShape::List(item) => json!({"type": "array", "items": self.defaulted(item, pending)}),
             FieldShape::Map(item) => {
-                json!({"type": "object", "additionalProperties": self.defaulted(item, waiting)})
+                json!({"type": "object", "additionalProperties": self.defaulted(item, pending)})
             }
         };
         if let FieldShape::One(item) = field.shape
             && !field.is_pointer()
             && (!field.omit_empty() || matches!(item, ElementType::Type(_)))
         {
-            self.zero(&mut property, item);
+            self.set_zero_default(&mut property, item);
         }
         if let Some(list_type) = field.list_type() {
             property["x-kubernetes-list-type"] = list_type.name().into();
@@ -135,14 +135,14 @@ impl<'a> Schemas<'a> {
     }
 
     /// The schema of an item of a list or a map, with what an item is when nothing is said.
-    fn defaulted(&self, item: ElementType, waiting: &mut Vec<TypeId>) -> Value {
-        let mut schema = self.item(item, waiting);
-        self.zero(&mut schema, item);
+    fn defaulted(&self, item: ElementType, pending: &mut Vec<TypeId>) -> Value {
+        let mut schema = self.item(item, pending);
+        self.set_zero_default(&mut schema, item);
         schema
     }
 
     /// Says what Go makes of a value that is not there, for types that have no words of their own for it.
-    fn zero(&self, schema: &mut Value, item: ElementType) {
+    fn set_zero_default(&self, schema: &mut Value, item: ElementType) {
         schema["default"] = match item {
             ElementType::String => json!(""),
             ElementType::Bool => json!(false),
@@ -152,7 +152,7 @@ impl<'a> Schemas<'a> {
         };
     }
 
-    fn item(&self, item: ElementType, waiting: &mut Vec<TypeId>) -> Value {
+    fn item(&self, item: ElementType, pending: &mut Vec<TypeId>) -> Value {
         match item {
             ElementType::String => json!({"type": "string"}),
             ElementType::Bool => json!({"type": "boolean"}),
@@ -161,7 +161,7 @@ impl<'a> Schemas<'a> {
             ElementType::Double => json!({"type": "number", "format": "double"}),
             ElementType::Bytes => json!({"type": "string", "format": "byte"}),
             ElementType::Type(id) => {
-                waiting.push(id);
+                pending.push(id);
                 // Beside a reference nothing else may stand (OpenAPI 3.0): hence the list of one.
                 json!({"allOf": [reference(self.schema, id)]})
             }
@@ -170,7 +170,7 @@ impl<'a> Schemas<'a> {
 }
 
 /// Puts a description in, when there is one.
-fn said(schema: &mut Value, description: String) {
+fn set_description(schema: &mut Value, description: String) {
     if !description.is_empty() {
         schema["description"] = description.into();
     }

@@ -7,14 +7,14 @@ use apimachinery::schema::Schema;
 use apimachinery::schema::descriptions::Descriptions;
 use serde_json::{Map, Value, json};
 
-use super::{Foreign, Kinds, gnostic};
+use super::{AggregatedDocument, Kinds, gnostic};
 use crate::discovery;
 
 const V3_REFERENCE: &str = "#/components/schemas/";
 const REFERENCE: &str = "#/definitions/";
 
 /// The document as JSON.
-pub(super) fn json(kinds: &Kinds, others: &[Foreign]) -> Vec<u8> {
+pub(super) fn json(kinds: &Kinds, aggregated: &[AggregatedDocument]) -> Vec<u8> {
     let (mut paths, mut definitions) = (Vec::new(), Vec::new());
     let put = |out: &mut Vec<u8>, name: &str, value: &Value| {
         out.extend_from_slice(if out.is_empty() { b"" } else { b"," });
@@ -22,8 +22,8 @@ pub(super) fn json(kinds: &Kinds, others: &[Foreign]) -> Vec<u8> {
         out.push(b':');
         serde_json::to_writer(out, value).expect("writing to memory");
     };
-    let documents = (kinds, others);
-    each(
+    let documents = (kinds, aggregated);
+    visit_entries(
         documents,
         |name, item| put(&mut paths, name, item),
         |name, schema| put(&mut definitions, name, schema),
@@ -33,10 +33,10 @@ pub(super) fn json(kinds: &Kinds, others: &[Foreign]) -> Vec<u8> {
 }
 
 /// The document as gnostic's protobuf.
-pub(super) fn protobuf(kinds: &Kinds, others: &[Foreign]) -> Vec<u8> {
+pub(super) fn protobuf(kinds: &Kinds, aggregated: &[AggregatedDocument]) -> Vec<u8> {
     let (mut paths, mut definitions) = (Vec::new(), Vec::new());
-    each(
-        (kinds, others),
+    visit_entries(
+        (kinds, aggregated),
         |name, item| gnostic::add_path(&mut paths, name, item),
         |name, schema| gnostic::add_definition(&mut definitions, name, schema),
     );
@@ -48,31 +48,31 @@ fn info() -> Value {
 }
 
 /// Every path and every definition, each definition once: what several servers have under one name is Kubernetes' own.
-fn each(
-    (kinds, others): (&Kinds, &[Foreign]),
+fn visit_entries(
+    (kinds, aggregated): (&Kinds, &[AggregatedDocument]),
     mut path: impl FnMut(&str, &Value),
     mut definition: impl FnMut(&str, &Value),
 ) {
     let descriptions = Descriptions::load();
-    let mut known = BTreeSet::new();
+    let mut seen = BTreeSet::new();
     for (_, group, version) in discovery::group_version_paths(&kinds.catalogue) {
         let mut document = super::build(kinds, group, version, &descriptions, true);
         for (name, item) in take(&mut document, "/paths") {
             path(&name, &path_item(item));
         }
         for (name, schema) in take(&mut document, "/components/schemas") {
-            if known.insert(name.clone()) {
+            if seen.insert(name.clone()) {
                 definition(&name, &self::schema(schema));
             }
         }
     }
-    for (place, document) in others {
-        let said = |field: &str| document[field].as_object().into_iter().flatten();
-        for (name, item) in said("paths").filter(|(name, _)| name.starts_with(place)) {
+    for (path_prefix, document) in aggregated {
+        let entries = |field: &str| document[field].as_object().into_iter().flatten();
+        for (name, item) in entries("paths").filter(|(name, _)| name.starts_with(path_prefix)) {
             path(name, item);
         }
-        for (name, schema) in said("definitions") {
-            if known.insert(name.clone()) {
+        for (name, schema) in entries("definitions") {
+            if seen.insert(name.clone()) {
                 definition(name, schema);
             }
         }
@@ -143,9 +143,9 @@ fn operation(operation: &mut Value) {
 fn schema(mut schema: Value) -> Value {
     let Some(fields) = schema.as_object_mut() else { return schema };
     if let Some(Value::Array(all)) = fields.remove("allOf") {
-        for one in all {
-            if let Value::Object(one) = one {
-                fields.extend(one);
+        for subschema in all {
+            if let Value::Object(subschema) = subschema {
+                fields.extend(subschema);
             }
         }
     }
@@ -172,8 +172,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn references_stand_alone_and_quantities_are_strings() {
-        let old = schema(json!({"properties": {
+    fn references_are_unwrapped_and_quantities_are_strings() {
+        let converted = schema(json!({"properties": {
             "a": {"allOf": [{"$ref": "#/components/schemas/x.Y"}], "default": {}, "description": "said"},
             "b": {"type": "array", "items": {"allOf": [{"$ref": "#/components/schemas/x.Z"}], "default": {}}},
             "c": {"oneOf": [{"type": "string"}, {"type": "number"}]},
@@ -183,21 +183,21 @@ mod tests {
             "b": {"type": "array", "items": {"$ref": "#/definitions/x.Z"}},
             "c": {"type": "string"},
         }});
-        assert_eq!(old, expected);
+        assert_eq!(converted, expected);
     }
 
     #[test]
     fn a_body_is_a_parameter() {
-        let mut old = json!({"parameters": [{"name": "pretty", "in": "query", "schema": {"type": "string"}}],
+        let mut converted = json!({"parameters": [{"name": "pretty", "in": "query", "schema": {"type": "string"}}],
             "requestBody": {"required": true, "content": {"*/*": {"schema": {"$ref": "#/components/schemas/x"}}}},
             "responses": {"200": {"description": "OK", "content": {"application/json":
                 {"schema": {"$ref": "#/components/schemas/x"}}}}}});
-        operation(&mut old);
+        operation(&mut converted);
         let expected = json!({"parameters": [
                 {"name": "body", "in": "body", "required": true, "schema": {"$ref": "#/definitions/x"}},
                 {"name": "pretty", "in": "query", "type": "string"}],
             "responses": {"200": {"description": "OK", "schema": {"$ref": "#/definitions/x"}}},
             "consumes": ["*/*"], "produces": ["application/json"], "schemes": ["https"]});
-        assert_eq!(old, expected);
+        assert_eq!(converted, expected);
     }
 }

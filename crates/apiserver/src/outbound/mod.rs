@@ -16,14 +16,14 @@ use serde_json::Value;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-use crate::aggregation::Told;
+use crate::aggregation::DiscoveryCache;
 use crate::api::ApiServer;
 use crate::authz::Cache;
 use crate::node_streams::PodConnection;
-use crate::objects::custom::Converted;
+use crate::objects::custom::ConversionCache;
 use crate::proxy;
 
-use post::Idle;
+use post::ConnectionPool;
 pub(crate) use trust::{Identity, Trust, client};
 
 /// What is known of servers that the API asks.
@@ -33,19 +33,19 @@ pub(crate) struct Outbound {
     pub(crate) servers: Cache<Servers>,
     /// By what other servers know this one.
     pub(crate) front_proxy: Mutex<Option<Arc<Identity>>>,
-    pub(crate) told: Told,
-    pub(crate) converted: Converted,
-    idle: Idle,
+    pub(crate) discovery_cache: DiscoveryCache,
+    pub(crate) conversion_cache: ConversionCache,
+    pool: ConnectionPool,
 }
 
 /// Where a server is, by the words of its URL.
-struct Place {
+struct HostPort {
     host: String,
     port: u16,
 }
 
-impl Place {
-    fn of(config: &ClientConfig) -> Result<Self, String> {
+impl HostPort {
+    fn from_config(config: &ClientConfig) -> Result<Self, String> {
         let url = config.url();
         let uri: http::Uri = url.parse().map_err(|error| format!("the URL {url:?} is none: {error}"))?;
         let host = uri.host().ok_or_else(|| format!("the URL {url:?} has no host"))?;
@@ -56,27 +56,29 @@ impl Place {
 
 impl ApiServer {
     /// Connects, and speaks TLS. The error is the sentence that the client is told, as Go's client has it.
-    pub(crate) async fn connect_out(
+    pub(crate) async fn connect_tls(
         &self,
         config: &ClientConfig,
         tls: Arc<rustls::ClientConfig>,
     ) -> Result<PodConnection, String> {
-        let place = Place::of(config)?;
+        let host_port = HostPort::from_config(config)?;
         let stream = match &config.to {
-            Destination::Url(_) => Box::pin(::proxy::KeepAlive::new(dial(&place).await?)) as PodConnection,
+            Destination::Url(_) => {
+                Box::pin(::proxy::KeepAlive::new(dial(&host_port).await?)) as PodConnection
+            }
             Destination::Service { namespace, name, port, .. } => {
-                let (address, node) = self.behind_service(namespace, name, *port).await?;
-                let dialled = self.near(&node).dial(address, false).await;
-                dialled.map_err(|error| format!("dial tcp {address}: {}", spoken(&error)))?
+                let (address, node) = self.resolve_service(namespace, name, *port).await?;
+                let dialled = self.node_or_local(&node).dial(address, false).await;
+                dialled.map_err(|error| format!("dial tcp {address}: {}", go_error_message(&error)))?
             }
         };
-        let name = ServerName::try_from(place.host).map_err(|error| error.to_string())?;
+        let name = ServerName::try_from(host_port.host).map_err(|error| error.to_string())?;
         let connected = TlsConnector::from(tls).connect(name, stream).await;
-        Ok(Box::pin(connected.map_err(|error| trust::spoken(&error))?))
+        Ok(Box::pin(connected.map_err(|error| trust::go_error_message(&error))?))
     }
 
     /// The address of one of those who are ready behind a Service, and its node.
-    pub(crate) async fn behind_service(
+    pub(crate) async fn resolve_service(
         &self,
         namespace: &str,
         name: &str,
@@ -91,7 +93,7 @@ impl ApiServer {
                         .find(&registry::key(kind, namespace, name))
                         .await
                         .map(|o| o.into_iter().collect()),
-                    None => self.objects(&registry::namespace_prefix(kind, namespace)).await,
+                    None => self.list_objects(&registry::namespace_prefix(kind, namespace)).await,
                 };
                 found.map_err(|status| status.message)
             };
@@ -99,23 +101,25 @@ impl ApiServer {
         let service = service.first().ok_or_else(|| format!("service {name:?} not found"))?;
         let slices = objects("discovery.k8s.io", "endpointslices", None).await?;
         let port = port.to_string();
-        let asked = proxy::Name { https: true, name, port: &port };
-        let ready = proxy::ready_behind(service, &slices, &asked).map_err(|status| status.message)?;
+        let service_port = proxy::SchemeNamePort { https: true, name, port: &port };
+        let ready =
+            proxy::ready_addresses(service, &slices, &service_port).map_err(|status| status.message)?;
         let choice = usize::try_from(self.random().below(ready.len().max(1) as u64)).unwrap_or_default();
         ready.get(choice).cloned().ok_or_else(|| proxy::no_endpoints(name).message)
     }
 }
 
-async fn dial(place: &Place) -> Result<TcpStream, String> {
-    let Place { host, port } = place;
+async fn dial(host_port: &HostPort) -> Result<TcpStream, String> {
+    let HostPort { host, port } = host_port;
     let connected = TcpStream::connect((host.as_str(), *port)).await;
-    let stream = connected.map_err(|error| format!("dial tcp {host}:{port}: {}", spoken(&error)))?;
+    let stream =
+        connected.map_err(|error| format!("dial tcp {host}:{port}: {}", go_error_message(&error)))?;
     stream.set_nodelay(true).map_err(|error| error.to_string())?;
     Ok(stream)
 }
 
 /// What Go says of an error.
-fn spoken(error: &io::Error) -> String {
+fn go_error_message(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::ConnectionRefused => "connect: connection refused".to_owned(),
         io::ErrorKind::HostUnreachable => "connect: no route to host".to_owned(),

@@ -17,37 +17,37 @@ use super::trust::{self, Trust};
 use crate::api::ApiServer;
 
 /// How many connections to one server wait for the next question, and to how many servers.
-const KEPT_EACH: usize = 4;
-const KEPT_SERVERS: usize = 64;
+const MAX_IDLE_PER_SERVER: usize = 4;
+const MAX_POOLED_SERVERS: usize = 64;
 /// The largest answer that is read. One to a conversion holds a page of objects.
-const MAX_ANSWER: usize = 64 << 20;
+const MAX_RESPONSE_BYTES: usize = 64 << 20;
 /// How much of an answer that is no JSON is told.
-const SHOWN: usize = 2048;
+const MAX_ERROR_BODY_BYTES: usize = 2048;
 
 type Sender = SendRequest<Full<Bytes>>;
 
 /// Connections that nobody uses just now.
 #[derive(Default)]
-pub(crate) struct Idle(Mutex<HashMap<ClientConfig, Vec<Sender>>>);
+pub(crate) struct ConnectionPool(Mutex<HashMap<ClientConfig, Vec<Sender>>>);
 
-impl Idle {
+impl ConnectionPool {
     fn take(&self, config: &ClientConfig) -> Option<Sender> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = all.get_mut(config)?;
-        known.retain(|sender| !sender.is_closed());
-        known.pop()
+        let mut pool = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let senders = pool.get_mut(config)?;
+        senders.retain(|sender| !sender.is_closed());
+        senders.pop()
     }
 
-    fn keep(&self, config: &ClientConfig, sender: Sender) {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        all.retain(|_, known| {
-            known.retain(|sender| !sender.is_closed());
-            !known.is_empty()
+    fn put(&self, config: &ClientConfig, sender: Sender) {
+        let mut pool = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        pool.retain(|_, senders| {
+            senders.retain(|sender| !sender.is_closed());
+            !senders.is_empty()
         });
-        if all.len() < KEPT_SERVERS || all.contains_key(config) {
-            let known = all.entry(config.clone()).or_default();
-            if known.len() < KEPT_EACH {
-                known.push(sender);
+        if pool.len() < MAX_POOLED_SERVERS || pool.contains_key(config) {
+            let senders = pool.entry(config.clone()).or_default();
+            if senders.len() < MAX_IDLE_PER_SERVER {
+                senders.push(sender);
             }
         }
     }
@@ -56,7 +56,7 @@ impl Idle {
 impl ApiServer {
     /// Posts JSON, and waits so long for the answer. The error is the sentence that whoever asked is told, as Go's
     /// client has it.
-    pub(crate) async fn ask_out(
+    pub(crate) async fn post_json(
         &self,
         config: &ClientConfig,
         query: &str,
@@ -64,16 +64,16 @@ impl ApiServer {
         timeout: Duration,
     ) -> Result<Value, String> {
         let url = format!("{}{query}", config.url());
-        let posted = |why: String| format!("Post {url:?}: {why}");
+        let post_error = |reason: String| format!("Post {url:?}: {reason}");
         let uri: Uri = url.parse().map_err(|error| format!("the URL {url:?} is none: {error}"))?;
         let body = Bytes::from(body.to_string());
-        let asking = async {
-            let (status, answer) = self.post(config, &uri, body).await.map_err(posted)?;
-            read(status, &answer)
+        let call = async {
+            let (status, response) = self.post(config, &uri, body).await.map_err(post_error)?;
+            parse_response(status, &response)
         };
-        tokio::time::timeout(timeout, asking)
+        tokio::time::timeout(timeout, call)
             .await
-            .unwrap_or_else(|_| Err(posted("context deadline exceeded".to_owned())))
+            .unwrap_or_else(|_| Err(post_error("context deadline exceeded".to_owned())))
     }
 
     async fn post(
@@ -94,55 +94,55 @@ impl ApiServer {
                 .map_err(|error| error.to_string())
         };
         // One that has waited may have been closed meanwhile, before anybody read the question.
-        if let Some(mut sender) = self.outbound().idle.take(config)
+        if let Some(mut sender) = self.outbound().pool.take(config)
             && sender.ready().await.is_ok()
-            && let Ok(answer) = sender.try_send_request(request()?).await
+            && let Ok(response) = sender.try_send_request(request()?).await
         {
-            return self.finish(config, sender, answer).await;
+            return self.read_outbound_response(config, sender, response).await;
         }
         let tls = trust::client(Trust::Bundle(&config.ca_bundle), None)?;
-        let connection = self.connect_out(config, tls).await?;
+        let connection = self.connect_tls(config, tls).await?;
         let (mut sender, driver) =
             http1::handshake(TokioIo::new(connection)).await.map_err(|error| error.to_string())?;
         tokio::spawn(driver);
-        let answer = sender.send_request(request()?).await.map_err(|error| error.to_string())?;
-        self.finish(config, sender, answer).await
+        let response = sender.send_request(request()?).await.map_err(|error| error.to_string())?;
+        self.read_outbound_response(config, sender, response).await
     }
 
-    async fn finish(
+    async fn read_outbound_response(
         &self,
         config: &ClientConfig,
         sender: Sender,
-        answer: http::Response<hyper::body::Incoming>,
+        response: http::Response<hyper::body::Incoming>,
     ) -> Result<(StatusCode, Bytes), String> {
-        let status = answer.status();
-        let read = Limited::new(answer.into_body(), MAX_ANSWER).collect().await;
+        let status = response.status();
+        let read = Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await;
         let bytes = read.map_err(|error| error.to_string())?.to_bytes();
-        self.outbound().idle.keep(config, sender);
+        self.outbound().pool.put(config, sender);
         Ok((status, bytes))
     }
 }
 
 /// What an answer says (upstream: `Request.transformResponse` of client-go, `NewGenericServerResponse`).
-fn read(status: StatusCode, answer: &[u8]) -> Result<Value, String> {
-    let parsed: Result<Value, _> = serde_json::from_slice(answer);
+fn parse_response(status: StatusCode, response: &[u8]) -> Result<Value, String> {
+    let parsed: Result<Value, _> = serde_json::from_slice(response);
     if status.is_success() {
         return parsed.map_err(|error| format!("the answer is no JSON: {error}"));
     }
-    if let Ok(refusal) = &parsed
-        && refusal["kind"] == "Status"
-        && let Some(message) = refusal["message"].as_str()
+    if let Ok(error_body) = &parsed
+        && error_body["kind"] == "Status"
+        && let Some(message) = error_body["message"].as_str()
     {
         return Err(message.to_owned());
     }
-    let said = String::from_utf8_lossy(&answer[..answer.len().min(SHOWN)]);
+    let excerpt = String::from_utf8_lossy(&response[..response.len().min(MAX_ERROR_BODY_BYTES)]);
     Err(match status.as_u16() {
         400 => "the server rejected our request for an unknown reason".to_owned(),
         401 => "the server has asked for the client to provide credentials".to_owned(),
         404 => "the server could not find the requested resource".to_owned(),
         405 => "the server does not allow this method on the requested resource".to_owned(),
         500.. => {
-            format!("an error on the server ({:?}) has prevented the request from succeeding", said.trim())
+            format!("an error on the server ({:?}) has prevented the request from succeeding", excerpt.trim())
         }
         code => {
             format!("the server responded with the status code {code} but did not return more information")

@@ -15,14 +15,14 @@ use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootC
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 /// What the machine trusts, read once: only who has no `caBundle` needs it.
-static MACHINE: LazyLock<Vec<CertificateDer<'static>>> = LazyLock::new(|| {
-    let named = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
-    let mut files = named.into_iter().chain(BUNDLES.map(PathBuf::from));
+static SYSTEM_ROOTS: LazyLock<Vec<CertificateDer<'static>>> = LazyLock::new(|| {
+    let from_env = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
+    let mut files = from_env.into_iter().chain(SYSTEM_BUNDLE_PATHS.map(PathBuf::from));
     let pem = files.find_map(|file| std::fs::read(file).ok()).unwrap_or_default();
     CertificateDer::pem_slice_iter(&pem).filter_map(Result::ok).collect()
 });
 /// Where distributions keep them, as Go looks for them (`crypto/x509/root_linux.go`).
-const BUNDLES: [&str; 6] = [
+const SYSTEM_BUNDLE_PATHS: [&str; 6] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
     "/etc/ssl/ca-bundle.pem",
@@ -38,7 +38,7 @@ pub(crate) enum Trust<'a> {
     /// machine trusts.
     Bundle(&'a [u8]),
     /// Anybody.
-    Anybody,
+    InsecureSkipVerify,
 }
 
 /// A certificate and its key, for servers that want to know who asks.
@@ -53,13 +53,13 @@ pub(crate) struct Identity {
 /// When the bundle holds no certificate, or the identity is none.
 pub(crate) fn client(trust: Trust<'_>, identity: Option<&Identity>) -> Result<Arc<ClientConfig>, String> {
     let provider = Arc::new(tls::provider());
-    let mut known = Vec::new();
+    let mut trusted = Vec::new();
     match trust {
-        Trust::Anybody => {}
-        Trust::Bundle([]) => known.clone_from(&MACHINE),
+        Trust::InsecureSkipVerify => {}
+        Trust::Bundle([]) => trusted.clone_from(&SYSTEM_ROOTS),
         Trust::Bundle(pem) => {
-            known.extend(CertificateDer::pem_slice_iter(pem).filter_map(Result::ok));
-            if known.is_empty() {
+            trusted.extend(CertificateDer::pem_slice_iter(pem).filter_map(Result::ok));
+            if trusted.is_empty() {
                 return Err(
                     "unable to load root certificates: the caBundle holds no certificate in PEM".to_owned()
                 );
@@ -67,9 +67,13 @@ pub(crate) fn client(trust: Trust<'_>, identity: Option<&Identity>) -> Result<Ar
         }
     }
     let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(known.iter().cloned());
-    let verifier =
-        Verifier { known, roots, is_open: trust == Trust::Anybody, provider: Arc::clone(&provider) };
+    roots.add_parsable_certificates(trusted.iter().cloned());
+    let verifier = Verifier {
+        trusted,
+        roots,
+        skip_verify: trust == Trust::InsecureSkipVerify,
+        provider: Arc::clone(&provider),
+    };
     let config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(|error| error.to_string())?
@@ -86,9 +90,9 @@ pub(crate) fn client(trust: Trust<'_>, identity: Option<&Identity>) -> Result<Ar
 /// Many webhooks make one for themselves, which is its own authority.
 #[derive(Debug)]
 struct Verifier {
-    known: Vec<CertificateDer<'static>>,
+    trusted: Vec<CertificateDer<'static>>,
     roots: RootCertStore,
-    is_open: bool,
+    skip_verify: bool,
     provider: Arc<CryptoProvider>,
 }
 
@@ -101,12 +105,12 @@ impl ServerCertVerifier for Verifier {
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        if self.is_open {
+        if self.skip_verify {
             return Ok(ServerCertVerified::assertion());
         }
         let parsed = ParsedCertificate::try_from(certificate)?;
-        if self.known.contains(certificate) {
-            check_time(certificate, now)?;
+        if self.trusted.contains(certificate) {
+            check_validity_period(certificate, now)?;
         } else {
             let algorithms = self.provider.signature_verification_algorithms.all;
             verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, intermediates, now, algorithms)?;
@@ -121,8 +125,8 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let known = &self.provider.signature_verification_algorithms;
-        rustls::crypto::verify_tls12_signature(message, certificate, signature, known)
+        let algorithms = &self.provider.signature_verification_algorithms;
+        rustls::crypto::verify_tls12_signature(message, certificate, signature, algorithms)
     }
 
     fn verify_tls13_signature(
@@ -131,8 +135,8 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let known = &self.provider.signature_verification_algorithms;
-        rustls::crypto::verify_tls13_signature(message, certificate, signature, known)
+        let algorithms = &self.provider.signature_verification_algorithms;
+        rustls::crypto::verify_tls13_signature(message, certificate, signature, algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -140,7 +144,7 @@ impl ServerCertVerifier for Verifier {
     }
 }
 
-fn check_time(certificate: &CertificateDer<'_>, now: UnixTime) -> Result<(), Error> {
+fn check_validity_period(certificate: &CertificateDer<'_>, now: UnixTime) -> Result<(), Error> {
     let (_, parsed) = X509Certificate::from_der(certificate).map_err(|_| CertificateError::BadEncoding)?;
     let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
     match (parsed.validity().not_before.timestamp(), parsed.validity().not_after.timestamp()) {
@@ -151,10 +155,10 @@ fn check_time(certificate: &CertificateDer<'_>, now: UnixTime) -> Result<(), Err
 }
 
 /// What Go says of a handshake that failed.
-pub(super) fn spoken(error: &io::Error) -> String {
+pub(super) fn go_error_message(error: &io::Error) -> String {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
-    let Some(Error::InvalidCertificate(why)) = inner else { return error.to_string() };
-    let why = match why {
+    let Some(Error::InvalidCertificate(reason)) = inner else { return error.to_string() };
+    let reason = match reason {
         // The second: an authority of the same name signed it.
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
             "certificate signed by unknown authority".to_owned()
@@ -166,7 +170,7 @@ pub(super) fn spoken(error: &io::Error) -> String {
             format!("certificate has expired or is not yet valid: current time {:.0}", Timestamp::now())
         }
         CertificateError::NotValidForNameContext { expected, presented } => {
-            let names: Vec<&str> = presented.iter().map(|name| bare(name)).collect();
+            let names: Vec<&str> = presented.iter().map(|name| unquote_name(name)).collect();
             match names.is_empty() {
                 true => {
                     "certificate is not valid for any names, but wanted to match ".to_owned()
@@ -177,10 +181,10 @@ pub(super) fn spoken(error: &io::Error) -> String {
         }
         other => format!("{other:?}"),
     };
-    format!("tls: failed to verify certificate: x509: {why}")
+    format!("tls: failed to verify certificate: x509: {reason}")
 }
 
 /// `DnsName("db.svc")` is `db.svc`.
-fn bare(name: &str) -> &str {
+fn unquote_name(name: &str) -> &str {
     name.split('"').nth(1).unwrap_or(name)
 }

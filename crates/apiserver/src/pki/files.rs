@@ -14,7 +14,7 @@ use super::PkiError;
 use crate::authn::TokenKey;
 
 /// A certificate and its key, both PEM.
-pub(super) struct Pair {
+pub(super) struct CertKeyPair {
     pub(super) certificate_pem: String,
     pub(super) key_pem: String,
 }
@@ -30,29 +30,30 @@ pub(super) enum Role {
     LoadedCa,
 }
 
-impl Pair {
-    /// Returns the pair in `dir` if it is complete and `is_good`. Otherwise writes the one from `make`, which receives
-    /// the existing key. The key of a CA is never replaced.
+impl CertKeyPair {
+    /// Returns the pair in `dir` if it is complete and `is_valid`. Otherwise writes the one from `create`, which
+    /// receives the existing key. The key of a CA is never replaced.
     pub(super) fn ensure(
         dir: &Path,
         (name, role): (&str, Role),
-        is_good: impl Fn(&str) -> bool,
-        make: impl FnOnce(Option<KeyPair>) -> Result<Self, PkiError>,
+        is_valid: impl Fn(&str) -> bool,
+        create: impl FnOnce(Option<KeyPair>) -> Result<Self, PkiError>,
     ) -> Result<Self, PkiError> {
         // Two concurrent renewals could leave the key of one with the certificate of the other.
         static WRITER: Mutex<()> = Mutex::new(());
         let _writer = WRITER.lock().unwrap_or_else(PoisonError::into_inner);
         let (certificate, key) = (dir.join(format!("{name}.crt")), dir.join(format!("{name}.key")));
         let (certificate_pem, key_pem) = (read(&certificate)?, read(&key)?);
-        let damaged = |path: &Path, why: String| PkiError::Damaged { path: path.to_owned(), why };
+        let damaged = |path: &Path, reason: String| PkiError::Damaged { path: path.to_owned(), why: reason };
         let old = key_pem.as_deref().map(KeyPair::from_pem).transpose();
         let old = old.map_err(|error| damaged(&key, error.to_string()))?;
         if old.is_none() && (role == Role::LoadedCa || role == Role::Ca && certificate_pem.is_some()) {
             return Err(PkiError::MissingKey { path: key });
         }
         if let (Some(certificate_pem), Some(key_pem), Some(old)) = (certificate_pem, key_pem, &old) {
-            let matches = is_for_key(&certificate_pem, old).map_err(|why| damaged(&certificate, why))?;
-            if matches && is_good(&certificate_pem) {
+            let matches =
+                is_for_key(&certificate_pem, old).map_err(|reason| damaged(&certificate, reason))?;
+            if matches && is_valid(&certificate_pem) {
                 return Ok(Self { certificate_pem, key_pem });
             }
             // The halves of a leaf differ after a crash between the two writes below.
@@ -60,10 +61,10 @@ impl Pair {
                 return Err(damaged(&key, format!("it is not the key of {name}.crt")));
             }
         }
-        let made = make(old)?;
-        write(&key, &made.key_pem)?;
-        write(&certificate, &made.certificate_pem)?;
-        Ok(made)
+        let created = create(old)?;
+        write(&key, &created.key_pem)?;
+        write(&certificate, &created.certificate_pem)?;
+        Ok(created)
     }
 }
 

@@ -10,33 +10,33 @@ use rustls_pki_types::pem::PemObject;
 use x509_parser::prelude::{FromDer, GeneralName, ParsedExtension, X509Certificate};
 
 /// A certificate with less time left than this is made anew.
-const RENEWED_BEFORE: SignedDuration = SignedDuration::from_hours(365 * 24);
+const RENEWAL_MARGIN: SignedDuration = SignedDuration::from_hours(365 * 24);
 /// The same for a CA, so that the copy in a kubeconfig outlives the client certificate beside it.
-const CA_RENEWED_BEFORE: SignedDuration = SignedDuration::from_hours(super::issue::LEAF_DAYS * 24);
+const CA_RENEWAL_MARGIN: SignedDuration = SignedDuration::from_hours(super::issue::LEAF_DAYS * 24);
 
 /// From when on a certificate is good, and when it is to be made anew; never, when it cannot be read.
-pub(super) fn fresh(pem: &str) -> Range<Timestamp> {
+pub(super) fn fresh_period(pem: &str) -> Range<Timestamp> {
     let read = || {
         let der = CertificateDer::from_pem_slice(pem.as_bytes()).ok()?;
         let (_, certificate) = X509Certificate::from_der(&der).ok()?;
         let validity = certificate.validity();
         let end = Timestamp::from_second(validity.not_after.timestamp()).ok()?;
-        let margin = if certificate.is_ca() { CA_RENEWED_BEFORE } else { RENEWED_BEFORE };
+        let margin = if certificate.is_ca() { CA_RENEWAL_MARGIN } else { RENEWAL_MARGIN };
         Some(Timestamp::from_second(validity.not_before.timestamp()).ok()?..end - margin)
     };
     read().unwrap_or(Timestamp::MAX..Timestamp::MIN)
 }
 
 /// The names and addresses that a certificate is for.
-pub(super) fn names_of(pem: &str) -> BTreeSet<String> {
+pub(super) fn subject_alt_names(pem: &str) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     let Ok(der) = CertificateDer::from_pem_slice(pem.as_bytes()) else { return names };
     let Ok((_, certificate)) = X509Certificate::from_der(&der) else { return names };
     for extension in certificate.extensions() {
-        let ParsedExtension::SubjectAlternativeName(alternative) = extension.parsed_extension() else {
+        let ParsedExtension::SubjectAlternativeName(sans) = extension.parsed_extension() else {
             continue;
         };
-        for name in &alternative.general_names {
+        for name in &sans.general_names {
             match name {
                 GeneralName::DNSName(name) => {
                     names.insert((*name).to_owned());
@@ -65,15 +65,15 @@ pub(super) fn is_signed_by(pem: &str, ca_pem: &str) -> bool {
     else {
         return false;
     };
-    let wanted = ca.extensions().iter().find_map(|e| match e.parsed_extension() {
+    let ca_key_id = ca.extensions().iter().find_map(|e| match e.parsed_extension() {
         ParsedExtension::SubjectKeyIdentifier(id) => Some(id.0),
         _ => None,
     });
-    let found = certificate.extensions().iter().find_map(|e| match e.parsed_extension() {
+    let issuer_key_id = certificate.extensions().iter().find_map(|e| match e.parsed_extension() {
         ParsedExtension::AuthorityKeyIdentifier(id) => id.key_identifier.as_ref().map(|id| id.0),
         _ => None,
     });
-    wanted.is_some() && wanted == found
+    ca_key_id.is_some() && ca_key_id == issuer_key_id
 }
 
 /// Returns whether two PEM certificates have the same public key, as a CA has before and after its renewal.

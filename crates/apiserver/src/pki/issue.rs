@@ -8,7 +8,7 @@ use rcgen::{BasicConstraints, CertificateParams, DistinguishedName, DnType, Exte
 use rcgen::{Issuer, KeyPair, KeyUsagePurpose, SanType};
 
 use super::PkiError;
-use super::files::Pair;
+use super::files::CertKeyPair;
 use crate::user::SYSTEM_MASTERS;
 
 /// How long the CA is good for.
@@ -17,25 +17,25 @@ const CA_DAYS: i64 = 3650;
 pub(super) const LEAF_DAYS: i64 = 1095;
 /// The first of December 2026, which was before this program. A clock that says an earlier day has no battery, and what
 /// is made by it must outlive its being set.
-pub(super) const EARLIEST: i64 = 1_796_083_200;
+pub(super) const MIN_ISSUE_TIME: i64 = 1_796_083_200;
 
 /// An authority. With the key of the one before, what that one has signed stays good, and so does every copy of it.
-pub(super) fn make_ca(now: Timestamp, name: &str, key: Option<KeyPair>) -> Result<Pair, PkiError> {
+pub(super) fn create_ca(now: Timestamp, name: &str, key: Option<KeyPair>) -> Result<CertKeyPair, PkiError> {
     let mut params = params(now, CA_DAYS, name, None)?;
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages =
         vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign, KeyUsagePurpose::DigitalSignature];
     let key = key.map_or_else(KeyPair::generate, Ok)?;
     let certificate = params.self_signed(&key)?;
-    Ok(Pair { certificate_pem: certificate.pem(), key_pem: key.serialize_pem() })
+    Ok(CertKeyPair { certificate_pem: certificate.pem(), key_pem: key.serialize_pem() })
 }
 
 /// What clients know the server by.
-pub(super) fn make_server(
+pub(super) fn create_server(
     now: Timestamp,
     issuer: &Issuer<'_, KeyPair>,
     names: &BTreeSet<String>,
-) -> Result<Pair, PkiError> {
+) -> Result<CertKeyPair, PkiError> {
     let mut params = params(now, LEAF_DAYS, "stead", None)?;
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     params.subject_alt_names = names
@@ -51,28 +51,31 @@ pub(super) fn make_server(
 }
 
 /// What the server knows the admin by.
-pub(super) fn make_admin(now: Timestamp, issuer: &Issuer<'_, KeyPair>) -> Result<Pair, PkiError> {
-    make_client(now, issuer, "stead-admin", Some(SYSTEM_MASTERS))
+pub(super) fn create_admin(now: Timestamp, issuer: &Issuer<'_, KeyPair>) -> Result<CertKeyPair, PkiError> {
+    create_client(now, issuer, "stead-admin", Some(SYSTEM_MASTERS))
 }
 
 /// What a server knows a client by.
-pub(super) fn make_client(
+pub(super) fn create_client(
     now: Timestamp,
     issuer: &Issuer<'_, KeyPair>,
     name: &str,
     group: Option<&str>,
-) -> Result<Pair, PkiError> {
+) -> Result<CertKeyPair, PkiError> {
     let mut params = params(now, LEAF_DAYS, name, group)?;
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
     sign(params, issuer)
 }
 
-pub(super) fn sign(mut params: CertificateParams, issuer: &Issuer<'_, KeyPair>) -> Result<Pair, PkiError> {
+pub(super) fn sign(
+    mut params: CertificateParams,
+    issuer: &Issuer<'_, KeyPair>,
+) -> Result<CertKeyPair, PkiError> {
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.use_authority_key_identifier_extension = true;
     let key = KeyPair::generate()?;
     let certificate = params.signed_by(&key, issuer)?;
-    Ok(Pair { certificate_pem: certificate.pem(), key_pem: key.serialize_pem() })
+    Ok(CertKeyPair { certificate_pem: certificate.pem(), key_pem: key.serialize_pem() })
 }
 
 pub(super) fn params(
@@ -87,7 +90,7 @@ pub(super) fn params(
     if let Some(organization) = organization {
         params.distinguished_name.push(DnType::OrganizationName, organization);
     }
-    let now = now.max(Timestamp::from_second(EARLIEST).unwrap_or(now));
+    let now = now.max(Timestamp::from_second(MIN_ISSUE_TIME).unwrap_or(now));
     let end = now.checked_add(SignedDuration::from_hours(24 * days)).unwrap_or(now);
     let date = end.to_zoned(TimeZone::UTC).date();
     // The clock may be wrong now, and be put right or lose its time later.

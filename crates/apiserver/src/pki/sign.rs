@@ -6,45 +6,48 @@ use rcgen::{DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 
-use super::files::{Pair, Role};
+use super::files::{CertKeyPair, Role};
 use super::{Pki, PkiError, issue};
-use crate::joining::Asked;
+use crate::joining::ParsedCsr;
 use crate::user::UserInfo;
 
 /// How long such a certificate is good for at most, and at least (upstream: `--cluster-signing-duration`, and
 /// `signer.duration`).
-const LONGEST: Duration = Duration::from_hours(365 * 24);
-const SHORTEST: Duration = Duration::from_mins(10);
+const MAX_LIFETIME: Duration = Duration::from_hours(365 * 24);
+const MIN_LIFETIME: Duration = Duration::from_mins(10);
 /// The allowance for clock skew (upstream: `PermissiveSigningPolicy`).
 const BACKDATE: Duration = Duration::from_mins(5);
 /// Below this lifetime, backdating does not move the expiry.
 const SHORT_LIVED: Duration = Duration::from_hours(8);
 /// The part of a subject that is the user's uid.
-const UID: [u64; 8] = [1, 3, 6, 1, 4, 1, 57683, 2];
+const UID_OID: [u64; 8] = [1, 3, 6, 1, 4, 1, 57683, 2];
 
 impl Pki {
     /// The certificate (PEM) that is asked for, from the API's authority; its user has this `uid`.
     ///
     /// # Errors
     /// When the authority's files cannot be read, or the certificate cannot be made.
-    pub(crate) fn sign(&self, asked: Asked, uid: Option<&str>) -> Result<String, PkiError> {
+    pub(crate) fn sign(&self, csr: ParsedCsr, uid: Option<&str>) -> Result<String, PkiError> {
         let now = self.clock.now();
         let issuer = self.issuer()?;
-        let asked_for = asked.seconds.map_or(LONGEST, Duration::from_secs).clamp(SHORTEST, LONGEST);
-        let mut request = asked.params;
+        let lifetime = csr
+            .expiration_seconds
+            .map_or(MAX_LIFETIME, Duration::from_secs)
+            .clamp(MIN_LIFETIME, MAX_LIFETIME);
+        let mut request = csr.params;
         let params = &mut request.params;
         let epoch = rcgen::date_time_ymd(1970, 1, 1);
         // A server that boots with an unset clock must still accept its nodes, or they consider themselves removed.
-        let is_membership = uid.is_some() && asked.seconds.is_none();
-        let earliest = if is_membership { issue::EARLIEST } else { 0 };
+        let is_membership = uid.is_some() && csr.expiration_seconds.is_none();
+        let earliest = if is_membership { issue::MIN_ISSUE_TIME } else { 0 };
         let issued = epoch + Duration::from_secs(now.as_second().max(earliest).unsigned_abs());
         params.not_before = if is_membership { epoch } else { issued - BACKDATE };
-        params.not_after = issued + if asked_for < SHORT_LIVED { asked_for } else { asked_for - BACKDATE };
+        params.not_after = issued + if lifetime < SHORT_LIVED { lifetime } else { lifetime - BACKDATE };
         // Whatever the request says.
         params.is_ca = IsCa::ExplicitNoCa;
         params.use_authority_key_identifier_extension = true;
         if let Some(uid) = uid {
-            params.distinguished_name.push(DnType::CustomDnType(UID.to_vec()), uid);
+            params.distinguished_name.push(DnType::CustomDnType(UID_OID.to_vec()), uid);
         }
         Ok(request.signed_by(&issuer)?.pem())
     }
@@ -59,15 +62,15 @@ impl Pki {
         let user = der.and_then(|der| UserInfo::from_certificate(&der));
         let user = user.ok_or(rcgen::Error::CouldNotParseCertificate)?;
         let mut params = issue::params(self.clock.now(), 365, &user.name, Some("system:nodes"))?;
-        params.distinguished_name.push(DnType::CustomDnType(UID.to_vec()), user.uid);
+        params.distinguished_name.push(DnType::CustomDnType(UID_OID.to_vec()), user.uid);
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         let pair = issue::sign(params, &self.issuer()?)?;
         Ok((pair.certificate_pem, pair.key_pem))
     }
 
     fn issuer(&self) -> Result<Issuer<'static, KeyPair>, PkiError> {
-        let make = |key| issue::make_ca(self.clock.now(), "stead-ca", key);
-        let ca = Pair::ensure(&self.dir, ("ca", Role::LoadedCa), |_| true, make)?;
+        let create = |key| issue::create_ca(self.clock.now(), "stead-ca", key);
+        let ca = CertKeyPair::ensure(&self.dir, ("ca", Role::LoadedCa), |_| true, create)?;
         Ok(Issuer::from_ca_cert_pem(&ca.certificate_pem, KeyPair::from_pem(&ca.key_pem)?)?)
     }
 }

@@ -23,7 +23,7 @@ fn modes(dir: &Path) -> BTreeSet<(String, u32)> {
 }
 
 #[test]
-fn certificates_are_kept_private_and_made_anew_only_when_names_change() {
+fn certificates_are_private_and_reissued_only_when_names_change() {
     let dir = tempfile::tempdir().expect("a folder");
     let dir = dir.path().join("pki");
     let first = Pki::load_or_create(&dir, &["10.0.0.1".to_owned()]).expect("made");
@@ -31,30 +31,30 @@ fn certificates_are_kept_private_and_made_anew_only_when_names_change() {
     assert_eq!(modes(&dir), files.map(|f| (f.to_owned(), 0o600)).into());
     let server = || fs::read_to_string(dir.join("server.crt")).expect("a certificate");
     let before = server();
-    let again = Pki::load_or_create(&dir, &["10.0.0.1".to_owned()]).expect("read");
+    let reloaded = Pki::load_or_create(&dir, &["10.0.0.1".to_owned()]).expect("read");
     assert_eq!(
-        (server(), &again.issued().admin.certificate_pem, &again.ca_pem()),
-        (before.clone(), &first.issued().admin.certificate_pem, &first.ca_pem())
+        (server(), &reloaded.certificates().admin.certificate_pem, &reloaded.ca_pem()),
+        (before.clone(), &first.certificates().admin.certificate_pem, &first.ca_pem())
     );
-    let moved = Pki::load_or_create(&dir, &["10.0.0.2".to_owned()]).expect("made anew");
+    let renamed = Pki::load_or_create(&dir, &["10.0.0.2".to_owned()]).expect("made anew");
     assert_ne!(server(), before);
     assert_eq!(
-        (&moved.issued().admin.certificate_pem, &moved.ca_pem()),
-        (&first.issued().admin.certificate_pem, &first.ca_pem())
+        (&renamed.certificates().admin.certificate_pem, &renamed.ca_pem()),
+        (&first.certificates().admin.certificate_pem, &first.ca_pem())
     );
 }
 
 #[test]
-fn a_new_ca_brings_new_certificates() {
+fn new_ca_reissues_leaf_certificates() {
     let dir = tempfile::tempdir().expect("a folder");
     let first = Pki::load_or_create(dir.path(), &[]).expect("made");
     fs::remove_file(dir.path().join("ca.crt")).expect("removed");
     fs::remove_file(dir.path().join("ca.key")).expect("removed");
-    let renewal = first.rename(&["10.0.0.9".to_owned()]);
+    let renewal = first.set_server_names(&["10.0.0.9".to_owned()]);
     assert!(matches!(renewal, Err(PkiError::MissingKey { .. })), "a running server never creates a CA");
     let second = Pki::load_or_create(dir.path(), &[]).expect("made");
     assert_ne!(first.ca_pem(), second.ca_pem());
-    assert_ne!(first.issued().admin.certificate_pem, second.issued().admin.certificate_pem);
+    assert_ne!(first.certificates().admin.certificate_pem, second.certificates().admin.certificate_pem);
 }
 
 #[test]
@@ -63,7 +63,8 @@ fn the_key_of_a_ca_is_never_replaced() {
     let load = || Pki::load_or_create(dir.path(), &[])?.front_proxy().map(drop);
     load().expect("created");
     for name in ["ca", "front-proxy-ca"] {
-        let [certificate, key] = ["crt", "key"].map(|half| dir.path().join(name).with_extension(half));
+        let [certificate, key] =
+            ["crt", "key"].map(|extension| dir.path().join(name).with_extension(extension));
         let original = fs::read(&key).expect("a key");
         fs::remove_file(&key).expect("removed");
         assert!(matches!(load(), Err(PkiError::MissingKey { path }) if path == key));
@@ -87,11 +88,11 @@ fn a_leaf_with_a_new_key_and_an_old_certificate_is_reissued() {
     }
     let second = Pki::load_or_create(dir.path(), &[]).expect("reissued");
     assert_eq!(second.ca_pem(), first.ca_pem());
-    assert_ne!(second.issued().admin.certificate_pem, first.issued().admin.certificate_pem);
+    assert_ne!(second.certificates().admin.certificate_pem, first.certificates().admin.certificate_pem);
 }
 
 #[test]
-fn what_is_damaged_is_named_and_not_made_anew() {
+fn corrupt_file_is_reported_and_not_replaced() {
     let dir = tempfile::tempdir().expect("a folder");
     Pki::load_or_create(dir.path(), &[]).expect("made");
     for name in ["server.key", "ca.crt"] {
@@ -106,10 +107,10 @@ fn what_is_damaged_is_named_and_not_made_anew() {
 }
 
 #[test]
-fn the_admins_certificate_names_a_master() {
+fn admin_certificate_is_in_system_masters() {
     let dir = tempfile::tempdir().expect("a folder");
     let pki = Pki::load_or_create(dir.path(), &[]).expect("made");
-    let admin = der(&pki.issued().admin.certificate_pem);
+    let admin = der(&pki.certificates().admin.certificate_pem);
     let user = crate::UserInfo::from_certificate(&admin).expect("a user");
     assert_eq!(user.name, "stead-admin");
     assert_eq!(user.groups, [SYSTEM_MASTERS, "system:authenticated"]);
@@ -121,9 +122,9 @@ fn der(pem: &str) -> CertificateDer<'static> {
 
 /// A clock that is set by hand.
 #[derive(Default)]
-struct Hand(Arc<AtomicI64>);
+struct ManualClock(Arc<AtomicI64>);
 
-impl Hand {
+impl ManualClock {
     fn set(&self, time: &str) -> Timestamp {
         let time: Timestamp = time.parse().expect("a time");
         self.0.store(time.as_second(), Ordering::Relaxed);
@@ -131,13 +132,13 @@ impl Hand {
     }
 
     fn clock(&self) -> Clock {
-        let hand = Arc::clone(&self.0);
-        Clock::new(move || Timestamp::from_second(hand.load(Ordering::Relaxed)).expect("a time"))
+        let manual_clock = Arc::clone(&self.0);
+        Clock::new(move || Timestamp::from_second(manual_clock.load(Ordering::Relaxed)).expect("a time"))
     }
 }
 
 /// Whether a client that has these certificates of the authority and of its own gets in at this time.
-fn gets_in(pki: &Pki, ca_pem: &str, admin_pem: &str, now: Timestamp) -> bool {
+fn can_authenticate(pki: &Pki, ca_pem: &str, admin_pem: &str, now: Timestamp) -> bool {
     let server = fs::read_to_string(pki.dir.join("server.crt")).expect("a certificate");
     let mut roots = RootCertStore::empty();
     roots.add(der(ca_pem)).expect("an authority");
@@ -145,46 +146,49 @@ fn gets_in(pki: &Pki, ca_pem: &str, admin_pem: &str, now: Timestamp) -> bool {
     let client = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build();
     let name = ServerName::try_from("localhost").expect("a name");
     let time = UnixTime::since_unix_epoch(Duration::from_secs(now.as_second().unsigned_abs()));
-    let trusts = client.expect("a verifier").verify_server_cert(&der(&server), &[], &name, &[], time);
-    let known = Client::of(&[der(admin_pem)], &*pki.issued().clients, now);
-    trusts.is_ok() && known.user.is_master() && !known.is_refused(now)
+    let verified = client.expect("a verifier").verify_server_cert(&der(&server), &[], &name, &[], time);
+    let identity = Client::from_chain(&[der(admin_pem)], &*pki.certificates().client_verifier, now);
+    verified.is_ok() && identity.user.is_master() && !identity.is_rejected(now)
 }
 
 #[test]
-fn certificates_that_a_wrong_clock_made_are_good_when_it_is_set_right() {
+fn certificates_stay_valid_after_clock_correction() {
     for wrong in ["1970-01-01T00:00:10Z", "2061-05-01T00:00:00Z"] {
-        let (dir, hand) = (tempfile::tempdir().expect("a folder"), Hand::default());
-        let then = hand.set(wrong);
-        let pki = Pki::by_clock(dir.path(), &[], hand.clock()).expect("made");
-        let (ca, admin) = (pki.ca_pem(), pki.issued().admin.certificate_pem.clone());
-        assert!(gets_in(&pki, &ca, &admin, then), "{wrong}");
-        let now = hand.set("2027-02-03T00:00:00Z");
-        assert!(!pki.look_again().expect("read"), "nothing has to be made anew");
-        assert!(gets_in(&pki, &ca, &admin, now), "{wrong}");
+        let (dir, manual_clock) = (tempfile::tempdir().expect("a folder"), ManualClock::default());
+        let then = manual_clock.set(wrong);
+        let pki = Pki::with_clock(dir.path(), &[], manual_clock.clock()).expect("made");
+        let (ca, admin) = (pki.ca_pem(), pki.certificates().admin.certificate_pem.clone());
+        assert!(can_authenticate(&pki, &ca, &admin, then), "{wrong}");
+        let now = manual_clock.set("2027-02-03T00:00:00Z");
+        assert!(!pki.renew_if_needed().expect("read"), "nothing has to be made anew");
+        assert!(can_authenticate(&pki, &ca, &admin, now), "{wrong}");
     }
 }
 
 #[test]
-fn what_ends_while_the_server_runs_is_made_anew_and_the_authority_keeps_its_key() {
-    let (dir, hand) = (tempfile::tempdir().expect("a folder"), Hand::default());
-    hand.set("2027-02-03T00:00:00Z");
-    let pki = Pki::by_clock(dir.path(), &[], hand.clock()).expect("made");
-    let (ca, admin) = (pki.ca_pem(), pki.issued().admin.certificate_pem.clone());
+fn expired_certificates_are_renewed_with_same_ca_key() {
+    let (dir, manual_clock) = (tempfile::tempdir().expect("a folder"), ManualClock::default());
+    manual_clock.set("2027-02-03T00:00:00Z");
+    let pki = Pki::with_clock(dir.path(), &[], manual_clock.clock()).expect("made");
+    let (ca, admin) = (pki.ca_pem(), pki.certificates().admin.certificate_pem.clone());
     for later in ["2031-01-01T00:00:00Z", "2041-01-01T00:00:00Z"] {
-        let now = hand.set(later);
-        assert!(!gets_in(&pki, &ca, &admin, now));
-        assert!(pki.look_again().expect("written"));
-        assert!(gets_in(&pki, &pki.ca_pem(), &pki.issued().admin.certificate_pem, now), "{later}");
+        let now = manual_clock.set(later);
+        assert!(!can_authenticate(&pki, &ca, &admin, now));
+        assert!(pki.renew_if_needed().expect("written"));
+        assert!(
+            can_authenticate(&pki, &pki.ca_pem(), &pki.certificates().admin.certificate_pem, now),
+            "{later}"
+        );
     }
     // The clock was wrong: who has a copy of the first kubeconfig is let in again.
-    let now = hand.set("2027-02-04T00:00:00Z");
-    assert!(gets_in(&pki, &ca, &admin, now));
+    let now = manual_clock.set("2027-02-04T00:00:00Z");
+    assert!(can_authenticate(&pki, &ca, &admin, now));
 }
 
 /// As an older stead made them on a machine whose clock was ahead.
 #[test]
-fn certificates_from_the_future_are_made_anew_at_the_start() {
-    let (dir, hand) = (tempfile::tempdir().expect("a folder"), Hand::default());
+fn not_yet_valid_certificates_are_reissued_at_startup() {
+    let (dir, manual_clock) = (tempfile::tempdir().expect("a folder"), ManualClock::default());
     let mut params = CertificateParams::new(Vec::new()).expect("no names");
     params.distinguished_name.push(DnType::CommonName, "stead-ca");
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -194,9 +198,9 @@ fn certificates_from_the_future_are_made_anew_at_the_start() {
     let old = params.self_signed(&key).expect("signed").pem();
     fs::write(dir.path().join("ca.crt"), &old).expect("written");
     fs::write(dir.path().join("ca.key"), key.serialize_pem()).expect("written");
-    let now = hand.set("2027-02-03T00:00:00Z");
-    let pki = Pki::by_clock(dir.path(), &[], hand.clock()).expect("made");
+    let now = manual_clock.set("2027-02-03T00:00:00Z");
+    let pki = Pki::with_clock(dir.path(), &[], manual_clock.clock()).expect("made");
     assert_ne!(pki.ca_pem(), old);
-    assert!(gets_in(&pki, &pki.ca_pem(), &pki.issued().admin.certificate_pem, now));
+    assert!(can_authenticate(&pki, &pki.ca_pem(), &pki.certificates().admin.certificate_pem, now));
     assert_eq!(fs::read_to_string(dir.path().join("ca.key")).expect("a key"), key.serialize_pem());
 }

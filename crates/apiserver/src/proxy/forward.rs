@@ -12,13 +12,13 @@ use hyper_util::rt::TokioIo;
 use tokio_util::sync::CancellationToken;
 
 use super::links;
-use crate::exchange::body::{Body, RequestBody};
-use crate::exchange::respond::Answer;
+use crate::endpoints::body::{Body, RequestBody};
+use crate::endpoints::respond::ApiResponse;
 use crate::node_streams::PodConnection;
 
 /// Headers that are about one connection only (RFC 9110, section 7.6.1), and the client's proof of who it is, which
 /// is not the pod's to have. Nor is whom it acts as.
-const NOT_PASSED_ON: [HeaderName; 8] = [
+const STRIPPED_HEADERS: [HeaderName; 8] = [
     header::CONNECTION,
     HeaderName::from_static("keep-alive"),
     HeaderName::from_static("proxy-connection"),
@@ -31,7 +31,7 @@ const NOT_PASSED_ON: [HeaderName; 8] = [
 
 /// Where a request came in, and where it goes.
 #[derive(Clone)]
-pub(crate) struct Place {
+pub(crate) struct ProxyTarget {
     /// The address and port, as a `Host:` header says it.
     pub(crate) host: String,
     /// Everything of the path up to `/proxy`: what stands before the pod's own paths.
@@ -45,48 +45,48 @@ pub(crate) struct Place {
 pub(crate) async fn forward(
     connection: PodConnection,
     request: http::Request<RequestBody>,
-    place: &Place,
+    backend: &ProxyTarget,
     shutdown: CancellationToken,
-) -> Result<Answer, Status> {
+) -> Result<ApiResponse, Status> {
     let (mut parts, body) = request.into_parts();
     let client = parts.extensions.remove::<OnUpgrade>();
     let upgrade = parts.headers.get(header::UPGRADE).cloned();
     let query = parts.uri.query().map(|query| format!("?{query}")).unwrap_or_default();
-    let target = PathAndQuery::try_from(format!("/{}{query}", place.path.trim_start_matches('/')));
+    let target = PathAndQuery::try_from(format!("/{}{query}", backend.path.trim_start_matches('/')));
     parts.uri =
         target.map(Uri::from).map_err(|e| Status::bad_request(format!("the path to proxy to: {e}")))?;
     parts.version = http::Version::HTTP_11;
     let original_host = parts.headers.get(header::HOST).cloned();
-    pass_on(&mut parts.headers);
+    strip_headers(&mut parts.headers);
     if let Some(upgrade) = &upgrade {
         parts.headers.insert(header::UPGRADE, upgrade.clone());
         parts.headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
     }
-    let mut say = |name: &'static str, value: Option<HeaderValue>| {
+    let mut set_header = |name: &'static str, value: Option<HeaderValue>| {
         parts.headers.extend(value.map(|value| (HeaderName::from_static(name), value)));
     };
-    say("x-forwarded-host", original_host);
-    say("x-forwarded-proto", Some(HeaderValue::from_static("https")));
-    let uri = format!("{}/{}", place.prefix, place.path.trim_start_matches('/'));
-    say("x-forwarded-uri", HeaderValue::from_str(&uri).ok());
-    say("host", HeaderValue::from_str(&place.host).ok());
+    set_header("x-forwarded-host", original_host);
+    set_header("x-forwarded-proto", Some(HeaderValue::from_static("https")));
+    let uri = format!("{}/{}", backend.prefix, backend.path.trim_start_matches('/'));
+    set_header("x-forwarded-uri", HeaderValue::from_str(&uri).ok());
+    set_header("host", HeaderValue::from_str(&backend.host).ok());
 
     let (mut sender, driver) =
         hyper::client::conn::http1::handshake(TokioIo::new(connection)).await.map_err(|e| unreachable(&e))?;
-    let ended = shutdown.clone();
+    let driver_shutdown = shutdown.clone();
     tokio::spawn(async move {
         // A WebSocket outlives the request; a stead that ends does not wait for it.
         tokio::select! {
-            () = ended.cancelled() => {}
+            () = driver_shutdown.cancelled() => {}
             _ = driver.with_upgrades() => {}
         }
     });
-    let answer =
+    let response =
         sender.send_request(http::Request::from_parts(parts, body)).await.map_err(|e| unreachable(&e))?;
-    if answer.status() == StatusCode::SWITCHING_PROTOCOLS {
-        return Ok(switch(answer, client, shutdown));
+    if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+        return Ok(splice_upgraded(response, client, shutdown));
     }
-    Ok(give_back(answer, place))
+    Ok(rewrite_response(response, backend))
 }
 
 /// The sentence of upstream's proxy for what does not answer.
@@ -94,17 +94,17 @@ pub(crate) fn unreachable(error: &dyn std::fmt::Display) -> Status {
     Status::new(503, "ServiceUnavailable", format!("error trying to reach service: {error}"))
 }
 
-fn pass_on(headers: &mut HeaderMap) {
+fn strip_headers(headers: &mut HeaderMap) {
     let listed: Vec<String> = headers
         .get_all(header::CONNECTION)
         .iter()
         .filter_map(|value| value.to_str().ok())
-        .flat_map(|value| value.split(',').map(|word| word.trim().to_ascii_lowercase()))
+        .flat_map(|value| value.split(',').map(|token| token.trim().to_ascii_lowercase()))
         .collect();
     for name in listed {
         headers.remove(name.as_str());
     }
-    for name in NOT_PASSED_ON {
+    for name in STRIPPED_HEADERS {
         headers.remove(name);
     }
     let impersonation = headers.keys().filter(|name| name.as_str().starts_with("impersonate-"));
@@ -114,35 +114,40 @@ fn pass_on(headers: &mut HeaderMap) {
     headers.remove(header::HOST);
 }
 
-fn give_back(answer: Response<Incoming>, place: &Place) -> Answer {
-    let (mut parts, body) = answer.into_parts();
-    pass_on(&mut parts.headers);
-    if let Some(moved) = parts.headers.get(header::LOCATION).and_then(|value| value.to_str().ok())
-        && let Some(Ok(rewritten)) = links::through(moved, place).map(HeaderValue::try_from)
+fn rewrite_response(response: Response<Incoming>, backend: &ProxyTarget) -> ApiResponse {
+    let (mut parts, body) = response.into_parts();
+    strip_headers(&mut parts.headers);
+    if let Some(location) = parts.headers.get(header::LOCATION).and_then(|value| value.to_str().ok())
+        && let Some(Ok(rewritten)) = links::rewrite_url(location, backend).map(HeaderValue::try_from)
     {
         parts.headers.insert(header::LOCATION, rewritten);
     }
     parts.version = http::Version::default();
-    let page = if body.is_end_stream() { None } else { links::Page::in_answer(&parts.headers, place) };
-    let stream = body.into_data_stream().map(|piece| piece.map_err(std::io::Error::other)).boxed();
-    let Some(page) = page else { return Response::from_parts(parts, Body::stream(stream)) };
+    let rewriter =
+        if body.is_end_stream() { None } else { links::HtmlRewriter::for_response(&parts.headers, backend) };
+    let stream = body.into_data_stream().map(|chunk| chunk.map_err(std::io::Error::other)).boxed();
+    let Some(rewriter) = rewriter else { return Response::from_parts(parts, Body::stream(stream)) };
     parts.headers.remove(header::CONTENT_LENGTH);
-    Response::from_parts(parts, Body::stream(page.rewrite_all(stream)))
+    Response::from_parts(parts, Body::stream(rewriter.rewrite_all(stream)))
 }
 
 /// The pod speaks another protocol now: both sides get each other's bytes.
-fn switch(mut answer: Response<Incoming>, client: Option<OnUpgrade>, shutdown: CancellationToken) -> Answer {
-    let pod = hyper::upgrade::on(&mut answer);
-    let (parts, _) = answer.into_parts();
+fn splice_upgraded(
+    mut response: Response<Incoming>,
+    client: Option<OnUpgrade>,
+    shutdown: CancellationToken,
+) -> ApiResponse {
+    let pod = hyper::upgrade::on(&mut response);
+    let (parts, _) = response.into_parts();
     tokio::spawn(async move {
-        let carry = async {
+        let copy = async {
             let (Some(client), pod) = (client, pod) else { return };
             let (Ok(client), Ok(pod)) = tokio::join!(client, pod) else { return };
             let _ = tokio::io::copy_bidirectional(&mut TokioIo::new(client), &mut TokioIo::new(pod)).await;
         };
         tokio::select! {
             () = shutdown.cancelled() => {}
-            () = carry => {}
+            () = copy => {}
         }
     });
     Response::from_parts(parts, Body::empty())
@@ -153,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_about_one_connection_is_not_passed_on() {
+    fn hop_by_hop_headers_are_stripped() {
         let mut headers = HeaderMap::new();
         for (name, value) in [
             ("connection", "close, X-Mine"),
@@ -164,7 +169,7 @@ mod tests {
         ] {
             headers.insert(name, HeaderValue::from_static(value));
         }
-        pass_on(&mut headers);
+        strip_headers(&mut headers);
         assert_eq!(headers.keys().map(HeaderName::as_str).collect::<Vec<_>>(), ["cookie"]);
     }
 }

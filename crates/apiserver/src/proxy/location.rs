@@ -9,7 +9,7 @@ use serde_json::Value;
 
 /// `[scheme:]name[:port]`, taken apart (upstream: `utilnet.SplitSchemeNamePort`).
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Name<'a> {
+pub(crate) struct SchemeNamePort<'a> {
     /// Whether `https` was said.
     pub(crate) https: bool,
     /// The object's name.
@@ -18,7 +18,7 @@ pub(crate) struct Name<'a> {
     pub(crate) port: &'a str,
 }
 
-impl<'a> Name<'a> {
+impl<'a> SchemeNamePort<'a> {
     /// Takes the name of a `kind` (`pod`) apart.
     pub(crate) fn parse(kind: &str, id: &'a str) -> Result<Self, Status> {
         let parts: Vec<&str> = id.split(':').collect();
@@ -36,13 +36,13 @@ impl<'a> Name<'a> {
 }
 
 /// The address of a pod: at the port that was said, or the first that it declares, or HTTP's.
-pub(crate) fn of_pod(pod: &Value, name: &Name<'_>) -> Result<SocketAddr, Status> {
+pub(crate) fn pod_address(pod: &Value, name: &SchemeNamePort<'_>) -> Result<SocketAddr, Status> {
     let containers = pod["spec"]["containers"].as_array().into_iter().flatten();
     let declared = containers.filter_map(|c| c["ports"][0]["containerPort"].as_u64()).next();
     let port = match name.port {
         "" => declared.and_then(|port| u16::try_from(port).ok()).unwrap_or(if name.https { 443 } else { 80 }),
-        said => said.parse().map_err(|_| {
-            Status::bad_request(format!("invalid pod request: port {said:?} is not a number"))
+        requested => requested.parse().map_err(|_| {
+            Status::bad_request(format!("invalid pod request: port {requested:?} is not a number"))
         })?,
     };
     let ip = pod["status"]["podIP"].as_str().unwrap_or_default();
@@ -73,17 +73,17 @@ pub(crate) struct Endpoint {
 impl Endpoint {
     /// Whether it is right (upstream: `isValidAddress`). Who may write endpoints is not to reach other machines through
     /// the API server.
-    pub(crate) fn is_of(&self, pod: &Value) -> bool {
+    pub(crate) fn belongs_to(&self, pod: &Value) -> bool {
         let ip = self.address.ip().to_string();
-        pod["status"]["podIPs"].as_array().into_iter().flatten().any(|held| held["ip"] == *ip)
+        pod["status"]["podIPs"].as_array().into_iter().flatten().any(|entry| entry["ip"] == *ip)
     }
 }
 
 /// A service's ready endpoints that are pods, from the `choice`-th on, counted around.
-pub(crate) fn of_service(
+pub(crate) fn service_pod_endpoints(
     service: &Value,
     slices: &[Arc<Value>],
-    name: &Name<'_>,
+    name: &SchemeNamePort<'_>,
     choice: usize,
 ) -> Result<Vec<Endpoint>, Status> {
     let is_pod = |(address, endpoint): (SocketAddr, &Value)| {
@@ -99,10 +99,10 @@ pub(crate) fn of_service(
 
 /// The addresses of all who are ready behind a service, whoever they are: where its own address leads, too. With the
 /// node of each, if they say it.
-pub(crate) fn ready_behind(
+pub(crate) fn ready_addresses(
     service: &Value,
     slices: &[Arc<Value>],
-    name: &Name<'_>,
+    name: &SchemeNamePort<'_>,
 ) -> Result<Vec<(SocketAddr, String)>, Status> {
     let node = |endpoint: &Value| endpoint["nodeName"].as_str().unwrap_or_default().to_owned();
     let ready = endpoints(service, slices, name)?.into_iter();
@@ -113,7 +113,7 @@ pub(crate) fn ready_behind(
 fn endpoints<'s>(
     service: &Value,
     slices: &'s [Arc<Value>],
-    name: &Name<'_>,
+    name: &SchemeNamePort<'_>,
 ) -> Result<Vec<(SocketAddr, &'s Value)>, Status> {
     let port_name = match name.port.parse::<u64>() {
         Err(_) => name.port,
@@ -156,23 +156,23 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn names_have_a_scheme_and_a_port_if_they_say_so() {
-        let parse = |id| Name::parse("pod", id).map_err(|refusal| refusal.message);
-        assert_eq!(parse("web"), Ok(Name { https: false, name: "web", port: "" }));
-        assert_eq!(parse("web:80"), Ok(Name { https: false, name: "web", port: "80" }));
-        assert_eq!(parse("https:web:"), Ok(Name { https: true, name: "web", port: "" }));
+    fn scheme_and_port_are_optional() {
+        let parse = |id| SchemeNamePort::parse("pod", id).map_err(|error| error.message);
+        assert_eq!(parse("web"), Ok(SchemeNamePort { https: false, name: "web", port: "" }));
+        assert_eq!(parse("web:80"), Ok(SchemeNamePort { https: false, name: "web", port: "80" }));
+        assert_eq!(parse("https:web:"), Ok(SchemeNamePort { https: true, name: "web", port: "" }));
         for wrong in ["", "ftp:web:21", "a:b:c:d", ":80"] {
             assert_eq!(parse(wrong), Err(format!("invalid pod request {wrong:?}")));
         }
     }
 
     #[test]
-    fn a_pod_is_asked_at_the_port_that_was_said_or_the_first_it_declares() {
+    fn pod_port_defaults_to_first_container_port() {
         let pod = |ip: &str, ports: Value| json!({"spec": {"containers": [{"name": "a"}, {"name": "b", "ports": ports}]}, "status": {"podIP": ip}});
         let check = |pod: &Value, id| {
-            of_pod(pod, &Name::parse("pod", id).unwrap())
+            pod_address(pod, &SchemeNamePort::parse("pod", id).unwrap())
                 .map(|a| a.to_string())
-                .map_err(|refusal| refusal.message)
+                .map_err(|error| error.message)
         };
         let declared = json!([{"containerPort": 8080}, {"containerPort": 9090}]);
         assert_eq!(check(&pod("10.42.0.7", declared.clone()), "p"), Ok("10.42.0.7:8080".into()));
@@ -192,16 +192,16 @@ mod tests {
     }
 
     #[test]
-    fn an_endpoint_is_where_its_pod_is() {
+    fn endpoint_must_match_pod_ip() {
         let endpoint = Endpoint { address: "10.42.0.1:80".parse().unwrap(), pod: "a".to_owned() };
         let pod = |ip: &str| json!({"status": {"podIP": ip, "podIPs": [{"ip": ip}]}});
-        assert!(endpoint.is_of(&pod("10.42.0.1")));
-        assert!(!endpoint.is_of(&pod("10.42.0.2")));
-        assert!(!endpoint.is_of(&json!({})));
+        assert!(endpoint.belongs_to(&pod("10.42.0.1")));
+        assert!(!endpoint.belongs_to(&pod("10.42.0.2")));
+        assert!(!endpoint.belongs_to(&json!({})));
     }
 
     #[test]
-    fn a_service_is_asked_at_one_of_its_ready_endpoints() {
+    fn service_resolves_to_ready_endpoints() {
         let service =
             json!({"spec": {"ports": [{"name": "http", "port": 80}, {"name": "admin", "port": 81}]}});
         let slice = Arc::new(json!({"metadata": {"labels": {"kubernetes.io/service-name": "web"}},
@@ -212,9 +212,9 @@ mod tests {
                 {"addresses": ["10.42.0.3"], "targetRef": {"kind": "Pod", "name": "c"}},
                 {"addresses": ["10.42.0.4"]}]}));
         let check = |id, choice| -> Result<Vec<String>, String> {
-            let name = Name::parse("service", id).unwrap();
-            let found = of_service(&service, std::slice::from_ref(&slice), &name, choice);
-            let found = found.map_err(|refusal| refusal.message)?;
+            let name = SchemeNamePort::parse("service", id).unwrap();
+            let found = service_pod_endpoints(&service, std::slice::from_ref(&slice), &name, choice);
+            let found = found.map_err(|error| error.message)?;
             Ok(found.iter().map(|found| format!("{} {}", found.pod, found.address)).collect())
         };
         let (a, c) = ("a 10.42.0.1:8080".to_owned(), "c 10.42.0.3:8080".to_owned());

@@ -5,5 +5,7 @@ mod forward;
 mod links;
 mod location;
 
-pub(crate) use forward::{Place, forward, unreachable};
-pub(crate) use location::{Name, no_endpoints, of_pod, of_service, ready_behind};
+pub(crate) use forward::{ProxyTarget, forward, unreachable};
+pub(crate) use location::{
+    SchemeNamePort, no_endpoints, pod_address, ready_addresses, service_pod_endpoints,
+};

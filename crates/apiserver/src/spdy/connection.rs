@@ -18,16 +18,16 @@ use super::stream::{Stream, Window};
 use crate::streaming::stall::while_connected;
 
 /// Frames that wait to be written; whoever sends more waits.
-const QUEUE: usize = 64;
+const MAX_QUEUED_FRAMES: usize = 64;
 /// New streams that wait to be looked at.
-const WAITING_STREAMS: usize = 16;
+const MAX_PENDING_STREAMS: usize = 16;
 /// Streams at once: two for each connection that is forwarded.
 const MAX_STREAMS: usize = 1024;
 /// How much is read at once, and so the most that one piece of data has.
-const READ: usize = 16 << 10;
+const READ_CHUNK_BYTES: usize = 16 << 10;
 /// Pieces that wait in a stream to be taken. When there are more, nothing is read from the connection: its peers have
 /// no windows, so this is how they are made to wait.
-const INBOX: usize = 64;
+const MAX_BUFFERED_CHUNKS: usize = 64;
 /// How much is written before the connection is flushed.
 const WRITE_BATCH: usize = 64 << 10;
 /// What may be sent on a new stream by the draft, until the other side says something else.
@@ -41,8 +41,8 @@ pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_mins(5);
 pub(crate) struct Connection {
     incoming: mpsc::Receiver<Stream>,
     shared: Arc<Shared>,
-    reading: JoinHandle<()>,
-    writing: JoinHandle<()>,
+    read_task: JoinHandle<()>,
+    write_task: JoinHandle<()>,
 }
 
 /// What the streams and tasks of a connection share.
@@ -51,7 +51,7 @@ pub(super) struct Shared {
     streams: Mutex<HashMap<u32, Entry>>,
     last_stream: AtomicU32,
     /// Whether the other side has windows: it has said something about them.
-    windows: AtomicBool,
+    peer_flow_control: AtomicBool,
     initial_window: AtomicI64,
     closed: CancellationToken,
 }
@@ -61,7 +61,7 @@ struct Entry {
     /// `None` once the client has said that it sends no more.
     inbox: Option<mpsc::Sender<Bytes>>,
     window: Arc<Window>,
-    gone: CancellationToken,
+    aborted: CancellationToken,
     /// We send no more.
     finished: bool,
 }
@@ -72,20 +72,20 @@ impl Connection {
     where
         IO: AsyncRead + AsyncWrite + Send + 'static,
     {
-        let (queue, queued) = mpsc::channel(QUEUE);
-        let (offer, incoming) = mpsc::channel(WAITING_STREAMS);
+        let (queue, queued) = mpsc::channel(MAX_QUEUED_FRAMES);
+        let (new_streams, incoming) = mpsc::channel(MAX_PENDING_STREAMS);
         let shared = Arc::new(Shared {
             queue,
             streams: Mutex::new(HashMap::new()),
             last_stream: AtomicU32::new(0),
-            windows: AtomicBool::new(false),
+            peer_flow_control: AtomicBool::new(false),
             initial_window: AtomicI64::new(INITIAL_WINDOW),
             closed: CancellationToken::new(),
         });
-        let (from, to) = tokio::io::split(io);
-        let reading = tokio::spawn(read(from, Arc::clone(&shared), offer));
-        let writing = tokio::spawn(write(to, queued, Arc::clone(&shared)));
-        Self { incoming, shared, reading, writing }
+        let (reader, writer) = tokio::io::split(io);
+        let read_task = tokio::spawn(read(reader, Arc::clone(&shared), new_streams));
+        let write_task = tokio::spawn(write(writer, queued, Arc::clone(&shared)));
+        Self { incoming, shared, read_task, write_task }
     }
 
     /// The next stream that the client opens; `None` when the connection is gone.
@@ -106,20 +106,20 @@ impl Connection {
     /// Says goodbye, and gives the client time to read it.
     pub(crate) async fn close(mut self) {
         let last_stream = self.shared.last_stream.load(Ordering::Acquire);
-        let goodbye = async {
+        let shutdown = async {
             let _ = self.shared.send(Frame::GoAway { last_stream, status: 0 }).await;
-            let _ = (&mut self.writing).await;
-            let _ = (&mut self.reading).await;
+            let _ = (&mut self.write_task).await;
+            let _ = (&mut self.read_task).await;
         };
-        let _ = tokio::time::timeout(CLOSE_TIMEOUT, goodbye).await;
+        let _ = tokio::time::timeout(CLOSE_TIMEOUT, shutdown).await;
     }
 }
 
 impl Drop for Connection {
     fn drop(&mut self) {
         self.shared.end();
-        self.reading.abort();
-        self.writing.abort();
+        self.read_task.abort();
+        self.write_task.abort();
     }
 }
 
@@ -128,8 +128,8 @@ impl Shared {
         self.streams.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn peer_has_windows(&self) -> bool {
-        self.windows.load(Ordering::Acquire)
+    pub(super) fn peer_uses_flow_control(&self) -> bool {
+        self.peer_flow_control.load(Ordering::Acquire)
     }
 
     /// Queues a frame.
@@ -162,9 +162,9 @@ impl Shared {
     }
 
     /// A stream is over, both ways.
-    pub(super) fn forget(&self, id: u32) {
+    pub(super) fn abort_stream(&self, id: u32) {
         if let Some(entry) = self.streams().remove(&id) {
-            entry.gone.cancel();
+            entry.aborted.cancel();
         }
     }
 
@@ -172,7 +172,7 @@ impl Shared {
     fn end(&self) {
         self.closed.cancel();
         for (_, entry) in self.streams().drain() {
-            entry.gone.cancel();
+            entry.aborted.cancel();
         }
     }
 
@@ -191,19 +191,19 @@ impl Shared {
         let size = i64::from(size);
         let streams = self.streams();
         let delta = size - self.initial_window.swap(size, Ordering::AcqRel);
-        self.windows.store(true, Ordering::Release);
+        self.peer_flow_control.store(true, Ordering::Release);
         streams.values().for_each(|entry| entry.window.open(delta));
     }
 
     fn open_window(&self, id: u32, delta: u32) {
-        self.windows.store(true, Ordering::Release);
+        self.peer_flow_control.store(true, Ordering::Release);
         if let Some(entry) = self.streams().get(&id) {
             entry.window.open(i64::from(delta));
         }
     }
 
     /// Takes in a new stream, or says why not.
-    fn begin(self: &Arc<Self>, id: u32, headers: Headers) -> Result<Stream, u32> {
+    fn open_stream(self: &Arc<Self>, id: u32, headers: Headers) -> Result<Stream, u32> {
         // Clients have the odd numbers, and count upwards.
         if id.is_multiple_of(2) || id <= self.last_stream.load(Ordering::Acquire) {
             return Err(reset::PROTOCOL_ERROR);
@@ -213,27 +213,28 @@ impl Shared {
         if streams.len() >= MAX_STREAMS {
             return Err(reset::REFUSED_STREAM);
         }
-        let (inbox, receiver) = mpsc::channel(INBOX);
+        let (inbox, receiver) = mpsc::channel(MAX_BUFFERED_CHUNKS);
         let window = Arc::new(Window::new(self.initial_window.load(Ordering::Acquire)));
-        let gone = self.closed.child_token();
-        let (entry_window, entry_gone) = (Arc::clone(&window), gone.clone());
-        let entry = Entry { inbox: Some(inbox), window: entry_window, gone: entry_gone, finished: false };
+        let aborted = self.closed.child_token();
+        let (entry_window, entry_aborted) = (Arc::clone(&window), aborted.clone());
+        let entry =
+            Entry { inbox: Some(inbox), window: entry_window, aborted: entry_aborted, finished: false };
         streams.insert(id, entry);
-        Ok(Stream::new((id, headers), receiver, (window, gone), self))
+        Ok(Stream::new((id, headers), receiver, (window, aborted), self))
     }
 }
 
-async fn read(mut from: impl AsyncRead + Unpin, shared: Arc<Shared>, offer: mpsc::Sender<Stream>) {
+async fn read(mut reader: impl AsyncRead + Unpin, shared: Arc<Shared>, new_streams: mpsc::Sender<Stream>) {
     let reading = async {
         let mut decoder = Decoder::new();
         loop {
             while let Some(frame) = decoder.next().map_err(io::Error::other)? {
-                take(frame, &shared, &offer).await;
+                handle_frame(frame, &shared, &new_streams).await;
             }
             let buffer = decoder.buffer();
-            buffer.reserve(READ);
-            let mut room = (&mut from).take(READ as u64);
-            if room.read_buf(buffer).await? == 0 {
+            buffer.reserve(READ_CHUNK_BYTES);
+            let mut limited = (&mut reader).take(READ_CHUNK_BYTES as u64);
+            if limited.read_buf(buffer).await? == 0 {
                 return Ok::<(), io::Error>(());
             }
         }
@@ -245,21 +246,21 @@ async fn read(mut from: impl AsyncRead + Unpin, shared: Arc<Shared>, offer: mpsc
 }
 
 /// Does what a frame says.
-async fn take(frame: Frame, shared: &Arc<Shared>, offer: &mpsc::Sender<Stream>) {
+async fn handle_frame(frame: Frame, shared: &Arc<Shared>, new_streams: &mpsc::Sender<Stream>) {
     match frame {
         Frame::SynStream { stream: id, headers, fin } => {
-            let refusal = match shared.begin(id, headers) {
-                Ok(stream) => match offer.send(stream).await {
+            let reset_frame = match shared.open_stream(id, headers) {
+                Ok(stream) => match new_streams.send(stream).await {
                     Ok(()) => None,
                     Err(refused) => {
-                        refused.0.refuse(reset::REFUSED_STREAM).await;
+                        refused.0.reject(reset::REFUSED_STREAM).await;
                         None
                     }
                 },
                 Err(status) => Some(Frame::Reset { stream: id, status }),
             };
-            if let Some(refusal) = refusal {
-                let _ = shared.send(refusal).await;
+            if let Some(reset_frame) = reset_frame {
+                let _ = shared.send(reset_frame).await;
             } else if fin {
                 shared.end_of_input(id);
             }
@@ -277,7 +278,7 @@ async fn take(frame: Frame, shared: &Arc<Shared>, offer: &mpsc::Sender<Stream>) 
             }
         }
         Frame::Headers { stream, fin: true, .. } => shared.end_of_input(stream),
-        Frame::Reset { stream, .. } => shared.forget(stream),
+        Frame::Reset { stream, .. } => shared.abort_stream(stream),
         Frame::Settings { initial_window: Some(size) } => shared.set_initial_window(size),
         Frame::WindowUpdate { stream, delta } => shared.open_window(stream, delta),
         // Even numbers are answers to pings of ours.
@@ -291,7 +292,7 @@ async fn take(frame: Frame, shared: &Arc<Shared>, offer: &mpsc::Sender<Stream>) 
     }
 }
 
-async fn write(mut to: impl AsyncWrite + Unpin, mut queued: mpsc::Receiver<Frame>, shared: Arc<Shared>) {
+async fn write(mut writer: impl AsyncWrite + Unpin, mut queued: mpsc::Receiver<Frame>, shared: Arc<Shared>) {
     let writing = async {
         let mut encoder = Encoder::new();
         let mut batch = Vec::new();
@@ -306,10 +307,10 @@ async fn write(mut to: impl AsyncWrite + Unpin, mut queued: mpsc::Receiver<Frame
                     next = queued.try_recv().ok();
                 }
             }
-            to.write_all(&batch).await?;
-            to.flush().await?;
+            writer.write_all(&batch).await?;
+            writer.flush().await?;
             if last {
-                return to.shutdown().await;
+                return writer.shutdown().await;
             }
         }
         Ok(())

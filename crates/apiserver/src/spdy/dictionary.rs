@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_the_one_that_streams_name() {
+    fn dictionary_matches_zlib_dictid() {
         // The id that stands in the header of every peer's zlib stream (RFC 1950, DICTID).
         let (mut low, mut high) = (1_u32, 0_u32);
         for byte in dictionary() {

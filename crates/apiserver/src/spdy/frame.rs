@@ -2,16 +2,16 @@
 
 use bytes::{Buf, Bytes, BytesMut};
 
-use super::headers::{Headers, Packer, Unpacker};
+use super::headers::{HeaderCompressor, HeaderDecompressor, Headers};
 
 /// The version in control frames; 3.1 says 3 as well.
 const VERSION: u16 = 3;
 /// Both kinds of frames begin with so many bytes.
-const HEAD: usize = 8;
+const HEADER_BYTES: usize = 8;
 /// The longest control frame: those of clients have some 100 bytes.
-const MAX_CONTROL: usize = 64 << 10;
+const MAX_CONTROL_BYTES: usize = 64 << 10;
 /// The longest data frame that can be written.
-const MAX_DATA: usize = (1 << 24) - 1;
+const MAX_DATA_BYTES: usize = (1 << 24) - 1;
 /// Numbers of streams have 31 bits.
 const STREAM_MASK: u32 = 0x7fff_ffff;
 const FIN: u8 = 1;
@@ -76,11 +76,11 @@ pub(super) enum Error {
 }
 
 /// Writes frames.
-pub(super) struct Encoder(Packer);
+pub(super) struct Encoder(HeaderCompressor);
 
 impl Encoder {
     pub(super) fn new() -> Self {
-        Self(Packer::new())
+        Self(HeaderCompressor::new())
     }
 
     /// Appends the bytes of a frame. Data must fit into one frame; see [`Frame::Data`].
@@ -90,7 +90,7 @@ impl Encoder {
         let pair = |a: &u32, b: &u32| [a.to_be_bytes(), b.to_be_bytes()].concat();
         let (kind, flags, body) = match frame {
             Frame::Data { stream, data, fin } => {
-                if data.len() > MAX_DATA {
+                if data.len() > MAX_DATA_BYTES {
                     return Err(Error::TooLong("a data frame"));
                 }
                 out.extend((stream & STREAM_MASK).to_be_bytes());
@@ -101,12 +101,12 @@ impl Encoder {
             Frame::SynStream { stream, headers, fin } => {
                 let mut body = pair(stream, &0);
                 body.extend([0, 0]);
-                body.extend(self.0.pack(headers)?);
+                body.extend(self.0.compress(headers)?);
                 (kind::SYN_STREAM, fin_flag(fin), body)
             }
             Frame::SynReply { stream, headers, fin } | Frame::Headers { stream, headers, fin } => {
                 let mut body = number(stream);
-                body.extend(self.0.pack(headers)?);
+                body.extend(self.0.compress(headers)?);
                 let reply = matches!(frame, Frame::SynReply { .. });
                 (if reply { kind::SYN_REPLY } else { kind::HEADERS }, fin_flag(fin), body)
             }
@@ -135,22 +135,22 @@ fn flags_and_length(flags: u8, length: usize) -> [u8; 4] {
 
 /// Reads frames.
 pub(super) struct Decoder {
-    unpacker: Unpacker,
+    decompressor: HeaderDecompressor,
     buffer: BytesMut,
     /// The data frame that is under way.
-    data: Option<Rest>,
+    data: Option<PartialData>,
 }
 
 /// What is still to come of a data frame.
-struct Rest {
+struct PartialData {
     stream: u32,
-    left: usize,
+    remaining: usize,
     fin: bool,
 }
 
 impl Decoder {
     pub(super) fn new() -> Self {
-        Self { unpacker: Unpacker::new(), buffer: BytesMut::new(), data: None }
+        Self { decompressor: HeaderDecompressor::new(), buffer: BytesMut::new(), data: None }
     }
 
     /// Where bytes are to be put that have come.
@@ -162,12 +162,12 @@ impl Decoder {
     pub(super) fn next(&mut self) -> Result<Option<Frame>, Error> {
         loop {
             if let Some(rest) = &mut self.data {
-                let size = rest.left.min(self.buffer.len());
-                if size == 0 && rest.left > 0 {
+                let size = rest.remaining.min(self.buffer.len());
+                if size == 0 && rest.remaining > 0 {
                     return Ok(None);
                 }
-                rest.left -= size;
-                let (stream, ended) = (rest.stream, rest.left == 0);
+                rest.remaining -= size;
+                let (stream, ended) = (rest.stream, rest.remaining == 0);
                 let fin = ended && rest.fin;
                 if ended {
                     self.data = None;
@@ -175,25 +175,25 @@ impl Decoder {
                 let data = self.buffer.split_to(size).freeze();
                 return Ok(Some(Frame::Data { stream, data, fin }));
             }
-            let Some(head) = self.buffer.first_chunk::<HEAD>() else { return Ok(None) };
+            let Some(head) = self.buffer.first_chunk::<HEADER_BYTES>() else { return Ok(None) };
             let (first, flags) = (u32::from_be_bytes([head[0], head[1], head[2], head[3]]), head[4]);
             let length = u32::from_be_bytes([0, head[5], head[6], head[7]]) as usize;
             if first & !STREAM_MASK == 0 {
-                self.buffer.advance(HEAD);
-                self.data = Some(Rest { stream: first, left: length, fin: flags & FIN != 0 });
+                self.buffer.advance(HEADER_BYTES);
+                self.data = Some(PartialData { stream: first, remaining: length, fin: flags & FIN != 0 });
                 continue;
             }
             let version = (first >> 16) as u16 & 0x7fff;
             if version != VERSION {
                 return Err(Error::Version(version));
             }
-            if length > MAX_CONTROL {
+            if length > MAX_CONTROL_BYTES {
                 return Err(Error::TooLong("a control frame"));
             }
-            if self.buffer.len() < HEAD + length {
+            if self.buffer.len() < HEADER_BYTES + length {
                 return Ok(None);
             }
-            self.buffer.advance(HEAD);
+            self.buffer.advance(HEADER_BYTES);
             let body = self.buffer.split_to(length);
             if let Some(frame) = self.control((first & 0xffff) as u16, flags & FIN != 0, &body)? {
                 return Ok(Some(frame));
@@ -203,25 +203,25 @@ impl Decoder {
 
     /// Reads a control frame; `None` for one that says nothing to us.
     fn control(&mut self, kind: u16, fin: bool, body: &[u8]) -> Result<Option<Frame>, Error> {
-        let number = |at: usize| {
-            let bytes = body.get(at..).and_then(|rest| rest.first_chunk());
+        let number = |offset: usize| {
+            let bytes = body.get(offset..).and_then(|rest| rest.first_chunk());
             bytes
                 .map(|bytes| u32::from_be_bytes(*bytes))
                 .ok_or(Error::Malformed("a control frame is cut off"))
         };
         let stream = || number(0).map(|n| n & STREAM_MASK);
-        let block = |at: usize| body.get(at..).ok_or(Error::Malformed("a control frame is cut off"));
+        let block = |offset: usize| body.get(offset..).ok_or(Error::Malformed("a control frame is cut off"));
         Ok(Some(match kind {
             kind::SYN_STREAM => {
-                let (stream, headers) = (stream()?, self.unpacker.unpack(block(10)?)?);
+                let (stream, headers) = (stream()?, self.decompressor.decompress(block(10)?)?);
                 Frame::SynStream { stream, headers, fin }
             }
             kind::SYN_REPLY => {
-                let (stream, headers) = (stream()?, self.unpacker.unpack(block(4)?)?);
+                let (stream, headers) = (stream()?, self.decompressor.decompress(block(4)?)?);
                 Frame::SynReply { stream, headers, fin }
             }
             kind::HEADERS => {
-                let (stream, headers) = (stream()?, self.unpacker.unpack(block(4)?)?);
+                let (stream, headers) = (stream()?, self.decompressor.decompress(block(4)?)?);
                 Frame::Headers { stream, headers, fin }
             }
             kind::RST_STREAM => Frame::Reset { stream: stream()?, status: number(4)? },

@@ -10,14 +10,14 @@ use super::frame::Error;
 pub(crate) type Headers = Vec<(String, String)>;
 
 /// The largest block, unpacked: those of kubectl have some 100 bytes.
-const MAX_BLOCK: usize = 64 << 10;
+const MAX_BLOCK_BYTES: usize = 64 << 10;
 /// Room for what is packed or unpacked next.
-const STEP: usize = 4 << 10;
+const BUFFER_STEP: usize = 4 << 10;
 
 /// Packs blocks, in the order that they are sent.
-pub(super) struct Packer(Compress);
+pub(super) struct HeaderCompressor(Compress);
 
-impl Packer {
+impl HeaderCompressor {
     pub(super) fn new() -> Self {
         let mut zlib = Compress::new(Compression::fast(), true);
         // It fails only once something has been packed.
@@ -25,90 +25,90 @@ impl Packer {
         Self(zlib)
     }
 
-    pub(super) fn pack(&mut self, headers: &Headers) -> Result<Vec<u8>, Error> {
+    pub(super) fn compress(&mut self, headers: &Headers) -> Result<Vec<u8>, Error> {
         let mut plain = Vec::new();
-        length(&mut plain, headers.len());
+        write_length(&mut plain, headers.len());
         for (name, value) in headers {
             for text in [name, value] {
-                length(&mut plain, text.len());
+                write_length(&mut plain, text.len());
                 plain.extend_from_slice(text.as_bytes());
             }
         }
-        let mut packed = Vec::with_capacity(STEP);
+        let mut compressed = Vec::with_capacity(BUFFER_STEP);
         let begin = self.0.total_in();
         loop {
-            let done = usize::try_from(self.0.total_in() - begin).unwrap_or(usize::MAX);
-            let rest = plain.get(done..).unwrap_or_default();
+            let consumed = usize::try_from(self.0.total_in() - begin).unwrap_or(usize::MAX);
+            let rest = plain.get(consumed..).unwrap_or_default();
             self.0
-                .compress_vec(rest, &mut packed, FlushCompress::Sync)
+                .compress_vec(rest, &mut compressed, FlushCompress::Sync)
                 .map_err(|_| Error::Malformed("a block of headers cannot be packed"))?;
             // Everything is out only when there was room left.
-            if packed.len() < packed.capacity() {
-                return Ok(packed);
+            if compressed.len() < compressed.capacity() {
+                return Ok(compressed);
             }
-            packed.reserve(STEP);
+            compressed.reserve(BUFFER_STEP);
         }
     }
 }
 
 /// Unpacks blocks, in the order that they come.
-pub(super) struct Unpacker(Decompress);
+pub(super) struct HeaderDecompressor(Decompress);
 
-impl Unpacker {
+impl HeaderDecompressor {
     pub(super) fn new() -> Self {
         Self(Decompress::new(true))
     }
 
-    pub(super) fn unpack(&mut self, packed: &[u8]) -> Result<Headers, Error> {
-        let broken = Error::Malformed("a block of headers is no zlib");
-        let mut plain = Vec::with_capacity(STEP);
+    pub(super) fn decompress(&mut self, compressed: &[u8]) -> Result<Headers, Error> {
+        let malformed = Error::Malformed("a block of headers is no zlib");
+        let mut plain = Vec::with_capacity(BUFFER_STEP);
         let begin = self.0.total_in();
         loop {
-            let done = usize::try_from(self.0.total_in() - begin).unwrap_or(usize::MAX);
-            let rest = packed.get(done..).unwrap_or_default();
+            let consumed = usize::try_from(self.0.total_in() - begin).unwrap_or(usize::MAX);
+            let rest = compressed.get(consumed..).unwrap_or_default();
             match self.0.decompress_vec(rest, &mut plain, FlushDecompress::Sync) {
                 Ok(_) => {}
                 Err(error) if error.needs_dictionary().is_some() => {
-                    self.0.set_dictionary(&dictionary()).map_err(|_| broken.clone())?;
+                    self.0.set_dictionary(&dictionary()).map_err(|_| malformed.clone())?;
                     continue;
                 }
-                Err(_) => return Err(broken),
+                Err(_) => return Err(malformed),
             }
-            if plain.len() > MAX_BLOCK {
+            if plain.len() > MAX_BLOCK_BYTES {
                 return Err(Error::TooLong("a block of headers"));
             }
             if plain.len() < plain.capacity() {
                 break;
             }
-            plain.reserve(STEP);
+            plain.reserve(BUFFER_STEP);
         }
         parse(&plain)
     }
 }
 
-fn length(out: &mut Vec<u8>, length: usize) {
+fn write_length(out: &mut Vec<u8>, length: usize) {
     out.extend(u32::try_from(length).unwrap_or(u32::MAX).to_be_bytes());
 }
 
 fn parse(mut block: &[u8]) -> Result<Headers, Error> {
-    let count = number(&mut block)?;
+    let count = read_u32(&mut block)?;
     let mut headers = Headers::new();
     for _ in 0..count {
-        let (name, value) = (text(&mut block)?, text(&mut block)?);
+        let (name, value) = (read_string(&mut block)?, read_string(&mut block)?);
         headers.push((name.to_ascii_lowercase(), value));
     }
     Ok(headers)
 }
 
-fn number(block: &mut &[u8]) -> Result<u32, Error> {
+fn read_u32(block: &mut &[u8]) -> Result<u32, Error> {
     let (number, rest) =
         block.split_first_chunk().ok_or(Error::Malformed("a block of headers is cut off"))?;
     *block = rest;
     Ok(u32::from_be_bytes(*number))
 }
 
-fn text(block: &mut &[u8]) -> Result<String, Error> {
-    let length = number(block)? as usize;
+fn read_string(block: &mut &[u8]) -> Result<String, Error> {
+    let length = read_u32(block)? as usize;
     let (text, rest) =
         block.split_at_checked(length).ok_or(Error::Malformed("a block of headers is cut off"))?;
     *block = rest;
@@ -124,9 +124,9 @@ mod tests {
     }
 
     #[test]
-    fn blocks_come_back_one_after_another() {
-        let (mut packer, mut unpacker) = (Packer::new(), Unpacker::new());
-        let long = "x".repeat(3 * STEP);
+    fn consecutive_blocks_round_trip() {
+        let (mut compressor, mut decompressor) = (HeaderCompressor::new(), HeaderDecompressor::new());
+        let long = "x".repeat(3 * BUFFER_STEP);
         let blocks = [
             headers(&[("streamtype", "error")]),
             headers(&[]),
@@ -134,25 +134,25 @@ mod tests {
             headers(&[("long", &long)]),
         ];
         for block in &blocks {
-            let packed = packer.pack(block).unwrap();
-            assert_eq!(&unpacker.unpack(&packed).unwrap(), block);
+            let compressed = compressor.compress(block).unwrap();
+            assert_eq!(&decompressor.decompress(&compressed).unwrap(), block);
         }
     }
 
     #[test]
-    fn a_block_that_unpacks_to_too_much_is_refused() {
-        let mut packer = Packer::new();
-        let bomb = packer.pack(&headers(&[("bomb", &"x".repeat(8 * MAX_BLOCK))])).unwrap();
-        assert!(bomb.len() < MAX_BLOCK);
-        assert_eq!(Unpacker::new().unpack(&bomb), Err(Error::TooLong("a block of headers")));
+    fn decompression_bomb_is_rejected() {
+        let mut compressor = HeaderCompressor::new();
+        let bomb = compressor.compress(&headers(&[("bomb", &"x".repeat(8 * MAX_BLOCK_BYTES))])).unwrap();
+        assert!(bomb.len() < MAX_BLOCK_BYTES);
+        assert_eq!(HeaderDecompressor::new().decompress(&bomb), Err(Error::TooLong("a block of headers")));
     }
 
     #[test]
-    fn lengths_that_lie_are_refused() {
-        let lies: [&[u8]; 4] =
+    fn invalid_lengths_are_rejected() {
+        let inputs: [&[u8]; 4] =
             [b"", b"\0\0\0\x01", b"\0\0\0\x01\xff\xff\xff\xffx", b"\xff\xff\xff\xff\0\0\0\x01a"];
-        for lie in lies {
-            assert!(parse(lie).is_err(), "{lie:?}");
+        for input in inputs {
+            assert!(parse(input).is_err(), "{input:?}");
         }
     }
 }

@@ -13,23 +13,23 @@ use super::frame::{Frame, reset};
 use super::headers::Headers;
 
 /// Our window is opened when so much has been taken: half of what a stream begins with.
-const WINDOW_STEP: u32 = 32 << 10;
+const WINDOW_UPDATE_THRESHOLD: u32 = 32 << 10;
 /// How much data goes in one frame.
-const PIECE: usize = 32 << 10;
+const MAX_FRAME_BYTES: usize = 32 << 10;
 
 /// How much the other side still takes of a stream.
 pub(super) struct Window {
-    left: AtomicI64,
+    available: AtomicI64,
     opened: Notify,
 }
 
 impl Window {
     pub(super) fn new(size: i64) -> Self {
-        Self { left: AtomicI64::new(size), opened: Notify::new() }
+        Self { available: AtomicI64::new(size), opened: Notify::new() }
     }
 
     pub(super) fn open(&self, delta: i64) {
-        self.left.fetch_add(delta, Ordering::AcqRel);
+        self.available.fetch_add(delta, Ordering::AcqRel);
         self.opened.notify_waiters();
     }
 
@@ -39,10 +39,10 @@ impl Window {
             let opened = self.opened.notified();
             tokio::pin!(opened);
             opened.as_mut().enable();
-            let left = self.left.load(Ordering::Acquire);
-            match usize::try_from(left) {
-                _ if !shared.peer_has_windows() => return PIECE,
-                Ok(left @ 1..) => return left.min(PIECE),
+            let available = self.available.load(Ordering::Acquire);
+            match usize::try_from(available) {
+                _ if !shared.peer_uses_flow_control() => return MAX_FRAME_BYTES,
+                Ok(available @ 1..) => return available.min(MAX_FRAME_BYTES),
                 _ => opened.await,
             }
         }
@@ -62,7 +62,7 @@ pub(crate) struct Reader {
     id: u32,
     inbox: mpsc::Receiver<Bytes>,
     shared: Arc<Shared>,
-    taken: u32,
+    consumed: u32,
 }
 
 /// What the client gets. Dropped before its end was said, it resets the stream.
@@ -70,7 +70,7 @@ pub(crate) struct Writer {
     id: u32,
     shared: Arc<Shared>,
     window: Arc<Window>,
-    gone: CancellationToken,
+    aborted: CancellationToken,
     finished: bool,
 }
 
@@ -78,11 +78,11 @@ impl Stream {
     pub(super) fn new(
         (id, headers): (u32, Headers),
         inbox: mpsc::Receiver<Bytes>,
-        (window, gone): (Arc<Window>, CancellationToken),
+        (window, aborted): (Arc<Window>, CancellationToken),
         shared: &Arc<Shared>,
     ) -> Self {
-        let reader = Reader { id, inbox, shared: Arc::clone(shared), taken: 0 };
-        let writer = Writer { id, shared: Arc::clone(shared), window, gone, finished: false };
+        let reader = Reader { id, inbox, shared: Arc::clone(shared), consumed: 0 };
+        let writer = Writer { id, shared: Arc::clone(shared), window, aborted, finished: false };
         Self { id, headers, reader, writer }
     }
 
@@ -93,7 +93,7 @@ impl Stream {
 
     /// A header of it (names in lower case), or nothing.
     pub(crate) fn header(&self, name: &str) -> &str {
-        self.headers.iter().find(|(held, _)| held == name).map_or("", |(_, value)| value)
+        self.headers.iter().find(|(key, _)| key == name).map_or("", |(_, value)| value)
     }
 
     /// Tells the client that its stream is welcome, and begins to use it.
@@ -103,10 +103,10 @@ impl Stream {
     }
 
     /// Turns it down.
-    pub(crate) async fn refuse(mut self, status: u32) {
+    pub(crate) async fn reject(mut self, status: u32) {
         self.writer.finished = true;
         let (id, shared) = (self.id, Arc::clone(self.shared()));
-        shared.forget(id);
+        shared.abort_stream(id);
         let _ = shared.send(Frame::Reset { stream: id, status }).await;
     }
 
@@ -119,9 +119,9 @@ impl Reader {
     /// The next bytes; `None` at the end, however it came.
     pub(crate) async fn read(&mut self) -> Option<Bytes> {
         let bytes = self.inbox.recv().await?;
-        self.taken = self.taken.saturating_add(u32::try_from(bytes.len()).unwrap_or(u32::MAX));
-        if self.taken >= WINDOW_STEP {
-            let delta = std::mem::take(&mut self.taken);
+        self.consumed = self.consumed.saturating_add(u32::try_from(bytes.len()).unwrap_or(u32::MAX));
+        if self.consumed >= WINDOW_UPDATE_THRESHOLD {
+            let delta = std::mem::take(&mut self.consumed);
             // On a connection that is gone there is nothing to open.
             let _ = self.shared.send(Frame::WindowUpdate { stream: self.id, delta }).await;
         }
@@ -136,16 +136,16 @@ impl Writer {
     /// When the stream or the connection is gone.
     pub(crate) async fn write(&mut self, mut data: Bytes) -> io::Result<()> {
         while !data.is_empty() {
-            let gone = self.gone.clone();
+            let aborted = self.aborted.clone();
             let sent = async {
-                let most = self.window.wait(&self.shared).await;
-                let piece = data.split_to(data.len().min(most));
-                self.window.left.fetch_sub(piece.len() as i64, Ordering::AcqRel);
-                self.shared.send(Frame::Data { stream: self.id, data: piece, fin: false }).await
+                let max_len = self.window.wait(&self.shared).await;
+                let chunk = data.split_to(data.len().min(max_len));
+                self.window.available.fetch_sub(chunk.len() as i64, Ordering::AcqRel);
+                self.shared.send(Frame::Data { stream: self.id, data: chunk, fin: false }).await
             };
             tokio::select! {
                 biased;
-                () = gone.cancelled() => return Err(io::ErrorKind::ConnectionReset.into()),
+                () = aborted.cancelled() => return Err(io::ErrorKind::ConnectionReset.into()),
                 sent = sent => sent?,
             }
         }
@@ -153,8 +153,8 @@ impl Writer {
     }
 
     /// Resolves when the client has reset the stream, or the connection is gone.
-    pub(crate) fn gone(&self) -> impl Future<Output = ()> + Send + use<> {
-        self.gone.clone().cancelled_owned()
+    pub(crate) fn aborted(&self) -> impl Future<Output = ()> + Send + use<> {
+        self.aborted.clone().cancelled_owned()
     }
 
     /// Says that there is no more.
@@ -168,7 +168,7 @@ impl Writer {
 impl Drop for Writer {
     fn drop(&mut self) {
         if !self.finished {
-            self.shared.forget(self.id);
+            self.shared.abort_stream(self.id);
             // With a full queue the client hears of it at the connection's end.
             self.shared.try_send(Frame::Reset { stream: self.id, status: reset::CANCEL });
         }

@@ -49,17 +49,17 @@ fn encoded(frames: &[Frame]) -> Vec<u8> {
 }
 
 /// Pieces of one data frame make one again.
-fn joined(frames: Vec<Frame>) -> Vec<Frame> {
+fn merge_data_frames(frames: Vec<Frame>) -> Vec<Frame> {
     let mut all: Vec<Frame> = Vec::new();
     let mut open = false;
     for frame in frames {
         match (all.last_mut(), frame) {
             (
-                Some(Frame::Data { data: held, fin: false, stream: held_stream }),
+                Some(Frame::Data { data: previous, fin: false, stream: previous_stream }),
                 Frame::Data { data, fin, stream },
-            ) if open && *held_stream == stream => {
+            ) if open && *previous_stream == stream => {
                 let fin_now = fin;
-                *held = [held.as_ref(), data.as_ref()].concat().into();
+                *previous = [previous.as_ref(), data.as_ref()].concat().into();
                 if let Some(Frame::Data { fin, .. }) = all.last_mut() {
                     *fin = fin_now;
                 }
@@ -91,7 +91,7 @@ proptest! {
                 break;
             }
         }
-        prop_assert_eq!(joined(seen), joined(frames));
+        prop_assert_eq!(merge_data_frames(seen), merge_data_frames(frames));
         prop_assert!(decoder.buffer().is_empty());
     }
 
@@ -112,7 +112,7 @@ proptest! {
 }
 
 #[test]
-fn a_control_frame_that_is_too_long_is_refused_before_it_is_waited_for() {
+fn oversized_control_frame_is_rejected_from_its_header() {
     let mut decoder = Decoder::new();
     decoder.buffer().extend_from_slice(&[0x80, 3, 0, 1, 0, 0xff, 0xff, 0xff]);
     assert!(decoder.next().is_err());
@@ -130,8 +130,11 @@ struct Client {
 
 impl Client {
     fn connect() -> (Self, Connection) {
-        let (ours, theirs) = tokio::io::duplex(8 << 10);
-        (Self { io: ours, encoder: Encoder::new(), decoder: Decoder::new() }, Connection::serve(theirs))
+        let (client_io, server_io) = tokio::io::duplex(8 << 10);
+        (
+            Self { io: client_io, encoder: Encoder::new(), decoder: Decoder::new() },
+            Connection::serve(server_io),
+        )
     }
 
     async fn send(&mut self, frame: Frame) {
@@ -161,11 +164,11 @@ impl Client {
     }
 
     /// All bytes up to the end of the stream.
-    async fn read_all(&mut self, wanted: u32) -> usize {
+    async fn read_all(&mut self, stream_id: u32) -> usize {
         let mut count = 0;
         loop {
             match self.next().await.unwrap() {
-                Frame::Data { stream, data, fin } if stream == wanted => {
+                Frame::Data { stream, data, fin } if stream == stream_id => {
                     count += data.len();
                     if fin {
                         return count;
@@ -179,7 +182,7 @@ impl Client {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stream_carries_bytes_both_ways_and_ends_in_each_by_itself() {
+async fn stream_is_bidirectional_with_half_close() {
     let (mut client, mut connection) = Client::connect();
     client.open(1).await;
     client.data(1, b"hello", true).await;
@@ -204,7 +207,7 @@ async fn a_stream_carries_bytes_both_ways_and_ends_in_each_by_itself() {
 }
 
 #[tokio::test]
-async fn pings_are_answered_and_strange_streams_reset() {
+async fn pings_are_echoed_and_invalid_streams_reset() {
     let (mut client, mut connection) = Client::connect();
     client.send(Frame::Ping(7)).await;
     assert_eq!(client.next().await, Some(Frame::Ping(7)));
@@ -220,7 +223,7 @@ async fn pings_are_answered_and_strange_streams_reset() {
 }
 
 #[tokio::test]
-async fn a_peer_without_windows_is_sent_more_than_a_window() {
+async fn window_is_ignored_for_peer_without_flow_control() {
     let (mut client, mut connection) = Client::connect();
     client.open(1).await;
     let (_reader, mut writer) = connection.next_stream().await.unwrap().accept().await.unwrap();
@@ -234,7 +237,7 @@ async fn a_peer_without_windows_is_sent_more_than_a_window() {
 }
 
 #[tokio::test]
-async fn a_peer_with_windows_gets_no_more_than_it_takes() {
+async fn peer_window_is_respected() {
     let (mut client, mut connection) = Client::connect();
     client.send(Frame::Settings { initial_window: Some(10) }).await;
     client.open(1).await;
@@ -261,33 +264,33 @@ async fn a_reset_ends_reading_and_writing() {
     let (mut reader, mut writer) = connection.next_stream().await.unwrap().accept().await.unwrap();
     client.send(Frame::Reset { stream: 1, status: reset::CANCEL }).await;
     assert_eq!(reader.read().await, None);
-    writer.gone().await;
+    writer.aborted().await;
     assert!(writer.write(Bytes::from_static(b"x")).await.is_err());
 }
 
 #[tokio::test]
-async fn a_client_that_leaves_ends_everything() {
+async fn client_disconnect_closes_all_streams() {
     let (mut client, mut connection) = Client::connect();
     client.open(1).await;
     let (mut reader, writer) = connection.next_stream().await.unwrap().accept().await.unwrap();
     drop(client);
     assert_eq!(reader.read().await, None);
-    writer.gone().await;
+    writer.aborted().await;
     assert!(connection.next_stream().await.is_none());
     connection.closed().await;
 }
 
 #[tokio::test]
-async fn what_is_taken_opens_our_window() {
+async fn reading_sends_window_update() {
     let (mut client, mut connection) = Client::connect();
     client.open(1).await;
     let (mut reader, _writer) = connection.next_stream().await.unwrap().accept().await.unwrap();
     assert!(matches!(client.next().await, Some(Frame::SynReply { .. })));
     client.data(1, &[0; 40 << 10], true).await;
-    let mut taken = 0;
+    let mut consumed = 0;
     while let Some(bytes) = reader.read().await {
-        taken += bytes.len();
+        consumed += bytes.len();
     }
-    assert_eq!(taken, 40 << 10);
+    assert_eq!(consumed, 40 << 10);
     assert!(matches!(client.next().await, Some(Frame::WindowUpdate { stream: 1, delta: 32_768..=40_960 })));
 }

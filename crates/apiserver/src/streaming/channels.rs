@@ -11,37 +11,37 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use super::pieces::{Channel, Coding, Pieces, copy, give};
+use super::chunks::{Channel, ChannelEncoding, Pieces, copy, give};
 use super::port_forward::Target;
 use super::stall::while_connected;
 use super::upgrade::Io;
-use super::websocket::{CLOSE, QUEUE, goodbye, next_message, ping, socket, write_queued};
+use super::websocket::{CLOSE, MAX_QUEUED_MESSAGES, close_message, next_message, ping, socket, write_queued};
 use crate::spdy::CLOSE_TIMEOUT;
 
 /// Messages of the client that wait for the pod to take them.
-const WAITING: usize = 16;
+const MAX_PENDING_MESSAGES: usize = 16;
 
 /// Connects each port and carries its bytes until the pod has closed all of them, or the client leaves.
 pub(super) async fn serve(io: Io, protocol: &str, ports: Vec<u16>, target: Arc<Target>) {
-    let coding = Coding::of(protocol);
+    let encoding = ChannelEncoding::for_protocol(protocol);
     let (sink, mut stream) = socket(io).await.split();
-    let (queue, queued) = mpsc::channel(QUEUE);
+    let (queue, queued) = mpsc::channel(MAX_QUEUED_MESSAGES);
     let mut inputs = Vec::new();
     let mut forwards = JoinSet::new();
     for (index, port) in (0_u8..).step_by(2).zip(ports) {
-        let (input, inbox) = mpsc::channel(WAITING);
+        let (input, inbox) = mpsc::channel(MAX_PENDING_MESSAGES);
         inputs.push(Some(input));
-        let channel = Channel { number: index, coding, queue: queue.clone() };
+        let channel = Channel { number: index, encoding, queue: queue.clone() };
         forwards.spawn(forward(channel, port, inbox, Arc::clone(&target)));
     }
     let pings = queue.clone();
     let ending = async move {
         while forwards.join_next().await.is_some() {}
-        let _ = queue.send(goodbye()).await;
+        let _ = queue.send(close_message()).await;
     };
     let reading = async {
         while let Some(data) = next_message(&mut stream).await {
-            match coding.read(&data) {
+            match encoding.decode(&data) {
                 // Only those who speak v5 can say that they have no more.
                 Some((CLOSE, closed)) if closed.len() == 1 => {
                     drop(input_of(&mut inputs, closed[0]).and_then(Option::take));
@@ -78,14 +78,14 @@ fn input_of(
 }
 
 async fn forward(mut data: Channel, port: u16, inbox: mpsc::Receiver<Bytes>, target: Arc<Target>) {
-    let mut error = Channel { number: data.number + 1, coding: data.coding, queue: data.queue.clone() };
+    let mut error = Channel { number: data.number + 1, encoding: data.encoding, queue: data.queue.clone() };
     for channel in [&mut data, &mut error] {
         let _ = channel.put(Bytes::copy_from_slice(&port.to_le_bytes())).await;
     }
     let pod = match (target.connect)(port).await {
         Ok(pod) => pod,
-        Err(refusal) => {
-            let _ = error.put(target.failure(port, &refusal).into()).await;
+        Err(connect_error) => {
+            let _ = error.put(target.error_message(port, &connect_error).into()).await;
             return;
         }
     };
@@ -93,7 +93,7 @@ async fn forward(mut data: Channel, port: u16, inbox: mpsc::Receiver<Bytes>, tar
     let sending = copy_to_pod(inbox, to);
     let receiving = async {
         if let Err(failure) = copy(from, &mut data, &CancellationToken::new()).await {
-            let _ = error.put(target.failure(port, &failure).into()).await;
+            let _ = error.put(target.error_message(port, &failure).into()).await;
         }
     };
     tokio::pin!(sending);

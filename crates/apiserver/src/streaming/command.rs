@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 use super::outcome;
 use super::upgrade::Upgrade;
 use super::{spdy_command, websocket};
-use crate::exchange::respond::Answer;
+use crate::endpoints::respond::ApiResponse;
 use crate::node_streams::{ExecSession, StreamOptions};
 
 /// Grants the upgrade; once the connection is ours, begins the session and carries it.
@@ -17,10 +17,10 @@ pub(crate) fn command(
     streams: StreamOptions,
     session: impl Future<Output = Result<ExecSession, Status>> + Send + 'static,
     shutdown: CancellationToken,
-) -> Answer {
-    let session = async { session.await.unwrap_or_else(outcome::refused) };
+) -> ApiResponse {
+    let session = async { session.await.unwrap_or_else(outcome::failed_session) };
     let (is_spdy, protocol) = (upgrade.is_spdy(), upgrade.protocol());
-    upgrade.grant(shutdown, async move |io| {
+    upgrade.accept(shutdown, async move |io| {
         if is_spdy {
             spdy_command::serve(io, protocol, streams, session).await;
         } else {

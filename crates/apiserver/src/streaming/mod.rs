@@ -2,9 +2,9 @@
 //! messages or as SPDY streams.
 
 mod channels;
+mod chunks;
 mod command;
 mod outcome;
-mod pieces;
 mod port_forward;
 mod spdy_command;
 pub(crate) mod stall;

@@ -19,7 +19,7 @@ pub(super) fn status(outcome: &Result<i32, Status>) -> Value {
 }
 
 /// The same for clients from before `v4.channel.k8s.io`: a sentence, and nothing for a success.
-pub(super) fn sentence(outcome: &Result<i32, Status>) -> String {
+pub(super) fn legacy_message(outcome: &Result<i32, Status>) -> String {
     match outcome {
         Ok(0) => String::new(),
         _ => status(outcome)["message"].as_str().unwrap_or_default().to_owned(),
@@ -27,7 +27,7 @@ pub(super) fn sentence(outcome: &Result<i32, Status>) -> String {
 }
 
 /// A session that ends at once with the refusal.
-pub(super) fn refused(status: Status) -> ExecSession {
+pub(super) fn failed_session(status: Status) -> ExecSession {
     let exit = std::future::ready(Err(status)).boxed();
     ExecSession { stdin: None, stdout: None, stderr: None, resize: None, exit }
 }
@@ -35,8 +35,8 @@ pub(super) fn refused(status: Status) -> ExecSession {
 /// Reads a terminal's size as clients write it.
 pub(super) fn terminal_size(json: &[u8]) -> Option<TerminalSize> {
     let size: Value = serde_json::from_slice(json).ok()?;
-    let side = |name: &str| u16::try_from(size[name].as_u64()?).ok();
-    Some(TerminalSize { width: side("Width")?, height: side("Height")? })
+    let dimension = |name: &str| u16::try_from(size[name].as_u64()?).ok();
+    Some(TerminalSize { width: dimension("Width")?, height: dimension("Height")? })
 }
 
 #[cfg(test)]
@@ -44,18 +44,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_exit_code_travels_as_a_cause() {
+    fn exit_code_is_reported_as_status_cause() {
         assert_eq!(status(&Ok(0))["status"], "Success");
         let failed = status(&Ok(137));
         assert_eq!(failed["reason"], "NonZeroExitCode");
         assert_eq!(failed["details"]["causes"][0], json!({"reason": "ExitCode", "message": "137"}));
-        let refused = status(&Err(Status::internal("no such container")));
-        assert_eq!(refused["status"], "Failure");
-        assert_eq!((sentence(&Ok(0)).as_str(), sentence(&Ok(3)).ends_with("exit status 3")), ("", true));
+        let rejected = status(&Err(Status::internal("no such container")));
+        assert_eq!(rejected["status"], "Failure");
+        assert_eq!(
+            (legacy_message(&Ok(0)).as_str(), legacy_message(&Ok(3)).ends_with("exit status 3")),
+            ("", true)
+        );
     }
 
     #[test]
-    fn sizes_are_read_as_clients_write_them() {
+    fn terminal_size_is_parsed() {
         let size = terminal_size(br#"{"Width":80,"Height":24}"#);
         assert_eq!(size, Some(TerminalSize { width: 80, height: 24 }));
         assert_eq!(terminal_size(br#"{"Width":-1,"Height":24}"#), None);

@@ -12,10 +12,10 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::pieces::{copy, give};
+use super::chunks::{copy, give};
 use super::upgrade::Upgrade;
 use super::{channels, tunnel};
-use crate::exchange::respond::Answer;
+use crate::endpoints::respond::ApiResponse;
 use crate::node_streams::PodConnection;
 use crate::spdy::{Connection, Reader, Stream, Writer, reset};
 
@@ -34,7 +34,7 @@ pub(crate) struct Target {
 
 impl Target {
     /// What the client is told of a connection that fails.
-    pub(super) fn failure(&self, port: u16, error: &io::Error) -> String {
+    pub(super) fn error_message(&self, port: u16, error: &io::Error) -> String {
         let Self { pod, uid, .. } = self;
         format!("error forwarding port {port} to pod {pod}, uid {uid}: {error}")
     }
@@ -46,15 +46,15 @@ pub(crate) fn port_forward(
     ports: Vec<u16>,
     target: Target,
     shutdown: CancellationToken,
-) -> Answer {
+) -> ApiResponse {
     let (is_spdy, protocol) = (upgrade.is_spdy(), upgrade.protocol());
-    upgrade.grant(shutdown, async move |io| {
+    upgrade.accept(shutdown, async move |io| {
         let target = Arc::new(target);
         if is_spdy {
             serve(Connection::serve(io), target).await;
         } else if protocol.starts_with("SPDY/3.1+") {
-            let (near, far) = tunnel::ends();
-            tokio::join!(tunnel::carry(io, far), serve(Connection::serve(near), target));
+            let (spdy_end, socket_end) = tunnel::pipe();
+            tokio::join!(tunnel::relay(io, socket_end), serve(Connection::serve(spdy_end), target));
         } else {
             channels::serve(io, protocol, ports, target).await;
         }
@@ -63,13 +63,13 @@ pub(crate) fn port_forward(
 
 /// What a client has opened of a pair.
 #[derive(Default)]
-struct Pair {
+struct StreamPair {
     data: Option<(Reader, Writer)>,
     error: Option<(Reader, Writer)>,
 }
 
 async fn serve(mut connection: Connection, target: Arc<Target>) {
-    let mut pairs: HashMap<String, (Instant, Pair)> = HashMap::new();
+    let mut pairs: HashMap<String, (Instant, StreamPair)> = HashMap::new();
     let mut forwards = JoinSet::new();
     loop {
         let oldest = pairs.values().map(|(since, _)| *since).min();
@@ -82,7 +82,7 @@ async fn serve(mut connection: Connection, target: Arc<Target>) {
         tokio::select! {
             stream = connection.next_stream() => match stream {
                 Some(stream) => {
-                    if let Some((port, pair)) = add(&mut pairs, stream).await {
+                    if let Some((port, pair)) = accept_stream(&mut pairs, stream).await {
                         forwards.spawn(forward(port, pair, Arc::clone(&target)));
                     }
                 }
@@ -97,28 +97,31 @@ async fn serve(mut connection: Connection, target: Arc<Target>) {
 }
 
 /// Takes a stream in; the pair and its port when it is now complete.
-async fn add(pairs: &mut HashMap<String, (Instant, Pair)>, stream: Stream) -> Option<(u16, Pair)> {
+async fn accept_stream(
+    pairs: &mut HashMap<String, (Instant, StreamPair)>,
+    stream: Stream,
+) -> Option<(u16, StreamPair)> {
     let port = stream.header("port").parse::<u16>().ok().filter(|port| *port > 0);
     let is_data = match stream.header("streamtype") {
         "data" => true,
         "error" => false,
         _ => {
-            stream.refuse(reset::PROTOCOL_ERROR).await;
+            stream.reject(reset::PROTOCOL_ERROR).await;
             return None;
         }
     };
     let id = match stream.header("requestid") {
         // Clients from before request ids open the error stream first, and the data stream next.
         "" => stream.id().wrapping_sub(if is_data { 2 } else { 0 }).to_string(),
-        named => named.to_owned(),
+        request_id => request_id.to_owned(),
     };
-    let held = pairs.get(&id).map(|(_, pair)| if is_data { &pair.data } else { &pair.error });
-    let Some(port) = port.filter(|_| !held.is_some_and(Option::is_some)) else {
-        stream.refuse(reset::PROTOCOL_ERROR).await;
+    let existing = pairs.get(&id).map(|(_, pair)| if is_data { &pair.data } else { &pair.error });
+    let Some(port) = port.filter(|_| !existing.is_some_and(Option::is_some)) else {
+        stream.reject(reset::PROTOCOL_ERROR).await;
         return None;
     };
     let accepted = stream.accept().await.ok()?;
-    let (_, pair) = pairs.entry(id.clone()).or_insert_with(|| (Instant::now(), Pair::default()));
+    let (_, pair) = pairs.entry(id.clone()).or_insert_with(|| (Instant::now(), StreamPair::default()));
     *(if is_data { &mut pair.data } else { &mut pair.error }) = Some(accepted);
     if pair.data.is_none() || pair.error.is_none() {
         return None;
@@ -127,12 +130,12 @@ async fn add(pairs: &mut HashMap<String, (Instant, Pair)>, stream: Stream) -> Op
 }
 
 /// One forwarded connection, from its beginning to its end.
-async fn forward(port: u16, pair: Pair, target: Arc<Target>) {
+async fn forward(port: u16, pair: StreamPair, target: Arc<Target>) {
     let (Some((from, mut to)), Some((_, mut error))) = (pair.data, pair.error) else { return };
     let pod = match (target.connect)(port).await {
         Ok(pod) => pod,
-        Err(refusal) => {
-            let _ = error.write(target.failure(port, &refusal).into()).await;
+        Err(connect_error) => {
+            let _ = error.write(target.error_message(port, &connect_error).into()).await;
             error.finish().await;
             return to.finish().await;
         }
@@ -140,13 +143,13 @@ async fn forward(port: u16, pair: Pair, target: Arc<Target>) {
     let (from_pod, to_pod) = tokio::io::split(pod);
     let sending = copy_to_pod(from, to_pod);
     let receiving = async {
-        let (gone, open) = (to.gone(), CancellationToken::new());
+        let (aborted, open) = (to.aborted(), CancellationToken::new());
         let copied = tokio::select! {
-            () = gone => return,
+            () = aborted => return,
             copied = copy(from_pod, &mut to, &open) => copied,
         };
         if let Err(failure) = copied {
-            let _ = error.write(target.failure(port, &failure).into()).await;
+            let _ = error.write(target.error_message(port, &failure).into()).await;
         }
         // Some clients wait for the end of the errors before they close their own side.
         error.finish().await;

@@ -9,20 +9,20 @@ use bytes::BytesMut;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
+use super::chunks::{copy, give};
 use super::outcome;
-use super::pieces::{copy, give};
 use super::upgrade::Io;
 use crate::node_streams::{ExecSession, Input, Output, StreamOptions, TerminalSize};
 use crate::spdy::{Connection, Reader, Writer, reset};
 
 /// Before it there was no stream for sizes.
-const RESIZE_SINCE: [&str; 2] = ["v4.channel.k8s.io", "v3.channel.k8s.io"];
+const RESIZE_PROTOCOLS: [&str; 2] = ["v4.channel.k8s.io", "v3.channel.k8s.io"];
 /// Before it the error stream had a sentence.
-const STATUS_SINCE: &str = "v4.channel.k8s.io";
+const STATUS_PROTOCOL: &str = "v4.channel.k8s.io";
 /// How long a client may take to open its streams (upstream: `DefaultStreamCreationTimeout`).
 const CREATION_TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest size of a terminal.
-const MAX_SIZE: usize = 1 << 10;
+const MAX_RESIZE_BYTES: usize = 1 << 10;
 
 /// The client's streams, by their type.
 type Streams = BTreeMap<&'static str, (Reader, Writer)>;
@@ -35,15 +35,16 @@ pub(super) async fn serve(
     session: impl Future<Output = ExecSession>,
 ) {
     let mut connection = Connection::serve(io);
-    let wanted = wanted(protocol, options);
-    let mut streams = match tokio::time::timeout(CREATION_TIMEOUT, collect(&mut connection, &wanted)).await {
-        Ok(Some(streams)) => streams,
-        Ok(None) => return,
-        Err(_) => {
-            tracing::debug!("a client did not open its streams in time");
-            return connection.close().await;
-        }
-    };
+    let expected = expected_streams(protocol, options);
+    let mut streams =
+        match tokio::time::timeout(CREATION_TIMEOUT, accept_streams(&mut connection, &expected)).await {
+            Ok(Some(streams)) => streams,
+            Ok(None) => return,
+            Err(_) => {
+                tracing::debug!("a client did not open its streams in time");
+                return connection.close().await;
+            }
+        };
     connection.refuse_streams();
     let ExecSession { stdin, stdout, stderr, resize, exit } = session.await;
     let mut take = |name: &str| streams.remove(name).unzip();
@@ -62,13 +63,13 @@ pub(super) async fn serve(
         let outcome = exit.await;
         end.cancel();
         let _ = copying.await;
-        let said = if protocol == STATUS_SINCE {
+        let message = if protocol == STATUS_PROTOCOL {
             outcome::status(&outcome).to_string()
         } else {
-            outcome::sentence(&outcome)
+            outcome::legacy_message(&outcome)
         };
         if let Some(mut error) = error {
-            let _ = error.write(said.into()).await;
+            let _ = error.write(message.into()).await;
             error.finish().await;
         }
         // Clients read their input's stream too, to hear of its end.
@@ -76,11 +77,11 @@ pub(super) async fn serve(
             end.finish().await;
         }
     };
-    let left = tokio::select! {
+    let disconnected = tokio::select! {
         () = connection.closed() => true,
         () = ending => false,
     };
-    if !left {
+    if !disconnected {
         connection.close().await;
     }
     abort_reading.abort();
@@ -88,24 +89,24 @@ pub(super) async fn serve(
 }
 
 /// The types of the streams that the client is to open.
-fn wanted(protocol: &str, options: StreamOptions) -> Vec<&'static str> {
+fn expected_streams(protocol: &str, options: StreamOptions) -> Vec<&'static str> {
     let StreamOptions { stdin, stdout, stderr, tty } = options;
-    let resize = tty && RESIZE_SINCE.contains(&protocol);
+    let resize = tty && RESIZE_PROTOCOLS.contains(&protocol);
     let all = [("error", true), ("stdin", stdin), ("stdout", stdout), ("stderr", stderr), ("resize", resize)];
-    all.into_iter().filter(|(_, wanted)| *wanted).map(|(name, _)| name).collect()
+    all.into_iter().filter(|(_, expected)| *expected).map(|(name, _)| name).collect()
 }
 
 /// Waits for all of them; `None` when the client leaves before.
-async fn collect(connection: &mut Connection, wanted: &[&'static str]) -> Option<Streams> {
+async fn accept_streams(connection: &mut Connection, expected: &[&'static str]) -> Option<Streams> {
     let mut streams = Streams::new();
-    while streams.len() < wanted.len() {
+    while streams.len() < expected.len() {
         let stream = connection.next_stream().await?;
-        let name = wanted.iter().find(|name| **name == stream.header("streamtype"));
+        let name = expected.iter().find(|name| **name == stream.header("streamtype"));
         match name {
             Some(name) if !streams.contains_key(name) => {
                 streams.insert(name, stream.accept().await.ok()?);
             }
-            _ => stream.refuse(reset::PROTOCOL_ERROR).await,
+            _ => stream.reject(reset::PROTOCOL_ERROR).await,
         }
     }
     Some(streams)
@@ -135,7 +136,7 @@ async fn read_sizes(from: Option<Reader>, resize: Option<mpsc::Sender<TerminalSi
                 let _ = resize.send(size).await;
             }
         }
-        if text.len() > MAX_SIZE {
+        if text.len() > MAX_RESIZE_BYTES {
             return;
         }
     }

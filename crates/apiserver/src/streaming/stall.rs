@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 /// How long input is blocked before the first ping.
-const STALL: Duration = Duration::from_secs(5);
+const FIRST_PING_DELAY: Duration = Duration::from_secs(5);
 const PING_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Awaits `delivery`, and calls `ping` while it is stalled. Returns `None` once `ping` returns false.
@@ -14,7 +14,7 @@ pub(crate) async fn while_connected<T>(
     ping: impl Fn() -> bool,
 ) -> Option<T> {
     tokio::pin!(delivery);
-    let mut wait = STALL;
+    let mut wait = FIRST_PING_DELAY;
     loop {
         match tokio::time::timeout(wait, &mut delivery).await {
             Ok(delivered) => return Some(delivered),

@@ -6,13 +6,13 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio_tungstenite::tungstenite::Message;
 
 use super::upgrade::Io;
-use super::websocket::{goodbye, next_message, socket};
+use super::websocket::{close_message, next_message, socket};
 
 /// How much travels in one message, and waits in each direction.
-const PIECE: usize = 32 << 10;
+const CHUNK_BYTES: usize = 32 << 10;
 
 /// Carries the bytes of `inner` until both directions have ended. Its other end is what to talk to.
-pub(super) async fn carry(io: Io, inner: DuplexStream) {
+pub(super) async fn relay(io: Io, inner: DuplexStream) {
     let (mut sink, mut stream) = socket(io).await.split();
     let (mut from, mut to) = tokio::io::split(inner);
     let incoming = async {
@@ -25,17 +25,17 @@ pub(super) async fn carry(io: Io, inner: DuplexStream) {
         Ok(())
     };
     let outgoing = async {
-        let mut piece = vec![0; PIECE];
-        while let Ok(count @ 1..) = from.read(&mut piece).await {
-            sink.send(Message::binary(piece[..count].to_vec())).await?;
+        let mut chunk = vec![0; CHUNK_BYTES];
+        while let Ok(count @ 1..) = from.read(&mut chunk).await {
+            sink.send(Message::binary(chunk[..count].to_vec())).await?;
         }
-        sink.send(goodbye()).await
+        sink.send(close_message()).await
     };
     // A failed write ends the incoming direction too, which may be blocked.
     let _ = tokio::try_join!(incoming, outgoing);
 }
 
-/// The two ends of a tunnel: one to [`carry`], one to talk to.
-pub(super) fn ends() -> (DuplexStream, DuplexStream) {
-    tokio::io::duplex(PIECE)
+/// The two ends of a tunnel: one to [`relay`], one to talk to.
+pub(super) fn pipe() -> (DuplexStream, DuplexStream) {
+    tokio::io::duplex(CHUNK_BYTES)
 }

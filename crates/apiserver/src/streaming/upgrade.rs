@@ -13,8 +13,8 @@ use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 use tokio_util::sync::CancellationToken;
 
 use crate::api::Request;
-use crate::exchange::body::Body;
-use crate::exchange::respond::Answer;
+use crate::endpoints::body::Body;
+use crate::endpoints::respond::ApiResponse;
 
 const SPDY: &str = "SPDY/3.1";
 /// What SPDY clients offer, and what they are told.
@@ -29,7 +29,7 @@ pub(crate) fn protocols(headers: &HeaderMap) -> impl Iterator<Item = &str> {
 /// What can be spoken about one thing.
 pub(crate) struct Protocols {
     /// The thing: `exec`.
-    pub(crate) what: &'static str,
+    pub(crate) operation: &'static str,
     /// Inside WebSockets. A client that names none has plain channels.
     pub(crate) websocket: &'static [&'static str],
     /// Inside SPDY. The last one is taken for what clients speak that name none.
@@ -38,15 +38,15 @@ pub(crate) struct Protocols {
 
 /// A request to change the protocol, that can be granted.
 pub(crate) struct Upgrade {
-    wire: Wire,
+    transport: Transport,
     protocol: &'static str,
     connection: OnUpgrade,
 }
 
 /// What carries the streams.
-enum Wire {
+enum Transport {
     WebSocket { accept: String },
-    Spdy { is_named: bool },
+    Spdy { is_negotiated: bool },
 }
 
 /// The connection, once it is no longer HTTP.
@@ -55,40 +55,43 @@ pub(crate) type Io = TokioIo<Upgraded>;
 impl Upgrade {
     /// What the request asks for. 400 when that is nothing that we speak, 403 when SPDY clients speak nothing of ours.
     pub(crate) fn from_request(mut request: Request, protocols: &Protocols) -> Result<Self, Status> {
-        let header = |name: HeaderName| text(&request.headers, &name);
-        let asked = header(UPGRADE);
-        let (wire, protocol) = if asked.eq_ignore_ascii_case("websocket") {
+        let header = |name: HeaderName| joined_header(&request.headers, &name);
+        let requested = header(UPGRADE);
+        let (transport, protocol) = if requested.eq_ignore_ascii_case("websocket") {
             let offered = header(SEC_WEBSOCKET_PROTOCOL);
             let key = header(SEC_WEBSOCKET_KEY);
             let unnamed = offered.is_empty().then_some("");
-            let protocol =
-                unnamed.or_else(|| first_of(&offered, protocols.websocket)).filter(|_| !key.is_empty());
-            let protocol = protocol.ok_or_else(|| protocols.refusal(&format!("{offered:?}")))?;
-            (Wire::WebSocket { accept: derive_accept_key(key.as_bytes()) }, protocol)
-        } else if asked.eq_ignore_ascii_case(SPDY) {
+            let protocol = unnamed
+                .or_else(|| first_supported(&offered, protocols.websocket))
+                .filter(|_| !key.is_empty());
+            let protocol = protocol.ok_or_else(|| protocols.unsupported(&format!("{offered:?}")))?;
+            (Transport::WebSocket { accept: derive_accept_key(key.as_bytes()) }, protocol)
+        } else if requested.eq_ignore_ascii_case(SPDY) {
             let offered = header(STREAM_PROTOCOL);
             let oldest = protocols.spdy.last().copied().filter(|_| offered.is_empty());
-            let protocol = oldest.or_else(|| first_of(&offered, protocols.spdy)).ok_or_else(|| {
+            let protocol = oldest.or_else(|| first_supported(&offered, protocols.spdy)).ok_or_else(|| {
                 Status::new(403, "Forbidden", format!(
                     "unable to upgrade: unable to negotiate protocol: client supports [{offered}], server accepts [{}]",
                     protocols.spdy.join(" ")
                 ))
             })?;
-            (Wire::Spdy { is_named: !offered.is_empty() }, protocol)
+            (Transport::Spdy { is_negotiated: !offered.is_empty() }, protocol)
         } else {
-            let got = if asked.is_empty() { "a plain request" } else { &asked };
-            return Err(protocols.refusal(got));
+            let got = if requested.is_empty() { "a plain request" } else { &requested };
+            return Err(protocols.unsupported(got));
         };
-        let what = protocols.what;
+        let operation = protocols.operation;
         let connection = request.upgrade.take().ok_or_else(|| {
-            Status::bad_request(format!("unable to upgrade: {what} needs an HTTP/1.1 connection of its own"))
+            Status::bad_request(format!(
+                "unable to upgrade: {operation} needs an HTTP/1.1 connection of its own"
+            ))
         })?;
-        Ok(Self { wire, protocol, connection })
+        Ok(Self { transport, protocol, connection })
     }
 
     /// Whether SPDY was asked for, and not a WebSocket.
     pub(crate) fn is_spdy(&self) -> bool {
-        matches!(self.wire, Wire::Spdy { .. })
+        matches!(self.transport, Transport::Spdy { .. })
     }
 
     /// What is spoken.
@@ -97,29 +100,29 @@ impl Upgrade {
     }
 
     /// Grants it. Once the connection is ours, `run` has it, until that ends or the server does.
-    pub(crate) fn grant<F>(
+    pub(crate) fn accept<F>(
         self,
         shutdown: CancellationToken,
         run: impl FnOnce(Io) -> F + Send + 'static,
-    ) -> Answer
+    ) -> ApiResponse
     where
         F: Future<Output = ()> + Send,
     {
-        let mut answer = Response::new(Body::empty());
-        *answer.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
-        let headers = answer.headers_mut();
+        let mut response = Response::new(Body::empty());
+        *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
+        let headers = response.headers_mut();
         headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
         let protocol = HeaderValue::from_static(self.protocol);
-        match self.wire {
-            Wire::WebSocket { accept } => {
+        match self.transport {
+            Transport::WebSocket { accept } => {
                 headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
                 // Who has named none gives up when one is named to them.
                 headers.extend((!protocol.is_empty()).then_some((SEC_WEBSOCKET_PROTOCOL, protocol)));
                 headers.extend(HeaderValue::from_str(&accept).map(|accept| (SEC_WEBSOCKET_ACCEPT, accept)));
             }
-            Wire::Spdy { is_named } => {
+            Transport::Spdy { is_negotiated } => {
                 headers.insert(UPGRADE, HeaderValue::from_static(SPDY));
-                headers.extend(is_named.then_some((STREAM_PROTOCOL, protocol)));
+                headers.extend(is_negotiated.then_some((STREAM_PROTOCOL, protocol)));
             }
         }
         let connection = self.connection;
@@ -134,27 +137,30 @@ impl Upgrade {
                 () = run => {}
             }
         });
-        answer
+        response
     }
 }
 
 impl Protocols {
-    fn refusal(&self, got: &str) -> Status {
-        let Self { what, websocket, .. } = self;
-        let speak = websocket.join(", ");
+    fn unsupported(&self, got: &str) -> Status {
+        let Self { operation, websocket, .. } = self;
+        let supported = websocket.join(", ");
         Status::bad_request(format!(
-            "unable to upgrade: {what} here needs a WebSocket in one of {speak}, or {SPDY}, not {got}"
+            "unable to upgrade: {operation} here needs a WebSocket in one of {supported}, or {SPDY}, not {got}"
         ))
     }
 }
 
 /// The first word that is offered and known.
-fn first_of(offered: &str, known: &[&'static str]) -> Option<&'static str> {
-    offered.split(',').map(str::trim).find_map(|word| known.iter().copied().find(|known| *known == word))
+fn first_supported(offered: &str, supported: &[&'static str]) -> Option<&'static str> {
+    offered
+        .split(',')
+        .map(str::trim)
+        .find_map(|candidate| supported.iter().copied().find(|supported| *supported == candidate))
 }
 
 /// All values of a header, as one list.
-fn text(headers: &HeaderMap, name: &HeaderName) -> String {
+fn joined_header(headers: &HeaderMap, name: &HeaderName) -> String {
     let values = headers.get_all(name).into_iter().filter_map(|v| v.to_str().ok());
     values.collect::<Vec<_>>().join(",")
 }

@@ -14,8 +14,8 @@ use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig
 use tokio_tungstenite::tungstenite::{Error, Message};
 use tokio_util::sync::CancellationToken;
 
+use super::chunks::{Channel, ChannelEncoding, copy, give};
 use super::outcome;
-use super::pieces::{Channel, Coding, copy, give};
 use super::stall::while_connected;
 use super::upgrade::Io;
 use crate::node_streams::{ExecSession, Input, Output, StreamOptions, TerminalSize};
@@ -33,11 +33,11 @@ const V5: &str = "v5.channel.k8s.io";
 /// How long a client has to answer a ping: one that does not at all hears the command all the same.
 const PING_TIMEOUT: Duration = Duration::from_secs(1);
 /// The largest message of a client.
-const MAX_MESSAGE: usize = 1 << 20;
+const MAX_MESSAGE_BYTES: usize = 1 << 20;
 /// How much is read at once.
 const READ_BUFFER: usize = 16 << 10;
 /// Messages that wait for the client to read before whoever sends has to wait.
-pub(super) const QUEUE: usize = 16;
+pub(super) const MAX_QUEUED_MESSAGES: usize = 16;
 
 /// A WebSocket, our side.
 pub(super) type Socket = WebSocketStream<Io>;
@@ -45,8 +45,8 @@ pub(super) type Socket = WebSocketStream<Io>;
 /// The connection as a WebSocket.
 pub(super) async fn socket(io: Io) -> Socket {
     let config = WebSocketConfig::default()
-        .max_message_size(Some(MAX_MESSAGE))
-        .max_frame_size(Some(MAX_MESSAGE))
+        .max_message_size(Some(MAX_MESSAGE_BYTES))
+        .max_frame_size(Some(MAX_MESSAGE_BYTES))
         .read_buffer_size(READ_BUFFER)
         .write_buffer_size(0);
     WebSocketStream::from_raw_socket(io, Role::Server, Some(config)).await
@@ -73,17 +73,17 @@ pub(super) async fn serve(
     session: impl Future<Output = ExecSession>,
 ) {
     let (mut sink, stream) = socket(io).await.split();
-    let is_heard = CancellationToken::new();
+    let pong_received = CancellationToken::new();
     if protocol == V5 {
         let _ = sink.send(Message::Ping(Bytes::new())).await;
     } else {
-        is_heard.cancel();
+        pong_received.cancel();
     }
     let ExecSession { stdin, stdout, stderr, resize, exit } = session.await;
-    let (queue, queued) = mpsc::channel(QUEUE);
-    let coding = Coding::of(protocol);
-    let _ = queue.send(coding.message(first_channel(streams), &[])).await;
-    let channel = |number| Channel { number, coding, queue: queue.clone() };
+    let (queue, queued) = mpsc::channel(MAX_QUEUED_MESSAGES);
+    let encoding = ChannelEncoding::for_protocol(protocol);
+    let _ = queue.send(encoding.encode(first_channel(streams), &[])).await;
+    let channel = |number| Channel { number, encoding, queue: queue.clone() };
     let end = CancellationToken::new();
     let ended = end.clone();
     let (to_stdout, to_stderr) = (channel(STDOUT), channel(STDERR));
@@ -91,32 +91,32 @@ pub(super) async fn serve(
         tokio::join!(copy_output(stdout, to_stdout, &ended), copy_output(stderr, to_stderr, &ended));
     });
     let abort_output = output.abort_handle();
-    let tells_status = protocol.starts_with("v5.") || protocol.starts_with("v4.");
+    let sends_status = protocol.starts_with("v5.") || protocol.starts_with("v4.");
     let pings = queue.clone();
     let ending = async move {
         let outcome = exit.await;
         end.cancel();
         let _ = output.await;
-        let said = match tells_status {
+        let result = match sends_status {
             true => outcome::status(&outcome).to_string(),
-            false => outcome::sentence(&outcome),
+            false => outcome::legacy_message(&outcome),
         };
-        if !said.is_empty() {
-            let _ = queue.send(coding.message(ERROR, said.as_bytes())).await;
+        if !result.is_empty() {
+            let _ = queue.send(encoding.encode(ERROR, result.as_bytes())).await;
         }
-        let _ = queue.send(goodbye()).await;
+        let _ = queue.send(close_message()).await;
     };
-    let heard = is_heard.clone();
+    let pong = pong_received.clone();
     let writing = async move {
-        let _ = tokio::time::timeout(PING_TIMEOUT, heard.cancelled()).await;
+        let _ = tokio::time::timeout(PING_TIMEOUT, pong.cancelled()).await;
         write_queued(sink, queued).await;
     };
-    let answers = move |message: &Result<Message, Error>| {
+    let on_message = move |message: &Result<Message, Error>| {
         if matches!(message, Ok(Message::Pong(_))) {
-            is_heard.cancel();
+            pong_received.cancel();
         }
     };
-    let reading = read_client(stream.inspect(answers), coding, stdin, resize, pings);
+    let reading = read_client(stream.inspect(on_message), encoding, stdin, resize, pings);
     tokio::pin!(writing, reading);
     tokio::select! {
         // The client went: the command's input is closed by now; its output has no reader.
@@ -129,7 +129,7 @@ pub(super) async fn serve(
 }
 
 /// A close. Without a code clients take the end for an accident.
-pub(super) fn goodbye() -> Message {
+pub(super) fn close_message() -> Message {
     Message::Close(Some(CloseFrame { code: CloseCode::Normal, reason: "".into() }))
 }
 
@@ -170,13 +170,13 @@ pub(super) async fn next_message(
 /// Hands on what the client sends, until it closes the connection.
 async fn read_client(
     mut stream: impl Stream<Item = Result<Message, Error>> + Unpin,
-    coding: Coding,
+    encoding: ChannelEncoding,
     mut stdin: Option<Input>,
     resize: Option<mpsc::Sender<TerminalSize>>,
     queue: mpsc::Sender<Message>,
 ) {
     while let Some(data) = next_message(&mut stream).await {
-        match coding.read(&data) {
+        match encoding.decode(&data) {
             Some((STDIN, input)) => {
                 let Some(sink) = stdin.as_mut() else { continue };
                 if !matches!(while_connected(give(sink, &input), || ping(&queue)).await, Some(Ok(()))) {

@@ -33,7 +33,7 @@ async fn with_role(rules: Value) -> Harness {
 }
 
 #[tokio::test]
-async fn whoever_may_make_secrets_and_not_read_them_gets_no_token_by_it() {
+async fn token_secret_requires_read_permission() {
     const SECRETS: &str = "/api/v1/namespaces/default/secrets";
     let makes = json!([{"verbs": ["create"], "apiGroups": [""], "resources": ["secrets"]}]);
     let api = with_role(makes).await;
@@ -43,19 +43,19 @@ async fn whoever_may_make_secrets_and_not_read_them_gets_no_token_by_it() {
     let groups = ["system:authenticated"];
     let mut secret = json!({"metadata": {"name": "s", "annotations": {"kubernetes.io/service-account.name": "boss"}},
         "type": "kubernetes.io/service-account-token"});
-    let refusal = api.send_as("ada", &groups, "POST", SECRETS, &secret).await.refused(403);
+    let refusal = api.send_as("ada", &groups, "POST", SECRETS, &secret).await.expect_error(403);
     assert!(refusal.contains("User \"ada\" cannot get resource \"secrets\""), "{refusal}");
     secret["type"] = "Opaque".into();
     api.send_as("ada", &groups, "POST", SECRETS, &secret).await.expect(201);
 }
 
 #[tokio::test]
-async fn who_has_no_role_learns_who_what_and_where() {
+async fn denial_names_user_resource_and_namespace() {
     let api = Harness::start().await;
     assert_eq!(api.get_as_user(CONFIG_MAPS, "ada", &["system:masters"]).await.0, 200);
     let check = async |method: &str, path: &str, expect: &str| {
         let reply = api.send_as("ada", &["system:authenticated"], method, path, &config_map("a")).await;
-        assert_eq!(reply.refused(403), expect, "{method} {path}");
+        assert_eq!(reply.expect_error(403), expect, "{method} {path}");
     };
     check(
         "GET",
@@ -90,7 +90,7 @@ async fn who_has_no_role_learns_who_what_and_where() {
 }
 
 #[tokio::test]
-async fn strangers_see_health_and_version_only() {
+async fn anonymous_users_see_only_health_and_version() {
     let api = Harness::start().await;
     for open in ["/version", "/readyz", "/livez", "/healthz"] {
         let reply =
@@ -105,7 +105,7 @@ async fn strangers_see_health_and_version_only() {
 }
 
 #[tokio::test]
-async fn a_binding_holds_for_the_next_request_and_only_where_it_is() {
+async fn binding_applies_immediately_in_its_namespace() {
     let api = with_role(reads("configmaps")).await;
     assert_eq!(api.get_as_user(CONFIG_MAPS, "ada", &[]).await.0, 200);
     assert_eq!(api.get_as_user("/api/v1/configmaps", "ada", &[]).await.0, 403);
@@ -116,7 +116,7 @@ async fn a_binding_holds_for_the_next_request_and_only_where_it_is() {
 }
 
 #[tokio::test]
-async fn who_may_only_read_opens_no_stream_into_a_pod() {
+async fn read_only_user_cannot_exec() {
     let parts = ["exec", "attach", "portforward"];
     let resources = parts.map(|part| format!("pods/{part}"));
     let api = with_role(json!([{"verbs": ["get"], "apiGroups": [""], "resources": resources}])).await;
@@ -145,7 +145,7 @@ async fn a_binding_to_no_role_is_the_reason_of_the_refusal() {
 }
 
 #[tokio::test]
-async fn nobody_grants_what_they_do_not_have() {
+async fn privilege_escalation_is_prevented() {
     let rules = json!([
         {"verbs": ["*"], "apiGroups": [GROUP], "resources": ["roles", "rolebindings"]},
         {"verbs": ["get"], "apiGroups": [""], "resources": ["pods"]},
@@ -160,7 +160,7 @@ async fn nobody_grants_what_they_do_not_have() {
     send(ROLES, role("before", reads("secrets"))).await.expect(201);
     api.put(&format!("{ROLES}/r"), &role("r", writes)).await.expect(200);
 
-    let message = send(ROLES, role("more", reads("pods"))).await.refused(403);
+    let message = send(ROLES, role("more", reads("pods"))).await.expect_error(403);
     assert_eq!(
         message,
         "roles.rbac.authorization.k8s.io \"more\" is forbidden: user \"ada\" (groups=[\"g\"]) is attempting to grant \
@@ -168,12 +168,12 @@ async fn nobody_grants_what_they_do_not_have() {
     );
     let same = json!([{"verbs": ["get"], "apiGroups": [""], "resources": ["pods"], "resourceNames": ["p"]}]);
     send(ROLES, role("less", same)).await.expect(201);
-    let message = send(BINDINGS, binding("secrets", "Role", "before", "ada")).await.refused(403);
+    let message = send(BINDINGS, binding("secrets", "Role", "before", "ada")).await.expect_error(403);
     assert!(
         message.contains("{APIGroups:[\"\"], Resources:[\"secrets\"], Verbs:[\"get\" \"list\"]}"),
         "{message}"
     );
-    let message = send(BINDINGS, binding("none", "Role", "gone", "ada")).await.refused(404);
+    let message = send(BINDINGS, binding("none", "Role", "gone", "ada")).await.expect_error(404);
     assert_eq!(message, "roles.rbac.authorization.k8s.io \"gone\" not found");
     send(BINDINGS, binding("less", "Role", "less", "bob")).await.expect(201);
     // A label can hand its rules to a role that gathers them. Only what lets it go is free for all who may update.
@@ -183,11 +183,11 @@ async fn nobody_grants_what_they_do_not_have() {
         api.send_as("ada", &["g"], "PUT", &format!("{ROLES}/before"), &changed).await
     };
     change("finalizers", json!(["a.b/c"])).await.expect(200);
-    change("labels", json!({"a": "b"})).await.refused(403);
+    change("labels", json!({"a": "b"})).await.expect_error(403);
 }
 
 #[tokio::test]
-async fn nobody_takes_the_gathering_from_a_role_without_having_all() {
+async fn changing_aggregation_rule_requires_full_permissions() {
     let rules = json!([
         {"verbs": ["update"], "apiGroups": [GROUP], "resources": ["clusterroles"]},
         {"verbs": ["get"], "apiGroups": [""], "resources": ["pods"]},
@@ -207,13 +207,13 @@ async fn nobody_takes_the_gathering_from_a_role_without_having_all() {
     gathers["aggregationRule"] = json!({"clusterRoleSelectors": [{"matchLabels": {"a": "b"}}]});
     api.post(roles, &gathers).await.expect(201);
     let plain = cluster_role("gathers", json!([]));
-    let answer = api.send_as("ada", &[], "PUT", &format!("{roles}/gathers"), &plain).await;
-    let message = answer.refused(403);
+    let response = api.send_as("ada", &[], "PUT", &format!("{roles}/gathers"), &plain).await;
+    let message = response.expect_error(403);
     assert!(message.contains("must have cluster-admin privileges to use the aggregationRule"), "{message}");
 }
 
 #[tokio::test]
-async fn who_may_bind_a_role_needs_not_have_it() {
+async fn bind_verb_allows_granting_a_role() {
     let rules = json!([
         {"verbs": ["create"], "apiGroups": [GROUP], "resources": ["rolebindings"]},
         {"verbs": ["bind"], "apiGroups": [GROUP], "resources": ["clusterroles"], "resourceNames": ["cluster-admin"]},
@@ -223,24 +223,24 @@ async fn who_may_bind_a_role_needs_not_have_it() {
         api.send_as("ada", &[], "POST", BINDINGS, &binding(role, "ClusterRole", role, "bob")).await
     };
     bind("cluster-admin").await.expect(201);
-    assert!(bind("system:node").await.refused(403).contains("attempting to grant"));
+    assert!(bind("system:node").await.expect_error(403).contains("attempting to grant"));
     assert_eq!(api.get_as_user(CONFIG_MAPS, "bob", &[]).await.0, 200);
     assert_eq!(api.get_as_user("/api/v1/nodes", "bob", &[]).await.0, 403);
 }
 
 #[tokio::test]
-async fn a_patch_that_makes_takes_the_right_to_make() {
+async fn apply_that_creates_requires_create_permission() {
     let rules = json!([{"verbs": ["patch"], "apiGroups": [""], "resources": ["configmaps"]}]);
     let api = with_role(rules).await;
     let path = format!("{CONFIG_MAPS}/a?fieldManager=t");
     let headers = [("content-type", "application/apply-patch+yaml")];
     let reply = api.call_as("ada", &[], "PATCH", &path, &headers, config_map("a").to_string()).await;
-    let message = reply.refused(403);
+    let message = reply.expect_error(403);
     assert!(message.contains("User \"ada\" cannot create resource \"configmaps\""), "{message}");
 }
 
 #[tokio::test]
-async fn the_default_roles_are_there_and_what_was_added_to_them_stays() {
+async fn default_roles_are_reconciled_and_keep_additions() {
     let api = Harness::start().await;
     let path = format!("{CLUSTER_ROLES}/system:basic-user");
     let before = api.get(&path).await.expect(200);
@@ -259,12 +259,13 @@ async fn the_default_roles_are_there_and_what_was_added_to_them_stays() {
     assert!(rules.contains(&extra), "{after}");
     assert_eq!(api.get_as_user(PODS, "ada", &["system:authenticated"]).await.0, 403);
     let reviews = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
-    let asked = json!({"spec": {"nonResourceAttributes": {"verb": "get", "path": "/api"}}});
-    let told = api.send_as("ada", &["system:authenticated"], "POST", reviews, &asked).await.expect(201);
-    assert_eq!(told["status"]["allowed"], true, "{told}");
+    let requested = json!({"spec": {"nonResourceAttributes": {"verb": "get", "path": "/api"}}});
+    let reported =
+        api.send_as("ada", &["system:authenticated"], "POST", reviews, &requested).await.expect(201);
+    assert_eq!(reported["status"]["allowed"], true, "{reported}");
     let table =
         [("content-type", "application/json"), ("accept", "application/json;as=Table;v=v1;g=meta.k8s.io")];
-    let refused = api.call("POST", reviews, &table, asked.to_string()).await.refused(406);
+    let refused = api.call("POST", reviews, &table, requested.to_string()).await.expect_error(406);
     assert!(refused.starts_with("only the following media types are accepted"), "{refused}");
 
     let mut own = after.clone();
@@ -278,13 +279,14 @@ async fn the_default_roles_are_there_and_what_was_added_to_them_stays() {
 /// A part of stead is a user in this process: the roles bind it, refusals name it, and its fields are those of the
 /// program that upstream has for it.
 #[tokio::test]
-async fn the_server_s_own_parts_are_users_like_others() {
+async fn internal_components_are_subject_to_rbac() {
     let api = Harness::start().await;
     let controller = "system:serviceaccount:kube-system:statefulset-controller";
-    let made = api.send_as_component(controller, "POST", PODS, &pod("web-0")).await.expect(201);
-    assert_eq!(made["metadata"]["managedFields"][0]["manager"], "kube-controller-manager");
+    let created = api.send_as_component(controller, "POST", PODS, &pod("web-0")).await.expect(201);
+    assert_eq!(created["metadata"]["managedFields"][0]["manager"], "kube-controller-manager");
     let secrets = "/api/v1/namespaces/default/secrets";
-    let refused = api.send_as_component(controller, "POST", secrets, &config_map("s")).await.refused(403);
+    let refused =
+        api.send_as_component(controller, "POST", secrets, &config_map("s")).await.expect_error(403);
     assert_eq!(
         refused,
         format!(
@@ -293,17 +295,17 @@ async fn the_server_s_own_parts_are_users_like_others() {
         )
     );
     let node = json!({"metadata": {"name": "n1", "labels": {"kubernetes.io/os": "linux"}}});
-    let made = api.send_as_component("system:node:n1", "POST", "/api/v1/nodes", &node).await.expect(201);
-    assert_eq!(made["metadata"]["managedFields"][0]["manager"], "kubelet");
+    let created = api.send_as_component("system:node:n1", "POST", "/api/v1/nodes", &node).await.expect(201);
+    assert_eq!(created["metadata"]["managedFields"][0]["manager"], "kubelet");
     let binding = json!({"metadata": {"name": "web-0"}, "target": {"kind": "Node", "name": "n1"}});
     let path = format!("{PODS}/web-0/binding");
-    let refused = api.send_as_component("system:node:n1", "POST", &path, &binding).await.refused(403);
+    let refused = api.send_as_component("system:node:n1", "POST", &path, &binding).await.expect_error(403);
     assert!(refused.contains("User \"system:node:n1\" cannot create resource \"pods/binding\""), "{refused}");
     api.send_as_component("system:kube-scheduler", "POST", &path, &binding).await.expect(201);
 }
 
 #[tokio::test]
-async fn being_taken_for_somebody_is_a_right_of_its_own() {
+async fn impersonation_requires_permission() {
     let api = Harness::start().await;
     let rules = json!([
         {"verbs": ["impersonate"], "apiGroups": [""], "resources": ["users"], "resourceNames": ["bob"]},
@@ -328,47 +330,47 @@ async fn being_taken_for_somebody_is_a_right_of_its_own() {
         robot["status"]["userInfo"]["groups"],
         json!(["system:serviceaccounts", "system:serviceaccounts:default", "system:authenticated"])
     );
-    let refused = whoami(&[("impersonate-user", "eve")]).await.refused(403);
+    let refused = whoami(&[("impersonate-user", "eve")]).await.expect_error(403);
     assert_eq!(
         refused,
         "users \"eve\" is forbidden: User \"ada\" cannot impersonate resource \"users\" in API group \"\" at the \
          cluster scope"
     );
     let group = whoami(&[("impersonate-user", "bob"), ("impersonate-group", "system:masters")]).await;
-    assert!(group.refused(403).contains("cannot impersonate resource \"groups\""));
+    assert!(group.expect_error(403).contains("cannot impersonate resource \"groups\""));
     let extra =
-        whoami(&[("impersonate-user", "bob"), ("impersonate-extra-scopes", "all")]).await.refused(403);
+        whoami(&[("impersonate-user", "bob"), ("impersonate-extra-scopes", "all")]).await.expect_error(403);
     assert!(
         extra.contains("resource \"userextras/scopes\" in API group \"authentication.k8s.io\""),
         "{extra}"
     );
-    whoami(&[("impersonate-group", "g")]).await.refused(400);
+    whoami(&[("impersonate-group", "g")]).await.expect_error(400);
 }
 
 #[tokio::test]
-async fn reviews_answer_what_the_rules_say() {
+async fn access_reviews_follow_rbac() {
     let api = with_role(reads("pods")).await;
-    let ask = async |spec: Value| {
+    let review = async |spec: Value| {
         let path = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
         api.post(path, &json!({"spec": spec})).await
     };
     let about = |verb: &str| json!({"verb": verb, "resource": "pods", "namespace": "default"});
-    let told = ask(json!({"user": "ada", "resourceAttributes": about("list")})).await.expect(201);
+    let reported = review(json!({"user": "ada", "resourceAttributes": about("list")})).await.expect(201);
     assert_eq!(
-        told["status"],
+        reported["status"],
         json!({"allowed": true, "reason": "RBAC: allowed by RoleBinding \"b/default\" of Role \"r\" to User \"ada\""})
     );
-    let told = ask(json!({"user": "ada", "resourceAttributes": about("delete")})).await.expect(201);
-    assert_eq!(told["status"], json!({"allowed": false}));
-    let refused = ask(json!({"resourceAttributes": about("get")})).await.refused(422);
+    let reported = review(json!({"user": "ada", "resourceAttributes": about("delete")})).await.expect(201);
+    assert_eq!(reported["status"], json!({"allowed": false}));
+    let refused = review(json!({"resourceAttributes": about("get")})).await.expect_error(422);
     assert!(refused.contains("spec.user: Invalid value: \"\": at least one of user or group"), "{refused}");
-    let refused = ask(json!({"user": "ada"})).await.refused(422);
+    let refused = review(json!({"user": "ada"})).await.expect_error(422);
     assert!(refused.contains("exactly one of nonResourceAttributes or resourceAttributes"), "{refused}");
     let local = "/apis/authorization.k8s.io/v1/namespaces/kube-system/localsubjectaccessreviews";
     let refused = api
         .post(local, &json!({"spec": {"user": "ada", "resourceAttributes": about("get")}}))
         .await
-        .refused(422);
+        .expect_error(422);
     assert!(
         refused.contains("spec.resourceAttributes.namespace: Invalid value: \"default\": must match"),
         "{refused}"
@@ -376,7 +378,7 @@ async fn reviews_answer_what_the_rules_say() {
     let rules = "/apis/authorization.k8s.io/v1/selfsubjectrulesreviews";
     let all = api.send_as("ada", &[], "POST", rules, &json!({"spec": {"namespace": "default"}})).await;
     // Who is in no group has no other rules, and may not even ask.
-    assert!(all.refused(403).contains("selfsubjectrulesreviews"));
+    assert!(all.expect_error(403).contains("selfsubjectrulesreviews"));
     let groups = &["system:authenticated"];
     let all = api
         .send_as("ada", groups, "POST", rules, &json!({"spec": {"namespace": "default"}}))
@@ -390,9 +392,9 @@ async fn reviews_answer_what_the_rules_say() {
 }
 
 #[tokio::test]
-async fn a_review_counts_the_fields_that_a_list_demands() {
+async fn access_review_honours_field_selector() {
     let api = Harness::start().await;
-    let ask = async |selector: Value| {
+    let review = async |selector: Value| {
         let resource = json!({"verb": "list", "resource": "pods", "fieldSelector": selector});
         let spec =
             json!({"user": "system:node:n1", "groups": ["system:nodes"], "resourceAttributes": resource});
@@ -404,21 +406,22 @@ async fn a_review_counts_the_fields_that_a_list_demands() {
         (json!({"rawSelector": "spec.nodeName=n2"}), false),
         (json!({"requirements": [requirement]}), true),
     ] {
-        assert_eq!(ask(selector.clone()).await.expect(201)["status"]["allowed"], allowed, "{selector}");
+        assert_eq!(review(selector.clone()).await.expect(201)["status"]["allowed"], allowed, "{selector}");
     }
-    let refused = ask(json!({"rawSelector": "a=b", "requirements": [requirement]})).await.refused(422);
+    let refused =
+        review(json!({"rawSelector": "a=b", "requirements": [requirement]})).await.expect_error(422);
     assert!(refused.contains("may not specified at the same time as requirements"), "{refused}");
 }
 
 #[tokio::test]
 async fn pods_get_the_volume_by_which_they_reach_the_api() {
     let api = Harness::start().await;
-    let made = api.post(PODS, &pod("p")).await.expect(201);
-    let volume = &made["spec"]["volumes"][0];
+    let created = api.post(PODS, &pod("p")).await.expect(201);
+    let volume = &created["spec"]["volumes"][0];
     let name = volume["name"].as_str().expect("a name");
     assert!(name.starts_with("kube-api-access-") && name.len() == 21, "{name}");
     assert_eq!(volume["projected"]["sources"][0]["serviceAccountToken"]["expirationSeconds"], 3607);
-    let mount = &made["spec"]["containers"][0]["volumeMounts"][0];
+    let mount = &created["spec"]["containers"][0]["volumeMounts"][0];
     assert_eq!(
         *mount,
         json!({"mountPath": "/var/run/secrets/kubernetes.io/serviceaccount", "name": name, "readOnly": true})
@@ -426,21 +429,21 @@ async fn pods_get_the_volume_by_which_they_reach_the_api() {
 
     let mut without = pod("q");
     without["spec"]["automountServiceAccountToken"] = false.into();
-    let made = api.post(PODS, &without).await.expect(201);
-    assert!(made["spec"]["volumes"].is_null(), "{made}");
+    let created = api.post(PODS, &without).await.expect(201);
+    assert!(created["spec"]["volumes"].is_null(), "{created}");
 
     let accounts = "/api/v1/namespaces/default/serviceaccounts";
     let account = json!({"metadata": {"name": "robot"}, "automountServiceAccountToken": false,
         "imagePullSecrets": [{"name": "registry"}]});
     let mut robot = pod("r");
     robot["spec"]["serviceAccountName"] = "robot".into();
-    let refused = api.post(PODS, &robot).await.refused(403);
+    let refused = api.post(PODS, &robot).await.expect_error(403);
     assert_eq!(
         refused,
         "pods \"r\" is forbidden: error looking up service account default/robot: serviceaccount \"robot\" not found"
     );
     api.post(accounts, &account).await.expect(201);
-    let made = api.post(PODS, &robot).await.expect(201);
-    assert!(made["spec"]["volumes"].is_null(), "{made}");
-    assert_eq!(made["spec"]["imagePullSecrets"], json!([{"name": "registry"}]));
+    let created = api.post(PODS, &robot).await.expect(201);
+    assert!(created["spec"]["volumes"].is_null(), "{created}");
+    assert_eq!(created["spec"]["imagePullSecrets"], json!([{"name": "registry"}]));
 }

@@ -4,10 +4,10 @@ use http::header::{CONTENT_TYPE, USER_AGENT};
 use serde_json::{Value, json};
 
 use crate::contract;
-use crate::harness::{CONFIG_MAPS, Harness, PODS, Reply, SETS, config_map, pod};
+use crate::harness::{CONFIG_MAPS, Harness, PODS, Reply, STATEFUL_SETS, config_map, pod};
 use crate::samples::sample;
 
-const ONE: &str = "/api/v1/namespaces/default/configmaps/a";
+const CONFIG_MAP_PATH: &str = "/api/v1/namespaces/default/configmaps/a";
 
 impl Harness {
     /// Applies YAML; `query` says who, and more.
@@ -16,121 +16,134 @@ impl Harness {
         self.call("PATCH", &format!("{path}?{query}"), &headers, yaml.into()).await
     }
 
-    async fn send_by(&self, agent: &str, method: &str, path: &str, body: &Value) -> Reply {
-        let form = if method == "PATCH" { "application/merge-patch+json" } else { "application/json" };
-        let headers = [(CONTENT_TYPE.as_str(), form), (USER_AGENT.as_str(), agent)];
+    async fn send_with_user_agent(&self, agent: &str, method: &str, path: &str, body: &Value) -> Reply {
+        let content_type =
+            if method == "PATCH" { "application/merge-patch+json" } else { "application/json" };
+        let headers = [(CONTENT_TYPE.as_str(), content_type), (USER_AGENT.as_str(), agent)];
         self.call(method, path, &headers, body.to_string()).await
     }
 }
 
-fn data(entries: &Value) -> String {
+fn config_map_with(entries: &Value) -> String {
     json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a"}, "data": entries}).to_string()
 }
 
 /// `OPERATION MANAGER` or `OPERATION MANAGER/SUBRESOURCE` of each entry, and its fields.
 /// Who owns what, by name: their own order goes by the second in which each wrote.
-fn owners(object: &Value) -> Vec<(String, Value)> {
+fn managed_fields(object: &Value) -> Vec<(String, Value)> {
     let entries = object["metadata"]["managedFields"].as_array().into_iter().flatten();
-    let shown = entries.map(|entry| {
+    let managers = entries.map(|entry| {
         let text = |field: &str| entry[field].as_str().unwrap_or_default();
-        let who = format!("{} {}/{}", text("operation"), text("manager"), text("subresource"));
-        (who.trim_end_matches('/').to_owned(), entry["fieldsV1"].clone())
+        let manager = format!("{} {}/{}", text("operation"), text("manager"), text("subresource"));
+        (manager.trim_end_matches('/').to_owned(), entry["fieldsV1"].clone())
     });
-    let mut shown: Vec<_> = shown.collect();
-    shown.sort_by(|one, other| one.0.cmp(&other.0));
-    shown
+    let mut managers: Vec<_> = managers.collect();
+    managers.sort_by(|entry_a, other| entry_a.0.cmp(&other.0));
+    managers
 }
 
-fn names(object: &Value) -> Vec<String> {
-    owners(object).into_iter().map(|(who, _)| who).collect()
+fn manager_names(object: &Value) -> Vec<String> {
+    managed_fields(object).into_iter().map(|(manager, _)| manager).collect()
 }
 
 #[tokio::test]
-async fn an_apply_makes_what_is_not_there_and_changes_what_is() {
+async fn apply_creates_then_updates() {
     let api = Harness::start().await;
     let yaml = "apiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: a\ndata:\n  k: \"1\"\n";
-    let made = api.apply(ONE, "fieldManager=me", yaml).await.expect(201);
-    assert_eq!(owners(&made), [("Apply me".to_owned(), json!({"f:data": {"f:k": {}}}))]);
-    let changed = api.apply(ONE, "fieldManager=me", data(&json!({"l": "2"}))).await.expect(200);
+    let created = api.apply(CONFIG_MAP_PATH, "fieldManager=me", yaml).await.expect(201);
+    assert_eq!(managed_fields(&created), [("Apply me".to_owned(), json!({"f:data": {"f:k": {}}}))]);
+    let changed =
+        api.apply(CONFIG_MAP_PATH, "fieldManager=me", config_map_with(&json!({"l": "2"}))).await.expect(200);
     assert_eq!(changed["data"], json!({"l": "2"}));
-    assert_eq!(changed["metadata"]["uid"], made["metadata"]["uid"]);
-    assert_eq!(api.get(ONE).await.expect(200), changed);
+    assert_eq!(changed["metadata"]["uid"], created["metadata"]["uid"]);
+    assert_eq!(api.get(CONFIG_MAP_PATH).await.expect(200), changed);
 }
 
 #[tokio::test]
-async fn applying_the_same_again_is_no_write() {
+async fn reapply_is_a_no_op() {
     let api = Harness::start().await;
     let set = sample(registry::by_word("sts").expect("a kind"));
-    let one = format!("{SETS}/sample");
-    let made = api.apply(&one, "fieldManager=me", set.to_string()).await.expect(201);
-    assert_eq!(api.apply(&one, "fieldManager=me", set.to_string()).await.expect(200), made);
+    let object_path = format!("{STATEFUL_SETS}/sample");
+    let created = api.apply(&object_path, "fieldManager=me", set.to_string()).await.expect(201);
+    assert_eq!(api.apply(&object_path, "fieldManager=me", set.to_string()).await.expect(200), created);
 }
 
 #[tokio::test]
-async fn a_template_whose_structure_was_emptied_is_new_once() {
+async fn emptied_template_struct_bumps_generation_once() {
     let api = Harness::start().await;
-    let one = format!("{SETS}/sample");
+    let object_path = format!("{STATEFUL_SETS}/sample");
     let set = |context: Value| {
         let mut set = sample(registry::by_word("sts").expect("a kind"));
         set["spec"]["template"]["spec"]["containers"][0]["securityContext"] = context;
         set.to_string()
     };
-    api.apply(&one, "fieldManager=helm", set(json!({"runAsUser": 0}))).await.expect(201);
-    let emptied = api.apply(&one, "fieldManager=helm", set(json!({}))).await.expect(200);
+    api.apply(&object_path, "fieldManager=helm", set(json!({"runAsUser": 0}))).await.expect(201);
+    let emptied = api.apply(&object_path, "fieldManager=helm", set(json!({}))).await.expect(200);
     assert_eq!(emptied["metadata"]["generation"], 2);
-    assert_eq!(api.apply(&one, "fieldManager=helm", set(json!({}))).await.expect(200), emptied);
+    assert_eq!(api.apply(&object_path, "fieldManager=helm", set(json!({}))).await.expect(200), emptied);
 }
 
 #[tokio::test]
 async fn every_kind_can_be_applied() {
     for kind in registry::KINDS {
         let api = Harness::start().await;
-        let one = format!("{}/{}", crate::contract::collection(kind), crate::samples::name(kind));
-        let made = api.apply(&one, "fieldManager=me", sample(kind).to_string()).await.expect(201);
-        assert_eq!(names(&made), ["Apply me"], "{}", kind.plural);
-        let again = api.apply(&one, "fieldManager=me", sample(kind).to_string()).await.expect(200);
-        assert_eq!(again, made, "{}", kind.plural);
+        let object_path = format!("{}/{}", crate::contract::collection(kind), crate::samples::name(kind));
+        let created = api.apply(&object_path, "fieldManager=me", sample(kind).to_string()).await.expect(201);
+        assert_eq!(manager_names(&created), ["Apply me"], "{}", kind.plural);
+        let reapplied =
+            api.apply(&object_path, "fieldManager=me", sample(kind).to_string()).await.expect(200);
+        assert_eq!(reapplied, created, "{}", kind.plural);
     }
 }
 
 #[tokio::test]
-async fn what_others_own_is_a_conflict_until_it_is_forced() {
+async fn field_owned_by_other_manager_conflicts_unless_forced() {
     let api = Harness::start().await;
-    api.apply(ONE, "fieldManager=me", data(&json!({"k": "1", "l": "1"}))).await.expect(201);
+    api.apply(CONFIG_MAP_PATH, "fieldManager=me", config_map_with(&json!({"k": "1", "l": "1"})))
+        .await
+        .expect(201);
     let patch = json!({"data": {"k": "2"}});
-    api.send_by("kubectl/v1.32.0 (linux/amd64)", "PATCH", ONE, &patch).await.expect(200);
-    let refusal = api.apply(ONE, "fieldManager=me", data(&json!({"k": "1", "l": "1"}))).await.expect(409);
+    api.send_with_user_agent("kubectl/v1.32.0 (linux/amd64)", "PATCH", CONFIG_MAP_PATH, &patch)
+        .await
+        .expect(200);
+    let error = api
+        .apply(CONFIG_MAP_PATH, "fieldManager=me", config_map_with(&json!({"k": "1", "l": "1"})))
+        .await
+        .expect(409);
+    assert_eq!(error["message"], "Apply failed with 1 conflict: conflict with \"kubectl\" using v1: .data.k");
     assert_eq!(
-        refusal["message"],
-        "Apply failed with 1 conflict: conflict with \"kubectl\" using v1: .data.k"
-    );
-    assert_eq!(
-        (&refusal["reason"], &refusal["details"]["causes"]),
+        (&error["reason"], &error["details"]["causes"]),
         (
             &json!("Conflict"),
             &json!([{"reason": "FieldManagerConflict", "message": "conflict with \"kubectl\" using v1",
                 "field": ".data.k"}])
         )
     );
-    let forced = api.apply(ONE, "fieldManager=me&force=true", data(&json!({"k": "1", "l": "1"}))).await;
+    let forced = api
+        .apply(CONFIG_MAP_PATH, "fieldManager=me&force=true", config_map_with(&json!({"k": "1", "l": "1"})))
+        .await;
     let forced = forced.expect(200);
-    assert_eq!((&forced["data"]["k"], names(&forced)), (&json!("1"), vec!["Apply me".to_owned()]));
+    assert_eq!((&forced["data"]["k"], manager_names(&forced)), (&json!("1"), vec!["Apply me".to_owned()]));
 }
 
 #[tokio::test]
-async fn an_apply_must_say_who_applies_and_what() {
+async fn apply_requires_field_manager_and_matching_type() {
     let api = Harness::start().await;
-    let said = api.apply(ONE, "", data(&json!({}))).await.refused(422);
+    let message = api.apply(CONFIG_MAP_PATH, "", config_map_with(&json!({}))).await.expect_error(422);
     assert_eq!(
-        said,
+        message,
         "PatchOptions.meta.k8s.io \"\" is invalid: fieldManager: Required value: is required for apply patch"
     );
     let long = format!("fieldManager={}", "x".repeat(129));
-    api.apply(ONE, &long, data(&json!({}))).await.refused(422);
-    let merge = api.patch("merge", &format!("{ONE}?force=true"), &json!({})).await.refused(422);
+    api.apply(CONFIG_MAP_PATH, &long, config_map_with(&json!({}))).await.expect_error(422);
+    let merge =
+        api.patch("merge", &format!("{CONFIG_MAP_PATH}?force=true"), &json!({})).await.expect_error(422);
     let forbidden = "force: Forbidden: may not be specified for non-apply patch";
     assert!(merge.ends_with(forbidden), "{merge}");
-    let scale = api.patch("merge", &format!("{SETS}/sample/scale?force=true"), &json!({})).await.refused(422);
+    let scale = api
+        .patch("merge", &format!("{STATEFUL_SETS}/sample/scale?force=true"), &json!({}))
+        .await
+        .expect_error(422);
     assert!(scale.ends_with(forbidden), "{scale}");
     for (body, expect) in [
         (
@@ -148,234 +161,275 @@ async fn an_apply_must_say_who_applies_and_what() {
         ("apiVersion: v1\nkind: ConfigMap", "name must be provided"),
         ("- a", "the body of the request is not an object: send the fields to apply"),
     ] {
-        assert_eq!(api.apply(ONE, "fieldManager=me", body).await.refused(400), expect);
+        assert_eq!(api.apply(CONFIG_MAP_PATH, "fieldManager=me", body).await.expect_error(400), expect);
     }
-    api.get(ONE).await.expect(404);
+    api.get(CONFIG_MAP_PATH).await.expect(404);
 }
 
 #[tokio::test]
-async fn a_configuration_that_is_not_clear_is_refused_with_the_place() {
+async fn malformed_configuration_is_rejected_with_field_path() {
     let api = Harness::start().await;
-    let one = format!("{PODS}/p");
-    let mut twice = pod("p");
-    twice["spec"]["containers"] = json!([{"name": "c", "image": "a"}, {"name": "c", "image": "b"}]);
+    let object_path = format!("{PODS}/p");
+    let mut duplicated = pod("p");
+    duplicated["spec"]["containers"] = json!([{"name": "c", "image": "a"}, {"name": "c", "image": "b"}]);
     assert_eq!(
-        api.apply(&one, "fieldManager=me", twice.to_string()).await.refused(500),
+        api.apply(&object_path, "fieldManager=me", duplicated.to_string()).await.expect_error(500),
         "failed to create typed patch object (default/p; /v1, Kind=Pod): .spec.containers: duplicate entries for key \
          [name=\"c\"]"
     );
-    let strange = data(&json!({})).replace("\"data\"", "\"dato\"");
-    let said = api.apply(ONE, "fieldManager=me", strange).await.refused(500);
+    let unknown_field = config_map_with(&json!({})).replace("\"data\"", "\"dato\"");
+    let message = api.apply(CONFIG_MAP_PATH, "fieldManager=me", unknown_field).await.expect_error(500);
     assert!(
-        said.ends_with("(default/a; /v1, Kind=ConfigMap): .dato: field not declared in schema"),
-        "{said}"
+        message.ends_with("(default/a; /v1, Kind=ConfigMap): .dato: field not declared in schema"),
+        "{message}"
     );
-    let wrong = data(&json!({"k": 1}));
-    let said = api.apply(ONE, "fieldManager=me", wrong).await.refused(400);
-    assert!(said.contains("data[k]"), "{said}");
-    let twice = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a}\ndata: {}\ndata: {}\n";
-    let said = api.apply(ONE, "fieldManager=me&fieldValidation=Strict", twice).await.refused(400);
-    assert!(said.starts_with("error strict decoding YAML"), "{said}");
-    let made = api.apply(ONE, "fieldManager=me", twice).await;
-    assert_eq!(made.warnings.len(), 1, "{:?}", made.warnings);
+    let wrong = config_map_with(&json!({"k": 1}));
+    let message = api.apply(CONFIG_MAP_PATH, "fieldManager=me", wrong).await.expect_error(400);
+    assert!(message.contains("data[k]"), "{message}");
+    let duplicated = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a}\ndata: {}\ndata: {}\n";
+    let message = api
+        .apply(CONFIG_MAP_PATH, "fieldManager=me&fieldValidation=Strict", duplicated)
+        .await
+        .expect_error(400);
+    assert!(message.starts_with("error strict decoding YAML"), "{message}");
+    let created = api.apply(CONFIG_MAP_PATH, "fieldManager=me", duplicated).await;
+    assert_eq!(created.warnings.len(), 1, "{:?}", created.warnings);
 }
 
 #[tokio::test]
 async fn a_dry_run_applies_nothing() {
     let api = Harness::start().await;
-    let would = api.apply(ONE, "fieldManager=me&dryRun=All", data(&json!({"k": "1"}))).await.expect(201);
-    assert_eq!(would["data"]["k"], "1");
-    api.get(ONE).await.expect(404);
-    let made = api.apply(ONE, "fieldManager=me", data(&json!({"k": "1"}))).await.expect(201);
-    let would = api.apply(ONE, "fieldManager=me&dryRun=All", data(&json!({"k": "2"}))).await.expect(200);
-    assert_eq!(would["data"]["k"], "2");
-    assert_eq!(api.get(ONE).await.expect(200), made);
+    let dry_run = api
+        .apply(CONFIG_MAP_PATH, "fieldManager=me&dryRun=All", config_map_with(&json!({"k": "1"})))
+        .await
+        .expect(201);
+    assert_eq!(dry_run["data"]["k"], "1");
+    api.get(CONFIG_MAP_PATH).await.expect(404);
+    let created =
+        api.apply(CONFIG_MAP_PATH, "fieldManager=me", config_map_with(&json!({"k": "1"}))).await.expect(201);
+    let dry_run = api
+        .apply(CONFIG_MAP_PATH, "fieldManager=me&dryRun=All", config_map_with(&json!({"k": "2"})))
+        .await
+        .expect(200);
+    assert_eq!(dry_run["data"]["k"], "2");
+    assert_eq!(api.get(CONFIG_MAP_PATH).await.expect(200), created);
 }
 
 #[tokio::test]
-async fn an_apply_of_another_version_or_another_object_is_refused() {
+async fn apply_with_stale_resource_version_or_uid_is_rejected() {
     let api = Harness::start().await;
-    let first = api.apply(ONE, "fieldManager=me", data(&json!({"k": "1"}))).await.expect(201);
-    api.apply(ONE, "fieldManager=me", data(&json!({"k": "2"}))).await.expect(200);
+    let first =
+        api.apply(CONFIG_MAP_PATH, "fieldManager=me", config_map_with(&json!({"k": "1"}))).await.expect(201);
+    api.apply(CONFIG_MAP_PATH, "fieldManager=me", config_map_with(&json!({"k": "2"}))).await.expect(200);
     let mut stale = config_map("a");
     stale["metadata"]["resourceVersion"] = first["metadata"]["resourceVersion"].clone();
-    let refusal = api.apply(ONE, "fieldManager=me&force=true", stale.to_string()).await.refused(409);
-    assert!(refusal.contains("the object has been modified"), "{refusal}");
-    let gone = data(&json!({})).replace("\"name\":\"a\"", "\"name\":\"b\",\"uid\":\"1-2\"");
+    let error =
+        api.apply(CONFIG_MAP_PATH, "fieldManager=me&force=true", stale.to_string()).await.expect_error(409);
+    assert!(error.contains("the object has been modified"), "{error}");
+    let missing = config_map_with(&json!({})).replace("\"name\":\"a\"", "\"name\":\"b\",\"uid\":\"1-2\"");
     let other = format!("{CONFIG_MAPS}/b");
-    let refusal = api.apply(&other, "fieldManager=me", gone).await.refused(409);
-    assert!(refusal.ends_with("specified uid 1-2, and no existing object was found"), "{refusal}");
+    let error = api.apply(&other, "fieldManager=me", missing).await.expect_error(409);
+    assert!(error.ends_with("specified uid 1-2, and no existing object was found"), "{error}");
 }
 
 #[tokio::test]
-async fn every_write_says_whose_it_is() {
+async fn every_write_records_its_field_manager() {
     let api = Harness::start().await;
     let set = sample(registry::by_word("sts").expect("a kind"));
-    let one = format!("{SETS}/sample");
-    let made = api.send_by("kubectl-create/v1", "POST", &format!("{SETS}?fieldManager=maker"), &set).await;
-    let made = made.expect(201);
-    assert_eq!(names(&made), ["Update maker"]);
-    assert!(made["metadata"]["managedFields"][0]["fieldsV1"]["f:spec"]["f:replicas"].is_object());
+    let object_path = format!("{STATEFUL_SETS}/sample");
+    let created = api
+        .send_with_user_agent(
+            "kubectl-create/v1",
+            "POST",
+            &format!("{STATEFUL_SETS}?fieldManager=maker"),
+            &set,
+        )
+        .await;
+    let created = created.expect(201);
+    assert_eq!(manager_names(&created), ["Update maker"]);
+    assert!(created["metadata"]["managedFields"][0]["fieldsV1"]["f:spec"]["f:replicas"].is_object());
     let labels = json!({"metadata": {"labels": {"x": "y"}}});
-    api.send_by("kubectl/v1.32 (linux)", "PATCH", &one, &labels).await.expect(200);
+    api.send_with_user_agent("kubectl/v1.32 (linux)", "PATCH", &object_path, &labels).await.expect(200);
     let status = json!({"status": {"replicas": 1}});
-    api.send_by("controller/v1", "PATCH", &format!("{one}/status"), &status).await.expect(200);
+    api.send_with_user_agent("controller/v1", "PATCH", &format!("{object_path}/status"), &status)
+        .await
+        .expect(200);
     let scale = json!({"spec": {"replicas": 7}});
-    api.send_by("hpa", "PATCH", &format!("{one}/scale"), &scale).await.expect(200);
-    api.patch("merge", &one, &json!({"metadata": {"annotations": {"by": "nobody"}}})).await.expect(200);
-    let after = api.get(&one).await.expect(200);
-    let mut shown = owners(&after);
-    shown.sort_by(|a, b| a.0.cmp(&b.0));
-    let fields = |who: &str| shown.iter().find(|(name, _)| name == who).map(|(_, fields)| fields.clone());
+    api.send_with_user_agent("hpa", "PATCH", &format!("{object_path}/scale"), &scale).await.expect(200);
+    api.patch("merge", &object_path, &json!({"metadata": {"annotations": {"by": "nobody"}}}))
+        .await
+        .expect(200);
+    let after = api.get(&object_path).await.expect(200);
+    let mut managers = managed_fields(&after);
+    managers.sort_by(|a, b| a.0.cmp(&b.0));
+    let fields =
+        |manager: &str| managers.iter().find(|(name, _)| name == manager).map(|(_, fields)| fields.clone());
     assert_eq!(fields("Update hpa/scale"), Some(json!({"f:spec": {"f:replicas": {}}})));
     assert_eq!(fields("Update kubectl"), Some(json!({"f:metadata": {"f:labels": {"f:x": {}}}})));
     assert_eq!(fields("Update controller/status"), Some(json!({"f:status": {"f:replicas": {}}})));
     let annotated = json!({"f:metadata": {"f:annotations": {".": {}, "f:by": {}}}});
     assert_eq!(fields("Update test"), Some(annotated), "who sends no name is the user");
-    assert!(fields("Update maker").is_some_and(|f| f["f:spec"].get("f:replicas").is_none()), "{shown:?}");
+    assert!(fields("Update maker").is_some_and(|f| f["f:spec"].get("f:replicas").is_none()), "{managers:?}");
 }
 
 #[tokio::test]
-async fn a_status_is_applied_by_its_own_path() {
+async fn status_is_applied_through_subresource() {
     let api = Harness::start().await;
-    let one = format!("{PODS}/p");
+    let object_path = format!("{PODS}/p");
     let config = |phase: &str, image: &str| {
         json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p"},
             "spec": {"containers": [{"name": "c", "image": image}]}, "status": {"message": phase}})
         .to_string()
     };
-    let made = api.apply(&one, "fieldManager=me", config("main", "a")).await.expect(201);
-    assert_eq!((made["status"].get("message"), names(&made)), (None, vec!["Apply me".to_owned()]));
-    let status = format!("{one}/status");
-    api.apply(&format!("{PODS}/q/status"), "fieldManager=me", config("x", "a")).await.refused(404);
+    let created = api.apply(&object_path, "fieldManager=me", config("main", "a")).await.expect(201);
+    assert_eq!(
+        (created["status"].get("message"), manager_names(&created)),
+        (None, vec!["Apply me".to_owned()])
+    );
+    let status = format!("{object_path}/status");
+    api.apply(&format!("{PODS}/q/status"), "fieldManager=me", config("x", "a")).await.expect_error(404);
     let reported = api.apply(&status, "fieldManager=me", config("said", "b")).await.expect(200);
     assert_eq!(reported["status"]["message"], "said");
     assert_eq!(reported["spec"]["containers"][0]["image"], "a");
-    assert_eq!(names(&reported), ["Apply me", "Apply me/status"]);
+    assert_eq!(manager_names(&reported), ["Apply me", "Apply me/status"]);
     // From then on it is kept whose the status is, though stead's own reports are not.
     let patch = json!({"status": {"message": "other"}});
-    let patched = api.send_by("node", "PATCH", &status, &patch).await.expect(200);
-    assert_eq!(names(&patched), ["Apply me", "Update node/status"]);
+    let patched = api.send_with_user_agent("node", "PATCH", &status, &patch).await.expect(200);
+    assert_eq!(manager_names(&patched), ["Apply me", "Update node/status"]);
 }
 
 #[tokio::test]
-async fn what_a_path_leaves_as_it_is_nobody_comes_to_own_by_it() {
+async fn reset_fields_get_no_owner() {
     let api = Harness::start().await;
     let labelled = |kind: &str, value: &str| {
         let mut object = sample(registry::by_word(kind).expect("a kind"));
         object["metadata"]["labels"] = json!({"l": value});
         object
     };
-    let one = |kind: &str| {
+    let object_path = |kind: &str| {
         let kind = registry::by_word(kind).expect("a kind");
         format!("{}/{}", contract::collection(kind), crate::samples::name(kind))
     };
     for (kind, path) in [("deploy", "status"), ("pods", "resize"), ("pods", "ephemeralcontainers")] {
-        let at = one(kind);
-        api.apply(&at, "fieldManager=maker", labelled(kind, "1").to_string()).await.expect(201);
-        let beside = format!("{at}/{path}");
-        let applied =
-            api.apply(&beside, "fieldManager=beside", labelled(kind, "2").to_string()).await.expect(200);
+        let main_path = object_path(kind);
+        api.apply(&main_path, "fieldManager=maker", labelled(kind, "1").to_string()).await.expect(201);
+        let subresource_path = format!("{main_path}/{path}");
+        let applied = api
+            .apply(&subresource_path, "fieldManager=beside", labelled(kind, "2").to_string())
+            .await
+            .expect(200);
         let patch = json!({"metadata": {"labels": {"l": "3"}}});
-        let patched = api.send_by("patcher", "PATCH", &beside, &patch).await.expect(200);
+        let patched =
+            api.send_with_user_agent("patcher", "PATCH", &subresource_path, &patch).await.expect(200);
         assert_eq!(patched["metadata"]["labels"], json!({"l": "1"}), "{path}");
-        for (who, fields) in owners(&applied).into_iter().chain(owners(&patched)) {
+        for (manager, fields) in managed_fields(&applied).into_iter().chain(managed_fields(&patched)) {
             assert_eq!(
                 fields.to_string().contains("f:l"),
-                who == "Apply maker",
-                "{path}: {who} owns {fields}"
+                manager == "Apply maker",
+                "{path}: {manager} owns {fields}"
             );
             assert!(
-                who == "Apply maker" || !fields.to_string().contains("f:image"),
-                "{path}: {who} owns {fields}"
+                manager == "Apply maker" || !fields.to_string().contains("f:image"),
+                "{path}: {manager} owns {fields}"
             );
         }
-        api.delete(&format!("{at}?gracePeriodSeconds=0")).await.expect(200);
+        api.delete(&format!("{main_path}?gracePeriodSeconds=0")).await.expect(200);
     }
     let request = labelled("csr", "1");
-    api.send_by("maker", "POST", &contract::collection(registry::by_word("csr").expect("a kind")), &request)
-        .await
-        .expect(201);
+    api.send_with_user_agent(
+        "maker",
+        "POST",
+        &contract::collection(registry::by_word("csr").expect("a kind")),
+        &request,
+    )
+    .await
+    .expect(201);
     let patch = json!({"spec": {"signerName": "example.com/other"}});
-    let patched = api.send_by("patcher", "PATCH", &one("csr"), &patch).await.expect(200);
-    assert_eq!(names(&patched), ["Update maker"]);
+    let patched = api.send_with_user_agent("patcher", "PATCH", &object_path("csr"), &patch).await.expect(200);
+    assert_eq!(manager_names(&patched), ["Update maker"]);
     assert_eq!(patched["spec"]["signerName"], request["spec"]["signerName"]);
 }
 
 #[tokio::test]
-async fn a_scale_that_is_applied_owns_the_replicas_alone() {
+async fn applied_scale_owns_only_replicas() {
     let api = Harness::start().await;
-    let one = format!("{SETS}/sample");
+    let object_path = format!("{STATEFUL_SETS}/sample");
     let scale = |replicas: i64| {
         json!({"apiVersion": "autoscaling/v1", "kind": "Scale", "metadata": {"name": "sample"},
             "spec": {"replicas": replicas}})
         .to_string()
     };
-    api.apply(&format!("{one}/scale"), "fieldManager=hpa", scale(4)).await.refused(404);
+    api.apply(&format!("{object_path}/scale"), "fieldManager=hpa", scale(4)).await.expect_error(404);
     let mut set = sample(registry::by_word("sts").expect("a kind"));
     set["spec"].as_object_mut().expect("a spec").remove("replicas");
-    api.apply(&one, "fieldManager=me", set.to_string()).await.expect(201);
-    let scaled = api.apply(&format!("{one}/scale"), "fieldManager=hpa", scale(4)).await.expect(200);
+    api.apply(&object_path, "fieldManager=me", set.to_string()).await.expect(201);
+    let scaled = api.apply(&format!("{object_path}/scale"), "fieldManager=hpa", scale(4)).await.expect(200);
     assert_eq!((&scaled["kind"], &scaled["spec"]["replicas"]), (&json!("Scale"), &json!(4)));
-    let after = api.get(&one).await.expect(200);
+    let after = api.get(&object_path).await.expect(200);
     let replicas = ("Apply hpa/scale".to_owned(), json!({"f:spec": {"f:replicas": {}}}));
     assert_eq!(after["spec"]["replicas"], 4);
-    assert!(owners(&after).contains(&replicas), "{:?}", owners(&after));
+    assert!(managed_fields(&after).contains(&replicas), "{:?}", managed_fields(&after));
     set["spec"]["replicas"] = 9.into();
-    let refusal = api.apply(&one, "fieldManager=me", set.to_string()).await.refused(409);
+    let error = api.apply(&object_path, "fieldManager=me", set.to_string()).await.expect_error(409);
     assert_eq!(
-        refusal,
+        error,
         "Apply failed with 1 conflict: conflict with \"hpa\" with subresource \"scale\": .spec.replicas"
     );
-    let none = api.apply(&format!("{one}/scale"), "fieldManager=hpa", scale(0)).await.expect(200);
-    assert_eq!(none["spec"]["replicas"], 0);
-    assert_eq!(api.get(&one).await.expect(200)["spec"]["replicas"], 0);
-    let less = api.apply(&format!("{one}/scale"), "fieldManager=hpa", scale(-1)).await.refused(422);
-    assert!(less.contains("spec.replicas: Invalid value: -1"), "{less}");
+    let zero = api.apply(&format!("{object_path}/scale"), "fieldManager=hpa", scale(0)).await.expect(200);
+    assert_eq!(zero["spec"]["replicas"], 0);
+    assert_eq!(api.get(&object_path).await.expect(200)["spec"]["replicas"], 0);
+    let negative =
+        api.apply(&format!("{object_path}/scale"), "fieldManager=hpa", scale(-1)).await.expect_error(422);
+    assert!(negative.contains("spec.replicas: Invalid value: -1"), "{negative}");
 }
 
 #[tokio::test]
-async fn the_reports_of_a_node_and_events_have_owners_like_all_else() {
+async fn pod_status_and_events_have_managed_fields() {
     let api = Harness::start().await;
-    api.send_by("one", "POST", PODS, &pod("p")).await.expect(201);
+    api.send_with_user_agent("one", "POST", PODS, &pod("p")).await.expect(201);
     let status = format!("{PODS}/p/status");
     let report = json!({"status": {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}});
-    let told = api.send_by("kubelet/v1.36.2", "PATCH", &status, &report).await.expect(200);
-    assert_eq!(names(&told), ["Update kubelet/status", "Update one"]);
+    let patched = api.send_with_user_agent("kubelet/v1.36.2", "PATCH", &status, &report).await.expect(200);
+    assert_eq!(manager_names(&patched), ["Update kubelet/status", "Update one"]);
     let ready = json!({".": {}, "f:type": {}, "f:status": {}});
     let fields =
         json!({"f:status": {"f:phase": {}, "f:conditions": {".": {}, "k:{\"type\":\"Ready\"}": ready}}});
-    assert_eq!(owners(&told)[0].1, fields);
+    assert_eq!(managed_fields(&patched)[0].1, fields);
     let event = sample(registry::by_word("events").expect("a kind"));
-    let event = api.send_by("kubelet", "POST", "/api/v1/namespaces/default/events", &event).await.expect(201);
-    assert_eq!(names(&event), ["Update kubelet"]);
+    let event = api
+        .send_with_user_agent("kubelet", "POST", "/api/v1/namespaces/default/events", &event)
+        .await
+        .expect(201);
+    assert_eq!(manager_names(&event), ["Update kubelet"]);
 }
 
 #[tokio::test]
-async fn a_write_that_changes_nothing_changes_no_owner() {
+async fn no_op_update_keeps_managed_fields() {
     let api = Harness::start().await;
-    let made = api.send_by("one", "POST", CONFIG_MAPS, &config_map("a")).await.expect(201);
-    assert_eq!(api.send_by("two", "PUT", ONE, &made).await.expect(200), made);
-    let mut unaware = made.clone();
-    unaware["metadata"].as_object_mut().expect("metadata").remove("managedFields");
-    assert_eq!(api.send_by("two", "PUT", ONE, &unaware).await.expect(200), made);
+    let created = api.send_with_user_agent("one", "POST", CONFIG_MAPS, &config_map("a")).await.expect(201);
+    assert_eq!(api.send_with_user_agent("two", "PUT", CONFIG_MAP_PATH, &created).await.expect(200), created);
+    let mut stripped = created.clone();
+    stripped["metadata"].as_object_mut().expect("metadata").remove("managedFields");
+    assert_eq!(api.send_with_user_agent("two", "PUT", CONFIG_MAP_PATH, &stripped).await.expect(200), created);
 }
 
 #[tokio::test]
-async fn who_owns_what_can_be_forgotten_and_is_then_kept_from_the_next_apply() {
+async fn cleared_managed_fields_resume_on_next_apply() {
     let api = Harness::start().await;
     api.post(CONFIG_MAPS, &config_map("a")).await.expect(201);
-    let reset = api.patch("merge", ONE, &json!({"metadata": {"managedFields": [{}]}})).await.expect(200);
+    let reset =
+        api.patch("merge", CONFIG_MAP_PATH, &json!({"metadata": {"managedFields": [{}]}})).await.expect(200);
     assert_eq!(reset["metadata"].get("managedFields"), None);
-    let patched = api.patch("merge", ONE, &json!({"data": {"b": "2"}})).await.expect(200);
+    let patched = api.patch("merge", CONFIG_MAP_PATH, &json!({"data": {"b": "2"}})).await.expect(200);
     assert_eq!(patched["metadata"].get("managedFields"), None);
-    let applied = api.apply(ONE, "fieldManager=me", data(&json!({"c": "3"}))).await.expect(200);
-    assert_eq!(names(&applied), ["Apply me", "Update before-first-apply"]);
+    let applied =
+        api.apply(CONFIG_MAP_PATH, "fieldManager=me", config_map_with(&json!({"c": "3"}))).await.expect(200);
+    assert_eq!(manager_names(&applied), ["Apply me", "Update before-first-apply"]);
     assert_eq!(applied["data"], json!({"a": "1", "b": "2", "c": "3"}));
 }
 
 #[tokio::test]
-async fn the_server_owns_what_it_has_made_itself() {
+async fn server_manages_bootstrap_objects() {
     let api = Harness::start().await;
     let path = "/apis/rbac.authorization.k8s.io/v1/clusterroles/view";
     let role = api.get(path).await.expect(200);
@@ -383,9 +437,9 @@ async fn the_server_owns_what_it_has_made_itself() {
     let config = json!({"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRole",
         "metadata": {"name": "view", "labels": {"kubernetes.io/bootstrapping": "mine"}}});
     let headers = [("content-type", "application/apply-patch+yaml")];
-    let refusal = api
+    let error = api
         .call("PATCH", &format!("{path}?fieldManager=me"), &headers, config.to_string())
         .await
-        .refused(409);
-    assert!(refusal.contains("conflict with \"kube-apiserver\""), "{refusal}");
+        .expect_error(409);
+    assert!(error.contains("conflict with \"kube-apiserver\""), "{error}");
 }

@@ -18,7 +18,7 @@ async fn with_request() -> Harness {
     api
 }
 
-fn decided(request: &Value, decision: &str) -> Value {
+fn with_condition(request: &Value, decision: &str) -> Value {
     let mut request = request.clone();
     let condition = json!({"type": decision, "status": "True", "reason": "ByHand", "message": "looks right"});
     let mut conditions = request["status"]["conditions"].as_array().cloned().unwrap_or_default();
@@ -30,86 +30,91 @@ fn decided(request: &Value, decision: &str) -> Value {
 #[tokio::test]
 async fn a_request_is_approved_or_denied_once() {
     let api = with_request().await;
-    let one = format!("{REQUESTS}/ada");
-    let mut approved = decided(&api.get(&one).await.expect(200), "Approved");
+    let csr_path = format!("{REQUESTS}/ada");
+    let mut approved = with_condition(&api.get(&csr_path).await.expect(200), "Approved");
     approved["spec"]["signerName"] = "example.com/others".into();
     approved["metadata"]["labels"] = json!({"a": "b"});
-    let stored = api.put(&format!("{one}/approval"), &approved).await.expect(200);
+    let stored = api.put(&format!("{csr_path}/approval"), &approved).await.expect(200);
     let condition = &stored["status"]["conditions"][0];
     assert_eq!((&condition["type"], &condition["reason"]), (&json!("Approved"), &json!("ByHand")));
     assert!(condition["lastUpdateTime"].is_string() && condition["lastTransitionTime"].is_string());
     assert_eq!(stored["spec"]["signerName"], "example.com/people", "nothing else is written here");
     assert_eq!(stored["metadata"]["labels"], json!({"a": "b"}), "but the metadata");
-    let noted = json!({"metadata": {"annotations": {"checked-by": "ada"}}});
-    let stored = api.patch("merge", &format!("{one}/approval"), &noted).await.expect(200);
-    assert_eq!(stored["metadata"]["annotations"], noted["metadata"]["annotations"]);
-    let refusal = api.put(&format!("{one}/approval"), &decided(&stored, "Denied")).await.refused(422);
+    let annotation_patch = json!({"metadata": {"annotations": {"checked-by": "ada"}}});
+    let stored = api.patch("merge", &format!("{csr_path}/approval"), &annotation_patch).await.expect(200);
+    assert_eq!(stored["metadata"]["annotations"], annotation_patch["metadata"]["annotations"]);
+    let error =
+        api.put(&format!("{csr_path}/approval"), &with_condition(&stored, "Denied")).await.expect_error(422);
     assert!(
-        refusal.contains(
+        error.contains(
             "status.conditions[1].type: Invalid value: \"Denied\": Approved and Denied conditions are mutually exclusive"
         ),
-        "{refusal}"
+        "{error}"
     );
-    assert_eq!(api.put(&one, &decided(&stored, "Denied")).await.expect(200)["status"], stored["status"]);
+    assert_eq!(
+        api.put(&csr_path, &with_condition(&stored, "Denied")).await.expect(200)["status"],
+        stored["status"]
+    );
 }
 
 #[tokio::test]
-async fn who_may_write_the_status_alone_decides_nothing() {
+async fn status_subresource_cannot_change_approval() {
     let api = with_request().await;
     let status = format!("{REQUESTS}/ada/status");
-    let asked = api.get(&status).await.expect(200);
-    let refusal = api.put(&status, &decided(&asked, "Approved")).await.refused(422);
-    assert!(refusal.contains("updates may not add a condition of type \"Approved\""), "{refusal}");
-    let denied = api.put(&format!("{REQUESTS}/ada/approval"), &decided(&asked, "Denied")).await.expect(200);
+    let csr = api.get(&status).await.expect(200);
+    let error = api.put(&status, &with_condition(&csr, "Approved")).await.expect_error(422);
+    assert!(error.contains("updates may not add a condition of type \"Approved\""), "{error}");
+    let denied =
+        api.put(&format!("{REQUESTS}/ada/approval"), &with_condition(&csr, "Denied")).await.expect(200);
     let mut undecided = denied.clone();
     undecided["status"]["conditions"] = json!([]);
-    let refusal = api.put(&status, &undecided).await.refused(422);
-    assert!(refusal.contains("updates may not remove a condition of type \"Denied\""), "{refusal}");
-    let failed = decided(&denied, "Failed");
+    let error = api.put(&status, &undecided).await.expect_error(422);
+    assert!(error.contains("updates may not remove a condition of type \"Denied\""), "{error}");
+    let failed = with_condition(&denied, "Failed");
     assert_eq!(api.put(&status, &failed).await.expect(200)["status"]["conditions"][1]["type"], "Failed");
 }
 
 #[tokio::test]
-async fn who_grants_requests_or_signs_them_must_be_allowed_to_for_their_signer() {
+async fn approving_and_signing_require_signer_permission() {
     let api = with_request().await;
     let rbac = "/apis/rbac.authorization.k8s.io/v1";
-    let may = |name: &str, verb: &str, resource: &str, of: Value| {
+    let role = |name: &str, verb: &str, resource: &str, resource_names: Value| {
         json!({"metadata": {"name": name}, "rules": [{"verbs": [verb], "apiGroups": ["certificates.k8s.io"],
-            "resources": [resource], "resourceNames": of}]})
+            "resources": [resource], "resourceNames": resource_names}]})
     };
-    for (part, verb) in [("approval", "approve"), ("status", "sign")] {
+    for (subresource, verb) in [("approval", "approve"), ("status", "sign")] {
         let grants = [
-            may(
-                &format!("writes-{part}"),
+            role(
+                &format!("writes-{subresource}"),
                 "update",
-                &format!("certificatesigningrequests/{part}"),
+                &format!("certificatesigningrequests/{subresource}"),
                 json!(null),
             ),
-            may(verb, verb, "signers", json!(["example.com/*"])),
+            role(verb, verb, "signers", json!(["example.com/*"])),
         ];
-        let asked = api.get(&format!("{REQUESTS}/ada")).await.expect(200);
-        let mut written = if part == "approval" { decided(&asked, "Approved") } else { asked };
-        if part == "status" {
+        let csr = api.get(&format!("{REQUESTS}/ada")).await.expect(200);
+        let mut written = if subresource == "approval" { with_condition(&csr, "Approved") } else { csr };
+        if subresource == "status" {
             written["status"]["certificate"] = "eA==".into();
         }
-        let path = format!("{REQUESTS}/ada/{part}");
-        let ask = async || api.send_as("eve", &["system:authenticated"], "PUT", &path, &written).await;
-        let refusals = ["cannot update resource".to_owned(), format!("user not permitted to {verb}")];
-        for (grant, refusal) in grants.into_iter().zip(refusals) {
-            let refused = ask().await.refused(403);
-            assert!(refused.contains(&refusal), "{refused}");
+        let path = format!("{REQUESTS}/ada/{subresource}");
+        let update = async || api.send_as("eve", &["system:authenticated"], "PUT", &path, &written).await;
+        let errors = ["cannot update resource".to_owned(), format!("user not permitted to {verb}")];
+        for (grant, error) in grants.into_iter().zip(errors) {
+            let message = update().await.expect_error(403);
+            assert!(message.contains(&error), "{message}");
             api.post(&format!("{rbac}/clusterroles"), &grant).await.expect(201);
             let binding = json!({"metadata": {"name": grant["metadata"]["name"]},
                 "subjects": [{"kind": "User", "name": "eve"}],
                 "roleRef": {"kind": "ClusterRole", "name": grant["metadata"]["name"]}});
             api.post(&format!("{rbac}/clusterrolebindings"), &binding).await.expect(201);
         }
-        ask().await.expect(200);
+        update().await.expect(200);
     }
 }
 
 /// A request for a certificate of this user, in PEM and base64.
-fn request_of(name: &str, group: &str) -> String {
+fn encoded_csr(name: &str, group: &str) -> String {
     let mut params = CertificateParams::new(Vec::new()).expect("no names");
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
@@ -120,22 +125,22 @@ fn request_of(name: &str, group: &str) -> String {
 }
 
 #[tokio::test]
-async fn what_a_person_has_approved_is_signed_or_fails_with_the_reason() {
+async fn manually_approved_csr_is_signed_or_marked_failed() {
     let api = Harness::start().await;
-    let folder = tempfile::tempdir().expect("a folder");
-    let pki = Pki::load_or_create(folder.path(), &[]).expect("certificates");
+    let dir = tempfile::tempdir().expect("a folder");
+    let pki = Pki::load_or_create(dir.path(), &[]).expect("certificates");
     let signer = api.api.clone();
     let signing = tokio::spawn(async move { signer.sign_certificates(&pki).await });
     for (name, group, outcome) in [("ada", "people", "certificate"), ("eve", "system:masters", "Failed")] {
-        let request = json!({"metadata": {"name": name}, "spec": {"request": request_of(name, group),
+        let request = json!({"metadata": {"name": name}, "spec": {"request": encoded_csr(name, group),
             "usages": ["client auth"], "signerName": "kubernetes.io/kube-apiserver-client"}});
-        let asked = api.post(REQUESTS, &request).await.expect(201);
-        let one = format!("{REQUESTS}/{name}");
+        let csr = api.post(REQUESTS, &request).await.expect(201);
+        let csr_path = format!("{REQUESTS}/{name}");
         let revision = api.store.revision();
-        api.put(&format!("{one}/approval"), &decided(&asked, "Approved")).await.expect(200);
+        api.put(&format!("{csr_path}/approval"), &with_condition(&csr, "Approved")).await.expect(200);
         let mut changes = api.store.watch("/certificates.k8s.io/", revision).expect("a watch");
         loop {
-            let status = api.get(&one).await.expect(200)["status"].clone();
+            let status = api.get(&csr_path).await.expect(200)["status"].clone();
             if status["certificate"].is_string() || status["conditions"][1]["type"] == "Failed" {
                 assert!(status.to_string().contains(outcome), "{name}: {status}");
                 break;
@@ -149,21 +154,23 @@ async fn what_a_person_has_approved_is_signed_or_fails_with_the_reason() {
 #[tokio::test]
 async fn certificates_are_backdated_by_five_minutes() {
     let api = Harness::start().await;
-    let folder = tempfile::tempdir().expect("a folder");
-    let pki = Pki::load_or_create(folder.path(), &[]).expect("certificates");
+    let dir = tempfile::tempdir().expect("a folder");
+    let pki = Pki::load_or_create(dir.path(), &[]).expect("certificates");
     let signer = api.api.clone();
     let signing = tokio::spawn(async move { signer.sign_certificates(&pki).await });
     for (name, seconds, lifetime) in
         [("hour", Some(3600), 3900), ("day", Some(86400), 86400), ("year", None, 365 * 86400)]
     {
-        let request = json!({"metadata": {"name": name}, "spec": {"request": request_of(name, "people"),
+        let request = json!({"metadata": {"name": name}, "spec": {"request": encoded_csr(name, "people"),
             "usages": ["client auth"], "signerName": "kubernetes.io/kube-apiserver-client",
             "expirationSeconds": seconds}});
         let before = jiff::Timestamp::now().as_second();
         let created = api.post(REQUESTS, &request).await.expect(201);
         let mut events =
             api.watch(&format!("{REQUESTS}?watch=true&fieldSelector=metadata.name={name}")).await;
-        api.put(&format!("{REQUESTS}/{name}/approval"), &decided(&created, "Approved")).await.expect(200);
+        api.put(&format!("{REQUESTS}/{name}/approval"), &with_condition(&created, "Approved"))
+            .await
+            .expect(200);
         let pem = loop {
             if let Some(encoded) = events.next().await.unwrap()["object"]["status"]["certificate"].as_str() {
                 break base64::Engine::decode(&base64::prelude::BASE64_STANDARD, encoded).unwrap();

@@ -7,7 +7,7 @@ use http_body_util::BodyExt;
 use serde_json::{Value, json};
 
 use crate::harness::{CONFIG_MAPS, Harness, TABLE, config_map};
-use crate::lists::{five, forget_history, names};
+use crate::lists::{compact_history, create_five_config_maps, names};
 
 const INVALID: &str = "ListOptions.meta.k8s.io \"\" is invalid: ";
 
@@ -17,22 +17,22 @@ async fn version(api: &Harness) -> String {
 }
 
 #[tokio::test]
-async fn every_rule_of_versions_for_lists() {
+async fn list_follows_resource_version_semantics() {
     let api = Harness::start().await;
-    five(&api).await;
-    let then = version(&api).await;
+    create_five_config_maps(&api).await;
+    let old_version = version(&api).await;
     api.delete(&format!("{CONFIG_MAPS}/c0")).await.expect(200);
     let (old, new) = (5, 4);
     for (query, expect) in [
         ("".to_owned(), new),
         ("resourceVersion=0".to_owned(), new),
         ("resourceVersion=0&resourceVersionMatch=NotOlderThan".to_owned(), new),
-        (format!("resourceVersion={then}"), new),
-        (format!("resourceVersion={then}&resourceVersionMatch=NotOlderThan"), new),
-        (format!("resourceVersion={then}&resourceVersionMatch=NotOlderThan&limit=9"), new),
-        (format!("resourceVersion={then}&resourceVersionMatch=Exact"), old),
-        (format!("resourceVersion={then}&resourceVersionMatch=Exact&limit=9"), old),
-        (format!("resourceVersion={then}&limit=9"), old),
+        (format!("resourceVersion={old_version}"), new),
+        (format!("resourceVersion={old_version}&resourceVersionMatch=NotOlderThan"), new),
+        (format!("resourceVersion={old_version}&resourceVersionMatch=NotOlderThan&limit=9"), new),
+        (format!("resourceVersion={old_version}&resourceVersionMatch=Exact"), old),
+        (format!("resourceVersion={old_version}&resourceVersionMatch=Exact&limit=9"), old),
+        (format!("resourceVersion={old_version}&limit=9"), old),
         ("limit=-1".to_owned(), new),
         ("limit=0&resourceVersion=0".to_owned(), new),
     ] {
@@ -40,15 +40,18 @@ async fn every_rule_of_versions_for_lists() {
         assert_eq!(names(&list).len(), expect, "{query}");
     }
     // One name follows the same rules.
-    let one = "fieldSelector=metadata.name%3Dc0";
-    let was = format!("{CONFIG_MAPS}?{one}&resourceVersion={then}&resourceVersionMatch=Exact");
-    assert_eq!(names(&api.get(&was).await.expect(200)), ["c0"]);
-    let is = format!("{CONFIG_MAPS}?{one}&resourceVersion={then}&resourceVersionMatch=NotOlderThan");
-    assert!(names(&api.get(&is).await.expect(200)).is_empty());
+    let name_selector = "fieldSelector=metadata.name%3Dc0";
+    let exact_url =
+        format!("{CONFIG_MAPS}?{name_selector}&resourceVersion={old_version}&resourceVersionMatch=Exact");
+    assert_eq!(names(&api.get(&exact_url).await.expect(200)), ["c0"]);
+    let latest_url = format!(
+        "{CONFIG_MAPS}?{name_selector}&resourceVersion={old_version}&resourceVersionMatch=NotOlderThan"
+    );
+    assert!(names(&api.get(&latest_url).await.expect(200)).is_empty());
 }
 
 #[tokio::test]
-async fn combinations_that_say_nothing_are_refused_in_upstreams_words() {
+async fn invalid_list_options_return_upstream_errors() {
     let api = Harness::start().await;
     for (query, expect) in [
         (
@@ -83,39 +86,39 @@ async fn combinations_that_say_nothing_are_refused_in_upstreams_words() {
              resourceVersionMatch: Unsupported value: \"Exact\": supported values: \"NotOlderThan\"]",
         ),
     ] {
-        let refusal = api.get(&format!("{CONFIG_MAPS}?{query}")).await.refused(422);
-        assert_eq!(refusal, format!("{INVALID}{expect}"), "{query}");
+        let error = api.get(&format!("{CONFIG_MAPS}?{query}")).await.expect_error(422);
+        assert_eq!(error, format!("{INVALID}{expect}"), "{query}");
         let method = if query.starts_with("watch") { "GET" } else { "DELETE" };
-        let again = api.call(method, &format!("{CONFIG_MAPS}?{query}"), &[], "").await;
-        assert_eq!(again.refused(422), refusal, "{method} {query}");
+        let repeated = api.call(method, &format!("{CONFIG_MAPS}?{query}"), &[], "").await;
+        assert_eq!(repeated.expect_error(422), error, "{method} {query}");
     }
 }
 
 #[tokio::test]
-async fn versions_and_tokens_that_nobody_gave_are_refused() {
+async fn malformed_resource_versions_and_tokens_are_rejected() {
     let api = Harness::start().await;
     let number = "must be a whole number: take it from the metadata of a list or an object";
-    let refusal = api.get(&format!("{CONFIG_MAPS}?resourceVersion=x")).await.refused(400);
-    assert_eq!(refusal, format!("invalid resource version: resourceVersion: Invalid value: \"x\": {number}"));
+    let error = api.get(&format!("{CONFIG_MAPS}?resourceVersion=x")).await.expect_error(400);
+    assert_eq!(error, format!("invalid resource version: resourceVersion: Invalid value: \"x\": {number}"));
     assert_eq!(
-        api.get(&format!("{CONFIG_MAPS}?watch=true&resourceVersion=x")).await.refused(422),
+        api.get(&format!("{CONFIG_MAPS}?watch=true&resourceVersion=x")).await.expect_error(422),
         format!("ConfigMap \"\" is invalid: resourceVersion: Invalid value: \"x\": {number}")
     );
     for token in ["nonsense!", "e30", "eyJ2IjoibWV0YS5rOHMuaW8vdjEiLCJydiI6MCwic3RhcnQiOiJhIn0"] {
-        let refusal = api.get(&format!("{CONFIG_MAPS}?continue={token}")).await.refused(400);
-        assert!(refusal.starts_with("invalid continue token: continue key is not valid"), "{refusal}");
+        let error = api.get(&format!("{CONFIG_MAPS}?continue={token}")).await.expect_error(400);
+        assert!(error.starts_with("invalid continue token: continue key is not valid"), "{error}");
     }
     let first = api.get("/api/v1/namespaces?limit=1").await.expect(200);
     let token = first["metadata"]["continue"].as_str().expect("a token");
     assert_eq!(
-        api.get(&format!("/api/v1/namespaces?continue={token}&resourceVersion=1")).await.refused(400),
+        api.get(&format!("/api/v1/namespaces?continue={token}&resourceVersion=1")).await.expect_error(400),
         "specifying resource version is not allowed when using continue"
     );
     api.get(&format!("/api/v1/namespaces?continue={token}&resourceVersion=0")).await.expect(200);
 }
 
 #[tokio::test]
-async fn a_version_that_has_not_happened_is_refused_at_once_with_a_time_to_try_again() {
+async fn future_resource_version_returns_504_with_retry_after() {
     let api = Harness::start().await;
     let initial =
         "watch=true&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&resourceVersion=999999";
@@ -128,22 +131,22 @@ async fn a_version_that_has_not_happened_is_refused_at_once_with_a_time_to_try_a
 }
 
 #[tokio::test]
-async fn who_pages_through_a_forgotten_state_may_go_on_with_the_newest() {
+async fn expired_continue_token_can_resume_at_latest_revision() {
     let api = Harness::start().await;
-    five(&api).await;
-    let then = version(&api).await;
+    create_five_config_maps(&api).await;
+    let old_version = version(&api).await;
     let first = api.get(&format!("{CONFIG_MAPS}?limit=2")).await.expect(200);
     let token = first["metadata"]["continue"].as_str().expect("a token");
-    forget_history(&api).await;
+    compact_history(&api).await;
     api.post(CONFIG_MAPS, &config_map("c9")).await.expect(201);
-    let gone = api.get(&format!("{CONFIG_MAPS}?limit=2&continue={token}")).await.expect(410);
-    assert_eq!(gone["reason"], "Expired");
-    let message = gone["message"].as_str().expect("a message");
+    let expired = api.get(&format!("{CONFIG_MAPS}?limit=2&continue={token}")).await.expect(410);
+    assert_eq!(expired["reason"], "Expired");
+    let message = expired["message"].as_str().expect("a message");
     assert!(
         message.starts_with("The provided continue parameter is too old to display a consistent list"),
         "{message}"
     );
-    let mut token = gone["metadata"]["continue"].as_str().expect("a token to go on with").to_owned();
+    let mut token = expired["metadata"]["continue"].as_str().expect("a token to go on with").to_owned();
     let mut seen: Vec<String> = names(&first).into_iter().map(str::to_owned).collect();
     loop {
         let page = api.get(&format!("{CONFIG_MAPS}?limit=2&continue={token}")).await.expect(200);
@@ -152,20 +155,20 @@ async fn who_pages_through_a_forgotten_state_may_go_on_with_the_newest() {
         next.clone_into(&mut token);
     }
     assert_eq!(seen, ["c0", "c1", "c2", "c3", "c4", "c9"]);
-    let exact = format!("{CONFIG_MAPS}?resourceVersion={then}&resourceVersionMatch=Exact");
-    let refusal = api.get(&exact).await.refused(410);
-    assert_eq!(refusal, "The resourceVersion for the provided list is too old.");
+    let exact = format!("{CONFIG_MAPS}?resourceVersion={old_version}&resourceVersionMatch=Exact");
+    let error = api.get(&exact).await.expect_error(410);
+    assert_eq!(error, "The resourceVersion for the provided list is too old.");
 }
 
 #[tokio::test]
-async fn initial_events_are_told_whatever_version_is_asked_for_and_left_out_when_unwanted() {
+async fn send_initial_events_applies_to_any_resource_version() {
     let api = Harness::start().await;
-    five(&api).await;
+    create_five_config_maps(&api).await;
     let now = version(&api).await;
-    let asked =
+    let query =
         "watch=true&allowWatchBookmarks=true&resourceVersionMatch=NotOlderThan&labelSelector=parity%3Dodd";
     for start in ["".to_owned(), "&resourceVersion=0".to_owned(), format!("&resourceVersion={now}")] {
-        let path = format!("{CONFIG_MAPS}?{asked}&sendInitialEvents=true{start}");
+        let path = format!("{CONFIG_MAPS}?{query}&sendInitialEvents=true{start}");
         let mut watch = api.watch(&path).await;
         assert_eq!(watch.next_short().await, "ADDED c1", "{start}");
         assert_eq!(watch.next_short().await, "ADDED c3", "{start}");
@@ -173,7 +176,7 @@ async fn initial_events_are_told_whatever_version_is_asked_for_and_left_out_when
         assert_eq!(end["object"]["metadata"]["annotations"]["k8s.io/initial-events-end"], "true");
         assert_eq!(end["object"]["metadata"]["resourceVersion"], now);
     }
-    let mut quiet = api.watch(&format!("{CONFIG_MAPS}?{asked}&sendInitialEvents=false")).await;
+    let mut quiet = api.watch(&format!("{CONFIG_MAPS}?{query}&sendInitialEvents=false")).await;
     let mut other = config_map("c7");
     other["metadata"]["labels"] = json!({"parity": "odd"});
     api.post(CONFIG_MAPS, &other).await.expect(201);
@@ -181,10 +184,10 @@ async fn initial_events_are_told_whatever_version_is_asked_for_and_left_out_when
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_watch_of_one_selector_learns_how_far_all_came_before_it_ends() {
+async fn filtered_watch_gets_final_bookmark() {
     let api = Harness::start().await;
-    let asked = "watch=true&allowWatchBookmarks=true&labelSelector=a%3Db&timeoutSeconds=10";
-    let mut watch = api.watch(&format!("{CONFIG_MAPS}?{asked}")).await;
+    let query = "watch=true&allowWatchBookmarks=true&labelSelector=a%3Db&timeoutSeconds=10";
+    let mut watch = api.watch(&format!("{CONFIG_MAPS}?{query}")).await;
     // Its bookmark can only be of the last second before it.
     api.post(CONFIG_MAPS, &config_map("other")).await.expect(201);
     let now = version(&api).await;
@@ -197,10 +200,10 @@ async fn a_watch_of_one_selector_learns_how_far_all_came_before_it_ends() {
 }
 
 #[tokio::test]
-async fn tables_and_metadata_are_told_for_every_verb_in_both_versions() {
+async fn tables_and_partial_metadata_work_for_all_verbs_and_versions() {
     let api = Harness::start().await;
     api.post(CONFIG_MAPS, &config_map("a")).await.expect(201);
-    let one = format!("{CONFIG_MAPS}/a");
+    let object_path = format!("{CONFIG_MAPS}/a");
     let merge = [("content-type", "application/merge-patch+json")];
     for version in ["v1", "v1beta1"] {
         let meta = format!("meta.k8s.io/{version}");
@@ -209,12 +212,13 @@ async fn tables_and_metadata_are_told_for_every_verb_in_both_versions() {
         let table = api.get_as(CONFIG_MAPS, &accept("Table")).await.expect(200);
         assert_eq!(kind(&table), (json!("Table"), json!(meta)));
         assert_eq!(kind(&table["rows"][0]["object"]), (json!("PartialObjectMetadata"), json!(meta)));
-        let patched =
-            api.call("PATCH", &one, &[merge[0], ("accept", &accept("Table"))], r#"{"data":{"x":"y"}}"#).await;
+        let patched = api
+            .call("PATCH", &object_path, &[merge[0], ("accept", &accept("Table"))], r#"{"data":{"x":"y"}}"#)
+            .await;
         assert_eq!(kind(&patched.expect(200)), (json!("Table"), json!(meta)));
         let partial = accept("PartialObjectMetadata");
         let put = [("content-type", "application/json"), ("accept", &partial)];
-        let put = api.call("PUT", &one, &put, config_map("a").to_string()).await.expect(200);
+        let put = api.call("PUT", &object_path, &put, config_map("a").to_string()).await.expect(200);
         assert_eq!(kind(&put), (json!("PartialObjectMetadata"), json!(meta)));
         let list = api.get_as(CONFIG_MAPS, &accept("PartialObjectMetadataList")).await.expect(200);
         assert_eq!(kind(&list), (json!("PartialObjectMetadataList"), json!(meta)));
@@ -224,21 +228,18 @@ async fn tables_and_metadata_are_told_for_every_verb_in_both_versions() {
         assert_eq!(kind(&event["object"]), (json!("PartialObjectMetadata"), json!(meta)));
         assert!(event["object"]["data"].is_null());
     }
-    let kept = api.call("DELETE", &one, &[("accept", TABLE)], "").await.expect(200);
-    assert_eq!(kept["kind"], "Status", "a Status is no table");
+    let deleted = api.call("DELETE", &object_path, &[("accept", TABLE)], "").await.expect(200);
+    assert_eq!(deleted["kind"], "Status", "a Status is no table");
 }
 
 #[tokio::test]
-async fn who_would_not_understand_the_answer_changes_nothing() {
+async fn write_with_unsupported_accept_is_not_applied() {
     let api = Harness::start().await;
     let html = [("content-type", "application/json"), ("accept", "text/html")];
-    let refusal = api.call("POST", CONFIG_MAPS, &html, config_map("a").to_string()).await.refused(406);
-    assert!(
-        refusal.starts_with("only the following media types are accepted: application/json"),
-        "{refusal}"
-    );
+    let error = api.call("POST", CONFIG_MAPS, &html, config_map("a").to_string()).await.expect_error(406);
+    assert!(error.starts_with("only the following media types are accepted: application/json"), "{error}");
     api.get(&format!("{CONFIG_MAPS}/a")).await.expect(404);
-    let table = api.get_as(&format!("{CONFIG_MAPS}?includeObject=Some"), TABLE).await.refused(400);
+    let table = api.get_as(&format!("{CONFIG_MAPS}?includeObject=Some"), TABLE).await.expect_error(400);
     assert_eq!(
         table,
         "Unable to convert to Table as requested: includeObject: Invalid value: \"Some\": must be 'Metadata', 'Object', \
@@ -253,13 +254,13 @@ async fn read(api: &Harness, path: &str, headers: &[(&str, &str)]) -> (http::Hea
 }
 
 #[tokio::test]
-async fn long_answers_are_compressed_for_who_can_read_that() {
+async fn large_responses_are_gzipped_if_accepted() {
     let api = Harness::start().await;
     let mut large = config_map("large");
     large["data"]["a"] = "x".repeat(128 << 10).into();
-    let made = api.post(CONFIG_MAPS, &large).await.expect(201);
-    let one = format!("{CONFIG_MAPS}/large");
-    let (headers, bytes) = read(&api, &one, &[("accept-encoding", "deflate, gzip")]).await;
+    let created = api.post(CONFIG_MAPS, &large).await.expect(201);
+    let object_path = format!("{CONFIG_MAPS}/large");
+    let (headers, bytes) = read(&api, &object_path, &[("accept-encoding", "deflate, gzip")]).await;
     assert_eq!(
         (&headers["content-encoding"], &headers["vary"]),
         (&"gzip".parse().expect("a value"), &"Accept-Encoding".parse().expect("a value"))
@@ -267,8 +268,8 @@ async fn long_answers_are_compressed_for_who_can_read_that() {
     assert!(bytes.len() < 8 << 10, "{} bytes", bytes.len());
     let mut plain = Vec::new();
     flate2::read::GzDecoder::new(&bytes[..]).read_to_end(&mut plain).expect("gzip");
-    assert_eq!(serde_json::from_slice::<Value>(&plain).expect("JSON"), made);
-    for (path, encodings) in [(one.as_str(), "br"), ("/api/v1/namespaces/default", "gzip")] {
+    assert_eq!(serde_json::from_slice::<Value>(&plain).expect("JSON"), created);
+    for (path, encodings) in [(object_path.as_str(), "br"), ("/api/v1/namespaces/default", "gzip")] {
         let (headers, bytes) = read(&api, path, &[("accept-encoding", encodings)]).await;
         assert!(headers.get("content-encoding").is_none(), "{path}");
         serde_json::from_slice::<Value>(&bytes).expect("JSON");
@@ -280,20 +281,20 @@ async fn long_answers_are_compressed_for_who_can_read_that() {
 }
 
 #[tokio::test]
-async fn answers_come_laid_out_or_as_yaml_on_request() {
+async fn responses_can_be_pretty_json_or_yaml() {
     let api = Harness::start().await;
-    let made = api.post(CONFIG_MAPS, &config_map("a")).await.expect(201);
-    let one = format!("{CONFIG_MAPS}/a");
-    let (_, laid_out) = read(&api, &format!("{one}?pretty=true"), &[]).await;
-    let laid_out = String::from_utf8(laid_out).expect("text");
-    assert!(laid_out.starts_with("{\n  \"apiVersion\": \"v1\",\n"), "{laid_out}");
-    assert_eq!(serde_json::from_str::<Value>(&laid_out).expect("JSON"), made);
-    let (headers, yaml) = read(&api, &one, &[("accept", "application/yaml")]).await;
+    let created = api.post(CONFIG_MAPS, &config_map("a")).await.expect(201);
+    let object_path = format!("{CONFIG_MAPS}/a");
+    let (_, pretty) = read(&api, &format!("{object_path}?pretty=true"), &[]).await;
+    let pretty = String::from_utf8(pretty).expect("text");
+    assert!(pretty.starts_with("{\n  \"apiVersion\": \"v1\",\n"), "{pretty}");
+    assert_eq!(serde_json::from_str::<Value>(&pretty).expect("JSON"), created);
+    let (headers, yaml) = read(&api, &object_path, &[("accept", "application/yaml")]).await;
     assert_eq!(headers["content-type"], "application/yaml");
     let yaml = String::from_utf8(yaml).expect("text");
     assert!(yaml.starts_with("apiVersion: v1\n"), "{yaml}");
-    let put = api.call("PUT", &one, &[("content-type", "application/yaml")], yaml).await.expect(200);
-    assert_eq!(put["data"], made["data"]);
+    let put = api.call("PUT", &object_path, &[("content-type", "application/yaml")], yaml).await.expect(200);
+    assert_eq!(put["data"], created["data"]);
     // Refusals too.
     let (headers, yaml) = read(&api, &format!("{CONFIG_MAPS}/b"), &[("accept", "application/yaml")]).await;
     assert_eq!(headers["content-type"], "application/yaml");
@@ -301,13 +302,13 @@ async fn answers_come_laid_out_or_as_yaml_on_request() {
 }
 
 #[tokio::test]
-async fn old_paths_of_watches_are_served() {
+async fn legacy_watch_paths_are_served() {
     let api = Harness::start().await;
     let mut all = api.watch("/api/v1/watch/configmaps").await;
-    let mut one = api.watch("/api/v1/watch/namespaces/default/configmaps/b").await;
+    let mut single = api.watch("/api/v1/watch/namespaces/default/configmaps/b").await;
     for name in ["a", "b"] {
         api.post(CONFIG_MAPS, &config_map(name)).await.expect(201);
     }
     assert_eq!([all.next_short().await, all.next_short().await], ["ADDED a", "ADDED b"]);
-    assert_eq!(one.next_short().await, "ADDED b");
+    assert_eq!(single.next_short().await, "ADDED b");
 }

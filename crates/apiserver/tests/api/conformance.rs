@@ -19,13 +19,13 @@ fn version(name: &str, is_stored: bool, schema: &Value) -> Value {
 
 /// "getting/updating/patching custom resource definition status sub-resource works"
 #[tokio::test]
-async fn the_status_of_a_definition_takes_conditions_that_say_little() {
+async fn crd_status_accepts_incomplete_conditions() {
     let api = Harness::start().await;
     let versions = json!([version("v1", true, &json!({"type": "object"}))]);
-    let made = api.post(DEFINITIONS, &definition("noxus", "Cluster", &versions)).await.expect(201);
+    let created = api.post(DEFINITIONS, &definition("noxus", "Cluster", &versions)).await.expect(201);
     let status = format!("{DEFINITIONS}/noxus.stable.example.com/status");
     let mut read = api.get(&status).await.expect(200);
-    assert_eq!(read["spec"], made["spec"]);
+    assert_eq!(read["spec"], created["spec"]);
     let condition =
         |message: &str| json!({"type": "", "status": "", "lastTransitionTime": null, "message": message});
     read["status"]["conditions"].as_array_mut().expect("conditions").push(condition("updated"));
@@ -50,8 +50,8 @@ fn convert(_: &str, review: &Value) -> Value {
             fields.extend([("host".to_owned(), host.into()), ("port".to_owned(), port.into())]);
         } else {
             let [host, port] = ["host", "port"].map(|name| fields.remove(name).unwrap_or_default());
-            let said = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-            fields.insert("hostPort".to_owned(), format!("{}:{}", said(&host), said(&port)).into());
+            let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+            fields.insert("hostPort".to_owned(), format!("{}:{}", text(&host), text(&port)).into());
         }
         object
     };
@@ -62,22 +62,25 @@ fn convert(_: &str, review: &Value) -> Value {
 
 /// "MUST list and watch custom resources matching the field selector"
 #[tokio::test]
-async fn fields_select_objects_in_each_version_also_behind_a_webhook() {
+async fn field_selectors_work_per_version_with_conversion_webhook() {
     let (api, server) = (Harness::start().await, HookServer::start(convert).await);
-    let texts = |names: &[&str]| {
+    let string_schema = |names: &[&str]| {
         let fields = names.iter().map(|name| ((*name).to_owned(), json!({"type": "string"})));
         json!({"type": "object", "properties": fields.collect::<serde_json::Map<_, _>>()})
     };
-    let mut versions =
-        json!([version("v1", true, &texts(&["hostPort"])), version("v2", false, &texts(&["host", "port"]))]);
+    let mut versions = json!([
+        version("v1", true, &string_schema(&["hostPort"])),
+        version("v2", false, &string_schema(&["host", "port"]))
+    ]);
     versions[0]["selectableFields"] = json!([{"jsonPath": ".hostPort"}]);
     versions[1]["selectableFields"] = json!([{"jsonPath": ".host"}, {"jsonPath": ".port"}]);
     let mut definition = definition("noxus", "Namespaced", &versions);
     definition["spec"]["conversion"] = json!({"strategy": "Webhook", "webhook": {
-        "clientConfig": server.client("/crdconvert"), "conversionReviewVersions": ["v1", "v1beta1"]}});
+        "clientConfig": server.client_config("/crdconvert"), "conversionReviewVersions": ["v1", "v1beta1"]}});
     api.post(DEFINITIONS, &definition).await.expect(201);
-    let place = |version: &str| format!("/apis/stable.example.com/{version}/namespaces/default/noxus");
-    let (old, new) = (place("v1"), place("v2"));
+    let collection_path =
+        |version: &str| format!("/apis/stable.example.com/{version}/namespaces/default/noxus");
+    let (old, new) = (collection_path("v1"), collection_path("v2"));
     let mut host = api.watch(&format!("{new}?watch=true&fieldSelector=host%3Dhost1")).await;
     let mut both = api.watch(&format!("{new}?watch=true&fieldSelector=host%3Dhost1%2Cport%3D80")).await;
     let mut joined = api.watch(&format!("{old}?watch=true&fieldSelector=hostPort%3Dhost1%3A80")).await;
@@ -115,7 +118,7 @@ async fn fields_select_objects_in_each_version_also_behind_a_webhook() {
 /// "should create/apply an invalid CR with extra properties for CRD with validation schema", "should detect unknown
 /// metadata fields in both the root and embedded object of a CR"
 #[tokio::test]
-async fn what_a_schema_does_not_know_is_refused_by_its_place() {
+async fn unknown_fields_are_rejected_with_their_path() {
     let api = Harness::start().await;
     let template = json!({"type": "object", "x-kubernetes-embedded-resource": true, "properties": {
         "metadata": {"type": "object", "properties": {"name": {"type": "string"}}}, "spec": {"type": "object"}}});
@@ -130,20 +133,23 @@ async fn what_a_schema_does_not_know_is_refused_by_its_place() {
             format!("apiVersion: stable.example.com/v1\nkind: Noxu\nmetadata:\n  name: mytest\n{body}\n");
         api.call("PATCH", path, &[("content-type", "application/apply-patch+yaml")], text).await
     };
-    let refused = apply("unknownField: unknown\nspec:\n  foo: foo1").await;
-    assert!(refused.code >= 400, "{refused:?}");
-    assert!(refused.body.to_string().contains(".unknownField: field not declared in schema"), "{refused:?}");
+    let rejected = apply("unknownField: unknown\nspec:\n  foo: foo1").await;
+    assert!(rejected.code >= 400, "{rejected:?}");
+    assert!(
+        rejected.body.to_string().contains(".unknownField: field not declared in schema"),
+        "{rejected:?}"
+    );
     let embedded = "  unknownMeta: unknown\nspec:\n  template:\n    apiVersion: foo/v1\n    kind: Sub\n    metadata:\n      \
         unknownSubMeta: unknown\n      name: subobject\n      namespace: my-ns";
-    let refused = apply(embedded).await;
-    let said = refused.body.to_string();
-    assert!(refused.code >= 400 && said.contains("unknownMeta"), "{said}");
+    let rejected = apply(embedded).await;
+    let message = rejected.body.to_string();
+    assert!(rejected.code >= 400 && message.contains("unknownMeta"), "{message}");
     apply("spec:\n  foo: foo1\n  unknown: uk1").await.expect(201);
 }
 
 /// "works for CRD with validation schema": what clients of the older words are told is what the definition says.
 #[tokio::test]
-async fn openapi_says_what_the_definition_says() {
+async fn openapi_v2_matches_crd_schema() {
     let api = Harness::start().await;
     let bar = json!({"type": "object", "required": ["name"], "properties": {
         "name": {"description": "Name of Bar.", "type": "string"},

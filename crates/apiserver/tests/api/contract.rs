@@ -26,14 +26,14 @@ async fn every_kind_is_created_read_changed_watched_and_deleted() {
     for kind in KINDS {
         println!("{}", kind.resource());
         let api = Harness::start().await;
-        whole_life(&api, kind).await;
+        check_lifecycle(&api, kind).await;
     }
 }
 
 /// Upstream's own table says what there is: whatever can be listed, in a version that stays.
 #[test]
 fn every_kind_of_the_release_is_served() {
-    const LEFT_OUT: [&str; 0] = [];
+    const UNSERVED: [&str; 0] = [];
     let schema = Schema::builtin();
     let can_be_listed = |known: &apimachinery::schema::Kind| {
         let version = known.api_version.rsplit('/').next().unwrap_or_default();
@@ -47,76 +47,76 @@ fn every_kind_of_the_release_is_served() {
     let missing = schema.kinds().filter(|known| can_be_listed(known) && !is_served(known));
     let mut missing: Vec<&str> = missing.map(|known| known.kind).collect();
     missing.sort_unstable();
-    assert_eq!(missing, LEFT_OUT);
+    assert_eq!(missing, UNSERVED);
 }
 
-async fn whole_life(api: &Harness, kind: &'static Kind) {
-    let all = collection(kind);
+async fn check_lifecycle(api: &Harness, kind: &'static Kind) {
+    let collection_path = collection(kind);
     let name = name(kind);
-    let one = format!("{all}/{name}");
-    api.get(&one).await.expect(404);
-    let selected = format!("{all}?labelSelector=made%3Dhere");
+    let object_path = format!("{collection_path}/{name}");
+    api.get(&object_path).await.expect(404);
+    let selected = format!("{collection_path}?labelSelector=made%3Dhere");
     let before = api.get(&selected).await.expect(200);
     assert_eq!(before["items"], json!([]));
     assert_eq!(before["kind"], format!("{}List", kind.kind));
 
     let mut watch = api.watch(&format!("{selected}&watch=true&resourceVersion={}", version(&before))).await;
-    let made = api.post(&all, &sample(kind)).await.expect(201);
-    assert_eq!((&made["kind"], &made["apiVersion"]), (&json!(kind.kind), &json!(kind.api_version())));
+    let created = api.post(&collection_path, &sample(kind)).await.expect(201);
+    assert_eq!((&created["kind"], &created["apiVersion"]), (&json!(kind.kind), &json!(kind.api_version())));
     for field in ["uid", "creationTimestamp", "resourceVersion"] {
-        assert!(made["metadata"][field].is_string(), "{field}");
+        assert!(created["metadata"][field].is_string(), "{field}");
     }
-    assert_eq!(api.get(&one).await.expect(200), made);
-    assert_eq!(api.get(&selected).await.expect(200)["items"], json!([made]));
-    api.post(&all, &sample(kind)).await.expect(409);
+    assert_eq!(api.get(&object_path).await.expect(200), created);
+    assert_eq!(api.get(&selected).await.expect(200)["items"], json!([created]));
+    api.post(&collection_path, &sample(kind)).await.expect(409);
 
     let patches = [
         ("json", json!([{"op": "add", "path": "/metadata/annotations", "value": {"json": "1"}}])),
         ("merge", json!({"metadata": {"annotations": {"merge": "1"}}})),
         ("strategic-merge", json!({"metadata": {"annotations": {"strategic": "1"}}})),
     ];
-    let mut last = made.clone();
-    for (form, patch) in patches {
-        let patched = api.patch(form, &one, &patch).await.expect(200);
-        assert!(version(&patched) > version(&last), "{form}");
+    let mut last = created.clone();
+    for (patch_type, patch) in patches {
+        let patched = api.patch(patch_type, &object_path, &patch).await.expect(200);
+        assert!(version(&patched) > version(&last), "{patch_type}");
         last = patched;
     }
-    for form in ["json", "merge", "strategic"] {
-        assert_eq!(last["metadata"]["annotations"][form], "1", "{form}");
+    for patch_type in ["json", "merge", "strategic"] {
+        assert_eq!(last["metadata"]["annotations"][patch_type], "1", "{patch_type}");
     }
 
     let mut changed = last.clone();
     changed["metadata"]["labels"]["changed"] = "yes".into();
-    let put = api.put(&one, &changed).await.expect(200);
+    let put = api.put(&object_path, &changed).await.expect(200);
     assert_eq!(put["metadata"]["labels"]["changed"], "yes");
-    assert_eq!(put["metadata"]["uid"], made["metadata"]["uid"]);
-    api.put(&one, &changed).await.expect(409);
-    let same = api.put(&one, &put).await.expect(200);
+    assert_eq!(put["metadata"]["uid"], created["metadata"]["uid"]);
+    api.put(&object_path, &changed).await.expect(409);
+    let same = api.put(&object_path, &put).await.expect(200);
     assert_eq!(version(&same), version(&put), "an update that changes nothing is no write");
 
-    let table = api.get_as(&one, TABLE).await.expect(200);
+    let table = api.get_as(&object_path, TABLE).await.expect(200);
     let columns = table["columnDefinitions"].as_array().expect("columns");
     let cells = table["rows"][0]["cells"].as_array().expect("cells");
     assert_eq!(cells.len(), columns.len());
-    if let Some(at) = columns.iter().position(|c| c["format"] == "name") {
-        assert_eq!(cells[at], name);
+    if let Some(index) = columns.iter().position(|c| c["format"] == "name") {
+        assert_eq!(cells[index], name);
     }
 
     let mut events = vec!["ADDED", "MODIFIED", "MODIFIED", "MODIFIED", "MODIFIED"];
     if kind.has(Subresource::Status) {
         let patch = json!({"status": {"conditions": [{"type": "Tried", "status": "True", "reason": "Tested",
             "lastTransitionTime": "2026-01-01T00:00:00Z"}]}});
-        let patched = api.patch("merge", &format!("{one}/status"), &patch).await.expect(200);
+        let patched = api.patch("merge", &format!("{object_path}/status"), &patch).await.expect(200);
         assert!(version(&patched) >= version(&put));
         assert_eq!(patched["metadata"]["generation"], put["metadata"]["generation"]);
         if version(&patched) > version(&put) {
             events.push("MODIFIED");
         }
     }
-    clear_finalizers(api, &one, &mut events).await;
-    api.delete(&format!("{one}?propagationPolicy=Background")).await.expect(200);
-    finalize(api, kind, &one, &mut events).await;
-    api.get(&one).await.expect(404);
+    clear_finalizers(api, &object_path, &mut events).await;
+    api.delete(&format!("{object_path}?propagationPolicy=Background")).await.expect(200);
+    finalize(api, kind, &object_path, &mut events).await;
+    api.get(&object_path).await.expect(404);
     events.push("DELETED");
     for expected in events {
         assert_eq!(watch.next_short().await, format!("{expected} {name}"));
@@ -124,32 +124,32 @@ async fn whole_life(api: &Harness, kind: &'static Kind) {
 }
 
 /// Takes off what protects the object while it is in use.
-async fn clear_finalizers(api: &Harness, one: &str, events: &mut Vec<&str>) {
-    let object = api.get(one).await.expect(200);
+async fn clear_finalizers(api: &Harness, object_path: &str, events: &mut Vec<&str>) {
+    let object = api.get(object_path).await.expect(200);
     if object["metadata"]["finalizers"].is_array() {
-        api.patch("merge", one, &json!({"metadata": {"finalizers": null}})).await.expect(200);
+        api.patch("merge", object_path, &json!({"metadata": {"finalizers": null}})).await.expect(200);
         events.push("MODIFIED");
     }
 }
 
 /// Lets an object go that waits for its controller.
-async fn finalize(api: &Harness, kind: &Kind, one: &str, events: &mut Vec<&str>) {
+async fn finalize(api: &Harness, kind: &Kind, object_path: &str, events: &mut Vec<&str>) {
     if kind.semantics.defines_kinds {
         events.push("MODIFIED");
-        api.patch("merge", one, &json!({"metadata": {"finalizers": null}})).await.expect(200);
+        api.patch("merge", object_path, &json!({"metadata": {"finalizers": null}})).await.expect(200);
     }
     if !kind.has(Subresource::Finalize) {
         return;
     }
-    let mut terminating = api.get(one).await.expect(200);
+    let mut terminating = api.get(object_path).await.expect(200);
     assert_eq!(terminating["status"]["phase"], "Terminating");
     events.push("MODIFIED");
     terminating["spec"]["finalizers"] = json!([]);
-    api.put(&format!("{one}/finalize"), &terminating).await.expect(200);
+    api.put(&format!("{object_path}/finalize"), &terminating).await.expect(200);
 }
 
 #[tokio::test]
-async fn every_kind_stands_in_discovery_and_in_openapi() {
+async fn every_kind_is_in_discovery_and_openapi() {
     let api = Harness::start().await;
     let index = api.get("/openapi/v3").await.expect(200);
     for kind in registry::served()
@@ -165,23 +165,23 @@ async fn every_kind_stands_in_discovery_and_in_openapi() {
         let schemas = document["components"]["schemas"].as_object().expect("schemas");
         let gvk = json!([{"group": kind.group, "version": kind.version, "kind": kind.kind}]);
         assert!(schemas.values().any(|s| s["x-kubernetes-group-version-kind"] == gvk), "{}", kind.kind);
-        parts_are_described(kind, listed, &document);
+        assert_subresources_in_openapi(kind, listed, &document);
     }
 }
 
 /// What discovery says of the parts of a kind's objects, streams aside, OpenAPI says as well.
-fn parts_are_described(kind: &Kind, listed: &[Value], document: &Value) {
-    let one = match kind.scope {
+fn assert_subresources_in_openapi(kind: &Kind, listed: &[Value], document: &Value) {
+    let object_path = match kind.scope {
         Scope::Cluster => format!("{}/{{name}}", collection(kind)),
         Scope::Namespaced => format!("{}/{{name}}", collection(kind).replace("/default/", "/{namespace}/")),
     };
     for resource in listed {
         let name = resource["name"].as_str().expect("a name");
-        let Some((_, part)) = name.split_once('/').filter(|(plural, _)| *plural == kind.plural) else {
+        let Some((_, subresource)) = name.split_once('/').filter(|(plural, _)| *plural == kind.plural) else {
             continue;
         };
-        let described = &document["paths"][format!("{one}/{part}")];
-        if matches!(part, "log" | "exec" | "attach" | "portforward" | "proxy") {
+        let described = &document["paths"][format!("{object_path}/{subresource}")];
+        if matches!(subresource, "log" | "exec" | "attach" | "portforward" | "proxy") {
             assert!(described.is_null(), "{name} is a stream");
             continue;
         }
@@ -193,7 +193,8 @@ fn parts_are_described(kind: &Kind, listed: &[Value], document: &Value) {
             };
             let schema =
                 &described[method]["responses"]["200"]["content"]["application/json"]["schema"]["$ref"];
-            let schema = schema.as_str().and_then(|at| at.strip_prefix("#/components/schemas/"));
+            let schema =
+                schema.as_str().and_then(|reference| reference.strip_prefix("#/components/schemas/"));
             let schema =
                 schema.unwrap_or_else(|| panic!("{name} {method} answers with nothing that is known"));
             assert!(

@@ -6,8 +6,8 @@ use crate::harness::Harness;
 use crate::hook_server::HookServer;
 
 const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
-const OLD: &str = "/apis/db.example.com/v1/namespaces/default/links";
-const NEW: &str = "/apis/db.example.com/v2/namespaces/default/links";
+const V1_LINKS: &str = "/apis/db.example.com/v1/namespaces/default/links";
+const V2_LINKS: &str = "/apis/db.example.com/v2/namespaces/default/links";
 
 /// In `v1` a link is `address: host:port`, in `v2` these are two fields.
 fn convert(_: &str, review: &Value) -> Value {
@@ -54,102 +54,104 @@ fn link(version: &str, name: &str, spec: &Value) -> Value {
 #[tokio::test]
 async fn objects_are_read_written_listed_and_watched_in_any_version() {
     let (api, server) = (Harness::start().await, HookServer::start(convert).await);
-    let reply = api.post(DEFINITIONS, &definition(&server.client("/convert"))).await;
+    let reply = api.post(DEFINITIONS, &definition(&server.client_config("/convert"))).await;
     assert_eq!(reply.warnings, [""; 0]);
     reply.expect(201);
-    api.post(OLD, &link("v1", "a", &json!({"address": "here:1"}))).await.expect(201);
-    assert_eq!(server.heard().len(), 0, "what is stored as it is sent needs no webhook");
-    let made = api.post(NEW, &link("v2", "b", &json!({"host": "there", "port": 2}))).await.expect(201);
-    assert_eq!(made["spec"], json!({"host": "there", "port": 2, "tls": true}));
-    assert_eq!(api.get(&format!("{OLD}/b")).await.expect(200)["spec"], json!({"address": "there:2"}));
+    api.post(V1_LINKS, &link("v1", "a", &json!({"address": "here:1"}))).await.expect(201);
+    assert_eq!(server.received().len(), 0, "what is stored as it is sent needs no webhook");
+    let created =
+        api.post(V2_LINKS, &link("v2", "b", &json!({"host": "there", "port": 2}))).await.expect(201);
+    assert_eq!(created["spec"], json!({"host": "there", "port": 2, "tls": true}));
+    assert_eq!(api.get(&format!("{V1_LINKS}/b")).await.expect(200)["spec"], json!({"address": "there:2"}));
 
-    server.heard();
-    let list = api.get(NEW).await.expect(200);
+    server.received();
+    let list = api.get(V2_LINKS).await.expect(200);
     let specs: Vec<&Value> =
         list["items"].as_array().expect("items").iter().map(|item| &item["spec"]).collect();
-    let here = json!({"host": "here", "port": 1, "tls": true});
-    assert_eq!(specs[0], &here);
+    let expected_spec = json!({"host": "here", "port": 1, "tls": true});
+    assert_eq!(specs[0], &expected_spec);
     assert_eq!(list["items"][0]["apiVersion"], "db.example.com/v2");
-    let heard = server.heard();
-    assert_eq!(heard.len(), 1, "a list is one question: {heard:?}");
-    assert_eq!(heard[0].0, "/convert?timeout=30s");
+    let reviews = server.received();
+    assert_eq!(reviews.len(), 1, "a list is one question: {reviews:?}");
+    assert_eq!(reviews[0].0, "/convert?timeout=30s");
 
-    let mut watch = api.watch(&format!("{NEW}?watch=true&fieldSelector=metadata.name=a")).await;
-    assert_eq!(watch.next().await.expect("an event")["object"]["spec"], here);
-    let changed = api.patch("merge", &format!("{NEW}/a"), &json!({"spec": {"port": 3}})).await.expect(200);
+    let mut watch = api.watch(&format!("{V2_LINKS}?watch=true&fieldSelector=metadata.name=a")).await;
+    assert_eq!(watch.next().await.expect("an event")["object"]["spec"], expected_spec);
+    let changed =
+        api.patch("merge", &format!("{V2_LINKS}/a"), &json!({"spec": {"port": 3}})).await.expect(200);
     assert_eq!(changed["spec"]["port"], 3);
     let event = watch.next().await.expect("an event");
     assert_eq!((&event["type"], &event["object"]["spec"]["port"]), (&json!("MODIFIED"), &json!(3)));
-    assert_eq!(api.get(&format!("{OLD}/a")).await.expect(200)["spec"]["address"], "here:3");
+    assert_eq!(api.get(&format!("{V1_LINKS}/a")).await.expect(200)["spec"]["address"], "here:3");
 
     let apply = [("content-type", "application/apply-patch+yaml")];
     let config = link("v2", "c", &json!({"host": "applied", "port": 4})).to_string();
-    let path = format!("{NEW}/c?fieldManager=test");
+    let path = format!("{V2_LINKS}/c?fieldManager=test");
     api.call("PATCH", &path, &apply, config.clone()).await.expect(201);
     let applied = api.call("PATCH", &path, &apply, config.replace('4', "5")).await.expect(200);
     assert_eq!(applied["spec"]["port"], 5);
-    assert_eq!(api.get(&format!("{OLD}/c")).await.expect(200)["spec"]["address"], "applied:5");
-    api.delete(&format!("{NEW}/c")).await.expect(200);
+    assert_eq!(api.get(&format!("{V1_LINKS}/c")).await.expect(200)["spec"]["address"], "applied:5");
+    api.delete(&format!("{V2_LINKS}/c")).await.expect(200);
 }
 
 #[tokio::test]
-async fn a_webhook_that_does_not_convert_is_named_and_other_versions_go_on() {
+async fn conversion_failure_is_reported_and_stored_version_still_works() {
     let api = Harness::start().await;
     let server = HookServer::start(|_, review| {
         json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "ConversionReview", "response": {
             "uid": review["request"]["uid"], "result": {"status": "Failure", "message": "no such field"}}})
     })
     .await;
-    api.post(DEFINITIONS, &definition(&server.client("/"))).await.expect(201);
-    api.post(OLD, &link("v1", "a", &json!({"address": "here:1"}))).await.expect(201);
-    let refusal = api.get(&format!("{NEW}/a")).await.refused(500);
-    assert_eq!(refusal, "conversion webhook for db.example.com/v1, Kind=Link failed: no such field");
-    let refusal = api.post(NEW, &link("v2", "b", &json!({"host": "there"}))).await.refused(500);
-    assert_eq!(refusal, "conversion webhook for db.example.com/v2, Kind=Link failed: no such field");
-    api.get(&format!("{OLD}/a")).await.expect(200);
+    api.post(DEFINITIONS, &definition(&server.client_config("/"))).await.expect(201);
+    api.post(V1_LINKS, &link("v1", "a", &json!({"address": "here:1"}))).await.expect(201);
+    let error = api.get(&format!("{V2_LINKS}/a")).await.expect_error(500);
+    assert_eq!(error, "conversion webhook for db.example.com/v1, Kind=Link failed: no such field");
+    let error = api.post(V2_LINKS, &link("v2", "b", &json!({"host": "there"}))).await.expect_error(500);
+    assert_eq!(error, "conversion webhook for db.example.com/v2, Kind=Link failed: no such field");
+    api.get(&format!("{V1_LINKS}/a")).await.expect(200);
     // Nobody needs the webhook to get rid of what it looked after.
-    api.delete(&format!("{NEW}/a")).await.expect(200);
-    api.get(&format!("{OLD}/a")).await.expect(404);
+    api.delete(&format!("{V2_LINKS}/a")).await.expect(200);
+    api.get(&format!("{V1_LINKS}/a")).await.expect(404);
 }
 
 /// The objects as they lie in the store.
 async fn stored(api: &Harness) -> Vec<(Value, Value)> {
-    let list = api.get(&format!("{NEW}?asStored=true")).await.expect(200);
+    let list = api.get(&format!("{V2_LINKS}?asStored=true")).await.expect(200);
     let items = list["items"].as_array().expect("items").iter();
     items.map(|item| (item["apiVersion"].clone(), item["spec"].clone())).collect()
 }
 
 #[tokio::test]
 async fn storage_moves_to_a_new_version_as_objects_are_written() {
-    const ONE: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/links.db.example.com";
+    const CRD_PATH: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/links.db.example.com";
     let (api, server) = (Harness::start().await, HookServer::start(convert).await);
-    let mut definition = definition(&server.client("/"));
+    let mut definition = definition(&server.client_config("/"));
     api.post(DEFINITIONS, &definition).await.expect(201);
-    api.post(OLD, &link("v1", "a", &json!({"address": "here:1"}))).await.expect(201);
-    for (at, is_stored) in [(0, false), (1, true)] {
-        definition["spec"]["versions"][at]["storage"] = is_stored.into();
+    api.post(V1_LINKS, &link("v1", "a", &json!({"address": "here:1"}))).await.expect(201);
+    for (index, is_stored) in [(0, false), (1, true)] {
+        definition["spec"]["versions"][index]["storage"] = is_stored.into();
     }
-    let moved = api.patch("merge", ONE, &definition).await.expect(200);
+    let moved = api.patch("merge", CRD_PATH, &definition).await.expect(200);
     assert_eq!(moved["status"]["storedVersions"], json!(["v1", "v2"]));
     let (old, new) = (json!({"address": "here:1"}), json!({"host": "here", "port": 1, "tls": true}));
-    server.heard();
+    server.received();
     assert_eq!(stored(&api).await, [(json!("db.example.com/v1"), old)]);
-    assert_eq!(server.heard().len(), 0, "what is shown as it is stored needs no webhook");
+    assert_eq!(server.received().len(), 0, "what is shown as it is stored needs no webhook");
 
     // As `kubectl get -o yaml | kubectl replace -f -` does it, and operators that migrate by themselves.
-    let same = api.get(&format!("{NEW}/a")).await.expect(200);
-    let written = api.put(&format!("{NEW}/a"), &same).await.expect(200);
+    let same = api.get(&format!("{V2_LINKS}/a")).await.expect(200);
+    let written = api.put(&format!("{V2_LINKS}/a"), &same).await.expect(200);
     assert_ne!(written["metadata"]["resourceVersion"], same["metadata"]["resourceVersion"]);
     assert_eq!(stored(&api).await, [(json!("db.example.com/v2"), new)]);
-    let again = api.put(&format!("{NEW}/a"), &written).await.expect(200);
-    assert_eq!(again["metadata"]["resourceVersion"], written["metadata"]["resourceVersion"]);
+    let rewritten = api.put(&format!("{V2_LINKS}/a"), &written).await.expect(200);
+    assert_eq!(rewritten["metadata"]["resourceVersion"], written["metadata"]["resourceVersion"]);
 
     definition["spec"]["versions"].as_array_mut().expect("versions").remove(0);
-    let refusal = api.patch("merge", ONE, &definition).await.refused(422);
-    assert!(refusal.contains("must remain in spec.versions until a storage migration ensures"), "{refusal}");
+    let error = api.patch("merge", CRD_PATH, &definition).await.expect_error(422);
+    assert!(error.contains("must remain in spec.versions until a storage migration ensures"), "{error}");
     let status = json!({"status": {"storedVersions": ["v2"]}});
-    api.patch("merge", &format!("{ONE}/status"), &status).await.expect(200);
-    let left = api.patch("merge", ONE, &definition).await.expect(200);
-    assert_eq!(left["status"]["storedVersions"], json!(["v2"]));
-    assert_eq!(api.get(&format!("{NEW}/a")).await.expect(200)["spec"]["host"], "here");
+    api.patch("merge", &format!("{CRD_PATH}/status"), &status).await.expect(200);
+    let updated = api.patch("merge", CRD_PATH, &definition).await.expect(200);
+    assert_eq!(updated["status"]["storedVersions"], json!(["v2"]));
+    assert_eq!(api.get(&format!("{V2_LINKS}/a")).await.expect(200)["spec"]["host"], "here");
 }

@@ -53,7 +53,7 @@ fn backup(name: &str, spec: &Value) -> Value {
     json!({"apiVersion": "db.example.com/v1", "kind": "Backup", "metadata": {"name": name}, "spec": spec})
 }
 
-async fn defined() -> Harness {
+async fn api_with_crd() -> Harness {
     let api = Harness::start().await;
     api.post(DEFINITIONS, &definition()).await.expect(201);
     api
@@ -65,14 +65,14 @@ fn condition<'v>(definition: &'v Value, kind: &str) -> &'v Value {
 }
 
 #[tokio::test]
-async fn a_kind_is_served_as_soon_as_its_definition_is_made() {
+async fn kind_is_served_as_soon_as_crd_is_created() {
     let api = Harness::start().await;
     api.get(BACKUPS).await.expect(404);
-    let made = api.post(DEFINITIONS, &definition()).await.expect(201);
-    assert_eq!(condition(&made, "NamesAccepted")["status"], "True");
-    assert_eq!(condition(&made, "Established")["status"], "True");
-    assert_eq!(made["status"]["storedVersions"], json!(["v1"]));
-    assert_eq!(made["status"]["acceptedNames"]["listKind"], "BackupList");
+    let created = api.post(DEFINITIONS, &definition()).await.expect(201);
+    assert_eq!(condition(&created, "NamesAccepted")["status"], "True");
+    assert_eq!(condition(&created, "Established")["status"], "True");
+    assert_eq!(created["status"]["storedVersions"], json!(["v1"]));
+    assert_eq!(created["status"]["acceptedNames"]["listKind"], "BackupList");
     assert_eq!(api.get(BACKUPS).await.expect(200)["kind"], "BackupList");
 
     let group = api.get("/apis/db.example.com").await.expect(200);
@@ -93,16 +93,16 @@ async fn a_kind_is_served_as_soon_as_its_definition_is_made() {
     let described = &document["components"]["schemas"]["com.example.db.v1.Backup"]["properties"];
     assert_eq!(described["spec"]["properties"]["database"]["description"], "Which database.");
     let list = "/apis/db.example.com/v1/namespaces/{namespace}/backups";
-    let answer =
+    let response_ref =
         &document["paths"][list]["get"]["responses"]["200"]["content"]["application/json"]["schema"]["$ref"];
-    assert_eq!(answer, "#/components/schemas/com.example.db.v1.BackupList");
-    let older = api.get("/openapi/v2").await.expect(200);
-    assert!(older["definitions"]["com.example.db.v1.Backup"]["properties"]["spec"].is_object());
+    assert_eq!(response_ref, "#/components/schemas/com.example.db.v1.BackupList");
+    let v2_document = api.get("/openapi/v2").await.expect(200);
+    assert!(v2_document["definitions"]["com.example.db.v1.Backup"]["properties"]["spec"].is_object());
 }
 
 /// kubectl takes the fields of the older document for all there are, and explains kinds in upstream's words.
 #[tokio::test]
-async fn a_kind_that_takes_anything_is_described_as_such() {
+async fn preserve_unknown_fields_is_reflected_in_openapi() {
     let api = Harness::start().await;
     let mut open = definition();
     let schema =
@@ -112,61 +112,61 @@ async fn a_kind_that_takes_anything_is_described_as_such() {
             "schema": {"openAPIV3Schema": schema}});
     }
     api.post(DEFINITIONS, &open).await.expect(201);
-    let older = api.get("/openapi/v2").await.expect(200);
-    let mut described = older["definitions"]["com.example.db.v1.Backup"].clone();
+    let v2_document = api.get("/openapi/v2").await.expect(200);
+    let mut described = v2_document["definitions"]["com.example.db.v1.Backup"].clone();
     described.as_object_mut().expect("a schema").remove("x-kubernetes-group-version-kind");
     assert_eq!(described, json!({"type": "object"}));
     let document = api.get("/openapi/v3/apis/db.example.com/v1").await.expect(200);
     let described = &document["components"]["schemas"]["com.example.db.v1.Backup"];
     assert_eq!(described["description"], "Whatever.");
-    let words = |field: &str| described["properties"][field]["description"].as_str().expect("words");
-    assert!(words("apiVersion").starts_with("APIVersion defines the versioned schema"));
-    assert!(words("metadata").starts_with("Standard object's metadata"));
+    let text = |field: &str| described["properties"][field]["description"].as_str().expect("words");
+    assert!(text("apiVersion").starts_with("APIVersion defines the versioned schema"));
+    assert!(text("metadata").starts_with("Standard object's metadata"));
 }
 
 #[tokio::test]
 async fn objects_are_pruned_defaulted_and_checked() {
-    let api = defined().await;
+    let api = api_with_crd().await;
     let spec = json!({"database": "shop", "keeps": 5, "extra": {"any": {"thing": 1}}});
     let reply = api.post(BACKUPS, &backup("a", &spec)).await;
     assert_eq!(reply.warnings, [r#"299 - "unknown field \"spec.keeps\"""#]);
-    let made = reply.expect(201);
-    assert_eq!(made["spec"], json!({"database": "shop", "keep": 3, "extra": {"any": {"thing": 1}}}));
-    assert_eq!(made["metadata"]["generation"], 1);
+    let created = reply.expect(201);
+    assert_eq!(created["spec"], json!({"database": "shop", "keep": 3, "extra": {"any": {"thing": 1}}}));
+    assert_eq!(created["metadata"]["generation"], 1);
 
     let strict =
-        api.post(&format!("{BACKUPS}?fieldValidation=Strict"), &backup("b", &spec)).await.refused(400);
+        api.post(&format!("{BACKUPS}?fieldValidation=Strict"), &backup("b", &spec)).await.expect_error(400);
     let expected = "Backup in version \"v1\" cannot be handled as a Backup: strict decoding error: unknown field \
         \"spec.keeps\"";
     assert_eq!(strict, expected);
-    let refusal = |reply: Reply| reply.refused(422);
+    let error_message = |reply: Reply| reply.expect_error(422);
     assert_eq!(
-        refusal(api.post(BACKUPS, &backup("b", &json!({"keep": 0}))).await),
+        error_message(api.post(BACKUPS, &backup("b", &json!({"keep": 0}))).await),
         "Backup.db.example.com \"b\" is invalid: [spec.keep: Invalid value: 0: spec.keep in body should be greater than or \
          equal to 1, spec.database: Required value]"
     );
     let wrong = json!({"database": 7, "hosts": [{"name": "x"}, {"name": "x"}]});
     assert_eq!(
-        refusal(api.post(BACKUPS, &backup("b", &wrong)).await),
+        error_message(api.post(BACKUPS, &backup("b", &wrong)).await),
         "Backup.db.example.com \"b\" is invalid: [spec.database: Invalid value: \"integer\": spec.database in body must be \
          of type string: \"integer\", spec.hosts[1]: Duplicate value: {\"name\":\"x\"}]"
     );
     let patch = json!({"spec": {"database": "much-too-long"}});
-    let words = refusal(api.patch("merge", &format!("{BACKUPS}/a"), &patch).await);
+    let text = error_message(api.patch("merge", &format!("{BACKUPS}/a"), &patch).await);
     assert_eq!(
-        words,
+        text,
         "Backup.db.example.com \"a\" is invalid: spec.database: Too long: may not be more than 8 bytes"
     );
     api.patch("strategic-merge", &format!("{BACKUPS}/a"), &patch).await.expect(415);
 }
 
 #[tokio::test]
-async fn parts_columns_and_selectors_are_as_the_definition_says() {
-    let api = defined().await;
+async fn subresources_columns_and_selectors_follow_crd() {
+    let api = api_with_crd().await;
     for (name, database) in [("a", "shop"), ("b", "blog")] {
         api.post(BACKUPS, &backup(name, &json!({"database": database, "replicas": 2}))).await.expect(201);
     }
-    let one = format!("{BACKUPS}/a");
+    let object_path = format!("{BACKUPS}/a");
     let table = api.get_as(BACKUPS, TABLE).await.expect(200);
     let columns = table["columnDefinitions"].as_array().expect("columns");
     let columns: Vec<&str> = columns.iter().filter_map(|column| column["name"].as_str()).collect();
@@ -178,26 +178,28 @@ async fn parts_columns_and_selectors_are_as_the_definition_says() {
     api.get(&format!("{BACKUPS}?fieldSelector=spec.keep%3D3")).await.expect(400);
 
     let status = json!({"status": {"phase": "Done", "replicas": 1}, "spec": {"database": "other"}});
-    let done = api.patch("merge", &format!("{one}/status"), &status).await.expect(200);
+    let done = api.patch("merge", &format!("{object_path}/status"), &status).await.expect(200);
     assert_eq!((&done["status"]["phase"], &done["spec"]["database"]), (&json!("Done"), &json!("shop")));
     assert_eq!(done["metadata"]["generation"], 1);
-    let wrong =
-        api.patch("merge", &format!("{one}/status"), &json!({"status": {"phase": "Odd"}})).await.refused(422);
+    let wrong = api
+        .patch("merge", &format!("{object_path}/status"), &json!({"status": {"phase": "Odd"}}))
+        .await
+        .expect_error(422);
     assert!(
         wrong.contains("status.phase: Unsupported value: \"Odd\": supported values: \"Done\", \"Failed\""),
         "{wrong}"
     );
 
-    let scale = api.get(&format!("{one}/scale")).await.expect(200);
+    let scale = api.get(&format!("{object_path}/scale")).await.expect(200);
     assert_eq!((&scale["spec"], &scale["status"]), (&json!({"replicas": 2}), &json!({"replicas": 1})));
-    api.patch("merge", &format!("{one}/scale"), &json!({"spec": {"replicas": 5}})).await.expect(200);
-    let scaled = api.get(&one).await.expect(200);
+    api.patch("merge", &format!("{object_path}/scale"), &json!({"spec": {"replicas": 5}})).await.expect(200);
+    let scaled = api.get(&object_path).await.expect(200);
     assert_eq!((&scaled["spec"]["replicas"], &scaled["metadata"]["generation"]), (&json!(5), &json!(2)));
 }
 
 #[tokio::test]
-async fn appliers_share_lists_as_the_schema_says() {
-    let api = defined().await;
+async fn apply_merges_lists_by_schema_keys() {
+    let api = api_with_crd().await;
     let apply = async |manager: &str, spec: Value| {
         let headers = [("content-type", "application/apply-patch+yaml")];
         let path = format!("{BACKUPS}/a?fieldManager={manager}");
@@ -206,13 +208,13 @@ async fn appliers_share_lists_as_the_schema_says() {
     apply("one", json!({"database": "shop", "hosts": [{"name": "x", "port": 1}]})).await.expect(201);
     let both = apply("two", json!({"hosts": [{"name": "y"}]})).await.expect(200);
     assert_eq!(both["spec"]["hosts"], json!([{"name": "x", "port": 1}, {"name": "y"}]));
-    let conflict = apply("two", json!({"hosts": [{"name": "x", "port": 2}]})).await.refused(409);
+    let conflict = apply("two", json!({"hosts": [{"name": "x", "port": 2}]})).await.expect_error(409);
     assert_eq!(conflict, "Apply failed with 1 conflict: conflict with \"one\": .spec.hosts[name=\"x\"].port");
 }
 
 #[tokio::test]
 async fn every_version_shows_the_same_objects() {
-    let api = defined().await;
+    let api = api_with_crd().await;
     let mut old = backup("a", &json!({"database": "shop"}));
     old["apiVersion"] = "db.example.com/v1beta1".into();
     let mut watch = api.watch(&format!("{BACKUPS}?watch=true")).await;
@@ -241,12 +243,12 @@ async fn every_version_shows_the_same_objects() {
 }
 
 #[tokio::test]
-async fn what_is_stored_gets_the_defaults_of_a_definition_that_has_changed() {
-    let api = defined().await;
+async fn stored_objects_get_defaults_of_updated_crd() {
+    let api = api_with_crd().await;
     api.post(BACKUPS, &backup("a", &json!({"database": "shop"}))).await.expect(201);
-    let place = "/spec/versions/1/schema/openAPIV3Schema/properties/spec/properties";
-    let change = json!([{"op": "add", "path": format!("{place}/mode"), "value": {"type": "string", "default": "full"}},
-        {"op": "remove", "path": format!("{place}/keep")}]);
+    let pointer = "/spec/versions/1/schema/openAPIV3Schema/properties/spec/properties";
+    let change = json!([{"op": "add", "path": format!("{pointer}/mode"), "value": {"type": "string", "default": "full"}},
+        {"op": "remove", "path": format!("{pointer}/keep")}]);
     api.patch("json", &format!("{DEFINITIONS}/backups.db.example.com"), &change).await.expect(200);
     let expected = json!({"database": "shop", "mode": "full"});
     assert_eq!(api.get(&format!("{BACKUPS}/a")).await.expect(200)["spec"], expected);
@@ -254,16 +256,16 @@ async fn what_is_stored_gets_the_defaults_of_a_definition_that_has_changed() {
 }
 
 #[tokio::test]
-async fn names_that_are_taken_keep_a_kind_from_being_served() {
-    let api = defined().await;
+async fn crd_with_conflicting_names_is_not_served() {
+    let api = api_with_crd().await;
     let mut other = definition();
     other["metadata"]["name"] = "copies.db.example.com".into();
     other["spec"]["names"] = json!({"plural": "copies", "kind": "Backup", "shortNames": ["bk"]});
-    let made = api.post(DEFINITIONS, &other).await.expect(201);
-    let accepted = condition(&made, "NamesAccepted");
+    let created = api.post(DEFINITIONS, &other).await.expect(201);
+    let accepted = condition(&created, "NamesAccepted");
     assert_eq!((&accepted["status"], &accepted["reason"]), (&json!("False"), &json!("ListKindConflict")));
     assert_eq!(accepted["message"], "\"BackupList\" is already in use");
-    assert_eq!(condition(&made, "Established")["reason"], "NotAccepted");
+    assert_eq!(condition(&created, "Established")["reason"], "NotAccepted");
     api.get("/apis/db.example.com/v1/copies").await.expect(404);
     // As its controller does when the names are free.
     let first = format!("{DEFINITIONS}/backups.db.example.com");
@@ -274,42 +276,42 @@ async fn names_that_are_taken_keep_a_kind_from_being_served() {
 }
 
 #[tokio::test]
-async fn a_definition_that_goes_takes_its_objects_along() {
-    let api = defined().await;
+async fn deleting_crd_deletes_its_objects() {
+    let api = api_with_crd().await;
     api.post(BACKUPS, &backup("a", &json!({"database": "shop"}))).await.expect(201);
-    let one = format!("{DEFINITIONS}/backups.db.example.com");
-    let going = api.delete(&one).await.expect(200);
-    assert_eq!(going["metadata"]["finalizers"], json!(["customresourcecleanup.apiextensions.k8s.io"]));
-    assert_eq!(condition(&going, "Terminating")["reason"], "InstanceDeletionPending");
+    let object_path = format!("{DEFINITIONS}/backups.db.example.com");
+    let terminating = api.delete(&object_path).await.expect(200);
+    assert_eq!(terminating["metadata"]["finalizers"], json!(["customresourcecleanup.apiextensions.k8s.io"]));
+    assert_eq!(condition(&terminating, "Terminating")["reason"], "InstanceDeletionPending");
     api.get(&format!("{BACKUPS}/a")).await.expect(200);
-    let refused = api.post(BACKUPS, &backup("b", &json!({"database": "shop"}))).await.refused(405);
-    assert_eq!(refused, "create not allowed while custom resource definition is terminating");
-    api.patch("merge", &one, &json!({"metadata": {"finalizers": null}})).await.expect(200);
+    let error = api.post(BACKUPS, &backup("b", &json!({"database": "shop"}))).await.expect_error(405);
+    assert_eq!(error, "create not allowed while custom resource definition is terminating");
+    api.patch("merge", &object_path, &json!({"metadata": {"finalizers": null}})).await.expect(200);
     api.get(BACKUPS).await.expect(404);
     api.post(DEFINITIONS, &definition()).await.expect(201);
     assert_eq!(api.get(BACKUPS).await.expect(200)["items"], json!([]));
 }
 
 #[tokio::test]
-async fn definitions_are_refused_in_upstreams_words() {
+async fn invalid_crds_return_upstream_errors() {
     let api = Harness::start().await;
-    let refused = async |pointer: &str, value: Value| {
+    let error = async |pointer: &str, value: Value| {
         let mut wrong = definition();
         *wrong.pointer_mut(pointer).expect("a place") = value;
-        let words = api.post(DEFINITIONS, &wrong).await.refused(422);
-        let (_, why) = words.split_once(" is invalid: ").expect("a refusal");
-        why.to_owned()
+        let text = api.post(DEFINITIONS, &wrong).await.expect_error(422);
+        let (_, detail) = text.split_once(" is invalid: ").expect("a refusal");
+        detail.to_owned()
     };
     assert_eq!(
-        refused("/metadata/name", json!("a.b.c")).await,
+        error("/metadata/name", json!("a.b.c")).await,
         "metadata.name: Invalid value: \"a.b.c\": must be spec.names.plural+\".\"+spec.group"
     );
     assert_eq!(
-        refused("/spec/versions/0/storage", json!(true)).await,
+        error("/spec/versions/0/storage", json!(true)).await,
         "spec.versions: Invalid value: \"array\": must have exactly one version marked as storage version"
     );
     assert_eq!(
-        refused(
+        error(
             "/spec/versions/1/schema/openAPIV3Schema/properties/spec/properties/replicas/type",
             json!("int")
         )
@@ -318,18 +320,15 @@ async fn definitions_are_refused_in_upstreams_words() {
          supported values: \"array\", \"boolean\", \"integer\", \"number\", \"object\", \"string\""
     );
     assert_eq!(
-        refused(
-            "/spec/versions/1/schema/openAPIV3Schema/properties/spec/properties/keep/default",
-            json!("x")
-        )
-        .await,
+        error("/spec/versions/1/schema/openAPIV3Schema/properties/spec/properties/keep/default", json!("x"))
+            .await,
         "spec.versions[1].schema.openAPIV3Schema.properties[spec].properties[keep].default: Invalid value: \"string\":  in \
          body must be of type integer: \"string\""
     );
 }
 
 #[tokio::test]
-async fn a_definition_whose_rules_could_cost_too_much_is_refused_until_its_lists_are_bounded() {
+async fn cel_cost_limit_rejects_unbounded_lists() {
     let api = Harness::start().await;
     let mut definition = definition();
     let schema = "/spec/versions/1/schema/openAPIV3Schema/properties/spec/properties/tags";
@@ -341,22 +340,25 @@ async fn a_definition_whose_rules_could_cost_too_much_is_refused_until_its_lists
     };
     definition["spec"]["versions"][1]["schema"]["openAPIV3Schema"]["properties"]["spec"]["properties"]["tags"] =
         tags(json!({}));
-    let refused = api.post(DEFINITIONS, &definition).await.refused(422);
+    let error = api.post(DEFINITIONS, &definition).await.expect_error(422);
     let expected = "spec.versions[1].schema.openAPIV3Schema.properties[spec].properties[tags].x-kubernetes-validations[0].rule: \
         Forbidden: estimated rule cost exceeds budget by factor of more than 100x (try simplifying the rule, or adding \
         maxItems, maxProperties, and maxLength where arrays, maps, and strings are declared)";
-    assert!(refused.contains(expected), "{refused}");
+    assert!(error.contains(expected), "{error}");
     *definition.pointer_mut(schema).expect("tags") =
         tags(json!({"maxItems": 50, "items": {"maxLength": 63}}));
     api.post(DEFINITIONS, &definition).await.expect(201);
-    let twice = backup("a", &json!({"database": "shop", "tags": ["x", "x"]}));
+    let duplicated = backup("a", &json!({"database": "shop", "tags": ["x", "x"]}));
     assert!(
-        api.post(BACKUPS, &twice).await.refused(422).ends_with("spec.tags: Invalid value: \"array\": twice")
+        api.post(BACKUPS, &duplicated)
+            .await
+            .expect_error(422)
+            .ends_with("spec.tags: Invalid value: \"array\": twice")
     );
 }
 
 #[tokio::test]
-async fn what_is_not_acted_on_is_said() {
+async fn crd_for_builtin_kind_returns_warning() {
     let api = Harness::start().await;
     let mut snapshots = definition();
     let group = "snapshot.storage.k8s.io";
@@ -373,20 +375,20 @@ async fn what_is_not_acted_on_is_said() {
 
 #[tokio::test]
 async fn quotas_bound_the_number_of_custom_resources() {
-    let api = defined().await;
+    let api = api_with_crd().await;
     let quota = json!({"metadata": {"name": "few"}, "spec": {"hard": {"count/backups.db.example.com": "1"}}});
     api.post("/api/v1/namespaces/default/resourcequotas", &quota).await.expect(201);
     api.post(BACKUPS, &backup("a", &json!({"database": "shop"}))).await.expect(201);
-    let refused = api.post(BACKUPS, &backup("b", &json!({"database": "shop"}))).await.refused(403);
+    let error = api.post(BACKUPS, &backup("b", &json!({"database": "shop"}))).await.expect_error(403);
     assert_eq!(
-        refused,
+        error,
         "backups.db.example.com \"b\" is forbidden: exceeded quota: few, requested: count/backups.db.example.com=1, \
          used: count/backups.db.example.com=1, limited: count/backups.db.example.com=1"
     );
 }
 
 #[tokio::test]
-async fn rules_in_cel_hold_for_objects_changes_and_statuses() {
+async fn cel_rules_apply_to_create_update_and_status() {
     let api = Harness::start().await;
     let (mut definition, schema) = (definition(), "/spec/versions/1/schema/openAPIV3Schema");
     let rules = json!([{"rule": "self.keep <= 10", "message": "keep ten at most"},
@@ -397,26 +399,24 @@ async fn rules_in_cel_hold_for_objects_changes_and_statuses() {
         json!([{"rule": "self.replicas >= 0"}]);
     let mut wrong = definition.clone();
     wrong.pointer_mut(schema).expect("a schema")["x-kubernetes-validations"] = json!([{"rule": "self.nope"}]);
-    let refused = api.post(DEFINITIONS, &wrong).await.refused(422);
-    assert!(refused.contains("x-kubernetes-validations[0].rule: Invalid value: "), "{refused}");
-    assert!(refused.contains("undefined field 'nope'"), "{refused}");
+    let error = api.post(DEFINITIONS, &wrong).await.expect_error(422);
+    assert!(error.contains("x-kubernetes-validations[0].rule: Invalid value: "), "{error}");
+    assert!(error.contains("undefined field 'nope'"), "{error}");
     api.post(DEFINITIONS, &definition).await.expect(201);
 
-    let refused =
-        api.post(BACKUPS, &backup("a", &json!({"database": "shop", "keep": 11}))).await.refused(422);
+    let error =
+        api.post(BACKUPS, &backup("a", &json!({"database": "shop", "keep": 11}))).await.expect_error(422);
     let expected =
         "Backup.db.example.com \"a\" is invalid: spec: Invalid value: \"object\": keep ten at most";
-    assert_eq!(refused, expected);
+    assert_eq!(error, expected);
     api.post(BACKUPS, &backup("a", &json!({"database": "shop"}))).await.expect(201);
-    let one = format!("{BACKUPS}/a");
-    let refused = api.patch("merge", &one, &json!({"spec": {"database": "blog"}})).await.refused(422);
-    assert!(refused.ends_with("a backup stays that of its database"), "{refused}");
-    api.patch("merge", &one, &json!({"spec": {"keep": 4}})).await.expect(200);
-    let status = format!("{one}/status");
-    let refused = api.patch("merge", &status, &json!({"status": {"replicas": -1}})).await.refused(422);
-    assert!(
-        refused.contains("status: Invalid value: \"object\": failed rule: self.replicas >= 0"),
-        "{refused}"
-    );
+    let object_path = format!("{BACKUPS}/a");
+    let error =
+        api.patch("merge", &object_path, &json!({"spec": {"database": "blog"}})).await.expect_error(422);
+    assert!(error.ends_with("a backup stays that of its database"), "{error}");
+    api.patch("merge", &object_path, &json!({"spec": {"keep": 4}})).await.expect(200);
+    let status = format!("{object_path}/status");
+    let error = api.patch("merge", &status, &json!({"status": {"replicas": -1}})).await.expect_error(422);
+    assert!(error.contains("status: Invalid value: \"object\": failed rule: self.replicas >= 0"), "{error}");
     api.patch("merge", &status, &json!({"status": {"replicas": 1}})).await.expect(200);
 }

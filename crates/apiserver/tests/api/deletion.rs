@@ -11,18 +11,18 @@ async fn bound_pod(api: &Harness) {
 }
 
 #[tokio::test]
-async fn an_object_without_finalizers_goes_at_once() {
+async fn object_without_finalizers_is_deleted_immediately() {
     let api = Harness::start().await;
-    let made = api.post(CONFIG_MAPS, &config_map("a")).await.expect(201);
-    let done = api.delete(&format!("{CONFIG_MAPS}/a")).await.expect(200);
-    assert_eq!((&done["kind"], &done["status"]), (&json!("Status"), &json!("Success")));
-    assert_eq!(done["details"]["uid"], made["metadata"]["uid"]);
-    assert_eq!(api.delete(&format!("{CONFIG_MAPS}/a")).await.refused(404), "configmaps \"a\" not found");
+    let created = api.post(CONFIG_MAPS, &config_map("a")).await.expect(201);
+    let response = api.delete(&format!("{CONFIG_MAPS}/a")).await.expect(200);
+    assert_eq!((&response["kind"], &response["status"]), (&json!("Status"), &json!("Success")));
+    assert_eq!(response["details"]["uid"], created["metadata"]["uid"]);
+    assert_eq!(api.delete(&format!("{CONFIG_MAPS}/a")).await.expect_error(404), "configmaps \"a\" not found");
 }
 
 #[tokio::test]
-async fn a_delete_shows_the_object_of_the_kinds_of_which_upstream_does() {
-    const SHOWN: [&str; 18] = [
+async fn delete_returns_object_for_same_kinds_as_upstream() {
+    const RETURNS_OBJECT: [&str; 18] = [
         "csidrivers",
         "csinodes",
         "customresourcedefinitions",
@@ -44,92 +44,95 @@ async fn a_delete_shows_the_object_of_the_kinds_of_which_upstream_does() {
     ];
     let api = Harness::start().await;
     for kind in registry::KINDS {
-        let all = crate::contract::collection(kind);
-        let one = format!("{all}/{}", crate::samples::name(kind));
-        api.post(&all, &crate::samples::sample(kind)).await.expect(201);
-        api.patch("merge", &one, &json!({"metadata": {"finalizers": null}})).await.expect(200);
-        let gone = api.delete(&format!("{one}?propagationPolicy=Background")).await.expect(200);
-        let shown = if SHOWN.contains(&kind.plural) { kind.kind } else { "Status" };
-        assert_eq!(gone["kind"], shown, "{}", kind.plural);
+        let collection_path = crate::contract::collection(kind);
+        let object_path = format!("{collection_path}/{}", crate::samples::name(kind));
+        api.post(&collection_path, &crate::samples::sample(kind)).await.expect(201);
+        api.patch("merge", &object_path, &json!({"metadata": {"finalizers": null}})).await.expect(200);
+        let deleted = api.delete(&format!("{object_path}?propagationPolicy=Background")).await.expect(200);
+        let expected_kind = if RETURNS_OBJECT.contains(&kind.plural) { kind.kind } else { "Status" };
+        assert_eq!(deleted["kind"], expected_kind, "{}", kind.plural);
     }
 }
 
 #[tokio::test]
-async fn a_finalizer_holds_an_object_until_it_is_taken_off() {
+async fn finalizer_blocks_deletion_until_removed() {
     let api = Harness::start().await;
     let mut object = config_map("a");
     object["metadata"]["finalizers"] = json!(["example.com/wait"]);
     api.post(CONFIG_MAPS, &object).await.expect(201);
-    let one = format!("{CONFIG_MAPS}/a");
-    let marked = api.delete(&one).await.expect(200);
+    let object_path = format!("{CONFIG_MAPS}/a");
+    let marked = api.delete(&object_path).await.expect(200);
     assert!(marked["metadata"]["deletionTimestamp"].is_string());
     assert_eq!(marked["metadata"]["deletionGracePeriodSeconds"], 0);
-    let again = api.delete(&one).await.expect(200);
-    assert_eq!(again, marked, "a second delete changes nothing");
+    let repeated = api.delete(&object_path).await.expect(200);
+    assert_eq!(repeated, marked, "a second delete changes nothing");
     let more = json!({"metadata": {"finalizers": ["example.com/wait", "example.com/more"]}});
-    let refusal = api.patch("merge", &one, &more).await.refused(422);
-    assert!(refusal.contains("no new finalizers can be added if the object is being deleted"), "{refusal}");
-    api.patch("merge", &one, &json!({"metadata": {"finalizers": []}})).await.expect(200);
-    api.get(&one).await.expect(404);
+    let error = api.patch("merge", &object_path, &more).await.expect_error(422);
+    assert!(error.contains("no new finalizers can be added if the object is being deleted"), "{error}");
+    api.patch("merge", &object_path, &json!({"metadata": {"finalizers": []}})).await.expect(200);
+    api.get(&object_path).await.expect(404);
 }
 
 #[tokio::test]
-async fn a_pod_without_a_node_goes_at_once() {
+async fn unscheduled_pod_is_deleted_immediately() {
     let api = Harness::start().await;
     api.post(PODS, &pod("p")).await.expect(201);
-    let gone = api.delete(&format!("{PODS}/p")).await.expect(200);
-    assert_eq!(gone["metadata"]["deletionGracePeriodSeconds"], 0, "nobody takes it for one that stays");
-    assert!(gone["metadata"]["deletionTimestamp"].is_string());
+    let deleted = api.delete(&format!("{PODS}/p")).await.expect(200);
+    assert_eq!(deleted["metadata"]["deletionGracePeriodSeconds"], 0, "nobody takes it for one that stays");
+    assert!(deleted["metadata"]["deletionTimestamp"].is_string());
     api.get(&format!("{PODS}/p")).await.expect(404);
 }
 
 #[tokio::test]
-async fn a_bound_pod_has_its_grace_period_which_can_be_shortened_only() {
+async fn grace_period_can_only_be_shortened() {
     let api = Harness::start().await;
     bound_pod(&api).await;
-    let one = format!("{PODS}/p");
-    let marked = api.delete(&one).await.expect(200);
+    let object_path = format!("{PODS}/p");
+    let marked = api.delete(&object_path).await.expect(200);
     assert_eq!(marked["metadata"]["deletionGracePeriodSeconds"], 30);
-    let longer = api.delete(&format!("{one}?gracePeriodSeconds=60")).await.expect(200);
+    let longer = api.delete(&format!("{object_path}?gracePeriodSeconds=60")).await.expect(200);
     assert_eq!(longer, marked);
-    let shorter = api.delete(&format!("{one}?gracePeriodSeconds=5")).await.expect(200);
+    let shorter = api.delete(&format!("{object_path}?gracePeriodSeconds=5")).await.expect(200);
     assert_eq!(shorter["metadata"]["deletionGracePeriodSeconds"], 5);
     let (before, after) =
         (&marked["metadata"]["deletionTimestamp"], &shorter["metadata"]["deletionTimestamp"]);
     let second =
         |v: &serde_json::Value| v.as_str().and_then(apimachinery::time::parse).expect("a time").as_second();
     assert_eq!(second(before) - second(after), 25);
-    api.delete(&format!("{one}?gracePeriodSeconds=0")).await.expect(200);
-    api.get(&one).await.expect(404);
+    api.delete(&format!("{object_path}?gracePeriodSeconds=0")).await.expect(200);
+    api.get(&object_path).await.expect(404);
 }
 
 #[tokio::test]
 async fn a_pod_with_a_finalizer_stays_after_its_grace_period() {
     let api = Harness::start().await;
     bound_pod(&api).await;
-    let one = format!("{PODS}/p");
-    api.patch("merge", &one, &json!({"metadata": {"finalizers": ["example.com/wait"]}})).await.expect(200);
+    let object_path = format!("{PODS}/p");
+    api.patch("merge", &object_path, &json!({"metadata": {"finalizers": ["example.com/wait"]}}))
+        .await
+        .expect(200);
     let marked = api
-        .send("DELETE", &one, &json!({"kind": "DeleteOptions", "gracePeriodSeconds": 0}))
+        .send("DELETE", &object_path, &json!({"kind": "DeleteOptions", "gracePeriodSeconds": 0}))
         .await
         .expect(200);
     assert_eq!(marked["metadata"]["deletionGracePeriodSeconds"], 0);
-    api.patch("merge", &one, &json!({"metadata": {"finalizers": null}})).await.expect(200);
-    api.get(&one).await.expect(404);
+    api.patch("merge", &object_path, &json!({"metadata": {"finalizers": null}})).await.expect(200);
+    api.get(&object_path).await.expect(404);
 }
 
 #[tokio::test]
 async fn preconditions_protect_another_object_of_that_name() {
     let api = Harness::start().await;
-    let made = api.post(CONFIG_MAPS, &config_map("a")).await.expect(201);
-    let one = format!("{CONFIG_MAPS}/a");
+    let created = api.post(CONFIG_MAPS, &config_map("a")).await.expect(201);
+    let object_path = format!("{CONFIG_MAPS}/a");
     for wrong in [json!({"uid": "other"}), json!({"resourceVersion": "1"})] {
-        let refusal = api.send("DELETE", &one, &json!({"preconditions": wrong})).await.refused(409);
-        assert!(refusal.contains("in the precondition"), "{refusal}");
+        let error =
+            api.send("DELETE", &object_path, &json!({"preconditions": wrong})).await.expect_error(409);
+        assert!(error.contains("in the precondition"), "{error}");
     }
-    let right = json!({"preconditions": {"uid": made["metadata"]["uid"],
-        "resourceVersion": made["metadata"]["resourceVersion"]}});
-    api.send("DELETE", &one, &right).await.expect(200);
+    let right = json!({"preconditions": {"uid": created["metadata"]["uid"],
+        "resourceVersion": created["metadata"]["resourceVersion"]}});
+    api.send("DELETE", &object_path, &right).await.expect(200);
 }
 
 #[tokio::test]
@@ -137,44 +140,45 @@ async fn propagation_sets_the_garbage_collectors_finalizers() {
     let api = Harness::start().await;
     for (policy, finalizer) in [("Foreground", "foregroundDeletion"), ("Orphan", "orphan")] {
         api.post(CONFIG_MAPS, &config_map(&policy.to_lowercase())).await.expect(201);
-        let one = format!("{CONFIG_MAPS}/{}", policy.to_lowercase());
-        let marked = api.send("DELETE", &one, &json!({"propagationPolicy": policy})).await.expect(200);
+        let object_path = format!("{CONFIG_MAPS}/{}", policy.to_lowercase());
+        let marked =
+            api.send("DELETE", &object_path, &json!({"propagationPolicy": policy})).await.expect(200);
         assert_eq!(marked["metadata"]["finalizers"], json!([finalizer]));
         assert!(marked["metadata"]["deletionTimestamp"].is_string());
-        api.send("DELETE", &one, &json!({"propagationPolicy": "Background"})).await.expect(200);
-        api.get(&one).await.expect(404);
+        api.send("DELETE", &object_path, &json!({"propagationPolicy": "Background"})).await.expect(200);
+        api.get(&object_path).await.expect(404);
     }
-    let refusal = api.delete(&format!("{CONFIG_MAPS}/x?propagationPolicy=Sideways")).await.refused(422);
+    let error = api.delete(&format!("{CONFIG_MAPS}/x?propagationPolicy=Sideways")).await.expect_error(422);
     assert_eq!(
-        refusal,
+        error,
         "DeleteOptions.meta.k8s.io \"\" is invalid: propagationPolicy: Unsupported value: \"Sideways\": supported values: \
          \"Foreground\", \"Background\", \"Orphan\", \"nil\""
     );
 }
 
 #[tokio::test]
-async fn the_older_orphan_dependents_means_orphan_or_background_and_stands_alone() {
+async fn orphan_dependents_maps_to_and_excludes_propagation_policy() {
     let api = Harness::start().await;
-    let one = format!("{CONFIG_MAPS}/a");
+    let object_path = format!("{CONFIG_MAPS}/a");
     api.post(CONFIG_MAPS, &config_map("a")).await.expect(201);
     // The second delete says nothing: what the first one asked for holds.
-    for sent in [json!({"orphanDependents": true}), json!({})] {
-        let marked = api.send("DELETE", &one, &sent).await.expect(200);
+    for body in [json!({"orphanDependents": true}), json!({})] {
+        let marked = api.send("DELETE", &object_path, &body).await.expect(200);
         assert_eq!(marked["metadata"]["finalizers"], json!(["orphan"]));
     }
     let both = json!({"orphanDependents": true, "propagationPolicy": "Foreground"});
     assert_eq!(
-        api.send("DELETE", &one, &both).await.refused(422),
+        api.send("DELETE", &object_path, &both).await.expect_error(422),
         "DeleteOptions.meta.k8s.io \"\" is invalid: propagationPolicy: Invalid value: \"Foreground\": orphanDependents and \
          deletionPropagation cannot be both set"
     );
-    api.delete(&format!("{one}?orphanDependents=false")).await.expect(200);
-    api.get(&one).await.expect(404);
-    api.send("DELETE", &one, &json!(["no", "options"])).await.expect(400);
+    api.delete(&format!("{object_path}?orphanDependents=false")).await.expect(200);
+    api.get(&object_path).await.expect(404);
+    api.send("DELETE", &object_path, &json!(["no", "options"])).await.expect(400);
 }
 
 #[tokio::test]
-async fn without_a_word_the_finalizers_say_what_becomes_of_the_dependents() {
+async fn existing_finalizers_decide_default_propagation() {
     let api = Harness::start().await;
     let mut object = config_map("a");
     object["metadata"]["finalizers"] = json!(["foregroundDeletion"]);
@@ -185,103 +189,103 @@ async fn without_a_word_the_finalizers_say_what_becomes_of_the_dependents() {
 }
 
 #[tokio::test]
-async fn a_namespace_that_goes_takes_along_what_nobody_emptied_it_of() {
+async fn finalizing_namespace_deletes_remaining_objects() {
     let api = Harness::start().await;
     api.post("/api/v1/namespaces", &json!({"metadata": {"name": "n"}})).await.expect(201);
     let kinds = ["event", "lease", "poddisruptionbudget", "deployment", "secret"];
-    let mut left = Vec::new();
-    for word in kinds {
-        let kind = registry::by_word(word).expect("a kind");
+    let mut remaining = Vec::new();
+    for resource in kinds {
+        let kind = registry::by_word(resource).expect("a kind");
         let mut object = crate::samples::sample(kind);
-        if word == "event" {
+        if resource == "event" {
             object["involvedObject"]["namespace"] = "n".into();
         }
         let path = crate::contract::collection(kind).replace("/default/", "/n/");
         api.post(&path, &object).await.expect(201);
-        left.push(format!("{path}/sample"));
+        remaining.push(format!("{path}/sample"));
     }
-    let mut sent = api.delete("/api/v1/namespaces/n").await.expect(200);
-    sent["spec"]["finalizers"] = json!([]);
-    api.put("/api/v1/namespaces/n/finalize?dryRun=All", &sent).await.expect(200);
-    for path in &left {
+    let mut body = api.delete("/api/v1/namespaces/n").await.expect(200);
+    body["spec"]["finalizers"] = json!([]);
+    api.put("/api/v1/namespaces/n/finalize?dryRun=All", &body).await.expect(200);
+    for path in &remaining {
         api.get(path).await.expect(200);
     }
-    api.put("/api/v1/namespaces/n/finalize", &sent).await.expect(200);
-    for path in &left {
+    api.put("/api/v1/namespaces/n/finalize", &body).await.expect(200);
+    for path in &remaining {
         api.get(path).await.expect(404);
     }
     api.get("/api/v1/namespaces/n").await.expect(404);
 }
 
 #[tokio::test]
-async fn who_is_refused_to_let_a_namespace_go_has_not_emptied_it() {
+async fn rejected_finalize_deletes_no_objects() {
     let api = Harness::start().await;
     api.post("/api/v1/namespaces", &json!({"metadata": {"name": "n"}})).await.expect(201);
     api.post("/api/v1/namespaces/n/configmaps", &config_map("a")).await.expect(201);
-    let mut sent = api.delete("/api/v1/namespaces/n").await.expect(200);
-    sent["spec"]["finalizers"] = json!([]);
+    let mut body = api.delete("/api/v1/namespaces/n").await.expect(200);
+    body["spec"]["finalizers"] = json!([]);
     let label = json!({"metadata": {"labels": {"a": "b"}}});
     api.patch("merge", "/api/v1/namespaces/n", &label).await.expect(200);
-    api.put("/api/v1/namespaces/n/finalize", &sent).await.refused(409);
-    sent["metadata"]["resourceVersion"] = json!(null);
-    sent["metadata"]["uid"] = "of-another".into();
-    api.put("/api/v1/namespaces/n/finalize", &sent).await.refused(409);
+    api.put("/api/v1/namespaces/n/finalize", &body).await.expect_error(409);
+    body["metadata"]["resourceVersion"] = json!(null);
+    body["metadata"]["uid"] = "of-another".into();
+    api.put("/api/v1/namespaces/n/finalize", &body).await.expect_error(409);
     api.get("/api/v1/namespaces/n/configmaps/a").await.expect(200);
 }
 
 #[tokio::test]
-async fn the_namespaces_that_all_rely_on_stay() {
+async fn system_namespaces_cannot_be_deleted() {
     let api = Harness::start().await;
     for name in ["default", "kube-system", "kube-public"] {
-        let refusal = api.delete(&format!("/api/v1/namespaces/{name}")).await.refused(403);
-        assert_eq!(refusal, format!("namespaces \"{name}\" is forbidden: this namespace may not be deleted"));
+        let error = api.delete(&format!("/api/v1/namespaces/{name}")).await.expect_error(403);
+        assert_eq!(error, format!("namespaces \"{name}\" is forbidden: this namespace may not be deleted"));
     }
-    let left = api.get("/api/v1/namespaces/default").await.expect(200);
-    assert_eq!(left["status"]["phase"], "Active");
+    let remaining = api.get("/api/v1/namespaces/default").await.expect(200);
+    assert_eq!(remaining["status"]["phase"], "Active");
 }
 
 #[tokio::test]
-async fn a_namespace_goes_when_its_own_finalizers_are_gone() {
+async fn namespace_is_removed_after_spec_finalizers() {
     let api = Harness::start().await;
     api.post("/api/v1/namespaces", &json!({"metadata": {"name": "n"}})).await.expect(201);
     let marked = api.delete("/api/v1/namespaces/n").await.expect(200);
     assert_eq!(marked["status"]["phase"], "Terminating");
     assert_eq!(marked["spec"]["finalizers"], json!(["kubernetes"]));
     assert_eq!(api.delete("/api/v1/namespaces/n").await.expect(200), marked);
-    let mut sent = marked;
-    sent["spec"]["finalizers"] = json!([]);
-    api.put("/api/v1/namespaces/n/finalize", &sent).await.expect(200);
+    let mut body = marked;
+    body["spec"]["finalizers"] = json!([]);
+    api.put("/api/v1/namespaces/n/finalize", &body).await.expect(200);
     api.get("/api/v1/namespaces/n").await.expect(404);
 }
 
 #[tokio::test]
-async fn who_frees_a_namespace_takes_off_all_its_finalizers_at_once() {
+async fn finalize_can_remove_metadata_finalizers() {
     let api = Harness::start().await;
     let namespace = json!({"metadata": {"name": "n", "finalizers": ["example.com/gone"]}});
     api.post("/api/v1/namespaces", &namespace).await.expect(201);
-    let mut sent = api.delete("/api/v1/namespaces/n").await.expect(200);
-    sent["spec"]["finalizers"] = json!([]);
-    let held = api.put("/api/v1/namespaces/n/finalize", &sent).await.expect(200);
-    assert_eq!(held["metadata"]["finalizers"], json!(["example.com/gone"]));
-    sent = held;
-    sent["metadata"]["finalizers"] = json!([]);
-    api.put("/api/v1/namespaces/n/finalize", &sent).await.expect(200);
+    let mut body = api.delete("/api/v1/namespaces/n").await.expect(200);
+    body["spec"]["finalizers"] = json!([]);
+    let terminating = api.put("/api/v1/namespaces/n/finalize", &body).await.expect(200);
+    assert_eq!(terminating["metadata"]["finalizers"], json!(["example.com/gone"]));
+    body = terminating;
+    body["metadata"]["finalizers"] = json!([]);
+    api.put("/api/v1/namespaces/n/finalize", &body).await.expect(200);
     api.get("/api/v1/namespaces/n").await.expect(404);
 }
 
 #[tokio::test]
-async fn a_collection_is_deleted_as_its_selector_says() {
+async fn delete_collection_honors_selector() {
     let api = Harness::start().await;
     for name in ["a", "b", "c"] {
         let mut object = config_map(name);
         object["metadata"]["labels"] = json!({"go": if name == "b" { "no" } else { "yes" }});
         api.post(CONFIG_MAPS, &object).await.expect(201);
     }
-    let gone = api.delete(&format!("{CONFIG_MAPS}?labelSelector=go%3Dyes")).await.expect(200);
-    assert_eq!(gone["items"].as_array().expect("items").len(), 2);
-    let left = api.get(CONFIG_MAPS).await.expect(200);
-    assert_eq!(left["items"][0]["metadata"]["name"], "b");
-    assert_eq!(left["items"].as_array().expect("items").len(), 1);
+    let deleted = api.delete(&format!("{CONFIG_MAPS}?labelSelector=go%3Dyes")).await.expect(200);
+    assert_eq!(deleted["items"].as_array().expect("items").len(), 2);
+    let remaining = api.get(CONFIG_MAPS).await.expect(200);
+    assert_eq!(remaining["items"][0]["metadata"]["name"], "b");
+    assert_eq!(remaining["items"].as_array().expect("items").len(), 1);
 }
 
 fn job(name: &str) -> serde_json::Value {
@@ -290,7 +294,7 @@ fn job(name: &str) -> serde_json::Value {
 }
 
 #[tokio::test]
-async fn what_a_job_owns_stays_when_nobody_says_otherwise() {
+async fn job_deletion_orphans_pods_by_default() {
     const JOBS: &str = "/apis/batch/v1/namespaces/default/jobs";
     let api = Harness::start().await;
     for (name, query, expect) in [
@@ -300,8 +304,9 @@ async fn what_a_job_owns_stays_when_nobody_says_otherwise() {
     ] {
         api.post(JOBS, &job(name)).await.expect(201);
         let reply = api.delete(&format!("{JOBS}/{name}{query}")).await;
-        let is_told = reply.warnings.iter().any(|told| told.contains("child pods are preserved by default"));
-        assert_eq!(is_told, query.is_empty(), "{:?}", reply.warnings);
+        let is_warned =
+            reply.warnings.iter().any(|warning| warning.contains("child pods are preserved by default"));
+        assert_eq!(is_warned, query.is_empty(), "{:?}", reply.warnings);
         assert_eq!(reply.expect(200)["metadata"]["finalizers"], expect, "{name}");
     }
     api.delete(&format!("{JOBS}/front?propagationPolicy=Background")).await.expect(200);
@@ -309,7 +314,7 @@ async fn what_a_job_owns_stays_when_nobody_says_otherwise() {
 }
 
 #[tokio::test]
-async fn an_event_owns_nothing_and_waits_for_nobody() {
+async fn event_deletion_ignores_propagation_policy() {
     const EVENTS: &str = "/api/v1/namespaces/default/events";
     let api = Harness::start().await;
     let event = json!({"metadata": {"name": "e"}, "involvedObject": {"namespace": "default"}});
@@ -319,16 +324,16 @@ async fn an_event_owns_nothing_and_waits_for_nobody() {
 }
 
 #[tokio::test]
-async fn a_collection_is_deleted_under_the_client_s_own_conditions() {
+async fn delete_collection_honors_preconditions() {
     let api = Harness::start().await;
     api.post(CONFIG_MAPS, &config_map("a")).await.expect(201);
     for preconditions in [json!({"uid": "another"}), json!({"resourceVersion": "1"})] {
         let options = json!({"preconditions": preconditions});
-        api.send("DELETE", CONFIG_MAPS, &options).await.refused(409);
+        api.send("DELETE", CONFIG_MAPS, &options).await.expect_error(409);
     }
     api.get(&format!("{CONFIG_MAPS}/a")).await.expect(200);
     api.delete(CONFIG_MAPS).await.expect(200);
-    api.get(&format!("{CONFIG_MAPS}/a")).await.refused(404);
+    api.get(&format!("{CONFIG_MAPS}/a")).await.expect_error(404);
 }
 
 #[tokio::test]

@@ -7,37 +7,37 @@ use crate::samples::sample;
 
 const ACCOUNTS: &str = "/api/v1/namespaces/default/serviceaccounts";
 
-async fn made(api: &Harness, kind: &str) -> Value {
+async fn create_sample(api: &Harness, kind: &str) -> Value {
     let kind = registry::by_word(kind).expect("a kind");
     api.post(&crate::contract::collection(kind), &sample(kind)).await.expect(201)
 }
 
 #[tokio::test]
-async fn answers_bear_no_number_for_an_audit() {
+async fn responses_have_no_audit_id() {
     let api = Harness::start().await;
-    let answer = api.raw("GET", CONFIG_MAPS, &[], "").await;
-    assert!(answer.status() == 200 && !answer.headers().contains_key("audit-id"));
+    let response = api.raw("GET", CONFIG_MAPS, &[], "").await;
+    assert!(response.status() == 200 && !response.headers().contains_key("audit-id"));
 }
 
 #[tokio::test]
-async fn half_a_character_is_no_text() {
+async fn unpaired_surrogate_is_rejected() {
     let api = Harness::start().await;
     let body = r#"{"metadata": {"name": "a"}, "data": {"a": "\ud800"}}"#;
     let headers = [("content-type", "application/json")];
-    api.call("POST", CONFIG_MAPS, &headers, body.to_owned()).await.refused(400);
+    api.call("POST", CONFIG_MAPS, &headers, body.to_owned()).await.expect_error(400);
 }
 
 #[tokio::test]
-async fn health_is_one_check() {
+async fn ping_is_the_only_health_check() {
     let api = Harness::start().await;
     for path in ["/livez", "/livez/ping"] {
         api.get(path).await.expect(200);
     }
-    api.get("/livez/etcd").await.refused(404);
+    api.get("/livez/etcd").await.expect_error(404);
 }
 
 #[tokio::test]
-async fn an_account_that_would_have_its_secrets_listed_holds_no_pod_to_that() {
+async fn enforce_mountable_secrets_is_ignored() {
     let api = Harness::start().await;
     let account = json!({"metadata": {"name": "a", "annotations": {"kubernetes.io/enforce-mountable-secrets": "true"}}});
     api.post(ACCOUNTS, &account).await.expect(201);
@@ -48,7 +48,7 @@ async fn an_account_that_would_have_its_secrets_listed_holds_no_pod_to_that() {
 }
 
 #[tokio::test]
-async fn a_token_that_was_taken_from_its_secret_stays_away() {
+async fn token_removed_from_secret_is_not_regenerated() {
     const SECRETS: &str = "/api/v1/namespaces/default/secrets";
     let api = Harness::start().await;
     api.post(ACCOUNTS, &json!({"metadata": {"name": "a"}})).await.expect(201);
@@ -60,22 +60,22 @@ async fn a_token_that_was_taken_from_its_secret_stays_away() {
 }
 
 #[tokio::test]
-async fn kinds_that_nothing_acts_on_say_less_of_themselves() {
+async fn priority_class_has_no_generation() {
     let api = Harness::start().await;
-    assert_eq!(made(&api, "priorityclasses").await["metadata"]["generation"], Value::Null);
+    assert_eq!(create_sample(&api, "priorityclasses").await["metadata"]["generation"], Value::Null);
 }
 
 #[tokio::test]
-async fn an_autoscaler_begins_without_figures() {
+async fn new_hpa_has_no_current_metrics() {
     let api = Harness::start().await;
-    let scaler = made(&api, "hpa").await;
-    assert!(scaler["status"].get("currentMetrics").is_none(), "{scaler}");
+    let hpa = create_sample(&api, "hpa").await;
+    assert!(hpa["status"].get("currentMetrics").is_none(), "{hpa}");
 }
 
 #[tokio::test]
-async fn metrics_are_told_in_one_form() {
+async fn metrics_are_always_openmetrics() {
     let api = Harness::start().await;
-    let answer = api.raw("GET", "/metrics", &[("accept", "text/plain;version=0.0.4")], "").await;
-    let form = answer.headers()["content-type"].to_str().expect("text");
-    assert!(form.starts_with("application/openmetrics-text"), "{form}");
+    let response = api.raw("GET", "/metrics", &[("accept", "text/plain;version=0.0.4")], "").await;
+    let content_type = response.headers()["content-type"].to_str().expect("text");
+    assert!(content_type.starts_with("application/openmetrics-text"), "{content_type}");
 }

@@ -18,11 +18,11 @@ async fn with_pod() -> Harness {
     api.post(PODS, &object).await.expect(201);
     let binding = json!({"metadata": {"name": "p"}, "target": {"name": "n1"}});
     api.post(&format!("{PODS}/p/binding"), &binding).await.expect(201);
-    report(&api, "True").await;
+    set_ready(&api, "True").await;
     api
 }
 
-async fn report(api: &Harness, ready: &str) {
+async fn set_ready(api: &Harness, ready: &str) {
     let status = json!({"status": {"phase": "Running", "conditions": [
         {"type": "Ready", "status": ready, "lastTransitionTime": "2026-01-01T00:00:00Z"}]}});
     api.patch("merge", &format!("{PODS}/p/status"), &status).await.expect(200);
@@ -58,9 +58,9 @@ async fn budget(api: &Harness) -> Value {
 
 async fn is_evicted(api: &Harness) -> bool {
     let pod = api.get(&format!("{PODS}/p")).await.expect(200);
-    let marks = pod["status"]["conditions"].as_array().expect("conditions");
+    let conditions = pod["status"]["conditions"].as_array().expect("conditions");
     let marked =
-        marks.iter().any(|c| c["type"] == "DisruptionTarget" && c["reason"] == "EvictionByEvictionAPI");
+        conditions.iter().any(|c| c["type"] == "DisruptionTarget" && c["reason"] == "EvictionByEvictionAPI");
     let terminating = pod["metadata"]["deletionTimestamp"].is_string();
     assert_eq!(marked, terminating, "the mark comes with the deletion: {pod}");
     terminating
@@ -69,15 +69,15 @@ async fn is_evicted(api: &Harness) -> bool {
 #[tokio::test]
 async fn an_eviction_without_a_budget_deletes_with_the_options_it_carries() {
     let api = with_pod().await;
-    let refusal = evict(&api, json!({"preconditions": {"uid": "other"}})).await.refused(409);
-    assert!(refusal.ends_with("The object might have been deleted and then recreated"), "{refusal}");
+    let error = evict(&api, json!({"preconditions": {"uid": "other"}})).await.expect_error(409);
+    assert!(error.ends_with("The object might have been deleted and then recreated"), "{error}");
     let mut other = eviction(&json!({}));
     other["metadata"]["name"] = "q".into();
-    let refusal = api.post(&format!("{PODS}/p/eviction"), &other).await.refused(400);
-    assert_eq!(refusal, "name in URL does not match name in Eviction object");
+    let error = api.post(&format!("{PODS}/p/eviction"), &other).await.expect_error(400);
+    assert_eq!(error, "name in URL does not match name in Eviction object");
     assert!(!is_evicted(&api).await);
-    let done = evict(&api, json!({"gracePeriodSeconds": 7})).await.expect(201);
-    assert_eq!((&done["kind"], &done["status"]), (&json!("Status"), &json!("Success")));
+    let response = evict(&api, json!({"gracePeriodSeconds": 7})).await.expect(201);
+    assert_eq!((&response["kind"], &response["status"]), (&json!("Status"), &json!("Success")));
     assert!(is_evicted(&api).await);
     let marked = api.get(&format!("{PODS}/p")).await.expect(200);
     assert_eq!(marked["metadata"]["deletionGracePeriodSeconds"], 7);
@@ -85,87 +85,87 @@ async fn an_eviction_without_a_budget_deletes_with_the_options_it_carries() {
 }
 
 #[tokio::test]
-async fn old_clients_evict_in_the_former_version() {
+async fn v1beta1_eviction_is_accepted() {
     let api = with_pod().await;
     let mut old = eviction(&json!({}));
     old["apiVersion"] = "policy/v1alpha1".into();
-    let refused = api.post(&format!("{PODS}/p/eviction"), &old).await.refused(400);
-    assert!(refused.contains("(policy/v1alpha1) does not match"), "{refused}");
+    let error = api.post(&format!("{PODS}/p/eviction"), &old).await.expect_error(400);
+    assert!(error.contains("(policy/v1alpha1) does not match"), "{error}");
     old["apiVersion"] = "policy/v1beta1".into();
     api.post(&format!("{PODS}/p/eviction"), &old).await.expect(201);
     assert!(is_evicted(&api).await);
 }
 
 #[tokio::test]
-async fn an_eviction_is_paid_for_by_its_budget_until_that_allows_no_more() {
+async fn eviction_decrements_pdb_once() {
     let api = with_pod().await;
     with_budget(&api, "db", &json!({})).await;
     evict(&api, json!({})).await.expect(201);
     assert!(is_evicted(&api).await);
-    let spent = budget(&api).await;
-    assert_eq!(spent["disruptionsAllowed"], 0);
-    assert!(spent["disruptedPods"]["p"].is_string());
-    assert_eq!(spent["conditions"][0]["reason"], "InsufficientPods");
+    let decremented = budget(&api).await;
+    assert_eq!(decremented["disruptionsAllowed"], 0);
+    assert!(decremented["disruptedPods"]["p"].is_string());
+    assert_eq!(decremented["conditions"][0]["reason"], "InsufficientPods");
     evict(&api, json!({})).await.expect(201);
-    assert_eq!(budget(&api).await, spent, "a pod that is going is not paid for again");
+    assert_eq!(budget(&api).await, decremented, "a pod that is going is not paid for again");
 }
 
 #[tokio::test]
-async fn a_budget_that_allows_nothing_refuses_with_its_cause() {
+async fn exhausted_pdb_returns_429_with_cause() {
     let api = with_pod().await;
     with_budget(&api, "db", &json!({"status": {"currentHealthy": 2, "disruptionsAllowed": 0}})).await;
-    let answer = raw_eviction(&api).await;
-    assert!(!answer.headers().contains_key(RETRY_AFTER), "nobody knows when");
-    let refusal = evict(&api, json!({})).await.expect(429);
-    assert_eq!(refusal["reason"], "TooManyRequests");
-    assert_eq!(refusal["message"], "Cannot evict pod as it would violate the pod's disruption budget.");
+    let response = raw_eviction(&api).await;
+    assert!(!response.headers().contains_key(RETRY_AFTER), "nobody knows when");
+    let error = evict(&api, json!({})).await.expect(429);
+    assert_eq!(error["reason"], "TooManyRequests");
+    assert_eq!(error["message"], "Cannot evict pod as it would violate the pod's disruption budget.");
     assert_eq!(
-        refusal["details"]["causes"],
+        error["details"]["causes"],
         json!([{"reason": "DisruptionBudget", "message": "The disruption budget db needs 2 healthy pods and has 2 currently"}])
     );
     assert!(!is_evicted(&api).await);
 }
 
 #[tokio::test]
-async fn a_budget_that_the_controller_has_not_seen_asks_to_come_back() {
+async fn unobserved_pdb_returns_retry_after() {
     let api = with_pod().await;
     with_budget(&api, "db", &json!({})).await;
     api.patch("merge", &format!("{BUDGETS}/db"), &json!({"spec": {"maxUnavailable": 2}})).await.expect(200);
-    let answer = raw_eviction(&api).await;
+    let response = raw_eviction(&api).await;
     assert_eq!(
-        (answer.status().as_u16(), &answer.headers()[RETRY_AFTER]),
+        (response.status().as_u16(), &response.headers()[RETRY_AFTER]),
         (429, &"10".parse().expect("a header"))
     );
-    let refusal = evict(&api, json!({})).await.expect(429);
-    assert_eq!(refusal["details"]["retryAfterSeconds"], 10);
+    let error = evict(&api, json!({})).await.expect(429);
+    assert_eq!(error["details"]["retryAfterSeconds"], 10);
     assert_eq!(
-        refusal["details"]["causes"][0]["message"],
+        error["details"]["causes"][0]["message"],
         "The disruption budget db is still being processed by the server."
     );
     assert!(!is_evicted(&api).await);
 }
 
 #[tokio::test]
-async fn more_than_one_budget_is_a_mistake() {
+async fn multiple_matching_pdbs_are_an_error() {
     let api = with_pod().await;
     with_budget(&api, "db", &json!({})).await;
     with_budget(&api, "again", &json!({})).await;
-    let refusal = evict(&api, json!({})).await.refused(500);
+    let error = evict(&api, json!({})).await.expect_error(500);
     assert_eq!(
-        refusal,
+        error,
         "This pod has more than one PodDisruptionBudget, which the eviction subresource does not support."
     );
     assert!(!is_evicted(&api).await);
 }
 
 #[tokio::test]
-async fn an_eviction_of_another_pod_costs_nothing() {
+async fn failed_precondition_does_not_decrement_pdb() {
     let api = with_pod().await;
     with_budget(&api, "db", &json!({})).await;
     let before = budget(&api).await;
-    let refusal = evict(&api, json!({"preconditions": {"resourceVersion": "1"}})).await.refused(409);
-    assert!(refusal.ends_with("The object might have been modified"), "{refusal}");
-    evict(&api, json!({"preconditions": {"uid": "of-its-predecessor"}})).await.refused(409);
+    let error = evict(&api, json!({"preconditions": {"resourceVersion": "1"}})).await.expect_error(409);
+    assert!(error.ends_with("The object might have been modified"), "{error}");
+    evict(&api, json!({"preconditions": {"uid": "of-its-predecessor"}})).await.expect_error(409);
     assert_eq!((budget(&api).await, is_evicted(&api).await), (before, false));
     let pod = api.get(&format!("{PODS}/p")).await.expect(200);
     let right = json!({"uid": pod["metadata"]["uid"], "resourceVersion": pod["metadata"]["resourceVersion"]});
@@ -174,7 +174,7 @@ async fn an_eviction_of_another_pod_costs_nothing() {
 }
 
 #[tokio::test]
-async fn a_pod_that_has_not_begun_goes_without_asking() {
+async fn pending_pod_ignores_pdb() {
     let api = Harness::start().await;
     let mut object = pod("p");
     object["metadata"]["labels"] = json!({"app": "db"});
@@ -185,7 +185,7 @@ async fn a_pod_that_has_not_begun_goes_without_asking() {
 }
 
 #[tokio::test]
-async fn a_dry_run_asks_and_pays_nothing() {
+async fn dry_run_checks_but_does_not_decrement_pdb() {
     let api = with_pod().await;
     with_budget(&api, "db", &json!({})).await;
     let before = budget(&api).await;
@@ -199,9 +199,9 @@ async fn a_dry_run_asks_and_pays_nothing() {
 }
 
 #[tokio::test]
-async fn a_pod_that_is_not_ready_goes_free_where_the_budget_lets_it() {
+async fn unready_pod_is_evicted_if_pdb_is_healthy() {
     let api = with_pod().await;
-    report(&api, "False").await;
+    set_ready(&api, "False").await;
     with_budget(&api, "db", &json!({"status": {"currentHealthy": 1, "disruptionsAllowed": 0}})).await;
     evict(&api, json!({})).await.expect(429);
     let enough = json!({"status": {"currentHealthy": 2}});
@@ -212,9 +212,9 @@ async fn a_pod_that_is_not_ready_goes_free_where_the_budget_lets_it() {
 }
 
 #[tokio::test]
-async fn a_pod_that_is_not_ready_goes_free_where_the_policy_says_so() {
+async fn unready_pod_is_evicted_with_always_allow() {
     let api = with_pod().await;
-    report(&api, "False").await;
+    set_ready(&api, "False").await;
     with_budget(&api, "db", &json!({"status": {"currentHealthy": 0, "disruptionsAllowed": 0}})).await;
     let policy = json!({"spec": {"unhealthyPodEvictionPolicy": "AlwaysAllow"}});
     api.patch("merge", &format!("{BUDGETS}/db"), &policy).await.expect(200);
@@ -223,7 +223,7 @@ async fn a_pod_that_is_not_ready_goes_free_where_the_policy_says_so() {
 }
 
 #[tokio::test]
-async fn of_two_evictions_at_once_a_budget_of_one_lets_one_through() {
+async fn concurrent_evictions_do_not_exceed_pdb() {
     let api = with_pod().await;
     with_budget(&api, "db", &json!({})).await;
     let mut second = pod("p2");
@@ -243,7 +243,7 @@ async fn of_two_evictions_at_once_a_budget_of_one_lets_one_through() {
 }
 
 #[tokio::test]
-async fn discovery_says_of_which_group_an_eviction_is() {
+async fn discovery_lists_eviction_in_policy_group() {
     let api = Harness::start().await;
     let core = api.get("/api/v1").await.expect(200);
     let listed =
@@ -261,33 +261,35 @@ async fn discovery_says_of_which_group_an_eviction_is() {
 }
 
 #[tokio::test]
-async fn a_budget_is_replaced_only_by_who_says_which_version() {
+async fn pdb_update_requires_resource_version() {
     let api = Harness::start().await;
     let budget = json!({"metadata": {"name": "db"}, "spec": {"maxUnavailable": 1}});
-    let made = api.post(BUDGETS, &budget).await.expect(201);
-    let one = format!("{BUDGETS}/db");
+    let created = api.post(BUDGETS, &budget).await.expect(201);
+    let object_path = format!("{BUDGETS}/db");
     assert_eq!(
-        api.put(&one, &budget).await.refused(422),
+        api.put(&object_path, &budget).await.expect_error(422),
         "poddisruptionbudgets.policy \"db\" is invalid: metadata.resourceVersion: Invalid value: 0: must be specified for \
          an update"
     );
-    api.put(&one, &made).await.expect(200);
-    api.patch("merge", &one, &json!({"spec": {"maxUnavailable": 2}})).await.expect(200);
+    api.put(&object_path, &created).await.expect(200);
+    api.patch("merge", &object_path, &json!({"spec": {"maxUnavailable": 2}})).await.expect(200);
 }
 
 #[tokio::test]
-async fn a_budget_that_is_applied_again_stays_as_it_is() {
+async fn reapplying_pdb_is_a_no_op() {
     let api = Harness::start().await;
     let budget = json!({"metadata": {"name": "db"}, "spec": {"maxUnavailable": 1, "selector": {"matchLabels": {"app": "db"}}}});
-    let made = api.post(BUDGETS, &budget).await.expect(201);
+    let created = api.post(BUDGETS, &budget).await.expect(201);
     // kubectl sends the whole selector each time: it is replaced, never merged.
     let selector = json!({"$patch": "replace", "matchLabels": {"app": "db"}});
-    let one = format!("{BUDGETS}/db");
-    let again =
-        api.patch("strategic-merge", &one, &json!({"spec": {"selector": selector}})).await.expect(200);
-    assert_eq!(again, made);
+    let object_path = format!("{BUDGETS}/db");
+    let reapplied = api
+        .patch("strategic-merge", &object_path, &json!({"spec": {"selector": selector}}))
+        .await
+        .expect(200);
+    assert_eq!(reapplied, created);
     let other = json!({"spec": {"selector": {"$patch": "replace", "matchLabels": {"tier": "db"}}}});
-    let changed = api.patch("strategic-merge", &one, &other).await.expect(200);
+    let changed = api.patch("strategic-merge", &object_path, &other).await.expect(200);
     assert_eq!(changed["spec"]["selector"], json!({"matchLabels": {"tier": "db"}}));
     assert_eq!(changed["metadata"]["generation"], 2);
 }

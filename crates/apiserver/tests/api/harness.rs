@@ -53,7 +53,7 @@ impl Reply {
     }
 
     #[track_caller]
-    pub(crate) fn refused(self, code: u16) -> String {
+    pub(crate) fn expect_error(self, code: u16) -> String {
         self.expect(code)["message"].as_str().expect("a message").to_owned()
     }
 }
@@ -79,11 +79,11 @@ impl Harness {
 
     /// An API to which chance gives these numbers.
     pub(crate) async fn with_random(random: Random) -> Self {
-        Self::over(Arc::new(store::Memory::new()), "10.43.0.0/16", random).await
+        Self::with_store(Arc::new(store::Memory::new()), "10.43.0.0/16", random).await
     }
 
     /// An API over what another one has stored.
-    pub(crate) async fn over(store: Arc<store::Memory>, service_cidr: &str, random: Random) -> Self {
+    pub(crate) async fn with_store(store: Arc<store::Memory>, service_cidr: &str, random: Random) -> Self {
         let api = server(Arc::clone(&store) as _, service_cidr, random).await;
         Self { api, store }
     }
@@ -235,22 +235,22 @@ impl WatchLines {
     /// The next event as `TYPE name`.
     pub(crate) async fn next_short(&mut self) -> String {
         let event = self.next().await.expect("an event");
-        let word = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        format!("{} {}", word(&event["type"]), word(&event["object"]["metadata"]["name"]))
+        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+        format!("{} {}", text(&event["type"]), text(&event["object"]["metadata"]["name"]))
             .trim_end()
             .to_owned()
     }
 }
 
 /// A node that does not run in the process of the API.
-pub(crate) const FAR_NODE: &str = "far";
+pub(crate) const REMOTE_NODE: &str = "far";
 
 /// A node that says what it was asked.
 pub(crate) struct FakeNode;
 
 impl NodeStreams for FakeNode {
     fn are_of(&self, node: &str) -> bool {
-        node != FAR_NODE
+        node != REMOTE_NODE
     }
 
     fn logs<'a>(
@@ -274,15 +274,15 @@ impl NodeStreams for FakeNode {
             let command: Vec<&str> = options.command.iter().map(String::as_str).collect();
             let (stdin, stdout, code) = match command.as_slice() {
                 ["cat"] => {
-                    let (ours, theirs) = tokio::io::duplex(1024);
-                    let (read, mut write) = tokio::io::split(theirs);
+                    let (client_end, pod_end) = tokio::io::duplex(1024);
+                    let (read, mut write) = tokio::io::split(pod_end);
                     let (output_side, output) = tokio::io::duplex(1024);
                     tokio::spawn(async move {
                         let (mut read, mut output_side) = (read, output_side);
                         let _ = tokio::io::copy(&mut read, &mut output_side).await;
                         let _ = write.shutdown().await;
                     });
-                    (Some(Box::pin(ours) as _), Some(Box::pin(output) as _), 0)
+                    (Some(Box::pin(client_end) as _), Some(Box::pin(output) as _), 0)
                 }
                 ["exit", code] => (None, None, code.parse().expect("a number")),
                 _ => return Err(Status::internal("exec: no such file")),
@@ -304,10 +304,10 @@ impl NodeStreams for FakeNode {
         options: StreamOptions,
     ) -> BoxFuture<'a, Result<ExecSession, Status>> {
         Box::pin(async move {
-            let said = format!("{} stdin={} tty={}", container.container, options.stdin, options.tty);
+            let output = format!("{} stdin={} tty={}", container.container, options.stdin, options.tty);
             Ok(ExecSession {
                 stdin: None,
-                stdout: Some(Box::pin(std::io::Cursor::new(said))),
+                stdout: Some(Box::pin(std::io::Cursor::new(output))),
                 stderr: None,
                 resize: None,
                 exit: std::future::ready(Ok(0)).boxed(),
@@ -325,13 +325,13 @@ impl NodeStreams for FakeNode {
             if port != 7 {
                 return Err(std::io::ErrorKind::ConnectionRefused.into());
             }
-            let (ours, theirs) = tokio::io::duplex(1024);
+            let (client_end, pod_end) = tokio::io::duplex(1024);
             tokio::spawn(async move {
-                let (mut read, mut write) = tokio::io::split(theirs);
+                let (mut read, mut write) = tokio::io::split(pod_end);
                 let _ = tokio::io::copy(&mut read, &mut write).await;
                 let _ = write.shutdown().await;
             });
-            Ok(Box::pin(ours) as PodConnection)
+            Ok(Box::pin(client_end) as PodConnection)
         })
     }
 
@@ -350,49 +350,51 @@ impl NodeStreams for FakeNode {
             if address.port() == 9 {
                 return Err(std::io::ErrorKind::ConnectionRefused.into());
             }
-            let (ours, theirs) = tokio::io::duplex(1024);
+            let (client_end, pod_end) = tokio::io::duplex(1024);
             assert_eq!(with_tls, address.port() == 443);
             if address.port() == 81 {
-                tokio::spawn(chat(theirs));
+                tokio::spawn(serve_websocket_echo(pod_end));
             } else {
-                tokio::spawn(answer_http(theirs));
+                tokio::spawn(serve_http(pod_end));
             }
-            Ok(Box::pin(ours) as PodConnection)
+            Ok(Box::pin(client_end) as PodConnection)
         })
     }
 }
 
 /// A pod's HTTP server: says what it was asked, and sends `/away` elsewhere. `/page` has a link.
-async fn answer_http(mut connection: tokio::io::DuplexStream) {
-    let mut asked = Vec::new();
-    while !asked.ends_with(b"\r\n\r\n") && connection.read_buf(&mut asked).await.is_ok_and(|count| count > 0)
-    {
-    }
-    let asked = String::from_utf8_lossy(&asked).into_owned();
-    let (head, body) = match asked.split(' ').nth(1) {
-        Some("/away") => ("302 Found\r\nLocation: /login", &*asked),
+async fn serve_http(mut connection: tokio::io::DuplexStream) {
+    let mut request = Vec::new();
+    while !request.ends_with(b"\r\n\r\n")
+        && connection.read_buf(&mut request).await.is_ok_and(|count| count > 0)
+    {}
+    let request = String::from_utf8_lossy(&request).into_owned();
+    let (head, body) = match request.split(' ').nth(1) {
+        Some("/away") => ("302 Found\r\nLocation: /login", &*request),
         Some("/page") => ("200 OK\r\nContent-Type: text/html; charset=utf-8", r#"<a href="/login">in</a>"#),
-        _ => ("200 OK\r\nX-Pod: yes", &*asked),
+        _ => ("200 OK\r\nX-Pod: yes", &*request),
     };
-    let answer =
+    let response =
         format!("HTTP/1.1 {head}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}", body.len());
-    let _ = connection.write_all(answer.as_bytes()).await;
+    let _ = connection.write_all(response.as_bytes()).await;
 }
 
 /// A pod that speaks WebSocket: says what it hears, after the path it was asked for.
-async fn chat(connection: tokio::io::DuplexStream) {
+async fn serve_websocket_echo(connection: tokio::io::DuplexStream) {
     let mut path = String::new();
     #[expect(clippy::result_large_err, reason = "the library's type of an answer")]
-    let grant = |request: &Request<()>, mut answer: Response<()>| -> Result<_, Response<Option<String>>> {
-        path = request.uri().to_string();
-        let protocol = request.headers()["sec-websocket-protocol"].to_str().expect("text");
-        let first = protocol.split(',').next().unwrap_or_default();
-        answer.headers_mut().insert("sec-websocket-protocol", first.parse().expect("a word"));
-        Ok(answer)
-    };
-    let mut socket = tokio_tungstenite::accept_hdr_async(connection, grant).await.expect("a WebSocket");
-    while let Some(Ok(Message::Text(heard))) = socket.next().await {
-        socket.send(Message::text(format!("{path} {heard}"))).await.expect("somebody listens");
+    let on_handshake =
+        |request: &Request<()>, mut response: Response<()>| -> Result<_, Response<Option<String>>> {
+            path = request.uri().to_string();
+            let protocol = request.headers()["sec-websocket-protocol"].to_str().expect("text");
+            let first = protocol.split(',').next().unwrap_or_default();
+            response.headers_mut().insert("sec-websocket-protocol", first.parse().expect("a word"));
+            Ok(response)
+        };
+    let mut socket =
+        tokio_tungstenite::accept_hdr_async(connection, on_handshake).await.expect("a WebSocket");
+    while let Some(Ok(Message::Text(received))) = socket.next().await {
+        socket.send(Message::text(format!("{path} {received}"))).await.expect("somebody listens");
     }
 }
 
@@ -407,4 +409,4 @@ pub(crate) fn pod(name: &str) -> Value {
 
 pub(crate) const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 pub(crate) const PODS: &str = "/api/v1/namespaces/default/pods";
-pub(crate) const SETS: &str = "/apis/apps/v1/namespaces/default/statefulsets";
+pub(crate) const STATEFUL_SETS: &str = "/apis/apps/v1/namespaces/default/statefulsets";

@@ -20,14 +20,14 @@ use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
 /// What the server was asked: paths and bodies.
-type Heard = Arc<Mutex<Vec<(String, Value)>>>;
+type RequestLog = Arc<Mutex<Vec<(String, Value)>>>;
 
 /// A server that answers as long as it lives.
 pub(crate) struct HookServer {
     pub(crate) port: u16,
     /// Its certificate, as configurations hold it.
     pub(crate) ca_bundle: String,
-    heard: Heard,
+    received: RequestLog,
     serving: tokio::task::JoinHandle<()>,
 }
 
@@ -39,14 +39,14 @@ impl Drop for HookServer {
 
 impl HookServer {
     /// A server that answers a path and a body with JSON; null is an error 500.
-    pub(crate) async fn start(answer: impl Fn(&str, &Value) -> Value + Send + Sync + 'static) -> Self {
-        Self::for_clients(None, answer).await
+    pub(crate) async fn start(handler: impl Fn(&str, &Value) -> Value + Send + Sync + 'static) -> Self {
+        Self::with_client_ca(None, handler).await
     }
 
     /// One that speaks with nobody but whom this authority (PEM) has given a certificate.
-    pub(crate) async fn for_clients(
-        authority: Option<&str>,
-        answer: impl Fn(&str, &Value) -> Value + Send + Sync + 'static,
+    pub(crate) async fn with_client_ca(
+        ca: Option<&str>,
+        handler: impl Fn(&str, &Value) -> Value + Send + Sync + 'static,
     ) -> Self {
         let names = ["127.0.0.1", "hook.default.svc"].map(str::to_owned);
         let key = KeyPair::generate().expect("a key");
@@ -58,54 +58,55 @@ impl HookServer {
         let config = ServerConfig::builder_with_provider(Arc::clone(&provider))
             .with_safe_default_protocol_versions()
             .expect("versions");
-        let config = match authority {
+        let config = match ca {
             None => config.with_no_client_auth(),
             Some(pem) => {
                 let mut roots = RootCertStore::empty();
-                let authority = CertificateDer::from_pem_slice(pem.as_bytes()).expect("PEM");
-                roots.add(authority).expect("an authority");
-                let clients = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
-                config.with_client_cert_verifier(clients.build().expect("a verifier"))
+                let ca = CertificateDer::from_pem_slice(pem.as_bytes()).expect("PEM");
+                roots.add(ca).expect("an authority");
+                let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
+                config.with_client_cert_verifier(verifier.build().expect("a verifier"))
             }
         };
         let config = config.with_single_cert(vec![certificate.der().clone()], key).expect("a pair");
-        let (acceptor, answer) = (TlsAcceptor::from(Arc::new(config)), Arc::new(answer));
+        let (acceptor, handler) = (TlsAcceptor::from(Arc::new(config)), Arc::new(handler));
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let port = listener.local_addr().expect("bound").port();
-        let heard = Heard::default();
-        let said = Arc::clone(&heard);
+        let received = RequestLog::default();
+        let request_log = Arc::clone(&received);
         let serving = tokio::spawn(async move {
             let mut connections = tokio::task::JoinSet::new();
             while let Ok((stream, _)) = listener.accept().await {
-                let (acceptor, answer, heard) = (acceptor.clone(), Arc::clone(&answer), Arc::clone(&said));
+                let (acceptor, handler, received) =
+                    (acceptor.clone(), Arc::clone(&handler), Arc::clone(&request_log));
                 connections.spawn(async move {
                     // Who does not trust the certificate goes away.
                     let Ok(stream) = acceptor.accept(stream).await else { return };
-                    let serve = service_fn(|request| respond(request, &*answer, &heard));
+                    let serve = service_fn(|request| respond(request, &*handler, &received));
                     let _ = hyper::server::conn::http1::Builder::new()
                         .serve_connection(TokioIo::new(stream), serve)
                         .await;
                 });
             }
         });
-        Self { port, ca_bundle, heard, serving }
+        Self { port, ca_bundle, received, serving }
     }
 
     /// How a configuration names a path of the server.
-    pub(crate) fn client(&self, path: &str) -> Value {
+    pub(crate) fn client_config(&self, path: &str) -> Value {
         json!({"url": format!("https://127.0.0.1:{}{path}", self.port), "caBundle": self.ca_bundle})
     }
 
     /// What it was asked since the last time.
-    pub(crate) fn heard(&self) -> Vec<(String, Value)> {
-        std::mem::take(&mut *self.heard.lock().expect("no panic"))
+    pub(crate) fn received(&self) -> Vec<(String, Value)> {
+        std::mem::take(&mut *self.received.lock().expect("no panic"))
     }
 }
 
 async fn respond(
     request: Request<Incoming>,
-    answer: &(impl Fn(&str, &Value) -> Value + Send + Sync),
-    heard: &Heard,
+    handler: &(impl Fn(&str, &Value) -> Value + Send + Sync),
+    received: &RequestLog,
 ) -> Result<Response<Full<Bytes>>, hyper::Error> {
     let path = request.uri().to_string();
     let method = request.method().to_string();
@@ -117,10 +118,10 @@ async fn respond(
     // Who sends nothing is known by the headers.
     let body: Value =
         serde_json::from_slice(&body).unwrap_or_else(|_| json!({"method": method, "headers": headers}));
-    heard.lock().expect("no panic").push((path.clone(), body.clone()));
-    let said = answer(path.split('?').next().unwrap_or_default(), &body);
-    let mut response = Response::new(Full::from(said.to_string()));
-    if said.is_null() {
+    received.lock().expect("no panic").push((path.clone(), body.clone()));
+    let reply = handler(path.split('?').next().unwrap_or_default(), &body);
+    let mut response = Response::new(Full::from(reply.to_string()));
+    if reply.is_null() {
         *response.status_mut() = http::StatusCode::INTERNAL_SERVER_ERROR;
     }
     Ok(response)

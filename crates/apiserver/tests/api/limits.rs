@@ -15,60 +15,66 @@ fn pod(name: &str, container: &Value) -> Value {
 }
 
 #[tokio::test]
-async fn a_pod_gets_the_limits_of_its_namespace_and_the_class_that_goes_with_them() {
+async fn limit_range_defaults_determine_resources_and_qos_class() {
     let api = Harness::start().await;
     let limits = json!([{"type": "Container", "default": {"cpu": "500m", "memory": "64Mi"}, "max": {"cpu": "1", "memory": "1Gi"}}]);
     let range = json!({"metadata": {"name": "small"}, "spec": {"limits": limits}});
-    let made = api.post("/api/v1/namespaces/default/limitranges", &range).await;
-    assert!(made.warnings.is_empty(), "{:?}", made.warnings);
-    made.expect(201);
-    let made = api.post(PODS, &pod("a", &json!({}))).await.expect(201);
-    let amounts = json!({"cpu": "500m", "memory": "64Mi"});
-    assert_eq!(made["spec"]["containers"][0]["resources"], json!({"limits": amounts, "requests": amounts}));
-    assert_eq!(made["status"]["qosClass"], "Guaranteed");
-    let greedy = pod("b", &json!({"resources": {"limits": {"cpu": "2"}}}));
-    let refused = api.post(PODS, &greedy).await.refused(403);
-    assert_eq!(refused, "pods \"b\" is forbidden: maximum cpu usage per Container is 1, but limit is 2");
+    let created = api.post("/api/v1/namespaces/default/limitranges", &range).await;
+    assert!(created.warnings.is_empty(), "{:?}", created.warnings);
+    created.expect(201);
+    let created = api.post(PODS, &pod("a", &json!({}))).await.expect(201);
+    let quantities = json!({"cpu": "500m", "memory": "64Mi"});
+    assert_eq!(
+        created["spec"]["containers"][0]["resources"],
+        json!({"limits": quantities, "requests": quantities})
+    );
+    assert_eq!(created["status"]["qosClass"], "Guaranteed");
+    let oversized = pod("b", &json!({"resources": {"limits": {"cpu": "2"}}}));
+    let error = api.post(PODS, &oversized).await.expect_error(403);
+    assert_eq!(error, "pods \"b\" is forbidden: maximum cpu usage per Container is 1, but limit is 2");
     // Nobody comes to own what was filled in.
-    let owned = made["metadata"]["managedFields"].to_string();
+    let owned = created["metadata"]["managedFields"].to_string();
     assert!(!owned.contains("f:cpu"), "{owned}");
 }
 
 #[tokio::test]
-async fn a_namespace_holds_its_pods_to_a_standard() {
+async fn namespace_enforces_pod_security_level() {
     let api = Harness::start().await;
     let privileged = json!({"securityContext": {"privileged": true}});
     api.post(PODS, &pod("old", &privileged)).await.expect(201);
     let label = |level: &str| json!({"metadata": {"labels": {"pod-security.kubernetes.io/enforce": level}}});
     let namespace = format!("{NAMESPACES}/default");
-    let refused = api.patch("merge", &namespace, &label("severe")).await.refused(422);
-    assert!(refused.ends_with("must be one of privileged, baseline, restricted"), "{refused}");
+    let error = api.patch("merge", &namespace, &label("severe")).await.expect_error(422);
+    assert!(error.ends_with("must be one of privileged, baseline, restricted"), "{error}");
     let labelled = api.patch("merge", &namespace, &label("baseline")).await;
-    let told = labelled.warnings.join("\n");
+    let warnings = labelled.warnings.join("\n");
     assert!(
-        told.contains("existing pods in namespace \\\"default\\\" violate the new PodSecurity enforce level"),
-        "{told}"
+        warnings
+            .contains("existing pods in namespace \\\"default\\\" violate the new PodSecurity enforce level"),
+        "{warnings}"
     );
-    assert!(told.contains("old: privileged"), "{told}");
+    assert!(warnings.contains("old: privileged"), "{warnings}");
     labelled.expect(200);
-    let refused = api.post(PODS, &pod("new", &privileged)).await.refused(403);
+    let error = api.post(PODS, &pod("new", &privileged)).await.expect_error(403);
     assert_eq!(
-        refused,
+        error,
         "pods \"new\" is forbidden: violates PodSecurity \"baseline:latest\": privileged (container \"c\" must not set \
          securityContext.privileged=true)"
     );
     let mut set = pod("new", &privileged);
     set["metadata"]["labels"] = json!({"app": "web"});
     let set = json!({"metadata": {"name": "web"}, "spec": {"serviceName": "web", "selector": {"matchLabels": {"app": "web"}}, "template": set}});
-    let made = api.post("/apis/apps/v1/namespaces/default/statefulsets", &set).await;
-    assert!(made.warnings[0].contains("would violate PodSecurity"), "{:?}", made.warnings);
-    made.expect(201);
+    let created = api.post("/apis/apps/v1/namespaces/default/statefulsets", &set).await;
+    assert!(created.warnings[0].contains("would violate PodSecurity"), "{:?}", created.warnings);
+    created.expect(201);
     // Who is there already may be labelled, and gets no container that runs something else.
     api.patch("merge", &format!("{PODS}/old"), &json!({"metadata": {"labels": {"a": "b"}}}))
         .await
         .expect(200);
     let debug = json!({"spec": {"ephemeralContainers": [{"name": "d", "image": "busybox"}]}});
-    let refused =
-        api.patch("strategic-merge", &format!("{PODS}/old/ephemeralcontainers"), &debug).await.refused(403);
-    assert!(refused.contains("violates PodSecurity"), "{refused}");
+    let error = api
+        .patch("strategic-merge", &format!("{PODS}/old/ephemeralcontainers"), &debug)
+        .await
+        .expect_error(403);
+    assert!(error.contains("violates PodSecurity"), "{error}");
 }

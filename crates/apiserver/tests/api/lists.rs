@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::harness::{CONFIG_MAPS, FakeNode, Harness, PODS, config_map, pod};
 
-pub(crate) async fn five(api: &Harness) {
+pub(crate) async fn create_five_config_maps(api: &Harness) {
     for n in 0..5 {
         let mut object = config_map(&format!("c{n}"));
         object["metadata"]["labels"] = json!({"parity": if n % 2 == 0 { "even" } else { "odd" }});
@@ -21,9 +21,9 @@ pub(crate) fn names(list: &Value) -> Vec<&str> {
 }
 
 #[tokio::test]
-async fn pages_show_one_moment_even_when_the_collection_changes() {
+async fn pages_are_consistent_despite_concurrent_changes() {
     let api = Harness::start().await;
-    five(&api).await;
+    create_five_config_maps(&api).await;
     let first = api.get(&format!("{CONFIG_MAPS}?limit=2")).await.expect(200);
     assert_eq!(names(&first), ["c0", "c1"]);
     assert_eq!(first["metadata"]["remainingItemCount"], 3);
@@ -40,9 +40,9 @@ async fn pages_show_one_moment_even_when_the_collection_changes() {
 }
 
 #[tokio::test]
-async fn pages_of_a_selection_are_full() {
+async fn filtered_pages_are_full() {
     let api = Harness::start().await;
-    five(&api).await;
+    create_five_config_maps(&api).await;
     let first = api.get(&format!("{CONFIG_MAPS}?limit=2&labelSelector=parity%3Deven")).await.expect(200);
     assert_eq!(names(&first), ["c0", "c2"]);
     assert!(first["metadata"]["remainingItemCount"].is_null(), "unknown with a selector");
@@ -52,9 +52,9 @@ async fn pages_of_a_selection_are_full() {
 }
 
 #[tokio::test]
-async fn a_list_can_be_of_an_earlier_revision() {
+async fn list_can_read_earlier_revision() {
     let api = Harness::start().await;
-    five(&api).await;
+    create_five_config_maps(&api).await;
     let now = api.get(CONFIG_MAPS).await.expect(200);
     let version = now["metadata"]["resourceVersion"].as_str().expect("a version").to_owned();
     api.delete(&format!("{CONFIG_MAPS}/c0")).await.expect(200);
@@ -67,7 +67,7 @@ async fn a_list_can_be_of_an_earlier_revision() {
 }
 
 /// Writes until the store no longer remembers what was before.
-pub(crate) async fn forget_history(api: &Harness) {
+pub(crate) async fn compact_history(api: &Harness) {
     use store::{Durability, Expect, Store, Write};
     let mut expect = Expect::Absent;
     for _ in 0..store::HISTORY_EVENTS + 10 {
@@ -78,7 +78,7 @@ pub(crate) async fn forget_history(api: &Harness) {
 }
 
 #[tokio::test]
-async fn fields_select_by_name_and_by_what_the_kind_offers() {
+async fn field_selectors_match_name_and_kind_fields() {
     let api = Harness::start().await;
     for name in ["a", "b"] {
         api.post(PODS, &pod(name)).await.expect(201);
@@ -96,21 +96,21 @@ async fn fields_select_by_name_and_by_what_the_kind_offers() {
     ] {
         let found = api.get(&format!("{PODS}?fieldSelector={selector}")).await.expect(200);
         assert_eq!(names(&found), expect, "{selector}");
-        let everywhere = api.get(&format!("/api/v1/pods?fieldSelector={selector}")).await.expect(200);
-        assert_eq!(names(&everywhere), expect, "{selector}");
+        let all_namespaces = api.get(&format!("/api/v1/pods?fieldSelector={selector}")).await.expect(200);
+        assert_eq!(names(&all_namespaces), expect, "{selector}");
     }
-    let refusal = api.get(&format!("{PODS}?fieldSelector=spec.color%3Dred")).await.refused(400);
-    assert_eq!(refusal, "field label not supported: spec.color");
-    let refusal = api.get(&format!("{CONFIG_MAPS}?fieldSelector=data.a%3Db")).await.refused(400);
+    let error = api.get(&format!("{PODS}?fieldSelector=spec.color%3Dred")).await.expect_error(400);
+    assert_eq!(error, "field label not supported: spec.color");
+    let error = api.get(&format!("{CONFIG_MAPS}?fieldSelector=data.a%3Db")).await.expect_error(400);
     assert_eq!(
-        refusal,
+        error,
         "\"data.a\" is not a known field selector: only \"metadata.name\", \"metadata.namespace\""
     );
-    api.get(&format!("{PODS}?labelSelector=a%20b")).await.refused(400);
+    api.get(&format!("{PODS}?labelSelector=a%20b")).await.expect_error(400);
 }
 
 #[tokio::test]
-async fn each_item_of_a_list_says_what_it_is() {
+async fn list_items_include_api_version_and_kind() {
     let api = Harness::start().await;
     api.post(CONFIG_MAPS, &config_map("a")).await.expect(201);
     let list = api.get(CONFIG_MAPS).await.expect(200);
@@ -121,11 +121,11 @@ async fn each_item_of_a_list_says_what_it_is() {
 }
 
 #[tokio::test]
-async fn pods_of_a_node_are_found_by_its_former_name_too() {
+async fn legacy_spec_host_selector_is_supported() {
     let api = Harness::start().await;
-    let mut placed = pod("p");
-    placed["spec"]["nodeName"] = "n".into();
-    api.post(PODS, &placed).await.expect(201);
+    let mut scheduled = pod("p");
+    scheduled["spec"]["nodeName"] = "n".into();
+    api.post(PODS, &scheduled).await.expect(201);
     for field in ["spec.nodeName", "spec.host"] {
         let found = api.get(&format!("{PODS}?fieldSelector={field}%3Dn")).await.expect(200);
         assert_eq!(found["items"].as_array().map(Vec::len), Some(1), "{field}");
@@ -144,7 +144,7 @@ async fn continue_token_expires_five_minutes_after_the_first_page() {
         clock: Clock::new(move || epoch + started.elapsed()),
         random: Random::seeded(2),
     });
-    five(&api).await;
+    create_five_config_maps(&api).await;
     let next = async |previous: &Value| {
         tokio::time::advance(std::time::Duration::from_mins(3)).await;
         let token = previous["metadata"]["continue"].as_str().unwrap_or_default();

@@ -26,69 +26,75 @@ async fn server() -> Server {
     server
 }
 
-fn told(error: &kube::Error) -> &str {
+fn error_message(error: &kube::Error) -> &str {
     match error {
         kube::Error::Api(status) => &status.message,
         other => panic!("{other}"),
     }
 }
 
-async fn refused(client: &Client, method: &str, path: &str, body: &Value) -> String {
+async fn expect_rejection(client: &Client, method: &str, path: &str, body: &Value) -> String {
     let media_type = if method == "PATCH" { "application/merge-patch+json" } else { "application/json" };
     let request = http::Request::builder().method(method).uri(path).header("content-type", media_type);
     let request = request.body(body.to_string().into_bytes()).expect("a request");
     let error = client.request::<Value>(request).await.expect_err(path);
-    told(&error).to_owned()
+    error_message(&error).to_owned()
 }
 
 #[tokio::test]
-async fn a_node_reads_the_secrets_of_its_own_pods_alone() {
+async fn node_reads_only_secrets_of_its_pods() {
     let server = server().await;
-    let (own, stranger) = (server.as_node("n1").await, server.as_node("n2").await);
-    let secrets: Api<Secret> = Api::default_namespaced(own.clone());
+    let (own_node, other_node) = (server.as_node("n1").await, server.as_node("n2").await);
+    let secrets: Api<Secret> = Api::default_namespaced(own_node.clone());
     secrets.get("mine").await.expect("its pod needs it");
     let named = ListParams::default().fields("metadata.name=mine");
     assert_eq!(secrets.list(&named).await.expect("the same by a list").items.len(), 1);
-    let refuse = |node: &str, name: &str| {
+    let forbidden = |node: &str, name: &str| {
         format!(
             "secrets {name:?} is forbidden: User \"system:node:{node}\" cannot get resource \"secrets\" in API group \
              \"\" in the namespace \"default\": no relationship found between node '{node}' and this object"
         )
     };
     let error = secrets.get("other").await.expect_err("nobody's");
-    assert_eq!(told(&error), refuse("n1", "other"));
-    let theirs: Api<Secret> = Api::default_namespaced(stranger.clone());
-    assert_eq!(told(&theirs.get("mine").await.expect_err("another's")), refuse("n2", "mine"));
+    assert_eq!(error_message(&error), forbidden("n1", "other"));
+    let other_secrets: Api<Secret> = Api::default_namespaced(other_node.clone());
+    assert_eq!(
+        error_message(&other_secrets.get("mine").await.expect_err("another's")),
+        forbidden("n2", "mine")
+    );
     // It is bound by what is so now.
-    let pods: Api<Pod> = Api::default_namespaced(own.clone());
+    let pods: Api<Pod> = Api::default_namespaced(own_node.clone());
     pods.delete("p", &DeleteParams::default().grace_period(0)).await.expect("its own");
-    assert_eq!(told(&secrets.get("mine").await.expect_err("not any more")), refuse("n1", "mine"));
+    assert_eq!(error_message(&secrets.get("mine").await.expect_err("not any more")), forbidden("n1", "mine"));
     server.stop().await;
 }
 
 #[tokio::test]
-async fn a_node_registers_itself_and_nobody_else() {
+async fn node_registers_only_itself() {
     let server = server().await;
     let client = server.as_node("n1").await;
     let nodes: Api<Node> = Api::all(client.clone());
-    let made = |name: &str, label: &str| -> Node {
+    let new_node = |name: &str, label: &str| -> Node {
         serde_json::from_value(json!({"metadata": {"name": name, "labels": {label: "x"}}})).expect("typed")
     };
-    nodes.create(&PostParams::default(), &made("n1", "kubernetes.io/hostname")).await.expect("itself");
-    let error = nodes.create(&PostParams::default(), &made("n2", "a")).await.expect_err("another");
-    assert_eq!(told(&error), "nodes \"n2\" is forbidden: node \"n1\" is not allowed to modify node \"n2\"");
+    nodes.create(&PostParams::default(), &new_node("n1", "kubernetes.io/hostname")).await.expect("itself");
+    let error = nodes.create(&PostParams::default(), &new_node("n2", "a")).await.expect_err("another");
+    assert_eq!(
+        error_message(&error),
+        "nodes \"n2\" is forbidden: node \"n1\" is not allowed to modify node \"n2\""
+    );
     let error = nodes.list(&ListParams::default()).await.expect_err("all");
     assert_eq!(
-        told(&error),
+        error_message(&error),
         "nodes is forbidden: User \"system:node:n1\" cannot list resource \"nodes\" in API group \"\" at the cluster \
          scope: node 'n1' cannot read all nodes, only its own Node object"
     );
     let ready = json!({"status": {"conditions": [{"type": "Ready", "status": "True"}]}});
     nodes.patch_status("n1", &PatchParams::default(), &Patch::Merge(&ready)).await.expect("its own status");
     let path = format!("{NODES}/n1");
-    let check = async |patch: Value, why: &str| {
-        let told = refused(&client, "PATCH", &path, &patch).await;
-        assert_eq!(told, format!("nodes \"n1\" is forbidden: {why}"));
+    let check = async |patch: Value, reason: &str| {
+        let message = expect_rejection(&client, "PATCH", &path, &patch).await;
+        assert_eq!(message, format!("nodes \"n1\" is forbidden: {reason}"));
     };
     check(
         json!({"metadata": {"labels": {"node-restriction.kubernetes.io/trusted": "yes"}}}),
@@ -103,7 +109,7 @@ async fn a_node_registers_itself_and_nobody_else() {
     let leases = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
     let lease = |name: &str| json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": {"name": name}});
     assert_eq!(
-        refused(&client, "POST", leases, &lease("n2")).await,
+        expect_rejection(&client, "POST", leases, &lease("n2")).await,
         "leases.coordination.k8s.io \"n2\" is forbidden: can only access node lease with the same name as the requesting \
          node"
     );
@@ -111,21 +117,21 @@ async fn a_node_registers_itself_and_nobody_else() {
 }
 
 #[tokio::test]
-async fn a_node_reports_on_evicts_and_gets_tokens_for_its_own_pods_alone() {
+async fn node_updates_evicts_and_gets_tokens_only_for_its_pods() {
     let server = server().await;
-    let (own, stranger) = (server.as_node("n1").await, server.as_node("n2").await);
+    let (own_node, other_node) = (server.as_node("n1").await, server.as_node("n2").await);
     let status = json!({"status": {"phase": "Running"}});
-    let pods: Api<Pod> = Api::default_namespaced(own.clone());
-    let held =
+    let pods: Api<Pod> = Api::default_namespaced(own_node.clone());
+    let patched =
         pods.patch_status("p", &PatchParams::default(), &Patch::Merge(&status)).await.expect("its own");
-    let uid = held.metadata.uid.expect("a uid");
+    let uid = patched.metadata.uid.expect("a uid");
     assert_eq!(
-        refused(&stranger, "PATCH", &format!("{PODS}/p/status"), &status).await,
+        expect_rejection(&other_node, "PATCH", &format!("{PODS}/p/status"), &status).await,
         "pods \"p\" is forbidden: node \"n2\" can only update pod status for pods with spec.nodeName set to itself"
     );
     assert_eq!(
-        refused(
-            &stranger,
+        expect_rejection(
+            &other_node,
             "DELETE",
             &format!("{PODS}/p"),
             &json!({"kind": "DeleteOptions", "apiVersion": "v1"})
@@ -135,11 +141,11 @@ async fn a_node_reports_on_evicts_and_gets_tokens_for_its_own_pods_alone() {
     );
     let eviction = json!({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "p"}});
     assert_eq!(
-        refused(&stranger, "POST", &format!("{PODS}/p/eviction"), &eviction).await,
+        expect_rejection(&other_node, "POST", &format!("{PODS}/p/eviction"), &eviction).await,
         "pods \"p\" is forbidden: node n2 can only evict pods with spec.nodeName set to itself"
     );
     let tokens = "/api/v1/namespaces/default/serviceaccounts/default/token";
-    let ask = |audiences: Value, uid: &str| {
+    let token_request = |audiences: Value, uid: &str| {
         json!({"apiVersion": "authentication.k8s.io/v1", "kind": "TokenRequest", "spec": {"audiences": audiences,
             "boundObjectRef": {"apiVersion": "v1", "kind": "Pod", "name": "p", "uid": uid}}})
     };
@@ -149,32 +155,32 @@ async fn a_node_reports_on_evicts_and_gets_tokens_for_its_own_pods_alone() {
         .await
         .expect(201);
     let request = http::Request::post(tokens).header("content-type", "application/json");
-    let request = request.body(ask(json!([]), &uid).to_string().into_bytes()).expect("a request");
-    let given: Value = own.request(request).await.expect("for its own pod");
-    assert!(given["status"]["token"].is_string());
-    let who = "serviceaccounts \"default\" is forbidden: ";
+    let request = request.body(token_request(json!([]), &uid).to_string().into_bytes()).expect("a request");
+    let issued: Value = own_node.request(request).await.expect("for its own pod");
+    assert!(issued["status"]["token"].is_string());
+    let prefix = "serviceaccounts \"default\" is forbidden: ";
     assert_eq!(
-        refused(&own, "POST", tokens, &ask(json!(["vault"]), &uid)).await,
+        expect_rejection(&own_node, "POST", tokens, &token_request(json!(["vault"]), &uid)).await,
         format!(
-            "{who}audience \"vault\" not found in pod spec volume, system:node:n1 is not authorized to request tokens \
+            "{prefix}audience \"vault\" not found in pod spec volume, system:node:n1 is not authorized to request tokens \
              for this audience"
         )
     );
     assert_eq!(
-        refused(
-            &own,
+        expect_rejection(
+            &own_node,
             "POST",
             tokens,
             &json!({"apiVersion": "authentication.k8s.io/v1", "kind": "TokenRequest",
             "spec": {"audiences": []}})
         )
         .await,
-        format!("{who}node requested token not bound to a pod")
+        format!("{prefix}node requested token not bound to a pod")
     );
     assert_eq!(
-        refused(&stranger, "POST", tokens, &ask(json!([]), &uid)).await,
+        expect_rejection(&other_node, "POST", tokens, &token_request(json!([]), &uid)).await,
         format!(
-            "{who}User \"system:node:n2\" cannot create resource \"serviceaccounts/token\" in API group \"\" in the \
+            "{prefix}User \"system:node:n2\" cannot create resource \"serviceaccounts/token\" in API group \"\" in the \
              namespace \"default\": no relationship found between node 'n2' and this object"
         )
     );
@@ -182,15 +188,15 @@ async fn a_node_reports_on_evicts_and_gets_tokens_for_its_own_pods_alone() {
 }
 
 #[tokio::test]
-async fn a_node_that_is_late_hears_that() {
+async fn stale_node_delete_gets_precondition_error() {
     let server = server().await;
     let path = format!("{PODS}/p");
     let options =
         json!({"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": {"uid": "of-a-former-pod"}});
-    let told = refused(&server.as_node("n2").await, "DELETE", &path, &options).await;
+    let message = expect_rejection(&server.as_node("n2").await, "DELETE", &path, &options).await;
     assert!(
-        told.contains("the UID in the precondition (of-a-former-pod) does not match the UID in record"),
-        "{told}"
+        message.contains("the UID in the precondition (of-a-former-pod) does not match the UID in record"),
+        "{message}"
     );
     assert_eq!(server.harness.get(&path).await.code, 200);
     server.stop().await;

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::contract::collection;
 use crate::harness::{Harness, Reply};
 use crate::samples::{name, sample};
-use crate::stored::without_nothing;
+use crate::storage_only::without_zero_values;
 
 /// The media type of such a body.
 pub(crate) const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
@@ -22,7 +22,7 @@ pub(crate) fn body(object: &Value) -> Vec<u8> {
 }
 
 /// The kinds whose objects upstream writes in protobuf.
-pub(crate) fn kinds_with_messages() -> impl Iterator<Item = &'static Kind> {
+pub(crate) fn protobuf_kinds() -> impl Iterator<Item = &'static Kind> {
     KINDS
         .iter()
         .copied()
@@ -31,24 +31,24 @@ pub(crate) fn kinds_with_messages() -> impl Iterator<Item = &'static Kind> {
 
 /// A GET by a client that accepts `accept`: what the answer says that it is, and its bytes.
 async fn get(api: &Harness, path: &str, accept: &str) -> (String, Bytes) {
-    let answer = api.raw("GET", path, &[(ACCEPT.as_str(), accept)], "").await;
-    let media_type = answer.headers()[CONTENT_TYPE].to_str().expect("text").to_owned();
-    (media_type, answer.into_body().collect().await.expect("a whole body").to_bytes())
+    let response = api.raw("GET", path, &[(ACCEPT.as_str(), accept)], "").await;
+    let media_type = response.headers()[CONTENT_TYPE].to_str().expect("text").to_owned();
+    (media_type, response.into_body().collect().await.expect("a whole body").to_bytes())
 }
 
 /// Protobuf says the kind of an answer, and of nothing in it: not of a list's items, nor of claims in a set.
-fn without_inner_kinds(mut answer: Value) -> Value {
-    let forget = |objects: Option<&mut Value>| {
+fn without_inner_kinds(mut response: Value) -> Value {
+    let strip = |objects: Option<&mut Value>| {
         for object in objects.and_then(Value::as_array_mut).into_iter().flatten() {
             object.as_object_mut().map(|object| (object.remove("kind"), object.remove("apiVersion")));
         }
     };
-    for item in answer.get_mut("items").and_then(Value::as_array_mut).into_iter().flatten() {
-        forget(item.pointer_mut("/spec/volumeClaimTemplates"));
+    for item in response.get_mut("items").and_then(Value::as_array_mut).into_iter().flatten() {
+        strip(item.pointer_mut("/spec/volumeClaimTemplates"));
     }
-    forget(answer.pointer_mut("/spec/volumeClaimTemplates"));
-    forget(answer.get_mut("items"));
-    answer
+    strip(response.pointer_mut("/spec/volumeClaimTemplates"));
+    strip(response.get_mut("items"));
+    response
 }
 
 /// The answer in protobuf, read.
@@ -59,54 +59,60 @@ async fn read(api: &Harness, path: &str, accept: &str) -> Value {
 }
 
 #[tokio::test]
-async fn every_kind_is_told_in_protobuf_as_it_is_in_json() {
+async fn protobuf_matches_json_for_every_kind() {
     let api = Harness::start().await;
-    for kind in kinds_with_messages() {
-        let all = collection(kind);
-        api.post(&all, &sample(kind)).await.expect(201);
-        let one = format!("{all}/{}", name(kind));
-        let normal = |mut object: Value, of: &str| {
-            let type_id = Schema::builtin().gvk(&kind.api_version(), of).expect("a type");
+    for kind in protobuf_kinds() {
+        let collection_path = collection(kind);
+        api.post(&collection_path, &sample(kind)).await.expect(201);
+        let object_path = format!("{collection_path}/{}", name(kind));
+        let normal = |mut object: Value, kind_name: &str| {
+            let type_id = Schema::builtin().gvk(&kind.api_version(), kind_name).expect("a type");
             apimachinery::schema::normalize::normalize(&mut object, type_id);
-            without_nothing(object)
+            without_zero_values(object)
         };
-        let json = without_inner_kinds(api.get(&one).await.expect(200));
-        let read_one = read(&api, &one, PROTOBUF).await;
-        assert_eq!(normal(read_one, kind.kind), normal(json, kind.kind), "{one}");
+        let json = without_inner_kinds(api.get(&object_path).await.expect(200));
+        let read_one = read(&api, &object_path, PROTOBUF).await;
+        assert_eq!(normal(read_one, kind.kind), normal(json, kind.kind), "{object_path}");
 
         let list = kind.list_kind();
-        let json = without_inner_kinds(api.get(&all).await.expect(200));
-        assert_eq!(normal(read(&api, &all, PROTOBUF).await, &list), normal(json, &list), "{all}");
+        let json = without_inner_kinds(api.get(&collection_path).await.expect(200));
+        assert_eq!(
+            normal(read(&api, &collection_path, PROTOBUF).await, &list),
+            normal(json, &list),
+            "{collection_path}"
+        );
     }
 }
 
 #[tokio::test]
-async fn refusals_and_metadata_are_told_in_protobuf_too_and_tables_are_not() {
+async fn errors_and_metadata_support_protobuf_but_tables_do_not() {
     let api = Harness::start().await;
     let accept = format!("{PROTOBUF}, */*");
-    let refusal = read(&api, "/api/v1/namespaces/default/pods/nobody", &accept).await;
-    assert_eq!((&refusal["kind"], &refusal["code"]), (&json!("Status"), &json!(404)));
-    assert_eq!(refusal["details"], json!({"name": "nobody", "kind": "pods"}));
+    let error = read(&api, "/api/v1/namespaces/default/pods/nobody", &accept).await;
+    assert_eq!((&error["kind"], &error["code"]), (&json!("Status"), &json!(404)));
+    assert_eq!(error["details"], json!({"name": "nobody", "kind": "pods"}));
     assert_eq!(read(&api, "/apis", &accept).await["kind"], "APIGroupList");
 
-    let partial = |what: &str| {
-        format!("{PROTOBUF};as={what};g=meta.k8s.io;v=v1,application/json;as={what};g=meta.k8s.io;v=v1")
+    let partial = |meta_kind: &str| {
+        format!(
+            "{PROTOBUF};as={meta_kind};g=meta.k8s.io;v=v1,application/json;as={meta_kind};g=meta.k8s.io;v=v1"
+        )
     };
-    for (path, what) in [
+    for (path, meta_kind) in [
         ("/api/v1/namespaces/kube-system", "PartialObjectMetadata"),
         ("/api/v1/namespaces", "PartialObjectMetadataList"),
     ] {
         // There are no facts to read these by: their bytes are those of the JSON, written by the same writer.
-        let (media_type, bytes) = get(&api, path, &partial(what)).await;
-        let json = get(&api, path, &format!("application/json;as={what};g=meta.k8s.io;v=v1")).await.1;
+        let (media_type, bytes) = get(&api, path, &partial(meta_kind)).await;
+        let json = get(&api, path, &format!("application/json;as={meta_kind};g=meta.k8s.io;v=v1")).await.1;
         assert_eq!(media_type, PROTOBUF);
         assert_eq!(Some(bytes.to_vec()), encode(&json).expect("written"), "{path}");
         assert!(String::from_utf8_lossy(&bytes).contains("kube-system"));
     }
 
     let table = format!("{PROTOBUF};as=Table;g=meta.k8s.io;v=v1");
-    let refused = api.get_as("/api/v1/namespaces", &table).await;
-    assert_eq!(refused.code, 406, "{}", refused.body);
+    let rejected = api.get_as("/api/v1/namespaces", &table).await;
+    assert_eq!(rejected.code, 406, "{}", rejected.body);
     let (media_type, _) =
         get(&api, "/api/v1/namespaces", &format!("{table},application/json;as=Table;g=meta.k8s.io;v=v1"))
             .await;
@@ -117,17 +123,17 @@ async fn refusals_and_metadata_are_told_in_protobuf_too_and_tables_are_not() {
 
 /// Four bytes of length before each event; in it the object as a whole body.
 #[tokio::test]
-async fn a_watch_in_protobuf_comes_in_frames() {
+async fn protobuf_watch_is_length_delimited() {
     let api = Harness::start().await;
     let pods = "/api/v1/namespaces/default/configmaps";
     let accept = format!("{PROTOBUF};stream=watch");
-    let answer = api.raw("GET", &format!("{pods}?watch=true"), &[(ACCEPT.as_str(), &accept)], "").await;
-    assert_eq!(answer.headers()[CONTENT_TYPE], accept);
-    let made = api.post(pods, &json!({"metadata": {"name": "a"}, "data": {"k": "v"}})).await.expect(201);
+    let response = api.raw("GET", &format!("{pods}?watch=true"), &[(ACCEPT.as_str(), &accept)], "").await;
+    assert_eq!(response.headers()[CONTENT_TYPE], accept);
+    let created = api.post(pods, &json!({"metadata": {"name": "a"}, "data": {"k": "v"}})).await.expect(201);
     api.delete(&format!("{pods}/a")).await.expect(200);
 
-    let (mut body, mut buffer) = (answer.into_body(), BytesMut::new());
-    for word in ["ADDED", "DELETED"] {
+    let (mut body, mut buffer) = (response.into_body(), BytesMut::new());
+    for event_type in ["ADDED", "DELETED"] {
         let frame = loop {
             if buffer.len() >= 4 {
                 let length = usize::try_from(u32::from_be_bytes(buffer[..4].try_into().expect("four")))
@@ -141,21 +147,21 @@ async fn a_watch_in_protobuf_comes_in_frames() {
             buffer.extend_from_slice(&more.into_data().expect("data"));
         };
         // The word in field 1, the object in field 1 of field 2.
-        let word_ends = 2 + word.len();
+        let type_end = 2 + event_type.len();
         assert_eq!(
-            &frame[..word_ends],
-            [&[0x0a, u8::try_from(word.len()).expect("short")], word.as_bytes()].concat()
+            &frame[..type_end],
+            [&[0x0a, u8::try_from(event_type.len()).expect("short")], event_type.as_bytes()].concat()
         );
-        let begins = frame.windows(4).position(|at| at == b"k8s\0").expect("a body");
-        let object = decode(&frame[begins..], None).expect("protobuf");
-        assert_eq!(object["metadata"]["uid"], made["metadata"]["uid"]);
+        let body_start = frame.windows(4).position(|window| window == b"k8s\0").expect("a body");
+        let object = decode(&frame[body_start..], None).expect("protobuf");
+        assert_eq!(object["metadata"]["uid"], created["metadata"]["uid"]);
         assert_eq!(object["data"], json!({"k": "v"}));
     }
 }
 
 /// As upstream: whoever reads nothing but protobuf hears that there is none, and whoever reads JSON, too, gets that.
 #[tokio::test]
-async fn custom_resources_are_never_told_in_protobuf() {
+async fn custom_resources_do_not_support_protobuf() {
     let api = Harness::start().await;
     let snapshots = "/apis/snapshot.storage.k8s.io/v1/volumesnapshotclasses";
     let Reply { code, body, .. } = api.get_as(snapshots, PROTOBUF).await;

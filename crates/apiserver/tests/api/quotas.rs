@@ -27,34 +27,34 @@ fn pod(name: &str, cpu: &str) -> Value {
 }
 
 #[tokio::test]
-async fn what_is_too_much_is_refused_and_what_goes_makes_room() {
+async fn excess_is_rejected_and_deletion_frees_quota() {
     let api = Harness::start().await;
     api.post(QUOTAS, &quota(&json!({"pods": "2", "requests.cpu": "1", "count/configmaps": "2"})))
         .await
         .expect(201);
     api.post(PODS, &pod("a", "400m")).await.expect(201);
-    let refused = api.post(PODS, &pod("b", "700m")).await.refused(403);
+    let error = api.post(PODS, &pod("b", "700m")).await.expect_error(403);
     assert_eq!(
-        refused,
+        error,
         "pods \"b\" is forbidden: exceeded quota: small, requested: requests.cpu=700m, used: requests.cpu=400m, limited: \
          requests.cpu=1"
     );
     api.post(PODS, &pod("b", "600m")).await.expect(201);
-    let refused = api.post(PODS, &pod("c", "0")).await.refused(403);
+    let error = api.post(PODS, &pod("c", "0")).await.expect_error(403);
     assert_eq!(
-        refused,
+        error,
         "pods \"c\" is forbidden: exceeded quota: small, requested: pods=1, used: pods=2, limited: pods=2"
     );
-    let silent =
+    let without_requests =
         json!({"metadata": {"name": "c"}, "spec": {"containers": [{"name": "c", "image": "busybox"}]}});
-    let refused = api.post(PODS, &silent).await.refused(403);
-    assert_eq!(refused, "pods \"c\" is forbidden: failed quota: small: must specify requests.cpu for: c");
+    let error = api.post(PODS, &without_requests).await.expect_error(403);
+    assert_eq!(error, "pods \"c\" is forbidden: failed quota: small: must specify requests.cpu for: c");
     let larger = json!({"spec": {"containers": [{"name": "c", "resources": {"requests": {"cpu": "500m"}}}]}});
     let resize = format!("{PODS}/a/resize");
-    let refused = api.patch("strategic-merge", &resize, &larger).await.refused(403);
+    let error = api.patch("strategic-merge", &resize, &larger).await.expect_error(403);
     assert!(
-        refused.contains("requested: requests.cpu=100m, used: requests.cpu=1, limited: requests.cpu=1"),
-        "{refused}"
+        error.contains("requested: requests.cpu=100m, used: requests.cpu=1, limited: requests.cpu=1"),
+        "{error}"
     );
     api.delete(&format!("{PODS}/b")).await.expect(200);
     api.patch("strategic-merge", &resize, &larger).await.expect(200);
@@ -63,8 +63,8 @@ async fn what_is_too_much_is_refused_and_what_goes_makes_room() {
     for name in ["one", "two"] {
         api.post(maps, &json!({"metadata": {"name": name}})).await.expect(201);
     }
-    let refused = api.post(maps, &json!({"metadata": {"name": "three"}})).await.refused(403);
-    assert!(refused.contains("requested: count/configmaps=1, used: count/configmaps=2"), "{refused}");
+    let error = api.post(maps, &json!({"metadata": {"name": "three"}})).await.expect_error(403);
+    assert!(error.contains("requested: count/configmaps=1, used: count/configmaps=2"), "{error}");
     api.patch("merge", &format!("{maps}/one"), &json!({"data": {"a": "b"}})).await.expect(200);
     // Another bound holds for the next write.
     let wider = json!({"spec": {"hard": {"count/configmaps": "3"}}});
@@ -75,40 +75,40 @@ async fn what_is_too_much_is_refused_and_what_goes_makes_room() {
 }
 
 #[tokio::test]
-async fn a_quota_holds_from_its_first_moment_whatever_its_status_says() {
+async fn quota_is_enforced_immediately_regardless_of_status() {
     let api = Harness::start().await;
     api.post(QUOTAS, &quota(&json!({"pods": "1"}))).await.expect(201);
     api.post(PODS, &pod("a", "1")).await.expect(201);
     let status = json!({"status": {"hard": {"pods": "5"}, "used": {"pods": "0"}}});
     api.patch("merge", &format!("{QUOTAS}/small/status"), &status).await.expect(200);
-    api.post(PODS, &pod("b", "1")).await.refused(403);
+    api.post(PODS, &pod("b", "1")).await.expect_error(403);
 }
 
 #[tokio::test]
-async fn a_dry_run_is_refused_and_takes_nothing() {
+async fn dry_run_is_checked_but_not_charged() {
     let api = Harness::start().await;
     api.post(QUOTAS, &quota(&json!({"pods": "1"}))).await.expect(201);
-    let trial = format!("{PODS}?dryRun=All");
+    let dry_run_path = format!("{PODS}?dryRun=All");
     for name in ["a", "b"] {
-        api.post(&trial, &pod(name, "1")).await.expect(201);
+        api.post(&dry_run_path, &pod(name, "1")).await.expect(201);
     }
     api.post(PODS, &pod("a", "1")).await.expect(201);
-    api.post(&trial, &pod("b", "1")).await.refused(403);
+    api.post(&dry_run_path, &pod("b", "1")).await.expect_error(403);
 }
 
 #[tokio::test]
-async fn a_server_that_starts_again_counts_what_is_there() {
+async fn usage_is_recomputed_after_restart() {
     let first = Harness::start().await;
     first.post(QUOTAS, &quota(&json!({"pods": "1"}))).await.expect(201);
     first.post(PODS, &pod("a", "1")).await.expect(201);
-    let again = Harness::over(Arc::clone(&first.store), "10.43.0.0/16", Random::seeded(2)).await;
-    again.post(PODS, &pod("b", "1")).await.refused(403);
-    again.delete(&format!("{PODS}/a")).await.expect(200);
-    again.post(PODS, &pod("b", "1")).await.expect(201);
+    let restarted = Harness::with_store(Arc::clone(&first.store), "10.43.0.0/16", Random::seeded(2)).await;
+    restarted.post(PODS, &pod("b", "1")).await.expect_error(403);
+    restarted.delete(&format!("{PODS}/a")).await.expect(200);
+    restarted.post(PODS, &pod("b", "1")).await.expect(201);
 }
 
 #[tokio::test]
-async fn much_that_is_written_elsewhere_is_counted_anew() {
+async fn usage_is_recomputed_after_compaction() {
     let api = Harness::start().await;
     api.post(QUOTAS, &quota(&json!({"pods": "2"}))).await.expect(201);
     api.post(PODS, &pod("a", "1")).await.expect(201);
@@ -124,13 +124,13 @@ async fn much_that_is_written_elsewhere_is_counted_anew() {
         expect = store::Expect::Revision(api.store.write(write).await.expect("written"));
     }
     api.post(PODS, &pod("b", "1")).await.expect(201);
-    api.post(PODS, &pod("c", "1")).await.refused(403);
+    api.post(PODS, &pod("c", "1")).await.expect_error(403);
 }
 
 /// A store whose writes take a while, each another one.
-struct Slow(Arc<Memory>, Random);
+struct SlowStore(Arc<Memory>, Random);
 
-impl Store for Slow {
+impl Store for SlowStore {
     fn get(&self, key: &str) -> BoxFuture<'_, Result<(Option<Versioned>, Revision), Error>> {
         self.0.get(key)
     }
@@ -174,7 +174,7 @@ impl Store for Slow {
 
 #[derive(Clone, Debug)]
 enum Step {
-    Make(u8, u64),
+    Create(u8, u64),
     Resize(u8, u64),
     Delete(u8),
 }
@@ -182,19 +182,19 @@ enum Step {
 fn step() -> impl Strategy<Value = Step> {
     let cpu = || 1_u64..12;
     prop_oneof![
-        4 => (0_u8..8, cpu()).prop_map(|(name, cpu)| Step::Make(name, cpu)),
+        4 => (0_u8..8, cpu()).prop_map(|(name, cpu)| Step::Create(name, cpu)),
         2 => (0_u8..8, cpu()).prop_map(|(name, cpu)| Step::Resize(name, cpu)),
         2 => (0_u8..8).prop_map(Step::Delete),
     ]
 }
 
-const MOST_PODS: usize = 3;
-const MOST_CPU: i64 = 2000;
+const MAX_PODS: usize = 3;
+const MAX_CPU_MILLIS: i64 = 2000;
 
-async fn take(api: &Harness, step: &Step) {
+async fn run_step(api: &Harness, step: &Step) {
     let amount = |cpu: &u64| format!("{}m", cpu * 100);
     let reply = match step {
-        Step::Make(name, cpu) => api.post(PODS, &pod(&format!("p-{name}"), &amount(cpu))).await,
+        Step::Create(name, cpu) => api.post(PODS, &pod(&format!("p-{name}"), &amount(cpu))).await,
         Step::Resize(name, cpu) => {
             let resources = json!({"requests": {"cpu": amount(cpu)}});
             let patch = json!({"spec": {"containers": [{"name": "c", "resources": resources}]}});
@@ -208,20 +208,20 @@ async fn take(api: &Harness, step: &Step) {
 /// How many pods there were at each moment since, and what they asked for.
 fn history(store: &Memory, since: Revision) -> Vec<(usize, i64)> {
     let mut watch = store.watch("/core/pods/default/", since).expect("a watch");
-    let (mut pods, mut moments) = (BTreeMap::new(), Vec::new());
+    let (mut pods, mut samples) = (BTreeMap::new(), Vec::new());
     while let Some(Some(Ok(event))) = watch.next().now_or_never() {
         match &event.current {
             None => drop(pods.remove(event.key())),
             Some(current) => {
                 let pod: Value = serde_json::from_slice(&current.value).expect("JSON");
-                let asked = &pod["spec"]["containers"][0]["resources"]["requests"]["cpu"];
-                let asked = Quantity::from_value(asked).expect("an amount").milli_value();
-                pods.insert(event.key().to_owned(), asked);
+                let requested = &pod["spec"]["containers"][0]["resources"]["requests"]["cpu"];
+                let requested = Quantity::from_value(requested).expect("an amount").milli_value();
+                pods.insert(event.key().to_owned(), requested);
             }
         }
-        moments.push((pods.len(), pods.values().sum()));
+        samples.push((pods.len(), pods.values().sum()));
     }
-    moments
+    samples
 }
 
 proptest! {
@@ -235,25 +235,25 @@ proptest! {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
         runtime.block_on(async {
             let store = Arc::new(Memory::new());
-            let slow = Arc::new(Slow(Arc::clone(&store), Random::seeded(seed)));
+            let slow = Arc::new(SlowStore(Arc::clone(&store), Random::seeded(seed)));
             let api = Harness { api: server(slow, "10.43.0.0/16", Random::seeded(1)).await, store };
-            let hard = json!({"pods": MOST_PODS.to_string(), "requests.cpu": format!("{MOST_CPU}m")});
+            let hard = json!({"pods": MAX_PODS.to_string(), "requests.cpu": format!("{MAX_CPU_MILLIS}m")});
             api.post(QUOTAS, &quota(&hard)).await.expect(201);
             let since = api.store.revision();
             for round in rounds {
-                join_all(round.iter().map(|step| take(&api, step))).await;
+                join_all(round.iter().map(|step| run_step(&api, step))).await;
             }
-            let moments = history(&api.store, since);
-            for (pods, cpu) in &moments {
-                assert!(*pods <= MOST_PODS && *cpu <= MOST_CPU, "{pods} pods ask for {cpu}m: {moments:?}");
+            let samples = history(&api.store, since);
+            for (pods, cpu) in &samples {
+                assert!(*pods <= MAX_PODS && *cpu <= MAX_CPU_MILLIS, "{pods} pods ask for {cpu}m: {samples:?}");
             }
-            let (pods, cpu) = moments.last().copied().unwrap_or_default();
-            let rest = MOST_CPU - cpu;
-            if pods < MOST_PODS && rest > 0 {
-                api.post(PODS, &pod("greedy", &format!("{}m", rest + 1))).await.refused(403);
+            let (pods, cpu) = samples.last().copied().unwrap_or_default();
+            let rest = MAX_CPU_MILLIS - cpu;
+            if pods < MAX_PODS && rest > 0 {
+                api.post(PODS, &pod("greedy", &format!("{}m", rest + 1))).await.expect_error(403);
                 api.post(PODS, &pod("last", &format!("{rest}m"))).await.expect(201);
             } else {
-                api.post(PODS, &pod("last", "1m")).await.refused(403);
+                api.post(PODS, &pod("last", "1m")).await.expect_error(403);
             }
         });
     }

@@ -11,9 +11,9 @@ fn registry_sample(kind: &Kind) -> Value {
 
 /// What the kind's sample is called: `sample`, unless that is no name for such an object.
 pub(crate) fn name(kind: &Kind) -> String {
-    let usual = "sample";
-    if kind.strategy.validate_name(usual).is_ok() {
-        return usual.to_owned();
+    let default_name = "sample";
+    if kind.strategy.validate_name(default_name).is_ok() {
+        return default_name.to_owned();
     }
     registry_sample(kind)["metadata"]["name"].as_str().expect("a name").to_owned()
 }

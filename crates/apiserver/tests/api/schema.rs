@@ -47,13 +47,13 @@ async fn groups_and_versions_are_ranked_as_upstream_ranks_them() {
 }
 
 #[tokio::test]
-async fn resources_tell_in_which_version_they_are_stored() {
+async fn storage_version_hashes_match_upstream() {
     let api = Harness::start().await;
     let check = async |path: &str, plural: &str, hash: &str| {
-        let all = api.get(path).await.expect(200);
-        let resource = all["resources"].as_array().expect("a list").iter().find(|r| r["name"] == plural);
+        let list = api.get(path).await.expect(200);
+        let resource = list["resources"].as_array().expect("a list").iter().find(|r| r["name"] == plural);
         assert_eq!(resource.expect("served")["storageVersionHash"], hash, "{path} {plural}");
-        let names = texts(&all["resources"], "name");
+        let names = texts(&list["resources"], "name");
         assert!(names.is_sorted_by_key(|name| name.replace('/', "\u{1}")), "{names:?}");
     };
     // As Kubernetes tells them: api/discovery in its repository.
@@ -65,7 +65,7 @@ async fn resources_tell_in_which_version_they_are_stored() {
 }
 
 #[tokio::test]
-async fn both_forms_of_discovery_say_the_same() {
+async fn aggregated_and_legacy_discovery_agree() {
     let api = Harness::start().await;
     let mut aggregated = BTreeSet::new();
     for path in ["/api", "/apis"] {
@@ -77,79 +77,82 @@ async fn both_forms_of_discovery_say_the_same() {
                     let plural = resource["resource"].as_str().expect("a name");
                     aggregated.insert(format!("{name}/{version_name} {plural} {}", resource["verbs"]));
                     for part in resource["subresources"].as_array().into_iter().flatten() {
-                        let word = part["subresource"].as_str().expect("a word");
-                        aggregated.insert(format!("{name}/{version_name} {plural}/{word} {}", part["verbs"]));
+                        let subresource = part["subresource"].as_str().expect("a word");
+                        aggregated.insert(format!(
+                            "{name}/{version_name} {plural}/{subresource} {}",
+                            part["verbs"]
+                        ));
                     }
                 }
             }
         }
     }
-    let mut single = BTreeSet::new();
-    let mut places = vec![(String::new(), "v1".to_owned())];
+    let mut legacy = BTreeSet::new();
+    let mut group_versions = vec![(String::new(), "v1".to_owned())];
     for group in api.get("/apis").await.expect(200)["groups"].as_array().expect("groups") {
         let name = group["name"].as_str().expect("a name");
-        places.extend(
+        group_versions.extend(
             texts(&group["versions"], "version").into_iter().map(|v| (name.to_owned(), v.to_owned())),
         );
     }
-    for (group, version) in places {
+    for (group, version) in group_versions {
         let path =
             if group.is_empty() { format!("/api/{version}") } else { format!("/apis/{group}/{version}") };
         for resource in api.get(&path).await.expect(200)["resources"].as_array().expect("resources") {
             let name = resource["name"].as_str().expect("a name");
-            single.insert(format!("{group}/{version} {name} {}", resource["verbs"]));
+            legacy.insert(format!("{group}/{version} {name} {}", resource["verbs"]));
         }
     }
-    assert_eq!(aggregated, single);
-    assert!(single.len() > 80, "{}", single.len());
+    assert_eq!(aggregated, legacy);
+    assert!(legacy.len() > 80, "{}", legacy.len());
 }
 
 /// Asks twice: the second time with the tag of the first answer.
-async fn ask_again(api: &Harness, path: &str, accept: &str) {
+async fn assert_revalidates(api: &Harness, path: &str, accept: &str) {
     let first = api.raw("GET", path, &[("accept", accept)], "").await;
     let tag = first.headers()[ETAG].to_str().expect("text").to_owned();
     assert!(tag.starts_with('"') && tag.ends_with('"'), "{tag}");
-    let again = api.raw("GET", path, &[("accept", accept), ("if-none-match", &tag)], "").await;
+    let revalidated = api.raw("GET", path, &[("accept", accept), ("if-none-match", &tag)], "").await;
     assert_eq!(
-        (again.status().as_u16(), again.headers()[ETAG].to_str().expect("text")),
+        (revalidated.status().as_u16(), revalidated.headers()[ETAG].to_str().expect("text")),
         (304, &*tag),
         "{path}"
     );
-    assert!(again.into_body().collect().await.expect("a body").to_bytes().is_empty());
+    assert!(revalidated.into_body().collect().await.expect("a body").to_bytes().is_empty());
     let other = api.raw("GET", path, &[("accept", accept), ("if-none-match", "\"other\"")], "").await;
     assert_eq!(other.status(), 200, "{path}");
 }
 
 #[tokio::test]
-async fn who_has_a_document_is_not_sent_it_again() {
+async fn matching_etag_returns_304() {
     let api = Harness::start().await;
     for path in ["/api", "/apis"] {
-        ask_again(&api, path, AGGREGATED).await;
+        assert_revalidates(&api, path, AGGREGATED).await;
     }
-    ask_again(&api, "/openapi/v3", "application/json").await;
-    ask_again(&api, "/openapi/v3/apis/apps/v1", "application/json").await;
-    ask_again(&api, "/openapi/v2", V2_PROTOBUF).await;
+    assert_revalidates(&api, "/openapi/v3", "application/json").await;
+    assert_revalidates(&api, "/openapi/v3/apis/apps/v1", "application/json").await;
+    assert_revalidates(&api, "/openapi/v2", V2_PROTOBUF).await;
 }
 
 /// Answers of other types than plain JSON are not touched on their way to a client that takes gzip.
 #[tokio::test]
-async fn discovery_in_one_document_reaches_clients_that_take_gzip() {
+async fn aggregated_discovery_works_with_gzip() {
     let api = Harness::start().await;
     for (path, accept) in [("/apis", AGGREGATED), ("/openapi/v2", V2_PROTOBUF)] {
         let headers = [("accept", accept), ("accept-encoding", "gzip")];
-        let answer = api.raw("GET", path, &headers, "").await;
-        assert!(!answer.into_body().collect().await.expect("a body").to_bytes().is_empty(), "{path}");
+        let response = api.raw("GET", path, &headers, "").await;
+        assert!(!response.into_body().collect().await.expect("a body").to_bytes().is_empty(), "{path}");
     }
 }
 
 #[tokio::test]
-async fn an_address_with_a_hash_holds_for_ever_and_an_old_one_leads_to_the_new() {
+async fn hashed_url_is_immutable_and_stale_hash_redirects() {
     let api = Harness::start().await;
     let index = api.get("/openapi/v3").await.expect(200);
     let address = index["paths"]["apis/apps/v1"]["serverRelativeURL"].as_str().expect("an address");
-    let answer = api.raw("GET", address, &[], "").await;
-    assert_eq!(answer.headers()[CACHE_CONTROL], "public, immutable");
-    assert!(answer.headers()[EXPIRES].to_str().expect("text").ends_with(" GMT"));
+    let response = api.raw("GET", address, &[], "").await;
+    assert_eq!(response.headers()[CACHE_CONTROL], "public, immutable");
+    assert!(response.headers()[EXPIRES].to_str().expect("text").ends_with(" GMT"));
     let old = api.raw("GET", "/openapi/v3/apis/apps/v1?hash=0", &[], "").await;
     assert_eq!((old.status().as_u16(), old.headers()[LOCATION].to_str().expect("text")), (301, address));
     let plain = api.raw("GET", "/openapi/v3/apis/apps/v1", &[], "").await;
@@ -158,7 +161,7 @@ async fn an_address_with_a_hash_holds_for_ever_and_an_old_one_leads_to_the_new()
 }
 
 #[tokio::test]
-async fn a_document_says_what_a_field_is_for_and_how_it_is_merged() {
+async fn openapi_has_descriptions_and_merge_keys() {
     let api = Harness::start().await;
     let document = api.get("/openapi/v3/apis/apps/v1").await.expect(200);
     let schemas = &document["components"]["schemas"];
@@ -179,21 +182,21 @@ async fn a_document_says_what_a_field_is_for_and_how_it_is_merged() {
         paths[format!("{path}/status")]["patch"]["operationId"],
         "patchAppsV1NamespacedStatefulSetStatus"
     );
-    let everywhere = &paths["/apis/apps/v1/statefulsets"]["get"];
-    assert_eq!(everywhere["operationId"], "listAppsV1StatefulSetForAllNamespaces");
-    assert_eq!(everywhere["tags"], json!(["apps_v1"]));
+    let all_namespaces = &paths["/apis/apps/v1/statefulsets"]["get"];
+    assert_eq!(all_namespaces["operationId"], "listAppsV1StatefulSetForAllNamespaces");
+    assert_eq!(all_namespaces["tags"], json!(["apps_v1"]));
     let names = texts(&paths[path]["patch"]["parameters"], "name");
     assert_eq!(names, ["pretty", "dryRun", "fieldManager", "fieldValidation", "force"]);
 }
 
 /// Every reference of every document leads somewhere, and no operation's name is used twice.
 #[tokio::test]
-async fn documents_are_whole() {
+async fn references_resolve_and_operation_ids_are_unique() {
     let api = Harness::start().await;
     let index = api.get("/openapi/v3").await.expect(200);
     let mut ids = BTreeSet::new();
-    for (_, place) in index["paths"].as_object().expect("paths") {
-        let document = api.get(place["serverRelativeURL"].as_str().expect("an address")).await.expect(200);
+    for (_, entry) in index["paths"].as_object().expect("paths") {
+        let document = api.get(entry["serverRelativeURL"].as_str().expect("an address")).await.expect(200);
         references(&document, &mut |reference| {
             let name = reference.strip_prefix("#/components/schemas/").expect("a schema");
             assert!(document["components"]["schemas"][name].is_object(), "{reference}");
@@ -234,16 +237,16 @@ fn references(value: &Value, check: &mut impl FnMut(&str)) {
 }
 
 #[tokio::test]
-async fn the_older_document_is_there_in_both_forms() {
+async fn openapi_v2_is_served_as_json_and_protobuf() {
     let api = Harness::start().await;
     let json = api.get("/openapi/v2").await.expect(200);
     assert_eq!(json["swagger"], "2.0");
     let set = &json["definitions"]["io.k8s.api.apps.v1.StatefulSet"];
     assert_eq!(set["properties"]["spec"]["$ref"], "#/definitions/io.k8s.api.apps.v1.StatefulSetSpec");
-    let answer = api.raw("GET", "/openapi/v2", &[("accept", V2_PROTOBUF)], "").await;
-    let media_type = answer.headers()["content-type"].to_str().expect("text").to_owned();
+    let response = api.raw("GET", "/openapi/v2", &[("accept", V2_PROTOBUF)], "").await;
+    let media_type = response.headers()["content-type"].to_str().expect("text").to_owned();
     assert_eq!(media_type, "application/com.github.proto-openapi.spec.v2.v1.0+protobuf");
-    let bytes = answer.into_body().collect().await.expect("a body").to_bytes();
+    let bytes = response.into_body().collect().await.expect("a body").to_bytes();
     assert!(bytes.starts_with(b"\x0a\x032.0"));
     let name = b"io.k8s.api.apps.v1.StatefulSet";
     assert!(bytes.windows(name.len()).any(|window| window == name));
@@ -251,7 +254,7 @@ async fn the_older_document_is_there_in_both_forms() {
 
 /// Defaults that Go's zero values are not, and the values of enumerations, are told in descriptions alone.
 #[tokio::test]
-async fn documents_name_no_declared_defaults_and_no_enumerations() {
+async fn openapi_omits_declared_defaults_and_enums() {
     let api = Harness::start().await;
     let document = api.get("/openapi/v3/api/v1").await.expect(200);
     let port =
@@ -264,7 +267,7 @@ async fn documents_name_no_declared_defaults_and_no_enumerations() {
 async fn the_version_names_the_release_that_is_emulated() {
     let api = Harness::start().await;
     let version = api.get("/version").await.expect(200);
-    let said =
+    let actual =
         ["major", "minor", "emulationMinor", "minCompatibilityMinor"].map(|field| version[field].clone());
-    assert_eq!(said, [json!("1"), json!("36"), json!("36"), json!("35")]);
+    assert_eq!(actual, [json!("1"), json!("36"), json!("36"), json!("35")]);
 }

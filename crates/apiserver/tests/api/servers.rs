@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::harness::Harness;
 use crate::hook_server::HookServer;
 
-const SERVICES: &str = "/apis/apiregistration.k8s.io/v1/apiservices";
+const API_SERVICES: &str = "/apis/apiregistration.k8s.io/v1/apiservices";
 const AGGREGATED: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
 const FLUNDERS: &str = "/apis/wardle.example.com/v1/namespaces/default/flunders";
 
@@ -38,8 +38,8 @@ fn service(server: &HookServer) -> Value {
 }
 
 /// Waits until the condition of the server has this reason.
-async fn until(api: &Harness, reason: &str) -> Value {
-    let mut watch = api.watch(&format!("{SERVICES}?watch=true&resourceVersion=0")).await;
+async fn wait_for_reason(api: &Harness, reason: &str) -> Value {
+    let mut watch = api.watch(&format!("{API_SERVICES}?watch=true&resourceVersion=0")).await;
     let found = async {
         loop {
             let event = watch.next().await.expect("an event");
@@ -64,45 +64,54 @@ async fn expose(api: &Harness, server: &HookServer) {
 }
 
 #[tokio::test]
-async fn requests_for_another_servers_group_are_passed_on_with_the_name_of_who_asks() {
+async fn aggregated_requests_are_proxied_with_user_headers() {
     let api = Harness::start().await;
     let dir = tempfile::tempdir().expect("a folder");
     let pki = Pki::load_or_create(dir.path(), &[]).expect("certificates");
-    api.api.publish_authority("the clients' authority").await.expect("published");
+    api.api.publish_ca("the clients' authority").await.expect("published");
     api.api.publish_front_proxy(&pki).await.expect("published");
     // Whoever keeps the first ones up to date leaves the others as they are.
-    api.api.publish_authority("the clients' authority").await.expect("published");
+    api.api.publish_ca("the clients' authority").await.expect("published");
     let path = "/api/v1/namespaces/kube-system/configmaps/extension-apiserver-authentication";
-    let known = api.get(path).await.expect(200)["data"].take();
-    assert_eq!(known["client-ca-file"], "the clients' authority");
-    assert_eq!(known["requestheader-username-headers"], r#"["X-Remote-User"]"#);
-    let authority = known["requestheader-client-ca-file"].as_str().expect("PEM");
-    let server = HookServer::for_clients(Some(authority), wardle).await;
+    let auth_config = api.get(path).await.expect(200)["data"].take();
+    assert_eq!(auth_config["client-ca-file"], "the clients' authority");
+    assert_eq!(auth_config["requestheader-username-headers"], r#"["X-Remote-User"]"#);
+    let ca = auth_config["requestheader-client-ca-file"].as_str().expect("PEM");
+    let server = HookServer::with_client_ca(Some(ca), wardle).await;
 
     api.get(FLUNDERS).await.expect(404);
     let watcher = api.api.clone();
     let watching = tokio::spawn(async move { watcher.watch_servers().await });
-    api.post(SERVICES, &service(&server)).await.expect(201);
-    assert_eq!(until(&api, "ServiceNotFound").await["message"], "service/hook in \"default\" is not present");
-    let refusal = api.get(FLUNDERS).await.refused(503);
-    assert!(refusal.contains("(apiservice/v1.wardle.example.com): service/hook in"), "{refusal}");
+    api.post(API_SERVICES, &service(&server)).await.expect(201);
+    assert_eq!(
+        wait_for_reason(&api, "ServiceNotFound").await["message"],
+        "service/hook in \"default\" is not present"
+    );
+    let error = api.get(FLUNDERS).await.expect_error(503);
+    assert!(error.contains("(apiservice/v1.wardle.example.com): service/hook in"), "{error}");
     expose(&api, &server).await;
-    assert_eq!(until(&api, "Passed").await["message"], "all checks passed");
+    assert_eq!(wait_for_reason(&api, "Passed").await["message"], "all checks passed");
 
-    server.heard();
+    server.received();
     let headers = [("x-remote-user", "somebody else"), ("authorization", "Bearer secret")];
     let list = api.call("GET", &format!("{FLUNDERS}?limit=5"), &headers, "").await.expect(200);
     assert_eq!(list["kind"], "FlunderList");
     // Somebody may be looking after the server at the same time.
-    let heard = server.heard();
-    let (_, asked) =
-        heard.iter().find(|(path, _)| *path == format!("{FLUNDERS}?limit=5")).expect("it was asked");
-    let said = |name: &str| -> Vec<&str> {
-        let headers = asked["headers"].as_array().expect("headers").iter();
+    let received = server.received();
+    let (_, request) =
+        received.iter().find(|(path, _)| *path == format!("{FLUNDERS}?limit=5")).expect("it was asked");
+    let header_values = |name: &str| -> Vec<&str> {
+        let headers = request["headers"].as_array().expect("headers").iter();
         headers.filter(|header| header[0] == name).filter_map(|header| header[1].as_str()).collect()
     };
-    assert_eq!((said("x-remote-user"), said("x-remote-group")), (vec!["test"], vec!["system:masters"]));
-    assert_eq!((said("authorization"), said("host")), (vec![], vec!["hook.default.svc:443"]));
+    assert_eq!(
+        (header_values("x-remote-user"), header_values("x-remote-group")),
+        (vec!["test"], vec!["system:masters"])
+    );
+    assert_eq!(
+        (header_values("authorization"), header_values("host")),
+        (vec![], vec!["hook.default.svc:443"])
+    );
 
     let groups = api.get("/apis").await.expect(200);
     let group = groups["groups"].as_array().and_then(|groups| groups.last()).expect("a group");
@@ -112,8 +121,8 @@ async fn requests_for_another_servers_group_are_passed_on_with_the_name_of_who_a
     );
     assert_eq!(api.get("/apis/wardle.example.com").await.expect(200)["kind"], "APIGroup");
     assert_eq!(api.get("/apis/wardle.example.com/v1").await.expect(200)["resources"][0]["name"], "flunders");
-    let all = api.get_as("/apis", AGGREGATED).await.expect(200);
-    let group = all["items"].as_array().and_then(|items| items.last()).expect("a group");
+    let discovery = api.get_as("/apis", AGGREGATED).await.expect(200);
+    let group = discovery["items"].as_array().and_then(|items| items.last()).expect("a group");
     let resource = &group["versions"][0]["resources"][0];
     assert_eq!((&resource["resource"], &resource["scope"]), (&json!("flunders"), &json!("Namespaced")));
     assert_eq!(resource["subresources"][0]["subresource"], "status");
@@ -121,52 +130,54 @@ async fn requests_for_another_servers_group_are_passed_on_with_the_name_of_who_a
     let address =
         index["paths"]["apis/wardle.example.com/v1"]["serverRelativeURL"].as_str().expect("a place");
     assert_eq!(api.get(address).await.expect(200)["openapi"], "3.0.0");
-    let both = api.get("/openapi/v2").await.expect(200);
-    assert_eq!(both["definitions"]["com.example.wardle.v1.Flunder"]["type"], "object");
-    assert_eq!(both["paths"]["/apis/wardle.example.com/v1/flunders"]["get"]["description"], "all flunders");
-    assert_eq!(both["paths"]["/version/"], Value::Null, "each speaks for its own group alone");
+    let merged = api.get("/openapi/v2").await.expect(200);
+    assert_eq!(merged["definitions"]["com.example.wardle.v1.Flunder"]["type"], "object");
+    assert_eq!(merged["paths"]["/apis/wardle.example.com/v1/flunders"]["get"]["description"], "all flunders");
+    assert_eq!(merged["paths"]["/version/"], Value::Null, "each speaks for its own group alone");
 
-    api.delete(&format!("{SERVICES}/v1.wardle.example.com")).await.expect(200);
+    api.delete(&format!("{API_SERVICES}/v1.wardle.example.com")).await.expect(200);
     api.get(FLUNDERS).await.expect(404);
     watching.abort();
 }
 
 #[tokio::test]
-async fn a_namespace_waits_for_a_server_that_does_not_say_what_it_has_there() {
+async fn namespace_deletion_waits_for_unavailable_aggregated_api() {
     let api = Harness::start().await;
-    let server = HookServer::start(|path, asked| {
+    let server = HookServer::start(|path, request| {
         let verbs = ["deletecollection", "list"];
         match path {
             "/apis/wardle.example.com/v1" => {
                 json!({"resources": [{"name": "flunders", "namespaced": true, "verbs": verbs}]})
             }
-            _ if asked["method"] == "DELETE" => json!({}),
+            _ if request["method"] == "DELETE" => json!({}),
             _ => json!({"items": []}),
         }
     })
     .await;
-    api.post(SERVICES, &service(&server)).await.expect(201);
-    let mut held = api.post("/api/v1/namespaces", &json!({"metadata": {"name": "n"}})).await.expect(201);
+    api.post(API_SERVICES, &service(&server)).await.expect(201);
+    let mut namespace = api.post("/api/v1/namespaces", &json!({"metadata": {"name": "n"}})).await.expect(201);
     api.delete("/api/v1/namespaces/n").await.expect(200);
-    held["spec"]["finalizers"] = json!([]);
-    held["metadata"]["resourceVersion"] = Value::Null;
-    let refusal = api.put("/api/v1/namespaces/n/finalize", &held).await.refused(409);
-    let why = "Discovery failed for some groups, 1 failing: unable to retrieve the complete list of server APIs: \
+    namespace["spec"]["finalizers"] = json!([]);
+    namespace["metadata"]["resourceVersion"] = Value::Null;
+    let error = api.put("/api/v1/namespaces/n/finalize", &namespace).await.expect_error(409);
+    let expected = "Discovery failed for some groups, 1 failing: unable to retrieve the complete list of server APIs: \
         wardle.example.com/v1: it was not looked at yet";
-    assert!(refusal.ends_with(why), "{refusal}");
+    assert!(error.ends_with(expected), "{error}");
     let conditions = api.get("/api/v1/namespaces/n").await.expect(200)["status"]["conditions"].take();
-    let told = (&conditions[0]["type"], &conditions[0]["message"]);
-    assert_eq!(told, (&json!("NamespaceDeletionDiscoveryFailure"), &json!(why)));
+    let actual = (&conditions[0]["type"], &conditions[0]["message"]);
+    assert_eq!(actual, (&json!("NamespaceDeletionDiscoveryFailure"), &json!(expected)));
 
     let watcher = api.api.clone();
     let watching = tokio::spawn(async move { watcher.watch_servers().await });
     expose(&api, &server).await;
-    until(&api, "Passed").await;
-    server.heard();
-    api.put("/api/v1/namespaces/n/finalize", &held).await.expect(200);
+    wait_for_reason(&api, "Passed").await;
+    server.received();
+    api.put("/api/v1/namespaces/n/finalize", &namespace).await.expect(200);
     api.get("/api/v1/namespaces/n").await.expect(404);
     let path = "/apis/wardle.example.com/v1/namespaces/n/flunders";
-    assert!(server.heard().iter().any(|(asked, how)| asked == path && how["method"] == "DELETE"));
+    assert!(
+        server.received().iter().any(|(request, details)| request == path && details["method"] == "DELETE")
+    );
     watching.abort();
 }
 
@@ -175,8 +186,8 @@ async fn custom_resources_have_apiservices_for_as_long_as_they_are_served() {
     let api = Harness::start().await;
     let watcher = api.api.clone();
     let watching = tokio::spawn(async move { watcher.watch_servers().await });
-    let mut watch = api.watch(&format!("{SERVICES}?watch=true&resourceVersion=0")).await;
-    let mut until = async |kind: &str, name: &str| {
+    let mut watch = api.watch(&format!("{API_SERVICES}?watch=true&resourceVersion=0")).await;
+    let mut wait_for = async |kind: &str, name: &str| {
         let found = async {
             loop {
                 let event = watch.next().await.expect("an event");
@@ -196,31 +207,31 @@ async fn custom_resources_have_apiservices_for_as_long_as_they_are_served() {
         "scope": "Namespaced", "names": {"plural": "shelves", "kind": "Shelf"},
         "versions": [version("v1", true), version("v2", false)]}});
     api.post(definitions, &definition).await.expect(201);
-    let made = until("ADDED", "v1.db.example.com").await;
+    let created = wait_for("ADDED", "v1.db.example.com").await;
     assert_eq!(
-        made["spec"],
+        created["spec"],
         json!({"group": "db.example.com", "version": "v1", "groupPriorityMinimum": 1000, "versionPriority": 100})
     );
-    assert_eq!(made["status"]["conditions"][0]["reason"], "Local");
-    until("ADDED", "v2.db.example.com").await;
+    assert_eq!(created["status"]["conditions"][0]["reason"], "Local");
+    wait_for("ADDED", "v2.db.example.com").await;
     definition["spec"]["versions"] = json!([version("v1", true)]);
     api.patch("merge", &format!("{definitions}/shelves.db.example.com"), &definition).await.expect(200);
-    until("DELETED", "v2.db.example.com").await;
-    api.delete(&format!("{SERVICES}/v1.db.example.com")).await.expect(200);
-    until("DELETED", "v1.db.example.com").await;
-    until("ADDED", "v1.db.example.com").await;
+    wait_for("DELETED", "v2.db.example.com").await;
+    api.delete(&format!("{API_SERVICES}/v1.db.example.com")).await.expect(200);
+    wait_for("DELETED", "v1.db.example.com").await;
+    wait_for("ADDED", "v1.db.example.com").await;
     watching.abort();
 }
 
 #[tokio::test]
-async fn flow_schemas_say_whether_their_level_is_there() {
+async fn flow_schemas_report_dangling_priority_level() {
     const FLOW_CONTROL: &str = "/apis/flowcontrol.apiserver.k8s.io/v1";
     let api = Harness::start().await;
     let watcher = api.api.clone();
     let watching = tokio::spawn(async move { watcher.watch_servers().await });
     let mut watch =
         api.watch(&format!("{FLOW_CONTROL}/flowschemas?watch=true&fieldSelector=metadata.name=own")).await;
-    let mut until = async |status: &str| {
+    let mut wait_for = async |status: &str| {
         let found = async {
             loop {
                 let event = watch.next().await.expect("an event");
@@ -235,12 +246,12 @@ async fn flow_schemas_say_whether_their_level_is_there() {
     let schema =
         json!({"metadata": {"name": "own"}, "spec": {"priorityLevelConfiguration": {"name": "own"}}});
     api.post(&format!("{FLOW_CONTROL}/flowschemas"), &schema).await.expect(201);
-    until("True").await;
+    wait_for("True").await;
     let level = json!({"metadata": {"name": "own"}, "spec": {"type": "Exempt"}});
     api.post(&format!("{FLOW_CONTROL}/prioritylevelconfigurations"), &level).await.expect(201);
-    until("False").await;
+    wait_for("False").await;
     api.delete(&format!("{FLOW_CONTROL}/prioritylevelconfigurations/own")).await.expect(200);
-    until("True").await;
+    wait_for("True").await;
     let table =
         api.get_as(&format!("{FLOW_CONTROL}/flowschemas/probes"), crate::harness::TABLE).await.expect(200);
     assert_eq!(table["rows"][0]["cells"][5], "False");
@@ -248,9 +259,9 @@ async fn flow_schemas_say_whether_their_level_is_there() {
 }
 
 #[tokio::test]
-async fn groups_that_are_built_in_are_served_here() {
+async fn builtin_groups_have_local_api_services() {
     let api = Harness::start().await;
-    let table = api.get_as(SERVICES, crate::harness::TABLE).await.expect(200);
+    let table = api.get_as(API_SERVICES, crate::harness::TABLE).await.expect(200);
     let rows = table["rows"].as_array().expect("rows");
     let row = rows.iter().find(|row| row["cells"][0] == "v1.apps").expect("a row");
     assert_eq!((&row["cells"][1], &row["cells"][2]), (&json!("Local"), &json!("True")));
@@ -261,13 +272,13 @@ async fn groups_that_are_built_in_are_served_here() {
         "version": "v1beta1", "groupPriorityMinimum": 100, "versionPriority": 100, "insecureSkipTLSVerify": true,
         "service": {"namespace": "kube-system", "name": "metrics-server"}}});
     metrics["spec"]["versionPriority"] = 0.into();
-    let refusal = api.post(SERVICES, &metrics).await.refused(422);
+    let error = api.post(API_SERVICES, &metrics).await.expect_error(422);
     assert!(
-        refusal.contains("spec.versionPriority: Invalid value: 0: must be positive and less than 1000"),
-        "{refusal}"
+        error.contains("spec.versionPriority: Invalid value: 0: must be positive and less than 1000"),
+        "{error}"
     );
     metrics["spec"]["versionPriority"] = 100.into();
-    let reply = api.post(SERVICES, &metrics).await;
+    let reply = api.post(API_SERVICES, &metrics).await;
     assert!(reply.warnings[0].contains("stead serves metrics.k8s.io/v1beta1 itself"), "{:?}", reply.warnings);
     reply.expect(201);
 }

@@ -2,13 +2,13 @@
 
 use serde_json::{Value, json};
 
-use crate::harness::{CONFIG_MAPS, Harness, SETS, TABLE, config_map};
+use crate::harness::{CONFIG_MAPS, Harness, STATEFUL_SETS, TABLE, config_map};
 use crate::samples::sample;
 
 #[tokio::test]
-async fn a_table_carries_as_much_of_the_object_as_asked() {
+async fn table_honors_include_object() {
     let api = Harness::start().await;
-    let made = api.post(CONFIG_MAPS, &config_map("a")).await.expect(201);
+    let created = api.post(CONFIG_MAPS, &config_map("a")).await.expect(201);
     let row = |query: &'static str| {
         let api = &api;
         async move {
@@ -20,38 +20,42 @@ async fn a_table_carries_as_much_of_the_object_as_asked() {
     let metadata = row("").await;
     assert_eq!((&metadata["cells"][0], &metadata["cells"][1]), (&json!("a"), &json!(1)));
     assert_eq!(metadata["object"]["kind"], "PartialObjectMetadata");
-    assert_eq!(metadata["object"]["metadata"], made["metadata"]);
-    assert_eq!(row("?includeObject=Object").await["object"], made);
+    assert_eq!(metadata["object"]["metadata"], created["metadata"]);
+    assert_eq!(row("?includeObject=Object").await["object"], created);
     assert!(row("?includeObject=None").await["object"].is_null());
 }
 
 #[tokio::test]
-async fn a_scale_is_a_row_of_its_own() {
+async fn scale_has_its_own_table_columns() {
     let api = Harness::start().await;
-    let made = api.post(SETS, &sample(registry::by_word("sts").expect("a kind"))).await.expect(201);
-    let path = format!("{SETS}/sample/scale");
+    let created =
+        api.post(STATEFUL_SETS, &sample(registry::by_word("sts").expect("a kind"))).await.expect(201);
+    let path = format!("{STATEFUL_SETS}/sample/scale");
     let table = api.get_as(&path, TABLE).await.expect(200);
     let columns = table["columnDefinitions"].as_array().expect("columns");
     let names: Vec<&Value> = columns.iter().map(|column| &column["name"]).collect();
     assert_eq!(names, ["Name", "Desired", "Available", "Age"]);
     let row = &table["rows"][0];
     assert_eq!(row["cells"].as_array().expect("cells")[..3], [json!("sample"), json!(2), json!(0)]);
-    assert_eq!(row["object"]["metadata"]["uid"], made["metadata"]["uid"]);
+    assert_eq!(row["object"]["metadata"]["uid"], created["metadata"]["uid"]);
     let headers = [("content-type", "application/merge-patch+json"), ("accept", TABLE)];
     let scaled = api.call("PATCH", &path, &headers, r#"{"spec": {"replicas": 5}}"#).await.expect(200);
     assert_eq!(scaled["rows"][0]["cells"][1], 5);
 }
 
 #[tokio::test]
-async fn metadata_alone_can_be_listed() {
+async fn partial_object_metadata_is_served() {
     let api = Harness::start().await;
-    let made = api.post(CONFIG_MAPS, &config_map("a")).await.expect(201);
+    let created = api.post(CONFIG_MAPS, &config_map("a")).await.expect(201);
     let accept = "application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io";
     let list = api.get_as(CONFIG_MAPS, accept).await.expect(200);
     assert_eq!(list["kind"], "PartialObjectMetadataList");
-    assert_eq!(list["items"][0]["metadata"], made["metadata"]);
+    assert_eq!(list["items"][0]["metadata"], created["metadata"]);
     assert!(list["items"][0]["data"].is_null());
     let accept = "application/json;as=PartialObjectMetadata;v=v1;g=meta.k8s.io";
-    let one = api.get_as(&format!("{CONFIG_MAPS}/a"), accept).await.expect(200);
-    assert_eq!((&one["kind"], &one["metadata"]), (&json!("PartialObjectMetadata"), &made["metadata"]));
+    let single = api.get_as(&format!("{CONFIG_MAPS}/a"), accept).await.expect(200);
+    assert_eq!(
+        (&single["kind"], &single["metadata"]),
+        (&json!("PartialObjectMetadata"), &created["metadata"])
+    );
 }

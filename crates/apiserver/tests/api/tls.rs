@@ -86,11 +86,11 @@ impl Server {
         const ACCOUNTS: &str = "/api/v1/namespaces/default/serviceaccounts";
         // It may be there.
         self.harness.post(ACCOUNTS, &json!({"metadata": {"name": "robot"}})).await;
-        let made = self.harness.post(&format!("{ACCOUNTS}/robot/token"), &json!({})).await.expect(201);
-        made["status"]["token"].as_str().expect("a token").to_owned()
+        let created = self.harness.post(&format!("{ACCOUNTS}/robot/token"), &json!({})).await.expect(201);
+        created["status"]["token"].as_str().expect("a token").to_owned()
     }
 
-    async fn allow_everything_to_the_token(&self) {
+    async fn grant_admin_to_service_account(&self) {
         let binding = json!({"metadata": {"name": "b"}, "roleRef": {"kind": "ClusterRole", "name": "cluster-admin"},
             "subjects": [{"kind": "ServiceAccount", "name": "robot"}]});
         let path = "/apis/rbac.authorization.k8s.io/v1/namespaces/default/rolebindings";
@@ -138,8 +138,8 @@ impl Server {
     pub(crate) fn certificate(&self, name: &str, group: &str) -> (String, String) {
         let read =
             |file: &str| std::fs::read_to_string(self.dir.path().join(file)).expect("a file of the CA's");
-        let authority = KeyPair::from_pem(&read("ca.key")).expect("a key");
-        let issuer = Issuer::from_ca_cert_pem(&read("ca.crt"), authority).expect("a CA");
+        let ca_key = KeyPair::from_pem(&read("ca.key")).expect("a key");
+        let issuer = Issuer::from_ca_cert_pem(&read("ca.crt"), ca_key).expect("a CA");
         let mut params = CertificateParams::new(Vec::new()).expect("no names");
         params.distinguished_name = DistinguishedName::new();
         params.distinguished_name.push(DnType::CommonName, name);
@@ -163,7 +163,7 @@ fn drop_certificate(kubeconfig: &mut Kubeconfig) {
 }
 
 #[tokio::test]
-async fn the_kubeconfig_lets_the_admin_in() {
+async fn admin_kubeconfig_authenticates() {
     let server = Server::start().await;
     let client = server.client(|_| {}).await;
     let namespaces: Api<Namespace> = Api::all(client.clone());
@@ -175,7 +175,7 @@ async fn the_kubeconfig_lets_the_admin_in() {
 }
 
 #[tokio::test]
-async fn nobody_without_a_certificate_sees_more_than_health() {
+async fn anonymous_user_reaches_only_health_and_version() {
     let server = Server::start().await;
     let client = server.client(drop_certificate).await;
     let request = |path: &str| http::Request::get(path).body(Vec::new()).expect("a request");
@@ -194,29 +194,29 @@ async fn nobody_without_a_certificate_sees_more_than_health() {
 }
 
 #[tokio::test]
-async fn a_certificate_of_another_ca_counts_for_nothing() {
+async fn certificate_from_other_ca_is_rejected() {
     let server = Server::start().await;
     let other = Server::start().await;
-    let stranger = Kubeconfig::from_yaml(&other.kubeconfig).expect("a kubeconfig").auth_infos;
+    let untrusted = Kubeconfig::from_yaml(&other.kubeconfig).expect("a kubeconfig").auth_infos;
     let list = async |token: Option<String>| {
-        let mut stranger = stranger.clone();
-        stranger[0].auth_info.as_mut().expect("a user").token = token.map(Into::into);
-        let client = server.client(|kubeconfig| kubeconfig.auth_infos = stranger).await;
+        let mut untrusted = untrusted.clone();
+        untrusted[0].auth_info.as_mut().expect("a user").token = token.map(Into::into);
+        let client = server.client(|kubeconfig| kubeconfig.auth_infos = untrusted).await;
         let error = Api::<Namespace>::all(client).list(&ListParams::default()).await.expect_err("refused");
         let kube::Error::Api(status) = error else { panic!("{error}") };
         status
     };
     assert_eq!(list(None).await.code, 401);
     // Whoever has a token besides is its account.
-    let refused = list(Some(server.token().await)).await;
-    assert!(refused.message.contains("system:serviceaccount:default:robot"), "{}", refused.message);
+    let rejection = list(Some(server.token().await)).await;
+    assert!(rejection.message.contains("system:serviceaccount:default:robot"), "{}", rejection.message);
     server.stop().await;
     other.stop().await;
 }
 
 /// What browsers can do: no header of their own, and an answer that names one of their protocols.
 #[tokio::test]
-async fn a_browser_reads_with_a_token_among_its_protocols() {
+async fn websocket_subprotocol_token_authenticates() {
     const PROTOCOL: &str = "base64.binary.k8s.io";
     let server = Server::start().await;
     let token = base64::Engine::encode(&base64::prelude::BASE64_URL_SAFE_NO_PAD, server.token().await);
@@ -229,17 +229,17 @@ async fn a_browser_reads_with_a_token_among_its_protocols() {
         tokio_tungstenite::client_async(request, stream).await
     };
     let watch = "/api/v1/namespaces/default/configmaps?watch=true";
-    let refused = |answer: Result<_, tungstenite::Error>| match answer {
-        Err(tungstenite::Error::Http(answer)) => answer.status().as_u16(),
+    let rejection = |response: Result<_, tungstenite::Error>| match response {
+        Err(tungstenite::Error::Http(response)) => response.status().as_u16(),
         Err(error) => panic!("{error}"),
         Ok(_) => panic!("let in"),
     };
-    assert_eq!(refused(open(watch, PROTOCOL.to_owned()).await.map(drop)), 403, "nobody");
-    assert_eq!(refused(open(watch, token.clone()).await.map(drop)), 401, "nothing to speak");
-    assert_eq!(refused(open(watch, format!("{token}, {PROTOCOL}")).await.map(drop)), 403, "no rights");
-    server.allow_everything_to_the_token().await;
-    let (mut events, answer) = open(watch, format!("{token}, {PROTOCOL}")).await.expect("a WebSocket");
-    assert_eq!(answer.headers()["sec-websocket-protocol"], PROTOCOL);
+    assert_eq!(rejection(open(watch, PROTOCOL.to_owned()).await.map(drop)), 403, "nobody");
+    assert_eq!(rejection(open(watch, token.clone()).await.map(drop)), 401, "nothing to speak");
+    assert_eq!(rejection(open(watch, format!("{token}, {PROTOCOL}")).await.map(drop)), 403, "no rights");
+    server.grant_admin_to_service_account().await;
+    let (mut events, response) = open(watch, format!("{token}, {PROTOCOL}")).await.expect("a WebSocket");
+    assert_eq!(response.headers()["sec-websocket-protocol"], PROTOCOL);
     server.harness.post("/api/v1/namespaces/default/configmaps", &config_map("a")).await.expect(201);
     let event = events.next().await.expect("an event").expect("a message").into_text().expect("text");
     assert!(event.starts_with(r#"{"type":"ADDED""#), "{event}");
@@ -247,19 +247,19 @@ async fn a_browser_reads_with_a_token_among_its_protocols() {
 
     server.harness.post(PODS, &json!({"metadata": {"name": "p"}, "spec": {"nodeName": "n", "containers": [{"name": "c", "image": "i"}]}})).await.expect(201);
     let log = format!("{PODS}/p/log");
-    let (mut pieces, answer) = open(&log, format!("{token}, {PROTOCOL}")).await.expect("a WebSocket");
-    assert_eq!(answer.headers()["sec-websocket-protocol"], PROTOCOL);
-    let mut said = Vec::new();
-    while let Some(Ok(tungstenite::Message::Text(piece))) = pieces.next().await {
-        said.extend(base64::Engine::decode(&base64::prelude::BASE64_STANDARD, &*piece).expect("base64"));
+    let (mut chunks, response) = open(&log, format!("{token}, {PROTOCOL}")).await.expect("a WebSocket");
+    assert_eq!(response.headers()["sec-websocket-protocol"], PROTOCOL);
+    let mut received = Vec::new();
+    while let Some(Ok(tungstenite::Message::Text(chunk))) = chunks.next().await {
+        received.extend(base64::Engine::decode(&base64::prelude::BASE64_STANDARD, &*chunk).expect("base64"));
     }
-    assert_eq!(String::from_utf8(said).expect("text"), "p/c tail=None\n");
-    drop(pieces);
+    assert_eq!(String::from_utf8(received).expect("text"), "p/c tail=None\n");
+    drop(chunks);
     server.stop().await;
 }
 
 #[tokio::test]
-async fn a_server_that_stops_ends_its_watches_first() {
+async fn shutdown_ends_watches() {
     let server = Server::start().await;
     let maps: Api<ConfigMap> = Api::default_namespaced(server.client(|_| {}).await);
     let mut watch = maps.watch(&WatchParams::default(), "0").await.expect("watching").boxed();
@@ -283,7 +283,7 @@ async fn stopping_server_answers_the_first_request_of_an_accepted_connection() {
 }
 
 #[tokio::test]
-async fn either_version_of_tls_that_is_still_good_is_spoken() {
+async fn tls_1_2_and_1_3_are_supported() {
     let server = Server::start().await;
     for (version, name) in [
         (&rustls::version::TLS12, ProtocolVersion::TLSv1_2),
@@ -294,9 +294,12 @@ async fn either_version_of_tls_that_is_still_good_is_spoken() {
         // The certificate counts in both: only a master sees the nodes.
         let request = b"GET /api/v1/nodes HTTP/1.1\r\nhost: stead\r\nconnection: close\r\n\r\n";
         stream.write_all(request).await.expect("sent");
-        let mut said = String::new();
-        stream.read_to_string(&mut said).await.expect("an answer, and an orderly end");
-        assert!(said.starts_with("HTTP/1.1 200 OK") && said.contains("NodeList"), "{name:?}: {said}");
+        let mut received = String::new();
+        stream.read_to_string(&mut received).await.expect("an answer, and an orderly end");
+        assert!(
+            received.starts_with("HTTP/1.1 200 OK") && received.contains("NodeList"),
+            "{name:?}: {received}"
+        );
     }
     server.stop().await;
 }
@@ -304,26 +307,26 @@ async fn either_version_of_tls_that_is_still_good_is_spoken() {
 /// The first words of a client that knows TLS up to this version, and all that the server needs to go on.
 fn client_hello(version: [u8; 2]) -> Vec<u8> {
     // ECDHE_ECDSA with AES_128_GCM and AES_128_CBC; no compression.
-    let choices = [0, 4, 0xc0, 0x2b, 0xc0, 0x09, 1, 0];
+    let cipher_suites = [0, 4, 0xc0, 0x2b, 0xc0, 0x09, 1, 0];
     let extensions = [
         [0, 10, 0, 4, 0, 2, 0, 23], // The group secp256r1,
         [0, 13, 0, 4, 0, 2, 4, 3],  // and signatures by it, with SHA-256.
     ]
     .concat();
     let length = |bytes: &[u8]| u16::try_from(bytes.len()).expect("a short text").to_be_bytes();
-    let body = [&version[..], &[7; 32], &[0], &choices, &length(&extensions), &extensions].concat();
+    let body = [&version[..], &[7; 32], &[0], &cipher_suites, &length(&extensions), &extensions].concat();
     let message = [&[1, 0], &length(&body)[..], &body].concat();
     [&[22, 3, 1], &length(&message)[..], &message].concat()
 }
 
 #[tokio::test]
-async fn versions_of_tls_that_are_no_longer_good_are_refused_by_name() {
+async fn obsolete_tls_versions_get_protocol_version_alert() {
     const ALERT: u8 = 21;
     const HANDSHAKE: u8 = 22;
     const FATAL: u8 = 2;
     const PROTOCOL_VERSION: u8 = 70;
     let server = Server::start().await;
-    let hear = async |version| {
+    let first_record = async |version| {
         let mut stream = TcpStream::connect(server.address).await.expect("connected");
         stream.write_all(&client_hello(version)).await.expect("sent");
         let mut record = [0; 7];
@@ -331,10 +334,10 @@ async fn versions_of_tls_that_are_no_longer_good_are_refused_by_name() {
         record
     };
     for (name, version) in [("SSL 3.0", [3, 0]), ("TLS 1.0", [3, 1]), ("TLS 1.1", [3, 2])] {
-        let [kind, _, _, _, _, level, reason] = hear(version).await;
+        let [kind, _, _, _, _, level, reason] = first_record(version).await;
         assert_eq!([kind, level, reason], [ALERT, FATAL, PROTOCOL_VERSION], "{name}");
     }
     // The same words with a better version lead on.
-    assert_eq!(hear([3, 3]).await[0], HANDSHAKE);
+    assert_eq!(first_record([3, 3]).await[0], HANDSHAKE);
     server.stop().await;
 }

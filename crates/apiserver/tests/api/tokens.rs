@@ -19,19 +19,19 @@ async fn with_account() -> Harness {
 }
 
 async fn token(api: &Harness, spec: Value) -> String {
-    let made = api.post(TOKEN, &json!({"spec": spec})).await.expect(201);
-    made["status"]["token"].as_str().expect("a token").to_owned()
+    let created = api.post(TOKEN, &json!({"spec": spec})).await.expect(201);
+    created["status"]["token"].as_str().expect("a token").to_owned()
 }
 
 /// What a stranger with this token is answered.
-async fn asked_with(api: &Harness, token: &str, path: &str) -> (u16, String) {
+async fn get_with_token(api: &Harness, token: &str, path: &str) -> (u16, String) {
     let bearer = format!("Bearer {token}");
     let headers = [("authorization", bearer.as_str())];
     let reply = api.call_as("system:anonymous", &["system:unauthenticated"], "GET", path, &headers, "").await;
     (reply.code, reply.body["message"].as_str().unwrap_or_default().to_owned())
 }
 
-async fn reviewed(api: &Harness, spec: Value) -> Value {
+async fn review_token(api: &Harness, spec: Value) -> Value {
     api.post(REVIEWS, &json!({"spec": spec})).await.expect(201)["status"].clone()
 }
 
@@ -52,10 +52,10 @@ async fn robot_pod(api: &Harness) -> Value {
 }
 
 #[tokio::test]
-async fn a_token_is_its_account_and_may_what_its_account_may() {
+async fn token_has_permissions_of_its_service_account() {
     let api = with_account().await;
     let token = token(&api, json!({})).await;
-    let (code, message) = asked_with(&api, &token, CONFIG_MAPS).await;
+    let (code, message) = get_with_token(&api, &token, CONFIG_MAPS).await;
     assert_eq!(code, 403);
     assert!(message.contains("User \"system:serviceaccount:default:robot\" cannot list"), "{message}");
     let binding = json!({"metadata": {"name": "b"}, "roleRef": {"kind": "ClusterRole", "name": "cluster-admin"},
@@ -63,58 +63,55 @@ async fn a_token_is_its_account_and_may_what_its_account_may() {
     api.post("/apis/rbac.authorization.k8s.io/v1/namespaces/default/rolebindings", &binding)
         .await
         .expect(201);
-    assert_eq!(asked_with(&api, &token, CONFIG_MAPS).await.0, 200);
-    assert_eq!(asked_with(&api, &token, "/api/v1/configmaps").await.0, 403);
+    assert_eq!(get_with_token(&api, &token, CONFIG_MAPS).await.0, 200);
+    assert_eq!(get_with_token(&api, &token, "/api/v1/configmaps").await.0, 403);
     // Every account may read by which keys tokens are known.
-    assert_eq!(asked_with(&api, &token, "/openid/v1/jwks").await.0, 200);
-    assert_eq!(asked_with(&api, &token, "/.well-known/openid-configuration").await.0, 200);
+    assert_eq!(get_with_token(&api, &token, "/openid/v1/jwks").await.0, 200);
+    assert_eq!(get_with_token(&api, &token, "/.well-known/openid-configuration").await.0, 200);
 }
 
 #[tokio::test]
-async fn a_secret_holds_a_token_that_is_good_until_the_secret_goes() {
+async fn legacy_token_is_valid_until_secret_is_deleted() {
     const SECRETS: &str = "/api/v1/namespaces/default/secrets";
     let api = Harness::start().await;
-    api.api.publish_authority("CERTIFICATE").await.expect("it is stored");
+    api.api.publish_ca("CERTIFICATE").await.expect("it is stored");
     let secret = json!({"metadata": {"name": "s", "annotations": {"kubernetes.io/service-account.name": "robot"}},
         "type": "kubernetes.io/service-account-token"});
-    let refused = api.post(SECRETS, &secret).await.refused(403);
-    assert!(
-        refused.contains("serviceaccount \"robot\", which does not exist: create that first"),
-        "{refused}"
-    );
+    let error = api.post(SECRETS, &secret).await.expect_error(403);
+    assert!(error.contains("serviceaccount \"robot\", which does not exist: create that first"), "{error}");
     let account = api.post(ACCOUNTS, &json!({"metadata": {"name": "robot"}})).await.expect(201);
-    let made = api.post(SECRETS, &secret).await.expect(201);
+    let created = api.post(SECRETS, &secret).await.expect(201);
     assert_eq!(
-        made["metadata"]["annotations"]["kubernetes.io/service-account.uid"],
+        created["metadata"]["annotations"]["kubernetes.io/service-account.uid"],
         account["metadata"]["uid"]
     );
-    assert_eq!(made["metadata"]["ownerReferences"][0]["uid"], account["metadata"]["uid"]);
-    let held = |key: &str| {
-        let text = made["data"][key].as_str().expect("a key of the Secret");
+    assert_eq!(created["metadata"]["ownerReferences"][0]["uid"], account["metadata"]["uid"]);
+    let secret_data = |key: &str| {
+        let text = created["data"][key].as_str().expect("a key of the Secret");
         String::from_utf8(BASE64_STANDARD.decode(text).expect("base64")).expect("text")
     };
-    assert_eq!((&*held("namespace"), &*held("ca.crt")), ("default", "CERTIFICATE"));
-    let (code, message) = asked_with(&api, &held("token"), CONFIG_MAPS).await;
+    assert_eq!((&*secret_data("namespace"), &*secret_data("ca.crt")), ("default", "CERTIFICATE"));
+    let (code, message) = get_with_token(&api, &secret_data("token"), CONFIG_MAPS).await;
     assert_eq!(code, 403);
     assert!(message.contains("User \"system:serviceaccount:default:robot\" cannot list"), "{message}");
     api.delete(&format!("{SECRETS}/s")).await.expect(200);
-    assert_eq!(asked_with(&api, &held("token"), CONFIG_MAPS).await.0, 401);
+    assert_eq!(get_with_token(&api, &secret_data("token"), CONFIG_MAPS).await.0, 401);
 }
 
 #[tokio::test]
-async fn a_token_that_its_secret_holds_no_longer_is_no_good() {
+async fn legacy_token_must_match_its_secret() {
     const SECRET: &str = "/api/v1/namespaces/default/secrets/s";
     const MERGE: &str = "merge";
     let api = with_account().await;
     let secret = json!({"metadata": {"name": "s", "annotations": {"kubernetes.io/service-account.name": "robot"}},
         "type": "kubernetes.io/service-account-token"});
-    let made = api.post("/api/v1/namespaces/default/secrets", &secret).await.expect(201);
-    let held = made["data"]["token"].clone();
-    let token = BASE64_STANDARD.decode(held.as_str().expect("a token")).expect("base64");
+    let created = api.post("/api/v1/namespaces/default/secrets", &secret).await.expect(201);
+    let secret_data = created["data"]["token"].clone();
+    let token = BASE64_STANDARD.decode(secret_data.as_str().expect("a token")).expect("base64");
     let token = String::from_utf8(token).expect("text");
     let code_after = async |patch: Value| {
         api.patch(MERGE, SECRET, &patch).await.expect(200);
-        asked_with(&api, &token, CONFIG_MAPS).await.0
+        get_with_token(&api, &token, CONFIG_MAPS).await.0
     };
     let invalid = "kubernetes.io/legacy-token-invalid-since";
     assert_eq!(code_after(json!({"metadata": {"labels": {invalid: "2026-01-01"}}})).await, 401);
@@ -124,13 +121,13 @@ async fn a_token_that_its_secret_holds_no_longer_is_no_good() {
         "robot may do nothing"
     );
     assert_eq!(code_after(json!({"data": {"token": "b3RoZXI="}})).await, 401);
-    let account = |name: &str| json!({"metadata": {"annotations": {"kubernetes.io/service-account.name": name}}, "data": {"token": held}});
+    let account = |name: &str| json!({"metadata": {"annotations": {"kubernetes.io/service-account.name": name}}, "data": {"token": secret_data}});
     assert_eq!(code_after(account("other")).await, 401);
     assert_eq!(code_after(account("robot")).await, 403);
 }
 
 #[tokio::test]
-async fn a_token_says_what_upstreams_say() {
+async fn token_claims_match_upstream() {
     let api = with_account().await;
     let pod = robot_pod(&api).await;
     let token = token(&api, bound_to("p")).await;
@@ -141,7 +138,7 @@ async fn a_token_says_what_upstreams_say() {
     assert_eq!(claims["exp"].as_i64().expect("exp") - claims["iat"].as_i64().expect("iat"), 3600);
     assert_eq!(claims["kubernetes.io"]["pod"], json!({"name": "p", "uid": pod["metadata"]["uid"]}));
     assert_eq!(claims["kubernetes.io"]["node"], json!({"name": "n1"}));
-    let status = reviewed(&api, json!({"token": token})).await;
+    let status = review_token(&api, json!({"token": token})).await;
     assert_eq!(status["authenticated"], true, "{status}");
     assert_eq!(status["audiences"], json!([API]));
     let extra = &status["user"]["extra"];
@@ -152,7 +149,7 @@ async fn a_token_says_what_upstreams_say() {
 }
 
 #[tokio::test]
-async fn a_pods_token_that_is_not_read_again_is_forgiven_for_a_year() {
+async fn projected_token_expiration_is_extended_to_one_year() {
     let api = with_account().await;
     robot_pod(&api).await;
     let mut spec = bound_to("p");
@@ -166,45 +163,45 @@ async fn a_pods_token_that_is_not_read_again_is_forgiven_for_a_year() {
 }
 
 #[tokio::test]
-async fn a_token_for_others_is_not_for_this_api() {
+async fn token_for_other_audience_is_rejected() {
     let api = with_account().await;
     let token = token(&api, json!({"audiences": ["vault"]})).await;
-    assert_eq!(asked_with(&api, &token, CONFIG_MAPS).await, (401, "Unauthorized".to_owned()));
-    let status = reviewed(&api, json!({"token": token, "audiences": ["vault", "other"]})).await;
+    assert_eq!(get_with_token(&api, &token, CONFIG_MAPS).await, (401, "Unauthorized".to_owned()));
+    let status = review_token(&api, json!({"token": token, "audiences": ["vault", "other"]})).await;
     assert_eq!((&status["authenticated"], &status["audiences"]), (&json!(true), &json!(["vault"])));
-    let status = reviewed(&api, json!({"token": token})).await;
+    let status = review_token(&api, json!({"token": token})).await;
     assert!(status["authenticated"].is_null() && status["error"].is_string(), "{status}");
 }
 
 #[tokio::test]
-async fn a_token_ends_with_what_it_is_bound_to() {
+async fn deleting_bound_object_invalidates_token() {
     let api = with_account().await;
     robot_pod(&api).await;
-    let (of_pod, of_account) = (token(&api, bound_to("p")).await, token(&api, json!({})).await);
-    assert_eq!(asked_with(&api, &of_pod, CONFIG_MAPS).await.0, 403);
+    let (pod_token, account_token) = (token(&api, bound_to("p")).await, token(&api, json!({})).await);
+    assert_eq!(get_with_token(&api, &pod_token, CONFIG_MAPS).await.0, 403);
     api.send("DELETE", &format!("{PODS}/p"), &json!({"gracePeriodSeconds": 0})).await.expect(200);
-    assert_eq!(asked_with(&api, &of_pod, CONFIG_MAPS).await.0, 401);
-    let status = reviewed(&api, json!({"token": of_pod})).await;
+    assert_eq!(get_with_token(&api, &pod_token, CONFIG_MAPS).await.0, 401);
+    let status = review_token(&api, json!({"token": pod_token})).await;
     assert_eq!(status["error"], "service account token has been invalidated");
     // One of the same name is another.
     robot_pod(&api).await;
-    assert_eq!(asked_with(&api, &of_pod, CONFIG_MAPS).await.0, 401);
-    assert_eq!(asked_with(&api, &of_account, CONFIG_MAPS).await.0, 403);
+    assert_eq!(get_with_token(&api, &pod_token, CONFIG_MAPS).await.0, 401);
+    assert_eq!(get_with_token(&api, &account_token, CONFIG_MAPS).await.0, 403);
     api.delete(&format!("{ACCOUNTS}/robot")).await.expect(200);
-    assert_eq!(asked_with(&api, &of_account, CONFIG_MAPS).await.0, 401);
+    assert_eq!(get_with_token(&api, &account_token, CONFIG_MAPS).await.0, 401);
     api.post(ACCOUNTS, &json!({"metadata": {"name": "robot"}})).await.expect(201);
-    assert_eq!(asked_with(&api, &of_account, CONFIG_MAPS).await.0, 401);
+    assert_eq!(get_with_token(&api, &account_token, CONFIG_MAPS).await.0, 401);
 }
 
 #[tokio::test]
-async fn what_is_no_token_is_unauthorized_everywhere() {
+async fn invalid_token_is_unauthorized_on_all_paths() {
     let api = with_account().await;
     let good = token(&api, json!({})).await;
     let other = with_account().await;
     let foreign = token(&other, json!({})).await;
     for bad in ["x", "a.b.c", &good[..good.len() - 4], &foreign] {
         for path in [CONFIG_MAPS, "/healthz", "/version"] {
-            assert_eq!(asked_with(&api, bad, path).await.0, 401, "{bad} {path}");
+            assert_eq!(get_with_token(&api, bad, path).await.0, 401, "{bad} {path}");
         }
     }
     let other_scheme = [("authorization", "Basic YTpi")];
@@ -214,11 +211,11 @@ async fn what_is_no_token_is_unauthorized_everywhere() {
 }
 
 #[tokio::test]
-async fn a_request_for_a_token_is_refused_with_the_place() {
+async fn invalid_token_request_is_rejected_with_cause() {
     let api = with_account().await;
     api.post(PODS, &pod("other")).await.expect(201);
     let check = async |body: Value, code: u16, expect: &str| {
-        let message = api.post(TOKEN, &body).await.refused(code);
+        let message = api.post(TOKEN, &body).await.expect_error(code);
         assert!(message.contains(expect), "{message}");
     };
     let spec = |spec: Value| json!({"spec": spec});
@@ -263,18 +260,21 @@ async fn a_request_for_a_token_is_refused_with_the_place() {
         "the UID in the bound object reference (another) does not match the UID in record",
     )
     .await;
-    let none = "/api/v1/namespaces/default/serviceaccounts/gone/token";
-    assert_eq!(api.post(none, &json!({"spec": {}})).await.refused(404), "serviceaccounts \"gone\" not found");
+    let missing_path = "/api/v1/namespaces/default/serviceaccounts/gone/token";
     assert_eq!(
-        api.post(REVIEWS, &json!({"spec": {}})).await.refused(400),
+        api.post(missing_path, &json!({"spec": {}})).await.expect_error(404),
+        "serviceaccounts \"gone\" not found"
+    );
+    assert_eq!(
+        api.post(REVIEWS, &json!({"spec": {}})).await.expect_error(400),
         "token is required for TokenReview in authentication"
     );
 }
 
 #[tokio::test]
-async fn a_token_for_another_account_of_the_name_is_refused() {
+async fn token_request_with_stale_uid_is_rejected() {
     let api = with_account().await;
     let path = "/api/v1/namespaces/default/serviceaccounts/robot/token";
-    let refusal = api.post(path, &json!({"metadata": {"uid": "former"}, "spec": {}})).await.refused(409);
-    assert!(refusal.contains("the UID in the token request (former) does not match"), "{refusal}");
+    let error = api.post(path, &json!({"metadata": {"uid": "former"}, "spec": {}})).await.expect_error(409);
+    assert!(error.contains("the UID in the token request (former) does not match"), "{error}");
 }

@@ -23,14 +23,14 @@ async fn an_event_is_one_object_in_both_groups() {
     assert_eq!((&newest["kind"], &newest["apiVersion"]), (&json!("EventList"), &json!("events.k8s.io/v1")));
     let version = newest["metadata"]["resourceVersion"].as_str().expect("a version");
     let mut watch = api.watch(&format!("{EVENTS}?watch=true&resourceVersion={version}")).await;
-    let would = api.post(&format!("{EVENTS}?dryRun=All"), &event()).await.expect(201);
-    assert!(would["metadata"]["resourceVersion"].is_null(), "{would}");
-    let made = api.post(EVENTS, &event()).await.expect(201);
-    assert_eq!((&made["apiVersion"], &made["note"]), (&json!("events.k8s.io/v1"), &json!("It ran.")));
+    let dry_run = api.post(&format!("{EVENTS}?dryRun=All"), &event()).await.expect(201);
+    assert!(dry_run["metadata"]["resourceVersion"].is_null(), "{dry_run}");
+    let created = api.post(EVENTS, &event()).await.expect(201);
+    assert_eq!((&created["apiVersion"], &created["note"]), (&json!("events.k8s.io/v1"), &json!("It ran.")));
     let core = api.get(&format!("{CORE_EVENTS}/e")).await.expect(200);
     assert_eq!((&core["apiVersion"], &core["message"]), (&json!("v1"), &json!("It ran.")));
     assert_eq!(core["involvedObject"]["name"], "web-0");
-    assert!(core["note"].is_null() && made["message"].is_null());
+    assert!(core["note"].is_null() && created["message"].is_null());
 
     let series = json!({"series": {"count": 2, "lastObservedTime": "2026-01-01T00:01:00.000000Z"}});
     let patched = api.patch("strategic-merge", &format!("{EVENTS}/e"), &series).await;
@@ -40,41 +40,45 @@ async fn an_event_is_one_object_in_both_groups() {
     for path in [selected(EVENTS, "regarding.name"), selected(CORE_EVENTS, "involvedObject.name")] {
         assert_eq!(api.get(&path).await.expect(200)["items"].as_array().map(Vec::len), Some(1), "{path}");
     }
-    let refused = api.get(&selected(EVENTS, "involvedObject.name")).await.refused(400);
-    assert_eq!(refused, "field label not supported: involvedObject.name");
+    let error = api.get(&selected(EVENTS, "involvedObject.name")).await.expect_error(400);
+    assert_eq!(error, "field label not supported: involvedObject.name");
     api.delete(&format!("{EVENTS}/e")).await.expect(200);
-    for word in ["ADDED", "MODIFIED", "DELETED"] {
+    for event_type in ["ADDED", "MODIFIED", "DELETED"] {
         let event = watch.next().await.expect("an event");
         assert_eq!(
             (&event["type"], &event["object"]["apiVersion"]),
-            (&json!(word), &json!("events.k8s.io/v1"))
+            (&json!(event_type), &json!("events.k8s.io/v1"))
         );
         assert!(event["object"]["note"].is_string(), "{event}");
     }
     let wrong =
         api.post(EVENTS, &json!({"apiVersion": "v1", "kind": "Event", "metadata": {"name": "f"}})).await;
-    assert!(wrong.refused(400).contains("does not match the expected API version (events.k8s.io/v1)"));
-    let mut silent = event();
-    silent["action"] = Value::Null;
-    let refused = api.post(EVENTS, &silent).await.refused(422);
-    assert_eq!(api.put(&format!("{EVENTS}/e"), &silent).await.refused(422), refused, "a put makes it, too");
+    assert!(wrong.expect_error(400).contains("does not match the expected API version (events.k8s.io/v1)"));
+    let mut without_action = event();
+    without_action["action"] = Value::Null;
+    let error = api.post(EVENTS, &without_action).await.expect_error(422);
+    assert_eq!(
+        api.put(&format!("{EVENTS}/e"), &without_action).await.expect_error(422),
+        error,
+        "a put makes it, too"
+    );
 }
 
 #[tokio::test]
-async fn an_autoscaler_of_the_first_version_is_one_of_the_second() {
+async fn hpa_converts_between_v1_and_v2() {
     let api = Harness::start().await;
     let autoscaler = json!({"apiVersion": "autoscaling/v1", "kind": "HorizontalPodAutoscaler",
         "metadata": {"name": "web"}, "spec": {"maxReplicas": 5, "targetCPUUtilizationPercentage": 60,
         "scaleTargetRef": {"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"}}});
-    let made = api.post(V1, &autoscaler).await.expect(201);
+    let created = api.post(V1, &autoscaler).await.expect(201);
     assert_eq!(
-        (&made["spec"]["minReplicas"], &made["spec"]["targetCPUUtilizationPercentage"]),
+        (&created["spec"]["minReplicas"], &created["spec"]["targetCPUUtilizationPercentage"]),
         (&json!(1), &json!(60))
     );
-    let second = api.get(&format!("{V2}/web")).await.expect(200);
+    let as_v2 = api.get(&format!("{V2}/web")).await.expect(200);
     let target = json!({"type": "Utilization", "averageUtilization": 60});
     assert_eq!(
-        second["spec"]["metrics"],
+        as_v2["spec"]["metrics"],
         json!([{"type": "Resource", "resource": {"name": "cpu", "target": target}}])
     );
 
@@ -99,7 +103,7 @@ async fn an_autoscaler_of_the_first_version_is_one_of_the_second() {
 
 /// What v1 has no words for is kept in annotations, in the words of v2.
 #[tokio::test]
-async fn metrics_that_the_first_version_lacks_stand_in_annotations() {
+async fn v2_only_metrics_round_trip_through_v1_annotations() {
     let api = Harness::start().await;
     let memory = json!({"type": "Resource", "resource": {"name": "memory",
         "target": {"type": "AverageValue", "averageValue": "1Gi"}}});
@@ -107,13 +111,13 @@ async fn metrics_that_the_first_version_lacks_stand_in_annotations() {
         "metadata": {"name": "web"}, "spec": {"maxReplicas": 5, "metrics": [memory],
         "scaleTargetRef": {"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"}}});
     api.post(V2, &autoscaler).await.expect(201);
-    let first = api.get(&format!("{V1}/web")).await.expect(200);
-    let annotation = &first["metadata"]["annotations"]["autoscaling.alpha.kubernetes.io/metrics"];
+    let as_v1 = api.get(&format!("{V1}/web")).await.expect(200);
+    let annotation = &as_v1["metadata"]["annotations"]["autoscaling.alpha.kubernetes.io/metrics"];
     assert_eq!(*annotation, json!([memory]).to_string());
-    api.put(&format!("{V1}/web"), &first).await.expect(200);
-    let second = api.get(&format!("{V2}/web")).await.expect(200);
+    api.put(&format!("{V1}/web"), &as_v1).await.expect(200);
+    let as_v2 = api.get(&format!("{V2}/web")).await.expect(200);
     assert_eq!(
-        (&second["spec"]["metrics"], &second["metadata"]["annotations"]),
+        (&as_v2["spec"]["metrics"], &as_v2["metadata"]["annotations"]),
         (&json!([memory]), &Value::Null)
     );
 }

@@ -4,10 +4,10 @@ use serde_json::json;
 
 use crate::contract;
 use crate::harness::{CONFIG_MAPS, Harness, PODS, TABLE, config_map, pod};
-use crate::lists::forget_history;
+use crate::lists::compact_history;
 
 #[tokio::test]
-async fn a_watch_without_a_version_begins_with_what_is_there() {
+async fn watch_without_resource_version_sends_initial_state() {
     let api = Harness::start().await;
     api.post(CONFIG_MAPS, &config_map("a")).await.expect(201);
     for start in ["=true", "=1&resourceVersion=0", ""] {
@@ -22,39 +22,39 @@ async fn a_watch_without_a_version_begins_with_what_is_there() {
 }
 
 #[tokio::test]
-async fn a_watch_from_a_version_tells_everything_since() {
+async fn watch_from_resource_version_replays_later_events() {
     let api = Harness::start().await;
-    let made = api.post(CONFIG_MAPS, &config_map("a")).await.expect(201);
+    let created = api.post(CONFIG_MAPS, &config_map("a")).await.expect(201);
     let patched =
         api.patch("merge", &format!("{CONFIG_MAPS}/a"), &json!({"data": {"b": "2"}})).await.expect(200);
     api.delete(&format!("{CONFIG_MAPS}/a")).await.expect(200);
-    let version = made["metadata"]["resourceVersion"].as_str().expect("a version");
+    let version = created["metadata"]["resourceVersion"].as_str().expect("a version");
     let mut watch = api.watch(&format!("{CONFIG_MAPS}?watch=1&resourceVersion={version}")).await;
     let event = watch.next().await.expect("an event");
     assert_eq!((&event["type"], &event["object"]), (&json!("MODIFIED"), &patched));
-    let gone = watch.next().await.expect("an event");
-    assert_eq!(gone["type"], "DELETED");
-    assert_ne!(gone["object"]["metadata"]["resourceVersion"], patched["metadata"]["resourceVersion"]);
-    assert_eq!(gone["object"]["data"], patched["data"]);
+    let deleted = watch.next().await.expect("an event");
+    assert_eq!(deleted["type"], "DELETED");
+    assert_ne!(deleted["object"]["metadata"]["resourceVersion"], patched["metadata"]["resourceVersion"]);
+    assert_eq!(deleted["object"]["data"], patched["data"]);
 }
 
 #[tokio::test]
-async fn an_object_that_leaves_the_selection_is_gone() {
+async fn object_that_stops_matching_yields_deleted_event() {
     let api = Harness::start().await;
     let mut watch = api.watch(&format!("{CONFIG_MAPS}?watch=true&labelSelector=in%3Dyes")).await;
     api.post(CONFIG_MAPS, &config_map("a")).await.expect(201);
-    let one = format!("{CONFIG_MAPS}/a");
+    let object_path = format!("{CONFIG_MAPS}/a");
     for label in ["yes", "no", "yes"] {
-        api.patch("merge", &one, &json!({"metadata": {"labels": {"in": label}}})).await.expect(200);
+        api.patch("merge", &object_path, &json!({"metadata": {"labels": {"in": label}}})).await.expect(200);
     }
-    api.patch("merge", &one, &json!({"data": {"x": "y"}})).await.expect(200);
+    api.patch("merge", &object_path, &json!({"data": {"x": "y"}})).await.expect(200);
     for expect in ["ADDED a", "DELETED a", "ADDED a", "MODIFIED a"] {
         assert_eq!(watch.next_short().await, expect);
     }
 }
 
 #[tokio::test]
-async fn a_watch_for_one_name_does_not_tell_of_longer_ones() {
+async fn watch_by_name_ignores_names_with_same_prefix() {
     let api = Harness::start().await;
     let mut watch = api.watch(&format!("{PODS}?watch=true&fieldSelector=metadata.name%3Dweb-1")).await;
     api.post(PODS, &pod("web-10")).await.expect(201);
@@ -63,9 +63,9 @@ async fn a_watch_for_one_name_does_not_tell_of_longer_ones() {
 }
 
 #[tokio::test]
-async fn a_forgotten_version_is_told_in_the_stream() {
+async fn compacted_revision_yields_error_event() {
     let api = Harness::start().await;
-    forget_history(&api).await;
+    compact_history(&api).await;
     let mut watch = api.watch(&format!("{CONFIG_MAPS}?watch=true&resourceVersion=1")).await;
     let event = watch.next().await.expect("an event");
     assert_eq!((&event["type"], &event["object"]["code"]), (&json!("ERROR"), &json!(410)));
@@ -78,9 +78,9 @@ async fn initial_events_end_with_a_marked_bookmark() {
     let api = Harness::start().await;
     api.post(CONFIG_MAPS, &config_map("a")).await.expect(201);
     let version = api.get(CONFIG_MAPS).await.expect(200)["metadata"]["resourceVersion"].clone();
-    let asked =
+    let query =
         "watch=true&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true";
-    let mut watch = api.watch(&format!("{CONFIG_MAPS}?{asked}")).await;
+    let mut watch = api.watch(&format!("{CONFIG_MAPS}?{query}")).await;
     assert_eq!(watch.next_short().await, "ADDED a");
     let bookmark = watch.next().await.expect("an event");
     assert_eq!((&bookmark["type"], &bookmark["object"]["kind"]), (&json!("BOOKMARK"), &json!("ConfigMap")));
@@ -90,12 +90,12 @@ async fn initial_events_end_with_a_marked_bookmark() {
 }
 
 #[tokio::test]
-async fn a_bookmark_in_a_table_is_a_row_like_any_other_whatever_the_kind() {
+async fn table_bookmark_is_a_full_row_for_every_kind() {
     let api = Harness::start().await;
-    let asked =
+    let query =
         "watch=true&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true";
     for kind in registry::KINDS {
-        let mut watch = api.watch_as(&format!("{}?{asked}", contract::collection(kind)), TABLE).await;
+        let mut watch = api.watch_as(&format!("{}?{query}", contract::collection(kind)), TABLE).await;
         let event = loop {
             let event = watch.next().await.expect("an event");
             if event["type"] == "BOOKMARK" {
@@ -113,9 +113,9 @@ async fn a_bookmark_in_a_table_is_a_row_like_any_other_whatever_the_kind() {
 #[tokio::test(start_paused = true)]
 async fn bookmarks_come_each_minute_and_the_watch_ends_in_time() {
     let api = Harness::start().await;
-    let asked = "watch=true&allowWatchBookmarks=true&timeoutSeconds=100";
+    let query = "watch=true&allowWatchBookmarks=true&timeoutSeconds=100";
     let begin = tokio::time::Instant::now();
-    let mut watch = api.watch(&format!("{CONFIG_MAPS}?{asked}")).await;
+    let mut watch = api.watch(&format!("{CONFIG_MAPS}?{query}")).await;
     let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "elsewhere"}});
     let elsewhere = api.post("/api/v1/namespaces/default/secrets", &secret).await.expect(201);
     let bookmark = watch.next().await.expect("an event");
@@ -135,11 +135,11 @@ async fn watches_end_when_the_server_does() {
     let mut watch = api.watch(&format!("{CONFIG_MAPS}?watch=true")).await;
     api.api.end_streams();
     assert!(watch.next().await.is_none());
-    api.get(&format!("{CONFIG_MAPS}?watch=true")).await.refused(503);
+    api.get(&format!("{CONFIG_MAPS}?watch=true")).await.expect_error(503);
 }
 
 #[tokio::test]
-async fn a_watched_table_tells_its_columns_once() {
+async fn table_watch_sends_columns_once() {
     let api = Harness::start().await;
     let mut watch = api.watch_as(&format!("{CONFIG_MAPS}?watch=true"), TABLE).await;
     for name in ["a", "b"] {

@@ -7,26 +7,26 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::{Value, json};
 
-use crate::harness::{CONFIG_MAPS, Harness, PODS, SETS, config_map, pod};
+use crate::harness::{CONFIG_MAPS, Harness, PODS, STATEFUL_SETS, config_map, pod};
 use crate::hook_server::HookServer;
 
 const MUTATING: &str = "/apis/admissionregistration.k8s.io/v1/mutatingwebhookconfigurations";
 const VALIDATING: &str = "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations";
 
 /// A configuration with one webhook.
-fn configuration(name: &str, client: &Value, resources: &[&str], more: &Value) -> Value {
+fn configuration(name: &str, client: &Value, resources: &[&str], overrides: &Value) -> Value {
     let mut webhook = json!({
         "name": format!("{name}.example.com"), "clientConfig": client, "sideEffects": "None",
         "admissionReviewVersions": ["v1"],
         "rules": [{"operations": ["*"], "apiGroups": ["*"], "apiVersions": ["*"], "resources": resources}],
     });
-    for (field, value) in more.as_object().into_iter().flatten() {
+    for (field, value) in overrides.as_object().into_iter().flatten() {
         webhook[field] = value.clone();
     }
     json!({"metadata": {"name": name}, "webhooks": [webhook]})
 }
 
-fn answer(review: &Value, response: &Value) -> Value {
+fn review_response(review: &Value, response: &Value) -> Value {
     let mut review = json!({"apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview",
         "response": {"uid": review["request"]["uid"]}});
     for (field, value) in response.as_object().into_iter().flatten() {
@@ -36,43 +36,43 @@ fn answer(review: &Value, response: &Value) -> Value {
 }
 
 fn allow(review: &Value) -> Value {
-    answer(review, &json!({"allowed": true}))
+    review_response(review, &json!({"allowed": true}))
 }
 
 fn patch(review: &Value, patch: &Value) -> Value {
     let patch = BASE64_STANDARD.encode(patch.to_string());
-    answer(review, &json!({"allowed": true, "patchType": "JSONPatch", "patch": patch}))
+    review_response(review, &json!({"allowed": true, "patchType": "JSONPatch", "patch": patch}))
 }
 
 /// What a server was asked about, as `OPERATION resource/part name`.
-fn asked(server: &HookServer) -> Vec<String> {
-    let heard = server.heard();
-    let short = |(_, review): &(String, Value)| {
+fn reviewed_requests(server: &HookServer) -> Vec<String> {
+    let received = server.received();
+    let summarize = |(_, review): &(String, Value)| {
         let request = &review["request"];
-        let word = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        let (resource, part) = (word(&request["resource"]["resource"]), word(&request["subResource"]));
-        let slash = if part.is_empty() { "" } else { "/" };
-        format!("{} {resource}{slash}{part} {}", word(&request["operation"]), word(&request["name"]))
+        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+        let (resource, subresource) = (text(&request["resource"]["resource"]), text(&request["subResource"]));
+        let slash = if subresource.is_empty() { "" } else { "/" };
+        format!("{} {resource}{slash}{subresource} {}", text(&request["operation"]), text(&request["name"]))
     };
-    heard.iter().map(short).collect()
+    received.iter().map(summarize).collect()
 }
 
 #[tokio::test]
-async fn a_webhook_is_told_of_a_write_and_refuses_it_with_a_reason() {
+async fn validating_webhook_receives_review_and_can_deny() {
     let api = Harness::start().await;
     let server = HookServer::start(|_, review| {
-        let refused = review["request"]["object"]["data"]["a"] == "bad";
+        let denied = review["request"]["object"]["data"]["a"] == "bad";
         let status = json!({"message": "the data is bad", "reason": "Forbidden", "code": 403});
-        answer(review, &json!({"allowed": !refused, "status": status, "warnings": ["looked at"]}))
+        review_response(review, &json!({"allowed": !denied, "status": status, "warnings": ["looked at"]}))
     })
     .await;
-    let made = configuration("check", &server.client("/check"), &["configmaps"], &json!({}));
-    api.post(VALIDATING, &made).await.expect(201);
+    let created = configuration("check", &server.client_config("/check"), &["configmaps"], &json!({}));
+    api.post(VALIDATING, &created).await.expect(201);
     let reply = api.post(CONFIG_MAPS, &config_map("good")).await;
     assert_eq!(reply.warnings, [r#"299 - "looked at""#]);
     reply.expect(201);
-    let heard = server.heard();
-    let (path, review) = &heard[0];
+    let received = server.received();
+    let (path, review) = &received[0];
     assert_eq!(path, "/check?timeout=10s");
     assert_eq!(
         (&review["apiVersion"], &review["kind"]),
@@ -101,37 +101,37 @@ async fn a_webhook_is_told_of_a_write_and_refuses_it_with_a_reason() {
 
     let mut bad = config_map("bad");
     bad["data"]["a"] = "bad".into();
-    let refused = api.post(CONFIG_MAPS, &bad).await.expect(403);
+    let denied = api.post(CONFIG_MAPS, &bad).await.expect(403);
     assert_eq!(
-        refused["message"],
+        denied["message"],
         "admission webhook \"check.example.com\" denied the request: the data is bad"
     );
-    assert_eq!(refused["reason"], "Forbidden");
+    assert_eq!(denied["reason"], "Forbidden");
     api.get(&format!("{CONFIG_MAPS}/bad")).await.expect(404);
-    let one = format!("{CONFIG_MAPS}/good");
-    api.patch("merge", &one, &json!({"data": {"a": "bad"}})).await.refused(403);
-    assert_eq!(api.get(&one).await.expect(200)["data"]["a"], "1");
-    server.heard();
-    api.delete(&one).await.expect(200);
-    let gone = &server.heard()[0].1["request"];
-    assert_eq!((&gone["object"], &gone["oldObject"]["data"]["a"]), (&Value::Null, &json!("1")));
-    assert_eq!(gone["options"]["kind"], "DeleteOptions");
+    let object_path = format!("{CONFIG_MAPS}/good");
+    api.patch("merge", &object_path, &json!({"data": {"a": "bad"}})).await.expect_error(403);
+    assert_eq!(api.get(&object_path).await.expect(200)["data"]["a"], "1");
+    server.received();
+    api.delete(&object_path).await.expect(200);
+    let deletion = &server.received()[0].1["request"];
+    assert_eq!((&deletion["object"], &deletion["oldObject"]["data"]["a"]), (&Value::Null, &json!("1")));
+    assert_eq!(deletion["options"]["kind"], "DeleteOptions");
 
     // The configuration itself is nobody's to refuse.
     api.delete(&format!("{VALIDATING}/check")).await.expect(200);
     api.post(CONFIG_MAPS, &bad).await.expect(201);
-    assert_eq!(asked(&server), [""; 0]);
+    assert_eq!(reviewed_requests(&server), [""; 0]);
 }
 
 #[tokio::test]
-async fn webhooks_change_an_object_in_the_order_of_their_names_and_see_what_others_changed() {
+async fn mutating_webhooks_run_in_name_order_with_reinvocation() {
     let api = Harness::start().await;
     let server = HookServer::start(|path, review| {
         let data = &review["request"]["object"]["data"];
         let stage = path.trim_start_matches('/');
-        let has = data[stage].is_null();
+        let is_missing = data[stage].is_null();
         let seen = data.as_object().map_or(0, serde_json::Map::len);
-        if has {
+        if is_missing {
             patch(
                 review,
                 &json!([{"op": "add", "path": format!("/data/{stage}"), "value": seen.to_string()}]),
@@ -142,18 +142,18 @@ async fn webhooks_change_an_object_in_the_order_of_their_names_and_see_what_othe
     })
     .await;
     for (name, policy) in [("b", "Never"), ("a", "IfNeeded")] {
-        let client = server.client(&format!("/{name}x"));
-        let more = json!({"reinvocationPolicy": policy});
-        api.post(MUTATING, &configuration(name, &client, &["configmaps"], &more)).await.expect(201);
+        let client = server.client_config(&format!("/{name}x"));
+        let overrides = json!({"reinvocationPolicy": policy});
+        api.post(MUTATING, &configuration(name, &client, &["configmaps"], &overrides)).await.expect(201);
     }
-    let made = api.post(CONFIG_MAPS, &config_map("m")).await.expect(201);
-    assert_eq!(made["data"], json!({"a": "1", "ax": "1", "bx": "2"}));
-    let paths: Vec<String> = server.heard().into_iter().map(|(path, _)| path).collect();
+    let created = api.post(CONFIG_MAPS, &config_map("m")).await.expect(201);
+    assert_eq!(created["data"], json!({"a": "1", "ax": "1", "bx": "2"}));
+    let paths: Vec<String> = server.received().into_iter().map(|(path, _)| path).collect();
     assert_eq!(paths, ["/ax?timeout=10s", "/bx?timeout=10s", "/ax?timeout=10s"], "the first looks again");
 }
 
 #[tokio::test]
-async fn what_a_webhook_adds_to_a_pod_is_completed_and_checked_like_all_else() {
+async fn injected_sidecar_is_defaulted_and_validated() {
     let api = Harness::start().await;
     api.post("/api/v1/namespaces/default/serviceaccounts", &json!({"metadata": {"name": "default"}})).await;
     let server = HookServer::start(|path, review| {
@@ -172,54 +172,58 @@ async fn what_a_webhook_adds_to_a_pod_is_completed_and_checked_like_all_else() {
     .await;
     let rule =
         json!([{"operations": ["CREATE"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["pods"]}]);
-    let inject = |path: &str| configuration("inject", &server.client(path), &[], &json!({"rules": rule}));
+    let inject =
+        |path: &str| configuration("inject", &server.client_config(path), &[], &json!({"rules": rule}));
     api.post(MUTATING, &inject("/good")).await.expect(201);
-    let made = api.post(PODS, &pod("p")).await.expect(201);
-    let sidecar = &made["spec"]["containers"][1];
-    assert_eq!((&made["metadata"]["name"], &sidecar["name"]), (&json!("other"), &json!("side")));
+    let created = api.post(PODS, &pod("p")).await.expect(201);
+    let sidecar = &created["spec"]["containers"][1];
+    assert_eq!((&created["metadata"]["name"], &sidecar["name"]), (&json!("other"), &json!("side")));
     assert_eq!((&sidecar["imagePullPolicy"], &sidecar["unheard"]), (&json!("Always"), &Value::Null));
     let token = &sidecar["volumeMounts"][0]["mountPath"];
     assert_eq!(token, "/var/run/secrets/kubernetes.io/serviceaccount");
     api.delete(&format!("{MUTATING}/inject")).await.expect(200);
     api.post(MUTATING, &inject("/bad")).await.expect(201);
-    let refusal = api.post(PODS, &pod("q")).await.refused(422);
-    assert!(refusal.contains("spec.containers[1].name: Invalid value: \"NOT A NAME\""), "{refusal}");
+    let rejection = api.post(PODS, &pod("q")).await.expect_error(422);
+    assert!(rejection.contains("spec.containers[1].name: Invalid value: \"NOT A NAME\""), "{rejection}");
 }
 
 #[tokio::test]
-async fn a_webhook_that_does_not_answer_holds_a_write_back_or_not_as_its_policy_says() {
+async fn webhook_failure_follows_failure_policy() {
     let api = Harness::start().await;
     let server = HookServer::start(|path, _| if path == "/broken" { Value::Null } else { json!({}) }).await;
-    let refusal = async |client: &Value| {
+    let rejection = async |client: &Value| {
         api.post(VALIDATING, &configuration("down", client, &["configmaps"], &json!({"timeoutSeconds": 1})))
             .await
             .expect(201);
-        let refusal = api.post(CONFIG_MAPS, &config_map("m")).await.refused(500);
+        let rejection = api.post(CONFIG_MAPS, &config_map("m")).await.expect_error(500);
         api.delete(&format!("{VALIDATING}/down")).await.expect(200);
-        let begin = "Internal error occurred: failed calling webhook \"down.example.com\": ";
-        refusal.strip_prefix(begin).unwrap_or_else(|| panic!("{refusal}")).to_owned()
+        let prefix = "Internal error occurred: failed calling webhook \"down.example.com\": ";
+        rejection.strip_prefix(prefix).unwrap_or_else(|| panic!("{rejection}")).to_owned()
     };
     let error = "an error on the server (\"null\") has prevented the request from succeeding";
-    assert_eq!(refusal(&server.client("/broken")).await, format!("failed to call webhook: {error}"));
+    assert_eq!(rejection(&server.client_config("/broken")).await, format!("failed to call webhook: {error}"));
     let absent = "received invalid webhook response: webhook response was absent";
-    assert_eq!(refusal(&server.client("/empty")).await, absent);
-    let mut unknown = server.client("/x");
+    assert_eq!(rejection(&server.client_config("/empty")).await, absent);
+    let mut unknown = server.client_config("/x");
     unknown["caBundle"] = HookServer::start(|_, _| Value::Null).await.ca_bundle.clone().into();
-    let posted = format!("failed to call webhook: Post \"https://127.0.0.1:{}/x?timeout=1s\": ", server.port);
+    let post_prefix =
+        format!("failed to call webhook: Post \"https://127.0.0.1:{}/x?timeout=1s\": ", server.port);
     assert_eq!(
-        refusal(&unknown).await,
-        format!("{posted}tls: failed to verify certificate: x509: certificate signed by unknown authority")
+        rejection(&unknown).await,
+        format!(
+            "{post_prefix}tls: failed to verify certificate: x509: certificate signed by unknown authority"
+        )
     );
     let service = json!({"service": {"namespace": "default", "name": "gone"}, "caBundle": server.ca_bundle});
     assert_eq!(
-        refusal(&service).await,
+        rejection(&service).await,
         "failed to call webhook: Post \"https://gone.default.svc:443/?timeout=1s\": service \"gone\" not found"
     );
     // Nobody accepts the connection, so that the time runs out.
-    let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let url = format!("https://{}/slow", silent.local_addr().expect("bound"));
+    let unresponsive = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let url = format!("https://{}/slow", unresponsive.local_addr().expect("bound"));
     assert_eq!(
-        refusal(&json!({"url": url})).await,
+        rejection(&json!({"url": url})).await,
         format!("failed to call webhook: Post \"{url}?timeout=1s\": context deadline exceeded")
     );
     let ignored = json!({"failurePolicy": "Ignore"});
@@ -236,36 +240,38 @@ async fn a_webhook_behind_a_service_is_reached_by_the_services_name() {
     api.post("/api/v1/namespaces/default/services", &service).await.expect(201);
     let client = json!({"service": {"namespace": "default", "name": "hook", "path": "/a"}, "caBundle": server.ca_bundle});
     api.post(VALIDATING, &configuration("svc", &client, &["configmaps"], &json!({}))).await.expect(201);
-    let refusal = api.post(CONFIG_MAPS, &config_map("m")).await.refused(500);
-    assert!(refusal.ends_with("no endpoints available for service \"hook\""), "{refusal}");
+    let rejection = api.post(CONFIG_MAPS, &config_map("m")).await.expect_error(500);
+    assert!(rejection.ends_with("no endpoints available for service \"hook\""), "{rejection}");
     let slice = json!({"metadata": {"name": "hook", "labels": {"kubernetes.io/service-name": "hook"}},
         "addressType": "IPv4", "endpoints": [{"addresses": ["10.42.0.9"]}], "ports": [{"name": "", "port": server.port}]});
     api.post("/apis/discovery.k8s.io/v1/namespaces/default/endpointslices", &slice).await.expect(201);
     api.post(CONFIG_MAPS, &config_map("m")).await.expect(201);
     api.delete(&format!("{CONFIG_MAPS}/m")).await.expect(200);
-    assert_eq!(asked(&server), ["CREATE configmaps m", "DELETE configmaps m"]);
+    assert_eq!(reviewed_requests(&server), ["CREATE configmaps m", "DELETE configmaps m"]);
 }
 
 #[tokio::test]
-async fn parts_of_objects_and_connections_are_shown_as_what_they_are() {
+async fn subresources_and_connect_are_reviewed_with_their_own_kinds() {
     let api = Harness::start().await;
     let server = HookServer::start(|_, review| {
         let request = &review["request"];
         let forbidden = request["operation"] == "CONNECT";
-        answer(review, &json!({"allowed": !forbidden, "status": {"message": "no way in"}}))
+        review_response(review, &json!({"allowed": !forbidden, "status": {"message": "no way in"}}))
     })
     .await;
     let set = json!({"metadata": {"name": "db"}, "spec": {"serviceName": "db", "replicas": 1,
         "selector": {"matchLabels": {"a": "b"}}, "template": {"metadata": {"labels": {"a": "b"}},
             "spec": {"containers": [{"name": "c", "image": "busybox"}]}}}});
-    api.post(SETS, &set).await.expect(201);
+    api.post(STATEFUL_SETS, &set).await.expect(201);
     api.post(PODS, &pod("p")).await.expect(201);
-    let parts = ["pods/*", "statefulsets/scale", "serviceaccounts/token"];
-    api.post(VALIDATING, &configuration("parts", &server.client("/"), &parts, &json!({}))).await.expect(201);
-    let last = || server.heard().pop().expect("a question").1["request"].take();
+    let subresources = ["pods/*", "statefulsets/scale", "serviceaccounts/token"];
+    api.post(VALIDATING, &configuration("parts", &server.client_config("/"), &subresources, &json!({})))
+        .await
+        .expect(201);
+    let last = || server.received().pop().expect("a question").1["request"].take();
 
     let scale = json!({"metadata": {"name": "db"}, "spec": {"replicas": 3}});
-    api.put(&format!("{SETS}/db/scale"), &scale).await.expect(200);
+    api.put(&format!("{STATEFUL_SETS}/db/scale"), &scale).await.expect(200);
     let request = last();
     assert_eq!(request["kind"], json!({"group": "autoscaling", "version": "v1", "kind": "Scale"}));
     assert_eq!(request["resource"]["resource"], "statefulsets");
@@ -283,8 +289,8 @@ async fn parts_of_objects_and_connections_are_shown_as_what_they_are() {
         (&json!("Binding"), &json!("n1"))
     );
 
-    let refusal = api.get(&format!("{PODS}/p/exec?command=ls&stdout=true")).await.refused(400);
-    assert_eq!(refusal, "admission webhook \"parts.example.com\" denied the request: no way in");
+    let rejection = api.get(&format!("{PODS}/p/exec?command=ls&stdout=true")).await.expect_error(400);
+    assert_eq!(rejection, "admission webhook \"parts.example.com\" denied the request: no way in");
     let request = last();
     let expected = json!({"apiVersion": "v1", "kind": "PodExecOptions", "command": ["ls"], "stdout": true, "container": "c"});
     assert_eq!((&request["operation"], &request["object"]), (&json!("CONNECT"), &expected));
@@ -298,18 +304,18 @@ async fn parts_of_objects_and_connections_are_shown_as_what_they_are() {
 }
 
 #[tokio::test]
-async fn a_dry_run_is_shown_as_one_and_a_rule_for_another_version_gets_that_one() {
+async fn review_reports_dry_run_and_converts_to_rule_version() {
     let api = Harness::start().await;
     let server = HookServer::start(|_, review| allow(review)).await;
     let rule = json!([{"operations": ["*"], "apiGroups": ["autoscaling"], "apiVersions": ["v1"], "resources": ["*"]}]);
-    let made = configuration("old", &server.client("/"), &[], &json!({"rules": rule}));
-    api.post(MUTATING, &made).await.expect(201);
-    let scaler = json!({"metadata": {"name": "h"}, "spec": {"maxReplicas": 3,
+    let created = configuration("old", &server.client_config("/"), &[], &json!({"rules": rule}));
+    api.post(MUTATING, &created).await.expect(201);
+    let hpa = json!({"metadata": {"name": "h"}, "spec": {"maxReplicas": 3,
         "scaleTargetRef": {"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "db"},
         "metrics": [{"type": "Resource", "resource": {"name": "cpu", "target": {"type": "Utilization", "averageUtilization": 70}}}]}});
     let path = "/apis/autoscaling/v2/namespaces/default/horizontalpodautoscalers?dryRun=All";
-    api.post(path, &scaler).await.expect(201);
-    let request = server.heard().pop().expect("a question").1["request"].take();
+    api.post(path, &hpa).await.expect(201);
+    let request = server.received().pop().expect("a question").1["request"].take();
     assert_eq!((&request["dryRun"], &request["options"]["dryRun"]), (&json!(true), &json!(["All"])));
     assert_eq!(
         (&request["kind"]["version"], &request["requestKind"]["version"]),
@@ -319,25 +325,26 @@ async fn a_dry_run_is_shown_as_one_and_a_rule_for_another_version_gets_that_one(
 }
 
 #[tokio::test]
-async fn conditions_say_which_requests_a_webhook_sees() {
+async fn match_conditions_filter_requests() {
     let api = Harness::start().await;
     let server = HookServer::start(|_, review| allow(review)).await;
-    let make = async |expression: &str| {
+    let create = async |expression: &str| {
         let conditions = json!({"matchConditions": [{"name": "some", "expression": expression}]});
-        api.post(VALIDATING, &configuration("some", &server.client("/"), &["configmaps"], &conditions)).await
+        api.post(VALIDATING, &configuration("some", &server.client_config("/"), &["configmaps"], &conditions))
+            .await
     };
-    let refusal = make("object.").await.refused(422);
-    assert!(refusal.contains("webhooks[0].matchConditions[0].expression: Invalid value"), "{refusal}");
+    let rejection = create("object.").await.expect_error(422);
+    assert!(rejection.contains("webhooks[0].matchConditions[0].expression: Invalid value"), "{rejection}");
     let expression = "request.operation == 'CREATE' && object.data.a == 'see' && \
         authorizer.group('').resource('pods').check('get').allowed()";
-    make(expression).await.expect(201);
+    create(expression).await.expect(201);
     let mut seen = config_map("seen");
     seen["data"]["a"] = "see".into();
     api.post(CONFIG_MAPS, &seen).await.expect(201);
     api.post(CONFIG_MAPS, &config_map("unseen")).await.expect(201);
     // A delete has no object: what cannot be said of it is decided by the first condition.
     api.delete(&format!("{CONFIG_MAPS}/seen")).await.expect(200);
-    assert_eq!(asked(&server), ["CREATE configmaps seen"]);
+    assert_eq!(reviewed_requests(&server), ["CREATE configmaps seen"]);
 }
 
 #[tokio::test]
@@ -346,21 +353,21 @@ async fn a_webhook_that_is_down_does_not_keep_the_server_from_starting() {
     let client = json!({"service": {"namespace": "default", "name": "gone"}});
     api.post(MUTATING, &configuration("all", &client, &["*/*"], &json!({}))).await.expect(201);
     let role = "/apis/rbac.authorization.k8s.io/v1/clusterroles/view";
-    api.delete(role).await.refused(500);
+    api.delete(role).await.expect_error(500);
     // The next one has nothing to make, but for what somebody took away meanwhile.
     let kind = registry::by_word("clusterrole").expect("a kind");
     let (found, _) = store::Store::get(&*api.store, &registry::key(kind, "", "view")).await.expect("a store");
     let expect = store::Expect::Revision(found.expect("a role").revision);
     let key = registry::key(kind, "", "view").into();
-    let gone = store::Write { key, value: None, expect, durability: store::Durability::Sync };
-    store::Store::write(&*api.store, gone).await.expect("gone");
-    let next = Harness::over(api.store, "10.43.0.0/16", apimachinery::inject::Random::seeded(2)).await;
+    let deletion = store::Write { key, value: None, expect, durability: store::Durability::Sync };
+    store::Store::write(&*api.store, deletion).await.expect("gone");
+    let next = Harness::with_store(api.store, "10.43.0.0/16", apimachinery::inject::Random::seeded(2)).await;
     next.get(role).await.expect(200);
     next.delete(&format!("{MUTATING}/all")).await.expect(200);
 }
 
 #[tokio::test]
-async fn a_webhook_may_write_what_others_must_wait_for() {
+async fn admission_lock_is_not_held_during_webhook_call() {
     let api = Harness::start().await;
     let inner = api.api.clone();
     let server = HookServer::start(move |_, review| {
@@ -368,30 +375,32 @@ async fn a_webhook_may_write_what_others_must_wait_for() {
         let name = review["request"]["name"].as_str().unwrap_or_default().to_owned();
         if name == "outer" {
             let inner = inner.clone();
-            let made = std::thread::spawn(move || {
+            let created = std::thread::spawn(move || {
                 let runtime =
                     tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-                runtime.block_on(make_service(inner))
+                runtime.block_on(create_service(inner))
             });
-            assert_eq!(made.join().expect("it has ended"), 201);
+            assert_eq!(created.join().expect("it has ended"), 201);
         }
         allow(review)
     })
     .await;
-    let more = json!({"objectSelector": {"matchLabels": {"ask": "yes"}}});
-    api.post(VALIDATING, &configuration("busy", &server.client("/"), &["services"], &more)).await.expect(201);
+    let overrides = json!({"objectSelector": {"matchLabels": {"ask": "yes"}}});
+    api.post(VALIDATING, &configuration("busy", &server.client_config("/"), &["services"], &overrides))
+        .await
+        .expect(201);
     let outer =
         json!({"metadata": {"name": "outer", "labels": {"ask": "yes"}}, "spec": {"ports": [{"port": 80}]}});
-    let made = api.post("/api/v1/namespaces/default/services", &outer).await.expect(201);
-    assert!(made["spec"]["clusterIP"].as_str().is_some_and(|ip| ip.starts_with("10.43.")));
+    let created = api.post("/api/v1/namespaces/default/services", &outer).await.expect(201);
+    assert!(created["spec"]["clusterIP"].as_str().is_some_and(|ip| ip.starts_with("10.43.")));
 }
 
-async fn make_service(api: apiserver::ApiServer) -> u16 {
+async fn create_service(api: apiserver::ApiServer) -> u16 {
     use tower::Service;
     let body = json!({"metadata": {"name": "inner"}, "spec": {"ports": [{"port": 80}]}}).to_string();
     let request =
         http::Request::post("/api/v1/namespaces/default/services").header("content-type", "application/json");
     let request = request.body(http_body_util::Full::<bytes::Bytes>::from(body)).expect("a request");
-    let Ok(answer) = api.service(apiserver::UserInfo::internal("hook")).call(request).await;
-    answer.status().as_u16()
+    let Ok(response) = api.service(apiserver::UserInfo::internal("hook")).call(request).await;
+    response.status().as_u16()
 }

@@ -161,7 +161,7 @@ async fn fill(instance: &Instance, objects: &[Value], revision: u64) -> Result<(
             .ok_or_else(|| anyhow!("this stead knows no {kind} of {version}: use a newer one"))?;
         Ok(Write {
             key: registry::key(kind, object.namespace(), object.name()).into(),
-            value: Some(apiserver::stored(kind, object)),
+            value: Some(apiserver::encode_for_storage(kind, object)),
             expect: Expect::Absent,
             durability: Durability::Late,
         })

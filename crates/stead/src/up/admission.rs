@@ -150,7 +150,7 @@ impl Admission for Leader {
         })
     }
 
-    fn carry_out<'a>(&'a self, task: &'a str, asked: Value) -> BoxFuture<'a, Result<Value, Status>> {
+    fn run_task<'a>(&'a self, task: &'a str, asked: Value) -> BoxFuture<'a, Result<Value, Status>> {
         Box::pin(async move {
             match task {
                 keys::KEYS => self.keys.give(asked).await,

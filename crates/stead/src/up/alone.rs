@@ -77,7 +77,7 @@ async fn start(
     api::look_after_others(&api, &pki, running);
     let first_other = FirstOther::new(instance, parts::node_name(None, instance).ok(), address, settings);
     first_other.keep_address(&api).await?;
-    api.admit_servers(Arc::clone(&first_other) as _);
+    api.set_server_admission(Arc::clone(&first_other) as _);
     for listener in std::iter::once(listener).chain(inner) {
         let (server, certificates, stop) = (api.clone(), Arc::clone(&pki), running.server.stop.clone());
         running.server.spawn(async move { server.serve(listener, &certificates, stop.cancelled()).await });
@@ -121,7 +121,7 @@ async fn publish_again(api: &ApiServer, pki: &Pki, ways: &Ways, write_kubeconfig
     let mut is_old = false;
     loop {
         tokio::time::sleep(PUBLISH_AGAIN).await;
-        let renewed = pki.look_again().map(|renewed| is_old |= renewed).map_err(anyhow::Error::from);
+        let renewed = pki.renew_if_needed().map(|renewed| is_old |= renewed).map_err(anyhow::Error::from);
         match renewed.and_then(|()| if is_old { write_kubeconfig() } else { Ok(()) }) {
             Ok(()) => is_old = false,
             Err(error) => tracing::warn!("cannot renew the certificates: {error:#}"),

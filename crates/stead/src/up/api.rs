@@ -74,8 +74,8 @@ pub(super) struct Ways {
 
 /// Leads pods to the API and to DNS, and lets them trust the API.
 pub(super) async fn publish(api: &ApiServer, pki: &Pki, ways: &Ways) -> Result<(), Status> {
-    api.keep_namespaces().await?;
-    api.publish_authority(&pki.ca_pem()).await?;
+    api.ensure_system_namespaces().await?;
+    api.publish_ca(&pki.ca_pem()).await?;
     api.publish_port(ways.port).await?;
     if !ways.api.is_empty() {
         api.publish_endpoints(&ways.api, ways.port).await?;
@@ -125,7 +125,7 @@ pub(super) async fn follow_addresses(pki: Arc<Pki>, pods: Ipv4Cidr, services: Ip
     loop {
         tokio::time::sleep(ADDRESS_CHECK_INTERVAL).await;
         if watch.as_mut().is_none_or(AddressWatch::has_news) || is_stale {
-            let result = server_names(pods, services, ip).and_then(|names| Ok(pki.rename(&names)?));
+            let result = server_names(pods, services, ip).and_then(|names| Ok(pki.set_server_names(&names)?));
             is_stale = result
                 .inspect_err(|error| tracing::warn!("cannot update the certificate: {error:#}"))
                 .is_err();

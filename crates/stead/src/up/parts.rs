@@ -128,7 +128,12 @@ impl Control {
 
     fn show_figures(&self, api: &ApiServer, dns: Option<Arc<dns::Figures>>, node: Option<OfNode>) {
         let informers = Arc::downgrade(&self.informers);
-        api.show_figures(Arc::new(Figures { informers, controllers: Arc::clone(&self.figures), dns, node }));
+        api.set_metrics_source(Arc::new(Figures {
+            informers,
+            controllers: Arc::clone(&self.figures),
+            dns,
+            node,
+        }));
     }
 
     fn start(self, host: String, group: &Group) {

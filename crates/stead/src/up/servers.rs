@@ -169,7 +169,7 @@ impl Admin {
     async fn renew(&self, membership: &Membership) -> Infallible {
         loop {
             tokio::time::sleep(LOOK_AGAIN).await;
-            let renewed = self.pki.look_again().map_err(anyhow::Error::from).and_then(|_| self.write());
+            let renewed = self.pki.renew_if_needed().map_err(anyhow::Error::from).and_then(|_| self.write());
             let renewed = renewed.and_then(|()| membership.reissue_if_expired(&self.pki));
             renewed.unwrap_or_else(|error| tracing::warn!("cannot renew the certificates: {error:#}"));
         }
@@ -233,7 +233,7 @@ impl Candidacy {
                 tracing::warn!("this server leads no longer: {why:#}");
                 // Somebody else may write by now, so that nothing of what is known here may be told.
                 if let Some((api, _)) = running.api.get() {
-                    api.cut_off();
+                    api.abort_connections();
                 }
                 // What waits for an answer of etcd may take long, and can write nothing any more.
                 running.clients.stop.cancel();
@@ -274,7 +274,7 @@ impl Candidacy {
         // Whoever waits for another key is told to ask the next leader.
         let stop = running.clients.stop.clone();
         let keys = Arc::new(Keeper::new(&self.me.name, sealed, peers.names(), stop));
-        api.admit_servers(Arc::new(Leader {
+        api.set_server_admission(Arc::new(Leader {
             instance: self.instance.clone(),
             keys: Arc::clone(&keys),
             peers: Arc::clone(&peers),
@@ -339,7 +339,7 @@ impl Candidacy {
     /// Clients find the leader by the address of any server.
     fn rename(&self, servers: &[Server]) -> Result<()> {
         let names = servers.iter().flat_map(|server| [server.name.clone(), server.address.ip().to_string()]);
-        Ok(self.pki.rename(&self.names.iter().cloned().chain(names).collect::<Vec<_>>())?)
+        Ok(self.pki.set_server_names(&self.names.iter().cloned().chain(names).collect::<Vec<_>>())?)
     }
 
     async fn publish(&self, api: &ApiServer, servers: &[Server]) -> Result<()> {

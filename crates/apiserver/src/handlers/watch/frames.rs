@@ -11,16 +11,16 @@ use futures::stream::BoxStream;
 pub(super) const MEDIA_TYPE: &str = "application/vnd.kubernetes.protobuf;stream=watch";
 
 /// The same events, each piece of which holds whole lines.
-pub(super) fn of_lines(
+pub(super) fn from_json_lines(
     lines: BoxStream<'static, io::Result<Bytes>>,
 ) -> BoxStream<'static, io::Result<Bytes>> {
-    lines.map(|piece| piece.and_then(|piece| frames(&piece))).boxed()
+    lines.map(|chunk| chunk.and_then(|chunk| encode_frames(&chunk))).boxed()
 }
 
 /// An event that cannot be written ends the watch: its client lists again.
-fn frames(piece: &[u8]) -> io::Result<Bytes> {
-    let mut out = Vec::with_capacity(piece.len());
-    for line in piece.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
+fn encode_frames(chunk: &[u8]) -> io::Result<Bytes> {
+    let mut out = Vec::with_capacity(chunk.len());
+    for line in chunk.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
         match protobuf::encode_event(line) {
             Ok(Some(frame)) => out.extend_from_slice(&frame),
             Ok(None) => return Err(io::Error::other("an event without a message")),

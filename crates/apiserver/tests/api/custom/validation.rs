@@ -5,7 +5,7 @@ use super::*;
 const BACKUP: &str = "/apis/db.example.com/v1/namespaces/default/backups/a";
 
 async fn with_backup() -> Harness {
-    let api = defined().await;
+    let api = api_with_crd().await;
     api.post(BACKUPS, &backup("a", &json!({"database": "shop", "hosts": [{"name": "x"}, {"name": "y"}]})))
         .await
         .expect(201);
@@ -28,9 +28,9 @@ async fn finalizers_without_a_path_are_accepted_with_a_warning() {
         "{reply:?}"
     );
     reply.expect(200);
-    api.patch("merge", BACKUP, &patch("not a name")).await.refused(422);
+    api.patch("merge", BACKUP, &patch("not a name")).await.expect_error(422);
     api.patch("merge", &format!("{DEFINITIONS}/backups.db.example.com"), &patch("keep")).await.expect(200);
-    api.patch("merge", "/api/v1/namespaces/default", &patch("keep")).await.refused(422);
+    api.patch("merge", "/api/v1/namespaces/default", &patch("keep")).await.expect_error(422);
 }
 
 #[tokio::test]
@@ -51,9 +51,9 @@ async fn only_unchanged_values_may_violate_a_tightened_schema() {
         api.patch("merge", &path, &json!({part: {"colors": ["red"]}})).await.expect(200);
         redefine(&api, &format!("{field}/items/enum"), json!(["blue"])).await;
         api.patch("merge", &path, &json!({part: {"replicas": 2}})).await.expect(200);
-        let refused =
-            api.patch("merge", &path, &json!({part: {"colors": ["red", "blue"]}})).await.refused(422);
-        assert!(refused.contains(&format!("{part}.colors[0]: Unsupported value")), "{refused}");
+        let error =
+            api.patch("merge", &path, &json!({part: {"colors": ["red", "blue"]}})).await.expect_error(422);
+        assert!(error.contains(&format!("{part}.colors[0]: Unsupported value")), "{error}");
     }
 }
 
@@ -66,8 +66,8 @@ async fn server_side_apply_rejects_nulls_that_other_writes_drop() {
         api.call("PATCH", &format!("{BACKUPS}/{name}?fieldManager=one"), &headers, body).await
     };
     for (name, field) in [("a", "extra"), ("b", "extra"), ("b", "hosts"), ("b", "replicas")] {
-        let refused = apply(name, field).await.refused(422);
-        assert!(refused.contains(&format!("spec.{field}: Invalid value: \"null\"")), "{refused}");
+        let error = apply(name, field).await.expect_error(422);
+        assert!(error.contains(&format!("spec.{field}: Invalid value: \"null\"")), "{error}");
     }
     assert_eq!(apply("b", "keep").await.expect(201)["spec"]["keep"], 3);
 

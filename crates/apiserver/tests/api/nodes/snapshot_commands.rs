@@ -36,14 +36,14 @@ async fn changing_snapshot_commands_requires_exec() {
         for (suffix, patch_type) in
             [("", merge), ("/status", merge), ("?fieldManager=m&force=true", "apply-patch+yaml")]
         {
-            let refusal = annotate(suffix, patch_type, json!({key: "1"})).await.refused(403);
-            assert!(refusal.contains("\"pods/exec\"") && refusal.contains(key), "{refusal}");
+            let error = annotate(suffix, patch_type, json!({key: "1"})).await.expect_error(403);
+            assert!(error.contains("\"pods/exec\"") && error.contains(key), "{error}");
         }
         let binding = json!({"apiVersion": "v1", "kind": "Binding", "target": {"name": "n"},
             "metadata": {"name": "p", "annotations": {key: "1"}}});
-        let refusal =
-            api.send_as("ada", &[], "POST", &format!("{PODS}/p/binding"), &binding).await.refused(403);
-        assert!(refusal.contains(key), "{refusal}");
+        let error =
+            api.send_as("ada", &[], "POST", &format!("{PODS}/p/binding"), &binding).await.expect_error(403);
+        assert!(error.contains(key), "{error}");
     }
     for harmless in [json!({"note": "a"}), json!({BEFORE: null}), json!({CONTAINER: "other"})] {
         annotate("", merge, harmless).await.expect(200);

@@ -30,8 +30,8 @@ async fn as_worker(api: &Harness, method: &str, path: &str, body: &Value) -> Rep
 }
 
 async fn assert_denied(api: &Harness, method: &str, path: &str, body: &Value, reason: &str) {
-    let refusal = as_worker(api, method, path, body).await.refused(403);
-    assert!(refusal.contains(reason), "{body}: {refusal}");
+    let error = as_worker(api, method, path, body).await.expect_error(403);
+    assert!(error.contains(reason), "{body}: {error}");
 }
 
 fn affinity(node: &str) -> Value {

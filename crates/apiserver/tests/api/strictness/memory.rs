@@ -95,12 +95,14 @@ async fn patches_cannot_grow_an_object_past_the_limit() {
     let api = Harness::start().await;
     let maps = |count| vec![json!({"a": 1}); count];
     api.post(REVISIONS, &json!({"metadata": {"name": "a"}, "data": {"a": maps(117_000)}})).await.expect(201);
-    api.patch("merge", &format!("{REVISIONS}/a"), &json!({"data": {"b": maps(3000)}})).await.refused(413);
+    api.patch("merge", &format!("{REVISIONS}/a"), &json!({"data": {"b": maps(3000)}}))
+        .await
+        .expect_error(413);
     let owners: Vec<_> = (0..3000).map(|uid| json!({"uid": uid.to_string()})).collect();
     let applied = json!({"apiVersion": "apps/v1", "kind": "ControllerRevision",
         "metadata": {"name": "a", "ownerReferences": owners}});
     let path = format!("{REVISIONS}/a?fieldManager=m");
-    api.call("PATCH", &path, &[("content-type", APPLY)], applied.to_string()).await.refused(413);
+    api.call("PATCH", &path, &[("content-type", APPLY)], applied.to_string()).await.expect_error(413);
 }
 
 #[tokio::test]

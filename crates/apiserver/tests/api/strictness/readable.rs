@@ -135,23 +135,26 @@ async fn every_accepted_write_is_readable() {
             overlay(&mut varied, &cases[usize::try_from(random.below(cases.len() as u64)).unwrap()]);
             varied
         };
-        let mut note = |method: usize, reply: Reply| {
+        let mut record = |method: usize, reply: Reply| {
             if reply.code < 300 {
                 assert_readable(&reply.body);
                 accepted[method] += 1;
             }
         };
-        let (all, sample) = (collection(kind), sample(kind));
+        let (collection_path, sample) = (collection(kind), sample(kind));
         for _ in 0..20 {
-            note(WRITE_METHODS, api.post(&format!("{all}?dryRun=All"), &vary(&sample)).await);
+            record(WRITE_METHODS, api.post(&format!("{collection_path}?dryRun=All"), &vary(&sample)).await);
         }
-        let mut old = api.post(&all, &sample).await.expect(201);
+        let mut old = api.post(&collection_path, &sample).await.expect(201);
         old["metadata"]["managedFields"].take();
         for method in (0..WRITE_METHODS).cycle().take(8 * WRITE_METHODS) {
             let new = vary(&old);
             let part =
                 if kind.has(Subresource::Status) && new["status"] != old["status"] { "/status" } else { "" };
-            note(method, write(&api, method, &format!("{all}/{}{part}", name(kind)), &old, &new).await);
+            record(
+                method,
+                write(&api, method, &format!("{collection_path}/{}{part}", name(kind)), &old, &new).await,
+            );
         }
     }
     assert!(accepted.iter().all(|count| *count > 30), "{accepted:?}");
@@ -232,7 +235,7 @@ fn volume_with_reserved_key() -> Value {
 async fn the_key_that_serde_json_reserves_is_refused() {
     let mut sent = pod("a");
     overlay(&mut sent, &volume_with_reserved_key());
-    assert!(Harness::start().await.post(PODS, &sent).await.refused(400).contains("is reserved"));
+    assert!(Harness::start().await.post(PODS, &sent).await.expect_error(400).contains("is reserved"));
 }
 
 #[tokio::test]
@@ -255,8 +258,8 @@ async fn unreadable_objects_of_earlier_releases_are_repaired_at_startup() {
             json!({"status": {"conditions": [{"type": "A"}]}}),
         ),
     ];
-    for (all, prefix, sent, damage) in cases {
-        let mut object = api.post(all, &sent).await.expect(201);
+    for (collection_path, prefix, sent, damage) in cases {
+        let mut object = api.post(collection_path, &sent).await.expect(201);
         let version = object["metadata"].as_object_mut().unwrap().remove("resourceVersion").unwrap();
         overlay(&mut object, &damage);
         let (key, value) = (format!("{prefix}/default/a").into(), Some(object.to_string().into()));
@@ -265,9 +268,9 @@ async fn unreadable_objects_of_earlier_releases_are_repaired_at_startup() {
             api.store.write(Write { key, value, expect, durability: Durability::Sync }).await.unwrap();
         api.api.bootstrap().await.unwrap();
         assert_eq!(api.store.revision(), damaged + 1, "only the unreadable object is rewritten");
-        let one = format!("{all}/a");
-        assert_readable(&api.get(&one).await.expect(200));
-        api.patch("merge", &one, &json!({"metadata": {"labels": {"b": "c"}}})).await.expect(200);
-        api.delete(&one).await.expect(200);
+        let object_path = format!("{collection_path}/a");
+        assert_readable(&api.get(&object_path).await.expect(200));
+        api.patch("merge", &object_path, &json!({"metadata": {"labels": {"b": "c"}}})).await.expect(200);
+        api.delete(&object_path).await.expect(200);
     }
 }

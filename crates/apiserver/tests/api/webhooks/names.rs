@@ -14,7 +14,7 @@ async fn with_webhooks(operations: Value) -> (Harness, HookServer) {
     })
     .await;
     for (collection, name) in [(MUTATING, "mutate"), (VALIDATING, "validate")] {
-        let client = server.client(&format!("/{name}"));
+        let client = server.client_config(&format!("/{name}"));
         api.post(collection, &configuration(name, &client, &["*"], &json!({}))).await.expect(201);
     }
     (api, server)
@@ -26,7 +26,7 @@ async fn name_is_generated_between_mutation_and_validation() {
         with_webhooks(json!([{"op": "add", "path": "/metadata/generateName", "value": "new-"}])).await;
     let created = api.post(CONFIG_MAPS, &json!({"metadata": {"generateName": "old-"}})).await.expect(201);
     assert!(created["metadata"]["name"].as_str().unwrap().starts_with("new-"), "{created}");
-    let reviews = server.heard();
+    let reviews = server.received();
     let (mutating, validating) = (&reviews[0].1["request"], &reviews[1].1["request"]);
     assert_eq!((&mutating["name"], &validating["name"]), (&Value::Null, &created["metadata"]["name"]));
     for field in ["name", "uid", "creationTimestamp"] {
@@ -42,7 +42,10 @@ async fn mutating_webhook_names_new_objects_only() {
     for metadata in [json!({"generateName": "a-"}), json!({"name": "a"}), json!({})] {
         let object = json!({"metadata": metadata});
         assert_eq!(api.post(CONFIG_MAPS, &object).await.expect(201)["metadata"]["name"], "chosen");
-        assert_eq!(api.post(CONFIG_MAPS, &object).await.refused(409), "configmaps \"chosen\" already exists");
+        assert_eq!(
+            api.post(CONFIG_MAPS, &object).await.expect_error(409),
+            "configmaps \"chosen\" already exists"
+        );
         api.delete(&format!("{CONFIG_MAPS}/chosen")).await.expect(200);
     }
     let mut job =
@@ -65,10 +68,10 @@ async fn qos_class_follows_resources_that_a_webhook_adds() {
 }
 
 #[tokio::test]
-async fn refusal_before_name_generation_shows_the_prefix() {
+async fn error_before_name_generation_shows_the_prefix() {
     let mut pod = pod("p");
     pod["metadata"] = json!({"generateName": "web-"});
     pod["spec"]["serviceAccountName"] = "missing".into();
-    let refusal = Harness::start().await.post(PODS, &pod).await.refused(403);
-    assert!(refusal.starts_with("pods \"web-\" is forbidden"), "{refusal}");
+    let error = Harness::start().await.post(PODS, &pod).await.expect_error(403);
+    assert!(error.starts_with("pods \"web-\" is forbidden"), "{error}");
 }

@@ -1,0 +1,131 @@
+//! What the store has written, as quotas count it: read once for a namespace, then kept up with each write.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::{FutureExt, StreamExt};
+use planner::resource_quota::{Account, Item, ResourceQuota, read_quota};
+use registry::{place, resource_prefix};
+use store::{Error, Event, Revision, Store, Versioned, Watch};
+
+use super::QUOTAS;
+use super::reservations::PendingReservations;
+
+/// How often a namespace is read anew when too much is written meanwhile.
+const MAX_ATTEMPTS: usize = 8;
+
+/// What counts against the quotas of the namespaces for which somebody has asked.
+#[derive(Default)]
+pub(super) struct UsageCache {
+    /// Tells of everything that is written.
+    watch: Option<Watch>,
+    /// How far that was heard.
+    synced_revision: Revision,
+    accounts: BTreeMap<String, Vec<Account>>,
+}
+
+impl UsageCache {
+    /// The quotas of a namespace as of now, without what is still `pending`.
+    pub(super) async fn accounts(
+        &mut self,
+        store: &dyn Store,
+        namespace: &str,
+        pending: &mut PendingReservations<'_>,
+    ) -> Result<&[Account], Error> {
+        for _ in 0..MAX_ATTEMPTS {
+            if !self.catch_up(store, pending) {
+                // The first time, or too much has been written since the last time.
+                self.accounts.clear();
+                self.synced_revision = store.revision();
+                self.watch = Some(store.watch("/", self.synced_revision)?);
+                pending.resync(store).await?;
+            }
+            if self.accounts.contains_key(namespace) {
+                break;
+            }
+            match load_accounts(store, namespace, self.synced_revision).await {
+                Ok(accounts) => drop(self.accounts.insert(namespace.to_owned(), accounts)),
+                Err(Error::Compacted { .. }) => self.watch = None,
+                Err(other) => return Err(other),
+            }
+        }
+        let cached = self.accounts.get(namespace).map(Vec::as_slice);
+        cached.ok_or_else(|| Error::Backend("too much is written to count what quotas bound".to_owned()))
+    }
+
+    /// Hears what was written; `false` when the watch cannot tell any more.
+    fn catch_up(&mut self, store: &dyn Store, pending: &mut PendingReservations<'_>) -> bool {
+        let newest = store.revision();
+        while let Some(watch) = &mut self.watch {
+            match watch.next().now_or_never() {
+                Some(Some(Ok(event))) => {
+                    self.synced_revision = self.synced_revision.max(event.revision);
+                    pending.apply_event(&event);
+                    self.apply_event(&event);
+                }
+                Some(Some(Err(_)) | None) => self.watch = None,
+                None => {
+                    self.synced_revision = self.synced_revision.max(newest);
+                    return true;
+                }
+            }
+        }
+        false
+    }
+
+    fn apply_event(&mut self, event: &Event) {
+        let Some((namespace, resource)) = place(event.key()) else { return };
+        let Some(accounts) = self.accounts.get_mut(namespace) else { return };
+        let (old, new) = (event.previous.as_ref(), event.current.as_ref());
+        if resource == QUOTAS {
+            let is_spec_unchanged = match (old.and_then(decode_quota), new.and_then(decode_quota)) {
+                (Some(old), Some(new)) => old.spec == new.spec,
+                _ => false,
+            };
+            if !is_spec_unchanged {
+                // It is counted anew when somebody asks.
+                self.accounts.remove(namespace);
+            }
+        } else if (old.is_none() || new.is_none() || Item::can_grow(&resource))
+            && accounts.iter().any(|account| account.resources().contains(&*resource))
+        {
+            let [old, new] = [old, new].map(|value| value.and_then(|value| decode_item(&resource, value)));
+            accounts.iter_mut().for_each(|account| account.change(old.as_ref(), new.as_ref()));
+        }
+    }
+}
+
+fn decode_quota(value: &Versioned) -> Option<ResourceQuota> {
+    read_quota(stored_json(value)).ok()
+}
+
+/// The object as it is stored.
+fn stored_json(value: &Versioned) -> &str {
+    str::from_utf8(&value.value).unwrap_or_default()
+}
+
+fn decode_item(resource: &str, value: &Versioned) -> Option<Item> {
+    let decoded = Item::read(resource, stored_json(value));
+    decoded.inspect_err(|error| tracing::warn!(key = &*value.key, "no quota counts it: {error}")).ok()
+}
+
+/// Counts what the quotas of a namespace are about. Of all else nothing is read.
+async fn load_accounts(
+    store: &dyn Store,
+    namespace: &str,
+    revision: Revision,
+) -> Result<Vec<Account>, Error> {
+    let list = async |resource: &str| {
+        let page = store.list(&resource_prefix(resource, namespace), None, 0, Some(revision)).await?;
+        Ok::<_, Error>(page.items)
+    };
+    let mut accounts: Vec<Account> =
+        list(QUOTAS).await?.iter().filter_map(decode_quota).map(|quota| Account::open(&quota, [])).collect();
+    let resources: BTreeSet<String> =
+        accounts.iter().flat_map(Account::resources).map(str::to_owned).collect();
+    for resource in resources {
+        for item in list(&resource).await?.iter().filter_map(|value| decode_item(&resource, value)) {
+            accounts.iter_mut().for_each(|account| account.change(None, Some(&item)));
+        }
+    }
+    Ok(accounts)
+}

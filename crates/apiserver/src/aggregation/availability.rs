@@ -1,0 +1,217 @@
+//! Whether other servers answer, and what they offer: the condition `Available` of APIServices
+//! (upstream: `kube-aggregator/pkg/controllers/status/remote`).
+
+use std::time::Duration;
+
+use apimachinery::status::Status;
+use apimachinery::time;
+use bytes::Bytes;
+use futures::future::join_all;
+use futures::{StreamExt, stream};
+use http::Method;
+use http::header::{ACCEPT, HOST};
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::client::conn::http1;
+use hyper_util::rt::TokioIo;
+use registry::admission::webhooks::Destination;
+use registry::aggregation::{GROUP, PLURAL, Server, available};
+use registry::{DEFINITIONS, Subresource, flow_schemas};
+use serde_json::{Value, json};
+
+use super::{ServerDiscovery, set_auth_proxy_headers};
+use crate::api::ApiServer;
+use crate::endpoints::route::Target;
+use crate::objects::ownership::Author;
+use crate::objects::rest::UpdateScope;
+use crate::objects::storage::Update;
+use crate::openapi::AggregatedDocument;
+use crate::outbound::{Trust, client};
+use crate::user::UserInfo;
+
+/// How often a server that answers is looked at, and one that does not.
+const CHECK_INTERVAL: Duration = Duration::from_secs(30);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a server may take to say what it offers.
+const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(5);
+/// The largest such answer.
+const MAX_RESPONSE_BYTES: usize = 8 << 20;
+
+/// What was found out: the reason and the message of the condition.
+type Availability = Result<(), (&'static str, String)>;
+
+impl ApiServer {
+    /// Looks after the servers that requests are passed on to, for ever, and after what upstream's server keeps up to
+    /// date besides: APIServices of custom resources, conditions of FlowSchemas. It waits until something changes.
+    pub async fn watch_servers(&self) {
+        let prefixes = [GROUP, DEFINITIONS.0, flow_schemas::GROUP].map(|group| format!("/{group}/"));
+        loop {
+            let revision = self.store().revision();
+            let delay = match self.reconcile_aggregation().await {
+                Ok(delay) => delay,
+                Err(status) => {
+                    tracing::warn!("cannot look after other API servers: {status}");
+                    Some(CHECK_INTERVAL)
+                }
+            };
+            let changed = async {
+                let watches = prefixes.iter().map(|prefix| self.store().watch(prefix, revision));
+                let received_event = match watches.collect::<Result<Vec<_>, _>>() {
+                    Ok(watches) => stream::select_all(watches).next().await.is_some(),
+                    Err(_) => false,
+                };
+                if !received_event {
+                    // The state is on its way elsewhere, or another server leads.
+                    tokio::time::sleep(RETRY_INTERVAL).await;
+                }
+            };
+            match delay {
+                None => changed.await,
+                Some(delay) => drop(tokio::time::timeout(delay, changed).await),
+            }
+        }
+    }
+
+    /// When to look again, though nothing changes: `None` where there are no other servers.
+    async fn reconcile_aggregation(&self) -> Result<Option<Duration>, Status> {
+        self.sync_crd_api_services().await?;
+        self.mark_flow_schemas().await?;
+        self.check_aggregated_servers().await
+    }
+
+    /// Looks at all servers once. When to look again: `None` where there is none.
+    async fn check_aggregated_servers(&self) -> Result<Option<Duration>, Status> {
+        let servers = self.aggregated_servers().await?;
+        self.outbound().discovery_cache.retain_servers(&servers);
+        let checks = servers.all().map(|server| async {
+            let availability = self.check_availability(server).await;
+            (self.update_available_condition(server, &availability).await, availability.is_ok())
+        });
+        let mut all_available = true;
+        for (updated, is_available) in join_all(checks).await {
+            all_available &= is_available;
+            match updated {
+                Err(status) if status.reason != "NotFound" => return Err(status),
+                _ => {}
+            }
+        }
+        Ok((!servers.is_empty()).then_some(if all_available { CHECK_INTERVAL } else { RETRY_INTERVAL }))
+    }
+
+    async fn check_availability(&self, server: &Server) -> Availability {
+        let Destination::Service { namespace, name, port, .. } = &server.client.to else { return Ok(()) };
+        let service_label = format!("service/{name} in {namespace:?}");
+        let service = self.find(&registry::key(&registry::SERVICE, namespace, name)).await;
+        let Some(service) = service.ok().flatten() else {
+            return Err(("ServiceNotFound", format!("{service_label} is not present")));
+        };
+        let mut ports = service["spec"]["ports"].as_array().into_iter().flatten();
+        if !ports.any(|listening| listening["port"] == *port) {
+            return Err(("ServicePortError", format!("{service_label} is not listening on port {port}")));
+        }
+        if self.resolve_service(namespace, name, *port).await.is_err() {
+            return Err(("MissingEndpoints", format!("endpoints for {service_label} have no addresses")));
+        }
+        let path = format!("/apis/{}/{}", server.group, server.version);
+        let url = format!("{}{path}", server.client.url().trim_end_matches('/'));
+        let response = tokio::time::timeout(
+            DISCOVERY_TIMEOUT,
+            self.request_aggregated_server(server, &Method::GET, &path),
+        )
+        .await;
+        let resources =
+            response.unwrap_or_else(|_| Err(format!("Get {url:?}: context deadline exceeded"))).map_err(
+                |cause| ("FailedDiscoveryCheck", format!("failing or missing response from {url}: {cause}")),
+            )?;
+        // Not every server has one.
+        let index = tokio::time::timeout(
+            DISCOVERY_TIMEOUT,
+            self.request_aggregated_server(server, &Method::GET, "/openapi/v3"),
+        )
+        .await;
+        let document = &index.ok().and_then(Result::ok).unwrap_or_default()["paths"][&path[1..]];
+        let openapi = document["serverRelativeURL"].as_str().map(str::to_owned);
+        self.outbound().discovery_cache.insert(server, ServerDiscovery { resources, openapi });
+        Ok(())
+    }
+
+    /// What the servers that answer say of themselves in the older words of OpenAPI.
+    pub(crate) async fn aggregated_openapi_documents(&self) -> Result<Vec<AggregatedDocument>, Status> {
+        let servers = self.aggregated_servers().await?;
+        let fetch = servers.all().filter(|server| server.trouble.is_none()).map(|server| async {
+            let fetch = self.request_aggregated_server(server, &Method::GET, "/openapi/v2");
+            let document = tokio::time::timeout(DISCOVERY_TIMEOUT, fetch).await.ok()?.ok()?;
+            Some((format!("/apis/{}/{}/", server.group, server.version), document))
+        });
+        Ok(join_all(fetch).await.into_iter().flatten().collect())
+    }
+
+    /// What a server answers in JSON to somebody who may do everything there.
+    pub(super) async fn request_aggregated_server(
+        &self,
+        server: &Server,
+        method: &Method,
+        path: &str,
+    ) -> Result<Value, String> {
+        let trust =
+            if server.is_open { Trust::InsecureSkipVerify } else { Trust::Bundle(&server.client.ca_bundle) };
+        let tls = client(trust, self.front_proxy().as_deref())?;
+        let url = format!("{}{path}", server.client.url().trim_end_matches('/'));
+        let request_error = |cause: &dyn std::fmt::Display| {
+            format!("{} {url:?}: {cause}", if *method == Method::GET { "Get" } else { "Delete" })
+        };
+        let connection =
+            self.connect_tls(&server.client, tls).await.map_err(|cause| request_error(&cause))?;
+        let (mut sender, driver) =
+            http1::handshake(TokioIo::new(connection)).await.map_err(|error| request_error(&error))?;
+        tokio::spawn(driver);
+        let host = url.trim_start_matches("https://").split('/').next().unwrap_or_default();
+        let mut request = http::Request::builder()
+            .method(method)
+            .uri(path)
+            .header(HOST, host)
+            .header(ACCEPT, "application/json")
+            .body(Full::<Bytes>::default())
+            .map_err(|error| request_error(&error))?;
+        set_auth_proxy_headers(request.headers_mut(), &UserInfo::internal("system:kube-aggregator"));
+        let response = sender.send_request(request).await.map_err(|error| request_error(&error))?;
+        let status = response.status();
+        if !(status.is_success() || status.is_redirection()) {
+            return Err(format!("bad status from {url}: {}", status.as_u16()));
+        }
+        let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await;
+        let body = body.map_err(|error| request_error(&error))?.to_bytes();
+        Ok(serde_json::from_slice(&body).unwrap_or_default())
+    }
+
+    async fn update_available_condition(
+        &self,
+        server: &Server,
+        availability: &Availability,
+    ) -> Result<(), Status> {
+        let Some(kind) = registry::by_resource(GROUP, "v1", PLURAL) else { return Ok(()) };
+        let (status, reason, message) = match availability {
+            Ok(()) => ("True", "Passed", "all checks passed"),
+            Err((reason, message)) => ("False", *reason, message.as_str()),
+        };
+        let (name, now) = (server.name.clone(), time::format_seconds(self.clock().now()));
+        let target = Target { kind, namespace: String::new(), name, subresource: Some(Subresource::Status) };
+        let (author, warnings) = (&Author::Server, &mut Vec::new());
+        let update = Update { target: &target, scope: UpdateScope::Status, dry_run: false, author, warnings };
+        let change = |old: &Value, _: &mut Vec<String>| {
+            let previous = available(old);
+            let since = if previous["status"] == status {
+                previous["lastTransitionTime"].clone()
+            } else {
+                json!(now)
+            };
+            let condition = json!({"type": "Available", "status": status, "reason": reason, "message": message,
+                "lastTransitionTime": since});
+            let mut new = old.clone();
+            let others = old["status"]["conditions"].as_array().into_iter().flatten();
+            let others = others.filter(|other| other["type"] != "Available").cloned();
+            new["status"]["conditions"] = std::iter::once(condition).chain(others).collect();
+            Ok(new)
+        };
+        self.update(update, change).await.map(drop)
+    }
+}

@@ -1,0 +1,113 @@
+//! What other servers have in a namespace that goes (upstream: `pkg/controller/namespace/deletion`).
+
+use apimachinery::status::Status;
+use apimachinery::time;
+use http::Method;
+use registry::aggregation::Server;
+use serde_json::{Value, json};
+
+use crate::api::ApiServer;
+use crate::endpoints::route::Target;
+use crate::objects::ownership::Author;
+use crate::objects::rest::UpdateScope;
+use crate::objects::storage::Update;
+
+/// The conditions of a namespace that cannot go, and their reasons.
+const DISCOVERY_FAILURE: (&str, &str) = ("NamespaceDeletionDiscoveryFailure", "DiscoveryFailed");
+const CONTENT_FAILURE: (&str, &str) = ("NamespaceDeletionContentFailure", "ContentDeletionFailed");
+
+/// Deletes what other servers have in the namespace. Who does not answer keeps it: nothing may outlive its namespace
+/// unseen.
+///
+/// # Errors
+/// 409 as long as something is left or nobody knows. The namespace's conditions say what.
+pub(crate) async fn delete_namespace_content(api: &ApiServer, namespace: &Target) -> Result<(), Status> {
+    let servers = api.aggregated_servers().await?;
+    let (mut unavailable, mut remaining) = (Vec::new(), Vec::new());
+    for server in servers.all() {
+        if let Some(cause) = &server.trouble {
+            unavailable.push(format!("{}/{}: {cause}", server.group, server.version));
+            continue;
+        }
+        for plural in deletable_resources(&api.outbound().discovery_cache.get(server).resources) {
+            if let Err(cause) = delete_collection(api, server, &namespace.name, plural).await {
+                remaining.push(format!("{plural}.{}: {cause}", server.group));
+            }
+        }
+    }
+    let (condition, message) = if !unavailable.is_empty() {
+        let message = format!(
+            "Discovery failed for some groups, {} failing: unable to retrieve the complete list of server APIs: {}",
+            unavailable.len(),
+            unavailable.join(", ")
+        );
+        (DISCOVERY_FAILURE, message)
+    } else if !remaining.is_empty() {
+        let message = format!(
+            "Failed to delete all resource types, {} remaining: {}",
+            remaining.len(),
+            remaining.join(", ")
+        );
+        (CONTENT_FAILURE, message)
+    } else {
+        return Ok(());
+    };
+    set_condition(api, namespace, condition, &message).await?;
+    Err(Status::conflict(&namespace.kind.resource(), &namespace.name, &message))
+}
+
+/// The plurals of what can be deleted together in a namespace.
+fn deletable_resources(list: &Value) -> impl Iterator<Item = &str> {
+    let supports = |resource: &Value, verb: &str| {
+        resource["verbs"].as_array().into_iter().flatten().any(|existing| existing == verb)
+    };
+    let resources = list["resources"].as_array().into_iter().flatten();
+    resources
+        .filter(move |resource| {
+            resource["namespaced"] == true
+                && supports(resource, "deletecollection")
+                && supports(resource, "list")
+        })
+        .filter_map(|resource| resource["name"].as_str())
+        .filter(|name| !name.contains('/'))
+}
+
+async fn delete_collection(
+    api: &ApiServer,
+    server: &Server,
+    namespace: &str,
+    plural: &str,
+) -> Result<(), String> {
+    let path = format!("/apis/{}/{}/namespaces/{namespace}/{plural}", server.group, server.version);
+    api.request_aggregated_server(server, &Method::DELETE, &path).await?;
+    let list = api.request_aggregated_server(server, &Method::GET, &path).await?;
+    match list["items"].as_array().map_or(0, Vec::len) {
+        0 => Ok(()),
+        count => Err(format!("{count} of them are not gone yet")),
+    }
+}
+
+/// Says in the namespace's conditions what keeps it.
+async fn set_condition(
+    api: &ApiServer,
+    namespace: &Target,
+    (kind, reason): (&str, &str),
+    message: &str,
+) -> Result<(), Status> {
+    let now = time::format_seconds(api.clock().now());
+    let change = |old: &Value, _: &mut Vec<String>| {
+        let conditions = old["status"]["conditions"].as_array().cloned().unwrap_or_default();
+        let existing =
+            conditions.iter().find(|condition| condition["type"] == kind && condition["status"] == "True");
+        let since = existing.map_or_else(|| json!(now), |existing| existing["lastTransitionTime"].clone());
+        let mut conditions: Vec<Value> = conditions.into_iter().filter(|c| c["type"] != kind).collect();
+        conditions.push(json!({"type": kind, "status": "True", "reason": reason, "message": message,
+            "lastTransitionTime": since}));
+        let mut new = old.clone();
+        new["status"]["conditions"] = conditions.into();
+        Ok(new)
+    };
+    let (author, warnings) = (&Author::Server, &mut Vec::new());
+    let update = Update { target: namespace, scope: UpdateScope::Status, dry_run: false, author, warnings };
+    api.update(update, change).await.map(drop)
+}

@@ -1,0 +1,113 @@
+//! The body of an answer: bytes at hand, or a stream of them.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use futures::stream::BoxStream;
+use http_body::{Frame, SizeHint};
+
+use crate::connections::fairness::RequestPermit;
+use crate::endpoints::origin::{Connection, WriteProgress};
+
+/// The body of a request that is passed on as it comes.
+pub(crate) type RequestBody =
+    http_body_util::combinators::UnsyncBoxBody<Bytes, Box<dyn std::error::Error + Send + Sync>>;
+
+/// The body of an answer of the API.
+pub struct Body(Content);
+
+/// The longest answer that is given at once, and the pieces of longer ones.
+const MAX_UNCHUNKED_BYTES: usize = 256 << 10;
+const CHUNK_BYTES: usize = 64 << 10;
+
+enum Content {
+    Full(Option<Bytes>),
+    /// With the permit, which is free again when it is done.
+    Chunked {
+        rest: Bytes,
+        progress: WriteProgress,
+        _permit: RequestPermit,
+    },
+    Stream(BoxStream<'static, io::Result<Bytes>>),
+}
+
+impl Body {
+    /// A body of bytes at hand.
+    pub fn full(bytes: impl Into<Bytes>) -> Self {
+        let bytes = bytes.into();
+        Self(Content::Full((!bytes.is_empty()).then_some(bytes)))
+    }
+
+    /// A body that comes piece by piece; an error cuts the answer off.
+    pub fn stream(stream: BoxStream<'static, io::Result<Bytes>>) -> Self {
+        Self(Content::Stream(stream))
+    }
+
+    /// Gives a long body piece by piece, as the client makes room: it keeps its permit, and what it is to read, only
+    /// for as long as it reads.
+    pub(crate) fn into_chunked(self, connection: &Arc<Connection>, permit: RequestPermit) -> Self {
+        match self.0 {
+            Content::Full(Some(bytes)) if bytes.len() > MAX_UNCHUNKED_BYTES => Self(Content::Chunked {
+                rest: bytes,
+                progress: WriteProgress::for_response(connection),
+                _permit: permit,
+            }),
+            _ => self,
+        }
+    }
+
+    /// Takes the bytes out, when they are at hand.
+    pub(crate) fn take_buffered(&mut self) -> Option<Bytes> {
+        match &mut self.0 {
+            Content::Full(bytes) => bytes.take(),
+            Content::Chunked { .. } | Content::Stream(_) => None,
+        }
+    }
+
+    /// No bytes.
+    pub fn empty() -> Self {
+        Self(Content::Full(None))
+    }
+}
+
+impl http_body::Body for Body {
+    type Data = Bytes;
+    type Error = io::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, io::Error>>> {
+        match &mut self.0 {
+            Content::Full(bytes) => Poll::Ready(bytes.take().map(|b| Ok(Frame::data(b)))),
+            Content::Chunked { rest, progress, .. } => {
+                progress.chunk_requested();
+                let chunk = rest.split_to(rest.len().min(CHUNK_BYTES));
+                if rest.is_empty() {
+                    self.0 = Content::Full(None);
+                } else {
+                    progress.chunk_sent();
+                }
+                Poll::Ready(Some(Ok(Frame::data(chunk))))
+            }
+            Content::Stream(stream) => {
+                stream.as_mut().poll_next(cx).map(|next| next.map(|r| r.map(Frame::data)))
+            }
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        matches!(self.0, Content::Full(None))
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match &self.0 {
+            Content::Full(bytes) => SizeHint::with_exact(bytes.as_ref().map_or(0, |b| b.len() as u64)),
+            Content::Chunked { rest, .. } => SizeHint::with_exact(rest.len() as u64),
+            Content::Stream(_) => SizeHint::new(),
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! Answers that a client may keep: they carry an `ETag`, and who has one already is told so with a 304
+//! (RFC 9110 section 13).
+
+use bytes::Bytes;
+use http::StatusCode;
+use http::header::{ETAG, HeaderMap, HeaderValue, IF_NONE_MATCH};
+use serde_json::Value;
+use sha2::{Digest, Sha512};
+
+use crate::api::Request;
+use crate::endpoints::respond::{self, ApiResponse};
+
+/// The hash that upstream names such documents by: SHA-512 in capital hexadecimals.
+pub(crate) fn hash(bytes: &[u8]) -> String {
+    Sha512::digest(bytes).iter().map(|byte| format!("{byte:02X}")).collect()
+}
+
+/// An answer in JSON.
+pub(crate) fn json(request: &Request, value: &Value) -> ApiResponse {
+    typed(request, "application/json", serde_json::to_vec(value).expect("a JSON value can be written"))
+}
+
+/// An answer of the given media type, or word that the client has it.
+pub(crate) fn typed(request: &Request, media_type: &'static str, bytes: impl Into<Bytes>) -> ApiResponse {
+    let bytes = bytes.into();
+    let tag = entity_tag(&bytes);
+    with_etag(media_type, &tag, (!matches_etag(&request.headers, &tag)).then_some(bytes))
+}
+
+/// Returns the `ETag` of a body.
+pub(crate) fn entity_tag(bytes: &[u8]) -> String {
+    format!("\"{}\"", hash(bytes))
+}
+
+/// Returns whether the request's `If-None-Match` matches the tag.
+pub(crate) fn matches_etag(headers: &HeaderMap, tag: &str) -> bool {
+    let candidate = headers.get_all(IF_NONE_MATCH).iter().filter_map(|value| value.to_str().ok());
+    candidate.flat_map(|list| list.split(',')).any(|candidate| {
+        let candidate = candidate.trim();
+        candidate == "*" || candidate.strip_prefix("W/").unwrap_or(candidate) == tag
+    })
+}
+
+/// Returns a response with this tag: a 200 with the body, or a 304 without one.
+pub(crate) fn with_etag(media_type: &'static str, tag: &str, body: Option<Bytes>) -> ApiResponse {
+    let status = if body.is_some() { StatusCode::OK } else { StatusCode::NOT_MODIFIED };
+    let mut response = respond::typed(status, media_type, body.unwrap_or_default());
+    if let Ok(tag) = HeaderValue::from_str(tag) {
+        response.headers_mut().insert(ETAG, tag);
+    }
+    response
+}

@@ -1,0 +1,129 @@
+//! How `kubectl delete` waits for an object to go, and why the server helps it.
+//!
+//! It gets the object, and where that is still the one that it deleted, it lists the name and watches for a deletion.
+//! From 1.25 to 1.35 it does not look whose name that is by then (kubernetes/kubernetes#135562): a pod of a set that is
+//! replaced between the two requests is waited for without end. On a cluster a pod takes too long to go for that to
+//! happen often; here it takes about as long as kubectl does. So the list shows the moment of the get, and the watch
+//! that follows tells of the deletion.
+
+use store::Revision;
+
+use crate::api::{ApiServer, Request};
+use crate::endpoints::list_options::ReadPoint;
+use crate::endpoints::origin::{Connection, Origin};
+use crate::endpoints::route::Target;
+use crate::objects::selection::Selection;
+
+/// Names the command that a request is of (KEP-859).
+const COMMAND_HEADER: &str = "kubectl-command";
+
+/// What a client has got last. kubectl waits for one object after the other.
+pub(crate) struct LastGet {
+    key: String,
+    revision: Revision,
+}
+
+/// Notes a get that is about to be answered.
+pub(crate) fn record_get(api: &ApiServer, request: &Request, target: &Target) {
+    if let Some(connection) = kubectl_delete_connection(request) {
+        *connection.last_get() = Some(LastGet { key: target.key(), revision: api.store().revision() });
+    }
+}
+
+/// The moment that a list, or the beginning of a watch, is to show in place of the newest. Only once: who asks again
+/// has lost the thread.
+pub(crate) fn take_read_point(
+    request: &Request,
+    target: &Target,
+    selection: &Selection,
+) -> Option<ReadPoint> {
+    let last_get = kubectl_delete_connection(request)?.last_get().take()?;
+    let key = registry::key(target.kind, &target.namespace, selection.name()?);
+    (last_get.key == key).then_some(ReadPoint::Exactly(last_get.revision))
+}
+
+/// The connection of a request of `kubectl delete`, under whatever name kubectl runs.
+fn kubectl_delete_connection(request: &Request) -> Option<&Connection> {
+    let Origin::Connection(connection) = &request.origin else { return None };
+    request.headers.get(COMMAND_HEADER)?.as_bytes().ends_with(b" delete").then_some(connection)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use bytes::Bytes;
+    use http_body_util::{BodyExt, Full};
+    use serde_json::{Value, json};
+    use tower::Service;
+
+    use super::*;
+    use crate::connections::serve::tests::{api_with_store, send_request};
+    use crate::service::ApiService;
+    use crate::user::UserInfo;
+
+    const MAPS: &str = "/api/v1/namespaces/default/configmaps";
+    const NAME_SELECTOR: &str = "?fieldSelector=metadata.name%3Da";
+
+    /// All that a GET says, value by value.
+    async fn get(client: &mut ApiService, command: &str, rest: &str) -> Vec<Value> {
+        let request = http::Request::get(format!("{MAPS}{rest}")).header(COMMAND_HEADER, command);
+        let Ok(response) = client.call(request.body(Full::<Bytes>::default()).expect("a request")).await;
+        let body = response.into_body().collect().await.expect("a body").to_bytes();
+        serde_json::Deserializer::from_slice(&body).into_iter().map(|value| value.expect("JSON")).collect()
+    }
+
+    /// A client that has got the `old` object, which was then replaced by a `new` one.
+    async fn client_after_replacement(command: &str) -> ApiService {
+        let api = api_with_store(Arc::new(store::Memory::new())).await;
+        let other = || api.service(UserInfo::internal("controller"));
+        let create = |name: &str, label: &str| {
+            let object = json!({"metadata": {"name": name}, "data": {"which": label}});
+            send_request(other(), "POST", MAPS, object.to_string())
+        };
+        create("a", "old").await;
+        create("ab", "beside").await;
+        let (_, mut client) = api.connection(UserInfo::internal("kubectl"));
+        assert_eq!(get(&mut client, command, "/a").await[0]["data"]["which"], "old");
+        send_request(other(), "DELETE", &format!("{MAPS}/a"), String::new()).await;
+        create("a", "new").await;
+        client
+    }
+
+    fn summarize(events: &[Value]) -> Vec<String> {
+        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+        let describe =
+            |event: &Value| format!("{} {}", text(&event["type"]), text(&event["object"]["data"]["which"]));
+        events.iter().map(describe).collect()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn kubectl_delete_observes_deletion_between_get_and_list() {
+        let (command, listing) = ("kubectl delete", format!("{NAME_SELECTOR}&limit=500&resourceVersion=0"));
+        let mut client = client_after_replacement(command).await;
+        let list = get(&mut client, command, &listing).await.remove(0);
+        assert_eq!(list["items"].as_array().map(Vec::len), Some(1));
+        let from = list["metadata"]["resourceVersion"].as_str().expect("a version");
+        let watch = format!("{NAME_SELECTOR}&watch=true&timeoutSeconds=1&resourceVersion={from}");
+        assert_eq!(summarize(&get(&mut client, command, &watch).await), ["DELETED old", "ADDED new"]);
+        assert_eq!(get(&mut client, command, &listing).await[0]["items"][0]["data"]["which"], "new");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn kubectl_delete_observes_deletion_with_watch_list() {
+        let mut client = client_after_replacement("kubectl delete").await;
+        let watch = format!(
+            "{NAME_SELECTOR}&watch=true&timeoutSeconds=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan"
+        );
+        let events = get(&mut client, "kubectl delete", &watch).await;
+        assert_eq!(summarize(&events), ["ADDED old", "DELETED old", "ADDED new"]);
+    }
+
+    #[tokio::test]
+    async fn other_commands_and_other_lists_see_the_newest_state() {
+        for (command, rest) in [("kubectl get", NAME_SELECTOR), ("kubectl delete", "")] {
+            let list = get(&mut client_after_replacement(command).await, command, rest).await.remove(0);
+            assert_eq!(list["items"][0]["data"]["which"], "new", "{command} {rest}");
+        }
+    }
+}

@@ -1,0 +1,32 @@
+//! What the writer of an object is told besides the answer, as `Warning:` headers.
+
+use std::collections::BTreeSet;
+use std::sync::LazyLock;
+
+use registry::{KINDS, Kind};
+use serde_json::Value;
+
+/// Groups and names of the kinds that nobody here acts on.
+static STORAGE_ONLY_KINDS: LazyLock<BTreeSet<(&str, &str)>> = LazyLock::new(|| {
+    let storage_only = KINDS.iter().filter(|kind| !planner::is_acted_on(&kind.api_version(), kind.kind));
+    storage_only.map(|kind| (kind.group, kind.kind)).collect()
+});
+
+/// Of a new object.
+pub(crate) fn on_create(kind: &Kind, new: &Value) -> Vec<String> {
+    [kind.strategy.create_warnings(new), kind.strategy.warnings(new), storage_only_warning(kind)].concat()
+}
+
+/// Of an object that is changed.
+pub(crate) fn on_update(kind: &Kind, new: &Value, old: &Value) -> Vec<String> {
+    [kind.strategy.warnings(new), kind.strategy.update_warnings(new, old), storage_only_warning(kind)]
+        .concat()
+}
+
+fn storage_only_warning(kind: &Kind) -> Vec<String> {
+    let message = || {
+        let name = kind.kind;
+        format!("stead stores this {name} and does nothing about it: it acts on no objects of that kind")
+    };
+    STORAGE_ONLY_KINDS.contains(&(kind.group, kind.kind)).then(message).into_iter().collect()
+}

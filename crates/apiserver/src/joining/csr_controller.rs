@@ -1,0 +1,256 @@
+//! Grants and signs requests for certificates: upstream's csrapproving, csrsigning and csrcleaner.
+
+use std::time::Duration;
+
+use apimachinery::meta::ObjectExt;
+use apimachinery::status::Status;
+use apimachinery::time;
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use futures::StreamExt;
+use jiff::{SignedDuration, Timestamp};
+use planner::nodes::JOINED;
+use registry::rbac::Attributes;
+use registry::{Kind, Subresource};
+use serde_json::{Value, json};
+
+use super::signers::{ParsedCsr, Signer};
+use crate::api::ApiServer;
+use crate::authz;
+use crate::endpoints::route::Target;
+use crate::objects::codec;
+use crate::objects::ownership::Author;
+use crate::objects::rest::UpdateScope;
+use crate::objects::storage::Update;
+use crate::pki::Pki;
+use crate::user::UserInfo;
+
+const GROUP: &str = "certificates.k8s.io";
+const PLURAL: &str = "certificatesigningrequests";
+/// The pause after a failure.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// The longest wait for an expiry: the wall clock may step.
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(30);
+/// How long requests are kept that are answered, and others (upstream: `certificates/cleaner`).
+const FINISHED_CSR_TTL: SignedDuration = SignedDuration::from_hours(1);
+const PENDING_CSR_TTL: SignedDuration = SignedDuration::from_hours(24);
+
+impl ApiServer {
+    /// Looks after requests for certificates, for ever. Where there is none, it waits for the first.
+    pub async fn sign_certificates(&self, pki: &Pki) {
+        let Some(kind) = registry::by_resource(GROUP, "v1", PLURAL) else { return };
+        let prefix = registry::storage_prefix(kind);
+        loop {
+            let revision = self.store().revision();
+            let delay = match self.reconcile_csrs(kind, &prefix, pki).await {
+                Ok(next) => next,
+                Err(status) => {
+                    tracing::warn!("cannot look after requests for certificates: {status}");
+                    Some(RETRY_INTERVAL)
+                }
+            };
+            let changed = async {
+                if let Ok(mut changes) = self.store().watch(&prefix, revision)
+                    && changes.next().await.is_some()
+                {
+                    return;
+                }
+                // The store has gone elsewhere, or ended.
+                tokio::time::sleep(RETRY_INTERVAL).await;
+            };
+            match delay {
+                None => changed.await,
+                Some(delay) => drop(tokio::time::timeout(delay.min(CLOCK_CHECK_INTERVAL), changed).await),
+            }
+        }
+    }
+
+    /// Answers all that can be answered. When the next one is to be removed; `None` where there is none.
+    async fn reconcile_csrs(
+        &self,
+        kind: &'static Kind,
+        prefix: &str,
+        pki: &Pki,
+    ) -> Result<Option<Duration>, Status> {
+        let mut next = None::<Duration>;
+        for request in self.list_objects(prefix).await? {
+            let name = request.name().to_owned();
+            let target = Target { kind, namespace: String::new(), name, subresource: None };
+            let remaining = remaining_ttl(&request, self.clock().now());
+            let result = match remaining {
+                None => self.delete_csr(&target).await,
+                Some(_) if is_finished(&request) => Ok(()),
+                Some(_) => self.process_csr(&target, &request, pki).await,
+            };
+            match result {
+                // Somebody was quicker, and what became of it is looked at again.
+                Err(status) if matches!(status.reason, "NotFound" | "Conflict") => {}
+                result => result?,
+            }
+            next = next.into_iter().chain(remaining).min();
+        }
+        Ok(next)
+    }
+
+    async fn delete_csr(&self, target: &Target) -> Result<(), Status> {
+        let stored = self.read(target).await?;
+        self.remove(target, stored.revision)
+            .await
+            .map(drop)
+            .map_err(|error| Status::internal(error.to_string()))
+    }
+
+    async fn process_csr(&self, target: &Target, request: &Value, pki: &Pki) -> Result<(), Status> {
+        let Some(signer) = Signer::from_csr(request) else { return Ok(()) };
+        let parsed = ParsedCsr::parse(request).and_then(|parsed| parsed.check(signer).map(|()| parsed));
+        let is_approved = has_condition(request, "Approved");
+        let parsed = match parsed {
+            Ok(parsed) => parsed,
+            Err(message) if is_approved => {
+                return self.add_csr_condition(target, "Failed", "SignerValidationFailure", &message).await;
+            }
+            // A person may still look at it.
+            Err(_) => return Ok(()),
+        };
+        let node = parsed.node().filter(|_| signer == Signer::Node);
+        let uid = match node {
+            None if !is_approved => return Ok(()),
+            None => None,
+            Some(node) => {
+                if !is_approved && !self.can_auto_approve(request, &parsed).await? {
+                    return Ok(());
+                }
+                let uid = self
+                    .ensure_node_uid(node, request, parsed.has_subject(spec_str(request, "username")))
+                    .await?;
+                if uid.is_none() && !is_approved {
+                    let message = format!(
+                        "there is a node {node} already: choose another name with --node-name, or remove that node first \
+                         with `stead node remove {node}`"
+                    );
+                    return self.add_csr_condition(target, "Denied", "NameTaken", &message).await;
+                }
+                uid
+            }
+        };
+        if !is_approved {
+            let message = "Auto approving kubelet client certificate after SubjectAccessReview.";
+            self.add_csr_condition(target, "Approved", "AutoApproved", message).await?;
+        }
+        let certificate = match pki.sign(parsed, uid.as_deref()) {
+            Ok(certificate) => BASE64_STANDARD.encode(certificate),
+            Err(error) => {
+                return self.add_csr_condition(target, "Failed", "SigningError", &error.to_string()).await;
+            }
+        };
+        self.update_csr(target, UpdateScope::Status, |request| {
+            request["status"]["certificate"] = certificate.as_str().into();
+        })
+        .await
+    }
+
+    /// Whether who asks for a node's certificate may have it without a person's word.
+    async fn can_auto_approve(&self, request: &Value, parsed: &ParsedCsr) -> Result<bool, Status> {
+        let spec = &request["spec"];
+        let mut user = spec.clone();
+        user["user"] = spec["username"].clone();
+        let user = UserInfo::from_review(&user);
+        let subresource = if parsed.has_subject(&user.name) { "selfnodeclient" } else { "nodeclient" };
+        let attributes = Attributes {
+            verb: "create",
+            group: GROUP,
+            resource: PLURAL,
+            subresource,
+            ..Attributes::default()
+        };
+        Ok(authz::decide(self, &user, &attributes).await?.allowed)
+    }
+
+    /// The uid of the node that a certificate is for. One that comes in gets its object now: `None` when there is one
+    /// of that name already.
+    async fn ensure_node_uid(
+        &self,
+        name: &str,
+        request: &Value,
+        is_renewal: bool,
+    ) -> Result<Option<String>, Status> {
+        let target = Target {
+            kind: &registry::NODE,
+            namespace: String::new(),
+            name: name.to_owned(),
+            subresource: None,
+        };
+        if is_renewal {
+            return Ok(Some(spec_str(request, "uid").to_owned()).filter(|uid| !uid.is_empty()));
+        }
+        let node = json!({"apiVersion": "v1", "kind": "Node", "spec": {}, "metadata": {"name": name,
+            "labels": {"kubernetes.io/hostname": name}, "annotations": {JOINED: request.uid()}}});
+        let stored = match self.create_object(&target, node, false, &Author::Server, &mut Vec::new()).await {
+            Err(status) if status.reason == "AlreadyExists" => self.read(&target).await?,
+            created => created?,
+        };
+        let node = codec::decode(&stored)?;
+        let created_by_this_csr = node["metadata"]["annotations"][JOINED] == request.uid();
+        Ok((created_by_this_csr || has_condition(request, "Approved")).then(|| node.uid().to_owned()))
+    }
+
+    async fn add_csr_condition(
+        &self,
+        target: &Target,
+        kind: &str,
+        reason: &str,
+        message: &str,
+    ) -> Result<(), Status> {
+        let now = time::format_seconds(self.clock().now());
+        let condition = json!({"type": kind, "status": "True", "reason": reason, "message": message,
+            "lastUpdateTime": now, "lastTransitionTime": now});
+        let part = if kind == "Failed" { UpdateScope::Status } else { UpdateScope::Approval };
+        self.update_csr(target, part, |request| {
+            let existing = request["status"]["conditions"].as_array().cloned().unwrap_or_default();
+            request["status"]["conditions"] = existing.into_iter().chain([condition.clone()]).collect();
+        })
+        .await
+    }
+
+    async fn update_csr(
+        &self,
+        target: &Target,
+        scope: UpdateScope,
+        change: impl Fn(&mut Value) + Send + Sync,
+    ) -> Result<(), Status> {
+        let subresource =
+            if scope == UpdateScope::Status { Subresource::Status } else { Subresource::Approval };
+        let target = Target { subresource: Some(subresource), ..target.clone() };
+        let (author, warnings) = (&Author::Server, &mut Vec::new());
+        let update = Update { target: &target, scope, dry_run: false, author, warnings };
+        let change = |old: &Value, _: &mut Vec<String>| {
+            let mut new = old.clone();
+            change(&mut new);
+            Ok(new)
+        };
+        self.update(update, change).await.map(drop)
+    }
+}
+
+fn spec_str<'a>(request: &'a Value, field: &str) -> &'a str {
+    request["spec"][field].as_str().unwrap_or_default()
+}
+
+fn has_condition(request: &Value, condition: &str) -> bool {
+    let mut conditions = request["status"]["conditions"].as_array().into_iter().flatten();
+    conditions.any(|existing| existing["type"] == condition)
+}
+
+/// Whether nothing more is to come.
+fn is_finished(request: &Value) -> bool {
+    request["status"]["certificate"].is_string()
+        || has_condition(request, "Denied")
+        || has_condition(request, "Failed")
+}
+
+/// How long a request is kept from `now` on; `None` when it is to go.
+fn remaining_ttl(request: &Value, now: Timestamp) -> Option<Duration> {
+    let created: Timestamp = request.meta_str("creationTimestamp").parse().unwrap_or(now);
+    let ttl = if is_finished(request) { FINISHED_CSR_TTL } else { PENDING_CSR_TTL };
+    Duration::try_from(ttl - now.duration_since(created)).ok().filter(|remaining| !remaining.is_zero())
+}

@@ -1,0 +1,205 @@
+//! What the API counts of itself, and what others tell it to show: `/metrics` in OpenMetrics text, and the usage of
+//! nodes and pods behind metrics.k8s.io. Names are upstream's (`apiserver/pkg/endpoints/metrics`).
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use http::{Method, StatusCode};
+use prometheus_client::encoding::text::{encode_eof, encode_registry};
+use prometheus_client::encoding::{EncodeLabelSet, EncodeLabelValue};
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::histogram::Histogram;
+use prometheus_client::registry::{Registry, Unit};
+use registry::Scope;
+pub use tunnel::figures::{FigureSource, Measured, Usage};
+
+use crate::endpoints::query::Query;
+use crate::endpoints::respond::{self, ApiResponse};
+use crate::endpoints::route::{Route, Target, path_segment};
+
+/// The form of the answer.
+const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+
+/// The upper bounds of durations, in seconds.
+const BUCKETS: [f64; 12] = [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 5.0];
+
+/// What was asked for.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct RequestLabels {
+    verb: &'static str,
+    group: &'static str,
+    version: &'static str,
+    resource: &'static str,
+    subresource: &'static str,
+    scope: &'static str,
+}
+
+/// What was asked for, and what was answered.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct ResponseLabels {
+    #[prometheus(flatten)]
+    asked: RequestLabels,
+    code: Code,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct Code(u16);
+
+impl EncodeLabelValue for Code {
+    fn encode(
+        &self,
+        encoder: &mut prometheus_client::encoding::LabelValueEncoder<'_>,
+    ) -> Result<(), std::fmt::Error> {
+        EncodeLabelValue::encode(&u32::from(self.0), encoder)
+    }
+}
+
+/// What the API counts. The labels are words of the table of kinds, so there is a bounded number of them.
+pub(crate) struct Metrics {
+    registry: Registry,
+    requests: Family<ResponseLabels, Counter>,
+    durations: Family<RequestLabels, Histogram>,
+    source: OnceLock<Arc<dyn FigureSource>>,
+}
+
+impl Metrics {
+    pub(crate) fn new() -> Self {
+        let mut registry = Registry::default();
+        let requests = Family::<ResponseLabels, Counter>::default();
+        let durations = Family::<RequestLabels, Histogram>::new_with_constructor(|| Histogram::new(BUCKETS));
+        registry.register("apiserver_request", "Requests, by what was asked and answered", requests.clone());
+        registry.register_with_unit(
+            "apiserver_request_duration",
+            "How long requests took until they were answered, watches left out",
+            Unit::Seconds,
+            durations.clone(),
+        );
+        Self { registry, requests, durations, source: OnceLock::new() }
+    }
+
+    /// Who else counts; the first to say so stays.
+    pub(crate) fn set_source(&self, source: Arc<dyn FigureSource>) {
+        let _ = self.source.set(source);
+    }
+
+    pub(crate) fn source(&self) -> Option<&Arc<dyn FigureSource>> {
+        self.source.get()
+    }
+
+    /// Counts a request.
+    pub(crate) fn record(&self, class: &RequestClass, code: StatusCode, elapsed: Duration) {
+        let labels = ResponseLabels { asked: class.0.clone(), code: Code(code.as_u16()) };
+        self.requests.get_or_create(&labels).inc();
+        if class.0.verb != "WATCH" {
+            self.durations.get_or_create(&class.0).observe(elapsed.as_secs_f64());
+        }
+    }
+
+    /// All of it.
+    pub(crate) async fn render(&self) -> ApiResponse {
+        let mut text = String::new();
+        // Writing to a string does not fail.
+        let _ = encode_registry(&mut text, &self.registry);
+        if let Some(source) = self.source.get() {
+            text += &source.text().await;
+        }
+        open_metrics(text)
+    }
+}
+
+/// An answer of what is counted.
+pub(crate) fn open_metrics(mut text: String) -> ApiResponse {
+    let _ = encode_eof(&mut text);
+    respond::typed(StatusCode::OK, OPEN_METRICS, text)
+}
+
+/// What a request counts as.
+pub(crate) struct RequestClass(RequestLabels);
+
+impl RequestClass {
+    /// A request that was refused before its path was read.
+    pub(crate) fn unrouted(method: &Method) -> Self {
+        Self(RequestLabels {
+            verb: method_verb(method),
+            group: "",
+            version: "",
+            resource: "",
+            subresource: "",
+            scope: "",
+        })
+    }
+
+    pub(crate) fn from_route(route: &Route, method: &Method, query: Option<&str>) -> Self {
+        let Route::Resource(target) = route else { return Self::unrouted(method) };
+        // Upstream's `CleanScope`: what is made is one object, too.
+        let is_single = !target.name.is_empty() || *method == Method::POST;
+        let scope = match (target.kind.scope, is_single, target.namespace.is_empty()) {
+            (_, true, _) => "resource",
+            (Scope::Namespaced, false, false) => "namespace",
+            _ => "cluster",
+        };
+        // Definitions come and go, and figures stay: all custom resources are counted together.
+        let (group, version, resource) = match target.kind.strategy.custom() {
+            None => (target.kind.group, target.kind.version, target.kind.plural),
+            Some(_) => ("", "", "customresources"),
+        };
+        Self(RequestLabels {
+            verb: verb(target, method, query.unwrap_or_default()),
+            group,
+            version,
+            resource,
+            subresource: target.subresource.map(path_segment).unwrap_or_default(),
+            scope,
+        })
+    }
+}
+
+/// Upstream's words (`CanonicalVerb`, `cleanVerb`).
+fn verb(target: &Target, method: &Method, query: &str) -> &'static str {
+    match (method_verb(method), target.name.is_empty()) {
+        ("GET", true) if Query::parse(query).flag("watch") => "WATCH",
+        ("GET", true) => "LIST",
+        ("DELETE", true) => "DELETECOLLECTION",
+        (verb, _) => verb,
+    }
+}
+
+fn method_verb(method: &Method) -> &'static str {
+    match *method {
+        Method::GET | Method::HEAD => "GET",
+        Method::POST => "POST",
+        Method::PUT => "PUT",
+        Method::PATCH => "PATCH",
+        Method::DELETE => "DELETE",
+        Method::CONNECT => "CONNECT",
+        _ => "other",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::endpoints::route;
+
+    #[test]
+    fn requests_are_labeled_by_verb_resource_and_scope() {
+        let describe = |method: Method, path: &str, query: &str| {
+            let RequestClass(labels) = RequestClass::from_route(
+                &route::parse(path, &registry::Catalogue::default()).ok().unwrap(),
+                &method,
+                Some(query),
+            );
+            let RequestLabels { verb, group, version, resource, subresource, scope } = labels;
+            format!("{verb} {group}/{version} {resource}/{subresource} {scope}")
+        };
+        let pods = "/api/v1/namespaces/default/pods";
+        assert_eq!(describe(Method::GET, pods, ""), "LIST /v1 pods/ namespace");
+        assert_eq!(describe(Method::GET, "/api/v1/pods", "watch=true"), "WATCH /v1 pods/ cluster");
+        assert_eq!(describe(Method::GET, &format!("{pods}/a/log"), ""), "GET /v1 pods/log resource");
+        assert_eq!(describe(Method::DELETE, pods, ""), "DELETECOLLECTION /v1 pods/ namespace");
+        let sets = "/apis/apps/v1/namespaces/default/statefulsets/db";
+        assert_eq!(describe(Method::PATCH, sets, ""), "PATCH apps/v1 statefulsets/ resource");
+        assert_eq!(describe(Method::GET, "/metrics", ""), "GET / / ");
+    }
+}

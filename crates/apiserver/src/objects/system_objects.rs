@@ -1,0 +1,207 @@
+//! The objects that the server itself makes and keeps current: namespaces, default roles, the Service `kubernetes`.
+
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use apimachinery::meta::ObjectExt;
+use apimachinery::status::Status;
+use apimachinery::time;
+use futures::future::try_join_all;
+use serde_json::Value;
+
+use crate::api::ApiServer;
+use crate::discovery;
+use crate::endpoints::route::Target;
+use crate::objects::codec::{self, Stored};
+use crate::objects::ownership::Author;
+use crate::objects::rest::UpdateScope;
+use crate::objects::storage::{Update, error_status};
+use crate::user::UserInfo;
+
+impl ApiServer {
+    /// Makes the objects that every cluster has (namespaces, the Service of the API, the default roles), unless they
+    /// exist, and brings the roles up to date. A new store gets the default classes, too.
+    ///
+    /// # Errors
+    /// When the store fails.
+    pub async fn bootstrap(&self) -> Result<(), Status> {
+        self.repair_unreadable().await;
+        let (namespaces, others): (Vec<_>, Vec<_>) = registry::bootstrap_objects(self.service_cidr())
+            .into_iter()
+            .chain(discovery::builtin_api_services())
+            .partition(|object| object["kind"] == "Namespace");
+        // The first namespace is there for ever. The classes come before it: a start that is cut short is begun anew.
+        if let Some(first) = namespaces.first()
+            && self.read_optional(&target_for_object(first)?).await?.is_none()
+        {
+            try_join_all(
+                registry::bootstrap::first_classes().map(|class| self.ensure_bootstrap_object(class)),
+            )
+            .await?;
+        }
+        for object in namespaces {
+            self.ensure_bootstrap_object(object).await?;
+        }
+        // Together, so that they share a trip to the disk.
+        try_join_all(others.into_iter().map(|object| self.ensure_bootstrap_object(object))).await.map(drop)
+    }
+
+    /// Makes the namespaces that every cluster has where they are missing: not all of them are kept from being deleted.
+    ///
+    /// # Errors
+    /// When the store fails.
+    pub async fn ensure_system_namespaces(&self) -> Result<(), Status> {
+        for object in registry::bootstrap::namespaces() {
+            self.ensure_bootstrap_object(object).await?;
+        }
+        Ok(())
+    }
+
+    /// Makes one of the first objects, or adds what it lacks. A status that comes with it is told where there is none.
+    async fn ensure_bootstrap_object(&self, object: Value) -> Result<(), Status> {
+        let expected = object.clone();
+        let change =
+            |old: &Value| registry::bootstrap::updated(&expected, old).unwrap_or_else(|| old.clone());
+        self.upsert_system_object(object, change).await?;
+        if expected["status"].is_null() {
+            return Ok(());
+        }
+        let target = target_for_object(&expected)?;
+        let Some(stored) = self.read_optional(&target).await? else { return Ok(()) };
+        if codec::decode(&stored)?["status"]["conditions"].is_array() {
+            return Ok(());
+        }
+        let now = time::format_seconds(self.clock().now());
+        let change = |old: &Value, _: &mut Vec<String>| {
+            let mut new = old.clone();
+            new["status"] = expected["status"].clone();
+            for condition in new["status"]["conditions"].as_array_mut().into_iter().flatten() {
+                condition["lastTransitionTime"] = now.as_str().into();
+            }
+            Ok(new)
+        };
+        let (author, warnings) = (&system_author(), &mut Vec::new());
+        self.update(
+            Update { target: &target, scope: UpdateScope::Status, dry_run: false, author, warnings },
+            change,
+        )
+        .await
+        .map(drop)
+    }
+
+    /// Publishes the certificates (PEM) of the authority behind the server and its clients, in `kube-system`: for pods,
+    /// into whose namespaces the namespace controller copies it, and for servers that know the same clients. After
+    /// [`ApiServer::bootstrap`].
+    ///
+    /// # Errors
+    /// When the store fails.
+    pub async fn publish_ca(&self, pem: &str) -> Result<(), Status> {
+        for object in [registry::bootstrap::root_ca(pem), registry::bootstrap::client_ca(pem)] {
+            self.publish_config_map(object).await?;
+        }
+        Ok(())
+    }
+
+    /// Keeps a ConfigMap saying what this one says; what else it says is somebody else's.
+    pub(crate) async fn publish_config_map(&self, object: Value) -> Result<(), Status> {
+        let data = object["data"].clone();
+        let change = |old: &Value| {
+            let mut new = old.clone();
+            for (name, value) in data.as_object().into_iter().flatten() {
+                new["data"][name] = value.clone();
+            }
+            new
+        };
+        self.upsert_system_object(object, change).await
+    }
+
+    /// Says in the Service `kubernetes` at which port this server listens. After [`ApiServer::bootstrap`].
+    ///
+    /// # Errors
+    /// When the store fails.
+    pub async fn publish_port(&self, port: u16) -> Result<(), Status> {
+        let change = |old: &Value| {
+            let mut new = old.clone();
+            registry::bootstrap::set_api_port(&mut new, port);
+            new
+        };
+        self.upsert_system_object(registry::bootstrap::api_service(self.service_cidr(), port), change).await
+    }
+
+    /// Leads the Service `kubernetes` to where pods reach this server, or all of them. After [`ApiServer::bootstrap`].
+    ///
+    /// # Errors
+    /// When the store fails.
+    pub async fn publish_endpoints(&self, addresses: &[Ipv4Addr], port: u16) -> Result<(), Status> {
+        self.reconcile_endpoints(registry::bootstrap::api_endpoints(addresses, port)).await
+    }
+
+    /// Gives DNS, which pods reach at this address, the Service that others know it by. After [`ApiServer::bootstrap`].
+    ///
+    /// # Errors
+    /// When the store fails.
+    pub async fn publish_dns(&self, address: Ipv4Addr) -> Result<(), Status> {
+        self.upsert_system_object(registry::bootstrap::dns_service(), Value::clone).await?;
+        self.reconcile_endpoints(registry::bootstrap::dns_endpoints(address)).await
+    }
+
+    async fn reconcile_endpoints(&self, objects: [Value; 2]) -> Result<(), Status> {
+        for object in objects {
+            let expected = object.clone();
+            let change = |old: &Value| {
+                let mut new = expected.clone();
+                new["metadata"] = old["metadata"].clone();
+                new
+            };
+            self.upsert_system_object(object, change).await?;
+        }
+        Ok(())
+    }
+
+    /// Makes an object that the server itself needs, or changes the one that is there. Where nothing is to be changed
+    /// it is only read.
+    pub(crate) async fn upsert_system_object(
+        &self,
+        object: Value,
+        change: impl Fn(&Value) -> Value + Send + Sync,
+    ) -> Result<(), Status> {
+        let target = target_for_object(&object)?;
+        let (author, warnings) = (&system_author(), &mut Vec::new());
+        if let Some(stored) = self.read_optional(&target).await? {
+            let old = codec::decode(&stored)?;
+            if registry::bootstrap::can_become(&old, &object) {
+                if change(&old) == old {
+                    return Ok(());
+                }
+                let update =
+                    Update { target: &target, scope: UpdateScope::Main, dry_run: false, author, warnings };
+                return self.update(update, |old, _: &mut Vec<String>| Ok(change(old))).await.map(drop);
+            }
+            self.remove(&target, stored.revision).await.map_err(|error| error_status(&target, error))?;
+        }
+        self.create_object(&target, object, false, author, warnings).await.map(drop)
+    }
+
+    /// An object that the server itself needs, when it is there.
+    async fn read_optional(&self, target: &Target) -> Result<Option<Stored>, Status> {
+        match self.read(target).await {
+            Err(status) if status.reason == "NotFound" => Ok(None),
+            read => read.map(Some),
+        }
+    }
+}
+
+/// As upstream's server, so that who applies the same fields hears whose they are.
+pub(super) fn system_author() -> Author {
+    let user = Arc::new(UserInfo::internal("system:apiserver"));
+    Author::Client { manager: "kube-apiserver".to_owned(), user }
+}
+
+/// Where an object that the registry has written down belongs.
+pub(super) fn target_for_object(object: &Value) -> Result<Target, Status> {
+    let string_field = |field: &str| object[field].as_str().unwrap_or_default();
+    let kind = registry::by_gvk(string_field("apiVersion"), string_field("kind"))
+        .ok_or_else(|| Status::internal(format!("no kind for the object {object}")))?;
+    let (namespace, name) = (object.namespace().to_owned(), object.name().to_owned());
+    Ok(Target { kind, namespace, name, subresource: None })
+}

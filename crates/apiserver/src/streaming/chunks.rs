@@ -1,0 +1,91 @@
+//! Bytes on their way to a client, in pieces.
+
+use std::io;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use bytes::Bytes;
+use tokio::sync::mpsc;
+use tokio_tungstenite::tungstenite::Message;
+
+pub(super) use tunnel::pieces::{Pieces, copy, give};
+
+use crate::spdy::Writer;
+
+impl Pieces for Writer {
+    async fn put(&mut self, chunk: Bytes) -> io::Result<()> {
+        self.write(chunk).await
+    }
+}
+
+/// How a message of a WebSocket says its channel and its bytes (upstream: `apiserver/pkg/util/wsstream`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ChannelEncoding {
+    /// The number as a byte, and the bytes.
+    Binary,
+    /// As text, which is all that some browsers' programs read: the number as a digit, and the bytes in base64.
+    Base64,
+}
+
+impl ChannelEncoding {
+    /// That of a protocol, by its name.
+    pub(super) fn for_protocol(protocol: &str) -> Self {
+        if protocol.contains("base64.") { Self::Base64 } else { Self::Binary }
+    }
+
+    /// A message on a channel.
+    pub(super) fn encode(self, channel: u8, data: &[u8]) -> Message {
+        match self {
+            Self::Binary => Message::binary([&[channel], data].concat()),
+            Self::Base64 => {
+                let mut text = String::from(char::from(b'0'.wrapping_add(channel)));
+                BASE64_STANDARD.encode_string(data, &mut text);
+                Message::text(text)
+            }
+        }
+    }
+
+    /// The channel of a message, and its bytes. `None` when there is nothing in it, or no base64.
+    pub(super) fn decode(self, message: &Bytes) -> Option<(u8, Bytes)> {
+        let (channel, data) = message.split_first()?;
+        match self {
+            Self::Binary => Some((*channel, message.slice_ref(data))),
+            Self::Base64 => Some((channel.wrapping_sub(b'0'), BASE64_STANDARD.decode(data).ok()?.into())),
+        }
+    }
+}
+
+/// One of the channels inside a WebSocket.
+pub(super) struct Channel {
+    /// Its number.
+    pub(super) number: u8,
+    /// How its messages are written.
+    pub(super) encoding: ChannelEncoding,
+    /// What is written to the WebSocket.
+    pub(super) queue: mpsc::Sender<Message>,
+}
+
+impl Pieces for Channel {
+    async fn put(&mut self, chunk: Bytes) -> io::Result<()> {
+        let sent = self.queue.send(self.encoding.encode(self.number, &chunk)).await;
+        sent.map_err(|_| io::ErrorKind::BrokenPipe.into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn message_round_trips() {
+        for (encoding, written) in [
+            (ChannelEncoding::Binary, Message::binary(&b"\x01hi"[..])),
+            (ChannelEncoding::Base64, Message::text("1aGk=")),
+        ] {
+            assert_eq!(encoding.encode(1, b"hi"), written);
+            assert_eq!(encoding.decode(&written.into_data()), Some((1, Bytes::from("hi"))));
+        }
+        assert_eq!(ChannelEncoding::Base64.decode(&Bytes::from("1?")), None);
+        assert_eq!(ChannelEncoding::Binary.decode(&Bytes::new()), None);
+    }
+}

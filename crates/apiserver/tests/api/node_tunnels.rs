@@ -1,0 +1,102 @@
+//! Pods of nodes that run elsewhere: their nodes connect, and are asked over that.
+
+use std::sync::Arc;
+
+use apiserver::metrics::FigureSource;
+use http::Request;
+use k8s_openapi::api::core::v1::Pod;
+use kube::api::{Api, AttachParams, LogParams};
+use kube::client::Body;
+use serde_json::json;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::task::JoinHandle;
+use tunnel::Answering;
+
+use crate::harness::{FakeNode, PODS, REMOTE_NODE, pod};
+use crate::metrics::FakeMetricsSource;
+use crate::tls::Server;
+
+/// A server, and a pod `p` on a node that runs elsewhere.
+async fn with_remote_pod() -> Server {
+    let server = Server::start().await;
+    let node = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": REMOTE_NODE}});
+    server.harness.post("/api/v1/nodes", &node).await.expect(201);
+    server.harness.post(PODS, &pod("p")).await.expect(201);
+    let binding = json!({"metadata": {"name": "p"}, "target": {"name": REMOTE_NODE}});
+    server.harness.post(&format!("{PODS}/p/binding"), &binding).await.expect(201);
+    server
+}
+
+/// The node connects. It stays so until the task is aborted.
+async fn connect(server: &Server) -> JoinHandle<()> {
+    let client = server.as_node(REMOTE_NODE).await;
+    let metrics_source: Arc<dyn FigureSource> = Arc::new(FakeMetricsSource { node: REMOTE_NODE, pod: "p" });
+    let tunnel_task = tokio::spawn(async move {
+        let send = |request: Request<()>| client.send(request.map(|()| Body::empty()));
+        match tunnel::keep(send, Answering { streams: Arc::new(FakeNode), figures: metrics_source }).await {}
+    });
+    while server.harness.get(&format!("{PODS}/p/log")).await.code == 503 {
+        tokio::task::yield_now().await;
+    }
+    tunnel_task
+}
+
+#[tokio::test]
+async fn logs_and_exec_go_through_tunnel() {
+    let server = with_remote_pod().await;
+    let log = format!("{PODS}/p/log");
+    let error_message = "node far is not connected to this server: see that its machine is on and that stead runs there \
+                   (`stead why node/far`)";
+    assert_eq!(server.harness.get(&log).await.expect_error(503), error_message);
+    let tunnel_task = connect(&server).await;
+    let pods: Api<Pod> = Api::default_namespaced(server.client(|_| {}).await);
+    assert_eq!(pods.logs("p", &LogParams::default()).await.expect("a log"), "p/c tail=None\n");
+
+    let params = AttachParams::default().stdin(true).stderr(false);
+    let mut session = pods.exec("p", ["cat"], &params).await.expect("running");
+    let (mut stdin, mut stdout) = (session.stdin().expect("an input"), session.stdout().expect("an output"));
+    stdin.write_all(b"hello").await.expect("written");
+    stdin.shutdown().await.expect("closed");
+    let mut output = String::new();
+    stdout.read_to_string(&mut output).await.expect("read");
+    assert_eq!(output, "hello");
+
+    tunnel_task.abort();
+    while server.harness.get(&log).await.code != 503 {
+        tokio::task::yield_now().await;
+    }
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn metrics_go_through_tunnel() {
+    let server = with_remote_pod().await;
+    let tunnel_task = connect(&server).await;
+    let get = async |path: &str| server.harness.get(path).await.expect(200);
+    let metrics = "/apis/metrics.k8s.io/v1beta1";
+    assert_eq!(get(&format!("{metrics}/nodes")).await["items"][0]["metadata"]["name"], REMOTE_NODE);
+    let pods = get(&format!("{metrics}/pods")).await;
+    assert_eq!(pods["items"][0]["containers"][0]["usage"]["cpu"], "250000000n");
+    let proxy = format!("/api/v1/nodes/{REMOTE_NODE}/proxy");
+    assert_eq!(get(&format!("{proxy}/stats/summary")).await["node"]["nodeName"], REMOTE_NODE);
+    assert_eq!(get(&format!("{proxy}/metrics")).await, "# TYPE others gauge\nothers 1\n# EOF\n");
+    tunnel_task.abort();
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn only_nodes_can_open_tunnel() {
+    let server = Server::start().await;
+    let error_message = async |client: kube::Client| {
+        let request =
+            Request::post(tunnel::PATH).header("connection", "upgrade").header("upgrade", tunnel::PROTOCOL);
+        let result = client.request_text(request.body(Vec::new()).expect("a request")).await;
+        result.expect_err("a refusal").to_string()
+    };
+    let master = error_message(server.client(|_| {}).await).await;
+    assert!(master.contains("is no node: only nodes connect here, with their certificates"), "{master}");
+    let (certificate, key) = server.certificate("system:node:far", "others");
+    let pretender = error_message(server.with_certificate(&certificate, &key).await).await;
+    assert!(pretender.contains("cannot post path \\\"/tunnel\\\""), "{pretender}");
+    server.stop().await;
+}
