@@ -9,7 +9,7 @@ mod format;
 use std::sync::LazyLock;
 
 use format::key::{Key, KeyFile};
-use format::{config::Config, index::IndexFile, name, pack, snapshot::Snapshot, tree, unpacked};
+use format::{config::Config, decode_file, index::IndexFile, name, pack, snapshot::Snapshot, tree};
 use serde_json::{Value, json};
 
 static KEY: LazyLock<Key> = LazyLock::new(|| KeyFile::create("password").unwrap().1);
@@ -18,12 +18,12 @@ fuzz::target!();
 
 fn check(input: &[u8]) -> Option<()> {
     match input.split_first()? {
-        (b'c', file) => _ = unpacked::<Config>(file).ok()?.cutter().ok()?,
-        (b'i', file) => _ = unpacked::<IndexFile>(file).ok()?.packs.first()?.length(),
-        (b's', file) => _ = unpacked::<Snapshot>(file).ok()?,
+        (b'c', file) => _ = decode_file::<Config>(file).ok()?.chunker().ok()?,
+        (b'i', file) => _ = decode_file::<IndexFile>(file).ok()?.packs.first()?.length(),
+        (b's', file) => _ = decode_file::<Snapshot>(file).ok()?,
         (b'p', header) => {
             let end = [KEY.encrypt(header), vec![0; 4]].concat();
-            pack::read(&end, end.len() as u64, &KEY).ok()?;
+            pack::parse_trailer(&end, end.len() as u64, &KEY).ok()?;
         }
         (b't', file) => {
             for name in tree::read(file).ok()?.iter().map(tree::Node::name) {
@@ -35,7 +35,7 @@ fn check(input: &[u8]) -> Option<()> {
             // Key derivation is slow by design, so only cheap parameters are tried.
             let costs: Value = serde_json::from_slice(file).ok()?;
             (costs["N"].as_u64()? <= 16 && costs["r"].as_u64()? <= 8).then_some(())?;
-            unpacked::<KeyFile>(file).ok()?.open("password").ok()?;
+            decode_file::<KeyFile>(file).ok()?.open("password").ok()?;
         }
         _ => return None,
     }
@@ -45,7 +45,7 @@ fn check(input: &[u8]) -> Option<()> {
 fn seeds() -> Vec<impl AsRef<[u8]>> {
     let id = "ab".repeat(32);
     let file =
-        |kind, value: Value, compress| [vec![kind], format::packed(&value, compress).unwrap()].concat();
+        |kind, value: Value, compress| [vec![kind], format::encode_file(&value, compress).unwrap()].concat();
     let blob = json!({"id": id, "type": "data", "offset": 0, "length": 40, "uncompressed_length": 8});
     let snapshot = json!({"time": "2026-01-02T03:04:05Z", "tree": id, "tags": null, "summary": {}});
     let mut link = tree::Node::new("a\n\\u00e9\\x41".as_ref(), tree::Kind::Symlink);

@@ -18,55 +18,56 @@ use rustix::io::Errno;
 use crate::format::tree::{Attribute, Kind, Node};
 
 /// The longest value, and the longest list of names, that the kernel has (`XATTR_SIZE_MAX`, `XATTR_LIST_MAX`).
-const LONGEST: usize = 64 << 10;
+const MAX_XATTR_BYTES: usize = 64 << 10;
 /// Labels are the machine's to give, by where a file is.
-const LABEL: &CStr = c"security.selinux";
+const SELINUX_XATTR: &CStr = c"security.selinux";
 /// Mode bits as the format has them (Go's `io/fs`): what is not a permission stands elsewhere than in `st_mode`.
-const MODES: [(u32, u32); 3] = [(0o4000, 1 << 23), (0o2000, 1 << 22), (0o1000, 1 << 20)];
+const SPECIAL_MODE_BITS: [(u32, u32); 3] = [(0o4000, 1 << 23), (0o2000, 1 << 22), (0o1000, 1 << 20)];
 const DIR: u32 = 1 << 31;
 const SYMLINK: u32 = 1 << 27;
 const DEVICE: u32 = 1 << 26;
 const FIFO: u32 = 1 << 25;
 const SOCKET: u32 = 1 << 24;
-const CHARACTERS: u32 = 1 << 21;
+const CHAR_DEVICE: u32 = 1 << 21;
 
 /// The file at `path` as a node of this name; its content is left out. What differs between two copies of the same
 /// file (inode, time of the last change) is left out as well, so that folders in which nothing has changed are
 /// stored once.
 pub(crate) fn read(path: &Path, name: &OsStr) -> io::Result<Node> {
-    let found = fs::symlink_metadata(path)?;
-    let kind = found.file_type();
+    let metadata = fs::symlink_metadata(path)?;
+    let kind = metadata.file_type();
     let (kind, type_bits) = match () {
         () if kind.is_dir() => (Kind::Dir, DIR),
         () if kind.is_symlink() => (Kind::Symlink, SYMLINK),
         () if kind.is_fifo() => (Kind::Fifo, FIFO),
         () if kind.is_socket() => (Kind::Socket, SOCKET),
         () if kind.is_block_device() => (Kind::Dev, DEVICE),
-        () if kind.is_char_device() => (Kind::Chardev, DEVICE | CHARACTERS),
+        () if kind.is_char_device() => (Kind::Chardev, DEVICE | CHAR_DEVICE),
         () => (Kind::File, 0),
     };
     let mut node = Node::new(name, kind);
     match kind {
         Kind::Symlink => node.set_target(fs::read_link(path)?.as_os_str().as_bytes()),
-        Kind::Dev | Kind::Chardev => node.device = Some(found.rdev()),
+        Kind::Dev | Kind::Chardev => node.device = Some(metadata.rdev()),
         _ => {}
     }
-    node.mode = Some(type_bits | to_stored(found.mode()));
-    node.mtime = i32::try_from(found.mtime_nsec()).ok().and_then(|n| Timestamp::new(found.mtime(), n).ok());
+    node.mode = Some(type_bits | to_stored(metadata.mode()));
+    node.mtime =
+        i32::try_from(metadata.mtime_nsec()).ok().and_then(|n| Timestamp::new(metadata.mtime(), n).ok());
     node.atime = node.mtime;
-    (node.uid, node.gid) = (Some(found.uid()), Some(found.gid()));
+    (node.uid, node.gid) = (Some(metadata.uid()), Some(metadata.gid()));
     if !node.is_dir() {
-        node.links = found.nlink();
+        node.links = metadata.nlink();
     }
     if node.links > 1 {
-        (node.inode, node.device_id) = (found.ino(), found.dev());
+        (node.inode, node.device_id) = (metadata.ino(), metadata.dev());
     }
-    node.extended_attributes = extended(path)?;
+    node.extended_attributes = read_xattrs(path)?;
     Ok(node)
 }
 
 /// Makes a file that has no content: a link, a device, a pipe or a socket.
-pub(crate) fn make_special(path: &Path, node: &Node) -> io::Result<()> {
+pub(crate) fn create_special(path: &Path, node: &Node) -> io::Result<()> {
     let kind = match node.kind {
         Kind::Symlink => return std::os::unix::fs::symlink(OsStr::from_bytes(node.target()), path),
         Kind::Dev => FileType::BlockDevice,
@@ -101,16 +102,22 @@ pub(crate) fn write(path: &Path, node: &Node) -> io::Result<()> {
 }
 
 fn to_stored(mode: u32) -> u32 {
-    MODES.iter().fold(mode & 0o777, |all, (here, stored)| if mode & here == 0 { all } else { all | stored })
+    SPECIAL_MODE_BITS.iter().fold(
+        mode & 0o777,
+        |bits, (unix_bit, stored)| if mode & unix_bit == 0 { bits } else { bits | stored },
+    )
 }
 
 fn from_stored(mode: u32) -> u32 {
-    MODES.iter().fold(mode & 0o777, |all, (here, stored)| if mode & stored == 0 { all } else { all | here })
+    SPECIAL_MODE_BITS.iter().fold(
+        mode & 0o777,
+        |bits, (unix_bit, stored)| if mode & stored == 0 { bits } else { bits | unix_bit },
+    )
 }
 
 /// The extended attributes, by name.
-fn extended(path: &Path) -> io::Result<Vec<Attribute>> {
-    let mut names = vec![0; LONGEST];
+fn read_xattrs(path: &Path) -> io::Result<Vec<Attribute>> {
+    let mut names = vec![0; MAX_XATTR_BYTES];
     match llistxattr(path, &mut names[..]) {
         Ok(length) => names.truncate(length),
         // A file system without any.
@@ -118,18 +125,18 @@ fn extended(path: &Path) -> io::Result<Vec<Attribute>> {
         Err(errno) => return Err(errno.into()),
     }
     let names = names.split_inclusive(|byte| *byte == 0).filter_map(|n| CStr::from_bytes_with_nul(n).ok());
-    let mut names: Vec<&CStr> = names.filter(|name| *name != LABEL).collect();
+    let mut names: Vec<&CStr> = names.filter(|name| *name != SELINUX_XATTR).collect();
     names.sort_unstable();
-    let mut value = vec![0; if names.is_empty() { 0 } else { LONGEST }];
-    let mut all = Vec::new();
+    let mut value = vec![0; if names.is_empty() { 0 } else { MAX_XATTR_BYTES }];
+    let mut attributes = Vec::new();
     for name in names {
         let length = lgetxattr(path, name, &mut value[..])?;
         let Some(name) = OsStr::from_bytes(name.to_bytes()).to_str() else {
             return Err(io::Error::other("an extended attribute has a name that is no text"));
         };
-        all.push(Attribute { name: name.to_owned(), value: value[..length].to_vec() });
+        attributes.push(Attribute { name: name.to_owned(), value: value[..length].to_vec() });
     }
-    Ok(all)
+    Ok(attributes)
 }
 
 #[cfg(test)]

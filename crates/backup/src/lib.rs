@@ -30,14 +30,14 @@ mod index;
 mod location;
 mod lock;
 mod packer;
-mod place;
 mod repository;
+mod repository_location;
 mod restore;
 mod source;
 mod storage;
 
 pub use error::Error;
-pub use place::Place;
 pub use repository::{Backup, Repository};
+pub use repository_location::RepositoryLocation;
 pub use restore::Contents;
 pub use source::{Content, Part};

@@ -5,7 +5,7 @@ use std::path::Path;
 /// A parsed location.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Location<'a> {
-    Folder(&'a Path),
+    Directory(&'a Path),
     Bucket { server: Server<'a>, name: &'a str, prefix: &'a str },
 }
 
@@ -33,8 +33,8 @@ impl<'a> Location<'a> {
             }
             return Self::bucket(Server::Named { scheme, host }, path);
         }
-        let folder = Path::new(text);
-        let is_share = text.starts_with(r"\\") || text.starts_with("//") && !folder.is_dir();
+        let dir = Path::new(text);
+        let is_share = text.starts_with(r"\\") || text.starts_with("//") && !dir.is_dir();
         if text.is_empty() {
             Err("it is empty")
         } else if text.starts_with('~') {
@@ -44,7 +44,7 @@ impl<'a> Location<'a> {
                 "the only supported remote storage is S3; mount other storage, and start a local name like this with ./",
             )
         } else {
-            Ok(Self::Folder(folder))
+            Ok(Self::Directory(dir))
         }
     }
 
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn remote_locations_are_never_folders() {
+    fn remote_locations_are_never_directories() {
         let remote = r"sftp:me@nas:/backups b2:bucket:db me@nas:/backups nas:backups rclone:r:x azure:c:/ gs:b:/
             rest:https://host/ [::1]:/x S3:host/b s3:host s3:/b s3:ftp://host/b s3:me:pw@host/b s3://host:9000/b
             \\nas\share //no-such-nas/share ~/backups";
@@ -98,7 +98,7 @@ mod tests {
             assert!(Location::parse(text).is_err(), "{text}");
         }
         for text in ["backups", "/mnt/12:00", "./sftp:me@nas:/backups", "a/b:c"] {
-            assert_eq!(Location::parse(text), Ok(Location::Folder(text.as_ref())));
+            assert_eq!(Location::parse(text), Ok(Location::Directory(text.as_ref())));
         }
     }
 }

@@ -14,11 +14,11 @@ use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::format::id::Id;
-use crate::storage::{Fault, Files, Kind};
+use crate::storage::{EncryptedFiles, Kind, StorageError};
 
 /// So often a lock is replaced, and so old is one that nobody holds any more; both as restic has them.
-const REFRESH: Duration = Duration::from_mins(5);
-const ABANDONED: SignedDuration = SignedDuration::from_mins(30);
+const REFRESH_INTERVAL: Duration = Duration::from_mins(5);
+const STALE_TIMEOUT: SignedDuration = SignedDuration::from_mins(30);
 
 /// Who holds a lock.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -36,7 +36,7 @@ pub(crate) struct Holder {
 }
 
 impl Holder {
-    fn me() -> Self {
+    fn current_process() -> Self {
         Self {
             time: Timestamp::now(),
             exclusive: false,
@@ -46,10 +46,10 @@ impl Holder {
         }
     }
 
-    fn is_gone(&self) -> bool {
+    fn is_stale(&self) -> bool {
         let age = Timestamp::now().duration_since(self.time);
-        let is_here = !self.hostname.is_empty() && self.hostname == hostname();
-        age > ABANDONED || is_here && !Path::new("/proc").join(self.pid.to_string()).exists()
+        let is_local = !self.hostname.is_empty() && self.hostname == hostname();
+        age > STALE_TIMEOUT || is_local && !Path::new("/proc").join(self.pid.to_string()).exists()
     }
 }
 
@@ -66,7 +66,7 @@ fn hostname() -> String {
 /// Held until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Lock {
-    files: Files,
+    files: EncryptedFiles,
     /// The file as it is called now.
     id: Arc<Mutex<Id>>,
     refresher: Option<(Sender<()>, JoinHandle<()>)>,
@@ -74,26 +74,26 @@ pub(crate) struct Lock {
 
 impl Lock {
     /// Takes one; answers with who does not let anybody in, when there is somebody.
-    pub(crate) fn take(files: &Files) -> Result<Result<Self, Holder>, Fault> {
+    pub(crate) fn acquire(files: &EncryptedFiles) -> Result<Result<Self, Holder>, StorageError> {
         if let Some(holder) = exclusive(files)? {
             return Ok(Err(holder));
         }
-        let id = Arc::new(Mutex::new(files.write(Kind::Lock, &Holder::me())?));
-        let (end, ended) = channel();
-        let (refreshed, of) = (Arc::clone(&id), files.clone());
+        let id = Arc::new(Mutex::new(files.write(Kind::Lock, &Holder::current_process())?));
+        let (stop_tx, stop_rx) = channel();
+        let (refreshed, thread_files) = (Arc::clone(&id), files.clone());
         let refresher = std::thread::spawn(move || {
-            while ended.recv_timeout(REFRESH) == Err(RecvTimeoutError::Timeout) {
+            while stop_rx.recv_timeout(REFRESH_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 // Whether it worked is found at the end: then the lock is there, or not.
-                let _ = refresh(&of, &refreshed);
+                let _ = refresh(&thread_files, &refreshed);
             }
         });
-        let lock = Self { files: files.clone(), id, refresher: Some((end, refresher)) };
+        let lock = Self { files: files.clone(), id, refresher: Some((stop_tx, refresher)) };
         // Whoever has looked at the same moment sees this one now, or is seen.
         Ok(exclusive(files)?.map_or(Ok(lock), Err))
     }
 
     /// Whether it has kept others away until now.
-    pub(crate) fn is_held(&self) -> Result<bool, Fault> {
+    pub(crate) fn is_held(&self) -> Result<bool, StorageError> {
         let id = self.id.lock().unwrap_or_else(PoisonError::into_inner);
         Ok(self.files.storage.list(Kind::Lock)?.iter().any(|(other, _)| *other == *id))
     }
@@ -101,8 +101,8 @@ impl Lock {
 
 impl Drop for Lock {
     fn drop(&mut self) {
-        if let Some((end, refresher)) = self.refresher.take() {
-            drop(end);
+        if let Some((stop_tx, refresher)) = self.refresher.take() {
+            drop(stop_tx);
             let _ = refresher.join();
         }
         // One that stays is known by its age.
@@ -112,28 +112,28 @@ impl Drop for Lock {
 }
 
 /// Replaces a lock by a younger one.
-fn refresh(files: &Files, id: &Mutex<Id>) -> Result<(), Fault> {
+fn refresh(files: &EncryptedFiles, id: &Mutex<Id>) -> Result<(), StorageError> {
     let mut id = id.lock().unwrap_or_else(PoisonError::into_inner);
     if !files.storage.list(Kind::Lock)?.iter().any(|(other, _)| *other == *id) {
         // Whoever removed it has been let in: a new one would hide that.
         return Ok(());
     }
-    let old = std::mem::replace(&mut *id, files.write(Kind::Lock, &Holder::me())?);
+    let old = std::mem::replace(&mut *id, files.write(Kind::Lock, &Holder::current_process())?);
     files.storage.remove(Kind::Lock, &old)
 }
 
 /// Who does not let others in. Locks of those who are gone are removed.
-fn exclusive(files: &Files) -> Result<Option<Holder>, Fault> {
+fn exclusive(files: &EncryptedFiles) -> Result<Option<Holder>, StorageError> {
     for (id, length) in files.storage.list(Kind::Lock)? {
         // Some stores keep an empty file of a write that was cut off.
         if length == 0 {
             continue;
         }
         match files.read::<Holder>(Kind::Lock, &id) {
-            Ok(holder) if holder.is_gone() => files.storage.remove(Kind::Lock, &id)?,
+            Ok(holder) if holder.is_stale() => files.storage.remove(Kind::Lock, &id)?,
             Ok(holder) if holder.exclusive => return Ok(Some(holder)),
-            Ok(_) | Err(Fault::Missing(_)) => {}
-            Err(fault) => return Err(fault),
+            Ok(_) | Err(StorageError::Missing(_)) => {}
+            Err(error) => return Err(error),
         }
     }
     Ok(None)
@@ -142,17 +142,17 @@ fn exclusive(files: &Files) -> Result<Option<Holder>, Fault> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::repository::tests::World;
+    use crate::repository::tests::Fixture;
 
-    fn locks(files: &Files) -> Vec<Id> {
+    fn locks(files: &EncryptedFiles) -> Vec<Id> {
         files.storage.list(Kind::Lock).unwrap().into_iter().map(|(id, _)| id).collect()
     }
 
     #[test]
-    fn a_lock_is_there_as_long_as_somebody_stores() {
-        let world = World::new();
-        let files = world.files();
-        let lock = Lock::take(&files).unwrap().unwrap();
+    fn lock_is_refreshed_and_released() {
+        let fixture = Fixture::new();
+        let files = fixture.files();
+        let lock = Lock::acquire(&files).unwrap().unwrap();
         let first = locks(&files);
         refresh(&files, &lock.id).unwrap();
         assert!(locks(&files) != first && locks(&files).len() == 1 && lock.is_held().unwrap());
@@ -160,24 +160,25 @@ mod tests {
         refresh(&files, &lock.id).unwrap();
         assert!(!lock.is_held().unwrap(), "somebody was let in");
         drop(lock);
-        drop(Lock::take(&files).unwrap().unwrap());
+        drop(Lock::acquire(&files).unwrap().unwrap());
         assert!(locks(&files).is_empty());
     }
 
     #[test]
-    fn who_wants_to_be_alone_is_left_alone_until_he_is_gone() {
-        let world = World::new();
-        let files = world.files();
-        let alone = Holder { exclusive: true, hostname: "elsewhere".to_owned(), ..Holder::me() };
-        let id = files.write(Kind::Lock, &alone).unwrap();
-        let refusal = Lock::take(&files).unwrap().unwrap_err().to_string();
-        assert!(refusal.ends_with(" on elsewhere") && locks(&files) == [id], "{refusal}");
+    fn exclusive_lock_blocks_until_stale() {
+        let fixture = Fixture::new();
+        let files = fixture.files();
+        let exclusive_holder =
+            Holder { exclusive: true, hostname: "elsewhere".to_owned(), ..Holder::current_process() };
+        let id = files.write(Kind::Lock, &exclusive_holder).unwrap();
+        let error = Lock::acquire(&files).unwrap().unwrap_err().to_string();
+        assert!(error.ends_with(" on elsewhere") && locks(&files) == [id], "{error}");
         files.storage.remove(Kind::Lock, &id).unwrap();
-        let long_ago = Holder { time: Timestamp::now() - SignedDuration::from_mins(31), ..alone };
-        let dead = Holder { pid: u32::MAX, hostname: hostname(), ..long_ago.clone() };
-        for gone in [long_ago, Holder { time: Timestamp::now(), ..dead }] {
-            files.write(Kind::Lock, &gone).unwrap();
-            drop(Lock::take(&files).unwrap().unwrap());
+        let expired = Holder { time: Timestamp::now() - SignedDuration::from_mins(31), ..exclusive_holder };
+        let dead = Holder { pid: u32::MAX, hostname: hostname(), ..expired.clone() };
+        for stale in [expired, Holder { time: Timestamp::now(), ..dead }] {
+            files.write(Kind::Lock, &stale).unwrap();
+            drop(Lock::acquire(&files).unwrap().unwrap());
             assert!(locks(&files).is_empty());
         }
     }

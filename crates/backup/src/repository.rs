@@ -6,7 +6,7 @@ use blocks::cut::Cutter;
 use jiff::{SignedDuration, Timestamp};
 
 use crate::error::Error;
-use crate::format::Damage;
+use crate::format::FormatError;
 use crate::format::config::Config;
 use crate::format::id::Id;
 use crate::format::key::{Key, KeyFile};
@@ -14,17 +14,17 @@ use crate::format::snapshot::{Snapshot, Summary};
 use crate::index::Index;
 use crate::lock::{Holder, Lock};
 use crate::packer;
-use crate::place::Place;
+use crate::repository_location::RepositoryLocation;
 use crate::restore::Contents;
 use crate::source::{Part, Reader};
-use crate::storage::{Fault, Files, Kind, NO_ID, Storage};
+use crate::storage::{EncryptedFiles, Kind, NO_ID, Storage, StorageError};
 
 /// Earlier versions gave a backup this tag until it was whole. Now there is none until then.
-const UNFINISHED: &str = "unfinished";
+const UNFINISHED_TAG: &str = "unfinished";
 /// What has the tag for longer than this is of a run that was killed.
-const ABANDONED: SignedDuration = SignedDuration::from_hours(24);
+const UNFINISHED_TTL: SignedDuration = SignedDuration::from_hours(24);
 /// How much of an id is shown: enough to tell it from others.
-const SHORT: usize = 8;
+const SHORT_ID_LEN: usize = 8;
 
 /// One backup.
 #[derive(Clone, Debug)]
@@ -32,15 +32,15 @@ pub struct Backup {
     /// Its name.
     pub id: String,
     /// When it was begun.
-    pub at: Timestamp,
+    pub started_at: Timestamp,
     /// Whose it is.
     pub host: String,
     /// What is in it, in words.
-    pub about: String,
+    pub description: String,
     /// The bytes in all its files.
     pub size: u64,
     /// The bytes that it added to the repository.
-    pub added: u64,
+    pub added_bytes: u64,
     /// Its restic tags.
     pub tags: Vec<String>,
     /// Its whole name.
@@ -50,15 +50,15 @@ pub struct Backup {
 
 /// A repository that is open.
 pub struct Repository {
-    files: Files,
-    cutter: Cutter,
+    files: EncryptedFiles,
+    chunker: Cutter,
     /// See [`Repository::own_only`].
     marker: Option<&'static str>,
 }
 
 impl fmt::Debug for Repository {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Repository").field("place", &self.place()).finish_non_exhaustive()
+        f.debug_struct("Repository").field("place", &self.location()).finish_non_exhaustive()
     }
 }
 
@@ -68,8 +68,8 @@ impl Repository {
     /// # Errors
     ///
     /// When the place cannot be looked at.
-    pub fn exists(place: &Place) -> Result<bool, Error> {
-        Storage(place.clone()).has_config().map_err(Error::repository(&place.shown))
+    pub fn exists(location: &RepositoryLocation) -> Result<bool, Error> {
+        Storage(location.clone()).has_config().map_err(Error::repository(&location.display_name))
     }
 
     /// Opens what is there.
@@ -77,15 +77,15 @@ impl Repository {
     /// # Errors
     ///
     /// When nothing is there, the password is wrong, or the place cannot be read.
-    pub fn open(place: &Place, password: &str) -> Result<Self, Error> {
-        if !Self::exists(place)? {
-            return Err(Error::Missing { place: place.shown.clone() });
+    pub fn open(location: &RepositoryLocation, password: &str) -> Result<Self, Error> {
+        if !Self::exists(location)? {
+            return Err(Error::Missing { location: location.display_name.clone() });
         }
-        let storage = Storage(place.clone());
-        let failed = Error::repository(&place.shown);
-        let key = key(&storage, password).map_err(&failed)?;
-        let key = key.ok_or_else(|| Error::Password { place: place.shown.clone() })?;
-        Self::with(storage, key).map_err(failed)
+        let storage = Storage(location.clone());
+        let failed = Error::repository(&location.display_name);
+        let key = unlock_key(&storage, password).map_err(&failed)?;
+        let key = key.ok_or_else(|| Error::Password { location: location.display_name.clone() })?;
+        Self::with_key(storage, key).map_err(failed)
     }
 
     /// Begins a repository where there is none. Without the password nobody ever reads what is stored in it.
@@ -93,35 +93,35 @@ impl Repository {
     /// # Errors
     ///
     /// When there is one, or the place cannot be written.
-    pub fn create(place: &Place, password: &str) -> Result<Self, Error> {
-        let storage = Storage(place.clone());
-        let failed = Error::repository(&place.shown);
-        if Self::exists(place)? {
-            return Err(failed(Damage("a repository already exists there".to_owned()).into()));
+    pub fn create(location: &RepositoryLocation, password: &str) -> Result<Self, Error> {
+        let storage = Storage(location.clone());
+        let failed = Error::repository(&location.display_name);
+        if Self::exists(location)? {
+            return Err(failed(FormatError("a repository already exists there".to_owned()).into()));
         }
         if !storage.list(Kind::Snapshot).map_err(&failed)?.is_empty() {
-            let why =
+            let reason =
                 "its file `config` is missing, and a new key would not open its snapshots: put the file back";
-            return Err(failed(Damage(why.to_owned()).into()));
+            return Err(failed(FormatError(reason.to_owned()).into()));
         }
-        let make = || -> Result<Self, Fault> {
+        let initialize = || -> Result<Self, StorageError> {
             let (file, key) = KeyFile::create(password)?;
-            let file = serde_json::to_vec(&file).map_err(|error| Damage(error.to_string()))?;
+            let file = serde_json::to_vec(&file).map_err(|error| FormatError(error.to_string()))?;
             // The config last: who finds it finds a key.
-            storage.write(Kind::Key, &Id::of(&file), file.into())?;
-            let files = Files { storage: storage.clone(), key: key.clone(), compresses: false };
+            storage.write(Kind::Key, &Id::digest(&file), file.into())?;
+            let files = EncryptedFiles { storage: storage.clone(), key: key.clone(), compresses: false };
             files.write(Kind::Config, &Config::new())?;
-            Self::with(storage, key)
+            Self::with_key(storage, key)
         };
-        make().map_err(failed)
+        initialize().map_err(failed)
     }
 
     /// With the key, all else can be read.
-    fn with(storage: Storage, key: Key) -> Result<Self, Fault> {
-        let mut files = Files { storage, key, compresses: false };
+    fn with_key(storage: Storage, key: Key) -> Result<Self, StorageError> {
+        let mut files = EncryptedFiles { storage, key, compresses: false };
         let config: Config = files.read(Kind::Config, &NO_ID)?;
         files.compresses = config.compresses()?;
-        Ok(Self { cutter: config.cutter()?, files, marker: None })
+        Ok(Self { chunker: config.chunker()?, files, marker: None })
     }
 
     /// Hides the snapshots of other programs from [`Repository::list`] and [`Repository::find`]. `marker` is a file in
@@ -133,12 +133,12 @@ impl Repository {
     }
 
     /// Where it is, as it was given.
-    pub fn place(&self) -> &str {
-        &self.files.storage.0.shown
+    pub fn location(&self) -> &str {
+        &self.files.storage.0.display_name
     }
 
-    fn failed(&self) -> impl Fn(Fault) -> Error {
-        Error::repository(self.place())
+    fn map_error(&self) -> impl Fn(StorageError) -> Error {
+        Error::repository(self.location())
     }
 
     /// Stores a backup with all these parts, or none. Everything is read; what the repository has already is not
@@ -147,11 +147,11 @@ impl Repository {
     /// # Errors
     ///
     /// When a part cannot be had or read, or the repository cannot be written.
-    pub fn store<P>(&self, host: &str, about: &str, parts: P) -> Result<Backup, Error>
+    pub fn store<P>(&self, host: &str, description: &str, parts: P) -> Result<Backup, Error>
     where
         P: IntoIterator<Item = Result<Part, Error>>,
     {
-        self.store_tagged(host, about, Vec::new(), parts)
+        self.store_tagged(host, description, Vec::new(), parts)
     }
 
     /// Like [`Repository::store`], with restic tags.
@@ -162,7 +162,7 @@ impl Repository {
     pub fn store_tagged<P>(
         &self,
         host: &str,
-        about: &str,
+        description: &str,
         tags: Vec<String>,
         parts: P,
     ) -> Result<Backup, Error>
@@ -170,32 +170,35 @@ impl Repository {
         P: IntoIterator<Item = Result<Part, Error>>,
     {
         let time = Timestamp::now();
-        let locked =
-            |holder: Holder| Error::Locked { place: self.place().to_owned(), holder: holder.to_string() };
-        let lock = Lock::take(&self.files).map_err(self.failed())?.map_err(locked)?;
-        let index = Index::repair(&self.files).map_err(self.failed())?;
-        let ((tree, read), added) = packer::pack(&self.files, index.into_known(), |pieces| {
-            let mut reader = Reader::new(pieces, &self.cutter);
+        let locked = |holder: Holder| Error::Locked {
+            location: self.location().to_owned(),
+            holder: holder.to_string(),
+        };
+        let lock = Lock::acquire(&self.files).map_err(self.map_error())?.map_err(locked)?;
+        let index = Index::repair(&self.files).map_err(self.map_error())?;
+        let ((tree, totals), added) = packer::pack(&self.files, index.into_blob_ids(), |blobs| {
+            let mut reader = Reader::new(blobs, &self.chunker);
             for part in parts {
                 reader.add(part?)?;
             }
             reader.finish()
         })?;
-        if !lock.is_held().map_err(self.failed())? {
-            let why = "somebody removed this backup's lock, and may have removed data with it: make it again";
-            return Err(self.failed()(Damage(why.to_owned()).into()));
+        if !lock.is_held().map_err(self.map_error())? {
+            let reason =
+                "somebody removed this backup's lock, and may have removed data with it: make it again";
+            return Err(self.map_error()(FormatError(reason.to_owned()).into()));
         }
         let summary = Summary {
             backup_start: time,
             backup_end: Timestamp::now(),
-            files_new: read.files,
-            dirs_new: read.folders,
-            data_blobs: added.files,
-            tree_blobs: added.folders,
+            files_new: totals.files,
+            dirs_new: totals.dirs,
+            data_blobs: added.data_blobs,
+            tree_blobs: added.tree_blobs,
             data_added: added.bytes,
-            data_added_packed: added.packed,
-            total_files_processed: read.files,
-            total_bytes_processed: read.bytes,
+            data_added_packed: added.packed_bytes,
+            total_files_processed: totals.files,
+            total_bytes_processed: totals.bytes,
             ..Summary::default()
         };
         let snapshot = Snapshot {
@@ -207,11 +210,11 @@ impl Repository {
             username: "root".to_owned(),
             tags,
             summary: Some(summary),
-            description: Some(about.to_owned()),
+            description: Some(description.to_owned()),
         };
-        let id = self.files.write(Kind::Snapshot, &snapshot).map_err(self.failed())?;
+        let id = self.files.write(Kind::Snapshot, &snapshot).map_err(self.map_error())?;
         self.remove_abandoned(host)?;
-        Ok(described((id, snapshot)))
+        Ok(backup_from_snapshot((id, snapshot)))
     }
 
     /// Removes what an earlier version began on this host, and never finished. What others are storing is left alone,
@@ -219,7 +222,7 @@ impl Repository {
     fn remove_abandoned(&self, host: &str) -> Result<(), Error> {
         for (id, snapshot) in self.snapshots()? {
             if is_unfinished(&snapshot) && is_abandoned(&snapshot, host) {
-                self.files.storage.remove(Kind::Snapshot, &id).map_err(self.failed())?;
+                self.files.storage.remove(Kind::Snapshot, &id).map_err(self.map_error())?;
             }
         }
         Ok(())
@@ -227,7 +230,7 @@ impl Repository {
 
     /// All that is stored, whole or not.
     fn snapshots(&self) -> Result<Vec<(Id, Snapshot)>, Error> {
-        self.files.read_all(Kind::Snapshot).map_err(self.failed())
+        self.files.read_all(Kind::Snapshot).map_err(self.map_error())
     }
 
     /// All backups, the oldest first.
@@ -236,22 +239,22 @@ impl Repository {
     ///
     /// When the repository cannot be read.
     pub fn list(&self) -> Result<Vec<Backup>, Error> {
-        let whole = self.snapshots()?.into_iter().filter(|(_, snapshot)| !is_unfinished(snapshot));
-        let (mut all, mut contents) = (Vec::new(), None);
-        for (id, snapshot) in whole {
+        let finished = self.snapshots()?.into_iter().filter(|(_, snapshot)| !is_unfinished(snapshot));
+        let (mut backups, mut contents) = (Vec::new(), None);
+        for (id, snapshot) in finished {
             let is_labelled = snapshot.program_version.starts_with("stead ");
             let is_candidate = snapshot.paths == ["/"] || snapshot.description.is_some();
-            let backup = described((id, snapshot));
-            let is_shown = match self.marker {
+            let backup = backup_from_snapshot((id, snapshot));
+            let is_listed = match self.marker {
                 Some(marker) if !is_labelled => {
                     is_candidate && self.has_file(&backup, marker, &mut contents)?
                 }
                 _ => true,
             };
-            all.extend(is_shown.then_some(backup));
+            backups.extend(is_listed.then_some(backup));
         }
-        all.sort_by(|a, b| (a.at, &a.id).cmp(&(b.at, &b.id)));
-        Ok(all)
+        backups.sort_by(|a, b| (a.started_at, &a.id).cmp(&(b.started_at, &b.id)));
+        Ok(backups)
     }
 
     /// Returns whether the root of a backup has this file. `cache` keeps the index between calls.
@@ -270,15 +273,15 @@ impl Repository {
     /// # Errors
     ///
     /// When there is none, or more than one, or the repository cannot be read.
-    pub fn find(&self, which: Option<&str>) -> Result<Backup, Error> {
-        let mut all = self.list()?;
-        if let Some(which) = which {
-            all.retain(|one| one.snapshot.to_string().starts_with(which));
-            if all.len() > 1 {
-                return Err(self.unknown(which));
+    pub fn find(&self, id_prefix: Option<&str>) -> Result<Backup, Error> {
+        let mut backups = self.list()?;
+        if let Some(id_prefix) = id_prefix {
+            backups.retain(|entry| entry.snapshot.to_string().starts_with(id_prefix));
+            if backups.len() > 1 {
+                return Err(self.unknown_backup(id_prefix));
             }
         }
-        all.pop().ok_or_else(|| self.unknown(which.unwrap_or("latest")))
+        backups.pop().ok_or_else(|| self.unknown_backup(id_prefix.unwrap_or("latest")))
     }
 
     /// What is in a backup.
@@ -288,29 +291,31 @@ impl Repository {
     /// When the repository cannot be read.
     pub fn contents(&self, backup: &Backup) -> Result<Contents, Error> {
         Ok(Contents {
-            index: Index::read(&self.files).map_err(self.failed())?,
+            index: Index::read(&self.files).map_err(self.map_error())?,
             files: self.files.clone(),
             tree: backup.tree,
             backup: backup.id.clone(),
-            place: self.place().to_owned(),
+            location: self.location().to_owned(),
         })
     }
 
-    fn unknown(&self, which: &str) -> Error {
-        Error::Unknown { place: self.place().to_owned(), which: which.to_owned() }
+    fn unknown_backup(&self, id_prefix: &str) -> Error {
+        Error::Unknown { location: self.location().to_owned(), name: id_prefix.to_owned() }
     }
 }
 
 /// The key that the password opens; `None` when it opens none.
-fn key(storage: &Storage, password: &str) -> Result<Option<Key>, Fault> {
+fn unlock_key(storage: &Storage, password: &str) -> Result<Option<Key>, StorageError> {
     let mut damaged = None;
     for (id, _) in storage.list(Kind::Key)? {
         let bytes = storage.read(Kind::Key, &id)?;
         let file = serde_json::from_slice::<KeyFile>(&bytes);
-        match file.map_err(|error| Damage(error.to_string())).and_then(|file| file.open(password)) {
+        match file.map_err(|error| FormatError(error.to_string())).and_then(|file| file.open(password)) {
             Ok(Some(key)) => return Ok(Some(key)),
             Ok(None) => {}
-            Err(Damage(why)) => damaged = Some(Damage(format!("key file {id} cannot be used: {why}"))),
+            Err(FormatError(reason)) => {
+                damaged = Some(FormatError(format!("key file {id} cannot be used: {reason}")))
+            }
         }
     }
     damaged.map_or(Ok(None), |damage| Err(damage.into()))
@@ -318,24 +323,24 @@ fn key(storage: &Storage, password: &str) -> Result<Option<Key>, Fault> {
 
 fn is_unfinished(snapshot: &Snapshot) -> bool {
     // restic writes no description, and its users may choose any tag.
-    snapshot.description.is_some() && snapshot.tags.iter().any(|tag| tag == UNFINISHED)
+    snapshot.description.is_some() && snapshot.tags.iter().any(|tag| tag == UNFINISHED_TAG)
 }
 
 /// Whether it was stored by this host long ago.
 fn is_abandoned(snapshot: &Snapshot, host: &str) -> bool {
     let stored_at = snapshot.summary.as_ref().map_or(snapshot.time, |summary| summary.backup_end);
-    snapshot.hostname == host && Timestamp::now().duration_since(stored_at) > ABANDONED
+    snapshot.hostname == host && Timestamp::now().duration_since(stored_at) > UNFINISHED_TTL
 }
 
-fn described((id, snapshot): (Id, Snapshot)) -> Backup {
+fn backup_from_snapshot((id, snapshot): (Id, Snapshot)) -> Backup {
     let summary = snapshot.summary.unwrap_or_default();
     Backup {
-        id: id.to_string()[..SHORT].to_owned(),
-        at: snapshot.time,
+        id: id.to_string()[..SHORT_ID_LEN].to_owned(),
+        started_at: snapshot.time,
         host: snapshot.hostname,
-        about: snapshot.description.unwrap_or_default(),
+        description: snapshot.description.unwrap_or_default(),
         size: summary.total_bytes_processed,
-        added: summary.data_added_packed,
+        added_bytes: summary.data_added_packed,
         tags: snapshot.tags,
         snapshot: id,
         tree: snapshot.tree,
@@ -349,36 +354,37 @@ pub(crate) mod tests {
     use super::*;
 
     /// A repository, as long as this lives.
-    pub(crate) struct World {
+    pub(crate) struct Fixture {
         repository: Repository,
         _dir: tempfile::TempDir,
         _runtime: Runtime,
     }
 
-    impl World {
+    impl Fixture {
         pub(crate) fn new() -> Self {
             let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).build().unwrap();
             let dir = tempfile::tempdir().unwrap();
-            let place = Place::parse(&dir.path().display().to_string(), runtime.handle()).unwrap();
-            let repository = Repository::create(&place, "secret").unwrap();
+            let location =
+                RepositoryLocation::parse(&dir.path().display().to_string(), runtime.handle()).unwrap();
+            let repository = Repository::create(&location, "secret").unwrap();
             Self { repository, _dir: dir, _runtime: runtime }
         }
 
-        pub(crate) fn files(&self) -> Files {
+        pub(crate) fn files(&self) -> EncryptedFiles {
             self.repository.files.clone()
         }
     }
 
     /// The hours of the clock at which somebody of the same name has begun what is not finished, from now.
-    fn begun(repository: &Repository) -> Vec<i64> {
-        let all = repository.snapshots().unwrap().into_iter().filter(|(_, one)| is_unfinished(one));
-        all.map(|(_, one)| one.time.duration_since(Timestamp::now()).as_hours()).collect()
+    fn unfinished_start_hours(repository: &Repository) -> Vec<i64> {
+        let backups = repository.snapshots().unwrap().into_iter().filter(|(_, entry)| is_unfinished(entry));
+        backups.map(|(_, entry)| entry.time.duration_since(Timestamp::now()).as_hours()).collect()
     }
 
     #[test]
-    fn what_others_have_not_finished_is_never_taken_for_a_backup_and_goes_when_it_is_abandoned() {
-        let world = World::new();
-        let repository = &world.repository;
+    fn unfinished_snapshots_are_hidden_and_removed_when_abandoned() {
+        let fixture = Fixture::new();
+        let repository = &fixture.repository;
         for hours in [-49, 5] {
             let other = Snapshot {
                 time: Timestamp::now() + SignedDuration::from_mins(hours * 60 + 1),
@@ -387,7 +393,7 @@ pub(crate) mod tests {
                 paths: Vec::new(),
                 hostname: "node".to_owned(),
                 username: String::new(),
-                tags: vec![UNFINISHED.to_owned()],
+                tags: vec![UNFINISHED_TAG.to_owned()],
                 summary: None,
                 description: Some(String::new()),
             };
@@ -397,6 +403,6 @@ pub(crate) mod tests {
         let stored = repository.store("node", "", [Ok(part)]).unwrap();
         assert_eq!(repository.contents(&stored).unwrap().read("/a".as_ref()).unwrap(), b"1");
         assert_eq!(repository.list().unwrap().len(), 1);
-        assert_eq!(begun(repository), [5], "its clock is ahead, and it is still at work");
+        assert_eq!(unfinished_start_hours(repository), [5], "its clock is ahead, and it is still at work");
     }
 }

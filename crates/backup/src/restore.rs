@@ -12,28 +12,28 @@ use std::sync::{Mutex, PoisonError};
 use bytes::Bytes;
 
 use crate::attributes;
-use crate::error::{Error, Trouble};
-use crate::format::Damage;
+use crate::error::{Error, FirstError};
+use crate::format::FormatError;
 use crate::format::id::Id;
 use crate::format::pack;
 use crate::format::tree::{self, Kind, Node};
 use crate::index::Index;
-use crate::storage::{Fault, Files};
+use crate::storage::{EncryptedFiles, StorageError};
 
 /// Files that are written at a time: more wait for the repository than for the disk.
-const AT_ONCE: usize = 8;
+const RESTORE_THREADS: usize = 8;
 /// So many may wait for that.
-const WAITING: usize = 256;
+const MAX_QUEUED_FILES: usize = 256;
 /// What is all zeros is left out of a file by pieces of this size.
-const PIECE: usize = 64 << 10;
+const SPARSE_BLOCK_BYTES: usize = 64 << 10;
 
 /// What is in a backup.
 pub struct Contents {
-    pub(crate) files: Files,
+    pub(crate) files: EncryptedFiles,
     pub(crate) index: Index,
     pub(crate) tree: Id,
     pub(crate) backup: String,
-    pub(crate) place: String,
+    pub(crate) location: String,
 }
 
 impl Contents {
@@ -42,9 +42,9 @@ impl Contents {
     /// # Errors
     ///
     /// When the repository is damaged.
-    pub fn names(&self, folder: &Path) -> Result<Vec<String>, Error> {
-        let Some(tree) = self.find(folder)?.and_then(|node| node.subtree) else { return Ok(Vec::new()) };
-        let nodes = self.folder(&tree).map_err(self.damaged(folder))?;
+    pub fn list_dir(&self, dir: &Path) -> Result<Vec<String>, Error> {
+        let Some(tree) = self.find(dir)?.and_then(|node| node.subtree) else { return Ok(Vec::new()) };
+        let nodes = self.read_tree(&tree).map_err(self.damaged(dir))?;
         Ok(nodes.iter().map(|node| node.name().to_string_lossy().into_owned()).collect())
     }
 
@@ -56,7 +56,7 @@ impl Contents {
     pub fn read(&self, file: &Path) -> Result<Vec<u8>, Error> {
         let mut bytes = Vec::new();
         for id in self.node(file)?.content.unwrap_or_default() {
-            bytes.extend(self.piece(&id).map_err(self.damaged(file))?);
+            bytes.extend(self.read_chunk(&id).map_err(self.damaged(file))?);
         }
         Ok(bytes)
     }
@@ -75,47 +75,47 @@ impl Contents {
         if !to.is_dir() {
             fs::create_dir(to).map_err(Error::file("make", to))?;
         }
-        let mut folders = vec![(to.to_owned(), node.clone())];
-        let mut names = HashMap::new();
-        let mut other_names = Vec::new();
-        let trouble = Trouble::default();
-        let (give, take) = sync_channel::<(PathBuf, Node)>(WAITING);
-        let take = Mutex::new(take);
+        let mut dirs = vec![(to.to_owned(), node.clone())];
+        let mut inodes = HashMap::new();
+        let mut hard_links = Vec::new();
+        let first_error = FirstError::default();
+        let (sender, receiver) = sync_channel::<(PathBuf, Node)>(MAX_QUEUED_FILES);
+        let receiver = Mutex::new(receiver);
         std::thread::scope(|scope| -> Result<(), Error> {
             // The others end when nothing more can come.
-            let give = give;
-            for _ in 0..AT_ONCE {
-                scope.spawn(|| self.write_files(&take, from, to, &trouble));
+            let sender = sender;
+            for _ in 0..RESTORE_THREADS {
+                scope.spawn(|| self.write_files(&receiver, from, to, &first_error));
             }
-            let mut left = vec![(PathBuf::new(), node)];
-            while let Some((above, node)) = left.pop() {
-                let here = node.subtree.map_or(Ok(Vec::new()), |tree| self.folder(&tree));
-                for node in here.map_err(self.damaged(&from.join(&above)))? {
-                    let path = above.join(node.name());
+            let mut pending = vec![(PathBuf::new(), node)];
+            while let Some((parent, node)) = pending.pop() {
+                let entries = node.subtree.map_or(Ok(Vec::new()), |tree| self.read_tree(&tree));
+                for node in entries.map_err(self.damaged(&from.join(&parent)))? {
+                    let path = parent.join(node.name());
                     let target = to.join(&path);
-                    if trouble.is_there() {
+                    if first_error.is_set() {
                         return Ok(());
                     }
                     if node.is_dir() {
                         fs::create_dir(&target).map_err(Error::file("make", &target))?;
-                        folders.push((target, node.clone()));
-                        left.push((path, node));
-                    } else if let Some(first) = first_name(&mut names, &node, &target) {
-                        other_names.push((first, target));
+                        dirs.push((target, node.clone()));
+                        pending.push((path, node));
+                    } else if let Some(first) = hard_link_source(&mut inodes, &node, &target) {
+                        hard_links.push((first, target));
                     } else {
                         // The threads take files until there are no more.
-                        let _ = give.send((path, node));
+                        let _ = sender.send((path, node));
                     }
                 }
             }
             Ok(())
         })?;
-        trouble.take()?;
-        for (first, other) in other_names {
+        first_error.take()?;
+        for (first, other) in hard_links {
             fs::hard_link(&first, &other).map_err(Error::file("link", &other))?;
         }
         // What is in a folder changes its times.
-        for (path, node) in folders.iter().rev() {
+        for (path, node) in dirs.iter().rev() {
             attributes::write(path, node).map_err(Error::file("write the attributes of", path))?;
         }
         Ok(())
@@ -126,16 +126,16 @@ impl Contents {
         files: &Mutex<Receiver<(PathBuf, Node)>>,
         from: &Path,
         to: &Path,
-        trouble: &Trouble,
+        first_error: &FirstError,
     ) {
         loop {
             let next = files.lock().unwrap_or_else(PoisonError::into_inner).recv();
             let Ok((path, node)) = next else { return };
-            if trouble.is_there() {
+            if first_error.is_set() {
                 continue;
             }
             if let Err(error) = self.write_file(&node, &from.join(&path), &to.join(&path)) {
-                trouble.tell(error);
+                first_error.record(error);
             }
         }
     }
@@ -146,35 +146,35 @@ impl Contents {
             let file = file.map_err(Error::file("write", to))?;
             let mut length = 0;
             for id in node.content.iter().flatten() {
-                let bytes = self.piece(id).map_err(self.damaged(from))?;
+                let bytes = self.read_chunk(id).map_err(self.damaged(from))?;
                 write_sparse(&file, &bytes, length).map_err(Error::file("write", to))?;
                 length += bytes.len() as u64;
             }
             if length != node.size {
-                let why = Damage("a part of it is missing".to_owned());
-                return Err(self.damaged(from)(why.into()));
+                let cause = FormatError("a part of it is missing".to_owned());
+                return Err(self.damaged(from)(cause.into()));
             }
             if file.metadata().map_err(Error::file("write", to))?.len() < length {
                 file.set_len(length).map_err(Error::file("write", to))?;
             }
         } else {
-            attributes::make_special(to, node).map_err(Error::file("make", to))?;
+            attributes::create_special(to, node).map_err(Error::file("make", to))?;
         }
         attributes::write(to, node).map_err(Error::file("write the attributes of", to))
     }
 
     /// What is in a folder.
-    fn folder(&self, tree: &Id) -> Result<Vec<Node>, Fault> {
-        Ok(tree::read(&self.index.blob(&self.files, pack::Kind::Tree, tree)?)?)
+    fn read_tree(&self, tree: &Id) -> Result<Vec<Node>, StorageError> {
+        Ok(tree::read(&self.index.read_blob(&self.files, pack::Kind::Tree, tree)?)?)
     }
 
     /// A piece of a file.
-    fn piece(&self, id: &Id) -> Result<Bytes, Fault> {
-        self.index.blob(&self.files, pack::Kind::Data, id)
+    fn read_chunk(&self, id: &Id) -> Result<Bytes, StorageError> {
+        self.index.read_blob(&self.files, pack::Kind::Data, id)
     }
 
     fn node(&self, path: &Path) -> Result<Node, Error> {
-        let missing = || self.damaged(path)(Damage("it is not there".to_owned()).into());
+        let missing = || self.damaged(path)(FormatError("it is not there".to_owned()).into());
         self.find(path)?.ok_or_else(missing)
     }
 
@@ -184,36 +184,36 @@ impl Contents {
         for part in path.components() {
             let Component::Normal(name) = part else { continue };
             let Some(tree) = node.subtree else { return Ok(None) };
-            let here = self.folder(&tree).map_err(self.damaged(path))?;
-            let Some(found) = here.into_iter().find(|node| node.name() == name) else { return Ok(None) };
+            let entries = self.read_tree(&tree).map_err(self.damaged(path))?;
+            let Some(found) = entries.into_iter().find(|node| node.name() == name) else { return Ok(None) };
             node = found;
         }
         Ok(Some(node))
     }
 
-    fn damaged(&self, path: &Path) -> impl Fn(Fault) -> Error {
-        let (place, backup, path) = (self.place.clone(), self.backup.clone(), path.to_owned());
-        move |fault| Error::Damaged {
-            place: place.clone(),
+    fn damaged(&self, path: &Path) -> impl Fn(StorageError) -> Error {
+        let (location, backup, path) = (self.location.clone(), self.backup.clone(), path.to_owned());
+        move |error| Error::Damaged {
+            location: location.clone(),
             backup: backup.clone(),
             path: path.clone(),
-            why: fault.to_string(),
+            reason: error.to_string(),
         }
     }
 }
 
 /// The name under which a file with several names was met first; `None` when this is it.
-fn first_name(names: &mut HashMap<(u64, u64), PathBuf>, node: &Node, path: &Path) -> Option<PathBuf> {
+fn hard_link_source(inodes: &mut HashMap<(u64, u64), PathBuf>, node: &Node, path: &Path) -> Option<PathBuf> {
     if node.links < 2 || node.inode == 0 {
         return None;
     }
-    let first = names.entry((node.device_id, node.inode)).or_insert_with(|| path.to_owned());
+    let first = inodes.entry((node.device_id, node.inode)).or_insert_with(|| path.to_owned());
     (first != path).then(|| first.clone())
 }
 
 /// Writes what is not zero: a new file has a hole there, and an image its zeros.
-fn write_sparse(file: &File, bytes: &[u8], at: u64) -> io::Result<()> {
-    let pieces = (at..).step_by(PIECE).zip(bytes.chunks(PIECE));
-    let mut pieces = pieces.filter(|(_, piece)| piece.iter().any(|byte| *byte != 0));
-    pieces.try_for_each(|(at, piece)| file.write_all_at(piece, at))
+fn write_sparse(file: &File, bytes: &[u8], offset: u64) -> io::Result<()> {
+    let chunks = (offset..).step_by(SPARSE_BLOCK_BYTES).zip(bytes.chunks(SPARSE_BLOCK_BYTES));
+    let mut chunks = chunks.filter(|(_, chunk)| chunk.iter().any(|byte| *byte != 0));
+    chunks.try_for_each(|(offset, chunk)| file.write_all_at(chunk, offset))
 }

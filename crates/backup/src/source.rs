@@ -14,7 +14,7 @@ use crate::error::Error;
 use crate::format::id::Id;
 use crate::format::pack;
 use crate::format::tree::{self, Kind, Node};
-use crate::packer::{Name, Pieces};
+use crate::packer::{BlobQueue, PendingId};
 
 /// A part of a backup. Parts come in the order of their paths.
 pub struct Part {
@@ -23,11 +23,11 @@ pub struct Part {
     /// What it is.
     pub content: Content,
     /// Dropped when all of it has been read, before the next part is asked for.
-    pub hold: Option<Hold>,
+    pub hold: Option<ReadGuard>,
 }
 
 /// Something that must be there while a part is read.
-pub(crate) type Hold = Arc<dyn Any + Send + Sync>;
+pub(crate) type ReadGuard = Arc<dyn Any + Send + Sync>;
 
 /// What a part is.
 #[derive(Clone, Debug)]
@@ -42,43 +42,43 @@ pub enum Content {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Totals {
     pub(crate) files: u64,
-    pub(crate) folders: u64,
+    pub(crate) dirs: u64,
     pub(crate) bytes: u64,
 }
 
 /// Goes over all files, by name, and gives them away in pieces.
 pub(crate) struct Reader<'p> {
-    pieces: &'p Pieces<'p>,
-    cutter: &'p Cutter,
+    blobs: &'p BlobQueue<'p>,
+    chunker: &'p Cutter,
     /// Each is in the one before it.
-    folders: Vec<Folder>,
+    dirs: Vec<OpenDir>,
     totals: Totals,
 }
 
-struct Folder {
+struct OpenDir {
     name: OsString,
     node: Node,
     /// Where it is on the machine.
-    from: PathBuf,
+    source: PathBuf,
     /// What is left of it.
-    names: std::vec::IntoIter<OsString>,
+    remaining: std::vec::IntoIter<OsString>,
     /// What was read, with the pieces of each file, or the one of a folder.
-    nodes: Vec<(Node, Vec<Name>)>,
+    nodes: Vec<(Node, Vec<PendingId>)>,
 }
 
-impl Folder {
+impl OpenDir {
     /// One that only the paths of parts speak of.
-    fn between(name: &OsStr) -> Self {
+    fn implicit(name: &OsStr) -> Self {
         let mut node = Node::new(name, Kind::Dir);
         node.mode = Some(0o755);
-        let (from, names) = (PathBuf::new(), Vec::new().into_iter());
-        Self { name: name.to_owned(), node, from, names, nodes: Vec::new() }
+        let (source, remaining) = (PathBuf::new(), Vec::new().into_iter());
+        Self { name: name.to_owned(), node, source, remaining, nodes: Vec::new() }
     }
 }
 
 impl<'p> Reader<'p> {
-    pub(crate) fn new(pieces: &'p Pieces<'p>, cutter: &'p Cutter) -> Self {
-        Self { pieces, cutter, folders: vec![Folder::between(OsStr::new(""))], totals: Totals::default() }
+    pub(crate) fn new(blobs: &'p BlobQueue<'p>, chunker: &'p Cutter) -> Self {
+        Self { blobs, chunker, dirs: vec![OpenDir::implicit(OsStr::new(""))], totals: Totals::default() }
     }
 
     /// Reads a part.
@@ -87,30 +87,30 @@ impl<'p> Reader<'p> {
             Component::Normal(name) => Some(name),
             _ => None,
         });
-        let mut above: Vec<&OsStr> = names.collect();
-        let name = above.pop().unwrap_or_default();
-        let open = self.folders.iter().skip(1).zip(&above);
-        let open = 1 + open.take_while(|(folder, name)| folder.name == **name).count();
-        self.close(open)?;
-        self.folders.extend(above[open - 1..].iter().map(|name| Folder::between(name)));
+        let mut parents: Vec<&OsStr> = names.collect();
+        let name = parents.pop().unwrap_or_default();
+        let open = self.dirs.iter().skip(1).zip(&parents);
+        let open = 1 + open.take_while(|(dir, name)| dir.name == **name).count();
+        self.close_dirs(open)?;
+        self.dirs.extend(parents[open - 1..].iter().map(|name| OpenDir::implicit(name)));
         match part.content {
             Content::Bytes(bytes) => {
                 let mut node = Node::new(name, Kind::File);
                 (node.mode, node.links) = (Some(0o600), 1);
-                self.file(node, &*bytes, bytes.len() as u64, &part.path)
+                self.store_file(node, &*bytes, bytes.len() as u64, &part.path)
             }
-            Content::Disk(from) => {
-                let above = self.folders.len();
-                self.enter(name, from)?;
-                while self.folders.len() > above {
-                    let folder =
-                        self.folders.last_mut().and_then(|last| Some((last.names.next()?, &last.from)));
-                    match folder {
-                        Some((name, from)) => {
-                            let from = from.join(&name);
-                            self.enter(&name, from)?;
+            Content::Disk(source) => {
+                let parents = self.dirs.len();
+                self.enter(name, source)?;
+                while self.dirs.len() > parents {
+                    let dir =
+                        self.dirs.last_mut().and_then(|last| Some((last.remaining.next()?, &last.source)));
+                    match dir {
+                        Some((name, source)) => {
+                            let source = source.join(&name);
+                            self.enter(&name, source)?;
                         }
-                        None => self.close(self.folders.len() - 1)?,
+                        None => self.close_dirs(self.dirs.len() - 1)?,
                     }
                 }
                 Ok(())
@@ -120,26 +120,26 @@ impl<'p> Reader<'p> {
 
     /// The folder that all parts are in.
     pub(crate) fn finish(mut self) -> Result<(Id, Totals), Error> {
-        self.close(1)?;
-        let root = self.folders.pop().map(|root| root.nodes).unwrap_or_default();
-        Ok((*self.folder(root)?.wait(), self.totals))
+        self.close_dirs(1)?;
+        let root = self.dirs.pop().map(|root| root.nodes).unwrap_or_default();
+        Ok((*self.store_tree(root)?.wait(), self.totals))
     }
 
     /// Ends all folders but so many.
-    fn close(&mut self, left: usize) -> Result<(), Error> {
-        while self.folders.len() > left
-            && let Some(Folder { node, nodes, .. }) = self.folders.pop()
+    fn close_dirs(&mut self, depth: usize) -> Result<(), Error> {
+        while self.dirs.len() > depth
+            && let Some(OpenDir { node, nodes, .. }) = self.dirs.pop()
         {
-            let piece = self.folder(nodes)?;
-            self.totals.folders += 1;
-            self.put(node, vec![piece]);
+            let blob = self.store_tree(nodes)?;
+            self.totals.dirs += 1;
+            self.push_node(node, vec![blob]);
         }
         Ok(())
     }
 
-    fn folder(&self, nodes: Vec<(Node, Vec<Name>)>) -> Result<Name, Error> {
-        let named = nodes.into_iter().map(|(mut node, pieces)| {
-            let mut ids = pieces.iter().map(|piece| *piece.wait());
+    fn store_tree(&self, nodes: Vec<(Node, Vec<PendingId>)>) -> Result<PendingId, Error> {
+        let resolved = nodes.into_iter().map(|(mut node, blobs)| {
+            let mut ids = blobs.iter().map(|blob| *blob.wait());
             match node.kind {
                 Kind::Dir => node.subtree = ids.next(),
                 Kind::File => node.content = Some(ids.collect()),
@@ -147,67 +147,74 @@ impl<'p> Reader<'p> {
             }
             node
         });
-        let bytes = tree::write(named.collect()).map_err(|damage| Error::Source(damage.to_string()))?;
-        self.pieces.give(pack::Kind::Tree, bytes)
+        let bytes = tree::write(resolved.collect()).map_err(|error| Error::Source(error.to_string()))?;
+        self.blobs.submit(pack::Kind::Tree, bytes)
     }
 
-    fn put(&mut self, node: Node, pieces: Vec<Name>) {
+    fn push_node(&mut self, node: Node, blobs: Vec<PendingId>) {
         // The last folder is the one that holds all parts, and is never closed before the end.
-        if let Some(folder) = self.folders.last_mut() {
-            folder.nodes.push((node, pieces));
+        if let Some(dir) = self.dirs.last_mut() {
+            dir.nodes.push((node, blobs));
         }
     }
 
-    fn enter(&mut self, name: &OsStr, from: PathBuf) -> Result<(), Error> {
-        let node = attributes::read(&from, name).map_err(Error::file("read", &from))?;
+    fn enter(&mut self, name: &OsStr, source: PathBuf) -> Result<(), Error> {
+        let node = attributes::read(&source, name).map_err(Error::file("read", &source))?;
         match node.kind {
             Kind::Dir => {
-                let names =
-                    fs::read_dir(&from).and_then(|all| all.map(|entry| Ok(entry?.file_name())).collect());
-                let mut names: Vec<OsString> = names.map_err(Error::file("read", &from))?;
-                names.sort_unstable();
-                let (name, names) = (name.to_owned(), names.into_iter());
-                self.folders.push(Folder { name, node, from, names, nodes: Vec::new() });
+                let remaining = fs::read_dir(&source)
+                    .and_then(|entries| entries.map(|entry| Ok(entry?.file_name())).collect());
+                let mut remaining: Vec<OsString> = remaining.map_err(Error::file("read", &source))?;
+                remaining.sort_unstable();
+                let (name, remaining) = (name.to_owned(), remaining.into_iter());
+                self.dirs.push(OpenDir { name, node, source, remaining, nodes: Vec::new() });
                 Ok(())
             }
             Kind::File => {
-                let file = File::open(&from).map_err(Error::file("read", &from))?;
+                let file = File::open(&source).map_err(Error::file("read", &source))?;
                 let size = node.size;
-                self.file(node, file, size, &from)
+                self.store_file(node, file, size, &source)
             }
             _ => {
-                self.put(node, Vec::new());
+                self.push_node(node, Vec::new());
                 Ok(())
             }
         }
     }
 
     /// Reads a file that is so long, or was a moment ago.
-    fn file(&mut self, mut node: Node, mut file: impl Read, size: u64, from: &Path) -> Result<(), Error> {
-        let (mut names, mut rest) = (Vec::new(), Vec::new());
+    fn store_file(
+        &mut self,
+        mut node: Node,
+        mut file: impl Read,
+        size: u64,
+        source: &Path,
+    ) -> Result<(), Error> {
+        let (mut chunk_ids, mut buffer) = (Vec::new(), Vec::new());
         node.size = 0;
         loop {
-            let wanted = LONGEST - rest.len();
+            let to_read = LONGEST - buffer.len();
             // One byte more tells that it is the end.
             let expected = size.saturating_sub(node.size).saturating_add(1);
-            rest.reserve(usize::try_from(expected).unwrap_or(wanted).min(wanted));
-            let read = file.by_ref().take(wanted as u64).read_to_end(&mut rest);
-            let read = read.map_err(Error::file("read", from))?;
+            buffer.reserve(usize::try_from(expected).unwrap_or(to_read).min(to_read));
+            let read = file.by_ref().take(to_read as u64).read_to_end(&mut buffer);
+            let read = read.map_err(Error::file("read", source))?;
             node.size += read as u64;
-            let is_all = read < wanted;
-            let mut at = 0;
-            while let Some(length) = self.cutter.cut(&rest[at..], is_all) {
-                names.push(self.pieces.give(pack::Kind::Data, rest[at..at + length].to_vec())?);
-                at += length;
+            let is_eof = read < to_read;
+            let mut offset = 0;
+            while let Some(length) = self.chunker.cut(&buffer[offset..], is_eof) {
+                chunk_ids
+                    .push(self.blobs.submit(pack::Kind::Data, buffer[offset..offset + length].to_vec())?);
+                offset += length;
             }
-            rest.drain(..at);
-            if is_all {
+            buffer.drain(..offset);
+            if is_eof {
                 break;
             }
         }
         self.totals.files += 1;
         self.totals.bytes += node.size;
-        self.put(node, names);
+        self.push_node(node, chunk_ids);
         Ok(())
     }
 }

@@ -23,7 +23,7 @@ use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
-use backup::{Error, Place, Repository};
+use backup::{Error, Repository, RepositoryLocation};
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Runtime;
 use volumes::VolumeSpec;
@@ -114,7 +114,7 @@ struct Where {
 
 impl Where {
     fn open(&self, runtime: &Runtime, data_dir: &Path) -> Result<Repository> {
-        let place = Place::parse(&self.repository, runtime.handle())?;
+        let place = RepositoryLocation::parse(&self.repository, runtime.handle())?;
         let password = Password::find(self.password_file.as_deref(), data_dir)?;
         let password =
             password.with_context(|| format!("{} has a password: {}", self.repository, password::HOW))?;
@@ -158,7 +158,7 @@ fn open_or_create(
     instance: &Instance,
 ) -> Result<(Repository, Option<String>)> {
     let text = &repository.repository;
-    let prepare = if init { Place::prepare } else { Place::parse };
+    let prepare = if init { RepositoryLocation::prepare } else { RepositoryLocation::parse };
     let place = prepare(text, runtime.handle());
     let is_begun = match &place {
         Ok(place) => Repository::exists(place)?,

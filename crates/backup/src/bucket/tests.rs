@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use object_store::path::Path;
 
 use super::*;
-use crate::{Content, Part, Place, Repository};
+use crate::{Content, Part, Repository, RepositoryLocation};
 
 /// A request of S3's protocol, to a bucket called `bucket`.
 struct Request {
@@ -42,25 +42,25 @@ struct Bucket(Mutex<BTreeMap<String, Vec<u8>>>);
 
 impl Bucket {
     /// The status, headers, and what follows them.
-    fn answer(&self, request: &Request) -> (u16, String, Vec<u8>) {
+    fn respond(&self, request: &Request) -> (u16, String, Vec<u8>) {
         let mut objects = self.0.lock().unwrap();
-        let mut words = request.head.split(' ');
-        let (method, target) = (words.next().unwrap(), words.next().unwrap());
+        let mut request_line = request.head.split(' ');
+        let (method, target) = (request_line.next().unwrap(), request_line.next().unwrap());
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let key = path.strip_prefix("/bucket").unwrap().trim_start_matches('/');
-        let nothing = |status| (status, String::new(), Vec::new());
+        let empty = |status| (status, String::new(), Vec::new());
         match (method, objects.get(key)) {
             ("PUT", _) => {
-                let sum = BASE64.encode(Md5::digest(&request.body));
-                if request.header("content-md5") != Some(sum.as_str()) {
-                    return nothing(400);
+                let checksum = BASE64.encode(Md5::digest(&request.body));
+                if request.header("content-md5") != Some(checksum.as_str()) {
+                    return empty(400);
                 }
                 objects.insert(key.to_owned(), request.body.clone());
-                nothing(200)
+                empty(200)
             }
             ("DELETE", _) => {
                 objects.remove(key);
-                nothing(204)
+                empty(204)
             }
             ("GET", None) if key.is_empty() => {
                 let prefix = query.split('&').find_map(|part| part.strip_prefix("prefix=")).unwrap();
@@ -78,8 +78,8 @@ impl Bucket {
                 }
                 None => (200, String::new(), bytes.clone()),
             },
-            ("GET" | "HEAD", None) => nothing(404),
-            _ => nothing(501),
+            ("GET" | "HEAD", None) => empty(404),
+            _ => empty(501),
         }
     }
 
@@ -87,7 +87,7 @@ impl Bucket {
     fn serve(&self, stream: TcpStream) {
         let mut stream = BufReader::new(stream);
         while let Some(request) = Request::read(&mut stream) {
-            let (status, headers, content) = self.answer(&request);
+            let (status, headers, content) = self.respond(&request);
             let head = format!(
                 "HTTP/1.1 {status} \r\nETag: \"1\"\r\nLast-Modified: Thu, 01 Jan 2026 00:00:00 GMT\r\n\
                  {headers}Content-Length: {}\r\n\r\n",
@@ -107,7 +107,7 @@ fn entry(key: &str, length: usize) -> String {
 }
 
 #[test]
-fn a_bucket_may_ask_for_a_checksum_and_need_not_remove_many_objects_at_once() {
+fn works_with_required_checksum_and_no_bulk_delete() {
     // As stead does when it starts.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -124,9 +124,14 @@ fn a_bucket_may_ask_for_a_checksum_and_need_not_remove_many_objects_at_once() {
     let builder = AmazonS3Builder::new().with_endpoint(format!("http://{address}")).with_allow_http(true);
     let builder = builder.with_access_key_id("somebody").with_secret_access_key("swordfish");
     let store = Arc::new(open(builder, "bucket").unwrap());
-    let shown = "s3://bucket/of/one".to_owned();
-    let place = Place { store, below: Path::from("of/one"), runtime: runtime.handle().clone(), shown };
-    let repository = Repository::create(&place, "secret").unwrap();
+    let display_name = "s3://bucket/of/one".to_owned();
+    let location = RepositoryLocation {
+        store,
+        prefix: Path::from("of/one"),
+        runtime: runtime.handle().clone(),
+        display_name,
+    };
+    let repository = Repository::create(&location, "secret").unwrap();
     let part = Part { path: "/a".into(), content: Content::Bytes(vec![7; 3 << 20]), hold: None };
     repository.store("node", "", [Ok(part)]).unwrap();
     let backup = repository.find(None).unwrap();
@@ -136,7 +141,7 @@ fn a_bucket_may_ask_for_a_checksum_and_need_not_remove_many_objects_at_once() {
 }
 
 #[test]
-fn a_slow_line_has_the_time_that_it_needs() {
-    assert_eq!(time_for(0), SILENCE);
-    assert!(time_for(16 << 20) > Duration::from_hours(2), "2 KiB a second");
+fn upload_timeout_allows_slow_links() {
+    assert_eq!(upload_timeout(0), READ_TIMEOUT);
+    assert!(upload_timeout(16 << 20) > Duration::from_hours(2), "2 KiB a second");
 }

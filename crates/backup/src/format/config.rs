@@ -3,7 +3,7 @@
 use blocks::cut::{self, Cutter};
 use serde::{Deserialize, Serialize};
 
-use super::Damage;
+use super::FormatError;
 use super::id::Id;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -22,17 +22,19 @@ impl Config {
     }
 
     /// What cuts files so that pieces which are there already are found.
-    pub(crate) fn cutter(&self) -> Result<Cutter, Damage> {
+    pub(crate) fn chunker(&self) -> Result<Cutter, FormatError> {
         let polynomial = u64::from_str_radix(&self.chunker_polynomial, 16).ok().and_then(Cutter::new);
-        polynomial.ok_or_else(|| Damage("its config has no usable chunker_polynomial".to_owned()))
+        polynomial.ok_or_else(|| FormatError("its config has no usable chunker_polynomial".to_owned()))
     }
 
     /// Whether what is stored is compressed.
-    pub(crate) fn compresses(&self) -> Result<bool, Damage> {
+    pub(crate) fn compresses(&self) -> Result<bool, FormatError> {
         match self.version {
             1 => Ok(false),
             2 => Ok(true),
-            other => Err(Damage(format!("they have format {other} of restic, and this stead knows 1 and 2"))),
+            other => {
+                Err(FormatError(format!("they have format {other} of restic, and this stead knows 1 and 2")))
+            }
         }
     }
 }

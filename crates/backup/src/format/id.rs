@@ -12,7 +12,7 @@ pub(crate) struct Id(pub(crate) [u8; 32]);
 
 impl Id {
     /// The name of what has these bytes.
-    pub(crate) fn of(bytes: &[u8]) -> Self {
+    pub(crate) fn digest(bytes: &[u8]) -> Self {
         Self(Sha256::digest(bytes).into())
     }
 }

@@ -8,14 +8,14 @@ use aes256ctr_poly1305aes::{Aes256CtrPoly1305Aes, Nonce};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::{Damage, base64_bytes};
+use super::{FormatError, base64_bytes};
 
-const NONCE: usize = 16;
-const TAG: usize = 16;
+const NONCE_BYTES: usize = 16;
+const TAG_BYTES: usize = 16;
 /// So much longer is what is encrypted.
-pub(crate) const OVERHEAD: usize = NONCE + TAG;
+pub(crate) const OVERHEAD: usize = NONCE_BYTES + TAG_BYTES;
 /// Whoever asks for more memory than this to look at a password has a damaged key file.
-const MOST_MEMORY: u64 = 1 << 30;
+const MAX_KDF_MEMORY: u64 = 1 << 30;
 
 /// AES-256 in counter mode with Poly1305-AES.
 #[derive(Clone)]
@@ -34,34 +34,34 @@ impl Key {
     }
 
     #[cfg(test)]
-    pub(crate) fn of_zeros() -> Self {
+    pub(crate) fn zeroed() -> Self {
         Self::new(&[0; 64])
     }
 
     pub(crate) fn encrypt(&self, plain: &[u8]) -> Vec<u8> {
-        let nonce: [u8; NONCE] = rand::random();
-        let mut sealed = Vec::with_capacity(plain.len() + OVERHEAD);
-        sealed.extend(nonce);
-        sealed.extend(plain);
-        let tag = self.0.encrypt_in_place_detached(&nonce.into(), b"", &mut sealed[NONCE..]);
+        let nonce: [u8; NONCE_BYTES] = rand::random();
+        let mut ciphertext = Vec::with_capacity(plain.len() + OVERHEAD);
+        ciphertext.extend(nonce);
+        ciphertext.extend(plain);
+        let tag = self.0.encrypt_in_place_detached(&nonce.into(), b"", &mut ciphertext[NONCE_BYTES..]);
         // It refuses only what is longer than any file (64 GiB).
-        sealed.extend(tag.expect("a piece of a file is not too long to be encrypted"));
-        sealed
+        ciphertext.extend(tag.expect("a piece of a file is not too long to be encrypted"));
+        ciphertext
     }
 
-    pub(crate) fn decrypt(&self, sealed: &[u8]) -> Result<Vec<u8>, Damage> {
-        let failed = || Damage("it was changed or damaged, MAC check failed".to_owned());
-        if sealed.len() < OVERHEAD {
+    pub(crate) fn decrypt(&self, ciphertext: &[u8]) -> Result<Vec<u8>, FormatError> {
+        let failed = || FormatError("it was changed or damaged, MAC check failed".to_owned());
+        if ciphertext.len() < OVERHEAD {
             return Err(failed());
         }
-        let (nonce, sealed) = sealed.split_at(NONCE);
-        self.0.decrypt(Nonce::from_slice(nonce), sealed).map_err(|_| failed())
+        let (nonce, ciphertext) = ciphertext.split_at(NONCE_BYTES);
+        self.0.decrypt(Nonce::from_slice(nonce), ciphertext).map_err(|_| failed())
     }
 }
 
 /// A repository's key as it is in a key file.
 #[derive(Serialize, Deserialize)]
-struct Master {
+struct MasterKey {
     mac: Mac,
     #[serde(with = "base64_bytes")]
     encrypt: Vec<u8>,
@@ -93,48 +93,49 @@ pub(crate) struct KeyFile {
 
 impl KeyFile {
     /// A new key, and the file that gives it to whoever has the password.
-    pub(crate) fn create(password: &str) -> Result<(Self, Key), Damage> {
+    pub(crate) fn create(password: &str) -> Result<(Self, Key), FormatError> {
         let mut bytes = [0_u8; 64];
         rand::fill(&mut bytes);
         let [encrypt, k, r] = [&bytes[..32], &bytes[32..48], &bytes[48..]].map(<[u8]>::to_vec);
-        let master = serde_json::to_vec(&Master { mac: Mac { k, r }, encrypt });
-        let master = master.map_err(|error| Damage(error.to_string()))?;
-        let costs = scrypt::Params::RECOMMENDED;
+        let master = serde_json::to_vec(&MasterKey { mac: Mac { k, r }, encrypt });
+        let master = master.map_err(|error| FormatError(error.to_string()))?;
+        let params = scrypt::Params::RECOMMENDED;
         let mut file = Self {
             created: Some(Timestamp::now()),
             kdf: "scrypt".to_owned(),
-            n: 1 << costs.log_n(),
-            r: costs.r(),
-            p: costs.p(),
+            n: 1 << params.log_n(),
+            r: params.r(),
+            p: params.p(),
             salt: rand::random::<[u8; 64]>().to_vec(),
             data: Vec::new(),
         };
-        file.data = file.derived(password)?.encrypt(&master);
+        file.data = file.derive_key(password)?.encrypt(&master);
         Ok((file, Key::new(&bytes)))
     }
 
     /// The repository's key; `None` when the password is another one's.
-    pub(crate) fn open(&self, password: &str) -> Result<Option<Key>, Damage> {
-        let Ok(master) = self.derived(password)?.decrypt(&self.data) else { return Ok(None) };
-        let master: Master = serde_json::from_slice(&master).map_err(|error| Damage(error.to_string()))?;
+    pub(crate) fn open(&self, password: &str) -> Result<Option<Key>, FormatError> {
+        let Ok(master) = self.derive_key(password)?.decrypt(&self.data) else { return Ok(None) };
+        let master: MasterKey =
+            serde_json::from_slice(&master).map_err(|error| FormatError(error.to_string()))?;
         let bytes = [master.encrypt, master.mac.k, master.mac.r].concat();
         let bytes: [u8; 64] =
-            bytes.try_into().map_err(|_| Damage("the key in it is too short or too long".to_owned()))?;
+            bytes.try_into().map_err(|_| FormatError("the key in it is too short or too long".to_owned()))?;
         Ok(Some(Key::new(&bytes)))
     }
 
     /// What the password gives.
-    fn derived(&self, password: &str) -> Result<Key, Damage> {
-        let wrong = || Damage("it asks for what no program does to look at a password".to_owned());
+    fn derive_key(&self, password: &str) -> Result<Key, FormatError> {
+        let unsupported = || FormatError("it asks for what no program does to look at a password".to_owned());
         let memory = self.n.checked_mul(128 * u64::from(self.r));
-        let is_usual = self.kdf == "scrypt" && self.n.is_power_of_two();
-        if !is_usual || memory.is_none_or(|bytes| bytes > MOST_MEMORY) || self.p > 64 {
-            return Err(wrong());
+        let is_supported = self.kdf == "scrypt" && self.n.is_power_of_two();
+        if !is_supported || memory.is_none_or(|bytes| bytes > MAX_KDF_MEMORY) || self.p > 64 {
+            return Err(unsupported());
         }
-        let log_n = u8::try_from(self.n.trailing_zeros()).map_err(|_| wrong())?;
-        let costs = scrypt::Params::new(log_n, self.r, self.p).map_err(|_| wrong())?;
+        let log_n = u8::try_from(self.n.trailing_zeros()).map_err(|_| unsupported())?;
+        let params = scrypt::Params::new(log_n, self.r, self.p).map_err(|_| unsupported())?;
         let mut key = [0; 64];
-        scrypt::scrypt(password.as_bytes(), &self.salt, &costs, &mut key).map_err(|_| wrong())?;
+        scrypt::scrypt(password.as_bytes(), &self.salt, &params, &mut key).map_err(|_| unsupported())?;
         Ok(Key::new(&key))
     }
 }

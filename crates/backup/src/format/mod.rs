@@ -18,7 +18,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 /// What a file of a repository is, or why it cannot be used.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub(crate) struct Damage(pub(crate) String);
+pub(crate) struct FormatError(pub(crate) String);
 
 /// The first byte of a file that is compressed. Others begin as JSON does.
 const COMPRESSED: u8 = 2;
@@ -43,25 +43,24 @@ fn nullable<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> 
 }
 
 /// A value as it is in a file, before it is encrypted.
-pub(crate) fn packed<T: Serialize>(value: &T, compress: bool) -> Result<Vec<u8>, Damage> {
-    let json = serde_json::to_vec(value).map_err(|error| Damage(error.to_string()))?;
+pub(crate) fn encode_file<T: Serialize>(value: &T, compress: bool) -> Result<Vec<u8>, FormatError> {
+    let json = serde_json::to_vec(value).map_err(|error| FormatError(error.to_string()))?;
     if !compress {
         return Ok(json);
     }
-    let mut packed = vec![COMPRESSED];
+    let mut encoded = vec![COMPRESSED];
     let compressed = zstd::encode_all(&*json, zstd::DEFAULT_COMPRESSION_LEVEL);
-    packed.extend(compressed.map_err(|error| Damage(error.to_string()))?);
-    Ok(packed)
+    encoded.extend(compressed.map_err(|error| FormatError(error.to_string()))?);
+    Ok(encoded)
 }
 
 /// The value in a file that was decrypted.
-pub(crate) fn unpacked<T: de::DeserializeOwned>(bytes: &[u8]) -> Result<T, Damage> {
+pub(crate) fn decode_file<T: de::DeserializeOwned>(bytes: &[u8]) -> Result<T, FormatError> {
     let json = match bytes {
-        [COMPRESSED, rest @ ..] => {
-            zstd::decode_all(rest).map_err(|error| Damage(format!("it cannot be decompressed: {error}")))?
-        }
+        [COMPRESSED, rest @ ..] => zstd::decode_all(rest)
+            .map_err(|error| FormatError(format!("it cannot be decompressed: {error}")))?,
         [b'{' | b'[', ..] => bytes.to_vec(),
-        _ => return Err(Damage("it has a form that only newer programs know".to_owned())),
+        _ => return Err(FormatError("it has a form that only newer programs know".to_owned())),
     };
-    serde_json::from_slice(&json).map_err(|error| Damage(format!("it cannot be understood: {error}")))
+    serde_json::from_slice(&json).map_err(|error| FormatError(format!("it cannot be understood: {error}")))
 }

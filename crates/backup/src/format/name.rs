@@ -5,7 +5,7 @@ use std::fmt::Write;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 
 /// Characters that are written with a letter.
-const LETTERS: [(char, char); 9] = [
+const ESCAPES: [(char, char); 9] = [
     ('\\', '\\'),
     ('"', '"'),
     ('\x07', 'a'),
@@ -22,7 +22,7 @@ pub(crate) fn quote(name: &OsStr) -> String {
     let mut text = String::with_capacity(name.len());
     for chunk in name.as_bytes().utf8_chunks() {
         for char in chunk.valid().chars() {
-            match LETTERS.iter().find(|(escaped, _)| *escaped == char) {
+            match ESCAPES.iter().find(|(escaped, _)| *escaped == char) {
                 Some((_, letter)) => text.extend(['\\', *letter]),
                 None => text.push(char),
             }
@@ -58,7 +58,7 @@ pub(crate) fn unquote(text: &str) -> Option<OsString> {
                 continue;
             }
             _ => {
-                let (char, _) = LETTERS.iter().find(|(_, letter)| *letter == kind)?;
+                let (char, _) = ESCAPES.iter().find(|(_, letter)| *letter == kind)?;
                 name.push(u8::try_from(*char).ok()?);
                 continue;
             }

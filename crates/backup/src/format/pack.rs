@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Damage;
+use super::FormatError;
 use super::id::Id;
 use super::key::{Key, OVERHEAD};
 
@@ -31,10 +31,10 @@ pub(crate) struct Blob {
 }
 
 /// The length of the list stands behind it.
-const LENGTH: usize = 4;
+const LENGTH_FIELD_BYTES: usize = 4;
 
 /// A pack's end.
-pub(crate) fn end(blobs: &[Blob], key: &Key) -> Vec<u8> {
+pub(crate) fn encode_trailer(blobs: &[Blob], key: &Key) -> Vec<u8> {
     let mut list = Vec::new();
     for blob in blobs {
         let kind = match blob.kind {
@@ -46,29 +46,29 @@ pub(crate) fn end(blobs: &[Blob], key: &Key) -> Vec<u8> {
         list.extend(blob.uncompressed_length.into_iter().flat_map(u32::to_le_bytes));
         list.extend(blob.id.0);
     }
-    let mut end = key.encrypt(&list);
+    let mut trailer = key.encrypt(&list);
     // A pack has a few thousand pieces at the most.
-    let length = u32::try_from(end.len()).unwrap_or(u32::MAX);
-    end.extend(length.to_le_bytes());
-    end
+    let length = u32::try_from(trailer.len()).unwrap_or(u32::MAX);
+    trailer.extend(length.to_le_bytes());
+    trailer
 }
 
 /// How long a pack with these pieces is.
 pub(crate) fn length(blobs: &[Blob]) -> u64 {
     let entry = |blob: &Blob| if blob.uncompressed_length.is_some() { 41 } else { 37 };
-    let all = blobs.iter().map(|blob| u64::from(blob.length) + entry(blob));
-    all.sum::<u64>() + (OVERHEAD + LENGTH) as u64
+    let sizes = blobs.iter().map(|blob| u64::from(blob.length) + entry(blob));
+    sizes.sum::<u64>() + (OVERHEAD + LENGTH_FIELD_BYTES) as u64
 }
 
 /// How long a pack's end is that has these last bytes.
-pub(crate) fn end_length(last: [u8; 4]) -> u64 {
-    u64::from(u32::from_le_bytes(last)) + LENGTH as u64
+pub(crate) fn trailer_length(last: [u8; 4]) -> u64 {
+    u64::from(u32::from_le_bytes(last)) + LENGTH_FIELD_BYTES as u64
 }
 
 /// The pieces of a pack that is so long and ends so.
-pub(crate) fn read(end: &[u8], length: u64, key: &Key) -> Result<Vec<Blob>, Damage> {
-    let damaged = || Damage("a pack's list of what is in it cannot be understood".to_owned());
-    let list = key.decrypt(end.split_last_chunk::<LENGTH>().ok_or_else(damaged)?.0)?;
+pub(crate) fn parse_trailer(trailer: &[u8], length: u64, key: &Key) -> Result<Vec<Blob>, FormatError> {
+    let damaged = || FormatError("a pack's list of what is in it cannot be understood".to_owned());
+    let list = key.decrypt(trailer.split_last_chunk::<LENGTH_FIELD_BYTES>().ok_or_else(damaged)?.0)?;
     let (mut blobs, mut rest, mut offset) = (Vec::new(), &*list, 0_u32);
     while let Some((first, after)) = rest.split_first() {
         let number = |bytes: &mut &[u8]| {
@@ -121,13 +121,16 @@ mod tests {
     }
 
     #[test]
-    fn a_pack_says_what_is_in_it() {
+    fn trailer_round_trips() {
         let (_, key) = KeyFile::create("").unwrap();
-        let end = end(&blobs(), &key);
-        assert_eq!(end_length(*end.last_chunk().unwrap()), end.len() as u64);
-        let length = 190 + end.len() as u64;
-        assert_eq!((read(&end, length, &key).unwrap(), super::length(&blobs())), (blobs(), length));
-        assert!(read(&end, length + 1, &key).is_err() && read(b"", 0, &key).is_err());
+        let trailer = encode_trailer(&blobs(), &key);
+        assert_eq!(trailer_length(*trailer.last_chunk().unwrap()), trailer.len() as u64);
+        let length = 190 + trailer.len() as u64;
+        assert_eq!(
+            (parse_trailer(&trailer, length, &key).unwrap(), super::length(&blobs())),
+            (blobs(), length)
+        );
+        assert!(parse_trailer(&trailer, length + 1, &key).is_err() && parse_trailer(b"", 0, &key).is_err());
     }
 
     proptest! {
@@ -136,10 +139,10 @@ mod tests {
         /// Whatever was encrypted as one.
         #[test]
         fn a_damaged_list_is_an_error(list in prop::collection::vec(0_u8..5, 1..200), length: u64) {
-            let key = Key::of_zeros();
-            let mut end = key.encrypt(&list);
-            end.extend([0; LENGTH]);
-            prop_assert!(read(&end, length, &key).is_err());
+            let key = Key::zeroed();
+            let mut trailer = key.encrypt(&list);
+            trailer.extend([0; LENGTH_FIELD_BYTES]);
+            prop_assert!(parse_trailer(&trailer, length, &key).is_err());
         }
     }
 }

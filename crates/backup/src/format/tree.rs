@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::id::Id;
-use super::{Damage, base64_bytes, name, nullable};
+use super::{FormatError, base64_bytes, name, nullable};
 
 /// What a file is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -158,20 +158,20 @@ struct Tree {
 }
 
 /// A folder as bytes.
-pub(crate) fn write(mut nodes: Vec<Node>) -> Result<Vec<u8>, Damage> {
+pub(crate) fn write(mut nodes: Vec<Node>) -> Result<Vec<u8>, FormatError> {
     nodes.sort_by_cached_key(Node::name);
-    let mut json = serde_json::to_vec(&Tree { nodes }).map_err(|error| Damage(error.to_string()))?;
+    let mut json = serde_json::to_vec(&Tree { nodes }).map_err(|error| FormatError(error.to_string()))?;
     // Restic's own end with one.
     json.push(b'\n');
     Ok(json)
 }
 
 /// What is in a folder.
-pub(crate) fn read(bytes: &[u8]) -> Result<Vec<Node>, Damage> {
+pub(crate) fn read(bytes: &[u8]) -> Result<Vec<Node>, FormatError> {
     let tree: Tree = serde_json::from_slice(bytes)
-        .map_err(|error| Damage(format!("a folder cannot be understood: {error}")))?;
+        .map_err(|error| FormatError(format!("a folder cannot be understood: {error}")))?;
     match tree.nodes.iter().find(|node| name::unquote(&node.name).is_none()) {
-        Some(node) => Err(Damage(format!("a file is called {:?}, which no file can be", node.name))),
+        Some(node) => Err(FormatError(format!("a file is called {:?}, which no file can be", node.name))),
         None => Ok(tree.nodes),
     }
 }
@@ -186,17 +186,20 @@ mod tests {
     const TREE: &str = r#"{"nodes":[{"name":"l\\n","type":"symlink","mode":134218239,"mtime":"2023-07-25T20:01:44.007465374+02:00","atime":"2023-07-25T20:01:44+02:00","ctime":"2023-07-25T20:01:44+02:00","uid":0,"gid":0,"user":"root","links":1,"linktarget":"�","linktarget_raw":"/w==","content":null},{"name":"f","type":"file","mode":420,"mtime":"0001-01-01T00:00:00Z","atime":"0001-01-01T00:00:00Z","ctime":"0001-01-01T00:00:00Z","uid":1,"gid":2,"extended_attributes":[{"name":"user.a","value":null}],"generic_attributes":{"x":1},"content":["50f77b3b4291e8411a027b9f9b9e64658181cc676ce6ba9958b95f268cb1109d"]}]}"#;
 
     #[test]
-    fn folders_that_restic_wrote_are_understood() {
+    fn trees_written_by_restic_are_parsed() {
         let nodes = read(TREE.as_bytes()).unwrap();
         assert_eq!((nodes[0].name(), nodes[0].target()), ("l\n".into(), &b"\xff"[..]));
         assert_eq!(nodes[0].mtime.unwrap().as_second(), 1_690_308_104);
         assert_eq!((nodes[1].uid, nodes[1].content.as_ref().unwrap().len()), (Some(1), 1));
-        let again = read(&write(nodes).unwrap()).unwrap();
-        assert_eq!((again[0].name(), again[1].target()), ("f".into(), &b"\xff"[..]), "by name");
+        let reparsed = read(&write(nodes).unwrap()).unwrap();
+        assert_eq!((reparsed[0].name(), reparsed[1].target()), ("f".into(), &b"\xff"[..]), "by name");
         assert!(read(br#"{"nodes":null}"#).unwrap().is_empty());
-        let outside = TREE.replace(r"l\\n", "../x");
+        let path_traversal = TREE.replace(r"l\\n", "../x");
         assert!(
-            read(outside.as_bytes()).unwrap_err().to_string().ends_with(r#""../x", which no file can be"#)
+            read(path_traversal.as_bytes())
+                .unwrap_err()
+                .to_string()
+                .ends_with(r#""../x", which no file can be"#)
         );
     }
 

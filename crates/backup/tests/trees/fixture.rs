@@ -8,19 +8,19 @@ use std::path::Path;
 
 use rustix::fs::{AtFlags, CWD, Mode, Timespec, Timestamps, XattrFlags, mkfifoat, setxattr, utimensat};
 
-use backup::{Place, Repository};
+use backup::{Repository, RepositoryLocation};
 
-use super::{World, noise, part, told};
+use super::{TestEnv, describe_tree, part, random_bytes};
 
 /// A link that leads to what is no text.
-pub(super) const ODD_LINK: &str = "odd link";
+pub(super) const NON_UTF8_LINK: &str = "odd link";
 
 /// The tree that the fixture holds. `seed` makes a file which the repository's polynomial cuts into several pieces.
-pub(super) fn make(tree: &Path, seed: u64) {
+pub(super) fn create_tree(tree: &Path, seed: u64) {
     let name = |bytes| tree.join("names").join(OsStr::from_bytes(bytes));
     fs::create_dir_all(tree.join("names")).unwrap();
     fs::create_dir_all(tree.join("sub/empty")).unwrap();
-    fs::write(tree.join("rows"), noise(4096, seed).repeat(450)).unwrap();
+    fs::write(tree.join("rows"), random_bytes(4096, seed).repeat(450)).unwrap();
     fs::write(tree.join("zero"), vec![0; 1 << 20]).unwrap();
     fs::write(tree.join("sub/nothing"), "").unwrap();
     fs::write(tree.join("sub/set-uid"), "#!").unwrap();
@@ -29,7 +29,7 @@ pub(super) fn make(tree: &Path, seed: u64) {
         fs::write(name(other), other).unwrap();
     }
     symlink("../nowhere", name(b"link")).unwrap();
-    symlink(OsStr::from_bytes(b"\xff"), name(ODD_LINK.as_bytes())).unwrap();
+    symlink(OsStr::from_bytes(b"\xff"), name(NON_UTF8_LINK.as_bytes())).unwrap();
     mkfifoat(CWD, tree.join("pipe"), Mode::RUSR).unwrap();
     setxattr(tree.join("zero"), c"user.colour", b"\x00blue", XattrFlags::empty()).unwrap();
     lchown(tree.join("sub/set-uid"), Some(999), Some(998)).unwrap();
@@ -37,10 +37,10 @@ pub(super) fn make(tree: &Path, seed: u64) {
     fs::set_permissions(tree.join("sub/empty"), Permissions::from_mode(0o3770)).unwrap();
     let time = Timespec { tv_sec: 1_700_000_000, tv_nsec: 120_000_000 };
     let times = Timestamps { last_access: time, last_modification: time };
-    let mut all = vec![tree.to_owned()];
-    while let Some(path) = all.pop() {
+    let mut pending = vec![tree.to_owned()];
+    while let Some(path) = pending.pop() {
         if path.is_dir() && !path.is_symlink() {
-            all.extend(fs::read_dir(&path).unwrap().map(|entry| entry.unwrap().path()));
+            pending.extend(fs::read_dir(&path).unwrap().map(|entry| entry.unwrap().path()));
         }
         utimensat(CWD, &path, &times, AtFlags::SYMLINK_NOFOLLOW).unwrap();
     }
@@ -50,32 +50,33 @@ pub(super) fn make(tree: &Path, seed: u64) {
 const SEED: u64 = 486;
 
 #[test]
-fn what_was_stored_before_opens_and_goes_on() {
-    let world = World::new();
-    let folder = world.path("repository");
-    copy(Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/trees/fixture")), &folder);
-    let place = Place::parse(&folder.display().to_string(), world.runtime.handle()).unwrap();
-    let repository = Repository::open(&place, "swordfish").unwrap().own_only("/about");
-    let all = repository.list().unwrap();
-    let shown: Vec<_> = all.iter().map(|one| (&*one.id, &*one.host, &*one.about, one.size)).collect();
+fn rustic_repository_can_be_restored_and_extended() {
+    let world = TestEnv::new();
+    let dir = world.path("repository");
+    copy(Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/trees/fixture")), &dir);
+    let location = RepositoryLocation::parse(&dir.display().to_string(), world.runtime.handle()).unwrap();
+    let repository = Repository::open(&location, "swordfish").unwrap().own_only("/about");
+    let backups = repository.list().unwrap();
+    let listed: Vec<_> =
+        backups.iter().map(|entry| (&*entry.id, &*entry.host, &*entry.description, entry.size)).collect();
     assert_eq!(
-        shown,
+        listed,
         [("4b37173a", "node-1", "first", 2_891_816), ("ebe1cfa4", "node-1", "second", 2_891_822)]
     );
     let tree = world.path("tree");
-    make(&tree, SEED);
-    for (one, about) in all.iter().zip(["hello", "hello again"]) {
-        let contents = repository.contents(one).unwrap();
+    create_tree(&tree, SEED);
+    for (entry, about) in backups.iter().zip(["hello", "hello again"]) {
+        let contents = repository.contents(entry).unwrap();
         assert_eq!(contents.read("/about".as_ref()).unwrap(), about.as_bytes());
-        let back = world.path(about);
-        contents.restore("/data".as_ref(), &back).unwrap();
-        assert_eq!(told(&back), told(&tree));
+        let restored = world.path(about);
+        contents.restore("/data".as_ref(), &restored).unwrap();
+        assert_eq!(describe_tree(&restored), describe_tree(&tree));
     }
     // `rustic_core` looked at one byte less where a piece can end first. That matters once in ten thousand pieces, and
     // in all of a file that repeats itself.
     fs::remove_file(tree.join("rows")).unwrap();
     let next = repository.store("node-1", "third", [part("/data", &tree)]).unwrap();
-    assert!(next.added < 2048, "the folders above, which have other files now: {next:?}");
+    assert!(next.added_bytes < 2048, "the folders above, which have other files now: {next:?}");
     assert_eq!(repository.list().unwrap().len(), 3);
 }
 

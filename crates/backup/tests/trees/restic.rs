@@ -6,90 +6,91 @@ use std::process::{Command, Output};
 
 use backup::{Content, Part, Repository};
 
-use super::{World, fixture, noise, part, told};
+use super::{TestEnv, describe_tree, fixture, part, random_bytes};
 
 /// `restic …`, which `cargo xtask test` puts into the PATH.
-fn restic(world: &World, words: &[&str]) -> Output {
+fn restic(world: &TestEnv, args: &[&str]) -> Output {
     let mut command = Command::new("restic");
-    command.args(["--no-cache", "--repo"]).arg(world.path("repository")).args(words);
+    command.args(["--no-cache", "--repo"]).arg(world.path("repository")).args(args);
     command.env("RESTIC_PASSWORD", "secret").output().expect("restic: apt-get install restic")
 }
 
-fn works(world: &World, words: &[&str]) {
-    let output = restic(world, words);
-    assert!(output.status.success(), "{words:?}: {}", String::from_utf8_lossy(&output.stderr));
+fn works(world: &TestEnv, args: &[&str]) {
+    let output = restic(world, args);
+    assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
 }
 
 /// A tree with large files, which are cut into pieces, and odd ones.
-fn tree(world: &World) -> PathBuf {
+fn tree(world: &TestEnv) -> PathBuf {
     let tree = world.path("tree");
-    fixture::make(&tree, 1);
+    fixture::create_tree(&tree, 1);
     // Restic 0.14 does not know links that lead to what is no text.
-    fs::remove_file(tree.join("names").join(fixture::ODD_LINK)).unwrap();
-    fs::write(tree.join("large"), noise(12 << 20, 2)).unwrap();
+    fs::remove_file(tree.join("names").join(fixture::NON_UTF8_LINK)).unwrap();
+    fs::write(tree.join("large"), random_bytes(12 << 20, 2)).unwrap();
     tree
 }
 
 #[test]
 fn restic_checks_and_restores_what_is_stored() {
-    let world = World::new();
+    let world = TestEnv::new();
     let tree = tree(&world);
-    let repository = Repository::create(&world.place(), "secret").unwrap();
+    let repository = Repository::create(&world.location(), "secret").unwrap();
     repository.store("node", "a tree", [part("/volumes/x", &tree)]).unwrap();
     works(&world, &["check", "--read-data"]);
-    let back = world.path("back");
-    works(&world, &["restore", "latest", "--target", back.to_str().unwrap()]);
-    assert_eq!(told(&back.join("volumes/x")), told(&tree));
+    let restored = world.path("back");
+    works(&world, &["restore", "latest", "--target", restored.to_str().unwrap()]);
+    assert_eq!(describe_tree(&restored.join("volumes/x")), describe_tree(&tree));
 }
 
 #[test]
 fn what_restic_stored_is_read_and_not_stored_again() {
     for version in ["1", "2"] {
-        let world = World::new();
+        let world = TestEnv::new();
         let tree = tree(&world);
         works(&world, &["init", "--repository-version", version]);
         works(&world, &["backup", tree.to_str().unwrap()]);
-        let repository = Repository::open(&world.place(), "secret").unwrap();
+        let repository = Repository::open(&world.location(), "secret").unwrap();
         let theirs = repository.find(None).unwrap();
         repository.contents(&theirs).unwrap().restore(&tree, &world.path("back")).unwrap();
-        assert_eq!(told(&world.path("back")), told(&tree));
+        assert_eq!(describe_tree(&world.path("back")), describe_tree(&tree));
         let ours = repository.store("node", "", [part("/data", &tree)]).unwrap();
-        assert!(ours.size > 12 << 20 && ours.added < 16 << 10, "cut at the same places: {ours:?}");
+        assert!(ours.size > 12 << 20 && ours.added_bytes < 16 << 10, "cut at the same places: {ours:?}");
         works(&world, &["check", "--read-data"]);
     }
 }
 
 #[test]
 fn snapshots_of_restic_are_neither_listed_nor_removed() {
-    let world = World::new();
+    let world = TestEnv::new();
     let tree = world.tree(&[("file", b"1")]);
-    let repository = Repository::create(&world.place(), "secret").unwrap().own_only("/marker");
+    let repository = Repository::create(&world.location(), "secret").unwrap().own_only("/marker");
     let backup = ["backup", tree.to_str().unwrap(), "--host=node"];
     works(&world, &[&backup[..], &["--tag=unfinished", "--time=2020-01-01 00:00:00"]].concat());
     repository.store_tagged("node", "ours", vec!["first".to_owned()], [part("/marker", &tree)]).unwrap();
     works(&world, &backup);
-    assert_eq!(repository.find(None).unwrap().about, "ours");
+    assert_eq!(repository.find(None).unwrap().description, "ours");
     // restic rewrites the snapshot without the fields that it does not know.
     works(&world, &["tag", "--add=second"]);
     let tags: Vec<_> = repository.list().unwrap().into_iter().map(|backup| backup.tags).collect();
     assert_eq!(tags, [["first", "second"]]);
-    assert_eq!(Repository::open(&world.place(), "secret").unwrap().list().unwrap().len(), 3);
+    assert_eq!(Repository::open(&world.location(), "secret").unwrap().list().unwrap().len(), 3);
 
     fs::remove_file(world.path("repository/config")).unwrap();
-    let error = Repository::create(&world.place(), "secret").unwrap_err().to_string();
+    let error = Repository::create(&world.location(), "secret").unwrap_err().to_string();
     assert!(error.contains("`config` is missing"), "{error}");
 }
 
 #[test]
 fn restic_removes_nothing_while_a_backup_is_made() {
-    let world = World::new();
-    let repository = Repository::create(&world.place(), "secret").unwrap();
-    let store =
-        |path: &str| Ok(Part { path: path.into(), content: Content::Bytes(noise(9999, 3)), hold: None });
+    let world = TestEnv::new();
+    let repository = Repository::create(&world.location(), "secret").unwrap();
+    let store = |path: &str| {
+        Ok(Part { path: path.into(), content: Content::Bytes(random_bytes(9999, 3)), hold: None })
+    };
     let parts = std::iter::once_with(|| {
         let refusal = restic(&world, &["prune"]);
-        let said = String::from_utf8_lossy(&refusal.stderr).into_owned();
-        assert!(!refusal.status.success() && said.contains("already locked"), "{said}");
+        let output = String::from_utf8_lossy(&refusal.stderr).into_owned();
+        assert!(!refusal.status.success() && output.contains("already locked"), "{output}");
         store("/a")
     });
     repository.store("node", "", parts).unwrap();

@@ -77,13 +77,13 @@ fn bring_back(
 ) -> Result<(usize, usize, Vec<Gap>)> {
     let node = crate::up::node_name(node_name, instance)?;
     contents.restore(PKI.as_ref(), &instance.dir.join("pki"))?;
-    if !contents.names(IMAGES.as_ref())?.is_empty() {
+    if !contents.list_dir(IMAGES.as_ref())?.is_empty() {
         contents.restore(IMAGES.as_ref(), &instance.dir.join("images"))?;
     }
     let lines = contents.read(OBJECTS.as_ref())?;
     let lines = lines.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
     let objects = lines.map(serde_json::from_slice).collect::<Result<Vec<Value>, _>>()?;
-    let stored = contents.names(VOLUMES.as_ref())?;
+    let stored = contents.list_dir(VOLUMES.as_ref())?;
     // Computed again, because earlier releases recorded no gaps.
     let gaps = gaps::find(&objects, &about.node, &stored.iter().map(String::as_str).collect());
     if node != about.node && objects.iter().any(|object| is_core(object, "Node") && object.name() == node) {
@@ -124,7 +124,7 @@ fn mark_unready(pod: &mut Value) {
 fn bring_back_volumes(instance: &Instance, contents: &Contents) -> Result<BTreeMap<String, String>> {
     let volumes = Volumes::open(&instance.dir.join("volumes"))?;
     let mut places = BTreeMap::new();
-    for name in contents.names(VOLUMES.as_ref())? {
+    for name in contents.list_dir(VOLUMES.as_ref())? {
         let below = Path::new(VOLUMES).join(&name);
         let spec: VolumeSpec = serde_json::from_slice(&contents.read(&below.join(SPEC))?)?;
         let spec = VolumeSpec { name: name.clone(), ..spec };

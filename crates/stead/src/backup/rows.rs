@@ -23,9 +23,9 @@ pub(super) fn stored(backup: &Backup, gaps: &[Gap]) -> String {
         "{}backup {} is stored: {}, {} in all, of which {} are new{}",
         if gaps::is_partial(gaps) { "partial " } else { "" },
         backup.id,
-        backup.about,
+        backup.description,
         human(backup.size),
-        human(backup.added),
+        human(backup.added_bytes),
         gaps::lines(gaps)
     )
 }
@@ -38,8 +38,8 @@ pub(super) fn show(backups: &[Backup], format: Option<Format>) -> String {
         Some(Format::Json) => {
             let value = |one: &Backup| {
                 json!({
-                    "id": one.id, "time": one.at.to_string(), "node": one.host, "contents": one.about,
-                    "size": one.size, "added": one.added,
+                    "id": one.id, "time": one.started_at.to_string(), "node": one.host, "contents": one.description,
+                    "size": one.size, "added": one.added_bytes,
                     "missing": Kind::Missing.names_in(&one.tags), "skipped": Kind::Skipped.names_in(&one.tags),
                 })
             };
@@ -50,7 +50,7 @@ pub(super) fn show(backups: &[Backup], format: Option<Format>) -> String {
 
 /// Describes what a backup contains and what it lacks.
 fn contents(backup: &Backup) -> String {
-    let mut text = backup.about.clone();
+    let mut text = backup.description.clone();
     for (kind, label) in [(Kind::Missing, "partial, missing"), (Kind::Skipped, "skipped")] {
         let names = kind.names_in(&backup.tags);
         if !names.is_empty() {
@@ -64,10 +64,10 @@ fn table(backups: &[Backup]) -> String {
     let line = |one: &Backup| {
         [
             one.id.clone(),
-            one.at.strftime("%Y-%m-%d %H:%M:%S UTC").to_string(),
+            one.started_at.strftime("%Y-%m-%d %H:%M:%S UTC").to_string(),
             one.host.clone(),
             human(one.size),
-            human(one.added),
+            human(one.added_bytes),
             contents(one),
         ]
     };

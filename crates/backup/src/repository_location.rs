@@ -16,17 +16,17 @@ use crate::location::{Location, Server, amazon_region};
 
 /// A folder, or a part of an S3 bucket.
 #[derive(Clone, Debug)]
-pub struct Place {
+pub struct RepositoryLocation {
     pub(crate) store: Arc<dyn ObjectStore>,
     /// What every name begins with.
-    pub(crate) below: Path,
+    pub(crate) prefix: Path,
     /// Where requests are carried out.
     pub(crate) runtime: Handle,
     /// As it was given.
-    pub(crate) shown: String,
+    pub(crate) display_name: String,
 }
 
-impl Place {
+impl RepositoryLocation {
     /// Understands `/mnt/backups` and `s3://bucket/folder`. Who may use the bucket, its region and, for servers other
     /// than Amazon's, its endpoint are in the environment: `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY`, `AWS_REGION`,
     /// `AWS_ENDPOINT_URL`. restic's `s3:host/bucket/folder` names the endpoint itself. `runtime` has threads
@@ -36,32 +36,34 @@ impl Place {
     ///
     /// When the text names no place, or there is no such folder.
     pub fn parse(text: &str, runtime: &Handle) -> Result<Self, Error> {
-        let wrong = |why: String| Error::Place { text: text.to_owned(), why };
-        let location = Location::parse(text).map_err(|why| wrong(why.to_owned()))?;
-        let (store, below): (Arc<dyn ObjectStore>, Path) = match location {
-            Location::Bucket { server, name, prefix: below } => {
+        let invalid = |reason: String| Error::InvalidLocation { text: text.to_owned(), reason };
+        let location = Location::parse(text).map_err(|reason| invalid(reason.to_owned()))?;
+        let (store, key_prefix): (Arc<dyn ObjectStore>, Path) = match location {
+            Location::Bucket { server, name, prefix: key_prefix } => {
                 let (builder, is_amazon) = match server {
-                    Server::FromEnvironment => (environment(), !is_set("AWS_ENDPOINT_URL")),
-                    Server::Named { scheme, host } => (named(scheme, host), host.ends_with(".amazonaws.com")),
+                    Server::FromEnvironment => (builder_from_env(), !is_set("AWS_ENDPOINT_URL")),
+                    Server::Named { scheme, host } => {
+                        (builder_for_host(scheme, host), host.ends_with(".amazonaws.com"))
+                    }
                 };
                 // Amazon's machines have a role. Elsewhere there is nobody to ask for one.
                 if !is_amazon && !is_set("AWS_ACCESS_KEY_ID") {
-                    return Err(Error::NoCredentials { place: text.to_owned() });
+                    return Err(Error::NoCredentials { location: text.to_owned() });
                 }
-                let store = bucket::open(builder, name).map_err(|error| wrong(error.to_string()))?;
-                (Arc::new(store), Path::parse(below).map_err(|error| wrong(error.to_string()))?)
+                let store = bucket::open(builder, name).map_err(|error| invalid(error.to_string()))?;
+                (Arc::new(store), Path::parse(key_prefix).map_err(|error| invalid(error.to_string()))?)
             }
-            Location::Folder(path) => {
+            Location::Directory(path) => {
                 if !path.is_dir() {
-                    return Err(Error::Missing { place: text.to_owned() });
+                    return Err(Error::Missing { location: text.to_owned() });
                 }
                 let store =
-                    LocalFileSystem::new_with_prefix(path).map_err(|error| wrong(error.to_string()))?;
+                    LocalFileSystem::new_with_prefix(path).map_err(|error| invalid(error.to_string()))?;
                 // What is told to be stored survives a power cut.
                 (Arc::new(store.with_fsync(true)), Path::default())
             }
         };
-        Ok(Self { store, below, runtime: runtime.clone(), shown: text.to_owned() })
+        Ok(Self { store, prefix: key_prefix, runtime: runtime.clone(), display_name: text.to_owned() })
     }
 
     /// The same, for who begins a repository: a folder is made when it is missing.
@@ -70,9 +72,9 @@ impl Place {
     ///
     /// When the text names no place, or the folder cannot be made.
     pub fn prepare(text: &str, runtime: &Handle) -> Result<Self, Error> {
-        if let Ok(Location::Folder(path)) = Location::parse(text) {
-            let made = DirBuilder::new().recursive(true).mode(0o700).create(path);
-            made.map_err(Error::file("make the folder", path))?;
+        if let Ok(Location::Directory(path)) = Location::parse(text) {
+            let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
+            created.map_err(Error::file("make the folder", path))?;
         }
         Self::parse(text, runtime)
     }
@@ -83,8 +85,8 @@ fn is_set(name: &str) -> bool {
 }
 
 /// Configures a server that the location names. It overrides the endpoint in the environment.
-fn named(scheme: &str, host: &str) -> AmazonS3Builder {
-    let mut builder = environment().with_allow_http(scheme == "http");
+fn builder_for_host(scheme: &str, host: &str) -> AmazonS3Builder {
+    let mut builder = builder_from_env().with_allow_http(scheme == "http");
     if let Some(region) = amazon_region(host) {
         builder = builder.with_region(region);
     }
@@ -97,9 +99,9 @@ fn named(scheme: &str, host: &str) -> AmazonS3Builder {
 }
 
 /// What is said of buckets in the environment.
-fn environment() -> AmazonS3Builder {
-    let is_plain = |key: &str| std::env::var(key).is_ok_and(|url| url.starts_with("http://"));
+fn builder_from_env() -> AmazonS3Builder {
+    let is_http = |key: &str| std::env::var(key).is_ok_and(|url| url.starts_with("http://"));
     // Whoever writes http:// means it; what is sent is encrypted already.
-    let is_allowed = ["AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT"].into_iter().any(is_plain);
-    AmazonS3Builder::from_env().with_allow_http(is_allowed)
+    let allow_http = ["AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT"].into_iter().any(is_http);
+    AmazonS3Builder::from_env().with_allow_http(allow_http)
 }
