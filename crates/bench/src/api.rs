@@ -11,9 +11,9 @@ use serde_json::json;
 use crate::report::{Goal, Report, Unit};
 
 /// How many objects a run makes.
-const OBJECTS: usize = 300;
+const OBJECT_COUNT: usize = 300;
 /// How often they are listed.
-const LISTS: usize = 50;
+const LIST_COUNT: usize = 50;
 
 /// The goals for create, get and patch, in milliseconds.
 pub(crate) type Goals = [f64; 3];
@@ -21,19 +21,19 @@ pub(crate) type Goals = [f64; 3];
 /// The goals with the embedded store.
 pub(crate) const EMBEDDED: Goals = [0.5, 0.15, 0.5];
 
-/// Creates, gets, patches, lists and deletes config maps, one request after the other. The rows begin with `what`.
+/// Creates, gets, patches, lists and deletes config maps, one request after the other. The rows begin with `label`.
 pub(crate) async fn measure(
     client: &Client,
     runs: u32,
-    (what, goals): (&str, Goals),
+    (label, goals): (&str, Goals),
     report: &mut Report,
 ) -> Result<()> {
     let [create, get, patched] = goals;
     let maps: Api<ConfigMap> = Api::namespaced(client.clone(), "default");
     for run in 1..=runs {
-        eprintln!("{what}, {run} of {runs}");
-        let mut times = Vec::with_capacity(OBJECTS);
-        for i in 0..OBJECTS {
+        eprintln!("{label}, {run} of {runs}");
+        let mut times = Vec::with_capacity(OBJECT_COUNT);
+        for i in 0..OBJECT_COUNT {
             let object = json!({
                 "metadata": {"name": name(i), "labels": {"bench": "1"}},
                 "data": {"k": "v".repeat(200)},
@@ -43,32 +43,32 @@ pub(crate) async fn measure(
             maps.create(&PostParams::default(), &object).await?;
             times.push(start.elapsed().as_secs_f64());
         }
-        note(report, &format!("{what} create"), Some(create), &mut times);
-        for i in 0..OBJECTS {
+        record_percentiles(report, &format!("{label} create"), Some(create), &mut times);
+        for i in 0..OBJECT_COUNT {
             let start = Instant::now();
             maps.get(&name(i)).await?;
             times.push(start.elapsed().as_secs_f64());
         }
-        note(report, &format!("{what} get"), Some(get), &mut times);
-        for i in 0..OBJECTS {
+        record_percentiles(report, &format!("{label} get"), Some(get), &mut times);
+        for i in 0..OBJECT_COUNT {
             let patch = Patch::Merge(json!({"data": {"i": i.to_string()}}));
             let start = Instant::now();
             maps.patch(&name(i), &PatchParams::default(), &patch).await?;
             times.push(start.elapsed().as_secs_f64());
         }
-        note(report, &format!("{what} patch"), Some(patched), &mut times);
-        for _ in 0..LISTS {
+        record_percentiles(report, &format!("{label} patch"), Some(patched), &mut times);
+        for _ in 0..LIST_COUNT {
             let start = Instant::now();
             maps.list(&ListParams::default().labels("bench=1")).await?;
             times.push(start.elapsed().as_secs_f64());
         }
-        note(report, &format!("{what} list of {OBJECTS}"), None, &mut times);
-        for i in 0..OBJECTS {
+        record_percentiles(report, &format!("{label} list of {OBJECT_COUNT}"), None, &mut times);
+        for i in 0..OBJECT_COUNT {
             let start = Instant::now();
             maps.delete(&name(i), &DeleteParams::default()).await?;
             times.push(start.elapsed().as_secs_f64());
         }
-        note(report, &format!("{what} delete"), None, &mut times);
+        record_percentiles(report, &format!("{label} delete"), None, &mut times);
     }
     Ok(())
 }
@@ -78,9 +78,9 @@ fn name(i: usize) -> String {
 }
 
 /// One run's median and 99th percentile.
-pub(crate) fn note(report: &mut Report, verb: &str, goal: Option<f64>, times: &mut Vec<f64>) {
+pub(crate) fn record_percentiles(report: &mut Report, verb: &str, goal: Option<f64>, times: &mut Vec<f64>) {
     times.sort_by(f64::total_cmp);
-    for (percentile, goal) in [(50, goal.map_or(Goal::NONE, Goal::own)), (99, Goal::NONE)] {
+    for (percentile, goal) in [(50, goal.map_or(Goal::NONE, Goal::target)), (99, Goal::NONE)] {
         let row = report.row(format!("{verb}, p{percentile}"), Unit::Milliseconds, goal);
         report.add(row, times[times.len() * percentile / 100] * 1e3);
     }

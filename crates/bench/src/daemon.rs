@@ -13,16 +13,16 @@ use kube::{Client, Config};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 /// How long a stead may take to say that it is ready.
-const PATIENCE: Duration = Duration::from_secs(30);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A copy of the binary that is measured, an image, and a place for data.
-pub(crate) struct Place {
+pub(crate) struct BenchPaths {
     stead: PathBuf,
     busybox: PathBuf,
     work: PathBuf,
 }
 
-impl Place {
+impl BenchPaths {
     /// Checks that everything is there.
     pub(crate) fn new(stead: &Path, images: &Path, work: &Path) -> Result<Self> {
         let stead = stead
@@ -36,9 +36,10 @@ impl Place {
         let work = work.canonicalize()?;
         // A copy that nobody else runs: shared pages are divided among those who share them, and other steads
         // would take their part off our count.
-        let own = work.join(format!("stead-{}", std::process::id()));
-        std::fs::copy(&stead, &own).with_context(|| format!("cannot write {}", own.display()))?;
-        Ok(Self { stead: own, busybox, work })
+        let private_copy = work.join(format!("stead-{}", std::process::id()));
+        std::fs::copy(&stead, &private_copy)
+            .with_context(|| format!("cannot write {}", private_copy.display()))?;
+        Ok(Self { stead: private_copy, busybox, work })
     }
 
     /// Where data directories are.
@@ -47,7 +48,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for BenchPaths {
     fn drop(&mut self) {
         // Nothing depends on it being gone.
         let _ = std::fs::remove_file(&self.stead);
@@ -67,21 +68,21 @@ pub(crate) struct Daemon {
 
 impl Daemon {
     /// Makes a new data directory that has the images and nothing else.
-    pub(crate) fn prepare(place: &Place, name: &str) -> Result<Self> {
-        Self::prepare_on(place, name, None)
+    pub(crate) fn prepare(paths: &BenchPaths, name: &str) -> Result<Self> {
+        Self::prepare_on(paths, name, None)
     }
 
     /// The same for a host among others.
-    pub(crate) fn prepare_on(place: &Place, name: &str, host: Option<Arc<Host>>) -> Result<Self> {
-        let dir = place.work.join(format!("{name}-{}", std::process::id()));
-        let log = place.work.join(format!("{name}.log"));
-        let daemon = Self { stead: place.stead.clone(), dir, log, process: None, host, ended: false };
-        let imported = daemon.command(&["image", "import"]).arg(&place.busybox).output();
-        let imported = imported.with_context(|| format!("cannot run {}", place.stead.display()))?;
+    pub(crate) fn prepare_on(paths: &BenchPaths, name: &str, host: Option<Arc<Host>>) -> Result<Self> {
+        let dir = paths.work.join(format!("{name}-{}", std::process::id()));
+        let log = paths.work.join(format!("{name}.log"));
+        let daemon = Self { stead: paths.stead.clone(), dir, log, process: None, host, ended: false };
+        let imported = daemon.command(&["image", "import"]).arg(&paths.busybox).output();
+        let imported = imported.with_context(|| format!("cannot run {}", paths.stead.display()))?;
         ensure!(
             imported.status.success(),
             "importing {}: {}",
-            place.busybox.display(),
+            paths.busybox.display(),
             String::from_utf8_lossy(&imported.stderr)
         );
         // The first stead must not pay for writing back what the import has left to the kernel.
@@ -98,14 +99,14 @@ impl Daemon {
     pub(crate) async fn start_with(&mut self, flags: &[&str], env: &[(&str, &str)]) -> Result<Duration> {
         let (pods, services) = cidrs();
         // The kernel picks a free port; stead tells it in its first line and in its kubeconfig.
-        let words = ["up", "--listen", "127.0.0.1:0", "--pod-cidr", &pods, "--service-cidr", &services];
-        self.launch(&[&words, flags].concat(), env).await
+        let args = ["up", "--listen", "127.0.0.1:0", "--pod-cidr", &pods, "--service-cidr", &services];
+        self.launch(&[&args, flags].concat(), env).await
     }
 
     /// Runs a stead with these words until it says that it is ready; answers how long that took.
-    pub(crate) async fn launch(&mut self, words: &[&str], env: &[(&str, &str)]) -> Result<Duration> {
+    pub(crate) async fn launch(&mut self, args: &[&str], env: &[(&str, &str)]) -> Result<Duration> {
         let log = File::create(&self.log).with_context(|| format!("cannot write {}", self.log.display()))?;
-        let mut command = tokio::process::Command::from(self.command(words));
+        let mut command = tokio::process::Command::from(self.command(args));
         command.envs(env.iter().copied());
         // A terminal's Ctrl-C is for us: we take it down in order.
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(log).process_group(0);
@@ -114,8 +115,9 @@ impl Daemon {
         let output = child.stdout.take().context("no pipe to stead")?;
         self.process = Some(child);
         let mut lines = BufReader::new(output).lines();
-        let line =
-            tokio::time::timeout(PATIENCE, lines.next_line()).await.context("stead is not ready")??;
+        let line = tokio::time::timeout(STARTUP_TIMEOUT, lines.next_line())
+            .await
+            .context("stead is not ready")??;
         match line {
             Some(line) if line.starts_with("ready") => Ok(start.elapsed()),
             _ => bail!("stead did not start; it wrote: {}", self.log_text()),
@@ -155,7 +157,7 @@ impl Daemon {
     }
 
     /// Takes it down, with its pods, state and volumes.
-    pub(crate) fn end(mut self) -> Result<()> {
+    pub(crate) fn shut_down(mut self) -> Result<()> {
         self.tear_down()
     }
 
@@ -169,18 +171,18 @@ impl Daemon {
     }
 
     /// What a command of its stead says.
-    pub(crate) fn ask(&self, words: &[&str]) -> Result<String> {
-        let output = self.command(words).output().with_context(|| format!("cannot run {words:?}"))?;
-        ensure!(output.status.success(), "{words:?}: {}", String::from_utf8_lossy(&output.stderr));
+    pub(crate) fn run_cli(&self, args: &[&str]) -> Result<String> {
+        let output = self.command(args).output().with_context(|| format!("cannot run {args:?}"))?;
+        ensure!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
         Ok(String::from_utf8(output.stdout)?)
     }
 
-    fn command(&self, words: &[&str]) -> Command {
+    fn command(&self, args: &[&str]) -> Command {
         let mut command = match &self.host {
             Some(host) => host.command(&self.stead),
             None => Command::new(&self.stead),
         };
-        command.arg("--data-dir").arg(&self.dir).args(words);
+        command.arg("--data-dir").arg(&self.dir).args(args);
         command
     }
 }

@@ -11,14 +11,14 @@ use kube::api::ListParams;
 use kube::{Api, ResourceExt};
 use serde_json::{Value, json};
 
-use crate::ask::ask;
-use crate::daemon::{Daemon, Place};
+use crate::daemon::{BenchPaths, Daemon};
 use crate::report::{Goal, Report, Unit};
-use crate::sets::SetRun;
-use crate::shapes::Shape;
+use crate::request::send_request;
+use crate::stateful_sets::StatefulSetRun;
+use crate::workloads::Workload;
 
 /// What is written or read: a name, the flags of it, what is told of it, and in which unit.
-const LOADS: [(&str, &[&str], [&str; 2], Unit); 3] = [
+const WORKLOADS: [(&str, &[&str], [&str; 2], Unit); 3] = [
     (
         "written one after the other",
         &["--rw=write", "--bs=1M", "--end_fsync=1"],
@@ -40,11 +40,11 @@ const LOADS: [(&str, &[&str], [&str; 2], Unit); 3] = [
 ];
 
 /// The folder of the data directory, then volumes of each backing.
-pub(crate) async fn measure(place: &Place, report: &mut Report) -> Result<()> {
-    let mut daemon = Daemon::prepare(place, "disk")?;
+pub(crate) async fn measure(paths: &BenchPaths, report: &mut Report) -> Result<()> {
+    let mut daemon = Daemon::prepare(paths, "disk")?;
     daemon.start(&[]).await?;
     let client = daemon.client().await?;
-    load("the host's own", daemon.dir(), report)?;
+    run_workloads("the host's own", daemon.dir(), report)?;
     for (name, parameters) in [
         ("directory", json!({"backing": "directory"})),
         ("image-ext4", json!({"backing": "image", "fsType": "ext4"})),
@@ -52,32 +52,32 @@ pub(crate) async fn measure(place: &Place, report: &mut Report) -> Result<()> {
     ] {
         let class = json!({"metadata": {"name": name}, "provisioner": "stead.dev/local", "parameters": parameters,
             "volumeBindingMode": "WaitForFirstConsumer"});
-        ask(&client, "POST", "/apis/storage.k8s.io/v1/storageclasses", &class).await?;
-        let shape = Shape::bare(1, false).with_volumes_of("1Gi", Some(name));
-        let set = SetRun::create(&client, name, &shape).await?;
+        send_request(&client, "POST", "/apis/storage.k8s.io/v1/storageclasses", &class).await?;
+        let shape = Workload::minimal(1, false).with_volumes_of("1Gi", Some(name));
+        let set = StatefulSetRun::create(&client, name, &shape).await?;
         let volumes: Api<PersistentVolume> = Api::all(client.clone());
         let volumes = volumes.list(&ListParams::default()).await?;
-        let of_class = |volume: &&PersistentVolume| {
+        let has_class = |volume: &&PersistentVolume| {
             volume.spec.as_ref().is_some_and(|spec| spec.storage_class_name.as_deref() == Some(name))
         };
-        let volume = volumes.iter().find(of_class).context("the claim has no volume")?;
-        load(&format!("a volume, {name}"), &folder(daemon.dir(), &volume.name_any()), report)?;
+        let volume = volumes.iter().find(has_class).context("the claim has no volume")?;
+        run_workloads(&format!("a volume, {name}"), &volume_dir(daemon.dir(), &volume.name_any()), report)?;
         set.remove().await?;
     }
-    daemon.end()
+    daemon.shut_down()
 }
 
 /// Where the data of a volume lies (docs/volumes.md).
-pub(crate) fn folder(data_dir: &Path, volume: &str) -> PathBuf {
+pub(crate) fn volume_dir(data_dir: &Path, volume: &str) -> PathBuf {
     let volume = data_dir.join("volumes").join(volume);
     let mounted = volume.join("mount/data");
     if mounted.exists() { mounted } else { volume.join("data") }
 }
 
-fn load(whose: &str, folder: &Path, report: &mut Report) -> Result<()> {
-    for (what, flags, [direction, field], unit) in LOADS {
-        eprintln!("disk: {whose}, {what}");
-        let file = folder.join("fio");
+fn run_workloads(label: &str, dir: &Path, report: &mut Report) -> Result<()> {
+    for (workload, flags, [direction, field], unit) in WORKLOADS {
+        eprintln!("disk: {label}, {workload}");
+        let file = dir.join("fio");
         let fio = Command::new("fio")
             .args(["--name=load", "--size=512M", "--ioengine=psync", "--output-format=json"])
             .arg(format!("--filename={}", file.display()))
@@ -86,10 +86,10 @@ fn load(whose: &str, folder: &Path, report: &mut Report) -> Result<()> {
             .context("cannot run fio: install it, or run `cargo xtask bench`, which does")?;
         ensure!(fio.status.success(), "fio: {}", String::from_utf8_lossy(&fio.stderr));
         std::fs::remove_file(&file)?;
-        let told: Value = serde_json::from_slice(&fio.stdout).context("what fio says is not JSON")?;
-        let value = told["jobs"][0][direction][field].as_f64();
+        let results: Value = serde_json::from_slice(&fio.stdout).context("what fio says is not JSON")?;
+        let value = results["jobs"][0][direction][field].as_f64();
         let value = value.with_context(|| format!("fio tells no {field}"))?;
-        let row = report.row(format!("disk, {whose}: {what}"), unit, Goal::NONE);
+        let row = report.row(format!("disk, {label}: {workload}"), unit, Goal::NONE);
         report.add(row, if unit == Unit::MegabytesPerSecond { value / 1e6 } else { value });
     }
     Ok(())

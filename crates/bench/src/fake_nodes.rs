@@ -19,14 +19,14 @@ use kube::{Client, Config};
 use serde_json::{Value, json};
 use tokio::sync::{Semaphore, oneshot};
 
-use crate::ask::ask;
 use crate::daemon::Daemon;
-use crate::seen::{Seen, watch_pods};
+use crate::partial_pod::{PartialPod, watch_pods};
+use crate::request::send_request;
 
 /// Answers under way at once, of all nodes together.
-const ANSWERS: usize = 32;
+const MAX_CONCURRENT_REQUESTS: usize = 32;
 /// How often a node renews its lease (upstream's kubelet: a quarter of 40 s).
-const RENEW: Duration = Duration::from_secs(10);
+const LEASE_RENEW_INTERVAL: Duration = Duration::from_secs(10);
 /// The label by which sets ask for these nodes.
 pub(crate) const LABEL: (&str, &str) = ("bench.stead.dev/node", "fake");
 
@@ -48,8 +48,8 @@ impl FakeNodes {
                 tokio::select! {
                     biased;
                     _ = stopped => {}
-                    ended = serve(config, count, ready) => {
-                        if let Err(error) = ended {
+                    result = serve(config, count, ready) => {
+                        if let Err(error) = result {
                             eprintln!("bench: the fake nodes ended: {error:#}");
                         }
                     }
@@ -80,7 +80,7 @@ impl Drop for FakeNodes {
 /// What all nodes share.
 struct Nodes {
     client: Client,
-    room: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     /// How many addresses have been given out.
     addresses: AtomicU32,
 }
@@ -88,7 +88,7 @@ struct Nodes {
 async fn serve(config: Config, count: usize, ready: oneshot::Sender<()>) -> Result<()> {
     let nodes = Arc::new(Nodes {
         client: Client::try_from(config)?,
-        room: Arc::new(Semaphore::new(ANSWERS)),
+        permits: Arc::new(Semaphore::new(MAX_CONCURRENT_REQUESTS)),
         addresses: AtomicU32::new(0),
     });
     let mut watches = Vec::new();
@@ -100,17 +100,17 @@ async fn serve(config: Config, count: usize, ready: oneshot::Sender<()>) -> Resu
     // Who measures may have given up meanwhile.
     let _ = ready.send(());
     let mut pods = futures::stream::select_all(watches);
-    let mut tick = tokio::time::interval(RENEW);
+    let mut tick = tokio::time::interval(LEASE_RENEW_INTERVAL);
     loop {
         tokio::select! {
             event = pods.try_next() => match event?.context("a watch ended")? {
-                WatchEvent::Added(pod) | WatchEvent::Modified(pod) => Arc::clone(&nodes).hear(pod).await?,
+                WatchEvent::Added(pod) | WatchEvent::Modified(pod) => Arc::clone(&nodes).on_pod_event(pod).await?,
                 WatchEvent::Error(error) => anyhow::bail!("a watch ended: {error:?}"),
                 WatchEvent::Deleted(_) | WatchEvent::Bookmark(_) => {}
             },
             _ = tick.tick() => {
                 for name in (0..count).map(FakeNodes::name) {
-                    let renewed = json!({"spec": {"renewTime": micros()}});
+                    let renewed = json!({"spec": {"renewTime": now_micros()}});
                     nodes.send("PATCH", &format!("{LEASES}/{name}"), &renewed).await?;
                 }
             }
@@ -126,49 +126,49 @@ impl Nodes {
         let labels = json!({"kubernetes.io/hostname": name, LABEL.0: LABEL.1});
         let node = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name, "labels": labels}});
         self.send("POST", "/api/v1/nodes", &node).await?;
-        let room = json!({"cpu": "1000", "memory": "1000Gi", "pods": "10000"});
-        let now = seconds();
+        let capacity = json!({"cpu": "1000", "memory": "1000Gi", "pods": "10000"});
+        let now = now_seconds();
         let status = json!({"status": {
-            "capacity": room, "allocatable": room,
+            "capacity": capacity, "allocatable": capacity,
             "conditions": [{"type": "Ready", "status": "True", "reason": "KubeletReady",
                 "message": "it answers at once", "lastHeartbeatTime": now, "lastTransitionTime": now}],
         }});
         self.send("PATCH", &format!("/api/v1/nodes/{name}/status"), &status).await?;
         let lease = json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease",
             "metadata": {"name": name, "namespace": "kube-node-lease"},
-            "spec": {"holderIdentity": name, "leaseDurationSeconds": 40, "renewTime": micros()}});
+            "spec": {"holderIdentity": name, "leaseDurationSeconds": 40, "renewTime": now_micros()}});
         self.send("POST", LEASES, &lease).await
     }
 
     /// Does what a pod's node does about it, unless there is nothing to do. Waits while too much is under way.
-    async fn hear(self: Arc<Self>, pod: Seen) -> Result<()> {
+    async fn on_pod_event(self: Arc<Self>, pod: PartialPod) -> Result<()> {
         if pod.metadata.deletion_timestamp.is_none() && pod.is_running() {
             return Ok(());
         }
-        let permit = Arc::clone(&self.room).acquire_owned().await?;
+        let permit = Arc::clone(&self.permits).acquire_owned().await?;
         tokio::spawn(async move {
             let _permit = permit;
-            let Seen { metadata, .. } = &pod;
-            if let Err(error) = self.answer(&pod).await {
+            let PartialPod { metadata, .. } = &pod;
+            if let Err(error) = self.sync_pod(&pod).await {
                 eprintln!("bench: a fake node over pod {}/{}: {error:#}", metadata.namespace, metadata.name);
             }
         });
         Ok(())
     }
 
-    async fn answer(&self, pod: &Seen) -> Result<()> {
-        let Seen { metadata, spec, .. } = pod;
+    async fn sync_pod(&self, pod: &PartialPod) -> Result<()> {
+        let PartialPod { metadata, spec, .. } = pod;
         let path = format!("/api/v1/namespaces/{}/pods/{}", metadata.namespace, metadata.name);
         if metadata.deletion_timestamp.is_some() {
-            let at_once = json!({"gracePeriodSeconds": 0, "preconditions": {"uid": metadata.uid}});
-            return self.send("DELETE", &path, &at_once).await;
+            let delete_options = json!({"gracePeriodSeconds": 0, "preconditions": {"uid": metadata.uid}});
+            return self.send("DELETE", &path, &delete_options).await;
         }
-        let now = seconds();
-        let holds = |kind| json!({"type": kind, "status": "True", "lastTransitionTime": now});
+        let now = now_seconds();
+        let true_condition = |kind| json!({"type": kind, "status": "True", "lastTransitionTime": now});
         let conditions =
             ["PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady", "PodScheduled"]
-                .map(holds);
-        let container = |c: &crate::seen::Container| {
+                .map(true_condition);
+        let container = |c: &crate::partial_pod::Container| {
             json!({"name": c.name, "image": c.image, "imageID": c.image, "containerID": "fake://1",
                 "ready": true, "started": true, "restartCount": 0, "state": {"running": {"startedAt": now}}})
         };
@@ -184,17 +184,17 @@ impl Nodes {
 
     /// Asks the API for something. What is gone, or has been replaced, needs no answer any more.
     async fn send(&self, verb: &str, path: &str, body: &Value) -> Result<()> {
-        match ask(&self.client, verb, path, body).await {
+        match send_request(&self.client, verb, path, body).await {
             Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => Ok(()),
             other => other.with_context(|| format!("{verb} {path}")),
         }
     }
 }
 
-fn seconds() -> String {
+fn now_seconds() -> String {
     Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
 }
 
-fn micros() -> String {
+fn now_micros() -> String {
     Timestamp::now().strftime("%Y-%m-%dT%H:%M:%S.%6fZ").to_string()
 }

@@ -6,84 +6,84 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
-use crate::SETTLE;
+use crate::SETTLE_DELAY;
 use crate::daemon::Daemon;
 use crate::report::{Goal, Report, Unit};
-use crate::usage::{Usage, proportional, rollup};
+use crate::usage::{Usage, pss_megabytes, smaps_rollup};
 
 /// How long CPU time is counted.
-const WINDOW: Duration = Duration::from_secs(20);
+const SAMPLE_PERIOD: Duration = Duration::from_secs(20);
 
-/// Memory and CPU of stead and its shims together, after a pause in which they settle. `compared` says whether
-/// the goals apply.
+/// Memory and CPU of stead and its shims together, after a pause in which they settle. `has_goals` says whether the
+/// goals apply.
 pub(crate) async fn measure(
     daemon: &Daemon,
-    [pods, when]: [&str; 2],
-    compared: bool,
+    [pods, phase]: [&str; 2],
+    has_goals: bool,
     report: &mut Report,
 ) -> Result<()> {
-    eprintln!("idle with {pods}, {when}");
-    let goal = |goal| if compared { Goal::own(goal) } else { Goal::NONE };
+    eprintln!("idle with {pods}, {phase}");
+    let goal = |goal| if has_goals { Goal::target(goal) } else { Goal::NONE };
     // Time is what is measured here: there is no event to wait for.
-    tokio::time::sleep(SETTLE).await;
+    tokio::time::sleep(SETTLE_DELAY).await;
     let stead = daemon.pid()?;
     let shims = shims(daemon.dir())?;
-    let all: Vec<u32> = std::iter::once(stead).chain(shims.iter().copied()).collect();
-    let before = Usage::of(&all)?;
+    let pids: Vec<u32> = std::iter::once(stead).chain(shims.iter().copied()).collect();
+    let before = Usage::sample(&pids)?;
     let start = Instant::now();
-    tokio::time::sleep(WINDOW).await;
-    let used = Usage::of(&all)?;
+    tokio::time::sleep(SAMPLE_PERIOD).await;
+    let used = Usage::sample(&pids)?;
     let seconds = start.elapsed().as_secs_f64();
 
-    let mut note = |what: String, unit, known, value| {
-        let row = report.row(what, unit, known);
+    let mut record = |label: String, unit, target, value| {
+        let row = report.row(label, unit, target);
         report.add(row, value);
     };
-    let total = all.iter().map(|pid| proportional(*pid)).sum::<Result<f64>>()?;
-    note(format!("memory (PSS) of all, {pods}, {when}"), Unit::Megabytes, goal(30.0), total);
-    let own = proportional(stead)?;
-    note(format!("  stead itself, {when}"), Unit::Megabytes, Goal::NONE, own);
-    note(
-        format!("  each of {} shims, {when}", shims.len()),
+    let total = pids.iter().map(|pid| pss_megabytes(*pid)).sum::<Result<f64>>()?;
+    record(format!("memory (PSS) of all, {pods}, {phase}"), Unit::Megabytes, goal(30.0), total);
+    let stead_pss = pss_megabytes(stead)?;
+    record(format!("  stead itself, {phase}"), Unit::Megabytes, Goal::NONE, stead_pss);
+    record(
+        format!("  each of {} shims, {phase}", shims.len()),
         Unit::Megabytes,
         Goal::NONE,
-        (total - own) / shims.len().max(1) as f64,
+        (total - stead_pss) / shims.len().max(1) as f64,
     );
-    note(
-        format!("  stead's resident set (RSS), {when}"),
+    record(
+        format!("  stead's resident set (RSS), {phase}"),
         Unit::Megabytes,
         Goal::NONE,
-        rollup(stead, "Rss:")?,
+        smaps_rollup(stead, "Rss:")?,
     );
     let cpu = (used.cpu - before.cpu).as_secs_f64() / seconds * 100.0;
-    note(format!("CPU over {} s, {pods}", WINDOW.as_secs()), Unit::PercentOfCore, goal(0.1), cpu);
+    record(format!("CPU over {} s, {pods}", SAMPLE_PERIOD.as_secs()), Unit::PercentOfCore, goal(0.1), cpu);
     let wakes = used.sleeps_since(&before) as f64 / seconds;
-    note(format!("  wake-ups, {pods}"), Unit::PerSecond, Goal::NONE, wakes);
+    record(format!("  wake-ups, {pods}"), Unit::PerSecond, Goal::NONE, wakes);
     Ok(())
 }
 
 /// The shims of the stead whose data is in `dir`: it stands in their command line.
 pub(crate) fn shims(dir: &Path) -> Result<Vec<u32>> {
-    let mut found = Vec::new();
+    let mut pids = Vec::new();
     for entry in fs::read_dir("/proc")? {
         let entry = entry?;
         let Some(pid) = entry.file_name().to_str().and_then(|name| name.parse::<u32>().ok()) else {
             continue;
         };
-        let words = fs::read(entry.path().join("cmdline")).unwrap_or_default();
-        let mut words = words.split(|byte| *byte == 0).skip(1);
-        let is_shim = words.next() == Some(b"shim".as_slice());
-        let below = words.next().is_some_and(|path| path.starts_with(dir.as_os_str().as_encoded_bytes()));
-        if is_shim && below {
-            found.push(pid);
+        let args = fs::read(entry.path().join("cmdline")).unwrap_or_default();
+        let mut args = args.split(|byte| *byte == 0).skip(1);
+        let is_shim = args.next() == Some(b"shim".as_slice());
+        let is_in_dir = args.next().is_some_and(|path| path.starts_with(dir.as_os_str().as_encoded_bytes()));
+        if is_shim && is_in_dir {
+            pids.push(pid);
         }
     }
-    Ok(found)
+    Ok(pids)
 }
 
 /// The processes that these have started and that still run.
 pub(crate) fn children(parents: &[u32]) -> Result<Vec<u32>> {
-    let mut found = Vec::new();
+    let mut pids = Vec::new();
     for entry in fs::read_dir("/proc")? {
         // It may end while we look.
         let Ok(stat) = fs::read_to_string(entry?.path().join("stat")) else { continue };
@@ -92,8 +92,8 @@ pub(crate) fn children(parents: &[u32]) -> Result<Vec<u32>> {
         let mut rest = rest.rsplit(") ").next().unwrap_or_default().split(' ');
         let (state, parent) = (rest.next(), rest.next().and_then(|parent| parent.parse().ok()));
         if state != Some("Z") && parent.is_some_and(|parent| parents.contains(&parent)) {
-            found.push(pid.parse()?);
+            pids.push(pid.parse()?);
         }
     }
-    Ok(found)
+    Ok(pids)
 }

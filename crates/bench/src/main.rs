@@ -9,27 +9,27 @@
 //! name.
 
 mod api;
-mod ask;
-mod crowd;
 mod daemon;
 mod disk;
 mod fake_nodes;
 mod idle;
 mod jobs;
-mod machines;
+mod large_cluster;
+mod multi_node;
 mod network;
 mod node;
 mod operations;
+mod partial_pod;
 mod report;
+mod request;
 mod scale;
-mod seen;
 mod services;
-mod sets;
-mod shapes;
 mod snapshots;
+mod stateful_sets;
 mod steps;
 mod trace;
 mod usage;
+mod workloads;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -40,11 +40,11 @@ use clap::Parser;
 
 use daemon::Daemon;
 use report::{Goal, Report, Unit};
-use sets::SetRun;
-use shapes::Shape;
+use stateful_sets::StatefulSetRun;
+use workloads::Workload;
 
 /// How long stead is left alone before its rest is measured: what was begun has ended by then.
-const SETTLE: Duration = Duration::from_secs(3);
+const SETTLE_DELAY: Duration = Duration::from_secs(3);
 
 /// Measures a stead binary; needs root, as stead does.
 #[derive(Parser)]
@@ -104,7 +104,7 @@ enum Part {
 }
 
 impl Args {
-    fn wants(&self, part: Part) -> bool {
+    fn is_selected(&self, part: Part) -> bool {
         match self.only.as_slice() {
             [] => !(self.quick && matches!(part, Part::Crowd | Part::Jobs | Part::Machines | Part::Node)),
             only => only.contains(&part),
@@ -124,7 +124,7 @@ fn main() -> ExitCode {
             runtime.block_on(async {
                 // Dropping what runs takes its stead down, on a failure and on Ctrl-C alike.
                 tokio::select! {
-                    done = run(&args) => done,
+                    result = run(&args) => result,
                     _ = tokio::signal::ctrl_c() => bail!("interrupted"),
                 }
             })
@@ -139,33 +139,33 @@ fn main() -> ExitCode {
 }
 
 async fn run(args: &Args) -> Result<()> {
-    let place = daemon::Place::new(&args.stead, &args.images, &args.work)?;
+    let paths = daemon::BenchPaths::new(&args.stead, &args.images, &args.work)?;
     if args.trace {
-        return trace::run(&place).await;
+        return trace::run(&paths).await;
     }
     let mut report = Report::default();
-    if args.wants(Part::Start) {
-        cold_starts(&place, args.runs, &mut report).await?;
+    if args.is_selected(Part::Start) {
+        cold_starts(&paths, args.runs, &mut report).await?;
     }
-    if [Part::Api, Part::Services, Part::Sets].into_iter().any(|part| args.wants(part)) {
-        on_one_stead(&place, args, &mut report).await?;
+    if [Part::Api, Part::Services, Part::Sets].into_iter().any(|part| args.is_selected(part)) {
+        warm_benchmarks(&paths, args, &mut report).await?;
     }
-    if args.wants(Part::Node) {
-        disk::measure(&place, &mut report).await?;
-        snapshots::measure(&place, &mut report).await?;
-        node::measure(&place, args.runs, &mut report).await?;
+    if args.is_selected(Part::Node) {
+        disk::measure(&paths, &mut report).await?;
+        snapshots::measure(&paths, &mut report).await?;
+        node::measure(&paths, args.runs, &mut report).await?;
     }
-    if args.wants(Part::Jobs) {
-        jobs::measure(&place, args.jobs, args.runs, &mut report).await?;
+    if args.is_selected(Part::Jobs) {
+        jobs::measure(&paths, args.jobs, args.runs, &mut report).await?;
     }
-    if args.wants(Part::Scale) {
-        scale::measure(&place, args.runs, &mut report).await?;
+    if args.is_selected(Part::Scale) {
+        scale::measure(&paths, args.runs, &mut report).await?;
     }
-    if args.wants(Part::Crowd) {
-        crowd::measure(&place, &mut report).await?;
+    if args.is_selected(Part::Crowd) {
+        large_cluster::measure(&paths, &mut report).await?;
     }
-    if args.wants(Part::Machines) {
-        machines::measure(&place, args.runs, &mut report).await?;
+    if args.is_selected(Part::Machines) {
+        multi_node::measure(&paths, args.runs, &mut report).await?;
     }
     let text = if args.json {
         report.json()?
@@ -179,80 +179,81 @@ async fn run(args: &Args) -> Result<()> {
 }
 
 /// What one stead is asked for in the course of its life.
-async fn on_one_stead(place: &daemon::Place, args: &Args, report: &mut Report) -> Result<()> {
-    let mut daemon = Daemon::prepare(place, "warm")?;
+async fn warm_benchmarks(paths: &daemon::BenchPaths, args: &Args, report: &mut Report) -> Result<()> {
+    let mut daemon = Daemon::prepare(paths, "warm")?;
     daemon.start(&[]).await?;
-    if args.wants(Part::Api) {
+    if args.is_selected(Part::Api) {
         api::measure(&daemon.client().await?, args.runs, ("API", api::EMBEDDED), report).await?;
     }
-    if args.wants(Part::Services) {
+    if args.is_selected(Part::Services) {
         services::measure(&daemon, args.runs, report).await?;
     }
-    if args.wants(Part::Sets) {
-        sets_of_three(&daemon, args.runs, report).await?;
+    if args.is_selected(Part::Sets) {
+        three_replicas(&daemon, args.runs, report).await?;
         if !args.quick {
-            the_manifest_as_it_stands(&daemon, args.runs.min(3), report).await?;
+            web_example(&daemon, args.runs.min(3), report).await?;
         }
-        twenty(&daemon, args.runs, report).await?;
-        after_all_that(&daemon, report).await?;
+        twenty_replicas(&daemon, args.runs, report).await?;
+        idle_after_load(&daemon, report).await?;
     }
-    daemon.end()
+    daemon.shut_down()
 }
 
 /// From nothing to three Ready pods; the last of these steads, which has done nothing else, is then left idle.
-async fn cold_starts(place: &daemon::Place, runs: u32, report: &mut Report) -> Result<()> {
+async fn cold_starts(paths: &daemon::BenchPaths, runs: u32, report: &mut Report) -> Result<()> {
     let ready = report.row("stead up → it says ready, new data directory", Unit::Seconds, Goal::NONE);
-    let three =
-        report.row("nothing running → 3 replicas Ready, images present", Unit::Seconds, Goal::own(0.4));
+    let replicas_ready =
+        report.row("nothing running → 3 replicas Ready, images present", Unit::Seconds, Goal::target(0.4));
     for run in 1..=runs {
         eprintln!("start {run} of {runs}");
-        let mut daemon = Daemon::prepare(place, "cold")?;
+        let mut daemon = Daemon::prepare(paths, "cold")?;
         let start = Instant::now();
         report.add(ready, daemon.start(&[]).await?.as_secs_f64());
-        let set = SetRun::create(&daemon.client().await?, "default", &Shape::bare(3, false)).await?;
-        report.add(three, start.elapsed().as_secs_f64());
+        let set =
+            StatefulSetRun::create(&daemon.client().await?, "default", &Workload::minimal(3, false)).await?;
+        report.add(replicas_ready, start.elapsed().as_secs_f64());
         if run == runs {
             let names = ["3 pods without probes", "fresh"];
             idle::measure(&daemon, names, true, report).await?;
         }
         set.remove().await?;
-        daemon.end()?;
+        daemon.shut_down()?;
     }
     Ok(())
 }
 
 /// The minimal shape: no volumes, no probes, no grace.
-async fn sets_of_three(daemon: &Daemon, runs: u32, report: &mut Report) -> Result<()> {
+async fn three_replicas(daemon: &Daemon, runs: u32, report: &mut Report) -> Result<()> {
     let rows = [
-        report.row("3 replicas, OrderedReady: created → all Ready", Unit::Seconds, Goal::own(0.10)),
-        report.row("rolling update of 3", Unit::Seconds, Goal::own(0.13)),
-        report.row("pod deleted → its successor Ready", Unit::Seconds, Goal::own(0.04)),
+        report.row("3 replicas, OrderedReady: created → all Ready", Unit::Seconds, Goal::target(0.10)),
+        report.row("rolling update of 3", Unit::Seconds, Goal::target(0.13)),
+        report.row("pod deleted → its successor Ready", Unit::Seconds, Goal::target(0.04)),
     ];
-    measure_sets(daemon, runs, &Shape::bare(3, false), rows, "bare", report).await?;
-    let what = "3 replicas with a volume each";
+    measure_sets(daemon, runs, &Workload::minimal(3, false), rows, "bare", report).await?;
+    let label = "3 replicas with a volume each";
     let rows = [
-        report.row(format!("{what}: created → all Ready"), Unit::Seconds, Goal::NONE),
-        report.row(format!("{what}: rolling update"), Unit::Seconds, Goal::NONE),
-        report.row(format!("{what}: pod deleted → its successor Ready"), Unit::Seconds, Goal::NONE),
+        report.row(format!("{label}: created → all Ready"), Unit::Seconds, Goal::NONE),
+        report.row(format!("{label}: rolling update"), Unit::Seconds, Goal::NONE),
+        report.row(format!("{label}: pod deleted → its successor Ready"), Unit::Seconds, Goal::NONE),
     ];
-    measure_sets(daemon, runs, &Shape::bare(3, false).with_volumes(), rows, "volumes", report).await
+    measure_sets(daemon, runs, &Workload::minimal(3, false).with_volumes(), rows, "volumes", report).await
 }
 
 /// examples/web/web.yaml: volumes, a readiness probe, and 5 s of grace that its server lets pass.
-async fn the_manifest_as_it_stands(daemon: &Daemon, runs: u32, report: &mut Report) -> Result<()> {
-    let goal = Goal::own(0.3);
+async fn web_example(daemon: &Daemon, runs: u32, report: &mut Report) -> Result<()> {
+    let goal = Goal::target(0.3);
     let rows = [
         report.row("web.yaml, 3 replicas: created → all Ready", Unit::Seconds, goal),
         report.row("web.yaml: rolling update (3 × 5 s are grace)", Unit::Seconds, Goal::NONE),
         report.row("web.yaml: pod deleted → successor (5 s are grace)", Unit::Seconds, Goal::NONE),
     ];
-    measure_sets(daemon, runs, &Shape::web()?, rows, "web", report).await
+    measure_sets(daemon, runs, &Workload::web()?, rows, "web", report).await
 }
 
 async fn measure_sets(
     daemon: &Daemon,
     runs: u32,
-    shape: &Shape,
+    shape: &Workload,
     rows: [report::RowId; 3],
     name: &str,
     report: &mut Report,
@@ -260,22 +261,23 @@ async fn measure_sets(
     let client = daemon.client().await?;
     for run in 1..=runs {
         eprintln!("{name} set, {run} of {runs}");
-        let set = SetRun::create(&client, &format!("{name}-{run}"), shape).await?;
+        let set = StatefulSetRun::create(&client, &format!("{name}-{run}"), shape).await?;
         report.add(rows[0], set.ready_after.as_secs_f64());
-        report.add(rows[1], set.roll().await?.as_secs_f64());
-        report.add(rows[2], set.replace().await?.as_secs_f64());
+        report.add(rows[1], set.rolling_update().await?.as_secs_f64());
+        report.add(rows[2], set.replace_pod().await?.as_secs_f64());
         set.remove().await?;
     }
     Ok(())
 }
 
-async fn twenty(daemon: &Daemon, runs: u32, report: &mut Report) -> Result<()> {
-    let goal = Goal::own(0.3);
+async fn twenty_replicas(daemon: &Daemon, runs: u32, report: &mut Report) -> Result<()> {
+    let goal = Goal::target(0.3);
     let row = report.row("20 replicas, Parallel: created → all Ready", Unit::Seconds, goal);
     let client = daemon.client().await?;
     for run in 1..=runs {
         eprintln!("20 replicas, {run} of {runs}");
-        let set = SetRun::create(&client, &format!("twenty-{run}"), &Shape::bare(20, true)).await?;
+        let set =
+            StatefulSetRun::create(&client, &format!("twenty-{run}"), &Workload::minimal(20, true)).await?;
         report.add(row, set.ready_after.as_secs_f64());
         set.remove().await?;
     }
@@ -283,8 +285,8 @@ async fn twenty(daemon: &Daemon, runs: u32, report: &mut Report) -> Result<()> {
 }
 
 /// What a stead that has worked hard keeps, with the pods of web.yaml: each is probed every second.
-async fn after_all_that(daemon: &Daemon, report: &mut Report) -> Result<()> {
-    let set = SetRun::create(&daemon.client().await?, "idle", &Shape::web()?).await?;
+async fn idle_after_load(daemon: &Daemon, report: &mut Report) -> Result<()> {
+    let set = StatefulSetRun::create(&daemon.client().await?, "idle", &Workload::web()?).await?;
     idle::measure(
         daemon,
         ["3 pods of web.yaml, a probe a second each", "after all of the above"],

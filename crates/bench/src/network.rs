@@ -15,92 +15,97 @@ use crate::idle;
 use crate::report::{Goal, Report, Unit};
 
 /// How much one sends to the other.
-const BYTES: usize = 2 << 30;
+const TRANSFER_BYTES: usize = 2 << 30;
 /// How much of it at a time.
-const PIECE: usize = 128 << 10;
+const CHUNK_BYTES: usize = 128 << 10;
 /// How often a byte goes there and back.
-const ROUNDS: usize = 5_000;
+const ROUND_TRIPS: usize = 5_000;
 
 /// Where one end of a connection is: in a network namespace, or on the machine itself.
-pub(crate) type Home = Option<PathBuf>;
+pub(crate) type NetNamespace = Option<PathBuf>;
 
 /// Between two pods of `daemon`, and over loopback, by the same program.
 pub(crate) fn measure(daemon: &Daemon, report: &mut Report) -> Result<()> {
     let shims = idle::shims(daemon.dir())?;
-    let [one, other] = shims.get(..2).context("there are no two pods")? else { bail!("two are two") };
-    tell("two pods", home(*one), home(*other), report)?;
-    tell("loopback", None, None, report)
+    let [first, second] = shims.get(..2).context("there are no two pods")? else { bail!("two are two") };
+    measure_pair("two pods", net_namespace(*first), net_namespace(*second), report)?;
+    measure_pair("loopback", None, None, report)
 }
 
 /// The network of a process.
-pub(crate) fn home(process: u32) -> Home {
+pub(crate) fn net_namespace(process: u32) -> NetNamespace {
     Some(PathBuf::from(format!("/proc/{process}/ns/net")))
 }
 
 /// One stream between two places, and a byte that goes there and back.
-pub(crate) fn tell(what: &str, from: Home, to: Home, report: &mut Report) -> Result<()> {
-    eprintln!("network: {what}");
-    let (gigabits, round) = between(from, to)?;
-    let row = report.row(format!("network, {what}: one stream"), Unit::Gigabits, Goal::NONE);
+pub(crate) fn measure_pair(
+    label: &str,
+    from: NetNamespace,
+    to: NetNamespace,
+    report: &mut Report,
+) -> Result<()> {
+    eprintln!("network: {label}");
+    let (gigabits, round_trip) = run_transfer(from, to)?;
+    let row = report.row(format!("network, {label}: one stream"), Unit::Gigabits, Goal::NONE);
     report.add(row, gigabits);
-    let row = report.row(format!("  {what}: a byte there and back, p50"), Unit::Milliseconds, Goal::NONE);
-    report.add(row, round * 1e3);
+    let row = report.row(format!("  {label}: a byte there and back, p50"), Unit::Milliseconds, Goal::NONE);
+    report.add(row, round_trip * 1e3);
     Ok(())
 }
 
 /// Gigabits a second of one stream, and the median of a round trip in seconds.
-fn between(from: Home, to: Home) -> Result<(f64, f64)> {
-    let (tell, told) = std::sync::mpsc::channel();
+fn run_transfer(from: NetNamespace, to: NetNamespace) -> Result<(f64, f64)> {
+    let (address_tx, address_rx) = std::sync::mpsc::channel();
     let server = thread::spawn(move || -> Result<()> {
         enter(to.as_deref())?;
         let address = if to.is_some() { own_address()? } else { Ipv4Addr::LOCALHOST };
         let listener = TcpListener::bind((address, 0))?;
-        tell.send(listener.local_addr()?).map_err(|_| anyhow!("nobody wants to connect"))?;
+        address_tx.send(listener.local_addr()?).map_err(|_| anyhow!("nobody wants to connect"))?;
         let (mut stream, _) = listener.accept()?;
         stream.set_nodelay(true)?;
-        let mut buffer = vec![0; PIECE];
-        for _ in 0..ROUNDS {
+        let mut buffer = vec![0; CHUNK_BYTES];
+        for _ in 0..ROUND_TRIPS {
             stream.read_exact(&mut buffer[..1])?;
             stream.write_all(&buffer[..1])?;
         }
-        let mut left = BYTES;
-        while left > 0 {
-            left -= match stream.read(&mut buffer)? {
+        let mut remaining = TRANSFER_BYTES;
+        while remaining > 0 {
+            remaining -= match stream.read(&mut buffer)? {
                 0 => bail!("the stream ended early"),
                 read => read,
             };
         }
         Ok(stream.write_all(&buffer[..1])?)
     });
-    let address: SocketAddr = match told.recv() {
+    let address: SocketAddr = match address_rx.recv() {
         Ok(address) => address,
-        Err(_) => return Err(ended(server.join()).err().unwrap_or_else(|| anyhow!("nobody listens"))),
+        Err(_) => return Err(join_result(server.join()).err().unwrap_or_else(|| anyhow!("nobody listens"))),
     };
     let client = thread::spawn(move || -> Result<(f64, f64)> {
         enter(from.as_deref())?;
         let mut stream = TcpStream::connect(address)?;
         stream.set_nodelay(true)?;
-        let (mut times, mut byte) = (Vec::with_capacity(ROUNDS), [0]);
-        for _ in 0..ROUNDS {
+        let (mut times, mut byte) = (Vec::with_capacity(ROUND_TRIPS), [0]);
+        for _ in 0..ROUND_TRIPS {
             let start = Instant::now();
             stream.write_all(&byte)?;
             stream.read_exact(&mut byte)?;
             times.push(start.elapsed().as_secs_f64());
         }
         times.sort_by(f64::total_cmp);
-        let (start, piece) = (Instant::now(), vec![0; PIECE]);
-        for _ in 0..BYTES / PIECE {
-            stream.write_all(&piece)?;
+        let (start, chunk) = (Instant::now(), vec![0; CHUNK_BYTES]);
+        for _ in 0..TRANSFER_BYTES / CHUNK_BYTES {
+            stream.write_all(&chunk)?;
         }
         stream.read_exact(&mut byte)?;
-        Ok((BYTES as f64 * 8.0 / 1e9 / start.elapsed().as_secs_f64(), times[ROUNDS / 2]))
+        Ok((TRANSFER_BYTES as f64 * 8.0 / 1e9 / start.elapsed().as_secs_f64(), times[ROUND_TRIPS / 2]))
     });
-    let measured = ended(client.join())?;
-    ended(server.join())?;
+    let measured = join_result(client.join())?;
+    join_result(server.join())?;
     Ok(measured)
 }
 
-fn ended<T>(thread: thread::Result<Result<T>>) -> Result<T> {
+fn join_result<T>(thread: thread::Result<Result<T>>) -> Result<T> {
     thread.map_err(|_| anyhow!("one end panicked"))?
 }
 
@@ -114,6 +119,6 @@ fn enter(namespace: Option<&std::path::Path>) -> Result<()> {
 /// The address that others reach this thread's namespace at.
 fn own_address() -> Result<Ipv4Addr> {
     let addresses = nix::ifaddrs::getifaddrs()?;
-    let mut own = addresses.filter_map(|of| Some(of.address?.as_sockaddr_in()?.ip()));
-    own.find(|address| !address.is_loopback()).context("the pod has no address")
+    let mut ips = addresses.filter_map(|interface| Some(interface.address?.as_sockaddr_in()?.ip()));
+    ips.find(|address| !address.is_loopback()).context("the pod has no address")
 }

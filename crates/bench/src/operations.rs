@@ -7,7 +7,7 @@ use kube::Client;
 
 use crate::report::{Goal, Report, Unit};
 
-const FIGURE: &str = "kubelet_runtime_operations_duration_seconds_";
+const METRIC_PREFIX: &str = "kubelet_runtime_operations_duration_seconds_";
 
 /// How long all operations of a type took together, in seconds, and how many they were.
 #[derive(Default)]
@@ -21,11 +21,11 @@ impl Operations {
     }
 
     fn parse(text: &str) -> Self {
-        let mut all = Self::default();
-        for line in text.lines().filter_map(|line| line.strip_prefix(FIGURE)) {
+        let mut operations = Self::default();
+        for line in text.lines().filter_map(|line| line.strip_prefix(METRIC_PREFIX)) {
             let Some((name, value)) = line.split_once("{operation_type=\"") else { continue };
             let Some((operation, value)) = value.split_once("\"} ") else { continue };
-            let (sum, count) = all.0.entry(operation.to_owned()).or_default();
+            let (sum, count) = operations.0.entry(operation.to_owned()).or_default();
             let value = value.parse().unwrap_or_default();
             match name {
                 "sum" => *sum = value,
@@ -33,15 +33,15 @@ impl Operations {
                 _ => {}
             }
         }
-        all
+        operations
     }
 
-    /// The mean of each type since then. `whose` names them.
-    pub(crate) fn tell_since(&self, before: &Self, whose: &str, report: &mut Report) {
+    /// The mean of each type since then. `label` names them.
+    pub(crate) fn report_since(&self, before: &Self, label: &str, report: &mut Report) {
         for (operation, (sum, count)) in &self.0 {
             let (sum_before, count_before) = before.0.get(operation).copied().unwrap_or_default();
             if *count > count_before {
-                let row = report.row(format!("  {whose}: {operation}"), Unit::Milliseconds, Goal::NONE);
+                let row = report.row(format!("  {label}: {operation}"), Unit::Milliseconds, Goal::NONE);
                 report.add(row, (sum - sum_before) / (count - count_before) * 1e3);
             }
         }
@@ -55,9 +55,9 @@ mod tests {
     #[test]
     fn sums_and_counts_are_read_and_buckets_are_not() {
         let text = format!(
-            "{FIGURE}sum{{operation_type=\"create_container\"}} 0.5\n\
-             {FIGURE}count{{operation_type=\"create_container\"}} 20\n\
-             {FIGURE}bucket{{le=\"0.005\",operation_type=\"create_container\"}} 3\n\
+            "{METRIC_PREFIX}sum{{operation_type=\"create_container\"}} 0.5\n\
+             {METRIC_PREFIX}count{{operation_type=\"create_container\"}} 20\n\
+             {METRIC_PREFIX}bucket{{le=\"0.005\",operation_type=\"create_container\"}} 3\n\
              other_sum 7\n"
         );
         assert_eq!(Operations::parse(&text).0, [("create_container".to_owned(), (0.5, 20.0))].into());

@@ -38,7 +38,7 @@ impl Goal {
     pub(crate) const NONE: Self = Self(None);
 
     /// A target of this value.
-    pub(crate) const fn own(goal: f64) -> Self {
+    pub(crate) const fn target(goal: f64) -> Self {
         Self(Some(goal))
     }
 }
@@ -48,7 +48,7 @@ impl Goal {
 pub(crate) struct RowId(usize);
 
 struct Row {
-    what: String,
+    label: String,
     unit: Unit,
     goal: Goal,
     values: Vec<f64>,
@@ -61,12 +61,12 @@ impl Row {
         sorted.sort_by(f64::total_cmp);
         let (low, high) = (*sorted.first()?, *sorted.last()?);
         let half = sorted.len() / 2;
-        let middle = if sorted.len().is_multiple_of(2) {
+        let median = if sorted.len().is_multiple_of(2) {
             f64::midpoint(sorted[half - 1], sorted[half])
         } else {
             sorted[half]
         };
-        Some([low, middle, high])
+        Some([low, median, high])
     }
 }
 
@@ -78,11 +78,11 @@ pub(crate) struct Report {
 
 impl Report {
     /// The row of that name; a new one at the end when there is none.
-    pub(crate) fn row(&mut self, what: impl Into<String>, unit: Unit, goal: Goal) -> RowId {
-        let what = what.into();
-        let found = self.rows.iter().position(|row| row.what == what);
+    pub(crate) fn row(&mut self, label: impl Into<String>, unit: Unit, goal: Goal) -> RowId {
+        let label = label.into();
+        let found = self.rows.iter().position(|row| row.label == label);
         RowId(found.unwrap_or_else(|| {
-            self.rows.push(Row { what, unit, goal, values: Vec::new() });
+            self.rows.push(Row { label, unit, goal, values: Vec::new() });
             self.rows.len() - 1
         }))
     }
@@ -94,26 +94,26 @@ impl Report {
 
     /// For people.
     pub(crate) fn table(&self) -> String {
-        let width = self.rows.iter().map(|row| row.what.chars().count()).max().unwrap_or(0);
+        let width = self.rows.iter().map(|row| row.label.chars().count()).max().unwrap_or(0);
         let mut text = format!(
             "{:<width$}  {:>11}  {:>17}  {:>4}  {:>9}\n",
             "what", "median", "min … max", "runs", "goal"
         );
         for row in &self.rows {
-            let Some([low, middle, high]) = row.summary() else { continue };
+            let Some([low, median, high]) = row.summary() else { continue };
             let unit = row.unit.name();
-            let known = |value: Option<f64>| value.map_or(String::new(), |v| format!("{v} {unit}"));
+            let format_goal = |value: Option<f64>| value.map_or(String::new(), |v| format!("{v} {unit}"));
             let range = match row.values.len() {
                 1 => String::new(),
-                _ => format!("{} … {}", digits(low), digits(high)),
+                _ => format!("{} … {}", format_significant(low), format_significant(high)),
             };
             let line = format!(
                 "{:<width$}  {:>11}  {:>17}  {:>4}  {:>9}",
-                row.what,
-                format!("{} {unit}", digits(middle)),
+                row.label,
+                format!("{} {unit}", format_significant(median)),
                 range,
                 row.values.len(),
-                known(row.goal.0),
+                format_goal(row.goal.0),
             );
             text.push_str(line.trim_end());
             text.push('\n');
@@ -126,7 +126,7 @@ impl Report {
         let rows = self.rows.iter().filter_map(|row| {
             let [min, median, max] = row.summary()?;
             Some(json!({
-                "what": row.what.trim(),
+                "what": row.label.trim(),
                 "unit": row.unit.name(),
                 "median": median,
                 "min": min,
@@ -142,7 +142,7 @@ impl Report {
 }
 
 /// Three significant digits, or whole numbers above.
-fn digits(value: f64) -> String {
+fn format_significant(value: f64) -> String {
     match value.abs() {
         v if v >= 100.0 => format!("{value:.0}"),
         v if v >= 10.0 => format!("{value:.1}"),
@@ -156,9 +156,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_row_tells_median_range_and_what_it_is_compared_with() {
+    fn row_shows_median_range_and_goal() {
         let mut report = Report::default();
-        let goal = Goal::own(0.1);
+        let goal = Goal::target(0.1);
         let row = report.row("3 replicas", Unit::Seconds, goal);
         for value in [0.25, 0.125, 12.5, 0.5] {
             report.add(row, value);
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_is_found_again_by_its_name() {
+    fn rows_are_reused_by_name() {
         let mut report = Report::default();
         for value in [1.0, 3.0, 2.0] {
             let row = report.row("API get", Unit::Milliseconds, Goal::NONE);

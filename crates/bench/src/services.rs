@@ -7,37 +7,40 @@ use kube::api::{DeleteParams, ListParams, PostParams};
 use kube::{Api, Client};
 use serde_json::json;
 
-use crate::SETTLE;
+use crate::SETTLE_DELAY;
 use crate::daemon::Daemon;
 use crate::report::{Goal, Report, Unit};
-use crate::sets::SetRun;
-use crate::shapes::Shape;
+use crate::stateful_sets::StatefulSetRun;
 use crate::usage::Usage;
+use crate::workloads::Workload;
 
 /// How many are made at once.
 const SERVICES: usize = 1000;
 
 /// Makes a thousand Services in front of one pod, and a thousand more, one request after the other.
 pub(crate) async fn measure(daemon: &Daemon, runs: u32, report: &mut Report) -> Result<()> {
-    let first = Goal::own(0.5);
+    let goal = Goal::target(0.5);
     let rows = [
-        report.row(format!("{SERVICES} Services in front of a pod: stead's CPU"), Unit::Seconds, first),
+        report.row(format!("{SERVICES} Services in front of a pod: stead's CPU"), Unit::Seconds, goal),
         report.row(format!("  {SERVICES} more of them"), Unit::Seconds, Goal::NONE),
     ];
     let client = daemon.client().await?;
     for run in 1..=runs {
         eprintln!("Services, {run} of {runs}");
         let namespace = format!("services-{run}");
-        let set = SetRun::create(&client, &namespace, &Shape::bare(1, false)).await?;
+        let set = StatefulSetRun::create(&client, &namespace, &Workload::minimal(1, false)).await?;
         for (batch, row) in rows.into_iter().enumerate() {
-            let before = Usage::of(&[daemon.pid()?])?;
+            let before = Usage::sample(&[daemon.pid()?])?;
             create(&client, &namespace, batch).await?;
             // What the kernel is told comes after the answers, and nobody outside hears of it.
-            tokio::time::sleep(SETTLE).await;
-            report.add(row, (Usage::of(&[daemon.pid()?])?.cpu - before.cpu).as_secs_f64());
+            tokio::time::sleep(SETTLE_DELAY).await;
+            report.add(row, (Usage::sample(&[daemon.pid()?])?.cpu - before.cpu).as_secs_f64());
             let slices: Api<EndpointSlice> = Api::namespaced(client.clone(), &namespace);
-            let led = slices.list_metadata(&ListParams::default()).await?.items.len();
-            ensure!(led >= (batch + 1) * SERVICES, "only {led} Services have endpoints after {SETTLE:?}");
+            let slice_count = slices.list_metadata(&ListParams::default()).await?.items.len();
+            ensure!(
+                slice_count >= (batch + 1) * SERVICES,
+                "only {slice_count} Services have endpoints after {SETTLE_DELAY:?}"
+            );
         }
         let services: Api<Service> = Api::namespaced(client.clone(), &namespace);
         services.delete_collection(&DeleteParams::default(), &ListParams::default()).await?;

@@ -12,63 +12,64 @@ use kube::Api;
 use kube::api::{ApiResource, DynamicObject, GroupVersionKind, WatchEvent, WatchParams};
 use serde_json::json;
 
-use crate::ask::ask;
-use crate::daemon::{Daemon, Place};
+use crate::daemon::{BenchPaths, Daemon};
 use crate::disk;
 use crate::report::{Goal, Report, Unit};
-use crate::sets::SetRun;
-use crate::shapes::Shape;
+use crate::request::send_request;
+use crate::stateful_sets::StatefulSetRun;
+use crate::workloads::Workload;
 
 /// What lies in the volume.
-const BYTES: u64 = 10 << 30;
+const DATA_BYTES: u64 = 10 << 30;
 /// It and its copy, and room to breathe.
-const ROOM: u64 = 2 * BYTES + (2 << 30);
+const MIN_FREE_BYTES: u64 = 2 * DATA_BYTES + (2 << 30);
 /// The pod's process says all the time what time it is (seconds since the start of the machine, to 10 ms).
-const CLOCK: &str = "while read -r now rest </proc/uptime; do echo $now; usleep 1000; done >/data/clock";
+const TIMESTAMP_SCRIPT: &str =
+    "while read -r now rest </proc/uptime; do echo $now; usleep 1000; done >/data/clock";
 /// How long a watch lasts; a disk that needs longer is not worth waiting for.
-const PATIENCE: u32 = 290;
+const WATCH_TIMEOUT_SECONDS: u32 = 290;
 
 /// Fills a volume, takes a snapshot of it, and reads in the pod's clock when the pod stood still.
-pub(crate) async fn measure(place: &Place, report: &mut Report) -> Result<()> {
-    let mut daemon = Daemon::prepare(place, "snapshot")?;
+pub(crate) async fn measure(paths: &BenchPaths, report: &mut Report) -> Result<()> {
+    let mut daemon = Daemon::prepare(paths, "snapshot")?;
     let free = nix::sys::statvfs::statvfs(daemon.dir().parent().unwrap_or(Path::new("/")))?;
-    if free.blocks_available() * free.fragment_size() < ROOM {
-        eprintln!("snapshot: left out, as the disk has less than {} GiB free", ROOM >> 30);
+    if free.blocks_available() * free.fragment_size() < MIN_FREE_BYTES {
+        eprintln!("snapshot: left out, as the disk has less than {} GiB free", MIN_FREE_BYTES >> 30);
         return Ok(());
     }
     daemon.start(&[]).await?;
     let client = daemon.client().await?;
-    let set = SetRun::create(
+    let set = StatefulSetRun::create(
         &client,
         "default",
-        &Shape::bare(1, true).with_volumes_of("12Gi", None).running(CLOCK),
+        &Workload::minimal(1, true).with_volumes_of("12Gi", None).with_script(TIMESTAMP_SCRIPT),
     )
     .await?;
     let claims: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), "default");
     let claim = claims.get("data-b-0").await?;
     let volume = claim.spec.and_then(|spec| spec.volume_name).context("the claim has no volume")?;
-    let folder = disk::folder(daemon.dir(), &volume);
-    eprintln!("snapshot: writing {} GiB", BYTES >> 30);
-    fill(&folder.join("data"))?;
+    let dir = disk::volume_dir(daemon.dir(), &volume);
+    eprintln!("snapshot: writing {} GiB", DATA_BYTES >> 30);
+    fill(&dir.join("data"))?;
     eprintln!("snapshot: taking it");
-    let took = take(&client).await?;
-    let still = longest_pause(&std::fs::read_to_string(folder.join("clock"))?)?;
-    for (what, took) in [
-        (format!("snapshot of {} GiB: asked for → ready to use", BYTES >> 30), took),
-        ("  for so long the pod stood still".to_owned(), still),
+    let elapsed = take_snapshot(&client).await?;
+    let paused = longest_pause(&std::fs::read_to_string(dir.join("clock"))?)?;
+    for (label, elapsed) in [
+        (format!("snapshot of {} GiB: asked for → ready to use", DATA_BYTES >> 30), elapsed),
+        ("  for so long the pod stood still".to_owned(), paused),
     ] {
-        let row = report.row(what, Unit::Seconds, Goal::NONE);
-        report.add(row, took.as_secs_f64());
+        let row = report.row(label, Unit::Seconds, Goal::NONE);
+        report.add(row, elapsed.as_secs_f64());
     }
     set.remove().await?;
-    daemon.end()
+    daemon.shut_down()
 }
 
 /// No block is like another, and none is a hole.
 fn fill(path: &Path) -> Result<()> {
     let mut file = File::create(path)?;
     let mut block = vec![0x5a_u8; 1 << 20];
-    for number in 0..BYTES >> 20 {
+    for number in 0..DATA_BYTES >> 20 {
         for page in block.chunks_mut(4096) {
             page[..8].copy_from_slice(&number.to_le_bytes());
         }
@@ -77,7 +78,7 @@ fn fill(path: &Path) -> Result<()> {
     Ok(file.sync_all()?)
 }
 
-async fn take(client: &kube::Client) -> Result<Duration> {
+async fn take_snapshot(client: &kube::Client) -> Result<Duration> {
     let kind = GroupVersionKind::gvk("snapshot.storage.k8s.io", "v1", "VolumeSnapshot");
     let snapshots: Api<DynamicObject> =
         Api::namespaced_with(client.clone(), "default", &ApiResource::from_gvk(&kind));
@@ -85,8 +86,9 @@ async fn take(client: &kube::Client) -> Result<Duration> {
     let snapshot =
         json!({"metadata": {"name": "large"}, "spec": {"source": {"persistentVolumeClaimName": "data-b-0"}}});
     let path = "/apis/snapshot.storage.k8s.io/v1/namespaces/default/volumesnapshots";
-    ask(client, "POST", path, &snapshot).await?;
-    let mut events = std::pin::pin!(snapshots.watch(&WatchParams::default().timeout(PATIENCE), "0").await?);
+    send_request(client, "POST", path, &snapshot).await?;
+    let mut events =
+        std::pin::pin!(snapshots.watch(&WatchParams::default().timeout(WATCH_TIMEOUT_SECONDS), "0").await?);
     while let Some(event) = events.try_next().await? {
         if let WatchEvent::Added(snapshot) | WatchEvent::Modified(snapshot) = event
             && snapshot.data["status"]["readyToUse"] == true
@@ -94,13 +96,13 @@ async fn take(client: &kube::Client) -> Result<Duration> {
             return Ok(start.elapsed());
         }
     }
-    anyhow::bail!("no snapshot within {PATIENCE} s")
+    anyhow::bail!("no snapshot within {WATCH_TIMEOUT_SECONDS} s")
 }
 
 /// The longest time between two lines of a clock.
 fn longest_pause(clock: &str) -> Result<Duration> {
     let times: Vec<f64> = clock.lines().filter_map(|line| line.parse().ok()).collect();
     ensure!(times.len() > 1, "the pod's clock says nothing");
-    let longest = times.windows(2).map(|two| two[1] - two[0]).fold(0.0, f64::max);
+    let longest = times.windows(2).map(|pair| pair[1] - pair[0]).fold(0.0, f64::max);
     Ok(Duration::try_from_secs_f64(longest)?)
 }

@@ -9,33 +9,38 @@ use kube::Client;
 use kube::core::WatchEvent;
 use tokio::task::JoinHandle;
 
+use crate::partial_pod::{PartialPod, watch_pods};
 use crate::report::{Goal, Report, Unit};
-use crate::seen::{Seen, watch_pods};
 
 /// A pod's way: it is made, it is bound to a node, it runs and is Ready.
-type Way = [Option<Instant>; 3];
+type PodTimeline = [Option<Instant>; 3];
 
 /// Notes when a watch tells of the steps of each pod of a set.
-pub(crate) struct Steps {
-    watching: JoinHandle<Result<Vec<Way>>>,
+pub(crate) struct StartupSteps {
+    watching: JoinHandle<Result<Vec<PodTimeline>>>,
 }
 
-impl Steps {
-    /// Begins to watch for the pods of a set of [`crate::shapes`], of which there are none yet.
+impl StartupSteps {
+    /// Begins to watch for the pods of a set of [`crate::workloads`], of which there are none yet.
     pub(crate) async fn watch(client: &Client, replicas: i32) -> Result<Self> {
         let mut events = watch_pods(client, "labelSelector=app%3Db").await?;
-        let wanted = usize::try_from(replicas)?;
+        let expected = usize::try_from(replicas)?;
         let watching = async move {
-            let mut pods: BTreeMap<usize, Way> = BTreeMap::new();
+            let mut pods: BTreeMap<usize, PodTimeline> = BTreeMap::new();
             while let Some(event) = events.try_next().await? {
                 let (WatchEvent::Added(pod) | WatchEvent::Modified(pod)) = event else { continue };
                 let Some(ordinal) = ordinal(&pod) else { continue };
                 let reached = [true, pod.spec.node_name.is_some(), pod.status.is_ready()];
-                for (at, _) in pods.entry(ordinal).or_default().iter_mut().zip(reached).filter(|(_, is)| *is)
+                for (timestamp, _) in pods
+                    .entry(ordinal)
+                    .or_default()
+                    .iter_mut()
+                    .zip(reached)
+                    .filter(|(_, is_reached)| *is_reached)
                 {
-                    at.get_or_insert_with(Instant::now);
+                    timestamp.get_or_insert_with(Instant::now);
                 }
-                if pods.len() == wanted && pods.values().all(|steps| steps[2].is_some()) {
+                if pods.len() == expected && pods.values().all(|steps| steps[2].is_some()) {
                     break;
                 }
             }
@@ -44,41 +49,41 @@ impl Steps {
         Ok(Self { watching: tokio::spawn(watching) })
     }
 
-    /// The median of each step, once all pods have taken all of them. `whose` names them; `start` is the goal
-    /// from bound to Ready.
-    pub(crate) async fn finish(self, whose: &str, start: Goal, report: &mut Report) -> Result<()> {
+    /// The median of each step, once all pods have taken all of them. `label` names them; `ready_goal` is the goal from
+    /// bound to Ready.
+    pub(crate) async fn finish(self, label: &str, ready_goal: Goal, report: &mut Report) -> Result<()> {
         let pods = self.watching.await??;
         let steps: [(&str, Goal, Vec<f64>); 3] = [
             (
                 "it is made → it is bound to a node",
                 Goal::NONE,
-                pods.iter().filter_map(|at| between(at[0], at[1])).collect(),
+                pods.iter().filter_map(|timestamp| seconds_between(timestamp[0], timestamp[1])).collect(),
             ),
             (
                 "it is bound → it is Ready",
-                start,
-                pods.iter().filter_map(|at| between(at[1], at[2])).collect(),
+                ready_goal,
+                pods.iter().filter_map(|timestamp| seconds_between(timestamp[1], timestamp[2])).collect(),
             ),
             (
                 "it is Ready → the next one is made",
                 Goal::NONE,
-                pods.windows(2).filter_map(|two| between(two[0][2], two[1][0])).collect(),
+                pods.windows(2).filter_map(|pair| seconds_between(pair[0][2], pair[1][0])).collect(),
             ),
         ];
         for (step, goal, mut times) in steps {
             times.sort_by(f64::total_cmp);
             let median = times.get(times.len() / 2).context("no pod was seen")?;
-            let row = report.row(format!("  {whose}: {step}"), Unit::Milliseconds, goal);
+            let row = report.row(format!("  {label}: {step}"), Unit::Milliseconds, goal);
             report.add(row, median * 1e3);
         }
         Ok(())
     }
 }
 
-fn between(from: Option<Instant>, to: Option<Instant>) -> Option<f64> {
+fn seconds_between(from: Option<Instant>, to: Option<Instant>) -> Option<f64> {
     from.zip(to).map(|(from, to)| to.saturating_duration_since(from).as_secs_f64())
 }
 
-fn ordinal(pod: &Seen) -> Option<usize> {
+fn ordinal(pod: &PartialPod) -> Option<usize> {
     pod.metadata.name.rsplit_once('-')?.1.parse().ok()
 }

@@ -11,12 +11,12 @@ use kube::discovery::ApiResource;
 use kube::{Api, Client, ResourceExt};
 use serde_json::Value;
 
-use crate::daemon::{Daemon, Place};
-use crate::sets::SetRun;
-use crate::shapes::Shape;
+use crate::daemon::{BenchPaths, Daemon};
+use crate::stateful_sets::StatefulSetRun;
+use crate::workloads::Workload;
 
 /// What stead logs while it is traced.
-const LOG: &str =
+const LOG_FILTER: &str =
     "info,node=debug,runtime=debug,controllers=debug,client=debug,network=debug,apiserver=debug,store=debug";
 
 /// The kinds that change while a pod comes up.
@@ -32,61 +32,65 @@ const WATCHED: [(&str, &str, &str); 5] = [
 type Line = (Timestamp, String);
 
 /// Brings a pod up, and prints what happened when, in milliseconds from the request that made its set.
-pub(crate) async fn run(place: &Place) -> Result<()> {
-    let mut daemon = Daemon::prepare(place, "trace")?;
-    daemon.start(&[("STEAD_LOG", LOG), ("NO_COLOR", "1")]).await?;
+pub(crate) async fn run(paths: &BenchPaths) -> Result<()> {
+    let mut daemon = Daemon::prepare(paths, "trace")?;
+    daemon.start(&[("STEAD_LOG", LOG_FILTER), ("NO_COLOR", "1")]).await?;
     let client = daemon.client().await?;
     // The first pod pays for what is made once: it is not the one that is shown.
-    SetRun::create(&client, "first", &Shape::bare(1, false)).await?.remove().await?;
-    for (name, shape) in [
-        ("bare", Shape::bare(1, false)),
-        ("three", Shape::bare(3, false)),
-        ("volumes", Shape::bare(1, false).with_volumes()),
-        ("web", Shape::web()?),
+    StatefulSetRun::create(&client, "first", &Workload::minimal(1, false)).await?.remove().await?;
+    for (name, workload) in [
+        ("bare", Workload::minimal(1, false)),
+        ("three", Workload::minimal(3, false)),
+        ("volumes", Workload::minimal(1, false).with_volumes()),
+        ("web", Workload::web()?),
     ] {
         let start = Timestamp::now();
-        let (set, lines) = watched(&client, SetRun::create(&client, name, &shape)).await?;
-        let what = format!("{name}: {} × {}", shape.replicas(), shape.set.name_any());
-        print(&what, start, lines, &daemon.log_text());
+        let (set, lines) =
+            with_watch_events(&client, StatefulSetRun::create(&client, name, &workload)).await?;
+        let title = format!("{name}: {} × {}", workload.replicas(), workload.set.name_any());
+        print(&title, start, lines, &daemon.log_text());
         if name == "three" {
             let start = Timestamp::now();
-            let (_, lines) = watched(&client, set.replace()).await?;
+            let (_, lines) = with_watch_events(&client, set.replace_pod()).await?;
             print("pod deleted → its successor Ready", start, lines, &daemon.log_text());
         }
         set.remove().await?;
     }
-    daemon.end()
+    daemon.shut_down()
 }
 
-fn print(what: &str, start: Timestamp, mut lines: Vec<Line>, log: &str) {
-    let end = lines.iter().map(|(at, _)| *at).max().unwrap_or(start);
-    lines.extend(logged(log, start, end));
+fn print(title: &str, start: Timestamp, mut lines: Vec<Line>, log: &str) {
+    let end = lines.iter().map(|(timestamp, _)| *timestamp).max().unwrap_or(start);
+    lines.extend(log_lines_between(log, start, end));
     lines.sort();
-    println!("{what}");
-    for (at, line) in lines {
-        println!("{:9.3} ms  {line}", at.duration_since(start).as_secs_f64() * 1e3);
+    println!("{title}");
+    for (timestamp, line) in lines {
+        println!("{:9.3} ms  {line}", timestamp.duration_since(start).as_secs_f64() * 1e3);
     }
 }
 
 /// Does `work`, and answers what the watches told meanwhile.
-async fn watched<T>(client: &Client, work: impl Future<Output = Result<T>>) -> Result<(T, Vec<Line>)> {
+async fn with_watch_events<T>(
+    client: &Client,
+    work: impl Future<Output = Result<T>>,
+) -> Result<(T, Vec<Line>)> {
     let mut streams = Vec::new();
     for (group, version, kind) in WATCHED {
         let resource = ApiResource::from_gvk(&GroupVersionKind::gvk(group, version, kind));
         streams.push(changes(Api::all_with(client.clone(), &resource), kind).await?);
     }
-    let mut all = select_all(streams);
+    let mut events = select_all(streams);
     let mut lines = Vec::new();
     let mut work = std::pin::pin!(work);
-    let done = loop {
+    let result = loop {
         tokio::select! {
             biased;
-            Some(line) = all.next() => lines.push(line),
-            done = &mut work => break done?,
+            Some(line) = events.next() => lines.push(line),
+            result = &mut work => break result?,
         }
     };
     lines.push((Timestamp::now(), "the client knows that it is done".to_owned()));
-    Ok((done, lines))
+    Ok((result, lines))
 }
 
 /// Every change of a kind, in words, from now on.
@@ -95,20 +99,20 @@ async fn changes(
     kind: &'static str,
 ) -> Result<std::pin::Pin<Box<dyn Stream<Item = Line> + Send>>> {
     let list = api.list(&ListParams::default()).await?;
-    let from = list.metadata.resource_version.unwrap_or_default();
-    let events = api.watch(&WatchParams::default(), &from).await?;
+    let resource_version = list.metadata.resource_version.unwrap_or_default();
+    let events = api.watch(&WatchParams::default(), &resource_version).await?;
     let mut seen = BTreeSet::new();
     Ok(events
         .filter_map(move |event| {
             let now = Timestamp::now();
-            let line = event.ok().and_then(|event| in_words(&event, &mut seen));
+            let line = event.ok().and_then(|event| describe_event(&event, &mut seen));
             futures::future::ready(line.map(|line| (now, format!("watch  {kind} {line}"))))
         })
         .boxed())
 }
 
 /// What an event says that none has said before.
-fn in_words(event: &WatchEvent<DynamicObject>, seen: &mut BTreeSet<String>) -> Option<String> {
+fn describe_event(event: &WatchEvent<DynamicObject>, seen: &mut BTreeSet<String>) -> Option<String> {
     let (verb, object) = match event {
         WatchEvent::Added(object) => ("made", object),
         WatchEvent::Modified(object) => ("now", object),
@@ -116,48 +120,49 @@ fn in_words(event: &WatchEvent<DynamicObject>, seen: &mut BTreeSet<String>) -> O
         WatchEvent::Bookmark(_) | WatchEvent::Error(_) => return None,
     };
     let name = object.name_any();
-    let mut facts = facts(&object.data);
-    facts.retain(|fact| seen.insert(format!("{name} {fact}")));
-    Some(format!("{name} {verb} {}", facts.join(" ")))
+    let mut fields = startup_fields(&object.data);
+    fields.retain(|field| seen.insert(format!("{name} {field}")));
+    Some(format!("{name} {verb} {}", fields.join(" ")))
 }
 
 /// The facts about an object that matter for its way to Ready.
-fn facts(object: &Value) -> Vec<String> {
-    let mut facts = Vec::new();
-    let mut note = |name: &str, value: &Value| {
+fn startup_fields(object: &Value) -> Vec<String> {
+    let mut fields = Vec::new();
+    let mut record = |name: &str, value: &Value| {
         if !value.is_null() && value.as_i64() != Some(0) {
-            facts.push(format!("{name}={}", value.as_str().map_or_else(|| value.to_string(), str::to_owned)));
+            fields
+                .push(format!("{name}={}", value.as_str().map_or_else(|| value.to_string(), str::to_owned)));
         }
     };
-    note("node", &object["spec"]["nodeName"]);
-    note("volume", &object["spec"]["volumeName"]);
-    note("reason", &object["reason"]);
+    record("node", &object["spec"]["nodeName"]);
+    record("volume", &object["spec"]["volumeName"]);
+    record("reason", &object["reason"]);
     let status = &object["status"];
     for name in ["phase", "podIP", "replicas", "readyReplicas"] {
-        note(name, &status[name]);
+        record(name, &status[name]);
     }
     for condition in status["conditions"].as_array().into_iter().flatten() {
         if condition["status"] == "True" {
-            note("true", &condition["type"]);
+            record("true", &condition["type"]);
         }
     }
     for container in status["containerStatuses"].as_array().into_iter().flatten() {
         for state in container["state"].as_object().into_iter().flat_map(|state| state.keys()) {
-            note("container", &Value::from(state.as_str()));
+            record("container", &Value::from(state.as_str()));
         }
     }
     for endpoint in object["endpoints"].as_array().into_iter().flatten() {
-        note("endpoint", &endpoint["addresses"][0]);
+        record("endpoint", &endpoint["addresses"][0]);
     }
-    facts
+    fields
 }
 
 /// The lines of the log between two moments; each begins with its time.
-fn logged(text: &str, start: Timestamp, end: Timestamp) -> Vec<Line> {
+fn log_lines_between(text: &str, start: Timestamp, end: Timestamp) -> Vec<Line> {
     let timed = |line: &str| {
-        let (time, words) = line.trim_start().split_once(' ')?;
-        let at: Timestamp = time.parse().ok()?;
-        (start..=end).contains(&at).then(|| (at, format!("log    {}", words.trim_start())))
+        let (time, message) = line.trim_start().split_once(' ')?;
+        let timestamp: Timestamp = time.parse().ok()?;
+        (start..=end).contains(&timestamp).then(|| (timestamp, format!("log    {}", message.trim_start())))
     };
     text.lines().filter_map(timed).collect()
 }

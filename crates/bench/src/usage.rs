@@ -17,7 +17,7 @@ pub(crate) struct Usage {
 
 impl Usage {
     /// What these have used.
-    pub(crate) fn of(pids: &[u32]) -> Result<Self> {
+    pub(crate) fn sample(pids: &[u32]) -> Result<Self> {
         let mut usage = Self { cpu: Duration::ZERO, sleeps: BTreeMap::new() };
         for pid in pids {
             // Exact, unlike the ticks of /proc/PID/stat.
@@ -37,29 +37,29 @@ impl Usage {
 
     /// How often they have gone to sleep since.
     pub(crate) fn sleeps_since(&self, before: &Self) -> u64 {
-        let then = |thread| before.sleeps.get(thread).copied().unwrap_or(0);
-        self.sleeps.iter().map(|(thread, count)| count.saturating_sub(then(thread))).sum()
+        let previous = |thread| before.sleeps.get(thread).copied().unwrap_or(0);
+        self.sleeps.iter().map(|(thread, count)| count.saturating_sub(previous(thread))).sum()
     }
 }
 
 /// The processor time that the whole machine has used, to a hundredth of a second: user, nice, system, interrupts and
 /// what a hypervisor took (proc_stat(5)).
-pub(crate) fn of_machine() -> Result<Duration> {
-    const USED: [usize; 6] = [0, 1, 2, 5, 6, 7];
+pub(crate) fn host_cpu_time() -> Result<Duration> {
+    const BUSY_COLUMNS: [usize; 6] = [0, 1, 2, 5, 6, 7];
     let stat = fs::read_to_string("/proc/stat").context("cannot read /proc/stat")?;
     let line = stat.lines().find_map(|line| line.strip_prefix("cpu ")).context("/proc/stat has no sum")?;
     let columns: Vec<u64> = line.split_whitespace().filter_map(|ticks| ticks.parse().ok()).collect();
-    let ticks = USED.iter().filter_map(|column| columns.get(*column)).sum::<u64>();
+    let ticks = BUSY_COLUMNS.iter().filter_map(|column| columns.get(*column)).sum::<u64>();
     Ok(Duration::from_millis(ticks * 10))
 }
 
 /// Memory in MB (10^6 bytes), shared pages divided among those who share them.
-pub(crate) fn proportional(pid: u32) -> Result<f64> {
-    rollup(pid, "Pss:")
+pub(crate) fn pss_megabytes(pid: u32) -> Result<f64> {
+    smaps_rollup(pid, "Pss:")
 }
 
 /// One line of /proc/PID/smaps_rollup, in MB.
-pub(crate) fn rollup(pid: u32, line: &str) -> Result<f64> {
+pub(crate) fn smaps_rollup(pid: u32, line: &str) -> Result<f64> {
     let path = format!("/proc/{pid}/smaps_rollup");
     let text = fs::read_to_string(&path).with_context(|| format!("cannot read {path}"))?;
     let kib = text.lines().find_map(|l| l.strip_prefix(line)).and_then(|rest| rest.split_whitespace().next());

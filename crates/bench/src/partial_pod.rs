@@ -9,7 +9,7 @@ use serde::Deserialize;
 
 /// A pod, as far as it is read.
 #[derive(Clone, Debug, Deserialize)]
-pub(crate) struct Seen {
+pub(crate) struct PartialPod {
     pub(crate) metadata: Meta,
     #[serde(default)]
     pub(crate) spec: Spec,
@@ -70,7 +70,7 @@ struct ContainerStatus {
 impl Status {
     /// Whether the pod is Ready.
     pub(crate) fn is_ready(&self) -> bool {
-        self.conditions.iter().any(|held| held.kind == "Ready" && held.status == "True")
+        self.conditions.iter().any(|condition| condition.kind == "Ready" && condition.status == "True")
     }
 
     /// Whether a container of it was started again.
@@ -79,7 +79,7 @@ impl Status {
     }
 }
 
-impl Seen {
+impl PartialPod {
     /// Whether it runs. A fake node's pods are Ready then, too.
     pub(crate) fn is_running(&self) -> bool {
         self.status.phase.as_deref() == Some("Running")
@@ -90,8 +90,8 @@ impl Seen {
 pub(crate) async fn watch_pods(
     client: &Client,
     query: &str,
-) -> Result<BoxStream<'static, Result<WatchEvent<Seen>>>> {
+) -> Result<BoxStream<'static, Result<WatchEvent<PartialPod>>>> {
     let request = http::Request::get(format!("/api/v1/pods?watch=true&{query}")).body(Vec::new())?;
-    let events = client.request_events::<Seen>(request).await?;
+    let events = client.request_events::<PartialPod>(request).await?;
     Ok(events.boxed().err_into().boxed())
 }

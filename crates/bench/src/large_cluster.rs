@@ -11,68 +11,70 @@ use kube::Client;
 use kube::client::Body;
 use serde_json::{Value, json};
 
-use crate::ask::ask;
-use crate::daemon::{Daemon, Place};
+use crate::daemon::{BenchPaths, Daemon};
 use crate::fake_nodes::FakeNodes;
 use crate::report::{Goal, Report, Unit};
-use crate::usage::{Usage, proportional};
-use crate::{SETTLE, api};
+use crate::request::send_request;
+use crate::usage::{Usage, pss_megabytes};
+use crate::{SETTLE_DELAY, api};
 
 /// How many nodes the pods are on.
 const NODES: usize = 10;
 /// Pods in the first namespace, which is listed by itself.
-const FEW: usize = 1_000;
+const SMALL_LIST_PODS: usize = 1_000;
 /// Pods in both.
-const ALL: usize = 10_000;
+const TOTAL_PODS: usize = 10_000;
 /// Pods that are made at the same time.
-const MAKERS: usize = 16;
+const CREATE_CONCURRENCY: usize = 16;
 /// How often each list is asked for.
 const LISTS: usize = 40;
 /// Who watches, each over a connection of its own.
 const WATCHERS: usize = 1_000;
 /// Connections that are opened at the same time.
-const OPENERS: usize = 50;
+const CONNECT_CONCURRENCY: usize = 50;
 /// Changes that all watchers hear of.
 const CHANGES: usize = 500;
 /// Changes under way at once.
-const CHANGERS: usize = 4;
+const PATCH_CONCURRENCY: usize = 4;
 
 /// Makes the pods, each bound to a node that answers at once, and looks at them; then the watchers.
-pub(crate) async fn measure(place: &Place, report: &mut Report) -> Result<()> {
-    let mut daemon = Daemon::prepare(place, "crowd")?;
+pub(crate) async fn measure(paths: &BenchPaths, report: &mut Report) -> Result<()> {
+    let mut daemon = Daemon::prepare(paths, "crowd")?;
     daemon.start_with(&["--no-node"], &[]).await?;
     let nodes = FakeNodes::register(&daemon, NODES).await?;
     let client = daemon.client().await?;
     // Time is what is measured here, and there is no event to wait for: what was begun ends.
-    tokio::time::sleep(SETTLE).await;
-    let before = proportional(daemon.pid()?)?;
-    eprintln!("{ALL} pods");
-    make_pods(&client).await?;
-    tokio::time::sleep(SETTLE).await;
+    tokio::time::sleep(SETTLE_DELAY).await;
+    let before = pss_megabytes(daemon.pid()?)?;
+    eprintln!("{TOTAL_PODS} pods");
+    create_pods(&client).await?;
+    tokio::time::sleep(SETTLE_DELAY).await;
     let row = report.row("memory (PSS) of stead alone, no pods", Unit::Megabytes, Goal::NONE);
     report.add(row, before);
     let row = report.row("  10,000 running pods more", Unit::Megabytes, Goal::NONE);
-    report.add(row, proportional(daemon.pid()?)? - before);
-    lists(&client, report).await?;
+    report.add(row, pss_megabytes(daemon.pid()?)? - before);
+    measure_lists(&client, report).await?;
     drop(nodes);
     eprintln!("{WATCHERS} watchers");
-    watchers(&daemon, report).await?;
-    daemon.end()
+    measure_watchers(&daemon, report).await?;
+    daemon.shut_down()
 }
 
-async fn make_pods(client: &Client) -> Result<()> {
+async fn create_pods(client: &Client) -> Result<()> {
     for namespace in ["few", "many"] {
         let object = json!({"metadata": {"name": namespace}});
-        ask(client, "POST", "/api/v1/namespaces", &object).await?;
+        send_request(client, "POST", "/api/v1/namespaces", &object).await?;
     }
-    let making = (0..ALL).map(|i| async move {
-        let namespace = if i < FEW { "few" } else { "many" };
-        anyhow::Ok(ask(client, "POST", &format!("/api/v1/namespaces/{namespace}/pods"), &pod(i)).await?)
+    let creates = (0..TOTAL_PODS).map(|i| async move {
+        let namespace = if i < SMALL_LIST_PODS { "few" } else { "many" };
+        anyhow::Ok(
+            send_request(client, "POST", &format!("/api/v1/namespaces/{namespace}/pods"), &pod(i)).await?,
+        )
     });
-    futures::stream::iter(making).buffer_unordered(MAKERS).try_collect::<Vec<()>>().await?;
+    futures::stream::iter(creates).buffer_unordered(CREATE_CONCURRENCY).try_collect::<Vec<()>>().await?;
     // The last answer of a node: every pod runs.
     let running = "/api/v1/pods?fieldSelector=status.phase%3DRunning&watch=true";
-    heard(&mut open(client, running).await?, ALL).await
+    read_events(&mut get_streaming(client, running).await?, TOTAL_PODS).await
 }
 
 /// A pod of a usual size.
@@ -97,83 +99,84 @@ fn pod(i: usize) -> Value {
 }
 
 /// Lists, to the last byte: what a client then makes of them is its own affair.
-async fn lists(client: &Client, report: &mut Report) -> Result<()> {
-    for (what, path) in [("1,000", "/api/v1/namespaces/few/pods"), ("10,000", "/api/v1/pods")] {
+async fn measure_lists(client: &Client, report: &mut Report) -> Result<()> {
+    for (label, path) in [("1,000", "/api/v1/namespaces/few/pods"), ("10,000", "/api/v1/pods")] {
         let mut times = Vec::with_capacity(LISTS);
         let mut bytes = 0;
         for _ in 0..LISTS {
             let start = Instant::now();
-            let mut body = open(client, path).await?;
+            let mut body = get_streaming(client, path).await?;
             bytes = 0;
             while let Some(frame) = body.frame().await {
                 bytes += frame?.data_ref().map_or(0, |data| data.len());
             }
             times.push(start.elapsed().as_secs_f64());
         }
-        let name = format!("API list of {what} pods ({:.1} MB) to the last byte", bytes as f64 / 1e6);
-        api::note(report, &name, None, &mut times);
+        let name = format!("API list of {label} pods ({:.1} MB) to the last byte", bytes as f64 / 1e6);
+        api::record_percentiles(report, &name, None, &mut times);
     }
     Ok(())
 }
 
 /// Many hear of every change.
-async fn watchers(daemon: &Daemon, report: &mut Report) -> Result<()> {
+async fn measure_watchers(daemon: &Daemon, report: &mut Report) -> Result<()> {
     let client = daemon.client().await?;
     let maps = "/api/v1/namespaces/default/configmaps";
     let object = json!({"metadata": {"name": "news"}, "data": {"k": "v".repeat(200)}});
-    ask(&client, "POST", maps, &object).await?;
-    let before = proportional(daemon.pid()?)?;
+    send_request(&client, "POST", maps, &object).await?;
+    let before = pss_megabytes(daemon.pid()?)?;
     let watch = format!("{maps}?watch=true&fieldSelector=metadata.name%3Dnews");
     let opening = (0..WATCHERS).map(|_| async {
-        let mut body = open(&client, &watch).await?;
+        let mut body = get_streaming(&client, &watch).await?;
         // The object as it is comes first: from then on nothing is missed.
-        heard(&mut body, 1).await?;
+        read_events(&mut body, 1).await?;
         anyhow::Ok(body)
     });
-    let open: Vec<Body> = futures::stream::iter(opening).buffer_unordered(OPENERS).try_collect().await?;
-    let memory = proportional(daemon.pid()?)? - before;
-    let used = Usage::of(&[daemon.pid()?])?.cpu;
+    let watches: Vec<Body> =
+        futures::stream::iter(opening).buffer_unordered(CONNECT_CONCURRENCY).try_collect().await?;
+    let memory = pss_megabytes(daemon.pid()?)? - before;
+    let cpu_before = Usage::sample(&[daemon.pid()?])?.cpu;
     let start = Instant::now();
-    let hearing: FuturesUnordered<_> =
-        open.into_iter().map(|mut body| async move { heard(&mut body, CHANGES).await }).collect();
-    let telling = (0..CHANGES).map(|i| {
+    let readers: FuturesUnordered<_> =
+        watches.into_iter().map(|mut body| async move { read_events(&mut body, CHANGES).await }).collect();
+    let patches = (0..CHANGES).map(|i| {
         let (client, patch) = (&client, json!({"data": {"i": i.to_string()}}));
-        async move { anyhow::Ok(ask(client, "PATCH", &format!("{maps}/news"), &patch).await?) }
+        async move { anyhow::Ok(send_request(client, "PATCH", &format!("{maps}/news"), &patch).await?) }
     });
-    let telling = futures::stream::iter(telling).buffer_unordered(CHANGERS).try_collect::<Vec<()>>();
-    futures::try_join!(telling, hearing.try_collect::<Vec<()>>())?;
+    let patches = futures::stream::iter(patches).buffer_unordered(PATCH_CONCURRENCY).try_collect::<Vec<()>>();
+    futures::try_join!(patches, readers.try_collect::<Vec<()>>())?;
     let seconds = start.elapsed().as_secs_f64();
     let events = (WATCHERS * CHANGES) as f64;
-    let cpu = (Usage::of(&[daemon.pid()?])?.cpu - used).as_secs_f64();
-    for (what, unit, value) in [
+    let cpu = (Usage::sample(&[daemon.pid()?])?.cpu - cpu_before).as_secs_f64();
+    for (label, unit, value) in [
         ("events delivered to 1,000 watchers of one kind", Unit::PerSecond, events / seconds),
         ("  CPU of stead, a thousand events", Unit::Milliseconds, cpu * 1e6 / events),
         ("  memory (PSS) of stead for 1,000 watchers", Unit::Megabytes, memory),
     ] {
-        let row = report.row(what, unit, Goal::NONE);
+        let row = report.row(label, unit, Goal::NONE);
         report.add(row, value);
     }
     Ok(())
 }
 
 /// Reads until so many lines have come.
-async fn heard(body: &mut Body, count: usize) -> Result<()> {
-    let mut left = count;
-    while left > 0 {
+async fn read_events(body: &mut Body, count: usize) -> Result<()> {
+    let mut remaining = count;
+    while remaining > 0 {
         let frame = body.frame().await.context("a watch ended")??;
-        left = left.saturating_sub(lines(frame.data_ref().map_or(&[][..], |data| data)));
+        remaining = remaining.saturating_sub(count_lines(frame.data_ref().map_or(&[][..], |data| data)));
     }
     Ok(())
 }
 
 /// Events are lines.
-fn lines(bytes: &[u8]) -> usize {
+fn count_lines(bytes: &[u8]) -> usize {
     bytes.iter().filter(|byte| **byte == b'\n').count()
 }
 
 /// A body that has begun to come.
-async fn open(client: &Client, path: &str) -> Result<Body> {
-    let answer = client.send(http::Request::get(path).body(Body::empty())?).await?;
-    anyhow::ensure!(answer.status().is_success(), "GET {path}: {}", answer.status());
-    Ok(answer.into_body())
+async fn get_streaming(client: &Client, path: &str) -> Result<Body> {
+    let response = client.send(http::Request::get(path).body(Body::empty())?).await?;
+    anyhow::ensure!(response.status().is_success(), "GET {path}: {}", response.status());
+    Ok(response.into_body())
 }

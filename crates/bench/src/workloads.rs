@@ -10,17 +10,17 @@ use serde_json::{Value, json};
 const WEB: &str = include_str!("../../../examples/web/web.yaml");
 
 /// A set, with the service it needs.
-pub(crate) struct Shape {
+pub(crate) struct Workload {
     /// Its governing service, if it comes with one.
     pub(crate) service: Option<Service>,
     /// The set.
     pub(crate) set: StatefulSet,
 }
 
-impl Shape {
+impl Workload {
     /// The minimal shape: one container that serves HTTP, no probes, no volumes,
     /// and no grace (a server that is process 1 ignores SIGTERM, and would let all of it pass).
-    pub(crate) fn bare(replicas: i32, parallel: bool) -> Self {
+    pub(crate) fn minimal(replicas: i32, parallel: bool) -> Self {
         let set = json!({
             "metadata": {"name": "b"},
             "spec": {
@@ -50,7 +50,7 @@ impl Shape {
     }
 
     /// The same with a shell script in the place of the server.
-    pub(crate) fn running(self, script: &str) -> Self {
+    pub(crate) fn with_script(self, script: &str) -> Self {
         let mut set = serde_json::to_value(self.set).unwrap_or_default();
         set["spec"]["template"]["spec"]["containers"][0]["command"] = json!(["sh", "-c", script]);
         Self { set: typed(set), ..self }

@@ -11,17 +11,17 @@ use kube::{Api, Client, ResourceExt};
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
-use crate::shapes::Shape;
+use crate::workloads::Workload;
 
 /// How long anything here may take.
-const PATIENCE: Duration = Duration::from_secs(120);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// How long the kernel is left to take namespaces and cgroups of ended pods apart: that is no part of what is
 /// measured next, and no event tells its end.
-const BREATHER: Duration = Duration::from_millis(500);
+const CLEANUP_DELAY: Duration = Duration::from_millis(500);
 
 /// A set that came up.
-pub(crate) struct SetRun {
+pub(crate) struct StatefulSetRun {
     namespace: String,
     namespaces: Api<Namespace>,
     sets: Api<StatefulSet>,
@@ -33,15 +33,15 @@ pub(crate) struct SetRun {
     pub(crate) ready_after: Duration,
 }
 
-impl SetRun {
+impl StatefulSetRun {
     /// Creates the set (in a new namespace, unless it is `default`) and waits until all of it is Ready.
-    pub(crate) async fn create(client: &Client, namespace: &str, shape: &Shape) -> Result<Self> {
+    pub(crate) async fn create(client: &Client, namespace: &str, workload: &Workload) -> Result<Self> {
         let namespaces: Api<Namespace> = Api::all(client.clone());
         if namespace != "default" {
             let object = serde_json::from_value(json!({"metadata": {"name": namespace}}))?;
             namespaces.create(&PostParams::default(), &object).await?;
         }
-        if let Some(service) = &shape.service {
+        if let Some(service) = &workload.service {
             let services: Api<Service> = Api::namespaced(client.clone(), namespace);
             services.create(&PostParams::default(), service).await?;
         }
@@ -50,13 +50,13 @@ impl SetRun {
             namespaces,
             sets: Api::namespaced(client.clone(), namespace),
             pods: Api::namespaced(client.clone(), namespace),
-            name: shape.set.name_any(),
-            replicas: shape.replicas(),
-            grace: shape.grace(),
+            name: workload.set.name_any(),
+            replicas: workload.replicas(),
+            grace: workload.grace(),
             ready_after: Duration::ZERO,
         };
         let start = Instant::now();
-        run.sets.create(&PostParams::default(), &shape.set).await?;
+        run.sets.create(&PostParams::default(), &workload.set).await?;
         run.wait("all Ready", |set| {
             set.status.as_ref().is_some_and(|status| status.ready_replicas == Some(run.replicas))
         })
@@ -66,7 +66,7 @@ impl SetRun {
     }
 
     /// From the change of the template to the status that counts all replicas new and ready.
-    pub(crate) async fn roll(&self) -> Result<Duration> {
+    pub(crate) async fn rolling_update(&self) -> Result<Duration> {
         let start = Instant::now();
         self.patch(&json!({"spec": {"template": {"metadata": {"annotations": {"roll": "1"}}}}})).await?;
         self.wait("rolled", |set| {
@@ -82,25 +82,25 @@ impl SetRun {
     }
 
     /// From the deletion of the second pod to a Ready pod of the same name and another uid.
-    pub(crate) async fn replace(&self) -> Result<Duration> {
+    pub(crate) async fn replace_pod(&self) -> Result<Duration> {
         let victim = format!("{}-1", self.name);
         let uid = self.pods.get(&victim).await?.uid();
         let list = self.pods.list(&ListParams::default()).await?;
-        let from = list.metadata.resource_version.unwrap_or_default();
+        let resource_version = list.metadata.resource_version.unwrap_or_default();
         let start = Instant::now();
         self.pods.delete(&victim, &DeleteParams::default()).await?;
-        let succeeded = |pod: &Pod| pod.name_any() == victim && pod.uid() != uid && is_ready(pod);
-        watch_until(&self.pods, from, "a successor", |event| match event {
-            WatchEvent::Added(pod) | WatchEvent::Modified(pod) => succeeded(pod),
+        let is_replacement = |pod: &Pod| pod.name_any() == victim && pod.uid() != uid && is_ready(pod);
+        watch_until(&self.pods, resource_version, "a successor", |event| match event {
+            WatchEvent::Added(pod) | WatchEvent::Modified(pod) => is_replacement(pod),
             _ => false,
         })
         .await?;
-        let took = start.elapsed();
+        let elapsed = start.elapsed();
         self.wait("all Ready again", |set| {
             set.status.as_ref().is_some_and(|status| status.ready_replicas == Some(self.replicas))
         })
         .await?;
-        Ok(took)
+        Ok(elapsed)
     }
 
     /// Deletes the set and its pods without grace, and its namespace; waits until no pod is left, so that what
@@ -108,30 +108,30 @@ impl SetRun {
     pub(crate) async fn remove(self) -> Result<()> {
         self.sets.delete(&self.name, &DeleteParams::default()).await?;
         // Never 0 where the pods have some grace: that would only take them off the API.
-        let at_once =
+        let delete_params =
             DeleteParams { grace_period_seconds: Some(self.grace.min(1)), ..DeleteParams::default() };
         let list = self.pods.list(&ListParams::default()).await?;
         for pod in &list.items {
-            match self.pods.delete(&pod.name_any(), &at_once).await {
+            match self.pods.delete(&pod.name_any(), &delete_params).await {
                 Err(kube::Error::Api(status)) if status.code == 404 => {}
                 other => drop(other?),
             }
         }
-        let mut left: Vec<String> = list.items.iter().map(ResourceExt::name_any).collect();
-        if !left.is_empty() {
-            let from = list.metadata.resource_version.unwrap_or_default();
-            watch_until(&self.pods, from, "no pods", |event| {
+        let mut remaining: Vec<String> = list.items.iter().map(ResourceExt::name_any).collect();
+        if !remaining.is_empty() {
+            let resource_version = list.metadata.resource_version.unwrap_or_default();
+            watch_until(&self.pods, resource_version, "no pods", |event| {
                 if let WatchEvent::Deleted(pod) = event {
-                    left.retain(|name| *name != pod.name_any());
+                    remaining.retain(|name| *name != pod.name_any());
                 }
-                left.is_empty()
+                remaining.is_empty()
             })
             .await?;
         }
         if self.namespace != "default" {
             self.namespaces.delete(&self.namespace, &DeleteParams::default()).await?;
         }
-        tokio::time::sleep(BREATHER).await;
+        tokio::time::sleep(CLEANUP_DELAY).await;
         Ok(())
     }
 
@@ -140,13 +140,13 @@ impl SetRun {
         Ok(())
     }
 
-    async fn wait(&self, what: &str, done: impl Fn(&StatefulSet) -> bool) -> Result<()> {
+    async fn wait(&self, description: &str, done: impl Fn(&StatefulSet) -> bool) -> Result<()> {
         let list = self.sets.list(&ListParams::default()).await?;
         if list.items.iter().any(&done) {
             return Ok(());
         }
-        let from = list.metadata.resource_version.unwrap_or_default();
-        watch_until(&self.sets, from, what, |event| match event {
+        let resource_version = list.metadata.resource_version.unwrap_or_default();
+        watch_until(&self.sets, resource_version, description, |event| match event {
             WatchEvent::Added(set) | WatchEvent::Modified(set) => done(set),
             _ => false,
         })
@@ -163,15 +163,15 @@ pub(crate) fn is_ready(pod: &Pod) -> bool {
 
 async fn watch_until<K>(
     api: &Api<K>,
-    from: String,
-    what: &str,
+    resource_version: String,
+    description: &str,
     mut done: impl FnMut(&WatchEvent<K>) -> bool,
 ) -> Result<()>
 where
     K: Clone + std::fmt::Debug + DeserializeOwned,
 {
     let watching = async {
-        let mut events = api.watch(&WatchParams::default().timeout(290), &from).await?.boxed();
+        let mut events = api.watch(&WatchParams::default().timeout(290), &resource_version).await?.boxed();
         while let Some(event) = events.try_next().await? {
             if let WatchEvent::Error(error) = &event {
                 bail!("the watch ended: {error:?}");
@@ -182,8 +182,8 @@ where
         }
         bail!("the watch ended")
     };
-    tokio::time::timeout(PATIENCE, watching)
+    tokio::time::timeout(WAIT_TIMEOUT, watching)
         .await
-        .with_context(|| format!("waited {} s for {what}", PATIENCE.as_secs()))?
-        .with_context(|| format!("waiting for {what}"))
+        .with_context(|| format!("waited {} s for {description}", WAIT_TIMEOUT.as_secs()))?
+        .with_context(|| format!("waiting for {description}"))
 }

@@ -8,82 +8,87 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
-use crate::daemon::{Daemon, Place};
+use crate::daemon::{BenchPaths, Daemon};
 use crate::fake_nodes::{self, FakeNodes};
 use crate::report::{Goal, Report, Unit};
-use crate::sets::SetRun;
-use crate::shapes::Shape;
+use crate::stateful_sets::StatefulSetRun;
+use crate::workloads::Workload;
 use crate::{api, idle, network};
 
 /// The goals with the state in etcd.
-const ON_ETCD: api::Goals = [1.35, 0.64, 1.44];
+const ETCD_GOALS: api::Goals = [1.35, 0.64, 1.44];
 /// Nodes that answer at once.
 const NODES: usize = 100;
 /// Their pods.
 const PODS: i32 = 5000;
 /// The ways between two hosts that every kernel here has.
-const LINKS: [&str; 2] = ["routes", "vxlan"];
+const OVERLAY_MODES: [&str; 2] = ["routes", "vxlan"];
 /// The encrypted one, and the module that it needs.
 const WIREGUARD: (&str, &str) = ("wireguard", "/sys/module/wireguard");
 
 /// How long three servers may take until each has a vote, and the others until one of them leads.
-const PATIENCE: Duration = Duration::from_secs(60);
+const CLUSTER_TIMEOUT: Duration = Duration::from_secs(60);
 /// A run takes long, as three servers have to come together.
-const LOSSES: u32 = 3;
+const MAX_FAILOVER_RUNS: u32 = 3;
 
-pub(crate) async fn measure(place: &Place, runs: u32, report: &mut Report) -> Result<()> {
-    state_in_etcd(place, runs, report).await?;
-    links(place, report).await?;
-    for run in 1..=runs.min(LOSSES) {
-        eprintln!("a server is lost, {run} of {}", runs.min(LOSSES));
-        lost_leader(place, report).await?;
+pub(crate) async fn measure(paths: &BenchPaths, runs: u32, report: &mut Report) -> Result<()> {
+    measure_etcd(paths, runs, report).await?;
+    measure_overlays(paths, report).await?;
+    for run in 1..=runs.min(MAX_FAILOVER_RUNS) {
+        eprintln!("a server is lost, {run} of {}", runs.min(MAX_FAILOVER_RUNS));
+        measure_failover(paths, report).await?;
     }
     Ok(())
 }
 
 /// One client's requests, and pods on many nodes, while etcd has the state.
-async fn state_in_etcd(place: &Place, runs: u32, report: &mut Report) -> Result<()> {
-    let mut daemon = Daemon::prepare(place, "etcd")?;
+async fn measure_etcd(paths: &BenchPaths, runs: u32, report: &mut Report) -> Result<()> {
+    let mut daemon = Daemon::prepare(paths, "etcd")?;
     daemon.start_with(&["--no-node", "--store", "etcd"], &[]).await?;
     let client = daemon.client().await?;
-    api::measure(&client, runs, ("API, state in etcd:", ON_ETCD), report).await?;
+    api::measure(&client, runs, ("API, state in etcd:", ETCD_GOALS), report).await?;
     eprintln!("{PODS} pods on {NODES} nodes");
     let nodes = FakeNodes::register(&daemon, NODES).await?;
-    let shape = Shape::bare(PODS, true).on_nodes(fake_nodes::LABEL);
-    let set = SetRun::create(&client, "machines", &shape).await?;
-    let what = format!("{PODS} replicas, Parallel, {NODES} nodes that answer at once, state in etcd");
-    let row = report.row(format!("{what}: created → all Ready"), Unit::Seconds, Goal::NONE);
+    let shape = Workload::minimal(PODS, true).on_nodes(fake_nodes::LABEL);
+    let set = StatefulSetRun::create(&client, "machines", &shape).await?;
+    let label = format!("{PODS} replicas, Parallel, {NODES} nodes that answer at once, state in etcd");
+    let row = report.row(format!("{label}: created → all Ready"), Unit::Seconds, Goal::NONE);
     report.add(row, set.ready_after.as_secs_f64());
     // The pods go with their stead.
     drop(nodes);
-    daemon.end()
+    daemon.shut_down()
 }
 
 /// Between two hosts, and between pods of theirs over each kind of link.
-async fn links(place: &Place, report: &mut Report) -> Result<()> {
-    let hosts = hosts::Hosts::new(2, place.work())?;
-    network::tell("two hosts", network::home(hosts[0].process()), network::home(hosts[1].process()), report)?;
+async fn measure_overlays(paths: &BenchPaths, report: &mut Report) -> Result<()> {
+    let hosts = hosts::Hosts::new(2, paths.work())?;
+    network::measure_pair(
+        "two hosts",
+        network::net_namespace(hosts[0].process()),
+        network::net_namespace(hosts[1].process()),
+        report,
+    )?;
     let has_wireguard = Path::new(WIREGUARD.1).exists();
-    let kinds = LINKS.into_iter().chain(has_wireguard.then_some(WIREGUARD.0));
+    let kinds = OVERLAY_MODES.into_iter().chain(has_wireguard.then_some(WIREGUARD.0));
     for kind in kinds {
         let mut servers = [0, 1].map(|number| {
             let host = hosts.share(number);
             let name = format!("{kind}-{}", host.name());
-            Daemon::prepare_on(place, &name, Some(host))
+            Daemon::prepare_on(paths, &name, Some(host))
         });
-        let [Ok(one), Ok(other)] = &mut servers else {
+        let [Ok(server), Ok(agent)] = &mut servers else {
             let failed = servers.into_iter().find_map(Result::err);
             return Err(failed.context("a host failed")?);
         };
         let listen = format!("{}:6443", hosts[0].address());
-        one.launch(&["up", "--listen", &listen, "--links", kind], &[]).await?;
-        let line = one.ask(&["node", "token"])?;
-        let words: Vec<&str> = line.split_whitespace().skip(1).collect();
-        other.launch(&words, &[]).await?;
+        server.launch(&["up", "--listen", &listen, "--links", kind], &[]).await?;
+        let line = server.run_cli(&["node", "token"])?;
+        let join_args: Vec<&str> = line.split_whitespace().skip(1).collect();
+        agent.launch(&join_args, &[]).await?;
         for name in [hosts[0].name(), hosts[1].name()] {
             let pod = format!("{{\"spec\": {{\"nodeName\": \"{name}\"}}}}");
             let image = "--image=docker.io/library/busybox:latest";
-            one.ask(&[
+            server.run_cli(&[
                 "run",
                 name,
                 image,
@@ -94,47 +99,47 @@ async fn links(place: &Place, report: &mut Report) -> Result<()> {
                 "sleep",
                 "1d",
             ])?;
-            one.ask(&["wait", "--for=condition=Ready", &format!("pod/{name}")])?;
+            server.run_cli(&["wait", "--for=condition=Ready", &format!("pod/{name}")])?;
         }
-        let pod = |daemon: &Daemon| -> Result<network::Home> {
-            Ok(network::home(*idle::shims(daemon.dir())?.first().context("no pod runs there")?))
+        let pod = |daemon: &Daemon| -> Result<network::NetNamespace> {
+            Ok(network::net_namespace(*idle::shims(daemon.dir())?.first().context("no pod runs there")?))
         };
-        network::tell(&format!("pods of two hosts, {kind}"), pod(one)?, pod(other)?, report)?;
+        network::measure_pair(&format!("pods of two hosts, {kind}"), pod(server)?, pod(agent)?, report)?;
         // The one that has joined goes first: it tells the other.
-        let [one, other] = servers;
-        other?.end()?;
-        one?.end()?;
+        let [server, agent] = servers;
+        agent?.shut_down()?;
+        server?.shut_down()?;
     }
     Ok(())
 }
 
 /// Three servers, of which the one that leads is killed with its etcd: until a write through another one succeeds.
-async fn lost_leader(place: &Place, report: &mut Report) -> Result<()> {
-    let hosts = hosts::Hosts::new(3, place.work())?;
+async fn measure_failover(paths: &BenchPaths, report: &mut Report) -> Result<()> {
+    let hosts = hosts::Hosts::new(3, paths.work())?;
     let prepare = |number| {
         let host = hosts.share(number);
-        Daemon::prepare_on(place, &format!("server-{}", host.name()), Some(host))
+        Daemon::prepare_on(paths, &format!("server-{}", host.name()), Some(host))
     };
     let (mut leader, mut second, mut third) = (prepare(0)?, prepare(1)?, prepare(2)?);
     let listen = format!("{}:6443", hosts[0].address());
     leader.launch(&["up", "--listen", &listen, "--links", "vxlan"], &[]).await?;
-    leader.ask(&["store", "move", "etcd"])?;
-    let line = leader.ask(&["node", "token"])?;
-    let words: Vec<&str> = line.split_whitespace().skip(1).chain(["--control-plane"]).collect();
-    second.launch(&words, &[]).await?;
-    third.launch(&words, &[]).await?;
+    leader.run_cli(&["store", "move", "etcd"])?;
+    let line = leader.run_cli(&["node", "token"])?;
+    let join_args: Vec<&str> = line.split_whitespace().skip(1).chain(["--control-plane"]).collect();
+    second.launch(&join_args, &[]).await?;
+    third.launch(&join_args, &[]).await?;
     let start = Instant::now();
     let node = format!("node/{}", hosts[1].name());
-    while !leader.ask(&["why", &node])?.contains("and one can be lost") {
-        ensure!(start.elapsed() < PATIENCE, "three servers have not got three votes");
+    while !leader.run_cli(&["why", &node])?.contains("and one can be lost") {
+        ensure!(start.elapsed() < CLUSTER_TIMEOUT, "three servers have not got three votes");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     let start = Instant::now();
     leader.kill().await?;
-    while second.ask(&["create", "configmap", "written"]).is_err() {
-        ensure!(start.elapsed() < PATIENCE, "no other server leads");
+    while second.run_cli(&["create", "configmap", "written"]).is_err() {
+        ensure!(start.elapsed() < CLUSTER_TIMEOUT, "no other server leads");
     }
-    let goal = Goal::own(3.0);
+    let goal = Goal::target(3.0);
     let row =
         report.row("three servers, the leader is killed → a write through another one", Unit::Seconds, goal);
     report.add(row, start.elapsed().as_secs_f64());
@@ -144,7 +149,7 @@ async fn lost_leader(place: &Place, report: &mut Report) -> Result<()> {
         if number > 0 {
             server.kill().await?;
         }
-        server.end()?;
+        server.shut_down()?;
     }
     Ok(())
 }
