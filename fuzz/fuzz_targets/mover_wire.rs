@@ -12,7 +12,7 @@ mod wire;
 
 use std::io;
 
-use blocks::pack::{pack, unpack};
+use blocks::lz4::{pack, unpack};
 use entry::{Entry, Meta, What};
 
 fuzz::target!();

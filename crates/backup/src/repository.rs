@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use blocks::cut::Cutter;
+use blocks::chunker::Chunker;
 use jiff::{SignedDuration, Timestamp};
 
 use crate::error::Error;
@@ -51,7 +51,7 @@ pub struct Backup {
 /// A repository that is open.
 pub struct Repository {
     files: EncryptedFiles,
-    chunker: Cutter,
+    chunker: Chunker,
     /// See [`Repository::own_only`].
     marker: Option<&'static str>,
 }

@@ -7,7 +7,7 @@ use std::io::Read;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
-use blocks::cut::{Cutter, LONGEST};
+use blocks::chunker::{Chunker, MAX_CHUNK_BYTES};
 
 use crate::attributes;
 use crate::error::Error;
@@ -49,7 +49,7 @@ pub(crate) struct Totals {
 /// Goes over all files, by name, and gives them away in pieces.
 pub(crate) struct Reader<'p> {
     blobs: &'p BlobQueue<'p>,
-    chunker: &'p Cutter,
+    chunker: &'p Chunker,
     /// Each is in the one before it.
     dirs: Vec<OpenDir>,
     totals: Totals,
@@ -77,7 +77,7 @@ impl OpenDir {
 }
 
 impl<'p> Reader<'p> {
-    pub(crate) fn new(blobs: &'p BlobQueue<'p>, chunker: &'p Cutter) -> Self {
+    pub(crate) fn new(blobs: &'p BlobQueue<'p>, chunker: &'p Chunker) -> Self {
         Self { blobs, chunker, dirs: vec![OpenDir::implicit(OsStr::new(""))], totals: Totals::default() }
     }
 
@@ -193,7 +193,7 @@ impl<'p> Reader<'p> {
         let (mut chunk_ids, mut buffer) = (Vec::new(), Vec::new());
         node.size = 0;
         loop {
-            let to_read = LONGEST - buffer.len();
+            let to_read = MAX_CHUNK_BYTES - buffer.len();
             // One byte more tells that it is the end.
             let expected = size.saturating_sub(node.size).saturating_add(1);
             buffer.reserve(usize::try_from(expected).unwrap_or(to_read).min(to_read));
@@ -202,7 +202,7 @@ impl<'p> Reader<'p> {
             node.size += read as u64;
             let is_eof = read < to_read;
             let mut offset = 0;
-            while let Some(length) = self.chunker.cut(&buffer[offset..], is_eof) {
+            while let Some(length) = self.chunker.next_chunk_len(&buffer[offset..], is_eof) {
                 chunk_ids
                     .push(self.blobs.submit(pack::Kind::Data, buffer[offset..offset + length].to_vec())?);
                 offset += length;

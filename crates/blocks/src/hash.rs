@@ -1,7 +1,7 @@
 //! BLAKE2b (RFC 7693), without a key: as strong as SHA-2, and quick where the processor has no instructions for that.
 
 #[cfg(target_arch = "x86_64")]
-use crate::lanes::hashes as at_once;
+use crate::blake2b_avx2::hashes as at_once;
 
 /// Nobody has written this for other processors.
 #[cfg(not(target_arch = "x86_64"))]
@@ -21,7 +21,7 @@ pub(crate) const IV: [u64; 8] = [
 ];
 
 /// The order in which each round takes the words of a block.
-pub(crate) const ORDER: [[usize; 16]; 12] = [
+pub(crate) const SIGMA: [[usize; 16]; 12] = [
     [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15],
     [14, 10, 4, 8, 9, 15, 13, 6, 1, 12, 0, 2, 11, 7, 5, 3],
     [11, 8, 12, 0, 5, 2, 15, 13, 10, 14, 3, 6, 7, 1, 9, 4],
@@ -52,12 +52,12 @@ pub fn hash(data: &[u8]) -> Hash {
     while rest.len() > BLOCK {
         let (block, next) = rest.split_at(BLOCK);
         count += BLOCK as u128;
-        mix(&mut state, block, count, false);
+        compress(&mut state, block, count, false);
         rest = next;
     }
     let mut last = [0; BLOCK];
     last[..rest.len()].copy_from_slice(rest);
-    mix(&mut state, &last, count + rest.len() as u128, true);
+    compress(&mut state, &last, count + rest.len() as u128, true);
     let mut hash = Hash::default();
     for (to, word) in hash.chunks_exact_mut(8).zip(state) {
         to.copy_from_slice(&word.to_le_bytes());
@@ -76,7 +76,7 @@ pub fn block_hash(data: &[u8]) -> Hash {
 }
 
 #[inline(always)]
-fn stir(v: &mut [u64; 16], [a, b, c, d]: [usize; 4], x: u64, y: u64) {
+fn mix_words(v: &mut [u64; 16], [a, b, c, d]: [usize; 4], x: u64, y: u64) {
     v[a] = v[a].wrapping_add(v[b]).wrapping_add(x);
     v[d] = (v[d] ^ v[a]).rotate_right(32);
     v[c] = v[c].wrapping_add(v[d]);
@@ -87,7 +87,7 @@ fn stir(v: &mut [u64; 16], [a, b, c, d]: [usize; 4], x: u64, y: u64) {
     v[b] = (v[b] ^ v[c]).rotate_right(63);
 }
 
-fn mix(state: &mut [u64; 8], block: &[u8], count: u128, is_last: bool) {
+fn compress(state: &mut [u64; 8], block: &[u8], count: u128, is_last: bool) {
     let mut m = [0u64; 16];
     for (word, bytes) in m.iter_mut().zip(block.chunks_exact(8)) {
         *word = u64::from_le_bytes(bytes.try_into().unwrap_or_default());
@@ -100,15 +100,15 @@ fn mix(state: &mut [u64; 8], block: &[u8], count: u128, is_last: bool) {
     if is_last {
         v[14] = !v[14];
     }
-    for s in &ORDER {
-        stir(&mut v, [0, 4, 8, 12], m[s[0]], m[s[1]]);
-        stir(&mut v, [1, 5, 9, 13], m[s[2]], m[s[3]]);
-        stir(&mut v, [2, 6, 10, 14], m[s[4]], m[s[5]]);
-        stir(&mut v, [3, 7, 11, 15], m[s[6]], m[s[7]]);
-        stir(&mut v, [0, 5, 10, 15], m[s[8]], m[s[9]]);
-        stir(&mut v, [1, 6, 11, 12], m[s[10]], m[s[11]]);
-        stir(&mut v, [2, 7, 8, 13], m[s[12]], m[s[13]]);
-        stir(&mut v, [3, 4, 9, 14], m[s[14]], m[s[15]]);
+    for s in &SIGMA {
+        mix_words(&mut v, [0, 4, 8, 12], m[s[0]], m[s[1]]);
+        mix_words(&mut v, [1, 5, 9, 13], m[s[2]], m[s[3]]);
+        mix_words(&mut v, [2, 6, 10, 14], m[s[4]], m[s[5]]);
+        mix_words(&mut v, [3, 7, 11, 15], m[s[6]], m[s[7]]);
+        mix_words(&mut v, [0, 5, 10, 15], m[s[8]], m[s[9]]);
+        mix_words(&mut v, [1, 6, 11, 12], m[s[10]], m[s[11]]);
+        mix_words(&mut v, [2, 7, 8, 13], m[s[12]], m[s[13]]);
+        mix_words(&mut v, [3, 4, 9, 14], m[s[14]], m[s[15]]);
     }
     for (n, word) in state.iter_mut().enumerate() {
         *word ^= v[n] ^ v[n + 8];
@@ -121,22 +121,22 @@ mod tests {
 
     /// As `b2sum --length=128` says.
     #[test]
-    fn hashes_are_those_of_b2sum() {
-        let shown = |data: &[u8]| hash(data).iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-        assert_eq!(shown(b""), "cae66941d9efbd404e4d88758ea67670");
-        assert_eq!(shown(b"abc"), "cf4ab791c62b8d2b2109c90275287816");
-        assert_eq!(shown(&[b'x'; 128]), "874acca82a22239ec64a3e70c3ae494e");
-        assert_eq!(shown(&[b'x'; 1000]), "c9b2bd4ff487864c29fb41fab3e8187e");
+    fn hashes_match_b2sum() {
+        let hex = |data: &[u8]| hash(data).iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+        assert_eq!(hex(b""), "cae66941d9efbd404e4d88758ea67670");
+        assert_eq!(hex(b"abc"), "cf4ab791c62b8d2b2109c90275287816");
+        assert_eq!(hex(&[b'x'; 128]), "874acca82a22239ec64a3e70c3ae494e");
+        assert_eq!(hex(&[b'x'; 1000]), "c9b2bd4ff487864c29fb41fab3e8187e");
     }
 
     #[test]
-    fn four_hashes_at_once_are_those_of_one_after_the_other() {
+    fn simd_hashes_match_scalar_hashes() {
         let data: Vec<u8> = (0..65536u32).map(|n| (n.wrapping_mul(2_654_435_761) >> 24) as u8).collect();
         for length in [512, 4096, 65536] {
             let quarter = length / 4;
             let quarters = [0, 1, 2, 3].map(|number| &data[number * quarter..(number + 1) * quarter]);
-            if let Some(at_once) = at_once(quarters) {
-                assert_eq!(at_once, quarters.map(hash), "{length}");
+            if let Some(simd_hashes) = at_once(quarters) {
+                assert_eq!(simd_hashes, quarters.map(hash), "{length}");
             }
             assert_eq!(block_hash(&data[..length]), hash(quarters.map(hash).as_flattened()), "{length}");
         }

@@ -1,5 +1,5 @@
-//! Blocks of files: where to cut them ([`cut`]), what they are known by ([`hash`]), and how they get smaller
-//! ([`pack`]).
+//! Blocks of files: where to cut them ([`chunker`]), what they are known by ([`hash`]), and how they get smaller
+//! ([`lz4`]).
 //!
 //! **Its one rule: what works on each byte of somebody's data is here, and nothing else is.** This crate is optimised
 //! in debug builds, too, so that those who use it (`backup`, `mover`) need not be. `mover` compiles it into its copier
@@ -12,11 +12,11 @@
 //! assert_eq!(blocks::pack::unpack(&packed, block.len()), Ok(block));
 //! ```
 
-pub mod cut;
-pub mod hash;
 #[cfg(target_arch = "x86_64")]
-mod lanes;
-pub mod pack;
+mod blake2b_avx2;
+pub mod chunker;
+pub mod hash;
+pub mod lz4;
 
 /// Whether there is nothing but zeros.
 pub fn is_zero(bytes: &[u8]) -> bool {

@@ -1,6 +1,6 @@
 //! The file `config`: what all who write to a repository must agree on.
 
-use blocks::cut::{self, Cutter};
+use blocks::chunker::{self, Chunker};
 use serde::{Deserialize, Serialize};
 
 use super::FormatError;
@@ -17,13 +17,13 @@ pub(crate) struct Config {
 impl Config {
     pub(crate) fn new() -> Self {
         // Each repository has its own: whoever does not know it cannot tell from the lengths of pieces what was stored.
-        let polynomial = format!("{:x}", cut::polynomial(&mut rand::random));
+        let polynomial = format!("{:x}", chunker::polynomial(&mut rand::random));
         Self { version: 2, id: Id(rand::random()), chunker_polynomial: polynomial }
     }
 
     /// What cuts files so that pieces which are there already are found.
-    pub(crate) fn chunker(&self) -> Result<Cutter, FormatError> {
-        let polynomial = u64::from_str_radix(&self.chunker_polynomial, 16).ok().and_then(Cutter::new);
+    pub(crate) fn chunker(&self) -> Result<Chunker, FormatError> {
+        let polynomial = u64::from_str_radix(&self.chunker_polynomial, 16).ok().and_then(Chunker::new);
         polynomial.ok_or_else(|| FormatError("its config has no usable chunker_polynomial".to_owned()))
     }
 

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use blocks::hash::{Hash, block_hash};
 use blocks::is_zero;
-use blocks::pack::unpack;
+use blocks::lz4::unpack;
 
 use super::Outcome;
 use super::compare::mark;

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use blocks::hash::{Hash, block_hash};
 use blocks::is_zero;
-use blocks::pack::pack;
+use blocks::lz4::pack;
 
 use super::entry::{Entry, What, order, place};
 use super::scan::{BLOCK, Block, Blocks, at, measure, scan};

@@ -2,19 +2,19 @@
 //! (<https://github.com/lz4/lz4/blob/dev/doc/lz4_Block_format.md>).
 
 /// The shortest repetition that is worth a reference.
-const SHORTEST: usize = 4;
+const MIN_MATCH: usize = 4;
 /// The end of a block holds no repetition, so that decoders may copy in large pieces.
-const TAIL: usize = 12;
+const MATCH_END_MARGIN: usize = 12;
 /// Its last bytes are always written out.
-const LAST: usize = 5;
+const LAST_LITERALS: usize = 5;
 /// How many places are remembered.
-const PLACES: usize = 1 << 13;
+const HASH_TABLE_SIZE: usize = 1 << 13;
 
-fn word(data: &[u8], at: usize) -> u32 {
-    data.get(at..at + 4).and_then(|bytes| bytes.try_into().ok()).map_or(0, u32::from_le_bytes)
+fn read_u32(data: &[u8], pos: usize) -> u32 {
+    data.get(pos..pos + 4).and_then(|bytes| bytes.try_into().ok()).map_or(0, u32::from_le_bytes)
 }
 
-fn length(out: &mut Vec<u8>, mut rest: usize) {
+fn write_length(out: &mut Vec<u8>, mut rest: usize) {
     while rest >= 255 {
         out.push(255);
         rest -= 255;
@@ -23,17 +23,17 @@ fn length(out: &mut Vec<u8>, mut rest: usize) {
 }
 
 /// Bytes as they are, then a repetition of what stood `distance` before.
-fn sequence(out: &mut Vec<u8>, plain: &[u8], repetition: Option<(usize, usize)>) {
-    let more = repetition.map_or(0, |(_, count)| count - SHORTEST);
-    out.push((plain.len().min(15) << 4 | more.min(15)) as u8);
-    if plain.len() >= 15 {
-        length(out, plain.len() - 15);
+fn write_sequence(out: &mut Vec<u8>, literals: &[u8], back_reference: Option<(usize, usize)>) {
+    let more = back_reference.map_or(0, |(_, count)| count - MIN_MATCH);
+    out.push((literals.len().min(15) << 4 | more.min(15)) as u8);
+    if literals.len() >= 15 {
+        write_length(out, literals.len() - 15);
     }
-    out.extend_from_slice(plain);
-    if let Some((distance, _)) = repetition {
+    out.extend_from_slice(literals);
+    if let Some((distance, _)) = back_reference {
         out.extend_from_slice(&(distance as u16).to_le_bytes());
         if more >= 15 {
-            length(out, more - 15);
+            write_length(out, more - 15);
         }
     }
 }
@@ -41,35 +41,35 @@ fn sequence(out: &mut Vec<u8>, plain: &[u8], repetition: Option<(usize, usize)>)
 /// Packs at most 64 KiB into `out`; `false` when that is not worth it.
 pub fn pack(data: &[u8], out: &mut Vec<u8>) -> bool {
     out.clear();
-    let mut places = [0u16; PLACES];
-    let (mut at, mut plain, mut misses) = (1, 0, 0);
-    while at + TAIL < data.len() {
-        let next = word(data, at);
-        let place = &mut places[(next.wrapping_mul(2_654_435_761) >> 19) as usize];
-        let before = usize::from(std::mem::replace(place, at as u16));
-        if before >= at || word(data, before) != next {
+    let mut table = [0u16; HASH_TABLE_SIZE];
+    let (mut pos, mut literals, mut misses) = (1, 0, 0);
+    while pos + MATCH_END_MARGIN < data.len() {
+        let next = read_u32(data, pos);
+        let slot = &mut table[(next.wrapping_mul(2_654_435_761) >> 19) as usize];
+        let candidate = usize::from(std::mem::replace(slot, pos as u16));
+        if candidate >= pos || read_u32(data, candidate) != next {
             // Where nothing repeats, larger and larger steps are taken.
             misses += 1;
-            at += 1 + (misses >> 5);
+            pos += 1 + (misses >> 5);
             continue;
         }
-        let end = data.len() - LAST;
-        let same = data[at..end].iter().zip(&data[before..]).take_while(|(a, b)| a == b).count();
-        sequence(out, &data[plain..at], Some((at - before, same)));
-        at += same;
-        (plain, misses) = (at, 0);
+        let end = data.len() - LAST_LITERALS;
+        let match_len = data[pos..end].iter().zip(&data[candidate..]).take_while(|(a, b)| a == b).count();
+        write_sequence(out, &data[literals..pos], Some((pos - candidate, match_len)));
+        pos += match_len;
+        (literals, misses) = (pos, 0);
     }
-    sequence(out, &data[plain..], None);
+    write_sequence(out, &data[literals..], None);
     out.len() + data.len() / 16 < data.len()
 }
 
 /// What was packed, which has this length.
 ///
 /// # Errors
-/// What is wrong with `packed`.
-pub fn unpack(packed: &[u8], size: usize) -> Result<Vec<u8>, &'static str> {
+/// What is wrong with `compressed`.
+pub fn unpack(compressed: &[u8], size: usize) -> Result<Vec<u8>, &'static str> {
     let mut out = Vec::with_capacity(size);
-    let mut rest = packed;
+    let mut rest = compressed;
     let byte = |rest: &mut &[u8]| {
         let (first, more) = rest.split_first().ok_or("a block ends early")?;
         *rest = more;
@@ -86,22 +86,22 @@ pub fn unpack(packed: &[u8], size: usize) -> Result<Vec<u8>, &'static str> {
     };
     loop {
         let token = byte(&mut rest)?;
-        let plain = length(&mut rest, token >> 4)?;
-        if plain > rest.len() || out.len() + plain > size {
+        let literals = length(&mut rest, token >> 4)?;
+        if literals > rest.len() || out.len() + literals > size {
             return Err("a block is too long");
         }
-        out.extend_from_slice(&rest[..plain]);
-        rest = &rest[plain..];
+        out.extend_from_slice(&rest[..literals]);
+        rest = &rest[literals..];
         if rest.is_empty() {
             break;
         }
         let distance = byte(&mut rest)? | byte(&mut rest)? << 8;
-        let count = length(&mut rest, token & 15)? + SHORTEST;
+        let count = length(&mut rest, token & 15)? + MIN_MATCH;
         let from = out.len().checked_sub(distance).filter(|_| distance > 0 && out.len() + count <= size);
         let from = from.ok_or("a block repeats what it does not have")?;
         // It may repeat what it is just writing.
-        for at in from..from + count {
-            out.push(out[at]);
+        for pos in from..from + count {
+            out.push(out[pos]);
         }
     }
     if out.len() == size { Ok(out) } else { Err("a block has another length") }
@@ -127,34 +127,34 @@ mod tests {
     }
 
     #[test]
-    fn what_is_unpacked_is_what_was_packed() {
-        let mut packed = Vec::new();
+    fn compression_round_trips() {
+        let mut compressed = Vec::new();
         for length in (0..40).chain([100, 1000, 4096, 65_535, 65_536]) {
             for words in [1, 2, 30, 1000, u32::MAX] {
                 let data = text(length, words, length as u32 + 7);
-                pack(&data, &mut packed);
+                pack(&data, &mut compressed);
                 assert_eq!(
-                    unpack(&packed, length).expect("packed well"),
+                    unpack(&compressed, length).expect("packed well"),
                     data,
                     "{length} bytes of {words} words"
                 );
             }
         }
         let rows = b"(17, 'a row of a table'), ".repeat(1000);
-        assert!(pack(&rows, &mut packed) && packed.len() < 500, "{}", packed.len());
-        assert!(!pack(&text(65_536, u32::MAX, 1), &mut packed), "noise is sent as it is");
+        assert!(pack(&rows, &mut compressed) && compressed.len() < 500, "{}", compressed.len());
+        assert!(!pack(&text(65_536, u32::MAX, 1), &mut compressed), "noise is sent as it is");
     }
 
     #[test]
-    fn a_damaged_block_is_an_error_and_no_panic() {
+    fn corrupt_block_does_not_panic() {
         let data = text(5000, 30, 3);
-        let mut packed = Vec::new();
-        pack(&data, &mut packed);
-        for at in 0..packed.len() {
-            let mut damaged = packed.clone();
-            damaged[at] ^= 1 << (at % 8);
+        let mut compressed = Vec::new();
+        pack(&data, &mut compressed);
+        for pos in 0..compressed.len() {
+            let mut damaged = compressed.clone();
+            damaged[pos] ^= 1 << (pos % 8);
             let _ = unpack(&damaged, data.len());
-            assert!(unpack(&packed[..at], data.len()).is_err());
+            assert!(unpack(&compressed[..pos], data.len()).is_err());
         }
     }
 }
