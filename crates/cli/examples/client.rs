@@ -16,6 +16,6 @@ fn main() -> ExitCode {
     // Fails only when a provider is installed already: then there is one.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let args: Args = cli::parse(std::env::args_os()).unwrap_or_else(|error| error.exit());
-    let program = cli::Program { words: Args::command(), build: cli::Build::default() };
+    let program = cli::Program { command: Args::command(), build: cli::Build::default() };
     cli::run(args.command, &args.connection, program)
 }

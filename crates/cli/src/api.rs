@@ -22,9 +22,9 @@ pub(crate) const AS_TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io,
 /// Asks for objects.
 pub(crate) const AS_JSON: &str = "application/json";
 /// Who asks: servers write down by this name who has set which field.
-const PROGRAM: &str = concat!("stead/", env!("CARGO_PKG_VERSION"));
+const CLIENT_USER_AGENT: &str = concat!("stead/", env!("CARGO_PKG_VERSION"));
 /// The longest line of a watch: an object may have 3 MB, and a table row carries one and a half.
-const LONGEST_LINE: usize = 16 << 20;
+const MAX_LINE_BYTES: usize = 16 << 20;
 /// The start of a warning that comes with every response, and is printed once.
 const EXPIRY_WARNING: &str = "the client certificate expires";
 
@@ -93,23 +93,23 @@ pub(crate) struct Api {
     client: kube::Client,
     server: String,
     /// The command that starts the server, for the message when nobody answers.
-    start: String,
+    start_command: String,
     err: Out,
     has_warned_of_expiry: Arc<AtomicBool>,
 }
 
 impl Api {
-    pub(crate) fn new(client: kube::Client, server: String, start: String, err: Out) -> Self {
-        Self { client, server, start, err, has_warned_of_expiry: Arc::default() }
+    pub(crate) fn new(client: kube::Client, server: String, start_command: String, err: Out) -> Self {
+        Self { client, server, start_command, err, has_warned_of_expiry: Arc::default() }
     }
 
     /// The same, for requests that the user has not made: what the server warns of is not told.
     pub(crate) fn quiet(&self) -> Self {
-        self.telling(Out::null())
+        self.with_warnings_to(Out::null())
     }
 
     /// The same, for requests of somebody else: what the server warns of is told there.
-    pub(crate) fn telling(&self, err: Out) -> Self {
+    pub(crate) fn with_warnings_to(&self, err: Out) -> Self {
         Self { err, has_warned_of_expiry: Arc::default(), ..self.clone() }
     }
 
@@ -131,7 +131,8 @@ impl Api {
         headers: &[(http::HeaderName, &str)],
         body: Vec<u8>,
     ) -> Result<Response<Body>, Error> {
-        let mut request = Request::builder().method(method).uri(url.as_str()).header(USER_AGENT, PROGRAM);
+        let mut request =
+            Request::builder().method(method).uri(url.as_str()).header(USER_AGENT, CLIENT_USER_AGENT);
         for (name, value) in headers {
             request = request.header(name, *value);
         }
@@ -206,9 +207,14 @@ impl Api {
     }
 
     /// Changes an object; unknown fields are refused.
-    pub(crate) async fn patch(&self, url: &Url, form: PatchType, patch: &Value) -> Result<Value, Error> {
+    pub(crate) async fn patch(
+        &self,
+        url: &Url,
+        patch_type: PatchType,
+        patch: &Value,
+    ) -> Result<Value, Error> {
         let url = url.clone().with("fieldValidation", "Strict");
-        let headers = [(ACCEPT, AS_JSON), (CONTENT_TYPE, form.media_type())];
+        let headers = [(ACCEPT, AS_JSON), (CONTENT_TYPE, patch_type.media_type())];
         self.json(Method::PATCH, &url, &headers, patch.to_string().into_bytes()).await
     }
 
@@ -248,11 +254,11 @@ impl Api {
         loop {
             let kind = cause.downcast_ref::<io::Error>().map(io::Error::kind);
             if kind == Some(io::ErrorKind::ConnectionRefused) {
-                let why = format!("nothing answers at {}", self.server);
-                return Error::NotRunning { why, start: self.start.clone() };
+                let reason = format!("nothing answers at {}", self.server);
+                return Error::NotRunning { cause: reason, start_command: self.start_command.clone() };
             }
             match cause.source() {
-                Some(deeper) => cause = deeper,
+                Some(source) => cause = source,
                 None => return Error::Unreachable(format!("{}: {cause}", self.server)),
             }
         }
@@ -279,9 +285,9 @@ impl Lines<'_> {
             if self.ended {
                 return Ok(if searched == 0 { None } else { Some(self.buffer.split()) });
             }
-            if searched > LONGEST_LINE {
+            if searched > MAX_LINE_BYTES {
                 return Err(Error::plain(format!(
-                    "the server sent a line of more than {LONGEST_LINE} bytes"
+                    "the server sent a line of more than {MAX_LINE_BYTES} bytes"
                 )));
             }
             match self.body.frame().await {
@@ -331,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn warnings_are_told_without_their_dressing() {
+    fn warning_header_text_is_extracted() {
         assert_eq!(
             warning_text(r#"299 - "unknown field \"spec.x\"""#).as_deref(),
             Some("unknown field \"spec.x\"")

@@ -43,25 +43,26 @@ fn encode(object: &Value) -> String {
     out
 }
 
-/// The patch that brings `current` to what `wanted` (with its annotation) says. An empty patch: there is nothing to do.
+/// The patch that brings `current` to what `desired` (with its annotation) says. An empty patch: there is nothing to
+/// do.
 ///
 /// # Errors
 /// When the annotation is damaged, or a list's item lacks its key.
-pub(crate) fn patch(wanted: &Value, current: &Value) -> Result<(PatchType, Value), Error> {
+pub(crate) fn patch(desired: &Value, current: &Value) -> Result<(PatchType, Value), Error> {
     let original: Value = match current.annotation(LAST_APPLIED) {
         None => Value::Object(serde_json::Map::new()),
         Some(text) => serde_json::from_str(text).map_err(|e| {
             Error::plain(format!("the annotation {LAST_APPLIED} is damaged ({e}): remove it"))
         })?,
     };
-    let word = |field: &str| wanted[field].as_str().unwrap_or_default();
-    match Schema::builtin().gvk(word("apiVersion"), word("kind")) {
+    let string_field = |field: &str| desired[field].as_str().unwrap_or_default();
+    match Schema::builtin().gvk(string_field("apiVersion"), string_field("kind")) {
         Some(type_id) => {
-            let patch = three_way::three_way_strategic(&original, wanted, current, type_id)
+            let patch = three_way::three_way_strategic(&original, desired, current, type_id)
                 .map_err(|e| Error::plain(e.to_string()))?;
             Ok((PatchType::Strategic, patch))
         }
-        None => Ok((PatchType::Merge, three_way::three_way_merge(&original, wanted, current))),
+        None => Ok((PatchType::Merge, three_way::three_way_merge(&original, desired, current))),
     }
 }
 
@@ -77,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_annotation_is_what_kubectl_writes() {
+    fn annotation_matches_kubectl() {
         let manifest = json!({"apiVersion": "v1", "kind": "ConfigMap",
             "metadata": {"name": "c", "namespace": "default"}, "data": {"run": "a && b > c"}});
         let annotated = with_last_applied(&manifest);
@@ -92,32 +93,32 @@ mod tests {
     }
 
     #[test]
-    fn applying_the_same_again_is_an_empty_patch() {
-        let wanted = with_last_applied(
+    fn reapplying_yields_empty_patch() {
+        let desired = with_last_applied(
             &json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "c"}, "data": {"a": "1"}}),
         );
-        let mut current = wanted.clone();
+        let mut current = desired.clone();
         current.meta_mut().insert("uid".to_owned(), "u".into());
-        let (form, patch) = patch(&wanted, &current).expect("a patch");
-        assert_eq!(form, PatchType::Strategic);
+        let (patch_type, patch) = patch(&desired, &current).expect("a patch");
+        assert_eq!(patch_type, PatchType::Strategic);
         assert!(is_empty(&patch), "{patch}");
     }
 
     #[test]
-    fn what_the_manifest_no_longer_says_goes_and_what_others_said_stays() {
+    fn removed_fields_are_deleted_and_unmanaged_fields_kept() {
         let manifest = |data: Value| json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "c"}, "data": data});
         let mut current = with_last_applied(&manifest(json!({"a": "1", "b": "2"})));
         current["data"]["theirs"] = "3".into();
-        let wanted = with_last_applied(&manifest(json!({"a": "1"})));
-        let (_, patch) = patch(&wanted, &current).expect("a patch");
+        let desired = with_last_applied(&manifest(json!({"a": "1"})));
+        let (_, patch) = patch(&desired, &current).expect("a patch");
         assert_eq!(patch["data"], json!({"b": null}));
     }
 
     #[test]
-    fn a_damaged_annotation_is_told() {
+    fn invalid_annotation_is_reported() {
         let current = json!({"metadata": {"annotations": {LAST_APPLIED: "{"}}});
-        let wanted = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "c"}});
-        let error = patch(&wanted, &current).expect_err("refused").to_string();
+        let desired = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "c"}});
+        let error = patch(&desired, &current).expect_err("refused").to_string();
         assert!(error.contains("is damaged"), "{error}");
     }
 }

@@ -6,12 +6,12 @@
 use std::path::Path;
 use std::sync::LazyLock;
 
-use crate::command_line::KUBECTLS;
+use crate::command_line::KUBECTL_ONLY_COMMANDS;
 use crate::connection::is_default_data_dir;
 use crate::verbs::Command;
 
 /// Words of this program besides those of [`Command`].
-const OF_THE_SERVER: &[&str] = &["up", "stop", "down", "image", "volume", "backup", "secrets"];
+const SERVER_COMMANDS: &[&str] = &["up", "stop", "down", "image", "volume", "backup", "secrets"];
 
 /// The words of [`Command`], with their other names.
 static VERBS: LazyLock<clap::Command> =
@@ -32,19 +32,19 @@ pub(crate) struct CommandFlags {
 
 impl CommandFlags {
     /// For the stead whose data directory somebody has named, or the default one.
-    pub(crate) fn of_data_dir(dir: &Path, is_named: bool) -> Self {
-        let kubeconfig = format!(" --kubeconfig {}", shell_word(&dir.join("kubeconfig")));
+    pub(crate) fn for_data_dir(dir: &Path, is_explicit: bool) -> Self {
+        let kubeconfig = format!(" --kubeconfig {}", shell_quote_path(&dir.join("kubeconfig")));
         // What KUBECONFIG names would come before the default one.
-        let is_understood =
-            !is_named || (is_default_data_dir(dir) && std::env::var_os("KUBECONFIG").is_none());
-        let client = if is_understood { String::new() } else { data_dir_flag(dir) };
+        let is_implied =
+            !is_explicit || (is_default_data_dir(dir) && std::env::var_os("KUBECONFIG").is_none());
+        let client = if is_implied { String::new() } else { data_dir_flag(dir) };
         Self { client, up: flag_unless_default(dir), kubectl: kubeconfig, namespace: String::new() }
     }
 
     /// For a server that a kubeconfig names: by a flag, or (`None`) by `KUBECONFIG`. `data_dir` is where a stead would
     /// be started.
-    pub(crate) fn of_kubeconfig(path: Option<&Path>, data_dir: &Path) -> Self {
-        let flag = path.map_or_else(String::new, |path| format!(" --kubeconfig {}", shell_word(path)));
+    pub(crate) fn for_kubeconfig(path: Option<&Path>, data_dir: &Path) -> Self {
+        let flag = path.map_or_else(String::new, |path| format!(" --kubeconfig {}", shell_quote_path(path)));
         Self {
             client: flag.clone(),
             up: flag_unless_default(data_dir),
@@ -74,35 +74,35 @@ impl CommandFlags {
     /// The text, whose commands now lead to the stead that was asked.
     pub(crate) fn add_to(&self, text: &str) -> String {
         // What follows `--` runs in a container, and may itself contain `-n` or `kubectl`.
-        if let Some((own, inner)) = text.split_once(" -- ") {
-            return format!("{} -- {inner}", self.add_to(own));
+        if let Some((outer, inner)) = text.split_once(" -- ") {
+            return format!("{} -- {inner}", self.add_to(outer));
         }
         let is_verb = |word: &str| {
-            [OF_THE_SERVER, KUBECTLS].iter().any(|verbs| verbs.contains(&word))
+            [SERVER_COMMANDS, KUBECTL_ONLY_COMMANDS].iter().any(|verbs| verbs.contains(&word))
                 || VERBS.find_subcommand(word).is_some()
         };
         let words: Vec<&str> = text.split(' ').collect();
         // The program and the verb, where a word is the verb of a command.
-        let command = |at: usize| {
-            let program = words[at.checked_sub(1)?].rsplit(['(', '`']).next()?;
-            let verb = words[at].trim_end_matches(|c: char| !c.is_ascii_alphanumeric());
+        let command = |index: usize| {
+            let program = words[index.checked_sub(1)?].rsplit(['(', '`']).next()?;
+            let verb = words[index].trim_end_matches(|c: char| !c.is_ascii_alphanumeric());
             (matches!(program, "stead" | "kubectl") && is_verb(verb)).then_some((program, verb))
         };
-        let with_flags = |at: usize| {
-            let Some((program, verb)) = command(at) else { return words[at].to_owned() };
+        let with_flags = |index: usize| {
+            let Some((program, verb)) = command(index) else { return words[index].to_owned() };
             let flags = match (program, verb) {
                 ("kubectl", _) => &self.kubectl,
                 (_, "up") => &self.up,
                 _ => &self.client,
             };
-            let mut others = (at + 1..words.len()).take_while(|next| command(*next).is_none());
-            let names_one = verb == "up" || others.any(|next| words[next] == "-n");
-            let namespace = if names_one { "" } else { &self.namespace };
+            let mut following = (index + 1..words.len()).take_while(|next| command(*next).is_none());
+            let has_namespace = verb == "up" || following.any(|next| words[next] == "-n");
+            let namespace = if has_namespace { "" } else { &self.namespace };
             // Between `create` and what it is to make, no flag is taken.
             if verb == "create" {
-                return format!("{flags}{namespace} {}", words[at]).trim_start().to_owned();
+                return format!("{flags}{namespace} {}", words[index]).trim_start().to_owned();
             }
-            format!("{verb}{flags}{namespace}{}", &words[at][verb.len()..])
+            format!("{verb}{flags}{namespace}{}", &words[index][verb.len()..])
         };
         (0..words.len()).map(with_flags).collect::<Vec<_>>().join(" ")
     }
@@ -120,7 +120,7 @@ fn flag_unless_implied(dir: &Path) -> String {
 }
 
 pub(crate) fn data_dir_flag(dir: &Path) -> String {
-    format!(" --data-dir {}", shell_word(dir))
+    format!(" --data-dir {}", shell_quote_path(dir))
 }
 
 /// `stead VERB`, for the stead in a data directory and no other, as a shell reads it.
@@ -142,7 +142,7 @@ pub fn with_data_dir(message: &str, data_dir: &Path) -> String {
 }
 
 /// A path as a shell reads it.
-fn shell_word(path: &Path) -> String {
+fn shell_quote_path(path: &Path) -> String {
     quoted(&path.display().to_string())
 }
 
@@ -157,25 +157,25 @@ mod tests {
     use crate::connection::DEFAULT_DATA_DIR;
 
     #[test]
-    fn a_command_names_the_data_directory_as_a_shell_reads_it() {
-        let told = |dir: &str| command_line("up", Path::new(dir));
-        assert_eq!(told("/var/lib/stead/"), "stead up");
-        assert_eq!(told("/srv/stead"), "stead up --data-dir /srv/stead");
-        assert_eq!(told("/srv/it's mine"), r"stead up --data-dir '/srv/it'\''s mine'");
+    fn data_dir_is_shell_quoted() {
+        let rendered = |dir: &str| command_line("up", Path::new(dir));
+        assert_eq!(rendered("/var/lib/stead/"), "stead up");
+        assert_eq!(rendered("/srv/stead"), "stead up --data-dir /srv/stead");
+        assert_eq!(rendered("/srv/it's mine"), r"stead up --data-dir '/srv/it'\''s mine'");
     }
 
     #[test]
-    fn commands_lead_to_the_stead_that_was_asked_and_prose_stays_as_it_is() {
+    fn flags_are_added_to_commands_but_not_prose() {
         let text = "start stead there: stead up --node-name a; or kubectl taint node a x-; (stead logs db-0 -n shop)";
-        let told = |flags: CommandFlags| flags.add_to(text);
+        let rendered = |flags: CommandFlags| flags.add_to(text);
         assert_eq!(
-            told(CommandFlags::of_data_dir(Path::new("/srv/s"), true)),
+            rendered(CommandFlags::for_data_dir(Path::new("/srv/s"), true)),
             "start stead there: stead up --data-dir /srv/s --node-name a; or kubectl taint --kubeconfig \
              /srv/s/kubeconfig node a x-; (stead logs --data-dir /srv/s db-0 -n shop)"
         );
-        let other = CommandFlags::of_kubeconfig(Some(Path::new("/k")), Path::new(DEFAULT_DATA_DIR));
+        let other = CommandFlags::for_kubeconfig(Some(Path::new("/k")), Path::new(DEFAULT_DATA_DIR));
         assert_eq!(
-            told(other.in_context(Some("big"), "default")),
+            rendered(other.in_context(Some("big"), "default")),
             "start stead there: stead up --node-name a; or kubectl taint --kubeconfig /k --context big node a x-; \
              (stead logs --kubeconfig /k --context big db-0 -n shop)"
         );
@@ -183,7 +183,7 @@ mod tests {
 
     #[test]
     fn a_command_for_a_container_is_left_alone() {
-        let flags = CommandFlags::of_data_dir(Path::new("/s"), true).in_context(None, "shop");
+        let flags = CommandFlags::for_data_dir(Path::new("/s"), true).in_context(None, "shop");
         assert_eq!(
             flags.add_to("stead exec p -- kubectl get pods -n x"),
             "stead exec --data-dir /s -n default p -- kubectl get pods -n x"
@@ -191,9 +191,9 @@ mod tests {
     }
 
     #[test]
-    fn what_is_in_the_default_namespace_is_found_from_a_context_of_another() {
-        let flags = CommandFlags::of_kubeconfig(None, Path::new(DEFAULT_DATA_DIR)).in_context(None, "shop");
-        let told = flags.add_to("stead delete pod db-0; or stead logs db-0 -n bar");
-        assert_eq!(told, "stead delete -n default pod db-0; or stead logs db-0 -n bar");
+    fn default_namespace_is_explicit_when_context_differs() {
+        let flags = CommandFlags::for_kubeconfig(None, Path::new(DEFAULT_DATA_DIR)).in_context(None, "shop");
+        let rendered = flags.add_to("stead delete pod db-0; or stead logs db-0 -n bar");
+        assert_eq!(rendered, "stead delete -n default pod db-0; or stead logs db-0 -n bar");
     }
 }

@@ -13,29 +13,29 @@ use crate::connection::DEFAULT_DATA_DIR;
 ///
 /// # Errors
 /// What is wrong with the words.
-pub fn parse<P: Parser>(words: impl IntoIterator<Item = OsString>) -> Result<P, clap::Error> {
-    let mut words: Vec<OsString> = words.into_iter().collect();
+pub fn parse<P: Parser>(args: impl IntoIterator<Item = OsString>) -> Result<P, clap::Error> {
+    let mut args: Vec<OsString> = args.into_iter().collect();
     loop {
         let mut command = P::command().args_override_self(true);
-        let matches = command.try_get_matches_from_mut(&words);
-        let read =
+        let matches = command.try_get_matches_from_mut(&args);
+        let result =
             matches.and_then(|matches| P::from_arg_matches(&matches).map_err(|e| e.format(&mut command)));
-        let refused = match read {
-            Err(refused) => refused,
+        let parse_error = match result {
+            Err(parse_error) => parse_error,
             parsed => return parsed,
         };
-        let Some((flag, is_set)) = flag_with_value(&refused) else {
-            return Err(of_kubectl(&refused, &words)
-                .map_or(refused, |said| command.error(ErrorKind::InvalidSubcommand, said)));
+        let Some((flag, is_set)) = flag_with_value(&parse_error) else {
+            return Err(kubectl_hint(&parse_error, &args)
+                .map_or(parse_error, |message| command.error(ErrorKind::InvalidSubcommand, message)));
         };
         let written = OsString::from(format!("{flag}={is_set}"));
-        let Some(place) = words.iter().position(|word| *word == written) else { return Err(refused) };
-        words.splice(place..=place, is_set.then(|| flag.into()));
+        let Some(index) = args.iter().position(|arg| *arg == written) else { return Err(parse_error) };
+        args.splice(index..=index, is_set.then(|| flag.into()));
     }
 }
 
 /// Words that kubectl has and this program has not.
-pub(crate) const KUBECTLS: &[&str] = &[
+pub(crate) const KUBECTL_ONLY_COMMANDS: &[&str] = &[
     "alpha",
     "certificate",
     "config",
@@ -53,34 +53,36 @@ pub(crate) const KUBECTLS: &[&str] = &[
 ];
 
 /// Those of our words to which kubectl takes a folder with a kustomization.
-const WITH_KUSTOMIZE: &[&str] = &["apply", "create", "delete", "describe", "get", "patch", "wait"];
+const KUSTOMIZE_COMMANDS: &[&str] = &["apply", "create", "delete", "describe", "get", "patch", "wait"];
 
 /// What to say of a word or a flag that was refused and that kubectl has: the command that does it.
-fn of_kubectl(refused: &clap::Error, words: &[OsString]) -> Option<String> {
-    let text = |kind| match refused.get(kind) {
+fn kubectl_hint(parse_error: &clap::Error, args: &[OsString]) -> Option<String> {
+    let text = |kind| match parse_error.get(kind) {
         Some(ContextValue::String(text)) => text.as_str(),
         _ => "",
     };
-    let word = text(ContextKind::InvalidSubcommand);
-    let (what, command) = if KUBECTLS.contains(&word) {
-        (word, word.to_owned())
+    let arg = text(ContextKind::InvalidSubcommand);
+    let (feature, command) = if KUBECTL_ONLY_COMMANDS.contains(&arg) {
+        (arg, arg.to_owned())
     } else if matches!(text(ContextKind::InvalidArg), "-k" | "--kustomize") {
-        let words = words.iter().filter_map(|word| word.to_str());
-        let verb = words.into_iter().find(|word| WITH_KUSTOMIZE.contains(word))?;
+        let args = args.iter().filter_map(|arg| arg.to_str());
+        let verb = args.into_iter().find(|arg| KUSTOMIZE_COMMANDS.contains(arg))?;
         ("-k", format!("{verb} -k DIR"))
     } else {
         return None;
     };
     let mut dirs =
-        words.iter().filter_map(|word| word.to_str()).skip_while(|word| !word.starts_with("--data-dir"));
-    let dir = dirs.next().and_then(|word| word.strip_prefix("--data-dir=").or_else(|| dirs.next()));
+        args.iter().filter_map(|arg| arg.to_str()).skip_while(|arg| !arg.starts_with("--data-dir"));
+    let dir = dirs.next().and_then(|arg| arg.strip_prefix("--data-dir=").or_else(|| dirs.next()));
     let dir = dir.unwrap_or(DEFAULT_DATA_DIR);
-    Some(format!("stead has no {what}; kubectl does that: kubectl --kubeconfig {dir}/kubeconfig {command}"))
+    Some(format!(
+        "stead has no {feature}; kubectl does that: kubectl --kubeconfig {dir}/kubeconfig {command}"
+    ))
 }
 
 /// The flag that was refused for its value, and the value.
-fn flag_with_value(refused: &clap::Error) -> Option<(&str, bool)> {
-    let text = |kind| match refused.get(kind) {
+fn flag_with_value(parse_error: &clap::Error) -> Option<(&str, bool)> {
+    let text = |kind| match parse_error.get(kind) {
         Some(ContextValue::String(text)) => Some(text.as_str()),
         _ => None,
     };
@@ -93,7 +95,7 @@ mod tests {
     use super::*;
 
     #[derive(Debug, Parser)]
-    struct Words {
+    struct TestArgs {
         #[arg(short, long)]
         all: bool,
         #[arg(long)]
@@ -106,29 +108,29 @@ mod tests {
         rest: Vec<String>,
     }
 
-    fn read(line: &str) -> Result<Words, clap::Error> {
+    fn read(line: &str) -> Result<TestArgs, clap::Error> {
         parse(line.split(' ').map(OsString::from))
     }
 
     #[test]
-    fn a_flag_can_say_that_it_is_set_or_not() {
-        let words = read("x --all=true --force=false --name=true -- --all=false").expect("words");
-        assert!(words.all && !words.force);
+    fn boolean_flag_accepts_true_and_false() {
+        let args = read("x --all=true --force=false --name=true -- --all=false").expect("words");
+        assert!(args.all && !args.force);
         assert_eq!(
-            (words.name.as_deref(), words.rest.as_slice()),
+            (args.name.as_deref(), args.rest.as_slice()),
             (Some("true"), ["--all=false".to_owned()].as_slice())
         );
     }
 
     #[test]
-    fn a_flag_may_come_twice() {
-        let words = read("x -a --all --file=1 --name=one --file=2 --name=two").expect("words");
-        assert!(words.all);
-        assert_eq!((words.name.as_deref(), words.file), (Some("two"), vec!["1".to_owned(), "2".to_owned()]));
+    fn flag_may_be_repeated() {
+        let args = read("x -a --all --file=1 --name=one --file=2 --name=two").expect("words");
+        assert!(args.all);
+        assert_eq!((args.name.as_deref(), args.file), (Some("two"), vec!["1".to_owned(), "2".to_owned()]));
     }
 
     #[test]
-    fn what_only_kubectl_has_names_the_command() {
+    fn unsupported_feature_suggests_kubectl_command() {
         #[derive(Debug, Parser)]
         struct Line {
             #[arg(long)]
@@ -140,23 +142,23 @@ mod tests {
         enum Verb {
             Apply,
         }
-        let said = |line: &str| {
+        let message = |line: &str| {
             let error = parse::<Line>(line.split(' ').map(OsString::from)).expect_err(line).to_string();
             error.lines().next().unwrap_or_default().to_owned()
         };
         assert_eq!(
-            said("stead diff -f x.yaml"),
+            message("stead diff -f x.yaml"),
             "error: stead has no diff; kubectl does that: kubectl --kubeconfig /var/lib/stead/kubeconfig diff"
         );
         assert_eq!(
-            said("stead --data-dir /tmp/s apply -k x"),
+            message("stead --data-dir /tmp/s apply -k x"),
             "error: stead has no -k; kubectl does that: kubectl --kubeconfig /tmp/s/kubeconfig apply -k DIR"
         );
-        assert_eq!(said("stead aply"), "error: unrecognized subcommand 'aply'");
+        assert_eq!(message("stead aply"), "error: unrecognized subcommand 'aply'");
     }
 
     #[test]
-    fn a_flag_that_is_neither_is_refused_as_ever() {
+    fn invalid_flag_or_value_is_rejected() {
         for wrong in ["x --all=maybe", "x --other=true"] {
             assert!(read(wrong).is_err(), "{wrong}");
         }

@@ -65,13 +65,13 @@ impl Connection {
     }
 
     /// The connection that flags name which nobody has read yet; `value` answers with that of an argument.
-    pub(crate) fn of_flags<'a>(value: impl Fn(&'static str) -> Option<&'a str>) -> Self {
+    pub(crate) fn from_raw_flags<'a>(value: impl Fn(&'static str) -> Option<&'a str>) -> Self {
         let text = |name| value(name).map(str::to_owned);
         // The shell has not put the home folder in.
         let path = |name| {
             let (path, home) = (value(name)?, std::env::home_dir());
             Some(match (path.strip_prefix("~/"), home) {
-                (Some(below), Some(home)) => home.join(below),
+                (Some(relative), Some(home)) => home.join(relative),
                 _ => PathBuf::from(path),
             })
         };
@@ -91,13 +91,13 @@ impl Connection {
     }
 
     /// The same for what works on a stead that there is, which a kubeconfig may name: the one in whose data directory
-    /// that lies (`is_one` tells).
-    fn known_data_dir(&self, is_one: impl Fn(&Path) -> bool) -> PathBuf {
+    /// that lies (`is_data_dir` tells).
+    fn known_data_dir(&self, is_data_dir: impl Fn(&Path) -> bool) -> PathBuf {
         let first_of = |paths: OsString| std::env::split_paths(&paths).next();
-        let named = self.kubeconfig.clone().or_else(|| std::env::var_os("KUBECONFIG").and_then(first_of));
+        let specified = self.kubeconfig.clone().or_else(|| std::env::var_os("KUBECONFIG").and_then(first_of));
         // It may be a link, as ~/.kube/config.
-        let place = named.and_then(|path| path.canonicalize().ok()?.parent().map(Path::to_owned));
-        match place.filter(|dir| self.data_dir.is_none() && is_one(dir)) {
+        let dir_path = specified.and_then(|path| path.canonicalize().ok()?.parent().map(Path::to_owned));
+        match dir_path.filter(|dir| self.data_dir.is_none() && is_data_dir(dir)) {
             Some(dir) => dir,
             None => self.data_dir(),
         }
@@ -109,15 +109,16 @@ impl Connection {
     /// When there is no kubeconfig, or it cannot be used.
     pub(crate) async fn open(&self, out: Out, err: Out) -> Result<Session, Error> {
         let source = self.source()?;
-        let start = command_line("up", &self.data_dir_of(&source));
+        let start_command = command_line("up", &self.data_dir_of(&source));
         let flags = self.command_flags(&source);
         let is_local = matches!(source, Source::DataDir(_));
         let kubeconfig = match source {
-            Source::DataDir(dir) => {
-                read(&dir.join("kubeconfig"), |why| Error::NotRunning { why, start: start.clone() })?
-            }
+            Source::DataDir(dir) => read(&dir.join("kubeconfig"), |reason| Error::NotRunning {
+                cause: reason,
+                start_command: start_command.clone(),
+            })?,
             Source::File(path) => {
-                read(&path, |why| Error::plain(format!("{why}: name the right one with --kubeconfig")))?
+                read(&path, |reason| Error::plain(format!("{reason}: name the right one with --kubeconfig")))?
             }
             Source::Environment(kubeconfig) => *kubeconfig,
         };
@@ -140,7 +141,7 @@ impl Connection {
         };
         let client = proxy::kube_client(config, route)
             .map_err(|e| Error::plain(format!("cannot use the kubeconfig: {e}")))?;
-        let api = Api::new(client, server.trim_end_matches('/').to_owned(), start, err.clone());
+        let api = Api::new(client, server.trim_end_matches('/').to_owned(), start_command, err.clone());
         let mut session = Session::new(api, namespace, self.namespace.is_some(), flags, out, err);
         session.context = context.unwrap_or_default();
         Ok(session)
@@ -158,9 +159,9 @@ impl Connection {
 
     fn command_flags(&self, source: &Source) -> CommandFlags {
         match source {
-            Source::DataDir(dir) => CommandFlags::of_data_dir(dir, self.data_dir.is_some()),
-            Source::File(path) => CommandFlags::of_kubeconfig(Some(path), &self.data_dir_of(source)),
-            Source::Environment(_) => CommandFlags::of_kubeconfig(None, &self.data_dir_of(source)),
+            Source::DataDir(dir) => CommandFlags::for_data_dir(dir, self.data_dir.is_some()),
+            Source::File(path) => CommandFlags::for_kubeconfig(Some(path), &self.data_dir_of(source)),
+            Source::Environment(_) => CommandFlags::for_kubeconfig(None, &self.data_dir_of(source)),
         }
     }
 
@@ -171,9 +172,9 @@ impl Connection {
         if let Some(path) = &self.kubeconfig {
             return Ok(Source::File(path.clone()));
         }
-        let named = of_environment()
-            .map_err(|e| Error::plain(format!("cannot use what KUBECONFIG names: {}", one_line(&e))))?;
-        Ok(match named {
+        let specified = kubeconfig_from_env()
+            .map_err(|e| Error::plain(format!("cannot use what KUBECONFIG names: {}", first_line(&e))))?;
+        Ok(match specified {
             Some(kubeconfig) => Source::Environment(Box::new(kubeconfig)),
             None => Source::DataDir(PathBuf::from(DEFAULT_DATA_DIR)),
         })
@@ -188,13 +189,13 @@ pub fn is_default_data_dir(dir: &Path) -> bool {
 }
 
 /// What `KUBECONFIG` names, merged. As for kubectl, a list may name files that are not there.
-fn of_environment() -> Result<Option<Kubeconfig>, KubeconfigError> {
+fn kubeconfig_from_env() -> Result<Option<Kubeconfig>, KubeconfigError> {
     let Some(list) = std::env::var_os("KUBECONFIG").filter(|list| !list.is_empty()) else { return Ok(None) };
-    let all: Vec<PathBuf> =
+    let paths: Vec<PathBuf> =
         std::env::split_paths(&list).filter(|path| !path.as_os_str().is_empty()).collect();
-    let there = all.iter().filter(|path| all.len() == 1 || path.exists());
+    let existing = paths.iter().filter(|path| paths.len() == 1 || path.exists());
     let mut merged = None;
-    for path in there {
+    for path in existing {
         let next = Kubeconfig::read_from(path)?;
         merged = Some(match merged {
             None => next,
@@ -206,22 +207,22 @@ fn of_environment() -> Result<Option<Kubeconfig>, KubeconfigError> {
 
 fn read(path: &Path, missing: impl FnOnce(String) -> Error) -> Result<Kubeconfig, Error> {
     if let Err(error) = std::fs::File::open(path) {
-        let shown = path.display();
+        let display = path.display();
         return Err(match error.kind() {
-            std::io::ErrorKind::NotFound => missing(format!("there is no {shown}")),
+            std::io::ErrorKind::NotFound => missing(format!("there is no {display}")),
             std::io::ErrorKind::PermissionDenied => Error::plain(format!(
-                "cannot read {shown}: it is for its owner alone; become that user (sudo), or name a copy with \
+                "cannot read {display}: it is for its owner alone; become that user (sudo), or name a copy with \
                  --kubeconfig"
             )),
-            _ => Error::plain(format!("cannot read {shown}: {error}")),
+            _ => Error::plain(format!("cannot read {display}: {error}")),
         });
     }
     Kubeconfig::read_from(path)
-        .map_err(|e| Error::plain(format!("cannot use {}: {}", path.display(), one_line(&e))))
+        .map_err(|e| Error::plain(format!("cannot use {}: {}", path.display(), first_line(&e))))
 }
 
 /// What stands in the first line: the others draw the place in the file.
-fn one_line(error: &dyn std::error::Error) -> String {
+fn first_line(error: &dyn std::error::Error) -> String {
     error.to_string().lines().next().unwrap_or_default().to_owned()
 }
 
@@ -230,52 +231,52 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_data_directory_without_a_kubeconfig_says_how_to_start_stead() {
+    async fn missing_kubeconfig_in_data_dir_suggests_stead_up() {
         let dir = tempfile::tempdir().expect("a directory");
         let connection = Connection { data_dir: Some(dir.path().to_owned()), ..Connection::default() };
         let error =
             connection.open(Out::null(), Out::null()).await.err().expect("no stead there").to_string();
-        let place = dir.path().display();
+        let dir_path = dir.path().display();
         assert_eq!(
             error,
             format!(
-                "error: stead is not running: there is no {place}/kubeconfig; start it with `stead up --data-dir {place}`"
+                "error: stead is not running: there is no {dir_path}/kubeconfig; start it with `stead up --data-dir {dir_path}`"
             )
         );
     }
 
     #[test]
-    fn nobody_behind_a_kubeconfig_is_started_in_the_data_directory_that_it_lies_in() {
+    fn start_hint_uses_data_dir_containing_kubeconfig() {
         let dir = tempfile::tempdir().expect("a directory");
-        let place = dir.path().canonicalize().expect("a directory");
-        std::fs::write(place.join("state.redb"), "").expect("written");
-        std::fs::write(place.join("kubeconfig"), "").expect("written");
-        let connection = Connection::from_kubeconfig(&place.join("kubeconfig"));
+        let dir_path = dir.path().canonicalize().expect("a directory");
+        std::fs::write(dir_path.join("state.redb"), "").expect("written");
+        std::fs::write(dir_path.join("kubeconfig"), "").expect("written");
+        let connection = Connection::from_kubeconfig(&dir_path.join("kubeconfig"));
         let source = connection.source().expect("a file");
-        assert_eq!(connection.data_dir_of(&source), place);
+        assert_eq!(connection.data_dir_of(&source), dir_path);
     }
 
     #[test]
-    fn a_kubeconfig_leads_to_the_data_directory_that_it_lies_in() {
+    fn data_dir_is_inferred_from_kubeconfig_path() {
         let dir = tempfile::tempdir().expect("a directory");
-        let place = dir.path().canonicalize().expect("a directory");
-        std::fs::write(place.join("kubeconfig"), "").expect("written");
-        let connection = Connection::from_kubeconfig(&place.join("kubeconfig"));
-        assert_eq!(connection.known_data_dir(|dir| dir == place), place);
+        let dir_path = dir.path().canonicalize().expect("a directory");
+        std::fs::write(dir_path.join("kubeconfig"), "").expect("written");
+        let connection = Connection::from_kubeconfig(&dir_path.join("kubeconfig"));
+        assert_eq!(connection.known_data_dir(|dir| dir == dir_path), dir_path);
         assert_eq!(connection.known_data_dir(|_| false), Path::new(DEFAULT_DATA_DIR));
-        let named = Connection { data_dir: Some("/elsewhere".into()), ..connection };
-        assert_eq!(named.known_data_dir(|_| true), Path::new("/elsewhere"));
+        let specified = Connection { data_dir: Some("/elsewhere".into()), ..connection };
+        assert_eq!(specified.known_data_dir(|_| true), Path::new("/elsewhere"));
     }
 
     #[tokio::test]
-    async fn a_kubeconfig_that_is_not_there_is_asked_for_by_its_flag() {
+    async fn missing_kubeconfig_error_mentions_flag() {
         let connection = Connection { kubeconfig: Some("/no/such/file".into()), ..Connection::default() };
         let error = connection.open(Out::null(), Out::null()).await.err().expect("no file").to_string();
         assert_eq!(error, "error: there is no /no/such/file: name the right one with --kubeconfig");
     }
 
     #[tokio::test]
-    async fn a_kubeconfig_that_is_none_is_told_in_one_line() {
+    async fn invalid_kubeconfig_error_is_one_line() {
         let file = tempfile::NamedTempFile::new().expect("a file");
         std::fs::write(file.path(), "nonsense\n").expect("written");
         let connection = Connection::from_kubeconfig(file.path());

@@ -15,9 +15,9 @@ pub fn parse(text: &str) -> Result<SignedDuration, String> {
 }
 
 /// How long to wait for something: below zero means a week, as kubectl has it.
-pub(crate) fn patience(timeout: SignedDuration) -> std::time::Duration {
-    let span = if timeout.is_negative() { WEEK } else { timeout };
-    span.unsigned_abs()
+pub(crate) fn effective_timeout(timeout: SignedDuration) -> std::time::Duration {
+    let duration = if timeout.is_negative() { WEEK } else { timeout };
+    duration.unsigned_abs()
 }
 
 #[cfg(test)]
@@ -25,12 +25,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_span_that_nobody_can_read_is_refused_in_a_sentence() {
+    fn invalid_duration_is_rejected_with_hint() {
         assert_eq!(parse("1m30s"), Ok(SignedDuration::from_secs(90)));
         assert_eq!(
             parse("30"),
             Err("\"30\" is no span of time: write for instance 30s, 5m or 1h30m".to_owned())
         );
-        assert_eq!(patience(SignedDuration::from_secs(-1)).as_secs(), 7 * 24 * 3600);
+        assert_eq!(effective_timeout(SignedDuration::from_secs(-1)).as_secs(), 7 * 24 * 3600);
     }
 }

@@ -6,24 +6,24 @@ use std::io;
 use serde_json::Value;
 
 /// The exit code of a program whose reader went away (128 + SIGPIPE), as shells report it.
-const READER_GONE: u8 = 141;
+const BROKEN_PIPE_EXIT_CODE: u8 = 141;
 
 /// Why a command failed. Shown on stderr as it displays.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
     /// The server said no.
     #[error("{0}")]
-    Server(Box<Refusal>),
+    Server(Box<StatusError>),
     /// The command cannot be carried out as it was given.
     #[error("error: {0}")]
     Plain(String),
     /// No server: stead was not started, or not here.
-    #[error("error: stead is not running: {why}; start it with `{start}`")]
+    #[error("error: stead is not running: {cause}; start it with `{start_command}`")]
     NotRunning {
         /// What was found instead.
-        why: String,
+        cause: String,
         /// The command that helps.
-        start: String,
+        start_command: String,
     },
     /// The server could not be reached for another reason.
     #[error("Unable to connect to the server: {0}")]
@@ -35,7 +35,7 @@ pub(crate) enum Error {
 
 /// A `Status` that the server answered with.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Refusal {
+pub(crate) struct StatusError {
     /// The HTTP code.
     pub(crate) code: u16,
     /// The machine's word: `NotFound`, `Conflict`, …
@@ -56,27 +56,27 @@ impl Error {
     pub(crate) fn from_status(code: u16, body: &[u8]) -> Self {
         let status: Value = serde_json::from_slice(body).unwrap_or_default();
         let text = |field: &str| status[field].as_str().unwrap_or_default().to_owned();
-        let mut refusal = Refusal {
+        let mut status_error = StatusError {
             code: status["code"].as_u64().and_then(|c| u16::try_from(c).ok()).unwrap_or(code),
             reason: text("reason"),
             message: text("message"),
             details: status["details"].clone(),
         };
-        if refusal.message.is_empty() {
-            refusal.message = match String::from_utf8_lossy(body).trim() {
+        if status_error.message.is_empty() {
+            status_error.message = match String::from_utf8_lossy(body).trim() {
                 "" => format!("the server answered with HTTP code {code}"),
-                said => said.to_owned(),
+                body_text => body_text.to_owned(),
             };
         }
-        Self::Server(Box::new(refusal))
+        Self::Server(Box::new(status_error))
     }
 
     /// The same refusal, saying what was being done: `error when creating "web.yaml": …`.
-    pub(crate) fn when(self, verb: &str, source: &str) -> Self {
+    pub(crate) fn with_operation(self, verb: &str, source: &str) -> Self {
         match self {
-            Self::Server(mut refusal) => {
-                refusal.message = format!("error when {verb} {source:?}: {}", refusal.message);
-                Self::Server(refusal)
+            Self::Server(mut status_error) => {
+                status_error.message = format!("error when {verb} {source:?}: {}", status_error.message);
+                Self::Server(status_error)
             }
             Self::Plain(message) => Self::Plain(format!("error when {verb} {source:?}: {message}")),
             other => other,
@@ -86,7 +86,7 @@ impl Error {
     /// The server's word for why, if it was the server.
     fn reason(&self) -> Option<&str> {
         match self {
-            Self::Server(refusal) => Some(&refusal.reason),
+            Self::Server(status_error) => Some(&status_error.reason),
             _ => None,
         }
     }
@@ -102,7 +102,7 @@ impl Error {
     }
 
     /// Whether an object of that name exists.
-    pub(crate) fn is_already_there(&self) -> bool {
+    pub(crate) fn is_already_exists(&self) -> bool {
         self.reason() == Some("AlreadyExists")
     }
 
@@ -113,12 +113,12 @@ impl Error {
 
     /// Whether a watch asked for a revision that is no longer known.
     pub(crate) fn is_expired(&self) -> bool {
-        matches!(self, Self::Server(refusal) if refusal.code == 410)
+        matches!(self, Self::Server(status_error) if status_error.code == 410)
     }
 
     /// Whether the same request will always be refused. Too many requests (429) are not too many later.
-    pub(crate) fn is_final(&self) -> bool {
-        matches!(self, Self::Server(refusal) if (400..500).contains(&refusal.code) && refusal.code != 429)
+    pub(crate) fn is_permanent(&self) -> bool {
+        matches!(self, Self::Server(status_error) if (400..500).contains(&status_error.code) && status_error.code != 429)
     }
 
     /// The exit code that goes with it.
@@ -133,13 +133,13 @@ impl Error {
 impl From<io::Error> for Error {
     fn from(error: io::Error) -> Self {
         match error.kind() {
-            io::ErrorKind::BrokenPipe => Self::Exit(READER_GONE),
+            io::ErrorKind::BrokenPipe => Self::Exit(BROKEN_PIPE_EXIT_CODE),
             _ => Self::Plain(error.to_string()),
         }
     }
 }
 
-impl fmt::Display for Refusal {
+impl fmt::Display for StatusError {
     /// As kubectl says it (`k8s.io/kubectl/pkg/cmd/util.StandardErrorMessage`): broken rules name the object
     /// and list the fields.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -169,40 +169,40 @@ mod tests {
 
     use super::*;
 
-    fn said(status: &Status) -> Error {
+    fn to_error(status: &Status) -> Error {
         Error::from_status(status.code, status.to_json().to_string().as_bytes())
     }
 
     #[test]
-    fn refusals_read_as_kubectl_prints_them() {
-        let missing = said(&Status::not_found("pods", "x"));
+    fn status_errors_match_kubectl() {
+        let missing = to_error(&Status::not_found("pods", "x"));
         assert!(missing.is_not_found());
         assert_eq!(missing.to_string(), "Error from server (NotFound): pods \"x\" not found");
 
-        let strict = said(&Status::bad_request("strict decoding error: unknown field \"spec.replcas\""));
+        let strict = to_error(&Status::bad_request("strict decoding error: unknown field \"spec.replcas\""));
         assert_eq!(
-            strict.when("creating", "web.yaml").to_string(),
+            strict.with_operation("creating", "web.yaml").to_string(),
             "Error from server (BadRequest): error when creating \"web.yaml\": strict decoding error: unknown field \"spec.replcas\""
         );
     }
 
     #[test]
-    fn broken_rules_are_listed_by_field() {
+    fn validation_errors_are_listed_by_field() {
         let spec = Path::new("spec");
         let one = [FieldError::required(&spec.child("a"), "say it")];
         let two = [one[0].clone(), FieldError::forbidden(&spec, "no")];
         assert_eq!(
-            said(&Status::invalid("StatefulSet.apps", "web", &one)).to_string(),
+            to_error(&Status::invalid("StatefulSet.apps", "web", &one)).to_string(),
             "The StatefulSet \"web\" is invalid: spec.a: Required value: say it"
         );
         assert_eq!(
-            said(&Status::invalid("StatefulSet.apps", "web", &two)).to_string(),
+            to_error(&Status::invalid("StatefulSet.apps", "web", &two)).to_string(),
             "The StatefulSet \"web\" is invalid: \n* spec.a: Required value: say it\n* spec: Forbidden: no"
         );
     }
 
     #[test]
-    fn an_answer_that_is_no_status_is_still_told() {
+    fn non_status_response_is_reported() {
         assert_eq!(
             Error::from_status(502, b"upstream is gone\n").to_string(),
             "Error from server (Unknown): upstream is gone"

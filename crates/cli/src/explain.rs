@@ -10,7 +10,7 @@ const WIDTH: usize = 80;
 const MAX_DEPTH: usize = 20;
 
 /// A kind and a path below it.
-pub(crate) struct Wanted<'a> {
+pub(crate) struct ExplainQuery<'a> {
     pub(crate) group: &'a str,
     pub(crate) version: &'a str,
     pub(crate) kind: &'a str,
@@ -28,42 +28,41 @@ impl<'d> Document<'d> {
     }
 
     /// The text about a kind or a field of it.
-    pub(crate) fn explain(&self, wanted: &Wanted<'_>, recursive: bool) -> Result<String, Error> {
+    pub(crate) fn explain(&self, query: &ExplainQuery<'_>, recursive: bool) -> Result<String, Error> {
         let mut out = String::new();
         let mut line = |text: String| out += &format!("{text}\n");
-        if !wanted.group.is_empty() {
-            line(format!("GROUP:      {}", wanted.group));
+        if !query.group.is_empty() {
+            line(format!("GROUP:      {}", query.group));
         }
-        line(format!("KIND:       {}", wanted.kind));
-        line(format!("VERSION:    {}\n", wanted.version));
-        let mut schema = self.kind(wanted)?;
-        let mut said = vec![text(&schema["description"])];
-        for (depth, name) in wanted.fields.iter().enumerate() {
-            let property = &self.content(schema)["properties"][name];
+        line(format!("KIND:       {}", query.kind));
+        line(format!("VERSION:    {}\n", query.version));
+        let mut schema = self.kind(query)?;
+        let mut description = vec![text(&schema["description"])];
+        for (depth, name) in query.fields.iter().enumerate() {
+            let property = &self.element_schema(schema)["properties"][name];
             if property.is_null() {
                 return Err(Error::plain(format!("field \"{name}\" does not exist")));
             }
-            if depth + 1 == wanted.fields.len() {
-                let marks = self.marks(schema, name);
-                line(format!("FIELD: {name} <{}>{marks}\n", self.type_of(property)));
-                said = vec![text(&property["description"]), text(&self.target(property)["description"])];
+            if depth + 1 == query.fields.len() {
+                let marker = self.required_marker(schema, name);
+                line(format!("FIELD: {name} <{}>{marker}\n", self.type_name(property)));
+                description =
+                    vec![text(&property["description"]), text(&self.resolve_ref(property)["description"])];
             }
             schema = property;
         }
-        said.retain(|text| !text.is_empty());
-        said.dedup();
-        line(
-            "\nDESCRIPTION:".trim_start_matches(if wanted.fields.is_empty() { "\n" } else { "" }).to_owned(),
-        );
-        if said.is_empty() {
+        description.retain(|text| !text.is_empty());
+        description.dedup();
+        line("\nDESCRIPTION:".trim_start_matches(if query.fields.is_empty() { "\n" } else { "" }).to_owned());
+        if description.is_empty() {
             line("    <empty>".to_owned());
         }
-        for text in said {
+        for text in description {
             wrap(text, 4).into_iter().for_each(&mut line);
         }
         // kubectl's template ends the texts with an indented line of nothing.
         line("    ".to_owned());
-        let inner = self.content(schema);
+        let inner = self.element_schema(schema);
         if !entries(&inner["properties"]).is_empty() {
             line("FIELDS:".to_owned());
             let mut lines = Vec::new();
@@ -74,24 +73,24 @@ impl<'d> Document<'d> {
         Ok(out)
     }
 
-    fn kind(&self, wanted: &Wanted<'_>) -> Result<&'d Value, Error> {
-        let is_it = |schema: &&Value| {
+    fn kind(&self, query: &ExplainQuery<'_>) -> Result<&'d Value, Error> {
+        let matches_gvk = |schema: &&Value| {
             let kinds = schema["x-kubernetes-group-version-kind"].as_array();
             kinds.into_iter().flatten().any(|gvk| {
-                gvk["group"] == wanted.group && gvk["version"] == wanted.version && gvk["kind"] == wanted.kind
+                gvk["group"] == query.group && gvk["version"] == query.version && gvk["kind"] == query.kind
             })
         };
         let schemas = self.schemas.as_object().into_iter().flatten().map(|(_, schema)| schema);
-        schemas.into_iter().find(is_it).ok_or_else(|| {
+        schemas.into_iter().find(matches_gvk).ok_or_else(|| {
             Error::plain(format!(
                 "the server does not describe {} in version {}: see api-versions for other versions",
-                wanted.kind, wanted.version
+                query.kind, query.version
             ))
         })
     }
 
     /// What a reference leads to; the schema itself when it is none.
-    fn target(&self, schema: &'d Value) -> &'d Value {
+    fn resolve_ref(&self, schema: &'d Value) -> &'d Value {
         let inner = &schema["allOf"][0];
         let reference = inner["$ref"].as_str().or_else(|| schema["$ref"].as_str());
         match reference.and_then(|reference| reference.rsplit('/').next()) {
@@ -101,51 +100,51 @@ impl<'d> Document<'d> {
     }
 
     /// Whose fields a path goes on with: of the items, for lists and maps.
-    fn content(&self, schema: &'d Value) -> &'d Value {
-        let target = self.target(schema);
+    fn element_schema(&self, schema: &'d Value) -> &'d Value {
+        let target = self.resolve_ref(schema);
         match (&target["items"], &target["additionalProperties"]) {
             (Value::Null, Value::Null) => target,
-            (Value::Null, values) => self.content(values),
-            (items, _) => self.content(items),
+            (Value::Null, values) => self.element_schema(values),
+            (items, _) => self.element_schema(items),
         }
     }
 
     /// `[]Container`, `map[string]string`, `StatefulSetSpec`.
-    fn type_of(&self, schema: &'d Value) -> String {
+    fn type_name(&self, schema: &'d Value) -> String {
         let inner = &schema["allOf"][0];
         if let Some(reference) = inner["$ref"].as_str().or_else(|| schema["$ref"].as_str()) {
-            let target = self.target(schema);
+            let target = self.resolve_ref(schema);
             if target["properties"].is_null() && target["type"].is_string() && target["type"] != "object" {
-                return self.type_of(target);
+                return self.type_name(target);
             }
             return reference.rsplit(['/', '.']).next().unwrap_or_default().to_owned();
         }
         match (schema["type"].as_str(), &schema["additionalProperties"]) {
-            (Some("array"), _) => format!("[]{}", self.type_of(&schema["items"])),
-            (Some("object"), values) if !values.is_null() => format!("map[string]{}", self.type_of(values)),
+            (Some("array"), _) => format!("[]{}", self.type_name(&schema["items"])),
+            (Some("object"), values) if !values.is_null() => format!("map[string]{}", self.type_name(values)),
             (Some("object") | None, _) => "Object".to_owned(),
             (Some(simple), _) => simple.to_owned(),
         }
     }
 
-    fn marks(&self, of: &'d Value, name: &str) -> &'static str {
-        let required = self.content(of)["required"].as_array();
+    fn required_marker(&self, parent: &'d Value, name: &str) -> &'static str {
+        let required = self.element_schema(parent)["required"].as_array();
         if required.into_iter().flatten().any(|required| required == name) { " -required-" } else { "" }
     }
 
     fn fields(&self, lines: &mut Vec<String>, schema: &'d Value, recursive: bool, depth: usize) {
         for (name, property) in entries(&schema["properties"]) {
-            let (kind, marks) = (self.type_of(property), self.marks(schema, name));
-            lines.push(format!("{}{name}\t<{kind}>{marks}", "  ".repeat(depth)));
+            let (kind, marker) = (self.type_name(property), self.required_marker(schema, name));
+            lines.push(format!("{}{name}\t<{kind}>{marker}", "  ".repeat(depth)));
             if recursive {
                 if depth < MAX_DEPTH {
-                    self.fields(lines, self.content(property), recursive, depth + 1);
+                    self.fields(lines, self.element_schema(property), recursive, depth + 1);
                 }
                 continue;
             }
             match text(&property["description"]) {
                 "" => lines.push("    <no description>".to_owned()),
-                said => lines.extend(wrap(said, 4)),
+                description => lines.extend(wrap(description, 4)),
             }
             lines.push(String::new());
         }

@@ -8,45 +8,47 @@ use hyper_util::rt::TokioIo;
 use kube::client::Body;
 
 /// What is about one connection alone.
-const NOT_PASSED_ON: [HeaderName; 3] = [CONNECTION, TRANSFER_ENCODING, HeaderName::from_static("keep-alive")];
+const HOP_BY_HOP_HEADERS: [HeaderName; 3] =
+    [CONNECTION, TRANSFER_ENCODING, HeaderName::from_static("keep-alive")];
 
 /// Sends a request to `uri` of the API, with a body of at most `max_body` bytes, and answers with what that says.
-pub(crate) async fn pass_on(
+pub(crate) async fn forward_request(
     client: &kube::Client,
     mut request: Request<Incoming>,
     uri: Uri,
     max_body: usize,
 ) -> Response<Body> {
-    let changes_protocol = request.headers().contains_key(UPGRADE);
-    let user = changes_protocol.then(|| hyper::upgrade::on(&mut request));
+    let is_upgrade = request.headers().contains_key(UPGRADE);
+    let downstream = is_upgrade.then(|| hyper::upgrade::on(&mut request));
     let (mut parts, body) = request.into_parts();
     parts.uri = uri;
     parts.headers.remove(HOST);
-    if !changes_protocol {
-        NOT_PASSED_ON.iter().for_each(|name| drop(parts.headers.remove(name)));
+    if !is_upgrade {
+        HOP_BY_HOP_HEADERS.iter().for_each(|name| drop(parts.headers.remove(name)));
     }
     let body = match Limited::new(body, max_body).collect().await {
         Ok(body) => Body::from(body.to_bytes()),
         Err(error) if error.is::<LengthLimitError>() => {
-            let why = format!("the body is longer than {max_body} bytes");
-            return refusal(StatusCode::PAYLOAD_TOO_LARGE, &why);
+            let message = format!("the body is longer than {max_body} bytes");
+            return error_response(StatusCode::PAYLOAD_TOO_LARGE, &message);
         }
-        Err(error) => return refusal(StatusCode::BAD_REQUEST, &error.to_string()),
+        Err(error) => return error_response(StatusCode::BAD_REQUEST, &error.to_string()),
     };
-    let mut answer = match client.send(Request::from_parts(parts, body)).await {
-        Ok(answer) => answer,
-        Err(error) => return refusal(StatusCode::BAD_GATEWAY, &error.to_string()),
+    let mut response = match client.send(Request::from_parts(parts, body)).await {
+        Ok(response) => response,
+        Err(error) => return error_response(StatusCode::BAD_GATEWAY, &error.to_string()),
     };
-    if let (StatusCode::SWITCHING_PROTOCOLS, Some(user)) = (answer.status(), user) {
-        let pod = hyper::upgrade::on(&mut answer);
+    if let (StatusCode::SWITCHING_PROTOCOLS, Some(downstream)) = (response.status(), downstream) {
+        let upstream = hyper::upgrade::on(&mut response);
         tokio::spawn(async move {
-            let Ok((user, pod)) = tokio::try_join!(user, pod) else { return };
-            let _ = tokio::io::copy_bidirectional(&mut TokioIo::new(user), &mut TokioIo::new(pod)).await;
+            let Ok((downstream, upstream)) = tokio::try_join!(downstream, upstream) else { return };
+            let _ = tokio::io::copy_bidirectional(&mut TokioIo::new(downstream), &mut TokioIo::new(upstream))
+                .await;
         });
     } else {
-        NOT_PASSED_ON.iter().for_each(|name| drop(answer.headers_mut().remove(name)));
+        HOP_BY_HOP_HEADERS.iter().for_each(|name| drop(response.headers_mut().remove(name)));
     }
-    answer
+    response
 }
 
 /// The host of a `Host:` header.
@@ -58,8 +60,8 @@ pub(crate) fn without_port(host: &str) -> &str {
 }
 
 /// Says why something is refused, as text.
-pub(crate) fn refusal(code: StatusCode, why: &str) -> Response<Body> {
-    let mut answer = Response::new(Body::from(format!("{why}\n").into_bytes()));
-    *answer.status_mut() = code;
-    answer
+pub(crate) fn error_response(code: StatusCode, message: &str) -> Response<Body> {
+    let mut response = Response::new(Body::from(format!("{message}\n").into_bytes()));
+    *response.status_mut() = code;
+    response
 }

@@ -13,6 +13,7 @@ mod apply;
 mod command_flags;
 mod command_line;
 mod connection;
+mod csa_upgrade;
 mod describe;
 mod duration;
 mod error;
@@ -23,7 +24,6 @@ mod log_line;
 mod manifests;
 mod manual;
 mod output;
-mod ownership;
 mod pods;
 mod remote;
 mod resource;
@@ -54,14 +54,14 @@ use session::Out;
 
 /// What completion scripts call, with an unfinished command line and the part of its last word that the shell replaces,
 /// if that is not the whole word.
-const COMPLETE: &str = "__complete";
+const COMPLETE_COMMAND: &str = "__complete";
 /// What `cargo xtask package` calls, with a folder for the man pages.
-const MANUAL: &str = "__manual";
+const MANUAL_COMMAND: &str = "__manual";
 
 /// The program that a command is run by.
 pub struct Program {
     /// All that its command line may hold, for completion: there may be words besides those of [`Command`].
-    pub words: clap::Command,
+    pub command: clap::Command,
     /// How it was built.
     pub build: Build,
 }
@@ -72,13 +72,13 @@ pub struct Program {
 pub fn run(command: Command, connection: &Connection, program: Program) -> ExitCode {
     let result = match command {
         Command::Completion(completion) => {
-            Out::new(io::stdout()).write(&completion.script(program.words)).map_err(Error::from)
+            Out::new(io::stdout()).write(&completion.script(program.command)).map_err(Error::from)
         }
         Command::Version(mut version) => {
             version.build = program.build;
-            ask(Command::Version(version), connection)
+            run_with_session(Command::Version(version), connection)
         }
-        command => ask(command, connection),
+        command => run_with_session(command, connection),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,
@@ -91,29 +91,30 @@ pub fn run(command: Command, connection: &Connection, program: Program) -> ExitC
     }
 }
 
-/// Answers shells that ask for completions, and who makes packages and asks for the man pages: `words` follow the
+/// Answers shells that ask for completions, and who makes packages and asks for the man pages: `args` follow the
 /// program's name. `None` for every other command line.
 ///
 /// The process needs a TLS provider for rustls installed before.
-pub fn describe_itself(words: &[OsString], program: impl FnOnce() -> clap::Command) -> Option<ExitCode> {
-    let (word, given) = words.split_first()?;
-    if word == COMPLETE {
-        let text = |n: usize| given.get(n).map(|word| word.to_string_lossy());
-        let answer = verbs::completion::complete(program(), &text(0).unwrap_or_default(), text(1).as_deref());
+pub fn run_hidden_command(args: &[OsString], program: impl FnOnce() -> clap::Command) -> Option<ExitCode> {
+    let (arg, rest) = args.split_first()?;
+    if arg == COMPLETE_COMMAND {
+        let text = |n: usize| rest.get(n).map(|arg| arg.to_string_lossy());
+        let completions =
+            verbs::completion::complete(program(), &text(0).unwrap_or_default(), text(1).as_deref());
         // A shell that has gone away needs no answer.
-        let _ = io::stdout().write_all(answer.as_bytes());
+        let _ = io::stdout().write_all(completions.as_bytes());
         return Some(ExitCode::SUCCESS);
     }
-    let folder = given.first().filter(|_| word == MANUAL)?;
-    if let Err(error) = manual::write(program(), Path::new(folder)) {
-        eprintln!("error: cannot write man pages into {}: {error}", folder.display());
+    let dir = rest.first().filter(|_| arg == MANUAL_COMMAND)?;
+    if let Err(error) = manual::write(program(), Path::new(dir)) {
+        eprintln!("error: cannot write man pages into {}: {error}", dir.display());
         return Some(ExitCode::FAILURE);
     }
     Some(ExitCode::SUCCESS)
 }
 
 /// Runs a command that needs a server, or at least asks whether there is one.
-fn ask(command: Command, connection: &Connection) -> Result<(), Error> {
+fn run_with_session(command: Command, connection: &Connection) -> Result<(), Error> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -145,7 +146,7 @@ pub async fn client(kubeconfig: &Path) -> anyhow::Result<kube::Client> {
 pub async fn apply_files(files: &[PathBuf], kubeconfig: &Path) -> anyhow::Result<()> {
     let connection = Connection::from_kubeconfig(kubeconfig);
     let session = connection.open(Out::new(io::stderr()), Out::new(io::stderr())).await?;
-    let apply = verbs::apply::Apply::of_files(files);
+    let apply = verbs::apply::Apply::from_files(files);
     apply.run(&session).await.map_err(|error| match error {
         Error::Exit(_) => anyhow::anyhow!("an object was refused: see above"),
         other => other.into(),

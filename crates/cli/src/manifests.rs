@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::api::Url;
 use crate::error::Error;
-use crate::resource::{Resource, defined_by};
+use crate::resource::{Resource, crd_resources};
 use crate::session::Session;
 use crate::text;
 
@@ -32,7 +32,7 @@ pub(crate) struct Files {
 
 /// An object of a manifest, with where it belongs.
 #[derive(Clone, Debug)]
-pub(crate) struct Placed {
+pub(crate) struct ResolvedObject {
     /// The kind.
     pub(crate) resource: Resource,
     /// The namespace, filled in; empty for kinds without.
@@ -45,7 +45,7 @@ pub(crate) struct Placed {
     pub(crate) source: String,
 }
 
-impl Placed {
+impl ResolvedObject {
     /// Where the object is, or will be.
     pub(crate) fn url(&self) -> Url {
         self.resource.url(&self.namespace, &self.name)
@@ -61,7 +61,7 @@ struct Document {
 
 impl Files {
     /// These files.
-    pub(crate) fn of(paths: &[PathBuf]) -> Self {
+    pub(crate) fn from_paths(paths: &[PathBuf]) -> Self {
         Self { filename: paths.to_vec(), recursive: false }
     }
 
@@ -75,43 +75,48 @@ impl Files {
     ///
     /// # Errors
     /// When a path that was named cannot be read.
-    pub(crate) async fn load(&self, session: &Session) -> Result<Vec<Result<Placed, Error>>, Error> {
-        let (mut placed, documents) = (Vec::new(), self.read(session.stdin.as_deref())?);
+    pub(crate) async fn load(&self, session: &Session) -> Result<Vec<Result<ResolvedObject, Error>>, Error> {
+        let (mut resolved, documents) = (Vec::new(), self.read(session.stdin.as_deref())?);
         // Kinds that these very files define are not known to the server yet.
         let read = documents.iter().flatten();
-        let defined: Vec<Resource> = read.flat_map(|document| defined_by(&document.object)).collect();
+        let defined: Vec<Resource> = read.flat_map(|document| crd_resources(&document.object)).collect();
         for document in documents {
-            placed.push(match document {
-                Ok(document) => place(session, document, &defined).await,
+            resolved.push(match document {
+                Ok(document) => resolve_document(session, document, &defined).await,
                 Err(error) => Err(error),
             });
         }
-        Ok(placed)
+        Ok(resolved)
     }
 
     fn read(&self, stdin: Option<&[u8]>) -> Result<Vec<Result<Document, Error>>, Error> {
         let mut documents = Vec::new();
-        let mut take = |text: &str, source: &str| match split(text, source) {
+        let mut add_documents = |text: &str, source: &str| match split(text, source) {
             Ok(found) => documents.extend(found.into_iter().map(Ok)),
             Err(error) => documents.push(Err(error)),
         };
         for path in &self.filename {
-            let shown = path.display().to_string();
-            if shown == "-" {
+            let display_path = path.display().to_string();
+            if display_path == "-" {
                 let mut bytes = stdin.unwrap_or_default().to_vec();
                 let read = match stdin {
                     Some(_) => Ok(0),
                     None => std::io::stdin().read_to_end(&mut bytes).map_err(|e| e.to_string()),
                 };
                 let text = read.and_then(|_| text::decode(bytes));
-                take(&text.map_err(|why| Error::plain(format!("cannot read stdin: {why}")))?, STDIN);
+                add_documents(
+                    &text.map_err(|cause| Error::plain(format!("cannot read stdin: {cause}")))?,
+                    STDIN,
+                );
                 continue;
             }
-            if shown.starts_with("https://") || shown.starts_with("http://") {
-                return Err(Error::plain(format!("{shown} is not fetched: download it and name the file")));
+            if display_path.starts_with("https://") || display_path.starts_with("http://") {
+                return Err(Error::plain(format!(
+                    "{display_path} is not fetched: download it and name the file"
+                )));
             }
-            for file in files_of(path, self.recursive)? {
-                take(&text::read(&file).map_err(Error::plain)?, &file.display().to_string());
+            for file in expand_path(path, self.recursive)? {
+                add_documents(&text::read(&file).map_err(Error::plain)?, &file.display().to_string());
             }
         }
         Ok(documents)
@@ -119,11 +124,11 @@ impl Files {
 }
 
 /// The file itself, or the manifests of a folder by name.
-fn files_of(path: &Path, recursive: bool) -> Result<Vec<PathBuf>, Error> {
-    let shown = path.display();
+fn expand_path(path: &Path, recursive: bool) -> Result<Vec<PathBuf>, Error> {
+    let display_path = path.display();
     let metadata = std::fs::metadata(path).map_err(|e| match e.kind() {
-        std::io::ErrorKind::NotFound => Error::plain(format!("the path \"{shown}\" does not exist")),
-        _ => Error::plain(format!("cannot read {shown}: {e}")),
+        std::io::ErrorKind::NotFound => Error::plain(format!("the path \"{display_path}\" does not exist")),
+        _ => Error::plain(format!("cannot read {display_path}: {e}")),
     })?;
     if !metadata.is_dir() {
         return Ok(vec![path.to_owned()]);
@@ -132,16 +137,16 @@ fn files_of(path: &Path, recursive: bool) -> Result<Vec<PathBuf>, Error> {
     files.sort();
     if files.is_empty() {
         return Err(Error::plain(format!(
-            "error reading [{shown}]: recognized file extensions are [.json .yaml .yml]"
+            "error reading [{display_path}]: recognized file extensions are [.json .yaml .yml]"
         )));
     }
     Ok(files)
 }
 
-fn manifests_in(folder: &Path, recursive: bool) -> Result<Vec<PathBuf>, Error> {
-    let fail = |e: std::io::Error| Error::plain(format!("cannot read {}: {e}", folder.display()));
+fn manifests_in(dir: &Path, recursive: bool) -> Result<Vec<PathBuf>, Error> {
+    let fail = |e: std::io::Error| Error::plain(format!("cannot read {}: {e}", dir.display()));
     let mut files = Vec::new();
-    for entry in std::fs::read_dir(folder).map_err(fail)? {
+    for entry in std::fs::read_dir(dir).map_err(fail)? {
         let path = entry.map_err(fail)?.path();
         if path.is_dir() {
             if recursive {
@@ -169,15 +174,15 @@ fn parse(text: &str) -> Result<Vec<Value>, yaml::Error> {
     let mut values = Vec::new();
     for part in parts {
         // An error names its line in the whole text.
-        let in_its_place = || "\n".repeat(text[..part.start].matches('\n').count()) + &text[part.clone()];
-        values.extend(yaml::parse(&text[part.clone()]).or_else(|_| yaml::parse(&in_its_place()))?);
+        let with_line_offset = || "\n".repeat(text[..part.start].matches('\n').count()) + &text[part.clone()];
+        values.extend(yaml::parse(&text[part.clone()]).or_else(|_| yaml::parse(&with_line_offset()))?);
     }
     Ok(values)
 }
 
 /// What text that was copied from a page often has, and no manifest: it explains the error before it.
-fn of_copied(text: &str) -> String {
-    let line = |wanted: fn(&str) -> bool| text.lines().position(wanted).map(|index| index + 1);
+fn copy_paste_hint(text: &str) -> String {
+    let line = |predicate: fn(&str) -> bool| text.lines().position(predicate).map(|index| index + 1);
     if let Some(line) = line(|line| line.starts_with("```")) {
         return format!("; line {line} begins with ```: leave such lines out");
     }
@@ -189,16 +194,17 @@ fn of_copied(text: &str) -> String {
 
 /// The objects of a text; lists are taken apart, empty documents left out.
 fn split(text: &str, source: &str) -> Result<Vec<Document>, Error> {
-    let values =
-        parse(text).map_err(|e| Error::plain(format!("error parsing {source}: {e}{}", of_copied(text))))?;
+    let values = parse(text)
+        .map_err(|e| Error::plain(format!("error parsing {source}: {e}{}", copy_paste_hint(text))))?;
     let mut documents = Vec::new();
     for value in values.into_iter().filter(|value| !value.is_null()) {
-        let word = |field: &str| value[field].as_str().filter(|word| !word.is_empty());
+        let string_field =
+            |field: &str| value[field].as_str().filter(|string_field| !string_field.is_empty());
         if !value.is_object() {
             return Err(Error::plain(format!("{source} is not a Kubernetes object: {value}")));
         }
-        let (Some(_), Some(kind)) = (word("apiVersion"), word("kind")) else {
-            let missing = if word("kind").is_none() { "kind" } else { "apiVersion" };
+        let (Some(_), Some(kind)) = (string_field("apiVersion"), string_field("kind")) else {
+            let missing = if string_field("kind").is_none() { "kind" } else { "apiVersion" };
             let name = value.name();
             return Err(Error::plain(format!("{source}: {missing} is not set on object {name:?}: add it")));
         };
@@ -212,38 +218,42 @@ fn split(text: &str, source: &str) -> Result<Vec<Document>, Error> {
     Ok(documents)
 }
 
-async fn place(session: &Session, document: Document, defined: &[Resource]) -> Result<Placed, Error> {
+async fn resolve_document(
+    session: &Session,
+    document: Document,
+    defined: &[Resource],
+) -> Result<ResolvedObject, Error> {
     let Document { mut object, source } = document;
-    let is_of =
+    let matches_kind =
         |known: &&Resource| object["kind"] == known.kind && object["apiVersion"] == known.api_version();
-    let resource = match defined.iter().find(is_of) {
+    let resource = match defined.iter().find(matches_kind) {
         Some(known) => known.clone(),
         None => session.resource_of(&object).await.map_err(|error| match error {
-            Error::Plain(why) => Error::plain(format!(
-                "resource mapping not found for name: {:?} namespace: {:?} from {source:?}: {why}",
+            Error::Plain(cause) => Error::plain(format!(
+                "resource mapping not found for name: {:?} namespace: {:?} from {source:?}: {cause}",
                 object.name(),
                 object.namespace()
             )),
             other => other,
         })?,
     };
-    let said = object.namespace();
-    let namespace = match (resource.namespaced, said) {
+    let declared = object.namespace();
+    let namespace = match (resource.namespaced, declared) {
         (false, _) => String::new(),
         (true, "") => session.namespace.clone(),
-        (true, said) if session.namespace_is_explicit && said != session.namespace => {
+        (true, declared) if session.namespace_is_explicit && declared != session.namespace => {
             return Err(Error::plain(format!(
-                "the namespace from the provided object {said:?} does not match the namespace {:?}: \
-                 leave -n out, or pass -n {said}",
+                "the namespace from the provided object {declared:?} does not match the namespace {:?}: \
+                 leave -n out, or pass -n {declared}",
                 session.namespace
             )));
         }
-        (true, said) => said.to_owned(),
+        (true, declared) => declared.to_owned(),
     };
     if resource.namespaced {
         object.meta_mut().insert("namespace".to_owned(), namespace.clone().into());
     }
-    Ok(Placed { resource, namespace, name: object.name().to_owned(), object, source })
+    Ok(ResolvedObject { resource, namespace, name: object.name().to_owned(), object, source })
 }
 
 #[cfg(test)]
@@ -260,23 +270,23 @@ mod tests {
     }
 
     #[test]
-    fn json_objects_may_stand_in_a_row() {
+    fn concatenated_json_objects_are_parsed() {
         let pod = |name: &str| {
             format!(
                 "{{\n \"apiVersion\": \"v1\", \"kind\": \"Pod\", \"metadata\": {{\"name\": \"{name}\"}}}}"
             )
         };
-        for between in ["", "\n", "\n---\n"] {
-            let text = [pod("a"), pod("b"), String::new()].join(between);
-            let found = split(&text, "x.json").unwrap_or_else(|e| panic!("{between:?}: {e}"));
+        for separator in ["", "\n", "\n---\n"] {
+            let text = [pod("a"), pod("b"), String::new()].join(separator);
+            let found = split(&text, "x.json").unwrap_or_else(|e| panic!("{separator:?}: {e}"));
             assert_eq!(found.iter().map(|d| d.object.name()).collect::<Vec<_>>(), ["a", "b"]);
         }
-        let twice = pod("a") + "{\"kind\": 1, \"kind\": 2}";
-        assert!(split(&twice, "x.json").expect_err("refused").to_string().contains("stands twice"));
+        let duplicate_key = pod("a") + "{\"kind\": 1, \"kind\": 2}";
+        assert!(split(&duplicate_key, "x.json").expect_err("refused").to_string().contains("stands twice"));
     }
 
     #[test]
-    fn what_is_no_object_is_refused_by_file_and_reason() {
+    fn invalid_manifest_error_names_file_and_cause() {
         let check = |text: &str, expect: &str| {
             assert_eq!(split(text, "x.yaml").expect_err("refused").to_string(), format!("error: {expect}"));
         };
@@ -284,14 +294,14 @@ mod tests {
         check("metadata: {name: a}", "x.yaml: kind is not set on object \"a\": add it");
         check("kind: Pod", "x.yaml: apiVersion is not set on object \"\": add it");
         check("a: 1\na: 2", "error parsing x.yaml: line 2: key \"a\" stands twice in this map");
-        let said = |text: &str| split(text, "x.yaml").expect_err("refused").to_string();
-        let copied = said("a: 1\nb:\u{a0}2");
+        let error_text = |text: &str| split(text, "x.yaml").expect_err("refused").to_string();
+        let copied = error_text("a: 1\nb:\u{a0}2");
         assert!(copied.ends_with("; line 2 has a no-break space: type a plain one instead"), "{copied}");
-        assert!(said("```yaml\na: 1\n```").ends_with("; line 1 begins with ```: leave such lines out"));
+        assert!(error_text("```yaml\na: 1\n```").ends_with("; line 1 begins with ```: leave such lines out"));
     }
 
     #[test]
-    fn folders_give_their_manifests_in_order() {
+    fn directory_manifests_are_sorted() {
         let dir = tempfile::tempdir().expect("a directory");
         for name in ["b.yaml", "a.json", "notes.txt"] {
             std::fs::write(dir.path().join(name), "").expect("written");
@@ -299,12 +309,12 @@ mod tests {
         std::fs::create_dir(dir.path().join("sub")).expect("made");
         std::fs::write(dir.path().join("sub/c.yml"), "").expect("written");
         let names = |recursive| -> Vec<String> {
-            let files = files_of(dir.path(), recursive).expect("files");
+            let files = expand_path(dir.path(), recursive).expect("files");
             files.iter().filter_map(|f| Some(f.file_name()?.to_str()?.to_owned())).collect()
         };
         assert_eq!(names(false), ["a.json", "b.yaml"]);
         assert_eq!(names(true), ["a.json", "b.yaml", "c.yml"]);
-        let missing = files_of(&dir.path().join("gone"), false).expect_err("not there").to_string();
+        let missing = expand_path(&dir.path().join("gone"), false).expect_err("not there").to_string();
         assert!(missing.contains("does not exist"), "{missing}");
     }
 }

@@ -11,18 +11,18 @@ use clap_mangen::Man;
 const NO_DATE: &str = " ";
 
 /// Writes `stead.1`, `stead-get.1` and so on into a folder.
-pub(crate) fn write(mut program: Command, folder: &Path) -> io::Result<()> {
-    program = program.disable_help_subcommand(true);
-    program.build();
-    let source = program.render_version().trim().to_owned();
-    let mut commands = vec![program];
+pub(crate) fn write(mut root: Command, dir: &Path) -> io::Result<()> {
+    root = root.disable_help_subcommand(true);
+    root.build();
+    let source = root.render_version().trim().to_owned();
+    let mut commands = vec![root];
     while let Some(mut command) = commands.pop() {
         commands.extend(command.get_subcommands().filter(|command| !command.is_hide_set()).cloned());
         let usage = command.render_usage().to_string().replace("Usage: ", "");
         let page = Man::new(command.override_usage(usage)).date(NO_DATE).source(&source).manual("stead");
         let mut text = Vec::new();
         page.render(&mut text)?;
-        fs::write(folder.join(page.get_filename()), text)?;
+        fs::write(dir.join(page.get_filename()), text)?;
     }
     Ok(())
 }

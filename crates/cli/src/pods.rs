@@ -7,14 +7,14 @@ use apimachinery::meta::ObjectExt;
 use serde_json::Value;
 
 use crate::error::Error;
-use crate::follow::{Seen, follow};
-use crate::selection::{self, Filters, Pick};
+use crate::follow::{WatchUpdateRef, follow};
+use crate::selection::{self, Filters, ObjectQuery};
 use crate::session::Session;
 
 /// How long to wait for a workload's first pod; `kubectl logs` waits as long.
 const FIRST_POD_TIMEOUT: Duration = Duration::from_secs(20);
 /// Says which container is meant when nobody does.
-const DEFAULT_CONTAINER: &str = "kubectl.kubernetes.io/default-container";
+const DEFAULT_CONTAINER_ANNOTATION: &str = "kubectl.kubernetes.io/default-container";
 /// The lists of a pod's containers, in the order that they run.
 const CONTAINER_LISTS: [&str; 3] = ["initContainers", "containers", "ephemeralContainers"];
 
@@ -22,7 +22,7 @@ const CONTAINER_LISTS: [&str; 3] = ["initContainers", "containers", "ephemeralCo
 const STATUS_LISTS: [&str; 3] = ["containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses"];
 
 /// What the pod's node tells of a container; null when that is nothing yet.
-pub(crate) fn status_of<'p>(pod: &'p Value, container: &str) -> &'p Value {
+pub(crate) fn container_status<'p>(pod: &'p Value, container: &str) -> &'p Value {
     let mut all = STATUS_LISTS.iter().filter_map(|list| pod["status"][list].as_array()).flatten();
     all.find(|status| status["name"] == container).unwrap_or(&Value::Null)
 }
@@ -32,26 +32,29 @@ pub(crate) fn status_of<'p>(pod: &'p Value, container: &str) -> &'p Value {
 ///
 /// # Errors
 /// When there are none, or what is named selects no pods.
-pub(crate) async fn of(session: &Session, word: &str) -> Result<Vec<Value>, Error> {
-    let (kind, name) = word.split_once('/').unwrap_or(("pod", word));
+pub(crate) async fn resolve_pods(session: &Session, reference: &str) -> Result<Vec<Value>, Error> {
+    let (kind, name) = reference.split_once('/').unwrap_or(("pod", reference));
     let resource = session.resource(kind).await?;
-    let pick = Pick::named(resource, &session.namespace, name);
-    let object = session.api.get(&pick.url(&Filters::default())).await?;
-    if pick.resource.kind == "Pod" {
+    let target = ObjectQuery::named(resource, &session.namespace, name);
+    let object = session.api.get(&target.url(&Filters::default())).await?;
+    if target.resource.kind == "Pod" {
         return Ok(vec![object]);
     }
     let selector = selector_of(&object).ok_or_else(|| {
-        Error::plain(format!("{word} selects no pods: name a pod, or something with spec.selector"))
+        Error::plain(format!("{reference} selects no pods: name a pod, or something with spec.selector"))
     })?;
-    let all =
-        Pick { resource: session.resource("pods").await?, namespace: session.namespace.clone(), name: None };
+    let all = ObjectQuery {
+        resource: session.resource("pods").await?,
+        namespace: session.namespace.clone(),
+        name: None,
+    };
     let filters = Filters { selector: selector.to_string(), ..Filters::default() };
     let mut found = selection::fetch(session, &all, &filters).await?;
-    if found.is_empty() && expects_pods(&pick.resource.kind, &object) {
-        session.note(format!("Waiting for {word} to create a pod..."))?;
+    if found.is_empty() && expects_pods(&target.resource.kind, &object) {
+        session.eprintln(format!("Waiting for {reference} to create a pod..."))?;
         let url = all.watch_url(&filters);
-        let first_pod = follow(&session.api, &url, false, |seen| {
-            let is_empty = matches!(seen, Seen::List(list) if list["items"][0].is_null());
+        let first_pod = follow(&session.api, &url, false, |update| {
+            let is_empty = matches!(update, WatchUpdateRef::List(list) if list["items"][0].is_null());
             Ok((!is_empty).then_some(()))
         });
         tokio::time::timeout(FIRST_POD_TIMEOUT, first_pod).await.unwrap_or(Ok(()))?;
@@ -60,7 +63,7 @@ pub(crate) async fn of(session: &Session, word: &str) -> Result<Vec<Value>, Erro
     let mut pods: Vec<Value> = found.into_iter().map(|found| found.object).collect();
     pods.sort_by_key(|pod| (phase_rank(pod), !is_ready(pod), pod.is_terminating(), pod.name().to_owned()));
     if pods.is_empty() {
-        return Err(Error::plain(format!("{word} has no pods: see describe {word}")));
+        return Err(Error::plain(format!("{reference} has no pods: see describe {reference}")));
     }
     Ok(pods)
 }
@@ -115,7 +118,7 @@ fn containers(pod: &Value) -> Vec<(String, &'static str)> {
 }
 
 /// What the pod's spec says of a container.
-pub(crate) fn spec_of<'a>(pod: &'a Value, name: &str) -> Option<&'a Value> {
+pub(crate) fn container_spec<'a>(pod: &'a Value, name: &str) -> Option<&'a Value> {
     let lists = CONTAINER_LISTS.iter().filter_map(|list| pod["spec"][list].as_array());
     lists.flatten().find(|container| container["name"] == name)
 }
@@ -125,32 +128,36 @@ pub(crate) fn all_containers(pod: &Value) -> Vec<String> {
     containers(pod).into_iter().map(|(name, _)| name).collect()
 }
 
-/// The container that is meant: `wanted`, the one that an annotation names, or the first. The second value is what to
+/// The container that is meant: `requested`, the one that an annotation names, or the first. The second value is what
+/// to
 /// say when the choice was not the user's.
 ///
 /// # Errors
 /// When the pod has no such container.
-pub(crate) fn container(pod: &Value, wanted: Option<&str>) -> Result<(String, Option<String>), Error> {
+pub(crate) fn container(pod: &Value, requested: Option<&str>) -> Result<(String, Option<String>), Error> {
     let mut all = containers(pod);
     // As kubectl lists them: those that run only at the start come last.
     all.sort_by_key(|(_, note)| *note == " (init)");
     let listed: Vec<String> = all.iter().map(|(name, note)| format!("{name}{note}")).collect();
     let listed = listed.join(", ");
     let known = |name: &str| all.iter().any(|(known, _)| known == name);
-    if let Some(wanted) = wanted {
-        return if known(wanted) {
-            Ok((wanted.to_owned(), None))
+    if let Some(requested) = requested {
+        return if known(requested) {
+            Ok((requested.to_owned(), None))
         } else {
-            Err(Error::plain(format!("container {wanted} not found in pod {}; it has: {listed}", pod.name())))
+            Err(Error::plain(format!(
+                "container {requested} not found in pod {}; it has: {listed}",
+                pod.name()
+            )))
         };
     }
-    if let Some(name) = pod.annotation(DEFAULT_CONTAINER).filter(|name| known(name)) {
+    if let Some(name) = pod.annotation(DEFAULT_CONTAINER_ANNOTATION).filter(|name| known(name)) {
         return Ok((name.to_owned(), None));
     }
-    let plain = all.iter().find(|(_, note)| note.is_empty());
-    let (first, _) = plain.ok_or_else(|| Error::plain(format!("pod {} has no containers", pod.name())))?;
-    let said = (all.len() > 1).then(|| format!("Defaulted container {first:?} out of: {listed}"));
-    Ok((first.clone(), said))
+    let regular = all.iter().find(|(_, note)| note.is_empty());
+    let (first, _) = regular.ok_or_else(|| Error::plain(format!("pod {} has no containers", pod.name())))?;
+    let notice = (all.len() > 1).then(|| format!("Defaulted container {first:?} out of: {listed}"));
+    Ok((first.clone(), notice))
 }
 
 #[cfg(test)]
@@ -160,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pod_with_many_containers_says_which_one_it_took() {
+    fn defaulted_container_is_reported() {
         let pod = json!({"metadata": {"name": "p"}, "spec": {"initContainers": [{"name": "i"}], "containers": [{"name": "a"}, {"name": "b"}]}});
         let chosen = container(&pod, None).expect("a container");
         assert_eq!(
@@ -168,14 +175,14 @@ mod tests {
             ("a".to_owned(), Some("Defaulted container \"a\" out of: a, b, i (init)".to_owned()))
         );
         assert_eq!(container(&pod, Some("i")).expect("a container"), ("i".to_owned(), None));
-        let refused = container(&pod, Some("x")).expect_err("no such container").to_string();
-        assert_eq!(refused, "error: container x not found in pod p; it has: a, b, i (init)");
+        let error = container(&pod, Some("x")).expect_err("no such container").to_string();
+        assert_eq!(error, "error: container x not found in pod p; it has: a, b, i (init)");
         assert_eq!(all_containers(&pod), ["i", "a", "b"]);
     }
 
     #[test]
-    fn an_annotation_says_which_container_is_the_main_one() {
-        let pod = json!({"metadata": {"name": "p", "annotations": {DEFAULT_CONTAINER: "b"}},
+    fn annotation_selects_default_container() {
+        let pod = json!({"metadata": {"name": "p", "annotations": {DEFAULT_CONTAINER_ANNOTATION: "b"}},
             "spec": {"containers": [{"name": "a"}, {"name": "b"}]}});
         assert_eq!(container(&pod, None).expect("a container"), ("b".to_owned(), None));
     }

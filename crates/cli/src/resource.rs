@@ -30,7 +30,7 @@ pub(crate) struct Resource {
 
 impl From<&Kind> for Resource {
     fn from(kind: &Kind) -> Self {
-        let owned = |words: &[&str]| words.iter().map(|w| (*w).to_owned()).collect();
+        let owned = |names: &[&str]| names.iter().map(|w| (*w).to_owned()).collect();
         Self {
             group: kind.group.to_owned(),
             version: kind.version.to_owned(),
@@ -60,20 +60,20 @@ impl Resource {
         self.with_group(&self.plural)
     }
 
-    fn with_group(&self, noun: &str) -> String {
-        if self.group.is_empty() { noun.to_owned() } else { format!("{noun}.{}", self.group) }
+    fn with_group(&self, base_name: &str) -> String {
+        if self.group.is_empty() { base_name.to_owned() } else { format!("{base_name}.{}", self.group) }
     }
 
-    /// Whether a person may mean this kind by `word`.
-    pub(crate) fn answers_to(&self, word: &str) -> bool {
-        let word = word.to_lowercase();
-        let (noun, rest) = word.split_once('.').map_or((word.as_str(), None), |(n, r)| (n, Some(r)));
-        let names_it = noun == self.plural
-            || noun == self.singular
-            || noun == self.kind.to_lowercase()
-            || self.short_names.iter().any(|short| short == noun);
+    /// Whether a person may mean this kind by `name`.
+    pub(crate) fn matches_name(&self, name: &str) -> bool {
+        let name = name.to_lowercase();
+        let (base_name, rest) = name.split_once('.').map_or((name.as_str(), None), |(n, r)| (n, Some(r)));
+        let name_matches = base_name == self.plural
+            || base_name == self.singular
+            || base_name == self.kind.to_lowercase()
+            || self.short_names.iter().any(|short| short == base_name);
         let versioned = format!("{}.{}", self.version, self.group);
-        names_it && rest.is_none_or(|rest| rest == self.group || rest == versioned.trim_end_matches('.'))
+        name_matches && rest.is_none_or(|rest| rest == self.group || rest == versioned.trim_end_matches('.'))
     }
 
     /// The objects of the kind: in a namespace, or everywhere when it has none or `namespace` is `None`.
@@ -94,13 +94,13 @@ impl Resource {
     }
 
     /// A part of an object that has a path of its own.
-    pub(crate) fn part_url(&self, namespace: &str, name: &str, part: &str) -> Url {
-        Url::new(format!("{}/{part}", self.url(namespace, name).as_str()))
+    pub(crate) fn subresource_url(&self, namespace: &str, name: &str, subresource: &str) -> Url {
+        Url::new(format!("{}/{subresource}", self.url(namespace, name).as_str()))
     }
 }
 
 /// The kinds that a CustomResourceDefinition adds, one for each version that is served; none for other objects.
-pub(crate) fn defined_by(definition: &Value) -> Vec<Resource> {
+pub(crate) fn crd_resources(definition: &Value) -> Vec<Resource> {
     let (spec, names) = (&definition["spec"], &definition["spec"]["names"]);
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let is_definition = definition["kind"] == "CustomResourceDefinition";
@@ -119,24 +119,24 @@ pub(crate) fn defined_by(definition: &Value) -> Vec<Resource> {
 }
 
 /// The refusal of a word that names no kind, with the one that was probably meant.
-pub(crate) fn unknown_word(all: &[Resource], word: &str) -> Error {
-    let words = all.iter().flat_map(|resource| {
+pub(crate) fn unknown_resource_type(all: &[Resource], name: &str) -> Error {
+    let names = all.iter().flat_map(|resource| {
         let short_names = resource.short_names.iter().map(String::as_str);
         [resource.plural.as_str(), resource.singular.as_str()].into_iter().chain(short_names)
     });
-    let hint = match spelling::nearest(word, words) {
-        Some(near) => format!("did you mean {near:?}?"),
+    let hint = match spelling::nearest(name, names) {
+        Some(closest) => format!("did you mean {closest:?}?"),
         None => "api-resources lists those it has".to_owned(),
     };
-    Error::plain(format!("the server doesn't have a resource type {word:?}; {hint}"))
+    Error::plain(format!("the server doesn't have a resource type {name:?}; {hint}"))
 }
 
 /// The refusal of what an object says it is, with what it should probably say.
 pub(crate) fn unknown_kind(all: &[Resource], api_version: &str, kind: &str) -> Error {
-    let near = spelling::nearest(kind, all.iter().map(|resource| resource.kind.as_str()));
-    let hint = match all.iter().find(|resource| Some(resource.kind.as_str()) == near) {
-        Some(near) if near.kind == kind => format!("write apiVersion: {}", near.api_version()),
-        Some(near) => format!("did you mean kind {} in version {}?", near.kind, near.api_version()),
+    let closest = spelling::nearest(kind, all.iter().map(|resource| resource.kind.as_str()));
+    let hint = match all.iter().find(|resource| Some(resource.kind.as_str()) == closest) {
+        Some(closest) if closest.kind == kind => format!("write apiVersion: {}", closest.api_version()),
+        Some(closest) => format!("did you mean kind {} in version {}?", closest.kind, closest.api_version()),
         None => "api-resources lists the kinds that there are".to_owned(),
     };
     Error::plain(format!("no matches for kind {kind:?} in version {api_version:?}: {hint}"))
@@ -145,43 +145,47 @@ pub(crate) fn unknown_kind(all: &[Resource], api_version: &str, kind: &str) -> E
 /// Everything that the server offers, core first, then the groups in the server's order with the version that
 /// it prefers.
 pub(crate) async fn discover(api: &Api) -> Result<Vec<Resource>, Error> {
-    let mut all = resources_of(&api.get(&Url::new("/api/v1")).await?);
+    let mut all = parse_resource_list(&api.get(&Url::new("/api/v1")).await?);
     let groups = api.get(&Url::new("/apis")).await?;
     for group in groups["groups"].as_array().map(Vec::as_slice).unwrap_or_default() {
         if let Some(group_version) = group["preferredVersion"]["groupVersion"].as_str() {
-            all.extend(resources_of(&api.get(&Url::new(format!("/apis/{group_version}"))).await?));
+            all.extend(parse_resource_list(&api.get(&Url::new(format!("/apis/{group_version}"))).await?));
         }
     }
     Ok(all)
 }
 
 /// What the server offers in one version of a group, which it may prefer another one to.
-pub(crate) async fn offered(api: &Api, group: &str, version: &str) -> Result<Vec<Resource>, Error> {
+pub(crate) async fn discover_group_version(
+    api: &Api,
+    group: &str,
+    version: &str,
+) -> Result<Vec<Resource>, Error> {
     let root = if group.is_empty() { "/api".to_owned() } else { format!("/apis/{}", segment(group)) };
     let list = api.find(&Url::new(format!("{root}/{}", segment(version)))).await?;
-    Ok(list.as_ref().map(resources_of).unwrap_or_default())
+    Ok(list.as_ref().map(parse_resource_list).unwrap_or_default())
 }
 
 /// Reads an `APIResourceList`; parts of objects (`pods/log`) are left out.
-fn resources_of(list: &Value) -> Vec<Resource> {
+fn parse_resource_list(list: &Value) -> Vec<Resource> {
     let group_version = list["groupVersion"].as_str().unwrap_or_default();
     let (group, version) = group_version.split_once('/').unwrap_or(("", group_version));
     let items = list["resources"].as_array().map(Vec::as_slice).unwrap_or_default();
     let text = |item: &Value, field: &str| item[field].as_str().unwrap_or_default().to_owned();
-    let words = |item: &Value, field: &str| {
-        let words = item[field].as_array().map(Vec::as_slice).unwrap_or_default();
-        words.iter().filter_map(Value::as_str).map(str::to_owned).collect()
+    let names = |item: &Value, field: &str| {
+        let names = item[field].as_array().map(Vec::as_slice).unwrap_or_default();
+        names.iter().filter_map(Value::as_str).map(str::to_owned).collect()
     };
-    let whole = items.iter().filter(|item| !text(item, "name").contains('/'));
-    whole
+    let top_level = items.iter().filter(|item| !text(item, "name").contains('/'));
+    top_level
         .map(|item| Resource {
             group: group.to_owned(),
             version: version.to_owned(),
             kind: text(item, "kind"),
             plural: text(item, "name"),
             singular: text(item, "singularName"),
-            short_names: words(item, "shortNames"),
-            categories: words(item, "categories"),
+            short_names: names(item, "shortNames"),
+            categories: names(item, "categories"),
             namespaced: item["namespaced"] == true,
         })
         .collect()
@@ -193,39 +197,39 @@ mod tests {
 
     use super::*;
 
-    fn resource(word: &str) -> Resource {
-        Resource::from(registry::by_word(word).expect("a built-in kind"))
+    fn resource(name: &str) -> Resource {
+        Resource::from(registry::by_word(name).expect("a built-in kind"))
     }
 
     #[test]
-    fn paths_have_a_namespace_only_where_the_kind_has_one() {
+    fn only_namespaced_kinds_have_namespace_in_path() {
         let (pods, nodes, sets) = (resource("pods"), resource("nodes"), resource("sts"));
         assert_eq!(pods.url("shop", "db-0").as_str(), "/api/v1/namespaces/shop/pods/db-0");
         assert_eq!(pods.collection(None).as_str(), "/api/v1/pods");
         assert_eq!(nodes.url("shop", "n1").as_str(), "/api/v1/nodes/n1");
         assert_eq!(
-            sets.part_url("shop", "db", "scale").as_str(),
+            sets.subresource_url("shop", "db", "scale").as_str(),
             "/apis/apps/v1/namespaces/shop/statefulsets/db/scale"
         );
     }
 
     #[test]
     fn kinds_of_other_servers_come_from_discovery() {
-        let found = resources_of(&json!({"groupVersion": "apps/v1", "resources": [
+        let found = parse_resource_list(&json!({"groupVersion": "apps/v1", "resources": [
             {"name": "deployments", "singularName": "deployment", "namespaced": true, "kind": "Deployment",
              "shortNames": ["deploy"], "categories": ["all"]},
             {"name": "deployments/scale", "namespaced": true, "kind": "Scale"},
         ]}));
         let [deployment] = found.as_slice() else { panic!("one kind: {found:?}") };
         assert_eq!(deployment.type_name(), "deployment.apps");
-        for word in ["deploy", "Deployment", "deployments.apps", "deployments.v1.apps"] {
-            assert!(deployment.answers_to(word), "{word}");
+        for name in ["deploy", "Deployment", "deployments.apps", "deployments.v1.apps"] {
+            assert!(deployment.matches_name(name), "{name}");
         }
-        assert!(!deployment.answers_to("deployments.extensions"));
+        assert!(!deployment.matches_name("deployments.extensions"));
     }
 
     #[test]
-    fn unknown_kinds_are_refused_with_what_was_probably_meant() {
+    fn unknown_kind_error_suggests_closest_match() {
         let all = [resource("sts"), resource("pods")];
         let kind = |api_version, kind| unknown_kind(&all, api_version, kind).to_string();
         assert_eq!(
@@ -238,11 +242,11 @@ mod tests {
              did you mean kind StatefulSet in version apps/v1?"
         );
         assert!(kind("example.com/v1", "Tree").ends_with(": api-resources lists the kinds that there are"));
-        let word = |word| unknown_word(&all, word).to_string();
+        let name = |name| unknown_resource_type(&all, name).to_string();
         assert_eq!(
-            word("stss"),
+            name("stss"),
             "error: the server doesn't have a resource type \"stss\"; did you mean \"sts\"?"
         );
-        assert!(word("trees").ends_with("; api-resources lists those it has"));
+        assert!(name("trees").ends_with("; api-resources lists those it has"));
     }
 }

@@ -42,24 +42,24 @@ pub(crate) fn progress(kind: &str, object: &Value) -> Result<Progress, Error> {
     match kind {
         "Deployment" => progress_of_deployment(object),
         "DaemonSet" => progress_of_daemon_set(object),
-        _ => progress_of_set(object),
+        _ => progress_of_stateful_set(object),
     }
 }
 
 /// Upstream: `DaemonSetStatusViewer`.
 fn progress_of_daemon_set(set: &Value) -> Result<Progress, Error> {
-    check_is_rolled(set)?;
+    require_rolling_update(set)?;
     let (name, status) = (set.name(), &set["status"]);
     if !is_observed(set) {
         return Ok(Progress::waiting("Waiting for daemon set spec update to be observed...".to_owned()));
     }
     let count = |field: &str| status[field].as_i64().unwrap_or_default();
-    let (wanted, updated) = (count("desiredNumberScheduled"), count("updatedNumberScheduled"));
+    let (desired, updated) = (count("desiredNumberScheduled"), count("updatedNumberScheduled"));
     let available = count("numberAvailable");
-    let rest = if updated < wanted {
-        format!("{updated} out of {wanted} new pods have been updated...")
-    } else if available < wanted {
-        format!("{available} of {wanted} updated pods are available...")
+    let rest = if updated < desired {
+        format!("{updated} out of {desired} new pods have been updated...")
+    } else if available < desired {
+        format!("{available} of {desired} updated pods are available...")
     } else {
         return Ok(Progress::done(format!("daemon set {name:?} successfully rolled out")));
     };
@@ -67,7 +67,7 @@ fn progress_of_daemon_set(set: &Value) -> Result<Progress, Error> {
 }
 
 /// Nobody rolls what is updated when somebody deletes pods.
-fn check_is_rolled(set: &Value) -> Result<(), Error> {
+fn require_rolling_update(set: &Value) -> Result<(), Error> {
     let strategy = set["spec"]["updateStrategy"]["type"].as_str();
     if strategy.is_some_and(|strategy| strategy != "RollingUpdate") {
         return Err(Error::plain("rollout status is only available for RollingUpdate strategy type"));
@@ -86,10 +86,10 @@ fn progress_of_deployment(deployment: &Value) -> Result<Progress, Error> {
         return Err(Error::plain(format!("deployment {name:?} exceeded its progress deadline")));
     }
     let count = |field: &str| status[field].as_i64().unwrap_or_default();
-    let (wanted, all) = (deployment["spec"]["replicas"].as_i64().unwrap_or(1), count("replicas"));
+    let (desired, all) = (deployment["spec"]["replicas"].as_i64().unwrap_or(1), count("replicas"));
     let (updated, available) = (count("updatedReplicas"), count("availableReplicas"));
-    let rest = if updated < wanted {
-        format!("{updated} out of {wanted} new replicas have been updated...")
+    let rest = if updated < desired {
+        format!("{updated} out of {desired} new replicas have been updated...")
     } else if all > updated {
         format!("{} old replicas are pending termination...", all - updated)
     } else if available < updated {
@@ -100,10 +100,10 @@ fn progress_of_deployment(deployment: &Value) -> Result<Progress, Error> {
     Ok(Progress::waiting(format!("Waiting for deployment {name:?} rollout to finish: {rest}")))
 }
 
-fn progress_of_set(set: &Value) -> Result<Progress, Error> {
+fn progress_of_stateful_set(set: &Value) -> Result<Progress, Error> {
     let (spec, status) = (&set["spec"], &set["status"]);
     let count = |value: &Value| value.as_i64().unwrap_or_default();
-    check_is_rolled(set)?;
+    require_rolling_update(set)?;
     if !is_observed(set) {
         return Ok(Progress::waiting("Waiting for statefulset spec update to be observed...".to_owned()));
     }
@@ -115,10 +115,10 @@ fn progress_of_set(set: &Value) -> Result<Progress, Error> {
     let updated = count(&status["updatedReplicas"]);
     let rolling = &spec["updateStrategy"]["rollingUpdate"];
     if rolling.is_object() {
-        let wanted = replicas - count(&rolling["partition"]);
-        if updated < wanted {
+        let desired = replicas - count(&rolling["partition"]);
+        if updated < desired {
             return Ok(Progress::waiting(format!(
-                "Waiting for partitioned roll out to finish: {updated} out of {wanted} new pods have been updated..."
+                "Waiting for partitioned roll out to finish: {updated} out of {desired} new pods have been updated..."
             )));
         }
         return Ok(Progress::done(format!(
@@ -151,7 +151,7 @@ pub(crate) fn is_paused(object: &Value) -> bool {
 }
 
 /// Whether somebody should know at once what the set waits for.
-pub(crate) fn is_in_trouble(set: &Value) -> bool {
+pub(crate) fn needs_attention(set: &Value) -> bool {
     let reason = condition(set, conditions::PROGRESSING).and_then(|progress| progress["reason"].as_str());
     is_stalled(set) || reason.is_some_and(conditions::is_stuck_for)
 }
@@ -166,25 +166,25 @@ pub(crate) fn cause(kind: &str, set: &Value) -> Option<String> {
     if !is_observed(set) {
         return None;
     }
-    let (spoken, short) = match kind {
+    let (resource_name, short) = match kind {
         "Deployment" => ("deployment", "deploy"),
         "DaemonSet" => ("daemonset", "ds"),
         _ => ("statefulset", "sts"),
     };
-    let (about, word) = match is_stalled(set) {
+    let (condition_type, prefix) = match is_stalled(set) {
         true => (conditions::STALLED, "stalled: "),
         false => (conditions::PROGRESSING, ""),
     };
-    let says = condition(set, about)?;
-    let message = says["message"].as_str().filter(|message| !message.is_empty())?;
+    let relevant_condition = condition(set, condition_type)?;
+    let message = relevant_condition["message"].as_str().filter(|message| !message.is_empty())?;
     let name = set.name();
     let message = match message.strip_prefix("it ") {
-        Some(rest) => format!("{spoken}/{name} {rest}"),
+        Some(rest) => format!("{resource_name}/{name} {rest}"),
         None => message.to_owned(),
     };
     let flag = explain::flag(set.namespace());
     let message = message.trim_end_matches('.');
-    Some(format!("{word}{message}; see: stead why {short}/{name}{flag}"))
+    Some(format!("{prefix}{message}; see: stead why {short}/{name}{flag}"))
 }
 
 fn condition<'s>(set: &'s Value, kind: &str) -> Option<&'s Value> {
@@ -216,7 +216,7 @@ pub(crate) fn undo_patch(kind: &str, object: &Value, revision: &Value) -> Value 
     if kind == "Deployment" {
         let keys = [object, revision]
             .into_iter()
-            .filter_map(|of| of.meta_map("annotations"))
+            .filter_map(|source| source.meta_map("annotations"))
             .flat_map(|all| all.keys());
         for key in keys.filter(|key| !key.starts_with("deployment.kubernetes.io/") && *key != LAST_APPLIED) {
             patch["metadata"]["annotations"][key] = revision.annotation(key).into();
@@ -239,7 +239,7 @@ pub(crate) fn number(revision: &Value) -> i64 {
 }
 
 /// `REVISION  CHANGE-CAUSE`, tabs for columns; one sentence when there is nothing to list.
-pub(crate) fn overview(history: &[Value]) -> String {
+pub(crate) fn format_history(history: &[Value]) -> String {
     if history.is_empty() {
         return "No rollout history found.".to_owned();
     }
@@ -253,15 +253,15 @@ pub(crate) fn overview(history: &[Value]) -> String {
 ///
 /// # Errors
 /// When there is none.
-pub(crate) fn find(history: &[Value], wanted: i64) -> Result<&Value, Error> {
-    if wanted == 0 {
-        let last_but_one = history.len().checked_sub(2).and_then(|at| history.get(at));
-        return last_but_one.ok_or_else(|| Error::plain("no last revision to roll back to"));
+pub(crate) fn find(history: &[Value], desired: i64) -> Result<&Value, Error> {
+    if desired == 0 {
+        let previous = history.len().checked_sub(2).and_then(|index| history.get(index));
+        return previous.ok_or_else(|| Error::plain("no last revision to roll back to"));
     }
-    history.iter().find(|revision| number(revision) == wanted).ok_or_else(|| {
+    history.iter().find(|revision| number(revision) == desired).ok_or_else(|| {
         let known: Vec<String> = history.iter().map(|r| number(r).to_string()).collect();
         Error::plain(format!(
-            "unable to find specified revision {wanted} in history: there are {}",
+            "unable to find specified revision {desired} in history: there are {}",
             if known.is_empty() { "none".to_owned() } else { known.join(", ") }
         ))
     })
@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn a_roll_is_told_in_kubectls_words() {
+    fn rollout_status_matches_kubectl() {
         check(|_| {}, true, "partitioned roll out complete: 3 new pods have been updated...");
         check(
             |set| set["metadata"]["generation"] = 3.into(),
@@ -360,13 +360,13 @@ mod tests {
         check(set(1, 3), false, &format!("{waiting}1 out of 3 new pods have been updated..."));
         check(set(3, 2), false, &format!("{waiting}2 of 3 updated pods are available..."));
         check(set(3, 3), true, "daemon set \"agent\" successfully rolled out");
-        let mut unseen = set(3, 3);
-        unseen["metadata"]["generation"] = 3.into();
-        check(unseen, false, "Waiting for daemon set spec update to be observed...");
+        let mut unobserved = set(3, 3);
+        unobserved["metadata"]["generation"] = 3.into();
+        check(unobserved, false, "Waiting for daemon set spec update to be observed...");
     }
 
     #[test]
-    fn a_set_that_nobody_rolls_has_no_status_of_a_roll() {
+    fn on_delete_strategy_has_no_rollout_status() {
         let mut set = set();
         set["spec"]["updateStrategy"]["type"] = "OnDelete".into();
         assert!(progress("StatefulSet", &set).is_err());
@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_roll_waits_for_is_what_the_conditions_say() {
+    fn cause_is_taken_from_conditions() {
         let mut set = set();
         set["metadata"]["namespace"] = "shop".into();
         assert_eq!(cause("StatefulSet", &set), None);
@@ -398,9 +398,9 @@ mod tests {
             condition("Stalled", "True", "web-2 is not Ready: Unschedulable: 1 Insufficient memory.");
         set["status"]["conditions"] = json!([progress, stalled]);
         assert!(is_stalled(&set));
-        let mut mended = set.clone();
-        mended["metadata"]["generation"] = 3.into();
-        assert_eq!(cause("StatefulSet", &mended), None, "the conditions are about what was mended");
+        let mut fixed = set.clone();
+        fixed["metadata"]["generation"] = 3.into();
+        assert_eq!(cause("StatefulSet", &fixed), None, "the conditions are about what was mended");
         insta::assert_snapshot!(cause("StatefulSet", &set).expect("a cause"), @r#"
         stalled: web-2 is not Ready: Unschedulable: 1 Insufficient memory; see: stead why sts/web -n shop
         "#);
@@ -411,9 +411,9 @@ mod tests {
     }
 
     #[test]
-    fn history_holds_the_sets_own_revisions_in_order() {
+    fn history_lists_owned_revisions_in_order() {
         let own = history(&set(), vec![revision(3, "u"), revision(1, "u"), revision(2, "other")]);
-        assert_eq!(overview(&own), "REVISION\tCHANGE-CAUSE\n1\t<none>\n3\t<none>\n");
+        assert_eq!(format_history(&own), "REVISION\tCHANGE-CAUSE\n1\t<none>\n3\t<none>\n");
         assert_eq!(find(&own, 0).map(number).ok(), Some(1));
         assert_eq!(find(&own, 3).map(number).ok(), Some(3));
         assert_eq!(
@@ -421,11 +421,11 @@ mod tests {
             "error: unable to find specified revision 7 in history: there are 1, 3"
         );
         assert!(find(&own[..1], 0).is_err());
-        assert_eq!(overview(&[]), "No rollout history found.");
+        assert_eq!(format_history(&[]), "No rollout history found.");
     }
 
     #[test]
-    fn a_revision_brings_its_template_back() {
+    fn revision_restores_its_template() {
         let mut set = set();
         set["spec"]["template"] =
             json!({"spec": {"containers": [{"name": "c", "image": "new", "tty": true}]}});

@@ -11,7 +11,7 @@ use crate::resource::{self, Resource};
 use crate::session::Session;
 
 /// A word that stands for many kinds.
-const ALL: &str = "all";
+const ALL_CATEGORY: &str = "all";
 
 /// Flags that narrow down the objects of a kind.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -29,7 +29,7 @@ pub(crate) struct Filters {
 
 /// Some objects of one kind.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Pick {
+pub(crate) struct ObjectQuery {
     /// The kind.
     pub(crate) resource: Resource,
     /// The namespace; empty for kinds without.
@@ -38,7 +38,7 @@ pub(crate) struct Pick {
     pub(crate) name: Option<String>,
 }
 
-impl Pick {
+impl ObjectQuery {
     /// The object that is named.
     pub(crate) fn named(resource: Resource, namespace: &str, name: &str) -> Self {
         let namespace = if resource.namespaced { namespace.to_owned() } else { String::new() };
@@ -73,14 +73,14 @@ impl Pick {
 
 /// An object with its kind.
 #[derive(Clone, Debug)]
-pub(crate) struct Found {
+pub(crate) struct FetchedObject {
     /// The kind.
     pub(crate) resource: Resource,
     /// The object.
     pub(crate) object: Value,
 }
 
-impl Found {
+impl FetchedObject {
     /// `statefulset.apps/web`.
     pub(crate) fn type_and_name(&self) -> String {
         format!("{}/{}", self.resource.type_name(), self.object.name())
@@ -96,7 +96,7 @@ impl Found {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Selection {
     /// The objects.
-    pub(crate) picks: Vec<Pick>,
+    pub(crate) queries: Vec<ObjectQuery>,
     /// Whether kinds have to be told apart in what is printed.
     pub(crate) many_kinds: bool,
 }
@@ -105,20 +105,21 @@ pub(crate) struct Selection {
 ///
 /// # Errors
 /// When nothing is named, words and files both are, or a kind is unknown.
-pub(crate) async fn select(session: &Session, words: &[String], files: &Files) -> Result<Selection, Error> {
+pub(crate) async fn select(session: &Session, args: &[String], files: &Files) -> Result<Selection, Error> {
     if files.is_given() {
-        if !words.is_empty() {
+        if !args.is_empty() {
             return Err(Error::plain("name objects or files (-f), not both"));
         }
         let placed = files.load(session).await?.into_iter().collect::<Result<Vec<_>, _>>()?;
         let many_kinds = placed.iter().any(|p| p.resource != placed[0].resource);
-        let picks = placed.into_iter().map(|p| Pick::named(p.resource, &p.namespace, &p.name)).collect();
-        return Ok(Selection { picks, many_kinds });
+        let queries =
+            placed.into_iter().map(|p| ObjectQuery::named(p.resource, &p.namespace, &p.name)).collect();
+        return Ok(Selection { queries, many_kinds });
     }
-    if words.iter().any(|word| word.contains('/')) {
-        return by_type_and_name(session, words).await;
+    if args.iter().any(|arg| arg.contains('/')) {
+        return by_type_and_name(session, args).await;
     }
-    let Some((types, names)) = words.split_first() else {
+    let Some((types, names)) = args.split_first() else {
         return Err(Error::plain(
             "name the objects: TYPE, TYPE NAME or TYPE/NAME, or -f FILE; api-resources lists the types",
         ));
@@ -126,49 +127,49 @@ pub(crate) async fn select(session: &Session, words: &[String], files: &Files) -
     by_type(session, types, names).await
 }
 
-async fn by_type_and_name(session: &Session, words: &[String]) -> Result<Selection, Error> {
-    let mut picks: Vec<Pick> = Vec::new();
-    for word in words {
-        let parts = word.split_once('/').filter(|(kind, name)| !kind.is_empty() && !name.is_empty());
+async fn by_type_and_name(session: &Session, args: &[String]) -> Result<Selection, Error> {
+    let mut queries: Vec<ObjectQuery> = Vec::new();
+    for arg in args {
+        let parts = arg.split_once('/').filter(|(kind, name)| !kind.is_empty() && !name.is_empty());
         let Some((kind, name)) = parts.filter(|(_, name)| !name.contains('/')) else {
-            if word.matches('/').count() == 1 {
+            if arg.matches('/').count() == 1 {
                 return Err(Error::plain(format!(
-                    "arguments in resource/name form must have a single resource and name, and {word:?} has not"
+                    "arguments in resource/name form must have a single resource and name, and {arg:?} has not"
                 )));
             }
             return Err(Error::plain(format!(
                 "there is no need to specify a resource type as a separate argument when passing arguments in \
-                 TYPE/NAME form: {word:?} is not of that form"
+                 TYPE/NAME form: {arg:?} is not of that form"
             )));
         };
-        picks.push(Pick::named(session.resource(kind).await?, &session.namespace, name));
+        queries.push(ObjectQuery::named(session.resource(kind).await?, &session.namespace, name));
     }
-    let many_kinds = picks.iter().any(|pick| pick.resource != picks[0].resource);
-    Ok(Selection { picks, many_kinds })
+    let many_kinds = queries.iter().any(|query| query.resource != queries[0].resource);
+    Ok(Selection { queries, many_kinds })
 }
 
 async fn by_type(session: &Session, types: &str, names: &[String]) -> Result<Selection, Error> {
     let mut resources = Vec::new();
-    for word in types.split(',').filter(|word| !word.is_empty()) {
-        if word == ALL {
+    for arg in types.split(',').filter(|arg| !arg.is_empty()) {
+        if arg == ALL_CATEGORY {
             let all = resource::discover(&session.api).await?;
-            resources.extend(all.into_iter().filter(|r| r.categories.iter().any(|c| c == ALL)));
+            resources.extend(all.into_iter().filter(|r| r.categories.iter().any(|c| c == ALL_CATEGORY)));
         } else {
-            resources.push(session.resource(word).await?);
+            resources.push(session.resource(arg).await?);
         }
     }
     let many_kinds = resources.len() > 1;
-    let picks = resources.into_iter().flat_map(|resource| {
+    let queries = resources.into_iter().flat_map(|resource| {
         let namespace = if resource.namespaced { session.namespace.clone() } else { String::new() };
         let names: Vec<Option<String>> =
             if names.is_empty() { vec![None] } else { names.iter().cloned().map(Some).collect() };
-        names.into_iter().map(move |name| Pick {
+        names.into_iter().map(move |name| ObjectQuery {
             resource: resource.clone(),
             namespace: namespace.clone(),
             name,
         })
     });
-    Ok(Selection { picks: picks.collect(), many_kinds })
+    Ok(Selection { queries: queries.collect(), many_kinds })
 }
 
 impl Selection {
@@ -178,7 +179,7 @@ impl Selection {
     /// When a kind is named without names and neither a selector nor `all` says which.
     pub(crate) fn require_names(&self, filters: &Filters, all: bool) -> Result<(), Error> {
         let says_which = all || !filters.selector.is_empty() || !filters.field_selector.is_empty();
-        if says_which || self.picks.iter().all(|pick| pick.name.is_some()) {
+        if says_which || self.queries.iter().all(|query| query.name.is_some()) {
             return Ok(());
         }
         Err(Error::plain(
@@ -188,7 +189,7 @@ impl Selection {
 
     /// Whether a name is among the words, which filters then do not go with.
     pub(crate) fn has_names(&self) -> bool {
-        self.picks.iter().any(|pick| pick.name.is_some())
+        self.queries.iter().any(|query| query.name.is_some())
     }
 
     /// Refuses names together with filters.
@@ -208,21 +209,25 @@ impl Selection {
 }
 
 /// Gets the objects of one pick.
-pub(crate) async fn fetch(session: &Session, pick: &Pick, filters: &Filters) -> Result<Vec<Found>, Error> {
-    let answer = session.api.get(&pick.url(filters)).await?;
-    Ok(match &pick.name {
-        Some(_) => vec![Found { resource: pick.resource.clone(), object: answer }],
-        None => items(answer, &pick.resource),
+pub(crate) async fn fetch(
+    session: &Session,
+    query: &ObjectQuery,
+    filters: &Filters,
+) -> Result<Vec<FetchedObject>, Error> {
+    let response = session.api.get(&query.url(filters)).await?;
+    Ok(match &query.name {
+        Some(_) => vec![FetchedObject { resource: query.resource.clone(), object: response }],
+        None => items(response, &query.resource),
     })
 }
 
 /// The items of a list, with the kind that the list leaves out.
-pub(crate) fn items(mut list: Value, resource: &Resource) -> Vec<Found> {
+pub(crate) fn items(mut list: Value, resource: &Resource) -> Vec<FetchedObject> {
     let Some(items) = list.get_mut("items").and_then(Value::as_array_mut) else { return Vec::new() };
     let found = std::mem::take(items).into_iter().map(|mut object| {
         object["apiVersion"] = resource.api_version().into();
         object["kind"] = resource.kind.clone().into();
-        Found { resource: resource.clone(), object }
+        FetchedObject { resource: resource.clone(), object }
     });
     found.collect()
 }

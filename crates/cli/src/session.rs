@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::api::Api;
 use crate::command_flags::CommandFlags;
 use crate::error::Error;
-use crate::output::{harmless, reported};
+use crate::output::{escape_terminal, format_json_results};
 use crate::resource::{self, Resource};
 
 /// Somewhere that text goes: stdout, stderr, or a test's buffer.
@@ -90,27 +90,28 @@ impl Session {
     }
 
     /// A session with the same server and user, in another namespace where one is named.
-    pub(crate) fn beside(&self, namespace: Option<String>, out: Out, err: Out) -> Self {
+    pub(crate) fn with_namespace(&self, namespace: Option<String>, out: Out, err: Out) -> Self {
         let is_explicit = self.namespace_is_explicit || namespace.is_some();
         let namespace = namespace.unwrap_or_else(|| self.namespace.clone());
         let flags = self.flags.clone();
-        let session = Self::new(self.api.telling(err.clone()), namespace, is_explicit, flags, out, err);
+        let session =
+            Self::new(self.api.with_warnings_to(err.clone()), namespace, is_explicit, flags, out, err);
         Self { context: self.context.clone(), ..session }
     }
 
-    /// Keeps an object that something was done to, for [`Session::end`].
+    /// Keeps an object that something was done to, for [`Session::flush_results`].
     pub(crate) fn report(&self, object: Value) {
         self.reported.lock().unwrap_or_else(PoisonError::into_inner).push(object);
     }
 
     /// Prints what was kept.
-    pub(crate) fn end(&self) -> Result<(), Error> {
+    pub(crate) fn flush_results(&self) -> Result<(), Error> {
         let objects = std::mem::take(&mut *self.reported.lock().unwrap_or_else(PoisonError::into_inner));
-        reported(objects).map_or(Ok(()), |text| self.print(text))
+        format_json_results(objects).map_or(Ok(()), |text| self.print(text))
     }
 
     /// Says a line on stdout.
-    pub(crate) fn say(&self, text: impl AsRef<str>) -> Result<(), Error> {
+    pub(crate) fn println(&self, text: impl AsRef<str>) -> Result<(), Error> {
         Ok(self.out.line(text.as_ref())?)
     }
 
@@ -120,12 +121,12 @@ impl Session {
     }
 
     /// Writes to stdout what the cluster says, in which a terminal finds nothing to obey (CVE-2021-25743).
-    pub(crate) fn tell(&self, text: impl AsRef<str>) -> Result<(), Error> {
-        self.print(harmless(text.as_ref()))
+    pub(crate) fn print_escaped(&self, text: impl AsRef<str>) -> Result<(), Error> {
+        self.print(escape_terminal(text.as_ref()))
     }
 
     /// Says a line on stderr.
-    pub(crate) fn note(&self, text: impl AsRef<str>) -> Result<(), Error> {
+    pub(crate) fn eprintln(&self, text: impl AsRef<str>) -> Result<(), Error> {
         Ok(self.err.line(text.as_ref())?)
     }
 
@@ -136,17 +137,17 @@ impl Session {
             return Ok(Resource::from(kind));
         }
         let all = resource::discover(&self.api).await?;
-        if let Some(found) = all.iter().find(|resource| resource.answers_to(word)) {
+        if let Some(found) = all.iter().find(|resource| resource.matches_name(word)) {
             return Ok(found.clone());
         }
         // `certificates.v1alpha2.cert-manager.io`
         if let Some((version, group)) = word.split_once('.').and_then(|(_, rest)| rest.split_once('.')) {
-            let others = resource::offered(&self.api, group, version).await?;
-            if let Some(found) = others.into_iter().find(|resource| resource.answers_to(word)) {
+            let others = resource::discover_group_version(&self.api, group, version).await?;
+            if let Some(found) = others.into_iter().find(|resource| resource.matches_name(word)) {
                 return Ok(found);
             }
         }
-        Err(resource::unknown_word(&all, word))
+        Err(resource::unknown_resource_type(&all, word))
     }
 
     /// The kind that an object says it is.
@@ -157,7 +158,7 @@ impl Session {
             return Ok(Resource::from(kind));
         }
         let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
-        let offered = resource::offered(&self.api, group, version).await?;
+        let offered = resource::discover_group_version(&self.api, group, version).await?;
         match offered.into_iter().find(|resource| resource.kind == kind) {
             Some(found) => Ok(found),
             None => Err(resource::unknown_kind(&resource::discover(&self.api).await?, api_version, kind)),
@@ -171,7 +172,7 @@ pub(crate) struct Failures(usize);
 
 impl Failures {
     /// Keeps a success, says a failure. A reader that went away ends it all.
-    pub(crate) fn note<T>(
+    pub(crate) fn record<T>(
         &mut self,
         session: &Session,
         result: Result<T, Error>,
@@ -181,7 +182,7 @@ impl Failures {
             Err(error @ (Error::Exit(_) | Error::NotRunning { .. } | Error::Unreachable(_))) => Err(error),
             Err(error) => {
                 self.0 += 1;
-                session.note(error.to_string())?;
+                session.eprintln(error.to_string())?;
                 Ok(None)
             }
         }
@@ -193,7 +194,7 @@ impl Failures {
     }
 
     /// The command's outcome.
-    pub(crate) fn end(self) -> Result<(), Error> {
+    pub(crate) fn into_result(self) -> Result<(), Error> {
         if self.0 == 0 { Ok(()) } else { Err(Error::Exit(1)) }
     }
 }

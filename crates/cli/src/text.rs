@@ -8,7 +8,7 @@ use std::path::Path;
 /// Where it cannot be read or is none, in one sentence that names it.
 pub(crate) fn read(path: &Path) -> Result<String, String> {
     let bytes = std::fs::read(path).map_err(|e| e.to_string());
-    bytes.and_then(decode).map_err(|why| format!("cannot read {}: {why}", path.display()))
+    bytes.and_then(decode).map_err(|cause| format!("cannot read {}: {cause}", path.display()))
 }
 
 /// Bytes as text, without a byte-order mark.
@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_byte_order_mark_says_how_a_text_is_written() {
+    fn byte_order_mark_selects_encoding() {
         let text = "kind: Pod # ä𝄞\r\n";
         let units = || ['\u{feff}'].into_iter().chain(text.chars()).collect::<String>();
         let little: Vec<u8> = units().encode_utf16().flat_map(u16::to_le_bytes).collect();
@@ -53,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_text_is_refused_by_its_line() {
+    fn invalid_utf8_error_names_line() {
         assert_eq!(
             decode(b"a: 1\nb: \xe4\n".to_vec()),
             Err("line 2 is not UTF-8: save it as UTF-8".to_owned())

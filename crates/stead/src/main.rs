@@ -88,7 +88,7 @@ fn main() -> ExitCode {
     names::look_up_without_plug_ins();
     // Fails only when a provider is installed already: then there is one.
     let _ = tls::provider().install_default();
-    if let Some(answered) = cli::describe_itself(words.get(1..).unwrap_or_default(), Args::command) {
+    if let Some(answered) = cli::run_hidden_command(words.get(1..).unwrap_or_default(), Args::command) {
         return answered;
     }
     let args: Args = cli::parse(words).unwrap_or_else(|error| error.exit());
@@ -113,7 +113,7 @@ fn main() -> ExitCode {
         Command::Secrets(secrets) => target().and_then(|to| secrets::run(&secrets, &to.data_dir)),
         Command::Store(verbs) => target().and_then(|to| state::run(&verbs, &to.data_dir)),
         Command::Client(command) => {
-            let program = cli::Program { words: Args::command(), build: build() };
+            let program = cli::Program { command: Args::command(), build: build() };
             return cli::run(command, &args.connection, program);
         }
     };

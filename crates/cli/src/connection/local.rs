@@ -27,7 +27,7 @@ pub struct LocalTarget {
 }
 
 /// The parts of a kubeconfig's context that identify a cluster, and its namespace.
-struct Selected {
+struct SelectedContext {
     server: String,
     ca: String,
     namespace: Option<String>,
@@ -58,8 +58,8 @@ impl Connection {
             return Ok(target(dir.to_owned(), None));
         }
         let selected = self.selected().map_err(|error| {
-            let why = error.to_string();
-            anyhow!("{}: name the data directory with --data-dir", why.trim_start_matches("error: "))
+            let reason = error.to_string();
+            anyhow!("{}: name the data directory with --data-dir", reason.trim_start_matches("error: "))
         })?;
         let matches = |dir: &PathBuf| is_data_dir(dir) && selected.is_cluster_of(dir, same_ca);
         // A file may be a link, as ~/.kube/config often is.
@@ -82,19 +82,19 @@ impl Connection {
         std::env::split_paths(&list).filter(|file| !file.as_os_str().is_empty()).collect()
     }
 
-    fn selected(&self) -> Result<Selected, Error> {
+    fn selected(&self) -> Result<SelectedContext, Error> {
         let config = match self.source()? {
             Source::DataDir(_) => return Err(Error::plain("none of the files in KUBECONFIG exists")),
             Source::File(path) => read(&path, Error::plain)?,
             Source::Environment(config) => *config,
         };
         let context = self.context.as_deref().or(config.current_context.as_deref()).unwrap_or_default();
-        Selected::new(&config, context)
+        SelectedContext::new(&config, context)
             .ok_or_else(|| Error::plain(format!("the kubeconfig has no server for context {context:?}")))
     }
 }
 
-impl Selected {
+impl SelectedContext {
     fn new(config: &Kubeconfig, context: &str) -> Option<Self> {
         let context = config.contexts.iter().find(|named| named.name == context)?.context.as_ref()?;
         let cluster = config.clusters.iter().find(|named| named.name == context.cluster)?.cluster.as_ref()?;
@@ -112,12 +112,13 @@ impl Selected {
         // Users may have added contexts to this file, or renamed ours.
         let only =
             || Self::new(&config, &config.contexts.first().filter(|_| config.clusters.len() == 1)?.name);
-        let Some(own) = Self::new(&config, "stead").or_else(only).filter(|own| same_ca(&own.ca, &self.ca))
+        let Some(local) =
+            Self::new(&config, "stead").or_else(only).filter(|local| same_ca(&local.ca, &self.ca))
         else {
             return false;
         };
         let servers = fs::read_to_string(dir.join("servers")).unwrap_or_default();
-        servers.lines().chain([own.address()]).any(|server| is_same_server(server, self.address()))
+        servers.lines().chain([local.address()]).any(|server| is_same_server(server, self.address()))
     }
 
     fn address(&self) -> &str {
@@ -127,14 +128,14 @@ impl Selected {
 
 /// Compares a data directory's `HOST:PORT` with a kubeconfig's.
 /// A server that listens on all addresses records loopback.
-fn is_same_server(recorded: &str, wanted: &str) -> bool {
+fn is_same_server(recorded: &str, requested: &str) -> bool {
     let resolve = |address: &str| address.to_socket_addrs().into_iter().flatten().collect::<Vec<_>>();
-    let is_of_this_host = |ip: IpAddr| !ip.is_loopback() && UdpSocket::bind((ip, 0)).is_ok();
-    recorded == wanted
-        || resolve(recorded).iter().any(|own| {
-            let mut same_port = resolve(wanted).into_iter().filter(|other| other.port() == own.port());
+    let is_local_ip = |ip: IpAddr| !ip.is_loopback() && UdpSocket::bind((ip, 0)).is_ok();
+    recorded == requested
+        || resolve(recorded).iter().any(|local| {
+            let mut same_port = resolve(requested).into_iter().filter(|other| other.port() == local.port());
             same_port
-                .any(|other| other.ip() == own.ip() || own.ip().is_loopback() && is_of_this_host(other.ip()))
+                .any(|other| other.ip() == local.ip() || local.ip().is_loopback() && is_local_ip(other.ip()))
         })
 }
 

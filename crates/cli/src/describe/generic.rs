@@ -3,10 +3,10 @@
 use apimachinery::meta::ObjectExt;
 use serde_json::{Map, Value};
 
-use super::parts::{Lines, shown};
+use super::common::{Lines, value_text};
 
 /// What is told in the head, or is of no use to people.
-const TOLD: [&str; 5] = ["labels", "annotations", "managedFields", "name", "namespace"];
+const SKIPPED_METADATA: [&str; 5] = ["labels", "annotations", "managedFields", "name", "namespace"];
 
 pub(super) fn write(lines: &mut Lines, object: &Value) {
     lines.field(0, "Name", object.name());
@@ -16,10 +16,10 @@ pub(super) fn write(lines: &mut Lines, object: &Value) {
     let Some(fields) = object.as_object() else { return };
     for (key, value) in fields {
         match (key.as_str(), value) {
-            ("apiVersion", value) => lines.field(0, "API Version", shown(value)),
+            ("apiVersion", value) => lines.field(0, "API Version", value_text(value)),
             ("metadata", Value::Object(metadata)) => {
                 lines.line(0, "Metadata:");
-                let rest = metadata.iter().filter(|(key, _)| !TOLD.contains(&key.as_str()));
+                let rest = metadata.iter().filter(|(key, _)| !SKIPPED_METADATA.contains(&key.as_str()));
                 rest.for_each(|(key, value)| field(lines, 1, key, value));
             }
             (key, value) => field(lines, 0, key, value),
@@ -28,7 +28,7 @@ pub(super) fn write(lines: &mut Lines, object: &Value) {
 }
 
 fn field(lines: &mut Lines, level: usize, key: &str, value: &Value) {
-    let title = words(key);
+    let title = title_case(key);
     match value {
         Value::Object(fields) => {
             lines.line(level, format!("{title}:"));
@@ -39,11 +39,11 @@ fn field(lines: &mut Lines, level: usize, key: &str, value: &Value) {
             for item in items {
                 match item {
                     Value::Object(fields) => object(lines, level + 1, fields),
-                    other => lines.line(level + 1, shown(other)),
+                    other => lines.line(level + 1, value_text(other)),
                 }
             }
         }
-        other => lines.field(level, &title, shown(other)),
+        other => lines.field(level, &title, value_text(other)),
     }
 }
 
@@ -52,22 +52,22 @@ fn object(lines: &mut Lines, level: usize, fields: &Map<String, Value>) {
 }
 
 /// `creationTimestamp` as `Creation Timestamp`; a name with dots or slashes stays.
-fn words(key: &str) -> String {
+fn title_case(key: &str) -> String {
     if key.contains(['.', '/', '-', '_']) {
         return key.to_owned();
     }
     let mut title = String::new();
-    let mut before_was_lower = false;
+    let mut previous_was_lower = false;
     for (index, c) in key.chars().enumerate() {
         if index == 0 {
             title.extend(c.to_uppercase());
         } else {
-            if c.is_uppercase() && before_was_lower {
+            if c.is_uppercase() && previous_was_lower {
                 title.push(' ');
             }
             title.push(c);
         }
-        before_was_lower = c.is_lowercase() || c.is_ascii_digit();
+        previous_was_lower = c.is_lowercase() || c.is_ascii_digit();
     }
     title
 }

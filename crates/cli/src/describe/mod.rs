@@ -2,18 +2,18 @@
 //! description needs is fetched before.
 
 mod autoscaler;
-mod bounds;
+mod common;
 mod containers;
 mod deployment;
 mod generic;
 mod job;
 mod network_policy;
 mod node;
-mod parts;
 mod pod;
+mod resource_limits;
 mod service;
 mod set;
-mod small;
+mod simple_kinds;
 mod storage;
 #[cfg(test)]
 mod tests;
@@ -22,8 +22,8 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use crate::output::tabwriter;
+pub(crate) use common::{Lines, count, interval};
 pub(crate) use containers::pod_template;
-pub(crate) use parts::{Lines, count, interval};
 
 /// Spaces between the columns of a description.
 pub(crate) const PADDING: usize = 2;
@@ -70,25 +70,27 @@ pub(crate) fn describe(subject: &Subject, show_events: bool, now: Timestamp) -> 
         (Some("v1"), Some("Service")) => service::write(&mut lines, object, &subject.endpoint_slices),
         (Some("networking.k8s.io/v1"), Some("NetworkPolicy")) => network_policy::write(&mut lines, object),
         (Some("v1"), Some("Node")) => node::write(&mut lines, object, &subject.pods, subject.lease.as_ref()),
-        (Some("v1"), Some("ConfigMap")) => small::config_map(&mut lines, object),
-        (Some("v1"), Some("Secret")) => small::secret(&mut lines, object),
-        (Some("scheduling.k8s.io/v1"), Some("PriorityClass")) => small::priority_class(&mut lines, object),
-        (Some("v1"), Some("Namespace")) => {
-            small::namespace(&mut lines, object);
-            bounds::of_namespace(&mut lines, object, &subject.quotas, &subject.limit_ranges);
+        (Some("v1"), Some("ConfigMap")) => simple_kinds::config_map(&mut lines, object),
+        (Some("v1"), Some("Secret")) => simple_kinds::secret(&mut lines, object),
+        (Some("scheduling.k8s.io/v1"), Some("PriorityClass")) => {
+            simple_kinds::priority_class(&mut lines, object)
         }
-        (Some("v1"), Some("ResourceQuota")) => bounds::quota(&mut lines, object),
-        (Some("v1"), Some("LimitRange")) => bounds::limit_range(&mut lines, object),
+        (Some("v1"), Some("Namespace")) => {
+            simple_kinds::namespace(&mut lines, object);
+            resource_limits::namespace_details(&mut lines, object, &subject.quotas, &subject.limit_ranges);
+        }
+        (Some("v1"), Some("ResourceQuota")) => resource_limits::quota(&mut lines, object),
+        (Some("v1"), Some("LimitRange")) => resource_limits::limit_range(&mut lines, object),
         _ => generic::write(&mut lines, object),
     }
-    let said = |field: &str| object[field].as_str().unwrap_or_default();
-    let (version, kind) = (said("apiVersion"), said("kind"));
+    let string_field = |field: &str| object[field].as_str().unwrap_or_default();
+    let (version, kind) = (string_field("apiVersion"), string_field("kind"));
     if registry::by_gvk(version, kind).is_some() && !planner::is_acted_on(version, kind) {
         lines.field(0, "Controller", "none of stead's: it stores this object and does nothing about it");
     }
     // Nothing happens to these that an event would tell.
     if show_events && !matches!(kind, "Namespace" | "NetworkPolicy" | "ResourceQuota" | "LimitRange") {
-        parts::events(&mut lines, &subject.events);
+        common::events(&mut lines, &subject.events);
     }
     tabwriter::align(&lines.into_text(), PADDING)
 }

@@ -4,14 +4,14 @@ use apimachinery::meta::ObjectExt;
 use apimachinery::quantity::Quantity;
 use serde_json::Value;
 
-use super::parts::{Lines, at, items, joined, map, moment, or, shown};
+use super::common::{Lines, items, joined, map, non_empty_or, text_at, timestamp_at, value_text};
 
 /// What begins the label that names a role.
-const ROLE: &str = "node-role.kubernetes.io/";
+const ROLE_LABEL_PREFIX: &str = "node-role.kubernetes.io/";
 /// What pods are promised of a node.
 const RESOURCES: [&str; 3] = ["cpu", "memory", "ephemeral-storage"];
 /// Only its sum is told.
-const NOT_IN_ROWS: &str = "ephemeral-storage";
+const TOTAL_ONLY_RESOURCE: &str = "ephemeral-storage";
 /// The fields of `status.nodeInfo` and their titles.
 const SYSTEM_INFO: [(&str, &str); 10] = [
     ("machineID", "Machine ID"),
@@ -28,18 +28,22 @@ const SYSTEM_INFO: [(&str, &str); 10] = [
 
 pub(super) fn write(lines: &mut Lines, node: &Value, pods: &[Value], lease: Option<&Value>) {
     lines.field(0, "Name", node.name());
-    let roles: Vec<&str> =
-        node.meta_map("labels").into_iter().flatten().filter_map(|(key, _)| key.strip_prefix(ROLE)).collect();
-    lines.field(0, "Roles", or(roles.join(","), "<none>"));
+    let roles: Vec<&str> = node
+        .meta_map("labels")
+        .into_iter()
+        .flatten()
+        .filter_map(|(key, _)| key.strip_prefix(ROLE_LABEL_PREFIX))
+        .collect();
+    lines.field(0, "Roles", non_empty_or(roles.join(","), "<none>"));
     lines.labels(0, "Labels", node.meta_map("labels"));
     lines.annotations(0, node);
-    lines.field(0, "CreationTimestamp", moment(node, "/metadata/creationTimestamp"));
+    lines.field(0, "CreationTimestamp", timestamp_at(node, "/metadata/creationTimestamp"));
     let taints: Vec<String> = items(node, "/spec/taints")
         .iter()
         .map(|taint| {
-            let value = at(taint, "/value");
+            let value = text_at(taint, "/value");
             let value = if value.is_empty() { value } else { format!("={value}") };
-            format!("{}{value}:{}", at(taint, "/key"), at(taint, "/effect"))
+            format!("{}{value}:{}", text_at(taint, "/key"), text_at(taint, "/effect"))
         })
         .collect();
     lines.multi(0, "Taints", &taints);
@@ -48,26 +52,28 @@ pub(super) fn write(lines: &mut Lines, node: &Value, pods: &[Value], lease: Opti
     match lease {
         None => lines.field(1, "HolderIdentity", "<unset>"),
         Some(lease) => {
-            lines.field(1, "HolderIdentity", at(lease, "/spec/holderIdentity"));
-            lines.field(1, "AcquireTime", or(moment(lease, "/spec/acquireTime"), "<unset>"));
-            lines.field(1, "RenewTime", or(moment(lease, "/spec/renewTime"), "<unset>"));
+            lines.field(1, "HolderIdentity", text_at(lease, "/spec/holderIdentity"));
+            lines.field(1, "AcquireTime", non_empty_or(timestamp_at(lease, "/spec/acquireTime"), "<unset>"));
+            lines.field(1, "RenewTime", non_empty_or(timestamp_at(lease, "/spec/renewTime"), "<unset>"));
         }
     }
     conditions(lines, node);
     lines.line(0, "Addresses:");
-    items(node, "/status/addresses").iter().for_each(|a| lines.field(1, &at(a, "/type"), at(a, "/address")));
+    items(node, "/status/addresses")
+        .iter()
+        .for_each(|a| lines.field(1, &text_at(a, "/type"), text_at(a, "/address")));
     for (title, field) in [("Capacity", "/status/capacity"), ("Allocatable", "/status/allocatable")] {
         lines.line(0, format!("{title}:"));
-        map(node, field).into_iter().flatten().for_each(|(name, q)| lines.field(1, name, shown(q)));
+        map(node, field).into_iter().flatten().for_each(|(name, q)| lines.field(1, name, value_text(q)));
     }
     lines.line(0, "System Info:");
     for (field, title) in SYSTEM_INFO {
-        lines.field(1, title, at(node, &format!("/status/nodeInfo/{field}")));
+        lines.field(1, title, text_at(node, &format!("/status/nodeInfo/{field}")));
     }
-    lines.optional(0, "PodCIDR", at(node, "/spec/podCIDR"));
+    lines.optional(0, "PodCIDR", text_at(node, "/spec/podCIDR"));
     lines.optional(0, "PodCIDRs", joined(items(node, "/spec/podCIDRs"), ","));
-    lines.optional(0, "ProviderID", at(node, "/spec/providerID"));
-    running(lines, node, pods);
+    lines.optional(0, "ProviderID", text_at(node, "/spec/providerID"));
+    write_non_terminated_pods(lines, node, pods);
 }
 
 fn conditions(lines: &mut Lines, node: &Value) {
@@ -76,19 +82,19 @@ fn conditions(lines: &mut Lines, node: &Value) {
     lines.line(1, "----\t------\t-----------------\t------------------\t------\t-------");
     for condition in items(node, "/status/conditions") {
         let cells = [
-            at(condition, "/type"),
-            at(condition, "/status"),
-            moment(condition, "/lastHeartbeatTime"),
-            moment(condition, "/lastTransitionTime"),
-            at(condition, "/reason"),
-            at(condition, "/message"),
+            text_at(condition, "/type"),
+            text_at(condition, "/status"),
+            timestamp_at(condition, "/lastHeartbeatTime"),
+            timestamp_at(condition, "/lastTransitionTime"),
+            text_at(condition, "/reason"),
+            text_at(condition, "/message"),
         ];
         lines.line(1, cells.join(" \t"));
     }
 }
 
 /// The pods that run on the node, and what they have been promised.
-fn running(lines: &mut Lines, node: &Value, pods: &[Value]) {
+fn write_non_terminated_pods(lines: &mut Lines, node: &Value, pods: &[Value]) {
     let pods: Vec<&Value> = pods
         .iter()
         .filter(|pod| !matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed")))
@@ -101,11 +107,11 @@ fn running(lines: &mut Lines, node: &Value, pods: &[Value]) {
     let mut totals = vec![Quantity::from_units(0); columns.len()];
     for pod in &pods {
         let mut cells = vec![pod.namespace().to_owned(), pod.name().to_owned(), String::new()];
-        for ((bound, resource), total) in columns.iter().zip(&mut totals) {
-            let sum = sum(pod, bound, resource);
+        for ((requirement, resource), total) in columns.iter().zip(&mut totals) {
+            let sum = sum(pod, requirement, resource);
             *total = total.plus(sum);
-            if *resource != NOT_IN_ROWS {
-                cells.push(share(sum, node, resource));
+            if *resource != TOTAL_ONLY_RESOURCE {
+                cells.push(format_with_percentage(sum, node, resource));
             }
         }
         cells.push(lines.age(&pod["metadata"]["creationTimestamp"]));
@@ -116,23 +122,27 @@ fn running(lines: &mut Lines, node: &Value, pods: &[Value]) {
     lines.line(1, "Resource\tRequests\tLimits");
     lines.line(1, "--------\t--------\t------");
     for (row, resource) in RESOURCES.into_iter().enumerate() {
-        let [requests, limits] = [totals[row * 2], totals[row * 2 + 1]].map(|q| share(q, node, resource));
+        let [requests, limits] =
+            [totals[row * 2], totals[row * 2 + 1]].map(|q| format_with_percentage(q, node, resource));
         lines.line(1, format!("{resource}\t{requests}\t{limits}"));
     }
 }
 
-fn sum(pod: &Value, bound: &str, resource: &str) -> Quantity {
+fn sum(pod: &Value, requirement: &str, resource: &str) -> Quantity {
     items(pod, "/spec/containers")
         .iter()
-        .filter_map(|container| Quantity::from_value(&container["resources"][bound][resource]).ok())
+        .filter_map(|container| Quantity::from_value(&container["resources"][requirement][resource]).ok())
         .fold(Quantity::from_units(0), Quantity::plus)
 }
 
 /// `250m (12%)` of what the node has.
-fn share(quantity: Quantity, node: &Value, resource: &str) -> String {
-    let whole = Quantity::from_value(&node["status"]["allocatable"][resource]).map(Quantity::milli_value);
-    let percent = match whole {
-        Ok(whole) if whole > 0 => i128::from(quantity.milli_value()) * 100 / i128::from(whole),
+fn format_with_percentage(quantity: Quantity, node: &Value, resource: &str) -> String {
+    let allocatable =
+        Quantity::from_value(&node["status"]["allocatable"][resource]).map(Quantity::milli_value);
+    let percent = match allocatable {
+        Ok(allocatable) if allocatable > 0 => {
+            i128::from(quantity.milli_value()) * 100 / i128::from(allocatable)
+        }
         _ => 0,
     };
     format!("{quantity} ({percent}%)")

@@ -3,7 +3,7 @@
 use apimachinery::meta::ObjectExt;
 use serde_json::Value;
 
-use super::parts::{Lines, at, items, joined, map, or, shown};
+use super::common::{Lines, items, joined, map, non_empty_or, text_at, value_text};
 
 pub(super) fn write(lines: &mut Lines, service: &Value, slices: &[Value]) {
     lines.field(0, "Name", service.name());
@@ -13,29 +13,29 @@ pub(super) fn write(lines: &mut Lines, service: &Value, slices: &[Value]) {
     let selector: Vec<String> = map(service, "/spec/selector")
         .into_iter()
         .flatten()
-        .map(|(key, value)| format!("{key}={}", shown(value)))
+        .map(|(key, value)| format!("{key}={}", value_text(value)))
         .collect();
-    lines.field(0, "Selector", or(selector.join(","), "<none>"));
-    lines.field(0, "Type", at(service, "/spec/type"));
-    lines.optional(0, "IP Family Policy", at(service, "/spec/ipFamilyPolicy"));
-    lines.field(0, "IP Families", or(joined(items(service, "/spec/ipFamilies"), ","), "<none>"));
-    lines.field(0, "IP", at(service, "/spec/clusterIP"));
-    lines.field(0, "IPs", or(joined(items(service, "/spec/clusterIPs"), ","), "<none>"));
+    lines.field(0, "Selector", non_empty_or(selector.join(","), "<none>"));
+    lines.field(0, "Type", text_at(service, "/spec/type"));
+    lines.optional(0, "IP Family Policy", text_at(service, "/spec/ipFamilyPolicy"));
+    lines.field(0, "IP Families", non_empty_or(joined(items(service, "/spec/ipFamilies"), ","), "<none>"));
+    lines.field(0, "IP", text_at(service, "/spec/clusterIP"));
+    lines.field(0, "IPs", non_empty_or(joined(items(service, "/spec/clusterIPs"), ","), "<none>"));
     lines.optional(0, "External IPs", joined(items(service, "/spec/externalIPs"), ","));
-    lines.optional(0, "External Name", at(service, "/spec/externalName"));
+    lines.optional(0, "External Name", text_at(service, "/spec/externalName"));
     for port in items(service, "/spec/ports") {
-        let name = or(at(port, "/name"), "<unset>");
-        let protocol = at(port, "/protocol");
-        lines.line(0, format!("Port:\t{name}\t{}/{protocol}", at(port, "/port")));
-        lines.field(0, "TargetPort", format!("{}/{protocol}", at(port, "/targetPort")));
+        let name = non_empty_or(text_at(port, "/name"), "<unset>");
+        let protocol = text_at(port, "/protocol");
+        lines.line(0, format!("Port:\t{name}\t{}/{protocol}", text_at(port, "/port")));
+        lines.field(0, "TargetPort", format!("{}/{protocol}", text_at(port, "/targetPort")));
         if port["nodePort"].as_i64().is_some_and(|port| port != 0) {
-            lines.line(0, format!("NodePort:\t{name}\t{}/{protocol}", at(port, "/nodePort")));
+            lines.line(0, format!("NodePort:\t{name}\t{}/{protocol}", text_at(port, "/nodePort")));
         }
-        lines.field(0, "Endpoints", endpoints(slices, &at(port, "/name")));
+        lines.field(0, "Endpoints", endpoints(slices, &text_at(port, "/name")));
     }
-    lines.field(0, "Session Affinity", at(service, "/spec/sessionAffinity"));
-    lines.optional(0, "External Traffic Policy", at(service, "/spec/externalTrafficPolicy"));
-    lines.optional(0, "Internal Traffic Policy", at(service, "/spec/internalTrafficPolicy"));
+    lines.field(0, "Session Affinity", text_at(service, "/spec/sessionAffinity"));
+    lines.optional(0, "External Traffic Policy", text_at(service, "/spec/externalTrafficPolicy"));
+    lines.optional(0, "Internal Traffic Policy", text_at(service, "/spec/internalTrafficPolicy"));
 }
 
 /// `10.0.0.1:80,10.0.0.2:80 + 3 more...`: those that are ready, the first three by name.
@@ -45,21 +45,24 @@ fn endpoints(slices: &[Value], port_name: &str) -> String {
     }
     let mut all = Vec::new();
     for slice in slices {
-        let Some(port) = items(slice, "/ports").iter().find(|port| at(port, "/name") == port_name) else {
+        let Some(port) = items(slice, "/ports").iter().find(|port| text_at(port, "/name") == port_name)
+        else {
             continue;
         };
         for endpoint in items(slice, "/endpoints") {
             if endpoint["conditions"]["ready"] != false {
                 let addresses = items(endpoint, "/addresses");
                 all.extend(
-                    addresses.iter().map(|address| format!("{}:{}", shown(address), at(port, "/port"))),
+                    addresses
+                        .iter()
+                        .map(|address| format!("{}:{}", value_text(address), text_at(port, "/port"))),
                 );
             }
         }
     }
-    const MOST: usize = 3;
-    let more = all.len().saturating_sub(MOST);
-    all.truncate(MOST);
+    const MAX_LISTED_ENDPOINTS: usize = 3;
+    let more = all.len().saturating_sub(MAX_LISTED_ENDPOINTS);
+    all.truncate(MAX_LISTED_ENDPOINTS);
     let text = all.join(",");
     if more > 0 { format!("{text} + {more} more...") } else { text }
 }

@@ -7,12 +7,12 @@ fn now() -> Timestamp {
     "2026-01-02T03:10:00Z".parse().expect("a moment")
 }
 
-fn text(object: serde_json::Value) -> String {
+fn describe_object(object: serde_json::Value) -> String {
     describe(&Subject { object, ..Subject::default() }, false, now())
 }
 
 #[test]
-fn a_network_policy_is_told_as_kubectl_tells_it() {
+fn network_policy_matches_kubectl() {
     let object = json!({
         "apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy",
         "metadata": {"name": "db", "namespace": "shop", "creationTimestamp": "2026-01-02T03:04:05Z"},
@@ -21,7 +21,7 @@ fn a_network_policy_is_told_as_kubectl_tells_it() {
                                   {"ipBlock": {"cidr": "10.0.0.0/8", "except": ["10.1.0.0/16", "10.2.0.0/16"]}}],
                          "ports": [{"port": 80, "endPort": 90, "protocol": "TCP"}, {"protocol": "UDP"}]}, {}]},
     });
-    insta::assert_snapshot!(text(object), @r#"
+    insta::assert_snapshot!(describe_object(object), @r#"
 Name:         db
 Namespace:    shop
 Created on:   2026-01-02 03:04:05 +0000 UTC
@@ -49,7 +49,7 @@ Spec:
 }
 
 #[test]
-fn a_pod_is_told_as_kubectl_tells_it() {
+fn pod_matches_kubectl() {
     let object = json!({
         "apiVersion": "v1", "kind": "Pod",
         "metadata": {"name": "db-0", "namespace": "shop", "labels": {"app": "db", "tier": "back"},
@@ -76,8 +76,8 @@ fn a_pod_is_told_as_kubectl_tells_it() {
         "firstTimestamp": "2026-01-02T03:05:00Z", "lastTimestamp": "2026-01-02T03:09:50Z", "source": {"component": "kubelet"}}),
     ];
     let subject = Subject { object, events, ..Subject::default() };
-    let told = describe(&subject, true, now());
-    let trimmed: Vec<&str> = told.lines().map(str::trim_end).collect();
+    let output = describe(&subject, true, now());
+    let trimmed: Vec<&str> = output.lines().map(str::trim_end).collect();
     insta::assert_snapshot!(trimmed.join("\n"), @r#"
 Name:         db-0
 Namespace:    shop
@@ -140,8 +140,8 @@ Events:
 }
 
 #[test]
-fn a_set_tells_its_strategy_and_claims() {
-    let told = text(json!({
+fn stateful_set_shows_strategy_and_claim_templates() {
+    let output = describe_object(json!({
         "apiVersion": "apps/v1", "kind": "StatefulSet",
         "metadata": {"name": "db", "namespace": "shop", "creationTimestamp": "2026-01-02T03:04:05Z",
             "annotations": {"kubectl.kubernetes.io/last-applied-configuration": "{}", "note": "x"}},
@@ -152,7 +152,7 @@ fn a_set_tells_its_strategy_and_claims() {
             {"type": "Available", "status": "False", "reason": "ReplicasUnavailable", "message": "2 of 3 replicas are available"},
             {"type": "Stalled", "status": "False", "reason": "NotStalled"}]},
     }));
-    insta::assert_snapshot!(told, @r"
+    insta::assert_snapshot!(output, @r"
 Name:               db
 Namespace:          shop
 CreationTimestamp:  Fri, 02 Jan 2026 03:04:05 +0000
@@ -191,35 +191,36 @@ Conditions:
 }
 
 #[test]
-fn a_pods_volume_may_be_a_claim_of_its_own_or_an_image() {
+fn pod_shows_ephemeral_and_image_volumes() {
     let template = json!({"spec": {"storageClassName": "fast-ssd", "volumeMode": "Filesystem"}});
-    let told =
-        text(json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "app", "namespace": "shop"},
+    let output = describe_object(
+        json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "app", "namespace": "shop"},
         "spec": {"containers": [], "volumes": [
             {"name": "scratch", "ephemeral": {"volumeClaimTemplate": template}},
-            {"name": "model", "image": {"reference": "models/small:1", "pullPolicy": "IfNotPresent"}}]}}));
-    let words = told.split_whitespace().collect::<Vec<_>>().join(" ");
+            {"name": "model", "image": {"reference": "models/small:1", "pullPolicy": "IfNotPresent"}}]}}),
+    );
+    let normalized = output.split_whitespace().collect::<Vec<_>>().join(" ");
     for expected in [
         "scratch: Type: EphemeralVolume (an inline specification for a volume that gets created and deleted with the pod) \
          StorageClass: fast-ssd Volume:",
         "model: Type: Image (a container image or OCI artifact) Reference: models/small:1 PullPolicy: IfNotPresent",
     ] {
-        assert!(words.contains(expected), "{told}");
+        assert!(normalized.contains(expected), "{output}");
     }
 }
 
 #[test]
-fn a_claim_that_waits_has_no_capacity_yet() {
-    let told = text(json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim",
+fn pending_pvc_has_no_capacity() {
+    let output = describe_object(json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim",
         "metadata": {"name": "data-db-0", "namespace": "shop", "finalizers": ["kubernetes.io/pvc-protection"]},
         "spec": {"storageClassName": "fast-ssd", "volumeMode": "Filesystem"}, "status": {"phase": "Pending"}}));
-    assert!(told.contains("Status:        Pending\n"), "{told}");
-    assert!(told.contains("Finalizers:    [kubernetes.io/pvc-protection]\n"), "{told}");
-    assert!(told.contains("Used By:       <none>\n"), "{told}");
+    assert!(output.contains("Status:        Pending\n"), "{output}");
+    assert!(output.contains("Finalizers:    [kubernetes.io/pvc-protection]\n"), "{output}");
+    assert!(output.contains("Used By:       <none>\n"), "{output}");
 }
 
 #[test]
-fn a_service_tells_the_endpoints_that_are_ready() {
+fn service_shows_ready_endpoints() {
     let subject = Subject {
         object: json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": "web", "namespace": "shop"},
             "spec": {"type": "ClusterIP", "clusterIP": "None", "clusterIPs": ["None"], "selector": {"app": "web"}, "sessionAffinity": "None",
@@ -228,18 +229,18 @@ fn a_service_tells_the_endpoints_that_are_ready() {
             {"addresses": ["10.42.0.1"], "conditions": {"ready": true}}, {"addresses": ["10.42.0.2"], "conditions": {"ready": false}}]})],
         ..Subject::default()
     };
-    let told = describe(&subject, true, now());
-    assert!(told.contains("Endpoints:         10.42.0.1:8080\n"), "{told}");
-    assert!(told.contains("Port:              http  80/TCP\n"), "{told}");
-    assert!(told.ends_with("Events:            <none>\n"), "{told}");
+    let output = describe(&subject, true, now());
+    assert!(output.contains("Endpoints:         10.42.0.1:8080\n"), "{output}");
+    assert!(output.contains("Port:              http  80/TCP\n"), "{output}");
+    assert!(output.ends_with("Events:            <none>\n"), "{output}");
 }
 
 #[test]
-fn other_kinds_tell_all_their_fields_in_words() {
-    let told = text(json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease",
+fn generic_describer_shows_all_fields() {
+    let output = describe_object(json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease",
         "metadata": {"name": "n1", "namespace": "kube-node-lease", "resourceVersion": "5"},
         "spec": {"holderIdentity": "n1", "leaseDurationSeconds": 40, "list": [1, {"aField": true}]}}));
-    insta::assert_snapshot!(told, @r"
+    insta::assert_snapshot!(output, @r"
 Name:         n1
 Namespace:    kube-node-lease
 Labels:       <none>
@@ -258,26 +259,26 @@ Spec:
 }
 
 #[test]
-fn a_secret_tells_sizes_only() {
-    let told = text(
+fn secret_shows_only_sizes() {
+    let output = describe_object(
         json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "s"}, "type": "Opaque", "data": {"password": "czNjcmV0"}}),
     );
-    assert!(told.contains("password:  6 bytes"), "{told}");
-    assert!(!told.contains("czNjcmV0"), "{told}");
+    assert!(output.contains("password:  6 bytes"), "{output}");
+    assert!(!output.contains("czNjcmV0"), "{output}");
 }
 
 #[test]
-fn a_priority_class_is_told_as_kubectl_tells_it() {
-    let told = text(
+fn priority_class_matches_kubectl() {
+    let output = describe_object(
         json!({"apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass", "metadata": {"name": "high"},
         "value": 1000, "preemptionPolicy": "Never"}),
     );
     let start = "Name:              high\nValue:             1000\nGlobalDefault:     false\nPreemptionPolicy:  Never\n";
-    assert!(told.starts_with(start), "{told}");
+    assert!(output.starts_with(start), "{output}");
 }
 
 #[test]
-fn a_node_tells_what_its_pods_were_promised() {
+fn node_shows_allocated_resources() {
     let subject = Subject {
         object: json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n1", "labels": {"node-role.kubernetes.io/control-plane": ""}},
             "status": {"allocatable": {"cpu": "2", "memory": "1Gi"}, "addresses": [{"type": "Hostname", "address": "n1"}]}}),
@@ -287,31 +288,33 @@ fn a_node_tells_what_its_pods_were_promised() {
         ],
         ..Subject::default()
     };
-    let told = describe(&subject, false, now());
-    assert!(told.contains("Roles:              control-plane\n"), "{told}");
-    assert!(told.contains("500m (25%)"), "{told}");
-    assert!(told.contains("256Mi (25%)"), "{told}");
-    assert!(told.contains("  Hostname:  n1\n"), "{told}");
+    let output = describe(&subject, false, now());
+    assert!(output.contains("Roles:              control-plane\n"), "{output}");
+    assert!(output.contains("500m (25%)"), "{output}");
+    assert!(output.contains("256Mi (25%)"), "{output}");
+    assert!(output.contains("  Hostname:  n1\n"), "{output}");
 }
 
 #[test]
-fn a_kind_that_nobody_acts_on_says_so() {
-    let of = |version: &str, kind: &str| {
-        text(json!({"apiVersion": version, "kind": kind, "metadata": {"name": "web", "namespace": "shop"}}))
+fn kind_without_controller_shows_note() {
+    let describe_kind = |version: &str, kind: &str| {
+        describe_object(
+            json!({"apiVersion": version, "kind": kind, "metadata": {"name": "web", "namespace": "shop"}}),
+        )
     };
-    assert!(of("networking.k8s.io/v1", "Ingress").contains("none of stead's"));
-    assert!(!of("apps/v1", "Deployment").contains("none of stead's"));
+    assert!(describe_kind("networking.k8s.io/v1", "Ingress").contains("none of stead's"));
+    assert!(!describe_kind("apps/v1", "Deployment").contains("none of stead's"));
 }
 
 #[test]
-fn a_job_tells_what_became_of_its_pods() {
-    let told = text(
+fn job_shows_pod_statuses() {
+    let output = describe_object(
         json!({"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "import", "namespace": "shop"},
         "spec": {"parallelism": 2, "completions": 5, "completionMode": "Indexed", "suspend": false, "backoffLimit": 6,
             "selector": {"matchLabels": {"a": "b"}}, "template": {"spec": {"containers": [{"name": "main", "image": "import:1"}]}}},
         "status": {"active": 1, "ready": 1, "succeeded": 4, "completedIndexes": "0-3", "startTime": "2026-01-02T03:04:05Z"}}),
     );
-    insta::assert_snapshot!(told, @r"
+    insta::assert_snapshot!(output, @r"
     Name:               import
     Namespace:          shop
     Selector:           a=b
@@ -341,15 +344,15 @@ fn a_job_tells_what_became_of_its_pods() {
 }
 
 #[test]
-fn a_cron_job_tells_its_schedule() {
-    let told = text(
+fn cron_job_shows_schedule() {
+    let output = describe_object(
         json!({"apiVersion": "batch/v1", "kind": "CronJob", "metadata": {"name": "backup", "namespace": "shop"},
         "spec": {"schedule": "0 3 * * *", "timeZone": "Europe/Berlin", "concurrencyPolicy": "Forbid", "suspend": false,
             "successfulJobsHistoryLimit": 3, "failedJobsHistoryLimit": 1,
             "jobTemplate": {"spec": {"template": {"spec": {"containers": [{"name": "main", "image": "backup:1"}]}}}}},
         "status": {"active": [{"name": "backup-29456820"}], "lastScheduleTime": "2026-01-02T02:00:00Z"}}),
     );
-    insta::assert_snapshot!(told, @r"
+    insta::assert_snapshot!(output, @r"
     Name:                          backup
     Namespace:                     shop
     Labels:                        <none>
@@ -381,7 +384,7 @@ fn a_cron_job_tells_its_schedule() {
 }
 
 #[test]
-fn an_autoscaler_is_told_as_kubectl_tells_it() {
+fn hpa_matches_kubectl() {
     let resource = |kind: &str, target: serde_json::Value| json!({"type": "Resource", "resource": {"name": kind, "target": target}});
     let cpu = resource("cpu", json!({"type": "Utilization", "averageUtilization": 50}));
     let memory = resource("memory", json!({"type": "AverageValue", "averageValue": "100Mi"}));
@@ -397,7 +400,7 @@ fn an_autoscaler_is_told_as_kubectl_tells_it() {
             "currentMetrics": [{"type": "Resource", "resource": {"name": "cpu", "current": current}}, {"type": ""}],
             "conditions": [{"type": "AbleToScale", "status": "True", "reason": "SucceededRescale", "message": "done"}]},
     });
-    insta::assert_snapshot!(text(object), @r#"
+    insta::assert_snapshot!(describe_object(object), @r#"
     Name:                                                  web
     Namespace:                                             shop
     Labels:                                                <none>
@@ -425,10 +428,10 @@ fn an_autoscaler_is_told_as_kubectl_tells_it() {
 }
 
 #[test]
-fn bounds_of_a_namespace_are_told_as_kubectl_tells_them() {
+fn resource_quota_and_limit_range_match_kubectl() {
     let quota = json!({"apiVersion": "v1", "kind": "ResourceQuota", "metadata": {"name": "small", "namespace": "shop"},
         "status": {"hard": {"pods": "2", "requests.memory": "1024Mi"}, "used": {"pods": "1"}}});
-    insta::assert_snapshot!(text(quota.clone()), @r#"
+    insta::assert_snapshot!(describe_object(quota.clone()), @r#"
     Name:            small
     Namespace:       shop
     Resource         Used  Hard
@@ -438,7 +441,7 @@ fn bounds_of_a_namespace_are_told_as_kubectl_tells_them() {
     "#);
     let range = json!({"apiVersion": "v1", "kind": "LimitRange", "metadata": {"name": "small", "namespace": "shop"},
         "spec": {"limits": [{"type": "Container", "default": {"cpu": "500m"}, "max": {"cpu": "1", "memory": "1Gi"}}]}});
-    insta::assert_snapshot!(text(range.clone()), @r#"
+    insta::assert_snapshot!(describe_object(range.clone()), @r#"
     Name:       small
     Namespace:  shop
     Type        Resource  Min  Max  Default Request  Default Limit  Max Limit/Request Ratio
@@ -447,7 +450,7 @@ fn bounds_of_a_namespace_are_told_as_kubectl_tells_them() {
     Container   memory    -    1Gi  -                -              -
     "#);
     let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "shop"}, "status": {"phase": "Active"}});
-    insta::assert_snapshot!(text(namespace.clone()), @r#"
+    insta::assert_snapshot!(describe_object(namespace.clone()), @r#"
     Name:         shop
     Labels:       <none>
     Annotations:  <none>
@@ -459,8 +462,8 @@ fn bounds_of_a_namespace_are_told_as_kubectl_tells_them() {
     "#);
     let subject =
         Subject { object: namespace, quotas: vec![quota], limit_ranges: vec![range], ..Subject::default() };
-    let told = describe(&subject, false, now());
-    insta::assert_snapshot!(told.split_once("\n\n").expect("two parts").1, @r#"
+    let output = describe(&subject, false, now());
+    insta::assert_snapshot!(output.split_once("\n\n").expect("two parts").1, @r#"
     Resource Quotas
       Name:            small
       Resource         Used  Hard

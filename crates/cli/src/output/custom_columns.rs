@@ -32,10 +32,10 @@ impl CustomColumns {
     /// Reads a line of headings and a line of paths.
     pub(super) fn from_file(text: &str) -> Result<Self, String> {
         let mut lines = text.lines();
-        let words = |line: Option<&str>| -> Vec<String> {
+        let split_fields = |line: Option<&str>| -> Vec<String> {
             line.unwrap_or_default().split_whitespace().map(str::to_owned).collect()
         };
-        let (headings, paths) = (words(lines.next()), words(lines.next()));
+        let (headings, paths) = (split_fields(lines.next()), split_fields(lines.next()));
         if headings.len() != paths.len() || headings.is_empty() {
             return Err(format!(
                 "the file must hold a line of headings and a line with as many paths, not {} and {}",
@@ -73,8 +73,8 @@ impl CustomColumns {
             let mut row = Vec::new();
             for path in &self.paths {
                 let found = path.find(item).map_err(|e| Error::plain(e.to_string()))?;
-                let words: Vec<String> = found.iter().filter(|v| !v.is_null()).map(format_value).collect();
-                row.push(if words.is_empty() { NONE.to_owned() } else { words.join(",") });
+                let values: Vec<String> = found.iter().filter(|v| !v.is_null()).map(format_value).collect();
+                row.push(if values.is_empty() { NONE.to_owned() } else { values.join(",") });
             }
             rows.push(row);
         }

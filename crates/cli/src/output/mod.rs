@@ -58,28 +58,33 @@ impl FromStr for Format {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let (word, rest) = text.split_once('=').map_or((text, None), |(word, rest)| (word, Some(rest)));
-        let needs = |what: &str| rest.ok_or_else(|| format!("{word} needs {what}: -o {word}={what}"));
+        let (format_name, rest) =
+            text.split_once('=').map_or((text, None), |(format_name, rest)| (format_name, Some(rest)));
+        let require_argument = |placeholder: &str| {
+            rest.ok_or_else(|| format!("{format_name} needs {placeholder}: -o {format_name}={placeholder}"))
+        };
         let file = |path: &str| text::read(Path::new(path));
         let path = |text: &str, as_json| {
             let template =
                 Template::parse(text).map_err(|e| format!("error parsing jsonpath {text}, {e}"))?;
             Ok::<_, String>(DataFormat::JsonPath(JsonPath { template, as_json }))
         };
-        let data = match word {
+        let data = match format_name {
             "wide" => return Ok(Self::Wide),
             "name" => return Ok(Self::Name),
             "json" => DataFormat::Json,
             "yaml" => DataFormat::Yaml,
-            "jsonpath" => path(needs("TEMPLATE")?, false)?,
-            "jsonpath-as-json" => path(needs("TEMPLATE")?, true)?,
-            "jsonpath-file" => path(&file(needs("FILE")?)?, false)?,
-            "custom-columns" => DataFormat::CustomColumns(CustomColumns::parse(needs("NAME:PATH,…")?)?),
+            "jsonpath" => path(require_argument("TEMPLATE")?, false)?,
+            "jsonpath-as-json" => path(require_argument("TEMPLATE")?, true)?,
+            "jsonpath-file" => path(&file(require_argument("FILE")?)?, false)?,
+            "custom-columns" => {
+                DataFormat::CustomColumns(CustomColumns::parse(require_argument("NAME:PATH,…")?)?)
+            }
             "custom-columns-file" => {
-                DataFormat::CustomColumns(CustomColumns::from_file(&file(needs("FILE")?)?)?)
+                DataFormat::CustomColumns(CustomColumns::from_file(&file(require_argument("FILE")?)?)?)
             }
             "go-template" | "go-template-file" | "template" | "templatefile" => {
-                return Err(format!("stead has no {word}: use -o jsonpath=TEMPLATE, or kubectl"));
+                return Err(format!("stead has no {format_name}: use -o jsonpath=TEMPLATE, or kubectl"));
             }
             _ => {
                 return Err(format!(
@@ -131,7 +136,7 @@ pub(crate) fn indented(value: &Value) -> String {
 }
 
 /// Text in which a terminal finds nothing to obey: what controls one is only shown (upstream: `WriteEscaped`).
-pub(crate) fn harmless(text: &str) -> String {
+pub(crate) fn escape_terminal(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for character in text.chars() {
         match character {
@@ -152,7 +157,7 @@ pub(crate) fn list_of(objects: Vec<Value>) -> Value {
 }
 
 /// The objects that something was done to, as kubectl's `apply -o json` prints them: one by itself, several as a list.
-pub(crate) fn reported(mut objects: Vec<Value>) -> Option<String> {
+pub(crate) fn format_json_results(mut objects: Vec<Value>) -> Option<String> {
     let document = match objects.len() {
         0 => return None,
         1 => objects.remove(0),
@@ -199,7 +204,7 @@ impl DryRun {
 
 impl Report {
     /// Says that `operation` was done to an object: `statefulset.apps/web scaled`.
-    pub(crate) fn done(
+    pub(crate) fn print_result(
         &self,
         session: &Session,
         resource: &Resource,
@@ -213,8 +218,8 @@ impl Report {
             DryRun::Server => " (server dry run)",
         };
         match &self.output {
-            None | Some(Format::Wide) => session.say(format!("{name} {operation}{suffix}")),
-            Some(Format::Name) => session.say(name),
+            None | Some(Format::Wide) => session.println(format!("{name} {operation}{suffix}")),
+            Some(Format::Name) => session.println(name),
             // Programs read one document: it is printed when all is done.
             Some(Format::Data(DataFormat::Json)) => {
                 session.report(without_managed_fields(object.clone()));
@@ -222,9 +227,10 @@ impl Report {
             }
             Some(Format::Data(format)) => {
                 let text = format.print(&without_managed_fields(object.clone()))?;
-                let is_next = session.has_reported.swap(true, Ordering::Relaxed);
-                let gap = if is_next && matches!(format, DataFormat::Yaml) { "---\n" } else { "" };
-                session.print(format!("{gap}{text}"))
+                let follows_another = session.has_reported.swap(true, Ordering::Relaxed);
+                let separator =
+                    if follows_another && matches!(format, DataFormat::Yaml) { "---\n" } else { "" };
+                session.print(format!("{separator}{text}"))
             }
         }
     }
@@ -235,16 +241,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn formats_that_do_not_exist_are_refused_with_those_that_do() {
-        let refused = |text: &str| text.parse::<Format>().expect_err("no format");
-        assert!(refused("xml").contains("allowed formats are: custom-columns=…"));
-        assert_eq!(refused("jsonpath"), "jsonpath needs TEMPLATE: -o jsonpath=TEMPLATE");
-        assert!(refused("jsonpath={.a").contains("unclosed action"));
+    fn unknown_format_error_lists_allowed_formats() {
+        let parse_error = |text: &str| text.parse::<Format>().expect_err("no format");
+        assert!(parse_error("xml").contains("allowed formats are: custom-columns=…"));
+        assert_eq!(parse_error("jsonpath"), "jsonpath needs TEMPLATE: -o jsonpath=TEMPLATE");
+        assert!(parse_error("jsonpath={.a").contains("unclosed action"));
     }
 
     #[test]
-    fn a_terminal_obeys_nothing_that_the_cluster_says() {
-        assert_eq!(harmless("a\u{1b}[2J\u{9b}b\tc\r\u{7}\n"), "a^[[2J^[b\tc\\r\\u{7}\n");
+    fn control_characters_are_escaped() {
+        assert_eq!(escape_terminal("a\u{1b}[2J\u{9b}b\tc\r\u{7}\n"), "a^[[2J^[b\tc\\r\\u{7}\n");
     }
 
     #[test]

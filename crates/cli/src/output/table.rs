@@ -4,12 +4,12 @@
 use apimachinery::meta::ObjectExt;
 use serde_json::Value;
 
-use super::harmless;
+use super::escape_terminal;
 
 /// Spaces between columns.
 const PADDING: usize = 3;
 /// The least width of a column, its padding counted.
-const LEAST_WIDTH: usize = 6;
+const MIN_COLUMN_WIDTH: usize = 6;
 
 /// What is shown of a table.
 #[derive(Clone, Debug, Default)]
@@ -39,14 +39,14 @@ pub(crate) struct Grid {
 /// watch, which tells them only once.
 pub(crate) fn grid(table: &Value, definitions: &Value, columns: &Columns) -> Grid {
     let definitions = definitions.as_array().map(Vec::as_slice).unwrap_or_default();
-    let shown: Vec<usize> =
+    let visible: Vec<usize> =
         (0..definitions.len()).filter(|i| columns.wide || definitions[*i]["priority"] == 0).collect();
     let mut headings = Vec::new();
     if columns.namespace {
         headings.push("NAMESPACE".to_owned());
     }
     headings
-        .extend(shown.iter().map(|i| definitions[*i]["name"].as_str().unwrap_or_default().to_uppercase()));
+        .extend(visible.iter().map(|i| definitions[*i]["name"].as_str().unwrap_or_default().to_uppercase()));
     headings.extend(columns.label_columns.iter().map(|key| label_heading(key)));
     if columns.labels {
         headings.push("LABELS".to_owned());
@@ -54,23 +54,23 @@ pub(crate) fn grid(table: &Value, definitions: &Value, columns: &Columns) -> Gri
     let rows = table["rows"].as_array().map(Vec::as_slice).unwrap_or_default();
     let rows = rows.iter().map(|row| {
         let object = &row["object"];
-        let mut words = Vec::new();
+        let mut cells = Vec::new();
         if columns.namespace {
-            words.push(object.namespace().to_owned());
+            cells.push(object.namespace().to_owned());
         }
-        for (position, column) in shown.iter().enumerate() {
-            let word = cell(&row["cells"][*column]);
-            words.push(match &columns.kind {
-                Some(kind) if position == 0 => format!("{kind}/{word}"),
-                _ => word,
+        for (position, column) in visible.iter().enumerate() {
+            let text = cell(&row["cells"][*column]);
+            cells.push(match &columns.kind {
+                Some(kind) if position == 0 => format!("{kind}/{text}"),
+                _ => text,
             });
         }
-        words
+        cells
             .extend(columns.label_columns.iter().map(|key| object.label(key).unwrap_or("<none>").to_owned()));
         if columns.labels {
-            words.push(labels(object));
+            cells.push(labels(object));
         }
-        words
+        cells
     });
     Grid { rows: rows.collect(), headings }
 }
@@ -100,8 +100,8 @@ fn cell(value: &Value) -> String {
         other => other.to_string(),
     };
     match text.split_once(['\n', '\r', '\u{c}']) {
-        Some((first, _)) => harmless(first) + "...",
-        None => harmless(&text),
+        Some((first, _)) => escape_terminal(first) + "...",
+        None => escape_terminal(&text),
     }
 }
 
@@ -122,18 +122,18 @@ impl Aligner {
     pub(crate) fn lines(&mut self, rows: &[Vec<String>]) -> String {
         for row in rows {
             let padded = row.len().saturating_sub(1);
-            self.widths.resize(self.widths.len().max(padded), LEAST_WIDTH);
-            for (width, word) in self.widths.iter_mut().zip(&row[..padded]) {
-                *width = (*width).max(word.chars().count() + PADDING);
+            self.widths.resize(self.widths.len().max(padded), MIN_COLUMN_WIDTH);
+            for (width, text) in self.widths.iter_mut().zip(&row[..padded]) {
+                *width = (*width).max(text.chars().count() + PADDING);
             }
         }
         let mut out = String::new();
         for row in rows {
-            for (column, word) in row.iter().enumerate() {
+            for (column, text) in row.iter().enumerate() {
                 if column + 1 == row.len() {
-                    out.push_str(word);
+                    out.push_str(text);
                 } else {
-                    out.push_str(&format!("{word:<width$}", width = self.widths[column]));
+                    out.push_str(&format!("{text:<width$}", width = self.widths[column]));
                 }
             }
             out.push('\n');
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_stand_under_headings() {
+    fn rows_align_with_headers() {
         insta::assert_snapshot!(print(&Columns::default()), @r"
 NAME          READY   AGE
 web-0         1/1     5m
@@ -179,7 +179,7 @@ a-long-name   0/1     3d...
     }
 
     #[test]
-    fn more_is_shown_on_demand() {
+    fn optional_columns_are_shown() {
         let columns = Columns {
             wide: true,
             namespace: true,
@@ -195,7 +195,7 @@ default     pod/a-long-name   0/1     <none>   3d...   <none>   <none>   <none>
     }
 
     #[test]
-    fn words_do_not_steer_the_terminal() {
+    fn cells_escape_control_characters() {
         assert_eq!(cell(&json!("\u{1b}[2Jgone\rhere")), "^[[2Jgone...");
     }
 

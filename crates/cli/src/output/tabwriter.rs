@@ -16,7 +16,9 @@ fn format(lines: &[Vec<&str>], padding: usize, widths: &mut Vec<usize>, out: &mu
     let has_cell = |line: &Vec<&str>| column + 1 < line.len();
     let mut start = 0;
     while start < lines.len() {
-        let Some(first) = lines[start..].iter().position(has_cell).map(|at| at + start) else { break };
+        let Some(first) = lines[start..].iter().position(has_cell).map(|offset| offset + start) else {
+            break;
+        };
         write(&lines[start..first], widths, out);
         let run = lines[first..].iter().take_while(|line| has_cell(line)).count();
         let block = &lines[first..first + run];

@@ -77,7 +77,7 @@ impl Outcome {
         match self {
             Self::Success => Ok(()),
             Self::ExitCode(code) => {
-                session.note(format!("command terminated with exit code {code}"))?;
+                session.eprintln(format!("command terminated with exit code {code}"))?;
                 Err(Error::Exit(code))
             }
             Self::Failed(status) => Err(Error::from_status(500, &status)),
@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_say_their_stream_first() {
+    fn first_byte_identifies_channel() {
         assert_eq!(read(b"\x01out"), Some(Incoming::Stdout(b"out")));
         assert_eq!(read(b"\x02err"), Some(Incoming::Stderr(b"err")));
         assert_eq!(read(b"\x03{}"), Some(Incoming::Status(b"{}")));
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn exit_codes_come_out_of_the_status() {
+    fn exit_code_is_parsed_from_status() {
         assert_eq!(Outcome::from_status(br#"{"status":"Success"}"#), Outcome::Success);
         let failed = json!({"status": "Failure", "reason": "NonZeroExitCode",
             "details": {"causes": [{"reason": "ExitCode", "message": "3"}]}});

@@ -1,7 +1,7 @@
 //! A process in a container and the user's own stdin, stdout and terminal, over a WebSocket.
 
+mod attach;
 mod channels;
-mod join;
 mod terminal;
 
 use std::io;
@@ -18,14 +18,14 @@ use tokio_tungstenite::tungstenite::{Error as WebSocketError, Message};
 use crate::api::Url;
 use crate::error::Error;
 use crate::session::Session;
+pub(crate) use attach::{attach_when_started, wait_for_pod};
 use channels::{Incoming, Outcome};
-pub(crate) use join::{join, until};
 use terminal::RawMode;
 
 /// How much of stdin goes in one message.
 const STDIN_CHUNK: usize = 32 << 10;
 /// The exit code after SIGTERM, as shells report it.
-const TERMINATED: u8 = 143;
+const SIGTERM_EXIT_CODE: u8 = 143;
 
 /// What of the user's goes to the process.
 #[derive(Clone, Copy, Debug)]
@@ -37,11 +37,11 @@ pub(crate) struct Streams {
 }
 
 /// Whether there is a terminal to use, when one is asked for; says why not.
-pub(crate) fn terminal_for(session: &Session, stdin: bool, tty: bool) -> Result<bool, Error> {
+pub(crate) fn can_use_tty(session: &Session, stdin: bool, tty: bool) -> Result<bool, Error> {
     let usable = tty && stdin && terminal::is_terminal();
     if tty && !usable {
         let hint = if stdin { "input is not a terminal" } else { "-t goes with -i" };
-        session.note(format!("Unable to use a TTY - {hint}"))?;
+        session.eprintln(format!("Unable to use a TTY - {hint}"))?;
     }
     Ok(usable)
 }
@@ -51,12 +51,12 @@ pub(crate) async fn url(
     session: &Session,
     pod: &Value,
     container: &str,
-    part: &str,
+    subresource: &str,
     streams: Streams,
 ) -> Result<Url, Error> {
     let pods = session.resource("pods").await?;
     Ok(pods
-        .part_url(pod.namespace(), pod.name(), part)
+        .subresource_url(pod.namespace(), pod.name(), subresource)
         .with("container", container)
         .flag("stdin", streams.stdin)
         .flag("stdout", true)
@@ -74,7 +74,7 @@ pub(crate) async fn command_url(
     streams: Streams,
 ) -> Result<Url, Error> {
     let url = url(session, pod, container, "exec", streams).await?;
-    Ok(command.iter().fold(url, |url, word| url.repeated("command", word.as_ref())))
+    Ok(command.iter().fold(url, |url, arg| url.repeated("command", arg.as_ref())))
 }
 
 /// Asks for a WebSocket.
@@ -93,11 +93,11 @@ pub(crate) async fn connect(session: &Session, url: &Url) -> Result<Connection, 
 
 /// Joins the two until the process ends; its exit code is the outcome.
 pub(crate) async fn run(session: &Session, url: &Url, streams: Streams) -> Result<(), Error> {
-    run_into(session, url, streams, async |data| session.out.write(data)).await
+    run_with_output(session, url, streams, async |data| session.out.write(data)).await
 }
 
 /// The same, with the process's output going elsewhere.
-async fn run_into(
+async fn run_with_output(
     session: &Session,
     url: &Url,
     streams: Streams,
@@ -105,7 +105,7 @@ async fn run_into(
 ) -> Result<(), Error> {
     let connection = connect(session, url).await?;
     let raw_mode = if streams.tty { Some(RawMode::enter()?) } else { None };
-    let outcome = talk(session, connection, streams, tokio::io::stdin(), output).await;
+    let outcome = relay_streams(session, connection, streams, tokio::io::stdin(), output).await;
     // Before anything is said: a raw terminal does not return the carriage.
     drop(raw_mode);
     outcome?.into_result(session)
@@ -123,14 +123,14 @@ pub(crate) async fn pipe(
     let streams = Streams { stdin: true, tty: false };
     let url = command_url(session, pod, container, command, streams).await?;
     let connection = connect(session, &url).await?;
-    match talk(session, connection, streams, input, output).await? {
+    match relay_streams(session, connection, streams, input, output).await? {
         Outcome::Success => Ok(true),
         Outcome::ExitCode(_) => Ok(false),
         Outcome::Failed(status) => Err(Error::from_status(500, &status)),
     }
 }
 
-async fn talk(
+async fn relay_streams(
     session: &Session,
     connection: Connection,
     streams: Streams,
@@ -144,7 +144,7 @@ async fn talk(
     tokio::select! {
         outcome = receive(session, stream, output) => outcome,
         Err(error) = send(sink, input, streams, can_close) => Err(error),
-        _ = terminated.recv() => Err(Error::Exit(TERMINATED)),
+        _ = terminated.recv() => Err(Error::Exit(SIGTERM_EXIT_CODE)),
     }
 }
 

@@ -17,22 +17,22 @@ pub(super) fn size() -> io::Result<(u16, u16)> {
 
 /// Keys go through as they are pressed, Ctrl-C too, until this is dropped.
 pub(super) struct RawMode {
-    before: Termios,
+    original: Termios,
 }
 
 impl RawMode {
     pub(super) fn enter() -> io::Result<Self> {
-        let before = tcgetattr(io::stdin())?;
-        let mut raw = before.clone();
+        let original = tcgetattr(io::stdin())?;
+        let mut raw = original.clone();
         raw.make_raw();
         tcsetattr(io::stdin(), OptionalActions::Now, &raw)?;
-        Ok(Self { before })
+        Ok(Self { original })
     }
 }
 
 impl Drop for RawMode {
     fn drop(&mut self) {
         // A terminal that is gone needs no restoring.
-        let _ = tcsetattr(io::stdin(), OptionalActions::Now, &self.before);
+        let _ = tcsetattr(io::stdin(), OptionalActions::Now, &self.original);
     }
 }

@@ -35,10 +35,10 @@ async fn one_learns_who_one_is_and_gets_tokens() {
     let stead = Stead::start().await;
     let admin = stead.run(&["auth", "whoami"]).await.out;
     let rows: Vec<Vec<&str>> = admin.lines().map(|line| line.split("   ").map(str::trim).collect()).collect();
-    let said = |what: &str| rows.iter().find(|row| row[0] == what).and_then(|row| row.last().copied());
-    assert_eq!(said("Username"), Some("stead-admin"), "{admin}");
-    assert_eq!(said("Groups"), Some("[system:masters system:authenticated]"), "{admin}");
-    let certificate = said("Extra: authentication.kubernetes.io/credential-id").unwrap_or_default();
+    let output = |what: &str| rows.iter().find(|row| row[0] == what).and_then(|row| row.last().copied());
+    assert_eq!(output("Username"), Some("stead-admin"), "{admin}");
+    assert_eq!(output("Groups"), Some("[system:masters system:authenticated]"), "{admin}");
+    let certificate = output("Extra: authentication.kubernetes.io/credential-id").unwrap_or_default();
     assert!(certificate.starts_with("[X509SHA256="), "{admin}");
     stead.run(&["create", "serviceaccount", "robot"]).await;
     let token = stead.run(&["create", "token", "robot", "--duration=1h"]).await;

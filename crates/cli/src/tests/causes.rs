@@ -49,14 +49,14 @@ async fn crash(stead: &Stead) {
 }
 
 #[tokio::test]
-async fn why_leads_to_the_secret_that_is_missing() {
+async fn why_reports_missing_secret() {
     let stead = with_pod().await;
-    insta::assert_snapshot!(stead.told("why pod/db-0").await, @r#"
+    insta::assert_snapshot!(stead.ok_normalized("why pod/db-0").await, @r#"
     pod/db-0 cannot start: what it refers to is missing
     └ secret/db does not exist
       → create it: stead --data-dir DIR create secret generic db --from-literal=password=VALUE
     "#);
-    insta::assert_snapshot!(stead.told("why po db-0 -o yaml").await, @r#"
+    insta::assert_snapshot!(stead.ok_normalized("why po db-0 -o yaml").await, @r#"
     causes:
     - because:
       - fix: 'create it: stead --data-dir DIR create secret generic db --from-literal=password=VALUE'
@@ -70,22 +70,22 @@ async fn why_leads_to_the_secret_that_is_missing() {
     name: db-0
     namespace: default
     "#);
-    let fix = stead.told("why pods db-0 -o jsonpath={.causes[0].because[0].fix}").await;
+    let fix = stead.ok_normalized("why pods db-0 -o jsonpath={.causes[0].because[0].fix}").await;
     assert_eq!(fix, "create it: stead --data-dir DIR create secret generic db --from-literal=password=VALUE");
 }
 
 #[tokio::test]
-async fn why_reads_the_last_words_of_a_container_that_crashed() {
+async fn why_quotes_log_of_crashed_container() {
     let stead = with_pod().await;
     stead.ok("create secret generic db --from-literal=password=x").await;
     crash(&stead).await;
-    let told = stead.ok("why pod/db-0").await;
-    let words: Vec<&str> = told.lines().filter(|line| line.contains("main of")).collect();
-    assert_eq!(words, ["      main of db-0 tail Some(500)"], "{told}");
+    let output = stead.ok("why pod/db-0").await;
+    let words: Vec<&str> = output.lines().filter(|line| line.contains("main of")).collect();
+    assert_eq!(words, ["      main of db-0 tail Some(500)"], "{output}");
 }
 
 #[tokio::test]
-async fn why_says_of_what_is_missing_that_it_is_not_found() {
+async fn why_reports_not_found() {
     let stead = with_pod().await;
     let ran = stead.run(&["why", "pod/nobody"]).await;
     assert_eq!((ran.code, ran.out.as_str()), (1, ""));
@@ -101,17 +101,17 @@ async fn why_says_of_what_is_missing_that_it_is_not_found() {
 }
 
 #[tokio::test]
-async fn a_kind_that_nothing_waits_for_has_nothing_to_explain() {
+async fn why_handles_kind_without_controller() {
     let stead = with_pod().await;
     stead.ok("create secret generic db --from-literal=password=x").await;
     assert_eq!(stead.ok("why secret/db").await, "secret/db exists and waits for nothing\n");
     assert_eq!(stead.ok("why ns/default").await, "namespace/default is Active and waits for nothing\n");
-    let told = stead.fails("why event/x").await;
+    let output = stead.fails("why event/x").await;
     assert!(
-        told.starts_with("error: nothing waits in objects of kind Event: ask about sts, deploy, rs, "),
-        "{told}"
+        output.starts_with("error: nothing waits in objects of kind Event: ask about sts, deploy, rs, "),
+        "{output}"
     );
-    assert!(told.contains(", pod, pvc, ") && told.ends_with(", node or pv\n"), "{told}");
+    assert!(output.contains(", pod, pvc, ") && output.ends_with(", node or pv\n"), "{output}");
 }
 
 const RULES: &str = "\
@@ -130,14 +130,14 @@ const RULES: &str = "\
 ";
 
 #[tokio::test]
-async fn why_says_what_rules_do_to_others() {
+async fn why_describes_effect_of_policies() {
     let stead = Stead::start().await;
     stead.ok(&format!("create -f {}", stead.manifest("rules.yaml", RULES).display())).await;
-    let mut told = String::new();
+    let mut output = String::new();
     for what in ["limits/small", "pc/high", "runtimeclass/dear", "runtimeclass/boxed", "ns/shop"] {
-        told += &stead.ok(&format!("why {what}")).await;
+        output += &stead.ok(&format!("why {what}")).await;
     }
-    insta::assert_snapshot!(told, @r#"
+    insta::assert_snapshot!(output, @r#"
     limitrange/small applies to what is created in its namespace
     └ a container may have at most cpu 1 and memory 1Gi
     └ a container requests cpu 100m and memory 1Gi where it says nothing
@@ -153,14 +153,14 @@ async fn why_says_what_rules_do_to_others() {
 }
 
 #[tokio::test]
-async fn why_passes_no_warnings_on_about_what_it_reads_by_itself() {
+async fn why_hides_warnings_of_its_own_requests() {
     let stead = with_pod().await;
     stead.ok("create ns shop").await;
     stead.ok("delete ns shop --wait=false").await;
     let ran = stead.run(&["why", "-A"]).await;
     assert_eq!((ran.err.as_str(), ran.code), ("", 0));
-    let asked = stead.run(&["get", "endpoints"]).await;
-    assert!(asked.err.contains("Endpoints is deprecated"), "{asked:?}");
+    let result = stead.run(&["get", "endpoints"]).await;
+    assert!(result.err.contains("Endpoints is deprecated"), "{result:?}");
 }
 
 const SET: &str = "\
@@ -179,11 +179,11 @@ spec:
 ";
 
 #[tokio::test]
-async fn why_answers_for_what_is_not_there_where_that_has_a_reason() {
+async fn why_explains_object_not_created_yet() {
     let stead = Stead::start().await;
     let file = stead.manifest("web.yaml", SET);
     stead.ok(&format!("create -f {}", file.display())).await;
-    insta::assert_snapshot!(stead.told("why pod/web-1").await, @r#"
+    insta::assert_snapshot!(stead.ok_normalized("why pod/web-1").await, @r#"
     pod/web-1 does not exist
     └ statefulset/web leaves ordinal 1 out: its annotation stead.dev/reserve-ordinals is "1"
       → to create it: stead patch --data-dir DIR sts web -p '{"metadata":{"annotations":{"stead.dev/reserve-ordinals":null}},"spec":{"replicas":3}}'
@@ -191,17 +191,17 @@ async fn why_answers_for_what_is_not_there_where_that_has_a_reason() {
 }
 
 #[tokio::test]
-async fn why_without_a_name_tells_all_that_waits() {
+async fn why_without_name_lists_waiting_objects() {
     let stead = with_pod().await;
     stead.ok("create ns shop").await;
     let file = stead.manifest("pod.yaml", &POD.replace("db-0", "till-0"));
     stead.ok(&format!("create -n shop -f {}", file.display())).await;
-    insta::assert_snapshot!(stead.told("why").await, @r#"
+    insta::assert_snapshot!(stead.ok_normalized("why").await, @r#"
     pod/db-0 cannot start: what it refers to is missing
     └ secret/db does not exist
       → create it: stead --data-dir DIR create secret generic db --from-literal=password=VALUE
     "#);
-    insta::assert_snapshot!(stead.told("why pods -A").await, @r#"
+    insta::assert_snapshot!(stead.ok_normalized("why pods -A").await, @r#"
     namespace default:
     pod/db-0 cannot start: what it refers to is missing
     └ secret/db does not exist
@@ -232,16 +232,16 @@ async fn why_without_a_name_tells_all_that_waits() {
 }
 
 #[tokio::test]
-async fn timeline_tells_a_pods_past() {
+async fn timeline_shows_pod_history() {
     let stead = with_pod().await;
     crash(&stead).await;
-    let told = stead.ok("timeline pod/db-0").await;
+    let output = stead.ok("timeline pod/db-0").await;
     let what: Vec<&str> =
-        told.lines().filter_map(|line| line.split_once("pod/db-0  ").map(|(_, what)| what)).collect();
+        output.lines().filter_map(|line| line.split_once("pod/db-0  ").map(|(_, what)| what)).collect();
     assert_eq!(
         what,
         ["container main started", "container main ended with exit code 1 (Error)", "created"],
-        "{told}"
+        "{output}"
     );
     let steps: Value = serde_json::from_str(&stead.ok("timeline pod db-0 -o json").await).expect("JSON");
     assert_eq!(steps["steps"][0]["time"], "2026-01-02T03:04:05Z");
@@ -253,36 +253,36 @@ async fn timeline_tells_a_pods_past() {
 }
 
 #[tokio::test]
-async fn timeline_goes_on_while_it_is_watched() {
+async fn timeline_watch_prints_new_steps() {
     let stead = with_pod().await;
-    let seen = Buffer::default();
+    let buffer = Buffer::default();
     let story = async {
-        seen.until("pod/db-0  created\n").await;
+        buffer.wait_for("pod/db-0  created\n").await;
         stead.ok("label pod db-0 unrelated=yes").await;
         crash(&stead).await;
-        seen.until("container main ended with exit code 1 (Error)\n").await;
+        buffer.wait_for("container main ended with exit code 1 (Error)\n").await;
         stead.ok("delete pod db-0 --force --grace-period=0").await;
-        let told = seen.until("pod/db-0  gone\n").await;
-        assert_eq!(told.matches("created").count(), 1, "{told}");
+        let output = buffer.wait_for("pod/db-0  gone\n").await;
+        assert_eq!(output.matches("created").count(), 1, "{output}");
     };
-    stead.during(&["timeline", "-w", "pod/db-0"], &seen, story).await;
+    stead.during(&["timeline", "-w", "pod/db-0"], &buffer, story).await;
 }
 
 #[tokio::test]
-async fn timeline_gives_programs_each_step_by_itself_while_it_is_watched() {
+async fn timeline_watch_prints_one_document_per_step() {
     let stead = with_pod().await;
-    let seen = Buffer::default();
+    let buffer = Buffer::default();
     let story = async {
-        seen.until("created;").await;
+        buffer.wait_for("created;").await;
         crash(&stead).await;
-        let told = seen.until("container main ended with exit code 1 (Error);").await;
-        assert_eq!(told.matches("created").count(), 1, "{told}");
+        let output = buffer.wait_for("container main ended with exit code 1 (Error);").await;
+        assert_eq!(output.matches("created").count(), 1, "{output}");
     };
-    stead.during(&["timeline", "-w", "-o", "jsonpath={.what};", "pod/db-0"], &seen, story).await;
+    stead.during(&["timeline", "-w", "-o", "jsonpath={.what};", "pod/db-0"], &buffer, story).await;
 }
 
 #[tokio::test]
-async fn who_may_read_one_namespace_alone_is_told_what_can_be_seen_there() {
+async fn why_works_for_namespace_user() {
     let stead = with_pod().await;
     stead.ok("create role reader --verb=get,list,watch --resource=pods,events").await;
     stead.ok("create rolebinding eve --role=reader --user=eve").await;
@@ -294,16 +294,16 @@ async fn who_may_read_one_namespace_alone_is_told_what_can_be_seen_there() {
     let words = r#"{"status": {"conditions": [{"type": "PodScheduled", "status": "False", "reason": "Unschedulable",
         "message": "0/1 nodes are available: 1 Insufficient memory."}]}}"#;
     stead.run(&["patch", "pod", "db-1", "--subresource", "status", "--type", "merge", "-p", words]).await;
-    let told = stead.run(&["why", "pod/db-1", "--as=eve"]).await;
-    insta::assert_snapshot!(told.out, @"
+    let output = stead.run(&["why", "pod/db-1", "--as=eve"]).await;
+    insta::assert_snapshot!(output.out, @"
     pod/db-1 has no node
       0/1 nodes are available: 1 Insufficient memory.
     ");
     insta::assert_snapshot!(
-        told.err,
+        output.err,
         @"Note: you may not list configmaps, nodes, persistentvolumes, secrets, storageclasses: why something waits may lie there"
     );
     let data = stead.run(&["why", "-o", "jsonpath={.hidden}", "--as=eve"]).await;
     insta::assert_snapshot!(data.out, @r#"["configmaps","nodes","persistentvolumes","secrets","storageclasses"]"#);
-    assert!(!stead.told("why -o json").await.contains("hidden"), "the admin sees all");
+    assert!(!stead.ok_normalized("why -o json").await.contains("hidden"), "the admin sees all");
 }

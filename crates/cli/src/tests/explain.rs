@@ -36,13 +36,13 @@ FIELDS:
 }
 
 #[tokio::test]
-async fn fields_below_are_listed_to_the_last() {
+async fn recursive_lists_all_nested_fields() {
     let stead = Stead::start().await;
-    let told = stead.ok("explain hpa --recursive --api-version=autoscaling/v1").await;
-    let fields: Vec<&str> = told.lines().skip_while(|line| *line != "FIELDS:").skip(1).collect();
+    let output = stead.ok("explain hpa --recursive --api-version=autoscaling/v1").await;
+    let fields: Vec<&str> = output.lines().skip_while(|line| *line != "FIELDS:").skip(1).collect();
     assert!(
         fields.starts_with(&["  apiVersion\t<string>", "  kind\t<string>", "  metadata\t<ObjectMeta>"]),
-        "{told}"
+        "{output}"
     );
     for line in [
         "    annotations\t<map[string]string>",
@@ -52,15 +52,15 @@ async fn fields_below_are_listed_to_the_last() {
         "      apiVersion\t<string> -required-",
         "    maxReplicas\t<integer> -required-",
     ] {
-        assert!(fields.contains(&line), "{line:?} is not in:\n{told}");
+        assert!(fields.contains(&line), "{line:?} is not in:\n{output}");
     }
     assert_eq!(stead.fails("explain cm.nothing").await, "error: field \"nothing\" does not exist\n");
-    let said = stead.fails("explain hpa --api-version=autoscaling/v7").await;
-    assert_eq!(said, "error: the server has no autoscaling/v7: see api-versions for what it has\n");
+    let stderr = stead.fails("explain hpa --api-version=autoscaling/v7").await;
+    assert_eq!(stderr, "error: the server has no autoscaling/v7: see api-versions for what it has\n");
 }
 
 #[tokio::test]
-async fn versions_are_listed_and_the_server_is_told_of() {
+async fn api_versions_and_cluster_info_work() {
     let stead = Stead::start().await;
     let versions = stead.ok("api-versions").await;
     let versions: Vec<&str> = versions.lines().collect();
@@ -77,12 +77,12 @@ async fn versions_are_listed_and_the_server_is_told_of() {
     let services = service("ui", "[{port: 443}]") + &service("web", "[{name: http, port: 80}]");
     let file = stead.manifest("services.yaml", &services);
     stead.ok(&format!("create -f {}", file.display())).await;
-    let told = stead.ok("cluster-info").await;
+    let output = stead.ok("cluster-info").await;
     let server =
-        told.lines().next().and_then(|line| line.strip_prefix("Kubernetes control plane is running at "));
+        output.lines().next().and_then(|line| line.strip_prefix("Kubernetes control plane is running at "));
     let server = server.expect("the API's address");
-    assert!(server.starts_with("https://127.0.0.1:"), "{told}");
+    assert!(server.starts_with("https://127.0.0.1:"), "{output}");
     let services = format!("{server}/api/v1/namespaces/kube-system/services");
-    assert!(told.contains(&format!("\nui is running at {services}/https:ui:/proxy\n")), "{told}");
-    assert!(told.ends_with(&format!("\nweb is running at {services}/web:http/proxy\n")), "{told}");
+    assert!(output.contains(&format!("\nui is running at {services}/https:ui:/proxy\n")), "{output}");
+    assert!(output.ends_with(&format!("\nweb is running at {services}/web:http/proxy\n")), "{output}");
 }

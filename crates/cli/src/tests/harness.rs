@@ -23,11 +23,11 @@ use crate::session::Out;
 use crate::{Command, Connection, verbs};
 
 /// How long a test waits for words that do not come.
-const PATIENCE: Duration = Duration::from_secs(30);
+const OUTPUT_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Parser)]
 #[command(name = "stead")]
-struct Words {
+struct TestArgs {
     #[command(flatten)]
     connection: Connection,
     #[command(subcommand)]
@@ -43,7 +43,7 @@ pub(super) struct Stead {
 
 /// What a command did.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Ran {
+pub(super) struct CommandOutput {
     pub(super) out: String,
     pub(super) err: String,
     pub(super) code: u8,
@@ -74,14 +74,14 @@ impl Buffer {
     }
 
     /// Waits until this text was written; tells all that was.
-    pub(super) async fn until(&self, wanted: &str) -> String {
+    pub(super) async fn wait_for(&self, expected: &str) -> String {
         loop {
             let text = self.text();
-            if text.contains(wanted) {
+            if text.contains(expected) {
                 return text;
             }
-            let written = tokio::time::timeout(PATIENCE, self.written.notified()).await;
-            written.unwrap_or_else(|_| panic!("{wanted:?} is not in {text:?}"));
+            let written = tokio::time::timeout(OUTPUT_TIMEOUT, self.written.notified()).await;
+            written.unwrap_or_else(|_| panic!("{expected:?} is not in {text:?}"));
         }
     }
 }
@@ -114,48 +114,53 @@ impl Stead {
     }
 
     /// Runs a command line.
-    pub(super) async fn run(&self, words: &[&str]) -> Ran {
-        self.run_into(words, Buffer::default()).await
+    pub(super) async fn run(&self, args: &[&str]) -> CommandOutput {
+        self.run_into(args, Buffer::default()).await
     }
 
     /// Does something while a command runs that does not end by itself; the command prints into `out`.
-    pub(super) async fn during(&self, words: &[&str], out: &Buffer, script: impl Future<Output = ()>) {
+    pub(super) async fn during(&self, args: &[&str], out: &Buffer, script: impl Future<Output = ()>) {
         tokio::select! {
-            ran = self.run_into(words, out.clone()) => panic!("{words:?} ended: {ran:?}"),
+            ran = self.run_into(args, out.clone()) => panic!("{args:?} ended: {ran:?}"),
             () = script => {}
         }
     }
 
     /// Does something while a command runs that ends by itself; the command prints into `out`.
-    pub(super) async fn beside(&self, words: &[&str], out: &Buffer, script: impl Future<Output = ()>) -> Ran {
+    pub(super) async fn run_concurrently(
+        &self,
+        args: &[&str],
+        out: &Buffer,
+        script: impl Future<Output = ()>,
+    ) -> CommandOutput {
         let script = async {
             script.await;
             std::future::pending::<()>().await;
         };
         tokio::select! {
-            ran = self.run_into(words, out.clone()) => ran,
+            ran = self.run_into(args, out.clone()) => ran,
             () = script => unreachable!("it never ends"),
         }
     }
 
-    async fn run_into(&self, words: &[&str], out: Buffer) -> Ran {
-        self.run_with(words, out, Buffer::default()).await
+    async fn run_into(&self, args: &[&str], out: Buffer) -> CommandOutput {
+        self.run_with(args, out, Buffer::default()).await
     }
 
     /// Runs a command line that prints into these buffers.
-    pub(super) async fn run_with(&self, words: &[&str], out: Buffer, err: Buffer) -> Ran {
+    pub(super) async fn run_with(&self, args: &[&str], out: Buffer, err: Buffer) -> CommandOutput {
         let dir = self.dir.path().display().to_string();
-        let line = ["stead", "--data-dir", &dir].into_iter().chain(words.iter().copied());
-        let words: Words = crate::parse(line.map(OsString::from)).unwrap_or_else(|e| panic!("{e}"));
-        let session = words.connection.open(Out::new(out.clone()), Out::new(err.clone())).await;
+        let line = ["stead", "--data-dir", &dir].into_iter().chain(args.iter().copied());
+        let args: TestArgs = crate::parse(line.map(OsString::from)).unwrap_or_else(|e| panic!("{e}"));
+        let session = args.connection.open(Out::new(out.clone()), Out::new(err.clone())).await;
         let mut code = 0;
-        if let Err(error) = verbs::run(words.command, session).await {
+        if let Err(error) = verbs::run(args.command, session).await {
             code = error.exit_code();
             if !matches!(error, crate::error::Error::Exit(_)) {
                 writeln!(err.clone(), "{error}").expect("written");
             }
         }
-        Ran { out: out.text(), err: err.text(), code }
+        CommandOutput { out: out.text(), err: err.text(), code }
     }
 
     /// Runs a line of words parted by spaces that shall succeed; tells what it printed.
@@ -166,7 +171,7 @@ impl Stead {
     }
 
     /// The same, with `DIR` for the server's data directory.
-    pub(super) async fn told(&self, line: &str) -> String {
+    pub(super) async fn ok_normalized(&self, line: &str) -> String {
         self.ok(line).await.replace(&self.dir.path().display().to_string(), "DIR")
     }
 
@@ -234,7 +239,7 @@ impl NodeStreams for Echo {
         options: ExecOptions,
     ) -> BoxFuture<'a, Result<ExecSession, Status>> {
         Box::pin(async move {
-            let said = format!("{}\n", options.command.join(" "));
+            let output = format!("{}\n", options.command.join(" "));
             let code = match options.command.as_slice() {
                 [exit, code] if exit == "exit" => code.parse().expect("a number"),
                 [command, ..] if command == "test" || command == "tar" => 1,
@@ -242,7 +247,7 @@ impl NodeStreams for Echo {
             };
             Ok(ExecSession {
                 stdin: None,
-                stdout: Some(Box::pin(io::Cursor::new(said))),
+                stdout: Some(Box::pin(io::Cursor::new(output))),
                 stderr: Some(Box::pin(io::Cursor::new("to stderr\n"))),
                 resize: None,
                 exit: std::future::ready(Ok(code)).boxed(),

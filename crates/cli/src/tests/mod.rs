@@ -2,10 +2,10 @@
 
 mod access;
 mod causes;
+mod commands;
 mod explain;
 mod harness;
-mod page;
-mod rolls;
+mod rollouts;
 mod runs;
-mod stories;
+mod ui;
 mod workloads;

@@ -104,7 +104,7 @@ async fn every_verb_works_on_the_kinds_that_kubectl_supports() {
                 create_pod(&stead, &workload, &format!("{name}-{}", phase.to_lowercase()), phase).await;
             }
             let out = Buffer::default();
-            let listens = async { drop(out.until("-> 80").await) };
+            let listens = async { drop(out.wait_for("-> 80").await) };
             stead.during(&["port-forward", &format!("{name}/{name}"), ":80"], &out, listens).await;
         }
         if is_among(ROLLED) {
@@ -137,7 +137,7 @@ async fn logs_waits_for_the_first_pod_only_if_one_is_expected() {
     let err = Buffer::default();
     let (ran, ()) =
         tokio::join!(stead.run_with(&["logs", "deploy/deploy"], Buffer::default(), err.clone()), async {
-            err.until("Waiting for").await;
+            err.wait_for("Waiting for").await;
             create_pod(&stead, &workload, "late", "Running").await;
         });
     assert!(ran.out.contains("main of late"), "{ran:?}");

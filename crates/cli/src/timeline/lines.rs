@@ -2,17 +2,17 @@
 
 use jiff::{SignedDuration, Timestamp};
 
-use super::{Moment, Step};
+use super::{Step, StepTime};
 
 /// How wide the columns of times are at least.
-const TIME: usize = 9;
+const MIN_TIME_WIDTH: usize = 9;
 
 /// Lays steps out, at once or in portions: columns never get narrower, and the time goes on.
 #[derive(Debug, Default)]
 pub(crate) struct Lines {
     origin: Option<Timestamp>,
     /// When the last step was, since the first one.
-    before: Option<Span>,
+    previous: Option<Span>,
     widths: [usize; 3],
 }
 
@@ -27,28 +27,28 @@ struct Span {
 impl Lines {
     /// Lines with the time since the first step, the time since the line before where that is known and more than
     /// nothing, who, and what.
-    pub(crate) fn lay(&mut self, steps: &[Step]) -> String {
+    pub(crate) fn render(&mut self, steps: &[Step]) -> String {
         let mut out = String::new();
         let origin = match (self.origin, origin(steps)) {
             (Some(origin), _) => origin,
             (None, Some(origin)) => {
-                out += &format!("since {}\n", written(origin));
+                out += &format!("since {}\n", format_timestamp(origin));
                 *self.origin.insert(origin.at)
             }
             (None, None) => return out,
         };
         let mut rows = Vec::new();
         for step in steps {
-            let since = step.moment.at.duration_since(origin).max(SignedDuration::ZERO);
-            let length = match self.before {
+            let elapsed = step.time.at.duration_since(origin).max(SignedDuration::ZERO);
+            let length = match self.previous {
                 // It stands behind what must have come before it.
-                Some(before) if !step.moment.is_exact => since.max(before.length),
-                _ => since,
+                Some(before) if !step.time.is_exact => elapsed.max(before.length),
+                _ => elapsed,
             };
-            let now = Span { length, is_exact: step.moment.is_exact };
-            let gap = self.before.map(|before| gap(before, now)).unwrap_or_default();
-            rows.push([format!("+{}", span(now)), gap, step.who.clone()]);
-            self.before = Some(now);
+            let now = Span { length, is_exact: step.time.is_exact };
+            let gap = self.previous.map(|before| gap(before, now)).unwrap_or_default();
+            rows.push([format!("+{}", format_span(now)), gap, step.subject.clone()]);
+            self.previous = Some(now);
         }
         for row in &rows {
             for (width, cell) in self.widths.iter_mut().zip(row) {
@@ -56,9 +56,9 @@ impl Lines {
             }
         }
         let [first, second, third] = self.widths;
-        let (first, second) = (first.max(TIME), second.max(TIME));
-        for ([since, gap, who], step) in rows.iter().zip(steps) {
-            out += &format!("{since:>first$}  {gap:>second$}  {who:<third$}  {}\n", step.sentence());
+        let (first, second) = (first.max(MIN_TIME_WIDTH), second.max(MIN_TIME_WIDTH));
+        for ([elapsed, gap, who], step) in rows.iter().zip(steps) {
+            out += &format!("{elapsed:>first$}  {gap:>second$}  {who:<third$}  {}\n", step.sentence());
         }
         out
     }
@@ -66,27 +66,27 @@ impl Lines {
 
 /// The moment that times are counted from: the first one, or, where that is known to the second only, the first
 /// exact one of that second, lest part of a second be counted that nobody knows of.
-fn origin(steps: &[Step]) -> Option<Moment> {
-    let first = steps.first()?.moment;
-    let exact = steps.iter().map(|step| step.moment).find(|moment| moment.is_exact);
+fn origin(steps: &[Step]) -> Option<StepTime> {
+    let first = steps.first()?.time;
+    let exact = steps.iter().map(|step| step.time).find(|step_time| step_time.is_exact);
     Some(exact.filter(|exact| exact.second() == first.second()).unwrap_or(first))
 }
 
-fn written(moment: Moment) -> String {
-    let form = if moment.is_exact { "%Y-%m-%dT%H:%M:%S.%3fZ" } else { "%Y-%m-%dT%H:%M:%SZ" };
-    moment.at.strftime(form).to_string()
+fn format_timestamp(step_time: StepTime) -> String {
+    let form = if step_time.is_exact { "%Y-%m-%dT%H:%M:%S.%3fZ" } else { "%Y-%m-%dT%H:%M:%SZ" };
+    step_time.at.strftime(form).to_string()
 }
 
 /// The time between two steps; nothing when it is nothing, or less than is known.
 fn gap(before: Span, now: Span) -> String {
     let length = now.length.saturating_sub(before.length);
     let is_exact = before.is_exact && now.is_exact;
-    let least = if is_exact { SignedDuration::from_millis(1) } else { SignedDuration::from_secs(1) };
-    if length < least { String::new() } else { span(Span { length, is_exact }) }
+    let minimum = if is_exact { SignedDuration::from_millis(1) } else { SignedDuration::from_secs(1) };
+    if length < minimum { String::new() } else { format_span(Span { length, is_exact }) }
 }
 
 /// `0.012 s`, `12 s`, `2 min 5 s`, `3 h 2 min`, `2 d 7 h`.
-fn span(Span { length, is_exact }: Span) -> String {
+fn format_span(Span { length, is_exact }: Span) -> String {
     let (seconds, minutes, hours) = (length.as_secs(), length.as_mins(), length.as_hours());
     if seconds < 100 && is_exact {
         format!("{seconds}.{:03} s", length.subsec_millis())

@@ -3,14 +3,14 @@
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
-use super::{Family, Lines, Live, Step, spoken};
+use super::{Lines, Live, Step, TimelineScope, display_name};
 
 /// The moment that all stories begin at, in seconds since 1970.
-const BEGIN: i64 = 1_767_323_045;
+const EPOCH: i64 = 1_767_323_045;
 
 /// So many milliseconds after the beginning.
 fn at(millis: i64) -> Timestamp {
-    Timestamp::new(BEGIN, 0).expect("a moment") + SignedDuration::from_millis(millis)
+    Timestamp::new(EPOCH, 0).expect("a moment") + SignedDuration::from_millis(millis)
 }
 
 /// The same as the API writes it, without what is behind the second.
@@ -19,8 +19,8 @@ fn time(millis: i64) -> String {
 }
 
 /// An event that a recorder made, named as recorders do.
-fn event(about: &str, millis: i64, reason: &str, message: &str) -> Value {
-    let (kind, name) = about.split_once('/').expect("KIND/NAME");
+fn event(subject: &str, millis: i64, reason: &str, message: &str) -> Value {
+    let (kind, name) = subject.split_once('/').expect("KIND/NAME");
     json!({
         "metadata": {"name": format!("{name}.{:x}", at(millis).as_nanosecond())},
         "involvedObject": {"kind": kind, "name": name},
@@ -29,8 +29,8 @@ fn event(about: &str, millis: i64, reason: &str, message: &str) -> Value {
     })
 }
 
-fn warning(about: &str, millis: i64, reason: &str, message: &str) -> Value {
-    let mut event = event(about, millis, reason, message);
+fn warning(subject: &str, millis: i64, reason: &str, message: &str) -> Value {
+    let mut event = event(subject, millis, reason, message);
     event["type"] = "Warning".into();
     event
 }
@@ -65,14 +65,14 @@ fn pod(name: &str, millis: i64) -> Value {
     })
 }
 
-fn of_container(mut event: Value) -> Value {
+fn for_container(mut event: Value) -> Value {
     event["involvedObject"]["fieldPath"] = "spec.containers{db}".into();
     event
 }
 
 /// What the set's controller, the scheduler and the node tell while a pod comes up.
-fn coming_up(pod: &str, millis: i64) -> Vec<Value> {
-    let about = format!("Pod/{pod}");
+fn startup_events(pod: &str, millis: i64) -> Vec<Value> {
+    let subject = format!("Pod/{pod}");
     let create = format!("create Claim data-{pod} Pod {pod} in StatefulSet db success");
     vec![
         event("StatefulSet/db", millis, "SuccessfulCreate", &create),
@@ -82,19 +82,19 @@ fn coming_up(pod: &str, millis: i64) -> Vec<Value> {
             "SuccessfulCreate",
             &format!("create Pod {pod} in StatefulSet db successful"),
         ),
-        event(&about, millis + 3, "Scheduled", &format!("Successfully assigned default/{pod} to n1")),
-        of_container(event(&about, millis + 30, "Created", "Container created")),
-        of_container(event(&about, millis + 35, "Started", "Container started")),
+        event(&subject, millis + 3, "Scheduled", &format!("Successfully assigned default/{pod} to n1")),
+        for_container(event(&subject, millis + 30, "Created", "Container created")),
+        for_container(event(&subject, millis + 35, "Started", "Container started")),
     ]
 }
 
 /// Everything at once about an object.
-fn told(about: &str, objects: &[(&str, Value)], events: Vec<Value>) -> String {
-    let (kind, name) = about.split_once('/').expect("KIND/NAME");
-    let mut live = Live::new(Family::new(kind, name));
+fn render(subject: &str, objects: &[(&str, Value)], events: Vec<Value>) -> String {
+    let (kind, name) = subject.split_once('/').expect("KIND/NAME");
+    let mut live = Live::new(TimelineScope::new(kind, name));
     objects.iter().for_each(|(kind, object)| drop(live.put(kind, object.clone(), None)));
     live.list("Event", events, None);
-    Lines::default().lay(&live.news(None))
+    Lines::default().render(&live.new_steps(None))
 }
 
 #[test]
@@ -112,8 +112,8 @@ fn a_set_comes_up_in_order_within_a_second() {
         ("Pod", pod("db-0", 0)),
         ("Pod", pod("db-1", 0)),
     ];
-    let events = [coming_up("db-0", 10), coming_up("db-1", 60)].concat();
-    insta::assert_snapshot!(told("StatefulSet/db", &objects, events), @r#"
+    let events = [startup_events("db-0", 10), startup_events("db-1", 60)].concat();
+    insta::assert_snapshot!(render("StatefulSet/db", &objects, events), @r#"
     since 2026-01-02T03:04:05.010Z
          +0 s             statefulset/db             created
          +0 s             controllerrevision/db-7d9  created as revision 1
@@ -133,15 +133,15 @@ fn a_set_comes_up_in_order_within_a_second() {
 }
 
 #[test]
-fn a_pod_that_is_created_as_a_second_ends_is_told_of_once() {
+fn creation_at_second_boundary_is_reported_once() {
     let objects = [("StatefulSet", set()), ("Pod", pod("db-1", 990))];
-    let story = told("StatefulSet/db", &objects, coming_up("db-1", 1020));
+    let story = render("StatefulSet/db", &objects, startup_events("db-1", 1020));
     let created: Vec<&str> = story.lines().filter(|line| line.ends_with("pod/db-1        created")).collect();
     assert!(matches!(created[..], [one] if one.starts_with(" +1.021 s")), "{story}");
 }
 
 #[test]
-fn a_deployments_story_has_its_replica_sets_and_their_pods() {
+fn deployment_includes_replica_sets_and_pods() {
     let owned = |name: &str, uid: &str, owner: &str| json!({"metadata": {"name": name, "uid": uid, "creationTimestamp": time(0), "ownerReferences": [{"uid": owner}]}});
     let objects = [
         ("Deployment", json!({"metadata": {"name": "web", "uid": "d", "creationTimestamp": time(0)}})),
@@ -155,7 +155,7 @@ fn a_deployments_story_has_its_replica_sets_and_their_pods() {
         event("Pod/web-7d9-gone1", 20, "Killing", "Stopping container web"),
         event("Pod/other-7d9-gone1", 20, "Killing", "Stopping container web"),
     ];
-    insta::assert_snapshot!(told("Deployment/web", &objects, events), @r#"
+    insta::assert_snapshot!(render("Deployment/web", &objects, events), @r#"
     since 2026-01-02T03:04:05.010Z
          +0 s             deployment/web      created
          +0 s             replicaset/web-7d9  created
@@ -166,15 +166,15 @@ fn a_deployments_story_has_its_replica_sets_and_their_pods() {
 }
 
 #[test]
-fn a_pods_story_has_its_claim_and_leaves_the_others_out() {
+fn pod_includes_only_its_own_pvc() {
     let objects = [
         ("PersistentVolumeClaim", claim("data-db-1", 0)),
         ("PersistentVolumeClaim", claim("data-db-0", 0)),
         ("Pod", pod("db-1", 0)),
         ("Pod", pod("db-0", 0)),
     ];
-    let events = [coming_up("db-0", 10), coming_up("db-1", 60)].concat();
-    insta::assert_snapshot!(told("Pod/db-1", &objects, events), @r#"
+    let events = [startup_events("db-0", 10), startup_events("db-1", 60)].concat();
+    insta::assert_snapshot!(render("Pod/db-1", &objects, events), @r#"
     since 2026-01-02T03:04:05.060Z
      +0.000 s             pvc/data-db-1  created
      +0.001 s    0.001 s  pod/db-1       created
@@ -186,7 +186,7 @@ fn a_pods_story_has_its_claim_and_leaves_the_others_out() {
 }
 
 #[test]
-fn restarts_and_the_end_of_a_pod_are_told_to_the_second() {
+fn restarts_and_termination_have_second_precision() {
     let pod = json!({
         "metadata": {"name": "db-0", "creationTimestamp": time(0), "deletionTimestamp": time(8_000_000),
             "deletionGracePeriodSeconds": 30},
@@ -208,7 +208,7 @@ fn restarts_and_the_end_of_a_pod_are_told_to_the_second() {
     let mut back_off = warning("Pod/db-0", 201_500, "BackOff", "Back-off restarting failed container db");
     back_off["count"] = 4.into();
     back_off["lastTimestamp"] = time(209_000).into();
-    insta::assert_snapshot!(told("Pod/db-0", &[("Pod", pod)], vec![back_off]), @r#"
+    insta::assert_snapshot!(render("Pod/db-0", &[("Pod", pod)], vec![back_off]), @r#"
     since 2026-01-02T03:04:05Z
            +0 s              pod/db-0  created
            +0 s              pod/db-0  scheduled to n1
@@ -225,7 +225,7 @@ fn restarts_and_the_end_of_a_pod_are_told_to_the_second() {
 }
 
 #[test]
-fn pods_that_are_gone_live_on_in_events() {
+fn deleted_pods_appear_through_events() {
     let events = vec![
         event("StatefulSet/db", 5000, "SuccessfulDelete", "delete Pod db-2 in StatefulSet db successful"),
         event("Pod/db-2", 5010, "Killing", "Stopping container db"),
@@ -237,14 +237,14 @@ fn pods_that_are_gone_live_on_in_events() {
             "Successfully provisioned volume v",
         ),
     ];
-    insta::assert_snapshot!(told("StatefulSet/db", &[("StatefulSet", set())], events.clone()), @r#"
+    insta::assert_snapshot!(render("StatefulSet/db", &[("StatefulSet", set())], events.clone()), @r#"
     since 2026-01-02T03:04:05.000Z
          +0 s             statefulset/db  created
      +0.000 s             pvc/data-db-2   ProvisioningSucceeded: Successfully provisioned volume v
      +5.000 s    5.000 s  pod/db-2        deleted by statefulset/db
      +5.010 s    0.010 s  pod/db-2        Killing: Stopping container db
     "#);
-    insta::assert_snapshot!(told("Pod/db-2", &[], events), @r#"
+    insta::assert_snapshot!(render("Pod/db-2", &[], events), @r#"
     since 2026-01-02T03:04:10.000Z
      +0.000 s             pod/db-2  deleted by statefulset/db
      +0.010 s    0.010 s  pod/db-2  Killing: Stopping container db
@@ -252,10 +252,10 @@ fn pods_that_are_gone_live_on_in_events() {
 }
 
 #[test]
-fn a_step_that_is_known_to_the_second_stands_behind_what_must_come_first() {
-    let unready = of_container(warning("Pod/db-0", 500, "Unhealthy", "Readiness probe failed: refused"));
+fn imprecise_step_follows_its_prerequisites() {
+    let unready = for_container(warning("Pod/db-0", 500, "Unhealthy", "Readiness probe failed: refused"));
     let killing = event("Pod/db-0", 700, "Killing", "Stopping container db");
-    insta::assert_snapshot!(told("Pod/db-0", &[("Pod", pod("db-0", 0))], vec![unready, killing]), @r#"
+    insta::assert_snapshot!(render("Pod/db-0", &[("Pod", pod("db-0", 0))], vec![unready, killing]), @r#"
     since 2026-01-02T03:04:05.500Z
          +0 s             pod/db-0  created
          +0 s             pod/db-0  scheduled to n1
@@ -267,26 +267,26 @@ fn a_step_that_is_known_to_the_second_stands_behind_what_must_come_first() {
 }
 
 #[test]
-fn what_is_watched_is_told_once_and_as_it_is_heard() {
-    let mut live = Live::new(Family::new("Pod", "db-0"));
+fn watch_reports_each_step_once() {
+    let mut live = Live::new(TimelineScope::new("Pod", "db-0"));
     let mut lines = Lines::default();
     let mut out = String::new();
-    let mut tell = |live: &mut Live, first: Vec<Step>, millis: Option<i64>| {
+    let mut report = |live: &mut Live, first: Vec<Step>, millis: Option<i64>| {
         let mut steps = first;
-        steps.extend(live.news(millis.map(at)));
-        out += &lines.lay(&steps);
+        steps.extend(live.new_steps(millis.map(at)));
+        out += &lines.render(&steps);
     };
     let mut young = pod("db-0", 0);
     young["status"] = json!({});
     live.list("Pod", vec![young.clone(), pod("other", 0)], None);
-    tell(&mut live, Vec::new(), None);
+    report(&mut live, Vec::new(), None);
     // A status, and then the event about the same, which is more exact but no news.
-    let seen = live.put("Pod", pod("db-0", 0), Some(at(120)));
-    tell(&mut live, seen, Some(120));
-    live.list("Event", coming_up("db-0", 10), Some(at(130)));
-    tell(&mut live, Vec::new(), Some(130));
-    let gone = live.remove("Pod", "db-0", Some(at(900))).into_iter().collect();
-    tell(&mut live, gone, Some(900));
+    let observed = live.put("Pod", pod("db-0", 0), Some(at(120)));
+    report(&mut live, observed, Some(120));
+    live.list("Event", startup_events("db-0", 10), Some(at(130)));
+    report(&mut live, Vec::new(), Some(130));
+    let removed = live.remove("Pod", "db-0", Some(at(900))).into_iter().collect();
+    report(&mut live, removed, Some(900));
     let others = live.remove("Pod", "other", Some(at(950)));
     assert_eq!(others, None);
     insta::assert_snapshot!(out, @r#"
@@ -304,9 +304,9 @@ fn what_is_watched_is_told_once_and_as_it_is_heard() {
 #[test]
 fn long_spans_lose_their_milliseconds_and_long_kinds_their_names() {
     let steps: Vec<Step> = [0, 99_999, 100_000, 3_600_000, 200_000_000]
-        .map(|millis| Step::seen(at(millis), spoken("PersistentVolumeClaim", "data"), "seen"))
+        .map(|millis| Step::observed(at(millis), display_name("PersistentVolumeClaim", "data"), "seen"))
         .into();
-    insta::assert_snapshot!(Lines::default().lay(&steps), @r#"
+    insta::assert_snapshot!(Lines::default().render(&steps), @r#"
     since 2026-01-02T03:04:05.000Z
        +0.000 s               pvc/data  seen
       +99.999 s     99.999 s  pvc/data  seen
@@ -314,38 +314,38 @@ fn long_spans_lose_their_milliseconds_and_long_kinds_their_names() {
      +1 h 0 min  58 min 20 s  pvc/data  seen
        +2 d 7 h      2 d 6 h  pvc/data  seen
     "#);
-    assert_eq!(Lines::default().lay(&[]), "");
+    assert_eq!(Lines::default().render(&[]), "");
 }
 
 /// A set's condition, as it has been since this moment.
-fn of_set(kind: &str, status: &str, millis: i64, message: &str) -> Value {
+fn set_condition(kind: &str, status: &str, millis: i64, message: &str) -> Value {
     let mut condition = condition(kind, status, millis);
     condition["message"] = message.into();
     condition
 }
 
 #[test]
-fn a_sets_conditions_tell_when_it_became_available_and_when_it_stalled() {
+fn conditions_report_availability_and_stalls() {
     let mut set = set();
     set["status"]["conditions"] = json!([
-        of_set("Available", "False", 0, "0 of 2 replicas are available"),
-        of_set("Progressing", "True", 0, "db-1 waits until db-0 is Ready"),
-        of_set("Stalled", "False", 0, ""),
+        set_condition("Available", "False", 0, "0 of 2 replicas are available"),
+        set_condition("Progressing", "True", 0, "db-1 waits until db-0 is Ready"),
+        set_condition("Stalled", "False", 0, ""),
     ]);
-    insta::assert_snapshot!(told("StatefulSet/db", &[("StatefulSet", set.clone())], vec![]), @r#"
+    insta::assert_snapshot!(render("StatefulSet/db", &[("StatefulSet", set.clone())], vec![]), @r#"
     since 2026-01-02T03:04:05Z
          +0 s             statefulset/db  created
          +0 s             statefulset/db  Progressing
     "#);
     set["status"]["conditions"] = json!([
-        of_set("Available", "True", 9000, "2 of 2 replicas are available"),
-        of_set("Progressing", "False", 9000, "db-1 is not Ready: CrashLoopBackOff"),
-        of_set("Stalled", "True", 65_000, "db-1 is not Ready: CrashLoopBackOff: back-off 40s"),
-        of_set("BackedUp", "True", 30_000, ""),
+        set_condition("Available", "True", 9000, "2 of 2 replicas are available"),
+        set_condition("Progressing", "False", 9000, "db-1 is not Ready: CrashLoopBackOff"),
+        set_condition("Stalled", "True", 65_000, "db-1 is not Ready: CrashLoopBackOff: back-off 40s"),
+        set_condition("BackedUp", "True", 30_000, ""),
     ]);
     let stalled =
         warning("StatefulSet/db", 65_200, "Stalled", "db-1 is not Ready: CrashLoopBackOff: back-off 10s");
-    insta::assert_snapshot!(told("StatefulSet/db", &[("StatefulSet", set.clone())], vec![stalled]), @r#"
+    insta::assert_snapshot!(render("StatefulSet/db", &[("StatefulSet", set.clone())], vec![stalled]), @r#"
     since 2026-01-02T03:04:05Z
          +0 s             statefulset/db  created
          +9 s        9 s  statefulset/db  Available
@@ -353,8 +353,8 @@ fn a_sets_conditions_tell_when_it_became_available_and_when_it_stalled() {
         +30 s       21 s  statefulset/db  BackedUp
     +65.200 s       35 s  statefulset/db  Stalled: db-1 is not Ready
     "#);
-    set["status"]["conditions"][2] = of_set("Stalled", "False", 80_000, "");
-    insta::assert_snapshot!(told("StatefulSet/db", &[("StatefulSet", set)], vec![]), @r#"
+    set["status"]["conditions"][2] = set_condition("Stalled", "False", 80_000, "");
+    insta::assert_snapshot!(render("StatefulSet/db", &[("StatefulSet", set)], vec![]), @r#"
     since 2026-01-02T03:04:05Z
          +0 s             statefulset/db  created
          +9 s        9 s  statefulset/db  Available
@@ -365,7 +365,7 @@ fn a_sets_conditions_tell_when_it_became_available_and_when_it_stalled() {
 }
 
 #[test]
-fn an_update_is_told_with_its_revision_and_the_pods_that_make_way() {
+fn rollout_shows_revision_and_replaced_pods() {
     let revision = |name: &str, number: i64, millis: i64| {
         json!({"metadata": {"name": name, "creationTimestamp": time(millis), "ownerReferences": [{"uid": "set"}]},
             "revision": number})
@@ -377,7 +377,7 @@ fn an_update_is_told_with_its_revision_and_the_pods_that_make_way() {
         ("PersistentVolumeClaim", claim("data-db-0", 0)),
         ("Pod", pod("db-0", 61_000)),
     ];
-    let mut events = coming_up("db-0", 10);
+    let mut events = startup_events("db-0", 10);
     events.push(event(
         "StatefulSet/db",
         60_010,
@@ -385,8 +385,8 @@ fn an_update_is_told_with_its_revision_and_the_pods_that_make_way() {
         "delete Pod db-0 in StatefulSet db successful",
     ));
     events.push(event("Pod/db-0", 60_020, "Killing", "Stopping container db"));
-    events.extend(coming_up("db-0", 61_010).split_off(1));
-    insta::assert_snapshot!(told("StatefulSet/db", &objects, events), @r#"
+    events.extend(startup_events("db-0", 61_010).split_off(1));
+    insta::assert_snapshot!(render("StatefulSet/db", &objects, events), @r#"
     since 2026-01-02T03:04:05.010Z
          +0 s             statefulset/db             created
          +0 s             controllerrevision/db-7d9  created as revision 1
@@ -407,14 +407,14 @@ fn an_update_is_told_with_its_revision_and_the_pods_that_make_way() {
 }
 
 /// The events, each about the object with this uid.
-fn of(uid: &str, mut events: Vec<Value>) -> Vec<Value> {
+fn with_uid(uid: &str, mut events: Vec<Value>) -> Vec<Value> {
     events.iter_mut().for_each(|event| event["involvedObject"]["uid"] = uid.into());
     events
 }
 
 #[test]
 fn an_earlier_set_of_the_name_and_its_pods_are_left_out() {
-    let made = |pod: &str, millis| {
+    let created = |pod: &str, millis| {
         event(
             "StatefulSet/db",
             millis,
@@ -433,16 +433,16 @@ fn an_earlier_set_of_the_name_and_its_pods_are_left_out() {
         )
     };
     let events = [
-        of("set-1", vec![made("db-0", 10), made("db-1", 20)]),
-        of("pod-1", vec![scheduled("db-0", 12), killing("db-0", 61_500)]),
-        of("set", vec![made("db-0", 60_010), made("db-1", 62_000)]),
+        with_uid("set-1", vec![created("db-0", 10), created("db-1", 20)]),
+        with_uid("pod-1", vec![scheduled("db-0", 12), killing("db-0", 61_500)]),
+        with_uid("set", vec![created("db-0", 60_010), created("db-1", 62_000)]),
         // It was replaced since.
-        of("pod-2", vec![scheduled("db-0", 60_020), killing("db-0", 65_000)]),
+        with_uid("pod-2", vec![scheduled("db-0", 60_020), killing("db-0", 65_000)]),
     ]
     .concat();
     let mut set = set();
     set["metadata"]["creationTimestamp"] = time(60_000).into();
-    insta::assert_snapshot!(told("StatefulSet/db", &[("StatefulSet", set)], events.clone()), @r#"
+    insta::assert_snapshot!(render("StatefulSet/db", &[("StatefulSet", set)], events.clone()), @r#"
     since 2026-01-02T03:05:05.010Z
          +0 s             statefulset/db  created
      +0.000 s             pod/db-0        created
@@ -450,7 +450,7 @@ fn an_earlier_set_of_the_name_and_its_pods_are_left_out() {
      +1.990 s    1.980 s  pod/db-1        created
      +4.990 s    3.000 s  pod/db-0        Killing: Stopping container db
     "#);
-    insta::assert_snapshot!(told("StatefulSet/db", &[], events), @r#"
+    insta::assert_snapshot!(render("StatefulSet/db", &[], events), @r#"
     since 2026-01-02T03:05:05.010Z
      +0.000 s             pod/db-0  created
      +0.010 s    0.010 s  pod/db-0  scheduled to n1
@@ -463,12 +463,12 @@ fn an_earlier_set_of_the_name_and_its_pods_are_left_out() {
 fn a_set_is_available_after_its_pods_have_become_ready() {
     let mut set = set();
     set["status"]["conditions"] = json!([
-        of_set("Available", "True", 900, "1 of 1 replicas are available"),
-        of_set("Progressing", "False", 900, "all is done"),
+        set_condition("Available", "True", 900, "1 of 1 replicas are available"),
+        set_condition("Progressing", "False", 900, "all is done"),
     ]);
     set["metadata"]["creationTimestamp"] = time(-5000).into();
     let objects = [("StatefulSet", set), ("Pod", pod("db-0", 0))];
-    insta::assert_snapshot!(told("StatefulSet/db", &objects, coming_up("db-0", 10)), @r#"
+    insta::assert_snapshot!(render("StatefulSet/db", &objects, startup_events("db-0", 10)), @r#"
     since 2026-01-02T03:04:00Z
          +0 s             statefulset/db  created
      +5.010 s        5 s  pvc/data-db-0   created
@@ -483,19 +483,19 @@ fn a_set_is_available_after_its_pods_have_become_ready() {
 }
 
 #[test]
-fn what_goes_on_and_on_is_told_ever_more_seldom() {
-    let mut live = Live::new(Family::new("Pod", "db-0"));
+fn repeated_events_are_reported_with_backoff() {
+    let mut live = Live::new(TimelineScope::new("Pod", "db-0"));
     let mut lines = Lines::default();
     let mut out = String::new();
     live.list("Pod", vec![pod("db-0", 0)], None);
-    live.news(None);
+    live.new_steps(None);
     for count in 1..=20_i64 {
         let mut unready = warning("Pod/db-0", 5000, "Unhealthy", "Readiness probe failed: refused");
         unready["count"] = count.into();
         unready["lastTimestamp"] = time(5000 + 10_000 * (count - 1)).into();
-        let heard = at(5100 + 10_000 * (count - 1));
-        live.put("Event", unready, Some(heard));
-        out += &lines.lay(&live.news(Some(heard)));
+        let received_at = at(5100 + 10_000 * (count - 1));
+        live.put("Event", unready, Some(received_at));
+        out += &lines.render(&live.new_steps(Some(received_at)));
     }
     insta::assert_snapshot!(out, @r#"
     since 2026-01-02T03:04:10.000Z
@@ -508,8 +508,8 @@ fn what_goes_on_and_on_is_told_ever_more_seldom() {
 }
 
 #[test]
-fn who_watches_sees_probes_and_claims_change() {
-    let mut live = Live::new(Family::new("StatefulSet", "db"));
+fn watch_reports_probe_and_pvc_changes() {
+    let mut live = Live::new(TimelineScope::new("StatefulSet", "db"));
     let mut out = String::new();
     let mut lines = Lines::default();
     let probed = |started: bool, ready: bool| {
@@ -525,18 +525,18 @@ fn who_watches_sees_probes_and_claims_change() {
     live.list("StatefulSet", vec![set()], None);
     live.list("PersistentVolumeClaim", vec![pending.clone()], None);
     live.list("Pod", vec![probed(false, false)], None);
-    out += &lines.lay(&live.news(None));
+    out += &lines.render(&live.new_steps(None));
     pending["status"]["phase"] = "Bound".into();
     pending["spec"]["volumeName"] = "pvc-1".into();
-    out += &lines.lay(&live.put("PersistentVolumeClaim", pending, Some(at(40))));
+    out += &lines.render(&live.put("PersistentVolumeClaim", pending, Some(at(40))));
     let moments = [(true, false, 900), (true, true, 950), (true, true, 960), (true, false, 5000)];
     for (started, ready, millis) in moments {
-        out += &lines.lay(&live.put("Pod", probed(started, ready), Some(at(millis))));
+        out += &lines.render(&live.put("Pod", probed(started, ready), Some(at(millis))));
     }
     // Another run begins anew.
     let mut again = probed(true, true);
     again["status"]["containerStatuses"][0]["containerID"] = "second".into();
-    out += &lines.lay(&live.put("Pod", again, Some(at(6000))));
+    out += &lines.render(&live.put("Pod", again, Some(at(6000))));
     insta::assert_snapshot!(out, @r#"
     since 2026-01-02T03:04:05Z
          +0 s             statefulset/db  created

@@ -32,7 +32,7 @@ impl ApiResources {
         all.sort_by(|a, b| (&a.group, &a.plural).cmp(&(&b.group, &b.plural)));
         let wide = match &self.output {
             Some(Format::Name) => {
-                return all.iter().try_for_each(|resource| session.say(resource.plural_name()));
+                return all.iter().try_for_each(|resource| session.println(resource.plural_name()));
             }
             Some(Format::Data(_)) => {
                 return Err(Error::plain("api-resources prints wide and name: see get --raw /apis for data"));

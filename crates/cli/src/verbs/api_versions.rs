@@ -24,6 +24,6 @@ impl ApiVersions {
             all.extend(versions.iter().filter_map(|v| v["groupVersion"].as_str().map(str::to_owned)));
         }
         all.sort();
-        all.iter().try_for_each(|version| session.say(version))
+        all.iter().try_for_each(|version| session.println(version))
     }
 }

@@ -8,10 +8,10 @@ use serde_json::Value;
 
 use crate::api::{PatchType, Url};
 use crate::apply::{self, LAST_APPLIED};
+use crate::csa_upgrade;
 use crate::error::Error;
-use crate::manifests::{Files, Placed};
+use crate::manifests::{Files, ResolvedObject};
 use crate::output::{DryRun, Report};
-use crate::ownership;
 use crate::session::{Failures, Session};
 
 /// kubectl's own name on the server's side: what one of the two applied the other may apply again.
@@ -19,7 +19,7 @@ const MANAGER: &str = "kubectl";
 /// And on the client's.
 const CLIENT_SIDE_MANAGER: &str = "kubectl-client-side-apply";
 /// How often to try to take over fields of an object that others change all the time.
-const ATTEMPTS: usize = 5;
+const MAX_ATTEMPTS: usize = 5;
 
 /// Flags of `apply`.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -47,8 +47,8 @@ pub struct Apply {
 
 impl Apply {
     /// `apply -f FILE…`.
-    pub(crate) fn of_files(files: &[PathBuf]) -> Self {
-        Self { files: Files::of(files), ..Self::default() }
+    pub(crate) fn from_files(files: &[PathBuf]) -> Self {
+        Self { files: Files::from_paths(files), ..Self::default() }
     }
 
     pub(crate) async fn run(&self, session: &Session) -> Result<(), Error> {
@@ -68,116 +68,116 @@ impl Apply {
         }
         let selector = self.selector.as_deref().map(Selector::parse).transpose();
         let selector = selector.map_err(|e| Error::plain(e.to_string()))?;
-        let is_selected = |placed: &Placed| {
-            selector.as_ref().is_none_or(|selector| selector.matches(&placed.object.meta_map("labels")))
+        let is_selected = |manifest: &ResolvedObject| {
+            selector.as_ref().is_none_or(|selector| selector.matches(&manifest.object.meta_map("labels")))
         };
         let mut failures = Failures::default();
         let mut found_any = false;
-        for placed in self.files.load(session).await? {
-            let Some(placed) = failures.note(session, placed)?.filter(is_selected) else { continue };
+        for manifest in self.files.load(session).await? {
+            let Some(manifest) = failures.record(session, manifest)?.filter(is_selected) else { continue };
             found_any = true;
-            failures.note(session, self.one(session, &placed).await)?;
+            failures.record(session, self.apply_client_side(session, &manifest).await)?;
         }
         if !found_any && !failures.any() {
             return Err(Error::plain("no objects passed to apply"));
         }
-        failures.end()
+        failures.into_result()
     }
 
-    async fn one(&self, session: &Session, placed: &Placed) -> Result<(), Error> {
-        if placed.name.is_empty() {
+    async fn apply_client_side(&self, session: &Session, manifest: &ResolvedObject) -> Result<(), Error> {
+        if manifest.name.is_empty() {
             return Err(Error::plain(format!(
                 "{}: apply needs metadata.name; an object with generateName is made with create",
-                placed.source
+                manifest.source
             )));
         }
         if self.server_side {
-            return self.on_server(session, placed).await;
+            return self.apply_server_side(session, manifest).await;
         }
-        let wanted = apply::with_last_applied(&placed.object);
+        let desired = apply::with_last_applied(&manifest.object);
         let dry_run = self.report.dry_run;
         let manager = self.field_manager.as_deref().unwrap_or(CLIENT_SIDE_MANAGER);
         let writing = |url: Url| url.with("fieldManager", manager).with("dryRun", dry_run.parameter());
-        let failed = |verb: &'static str| move |error: Error| error.when(verb, &placed.source);
-        let Some(current) = session.api.find(&placed.url()).await.map_err(failed("retrieving"))? else {
-            let url = writing(placed.resource.collection(Some(&placed.namespace)));
+        let failed = |verb: &'static str| move |error: Error| error.with_operation(verb, &manifest.source);
+        let Some(current) = session.api.find(&manifest.url()).await.map_err(failed("retrieving"))? else {
+            let url = writing(manifest.resource.collection(Some(&manifest.namespace)));
             let created = match dry_run {
-                DryRun::Client => wanted,
-                _ => session.api.create(&url, &wanted).await.map_err(failed("creating"))?,
+                DryRun::Client => desired,
+                _ => session.api.create(&url, &desired).await.map_err(failed("creating"))?,
             };
-            return self.report.done(session, &placed.resource, &created, "created");
+            return self.report.print_result(session, &manifest.resource, &created, "created");
         };
         if current.annotation(LAST_APPLIED).is_none() {
-            session.note(format!(
+            session.eprintln(format!(
                 "Warning: {}/{} was not made by apply and has no annotation {LAST_APPLIED}; it is added now",
-                placed.resource.plural_name(),
-                placed.name
+                manifest.resource.plural_name(),
+                manifest.name
             ))?;
         }
-        let (form, patch) = apply::patch(&wanted, &current).map_err(failed("applying"))?;
+        let (form, patch) = apply::patch(&desired, &current).map_err(failed("applying"))?;
         if apply::is_empty(&patch) {
-            return self.report.done(session, &placed.resource, &current, "unchanged");
+            return self.report.print_result(session, &manifest.resource, &current, "unchanged");
         }
-        let url = writing(placed.url());
+        let url = writing(manifest.url());
         let patched = match dry_run {
-            DryRun::Client => wanted,
+            DryRun::Client => desired,
             _ => session.api.patch(&url, form, &patch).await.map_err(failed("patching"))?,
         };
         // Lists that are replaced as a whole, as volumeClaimTemplates, are in every patch: the server knows best.
         let is_same = dry_run == DryRun::None && patched.resource_version() == current.resource_version();
         let operation = if is_same { "unchanged" } else { "configured" };
-        self.report.done(session, &placed.resource, &patched, operation)
+        self.report.print_result(session, &manifest.resource, &patched, operation)
     }
 
-    async fn on_server(&self, session: &Session, placed: &Placed) -> Result<(), Error> {
+    async fn apply_server_side(&self, session: &Session, manifest: &ResolvedObject) -> Result<(), Error> {
         let manager = self.field_manager.as_deref().unwrap_or(MANAGER);
         let dry_run = self.report.dry_run;
-        let url = placed
+        let url = manifest
             .url()
             .with("fieldManager", manager)
             .flag("force", self.force_conflicts)
             .with("dryRun", dry_run.parameter());
         let apply = async || {
-            let applied = session.api.apply(&url, &placed.object).await;
-            applied.map_err(|error| error.when("applying", &placed.source))
+            let applied = session.api.apply(&url, &manifest.object).await;
+            applied.map_err(|error| error.with_operation("applying", &manifest.source))
         };
         let mut applied = apply().await?;
         if dry_run == DryRun::None {
-            match take_over(session, placed, applied.clone(), manager).await {
+            match take_over(session, manifest, applied.clone(), manager).await {
                 Ok(false) => {}
                 // Only now fields go that the manifest no longer has.
                 Ok(true) => applied = apply().await?,
-                Err(error) => session.note(format!(
+                Err(error) => session.eprintln(format!(
                     "Warning: {} was applied, but keeps fields that only client-side apply had set: {error}",
-                    placed.name
+                    manifest.name
                 ))?,
             }
         }
-        self.report.done(session, &placed.resource, &applied, "serverside-applied")
+        self.report.print_result(session, &manifest.resource, &applied, "serverside-applied")
     }
 }
 
 /// Makes the manager own what client-side apply owns of an object; tells whether that was anything.
 async fn take_over(
     session: &Session,
-    placed: &Placed,
+    manifest: &ResolvedObject,
     mut object: Value,
     manager: &str,
 ) -> Result<bool, Error> {
-    let url = placed.url();
+    let url = manifest.url();
     if manager == MANAGER
-        && let Some(annotation) = ownership::kept_annotation(&object)
+        && let Some(annotation) = csa_upgrade::last_applied_patch(&object)
     {
-        let url = url.clone().with("fieldManager", ownership::KEEPER);
+        let url = url.clone().with("fieldManager", csa_upgrade::LAST_APPLIED_MANAGER);
         object = session.api.apply(&url, &annotation).await?;
     }
     let mut attempts = 0;
-    while let Some(patch) = ownership::takeover(&object, manager) {
+    while let Some(patch) = csa_upgrade::upgrade_managed_fields_patch(&object, manager) {
         attempts += 1;
         let patched =
             session.api.patch(&url.clone().with("fieldManager", manager), PatchType::Json, &patch).await;
         match patched {
-            Err(error) if error.is_conflict() && attempts < ATTEMPTS => {
+            Err(error) if error.is_conflict() && attempts < MAX_ATTEMPTS => {
                 object = session.api.get(&url).await?;
             }
             patched => return patched.map(|_| true),

@@ -24,28 +24,29 @@ pub struct Attach {
 
 impl Attach {
     pub(crate) async fn run(&self, session: &Session) -> Result<(), Error> {
-        let pod = pods::of(session, &self.pod).await?.swap_remove(0);
+        let pod = pods::resolve_pods(session, &self.pod).await?.swap_remove(0);
         let phase = pod["status"]["phase"].as_str().unwrap_or_default();
         if matches!(phase, "Succeeded" | "Failed") {
             return Err(Error::plain(format!(
                 "cannot attach a container in a completed pod; current phase is {phase}"
             )));
         }
-        let (name, said) = pods::container(&pod, self.container.as_deref())?;
-        if let Some(said) = said {
-            session.note(said)?;
+        let (name, notice) = pods::container(&pod, self.container.as_deref())?;
+        if let Some(notice) = notice {
+            session.eprintln(notice)?;
         }
-        let made_with = |flag: &str| pods::spec_of(&pod, &name).is_some_and(|c| c[flag] == true);
+        let made_with = |flag: &str| pods::container_spec(&pod, &name).is_some_and(|c| c[flag] == true);
         if self.tty && !made_with("tty") {
-            session.note(format!("Unable to use a TTY - container {name} did not allocate one"))?;
+            session.eprintln(format!("Unable to use a TTY - container {name} did not allocate one"))?;
         }
         if self.stdin && !made_with("stdin") {
-            session.note(format!("Unable to pass stdin on - container {name} was not started with stdin"))?;
+            session
+                .eprintln(format!("Unable to pass stdin on - container {name} was not started with stdin"))?;
         }
         let stdin = self.stdin && made_with("stdin");
-        let tty = made_with("tty") && remote::terminal_for(session, stdin, self.tty)?;
+        let tty = made_with("tty") && remote::can_use_tty(session, stdin, self.tty)?;
         if stdin {
-            session.note("If you don't see a command prompt, try pressing enter.")?;
+            session.eprintln("If you don't see a command prompt, try pressing enter.")?;
         }
         let streams = Streams { stdin, tty };
         let url = remote::url(session, &pod, &name, "attach", streams).await?;

@@ -55,14 +55,14 @@ impl Auth {
     pub(crate) async fn run(&self, session: &Session) -> Result<(), Error> {
         match self {
             Self::CanI(verb) if verb.list => verb.list(session).await,
-            Self::CanI(verb) => verb.ask(session).await,
+            Self::CanI(verb) => verb.check_access(session).await,
             Self::Whoami(verb) => verb.run(session).await,
         }
     }
 }
 
 impl CanI {
-    async fn ask(&self, session: &Session) -> Result<(), Error> {
+    async fn check_access(&self, session: &Session) -> Result<(), Error> {
         let spec = self.spec(session).await?;
         let url = Url::new(format!("{REVIEWS}/selfsubjectaccessreviews"));
         let review =
@@ -73,11 +73,11 @@ impl CanI {
             let mut words = if allowed { "yes" } else { "no" }.to_owned();
             for field in ["reason", "evaluationError"] {
                 match status[field].as_str() {
-                    Some(why) if !allowed && !words.contains(why) => words = format!("{words} - {why}"),
+                    Some(cause) if !allowed && !words.contains(cause) => words = format!("{words} - {cause}"),
                     _ => {}
                 }
             }
-            session.say(words)?;
+            session.println(words)?;
         }
         if allowed { Ok(()) } else { Err(Error::Exit(1)) }
     }
@@ -94,12 +94,12 @@ impl CanI {
             Ok(known) => (known.group.clone(), known.plural.clone(), known.namespaced),
             Err(_) => {
                 let (resource, group) = word.split_once('.').unwrap_or((word, ""));
-                session.note(format!("Warning: the server doesn't have a resource type '{resource}'"))?;
+                session.eprintln(format!("Warning: the server doesn't have a resource type '{resource}'"))?;
                 (group.to_owned(), resource.to_owned(), true)
             }
         };
         if !namespaced && !self.all_namespaces && !self.quiet {
-            session.note(format!("Warning: resource '{resource}' is not namespace scoped"))?;
+            session.eprintln(format!("Warning: resource '{resource}' is not namespace scoped"))?;
         }
         let namespace = if self.all_namespaces || !namespaced { "" } else { &session.namespace };
         Ok(json!({"resourceAttributes": {"verb": verb, "group": group, "resource": resource,
@@ -112,7 +112,7 @@ impl CanI {
             "spec": {"namespace": session.namespace}});
         let status = session.api.create(&url, &review).await?["status"].take();
         if status["incomplete"] == true {
-            session.note("warning: the list may be incomplete")?;
+            session.eprintln("warning: the list may be incomplete")?;
         }
         session.print(table::align(&rows(&status)))
     }
@@ -148,7 +148,7 @@ fn rows(status: &Value) -> Vec<Vec<String>> {
 
 impl Whoami {
     async fn run(&self, session: &Session) -> Result<(), Error> {
-        let review = review(&session.api).await?;
+        let review = self_review(&session.api).await?;
         if let Some(Format::Data(format)) = &self.output {
             return session.print(format.print(&review)?);
         }
@@ -157,7 +157,7 @@ impl Whoami {
 }
 
 /// Who the server takes one for, as a `SelfSubjectReview`.
-pub(crate) async fn review(api: &Api) -> Result<Value, Error> {
+pub(crate) async fn self_review(api: &Api) -> Result<Value, Error> {
     let url = Url::new("/apis/authentication.k8s.io/v1/selfsubjectreviews");
     let review = json!({"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview"});
     api.create(&url, &review).await
@@ -189,7 +189,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tables_are_kubectls() {
+    fn tables_match_kubectl() {
         let status = json!({
             "resourceRules": [{"verbs": ["get", "list"], "apiGroups": ["", "apps"], "resources": ["pods"], "resourceNames": ["a"]}],
             "nonResourceRules": [{"verbs": ["get"], "nonResourceURLs": ["/api", "/api/*"]}],

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::error::Error;
 use crate::manifests::Files;
 use crate::output::{DryRun, Report};
-use crate::selection::{self, Filters, Found};
+use crate::selection::{self, FetchedObject, Filters};
 use crate::session::{Failures, Session};
 
 /// Flags of `autoscale`.
@@ -24,13 +24,13 @@ pub struct Autoscale {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
     max: i32,
     /// What each pod should use of the cpu: a share of what it requests (70%) or an amount (500m)
-    #[arg(long, value_name = "TARGET", value_parser = |text: &str| target(text, "m"))]
+    #[arg(long, value_name = "TARGET", value_parser = |text: &str| parse_target(text, "m"))]
     cpu: Option<Value>,
     /// The same as --cpu, as a number of per cent
     #[arg(long, value_name = "PERCENT", conflicts_with = "cpu", value_parser = clap::value_parser!(i32).range(1..))]
     cpu_percent: Option<i32>,
     /// What each pod should use of memory: a share of what it requests (70%) or an amount (200Mi)
-    #[arg(long, value_name = "TARGET", value_parser = |text: &str| target(text, "Mi"))]
+    #[arg(long, value_name = "TARGET", value_parser = |text: &str| parse_target(text, "Mi"))]
     memory: Option<Value>,
     /// The autoscaler's name, if it is not to be that of what it scales
     #[arg(long, value_name = "NAME")]
@@ -40,7 +40,7 @@ pub struct Autoscale {
 }
 
 /// `70%` or `500m`, as an autoscaler has it; a bare number has this unit, as kubectl's.
-fn target(text: &str, unit: &str) -> Result<Value, String> {
+fn parse_target(text: &str, unit: &str) -> Result<Value, String> {
     if let Some(percent) = text.strip_suffix('%') {
         let percent = percent.parse::<i32>().ok().filter(|percent| *percent > 0);
         return percent
@@ -64,34 +64,35 @@ impl Autoscale {
         let filters = Filters::default();
         selection.require_names(&filters, false)?;
         let mut failures = Failures::default();
-        for pick in &selection.picks {
-            let found = failures.note(session, selection::fetch(session, pick, &filters).await)?;
+        for query in &selection.queries {
+            let found = failures.record(session, selection::fetch(session, query, &filters).await)?;
             for found in found.into_iter().flatten() {
-                failures.note(session, self.one(session, &found).await)?;
+                failures.record(session, self.create_for(session, &found).await)?;
             }
         }
-        failures.end()
+        failures.into_result()
     }
 
-    async fn one(&self, session: &Session, found: &Found) -> Result<(), Error> {
+    async fn create_for(&self, session: &Session, found: &FetchedObject) -> Result<(), Error> {
         let (target, object) = (&found.resource, &found.object);
-        let scale = session.api.get(&target.part_url(object.namespace(), object.name(), "scale")).await;
+        let scale =
+            session.api.get(&target.subresource_url(object.namespace(), object.name(), "scale")).await;
         scale.map_err(|error| {
             let has_no_scale = error.is_not_found();
             if has_no_scale { Error::plain(format!("cannot autoscale a {}", target.kind)) } else { error }
         })?;
-        let scaler = self.scaler(found);
-        let resource = session.resource_of(&scaler).await?;
+        let hpa = self.build_hpa(found);
+        let resource = session.resource_of(&hpa).await?;
         let dry_run = self.report.dry_run;
         let url = resource.collection(Some(found.object.namespace())).with("dryRun", dry_run.parameter());
-        let made = match dry_run {
-            DryRun::Client => scaler,
-            _ => session.api.create(&url, &scaler).await?,
+        let created = match dry_run {
+            DryRun::Client => hpa,
+            _ => session.api.create(&url, &hpa).await?,
         };
-        self.report.done(session, &resource, &made, "autoscaled")
+        self.report.print_result(session, &resource, &created, "autoscaled")
     }
 
-    fn scaler(&self, found: &Found) -> Value {
+    fn build_hpa(&self, found: &FetchedObject) -> Value {
         let (resource, object) = (&found.resource, &found.object);
         let percent = |percent| json!({"type": "Utilization", "averageUtilization": percent});
         let cpu = self.cpu.clone().or(self.cpu_percent.map(percent));
@@ -101,15 +102,15 @@ impl Autoscale {
         let metrics: Vec<Value> =
             [("cpu", cpu), ("memory", self.memory.clone())].into_iter().filter_map(metric).collect();
         let name = self.name.as_deref().unwrap_or(object.name());
-        let mut scaler = json!({"apiVersion": "autoscaling/v2", "kind": "HorizontalPodAutoscaler",
+        let mut hpa = json!({"apiVersion": "autoscaling/v2", "kind": "HorizontalPodAutoscaler",
             "metadata": {"name": name, "namespace": object.namespace()},
             "spec": {"minReplicas": self.min, "maxReplicas": self.max,
                 "scaleTargetRef": {"apiVersion": resource.api_version(), "kind": resource.kind, "name": object.name()}}});
         // Without any the server chooses one.
         if !metrics.is_empty() {
-            scaler["spec"]["metrics"] = metrics.into();
+            hpa["spec"]["metrics"] = metrics.into();
         }
-        scaler
+        hpa
     }
 }
 
@@ -118,13 +119,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_target_is_a_share_or_an_amount() {
-        assert_eq!(target("70%", "m"), Ok(json!({"type": "Utilization", "averageUtilization": 70})));
+    fn target_is_percentage_or_quantity() {
+        assert_eq!(parse_target("70%", "m"), Ok(json!({"type": "Utilization", "averageUtilization": 70})));
         for text in ["200", "200Mi"] {
-            assert_eq!(target(text, "Mi"), Ok(json!({"type": "AverageValue", "averageValue": "200Mi"})));
+            assert_eq!(
+                parse_target(text, "Mi"),
+                Ok(json!({"type": "AverageValue", "averageValue": "200Mi"}))
+            );
         }
         for wrong in ["", "%", "0%", "-5%", "0", "-1", "much"] {
-            assert!(target(wrong, "m").is_err(), "{wrong}");
+            assert!(parse_target(wrong, "m").is_err(), "{wrong}");
         }
     }
 }

@@ -11,7 +11,7 @@ use crate::session::Session;
 const SERVICES: &str = "/api/v1/namespaces/kube-system/services";
 const CLUSTER_SERVICE: &str = "kubernetes.io/cluster-service=true";
 /// What such a service is called among people.
-const NAME: &str = "kubernetes.io/name";
+const DISPLAY_NAME_LABEL: &str = "kubernetes.io/name";
 
 /// `cluster-info` has no flags.
 #[derive(Clone, Debug, clap::Args)]
@@ -22,17 +22,20 @@ impl ClusterInfo {
         // Only a server that answers is told of.
         let services = session.api.get(&Url::new(SERVICES).with("labelSelector", CLUSTER_SERVICE)).await?;
         let server = session.api.server();
-        session.say(format!("Kubernetes control plane is running at {server}"))?;
+        session.println(format!("Kubernetes control plane is running at {server}"))?;
         for service in services["items"].as_array().into_iter().flatten() {
-            let name = service.label(NAME).unwrap_or(service.name());
-            session.say(format!("{name} is running at {server}{SERVICES}/{}/proxy", proxied(service)))?;
+            let name = service.label(DISPLAY_NAME_LABEL).unwrap_or(service.name());
+            session.println(format!(
+                "{name} is running at {server}{SERVICES}/{}/proxy",
+                proxy_target(service)
+            ))?;
         }
         Ok(())
     }
 }
 
 /// The service and its first port as the API's proxy takes them: `[https:]name[:port]`.
-fn proxied(service: &Value) -> String {
+fn proxy_target(service: &Value) -> String {
     let port = &service["spec"]["ports"][0];
     let (name, port_name) = (service.name(), port["name"].as_str().unwrap_or_default());
     let scheme = if port_name == "https" || port["port"] == 443 { "https:" } else { "" };

@@ -5,17 +5,17 @@
 //! rule: nobody is held up or disturbed.** Without an answer within a second there is nothing to choose from, and no
 //! error is shown.
 
-mod ask;
+mod candidates;
 mod line;
-mod offer;
+mod lookup;
 #[cfg(test)]
 mod tests;
 
 use clap_complete::Shell;
 
 use crate::connection::Connection;
+use candidates::{Candidates, Choice};
 use line::Line;
-use offer::{Choice, Offer};
 
 /// Flags of `completion`.
 #[derive(Clone, Debug, clap::Args)]
@@ -49,41 +49,41 @@ impl Completion {
 /// `:`. Without it, it is the whole word.
 pub(crate) fn complete(mut program: clap::Command, line: &str, replaced: Option<&str>) -> String {
     program.build();
-    let line = Line::read(&program, line);
-    let offer = offer::offer(&line);
+    let line = Line::parse(&program, line);
+    let offer = candidates::at_cursor(&line);
     let choices: Vec<Choice> = match offer {
-        Offer::Files => return "files\n".to_owned(),
-        Offer::Folders => return "folders\n".to_owned(),
-        Offer::Words(choices) => choices,
-        Offer::Names { kind, before } => {
-            let names = ask::names(connection(&line), kind);
-            names.into_iter().map(|name| (before.clone() + &name, String::new())).collect()
+        Candidates::Files => return "files\n".to_owned(),
+        Candidates::Directories => return "folders\n".to_owned(),
+        Candidates::Words(choices) => choices,
+        Candidates::Names { kind, prefix } => {
+            let names = lookup::names(connection(&line), kind);
+            names.into_iter().map(|name| (prefix.clone() + &name, String::new())).collect()
         }
-        Offer::Containers(pod) => {
-            let names = ask::containers(connection(&line), pod);
+        Candidates::Containers(pod) => {
+            let names = lookup::containers(connection(&line), pod);
             names.into_iter().map(|name| (name, String::new())).collect()
         }
-        Offer::Place => {
-            let names = ask::names(connection(&line), "pods".to_owned());
-            let places: Vec<_> = names.into_iter().map(|name| (name + ":", String::new())).collect();
-            if !places.iter().any(|(place, _)| place.starts_with(&line.typed)) {
+        Candidates::CopyPath => {
+            let names = lookup::names(connection(&line), "pods".to_owned());
+            let pod_paths: Vec<_> = names.into_iter().map(|name| (name + ":", String::new())).collect();
+            if !pod_paths.iter().any(|(place, _)| place.starts_with(&line.typed)) {
                 return "files\n".to_owned();
             }
-            places
+            pod_paths
         }
     };
-    let word = line.before.clone() + &line.typed;
+    let word = line.prefix.clone() + &line.typed;
     let kept = replaced.map_or(0, |replaced| word.len().saturating_sub(replaced.len()));
-    let mut answer = "words\n".to_owned();
+    let mut output = "words\n".to_owned();
     for (choice, about) in choices.into_iter().filter(|(choice, _)| choice.starts_with(&line.typed)) {
-        let choice = line.before.clone() + &choice;
+        let choice = line.prefix.clone() + &choice;
         let choice = choice.get(kept..).unwrap_or_default();
-        answer += &if about.is_empty() { format!("{choice}\n") } else { format!("{choice}\t{about}\n") };
+        output += &if about.is_empty() { format!("{choice}\n") } else { format!("{choice}\t{about}\n") };
     }
-    answer
+    output
 }
 
 /// The server that the line is about, by the flags that stand in it.
 fn connection(line: &Line) -> Connection {
-    Connection::of_flags(|flag| line.given(flag).last())
+    Connection::from_raw_flags(|flag| line.values(flag).last())
 }

@@ -37,30 +37,30 @@ enum Spec<'a> {
 
 impl<'a> Spec<'a> {
     /// Reads `PATH` or `[NAMESPACE/]POD:PATH`. A path with a colon in it can be said with `./`.
-    fn parse(word: &'a str) -> Result<Self, Error> {
-        let Some((pod, path)) = word.split_once(':').filter(|(pod, _)| !pod.starts_with(['.', '/'])) else {
-            return Ok(Self::Local(Path::new(word)));
+    fn parse(arg: &'a str) -> Result<Self, Error> {
+        let Some((pod, path)) = arg.split_once(':').filter(|(pod, _)| !pod.starts_with(['.', '/'])) else {
+            return Ok(Self::Local(Path::new(arg)));
         };
         let (namespace, pod) = match pod.split_once('/') {
             Some((namespace, pod)) => (Some(namespace), pod),
             None => (None, pod),
         };
         if pod.is_empty() || path.is_empty() || pod.contains('/') {
-            return Err(Error::plain(format!("{word:?} must be a local path, or [NAMESPACE/]POD:PATH")));
+            return Err(Error::plain(format!("{arg:?} must be a local path, or [NAMESPACE/]POD:PATH")));
         }
         Ok(Self::Remote { namespace, pod, path })
     }
 }
 
 /// A container to run `tar` in.
-struct Place<'a> {
+struct RemoteContainer<'a> {
     session: &'a Session,
     pod: Value,
     container: String,
 }
 
 /// How much of an archive waits for the other side.
-const BUFFER: usize = 64 << 10;
+const BUFFER_SIZE: usize = 64 << 10;
 
 impl Cp {
     pub(crate) async fn run(&self, session: &Session) -> Result<(), Error> {
@@ -68,11 +68,11 @@ impl Cp {
             (Spec::Local(from), Spec::Remote { namespace, pod, path }) => {
                 let meta = fs::metadata(from)
                     .map_err(|e| Error::plain(format!("cannot copy {}: {e}", from.display())))?;
-                let place = self.place(session, namespace, pod).await?;
-                place.upload(from.to_owned(), path, meta.is_dir()).await
+                let remote_container = self.resolve_container(session, namespace, pod).await?;
+                remote_container.upload(from.to_owned(), path, meta.is_dir()).await
             }
             (Spec::Remote { namespace, pod, path }, Spec::Local(to)) => {
-                self.place(session, namespace, pod).await?.download(path, to).await
+                self.resolve_container(session, namespace, pod).await?.download(path, to).await
             }
             (Spec::Local(_), Spec::Local(_)) => {
                 Err(Error::plain("one of the two must be in a pod: [NAMESPACE/]POD:PATH"))
@@ -83,24 +83,24 @@ impl Cp {
         }
     }
 
-    async fn place<'a>(
+    async fn resolve_container<'a>(
         &self,
         session: &'a Session,
         namespace: Option<&str>,
         pod: &str,
-    ) -> Result<Place<'a>, Error> {
+    ) -> Result<RemoteContainer<'a>, Error> {
         let namespace = namespace.unwrap_or(&session.namespace);
         let url = session.resource("pods").await?.url(namespace, pod);
         let pod = session.api.get(&url).await?;
-        let (container, said) = pods::container(&pod, self.container.as_deref())?;
-        if let Some(said) = said {
-            session.note(said)?;
+        let (container, notice) = pods::container(&pod, self.container.as_deref())?;
+        if let Some(notice) = notice {
+            session.eprintln(notice)?;
         }
-        Ok(Place { session, pod, container })
+        Ok(RemoteContainer { session, pod, container })
     }
 }
 
-impl Place<'_> {
+impl RemoteContainer<'_> {
     /// Runs a command between `input` and `output`; tells whether it succeeded.
     async fn pipe(
         &self,
@@ -112,33 +112,33 @@ impl Place<'_> {
     }
 
     /// The outcome of `tar`, and of who worked with it here.
-    fn end(&self, succeeded: bool, here: Result<io::Result<()>, JoinError>) -> Result<(), Error> {
+    fn finish(&self, succeeded: bool, local_result: Result<io::Result<()>, JoinError>) -> Result<(), Error> {
         if !succeeded {
             return Err(Error::plain(format!("tar in container {} has failed", self.container)));
         }
-        here.map_err(|e| Error::plain(e.to_string()))?.map_err(Error::from)
+        local_result.map_err(|e| Error::plain(e.to_string()))?.map_err(Error::from)
     }
 
-    async fn upload(&self, from: PathBuf, to: &str, is_folder: bool) -> Result<(), Error> {
+    async fn upload(&self, from: PathBuf, to: &str, is_dir: bool) -> Result<(), Error> {
         let own_name = from.file_name().and_then(|name| name.to_str()).unwrap_or_default().to_owned();
         // Into a folder that is there, else under the name that is said.
         let to = to.trim_end_matches('/');
         let to = if to.is_empty() { "/" } else { to };
-        let (folder, name) = match to.rsplit_once('/') {
+        let (dir, name) = match to.rsplit_once('/') {
             _ if self.pipe(&["test", "-d", to], tokio::io::empty(), async |_| Ok(())).await? => {
                 (to, own_name)
             }
             Some(("", name)) => ("/", name.to_owned()),
-            Some((folder, name)) => (folder, name.to_owned()),
+            Some((dir, name)) => (dir, name.to_owned()),
             None => (".", to.to_owned()),
         };
-        let (stdin, archive) = tokio::io::duplex(BUFFER);
+        let (stdin, archive) = tokio::io::duplex(BUFFER_SIZE);
         let packing = tokio::task::spawn_blocking(move || -> io::Result<()> {
             let mut archive = tar::Builder::new(SyncIoBridge::new(stdin));
             archive.follow_symlinks(false);
             // Only GNU tar knows files with holes.
             archive.sparse(false);
-            if is_folder {
+            if is_dir {
                 archive.append_dir_all(&name, &from)?;
             } else {
                 archive.append_path_with_name(&from, &name)?;
@@ -146,15 +146,15 @@ impl Place<'_> {
             archive.into_inner()?.shutdown()
         });
         // Takes the archive along: who still packs when tar has ended finds nobody who reads.
-        let unpacked = self.pipe(&["tar", "-xmf", "-", "-C", folder], archive, async |_| Ok(())).await;
+        let unpacked = self.pipe(&["tar", "-xmf", "-", "-C", dir], archive, async |_| Ok(())).await;
         let packed = packing.await;
-        self.end(unpacked?, packed)
+        self.finish(unpacked?, packed)
     }
 
     async fn download(&self, from: &str, to: &Path) -> Result<(), Error> {
         let name = Path::new(from).file_name().unwrap_or_default();
         let to = if to.is_dir() { to.join(name) } else { to.to_owned() };
-        let (mut archive, stdout) = tokio::io::duplex(BUFFER);
+        let (mut archive, stdout) = tokio::io::duplex(BUFFER_SIZE);
         let (root, err) = (from.trim_start_matches('/').to_owned(), self.session.err.clone());
         let unpacking = tokio::task::spawn_blocking(move || {
             let mut output = SyncIoBridge::new(stdout);
@@ -166,7 +166,7 @@ impl Place<'_> {
         let packed = self.pipe(&["tar", "cf", "-", from], tokio::io::empty(), output).await;
         drop(archive);
         let unpacked = unpacking.await;
-        self.end(packed?, unpacked)
+        self.finish(packed?, unpacked)
     }
 }
 
@@ -176,18 +176,18 @@ fn unpack(archive: impl Read, root: &Path, to: &Path, err: &Out) -> io::Result<(
     for entry in tar::Archive::new(archive).entries()? {
         let mut entry = entry?;
         let path = entry.path()?.into_owned();
-        let below = path.strip_prefix(root).unwrap_or(&path).to_owned();
+        let relative = path.strip_prefix(root).unwrap_or(&path).to_owned();
         let is_plain = |part: Component<'_>| matches!(part, Component::Normal(_) | Component::CurDir);
-        if !below.components().all(is_plain) {
+        if !relative.components().all(is_plain) {
             err.line(&format!("warning: file {:?} is outside target destination, skipping", path.display()))?;
             continue;
         }
-        let target = if below.as_os_str().is_empty() { to.to_owned() } else { to.join(below) };
+        let target = if relative.as_os_str().is_empty() { to.to_owned() } else { to.join(relative) };
         match entry.header().entry_type() {
             tar::EntryType::Directory => fs::create_dir_all(&target)?,
             tar::EntryType::Regular | tar::EntryType::Continuous => {
-                if let Some(folder) = target.parent() {
-                    fs::create_dir_all(folder)?;
+                if let Some(dir) = target.parent() {
+                    fs::create_dir_all(dir)?;
                 }
                 io::copy(&mut entry, &mut fs::File::create(&target)?)?;
             }
@@ -202,8 +202,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_are_paths_or_pods_with_paths() {
-        let parse = |word| Spec::parse(word).map_err(|error| error.to_string());
+    fn parses_local_and_remote_paths() {
+        let parse = |arg| Spec::parse(arg).map_err(|error| error.to_string());
         assert_eq!(parse("a/b"), Ok(Spec::Local(Path::new("a/b"))));
         assert_eq!(parse("./a:b"), Ok(Spec::Local(Path::new("./a:b"))));
         assert_eq!(parse("p:/x"), Ok(Spec::Remote { namespace: None, pod: "p", path: "/x" }));
@@ -214,9 +214,9 @@ mod tests {
     }
 
     #[test]
-    fn an_archive_cannot_lead_out_of_its_target() {
-        let folder = tempfile::tempdir().unwrap();
-        let to = folder.path().join("to");
+    fn unpack_prevents_path_traversal() {
+        let dir = tempfile::tempdir().unwrap();
+        let to = dir.path().join("to");
         let mut archive = tar::Builder::new(Vec::new());
         for path in ["data/a", "data/../../b", "data/sub/c"] {
             let mut header = tar::Header::new_gnu();
@@ -230,6 +230,6 @@ mod tests {
         let bytes = archive.into_inner().unwrap();
         unpack(bytes.as_slice(), Path::new("data"), &to, &Out::null()).unwrap();
         assert!(to.join("a").is_file() && to.join("sub/c").is_file());
-        assert!(!folder.path().join("b").exists() && std::fs::read_dir(folder.path()).unwrap().count() == 1);
+        assert!(!dir.path().join("b").exists() && std::fs::read_dir(dir.path()).unwrap().count() == 1);
     }
 }

@@ -4,7 +4,7 @@ use apimachinery::meta::ObjectExt;
 use jiff::SignedDuration;
 use serde_json::{Value, json};
 
-use super::run::pairs;
+use super::run::parse_pairs;
 use crate::api::PatchType;
 use crate::duration;
 use crate::error::Error;
@@ -83,7 +83,7 @@ impl Profile {
 }
 
 /// How long the container may take to start, its image included.
-const PATIENCE: SignedDuration = SignedDuration::from_mins(5);
+const START_TIMEOUT: SignedDuration = SignedDuration::from_mins(5);
 
 impl Debug {
     pub(crate) async fn run(&self, session: &Session) -> Result<(), Error> {
@@ -92,19 +92,26 @@ impl Debug {
                 "debug looks into pods: the node is this machine, where you are already",
             ));
         }
-        let pod = pods::of(session, &self.pod).await?.swap_remove(0);
+        let pod = pods::resolve_pods(session, &self.pod).await?.swap_remove(0);
         let name = self.name(&pod);
         if self.container.is_none() && !self.quiet {
-            session.note(format!("Defaulting debug container name to {name}."))?;
+            session.eprintln(format!("Defaulting debug container name to {name}."))?;
         }
         let patch = json!({"spec": {"ephemeralContainers": [self.ephemeral_container(&name)?]}});
         let resource = session.resource("pods").await?;
-        let url = resource.part_url(pod.namespace(), pod.name(), "ephemeralcontainers");
+        let url = resource.subresource_url(pod.namespace(), pod.name(), "ephemeralcontainers");
         let pod = session.api.patch(&url, PatchType::Strategic, &patch).await?;
         if !self.attach.unwrap_or(self.stdin) {
             return Ok(());
         }
-        remote::join(session, &pod, &name, duration::patience(PATIENCE), (self.stdin, self.tty)).await
+        remote::attach_when_started(
+            session,
+            &pod,
+            &name,
+            duration::effective_timeout(START_TIMEOUT),
+            (self.stdin, self.tty),
+        )
+        .await
     }
 
     /// The name that is wanted, or the first `debugger-N` that is free: such containers stay in the pod's spec.
@@ -117,17 +124,17 @@ impl Debug {
     fn ephemeral_container(&self, name: &str) -> Result<Value, Error> {
         let mut container = json!({"name": name, "image": self.image, "terminationMessagePolicy": "File",
             "stdin": self.stdin, "tty": self.tty});
-        let env = pairs(&self.env, "env")?;
+        let env = parse_pairs(&self.env, "env")?;
         let env: Vec<Value> =
             env.into_iter().map(|(name, value)| json!({"name": name, "value": value})).collect();
-        let more = [
+        let optional_fields = [
             ("targetContainerName", json!(self.target)),
             ("imagePullPolicy", json!(self.image_pull_policy)),
             ("securityContext", self.profile.security_context()),
             ("env", json!(env)),
             ("command", json!(self.command)),
         ];
-        for (field, value) in more {
+        for (field, value) in optional_fields {
             if !value.is_null() && value != json!([]) {
                 container[field] = value;
             }

@@ -8,10 +8,10 @@ use serde_json::{Value, json};
 
 use crate::duration;
 use crate::error::Error;
-use crate::follow::{Seen, follow};
+use crate::follow::{WatchUpdateRef, follow};
 use crate::manifests::Files;
 use crate::output::{DryRun, Format, without_managed_fields};
-use crate::selection::{self, Filters, Found, Pick};
+use crate::selection::{self, FetchedObject, Filters, ObjectQuery};
 use crate::session::{Failures, Session};
 
 /// Flags of `delete`.
@@ -77,7 +77,7 @@ impl Delete {
         selection.require_names(&self.filters, self.all)?;
         selection.forbid_names_with(&self.filters)?;
         if self.force {
-            session.note(
+            session.eprintln(
                 "Warning: Immediate deletion does not wait for confirmation that the running resource has been \
                  terminated. The resource may continue to run on the cluster indefinitely.",
             )?;
@@ -85,68 +85,69 @@ impl Delete {
         let mut failures = Failures::default();
         let mut going = Vec::new();
         let mut found_any = false;
-        for pick in &selection.picks {
-            let objects = match pick.name {
+        for query in &selection.queries {
+            let objects = match query.name {
                 // Not looked at first: the delete itself says whether it is there.
-                Some(_) => vec![pick.clone()],
-                None => failures.note(session, self.list(session, pick).await)?.unwrap_or_default(),
+                Some(_) => vec![query.clone()],
+                None => failures.record(session, self.list(session, query).await)?.unwrap_or_default(),
             };
             for object in objects {
                 found_any = true;
-                let deleted = match self.one(session, &object).await {
-                    Err(error) if error.is_not_found() && (self.ignore_not_found || pick.name.is_none()) => {
+                let deleted = match self.delete_one(session, &object).await {
+                    Err(error) if error.is_not_found() && (self.ignore_not_found || query.name.is_none()) => {
                         continue;
                     }
-                    other => failures.note(session, other)?,
+                    other => failures.record(session, other)?,
                 };
                 going.extend(deleted);
             }
         }
         if !found_any {
-            session.note("No resources found")?;
+            session.eprintln("No resources found")?;
         }
         if self.wait && self.dry_run == DryRun::None {
-            for gone in &going {
-                failures.note(session, self.wait_for(session, gone).await)?;
+            for deleted in &going {
+                failures.record(session, self.wait_for(session, deleted).await)?;
             }
         }
-        failures.end()
+        failures.into_result()
     }
 
-    async fn list(&self, session: &Session, pick: &Pick) -> Result<Vec<Pick>, Error> {
-        let found = selection::fetch(session, pick, &self.filters).await?;
-        let named = found.into_iter().map(|f| Pick::named(f.resource, f.object.namespace(), f.object.name()));
+    async fn list(&self, session: &Session, query: &ObjectQuery) -> Result<Vec<ObjectQuery>, Error> {
+        let found = selection::fetch(session, query, &self.filters).await?;
+        let named =
+            found.into_iter().map(|f| ObjectQuery::named(f.resource, f.object.namespace(), f.object.name()));
         Ok(named.collect())
     }
 
     /// Asks for one object to go; tells the object as it was.
-    async fn one(&self, session: &Session, pick: &Pick) -> Result<Found, Error> {
-        let url = pick.url(&Filters::default());
-        let answer = match self.dry_run {
+    async fn delete_one(&self, session: &Session, query: &ObjectQuery) -> Result<FetchedObject, Error> {
+        let url = query.url(&Filters::default());
+        let response = match self.dry_run {
             DryRun::Client => session.api.get(&url).await?,
             _ => session.api.delete(&url, &self.options()).await?,
         };
-        let name = pick.name.clone().unwrap_or_default();
-        let type_name = pick.resource.type_name();
+        let name = query.name.clone().unwrap_or_default();
+        let type_name = query.resource.type_name();
         match &self.output {
-            Some(Format::Name) => session.say(format!("{type_name}/{name}"))?,
+            Some(Format::Name) => session.println(format!("{type_name}/{name}"))?,
             Some(Format::Data(format)) => {
-                session.print(format.print(&without_managed_fields(answer.clone()))?)?;
+                session.print(format.print(&without_managed_fields(response.clone()))?)?;
             }
             _ => {
-                let how = if self.force { "force deleted" } else { "deleted" };
+                let operation = if self.force { "force deleted" } else { "deleted" };
                 let suffix = match self.dry_run {
                     DryRun::None => "",
                     DryRun::Client => " (dry run)",
                     DryRun::Server => " (server dry run)",
                 };
-                session.say(format!("{type_name} \"{name}\" {how}{suffix}"))?;
+                session.println(format!("{type_name} \"{name}\" {operation}{suffix}"))?;
             }
         }
         // A Status tells the uid in its details, the object in its metadata.
-        let uid = [answer.uid(), answer["details"]["uid"].as_str().unwrap_or_default()].concat();
-        let object = json!({"metadata": {"name": name, "namespace": pick.namespace, "uid": uid}});
-        Ok(Found { resource: pick.resource.clone(), object })
+        let uid = [response.uid(), response["details"]["uid"].as_str().unwrap_or_default()].concat();
+        let object = json!({"metadata": {"name": name, "namespace": query.namespace, "uid": uid}});
+        Ok(FetchedObject { resource: query.resource.clone(), object })
     }
 
     fn options(&self) -> Value {
@@ -173,29 +174,32 @@ impl Delete {
         options
     }
 
-    async fn wait_for(&self, session: &Session, gone: &Found) -> Result<(), Error> {
-        let wait = until_gone(session, gone);
+    async fn wait_for(&self, session: &Session, deleted: &FetchedObject) -> Result<(), Error> {
+        let wait = wait_until_deleted(session, deleted);
         if self.timeout.is_zero() {
             return wait.await;
         }
-        let patience: Duration = duration::patience(self.timeout);
-        tokio::time::timeout(patience, wait).await.unwrap_or_else(|_| {
-            let name = format!("{}/{}", gone.resource.plural_name(), gone.object.name());
+        let limit: Duration = duration::effective_timeout(self.timeout);
+        tokio::time::timeout(limit, wait).await.unwrap_or_else(|_| {
+            let name = format!("{}/{}", deleted.resource.plural_name(), deleted.object.name());
             Err(Error::plain(format!("timed out waiting for the condition on {name}")))
         })
     }
 }
 
 /// Waits until the object with that uid is gone; one of the same name that comes after it does not count.
-pub(crate) async fn until_gone(session: &Session, gone: &Found) -> Result<(), Error> {
-    let pick = Pick::named(gone.resource.clone(), gone.object.namespace(), gone.object.name());
-    let uid = gone.object.uid();
-    let is_it = |object: &Value| uid.is_empty() || object.uid() == uid;
-    follow(&session.api, &pick.watch_url(&Filters::default()), false, |seen| {
-        let is_gone = match seen {
-            Seen::List(list) => !list["items"].as_array().is_some_and(|items| items.iter().any(is_it)),
-            Seen::Change("DELETED", object) => is_it(object),
-            Seen::Change(_, object) => !is_it(object),
+pub(crate) async fn wait_until_deleted(session: &Session, deleted: &FetchedObject) -> Result<(), Error> {
+    let query =
+        ObjectQuery::named(deleted.resource.clone(), deleted.object.namespace(), deleted.object.name());
+    let uid = deleted.object.uid();
+    let has_same_uid = |object: &Value| uid.is_empty() || object.uid() == uid;
+    follow(&session.api, &query.watch_url(&Filters::default()), false, |event| {
+        let is_gone = match event {
+            WatchUpdateRef::List(list) => {
+                !list["items"].as_array().is_some_and(|items| items.iter().any(has_same_uid))
+            }
+            WatchUpdateRef::Change("DELETED", object) => has_same_uid(object),
+            WatchUpdateRef::Change(_, object) => !has_same_uid(object),
         };
         Ok(is_gone.then_some(()))
     })

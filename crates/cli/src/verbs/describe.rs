@@ -4,15 +4,15 @@ use apimachinery::meta::ObjectExt;
 use jiff::Timestamp;
 use serde_json::Value;
 
-use super::events::{about_object, sort};
+use super::events::{filter_by_object, sort};
 use crate::describe::{self, Subject};
 use crate::error::Error;
 use crate::manifests::Files;
-use crate::selection::{self, Filters, Found, Pick};
+use crate::selection::{self, FetchedObject, Filters, ObjectQuery};
 use crate::session::{Failures, Session};
 
 /// Where nodes' leases are kept.
-const LEASES: &str = "kube-node-lease";
+const LEASE_NAMESPACE: &str = "kube-node-lease";
 
 /// Flags of `describe`.
 #[derive(Clone, Debug, clap::Args)]
@@ -34,29 +34,29 @@ impl Describe {
         selection.forbid_names_with(&self.filters)?;
         let mut failures = Failures::default();
         let mut first = true;
-        for pick in &selection.picks {
-            let fetched = self.fetch(session, pick).await;
-            for found in failures.note(session, fetched)?.unwrap_or_default() {
-                let subject = subject(session, found, self.show_events).await?;
+        for query in &selection.queries {
+            let fetched = self.fetch(session, query).await;
+            for found in failures.record(session, fetched)?.unwrap_or_default() {
+                let subject = fetch_related(session, found, self.show_events).await?;
                 let gap = if std::mem::take(&mut first) { "" } else { "\n\n" };
-                let told = describe::describe(&subject, self.show_events, Timestamp::now());
-                session.tell(format!("{gap}{told}"))?;
+                let description = describe::describe(&subject, self.show_events, Timestamp::now());
+                session.print_escaped(format!("{gap}{description}"))?;
             }
         }
         if first && !selection.has_names() {
-            session.note(format!("No resources found in {} namespace.", session.namespace))?;
+            session.eprintln(format!("No resources found in {} namespace.", session.namespace))?;
         }
-        failures.end()
+        failures.into_result()
     }
 
     /// The objects; a name that no object has may be the beginning of some.
-    async fn fetch(&self, session: &Session, pick: &Pick) -> Result<Vec<Found>, Error> {
-        let missing = match selection::fetch(session, pick, &self.filters).await {
+    async fn fetch(&self, session: &Session, query: &ObjectQuery) -> Result<Vec<FetchedObject>, Error> {
+        let missing = match selection::fetch(session, query, &self.filters).await {
             Err(error) if error.is_not_found() => error,
             other => return other,
         };
-        let prefix = pick.name.clone().unwrap_or_default();
-        let all = Pick { name: None, ..pick.clone() };
+        let prefix = query.name.clone().unwrap_or_default();
+        let all = ObjectQuery { name: None, ..query.clone() };
         let mut found = selection::fetch(session, &all, &self.filters).await?;
         found.retain(|found| found.object.name().starts_with(&prefix));
         if found.is_empty() { Err(missing) } else { Ok(found) }
@@ -64,14 +64,17 @@ impl Describe {
 }
 
 /// Fetches what the description of an object shows besides.
-async fn subject(session: &Session, found: Found, show_events: bool) -> Result<Subject, Error> {
-    let Found { resource, object } = found;
+async fn fetch_related(session: &Session, found: FetchedObject, show_events: bool) -> Result<Subject, Error> {
+    let FetchedObject { resource, object } = found;
     let mut subject = Subject::default();
     let namespace = object.namespace().to_owned();
     let list = async |word: &str, namespace: &str, filters: Filters| -> Result<Vec<Value>, Error> {
-        let pick =
-            Pick { resource: session.resource(word).await?, namespace: namespace.to_owned(), name: None };
-        let found = selection::fetch(session, &pick, &filters).await?;
+        let query = ObjectQuery {
+            resource: session.resource(word).await?,
+            namespace: namespace.to_owned(),
+            name: None,
+        };
+        let found = selection::fetch(session, &query, &filters).await?;
         Ok(found.into_iter().map(|found| found.object).collect())
     };
     match resource.type_name().as_str() {
@@ -105,7 +108,8 @@ async fn subject(session: &Session, found: Found, show_events: bool) -> Result<S
             let field_selector = format!("spec.nodeName={}", object.name());
             let filters = Filters { field_selector, all_namespaces: true, ..Filters::default() };
             subject.pods = list("pods", "", filters).await?;
-            let lease = session.resource("leases.coordination.k8s.io").await?.url(LEASES, object.name());
+            let lease =
+                session.resource("leases.coordination.k8s.io").await?.url(LEASE_NAMESPACE, object.name());
             subject.lease = session.api.find(&lease).await?;
         }
         _ => {}
@@ -121,7 +125,8 @@ async fn subject(session: &Session, found: Found, show_events: bool) -> Result<S
 pub(crate) async fn events(session: &Session, kind: &str, object: &Value) -> Result<Vec<Value>, Error> {
     let resource = session.resource("events").await?;
     let namespace = Some(object.namespace()).filter(|namespace| !namespace.is_empty());
-    let list = session.api.get(&about_object(resource.collection(namespace), kind, object.name())).await?;
+    let list =
+        session.api.get(&filter_by_object(resource.collection(namespace), kind, object.name())).await?;
     let mut events: Vec<Value> = selection::items(list, &resource).into_iter().map(|f| f.object).collect();
     // A predecessor of the same name is somebody else; nodes go by their name for a uid.
     events.retain(|event| {

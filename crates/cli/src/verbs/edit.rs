@@ -13,14 +13,14 @@ use crate::apply;
 use crate::error::Error;
 use crate::manifests::Files;
 use crate::output::{Report, without_managed_fields};
-use crate::selection::{self, Filters, Found};
+use crate::selection::{self, FetchedObject, Filters};
 use crate::session::Session;
 use crate::text;
 
 /// The editor when the environment names none.
-const EDITOR: &str = "vi";
+const DEFAULT_EDITOR: &str = "vi";
 /// What stands above the object.
-const HEAD: &str = "\
+const HEADER: &str = "\
 # Please edit the object below. Lines beginning with a '#' will be ignored,
 # and an empty file will abort the edit. If an error occurs while saving this file will be
 # reopened with the relevant failures.
@@ -41,30 +41,30 @@ pub struct Edit {
 impl Edit {
     pub(crate) async fn run(&self, session: &Session) -> Result<(), Error> {
         let selection = selection::select(session, &self.words, &self.files).await?;
-        for pick in &selection.picks {
-            for found in selection::fetch(session, pick, &Filters::default()).await? {
-                self.one(session, &found).await?;
+        for query in &selection.queries {
+            for found in selection::fetch(session, query, &Filters::default()).await? {
+                self.edit_one(session, &found).await?;
             }
         }
         Ok(())
     }
 
-    async fn one(&self, session: &Session, found: &Found) -> Result<(), Error> {
+    async fn edit_one(&self, session: &Session, found: &FetchedObject) -> Result<(), Error> {
         let original = without_managed_fields(found.object.clone());
         let mut body = yaml::to_string(&original);
         let mut failure: Option<String> = None;
         loop {
             let head: String =
                 failure.iter().flat_map(|text| text.lines()).map(|line| format!("# {line}\n")).collect();
-            let shown = format!("{HEAD}{head}{body}");
-            let edited = open_editor(&shown, &format!("{}-", found.object.name()))?;
+            let content = format!("{HEADER}{head}{body}");
+            let edited = open_editor(&content, &format!("{}-", found.object.name()))?;
             let bare = without_comments(&edited);
             if bare.trim().is_empty() || bare == body {
                 return match failure {
-                    None => session.note("Edit cancelled, no changes made."),
+                    None => session.eprintln("Edit cancelled, no changes made."),
                     Some(text) => {
-                        let copy = keep(&body)?;
-                        session.note(format!(
+                        let copy = save_copy(&body)?;
+                        session.eprintln(format!(
                             "A copy of your changes has been stored to {:?}",
                             copy.display()
                         ))?;
@@ -84,7 +84,7 @@ impl Edit {
     async fn save(
         &self,
         session: &Session,
-        found: &Found,
+        found: &FetchedObject,
         original: &Value,
         body: &str,
     ) -> Result<(), Error> {
@@ -94,11 +94,11 @@ impl Edit {
         }
         let (form, patch) = difference(original, &edited);
         if apply::is_empty(&patch) {
-            return session.note("Edit cancelled, no changes made.");
+            return session.eprintln("Edit cancelled, no changes made.");
         }
         let url = found.url().with("dryRun", self.report.dry_run.parameter());
         let changed = session.api.patch(&url, form, &patch).await?;
-        self.report.done(session, &found.resource, &changed, "edited")
+        self.report.print_result(session, &found.resource, &changed, "edited")
     }
 }
 
@@ -116,7 +116,7 @@ fn without_comments(text: &str) -> String {
 }
 
 /// Keeps what was edited in a file that stays.
-fn keep(text: &str) -> Result<PathBuf, Error> {
+fn save_copy(text: &str) -> Result<PathBuf, Error> {
     let mut file = tempfile::Builder::new().prefix("stead-edit-").suffix(".yaml").tempfile()?;
     file.write_all(text.as_bytes())?;
     let (_, path) = file.keep().map_err(|error| error.error)?;
@@ -128,8 +128,9 @@ fn open_editor(text: &str, prefix: &str) -> Result<String, Error> {
     let mut file = tempfile::Builder::new().prefix(prefix).suffix(".yaml").tempfile()?;
     file.write_all(text.as_bytes())?;
     file.flush()?;
-    let named = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-    let editor = named("KUBE_EDITOR").or_else(|| named("EDITOR")).unwrap_or_else(|| EDITOR.to_owned());
+    let env_var = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+    let editor =
+        env_var("KUBE_EDITOR").or_else(|| env_var("EDITOR")).unwrap_or_else(|| DEFAULT_EDITOR.to_owned());
     // Through a shell: the variable may hold flags too.
     let status = Command::new("sh")
         .arg("-c")
@@ -150,9 +151,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_comments_above_are_ours() {
+    fn strips_only_leading_comments() {
         let text =
-            format!("{HEAD}# Error: no\nkind: ConfigMap\ndata:\n  script: |\n    # a comment\n    run\n");
+            format!("{HEADER}# Error: no\nkind: ConfigMap\ndata:\n  script: |\n    # a comment\n    run\n");
         assert_eq!(
             without_comments(&text),
             "kind: ConfigMap\ndata:\n  script: |\n    # a comment\n    run\n"

@@ -7,10 +7,10 @@ use serde_json::Value;
 use crate::api::Url;
 use crate::describe;
 use crate::error::Error;
-use crate::follow::{Seen, follow};
+use crate::follow::{WatchUpdateRef, follow};
 use crate::output::table::Aligner;
 use crate::output::{Format, list_of, without_managed_fields};
-use crate::selection::{self, Pick};
+use crate::selection::{self, ObjectQuery};
 use crate::session::Session;
 
 /// Flags of `events`.
@@ -45,15 +45,18 @@ impl Events {
         let pick_resource = session.resource("events").await?;
         let list = session.api.get(&url).await?;
         let found = selection::items(list, &pick_resource);
-        let mut events: Vec<Value> = found.into_iter().map(|f| f.object).filter(|e| self.wants(e)).collect();
+        let mut events: Vec<Value> =
+            found.into_iter().map(|f| f.object).filter(|e| self.matches_type(e)).collect();
         sort(&mut events);
         match &self.output {
             Some(Format::Data(format)) => {
                 let events = events.into_iter().map(without_managed_fields).collect();
                 session.print(format.print(&list_of(events))?)
             }
-            Some(Format::Name) => events.iter().try_for_each(|e| session.say(format!("event/{}", e.name()))),
-            _ if events.is_empty() => session.note(if self.all_namespaces {
+            Some(Format::Name) => {
+                events.iter().try_for_each(|e| session.println(format!("event/{}", e.name())))
+            }
+            _ if events.is_empty() => session.eprintln(if self.all_namespaces {
                 "No events found.".to_owned()
             } else {
                 format!("No events found in {} namespace.", session.namespace)
@@ -62,7 +65,7 @@ impl Events {
                 let mut rows = if self.no_headers { Vec::new() } else { vec![self.headings()] };
                 let now = Timestamp::now();
                 rows.extend(events.iter().map(|event| self.row(event, now)));
-                session.tell(Aligner::default().lines(&rows))
+                session.print_escaped(Aligner::default().lines(&rows))
             }
         }
     }
@@ -75,10 +78,10 @@ impl Events {
         let (kind, name) = parts.ok_or_else(|| {
             Error::plain(format!("--for must be in resource/name form, as in --for pod/web-0, not {about:?}"))
         })?;
-        let pick = Pick::named(session.resource(kind).await?, &session.namespace, name);
+        let query = ObjectQuery::named(session.resource(kind).await?, &session.namespace, name);
         // Events about things without a namespace are kept in one all the same.
-        let namespace = namespace.filter(|_| pick.resource.namespaced);
-        Ok(about_object(resource.collection(namespace), &pick.resource.kind, name))
+        let namespace = namespace.filter(|_| query.resource.namespaced);
+        Ok(filter_by_object(resource.collection(namespace), &query.resource.kind, name))
     }
 
     async fn follow(&self, session: &Session, url: &Url) -> Result<(), Error> {
@@ -87,31 +90,31 @@ impl Events {
         let mut print = |events: &[Value]| -> Result<(), Error> {
             let now = Timestamp::now();
             let mut rows: Vec<_> =
-                events.iter().filter(|e| self.wants(e)).map(|event| self.row(event, now)).collect();
+                events.iter().filter(|e| self.matches_type(e)).map(|event| self.row(event, now)).collect();
             if rows.is_empty() {
                 return Ok(());
             }
             if !std::mem::replace(&mut headed, true) {
                 rows.insert(0, self.headings());
             }
-            session.tell(aligner.lines(&rows))
+            session.print_escaped(aligner.lines(&rows))
         };
-        follow(&session.api, url, false, |seen| {
-            match seen {
-                Seen::List(list) => {
+        follow(&session.api, url, false, |update| {
+            match update {
+                WatchUpdateRef::List(list) => {
                     let mut events = list["items"].as_array().cloned().unwrap_or_default();
                     sort(&mut events);
                     print(&events)?;
                 }
-                Seen::Change("DELETED", _) => {}
-                Seen::Change(_, event) => print(std::slice::from_ref(event))?,
+                WatchUpdateRef::Change("DELETED", _) => {}
+                WatchUpdateRef::Change(_, event) => print(std::slice::from_ref(event))?,
             }
             Ok(None)
         })
         .await
     }
 
-    fn wants(&self, event: &Value) -> bool {
+    fn matches_type(&self, event: &Value) -> bool {
         let event_type = event["type"].as_str().unwrap_or_default();
         self.types.is_empty() || self.types.iter().any(|wanted| wanted.eq_ignore_ascii_case(event_type))
     }
@@ -140,15 +143,15 @@ impl Events {
 }
 
 /// Narrows a list of events down to those about an object.
-pub(crate) fn about_object(events: Url, kind: &str, name: &str) -> Url {
+pub(crate) fn filter_by_object(events: Url, kind: &str, name: &str) -> Url {
     events.with("fieldSelector", format!("involvedObject.kind={kind},involvedObject.name={name}"))
 }
 
 /// When an event was last seen.
 pub(crate) fn last_seen(event: &Value) -> &str {
-    let moments = [&event["series"]["lastObservedTime"], &event["lastTimestamp"], &event["eventTime"]];
-    let said = moments.into_iter().find_map(Value::as_str);
-    said.unwrap_or_else(|| event.meta_str("creationTimestamp"))
+    let candidates = [&event["series"]["lastObservedTime"], &event["lastTimestamp"], &event["eventTime"]];
+    let timestamp = candidates.into_iter().find_map(Value::as_str);
+    timestamp.unwrap_or_else(|| event.meta_str("creationTimestamp"))
 }
 
 /// The oldest first.

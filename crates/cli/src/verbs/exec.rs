@@ -40,18 +40,18 @@ impl Exec {
                 "you must specify at least one command for the container: exec POD -- COMMAND",
             ));
         }
-        let pod = pods::of(session, &self.pod).await?.swap_remove(0);
+        let pod = pods::resolve_pods(session, &self.pod).await?.swap_remove(0);
         let phase = pod["status"]["phase"].as_str().unwrap_or_default();
         if matches!(phase, "Succeeded" | "Failed") {
             return Err(Error::plain(format!(
                 "cannot exec into a container in a completed pod; current phase is {phase}"
             )));
         }
-        let (container, said) = pods::container(&pod, self.container.as_deref())?;
-        if let Some(said) = said {
-            session.note(said)?;
+        let (container, notice) = pods::container(&pod, self.container.as_deref())?;
+        if let Some(notice) = notice {
+            session.eprintln(notice)?;
         }
-        let tty = remote::terminal_for(session, self.stdin, self.tty)?;
+        let tty = remote::can_use_tty(session, self.stdin, self.tty)?;
         let streams = Streams { stdin: self.stdin, tty };
         let url = remote::command_url(session, &pod, &container, &self.command, streams).await?;
         remote::run(session, &url, streams).await

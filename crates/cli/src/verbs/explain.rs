@@ -2,7 +2,7 @@
 
 use crate::api::Url;
 use crate::error::Error;
-use crate::explain::{Document, Wanted};
+use crate::explain::{Document, ExplainQuery};
 use crate::resource::{self, Resource};
 use crate::session::Session;
 
@@ -24,13 +24,13 @@ impl Explain {
     pub(crate) async fn run(&self, session: &Session) -> Result<(), Error> {
         let (resource, fields) = self.split(session).await?;
         let api_version = self.api_version.clone().unwrap_or_else(|| resource.api_version());
-        let place = if api_version.contains('/') { "apis" } else { "api" };
-        let found = session.api.find(&Url::new(format!("/openapi/v3/{place}/{api_version}"))).await?;
+        let group_path = if api_version.contains('/') { "apis" } else { "api" };
+        let found = session.api.find(&Url::new(format!("/openapi/v3/{group_path}/{api_version}"))).await?;
         let document = found.ok_or_else(|| {
             Error::plain(format!("the server has no {api_version}: see api-versions for what it has"))
         })?;
         let (group, version) = api_version.split_once('/').unwrap_or(("", &api_version));
-        let wanted = Wanted { group, version, kind: &resource.kind, fields: &fields };
+        let wanted = ExplainQuery { group, version, kind: &resource.kind, fields: &fields };
         session.print(Document::new(&document).explain(&wanted, self.recursive)?)
     }
 
@@ -38,13 +38,16 @@ impl Explain {
     /// names a kind counts.
     async fn split(&self, session: &Session) -> Result<(Resource, Vec<String>), Error> {
         let all = resource::discover(&session.api).await?;
-        let words: Vec<&str> = self.what.split('.').collect();
-        for length in (1..=words.len()).rev() {
-            let word = words[..length].join(".");
-            if let Some(found) = all.iter().find(|resource| resource.answers_to(&word)) {
-                return Ok((found.clone(), words[length..].iter().map(|word| (*word).to_owned()).collect()));
+        let segments: Vec<&str> = self.what.split('.').collect();
+        for length in (1..=segments.len()).rev() {
+            let word = segments[..length].join(".");
+            if let Some(found) = all.iter().find(|resource| resource.matches_name(&word)) {
+                return Ok((
+                    found.clone(),
+                    segments[length..].iter().map(|word| (*word).to_owned()).collect(),
+                ));
             }
         }
-        Err(resource::unknown_word(&all, words[0]))
+        Err(resource::unknown_resource_type(&all, segments[0]))
     }
 }

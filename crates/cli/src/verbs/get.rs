@@ -6,11 +6,11 @@ use serde_json::{Value, json};
 
 use crate::api::{AS_TABLE, Url};
 use crate::error::Error;
-use crate::follow::{Seen, follow};
+use crate::follow::{WatchUpdateRef, follow};
 use crate::manifests::Files;
 use crate::output::table::{self, Aligner, Columns, Grid};
 use crate::output::{DataFormat, Format, list_of, without_managed_fields};
-use crate::selection::{self, Filters, Found, Pick, Selection};
+use crate::selection::{self, FetchedObject, Filters, ObjectQuery, Selection};
 use crate::session::{Failures, Session};
 
 /// Flags of `get`.
@@ -83,39 +83,39 @@ impl Get {
         }
     }
 
-    fn url(&self, pick: &Pick) -> Url {
-        match (&self.subresource, &pick.name) {
-            (Some(part), Some(name)) => pick.resource.part_url(&pick.namespace, name, part),
-            _ => pick.url(&self.filters),
+    fn url(&self, query: &ObjectQuery) -> Url {
+        match (&self.subresource, &query.name) {
+            (Some(part), Some(name)) => query.resource.subresource_url(&query.namespace, name, part),
+            _ => query.url(&self.filters),
         }
     }
 
-    fn columns(&self, pick: &Pick, many_kinds: bool) -> Columns {
+    fn columns(&self, query: &ObjectQuery, many_kinds: bool) -> Columns {
         Columns {
             wide: matches!(self.output, Some(Format::Wide)),
-            namespace: self.filters.all_namespaces && pick.resource.namespaced,
+            namespace: self.filters.all_namespaces && query.resource.namespaced,
             labels: self.show_labels,
             label_columns: self.label_columns.clone(),
-            kind: (self.show_kind || many_kinds).then(|| pick.resource.type_name()),
+            kind: (self.show_kind || many_kinds).then(|| query.resource.type_name()),
         }
     }
 
     /// One table for each kind, parted by empty lines.
     async fn tables(&self, session: &Session, selection: &Selection) -> Result<(), Error> {
         let mut failures = Failures::default();
-        let mut portions: Vec<(&Pick, Grid)> = Vec::new();
-        for pick in &selection.picks {
-            let table = self.table(session, pick).await;
-            let Some(Some(table)) = failures.note(session, self.forgive(table))? else { continue };
-            let mut grid = grid_of(&table, &self.columns(pick, selection.many_kinds));
-            match portions.last_mut().filter(|(last, _)| last.resource == pick.resource) {
+        let mut portions: Vec<(&ObjectQuery, Grid)> = Vec::new();
+        for query in &selection.queries {
+            let table = self.table(session, query).await;
+            let Some(Some(table)) = failures.record(session, self.allow_not_found(table))? else { continue };
+            let mut grid = grid_of(&table, &self.columns(query, selection.many_kinds));
+            match portions.last_mut().filter(|(last, _)| last.resource == query.resource) {
                 Some((_, rows)) => rows.rows.append(&mut grid.rows),
-                None => portions.push((pick, grid)),
+                None => portions.push((query, grid)),
             }
         }
         portions.retain(|(_, grid)| !grid.rows.is_empty());
         if portions.is_empty() && !failures.any() && !selection.has_names() && !self.ignore_not_found {
-            self.say_nothing_found(session, selection)?;
+            self.report_no_resources(session, selection)?;
         }
         for (index, (_, grid)) in portions.into_iter().enumerate() {
             let mut lines = if self.no_headers { Vec::new() } else { vec![grid.headings] };
@@ -123,25 +123,25 @@ impl Get {
             let gap = if index > 0 { "\n" } else { "" };
             session.print(format!("{gap}{}", table::align(&lines)))?;
         }
-        failures.end()
+        failures.into_result()
     }
 
-    fn say_nothing_found(&self, session: &Session, selection: &Selection) -> Result<(), Error> {
-        let namespaced = selection.picks.iter().any(|pick| pick.resource.namespaced);
+    fn report_no_resources(&self, session: &Session, selection: &Selection) -> Result<(), Error> {
+        let namespaced = selection.queries.iter().any(|query| query.resource.namespaced);
         if namespaced && !self.filters.all_namespaces {
-            session.note(format!("No resources found in {} namespace.", session.namespace))
+            session.eprintln(format!("No resources found in {} namespace.", session.namespace))
         } else {
-            session.note("No resources found")
+            session.eprintln("No resources found")
         }
     }
 
-    async fn table(&self, session: &Session, pick: &Pick) -> Result<Value, Error> {
-        let whole = if self.sort_by.is_some() { "Object" } else { "" };
-        let url = self.url(pick).with("includeObject", whole);
+    async fn table(&self, session: &Session, query: &ObjectQuery) -> Result<Value, Error> {
+        let include_object = if self.sort_by.is_some() { "Object" } else { "" };
+        let url = self.url(query).with("includeObject", include_object);
         let mut table = session.api.get_as(&url, AS_TABLE).await?;
         if table["kind"] != "Table" {
             // A server without tables for this kind: a name and an age can be told all the same.
-            table = plain_table(&table, pick);
+            table = fallback_table(&table, query);
         }
         if let (Some(path), Some(rows)) = (&self.sort_by, table["rows"].as_array_mut()) {
             sort(rows, path, |row| &row["object"])?;
@@ -152,16 +152,16 @@ impl Get {
     async fn names(&self, session: &Session, selection: &Selection) -> Result<(), Error> {
         let (found, failures) = self.fetch_all(session, selection).await?;
         for found in &found {
-            session.say(found.type_and_name())?;
+            session.println(found.type_and_name())?;
         }
-        failures.end()
+        failures.into_result()
     }
 
     async fn data(&self, session: &Session, selection: &Selection, format: &DataFormat) -> Result<(), Error> {
         let (found, failures) = self.fetch_all(session, selection).await?;
         let keep = |object| if self.show_managed_fields { object } else { without_managed_fields(object) };
         let mut objects: Vec<Value> = found.into_iter().map(|f| keep(f.object)).collect();
-        let is_one = matches!(selection.picks.as_slice(), [Pick { name: Some(_), .. }]);
+        let is_one = matches!(selection.queries.as_slice(), [ObjectQuery { name: Some(_), .. }]);
         if is_one {
             if let Some(object) = objects.pop() {
                 session.print(format.print(&object)?)?;
@@ -169,22 +169,24 @@ impl Get {
         } else {
             session.print(format.print(&list_of(objects))?)?;
         }
-        failures.end()
+        failures.into_result()
     }
 
     async fn fetch_all(
         &self,
         session: &Session,
         selection: &Selection,
-    ) -> Result<(Vec<Found>, Failures), Error> {
+    ) -> Result<(Vec<FetchedObject>, Failures), Error> {
         let mut failures = Failures::default();
         let mut all = Vec::new();
-        for pick in &selection.picks {
-            let answer = session.api.get(&self.url(pick)).await;
-            let Some(Some(answer)) = failures.note(session, self.forgive(answer))? else { continue };
-            match &pick.name {
-                Some(_) => all.push(Found { resource: pick.resource.clone(), object: answer }),
-                None => all.extend(selection::items(answer, &pick.resource)),
+        for query in &selection.queries {
+            let response = session.api.get(&self.url(query)).await;
+            let Some(Some(response)) = failures.record(session, self.allow_not_found(response))? else {
+                continue;
+            };
+            match &query.name {
+                Some(_) => all.push(FetchedObject { resource: query.resource.clone(), object: response }),
+                None => all.extend(selection::items(response, &query.resource)),
             }
         }
         if let Some(path) = &self.sort_by {
@@ -194,9 +196,9 @@ impl Get {
     }
 
     /// `None` for an object that may be missing and is.
-    fn forgive<T>(&self, answer: Result<T, Error>) -> Result<Option<T>, Error> {
-        match answer {
-            Ok(answer) => Ok(Some(answer)),
+    fn allow_not_found<T>(&self, response: Result<T, Error>) -> Result<Option<T>, Error> {
+        match response {
+            Ok(response) => Ok(Some(response)),
             Err(error) if self.ignore_not_found && error.is_not_found() => Ok(None),
             Err(error) => Err(error),
         }
@@ -204,27 +206,27 @@ impl Get {
 
     /// The objects now, then each change, until the reader has enough.
     async fn watch(&self, session: &Session, selection: &Selection) -> Result<(), Error> {
-        let [pick] = selection.picks.as_slice() else {
+        let [query] = selection.queries.as_slice() else {
             return Err(Error::plain("you may only specify a single resource type or name with --watch"));
         };
         let mut printer = WatchPrinter {
             verb: self,
-            columns: self.columns(pick, false),
+            columns: self.columns(query, false),
             definitions: Value::Null,
             aligner: Aligner::default(),
-            headed: self.no_headers,
+            has_printed_header: self.no_headers,
         };
-        if pick.name.is_some() && !self.watch_only {
+        if query.name.is_some() && !self.watch_only {
             // Says that the object is not there; a list would only be empty.
-            session.api.get(&self.url(pick)).await?;
+            session.api.get(&self.url(query)).await?;
         }
         let mut skip_list = self.watch_only;
         let as_table = printer.as_table();
-        follow(&session.api, &pick.watch_url(&self.filters), as_table, |seen| {
-            match seen {
-                Seen::List(_) if std::mem::take(&mut skip_list) => {}
-                Seen::List(list) => printer.list(session, list, pick)?,
-                Seen::Change(change, object) => printer.change(session, change, object, pick)?,
+        follow(&session.api, &query.watch_url(&self.filters), as_table, |event| {
+            match event {
+                WatchUpdateRef::List(_) if std::mem::take(&mut skip_list) => {}
+                WatchUpdateRef::List(list) => printer.list(session, list, query)?,
+                WatchUpdateRef::Change(change, object) => printer.change(session, change, object, query)?,
             }
             Ok(None)
         })
@@ -238,7 +240,7 @@ struct WatchPrinter<'a> {
     columns: Columns,
     definitions: Value,
     aligner: Aligner,
-    headed: bool,
+    has_printed_header: bool,
 }
 
 impl WatchPrinter<'_> {
@@ -246,19 +248,25 @@ impl WatchPrinter<'_> {
         matches!(self.verb.output, None | Some(Format::Wide))
     }
 
-    fn list(&mut self, session: &Session, list: &Value, pick: &Pick) -> Result<(), Error> {
+    fn list(&mut self, session: &Session, list: &Value, query: &ObjectQuery) -> Result<(), Error> {
         if self.as_table() {
             return self.rows(session, "ADDED", list);
         }
-        let found = selection::items(list.clone(), &pick.resource);
+        let found = selection::items(list.clone(), &query.resource);
         found.into_iter().try_for_each(|found| self.object(session, "ADDED", found))
     }
 
-    fn change(&mut self, session: &Session, change: &str, object: &Value, pick: &Pick) -> Result<(), Error> {
+    fn change(
+        &mut self,
+        session: &Session,
+        change: &str,
+        object: &Value,
+        query: &ObjectQuery,
+    ) -> Result<(), Error> {
         if self.as_table() {
             return self.rows(session, change, object);
         }
-        let found = Found { resource: pick.resource.clone(), object: object.clone() };
+        let found = FetchedObject { resource: query.resource.clone(), object: object.clone() };
         self.object(session, change, found)
     }
 
@@ -276,15 +284,17 @@ impl WatchPrinter<'_> {
             return Ok(());
         }
         let mut lines = grid.rows;
-        if !self.headed {
-            self.headed = true;
+        if !self.has_printed_header {
+            self.has_printed_header = true;
             lines.insert(0, grid.headings);
         }
         session.print(self.aligner.lines(&lines))
     }
 
-    fn object(&self, session: &Session, change: &str, found: Found) -> Result<(), Error> {
-        let Some(Format::Data(format)) = &self.verb.output else { return session.say(found.type_and_name()) };
+    fn object(&self, session: &Session, change: &str, found: FetchedObject) -> Result<(), Error> {
+        let Some(Format::Data(format)) = &self.verb.output else {
+            return session.println(found.type_and_name());
+        };
         let mut object = found.object;
         if !self.verb.show_managed_fields {
             object = without_managed_fields(object);
@@ -302,10 +312,10 @@ fn grid_of(table: &Value, columns: &Columns) -> Grid {
 }
 
 /// Names and creation times of an object or a list.
-fn plain_table(answer: &Value, pick: &Pick) -> Value {
-    let objects = match pick.name {
-        Some(_) => vec![answer.clone()],
-        None => answer["items"].as_array().cloned().unwrap_or_default(),
+fn fallback_table(response: &Value, query: &ObjectQuery) -> Value {
+    let objects = match query.name {
+        Some(_) => vec![response.clone()],
+        None => response["items"].as_array().cloned().unwrap_or_default(),
     };
     let rows: Vec<Value> = objects
         .into_iter()

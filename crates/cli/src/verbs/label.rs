@@ -7,7 +7,7 @@ use crate::api::PatchType;
 use crate::error::Error;
 use crate::manifests::Files;
 use crate::output::{DryRun, Report};
-use crate::selection::{self, Filters, Found};
+use crate::selection::{self, FetchedObject, Filters};
 use crate::session::{Failures, Session};
 
 /// Flags of `label` and `annotate`.
@@ -37,14 +37,14 @@ pub struct Label {
 
 /// Which words.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum MetadataField {
     /// Those that select.
     Labels,
     /// Those that tell.
     Annotations,
 }
 
-impl Place {
+impl MetadataField {
     fn field(self) -> &'static str {
         match self {
             Self::Labels => "labels",
@@ -57,49 +57,49 @@ impl Place {
 type Changes = Vec<(String, Option<String>)>;
 
 impl Label {
-    pub(crate) async fn run(&self, session: &Session, place: Place) -> Result<(), Error> {
-        let (words, changes) = split(&self.words)?;
+    pub(crate) async fn run(&self, session: &Session, field: MetadataField) -> Result<(), Error> {
+        let (args, changes) = split(&self.words)?;
         if changes.is_empty() && !self.list {
             return Err(Error::plain(format!(
                 "at least one of {} to change is required: KEY=VALUE or KEY-",
-                place.field()
+                field.field()
             )));
         }
-        let selection = selection::select(session, &words, &self.files).await?;
+        let selection = selection::select(session, &args, &self.files).await?;
         selection.require_names(&self.filters, self.all)?;
         let mut failures = Failures::default();
-        for pick in &selection.picks {
-            let fetched = selection::fetch(session, pick, &self.filters).await;
-            for found in failures.note(session, fetched)?.unwrap_or_default() {
-                failures.note(session, self.one(session, place, &found, &changes).await)?;
+        for query in &selection.queries {
+            let fetched = selection::fetch(session, query, &self.filters).await;
+            for found in failures.record(session, fetched)?.unwrap_or_default() {
+                failures.record(session, self.update_one(session, field, &found, &changes).await)?;
             }
         }
-        failures.end()
+        failures.into_result()
     }
 
-    async fn one(
+    async fn update_one(
         &self,
         session: &Session,
-        place: Place,
-        found: &Found,
+        field: MetadataField,
+        found: &FetchedObject,
         changes: &Changes,
     ) -> Result<(), Error> {
         let none = Map::new();
-        let now = found.object.meta_map(place.field()).unwrap_or(&none);
+        let current = found.object.meta_map(field.field()).unwrap_or(&none);
         if self.list {
             let lines =
-                now.iter().map(|(key, value)| format!("{key}={}\n", value.as_str().unwrap_or_default()));
+                current.iter().map(|(key, value)| format!("{key}={}\n", value.as_str().unwrap_or_default()));
             session.print(lines.collect::<String>())?;
         }
         if changes.is_empty() {
             return Ok(());
         }
-        let (patch, operation) = plan(place, now, changes, self.overwrite)?;
-        for (key, _) in changes.iter().filter(|(key, value)| value.is_none() && !now.contains_key(key)) {
-            let noun = place.field().trim_end_matches('s');
-            session.note(format!("{noun} {key:?} not found."))?;
+        let (patch, operation) = plan(field, current, changes, self.overwrite)?;
+        for (key, _) in changes.iter().filter(|(key, value)| value.is_none() && !current.contains_key(key)) {
+            let noun = field.field().trim_end_matches('s');
+            session.eprintln(format!("{noun} {key:?} not found."))?;
         }
-        let mut body = json!({"metadata": {place.field(): patch}});
+        let mut body = json!({"metadata": {field.field(): patch}});
         if let Some(version) = &self.resource_version {
             body["metadata"]["resourceVersion"] = version.clone().into();
         }
@@ -110,33 +110,33 @@ impl Label {
                 session.api.patch(&url, PatchType::Merge, &body).await?
             }
         };
-        self.report.done(session, &found.resource, &changed, operation)
+        self.report.print_result(session, &found.resource, &changed, operation)
     }
 }
 
 /// Parts the objects from the changes.
-fn split(words: &[String]) -> Result<(Vec<String>, Changes), Error> {
+fn split(args: &[String]) -> Result<(Vec<String>, Changes), Error> {
     let mut objects = Vec::new();
     let mut changes: Changes = Vec::new();
-    for word in words {
-        let change = match word.split_once('=') {
+    for arg in args {
+        let change = match arg.split_once('=') {
             Some((key, value)) => Some((key.to_owned(), Some(value.to_owned()))),
-            None => word.strip_suffix('-').map(|key| (key.to_owned(), None)),
+            None => arg.strip_suffix('-').map(|key| (key.to_owned(), None)),
         };
         match change {
             Some((key, _)) if changes.iter().any(|(earlier, _)| *earlier == key) => {
                 return Err(Error::plain(format!("{key} is named twice: say once what becomes of it")));
             }
             Some((key, _)) if key.is_empty() => {
-                return Err(Error::plain(format!("{word:?} has no key: write KEY=VALUE or KEY-")));
+                return Err(Error::plain(format!("{arg:?} has no key: write KEY=VALUE or KEY-")));
             }
             Some(change) => changes.push(change),
             None if !changes.is_empty() => {
                 return Err(Error::plain(format!(
-                    "{word:?} stands after the changes: name all objects first"
+                    "{arg:?} stands after the changes: name all objects first"
                 )));
             }
-            None => objects.push(word.clone()),
+            None => objects.push(arg.clone()),
         }
     }
     Ok((objects, changes))
@@ -144,31 +144,31 @@ fn split(words: &[String]) -> Result<(Vec<String>, Changes), Error> {
 
 /// The merge patch of the words, and how to say what was done.
 fn plan(
-    place: Place,
-    now: &Map<String, Value>,
+    field: MetadataField,
+    current: &Map<String, Value>,
     changes: &Changes,
     overwrite: bool,
 ) -> Result<(Map<String, Value>, &'static str), Error> {
     let mut patch = Map::new();
     let (mut sets, mut removes) = (false, false);
     for (key, value) in changes {
-        let held = now.get(key).and_then(Value::as_str);
-        match (value, held) {
-            (Some(value), Some(held)) if value != held && !overwrite => {
+        let existing = current.get(key).and_then(Value::as_str);
+        match (value, existing) {
+            (Some(value), Some(existing)) if value != existing && !overwrite => {
                 return Err(Error::plain(format!(
-                    "'{key}' already has a value ({held}), and --overwrite is false"
+                    "'{key}' already has a value ({existing}), and --overwrite is false"
                 )));
             }
-            (Some(value), held) => sets |= held != Some(value.as_str()),
-            (None, held) => removes |= held.is_some(),
+            (Some(value), existing) => sets |= existing != Some(value.as_str()),
+            (None, existing) => removes |= existing.is_some(),
         }
         patch.insert(key.clone(), value.clone().map_or(Value::Null, Value::String));
     }
-    let operation = match (place, sets, removes) {
-        (Place::Annotations, ..) => "annotated",
-        (Place::Labels, true, _) => "labeled",
-        (Place::Labels, false, true) => "unlabeled",
-        (Place::Labels, false, false) => "not labeled",
+    let operation = match (field, sets, removes) {
+        (MetadataField::Annotations, ..) => "annotated",
+        (MetadataField::Labels, true, _) => "labeled",
+        (MetadataField::Labels, false, true) => "unlabeled",
+        (MetadataField::Labels, false, false) => "not labeled",
     };
     Ok((patch, operation))
 }
@@ -177,21 +177,21 @@ fn plan(
 mod tests {
     use super::*;
 
-    fn words(words: &[&str]) -> Vec<String> {
-        words.iter().map(|word| (*word).to_owned()).collect()
+    fn to_args(args: &[&str]) -> Vec<String> {
+        args.iter().map(|arg| (*arg).to_owned()).collect()
     }
 
     #[track_caller]
     fn check(changes: &[&str], overwrite: bool, expect: Result<&str, &str>) {
-        let (_, changes) = split(&words(changes)).expect("changes");
-        let now = json!({"app": "web"});
-        let planned = plan(Place::Labels, now.as_object().expect("a map"), &changes, overwrite);
-        let said = planned.map(|(_, operation)| operation).map_err(|e| e.to_string());
-        assert_eq!(said.as_ref().map(|s| *s).map_err(String::as_str), expect);
+        let (_, changes) = split(&to_args(changes)).expect("changes");
+        let current = json!({"app": "web"});
+        let planned = plan(MetadataField::Labels, current.as_object().expect("a map"), &changes, overwrite);
+        let reported = planned.map(|(_, operation)| operation).map_err(|e| e.to_string());
+        assert_eq!(reported.as_ref().map(|s| *s).map_err(String::as_str), expect);
     }
 
     #[test]
-    fn what_was_done_is_said() {
+    fn reports_the_operation() {
         check(&["tier=front"], false, Ok("labeled"));
         check(&["app=web"], false, Ok("not labeled"));
         check(&["app-"], false, Ok("unlabeled"));
@@ -202,10 +202,10 @@ mod tests {
 
     #[test]
     fn objects_come_before_changes() {
-        let (objects, changes) = split(&words(&["pods", "web-0", "a=b=c", "d-"])).expect("split");
+        let (objects, changes) = split(&to_args(&["pods", "web-0", "a=b=c", "d-"])).expect("split");
         assert_eq!(objects, ["pods", "web-0"]);
         assert_eq!(changes, [("a".to_owned(), Some("b=c".to_owned())), ("d".to_owned(), None)]);
-        assert!(split(&words(&["pods", "a=b", "web-0"])).is_err());
-        assert!(split(&words(&["pods", "a=b", "a-"])).is_err());
+        assert!(split(&to_args(&["pods", "a=b", "web-0"])).is_err());
+        assert!(split(&to_args(&["pods", "a=b", "a-"])).is_err());
     }
 }

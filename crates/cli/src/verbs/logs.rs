@@ -14,7 +14,7 @@ use crate::api::Url;
 use crate::duration;
 use crate::error::Error;
 use crate::pods;
-use crate::selection::{self, Filters, Pick};
+use crate::selection::{self, Filters, ObjectQuery};
 use crate::session::{Failures, Session};
 
 /// How many lines each container tells when a selector names the pods and `--tail` is not given.
@@ -78,7 +78,7 @@ struct Source {
     pod: Value,
     container: String,
     /// The log without a word on which lines.
-    log: Url,
+    base_url: Url,
     /// The lines that are asked for.
     url: Url,
     /// What stands before each line.
@@ -99,12 +99,12 @@ impl Logs {
             for source in &sources {
                 let copied = self.copy(session, source).await;
                 if self.ignore_errors {
-                    failures.note(session, copied)?;
+                    failures.record(session, copied)?;
                 } else {
                     copied?;
                 }
             }
-            return failures.end();
+            return failures.into_result();
         }
         if sources.len() > self.max_log_requests {
             return Err(Error::plain(format!(
@@ -117,33 +117,33 @@ impl Logs {
         let mut following: FuturesUnordered<_> =
             sources.iter().map(|source| self.copy(session, source)).collect();
         let mut failures = Failures::default();
-        while let Some(ended) = following.next().await {
+        while let Some(result) = following.next().await {
             if self.ignore_errors {
-                failures.note(session, ended)?;
+                failures.record(session, result)?;
             } else {
-                ended?;
+                result?;
             }
         }
-        failures.end()
+        failures.into_result()
     }
 
     async fn pods(&self, session: &Session) -> Result<Vec<Value>, Error> {
         if let Some(selector) = &self.selector {
             let resource = session.resource("pods").await?;
-            let pick = Pick { resource, namespace: session.namespace.clone(), name: None };
+            let query = ObjectQuery { resource, namespace: session.namespace.clone(), name: None };
             let filters = Filters { selector: selector.clone(), ..Filters::default() };
-            let found = selection::fetch(session, &pick, &filters).await?;
+            let found = selection::fetch(session, &query, &filters).await?;
             if found.is_empty() {
-                session.note(format!("No resources found in {} namespace.", session.namespace))?;
+                session.eprintln(format!("No resources found in {} namespace.", session.namespace))?;
             }
             return Ok(found.into_iter().map(|f| f.object).collect());
         }
         let Some(word) = &self.pod else {
             return Err(Error::plain("name a pod: logs POD, logs TYPE/NAME or logs -l SELECTOR"));
         };
-        let mut pods = pods::of(session, word).await?;
+        let mut pods = pods::resolve_pods(session, word).await?;
         if pods.len() > 1 && !self.all_pods {
-            session.note(format!("Found {} pods, using pod/{}", pods.len(), pods[0].name()))?;
+            session.eprintln(format!("Found {} pods, using pod/{}", pods.len(), pods[0].name()))?;
             pods.truncate(1);
         }
         Ok(pods)
@@ -153,10 +153,10 @@ impl Logs {
         if self.all_containers {
             return Ok(pods::all_containers(pod));
         }
-        let wanted = self.container.as_deref().or(self.container_word.as_deref());
-        let (name, said) = pods::container(pod, wanted)?;
-        if let Some(said) = said {
-            session.note(said)?;
+        let requested = self.container.as_deref().or(self.container_word.as_deref());
+        let (name, notice) = pods::container(pod, requested)?;
+        if let Some(notice) = notice {
+            session.eprintln(notice)?;
         }
         Ok(vec![name])
     }
@@ -166,9 +166,11 @@ impl Logs {
         let tail = self.tail.or(self.selector.is_some().then_some(SELECTED_TAIL)).filter(|lines| *lines >= 0);
         // Whole seconds, rounded up: the API knows no parts of them.
         let since = self.since.map(|span| span.as_secs() + i64::from(span.subsec_nanos() > 0));
-        let log = session.resource("pods").await?.part_url(pod.namespace(), pod.name(), "log");
-        let log = log.with("container", container).flag("timestamps", self.timestamps || self.goes_on());
-        let url = log
+        let base_url = session.resource("pods").await?.subresource_url(pod.namespace(), pod.name(), "log");
+        let base_url = base_url
+            .with("container", container)
+            .flag("timestamps", self.timestamps || self.should_reconnect());
+        let url = base_url
             .clone()
             .flag("follow", self.follow)
             .flag("previous", self.previous)
@@ -177,30 +179,30 @@ impl Logs {
             .with("sinceTime", self.since_time.as_deref().unwrap_or_default())
             .with("limitBytes", self.limit_bytes.map(|n| n.to_string()).unwrap_or_default());
         let prefix = if self.prefix { format!("[pod/{}/{container}] ", pod.name()) } else { String::new() };
-        Ok(Source { pod: pod.clone(), container: container.to_owned(), log, url, prefix })
+        Ok(Source { pod: pod.clone(), container: container.to_owned(), base_url, url, prefix })
     }
 
     /// Whether there is more to come after the end of a connection or of a run.
-    fn goes_on(&self) -> bool {
+    fn should_reconnect(&self) -> bool {
         self.follow && !self.previous && self.limit_bytes.is_none()
     }
 
     async fn copy(&self, session: &Session, source: &Source) -> Result<(), Error> {
-        if !self.goes_on() {
+        if !self.should_reconnect() {
             return copy(session, source).await;
         }
         let pod = &source.pod;
         let only_new = self.tail.is_some() || self.since.is_some() || self.selector.is_some();
         let follower = Follower {
             session,
-            pod: Pick::named(session.resource("pods").await?, pod.namespace(), pod.name()),
+            pod: ObjectQuery::named(session.resource("pods").await?, pod.namespace(), pod.name()),
             uid: pod.uid().to_owned(),
             container: source.container.clone(),
-            log: source.log.clone(),
-            first: source.url.clone(),
+            base_url: source.base_url.clone(),
+            initial_url: source.url.clone(),
             prefix: source.prefix.clone(),
             timestamps: self.timestamps,
-            begun: only_new.then(Timestamp::now),
+            start_time: only_new.then(Timestamp::now),
         };
         follower.run(pod).await
     }

@@ -131,7 +131,7 @@ pub(crate) async fn run(command: Command, session: Result<Session, Error>) -> Re
     };
     let result = run_verb(command, session).await;
     // What was done before a failure is told as well.
-    session.end().and(result)
+    session.flush_results().and(result)
 }
 
 async fn run_verb(command: Command, session: &Session) -> Result<(), Error> {
@@ -143,8 +143,8 @@ async fn run_verb(command: Command, session: &Session) -> Result<(), Error> {
         Command::Delete(verb) => verb.run(session).await,
         Command::Edit(verb) => verb.run(session).await,
         Command::Patch(verb) => verb.run(session).await,
-        Command::Label(verb) => verb.run(session, label::Place::Labels).await,
-        Command::Annotate(verb) => verb.run(session, label::Place::Annotations).await,
+        Command::Label(verb) => verb.run(session, label::MetadataField::Labels).await,
+        Command::Annotate(verb) => verb.run(session, label::MetadataField::Annotations).await,
         Command::Scale(verb) => verb.run(session).await,
         Command::Autoscale(verb) => verb.run(session).await,
         Command::Set(verb) => verb.run(session).await,

@@ -9,7 +9,7 @@ use crate::api::PatchType;
 use crate::error::Error;
 use crate::manifests::Files;
 use crate::output::{DryRun, Report};
-use crate::selection::{self, Filters, Found};
+use crate::selection::{self, FetchedObject, Filters};
 use crate::session::{Failures, Session};
 use crate::text;
 
@@ -42,13 +42,13 @@ impl Patch {
         let selection = selection::select(session, &self.words, &self.files).await?;
         selection.require_names(&Filters::default(), false)?;
         let mut failures = Failures::default();
-        for pick in &selection.picks {
-            let fetched = selection::fetch(session, pick, &Filters::default()).await;
-            for found in failures.note(session, fetched)?.unwrap_or_default() {
-                failures.note(session, self.one(session, &found, &patch).await)?;
+        for query in &selection.queries {
+            let fetched = selection::fetch(session, query, &Filters::default()).await;
+            for found in failures.record(session, fetched)?.unwrap_or_default() {
+                failures.record(session, self.patch_one(session, &found, &patch).await)?;
             }
         }
-        failures.end()
+        failures.into_result()
     }
 
     fn read(&self) -> Result<Value, Error> {
@@ -65,10 +65,10 @@ impl Patch {
         }
     }
 
-    async fn one(&self, session: &Session, found: &Found, patch: &Value) -> Result<(), Error> {
+    async fn patch_one(&self, session: &Session, found: &FetchedObject, patch: &Value) -> Result<(), Error> {
         let dry_run = self.report.dry_run;
         if dry_run == DryRun::Client {
-            return self.report.done(session, &found.resource, &found.object, "patched");
+            return self.report.print_result(session, &found.resource, &found.object, "patched");
         }
         let base = found.url();
         let url = match &self.subresource {
@@ -78,6 +78,6 @@ impl Patch {
         let patched = session.api.patch(&url.with("dryRun", dry_run.parameter()), self.form, patch).await?;
         let changed = patched["metadata"]["resourceVersion"] != found.object["metadata"]["resourceVersion"];
         let operation = if changed || dry_run == DryRun::Server { "patched" } else { "patched (no change)" };
-        self.report.done(session, &found.resource, &patched, operation)
+        self.report.print_result(session, &found.resource, &patched, operation)
     }
 }

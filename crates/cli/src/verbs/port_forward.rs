@@ -19,13 +19,13 @@ use crate::remote;
 use crate::session::Session;
 
 /// The bytes of the one port.
-const DATA: u8 = 0;
+const DATA_CHANNEL: u8 = 0;
 /// What goes wrong with it.
-const ERROR: u8 = 1;
+const ERROR_CHANNEL: u8 = 1;
 /// The channel that the next byte names is closed (`v5.channel.k8s.io`).
-const CLOSE: u8 = 255;
+const CLOSE_CHANNEL: u8 = 255;
 /// How much is read from a connection at once.
-const PIECE: usize = 32 << 10;
+const BUFFER_SIZE: usize = 32 << 10;
 /// Connections at once; further ones wait to be accepted.
 const MAX_CONNECTIONS: usize = 1024;
 
@@ -53,7 +53,7 @@ struct Mapping {
 
 impl PortForward {
     pub(crate) async fn run(&self, session: &Session) -> Result<(), Error> {
-        let pod = pods::of(session, &self.pod).await?.swap_remove(0);
+        let pod = pods::resolve_pods(session, &self.pod).await?.swap_remove(0);
         let phase = pod["status"]["phase"].as_str().unwrap_or_default();
         if phase != "Running" {
             return Err(Error::plain(format!(
@@ -61,11 +61,11 @@ impl PortForward {
             )));
         }
         let service = self.service(session).await?;
-        let mappings = self.ports.iter().map(|word| mapping(word, &pod, service.as_ref()));
+        let mappings = self.ports.iter().map(|arg| parse_mapping(arg, &pod, service.as_ref()));
         let mappings: Vec<Mapping> = mappings.collect::<Result<_, _>>()?;
         let listeners = self.listen(session, &mappings).await?;
         let resource = session.resource("pods").await?;
-        let url = resource.part_url(pod.namespace(), pod.name(), "portforward");
+        let url = resource.subresource_url(pod.namespace(), pod.name(), "portforward");
         serve(session, &url, &listeners).await
     }
 
@@ -90,10 +90,10 @@ impl PortForward {
             for (address, needed) in addresses(&self.address)? {
                 match TcpListener::bind((address, local)).await {
                     Ok(listener) => {
-                        let here = listener.local_addr()?;
+                        let bound = listener.local_addr()?;
                         // The same free port on every address.
-                        local = here.port();
-                        session.say(format!("Forwarding from {here} -> {}", mapping.remote))?;
+                        local = bound.port();
+                        session.println(format!("Forwarding from {bound} -> {}", mapping.remote))?;
                         listeners.push((listener, mapping.remote));
                     }
                     // localhost is both; a machine without one of them has the other.
@@ -114,9 +114,9 @@ impl PortForward {
 }
 
 /// The addresses that are named, and whether each must do.
-fn addresses(named: &[String]) -> Result<Vec<(IpAddr, bool)>, Error> {
+fn addresses(names: &[String]) -> Result<Vec<(IpAddr, bool)>, Error> {
     let mut all = Vec::new();
-    for name in named {
+    for name in names {
         if name == "localhost" {
             all.extend([(Ipv4Addr::LOCALHOST.into(), true), (Ipv6Addr::LOCALHOST.into(), false)]);
             continue;
@@ -130,45 +130,45 @@ fn addresses(named: &[String]) -> Result<Vec<(IpAddr, bool)>, Error> {
 }
 
 /// Reads `REMOTE`, `LOCAL:REMOTE` or `:REMOTE`; the remote one may have a name. Of a service, its own ports are meant.
-fn mapping(word: &str, pod: &Value, service: Option<&Value>) -> Result<Mapping, Error> {
-    let wrong = |why: &str| Error::plain(format!("invalid port {word:?}: {why}"));
-    let (local, remote) = match word.split_once(':') {
-        None => (None, word),
+fn parse_mapping(arg: &str, pod: &Value, service: Option<&Value>) -> Result<Mapping, Error> {
+    let invalid = |cause: &str| Error::plain(format!("invalid port {arg:?}: {cause}"));
+    let (local, remote) = match arg.split_once(':') {
+        None => (None, arg),
         Some((local, remote)) => (Some(local), remote),
     };
     let number = |text: &str| text.parse::<u16>().ok().filter(|port| *port > 0);
-    let said = number(remote);
-    let (asked, inside) = match service {
+    let numeric = number(remote);
+    let (requested, target_port) = match service {
         Some(service) => service_port(service, remote, pod),
-        None => said.or_else(|| pod_port(pod, remote)).map(|port| (port, port)),
+        None => numeric.or_else(|| pod_port(pod, remote)).map(|port| (port, port)),
     }
-    .ok_or_else(|| wrong(&format!("{remote:?} is no port, and nothing has it as a name")))?;
+    .ok_or_else(|| invalid(&format!("{remote:?} is no port, and nothing has it as a name")))?;
     let local = match local {
-        None => said.unwrap_or(asked),
+        None => numeric.unwrap_or(requested),
         Some("") => 0,
         Some(local) => {
-            number(local).ok_or_else(|| wrong("LOCAL must be 1 to 65535, or nothing for any free one"))?
+            number(local).ok_or_else(|| invalid("LOCAL must be 1 to 65535, or nothing for any free one"))?
         }
     };
-    Ok(Mapping { local, remote: inside })
+    Ok(Mapping { local, remote: target_port })
 }
 
 /// A port of a service, and where it leads in the pod.
-fn service_port(service: &Value, word: &str, pod: &Value) -> Option<(u16, u16)> {
+fn service_port(service: &Value, arg: &str, pod: &Value) -> Option<(u16, u16)> {
     let ports = service["spec"]["ports"].as_array()?;
-    let number: Option<u64> = word.parse().ok();
-    let is_meant =
-        |port: &&Value| port["name"] == word || number.is_some_and(|number| port["port"] == number);
-    let port = ports.iter().find(is_meant)?;
-    let own = u16::try_from(port["port"].as_u64()?).ok()?;
-    let inside = match &port["targetPort"] {
+    let number: Option<u64> = arg.parse().ok();
+    let matches_arg =
+        |port: &&Value| port["name"] == arg || number.is_some_and(|number| port["port"] == number);
+    let port = ports.iter().find(matches_arg)?;
+    let exposed = u16::try_from(port["port"].as_u64()?).ok()?;
+    let target_port = match &port["targetPort"] {
         Value::String(name) => pod_port(pod, name)?,
         Value::Number(number) => u16::try_from(number.as_u64()?).ok()?,
-        _ => own,
+        _ => exposed,
     };
     // One without an address of its own has no ports of its own either.
     let headless = service["spec"]["clusterIP"] == "None";
-    Some((own, if headless && port["name"] != word { own } else { inside }))
+    Some((exposed, if headless && port["name"] != arg { exposed } else { target_port }))
 }
 
 /// The number of a port that a container of the pod has given a name.
@@ -194,9 +194,9 @@ async fn serve(session: &Session, url: &Url, listeners: &[(TcpListener, u16)]) -
         tokio::select! {
             (accepted, remote) = accepted => {
                 let (connection, _) = accepted?;
-                let here = connection.local_addr()?.port();
-                session.say(format!("Handling connection for {here}"))?;
-                forwards.push(forward(session, url, connection, (here, remote)));
+                let local_port = connection.local_addr()?.port();
+                session.println(format!("Handling connection for {local_port}"))?;
+                forwards.push(forward(session, url, connection, (local_port, remote)));
             }
             Some(ended) = forwards.next(), if !forwards.is_empty() => ended?,
         }
@@ -209,7 +209,7 @@ async fn forward(
     session: &Session,
     url: &Url,
     connection: TcpStream,
-    (here, remote): (u16, u16),
+    (local_port, remote): (u16, u16),
 ) -> Result<(), Error> {
     let url = url.clone().with("ports", remote.to_string());
     let pod = remote::connect(session, &url)
@@ -229,7 +229,8 @@ async fn forward(
         () = sending => None,
     };
     if let Some(failure) = failure {
-        session.note(format!("error: an error occurred forwarding {here} -> {remote}: {failure}"))?;
+        session
+            .eprintln(format!("error: an error occurred forwarding {local_port} -> {remote}: {failure}"))?;
     }
     Ok(())
 }
@@ -244,13 +245,13 @@ async fn send<S>(
 where
     S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin,
 {
-    let mut piece = vec![0; PIECE];
-    piece[0] = DATA;
+    let mut buffer = vec![0; BUFFER_SIZE];
+    buffer[0] = DATA_CHANNEL;
     let end = loop {
-        match from.read(&mut piece[1..]).await {
-            Ok(0) if can_close => break Message::binary(vec![CLOSE, DATA]),
+        match from.read(&mut buffer[1..]).await {
+            Ok(0) if can_close => break Message::binary(vec![CLOSE_CHANNEL, DATA_CHANNEL]),
             Ok(0) | Err(_) => break Message::Close(None),
-            Ok(count) => sink.send(Message::binary(piece[..=count].to_vec())).await?,
+            Ok(count) => sink.send(Message::binary(buffer[..=count].to_vec())).await?,
         }
     };
     sink.send(end).await
@@ -262,7 +263,7 @@ where
     S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin,
 {
     // The first message of each channel says its port.
-    let mut begun = [false; 2];
+    let mut has_header = [false; 2];
     let mut failure = None;
     while let Some(Ok(message)) = stream.next().await {
         let Message::Binary(bytes) = message else {
@@ -271,11 +272,11 @@ where
             }
             continue;
         };
-        let Some((channel @ (&DATA | &ERROR), bytes)) = bytes.split_first() else { continue };
-        let first = !std::mem::replace(&mut begun[usize::from(*channel)], true);
+        let Some((channel @ (&DATA_CHANNEL | &ERROR_CHANNEL), bytes)) = bytes.split_first() else { continue };
+        let first = !std::mem::replace(&mut has_header[usize::from(*channel)], true);
         match *channel {
             _ if first => {}
-            ERROR => failure = Some(String::from_utf8_lossy(bytes).into_owned()),
+            ERROR_CHANNEL => failure = Some(String::from_utf8_lossy(bytes).into_owned()),
             _ if to.write_all(bytes).await.is_err() => return failure,
             _ => {}
         }
@@ -296,8 +297,8 @@ mod tests {
             {"name": "b", "ports": [{"name": "sql", "containerPort": 5432}]}]}});
         let service = json!({"spec": {"ports": [{"name": "db", "port": 5000, "targetPort": "sql"},
             {"port": 80, "targetPort": 8080}]}});
-        let check = |word, service| {
-            mapping(word, &pod, service).map(|m| (m.local, m.remote)).map_err(|error| error.to_string())
+        let check = |arg, service| {
+            parse_mapping(arg, &pod, service).map(|m| (m.local, m.remote)).map_err(|error| error.to_string())
         };
         assert_eq!(check("5432", None), Ok((5432, 5432)));
         assert_eq!(check("15432:5432", None), Ok((15432, 5432)));
@@ -306,9 +307,9 @@ mod tests {
         assert_eq!(check("5000", Some(&service)), Ok((5000, 5432)));
         assert_eq!(check(":db", Some(&service)), Ok((0, 5432)));
         assert_eq!(check("8000:80", Some(&service)), Ok((8000, 8080)));
-        for (word, service) in [("81", Some(&service)), ("http", None), ("1:0", None), ("x:80", None)] {
-            let refusal = check(word, service).expect_err(word);
-            assert!(refusal.starts_with(&format!("error: invalid port {word:?}: ")), "{refusal}");
+        for (arg, service) in [("81", Some(&service)), ("http", None), ("1:0", None), ("x:80", None)] {
+            let error = check(arg, service).expect_err(arg);
+            assert!(error.starts_with(&format!("error: invalid port {arg:?}: ")), "{error}");
         }
     }
 

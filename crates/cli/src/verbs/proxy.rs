@@ -19,7 +19,7 @@ use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::Semaphore;
 
 use crate::error::Error;
-use crate::gateway::{pass_on, refusal, without_port};
+use crate::gateway::{error_response, forward_request, without_port};
 use crate::session::Session;
 
 /// Connections at once; further ones wait to be accepted.
@@ -78,8 +78,8 @@ struct Filter {
 }
 
 impl Filter {
-    fn lets_through(&self, method: &str, path: &str, host: &str) -> bool {
-        let path = &as_read(path);
+    fn accepts(&self, method: &str, path: &str, host: &str) -> bool {
+        let path = &normalize_path(path);
         !self.reject_paths.is_match(path)
             && !self.reject_methods.is_match(method)
             && self.accept_paths.is_match(path)
@@ -88,7 +88,7 @@ impl Filter {
 }
 
 /// A path as the server will read it: whoever spells it otherwise asks for the same.
-fn as_read(path: &str) -> String {
+fn normalize_path(path: &str) -> String {
     let path = percent_decode_str(path).decode_utf8_lossy();
     let parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
     let end = if path.ends_with('/') && !parts.is_empty() { "/" } else { "" };
@@ -106,7 +106,7 @@ struct Server {
 impl Proxy {
     pub(crate) async fn run(&self, session: &Session) -> Result<(), Error> {
         if self.disable_filter && self.unix_socket.is_none() {
-            session.note(
+            session.eprintln(
                 "Request filter disabled, your proxy is vulnerable to XSRF attacks, please be cautious",
             )?;
         }
@@ -115,24 +115,24 @@ impl Proxy {
             filter: if self.disable_filter { None } else { Some(self.filter()?) },
             prefix: self.api_prefix.trim_end_matches('/').to_owned(),
         });
-        let places = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+        let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
         if let Some(path) = &self.unix_socket {
             let listener =
                 UnixListener::bind(path).map_err(|error| cannot_listen(&path.display(), &error))?;
-            session.say(format!("Starting to serve on {}", path.display()))?;
+            session.println(format!("Starting to serve on {}", path.display()))?;
             loop {
-                let place = Arc::clone(&places).acquire_owned().await;
+                let permit = Arc::clone(&permits).acquire_owned().await;
                 let (connection, _) = listener.accept().await?;
-                tokio::spawn(serve(Arc::clone(&server), connection, place));
+                tokio::spawn(serve(Arc::clone(&server), connection, permit));
             }
         }
         let address = SocketAddr::new(self.address, self.port);
         let listener = TcpListener::bind(address).await.map_err(|error| cannot_listen(&address, &error))?;
-        session.say(format!("Starting to serve on {}", listener.local_addr()?))?;
+        session.println(format!("Starting to serve on {}", listener.local_addr()?))?;
         loop {
-            let place = Arc::clone(&places).acquire_owned().await;
+            let permit = Arc::clone(&permits).acquire_owned().await;
             let (connection, _) = listener.accept().await?;
-            tokio::spawn(serve(Arc::clone(&server), proxy::KeepAlive::new(connection), place));
+            tokio::spawn(serve(Arc::clone(&server), proxy::KeepAlive::new(connection), permit));
         }
     }
 
@@ -149,42 +149,42 @@ impl Proxy {
     }
 }
 
-fn cannot_listen(place: &dyn std::fmt::Display, error: &std::io::Error) -> Error {
-    Error::plain(format!("cannot listen on {place}: {error}; choose another with --port or --unix-socket"))
+fn cannot_listen(address: &dyn std::fmt::Display, error: &std::io::Error) -> Error {
+    Error::plain(format!("cannot listen on {address}: {error}; choose another with --port or --unix-socket"))
 }
 
-/// Serves one connection, as long as it has its `place` among those that there may be.
+/// Serves one connection, as long as it has its `permit` among those that there may be.
 async fn serve<P>(
     server: Arc<Server>,
     connection: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    place: P,
+    permit: P,
 ) {
-    let answer = service_fn(|request| {
+    let service = service_fn(|request| {
         let server = Arc::clone(&server);
-        async move { Ok::<_, Infallible>(server.answer(request).await) }
+        async move { Ok::<_, Infallible>(server.handle(request).await) }
     });
     let serving =
-        hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(connection), answer);
+        hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(connection), service);
     // Whoever breaks a connection off knows it.
     let _ = serving.with_upgrades().await;
-    drop(place);
+    drop(permit);
 }
 
 impl Server {
-    async fn answer(&self, request: Request<Incoming>) -> Response<Body> {
+    async fn handle(&self, request: Request<Incoming>) -> Response<Body> {
         let (method, path) = (request.method().as_str(), request.uri().path());
         let host = request.headers().get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
-        let Some(below) = path.strip_prefix(&*self.prefix).filter(|below| below.starts_with('/')) else {
-            return refusal(StatusCode::NOT_FOUND, "404 page not found");
+        let Some(relative) = path.strip_prefix(&*self.prefix).filter(|relative| relative.starts_with('/'))
+        else {
+            return error_response(StatusCode::NOT_FOUND, "404 page not found");
         };
-        if self.filter.as_ref().is_some_and(|filter| !filter.lets_through(method, below, without_port(host)))
-        {
-            return refusal(StatusCode::FORBIDDEN, "Forbidden");
+        if self.filter.as_ref().is_some_and(|filter| !filter.accepts(method, relative, without_port(host))) {
+            return error_response(StatusCode::FORBIDDEN, "Forbidden");
         }
         let query = request.uri().query().map(|query| format!("?{query}")).unwrap_or_default();
-        match PathAndQuery::try_from(format!("{below}{query}")) {
-            Ok(path) => pass_on(&self.client, request, path.into(), MAX_BODY).await,
-            Err(error) => refusal(StatusCode::BAD_REQUEST, &error.to_string()),
+        match PathAndQuery::try_from(format!("{relative}{query}")) {
+            Ok(path) => forward_request(&self.client, request, path.into(), MAX_BODY).await,
+            Err(error) => error_response(StatusCode::BAD_REQUEST, &error.to_string()),
         }
     }
 }
@@ -196,16 +196,16 @@ mod tests {
     use super::*;
 
     #[derive(Parser)]
-    struct Words {
+    struct TestArgs {
         #[command(flatten)]
         proxy: Proxy,
     }
 
     #[test]
-    fn strangers_and_commands_are_not_let_through() {
-        let filter = Words::parse_from(["proxy"]).proxy.filter().expect("a filter");
+    fn default_filter_rejects_other_hosts_and_exec() {
+        let filter = TestArgs::parse_from(["proxy"]).proxy.filter().expect("a filter");
         let check = |path: &str, host: &str, expect: bool| {
-            assert_eq!(filter.lets_through("GET", path, without_port(host)), expect, "{host} {path}");
+            assert_eq!(filter.accepts("GET", path, without_port(host)), expect, "{host} {path}");
         };
         check("/api/v1/pods", "localhost:8001", true);
         check("/api/v1/pods", "127.0.0.1", true);

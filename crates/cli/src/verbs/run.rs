@@ -11,7 +11,7 @@ use crate::duration;
 use crate::error::Error;
 use crate::output::{DryRun, Report};
 use crate::remote;
-use crate::selection::{Filters, Pick};
+use crate::selection::{Filters, ObjectQuery};
 use crate::session::Session;
 
 /// Flags of `run`.
@@ -99,19 +99,19 @@ impl Run {
         let pod = self.create(session, self.pod()?).await?;
         if self.expose {
             let service = self.create(session, self.service(&pod)).await?;
-            self.report.done(session, &session.resource("services").await?, &service, "created")?;
+            self.report.print_result(session, &session.resource("services").await?, &service, "created")?;
         }
         if !joins {
-            return self.report.done(session, &session.resource("pods").await?, &pod, "created");
+            return self.report.print_result(session, &session.resource("pods").await?, &pod, "created");
         }
-        let outcome = self.join(session, &pod).await;
+        let outcome = self.attach_to(session, &pod).await;
         if self.rm {
-            let pick = Pick::named(session.resource("pods").await?, pod.namespace(), pod.name());
+            let query = ObjectQuery::named(session.resource("pods").await?, pod.namespace(), pod.name());
             let options =
                 json!({"kind": "DeleteOptions", "apiVersion": "v1", "preconditions": {"uid": pod.uid()}});
-            session.api.delete(&pick.url(&Filters::default()), &options).await?;
+            session.api.delete(&query.url(&Filters::default()), &options).await?;
             if !self.quiet {
-                session.say(format!("pod {:?} deleted", pod.name()))?;
+                session.println(format!("pod {:?} deleted", pod.name()))?;
             }
         }
         outcome
@@ -128,22 +128,25 @@ impl Run {
     }
 
     /// Joins the pod; how its container ends is how this command does, where it ends for good.
-    async fn join(&self, session: &Session, pod: &Value) -> Result<(), Error> {
-        let patience = duration::patience(self.pod_running_timeout);
+    async fn attach_to(&self, session: &Session, pod: &Value) -> Result<(), Error> {
+        let limit = duration::effective_timeout(self.pod_running_timeout);
         let container = pod["spec"]["containers"][0]["name"].as_str().unwrap_or_default();
-        remote::join(session, pod, container, patience, (self.stdin, self.tty)).await?;
+        remote::attach_when_started(session, pod, container, limit, (self.stdin, self.tty)).await?;
         if self.leave_stdin_open || self.restart != "Never" {
             return Ok(());
         }
-        let has_ended = |pod: &Value| matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed"));
-        let pod = remote::until(session, pod, Duration::MAX, has_ended).await?;
+        let is_finished =
+            |pod: &Value| matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed"));
+        let pod = remote::wait_for_pod(session, pod, Duration::MAX, is_finished).await?;
         if pod["status"]["phase"] == "Succeeded" {
             return Ok(());
         }
-        let ended = &pod["status"]["containerStatuses"][0]["state"]["terminated"];
-        let (place, reason) = (pod.namespace(), ended["reason"].as_str().unwrap_or_default());
-        session.note(format!("pod {place}/{} terminated ({reason})", pod.name()))?;
-        Err(Error::Exit(ended["exitCode"].as_u64().and_then(|code| u8::try_from(code).ok()).unwrap_or(1)))
+        let terminated = &pod["status"]["containerStatuses"][0]["state"]["terminated"];
+        let (namespace, reason) = (pod.namespace(), terminated["reason"].as_str().unwrap_or_default());
+        session.eprintln(format!("pod {namespace}/{} terminated ({reason})", pod.name()))?;
+        Err(Error::Exit(
+            terminated["exitCode"].as_u64().and_then(|code| u8::try_from(code).ok()).unwrap_or(1),
+        ))
     }
 
     fn pod(&self) -> Result<Value, Error> {
@@ -158,7 +161,7 @@ impl Run {
             container[if self.command { "command" } else { "args" }] = json!(self.arguments);
         }
         if !self.env.is_empty() {
-            let env = pairs(&self.env, "env")?;
+            let env = parse_pairs(&self.env, "env")?;
             container["env"] =
                 env.into_iter().map(|(name, value)| json!({"name": name, "value": value})).collect();
         }
@@ -180,12 +183,12 @@ impl Run {
         }
         let labels = match self.labels.as_slice() {
             [] => json!({"run": self.name}),
-            labels => pairs(labels, "labels")?.into(),
+            labels => parse_pairs(labels, "labels")?.into(),
         };
         let mut pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": self.name, "labels": labels},
             "spec": {"containers": [container], "restartPolicy": self.restart, "dnsPolicy": "ClusterFirst"}});
         if !self.annotations.is_empty() {
-            pod["metadata"]["annotations"] = pairs(&self.annotations, "annotations")?.into();
+            pod["metadata"]["annotations"] = parse_pairs(&self.annotations, "annotations")?.into();
         }
         if let Some(overrides) = &self.overrides {
             let overrides: Value = serde_json::from_str(overrides)
@@ -203,10 +206,10 @@ impl Run {
 }
 
 /// `KEY=VALUE` words as a map.
-pub(super) fn pairs(words: &[String], flag: &str) -> Result<Map<String, Value>, Error> {
+pub(super) fn parse_pairs(args: &[String], flag: &str) -> Result<Map<String, Value>, Error> {
     let pair = |word: &String| match word.split_once('=') {
         Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.into())),
         _ => Err(Error::plain(format!("invalid {flag} {word:?}: write --{flag}=KEY=VALUE"))),
     };
-    words.iter().map(pair).collect()
+    args.iter().map(pair).collect()
 }

@@ -7,7 +7,7 @@ use crate::api::PatchType;
 use crate::error::Error;
 use crate::manifests::Files;
 use crate::output::{DryRun, Report};
-use crate::selection::{self, Filters, Found};
+use crate::selection::{self, FetchedObject, Filters};
 use crate::session::{Failures, Session};
 
 /// Flags of `scale`.
@@ -40,24 +40,25 @@ impl Scale {
         let selection = selection::select(session, &self.words, &self.files).await?;
         selection.require_names(&self.filters, self.all)?;
         let mut failures = Failures::default();
-        for pick in &selection.picks {
-            let Some(found) = failures.note(session, selection::fetch(session, pick, &self.filters).await)?
+        for query in &selection.queries {
+            let Some(found) =
+                failures.record(session, selection::fetch(session, query, &self.filters).await)?
             else {
                 continue;
             };
             for object in found {
-                failures.note(session, self.one(session, &object).await)?;
+                failures.record(session, self.scale_one(session, &object).await)?;
             }
         }
-        failures.end()
+        failures.into_result()
     }
 
-    async fn one(&self, session: &Session, found: &Found) -> Result<(), Error> {
+    async fn scale_one(&self, session: &Session, found: &FetchedObject) -> Result<(), Error> {
         let (resource, object) = (&found.resource, &found.object);
         if matches!(&*resource.type_name(), "daemonset.apps" | "job.batch" | "cronjob.batch" | "pod") {
             return Err(Error::plain(format!("cannot scale a {}: it has no spec.replicas", resource.kind)));
         }
-        let url = resource.part_url(object.namespace(), object.name(), "scale");
+        let url = resource.subresource_url(object.namespace(), object.name(), "scale");
         let mut patch = json!({"spec": {"replicas": self.replicas}});
         if self.current_replicas.is_some() || self.resource_version.is_some() {
             let scale = session.api.get(&url).await?;
@@ -73,6 +74,6 @@ impl Scale {
         if dry_run != DryRun::Client {
             session.api.patch(&url.with("dryRun", dry_run.parameter()), PatchType::Merge, &patch).await?;
         }
-        self.report.done(session, resource, object, "scaled")
+        self.report.print_result(session, resource, object, "scaled")
     }
 }

@@ -8,7 +8,7 @@ use crate::api::PatchType;
 use crate::error::Error;
 use crate::manifests::Files;
 use crate::output::{DryRun, Report};
-use crate::selection::{self, Filters, Found};
+use crate::selection::{self, FetchedObject, Filters};
 use crate::session::{Failures, Session};
 
 /// Where the spec of pods stands: in a template, in a CronJob's job template, or in a pod itself.
@@ -47,42 +47,47 @@ impl Set {
 impl Image {
     async fn run(&self, session: &Session) -> Result<(), Error> {
         let (images, words): (Vec<String>, Vec<String>) =
-            self.words.iter().cloned().partition(|word| word.contains('='));
+            self.words.iter().cloned().partition(|arg| arg.contains('='));
         if images.is_empty() {
             return Err(Error::plain("at least one image update is required: CONTAINER=IMAGE"));
         }
-        let images: Vec<(&str, &str)> = images.iter().filter_map(|word| word.split_once('=')).collect();
+        let images: Vec<(&str, &str)> = images.iter().filter_map(|arg| arg.split_once('=')).collect();
         let selection = selection::select(session, &words, &self.files).await?;
         selection.require_names(&self.filters, self.all)?;
         let mut failures = Failures::default();
-        for pick in &selection.picks {
-            let fetched = selection::fetch(session, pick, &self.filters).await;
-            for found in failures.note(session, fetched)?.unwrap_or_default() {
-                failures.note(session, self.one(session, &found, &images).await)?;
+        for query in &selection.queries {
+            let fetched = selection::fetch(session, query, &self.filters).await;
+            for found in failures.record(session, fetched)?.unwrap_or_default() {
+                failures.record(session, self.update_one(session, &found, &images).await)?;
             }
         }
-        failures.end()
+        failures.into_result()
     }
 
-    async fn one(&self, session: &Session, found: &Found, images: &[(&str, &str)]) -> Result<(), Error> {
-        let wanted = with_images(&found.object, images).map_err(Error::plain)?;
-        if wanted == found.object {
+    async fn update_one(
+        &self,
+        session: &Session,
+        found: &FetchedObject,
+        images: &[(&str, &str)],
+    ) -> Result<(), Error> {
+        let desired = with_images(&found.object, images).map_err(Error::plain)?;
+        if desired == found.object {
             return Ok(());
         }
         let url = found.url().with("dryRun", self.report.dry_run.parameter());
-        let (form, patch) = difference(&found.object, &wanted);
+        let (form, patch) = difference(&found.object, &desired);
         let changed = match self.report.dry_run {
-            DryRun::Client => wanted,
+            DryRun::Client => desired,
             _ => session.api.patch(&url, form, &patch).await?,
         };
-        self.report.done(session, &found.resource, &changed, "image updated")
+        self.report.print_result(session, &found.resource, &changed, "image updated")
     }
 }
 
 /// The patch from one object to another, in the form that fits its kind best.
 pub(super) fn difference(old: &Value, new: &Value) -> (PatchType, Value) {
-    let word = |field: &str| old[field].as_str().unwrap_or_default();
-    match Schema::builtin().gvk(word("apiVersion"), word("kind")) {
+    let arg = |field: &str| old[field].as_str().unwrap_or_default();
+    match Schema::builtin().gvk(arg("apiVersion"), arg("kind")) {
         Some(type_id) => (PatchType::Strategic, strategic::two_way(old, new, type_id)),
         None => (PatchType::Merge, merge::diff(old, new)),
     }
@@ -91,11 +96,11 @@ pub(super) fn difference(old: &Value, new: &Value) -> (PatchType, Value) {
 /// The object with other images.
 fn with_images(object: &Value, images: &[(&str, &str)]) -> Result<Value, String> {
     let mut object = object.clone();
-    let place = POD_SPECS
+    let pointer = POD_SPECS
         .into_iter()
-        .find(|place| object.pointer(place).is_some_and(|spec| spec["containers"].is_array()));
-    let spec = place
-        .and_then(|place| object.pointer_mut(place))
+        .find(|pointer| object.pointer(pointer).is_some_and(|spec| spec["containers"].is_array()));
+    let spec = pointer
+        .and_then(|pointer| object.pointer_mut(pointer))
         .ok_or("the object has no containers to set images of")?;
     for (name, image) in images {
         let mut found = false;
@@ -140,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_container_that_is_not_there_is_told() {
+    fn unknown_container_is_an_error() {
         assert_eq!(
             with_images(&set(), &[("z", "x")]),
             Err("unable to find container named \"z\"".to_owned())

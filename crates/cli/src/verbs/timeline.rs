@@ -7,17 +7,18 @@ use futures::future::try_join_all;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::why::{EVENTS_OF_THE_CLUSTER, items, one_object};
+use super::why::{CLUSTER_EVENTS_NAMESPACE, items, one_object};
 use crate::api::Url;
 use crate::error::Error;
-use crate::follow::{Seen, follow};
+use crate::follow::{WatchUpdateRef, follow};
 use crate::output::{DataFormat, Format};
-use crate::selection::{Filters, Pick};
+use crate::selection::{Filters, ObjectQuery};
 use crate::session::Session;
-use crate::timeline::{Family, Lines, Live, Step};
+use crate::timeline::{Lines, Live, Step, TimelineScope};
 
 /// Kinds of things that can belong to an object.
-const KINDS_OF_FAMILIES: &[&str] = &["controllerrevisions", "persistentvolumeclaims", "replicasets", "pods"];
+const DEPENDENT_RESOURCES: &[&str] =
+    &["controllerrevisions", "persistentvolumeclaims", "replicasets", "pods"];
 
 /// Flags of `timeline`.
 #[derive(Clone, Debug, clap::Args)]
@@ -41,47 +42,48 @@ struct Source {
 
 impl Timeline {
     pub(crate) async fn run(&self, session: &Session) -> Result<(), Error> {
-        let pick = one_object(session, &self.words).await?;
-        let sources = sources(session, &pick).await?;
-        let mut live = Live::new(Family::new(&pick.resource.kind, pick.name.as_deref().unwrap_or_default()));
+        let query = one_object(session, &self.words).await?;
+        let sources = sources(session, &query).await?;
+        let mut live =
+            Live::new(TimelineScope::new(&query.resource.kind, query.name.as_deref().unwrap_or_default()));
         let lists = try_join_all(sources.iter().map(|source| session.api.get(&source.url))).await?;
         for (source, list) in sources.iter().zip(lists) {
             live.list(&source.kind, items(list), None);
         }
         if !live.is_known() {
             // Says so in the server's words; an object that came just now is there.
-            session.api.get(&pick.url(&Filters::default())).await?;
+            session.api.get(&query.url(&Filters::default())).await?;
         }
-        let steps = live.news(None);
-        let mut form = match &self.output {
-            None | Some(Format::Wide) => Form::Lines(Lines::default()),
+        let steps = live.new_steps(None);
+        let mut printer = match &self.output {
+            None | Some(Format::Wide) => StepPrinter::Lines(Lines::default()),
             Some(Format::Name) => {
                 return Err(Error::plain("timeline has no names to print: use -o json, yaml or jsonpath=…"));
             }
-            Some(Format::Data(format)) if self.watch => Form::Each(format),
+            Some(Format::Data(format)) if self.watch => StepPrinter::Documents(format),
             Some(Format::Data(format)) => {
                 let steps: Vec<Value> = steps.iter().map(Step::to_json).collect();
                 return session.print(format.print(&json!({"steps": steps}))?);
             }
         };
-        form.print(session, &steps)?;
-        if self.watch { go_on(session, &sources, live, form).await } else { Ok(()) }
+        printer.print(session, &steps)?;
+        if self.watch { watch_steps(session, &sources, live, printer).await } else { Ok(()) }
     }
 }
 
 /// How steps are told.
-enum Form<'f> {
+enum StepPrinter<'f> {
     /// As lines.
     Lines(Lines),
     /// As data, one after the other.
-    Each(&'f DataFormat),
+    Documents(&'f DataFormat),
 }
 
-impl Form<'_> {
+impl StepPrinter<'_> {
     fn print(&mut self, session: &Session, steps: &[Step]) -> Result<(), Error> {
         match self {
-            Self::Lines(lines) => session.tell(lines.lay(steps)),
-            Self::Each(format) => steps.iter().try_for_each(|step| {
+            Self::Lines(lines) => session.print_escaped(lines.render(steps)),
+            Self::Documents(format) => steps.iter().try_for_each(|step| {
                 let separator = if matches!(format, DataFormat::Yaml) { "---\n" } else { "" };
                 session.print(separator.to_owned() + &format.print(&step.to_json())?)
             }),
@@ -90,14 +92,14 @@ impl Form<'_> {
 }
 
 /// Where to read: the object, what can belong to it, and events.
-async fn sources(session: &Session, pick: &Pick) -> Result<Vec<Source>, Error> {
-    let head = pick.watch_url(&Filters::default());
-    let mut sources = vec![Source { kind: pick.resource.kind.clone(), url: head }];
-    let namespace = if pick.resource.namespaced { &session.namespace } else { EVENTS_OF_THE_CLUSTER };
-    let related = KINDS_OF_FAMILIES.iter().filter(|_| pick.resource.namespaced);
+async fn sources(session: &Session, query: &ObjectQuery) -> Result<Vec<Source>, Error> {
+    let root = query.watch_url(&Filters::default());
+    let mut sources = vec![Source { kind: query.resource.kind.clone(), url: root }];
+    let namespace = if query.resource.namespaced { &session.namespace } else { CLUSTER_EVENTS_NAMESPACE };
+    let related = DEPENDENT_RESOURCES.iter().filter(|_| query.resource.namespaced);
     for word in related.chain(&["events"]) {
         let resource = session.resource(word).await?;
-        if resource != pick.resource {
+        if resource != query.resource {
             sources.push(Source { url: resource.collection(Some(namespace)), kind: resource.kind });
         }
     }
@@ -105,22 +107,27 @@ async fn sources(session: &Session, pick: &Pick) -> Result<Vec<Source>, Error> {
 }
 
 /// Tells what happens, as it happens, until the reader has enough.
-async fn go_on(session: &Session, sources: &[Source], live: Live, form: Form<'_>) -> Result<(), Error> {
-    let state = RefCell::new((live, form));
+async fn watch_steps(
+    session: &Session,
+    sources: &[Source],
+    live: Live,
+    printer: StepPrinter<'_>,
+) -> Result<(), Error> {
+    let state = RefCell::new((live, printer));
     let follow_one = async |source: &Source| {
-        follow(&session.api, &source.url, false, |seen| {
-            let (live, form) = &mut *state.borrow_mut();
-            let heard = Some(Timestamp::now());
-            let mut steps = match seen {
-                Seen::List(list) => live.list(&source.kind, items(list.clone()), heard),
-                Seen::Change("DELETED", object) => {
-                    live.remove(&source.kind, object.name(), heard).into_iter().collect()
+        follow(&session.api, &source.url, false, |event| {
+            let (live, printer) = &mut *state.borrow_mut();
+            let received_at = Some(Timestamp::now());
+            let mut steps = match event {
+                WatchUpdateRef::List(list) => live.list(&source.kind, items(list.clone()), received_at),
+                WatchUpdateRef::Change("DELETED", object) => {
+                    live.remove(&source.kind, object.name(), received_at).into_iter().collect()
                 }
-                Seen::Change(_, object) => live.put(&source.kind, object.clone(), heard),
+                WatchUpdateRef::Change(_, object) => live.put(&source.kind, object.clone(), received_at),
             };
-            steps.extend(live.news(heard));
+            steps.extend(live.new_steps(received_at));
             if !steps.is_empty() {
-                form.print(session, &steps)?;
+                printer.print(session, &steps)?;
             }
             Ok(None::<()>)
         })

@@ -62,13 +62,13 @@ pub struct TopNode {
 
 /// Thousandths of a processor, and bytes.
 #[derive(Clone, Copy, Default)]
-struct Used {
+struct Usage {
     cpu: i64,
     memory: i64,
 }
 
-impl Used {
-    fn of(usage: &Value) -> Self {
+impl Usage {
+    fn from_value(usage: &Value) -> Self {
         let amount = |name: &str| Quantity::from_value(&usage[name]).ok();
         Self {
             cpu: amount("cpu").map_or(0, Quantity::milli_value),
@@ -88,7 +88,7 @@ impl Used {
         }
     }
 
-    fn words(self) -> [String; 2] {
+    fn cells(self) -> [String; 2] {
         [format!("{}m", self.cpu), format!("{}Mi", self.memory >> 20)]
     }
 }
@@ -128,28 +128,29 @@ impl TopPod {
         let mut rows: Vec<(i64, Vec<String>)> = Vec::new();
         for pod in &pods {
             let containers = pod["containers"].as_array().map(Vec::as_slice).unwrap_or_default();
-            let place = self.all_namespaces.then(|| pod.namespace().to_owned());
-            let mut row = |used: Used, names: Vec<String>| {
-                let words = place.clone().into_iter().chain(names).chain(used.words());
-                rows.push((used.key(self.sort_by.as_deref()), words.collect()));
+            let namespace_cell = self.all_namespaces.then(|| pod.namespace().to_owned());
+            let mut row = |used: Usage, names: Vec<String>| {
+                let cells = namespace_cell.clone().into_iter().chain(names).chain(used.cells());
+                rows.push((used.key(self.sort_by.as_deref()), cells.collect()));
             };
             let name = pod.name().to_owned();
             if self.containers {
                 for container in containers {
                     let inner = container["name"].as_str().unwrap_or_default().to_owned();
-                    row(Used::of(&container["usage"]), vec![name.clone(), inner]);
+                    row(Usage::from_value(&container["usage"]), vec![name.clone(), inner]);
                 }
             } else {
-                let all = containers.iter().map(|c| Used::of(&c["usage"]));
-                row(all.fold(Used::default(), Used::plus), vec![name]);
+                let all = containers.iter().map(|c| Usage::from_value(&c["usage"]));
+                row(all.fold(Usage::default(), Usage::plus), vec![name]);
             }
         }
         if rows.is_empty() {
-            return nothing(session, if self.all_namespaces { None } else { Some(&namespace) });
+            return report_no_resources(session, if self.all_namespaces { None } else { Some(&namespace) });
         }
         let names: &[&str] = if self.containers { &["POD", "NAME"] } else { &["NAME"] };
-        let place = self.all_namespaces.then_some("NAMESPACE");
-        let headings = place.into_iter().chain(names.iter().copied()).chain(["CPU(cores)", "MEMORY(bytes)"]);
+        let namespace_cell = self.all_namespaces.then_some("NAMESPACE");
+        let headings =
+            namespace_cell.into_iter().chain(names.iter().copied()).chain(["CPU(cores)", "MEMORY(bytes)"]);
         print(session, headings.map(str::to_owned).collect(), rows, self.no_headers)
     }
 }
@@ -159,33 +160,34 @@ impl TopNode {
         let url = Url::new(format!("{METRICS}/nodes"));
         let measured = items(session, url, self.name.as_deref(), self.selector.as_deref()).await?;
         let mut rows = Vec::new();
-        for figures in &measured {
-            let node = session.api.get(&Url::new(format!("/api/v1/nodes/{}", figures.name()))).await?;
-            let (used, all) = (Used::of(&figures["usage"]), Used::of(&node["status"]["allocatable"]));
-            let share = |used: i64, all: i64| match all {
+        for metrics in &measured {
+            let node = session.api.get(&Url::new(format!("/api/v1/nodes/{}", metrics.name()))).await?;
+            let (used, all) =
+                (Usage::from_value(&metrics["usage"]), Usage::from_value(&node["status"]["allocatable"]));
+            let percentage = |used: i64, all: i64| match all {
                 0 => "<unknown>".to_owned(),
                 all => format!("{}%", used * 100 / all),
             };
-            let [cpu, memory] = used.words();
-            let words = [
-                figures.name().to_owned(),
+            let [cpu, memory] = used.cells();
+            let cells = [
+                metrics.name().to_owned(),
                 cpu,
-                share(used.cpu, all.cpu),
+                percentage(used.cpu, all.cpu),
                 memory,
-                share(used.memory, all.memory),
+                percentage(used.memory, all.memory),
             ];
-            rows.push((used.key(self.sort_by.as_deref()), words.to_vec()));
+            rows.push((used.key(self.sort_by.as_deref()), cells.to_vec()));
         }
         if rows.is_empty() {
-            return nothing(session, None);
+            return report_no_resources(session, None);
         }
         let headings = ["NAME", "CPU(cores)", "CPU(%)", "MEMORY(bytes)", "MEMORY(%)"];
         print(session, headings.map(str::to_owned).to_vec(), rows, self.no_headers)
     }
 }
 
-fn nothing(session: &Session, namespace: Option<&str>) -> Result<(), Error> {
-    session.note(match namespace {
+fn report_no_resources(session: &Session, namespace: Option<&str>) -> Result<(), Error> {
+    session.eprintln(match namespace {
         Some(namespace) => format!("No resources found in {namespace} namespace."),
         None => "No resources found".to_owned(),
     })

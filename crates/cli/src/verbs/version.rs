@@ -10,7 +10,7 @@ use crate::output::Format;
 use crate::session::{Out, Session};
 
 /// The version of this program.
-const OURS: &str = concat!("v", env!("CARGO_PKG_VERSION"));
+const CLIENT_VERSION: &str = concat!("v", env!("CARGO_PKG_VERSION"));
 
 /// How a program was built.
 #[derive(Clone, Copy, Debug, Default)]
@@ -40,20 +40,21 @@ impl Version {
     pub(crate) async fn run(&self, session: Result<Session, Error>) -> Result<(), Error> {
         let out = session.as_ref().map_or_else(|_| Out::new(io::stdout()), |session| session.out.clone());
         let server = if self.client { Ok(None) } else { server_version(session).await.map(Some) };
-        let told = server.as_ref().ok().and_then(Option::as_ref);
+        let reported = server.as_ref().ok().and_then(Option::as_ref);
         let text = match &self.output {
             Some(Format::Data(format)) => {
-                let mut all = json!({"clientVersion": {"gitVersion": OURS, "build": self.build.name}});
-                if let Some(version) = told {
+                let mut all =
+                    json!({"clientVersion": {"gitVersion": CLIENT_VERSION, "build": self.build.name}});
+                if let Some(version) = reported {
                     all["serverVersion"] = version.clone();
                 }
                 format.print(&all)?
             }
             _ => {
-                let server = told.and_then(|version| version["gitVersion"].as_str());
+                let server = reported.and_then(|version| version["gitVersion"].as_str());
                 let server = server.map(|version| format!("Server Version: {version}\n"));
                 let build = self.build.meaning;
-                format!("Client Version: {OURS}\nBuild: {build}\n{}", server.unwrap_or_default())
+                format!("Client Version: {CLIENT_VERSION}\nBuild: {build}\n{}", server.unwrap_or_default())
             }
         };
         out.write(text.as_bytes())?;

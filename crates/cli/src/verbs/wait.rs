@@ -9,12 +9,12 @@ use jiff::SignedDuration;
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::delete::until_gone;
+use super::delete::wait_until_deleted;
 use crate::duration;
 use crate::error::Error;
-use crate::follow::{Seen, follow};
+use crate::follow::{WatchUpdateRef, follow};
 use crate::manifests::Files;
-use crate::selection::{self, Filters, Found, Pick};
+use crate::selection::{self, FetchedObject, Filters, ObjectQuery};
 use crate::session::{Failures, Session};
 
 /// Flags of `wait`.
@@ -31,7 +31,7 @@ pub struct Wait {
     all: bool,
     /// create, delete, condition=NAME[=VALUE] or jsonpath='{PATH}'[=VALUE]
     #[arg(long = "for", value_name = "WHAT")]
-    what: Goal,
+    what: WaitCondition,
     /// How long to wait; 0 checks once; a negative value waits a week
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = duration::parse, allow_negative_numbers = true)]
     timeout: SignedDuration,
@@ -39,7 +39,7 @@ pub struct Wait {
 
 /// What is waited for.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Goal {
+pub(crate) enum WaitCondition {
     /// The object is there.
     Create,
     /// The object is gone.
@@ -52,17 +52,17 @@ pub(crate) enum Goal {
         status: String,
     },
     /// A path finds something, or a value.
-    Path(PathGoal),
+    Path(JsonPathCondition),
 }
 
 /// A path, and the value that it shall find.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct PathGoal {
+pub(crate) struct JsonPathCondition {
     path: Template,
     value: Option<String>,
 }
 
-impl FromStr for Goal {
+impl FromStr for WaitCondition {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -81,7 +81,7 @@ impl FromStr for Goal {
     }
 }
 
-impl Goal {
+impl WaitCondition {
     /// Reads `{PATH}` or `{PATH}=VALUE`; an `=` inside the braces belongs to the path.
     fn path(text: &str) -> Result<Self, String> {
         let end = if text.starts_with('{') { text.rfind('}').map(|at| at + 1) } else { text.find('=') };
@@ -97,7 +97,7 @@ impl Goal {
             Some(value) => Some(value.trim_matches('\'').trim_matches('"').to_owned()),
         };
         let path = Template::parse_relaxed(path).map_err(|e| format!("error parsing {path}: {e}"))?;
-        Ok(Self::Path(PathGoal { path, value }))
+        Ok(Self::Path(JsonPathCondition { path, value }))
     }
 
     /// Whether the object is as it should be.
@@ -106,7 +106,7 @@ impl Goal {
             Self::Create => Ok(true),
             Self::Delete => Ok(false),
             Self::Condition { name, status } => Ok(has_condition(object, name, status)),
-            Self::Path(PathGoal { path, value }) => {
+            Self::Path(JsonPathCondition { path, value }) => {
                 let found = path.find(object).map_err(|e| Error::plain(e.to_string()))?;
                 match (found.as_slice(), value) {
                     ([], _) => Ok(false),
@@ -142,85 +142,88 @@ fn has_condition(object: &Value, name: &str, status: &str) -> bool {
 
 impl Wait {
     pub(crate) async fn run(&self, session: &Session) -> Result<(), Error> {
-        let deadline = Instant::now() + duration::patience(self.timeout);
+        let deadline = Instant::now() + duration::effective_timeout(self.timeout);
         let selection = selection::select(session, &self.words, &self.files).await?;
         selection.require_names(&self.filters, self.all)?;
         selection.forbid_names_with(&self.filters)?;
-        if self.what == Goal::Create && !selection.has_names() {
+        if self.what == WaitCondition::Create && !selection.has_names() {
             return Err(Error::plain("--for=create needs names: what is not there yet cannot be selected"));
         }
         let mut failures = Failures::default();
-        let mut seen = 0;
-        for pick in &selection.picks {
-            let names = match &pick.name {
-                Some(_) => vec![pick.clone()],
+        let mut observed = 0;
+        for query in &selection.queries {
+            let names = match &query.name {
+                Some(_) => vec![query.clone()],
                 None => {
-                    let found = selection::fetch(session, pick, &self.filters).await?;
+                    let found = selection::fetch(session, query, &self.filters).await?;
                     found
                         .into_iter()
-                        .map(|f| Pick::named(f.resource, f.object.namespace(), f.object.name()))
+                        .map(|f| ObjectQuery::named(f.resource, f.object.namespace(), f.object.name()))
                         .collect()
                 }
             };
-            for pick in &names {
-                seen += 1;
-                failures.note(session, self.one(session, pick, deadline).await)?;
+            for query in &names {
+                observed += 1;
+                failures.record(session, self.wait_one(session, query, deadline).await)?;
             }
         }
-        if seen == 0 && self.what != Goal::Delete {
+        if observed == 0 && self.what != WaitCondition::Delete {
             return Err(Error::plain("no matching resources found"));
         }
-        failures.end()
+        failures.into_result()
     }
 
-    async fn one(&self, session: &Session, pick: &Pick, deadline: Instant) -> Result<(), Error> {
-        let name = pick.name.clone().unwrap_or_default();
-        let url = pick.url(&Filters::default());
+    async fn wait_one(&self, session: &Session, query: &ObjectQuery, deadline: Instant) -> Result<(), Error> {
+        let name = query.name.clone().unwrap_or_default();
+        let url = query.url(&Filters::default());
         let current = match self.what {
-            Goal::Create | Goal::Delete => session.api.find(&url).await?,
+            WaitCondition::Create | WaitCondition::Delete => session.api.find(&url).await?,
             _ => Some(session.api.get(&url).await?),
         };
-        if current.is_none() && self.what == Goal::Delete {
+        if current.is_none() && self.what == WaitCondition::Delete {
             return Ok(());
         }
         let met = async {
             match (&self.what, current) {
-                (Goal::Delete, Some(object)) => {
-                    until_gone(session, &Found { resource: pick.resource.clone(), object }).await
+                (WaitCondition::Delete, Some(object)) => {
+                    wait_until_deleted(session, &FetchedObject { resource: query.resource.clone(), object })
+                        .await
                 }
                 (_, Some(object)) if self.what.is_met(&object)? => Ok(()),
-                _ => self.until_met(session, pick).await,
+                _ => self.until_met(session, query).await,
             }
         };
-        let patience = deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
-        match tokio::time::timeout(patience, met).await {
+        let remaining = deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
+        match tokio::time::timeout(remaining, met).await {
             Ok(result) => result?,
             Err(_) => {
                 return Err(Error::plain(format!(
                     "timed out waiting for the condition on {}/{name}",
-                    pick.resource.plural_name()
+                    query.resource.plural_name()
                 )));
             }
         }
-        session.say(format!("{}/{name} condition met", pick.resource.type_name()))
+        session.println(format!("{}/{name} condition met", query.resource.type_name()))
     }
 
-    async fn until_met(&self, session: &Session, pick: &Pick) -> Result<(), Error> {
-        let name = pick.name.clone().unwrap_or_default();
-        let gone = || {
-            let resource = pick.resource.plural_name();
+    async fn until_met(&self, session: &Session, query: &ObjectQuery) -> Result<(), Error> {
+        let name = query.name.clone().unwrap_or_default();
+        let deleted_error = || {
+            let resource = query.resource.plural_name();
             Error::plain(format!("{resource}/{name} was deleted while waiting for it"))
         };
-        follow(&session.api, &pick.watch_url(&Filters::default()), false, |seen| {
-            let met = match seen {
-                Seen::List(list) => match list["items"][0].as_object() {
+        follow(&session.api, &query.watch_url(&Filters::default()), false, |observed| {
+            let met = match observed {
+                WatchUpdateRef::List(list) => match list["items"][0].as_object() {
                     Some(_) => self.what.is_met(&list["items"][0])?,
-                    None if self.what == Goal::Create => false,
-                    None => return Err(gone()),
+                    None if self.what == WaitCondition::Create => false,
+                    None => return Err(deleted_error()),
                 },
-                Seen::Change("DELETED", _) if self.what != Goal::Create => return Err(gone()),
-                Seen::Change("DELETED", _) => false,
-                Seen::Change(_, object) => self.what.is_met(object)?,
+                WatchUpdateRef::Change("DELETED", _) if self.what != WaitCondition::Create => {
+                    return Err(deleted_error());
+                }
+                WatchUpdateRef::Change("DELETED", _) => false,
+                WatchUpdateRef::Change(_, object) => self.what.is_met(object)?,
             };
             Ok(met.then_some(()))
         })
@@ -236,7 +239,7 @@ mod tests {
 
     #[track_caller]
     fn met(goal: &str, object: impl Into<Value>) -> bool {
-        let goal: Goal = goal.parse().unwrap_or_else(|e| panic!("{goal}: {e}"));
+        let goal: WaitCondition = goal.parse().unwrap_or_else(|e| panic!("{goal}: {e}"));
         goal.is_met(&object.into()).expect("an answer")
     }
 
@@ -269,7 +272,7 @@ mod tests {
         assert!(met("jsonpath={.status.phase}", pod.clone()));
         assert!(!met("jsonpath={.status.other}", pod.clone()));
         assert!(!met("jsonpath={.status.phase}=Pending", pod));
-        assert!("jsonpath={.a}=".parse::<Goal>().is_err());
-        assert!("ready".parse::<Goal>().is_err());
+        assert!("jsonpath={.a}=".parse::<WaitCondition>().is_err());
+        assert!("ready".parse::<WaitCondition>().is_err());
     }
 }

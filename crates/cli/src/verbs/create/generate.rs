@@ -23,13 +23,13 @@ pub(crate) struct Data {
 }
 
 /// An object of core/v1 that is only a name.
-pub(super) fn plain(kind: &str, name: &str) -> Value {
+pub(super) fn empty_object(kind: &str, name: &str) -> Value {
     json!({"apiVersion": "v1", "kind": kind, "metadata": {"name": name}})
 }
 
 /// A config map; values that are no text go to `binaryData`.
 pub(super) fn config_map(name: &str, data: &Data) -> Result<Value, Error> {
-    let mut object = plain("ConfigMap", name);
+    let mut object = empty_object("ConfigMap", name);
     for (key, value) in data.read()? {
         match String::from_utf8(value) {
             Ok(text) => object["data"][key] = text.into(),
@@ -41,7 +41,7 @@ pub(super) fn config_map(name: &str, data: &Data) -> Result<Value, Error> {
 
 /// A secret of type `Opaque`, or of another.
 pub(super) fn secret(name: &str, data: &Data, secret_type: Option<&str>) -> Result<Value, Error> {
-    let mut object = plain("Secret", name);
+    let mut object = empty_object("Secret", name);
     if let Some(secret_type) = secret_type {
         object["type"] = secret_type.into();
     }
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn values_that_cannot_be_meant_are_refused() {
+    fn invalid_sources_are_rejected() {
         let literals = |literals: &[&str]| Data {
             from_literal: literals.iter().map(|l| (*l).to_owned()).collect(),
             ..Data::default()

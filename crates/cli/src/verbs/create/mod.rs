@@ -1,9 +1,9 @@
 //! `create`: from manifests, or small objects from flags.
 
-mod access;
 mod generate;
 mod job;
 mod quota;
+mod rbac;
 
 use serde_json::Value;
 
@@ -41,13 +41,13 @@ pub(crate) struct Options {
 pub(crate) enum Generator {
     /// Create a namespace
     #[command(alias = "ns")]
-    Namespace(Plain),
+    Namespace(NameArgs),
     /// Create a service account
     #[command(alias = "sa")]
-    Serviceaccount(Plain),
+    Serviceaccount(NameArgs),
     /// Create a ConfigMap from files, folders and values
     #[command(alias = "cm")]
-    Configmap(Keyed),
+    Configmap(DataArgs),
     /// Create a secret
     Secret(Secret),
     /// Create a job, or run the job of a CronJob now
@@ -59,20 +59,20 @@ pub(crate) enum Generator {
     #[command(alias = "resourcequota")]
     Quota(quota::Quota),
     /// Create a role with one rule
-    Role(access::Role),
+    Role(rbac::Role),
     /// Create a cluster role
-    Clusterrole(access::ClusterRole),
+    Clusterrole(rbac::ClusterRole),
     /// Bind a role or a cluster role in a namespace
-    Rolebinding(access::RoleBinding),
+    Rolebinding(rbac::RoleBinding),
     /// Bind a cluster role
-    Clusterrolebinding(access::Binding),
+    Clusterrolebinding(rbac::Binding),
     /// Create a token for a service account
-    Token(access::Token),
+    Token(rbac::Token),
 }
 
 /// An object that is only a name.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct Plain {
+pub(crate) struct NameArgs {
     name: String,
     #[command(flatten)]
     options: Options,
@@ -80,7 +80,7 @@ pub(crate) struct Plain {
 
 /// An object that holds values by key.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct Keyed {
+pub(crate) struct DataArgs {
     name: String,
     #[command(flatten)]
     data: generate::Data,
@@ -104,7 +104,7 @@ pub(crate) enum SecretForm {
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct GenericSecret {
     #[command(flatten)]
-    keyed: Keyed,
+    keyed: DataArgs,
     /// The secret's type; Opaque by default
     #[arg(long = "type", value_name = "TYPE")]
     secret_type: Option<String>,
@@ -115,10 +115,10 @@ impl Create {
         match &self.generator {
             None => self.create_files(session).await,
             Some(Generator::Namespace(plain)) => {
-                plain.options.create(session, generate::plain("Namespace", &plain.name)).await
+                plain.options.create(session, generate::empty_object("Namespace", &plain.name)).await
             }
             Some(Generator::Serviceaccount(plain)) => {
-                plain.options.create(session, generate::plain("ServiceAccount", &plain.name)).await
+                plain.options.create(session, generate::empty_object("ServiceAccount", &plain.name)).await
             }
             Some(Generator::Configmap(keyed)) => {
                 keyed.options.create(session, generate::config_map(&keyed.name, &keyed.data)?).await
@@ -149,11 +149,14 @@ impl Create {
         }
         let mut failures = Failures::default();
         for placed in objects {
-            let Some(placed) = failures.note(session, placed)? else { continue };
-            let made = self.options.one(session, &placed.resource, &placed.namespace, &placed.object).await;
-            failures.note(session, made.map_err(|e| e.when("creating", &placed.source)))?;
+            let Some(placed) = failures.record(session, placed)? else { continue };
+            let created = self
+                .options
+                .create_object(session, &placed.resource, &placed.namespace, &placed.object)
+                .await;
+            failures.record(session, created.map_err(|e| e.with_operation("creating", &placed.source)))?;
         }
-        failures.end()
+        failures.into_result()
     }
 }
 
@@ -164,10 +167,10 @@ impl Options {
         if resource.namespaced && (session.namespace_is_explicit || self.report.dry_run != DryRun::Client) {
             object["metadata"]["namespace"] = session.namespace.clone().into();
         }
-        self.one(session, &resource, &session.namespace, &object).await
+        self.create_object(session, &resource, &session.namespace, &object).await
     }
 
-    async fn one(
+    async fn create_object(
         &self,
         session: &Session,
         resource: &Resource,
@@ -181,6 +184,6 @@ impl Options {
             DryRun::Client => object,
             _ => session.api.create(&url, &object).await?,
         };
-        self.report.done(session, resource, &created, "created")
+        self.report.print_result(session, resource, &created, "created")
     }
 }

@@ -58,16 +58,16 @@ mod tests {
         quota: Quota,
     }
 
-    fn object(words: &[&str]) -> Result<Value, Error> {
-        Line::parse_from([&["quota"], words].concat()).quota.object()
+    fn object(args: &[&str]) -> Result<Value, Error> {
+        Line::parse_from([&["quota"], args].concat()).quota.object()
     }
 
     #[test]
-    fn a_quota_says_what_there_may_be() {
+    fn builds_quota_from_flags() {
         let quota = object(&["small", "--hard=cpu=1,pods=2", "--scopes=NotBestEffort"]).expect("a quota");
         assert_eq!(quota["spec"], json!({"hard": {"cpu": "1", "pods": "2"}, "scopes": ["NotBestEffort"]}));
         assert_eq!(object(&["empty"]).expect("a quota")["spec"], json!({}));
-        let refused = object(&["small", "--hard=pods"]).expect_err("no amount").to_string();
-        assert_eq!(refused, "error: invalid --hard \"pods\": write RESOURCE=QUANTITY, for instance pods=2");
+        let error = object(&["small", "--hard=pods"]).expect_err("no amount").to_string();
+        assert_eq!(error, "error: invalid --hard \"pods\": write RESOURCE=QUANTITY, for instance pods=2");
     }
 }

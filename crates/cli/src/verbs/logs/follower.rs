@@ -12,104 +12,104 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::api::Url;
 use crate::error::Error;
-use crate::follow::{Seen, follow};
+use crate::follow::{WatchUpdateRef, follow};
 use crate::log_line;
 use crate::pods;
-use crate::selection::{Filters, Pick};
+use crate::selection::{Filters, ObjectQuery};
 use crate::session::Session;
 
 /// How long stead may be away.
-const PATIENCE: Duration = Duration::from_secs(120);
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(120);
 /// The pause between looks whether it is there again.
-const RETRY: Duration = Duration::from_millis(200);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// A log that ended though its container runs is asked for again after this, when nothing new was in it.
-const QUIET: Duration = Duration::from_secs(1);
+const IDLE_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// One container to follow.
 pub(super) struct Follower<'a> {
     pub(super) session: &'a Session,
     /// The pod, whose uid is `uid`.
-    pub(super) pod: Pick,
+    pub(super) pod: ObjectQuery,
     pub(super) uid: String,
     pub(super) container: String,
     /// The container's log, without a word on which lines.
-    pub(super) log: Url,
+    pub(super) base_url: Url,
     /// The lines that were asked for.
-    pub(super) first: Url,
+    pub(super) initial_url: Url,
     /// What stands before each line.
     pub(super) prefix: String,
     /// Whether their times are wanted.
     pub(super) timestamps: bool,
     /// Where to go on when nothing was told yet: from the beginning, or from when only new lines were asked for.
-    pub(super) begun: Option<Timestamp>,
+    pub(super) start_time: Option<Timestamp>,
 }
 
 /// The last line that was told.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Place {
+struct LogPosition {
     /// Its time.
-    at: Option<Timestamp>,
+    timestamp: Option<Timestamp>,
     /// How many lines were told that have this time.
     count: usize,
 }
 
-impl Place {
-    fn tell(&mut self, at: Timestamp) {
-        let count = if self.at == Some(at) { self.count + 1 } else { 1 };
-        *self = Self { at: Some(at), count };
+impl LogPosition {
+    fn advance(&mut self, at: Timestamp) {
+        let count = if self.timestamp == Some(at) { self.count + 1 } else { 1 };
+        *self = Self { timestamp: Some(at), count };
     }
 
     /// Whether a line of a log that is read again was told. To be asked of one line after the other.
-    fn has_told(&mut self, at: Timestamp) -> bool {
-        let told = self.at.is_some_and(|last| at < last || (at == last && self.count > 0));
-        if !told {
+    fn skip_printed(&mut self, at: Timestamp) -> bool {
+        let printed = self.timestamp.is_some_and(|last| at < last || (at == last && self.count > 0));
+        if !printed {
             // From here on all is new, whatever the clock says.
             *self = Self::default();
-        } else if self.at == Some(at) {
+        } else if self.timestamp == Some(at) {
             self.count -= 1;
         }
-        told
+        printed
     }
 }
 
 /// What is to be expected of a container's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
+enum LogState {
     /// Nothing more.
-    Over,
+    Finished,
     /// More when the container is started (again).
-    Waits,
+    Waiting,
     /// It runs; it was started again so often.
-    Runs(i64),
+    Running(i64),
 }
 
 impl Follower<'_> {
     /// Tells the log until there is nothing more to come of this container.
     pub(super) async fn run(self, pod: &Value) -> Result<(), Error> {
-        let mut run = match fate(pod, &self.container) {
-            Fate::Runs(run) => run,
-            _ => pods::status_of(pod, &self.container)["restartCount"].as_i64().unwrap_or(0),
+        let mut run = match log_state(pod, &self.container) {
+            LogState::Running(run) => run,
+            _ => pods::container_status(pod, &self.container)["restartCount"].as_i64().unwrap_or(0),
         };
-        let mut place = Place { at: self.begun, count: 0 };
+        let mut position = LogPosition { timestamp: self.start_time, count: 0 };
         // What is wrong at the first time is told; later it may be that stead is away.
-        let mut lines = Some(self.session.api.stream(&self.first).await?);
-        let mut told = Place::default();
+        let mut lines = Some(self.session.api.stream(&self.initial_url).await?);
+        let mut printed = LogPosition::default();
         loop {
-            let before = place;
+            let before = position;
             let mut rest = BytesMut::new();
             if let Some(lines) = &mut lines {
-                rest = self.tell(lines, told, &mut place).await?;
+                rest = self.print_new_lines(lines, printed, &mut position).await?;
             }
-            let is_quiet = place == before;
-            match self.next(run, is_quiet).await? {
+            let is_quiet = position == before;
+            match self.wait_for_more(run, is_quiet).await? {
                 None => return self.write(&rest),
                 Some(next) if next > run => {
                     // What the run before said last, and was not heard.
-                    let url = self.since(place).flag("previous", true);
+                    let url = self.resume_url(position).flag("previous", true);
                     if let Ok(mut lines) = self.session.api.stream(&url).await {
-                        let told = place;
-                        let last = self.tell(&mut lines, told, &mut place).await?;
-                        if place != told || !last.is_empty() {
+                        let printed = position;
+                        let last = self.print_new_lines(&mut lines, printed, &mut position).await?;
+                        if position != printed || !last.is_empty() {
                             rest = last;
                         }
                     }
@@ -121,8 +121,8 @@ impl Follower<'_> {
                 }
                 Some(_) => {}
             }
-            told = place;
-            let url = self.since(place).flag("follow", true);
+            printed = position;
+            let url = self.resume_url(position).flag("follow", true);
             lines = match self.session.api.stream(&url).await {
                 Err(error @ Error::Exit(_)) => return Err(error),
                 // `next` finds out what it means.
@@ -131,18 +131,18 @@ impl Follower<'_> {
         }
     }
 
-    fn since(&self, place: Place) -> Url {
+    fn resume_url(&self, position: LogPosition) -> Url {
         // Whole seconds: clusters may know no parts of them.
-        let since = place.at.and_then(|at| Timestamp::from_second(at.as_second()).ok());
-        self.log.clone().with("sinceTime", since.map(|at| at.to_string()).unwrap_or_default())
+        let since = position.timestamp.and_then(|at| Timestamp::from_second(at.as_second()).ok());
+        self.base_url.clone().with("sinceTime", since.map(|at| at.to_string()).unwrap_or_default())
     }
 
     /// Tells lines to the end of a log, but for those that were told already. Gives back what is no whole line.
-    async fn tell(
+    async fn print_new_lines(
         &self,
         lines: &mut crate::api::Lines<'_>,
-        mut told: Place,
-        place: &mut Place,
+        mut printed: LogPosition,
+        position: &mut LogPosition,
     ) -> Result<BytesMut, Error> {
         loop {
             let line = match lines.next().await {
@@ -155,10 +155,10 @@ impl Follower<'_> {
                 Err(error) => return Err(error),
             };
             if let Some((at, _)) = log_line::split(&line) {
-                if told.has_told(at) {
+                if printed.skip_printed(at) {
                     continue;
                 }
-                place.tell(at);
+                position.advance(at);
             }
             self.write(&line)?;
         }
@@ -177,47 +177,50 @@ impl Follower<'_> {
 
     /// Waits until there is more to read, and tells of which run; `None` when there never will be. When the last look
     /// was in vain, another run or a pause must come first.
-    async fn next(&self, run: i64, is_quiet: bool) -> Result<Option<i64>, Error> {
+    async fn wait_for_more(&self, run: i64, is_quiet: bool) -> Result<Option<i64>, Error> {
         let url = self.pod.watch_url(&Filters::default());
-        let mut away: Option<Instant> = None;
+        let mut unavailable_since: Option<Instant> = None;
         loop {
-            let begun = Instant::now();
-            let seen = follow(&self.session.api, &url, false, |seen| {
-                let pod = match seen {
-                    Seen::List(list) => &list["items"][0],
-                    Seen::Change("DELETED", _) => &Value::Null,
-                    Seen::Change(_, pod) => pod,
+            let started = Instant::now();
+            let event = follow(&self.session.api, &url, false, |event| {
+                let pod = match event {
+                    WatchUpdateRef::List(list) => &list["items"][0],
+                    WatchUpdateRef::Change("DELETED", _) => &Value::Null,
+                    WatchUpdateRef::Change(_, pod) => pod,
                 };
-                Ok(match fate(pod, &self.container) {
+                Ok(match log_state(pod, &self.container) {
                     _ if pod.uid() != self.uid => Some(None),
-                    Fate::Over => Some(None),
-                    Fate::Runs(now) if now > run || !is_quiet => Some(Some(now)),
+                    LogState::Finished => Some(None),
+                    LogState::Running(now) if now > run || !is_quiet => Some(Some(now)),
                     _ => None,
                 })
             });
-            let looked =
-                if is_quiet { timeout(QUIET, seen).await.unwrap_or(Ok(Some(run))) } else { seen.await };
+            let looked = if is_quiet {
+                timeout(IDLE_RETRY_DELAY, event).await.unwrap_or(Ok(Some(run)))
+            } else {
+                event.await
+            };
             let error = match looked {
-                Err(error) if is_away(&error) => error,
+                Err(error) if is_transient(&error) => error,
                 other => return other,
             };
             // Who was there for a while is away anew.
-            let before = away.filter(|_| begun.elapsed() < QUIET);
+            let before = unavailable_since.filter(|_| started.elapsed() < IDLE_RETRY_DELAY);
             if before.is_none() {
-                self.session.note("stead does not answer; the log goes on when it does")?;
+                self.session.eprintln("stead does not answer; the log goes on when it does")?;
             }
             let since = before.unwrap_or_else(Instant::now);
-            if since.elapsed() > PATIENCE {
+            if since.elapsed() > RECONNECT_TIMEOUT {
                 return Err(error);
             }
-            away = Some(since);
-            sleep(RETRY).await;
+            unavailable_since = Some(since);
+            sleep(RETRY_INTERVAL).await;
         }
     }
 }
 
 /// Whether the server may be there again soon.
-fn is_away(error: &Error) -> bool {
+fn is_transient(error: &Error) -> bool {
     match error {
         Error::NotRunning { .. } | Error::Unreachable(_) => true,
         Error::Server(refusal) => refusal.code >= 500,
@@ -226,29 +229,29 @@ fn is_away(error: &Error) -> bool {
 }
 
 /// What the pod says of a container's future.
-fn fate(pod: &Value, container: &str) -> Fate {
-    let status = pods::status_of(pod, container);
+fn log_state(pod: &Value, container: &str) -> LogState {
+    let status = pods::container_status(pod, container);
     if !status["state"]["running"].is_null() {
-        return Fate::Runs(status["restartCount"].as_i64().unwrap_or(0));
+        return LogState::Running(status["restartCount"].as_i64().unwrap_or(0));
     }
-    let is_over = matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed"));
-    if is_over || pod.is_null() || !pod["metadata"]["deletionTimestamp"].is_null() {
-        return Fate::Over;
+    let is_finished = matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed"));
+    if is_finished || pod.is_null() || !pod["metadata"]["deletionTimestamp"].is_null() {
+        return LogState::Finished;
     }
-    let ended = &status["state"]["terminated"];
+    let terminated = &status["state"]["terminated"];
     let is_in =
         |list: &str| pod["spec"][list].as_array().and_then(|all| all.iter().find(|c| c["name"] == container));
     let init = is_in("initContainers");
     let own = init.or_else(|| is_in("containers")).and_then(|container| container["restartPolicy"].as_str());
     let policy = own.or_else(|| pod["spec"]["restartPolicy"].as_str()).unwrap_or("Always");
-    let succeeded = ended["exitCode"] == 0;
+    let succeeded = terminated["exitCode"] == 0;
     let is_last = match policy {
         _ if !is_in("ephemeralContainers").unwrap_or(&Value::Null).is_null() => true,
         "Never" => true,
         "OnFailure" => succeeded,
         _ => succeeded && init.is_some() && own.is_none(),
     };
-    if !ended.is_null() && is_last { Fate::Over } else { Fate::Waits }
+    if !terminated.is_null() && is_last { LogState::Finished } else { LogState::Waiting }
 }
 
 #[cfg(test)]
@@ -257,41 +260,45 @@ mod tests {
 
     use super::*;
 
-    fn at(second: i64) -> Timestamp {
+    fn timestamp(second: i64) -> Timestamp {
         Timestamp::from_second(second).expect("a time")
     }
 
     #[test]
-    fn lines_that_were_told_are_known_by_their_times_and_their_number() {
-        let mut place = Place::default();
+    fn deduplicates_lines_by_timestamp_and_count() {
+        let mut position = LogPosition::default();
         for second in [1, 2, 2] {
-            place.tell(at(second));
+            position.advance(timestamp(second));
         }
-        let mut again = place;
-        let told: Vec<_> = [1, 2, 2, 2, 3, 1].map(|second| again.has_told(at(second))).into();
-        assert_eq!(told, [true, true, true, false, false, false], "a clock that went back hides nothing new");
-        assert!(!Place::default().has_told(at(0)));
+        let mut again = position;
+        let printed: Vec<_> = [1, 2, 2, 2, 3, 1].map(|second| again.skip_printed(timestamp(second))).into();
+        assert_eq!(
+            printed,
+            [true, true, true, false, false, false],
+            "a clock that went back hides nothing new"
+        );
+        assert!(!LogPosition::default().skip_printed(timestamp(0)));
     }
 
     #[test]
-    fn a_container_s_log_is_over_when_nobody_starts_it_again() {
+    fn log_ends_if_container_will_not_restart() {
         let pod = |policy: &str, state: Value| {
             json!({"metadata": {"name": "p"}, "spec": {"restartPolicy": policy, "containers": [{"name": "c"}]},
                 "status": {"phase": "Running", "containerStatuses": [{"name": "c", "restartCount": 2, "state": state}]}})
         };
-        let ended = |code: i64| json!({"terminated": {"exitCode": code}});
-        let of = |pod: Value| fate(&pod, "c");
-        assert_eq!(of(pod("Always", json!({"running": {}}))), Fate::Runs(2));
-        assert_eq!(of(pod("Always", ended(0))), Fate::Waits);
-        assert_eq!(of(pod("OnFailure", ended(1))), Fate::Waits);
-        assert_eq!(of(pod("OnFailure", ended(0))), Fate::Over);
-        assert_eq!(of(pod("Never", ended(1))), Fate::Over);
-        assert_eq!(of(pod("Always", json!({"waiting": {}}))), Fate::Waits);
-        let mut going = pod("Always", ended(0));
+        let terminated = |code: i64| json!({"terminated": {"exitCode": code}});
+        let state_of = |pod: Value| log_state(&pod, "c");
+        assert_eq!(state_of(pod("Always", json!({"running": {}}))), LogState::Running(2));
+        assert_eq!(state_of(pod("Always", terminated(0))), LogState::Waiting);
+        assert_eq!(state_of(pod("OnFailure", terminated(1))), LogState::Waiting);
+        assert_eq!(state_of(pod("OnFailure", terminated(0))), LogState::Finished);
+        assert_eq!(state_of(pod("Never", terminated(1))), LogState::Finished);
+        assert_eq!(state_of(pod("Always", json!({"waiting": {}}))), LogState::Waiting);
+        let mut going = pod("Always", terminated(0));
         going["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
-        assert_eq!(of(going), Fate::Over);
-        let mut init = pod("Always", ended(0));
+        assert_eq!(state_of(going), LogState::Finished);
+        let mut init = pod("Always", terminated(0));
         init["spec"] = json!({"initContainers": [{"name": "c"}]});
-        assert_eq!(of(init), Fate::Over);
+        assert_eq!(state_of(init), LogState::Finished);
     }
 }

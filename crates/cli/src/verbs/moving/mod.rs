@@ -3,15 +3,15 @@
 //! Two copiers (`mover::files`) speak through this command and the two APIs; nothing else has to be reachable. What has
 //! been done stands on the sets themselves (`mover::state`).
 
-mod copy;
-mod copying;
-mod forecast;
+mod copier;
+mod estimate;
 mod one_by_one;
 mod peers;
-mod place;
+mod plan;
 mod progress;
+mod site;
+mod snapshots;
 mod steps;
-mod survey;
 
 use std::io::{self, IsTerminal, Write};
 use std::path::PathBuf;
@@ -26,11 +26,11 @@ use crate::connection::Connection;
 use crate::error::Error;
 use crate::output::Format;
 use crate::session::Session;
-use forecast::Forecast;
+use estimate::Estimate;
 use peers::Peers;
-use place::Place;
-use steps::Steps;
-use survey::{How, Survey};
+use plan::{MoveMode, MovePlan};
+use site::Site;
+use steps::Migration;
 
 /// Flags of `move`.
 #[derive(Clone, Debug, clap::Args)]
@@ -98,135 +98,146 @@ impl Move {
                  (libc.a) and build it again",
             ));
         }
-        let (old, new) = self.places(session, name).await?;
-        let mut survey = Survey::take(&old, &new, self.storage_class.as_deref()).await?;
+        let (old, new) = self.connect_sites(session, name).await?;
+        let mut survey = MovePlan::build(&old, &new, self.storage_class.as_deref()).await?;
         match (self.copy, self.one_by_one) {
-            (true, _) => survey.how = How::Copy,
-            (_, true) => survey.how = How::OneByOne,
+            (true, _) => survey.mode = MoveMode::Copy,
+            (_, true) => survey.mode = MoveMode::OneByOne,
             _ => {}
         }
         if let Some(format) = &self.output {
             return print(session, format, &survey, &new);
         }
-        let run = format!("{:08x}", rand::random::<u32>());
+        let run_id = format!("{:08x}", rand::random::<u32>());
         let image = self.image.as_deref().unwrap_or(survey.image());
-        let steps = Steps { old: &old, new: &new, survey: &survey, image, run, session, only: None };
-        self.act(&steps).await
+        let steps = Migration {
+            source: &old,
+            destination: &new,
+            survey: &survey,
+            image,
+            run_id,
+            session,
+            only_ordinal: None,
+        };
+        self.execute(&steps).await
     }
 
     /// Asks, and does what is wanted of the move.
-    async fn act(&self, steps: &Steps<'_>) -> Result<(), Error> {
-        let (old, new, session) = (steps.old, steps.new, steps.session);
+    async fn execute(&self, steps: &Migration<'_>) -> Result<(), Error> {
+        let (old, new, session) = (steps.source, steps.destination, steps.session);
         let name = &old.set;
-        if self.undo && steps.goes_back_one_by_one() {
-            let question = format!("Bring all replicas of statefulset/{name} back to {}?", old.words());
-            return if self.agrees(&question)? { steps.one_by_one(Way::Back).await } else { refused() };
+        if self.undo && steps.undoes_one_by_one() {
+            let prompt = format!("Bring all replicas of statefulset/{name} back to {}?", old.describe());
+            return if self.confirm(&prompt)? { steps.one_by_one(Way::Back).await } else { cancelled() };
         }
         if self.undo {
-            let question = format!(
+            let prompt = format!(
                 "Stop statefulset/{name} in {}, and start it again in {}? What was written in the former since the \
                  move stays there",
-                new.words(),
-                old.words()
+                new.describe(),
+                old.describe()
             );
-            return if self.agrees(&question)? { steps.undo().await } else { refused() };
+            return if self.confirm(&prompt)? { steps.undo().await } else { cancelled() };
         }
         if self.done {
-            if !steps.is_over() {
+            if !steps.is_complete() {
                 return Err(Error::plain(format!(
                     "statefulset/{name} has not been moved yet: nothing was deleted"
                 )));
             }
-            if !steps.is_new_one_ready() {
+            if !steps.is_destination_ready() {
                 return Err(Error::plain(format!(
                     "statefulset/{name} is not ready in {}, and nothing was deleted: see what it waits for with stead \
                      why sts/{name}",
-                    new.words()
+                    new.describe()
                 )));
             }
             let claims: Vec<&str> =
                 steps.survey.claims.iter().map(|(Claim { name, .. }, _)| name.as_str()).collect();
-            let question =
-                format!("Delete statefulset/{name} in {}, with {}?", old.words(), claims.join(", "));
-            return if self.agrees(&question)? { steps.finish().await } else { refused() };
+            let prompt =
+                format!("Delete statefulset/{name} in {}, with {}?", old.describe(), claims.join(", "));
+            return if self.confirm(&prompt)? { steps.finish().await } else { cancelled() };
         }
-        if steps.is_over() {
+        if steps.is_complete() {
             // The command that moved it may have ended before that.
             steps.settle().await?;
-            if steps.survey.how == How::OneByOne {
-                Peers::new(old, new, steps.survey).introduce().await?;
+            if steps.survey.mode == MoveMode::OneByOne {
+                Peers::new(old, new, steps.survey).sync().await?;
             }
-            return session
-                .say(format!("statefulset/{name} has been moved to {} already{AND_THEN}", new.words()));
+            return session.println(format!(
+                "statefulset/{name} has been moved to {} already{NEXT_STEPS_HINT}",
+                new.describe()
+            ));
         }
-        if steps.survey.how == How::OneByOne {
+        if steps.survey.mode == MoveMode::OneByOne {
             steps.check_one_by_one()?;
         }
-        let forecast = Forecast::ask(old, new, steps.survey).await;
-        session.print(steps.survey.words(old, new, &forecast))?;
+        let forecast = Estimate::gather(old, new, steps.survey).await;
+        session.print(steps.survey.describe(old, new, &forecast))?;
         if self.dry_run {
             return Ok(());
         }
         if self.copy {
-            let question = "The set runs on here, and a copy of it starts there. Go on?";
-            return if self.agrees(question)? { steps.copy().await } else { refused() };
+            let prompt = "The set runs on here, and a copy of it starts there. Go on?";
+            return if self.confirm(prompt)? { steps.copy().await } else { cancelled() };
         }
-        let question = if steps.survey.how == How::OneByOne {
+        let prompt = if steps.survey.mode == MoveMode::OneByOne {
             "One replica after the other is copied, stops here and starts there. Go on?"
         } else {
             "Data is copied while the set runs, then the set stops here and starts there. Go on?"
         };
-        if !self.agrees(question)? {
-            return refused();
+        if !self.confirm(prompt)? {
+            return cancelled();
         }
-        if steps.survey.how == How::OneByOne {
+        if steps.survey.mode == MoveMode::OneByOne {
             steps.one_by_one(Way::There).await?;
         } else {
-            steps.go_on().await?;
+            steps.resume().await?;
         }
-        session.say(format!("The old set is stopped and keeps its PVCs{AND_THEN}"))
+        session.println(format!("The old set is stopped and keeps its PVCs{NEXT_STEPS_HINT}"))
     }
 
     /// The old place and the new one.
-    async fn places(&self, session: &Session, set: &str) -> Result<(Place, Place), Error> {
-        let here = session.beside(None, session.out.clone(), session.err.clone());
+    async fn connect_sites(&self, session: &Session, set: &str) -> Result<(Site, Site), Error> {
+        let local = session.with_namespace(None, session.out.clone(), session.err.clone());
         let file =
             self.to.as_ref().or(self.from.as_ref()).map(PathBuf::as_path).unwrap_or_else(|| "".as_ref());
         let connection = Connection::from_kubeconfig(file).in_context(self.other_context.clone());
         let mut other = connection.open(session.out.clone(), session.err.clone()).await?;
-        other.namespace.clone_from(&here.namespace);
-        let (old, mut new) = if self.to.is_some() { (here, other) } else { (other, here) };
+        other.namespace.clone_from(&local.namespace);
+        let (old, mut new) = if self.to.is_some() { (local, other) } else { (other, local) };
         if let Some(namespace) = &self.to_namespace {
             new.namespace.clone_from(namespace);
         }
-        Ok((Place::new(old, set).await?, Place::new(new, set).await?))
+        Ok((Site::new(old, set).await?, Site::new(new, set).await?))
     }
 
     /// Asks on a terminal. Elsewhere nobody can answer, and the user has to say so beforehand.
-    fn agrees(&self, question: &str) -> Result<bool, Error> {
+    fn confirm(&self, prompt: &str) -> Result<bool, Error> {
         if self.yes {
             return Ok(true);
         }
         if !io::stdin().is_terminal() {
             return Err(Error::plain("nothing was changed: confirm with --yes"));
         }
-        print!("{question} [y/N] ");
+        print!("{prompt} [y/N] ");
         io::stdout().flush()?;
-        let mut answer = String::new();
-        io::stdin().read_line(&mut answer)?;
-        Ok(matches!(answer.trim(), "y" | "Y" | "yes"))
+        let mut response = String::new();
+        io::stdin().read_line(&mut response)?;
+        Ok(matches!(response.trim(), "y" | "Y" | "yes"))
     }
 }
 
 /// What can be done after a move.
-const AND_THEN: &str = ": the same command with --done deletes them, with --undo it starts the old set again";
+const NEXT_STEPS_HINT: &str =
+    ": the same command with --done deletes them, with --undo it starts the old set again";
 
-fn refused() -> Result<(), Error> {
+fn cancelled() -> Result<(), Error> {
     Err(Error::plain("nothing was changed"))
 }
 
 /// All objects as they are to be at the new place, as one list.
-fn print(session: &Session, format: &Format, survey: &Survey, new: &Place) -> Result<(), Error> {
+fn print(session: &Session, format: &Format, survey: &MovePlan, new: &Site) -> Result<(), Error> {
     let Format::Data(format) = format else {
         return Err(Error::plain("move prints objects: use -o yaml or -o json"));
     };
@@ -246,7 +257,7 @@ fn print(session: &Session, format: &Format, survey: &Survey, new: &Place) -> Re
 #[cfg(test)]
 mod tests {
     #[test]
-    fn why_reads_what_a_move_writes_down() {
+    fn why_uses_the_move_annotation() {
         assert_eq!(planner::explain::MOVE, mover::state::ANNOTATION);
     }
 }

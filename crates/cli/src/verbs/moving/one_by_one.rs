@@ -10,244 +10,276 @@ use mover::set::{Where, copying_pod, new_set};
 use mover::state::{Phase, State, note, replicas, start};
 use serde_json::{Value, json};
 
-use super::copying::Copier;
+use super::copier::Copier;
 use super::peers::Peers;
-use super::place::{Expected, Place};
-use super::progress::span;
-use super::steps::Steps;
+use super::progress::format_duration;
+use super::site::{Precondition, Site};
+use super::steps::Migration;
 use crate::error::Error;
 
-impl Steps<'_> {
+impl Migration<'_> {
     /// Why the replicas have to move together, if they do.
     pub(super) fn check_one_by_one(&self) -> Result<(), Error> {
         let survey = self.survey;
         let is_shared = survey.claims.iter().any(|(claim, _)| claim.template.is_none());
         let objects: Vec<&Value> = survey.objects.iter().map(|(object, _)| object).collect();
-        obstacle(survey.replicas, is_shared, &objects).map_or(Ok(()), |why| {
+        obstacle(survey.replicas, is_shared, &objects).map_or(Ok(()), |cause| {
             Err(Error::plain(format!(
-                "the replicas of statefulset/{} cannot move one after the other: {why}. Without --one-by-one all of \
+                "the replicas of statefulset/{} cannot move one after the other: {cause}. Without --one-by-one all of \
                  them move together",
-                self.old.set
+                self.source.set
             )))
         })
     }
 
     /// Whether some or all of its replicas went one after the other, so that they can come back with their data.
-    pub(super) fn goes_back_one_by_one(&self) -> bool {
+    pub(super) fn undoes_one_by_one(&self) -> bool {
         State::of(&self.survey.set).is_some_and(|state| state.leaves_one_by_one())
-            && self.survey.there.is_some()
+            && self.survey.destination_set.is_some()
     }
 
     /// Moves all replicas that are not there yet, or brings back all that have gone.
-    pub(super) async fn one_by_one(&self, way: Way) -> Result<(), Error> {
-        let Err(error) = self.in_turn(way).await else { return Ok(()) };
-        let _ = future::join(self.old.remove_own_copiers(&self.run), self.new.remove_own_copiers(&self.run))
-            .await;
-        if let Ok(Some(set)) = self.old.find_set().await
-            && let Some(state) = State::of(&set).filter(|state| state.run == self.run)
+    pub(super) async fn one_by_one(&self, direction: Way) -> Result<(), Error> {
+        let Err(error) = self.move_in_order(direction).await else { return Ok(()) };
+        let _ = future::join(
+            self.source.remove_own_copiers(&self.run_id),
+            self.destination.remove_own_copiers(&self.run_id),
+        )
+        .await;
+        if let Ok(Some(set)) = self.source.find_set().await
+            && let Some(state) = State::of(&set).filter(|state| state.run == self.run_id)
             && state.phase == Phase::Leaving
         {
             if replicas(&set) == state.replicas {
                 // Nothing has moved yet: the set is as it was.
-                let _ = self.old.patch_set(Expected::Run(&self.run), &start(&state, None)).await;
+                let _ =
+                    self.source.patch_set(Precondition::OwnedBy(&self.run_id), &start(&state, None)).await;
                 return Err(error);
             }
-            self.session.note(format!(
+            self.session.eprintln(format!(
                 "statefulset/{} is at two places: the same command goes on with its move, --undo brings all replicas back",
-                self.old.set
+                self.source.set
             ))?;
         }
         Err(error)
     }
 
-    async fn in_turn(&self, way: Way) -> Result<(), Error> {
-        let mut halves = self.begin(way).await?;
+    async fn move_in_order(&self, direction: Way) -> Result<(), Error> {
+        let mut split = self.begin(direction).await?;
         self.remove_copiers().await?;
-        if way == Way::There {
+        if direction == Way::There {
             self.check_images().await?;
-            self.check_ways(halves).await?;
+            self.check_connectivity(split).await?;
         }
-        let peers = Peers::new(self.old, self.new, self.survey);
-        peers.introduce().await?;
+        let peers = Peers::new(self.source, self.destination, self.survey);
+        peers.sync().await?;
         tokio::select! {
-            done = self.hand_over_all(&mut halves, way) => done?,
-            () = peers.keep() => {}
+            done = self.move_replicas(&mut split, direction) => done?,
+            () = peers.keep_in_sync() => {}
         }
-        self.conclude(way, &peers).await
+        self.complete(direction, &peers).await
     }
 
     /// Writes down at both places that this command works on the move, and makes what is missing there.
-    async fn begin(&self, way: Way) -> Result<Halves, Error> {
+    async fn begin(&self, direction: Way) -> Result<Halves, Error> {
         let survey = self.survey;
         let back = State::of(&survey.set).is_some_and(|state| state.back);
-        let mut halves = Halves::of(&survey.set, survey.there.as_ref(), survey.replicas);
-        let state = self.leaving(halves, back, "the first one follows");
-        self.old.patch_set(Expected::Seen(&survey.set), &halves.old_patch(&state)).await?;
-        if let Some(there) = survey.there.as_ref().filter(|_| halves.new > 0 || way == Way::Back) {
-            self.new.patch_set(Expected::Seen(there), &halves.new_patch(&self.joining())).await?;
-            return Ok(halves);
+        let mut split = Halves::of(&survey.set, survey.destination_set.as_ref(), survey.replicas);
+        let state = self.source_state(split, back, "the first one follows");
+        self.source.patch_set(Precondition::Unchanged(&survey.set), &split.old_patch(&state)).await?;
+        if let Some(there) =
+            survey.destination_set.as_ref().filter(|_| split.new > 0 || direction == Way::Back)
+        {
+            self.destination
+                .patch_set(Precondition::Unchanged(there), &split.new_patch(&self.destination_state()))
+                .await?;
+            return Ok(split);
         }
-        halves.new = 0;
-        self.make_belongings().await?;
-        let mut set = new_set(&survey.set, &self.new.session.namespace, &survey.template_classes());
-        set["spec"]["ordinals"] = json!({"start": halves.start + halves.all});
-        self.make_set(set, &self.joining(), &halves.new_patch(&self.joining())).await?;
-        Ok(halves)
+        split.new = 0;
+        self.create_dependencies().await?;
+        let mut set = new_set(&survey.set, &self.destination.session.namespace, &survey.template_classes());
+        set["spec"]["ordinals"] = json!({"start": split.start + split.all});
+        self.create_set(set, &self.destination_state(), &split.new_patch(&self.destination_state())).await?;
+        Ok(split)
     }
 
-    async fn hand_over_all(&self, halves: &mut Halves, way: Way) -> Result<(), Error> {
+    async fn move_replicas(&self, split: &mut Halves, direction: Way) -> Result<(), Error> {
         let back = State::of(&self.survey.set).is_some_and(|state| state.back);
-        if let Some(ordinal) = halves.between() {
-            let is_newest_behind = back == (way == Way::Back);
-            self.hand_over(halves, way, ordinal, is_newest_behind).await?;
+        if let Some(ordinal) = split.between() {
+            let is_newest_behind = back == (direction == Way::Back);
+            self.move_replica(split, direction, ordinal, is_newest_behind).await?;
         }
-        while let Some(ordinal) = halves.next(way) {
-            if way == Way::There {
+        while let Some(ordinal) = split.next(direction) {
+            if direction == Way::There {
                 // Whoever stops one more must know that the others can go on without it.
-                future::try_join(self.old.until_ready(), self.new.until_ready()).await?;
+                future::try_join(self.source.wait_until_ready(), self.destination.wait_until_ready()).await?;
             }
-            self.hand_over(halves, way, ordinal, true).await?;
+            self.move_replica(split, direction, ordinal, true).await?;
         }
         Ok(())
     }
 
     /// Brings one replica to where it goes. Its newest data may be there already, if the last command went the other
     /// way.
-    async fn hand_over(
+    async fn move_replica(
         &self,
-        halves: &mut Halves,
-        way: Way,
+        split: &mut Halves,
+        direction: Way,
         ordinal: i64,
         is_newest_behind: bool,
     ) -> Result<(), Error> {
-        let (from, to) = self.ends(way);
-        let (pod, is_back) = (format!("{}-{ordinal}", self.old.set), way == Way::Back);
-        let only = Steps { only: Some(ordinal), run: self.run.clone(), ..*self };
-        let (mut since, runs) = (Instant::now(), halves.between().is_none());
+        let (from, to) = self.endpoints(direction);
+        let (pod, is_back) = (format!("{}-{ordinal}", self.source.set), direction == Way::Back);
+        let only = Migration { only_ordinal: Some(ordinal), run_id: self.run_id.clone(), ..*self };
+        let (mut since, runs) = (Instant::now(), split.between().is_none());
         if is_newest_behind {
-            self.tell(*halves, is_back, &format!("the data of {pod} is copied")).await?;
+            self.record_progress(*split, is_back, &format!("the data of {pod} is copied")).await?;
             let there = only.copiers(to).await?;
             let is_shared = !self.survey.claims.iter().any(|(claim, _)| claim.is_for_one_pod());
             let here = if runs && is_shared { Some(only.copiers(from).await?) } else { None };
             let mut indexes = Vec::new();
             if let Some(here) = &here {
                 let volumes = only.volumes(here, &there);
-                only.copy_while_it_runs(&volumes).await?;
+                only.precopy(&volumes).await?;
                 indexes = only.indexes(&volumes).await?;
             }
             since = Instant::now();
             if runs {
-                self.stop_one(halves, way, &pod).await?;
+                self.stop_one(split, direction, &pod).await?;
             }
-            from.until_gone(&pod).await?;
+            from.wait_for_pod_deletion(&pod).await?;
             let here = match here {
                 Some(here) => here,
                 None => only.copiers(from).await?,
             };
-            only.copy_the_rest(&only.volumes(&here, &there), indexes).await?;
+            only.final_copy(&only.volumes(&here, &there), indexes).await?;
         }
-        self.start_one(halves, way, &pod).await?;
-        future::try_join(self.remove_copiers(), to.until_ready()).await?;
-        let away = if runs { format!("; it was away for {}", span(since.elapsed())) } else { String::new() };
-        self.session.say(format!("{pod} runs in {}{away}", to.words()))
+        self.start_one(split, direction, &pod).await?;
+        future::try_join(self.remove_copiers(), to.wait_until_ready()).await?;
+        let downtime = if runs {
+            format!("; it was away for {}", format_duration(since.elapsed()))
+        } else {
+            String::new()
+        };
+        self.session.println(format!("{pod} runs in {}{downtime}", to.describe()))
     }
 
     /// Where replicas come from, and where they go.
-    fn ends(&self, way: Way) -> (&Place, &Place) {
-        if way == Way::There { (self.old, self.new) } else { (self.new, self.old) }
+    fn endpoints(&self, direction: Way) -> (&Site, &Site) {
+        if direction == Way::There {
+            (self.source, self.destination)
+        } else {
+            (self.destination, self.source)
+        }
     }
 
-    async fn stop_one(&self, halves: &mut Halves, way: Way, pod: &str) -> Result<(), Error> {
-        let run = Expected::Run(&self.run);
-        let doing = format!("{pod} is stopped until what changed last has been copied");
-        if way == Way::There {
-            halves.old -= 1;
-            return self.old.patch_set(run, &halves.old_patch(&self.leaving(*halves, false, &doing))).await;
+    async fn stop_one(&self, split: &mut Halves, direction: Way, pod: &str) -> Result<(), Error> {
+        let run = Precondition::OwnedBy(&self.run_id);
+        let activity = format!("{pod} is stopped until what changed last has been copied");
+        if direction == Way::There {
+            split.old -= 1;
+            return self
+                .source
+                .patch_set(run, &split.old_patch(&self.source_state(*split, false, &activity)))
+                .await;
         }
         // Known before it is so: nobody else must take the data at the old place for the newest.
-        self.tell(*halves, true, &doing).await?;
-        halves.new -= 1;
-        self.new.patch_set(run, &halves.new_patch(&self.joining())).await
+        self.record_progress(*split, true, &activity).await?;
+        split.new -= 1;
+        self.destination.patch_set(run, &split.new_patch(&self.destination_state())).await
     }
 
-    async fn start_one(&self, halves: &mut Halves, way: Way, pod: &str) -> Result<(), Error> {
-        let run = Expected::Run(&self.run);
-        let doing = format!("{pod} starts in {}", self.ends(way).1.words());
-        if way == Way::There {
-            halves.new += 1;
-            self.new.patch_set(run, &halves.new_patch(&self.joining())).await?;
-            return self.tell(*halves, false, &doing).await;
+    async fn start_one(&self, split: &mut Halves, direction: Way, pod: &str) -> Result<(), Error> {
+        let run = Precondition::OwnedBy(&self.run_id);
+        let activity = format!("{pod} starts in {}", self.endpoints(direction).1.describe());
+        if direction == Way::There {
+            split.new += 1;
+            self.destination.patch_set(run, &split.new_patch(&self.destination_state())).await?;
+            return self.record_progress(*split, false, &activity).await;
         }
-        halves.old += 1;
-        self.old.patch_set(run, &halves.old_patch(&self.leaving(*halves, true, &doing))).await
+        split.old += 1;
+        self.source.patch_set(run, &split.old_patch(&self.source_state(*split, true, &activity))).await
     }
 
     /// Writes down what is being done.
-    async fn tell(&self, halves: Halves, back: bool, doing: &str) -> Result<(), Error> {
-        self.old.patch_set(Expected::Run(&self.run), &note(Some(&self.leaving(halves, back, doing)))).await
+    async fn record_progress(&self, split: Halves, back: bool, activity: &str) -> Result<(), Error> {
+        self.source
+            .patch_set(
+                Precondition::OwnedBy(&self.run_id),
+                &note(Some(&self.source_state(split, back, activity))),
+            )
+            .await
     }
 
-    fn leaving(&self, halves: Halves, back: bool, doing: &str) -> State {
-        let doing = format!("{} of {} replicas run here; {doing}", halves.old, halves.all);
-        State { one_by_one: true, back, doing, ..self.state(Phase::Leaving) }
+    fn source_state(&self, split: Halves, moving_back: bool, activity: &str) -> State {
+        let activity = format!("{} of {} replicas run here; {activity}", split.old, split.all);
+        State { one_by_one: true, back: moving_back, doing: activity, ..self.move_state(Phase::Leaving) }
     }
 
-    fn joining(&self) -> State {
-        State { one_by_one: true, ..self.state_there(Phase::Joining) }
+    fn destination_state(&self) -> State {
+        State { one_by_one: true, ..self.destination_move_state(Phase::Joining) }
     }
 
     /// The end: one place has all of the set.
-    async fn conclude(&self, way: Way, peers: &Peers<'_>) -> Result<(), Error> {
-        let run = Expected::Run(&self.run);
-        let set = &self.old.set;
-        if way == Way::Back {
-            let there = self.state_there(Phase::Receiving);
-            self.old.patch_set(run, &start(&self.state(Phase::Leaving), None)).await?;
-            self.new.patch_set(run, &note(Some(&there))).await?;
-            for place in [self.old, self.new] {
-                place.remove_all("endpointslices").await?;
+    async fn complete(&self, direction: Way, peers: &Peers<'_>) -> Result<(), Error> {
+        let run = Precondition::OwnedBy(&self.run_id);
+        let set = &self.source.set;
+        if direction == Way::Back {
+            let there = self.destination_move_state(Phase::Receiving);
+            self.source.patch_set(run, &start(&self.move_state(Phase::Leaving), None)).await?;
+            self.destination.patch_set(run, &note(Some(&there))).await?;
+            for site in [self.source, self.destination] {
+                site.remove_all("endpointslices").await?;
             }
             return self
                 .session
-                .say(format!("all replicas of statefulset/{set} run in {}", self.old.words()));
+                .println(format!("all replicas of statefulset/{set} run in {}", self.source.describe()));
         }
-        let state = State { one_by_one: true, ..self.state_there(Phase::Arrived) };
-        self.new.patch_set(run, &start(&state, Some(&state))).await?;
-        let moved = State { one_by_one: true, ..self.state(Phase::Moved) };
-        self.old.patch_set(run, &note(Some(&moved))).await?;
-        peers.introduce().await?;
-        self.session.say(format!(
+        let state = State { one_by_one: true, ..self.destination_move_state(Phase::Arrived) };
+        self.destination.patch_set(run, &start(&state, Some(&state))).await?;
+        let moved = State { one_by_one: true, ..self.move_state(Phase::Moved) };
+        self.source.patch_set(run, &note(Some(&moved))).await?;
+        peers.sync().await?;
+        self.session.println(format!(
             "all replicas of statefulset/{set} run in {}; the Services in {} lead there",
-            self.new.words(),
-            self.old.words()
+            self.destination.describe(),
+            self.source.describe()
         ))
     }
 
     /// Whether pods of both places reach each other, and those that move the ones that are still here.
-    async fn check_ways(&self, halves: Halves) -> Result<(), Error> {
-        let pod_at = |place: &Place, at: Where<'_>| {
-            let namespace = &place.session.namespace;
-            let mut pod = copying_pod(&self.survey.set, namespace, 0, &[], self.image, at, &self.run);
-            pod["metadata"]["name"] = format!("move-{}-reach-{}", place.set, self.run).into();
+    async fn check_connectivity(&self, split: Halves) -> Result<(), Error> {
+        let pod_at = |site: &Site, at: Where<'_>| {
+            let namespace = &site.session.namespace;
+            let mut pod = copying_pod(&self.survey.set, namespace, 0, &[], self.image, at, &self.run_id);
+            pod["metadata"]["name"] = format!("move-{}-reach-{}", site.set, self.run_id).into();
             pod
         };
-        let (here, there) = (pod_at(self.old, Where::Anywhere), pod_at(self.new, Where::AsTheSet));
+        let (here, there) = (pod_at(self.source, Where::Anywhere), pod_at(self.destination, Where::AsTheSet));
         let (here, there) =
-            future::try_join(Copier::start(self.old, &here), Copier::start(self.new, &there)).await?;
-        let refuse = |from: &Place, to: &Place, why: String| {
+            future::try_join(Copier::start(self.source, &here), Copier::start(self.destination, &there))
+                .await?;
+        let unreachable_error = |from: &Site, to: &Site, cause: String| {
             Error::plain(format!(
-                "pods in {} do not reach those in {} ({why}), and nothing was stopped. --one-by-one needs a route between \
+                "pods in {} do not reach those in {} ({cause}), and nothing was stopped. --one-by-one needs a route between \
                  the pods of both places, and NetworkPolicies that let them pass; without it all replicas move together",
-                from.words(),
-                to.words()
+                from.describe(),
+                to.describe()
             ))
         };
-        there.meet(&here).await?.map_err(|why| refuse(self.old, self.new, why))?;
-        here.meet(&there).await?.map_err(|why| refuse(self.new, self.old, why))?;
-        let slices = self.old.list("endpointslices").await?;
-        for address in addresses(&slices, &self.old.set, &(halves.start..halves.start + halves.old)) {
-            let met = there.reach(&address).await?;
-            met.map_err(|why| refuse(self.new, self.old, format!("{address}: {why}")))?;
+        there
+            .check_reachable_from(&here)
+            .await?
+            .map_err(|cause| unreachable_error(self.source, self.destination, cause))?;
+        here.check_reachable_from(&there)
+            .await?
+            .map_err(|cause| unreachable_error(self.destination, self.source, cause))?;
+        let slices = self.source.list("endpointslices").await?;
+        for address in addresses(&slices, &self.source.set, &(split.start..split.start + split.old)) {
+            let met = there.check_connection(&address).await?;
+            met.map_err(|cause| {
+                unreachable_error(self.destination, self.source, format!("{address}: {cause}"))
+            })?;
         }
         self.remove_copiers().await
     }

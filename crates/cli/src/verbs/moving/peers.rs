@@ -11,45 +11,47 @@ use mover::peers::{SERVICE_NAME, mirrored};
 use mover::state::ANNOTATION;
 use serde_json::{Value, json};
 
-use super::place::Place;
-use super::survey::Survey;
+use super::plan::MovePlan;
+use super::site::Site;
 use crate::error::Error;
-use crate::follow::follow_on;
+use crate::follow::follow_with_retry;
 
 /// Between two tries to write what has changed.
-const PAUSE: Duration = Duration::from_millis(500);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The Services of a set.
 pub(super) struct Peers<'a> {
-    places: [&'a Place; 2],
+    sites: [&'a Site; 2],
     services: BTreeSet<&'a str>,
 }
 
 impl<'a> Peers<'a> {
-    pub(super) fn new(old: &'a Place, new: &'a Place, survey: &'a Survey) -> Self {
-        Self { places: [old, new], services: survey.services() }
+    pub(super) fn new(old: &'a Site, new: &'a Site, survey: &'a MovePlan) -> Self {
+        Self { sites: [old, new], services: survey.services() }
     }
 
     /// Makes each place know the pods of the other one as they are now.
-    pub(super) async fn introduce(&self) -> Result<(), Error> {
-        let [old, new] = self.places;
-        futures::future::try_join(self.tell(old, new), self.tell(new, old)).await.map(drop)
+    pub(super) async fn sync(&self) -> Result<(), Error> {
+        let [old, new] = self.sites;
+        futures::future::try_join(self.mirror_endpoints(old, new), self.mirror_endpoints(new, old))
+            .await
+            .map(drop)
     }
 
     /// Keeps that up to date, for as long as somebody waits for it.
-    pub(super) async fn keep(&self) {
-        let [old, new] = self.places;
+    pub(super) async fn keep_in_sync(&self) {
+        let [old, new] = self.sites;
         futures::future::join(self.follow(old, new), self.follow(new, old)).await;
         // Nothing is to be heard any more: what is there stays.
         std::future::pending::<()>().await;
     }
 
-    async fn follow(&self, from: &Place, to: &Place) {
+    async fn follow(&self, from: &Site, to: &Site) {
         let Ok(url) = from.url("endpointslices", None).await else { return };
         let url = url.with("labelSelector", format!("!{ANNOTATION}"));
-        follow_on(&from.session.api, &url, async |_| {
-            while self.tell(from, to).await.is_err() {
-                tokio::time::sleep(PAUSE).await;
+        follow_with_retry(&from.session.api, &url, async |_| {
+            while self.mirror_endpoints(from, to).await.is_err() {
+                tokio::time::sleep(RETRY_INTERVAL).await;
             }
             ControlFlow::Continue(())
         })
@@ -57,29 +59,31 @@ impl<'a> Peers<'a> {
     }
 
     /// Writes at one place where the set's pods are at the other.
-    async fn tell(&self, from: &Place, to: &Place) -> Result<(), Error> {
+    async fn mirror_endpoints(&self, from: &Site, to: &Site) -> Result<(), Error> {
         let namespace = &to.session.namespace;
         let is_own =
             |slice: &&Value| slice.label(SERVICE_NAME).is_some_and(|name| self.services.contains(name));
-        let there = from.list("endpointslices").await?;
-        let there = there.iter().filter(is_own).filter_map(|slice| mirrored(slice, &from.set, namespace));
-        let wanted: Vec<Value> = there.collect();
-        let held = to.list("endpointslices").await?;
-        let held: Vec<&Value> =
-            held.iter().filter(|slice| slice.label(ANNOTATION) == Some(to.set.as_str())).collect();
+        let remote = from.list("endpointslices").await?;
+        let remote = remote.iter().filter(is_own).filter_map(|slice| mirrored(slice, &from.set, namespace));
+        let desired: Vec<Value> = remote.collect();
+        let existing = to.list("endpointslices").await?;
+        let existing: Vec<&Value> =
+            existing.iter().filter(|slice| slice.label(ANNOTATION) == Some(to.set.as_str())).collect();
         let find = |slices: &[&Value], name: &str| slices.iter().any(|slice| slice.name() == name);
-        for slice in &wanted {
-            let is_there = held.iter().any(|held| held.name() == slice.name() && is_within(slice, held));
-            if !is_there {
+        for slice in &desired {
+            let exists =
+                existing.iter().any(|existing| existing.name() == slice.name() && is_within(slice, existing));
+            if !exists {
                 let url = to.url("endpointslices", Some(slice.name())).await?;
                 let url = url.with("fieldManager", "stead-move").flag("force", true);
                 let written = to.session.api.quiet().apply(&url, slice).await;
-                written.map_err(|e| e.when("writing", &format!("endpointslice/{}", slice.name())))?;
+                written
+                    .map_err(|e| e.with_operation("writing", &format!("endpointslice/{}", slice.name())))?;
             }
         }
-        let wanted: Vec<&Value> = wanted.iter().collect();
+        let desired: Vec<&Value> = desired.iter().collect();
         let options = json!({"kind": "DeleteOptions", "apiVersion": "v1"});
-        for slice in held.iter().filter(|slice| !find(&wanted, slice.name())) {
+        for slice in existing.iter().filter(|slice| !find(&desired, slice.name())) {
             let url = to.url("endpointslices", Some(slice.name())).await?;
             match to.session.api.delete(&url, &options).await {
                 Err(error) if !error.is_not_found() => return Err(error),

@@ -5,45 +5,45 @@ use std::io::{IsTerminal, Write};
 use std::time::{Duration, Instant};
 
 /// How often the line is written.
-const OFTEN: Duration = Duration::from_millis(200);
+const REFRESH_INTERVAL: Duration = Duration::from_millis(200);
 
 /// What one volume has come to.
 #[derive(Clone, Copy, Debug, Default)]
-struct Part {
+struct VolumeProgress {
     done: u64,
-    all: u64,
+    total: u64,
 }
 
 /// A line that is written over and over; silent when nobody looks.
 pub(super) struct Progress {
     visible: bool,
-    since: Instant,
-    state: RefCell<(Vec<Part>, Instant, bool)>,
+    started: Instant,
+    state: RefCell<(Vec<VolumeProgress>, Instant, bool)>,
 }
 
 impl Progress {
     /// Of this many volumes.
     pub(super) fn new(volumes: usize) -> Self {
         let now = Instant::now();
-        let state = RefCell::new((vec![Part::default(); volumes], now, false));
-        Self { visible: std::io::stderr().is_terminal(), since: now, state }
+        let state = RefCell::new((vec![VolumeProgress::default(); volumes], now, false));
+        Self { visible: std::io::stderr().is_terminal(), started: now, state }
     }
 
     /// A volume has come so far.
-    pub(super) fn show(&self, volume: usize, done: u64, all: u64) {
+    pub(super) fn update(&self, volume: usize, done: u64, total: u64) {
         let mut state = self.state.borrow_mut();
-        state.0[volume] = Part { done, all };
-        if !self.visible || state.1.elapsed() < OFTEN {
+        state.0[volume] = VolumeProgress { done, total };
+        if !self.visible || state.1.elapsed() < REFRESH_INTERVAL {
             return;
         }
         (state.1, state.2) = (Instant::now(), true);
-        let (done, all) = state.0.iter().fold((0, 0), |sum, part| (sum.0 + part.done, sum.1 + part.all));
+        let (done, total) = state.0.iter().fold((0, 0), |sum, part| (sum.0 + part.done, sum.1 + part.total));
         // Nothing depends on it: a terminal that is gone needs no progress. "K" clears what was longer.
-        let _ = write!(std::io::stderr(), "\r{}\x1b[K", text(done, all, self.since.elapsed()));
+        let _ = write!(std::io::stderr(), "\r{}\x1b[K", text(done, total, self.started.elapsed()));
     }
 
     /// Leaves the line clean.
-    pub(super) fn end(&self) {
+    pub(super) fn clear(&self) {
         if std::mem::take(&mut self.state.borrow_mut().2) {
             let _ = write!(std::io::stderr(), "\r\x1b[K");
         }
@@ -52,19 +52,25 @@ impl Progress {
 
 impl Drop for Progress {
     fn drop(&mut self) {
-        self.end();
+        self.clear();
     }
 }
 
-fn text(done: u64, all: u64, time: Duration) -> String {
+fn text(done: u64, total: u64, time: Duration) -> String {
     let milliseconds = time.as_millis().max(1);
     let rate = u64::try_from(u128::from(done) * 1000 / milliseconds).unwrap_or(u64::MAX);
-    let left = Duration::from_secs(all.saturating_sub(done).div_ceil(rate.max(1)));
-    format!("{} of {}, {}/s, {} left", size(done), size(all), size(rate), span(left))
+    let remaining = Duration::from_secs(total.saturating_sub(done).div_ceil(rate.max(1)));
+    format!(
+        "{} of {}, {}/s, {} left",
+        format_size(done),
+        format_size(total),
+        format_size(rate),
+        format_duration(remaining)
+    )
 }
 
 /// A number of bytes, in words.
-pub(super) fn size(bytes: u64) -> String {
+pub(super) fn format_size(bytes: u64) -> String {
     let units = ["bytes", "kB", "MB", "GB", "TB"];
     let (mut scaled, mut unit) = (bytes as f64, 0);
     while scaled >= 999.5 && unit + 1 < units.len() {
@@ -76,7 +82,7 @@ pub(super) fn size(bytes: u64) -> String {
 }
 
 /// A span of time, in words.
-pub(super) fn span(time: Duration) -> String {
+pub(super) fn format_duration(time: Duration) -> String {
     match time.as_secs() {
         0..10 => format!("{:.1} s", time.as_secs_f64()),
         seconds @ 10..120 => format!("{seconds} s"),
@@ -93,9 +99,9 @@ mod tests {
     fn progress_has_a_rate_and_the_time_that_is_left() {
         let text = text(300_000_000, 1_200_000_000, Duration::from_secs(10));
         assert_eq!(text, "300 MB of 1.2 GB, 30 MB/s, 30 s left");
-        assert_eq!(size(999), "999 bytes");
-        assert_eq!(size(999_600), "1.0 MB");
-        assert_eq!(span(Duration::from_millis(3210)), "3.2 s");
-        assert_eq!(span(Duration::from_secs(7260)), "2 h 1 min");
+        assert_eq!(format_size(999), "999 bytes");
+        assert_eq!(format_size(999_600), "1.0 MB");
+        assert_eq!(format_duration(Duration::from_millis(3210)), "3.2 s");
+        assert_eq!(format_duration(Duration::from_secs(7260)), "2 h 1 min");
     }
 }

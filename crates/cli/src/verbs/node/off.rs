@@ -8,11 +8,11 @@ use serde_json::{Value, json};
 
 use crate::api::{PatchType, Url, segment};
 use crate::error::Error;
-use crate::follow::{Seen, follow};
+use crate::follow::{WatchUpdateRef, follow};
 use crate::session::Session;
 
 /// How long a node may take to contradict.
-const ANSWER: Duration = Duration::from_secs(10);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Flags of `node off`.
 #[derive(Clone, Debug, clap::Args)]
@@ -27,7 +27,7 @@ impl Off {
         let url = Url::new(format!("/api/v1/nodes/{}", segment(name)));
         let node = session.api.get(&url).await?;
         if is_ready(&node) {
-            self.ask(session, &node).await?;
+            self.probe_node(session, &node).await?;
         }
         // They are counted first: with the taint they go at once.
         let pods = Url::new("/api/v1/pods").with("fieldSelector", format!("spec.nodeName={name}"));
@@ -35,22 +35,23 @@ impl Off {
         // What was looked at is what is changed: a node that speaks up now has the last word.
         let node = session.api.get(&url).await?;
         if is_ready(&node) {
-            return Err(self.runs());
+            return Err(self.still_running_error());
         }
         let taint = json!({"key": OUT_OF_SERVICE, "value": DECLARED_OFF, "effect": "NoExecute"});
         let others = node["spec"]["taints"].as_array().into_iter().flatten();
-        let others = others.filter(|held| held["key"] != OUT_OF_SERVICE).cloned();
+        let others = others.filter(|current| current["key"] != OUT_OF_SERVICE).cloned();
         let taints: Vec<Value> = others.chain([taint]).collect();
         let patch =
             json!({"metadata": {"resourceVersion": node.resource_version()}, "spec": {"taints": taints}});
         session.api.patch(&url, PatchType::Merge, &patch).await?;
-        let given_up =
+        let summary =
             if pods == 1 { "1 pod is given up".to_owned() } else { format!("{pods} pods are given up") };
-        session.say(format!("node/{name} is off: {given_up}; the node takes pods again when its stead runs"))
+        session
+            .println(format!("node/{name} is off: {summary}; the node takes pods again when its stead runs"))
     }
 
     /// Doubts a node that was well a moment ago. If its stead lives, it contradicts at once.
-    async fn ask(&self, session: &Session, node: &Value) -> Result<(), Error> {
+    async fn probe_node(&self, session: &Session, node: &Value) -> Result<(), Error> {
         let name = &self.name;
         let runtime = node["status"]["nodeInfo"]["containerRuntimeVersion"].as_str().unwrap_or_default();
         if !runtime.starts_with("stead://") {
@@ -58,27 +59,27 @@ impl Off {
                 "node {name} is Ready, and not a stead's that could be asked: wait until it is no longer Ready"
             )));
         }
-        session.note(format!("asking node {name} whether it runs"))?;
+        session.eprintln(format!("asking node {name} whether it runs"))?;
         let now = apimachinery::time::format_seconds(jiff::Timestamp::now());
         let doubt = json!({"type": "Ready", "status": "Unknown", "reason": "DeclaredOff",
             "message": "Somebody said that the machine is off.", "lastTransitionTime": now});
         let status = Url::new(format!("/api/v1/nodes/{}/status", segment(name)));
         session.api.patch(&status, PatchType::Strategic, &json!({"status": {"conditions": [doubt]}})).await?;
         let all = Url::new("/api/v1/nodes").with("fieldSelector", format!("metadata.name={name}"));
-        let contradicting = follow(&session.api, &all, false, |seen| {
-            let is_well = match seen {
-                Seen::List(list) => is_ready(&list["items"][0]),
-                Seen::Change(_, node) => is_ready(node),
+        let contradicting = follow(&session.api, &all, false, |event| {
+            let is_well = match event {
+                WatchUpdateRef::List(list) => is_ready(&list["items"][0]),
+                WatchUpdateRef::Change(_, node) => is_ready(node),
             };
             Ok(is_well.then_some(()))
         });
-        match tokio::time::timeout(ANSWER, contradicting).await {
-            Ok(contradicted) => contradicted.and(Err(self.runs())),
+        match tokio::time::timeout(PROBE_TIMEOUT, contradicting).await {
+            Ok(contradicted) => contradicted.and(Err(self.still_running_error())),
             Err(_) => Ok(()),
         }
     }
 
-    fn runs(&self) -> Error {
+    fn still_running_error(&self) -> Error {
         let name = &self.name;
         Error::plain(format!(
             "node {name} says that it runs: turn its machine off first, or let its pods move with \
@@ -89,5 +90,5 @@ impl Off {
 
 fn is_ready(node: &Value) -> bool {
     let conditions = node["status"]["conditions"].as_array().into_iter().flatten();
-    conditions.into_iter().any(|held| held["type"] == "Ready" && held["status"] == "True")
+    conditions.into_iter().any(|current| current["type"] == "Ready" && current["status"] == "True")
 }

@@ -11,14 +11,14 @@ use serde_json::{Value, json};
 use crate::api::{PatchType, Url};
 use crate::error::Error;
 use crate::resource::Resource;
-use crate::selection::Found;
+use crate::selection::FetchedObject;
 use crate::session::Session;
-use crate::verbs::delete::until_gone;
+use crate::verbs::delete::wait_until_deleted;
 
 /// How soon an eviction that a budget does not allow yet is tried again (`kubectl drain`: 5 s).
-const AGAIN: Duration = Duration::from_secs(1);
+const EVICTION_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Keeps the pods of DaemonSets from coming back, and ends them.
-const REMOVED: &str = "stead.dev/removed";
+const REMOVED_TAINT: &str = "stead.dev/removed";
 
 /// Flags of `node remove`.
 #[derive(Clone, Debug, clap::Args)]
@@ -48,17 +48,17 @@ impl Remove {
         }
         if !self.leave_volumes {
             let volumes = session.api.get(&Url::new("/api/v1/persistentvolumes")).await?;
-            refuse_volumes(name, &volumes)?;
+            reject_local_volumes(name, &volumes)?;
         }
         let pods = self.pods(session).await?;
-        refuse_silence(&node, &pods)?;
-        self.refuse_orphans(&pods)?;
+        reject_unready_node(&node, &pods)?;
+        self.reject_unmanaged_pods(&pods)?;
         let unschedulable = json!({"spec": {"unschedulable": true}});
         session.api.patch(&url, PatchType::Merge, &unschedulable).await?;
-        session.say(format!("node/{name} cordoned"))?;
+        session.println(format!("node/{name} cordoned"))?;
         let owners = by_owner(pods.into_iter().filter(|pod| !is_daemon(pod)).collect());
         try_join_all(owners.into_values().map(|pods| evict(session, pods))).await?;
-        self.end_daemons(session, &url, &node).await?;
+        self.evict_daemon_pods(session, &url, &node).await?;
         let lease = format!("/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/{name}");
         // The node last: with it goes a server, which may be the one that answers.
         for url in [&Url::new(lease), &url] {
@@ -67,7 +67,7 @@ impl Remove {
                 _ => {}
             }
         }
-        session.say(format!(
+        session.println(format!(
             "node/{name} removed: its certificate no longer counts; `stead down --purge` there permanently deletes \
              its volumes and their data"
         ))
@@ -79,9 +79,9 @@ impl Remove {
         Ok(list["items"].as_array_mut().map(std::mem::take).unwrap_or_default())
     }
 
-    fn refuse_orphans(&self, pods: &[Value]) -> Result<(), Error> {
-        let is_orphan = |pod: &&Value| controller(pod).is_none() && !has_ended(pod);
-        let orphans: Vec<String> = pods.iter().filter(is_orphan).map(place).collect();
+    fn reject_unmanaged_pods(&self, pods: &[Value]) -> Result<(), Error> {
+        let is_orphan = |pod: &&Value| controller(pod).is_none() && !is_finished(pod);
+        let orphans: Vec<String> = pods.iter().filter(is_orphan).map(namespaced_name).collect();
         if self.force || orphans.is_empty() {
             return Ok(());
         }
@@ -92,28 +92,28 @@ impl Remove {
     }
 
     /// Ends the pods that each node has. They do not come back to one that is tainted.
-    async fn end_daemons(&self, session: &Session, url: &Url, node: &Value) -> Result<(), Error> {
+    async fn evict_daemon_pods(&self, session: &Session, url: &Url, node: &Value) -> Result<(), Error> {
         let daemons: Vec<Value> = self.pods(session).await?.into_iter().filter(is_daemon).collect();
         if daemons.is_empty() {
             return Ok(());
         }
         let mut taints = node["spec"]["taints"].as_array().cloned().unwrap_or_default();
-        taints.push(json!({"key": REMOVED, "effect": "NoExecute"}));
+        taints.push(json!({"key": REMOVED_TAINT, "effect": "NoExecute"}));
         session.api.patch(url, PatchType::Merge, &json!({"spec": {"taints": taints}})).await?;
         // One that tolerates everything is not driven off, and ends with the machine.
-        let driven = daemons.into_iter().filter(|pod| !tolerates_all(pod));
-        try_join_all(driven.map(|pod| gone(session, pod))).await.map(drop)
+        let evicted = daemons.into_iter().filter(|pod| !tolerates_all(pod));
+        try_join_all(evicted.map(|pod| wait_for_deletion(session, pod))).await.map(drop)
     }
 }
 
 /// Only the machine itself can say that its pods have ended.
-fn refuse_silence(node: &Value, pods: &[Value]) -> Result<(), Error> {
+fn reject_unready_node(node: &Value, pods: &[Value]) -> Result<(), Error> {
     let mut conditions = node["status"]["conditions"].as_array().into_iter().flatten();
     let is_ready = conditions.any(|held| held["type"] == "Ready" && held["status"] == "True");
     if is_ready || pods.is_empty() {
         return Ok(());
     }
-    let (name, pods) = (node.name(), pods.iter().map(place).collect::<Vec<_>>().join(", "));
+    let (name, pods) = (node.name(), pods.iter().map(namespaced_name).collect::<Vec<_>>().join(", "));
     Err(Error::plain(format!(
         "node {name} is not Ready, and it alone can say that these pods have ended: {pods}; start stead there again, or see \
          `stead why node/{name}` when its machine is gone for good"
@@ -121,14 +121,14 @@ fn refuse_silence(node: &Value, pods: &[Value]) -> Result<(), Error> {
 }
 
 /// Data stays where it is: whoever removes its machine must know.
-fn refuse_volumes(node: &str, volumes: &Value) -> Result<(), Error> {
-    let is_here = |volume: &&Value| {
+fn reject_local_volumes(node: &str, volumes: &Value) -> Result<(), Error> {
+    let is_on_node = |volume: &&Value| {
         let terms =
             volume["spec"]["nodeAffinity"]["required"]["nodeSelectorTerms"].as_array().into_iter().flatten();
         let mut words = terms.flat_map(|term| term["matchExpressions"].as_array().into_iter().flatten());
         volume["status"]["phase"] == "Bound" && words.any(|word| word["values"] == json!([node]))
     };
-    let claims = volumes["items"].as_array().into_iter().flatten().filter(is_here).map(|volume| {
+    let claims = volumes["items"].as_array().into_iter().flatten().filter(is_on_node).map(|volume| {
         let claim = &volume["spec"]["claimRef"];
         let text = |field: &str| claim[field].as_str().unwrap_or_default();
         format!("{}/{}", text("namespace"), text("name"))
@@ -158,8 +158,8 @@ fn by_owner(mut pods: Vec<Value>) -> BTreeMap<String, Vec<Value>> {
 /// Evicts one pod after the other, as budgets allow.
 async fn evict(session: &Session, pods: Vec<Value>) -> Result<(), Error> {
     for pod in pods {
-        let place = place(&pod);
-        session.say(format!("evicting pod {place}"))?;
+        let pod_name = namespaced_name(&pod);
+        session.println(format!("evicting pod {pod_name}"))?;
         let url = Url::new(format!("/api/v1/namespaces/{}/pods/{}/eviction", pod.namespace(), pod.name()));
         let eviction = json!({"apiVersion": "policy/v1", "kind": "Eviction",
             "metadata": {"name": pod.name(), "namespace": pod.namespace()},
@@ -169,23 +169,23 @@ async fn evict(session: &Session, pods: Vec<Value>) -> Result<(), Error> {
             match session.api.create(&url, &eviction).await {
                 Err(Error::Server(refusal)) if refusal.code == 429 => {
                     if !std::mem::replace(&mut is_told, true) {
-                        session.note(format!("pod {place} waits: {}", refusal.message))?;
+                        session.eprintln(format!("pod {pod_name} waits: {}", refusal.message))?;
                     }
-                    tokio::time::sleep(AGAIN).await;
+                    tokio::time::sleep(EVICTION_RETRY_INTERVAL).await;
                 }
                 Err(error) if !error.is_not_found() && !error.is_conflict() => return Err(error),
                 _ => break,
             }
         }
-        gone(session, pod).await?;
-        session.say(format!("pod/{place} evicted"))?;
+        wait_for_deletion(session, pod).await?;
+        session.println(format!("pod/{pod_name} evicted"))?;
     }
     Ok(())
 }
 
-async fn gone(session: &Session, object: Value) -> Result<(), Error> {
+async fn wait_for_deletion(session: &Session, object: Value) -> Result<(), Error> {
     let resource: Resource = session.resource("pods").await?;
-    until_gone(session, &Found { resource, object }).await
+    wait_until_deleted(session, &FetchedObject { resource, object }).await
 }
 
 fn controller(pod: &Value) -> Option<&Value> {
@@ -197,7 +197,7 @@ fn is_daemon(pod: &Value) -> bool {
     controller(pod).is_some_and(|owner| owner["kind"] == "DaemonSet")
 }
 
-fn has_ended(pod: &Value) -> bool {
+fn is_finished(pod: &Value) -> bool {
     matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed"))
 }
 
@@ -206,7 +206,7 @@ fn tolerates_all(pod: &Value) -> bool {
     tolerations.any(|one| one["operator"] == "Exists" && one["key"].as_str().unwrap_or_default().is_empty())
 }
 
-fn place(pod: &Value) -> String {
+fn namespaced_name(pod: &Value) -> String {
     format!("{}/{}", pod.namespace(), pod.name())
 }
 
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn of_each_set_the_last_pod_goes_first() {
+    fn evicts_highest_ordinal_first() {
         let pods =
             ["db-2", "db-10", "db-9"].map(|name| pod(name, "1")).into_iter().chain([pod("web-0", "2")]);
         let order: Vec<Vec<String>> = by_owner(pods.collect())
@@ -231,27 +231,30 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_machine_is_removed_only_when_no_pod_is_on_it() {
+    fn unready_node_with_pods_is_rejected() {
         let node = |ready| json!({"metadata": {"name": "b"}, "status": {"conditions": [{"type": "Ready", "status": ready}]}});
         let pods = [pod("db-0", "1")];
         assert!(
-            refuse_silence(&node("True"), &pods).is_ok() && refuse_silence(&node("Unknown"), &[]).is_ok()
+            reject_unready_node(&node("True"), &pods).is_ok()
+                && reject_unready_node(&node("Unknown"), &[]).is_ok()
         );
-        let refused = refuse_silence(&node("Unknown"), &pods).unwrap_err().to_string();
-        assert!(refused.contains("these pods have ended: shop/db-0"), "{refused}");
+        let error = reject_unready_node(&node("Unknown"), &pods).unwrap_err().to_string();
+        assert!(error.contains("these pods have ended: shop/db-0"), "{error}");
     }
 
     #[test]
-    fn data_is_not_left_behind_unasked() {
+    fn node_with_volumes_is_rejected() {
         let volume = |node: &str, phase: &str| {
             json!({"spec": {"claimRef": {"namespace": "shop", "name": "data-db-0"}, "nodeAffinity": {"required":
                 {"nodeSelectorTerms": [{"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In",
                     "values": [node]}]}]}}}, "status": {"phase": phase}})
         };
-        let refused = refuse_volumes("b", &json!({"items": [volume("b", "Bound")]})).unwrap_err().to_string();
-        assert!(refused.contains("has the data of shop/data-db-0"), "{refused}");
+        let error =
+            reject_local_volumes("b", &json!({"items": [volume("b", "Bound")]})).unwrap_err().to_string();
+        assert!(error.contains("has the data of shop/data-db-0"), "{error}");
         assert!(
-            refuse_volumes("b", &json!({"items": [volume("a", "Bound"), volume("b", "Released")]})).is_ok()
+            reject_local_volumes("b", &json!({"items": [volume("a", "Bound"), volume("b", "Released")]}))
+                .is_ok()
         );
     }
 }

@@ -18,17 +18,17 @@ use crate::error::Error;
 use crate::session::Session;
 
 /// Where the tokens are.
-const SECRETS: &str = "/api/v1/namespaces/kube-system/secrets";
+const SECRETS_PATH: &str = "/api/v1/namespaces/kube-system/secrets";
 /// What their names begin with.
 const PREFIX: &str = "bootstrap-token-";
 /// The group of those who may come in as servers, and are given all keys.
-const SERVERS: &str = "system:bootstrappers:servers";
+const SERVERS_GROUP: &str = "system:bootstrappers:servers";
 /// What tokens are made of.
-const LETTERS: &[u8; 36] = b"abcdefghijklmnopqrstuvwxyz0123456789";
+const ALPHABET: &[u8; 36] = b"abcdefghijklmnopqrstuvwxyz0123456789";
 /// An address that is nobody's (RFC 5737), by way of the default route.
-const ELSEWHERE: (Ipv4Addr, u16) = (Ipv4Addr::new(198, 51, 100, 1), 9);
+const ROUTE_PROBE_ADDRESS: (Ipv4Addr, u16) = (Ipv4Addr::new(198, 51, 100, 1), 9);
 /// How long this machine may take to answer itself.
-const PATIENCE: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Flags of `node token`.
 #[derive(Clone, Debug, clap::Args)]
@@ -54,23 +54,24 @@ impl Token {
         }
         if let Some(token) = &self.delete {
             let id = token.split('.').next().unwrap_or_default();
-            let deleted = session.api.delete(&Url::new(format!("{SECRETS}/{PREFIX}{id}")), &json!({})).await;
+            let deleted =
+                session.api.delete(&Url::new(format!("{SECRETS_PATH}/{PREFIX}{id}")), &json!({})).await;
             return match deleted {
                 Err(error) if error.is_not_found() => Err(Error::plain(format!(
                     "there is no token {id}: `node token --list` shows those that there are"
                 ))),
-                deleted => deleted.and_then(|_| session.say(format!("token {id} deleted"))),
+                deleted => deleted.and_then(|_| session.println(format!("token {id} deleted"))),
             };
         }
         self.create(session).await
     }
 
     async fn create(&self, session: &Session) -> Result<(), Error> {
-        let server = reached_at(session.api.server()).await?;
-        let authority =
+        let server = join_url(session.api.server()).await?;
+        let ca =
             session.api.get(&Url::new("/api/v1/namespaces/kube-system/configmaps/kube-root-ca.crt")).await?;
-        let hash = hash(authority["data"]["ca.crt"].as_str().unwrap_or_default())?;
-        let (id, secret) = (letters(6), letters(16));
+        let hash = certificate_hash(ca["data"]["ca.crt"].as_str().unwrap_or_default())?;
+        let (id, secret) = (random_string(6), random_string(16));
         let end =
             Timestamp::now().saturating_add(self.ttl).map_err(|error| Error::plain(error.to_string()))?;
         let mut object = json!({"apiVersion": "v1", "kind": "Secret", "type": "bootstrap.kubernetes.io/token",
@@ -78,22 +79,22 @@ impl Token {
             "stringData": {"token-id": id, "token-secret": secret, "expiration": time::format_seconds(end),
                 "usage-bootstrap-authentication": "true", "description": "made by `stead node token`"}});
         if !self.worker {
-            object["stringData"]["auth-extra-groups"] = SERVERS.into();
+            object["stringData"]["auth-extra-groups"] = SERVERS_GROUP.into();
         }
-        session.api.create(&Url::new(SECRETS), &object).await?;
-        session.say(format!("stead join {server} --token {id}.{secret}.{hash}"))
+        session.api.create(&Url::new(SECRETS_PATH), &object).await?;
+        session.println(format!("stead join {server} --token {id}.{secret}.{hash}"))
     }
 }
 
 async fn list(session: &Session) -> Result<(), Error> {
-    let url = Url::new(SECRETS).with("fieldSelector", "type=bootstrap.kubernetes.io/token");
+    let url = Url::new(SECRETS_PATH).with("fieldSelector", "type=bootstrap.kubernetes.io/token");
     let all = session.api.get(&url).await?;
     let rows = rows(&all, Timestamp::now());
     if rows.is_empty() {
-        return session.note("No tokens found");
+        return session.eprintln("No tokens found");
     }
-    session.say(format!("{:<8}{:<10}{}", "TOKEN", "ENDS IN", "DESCRIPTION"))?;
-    rows.iter().try_for_each(|[id, end, about]| session.say(format!("{id:<8}{end:<10}{about}")))
+    session.println(format!("{:<8}{:<10}{}", "TOKEN", "ENDS IN", "DESCRIPTION"))?;
+    rows.iter().try_for_each(|[id, end, about]| session.println(format!("{id:<8}{end:<10}{about}")))
 }
 
 fn rows(all: &Value, now: Timestamp) -> Vec<[String; 3]> {
@@ -117,7 +118,7 @@ fn rows(all: &Value, now: Timestamp) -> Vec<[String; 3]> {
 
 /// Where other machines reach the server. A kubeconfig names loopback for one that listens on all addresses, too: then
 /// this machine asks itself at the address that its default route begins with.
-async fn reached_at(server: &str) -> Result<String, Error> {
+async fn join_url(server: &str) -> Result<String, Error> {
     let uri: http::Uri = server.parse().map_err(|_| Error::plain(format!("{server} is no address")))?;
     let is_here = match uri.host().unwrap_or_default().trim_matches(['[', ']']).parse::<IpAddr>() {
         Ok(address) => address.is_loopback(),
@@ -127,9 +128,9 @@ async fn reached_at(server: &str) -> Result<String, Error> {
         return Ok(server.to_owned());
     }
     let port = uri.port_u16().unwrap_or(443);
-    if let Some(address) = outward_address() {
+    if let Some(address) = default_source_address() {
         let address = SocketAddr::from((address, port));
-        if matches!(tokio::time::timeout(PATIENCE, TcpStream::connect(address)).await, Ok(Ok(_))) {
+        if matches!(tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await, Ok(Ok(_))) {
             return Ok(format!("https://{address}"));
         }
     }
@@ -140,14 +141,14 @@ async fn reached_at(server: &str) -> Result<String, Error> {
 }
 
 /// Connecting a datagram socket sends nothing, and chooses an address.
-fn outward_address() -> Option<IpAddr> {
+fn default_source_address() -> Option<IpAddr> {
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
-    socket.connect(ELSEWHERE).ok()?;
+    socket.connect(ROUTE_PROBE_ADDRESS).ok()?;
     Some(socket.local_addr().ok()?.ip()).filter(|address| !address.is_unspecified())
 }
 
 /// The SHA-256 of a certificate, as `openssl x509 -fingerprint -sha256` has it, without colons.
-fn hash(pem: &str) -> Result<String, Error> {
+fn certificate_hash(pem: &str) -> Result<String, Error> {
     let lines = pem.lines().skip_while(|line| !line.starts_with("-----BEGIN CERTIFICATE")).skip(1);
     let body: String = lines.take_while(|line| !line.starts_with("-----END")).map(str::trim).collect();
     let der = BASE64_STANDARD.decode(&body).ok().filter(|der| !der.is_empty());
@@ -156,11 +157,11 @@ fn hash(pem: &str) -> Result<String, Error> {
 }
 
 /// So many letters and digits, drawn by chance.
-fn letters(count: usize) -> String {
+fn random_string(count: usize) -> String {
     let draws = std::iter::from_fn(|| Some(rand::random::<u8>()));
     // All are as likely as the others.
-    let fair = draws.filter(|drawn| usize::from(*drawn) < 256 / LETTERS.len() * LETTERS.len());
-    fair.take(count).map(|drawn| char::from(LETTERS[usize::from(drawn) % LETTERS.len()])).collect()
+    let unbiased = draws.filter(|drawn| usize::from(*drawn) < 256 / ALPHABET.len() * ALPHABET.len());
+    unbiased.take(count).map(|drawn| char::from(ALPHABET[usize::from(drawn) % ALPHABET.len()])).collect()
 }
 
 #[cfg(test)]
@@ -173,21 +174,24 @@ mod tests {
         let secret = |name: &str, end: &str| json!({"metadata": {"name": name}, "data": {"expiration": BASE64_STANDARD.encode(end)}});
         let all = json!({"items": [secret("bootstrap-token-abcdef", "2026-12-22T10:59:00Z"),
             secret("bootstrap-token-ghijkl", "2026-12-22T09:59:00Z"), secret("bootstrap-token-mnopqr", "")]});
-        let told: Vec<_> = rows(&all, now).into_iter().map(|[id, end, _]| format!("{id} {end}")).collect();
-        assert_eq!(told, ["abcdef 59m", "ghijkl (over)", "mnopqr (never)"]);
+        let lines: Vec<_> = rows(&all, now).into_iter().map(|[id, end, _]| format!("{id} {end}")).collect();
+        assert_eq!(lines, ["abcdef 59m", "ghijkl (over)", "mnopqr (never)"]);
     }
 
     #[test]
-    fn a_certificate_s_hash_is_that_of_its_bytes() {
+    fn certificate_hash_covers_der_bytes() {
         let pem = "-----BEGIN CERTIFICATE-----\neA==\n-----END CERTIFICATE-----\n";
         // printf x | sha256sum
-        assert_eq!(hash(pem).unwrap(), "2d711642b726b04401627ca9fbac32f5c8530fb1903cc4db02258717921a4881");
-        assert!(hash("").is_err());
+        assert_eq!(
+            certificate_hash(pem).unwrap(),
+            "2d711642b726b04401627ca9fbac32f5c8530fb1903cc4db02258717921a4881"
+        );
+        assert!(certificate_hash("").is_err());
     }
 
     #[test]
-    fn no_two_tokens_are_alike() {
-        let (one, other) = (letters(16), letters(16));
-        assert!(one != other && one.len() == 16 && one.bytes().all(|letter| LETTERS.contains(&letter)));
+    fn tokens_are_random() {
+        let (one, other) = (random_string(16), random_string(16));
+        assert!(one != other && one.len() == 16 && one.bytes().all(|letter| ALPHABET.contains(&letter)));
     }
 }

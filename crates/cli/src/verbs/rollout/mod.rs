@@ -15,7 +15,7 @@ use crate::error::Error;
 use crate::manifests::Files;
 use crate::output::{DryRun, Report, tabwriter};
 use crate::rollout;
-use crate::selection::{self, Filters, Found, Pick};
+use crate::selection::{self, FetchedObject, Filters, ObjectQuery};
 use crate::session::{Failures, Session};
 
 /// The annotation of a template whose change starts a roll (upstream: `objectrestarter.go`).
@@ -42,7 +42,7 @@ pub enum Rollout {
 #[derive(Clone, Debug, clap::Args)]
 pub struct History {
     #[command(flatten)]
-    which: Which,
+    targets: Targets,
     /// Show the template of this revision
     #[arg(long, value_name = "N", default_value_t = 0)]
     revision: i64,
@@ -52,7 +52,7 @@ pub struct History {
 #[derive(Clone, Debug, clap::Args)]
 pub struct Undo {
     #[command(flatten)]
-    which: Which,
+    targets: Targets,
     /// The revision to go back to; 0 is the previous one
     #[arg(long, value_name = "N", default_value_t = 0)]
     to_revision: i64,
@@ -64,14 +64,14 @@ pub struct Undo {
 #[derive(Clone, Debug, clap::Args)]
 pub struct Change {
     #[command(flatten)]
-    which: Which,
+    targets: Targets,
     #[command(flatten)]
     report: Report,
 }
 
 /// Which of them.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct Which {
+pub(crate) struct Targets {
     /// TYPE NAME… or TYPE/NAME…
     words: Vec<String>,
     #[command(flatten)]
@@ -81,23 +81,23 @@ pub(crate) struct Which {
     selector: String,
 }
 
-impl Which {
-    async fn fetch(&self, session: &Session) -> Result<Vec<Found>, Error> {
+impl Targets {
+    async fn fetch(&self, session: &Session) -> Result<Vec<FetchedObject>, Error> {
         let filters = Filters { selector: self.selector.clone(), ..Filters::default() };
         let selection = selection::select(session, &self.words, &self.files).await?;
         let mut all = Vec::new();
-        for pick in &selection.picks {
+        for query in &selection.queries {
             if !matches!(
-                &*pick.resource.type_name(),
+                &*query.resource.type_name(),
                 "statefulset.apps" | "deployment.apps" | "daemonset.apps"
             ) {
                 return Err(Error::plain(format!(
                     "rollout knows StatefulSets, Deployments and DaemonSets, not {}: name one, as in rollout status \
                      sts/NAME",
-                    pick.resource.type_name()
+                    query.resource.type_name()
                 )));
             }
-            all.extend(selection::fetch(session, pick, &filters).await?);
+            all.extend(selection::fetch(session, query, &filters).await?);
         }
         Ok(all)
     }
@@ -109,46 +109,46 @@ impl Rollout {
         match self {
             Self::Status(verb) => {
                 for found in verb.which.fetch(session).await? {
-                    verb.one(session, &found).await?;
+                    verb.watch_one(session, &found).await?;
                 }
             }
             Self::History(verb) => {
-                for found in verb.which.fetch(session).await? {
-                    failures.note(session, verb.one(session, &found).await)?;
+                for found in verb.targets.fetch(session).await? {
+                    failures.record(session, verb.run_one(session, &found).await)?;
                 }
             }
             Self::Undo(verb) => {
-                for found in verb.which.fetch(session).await? {
-                    failures.note(session, verb.one(session, &found).await)?;
+                for found in verb.targets.fetch(session).await? {
+                    failures.record(session, verb.run_one(session, &found).await)?;
                 }
             }
             Self::Restart(verb) => {
-                for found in verb.which.fetch(session).await? {
-                    failures.note(session, verb.restart(session, &found).await)?;
+                for found in verb.targets.fetch(session).await? {
+                    failures.record(session, verb.restart(session, &found).await)?;
                 }
             }
             Self::Pause(verb) => {
-                for found in verb.which.fetch(session).await? {
-                    failures.note(session, verb.pause(session, &found, true).await)?;
+                for found in verb.targets.fetch(session).await? {
+                    failures.record(session, verb.pause(session, &found, true).await)?;
                 }
             }
             Self::Resume(verb) => {
-                for found in verb.which.fetch(session).await? {
-                    failures.note(session, verb.pause(session, &found, false).await)?;
+                for found in verb.targets.fetch(session).await? {
+                    failures.record(session, verb.pause(session, &found, false).await)?;
                 }
             }
         }
-        failures.end()
+        failures.into_result()
     }
 }
 
 /// The revisions, the oldest first: of a Deployment, its ReplicaSets hold them.
-async fn history(session: &Session, found: &Found) -> Result<Vec<Value>, Error> {
+async fn history(session: &Session, found: &FetchedObject) -> Result<Vec<Value>, Error> {
     let is_deployment = found.resource.kind == "Deployment";
     let resource = if is_deployment { "replicasets.apps" } else { "controllerrevisions.apps" };
     let resource = session.resource(resource).await?;
-    let pick = Pick { resource, namespace: found.object.namespace().to_owned(), name: None };
-    let all = selection::fetch(session, &pick, &Filters::default()).await?.into_iter();
+    let query = ObjectQuery { resource, namespace: found.object.namespace().to_owned(), name: None };
+    let all = selection::fetch(session, &query, &Filters::default()).await?.into_iter();
     let all = all.map(|held| match is_deployment {
         true => rollout::revision_of(&held.object),
         false => held.object,
@@ -157,11 +157,11 @@ async fn history(session: &Session, found: &Found) -> Result<Vec<Value>, Error> 
 }
 
 impl History {
-    async fn one(&self, session: &Session, found: &Found) -> Result<(), Error> {
+    async fn run_one(&self, session: &Session, found: &FetchedObject) -> Result<(), Error> {
         let history = history(session, found).await?;
         let name = found.type_and_name();
         if self.revision == 0 {
-            let overview = tabwriter::align(&rollout::overview(&history), describe::PADDING);
+            let overview = tabwriter::align(&rollout::format_history(&history), describe::PADDING);
             let gap = if history.is_empty() { "" } else { "\n" };
             return session.print(format!("{name} \n{overview}{gap}"));
         }
@@ -175,7 +175,7 @@ impl History {
 }
 
 impl Undo {
-    async fn one(&self, session: &Session, found: &Found) -> Result<(), Error> {
+    async fn run_one(&self, session: &Session, found: &FetchedObject) -> Result<(), Error> {
         if found.resource.kind == "Deployment" && rollout::is_paused(&found.object) {
             return Err(Error::plain(format!(
                 "{} is paused: resume it first, with rollout resume",
@@ -188,7 +188,7 @@ impl Undo {
         if restored["spec"]["template"] == found.object["spec"]["template"] {
             let number = rollout::number(revision);
             let operation = format!("skipped rollback (current template already matches revision {number})");
-            return self.report.done(session, &found.resource, &found.object, &operation);
+            return self.report.print_result(session, &found.resource, &found.object, &operation);
         }
         let patch = rollout::undo_patch(&found.resource.kind, &found.object, revision);
         change(session, found, &self.report, &patch, "rolled back").await
@@ -196,7 +196,7 @@ impl Undo {
 }
 
 impl Change {
-    async fn restart(&self, session: &Session, found: &Found) -> Result<(), Error> {
+    async fn restart(&self, session: &Session, found: &FetchedObject) -> Result<(), Error> {
         if found.resource.kind == "Deployment" && rollout::is_paused(&found.object) {
             let name = found.object.name();
             return Err(Error::plain(format!(
@@ -209,7 +209,7 @@ impl Change {
     }
 
     /// Says it where planners look for it.
-    async fn pause(&self, session: &Session, found: &Found, pause: bool) -> Result<(), Error> {
+    async fn pause(&self, session: &Session, found: &FetchedObject, pause: bool) -> Result<(), Error> {
         if found.resource.kind == "DaemonSet" {
             return Err(Error::plain(format!(
                 "daemonsets.apps {:?} {} is not supported: to update a pod only when you delete it, set \
@@ -235,7 +235,7 @@ impl Change {
 
 async fn change(
     session: &Session,
-    found: &Found,
+    found: &FetchedObject,
     report: &Report,
     patch: &Value,
     operation: &str,
@@ -249,5 +249,5 @@ async fn change(
             session.api.patch(&url, PatchType::Strategic, patch).await?
         }
     };
-    report.done(session, &found.resource, &changed, operation)
+    report.print_result(session, &found.resource, &changed, operation)
 }

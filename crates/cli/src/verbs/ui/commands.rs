@@ -17,12 +17,12 @@ use crate::verbs::{self, Command};
 /// The longest output of a command.
 const MAX_OUTPUT: usize = 16 << 20;
 /// Flags that name files of this machine, which the page has no business with.
-const READ_FILES: [&str; 2] = ["from_file", "from_env_file"];
+const FILE_FLAGS: [&str; 2] = ["from_file", "from_env_file"];
 
 /// What the page asks for.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Asked {
+pub(super) struct RunRequest {
     /// The words after `stead`.
     arguments: Vec<String>,
     /// What `-f -` reads.
@@ -43,17 +43,17 @@ struct Line {
 
 /// Where a command's words are kept.
 #[derive(Clone, Default)]
-struct Kept(Arc<Mutex<Vec<u8>>>);
+struct OutputBuffer(Arc<Mutex<Vec<u8>>>);
 
-impl Write for Kept {
+impl Write for OutputBuffer {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if kept.len() + bytes.len() > MAX_OUTPUT {
+        let mut buffer = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if buffer.len() + bytes.len() > MAX_OUTPUT {
             return Err(io::Error::other(format!(
                 "the output is longer than {MAX_OUTPUT} bytes: ask for less"
             )));
         }
-        kept.extend_from_slice(bytes);
+        buffer.extend_from_slice(bytes);
         Ok(bytes.len())
     }
 
@@ -62,32 +62,33 @@ impl Write for Kept {
     }
 }
 
-impl Kept {
+impl OutputBuffer {
     fn text(&self) -> String {
         String::from_utf8_lossy(&self.0.lock().unwrap_or_else(PoisonError::into_inner)).into_owned()
     }
 }
 
 /// Runs a command to its end and tells what it said.
-pub(super) async fn run(session: &Session, asked: Asked) -> Value {
-    let (out, err) = (Kept::default(), Kept::default());
-    let code = match read(&asked.arguments) {
+pub(super) async fn run(session: &Session, request: RunRequest) -> Value {
+    let (out, err) = (OutputBuffer::default(), OutputBuffer::default());
+    let code = match parse_command(&request.arguments) {
         Ok(line) => {
-            let mut session = session.beside(line.namespace, Out::new(out.clone()), Out::new(err.clone()));
-            session.stdin = Some(asked.stdin.into_bytes());
+            let mut session =
+                session.with_namespace(line.namespace, Out::new(out.clone()), Out::new(err.clone()));
+            session.stdin = Some(request.stdin.into_bytes());
             // This very verb is one of all: without a box its future would hold itself.
             let running: Pin<Box<dyn Future<Output = _>>> = Box::pin(verbs::run(line.command, Ok(session)));
             match running.await {
                 Ok(()) => 0,
-                Err(error) => tell(&error, err.clone()),
+                Err(error) => report_error(&error, err.clone()),
             }
         }
-        Err(error) => tell(&error, err.clone()),
+        Err(error) => report_error(&error, err.clone()),
     };
     json!({"exitCode": code, "stdout": out.text(), "stderr": err.text()})
 }
 
-fn tell(error: &Error, mut err: Kept) -> u8 {
+fn report_error(error: &Error, mut err: OutputBuffer) -> u8 {
     if !matches!(error, Error::Exit(_)) {
         // What is too long is cut off.
         let _ = writeln!(err, "{error}");
@@ -96,19 +97,19 @@ fn tell(error: &Error, mut err: Kept) -> u8 {
 }
 
 /// Reads a command line, which must be one that the page may run.
-fn read(arguments: &[String]) -> Result<Line, Error> {
-    let words = std::iter::once("stead").chain(arguments.iter().map(String::as_str)).map(OsString::from);
-    let Checked { line, names_files } = crate::parse(words).map_err(|error| {
-        let said = error.to_string();
-        Error::plain(said.strip_prefix("error: ").unwrap_or(&said).trim_end())
+fn parse_command(arguments: &[String]) -> Result<Line, Error> {
+    let args = std::iter::once("stead").chain(arguments.iter().map(String::as_str)).map(OsString::from);
+    let Checked { line, names_files } = crate::parse(args).map_err(|error| {
+        let message = error.to_string();
+        Error::plain(message.strip_prefix("error: ").unwrap_or(&message).trim_end())
     })?;
-    if !is_for_the_page(&line.command) {
+    if !is_allowed(&line.command) {
         let verb = arguments.first().map_or("", String::as_str);
         return Err(Error::plain(format!("the page does not run {verb:?}: run it in a terminal")));
     }
     if names_files {
-        let why = "the page reads no files of this machine: send the manifest as stdin, with -f -";
-        return Err(Error::plain(why));
+        let cause = "the page reads no files of this machine: send the manifest as stdin, with -f -";
+        return Err(Error::plain(cause));
     }
     Ok(line)
 }
@@ -143,7 +144,7 @@ impl CommandFactory for Checked {
 impl Parser for Checked {}
 
 /// Commands that end by themselves and need no terminal.
-fn is_for_the_page(command: &Command) -> bool {
+fn is_allowed(command: &Command) -> bool {
     matches!(
         command,
         Command::Get(_)
@@ -170,7 +171,7 @@ fn names_files(matches: &ArgMatches) -> bool {
     let is_file = |path: &PathBuf| path.as_os_str() != "-";
     let manifests = matches.try_get_many::<PathBuf>("filename").ok().flatten();
     manifests.is_some_and(|mut paths| paths.any(is_file))
-        || READ_FILES.iter().any(|flag| matches.try_contains_id(flag).unwrap_or(false))
+        || FILE_FLAGS.iter().any(|flag| matches.try_contains_id(flag).unwrap_or(false))
         || matches.subcommand().is_some_and(|(_, below)| names_files(below))
 }
 
@@ -178,13 +179,13 @@ fn names_files(matches: &ArgMatches) -> bool {
 mod tests {
     use super::*;
 
-    fn refused(line: &str) -> Option<String> {
-        let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
-        read(&words).err().map(|error| error.to_string())
+    fn rejection(line: &str) -> Option<String> {
+        let args: Vec<String> = line.split(' ').map(str::to_owned).collect();
+        parse_command(&args).err().map(|error| error.to_string())
     }
 
     #[test]
-    fn the_page_runs_everyday_commands() {
+    fn common_commands_are_allowed() {
         for line in [
             "scale sts/db --replicas=3 -n shop",
             "rollout undo sts/db --to-revision=2",
@@ -193,12 +194,12 @@ mod tests {
             "create secret generic db --from-literal=password=x",
             "rollout status sts/db --watch=false",
         ] {
-            assert_eq!(refused(line), None, "{line}");
+            assert_eq!(rejection(line), None, "{line}");
         }
     }
 
     #[test]
-    fn it_reads_no_files_and_goes_nowhere_else() {
+    fn local_files_and_other_servers_are_rejected() {
         let no_files =
             "error: the page reads no files of this machine: send the manifest as stdin, with -f -";
         for line in [
@@ -210,11 +211,11 @@ mod tests {
             "scale --replicas=1 -f x.yaml",
             "apply --server-side=true -f /etc/passwd",
         ] {
-            assert_eq!(refused(line).as_deref(), Some(no_files), "{line}");
+            assert_eq!(rejection(line).as_deref(), Some(no_files), "{line}");
         }
         let check = |line: &str, expect: &str| {
-            let said = refused(line).unwrap_or_default();
-            assert!(said.contains(expect), "{line}: {said}");
+            let message = rejection(line).unwrap_or_default();
+            assert!(message.contains(expect), "{line}: {message}");
         };
         check("get pods --kubeconfig=/etc/passwd", "unexpected argument '--kubeconfig'");
         check("exec db-0 -- sh", "the page does not run \"exec\": run it in a terminal");

@@ -5,7 +5,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, ETAG, IF_NONE_MATCH};
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
 
-use super::answer::{Content, whole};
+use super::response::{Content, buffered};
 
 /// Names and contents, as `build.rs` has found them.
 const FILES: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/page.rs"));
@@ -13,24 +13,24 @@ const FILES: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/page.rs"));
 pub(super) const INDEX: &str = "index.html";
 
 /// The file of this name, for a browser that called this `host`.
-pub(super) fn answer(name: &str, asked: &HeaderMap, host: &str) -> Option<Response<Content>> {
+pub(super) fn serve(name: &str, request_headers: &HeaderMap, host: &str) -> Option<Response<Content>> {
     let (_, file) = FILES.iter().find(|(known, _)| *known == name)?;
-    let tag = tag(file);
-    let is_known = asked.get(IF_NONE_MATCH).is_some_and(|known| *known == tag);
-    let mut answer = match is_known {
-        true => whole(StatusCode::NOT_MODIFIED, media_type(name), ""),
-        false => whole(StatusCode::OK, media_type(name), *file),
+    let tag = etag(file);
+    let is_cached = request_headers.get(IF_NONE_MATCH).is_some_and(|known| *known == tag);
+    let mut reply = match is_cached {
+        true => buffered(StatusCode::NOT_MODIFIED, media_type(name), ""),
+        false => buffered(StatusCode::OK, media_type(name), *file),
     };
-    let headers = answer.headers_mut();
+    let headers = reply.headers_mut();
     // Kept, and asked about each time: another version of the program has another page at the same address.
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
     headers.insert(ETAG, tag);
-    headers.insert(CONTENT_SECURITY_POLICY, policy(host)?);
-    Some(answer)
+    headers.insert(CONTENT_SECURITY_POLICY, content_security_policy(host)?);
+    Some(reply)
 }
 
 /// What the page may load: its own files, and data from here.
-pub(super) fn policy(host: &str) -> Option<HeaderValue> {
+pub(super) fn content_security_policy(host: &str) -> Option<HeaderValue> {
     // Older browsers do not count WebSockets of the same host as 'self'.
     let policy = format!(
         "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; font-src 'self'; \
@@ -39,7 +39,7 @@ pub(super) fn policy(host: &str) -> Option<HeaderValue> {
     HeaderValue::try_from(policy).ok()
 }
 
-fn tag(file: &[u8]) -> HeaderValue {
+fn etag(file: &[u8]) -> HeaderValue {
     let mut hasher = DefaultHasher::new();
     file.hash(&mut hasher);
     HeaderValue::try_from(format!("\"{:016x}\"", hasher.finish())).unwrap_or(HeaderValue::from_static("\"\""))

@@ -21,10 +21,10 @@ use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 use tokio_tungstenite::tungstenite::protocol::Role;
 
-use super::answer::{Content, content, refusal, whole};
+use super::response::{Content, buffered, content, status_error};
 
 /// Lines that were made and not sent yet: who reads slowly is told later, not more.
-const MAX_WAITING: usize = 16;
+const CHANNEL_CAPACITY: usize = 16;
 
 /// Where values go.
 pub(super) type Lines = Sender<String>;
@@ -37,64 +37,64 @@ pub(super) async fn send(lines: &Lines, value: &Value) -> ControlFlow<()> {
     }
 }
 
-/// Answers with what `tell` sends, for as long as somebody listens.
-pub(super) fn answer<T: Future<Output = ()> + 'static>(
+/// Answers with what `produce` sends, for as long as somebody listens.
+pub(super) fn respond<T: Future<Output = ()> + 'static>(
     request: Request<Incoming>,
-    tell: impl FnOnce(Lines) -> T,
+    produce: impl FnOnce(Lines) -> T,
 ) -> Response<Content> {
-    let (lines, heard) = mpsc::channel(MAX_WAITING);
+    let (lines, receiver) = mpsc::channel(CHANNEL_CAPACITY);
     let ended = lines.clone();
-    let telling = tell(lines);
-    let tell = async move {
+    let producer = produce(lines);
+    let produce = async move {
         tokio::select! {
-            () = telling => {}
+            () = producer => {}
             () = ended.closed() => {}
         }
     };
     if !request.headers().contains_key(UPGRADE) {
-        spawn_local(tell);
-        return as_body(heard);
+        spawn_local(produce);
+        return as_body(receiver);
     }
     let Some(key) = request.headers().get(SEC_WEBSOCKET_KEY).map(|key| derive_accept_key(key.as_bytes()))
     else {
-        return refusal(StatusCode::BAD_REQUEST, "only a change to WebSocket is understood");
+        return status_error(StatusCode::BAD_REQUEST, "only a change to WebSocket is understood");
     };
-    spawn_local(tell);
-    spawn_local(as_messages(request, heard));
-    let mut answer = whole(StatusCode::SWITCHING_PROTOCOLS, "", "");
-    let headers = answer.headers_mut();
+    spawn_local(produce);
+    spawn_local(as_messages(request, receiver));
+    let mut reply = buffered(StatusCode::SWITCHING_PROTOCOLS, "", "");
+    let headers = reply.headers_mut();
     headers.clear();
     headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
     headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
     headers.extend(HeaderValue::try_from(key).map(|key| (SEC_WEBSOCKET_ACCEPT, key)));
-    answer
+    reply
 }
 
-fn as_body(heard: Receiver<String>) -> Response<Content> {
-    let frames = stream::unfold(heard, |mut heard: Receiver<String>| async move {
-        let line = heard.recv().await? + "\n";
-        Some((Ok::<_, Infallible>(Frame::data(Bytes::from(line))), heard))
+fn as_body(receiver: Receiver<String>) -> Response<Content> {
+    let frames = stream::unfold(receiver, |mut receiver: Receiver<String>| async move {
+        let line = receiver.recv().await? + "\n";
+        Some((Ok::<_, Infallible>(Frame::data(Bytes::from(line))), receiver))
     });
-    let mut answer = whole(StatusCode::OK, "application/x-ndjson", "");
-    *answer.body_mut() = content(StreamBody::new(frames));
-    answer
+    let mut reply = buffered(StatusCode::OK, "application/x-ndjson", "");
+    *reply.body_mut() = content(StreamBody::new(frames));
+    reply
 }
 
-async fn as_messages(request: Request<Incoming>, mut heard: Receiver<String>) {
+async fn as_messages(request: Request<Incoming>, mut receiver: Receiver<String>) {
     let Ok(connection) = hyper::upgrade::on(request).await else { return };
     let socket = WebSocketStream::from_raw_socket(TokioIo::new(connection), Role::Server, None).await;
     let (mut out, mut from_page) = socket.split();
     loop {
         tokio::select! {
-            line = heard.recv() => {
+            line = receiver.recv() => {
                 let Some(line) = line else { break };
                 if out.send(Message::text(line)).await.is_err() {
                     break;
                 }
             }
             // The page has nothing to say but that it goes.
-            said = from_page.next() => {
-                if !matches!(said, Some(Ok(message)) if !message.is_close()) {
+            message = from_page.next() => {
+                if !matches!(message, Some(Ok(message)) if !message.is_close()) {
                     break;
                 }
             }

@@ -3,13 +3,13 @@
 //! Whoever can send requests here acts as the user. So a request must come from the page (`entrance`), and what the API
 //! or a pod answers is data for it and never a page of its own (`answer`).
 
-mod answer;
+mod access;
 mod browser;
 mod commands;
-mod entrance;
 mod files;
 mod lines;
 mod reasons;
+mod response;
 mod server;
 mod watches;
 
@@ -31,11 +31,11 @@ use crate::session::Session;
 use server::Server;
 
 /// Where the page is, unless somebody says otherwise or is there already: a browser keeps settings by address.
-const USUAL_PORT: u16 = 7833;
+const DEFAULT_PORT: u16 = 7833;
 /// Connections at once; further ones wait to be accepted.
 const MAX_CONNECTIONS: usize = 256;
 /// How long to wait when the machine has no file descriptor left for another connection.
-const PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Flags of `ui`.
 #[derive(Clone, Debug, clap::Args)]
@@ -59,14 +59,14 @@ impl Ui {
         let listener = self.bind().await?;
         let address = listener.local_addr()?;
         if !address.ip().is_loopback() {
-            session.note(format!(
+            session.eprintln(format!(
                 "Warning: {address} can be reached from other machines, and the connection is not encrypted: whoever \
                  has the page's address acts with your rights"
             ))?;
         }
         let server = Rc::new(Server::new(session));
-        let page = format!("http://{}/?token={}", seen_from_here(address), server.entrance.token());
-        session.say(&page)?;
+        let page = format!("http://{}/?token={}", browser_address(address), server.authenticator.token());
+        session.println(&page)?;
         if !self.no_browser {
             browser::open(&page);
         }
@@ -74,13 +74,13 @@ impl Ui {
     }
 
     async fn bind(&self) -> Result<TcpListener, Error> {
-        let usual = SocketAddr::from(([127, 0, 0, 1], USUAL_PORT));
+        let default_address = SocketAddr::from(([127, 0, 0, 1], DEFAULT_PORT));
         if self.listen.is_none()
-            && let Ok(listener) = TcpListener::bind(usual).await
+            && let Ok(listener) = TcpListener::bind(default_address).await
         {
             return Ok(listener);
         }
-        let address = self.listen.unwrap_or(SocketAddr::new(usual.ip(), 0));
+        let address = self.listen.unwrap_or(SocketAddr::new(default_address.ip(), 0));
         TcpListener::bind(address).await.map_err(|error| {
             Error::plain(format!("cannot listen on {address}: {error}; choose another address with --listen"))
         })
@@ -88,7 +88,7 @@ impl Ui {
 }
 
 /// The address that a browser on this machine reaches.
-fn seen_from_here(address: SocketAddr) -> SocketAddr {
+fn browser_address(address: SocketAddr) -> SocketAddr {
     let ip = match address.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => IpAddr::from([127, 0, 0, 1]),
         IpAddr::V6(ip) if ip.is_unspecified() => IpAddr::from([0, 0, 0, 0, 0, 0, 0, 1]),
@@ -99,29 +99,29 @@ fn seen_from_here(address: SocketAddr) -> SocketAddr {
 
 /// Serves connections until the program is ended.
 async fn accept(listener: &TcpListener, server: &Rc<Server>) -> Result<(), Error> {
-    let places = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+    let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     loop {
-        let Ok(place) = Arc::clone(&places).acquire_owned().await else { return Ok(()) };
+        let Ok(permit) = Arc::clone(&permits).acquire_owned().await else { return Ok(()) };
         match listener.accept().await {
-            Ok((connection, _)) => drop(spawn_local(serve(Rc::clone(server), connection, place))),
-            Err(_) => tokio::time::sleep(PAUSE).await,
+            Ok((connection, _)) => drop(spawn_local(serve(Rc::clone(server), connection, permit))),
+            Err(_) => tokio::time::sleep(ACCEPT_RETRY_DELAY).await,
         }
     }
 }
 
 /// Serves one connection, which has its place until it ends.
-async fn serve(server: Rc<Server>, connection: TcpStream, place: OwnedSemaphorePermit) {
+async fn serve(server: Rc<Server>, connection: TcpStream, permit: OwnedSemaphorePermit) {
     // Small answers must not wait for each other.
     let _ = connection.set_nodelay(true);
     let Ok(local) = connection.local_addr() else { return };
     let connection = proxy::KeepAlive::new(connection);
-    let answer = service_fn(|request| {
+    let service = service_fn(|request| {
         let server = Rc::clone(&server);
-        async move { Ok::<_, Infallible>(server.answer(request, local.ip()).await) }
+        async move { Ok::<_, Infallible>(server.handle(request, local.ip()).await) }
     });
     let mut http = hyper::server::conn::http1::Builder::new();
-    let serving = http.timer(TokioTimer::new()).serve_connection(TokioIo::new(connection), answer);
+    let serving = http.timer(TokioTimer::new()).serve_connection(TokioIo::new(connection), service);
     // Whoever breaks a connection off knows it.
     let _ = serving.with_upgrades().await;
-    drop(place);
+    drop(permit);
 }

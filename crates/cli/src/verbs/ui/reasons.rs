@@ -5,20 +5,20 @@ use hyper::body::Incoming;
 use percent_encoding::percent_decode_str;
 use serde_json::json;
 
-use super::answer::{Content, status_of};
 use super::lines::{self, send};
+use super::response::{Content, status_of};
 use crate::session::Session;
 use crate::verbs::why::follow_reasons;
 
 /// Answers `/stead/why?namespace=NS`; without a namespace, of all.
-pub(super) fn answer(session: &Session, request: Request<Incoming>) -> Response<Content> {
+pub(super) fn handle(session: &Session, request: Request<Incoming>) -> Response<Content> {
     let query = request.uri().query().unwrap_or_default();
     let namespace = query.split('&').find_map(|pair| pair.strip_prefix("namespace=")).unwrap_or_default();
     let namespace = percent_decode_str(namespace).decode_utf8_lossy().into_owned();
-    let session = session.beside(None, session.out.clone(), session.err.clone());
-    lines::answer(request, async move |lines| {
+    let session = session.with_namespace(None, session.out.clone(), session.err.clone());
+    lines::respond(request, async move |lines| {
         let namespace = Some(namespace.as_str()).filter(|namespace| !namespace.is_empty());
-        follow_reasons(&session, namespace, async |seen| match seen {
+        follow_reasons(&session, namespace, async |update| match update {
             Ok(reasons) => send(&lines, &reasons).await,
             Err(error) => send(&lines, &json!({"error": status_of(&error)})).await,
         })

@@ -12,26 +12,26 @@ use planner::world::KindName;
 use registry::COLLECTED;
 use serde_json::Value;
 
-use super::{EVENTS_OF_THE_CLUSTER, items, last_words};
+use super::{CLUSTER_EVENTS_NAMESPACE, crash_logs, items};
 use crate::error::Error;
-use crate::resource::{Resource, defined_by};
+use crate::resource::{Resource, crd_resources};
 use crate::session::Session;
 
 /// Of these kinds all namespaces matter: the scheduler counts every pod on a node, volumes know their claim.
-pub(super) const FROM_EVERYWHERE: &[&str] = &["Pod", "PersistentVolumeClaim"];
+pub(super) const CLUSTER_WIDE_KINDS: &[&str] = &["Pod", "PersistentVolumeClaim"];
 /// Without all of these nobody can say where a pod fits: then nodes say nothing either.
 pub(super) const NODE: KindName = ("v1", "Node");
 /// Nodes renew them.
 const LEASE: KindName = ("coordination.k8s.io/v1", "Lease");
 /// These matter only to a namespace that is being emptied, and not everybody may read leases.
-pub(super) const ONLY_FOR_EMPTYING: &[&str] = &["Endpoints", "Lease"];
+pub(super) const NAMESPACE_DELETION_KINDS: &[&str] = &["Endpoints", "Lease"];
 
 /// Whoever may not read these misses causes that nothing else tells as well. Who may not read pods learns nothing.
-const TELLING: &[&str] = &["ConfigMap", "Node", "PersistentVolume", "Secret", "StorageClass"];
+const ESSENTIAL_KINDS: &[&str] = &["ConfigMap", "Node", "PersistentVolume", "Secret", "StorageClass"];
 
 /// The plurals of what whoever asks may not read, as far as it matters to them.
 pub(super) fn hidden(world: &World) -> Vec<&'static str> {
-    let hidden = TELLING.iter().filter(|kind| world.is_hidden(kind));
+    let hidden = ESSENTIAL_KINDS.iter().filter(|kind| world.is_hidden(kind));
     hidden.filter_map(|kind| registry::by_word(kind)).map(|kind| kind.plural).collect()
 }
 
@@ -41,22 +41,22 @@ pub(super) fn may_be_hidden(kind: KindName, error: &Error) -> bool {
 }
 
 /// The namespace to read a kind in: that of whoever asks, or all, where all matter and may be read.
-pub(super) async fn reach<'n>(
+pub(super) async fn readable_scope<'n>(
     session: &Session,
     namespace: Option<&'n str>,
     (version, kind): KindName,
 ) -> Result<Option<&'n str>, Error> {
-    let known = registry::by_gvk(version, kind).filter(|_| FROM_EVERYWHERE.contains(&kind));
+    let known = registry::by_gvk(version, kind).filter(|_| CLUSTER_WIDE_KINDS.contains(&kind));
     let (Some(known), Some(_)) = (known, namespace) else { return Ok(namespace) };
     let one = Resource::from(known).collection(None).with("limit", "1");
     match session.api.quiet().get(&one).await {
         Err(error) if error.is_forbidden() => Ok(namespace),
-        answer => answer.map(|_| None),
+        response => response.map(|_| None),
     }
 }
 
 /// What planners would see.
-pub(super) struct Seen {
+pub(super) struct ClusterState {
     pub(super) world: World,
     pub(super) events: Vec<Event>,
 }
@@ -68,18 +68,19 @@ pub(super) async fn fetch(
     namespace: Option<&str>,
     of_cluster: bool,
     target: &Value,
-) -> Result<Seen, Error> {
+) -> Result<ClusterState, Error> {
     let mut world = World::default();
-    let mut lists = kinds(session, namespace, &mut world, |kind| !ONLY_FOR_EMPTYING.contains(&kind)).await?;
+    let mut lists =
+        kinds(session, namespace, &mut world, |kind| !NAMESPACE_DELETION_KINDS.contains(&kind)).await?;
     let is_emptied =
         lists.iter().any(|(kind, list)| kind.1 == "Namespace" && list.iter().any(ObjectExt::is_terminating));
     if is_emptied {
-        let more = kinds(session, namespace, &mut world, |kind| ONLY_FOR_EMPTYING.contains(&kind));
+        let more = kinds(session, namespace, &mut world, |kind| NAMESPACE_DELETION_KINDS.contains(&kind));
         lists.extend(more.await?);
     }
     let is_other = !World::KINDS.iter().any(|(_, kind)| target["kind"] == *kind);
     if is_emptied || target.is_terminating() || (!target.is_null() && is_other) {
-        lists.extend(others(session, namespace, &mut world).await?);
+        lists.extend(other_kinds(session, namespace, &mut world).await?);
     }
     lists.extend(custom(&mut world, target));
     let definitions = lists.iter().filter(|(kind, _)| kind.1 == "CustomResourceDefinition");
@@ -88,28 +89,28 @@ pub(super) async fn fetch(
     let holding = definitions
         .filter(|definition| is_emptied || definition["metadata"]["uid"] == target["metadata"]["uid"]);
     let defined: Vec<Resource> =
-        holding.filter_map(|definition| defined_by(definition).into_iter().next()).collect();
+        holding.filter_map(|definition| crd_resources(definition).into_iter().next()).collect();
     lists.extend(instances(session, namespace.filter(|_| is_emptied), &defined, &mut world).await?);
     for (kind, mut objects) in lists {
         if kind.1 == "Pod" {
-            last_words::add(session, namespace, target, &mut objects).await;
+            crash_logs::add(session, namespace, target, &mut objects).await;
         }
         for error in world.replace(kind, objects, 0).1 {
-            session.note(format!("Warning: leaving out a {} that cannot be read: {error}", kind.1))?;
+            session.eprintln(format!("Warning: leaving out a {} that cannot be read: {error}", kind.1))?;
         }
     }
     if world.nodes.iter().any(|node| is_doubted(node)) {
-        promises(session, &mut world).await?;
+        node_leases(session, &mut world).await?;
     }
     let events = events(session, namespace, of_cluster).await?;
     if is_emptied || events.iter().any(|event| event.message.as_deref().is_some_and(is_held_by_webhook)) {
         webhooks(session, &mut world).await?;
     }
-    Ok(Seen { world, events })
+    Ok(ClusterState { world, events })
 }
 
 /// What nodes have promised for the time when nobody hears them, as far as the user may know.
-async fn promises(session: &Session, world: &mut World) -> Result<(), Error> {
+async fn node_leases(session: &Session, world: &mut World) -> Result<(), Error> {
     let Some(known) = registry::by_gvk(LEASE.0, LEASE.1) else { return Ok(()) };
     match session.api.quiet().get(&Resource::from(known).collection(Some(LEASE_NAMESPACE))).await {
         Ok(list) => {
@@ -156,8 +157,8 @@ async fn instances(
 
 /// An object of a kind that a definition has added.
 fn custom(world: &mut World, target: &Value) -> Option<(KindName, Vec<Value>)> {
-    let said = |field: &str| target[field].as_str();
-    let (version, kind) = (said("apiVersion")?, said("kind")?);
+    let text_field = |field: &str| target[field].as_str();
+    let (version, kind) = (text_field("apiVersion")?, text_field("kind")?);
     let (group, _) = version.split_once('/').filter(|_| registry::by_gvk(version, kind).is_none())?;
     let name = (intern(version), intern(&format!("{kind}.{group}")));
     world.know(name, !target.namespace().is_empty());
@@ -168,26 +169,26 @@ async fn kinds(
     session: &Session,
     namespace: Option<&str>,
     world: &mut World,
-    wanted: impl Fn(&str) -> bool,
+    predicate: impl Fn(&str) -> bool,
 ) -> Result<Vec<(KindName, Vec<Value>)>, Error> {
     // Nobody asked for these lists: a warning about one of them is not for who asks why.
     let api = session.api.quiet();
-    let kinds = World::KINDS.iter().filter(|(_, kind)| wanted(kind));
+    let kinds = World::KINDS.iter().filter(|(_, kind)| predicate(kind));
     let lists = try_join_all(kinds.map(async |kind| {
         let known = registry::by_gvk(kind.0, kind.1);
         let known = known.ok_or_else(|| Error::plain(format!("no such kind: {} {}", kind.0, kind.1)))?;
-        let within = reach(session, namespace, *kind).await?;
-        let is_part = FROM_EVERYWHERE.contains(&kind.1) && within.is_some();
-        match api.find(&Resource::from(known).collection(within)).await {
+        let scope = readable_scope(session, namespace, *kind).await?;
+        let is_partial = CLUSTER_WIDE_KINDS.contains(&kind.1) && scope.is_some();
+        match api.find(&Resource::from(known).collection(scope)).await {
             // A cluster without a snapshot controller does not know snapshots.
-            Ok(list) => Ok((*kind, is_part, Some(list.map_or_else(Vec::new, items)))),
-            Err(error) if may_be_hidden(*kind, &error) => Ok((*kind, is_part, None)),
+            Ok(list) => Ok((*kind, is_partial, Some(list.map_or_else(Vec::new, items)))),
+            Err(error) if may_be_hidden(*kind, &error) => Ok((*kind, is_partial, None)),
             Err(error) => Err(error),
         }
     }));
     let mut found = Vec::new();
-    for (kind, is_part, list) in lists.await? {
-        if is_part {
+    for (kind, is_partial, list) in lists.await? {
+        if is_partial {
             world.hide(NODE);
         }
         match list {
@@ -200,7 +201,7 @@ async fn kinds(
 
 /// What no planner acts on and what can hold up a deletion all the same. Other clusters may lack some of it, and not
 /// everybody may read all.
-async fn others(
+async fn other_kinds(
     session: &Session,
     namespace: Option<&str>,
     world: &mut World,
@@ -226,8 +227,8 @@ async fn others(
 async fn events(session: &Session, namespace: Option<&str>, of_cluster: bool) -> Result<Vec<Event>, Error> {
     let (api, resource) = (session.api.quiet(), session.resource("events").await?);
     let mut urls = vec![resource.collection(namespace)];
-    if of_cluster && namespace.is_some_and(|namespace| namespace != EVENTS_OF_THE_CLUSTER) {
-        urls.push(resource.collection(Some(EVENTS_OF_THE_CLUSTER)));
+    if of_cluster && namespace.is_some_and(|namespace| namespace != CLUSTER_EVENTS_NAMESPACE) {
+        urls.push(resource.collection(Some(CLUSTER_EVENTS_NAMESPACE)));
     }
     let lists = try_join_all(urls.iter().map(|url| api.get(url))).await?;
     let events = lists.into_iter().flat_map(items).map(serde_json::from_value);

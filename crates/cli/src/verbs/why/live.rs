@@ -15,22 +15,22 @@ use serde_json::Value;
 use tokio::sync::mpsc::{self, Sender};
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::fetch::{FROM_EVERYWHERE, NODE, ONLY_FOR_EMPTYING, may_be_hidden, reach};
-use super::{as_data, items, last_words, look};
+use super::fetch::{CLUSTER_WIDE_KINDS, NAMESPACE_DELETION_KINDS, NODE, may_be_hidden, readable_scope};
+use super::{as_data, crash_logs, items, survey_waiting};
 use crate::api::{Api, Url};
 use crate::error::Error;
-use crate::follow::{Heard, follow_on};
+use crate::follow::{WatchUpdate, follow_with_retry};
 use crate::resource::Resource;
 use crate::session::Session;
 
 /// What was heard and not looked at yet.
-const MAX_WAITING: usize = 64;
+const CHANNEL_CAPACITY: usize = 64;
 /// How long nothing is looked at after it was: many things change at once.
-const PACE: Duration = Duration::from_millis(250);
+const DEBOUNCE_INTERVAL: Duration = Duration::from_millis(250);
 /// While something waits, its explanation says for how long: so often it is told anew.
-const AGING: Duration = Duration::from_secs(10);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 /// How long the last words of a container may take.
-const PATIENCE: Duration = Duration::from_secs(1);
+const LOG_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Events are no objects of the world.
 const EVENT: KindName = ("v1", "Event");
@@ -41,38 +41,38 @@ struct Source {
     url: Url,
     is_namespaced: bool,
     /// Whether it matters only while a namespace is being emptied.
-    is_for_emptying: bool,
+    is_for_namespace_deletion: bool,
     /// Whether all of them matter, and only those of one namespace may be read.
-    is_part: bool,
+    is_partial: bool,
 }
 
-type News = (usize, Result<Heard, Error>);
+type SourceUpdate = (usize, Result<WatchUpdate, Error>);
 
 /// Tells what `why -o json` prints for `namespace`, or for all: at once, and again whenever it has changed. Ends when
-/// `tell` breaks off, or with what the server refuses.
+/// `on_change` breaks off, or with what the server refuses.
 pub(crate) async fn follow_reasons(
     session: &Session,
     namespace: Option<&str>,
-    mut tell: impl AsyncFnMut(Result<Value, Error>) -> ControlFlow<()>,
+    mut on_change: impl AsyncFnMut(Result<Value, Error>) -> ControlFlow<()>,
 ) {
     let (api, sources) = (session.api.quiet(), sources(session, namespace).await);
-    let (news, mut coming) = mpsc::channel(MAX_WAITING);
-    let follow = |index: usize| feed(&api, &sources[index].url, index, news.clone());
+    let (updates, mut coming) = mpsc::channel(CHANNEL_CAPACITY);
+    let follow = |index: usize| feed(&api, &sources[index].url, index, updates.clone());
     let mut view = View::new(session, namespace, &sources);
-    let mut followers: FuturesUnordered<_> = view.awaited.iter().map(|index| follow(*index)).collect();
+    let mut followers: FuturesUnordered<_> = view.unlisted.iter().map(|index| follow(*index)).collect();
     loop {
         tokio::select! {
             biased;
             Some(()) = followers.next() => {}
             () = view.is_due() => {
-                if let Some(seen) = view.look() && tell(Ok(seen)).await.is_break() {
+                if let Some(output) = view.refresh() && on_change(Ok(output)).await.is_break() {
                     return;
                 }
             }
-            Some((index, heard)) = coming.recv() => {
-                if let Err(error) = view.take(index, heard).await {
-                    let is_final = error.is_final();
-                    if tell(Err(error)).await.is_break() || is_final {
+            Some((index, update)) = coming.recv() => {
+                if let Err(error) = view.apply(index, update).await {
+                    let is_final = error.is_permanent();
+                    if on_change(Err(error)).await.is_break() || is_final {
                         return;
                     }
                 }
@@ -82,8 +82,8 @@ pub(crate) async fn follow_reasons(
     }
 }
 
-async fn feed(api: &Api, url: &Url, index: usize, news: Sender<News>) {
-    follow_on(api, url, async |heard| match news.send((index, heard)).await {
+async fn feed(api: &Api, url: &Url, index: usize, updates: Sender<SourceUpdate>) {
+    follow_with_retry(api, url, async |update| match updates.send((index, update)).await {
         Ok(()) => ControlFlow::Continue(()),
         Err(_) => ControlFlow::Break(()),
     })
@@ -96,91 +96,92 @@ struct View<'a> {
     namespace: Option<&'a str>,
     sources: &'a [Source],
     /// What was not listed yet.
-    awaited: BTreeSet<usize>,
+    unlisted: BTreeSet<usize>,
     /// Whether what matters for emptying is followed, too.
-    is_emptying: bool,
+    follows_namespace_deletion: bool,
     world: World,
     events: Vec<Event>,
-    told: Value,
+    last_sent: Value,
     /// Whether it was told that the server is gone.
-    is_lost: bool,
-    last_look: Instant,
-    next_look: Instant,
+    is_disconnected: bool,
+    last_refresh: Instant,
+    next_refresh: Instant,
 }
 
 impl<'a> View<'a> {
     fn new(session: &'a Session, namespace: Option<&'a str>, sources: &'a [Source]) -> Self {
         let now = Instant::now();
-        let awaited = (0..sources.len()).filter(|index| !sources[*index].is_for_emptying).collect();
+        let unlisted =
+            (0..sources.len()).filter(|index| !sources[*index].is_for_namespace_deletion).collect();
         let (mut world, events) = (World::default(), Vec::new());
-        if sources.iter().any(|source| source.is_part) {
+        if sources.iter().any(|source| source.is_partial) {
             world.hide(NODE);
         }
         Self {
             session,
             namespace,
             sources,
-            awaited,
-            is_emptying: false,
+            unlisted,
+            follows_namespace_deletion: false,
             world,
             events,
-            told: Value::Null,
-            is_lost: false,
-            last_look: now,
-            next_look: now,
+            last_sent: Value::Null,
+            is_disconnected: false,
+            last_refresh: now,
+            next_refresh: now,
         }
     }
 
     /// Resolves when there may be something to tell.
     async fn is_due(&self) {
-        if !self.awaited.is_empty() {
+        if !self.unlisted.is_empty() {
             std::future::pending::<()>().await;
         }
-        sleep_until(self.next_look).await;
+        sleep_until(self.next_refresh).await;
     }
 
     /// What is to be told; `None` when that was told already.
-    fn look(&mut self) -> Option<Value> {
+    fn refresh(&mut self) -> Option<Value> {
         let now = Instant::now();
-        (self.last_look, self.next_look, self.is_lost) = (now, now + AGING, false);
-        let found = look(self.session, &self.world, &self.events, None, self.namespace);
-        let seen = as_data(&self.world, &found);
-        (seen != self.told).then(|| self.told.clone_from(&seen)).map(|()| seen)
+        (self.last_refresh, self.next_refresh, self.is_disconnected) = (now, now + REFRESH_INTERVAL, false);
+        let found = survey_waiting(self.session, &self.world, &self.events, None, self.namespace);
+        let output = as_data(&self.world, &found);
+        (output != self.last_sent).then(|| self.last_sent.clone_from(&output)).map(|()| output)
     }
 
-    async fn take(&mut self, index: usize, heard: Result<Heard, Error>) -> Result<(), Error> {
+    async fn apply(&mut self, index: usize, update: Result<WatchUpdate, Error>) -> Result<(), Error> {
         let source = &self.sources[index];
-        match heard {
-            Ok(heard) if source.kind == EVENT => self.take_events(heard),
-            Ok(heard) => self.take_objects(source.kind, heard).await,
+        match update {
+            Ok(update) if source.kind == EVENT => self.apply_events(update),
+            Ok(update) => self.apply_objects(source.kind, update).await,
             // Not every cluster has every kind.
             Err(error) if error.is_not_found() => {}
             // Not everybody may read all, and the rest still helps.
             Err(error) if may_be_hidden(source.kind, &error) => self.world.hide(source.kind),
             Err(error) => {
                 // When the server is back, all is told again. That it is gone, each watch finds out.
-                self.awaited.insert(index);
-                self.told = Value::Null;
-                let is_news = !std::mem::replace(&mut self.is_lost, true);
-                return if is_news || error.is_final() { Err(error) } else { Ok(()) };
+                self.unlisted.insert(index);
+                self.last_sent = Value::Null;
+                let is_new = !std::mem::replace(&mut self.is_disconnected, true);
+                return if is_new || error.is_permanent() { Err(error) } else { Ok(()) };
             }
         }
-        self.awaited.remove(&index);
-        self.next_look = self.next_look.min(self.last_look + PACE);
+        self.unlisted.remove(&index);
+        self.next_refresh = self.next_refresh.min(self.last_refresh + DEBOUNCE_INTERVAL);
         Ok(())
     }
 
-    async fn take_objects(&mut self, kind: KindName, heard: Heard) {
-        match heard {
-            Heard::List(list) => {
+    async fn apply_objects(&mut self, kind: KindName, update: WatchUpdate) {
+        match update {
+            WatchUpdate::List(list) => {
                 let revision = revision(&list);
                 let objects = self.with_last_words(kind, items(list)).await;
                 self.world.replace(kind, objects, revision);
             }
-            Heard::Change(change, object) if change == "DELETED" => {
+            WatchUpdate::Change(change, object) if change == "DELETED" => {
                 self.world.remove(kind, &Key::new(object.namespace(), object.name()), revision(&object));
             }
-            Heard::Change(_, object) => {
+            WatchUpdate::Change(_, object) => {
                 for object in self.with_last_words(kind, vec![object]).await {
                     // One that cannot be read stays as it was.
                     let _ = self.world.apply(kind, object);
@@ -191,20 +192,20 @@ impl<'a> View<'a> {
 
     async fn with_last_words(&self, kind: KindName, mut objects: Vec<Value>) -> Vec<Value> {
         if kind.1 == "Pod" {
-            let adding = last_words::add(self.session, self.namespace, &Value::Null, &mut objects);
+            let adding = crash_logs::add(self.session, self.namespace, &Value::Null, &mut objects);
             // A node that is silent has none.
-            let _ = timeout(PATIENCE, adding).await;
+            let _ = timeout(LOG_TIMEOUT, adding).await;
         }
         objects
     }
 
-    fn take_events(&mut self, heard: Heard) {
+    fn apply_events(&mut self, update: WatchUpdate) {
         let read = |event| serde_json::from_value::<Event>(event).ok();
-        match heard {
-            Heard::List(list) => self.events = items(list).into_iter().filter_map(read).collect(),
-            Heard::Change(change, event) => {
+        match update {
+            WatchUpdate::List(list) => self.events = items(list).into_iter().filter_map(read).collect(),
+            WatchUpdate::Change(change, event) => {
                 let Some(event) = read(event) else { return };
-                self.events.retain(|held| held.metadata.uid != event.metadata.uid);
+                self.events.retain(|cached| cached.metadata.uid != event.metadata.uid);
                 self.events.extend(Some(event).filter(|_| change != "DELETED"));
             }
         }
@@ -217,16 +218,16 @@ impl<'a> View<'a> {
             let meta = &namespace.metadata;
             meta.deletion_timestamp.is_some() && is_of_interest(meta.name.as_deref().unwrap_or_default())
         });
-        if self.is_emptying || !is_emptied {
+        if self.follows_namespace_deletion || !is_emptied {
             return Vec::new();
         }
-        self.is_emptying = true;
+        self.follows_namespace_deletion = true;
         let more: Vec<usize> =
-            (0..self.sources.len()).filter(|index| self.sources[*index].is_for_emptying).collect();
+            (0..self.sources.len()).filter(|index| self.sources[*index].is_for_namespace_deletion).collect();
         for source in more.iter().map(|index| &self.sources[*index]) {
             self.world.know(source.kind, source.is_namespaced);
         }
-        self.awaited.extend(&more);
+        self.unlisted.extend(&more);
         more
     }
 }
@@ -237,17 +238,17 @@ fn revision(object: &Value) -> u64 {
 
 /// What `fetch` reads once.
 async fn sources(session: &Session, namespace: Option<&str>) -> Vec<Source> {
-    let source = |kind: KindName, within: Option<&str>, is_for_emptying: bool| {
+    let source = |kind: KindName, scope: Option<&str>, is_for_namespace_deletion: bool| {
         let resource = Resource::from(registry::by_gvk(kind.0, kind.1)?);
-        let url = resource.collection(within);
-        let is_part = within.is_some() && FROM_EVERYWHERE.contains(&kind.1);
-        Some(Source { kind, url, is_namespaced: resource.namespaced, is_for_emptying, is_part })
+        let url = resource.collection(scope);
+        let is_partial = scope.is_some() && CLUSTER_WIDE_KINDS.contains(&kind.1);
+        Some(Source { kind, url, is_namespaced: resource.namespaced, is_for_namespace_deletion, is_partial })
     };
     let mut sources = Vec::new();
     for kind in World::KINDS {
         // A server that does not answer is found out by whoever follows the list.
-        let within = reach(session, namespace, *kind).await.unwrap_or_default();
-        sources.extend(source(*kind, within, ONLY_FOR_EMPTYING.contains(&kind.1)));
+        let scope = readable_scope(session, namespace, *kind).await.unwrap_or_default();
+        sources.extend(source(*kind, scope, NAMESPACE_DELETION_KINDS.contains(&kind.1)));
     }
     let others = COLLECTED.iter().map(|kind| kind.name).filter(|kind| !World::KINDS.contains(kind));
     let others = others.filter(|kind| *kind != EVENT).map(|kind| source(kind, namespace, true));

@@ -1,8 +1,8 @@
 //! `why`: the chain of causes of what something waits for, as `planner::explain` finds it in what the API tells.
 
+mod crash_logs;
 mod excerpt;
 mod fetch;
-mod last_words;
 mod live;
 
 use jiff::Timestamp;
@@ -16,13 +16,13 @@ use serde_json::{Value, json};
 use crate::error::Error;
 use crate::output::Format;
 use crate::resource::Resource;
-use crate::selection::{self, Filters, Pick};
+use crate::selection::{self, Filters, ObjectQuery};
 use crate::session::Session;
-use fetch::{Seen, fetch, hidden};
+use fetch::{ClusterState, fetch, hidden};
 pub(crate) use live::follow_reasons;
 
 /// Events about things without a namespace are kept here.
-pub(crate) const EVENTS_OF_THE_CLUSTER: &str = "default";
+pub(crate) const CLUSTER_EVENTS_NAMESPACE: &str = "default";
 
 /// Flags of `why`.
 #[derive(Clone, Debug, clap::Args)]
@@ -42,11 +42,11 @@ pub struct Why {
 impl Why {
     pub(crate) async fn run(&self, session: &Session) -> Result<(), Error> {
         match self.words.as_slice() {
-            [] => self.look_around(session, None).await,
+            [] => self.explain_all(session, None).await,
             [word] if !word.contains('/') => {
                 let resource = session.resource(word).await?;
                 check_kind(&resource)?;
-                self.look_around(session, Some(&resource)).await
+                self.explain_all(session, Some(&resource)).await
             }
             _ if self.all_namespaces => {
                 Err(Error::plain("an object is in one namespace: leave its name or --all-namespaces out"))
@@ -56,42 +56,48 @@ impl Why {
     }
 
     /// One object.
-    async fn explain(&self, session: &Session, pick: &Pick) -> Result<(), Error> {
-        let kind = (&*pick.resource.api_version(), &*pick.resource.kind);
+    async fn explain(&self, session: &Session, query: &ObjectQuery) -> Result<(), Error> {
+        let kind = (&*query.resource.api_version(), &*query.resource.kind);
         let is_custom = registry::by_gvk(kind.0, kind.1).is_none();
         if !is_custom && !COLLECTED.iter().any(|known| known.name == kind) {
-            return Err(nothing_waits(&pick.resource));
+            return Err(unsupported_kind(&query.resource));
         }
-        let kind = if is_custom { format!("{}.{}", kind.1, pick.resource.group) } else { kind.1.to_owned() };
-        let found = session.api.get(&pick.url(&Filters::default())).await;
+        let kind = if is_custom { format!("{}.{}", kind.1, query.resource.group) } else { kind.1.to_owned() };
+        let found = session.api.get(&query.url(&Filters::default())).await;
         let (object, missing) = match found {
             Ok(object) => (object, None),
             Err(error) if error.is_not_found() => (Value::Null, Some(error)),
             Err(error) => return Err(error),
         };
-        let namespace = namespace_of(pick, &object, session);
-        let Seen { world, events } =
-            fetch(session, Some(namespace), !pick.resource.namespaced, &object).await?;
-        let name = pick.name.as_deref().unwrap_or_default();
+        let namespace = namespace_of(query, &object, session);
+        let ClusterState { world, events } =
+            fetch(session, Some(namespace), !query.resource.namespaced, &object).await?;
+        let name = query.name.as_deref().unwrap_or_default();
         let mut chain = explain(&world, &events, &object, &kind, namespace, name, Timestamp::now());
         chain.change_fixes(&|fix| session.flags.add_to(fix));
-        note_hidden(session, &world)?;
+        warn_about_hidden(session, &world)?;
         // What is not there has a story of its own where somebody is about to make it, or leaves it out.
         match missing {
             Some(missing) if chain.causes.iter().all(|cause| cause.because.is_empty()) => Err(missing),
-            _ => self.print(session, pick, namespace, &chain),
+            _ => self.print(session, query, namespace, &chain),
         }
     }
 
-    fn print(&self, session: &Session, pick: &Pick, namespace: &str, chain: &Chain) -> Result<(), Error> {
-        let namespace = Some(namespace).filter(|_| pick.resource.namespaced);
+    fn print(
+        &self,
+        session: &Session,
+        query: &ObjectQuery,
+        namespace: &str,
+        chain: &Chain,
+    ) -> Result<(), Error> {
+        let namespace = Some(namespace).filter(|_| query.resource.namespaced);
         self.print_as(
             session,
             &chain.to_string(),
             &json!({
-                "kind": pick.resource.kind,
+                "kind": query.resource.kind,
                 "namespace": namespace,
-                "name": pick.name,
+                "name": query.name,
                 "causes": chain.causes,
             }),
         )
@@ -99,7 +105,7 @@ impl Why {
 
     fn print_as(&self, session: &Session, text: &str, data: &Value) -> Result<(), Error> {
         match &self.output {
-            None | Some(Format::Wide) => session.tell(text),
+            None | Some(Format::Wide) => session.print_escaped(text),
             Some(Format::Name) => {
                 Err(Error::plain("why has no names to print: use -o json, yaml or jsonpath=…"))
             }
@@ -108,14 +114,15 @@ impl Why {
     }
 
     /// All objects, or all of one kind.
-    async fn look_around(&self, session: &Session, resource: Option<&Resource>) -> Result<(), Error> {
+    async fn explain_all(&self, session: &Session, resource: Option<&Resource>) -> Result<(), Error> {
         let namespace = Some(session.namespace.as_str()).filter(|_| !self.all_namespaces);
         let namespace = namespace.filter(|_| resource.is_none_or(|resource| resource.namespaced));
-        let Seen { world, events } = fetch(session, namespace, namespace.is_none(), &Value::Null).await?;
+        let ClusterState { world, events } =
+            fetch(session, namespace, namespace.is_none(), &Value::Null).await?;
         let kind = resource.map(|resource| resource.kind.as_str());
-        let found = look(session, &world, &events, kind, namespace);
-        let what = resource.map_or("objects", |resource| &resource.plural);
-        let mut text = tell(&found, what, namespace, self.all_namespaces);
+        let found = survey_waiting(session, &world, &events, kind, namespace);
+        let resource_name = resource.map_or("objects", |resource| &resource.plural);
+        let mut text = format_survey(&found, resource_name, namespace, self.all_namespaces);
         let mut data = as_data(&world, &found);
         if !found.crashes.is_empty() {
             let mut crashes = Chain { causes: found.crashes };
@@ -123,7 +130,7 @@ impl Why {
             text += &crashes.to_string();
             data["recentCrashes"] = json!(crashes.causes);
         }
-        note_hidden(session, &world)?;
+        warn_about_hidden(session, &world)?;
         self.print_as(session, &text, &data)
     }
 }
@@ -143,16 +150,18 @@ fn as_data(world: &World, found: &Survey) -> Value {
     data
 }
 
-fn note_hidden(session: &Session, world: &World) -> Result<(), Error> {
+fn warn_about_hidden(session: &Session, world: &World) -> Result<(), Error> {
     match hidden(world).as_slice() {
         [] => Ok(()),
-        hidden => session
-            .note(format!("Note: you may not list {}: why something waits may lie there", hidden.join(", "))),
+        hidden => session.eprintln(format!(
+            "Note: you may not list {}: why something waits may lie there",
+            hidden.join(", ")
+        )),
     }
 }
 
 /// All that waits: of one kind, or of all.
-fn look(
+fn survey_waiting(
     session: &Session,
     world: &World,
     events: &[Event],
@@ -169,17 +178,22 @@ fn look(
 }
 
 /// The chains one after the other, or that all is well.
-fn tell(found: &Survey, what: &str, namespace: Option<&str>, with_namespaces: bool) -> String {
-    let place = namespace.map_or(String::new(), |namespace| format!(" in namespace {namespace}"));
+fn format_survey(
+    found: &Survey,
+    resource_name: &str,
+    namespace: Option<&str>,
+    with_namespaces: bool,
+) -> String {
+    let scope = namespace.map_or(String::new(), |namespace| format!(" in namespace {namespace}"));
     if found.looked_at == 0 {
-        return format!("there are no {what}{place}\n");
+        return format!("there are no {resource_name}{scope}\n");
     }
     if found.waiting.is_empty() {
         let all = match found.looked_at {
             1 => "the only one is as it should be".to_owned(),
             count => format!("all {count} are as they should be"),
         };
-        return format!("no {what} wait{place}: {all}\n");
+        return format!("no {resource_name} wait{scope}: {all}\n");
     }
     let chains = |explained: &[Explained]| in_words(explained.iter().map(|explained| &explained.chain));
     if !with_namespaces {
@@ -196,11 +210,12 @@ fn heading(namespace: &str) -> String {
 
 fn check_kind(resource: &Resource) -> Result<(), Error> {
     let is_known = World::KINDS.iter().any(|known| *known == (&*resource.api_version(), &*resource.kind));
-    if is_known { Ok(()) } else { Err(nothing_waits(resource)) }
+    if is_known { Ok(()) } else { Err(unsupported_kind(resource)) }
 }
 
-fn nothing_waits(resource: &Resource) -> Error {
-    let words: Vec<&str> = explained_kinds().into_iter().filter_map(registry::by_word).map(spoken).collect();
+fn unsupported_kind(resource: &Resource) -> Error {
+    let words: Vec<&str> =
+        explained_kinds().into_iter().filter_map(registry::by_word).map(display_name).collect();
     let (last, others) = words.split_last().unwrap_or((&"pod", &[]));
     Error::plain(format!(
         "nothing waits in objects of kind {}: ask about {} or {last}",
@@ -210,7 +225,7 @@ fn nothing_waits(resource: &Resource) -> Error {
 }
 
 /// The word that people use for a kind.
-fn spoken(kind: &registry::Kind) -> &'static str {
+fn display_name(kind: &registry::Kind) -> &'static str {
     let short = kind.short_names.first().filter(|_| kind.singular.len() > "node".len());
     short.copied().unwrap_or(kind.singular)
 }
@@ -219,18 +234,18 @@ fn spoken(kind: &registry::Kind) -> &'static str {
 ///
 /// # Errors
 /// When the words name none or several, or the kind is unknown.
-pub(crate) async fn one_object(session: &Session, words: &[String]) -> Result<Pick, Error> {
+pub(crate) async fn one_object(session: &Session, words: &[String]) -> Result<ObjectQuery, Error> {
     let selection = selection::select(session, words, &crate::manifests::Files::default()).await?;
-    match <[Pick; 1]>::try_from(selection.picks) {
-        Ok([pick]) if pick.name.is_some() => Ok(pick),
+    match <[ObjectQuery; 1]>::try_from(selection.queries) {
+        Ok([query]) if query.name.is_some() => Ok(query),
         _ => Err(Error::plain("name one object: TYPE/NAME or TYPE NAME, for instance sts/web")),
     }
 }
 
 /// The namespace to look around in: the object's own, the one that it is, or that of the claim that has it.
-fn namespace_of<'a>(pick: &'a Pick, object: &'a Value, session: &'a Session) -> &'a str {
-    match pick.resource.kind.as_str() {
-        "Namespace" => pick.name.as_deref().unwrap_or_default(),
+fn namespace_of<'a>(query: &'a ObjectQuery, object: &'a Value, session: &'a Session) -> &'a str {
+    match query.resource.kind.as_str() {
+        "Namespace" => query.name.as_deref().unwrap_or_default(),
         "PersistentVolume" => object["spec"]["claimRef"]["namespace"].as_str().unwrap_or(&session.namespace),
         _ => &session.namespace,
     }

@@ -11,13 +11,13 @@ use crate::pods;
 use crate::session::{Out, Session};
 
 /// How long the server may take.
-const PATIENCE: Duration = Duration::from_secs(1);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 /// Asks for objects without what is in them.
 const AS_METADATA: &str = "application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io";
 
 /// The names of all objects of a kind in the connection's namespace; none when the server does not say.
 pub(super) fn names(connection: Connection, kind: String) -> Vec<String> {
-    in_time(connection, async move |session| {
+    with_timeout(connection, async move |session| {
         let url = session.resource(&kind).await?.collection(Some(&session.namespace));
         let list = session.api.get_as(&url, AS_METADATA).await?;
         let items = list["items"].as_array().map(Vec::as_slice).unwrap_or_default();
@@ -27,24 +27,25 @@ pub(super) fn names(connection: Connection, kind: String) -> Vec<String> {
 
 /// The names of the containers of a pod, or of the first pod of `sts/db`.
 pub(super) fn containers(connection: Connection, pod: String) -> Vec<String> {
-    in_time(connection, async move |session| {
-        let found = pods::of(&session, &pod).await?;
+    with_timeout(connection, async move |session| {
+        let found = pods::resolve_pods(&session, &pod).await?;
         Ok(found.first().map(pods::all_containers).unwrap_or_default())
     })
 }
 
 /// Asks on a thread that nobody waits for when it is late: what takes long need not be the server, as a kubeconfig may
 /// name a program that logs in.
-fn in_time(
+fn with_timeout(
     connection: Connection,
-    ask: impl AsyncFnOnce(Session) -> Result<Vec<String>, Error> + Send + 'static,
+    lookup: impl AsyncFnOnce(Session) -> Result<Vec<String>, Error> + Send + 'static,
 ) -> Vec<String> {
-    let (answer, heard) = mpsc::channel();
+    let (sender, receiver) = mpsc::channel();
     std::thread::spawn(move || {
         let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else { return };
-        let names = runtime.block_on(async { ask(connection.open(Out::null(), Out::null()).await?).await });
+        let names =
+            runtime.block_on(async { lookup(connection.open(Out::null(), Out::null()).await?).await });
         // Who has given up hears nothing.
-        let _ = answer.send(names.unwrap_or_default());
+        let _ = sender.send(names.unwrap_or_default());
     });
-    heard.recv_timeout(PATIENCE).unwrap_or_default()
+    receiver.recv_timeout(LOOKUP_TIMEOUT).unwrap_or_default()
 }

@@ -3,109 +3,116 @@
 use clap::builder::StyledStr;
 use clap::{Arg, Command, ValueHint};
 
-use super::line::{Line, Place};
+use super::line::{CursorPosition, Line};
 
 /// A word to choose, and what it is for.
 pub(super) type Choice = (String, String);
 
 /// What a shell is to offer.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Offer {
+pub(super) enum Candidates {
     /// Some of these words: those that begin as what is typed does.
     Words(Vec<Choice>),
     /// What lies on the disk.
     Files,
     /// Folders alone.
-    Folders,
+    Directories,
     /// Names that the server knows.
     Names {
         /// The kind, as the user has written it.
         kind: String,
         /// What stands before each name: `pod/`.
-        before: String,
+        prefix: String,
     },
     /// What `cp` copies from or to: `POD:…`, or a file.
-    Place,
+    CopyPath,
     /// The containers of a pod, or of `sts/db`.
     Containers(String),
 }
 
 /// Arguments whose help lists their values: `Output format: json, yaml`.
-const LISTED: [&str; 5] = ["image_pull_policy", "output", "restart", "subresource", "types"];
+const ARGS_WITH_VALUES_IN_HELP: [&str; 5] =
+    ["image_pull_policy", "output", "restart", "subresource", "types"];
 
 /// What may stand at the cursor.
-pub(super) fn offer(line: &Line) -> Offer {
-    match line.place {
-        Place::Flag => Offer::Words(flags(line.command)),
-        Place::Subcommand => {
+pub(super) fn at_cursor(line: &Line) -> Candidates {
+    match line.position {
+        CursorPosition::Flag => Candidates::Words(flags(line.command)),
+        CursorPosition::Subcommand => {
             let commands = line.command.get_subcommands().filter(|command| !command.is_hide_set());
-            Offer::Words(commands.map(|c| (c.get_name().to_owned(), first_line(c.get_about()))).collect())
+            Candidates::Words(
+                commands.map(|c| (c.get_name().to_owned(), first_line(c.get_about()))).collect(),
+            )
         }
-        Place::Value(arg) if !arg.is_hide_set() => value(line, arg),
-        Place::Value(_) | Place::Unknown => Offer::Words(Vec::new()),
+        CursorPosition::Value(arg) if !arg.is_hide_set() => value(line, arg),
+        CursorPosition::Value(_) | CursorPosition::Unknown => Candidates::Words(Vec::new()),
     }
 }
 
-fn value(line: &Line, arg: &Arg) -> Offer {
+fn value(line: &Line, arg: &Arg) -> Candidates {
     let possible = arg.get_possible_values();
     if !possible.is_empty() {
-        let shown = possible.iter().filter(|value| !value.is_hide_set());
-        return Offer::Words(shown.map(|v| (v.get_name().to_owned(), first_line(v.get_help()))).collect());
+        let visible = possible.iter().filter(|value| !value.is_hide_set());
+        return Candidates::Words(
+            visible.map(|v| (v.get_name().to_owned(), first_line(v.get_help()))).collect(),
+        );
     }
     let command = line.command.get_name();
     match arg.get_id().as_str() {
-        "words" => object(line, line.given("words").next()),
+        "words" => object(line, line.values("words").next()),
         "about" => object(line, None),
-        "what" => Offer::Words(kinds(&line.typed, "")),
+        "what" => Candidates::Words(kinds(&line.typed, "")),
         "pod" => match line.typed.split_once('/') {
             Some((kind, _)) => names(kind, format!("{kind}/")),
             None => names("pods", String::new()),
         },
-        "container" | "container_word" | "target" => match line.given("pod").next() {
-            Some(pod) => Offer::Containers(pod.to_owned()),
-            None => Offer::Words(Vec::new()),
+        "container" | "container_word" | "target" => match line.values("pod").next() {
+            Some(pod) => Candidates::Containers(pod.to_owned()),
+            None => Candidates::Words(Vec::new()),
         },
         "from" | "to" if command == "cp" => match line.typed.starts_with(['.', '/', '~']) {
-            true => Offer::Files,
-            false => Offer::Place,
+            true => Candidates::Files,
+            false => Candidates::CopyPath,
         },
         "name" if command == "pod" => names("pods", String::new()),
         "name" if command == "node" => names("nodes", String::new()),
         "namespace" => names("namespaces", String::new()),
         "claim" | "from" => names("persistentvolumeclaims", String::new()),
         "snapshot" => names("volumesnapshots", String::new()),
-        "data_dir" => Offer::Folders,
-        id if LISTED.contains(&id) => Offer::Words(listed(&first_line(arg.get_help()))),
+        "data_dir" => Candidates::Directories,
+        id if ARGS_WITH_VALUES_IN_HELP.contains(&id) => {
+            Candidates::Words(values_from_help(&first_line(arg.get_help())))
+        }
         _ => match arg.get_value_hint() {
-            ValueHint::DirPath => Offer::Folders,
-            ValueHint::AnyPath | ValueHint::FilePath => Offer::Files,
-            _ => Offer::Words(Vec::new()),
+            ValueHint::DirPath => Candidates::Directories,
+            ValueHint::AnyPath | ValueHint::FilePath => Candidates::Files,
+            _ => Candidates::Words(Vec::new()),
         },
     }
 }
 
 /// `TYPE NAME…` or `TYPE/NAME…`; `first` is the first of these words that is there.
-fn object(line: &Line, first: Option<&str>) -> Offer {
+fn object(line: &Line, first: Option<&str>) -> Candidates {
     match (line.typed.split_once('/'), first) {
         (Some((kind, _)), _) => names(kind, format!("{kind}/")),
-        (None, None) => Offer::Words(kinds(&line.typed, "")),
-        (None, Some(first)) if first.contains('/') => Offer::Words(kinds(&line.typed, "/")),
+        (None, None) => Candidates::Words(kinds(&line.typed, "")),
+        (None, Some(first)) if first.contains('/') => Candidates::Words(kinds(&line.typed, "/")),
         (None, Some(kind)) => names(kind, String::new()),
     }
 }
 
-fn names(kind: &str, before: String) -> Offer {
-    Offer::Names { kind: kind.to_owned(), before }
+fn names(kind: &str, prefix: String) -> Candidates {
+    Candidates::Names { kind: kind.to_owned(), prefix }
 }
 
 /// The kinds of objects, each with what manifests call it. Of `pods,sv` the last one is looked for.
 fn kinds(typed: &str, after: &str) -> Vec<Choice> {
     let before = typed.rfind(',').map_or("", |comma| &typed[..=comma]);
-    let begun = &typed[before.len()..];
+    let partial = &typed[before.len()..];
     let mut all: Vec<(&str, &str)> = registry::KINDS.iter().map(|kind| (kind.plural, kind.kind)).collect();
-    if !all.iter().any(|(plural, _)| plural.starts_with(begun)) {
+    if !all.iter().any(|(plural, _)| plural.starts_with(partial)) {
         // A short name is right as it is.
-        all.extend(registry::by_word(begun).map(|kind| (begun, kind.kind)));
+        all.extend(registry::by_word(partial).map(|kind| (partial, kind.kind)));
     }
     all.sort_unstable();
     all.dedup_by_key(|(word, _)| *word);
@@ -113,13 +120,13 @@ fn kinds(typed: &str, after: &str) -> Vec<Choice> {
 }
 
 fn flags(command: &Command) -> Vec<Choice> {
-    let shown = command.get_arguments().filter(|arg| !arg.is_hide_set());
-    let long = shown.filter_map(|arg| Some((format!("--{}", arg.get_long()?), first_line(arg.get_help()))));
+    let visible = command.get_arguments().filter(|arg| !arg.is_hide_set());
+    let long = visible.filter_map(|arg| Some((format!("--{}", arg.get_long()?), first_line(arg.get_help()))));
     long.collect()
 }
 
 /// The values in `Output format: json, yaml, jsonpath=…; and what else there is to say`.
-fn listed(help: &str) -> Vec<Choice> {
+fn values_from_help(help: &str) -> Vec<Choice> {
     let values = help.split_once(": ").map_or("", |(_, values)| values);
     let values = values.split(';').next().unwrap_or_default().split(", ");
     let values = values.map(|value| value.trim_matches('`').trim_end_matches('…'));

@@ -9,10 +9,10 @@ use crate::apply::LAST_APPLIED;
 
 /// Who holds the annotation of client-side apply once `kubectl` applies on the server's side: it stays, for the way
 /// back.
-pub(crate) const KEEPER: &str = "kubectl-last-applied";
+pub(crate) const LAST_APPLIED_MANAGER: &str = "kubectl-last-applied";
 
-/// What [`KEEPER`] is to apply: the annotation, when nobody has applied it yet.
-pub(crate) fn kept_annotation(object: &Value) -> Option<Value> {
+/// What [`LAST_APPLIED_MANAGER`] is to apply: the annotation, when nobody has applied it yet.
+pub(crate) fn last_applied_patch(object: &Value) -> Option<Value> {
     let text = object.annotation(LAST_APPLIED)?;
     if entries(object).iter().any(|entry| entry["operation"] == "Apply" && owns_annotation(entry)) {
         return None;
@@ -26,22 +26,23 @@ pub(crate) fn kept_annotation(object: &Value) -> Option<Value> {
 
 /// The JSON patch that gives `manager`, who has applied the object, what client-side apply owns; `None` when that is
 /// nothing. It is refused when the object has changed.
-pub(crate) fn takeover(object: &Value, manager: &str) -> Option<Value> {
+pub(crate) fn upgrade_managed_fields_patch(object: &Value, manager: &str) -> Option<Value> {
     let is_update = |entry: &Value| entry["operation"] == "Update" && entry["subresource"].is_null();
     let (old, mut kept): (Vec<Value>, Vec<Value>) =
         entries(object).iter().cloned().partition(|entry| is_update(entry) && owns_annotation(entry));
     if old.is_empty() {
         return None;
     }
-    let is_heir = |entry: &&mut Value| {
+    let is_new_owner = |entry: &&mut Value| {
         entry["operation"] == "Apply" && entry["manager"] == manager && entry["subresource"].is_null()
     };
-    let heir = kept.iter_mut().find(is_heir)?;
-    let version = heir["apiVersion"].clone();
+    let new_owner = kept.iter_mut().find(is_new_owner)?;
+    let version = new_owner["apiVersion"].clone();
     for entry in old.iter().filter(|entry| entry["apiVersion"] == version) {
-        if let (Some(fields), Some(more)) = (heir["fieldsV1"].as_object_mut(), entry["fieldsV1"].as_object())
+        if let (Some(fields), Some(additional)) =
+            (new_owner["fieldsV1"].as_object_mut(), entry["fieldsV1"].as_object())
         {
-            add(fields, more);
+            merge_field_sets(fields, additional);
         }
     }
     Some(json!([
@@ -59,16 +60,16 @@ fn owns_annotation(entry: &Value) -> bool {
 }
 
 /// Adds a set of fields to another. An empty one is a field that is owned as a whole; above others, `.` says so.
-fn add(fields: &mut Map<String, Value>, more: &Map<String, Value>) {
-    for (name, below) in more {
-        match (fields.get_mut(name).and_then(Value::as_object_mut), below.as_object()) {
-            (Some(own), Some(below)) => {
-                if own.is_empty() != below.is_empty() {
-                    own.insert(".".to_owned(), json!({}));
+fn merge_field_sets(fields: &mut Map<String, Value>, additional: &Map<String, Value>) {
+    for (name, children) in additional {
+        match (fields.get_mut(name).and_then(Value::as_object_mut), children.as_object()) {
+            (Some(existing), Some(children)) => {
+                if existing.is_empty() != children.is_empty() {
+                    existing.insert(".".to_owned(), json!({}));
                 }
-                add(own, below);
+                merge_field_sets(existing, children);
             }
-            _ => drop(fields.insert(name.clone(), below.clone())),
+            _ => drop(fields.insert(name.clone(), children.clone())),
         }
     }
 }
@@ -82,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn who_applies_on_the_server_takes_over_what_was_applied_here() {
+    fn server_side_manager_takes_over_client_side_fields() {
         let annotation = json!({".": {}, format!("f:{LAST_APPLIED}"): {}});
         let mut status = entry("node", "Update", &json!({"f:status": {}}));
         status["subresource"] = "status".into();
@@ -93,7 +94,7 @@ mod tests {
             entry("other", "Update", &json!({"f:data": {"f:theirs": {}}})),
             status,
         ]}});
-        let patch = takeover(&object, "kubectl").expect("a patch");
+        let patch = upgrade_managed_fields_patch(&object, "kubectl").expect("a patch");
         let managed = patch[0]["value"].as_array().expect("a list");
         let managers: Vec<_> =
             managed.iter().map(|entry| entry["manager"].as_str().unwrap_or_default()).collect();
@@ -102,6 +103,9 @@ mod tests {
             "f:metadata": {"f:annotations": annotation}});
         assert_eq!(managed[0]["fieldsV1"], all);
         assert_eq!(patch[1]["value"], "7");
-        assert_eq!(takeover(&json!({"metadata": {"managedFields": managed}}), "kubectl"), None);
+        assert_eq!(
+            upgrade_managed_fields_patch(&json!({"metadata": {"managedFields": managed}}), "kubectl"),
+            None
+        );
     }
 }

@@ -10,95 +10,109 @@ use mover::forecast::{imported, nodes, times, used};
 use mover::state::replicas;
 use serde_json::{Value, json};
 
-use super::place::Place;
-use super::progress::{size, span};
-use super::survey::{How, Survey};
+use super::plan::{MoveMode, MovePlan};
+use super::progress::{format_duration, format_size};
+use super::site::Site;
 use crate::api::Url;
 
 /// How many bytes are sent to learn how fast a connection is.
-const SAMPLE: usize = 300_000;
+const PROBE_BYTES: usize = 300_000;
 
 /// The part of the plan that says what it costs.
 #[derive(Debug, Default)]
-pub(super) struct Forecast {
+pub(super) struct Estimate {
     /// The bytes in each claim, where that is known.
     pub(super) used: BTreeMap<String, u64>,
     /// Whole sentences.
     pub(super) lines: Vec<String>,
 }
 
-impl Forecast {
+impl Estimate {
     /// Asks both places.
-    pub(super) async fn ask(old: &Place, new: &Place, survey: &Survey) -> Self {
-        let pods = old.list("pods").await.unwrap_or_default();
-        let on = nodes(&survey.set, &pods);
+    pub(super) async fn gather(source: &Site, destination: &Site, survey: &MovePlan) -> Self {
+        let pods = source.list("pods").await.unwrap_or_default();
+        let node_names = nodes(&survey.set, &pods);
         let mut summaries = Vec::new();
-        for node in &on {
+        for node in &node_names {
             let path = format!("/api/v1/nodes/{}/proxy/stats/summary", crate::api::segment(node));
-            summaries.extend(old.session.api.get(&Url::new(path)).await.ok());
+            summaries.extend(source.session.api.get(&Url::new(path)).await.ok());
         }
         // stead measures folders.
-        let is_measured = old.is_stead().await.unwrap_or(false);
+        let is_measured = source.is_stead().await.unwrap_or(false);
         let is_own = |name: &str, capacity: u64| {
             let claim = survey.claims.iter().find(|(claim, _)| claim.name == name);
             let size = claim.and_then(|(claim, _)| u64::try_from(claim.size().value()).ok());
             size.is_some_and(|size| is_measured || capacity <= size / 10 * 11)
         };
-        let used = used(&summaries, &old.session.namespace, is_own);
+        let used = used(&summaries, &source.session.namespace, is_own);
         let mut lines = Vec::new();
         if replicas(&survey.set) > 0 && !used.is_empty() {
-            lines.push(time_line(old, new, survey, used.values().sum()).await);
+            lines.push(duration_summary(source, destination, survey, used.values().sum()).await);
         }
         let own: Vec<Value> =
             pods.into_iter().filter(|pod| pod.controller_uid() == survey.set.uid()).collect();
-        let there = new.list("nodes").await.unwrap_or_default();
+        let there = destination.list("nodes").await.unwrap_or_default();
         for image in imported(&own, &there) {
             lines.push(format!(
                 "Note: the image {image} came from no registry: push it to one that {} can reach",
-                new.session.api.server()
+                destination.session.api.server()
             ));
         }
         Self { used, lines }
     }
 }
 
-async fn time_line(old: &Place, new: &Place, survey: &Survey, bytes: u64) -> String {
-    let rates = [rate(old).await, rate(new).await];
+async fn duration_summary(source: &Site, destination: &Site, survey: &MovePlan, bytes: u64) -> String {
+    let rates = [measure_bandwidth(source).await, measure_bandwidth(destination).await];
     let (copy, away) = times(bytes, rates.into_iter().flatten().min());
-    let set = &old.set;
-    let all = size(bytes);
-    if survey.how == How::Copy {
-        return format!("{all} to copy, {}; {set} runs on", about(copy));
+    let set = &source.set;
+    let total = format_size(bytes);
+    if survey.mode == MoveMode::Copy {
+        return format!("{total} to copy, {}; {set} runs on", format_approximate(copy));
     }
-    if survey.how == How::OneByOne {
-        return format!("{all} to copy, {}; each replica is away for a few seconds in its turn", about(copy));
+    if survey.mode == MoveMode::OneByOne {
+        return format!(
+            "{total} to copy, {}; each replica is away for a few seconds in its turn",
+            format_approximate(copy)
+        );
     }
     let is_for_one = survey.claims.iter().any(|(claim, _)| claim.is_for_one_pod());
-    if is_for_one && old.url("volumesnapshots", None).await.is_err() {
-        return format!("{all} to copy, {} in which {set} is stopped (ReadWriteOncePod)", about(copy + away));
+    if is_for_one && source.url("volumesnapshots", None).await.is_err() {
+        return format!(
+            "{total} to copy, {} in which {set} is stopped (ReadWriteOncePod)",
+            format_approximate(copy + away)
+        );
     }
-    format!("{all} to copy, {} while {set} runs; then it is away for {}", about(copy), about(away))
+    format!(
+        "{total} to copy, {} while {set} runs; then it is away for {}",
+        format_approximate(copy),
+        format_approximate(away)
+    )
 }
 
 /// Nobody can tell seconds beforehand.
-fn about(time: Duration) -> String {
-    if time < Duration::from_secs(10) { "a few seconds".to_owned() } else { format!("about {}", span(time)) }
+fn format_approximate(time: Duration) -> String {
+    if time < Duration::from_secs(10) {
+        "a few seconds".to_owned()
+    } else {
+        format!("about {}", format_duration(time))
+    }
 }
 
 /// How many bytes a second go to a place and back: an object that is only checked there is sent, a small one and a
 /// large one.
-async fn rate(place: &Place) -> Option<u64> {
-    let url = place.url("configmaps", None).await.ok()?.with("dryRun", "All");
+async fn measure_bandwidth(site: &Site) -> Option<u64> {
+    let url = site.url("configmaps", None).await.ok()?.with("dryRun", "All");
     let mut times = [Duration::ZERO; 2];
-    for (time, length) in times.iter_mut().zip([1, SAMPLE]) {
+    for (time, length) in times.iter_mut().zip([1, PROBE_BYTES]) {
         let noise: Vec<u8> = std::iter::repeat_with(rand::random).take(length).collect();
         let object = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"generateName": "move-"},
             "data": {"noise": STANDARD.encode(noise)}});
-        let since = Instant::now();
-        place.session.api.quiet().create(&url, &object).await.ok()?;
-        *time = since.elapsed();
+        let started = Instant::now();
+        site.session.api.quiet().create(&url, &object).await.ok()?;
+        *time = started.elapsed();
     }
     let milliseconds = times[1].saturating_sub(times[0]).as_millis().max(1);
     // Both ways, in base64.
-    u64::try_from(SAMPLE as u128 * 2 * 4 / 3 * 1000 / milliseconds).ok()
+    u64::try_from(PROBE_BYTES as u128 * 2 * 4 / 3 * 1000 / milliseconds).ok()
 }

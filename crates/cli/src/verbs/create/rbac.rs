@@ -217,8 +217,8 @@ impl Token {
         }
         let request = json!({"apiVersion": "authentication.k8s.io/v1", "kind": "TokenRequest", "spec": spec});
         let accounts = session.resource("serviceaccounts").await?;
-        let url = accounts.part_url(&session.namespace, &self.name, "token");
-        let answer = session.api.create(&url, &request).await?;
-        session.say(answer["status"]["token"].as_str().unwrap_or_default())
+        let url = accounts.subresource_url(&session.namespace, &self.name, "token");
+        let response = session.api.create(&url, &request).await?;
+        session.println(response["status"]["token"].as_str().unwrap_or_default())
     }
 }

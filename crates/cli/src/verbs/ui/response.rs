@@ -17,9 +17,9 @@ use crate::error::Error;
 pub(super) type Content = UnsyncBoxBody<Bytes, Box<dyn std::error::Error + Send + Sync>>;
 
 /// For what is no page of ours: a pod behind the API's proxy may answer with one, which must not act as ours.
-const DATA_POLICY: &str = "default-src 'none'; frame-ancestors 'none'; sandbox";
+const DATA_CSP: &str = "default-src 'none'; frame-ancestors 'none'; sandbox";
 /// What other sites may do with an answer: nothing.
-const FOR_OTHERS: [(HeaderName, &str); 2] = [
+const CROSS_ORIGIN_HEADERS: [(HeaderName, &str); 2] = [
     (HeaderName::from_static("cross-origin-resource-policy"), "same-origin"),
     (HeaderName::from_static("cross-origin-opener-policy"), "same-origin"),
 ];
@@ -34,22 +34,22 @@ where
 }
 
 /// An answer that is known as a whole.
-pub(super) fn whole(code: StatusCode, media_type: &str, body: impl Into<Bytes>) -> Response<Content> {
-    let mut answer = Response::new(content(Full::new(body.into())));
-    *answer.status_mut() = code;
+pub(super) fn buffered(code: StatusCode, media_type: &str, body: impl Into<Bytes>) -> Response<Content> {
+    let mut response = Response::new(content(Full::new(body.into())));
+    *response.status_mut() = code;
     if let Ok(media_type) = HeaderValue::from_str(media_type) {
-        answer.headers_mut().insert(CONTENT_TYPE, media_type);
+        response.headers_mut().insert(CONTENT_TYPE, media_type);
     }
-    answer
+    response
 }
 
 /// Data.
 pub(super) fn json(code: StatusCode, value: &Value) -> Response<Content> {
-    whole(code, "application/json", value.to_string())
+    buffered(code, "application/json", value.to_string())
 }
 
 /// A refusal as the API says it.
-pub(super) fn refusal(code: StatusCode, message: &str) -> Response<Content> {
+pub(super) fn status_error(code: StatusCode, message: &str) -> Response<Content> {
     let status = json!({"kind": "Status", "apiVersion": "v1", "status": "Failure", "code": code.as_u16(),
         "message": message});
     json(code, &status)
@@ -80,21 +80,21 @@ pub(super) fn failure(error: &Error) -> Response<Content> {
 }
 
 /// Adds what every answer says to browsers; those that are pages have said their policy already.
-pub(super) fn guarded(mut answer: Response<Content>) -> Response<Content> {
-    let headers = answer.headers_mut();
-    headers.entry(CONTENT_SECURITY_POLICY).or_insert(HeaderValue::from_static(DATA_POLICY));
+pub(super) fn with_security_headers(mut response: Response<Content>) -> Response<Content> {
+    let headers = response.headers_mut();
+    headers.entry(CONTENT_SECURITY_POLICY).or_insert(HeaderValue::from_static(DATA_CSP));
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     headers.insert(REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
-    for (name, value) in FOR_OTHERS {
+    for (name, value) in CROSS_ORIGIN_HEADERS {
         headers.insert(name, HeaderValue::from_static(value));
     }
-    answer
+    response
 }
 
 /// Takes from an answer of the API, or of a pod behind it, what would speak for this page.
-pub(super) fn as_data<B>(mut answer: Response<B>) -> Response<B> {
+pub(super) fn as_data<B>(mut response: Response<B>) -> Response<B> {
     for name in [CONTENT_SECURITY_POLICY, SET_COOKIE, ACCESS_CONTROL_ALLOW_ORIGIN] {
-        answer.headers_mut().remove(name);
+        response.headers_mut().remove(name);
     }
-    answer
+    response
 }

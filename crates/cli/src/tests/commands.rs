@@ -70,7 +70,7 @@ async fn a_set_is_applied_scaled_and_deleted() {
 }
 
 #[tokio::test]
-async fn what_create_prints_is_what_apply_takes() {
+async fn create_output_can_be_applied() {
     let stead = Stead::start().await;
     let two = "{apiVersion: v1, kind: ConfigMap, metadata: {name: a}}\n---\n\
                {apiVersion: v1, kind: ConfigMap, metadata: {name: b}}\n";
@@ -91,27 +91,27 @@ async fn what_create_prints_is_what_apply_takes() {
 }
 
 #[tokio::test]
-async fn what_is_too_large_for_its_annotation_is_applied_on_the_server() {
+async fn large_object_needs_server_side_apply() {
     let stead = Stead::start().await;
     let text = "x".repeat(300 << 10);
     let map = format!("{{apiVersion: v1, kind: ConfigMap, metadata: {{name: large}}, data: {{a: {text}}}}}");
     let file = stead.manifest("large.yaml", &map);
     let apply = format!("apply -f {}", file.display());
-    let said = stead.fails(&apply).await;
-    assert!(said.contains("apply it with --server-side"), "{said}");
+    let message = stead.fails(&apply).await;
+    assert!(message.contains("apply it with --server-side"), "{message}");
     assert_eq!(stead.ok(&format!("{apply} --server-side")).await, "configmap/large serverside-applied\n");
 }
 
 #[tokio::test]
-async fn what_another_owns_is_applied_on_the_server_only_by_force() {
+async fn server_side_conflict_needs_force() {
     let stead = Stead::start().await;
     let file = stead.manifest("web.yaml", SET);
     let apply = format!("apply --server-side -f {}", file.display());
     assert_eq!(stead.ok(&apply).await, "statefulset.apps/web serverside-applied\n");
     assert_eq!(stead.ok("scale sts/web --replicas=5").await, "statefulset.apps/web scaled\n");
-    let said = stead.fails(&apply).await;
-    assert!(said.contains("Apply failed with 1 conflict: conflict with"), "{said}");
-    assert!(said.contains(": .spec.replicas"), "{said}");
+    let message = stead.fails(&apply).await;
+    assert!(message.contains("Apply failed with 1 conflict: conflict with"), "{message}");
+    assert!(message.contains(": .spec.replicas"), "{message}");
     let dry = format!("{apply} --force-conflicts --dry-run=server");
     assert_eq!(stead.ok(&dry).await, "statefulset.apps/web serverside-applied (server dry run)\n");
     assert_eq!(stead.ok("get sts web -o jsonpath={.spec.replicas}").await, "5");
@@ -126,7 +126,7 @@ async fn what_another_owns_is_applied_on_the_server_only_by_force() {
 }
 
 #[tokio::test]
-async fn what_was_applied_here_can_be_taken_away_on_the_server() {
+async fn server_side_apply_prunes_client_side_fields() {
     let stead = Stead::start().await;
     let map = "{apiVersion: v1, kind: ConfigMap, metadata: {name: c}, data: {a: '1', b: '2'}}";
     let file = stead.manifest("map.yaml", map);
@@ -145,12 +145,12 @@ async fn what_was_applied_here_can_be_taken_away_on_the_server() {
 async fn a_manifest_with_a_typo_is_refused_by_file_and_field() {
     let stead = Stead::start().await;
     let file = stead.manifest("web.yaml", &SET.replace("replicas: 3", "replcas: 3"));
-    let said = stead.fails(&format!("apply -f {}", file.display())).await;
-    assert!(said.starts_with("Error from server (BadRequest): error when creating \""), "{said}");
-    assert!(said.contains("unknown field \"spec.replcas\""), "{said}");
+    let message = stead.fails(&format!("apply -f {}", file.display())).await;
+    assert!(message.starts_with("Error from server (BadRequest): error when creating \""), "{message}");
+    assert!(message.contains("unknown field \"spec.replcas\""), "{message}");
     stead.manifest("web.yaml", &SET.replace("kind: StatefulSet", "kind: StatefulSett"));
-    let said = stead.fails(&format!("apply -f {}", file.display())).await;
-    assert!(said.contains("no matches for kind \"StatefulSett\" in version \"apps/v1\""), "{said}");
+    let message = stead.fails(&format!("apply -f {}", file.display())).await;
+    assert!(message.contains("no matches for kind \"StatefulSett\" in version \"apps/v1\""), "{message}");
 }
 
 #[tokio::test]
@@ -184,17 +184,17 @@ async fn a_broken_file_and_an_unknown_kind_do_not_hold_up_the_others_either() {
 }
 
 #[tokio::test]
-async fn files_without_their_flag_are_told_apart_from_nonsense() {
+async fn file_argument_without_flag_gets_hint() {
     let stead = Stead::start().await;
-    let said = stead.fails("apply web.yaml").await;
+    let message = stead.fails("apply web.yaml").await;
     assert_eq!(
-        said,
+        message,
         "error: unexpected args [\"web.yaml\"]: files are named by -f, as in apply -f web.yaml\n"
     );
 }
 
 #[tokio::test]
-async fn tables_show_what_the_server_tells() {
+async fn get_prints_server_side_tables() {
     let stead = Stead::start().await;
     let ran = stead.run(&["get", "pods"]).await;
     assert_eq!((ran.err.as_str(), ran.code), ("No resources found in default namespace.\n", 0));
@@ -283,23 +283,24 @@ async fn small_objects_are_created_from_flags() {
 }
 
 #[tokio::test]
-async fn waits_end_when_the_object_is_as_it_should_be() {
+async fn wait_returns_when_condition_is_met() {
     let stead = Stead::start().await;
     let wait = stead.ok("wait --for=jsonpath={.data.a}=2 cm/c --timeout=60s");
     stead.ok("create cm c --from-literal=a=1").await;
     let change = async {
         stead.ok("patch cm c -p {\"data\":{\"a\":\"2\"}}").await;
     };
-    let (said, ()) = tokio::join!(wait, change);
-    assert_eq!(said, "configmap/c condition met\n");
+    let (message, ()) = tokio::join!(wait, change);
+    assert_eq!(message, "configmap/c condition met\n");
 
-    let (said, _) = tokio::join!(stead.ok("wait --for=delete cm/c --timeout=60s"), stead.ok("delete cm c"));
-    assert!(said.is_empty() || said == "configmap/c condition met\n", "{said}");
-    let (said, _) = tokio::join!(
+    let (message, _) =
+        tokio::join!(stead.ok("wait --for=delete cm/c --timeout=60s"), stead.ok("delete cm c"));
+    assert!(message.is_empty() || message == "configmap/c condition met\n", "{message}");
+    let (message, _) = tokio::join!(
         stead.ok("wait --for=create cm/later --timeout=60s"),
         stead.ok("create cm later --from-literal=a=1")
     );
-    assert_eq!(said, "configmap/later condition met\n");
+    assert_eq!(message, "configmap/later condition met\n");
     assert_eq!(
         stead.fails("wait --for=condition=Ready cm/later --timeout=0").await,
         "error: timed out waiting for the condition on configmaps/later\n"
@@ -311,13 +312,13 @@ async fn waits_end_when_the_object_is_as_it_should_be() {
 }
 
 #[tokio::test]
-async fn deletes_need_to_know_what() {
+async fn delete_requires_name_or_selector() {
     let stead = Stead::start().await;
     stead.ok("create cm a --from-literal=a=1").await;
     stead.ok("create cm b --from-literal=a=1").await;
     stead.ok("label cm b kill=me").await;
-    let said = stead.fails("delete cm").await;
-    assert!(said.contains("no name was specified"), "{said}");
+    let message = stead.fails("delete cm").await;
+    assert!(message.contains("no name was specified"), "{message}");
     assert_eq!(stead.ok("delete cm -l kill=me").await, "configmap \"b\" deleted\n");
     assert_eq!(stead.ok("delete cm a --dry-run=client").await, "configmap \"a\" deleted (dry run)\n");
     assert_eq!(stead.ok("delete cm a nothere --ignore-not-found=true").await, "configmap \"a\" deleted\n");
@@ -343,24 +344,24 @@ async fn logs_and_exec_reach_the_container() {
     assert_eq!((ran.out.as_str(), ran.err.as_str(), ran.code), ("echo a b\n", "to stderr\n", 0));
     let ran = stead.run(&["exec", "db-0", "-c", "side", "--", "exit", "7"]).await;
     assert_eq!((ran.err.as_str(), ran.code), ("to stderr\ncommand terminated with exit code 7\n", 7));
-    let said = stead.fails("exec db-0 sh").await;
-    assert!(said.contains("Use exec [POD] -- [COMMAND] instead"), "{said}");
-    let said = stead.fails("exec db-0 -c other -- true").await;
-    assert_eq!(said, "error: container other not found in pod db-0; it has: main, side\n");
+    let message = stead.fails("exec db-0 sh").await;
+    assert!(message.contains("Use exec [POD] -- [COMMAND] instead"), "{message}");
+    let message = stead.fails("exec db-0 -c other -- true").await;
+    assert_eq!(message, "error: container other not found in pod db-0; it has: main, side\n");
 }
 
 #[tokio::test]
-async fn a_copy_ends_when_nobody_unpacks_it() {
+async fn cp_fails_if_remote_tar_fails() {
     let stead = Stead::start().await;
     let pod = stead.manifest("pod.yaml", POD);
     stead.ok(&format!("create -f {}", pod.display())).await;
     let large = stead.manifest("large", &"x".repeat(10 << 20));
-    let said = stead.fails(&format!("cp {} db-0:/nosuch/dir/x -c main", large.display())).await;
-    assert!(said.ends_with("to stderr\nerror: tar in container main has failed\n"), "{said}");
+    let message = stead.fails(&format!("cp {} db-0:/nosuch/dir/x -c main", large.display())).await;
+    assert!(message.ends_with("to stderr\nerror: tar in container main has failed\n"), "{message}");
 }
 
 #[tokio::test]
-async fn descriptions_and_events_are_told() {
+async fn describe_and_events_print_events() {
     let stead = Stead::start().await;
     let file = stead.manifest("pod.yaml", POD);
     stead.ok(&format!("create -f {}", file.display())).await;
@@ -371,16 +372,16 @@ async fn descriptions_and_events_are_told() {
     );
     let file = stead.manifest("event.yaml", &event);
     stead.ok(&format!("create -f {}", file.display())).await;
-    let told = stead.ok("describe pod db").await;
-    assert!(told.starts_with("Name:             db-0\n"), "{told}");
-    assert!(told.contains("Warning  Failed  <unknown>        no image\n"), "{told}");
+    let output = stead.ok("describe pod db").await;
+    assert!(output.starts_with("Name:             db-0\n"), "{output}");
+    assert!(output.contains("Warning  Failed  <unknown>        no image\n"), "{output}");
     let events = stead.ok("events --for pod/db-0").await;
     assert!(events.contains("Warning   Failed   Pod/db-0   no image\n"), "{events}");
     assert_eq!(stead.ok("events --for pod/other").await, "");
 }
 
 #[tokio::test]
-async fn a_rolls_history_can_be_read_and_gone_back_to() {
+async fn rollout_history_and_undo_work() {
     let stead = Stead::start().await;
     let file = stead.manifest("web.yaml", SET);
     stead.ok(&format!("apply -f {}", file.display())).await;
@@ -412,7 +413,7 @@ async fn a_rolls_history_can_be_read_and_gone_back_to() {
 }
 
 #[tokio::test]
-async fn nobody_at_the_address_says_how_to_start_stead() {
+async fn connection_refused_suggests_stead_up() {
     let stead = Stead::start().await;
     let dir = stead.dir().display().to_string();
     // Nothing has listened at tcpmux's port for decades.

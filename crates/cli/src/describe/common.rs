@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 use crate::apply::LAST_APPLIED;
 
 /// The longest annotation that stands on one line with its key.
-const LONGEST_ANNOTATION: usize = 140;
+const MAX_INLINE_ANNOTATION_LEN: usize = 140;
 
 /// Lines of a description; tabs become columns in the end.
 pub(crate) struct Lines {
@@ -58,7 +58,7 @@ impl Lines {
     /// `Labels`, `Node-Selectors`: `key=value` each.
     pub(crate) fn labels(&mut self, level: usize, title: &str, labels: Option<&Map<String, Value>>) {
         let pairs = labels.into_iter().flatten();
-        let pairs: Vec<String> = pairs.map(|(key, value)| format!("{key}={}", shown(value))).collect();
+        let pairs: Vec<String> = pairs.map(|(key, value)| format!("{key}={}", value_text(value))).collect();
         self.multi(level, title, &pairs);
     }
 
@@ -66,11 +66,11 @@ impl Lines {
     pub(crate) fn annotations(&mut self, level: usize, object: &Value) {
         let mut values = Vec::new();
         for (key, value) in object.meta_map("annotations").into_iter().flatten() {
-            let value = shown(value);
+            let value = value_text(value);
             if key == LAST_APPLIED {
                 continue;
             }
-            if value.contains('\n') || key.len() + value.len() + 2 > LONGEST_ANNOTATION {
+            if value.contains('\n') || key.len() + value.len() + 2 > MAX_INLINE_ANNOTATION_LEN {
                 values.push(format!("{key}:"));
                 values.extend(value.trim_end().lines().map(|line| format!("  {line}")));
             } else {
@@ -81,23 +81,26 @@ impl Lines {
     }
 
     /// How long ago, in words.
-    pub(crate) fn age(&self, moment: &Value) -> String {
-        age(moment, self.now)
+    pub(crate) fn age(&self, timestamp: &Value) -> String {
+        age(timestamp, self.now)
     }
 }
 
 /// How long ago a moment was; `<unknown>` for none.
-pub(crate) fn age(moment: &Value, now: Timestamp) -> String {
-    moment.as_str().and_then(time::parse).map_or_else(|| "<unknown>".to_owned(), |then| human_age(then, now))
+pub(crate) fn age(timestamp: &Value, now: Timestamp) -> String {
+    timestamp
+        .as_str()
+        .and_then(time::parse)
+        .map_or_else(|| "<unknown>".to_owned(), |then| human_age(then, now))
 }
 
 /// The value at a JSON pointer as text; empty when there is none.
-pub(crate) fn at(object: &Value, pointer: &str) -> String {
-    object.pointer(pointer).map(shown).unwrap_or_default()
+pub(crate) fn text_at(object: &Value, pointer: &str) -> String {
+    object.pointer(pointer).map(value_text).unwrap_or_default()
 }
 
 /// A value as text; nothing for null.
-pub(crate) fn shown(value: &Value) -> String {
+pub(crate) fn value_text(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
         Value::Null => String::new(),
@@ -117,19 +120,19 @@ pub(crate) fn map<'a>(object: &'a Value, pointer: &str) -> Option<&'a Map<String
 
 /// The texts of a list, parted by `separator`.
 pub(crate) fn joined(list: &[Value], separator: &str) -> String {
-    list.iter().map(shown).collect::<Vec<_>>().join(separator)
+    list.iter().map(value_text).collect::<Vec<_>>().join(separator)
 }
 
-/// A text, or `instead` when it is empty.
-pub(crate) fn or(text: String, instead: &str) -> String {
-    if text.is_empty() { instead.to_owned() } else { text }
+/// A text, or `fallback` when it is empty.
+pub(crate) fn non_empty_or(text: String, fallback: &str) -> String {
+    if text.is_empty() { fallback.to_owned() } else { text }
 }
 
 /// A moment as `Mon, 02 Jan 2006 15:04:05 +0000`.
-pub(crate) fn moment(object: &Value, pointer: &str) -> String {
-    let text = at(object, pointer);
+pub(crate) fn timestamp_at(object: &Value, pointer: &str) -> String {
+    let text = text_at(object, pointer);
     match time::parse(&text) {
-        Some(moment) => moment.strftime("%a, %d %b %Y %H:%M:%S +0000").to_string(),
+        Some(timestamp) => timestamp.strftime("%a, %d %b %Y %H:%M:%S +0000").to_string(),
         None => text,
     }
 }
@@ -141,7 +144,7 @@ pub(crate) fn access_modes(modes: &[Value]) -> String {
         Some("ReadOnlyMany") => "ROX".to_owned(),
         Some("ReadWriteMany") => "RWX".to_owned(),
         Some("ReadWriteOncePod") => "RWOP".to_owned(),
-        _ => shown(mode),
+        _ => value_text(mode),
     };
     modes.iter().map(short).collect::<Vec<_>>().join(",")
 }
@@ -149,14 +152,14 @@ pub(crate) fn access_modes(modes: &[Value]) -> String {
 /// `StatefulSet/web`: who controls the object.
 pub(crate) fn controller(object: &Value) -> String {
     let owner = items(object, "/metadata/ownerReferences").iter().find(|owner| owner["controller"] == true);
-    owner.map(|owner| format!("{}/{}", at(owner, "/kind"), at(owner, "/name"))).unwrap_or_default()
+    owner.map(|owner| format!("{}/{}", text_at(owner, "/kind"), text_at(owner, "/name"))).unwrap_or_default()
 }
 
 /// When an event happened: `5s`, or `5s (x3 over 2m)`.
 pub(crate) fn interval(event: &Value, now: Timestamp) -> String {
     let first = match &event["eventTime"] {
         Value::Null => age(&event["firstTimestamp"], now),
-        moment => age(moment, now),
+        timestamp => age(timestamp, now),
     };
     let last =
         [&event["series"]["lastObservedTime"], &event["lastTimestamp"]].into_iter().find(|t| !t.is_null());
@@ -173,7 +176,7 @@ pub(crate) fn count(event: &Value) -> i64 {
 
 /// Who told an event.
 fn source(event: &Value) -> String {
-    or(at(event, "/source/component"), &at(event, "/reportingComponent"))
+    non_empty_or(text_at(event, "/source/component"), &text_at(event, "/reportingComponent"))
 }
 
 pub(super) fn events(lines: &mut Lines, events: &[Value]) {
@@ -185,14 +188,14 @@ pub(super) fn events(lines: &mut Lines, events: &[Value]) {
     lines.line(1, "----\t------\t----\t----\t-------");
     for event in events {
         // Of which part: `spec.containers{db}`.
-        let part = Some(at(event, "/involvedObject/fieldPath")).filter(|path| !path.is_empty());
-        let part = part.map_or_else(String::new, |path| path + ": ");
+        let field_path = Some(text_at(event, "/involvedObject/fieldPath")).filter(|path| !path.is_empty());
+        let field_path = field_path.map_or_else(String::new, |path| path + ": ");
         let cells = [
-            at(event, "/type"),
-            at(event, "/reason"),
+            text_at(event, "/type"),
+            text_at(event, "/reason"),
             interval(event, lines.now),
             source(event),
-            part + at(event, "/message").trim(),
+            field_path + text_at(event, "/message").trim(),
         ];
         lines.line(1, cells.join("\t"));
     }

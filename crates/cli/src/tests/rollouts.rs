@@ -16,7 +16,7 @@ spec:
 ";
 
 #[tokio::test]
-async fn a_roll_is_paused_and_resumed_by_an_annotation() {
+async fn pause_and_resume_set_annotation() {
     let stead = Stead::start().await;
     let file = stead.manifest("web.yaml", SET);
     stead.ok(&format!("apply -f {}", file.display())).await;
@@ -34,7 +34,7 @@ async fn a_roll_is_paused_and_resumed_by_an_annotation() {
 }
 
 #[tokio::test]
-async fn a_roll_that_needs_help_says_what_for_beside_kubectls_words() {
+async fn stalled_rollout_reports_cause() {
     let stead = Stead::start().await;
     let file = stead.manifest("web.yaml", SET);
     stead.ok(&format!("apply -f {}", file.display())).await;
@@ -60,7 +60,7 @@ async fn a_roll_that_needs_help_says_what_for_beside_kubectls_words() {
 }
 
 #[tokio::test]
-async fn a_deployment_rolls_by_the_same_words() {
+async fn rollout_commands_work_for_deployment() {
     let stead = Stead::start().await;
     let set = |kind: &str, name: &str, more: &str, image: &str| {
         format!(

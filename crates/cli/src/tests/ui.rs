@@ -21,8 +21,8 @@ struct Browser {
 impl Browser {
     /// Waits for the page's address; tells its token too.
     async fn find(out: &Buffer) -> (Self, String) {
-        let said = out.until("\n").await;
-        let address = said.trim().strip_prefix("http://").expect("an address").to_owned();
+        let output = out.wait_for("\n").await;
+        let address = output.trim().strip_prefix("http://").expect("an address").to_owned();
         let (host, token) = address.split_once("/?token=").expect("a token");
         (Self { host: host.to_owned(), cookie: String::new() }, token.to_owned())
     }
@@ -30,8 +30,8 @@ impl Browser {
     /// A browser that has opened the page.
     async fn open(out: &Buffer) -> Self {
         let (mut browser, token) = Self::find(out).await;
-        let answer = browser.get(&format!("/?token={token}")).await;
-        let cookie = answer.lines().find_map(|line| line.strip_prefix("set-cookie: ")).expect("a cookie");
+        let response = browser.get(&format!("/?token={token}")).await;
+        let cookie = response.lines().find_map(|line| line.strip_prefix("set-cookie: ")).expect("a cookie");
         browser.cookie = cookie.split(';').next().expect("a pair").to_owned();
         browser
     }
@@ -48,15 +48,15 @@ impl Browser {
         BufReader::new(connection)
     }
 
-    async fn ask(&self, first_line: &str, headers: &str, body: &str) -> String {
-        let mut answer = String::new();
+    async fn request(&self, first_line: &str, headers: &str, body: &str) -> String {
+        let mut response = String::new();
         let mut connection = self.send(first_line, headers, body).await;
-        connection.read_to_string(&mut answer).await.expect("an answer");
-        answer
+        connection.read_to_string(&mut response).await.expect("an answer");
+        response
     }
 
     async fn get(&self, path: &str) -> String {
-        self.ask(&format!("GET {path}"), &format!("Host: {}\r\n", self.host), "").await
+        self.request(&format!("GET {path}"), &format!("Host: {}\r\n", self.host), "").await
     }
 
     /// Sends JSON as the page does.
@@ -65,7 +65,7 @@ impl Browser {
             "Host: {host}\r\nOrigin: http://{host}\r\nContent-Type: application/json\r\n",
             host = self.host
         );
-        self.ask(&format!("POST {path}"), &headers, &body.to_string()).await
+        self.request(&format!("POST {path}"), &headers, &body.to_string()).await
     }
 
     /// A request for a WebSocket.
@@ -84,19 +84,19 @@ impl Browser {
 }
 
 /// Starts `stead ui` on a free port, and does something with its page.
-async fn with_page(stead: &Stead, script: impl AsyncFnOnce(&Buffer)) {
+async fn with_ui(stead: &Stead, script: impl AsyncFnOnce(&Buffer)) {
     let out = Buffer::default();
     stead.during(&["ui", "--no-browser", "--listen=127.0.0.1:0"], &out, script(&out)).await;
 }
 
-fn code(answer: &str) -> &str {
-    answer.split(' ').nth(1).unwrap_or_default()
+fn code(response: &str) -> &str {
+    response.split(' ').nth(1).unwrap_or_default()
 }
 
 #[tokio::test]
-async fn the_address_opens_the_page_once() {
+async fn token_url_works_once() {
     let stead = Stead::start().await;
-    with_page(&stead, async |out| {
+    with_ui(&stead, async |out| {
         let (stranger, token) = Browser::find(out).await;
         let refused = stranger.get("/").await;
         assert_eq!(code(&refused), "401", "{refused}");
@@ -114,7 +114,7 @@ async fn the_address_opens_the_page_once() {
         }
         let tag = page.lines().find_map(|line| line.strip_prefix("etag: ")).expect("a tag");
         let again = format!("Host: {}\r\nIf-None-Match: {tag}\r\n", owner.host);
-        assert_eq!(code(&owner.ask("GET /", &again, "").await), "304");
+        assert_eq!(code(&owner.request("GET /", &again, "").await), "304");
 
         let late = stranger.get(&format!("/?token={token}")).await;
         assert!(code(&late) == "401" && late.contains("has been used"), "{late}");
@@ -124,14 +124,14 @@ async fn the_address_opens_the_page_once() {
 }
 
 #[tokio::test]
-async fn other_sites_do_not_drive_the_page() {
+async fn cross_site_requests_are_rejected() {
     let stead = Stead::start().await;
-    with_page(&stead, async |out| {
+    with_ui(&stead, async |out| {
         let browser = Browser::open(out).await;
         let (host, port) = (&browser.host, browser.host.rsplit(':').next().expect("a port"));
         let check = async |line: &str, headers: String, expect: &str| {
-            let answer = browser.ask(line, &headers, "{}").await;
-            assert_eq!(code(&answer), expect, "{line} {headers}: {answer}");
+            let response = browser.request(line, &headers, "{}").await;
+            assert_eq!(code(&response), expect, "{line} {headers}: {response}");
         };
         let list = "GET /api/v1/namespaces";
         check(list, format!("Host: {host}\r\n"), "200").await;
@@ -153,9 +153,9 @@ async fn other_sites_do_not_drive_the_page() {
 }
 
 #[tokio::test]
-async fn paths_lead_to_the_page_and_the_api_alone() {
+async fn serves_only_assets_and_api() {
     let stead = Stead::start().await;
-    with_page(&stead, async |out| {
+    with_ui(&stead, async |out| {
         let browser = Browser::open(out).await;
         for path in [
             "/assets/../Cargo.toml",
@@ -169,22 +169,25 @@ async fn paths_lead_to_the_page_and_the_api_alone() {
         ] {
             assert_eq!(code(&browser.get(path).await), "404", "{path}");
         }
-        let answer = browser.get("/api/v1/namespaces/default").await;
+        let response = browser.get("/api/v1/namespaces/default").await;
         assert!(
-            answer.contains("content-security-policy: default-src 'none'; frame-ancestors 'none'; sandbox")
+            response.contains("content-security-policy: default-src 'none'; frame-ancestors 'none'; sandbox")
         );
-        let answer = browser.get("/stead/watch?path=https://elsewhere.example/").await;
-        assert!(code(&answer) == "400" && answer.contains("it begins with /api/ or /apis/"), "{answer}");
+        let response = browser.get("/stead/watch?path=https://elsewhere.example/").await;
+        assert!(
+            code(&response) == "400" && response.contains("it begins with /api/ or /apis/"),
+            "{response}"
+        );
     })
     .await;
 }
 
 #[tokio::test]
-async fn the_page_learns_whose_it_is() {
+async fn session_endpoint_reports_user() {
     let stead = Stead::start().await;
-    with_page(&stead, async |out| {
-        let answer = Browser::open(out).await.get("/stead/session").await;
-        let session: Value = serde_json::from_str(answer.lines().last().expect("a body")).expect("JSON");
+    with_ui(&stead, async |out| {
+        let response = Browser::open(out).await.get("/stead/session").await;
+        let session: Value = serde_json::from_str(response.lines().last().expect("a body")).expect("JSON");
         assert_eq!(session["user"], "stead-admin", "{session}");
         assert_eq!((&session["namespace"], &session["isStead"]), (&json!("default"), &json!(true)));
         assert_ne!(session["context"], "", "{session}");
@@ -194,9 +197,9 @@ async fn the_page_learns_whose_it_is() {
 }
 
 #[tokio::test]
-async fn watches_come_through_as_they_happen() {
+async fn watches_are_streamed() {
     let stead = Stead::start().await;
-    with_page(&stead, async |out| {
+    with_ui(&stead, async |out| {
         let browser = Browser::open(out).await;
         let path = "/api/v1/namespaces/default/configmaps";
         let host = format!("Host: {}\r\n", browser.host);
@@ -204,11 +207,11 @@ async fn watches_come_through_as_they_happen() {
         let both =
             format!("/stead/watch?path={}&path=%2Fapis%2Fnone%2Fv1%2Fthings", path.replace('/', "%2F"));
         let mut joined = browser.send(&format!("GET {both}"), &host, "").await;
-        until(&mut joined, &format!(r#""path":"{path}""#)).await;
-        until(&mut plain, "\r\n").await;
+        read_until(&mut joined, &format!(r#""path":"{path}""#)).await;
+        read_until(&mut plain, "\r\n").await;
         stead.ok("create configmap news").await;
-        until(&mut plain, r#""name":"news""#).await;
-        let line = until(&mut joined, r#""name":"news""#).await;
+        read_until(&mut plain, r#""name":"news""#).await;
+        let line = read_until(&mut joined, r#""name":"news""#).await;
         assert!(line.contains(r#""type":"ADDED""#), "{line}");
 
         let request = browser.socket(&both, &[(ORIGIN, &browser.origin())]);
@@ -228,39 +231,39 @@ async fn watches_come_through_as_they_happen() {
 }
 
 /// Reads until a line holds this.
-async fn until(answer: &mut BufReader<TcpStream>, wanted: &str) -> String {
+async fn read_until(response: &mut BufReader<TcpStream>, expected: &str) -> String {
     loop {
         let mut line = String::new();
-        let read = answer.read_line(&mut line).await.expect("a line");
-        assert_ne!(read, 0, "{wanted:?} does not come");
-        if line.contains(wanted) {
+        let read = response.read_line(&mut line).await.expect("a line");
+        assert_ne!(read, 0, "{expected:?} does not come");
+        if line.contains(expected) {
             return line;
         }
     }
 }
 
 #[tokio::test]
-async fn a_terminal_comes_through() {
+async fn exec_websocket_is_proxied() {
     let stead = Stead::start().await;
     let pod = "apiVersion: v1\nkind: Pod\nmetadata: {name: p}\nspec: {nodeName: n1, containers: [{name: c, image: i}]}\n";
     let file = stead.manifest("pod.yaml", pod);
     stead.ok(&format!("create -f {}", file.display())).await;
-    with_page(&stead, async |out| {
+    with_ui(&stead, async |out| {
         let browser = Browser::open(out).await;
         let path = "/api/v1/namespaces/default/pods/p/exec?command=hello&stdout=true&stderr=true";
         let protocol = (http::header::SEC_WEBSOCKET_PROTOCOL, "v5.channel.k8s.io");
         let request = browser.socket(path, &[(ORIGIN, &browser.origin()), protocol]);
         let connection = TcpStream::connect(&browser.host).await.expect("a connection");
-        let (mut socket, answer) =
+        let (mut socket, response) =
             tokio_tungstenite::client_async(request, connection).await.expect("a socket");
-        assert_eq!(answer.headers()["sec-websocket-protocol"], "v5.channel.k8s.io");
-        let mut said = Vec::new();
+        assert_eq!(response.headers()["sec-websocket-protocol"], "v5.channel.k8s.io");
+        let mut output = Vec::new();
         while let Some(Ok(message)) = socket.next().await {
             if let Message::Binary(bytes) = message {
-                said.push(String::from_utf8_lossy(&bytes).into_owned());
+                output.push(String::from_utf8_lossy(&bytes).into_owned());
             }
         }
-        assert!(said.contains(&"\u{1}hello\n".to_owned()), "{said:?}");
+        assert!(output.contains(&"\u{1}hello\n".to_owned()), "{output:?}");
         let _ = socket.close(None).await;
         let _ = socket.flush().await;
     })
@@ -270,19 +273,19 @@ async fn a_terminal_comes_through() {
 #[tokio::test]
 async fn commands_run_as_they_are_shown() {
     let stead = Stead::start().await;
-    with_page(&stead, async |out| {
+    with_ui(&stead, async |out| {
         let browser = Browser::open(out).await;
-        let run = async |asked: Value| -> Value {
-            let answer = browser.post("/stead/run", &asked).await;
-            assert_eq!(code(&answer), "200", "{answer}");
-            serde_json::from_str(answer.lines().last().expect("a body")).expect("JSON")
+        let run = async |requested: Value| -> Value {
+            let response = browser.post("/stead/run", &requested).await;
+            assert_eq!(code(&response), "200", "{response}");
+            serde_json::from_str(response.lines().last().expect("a body")).expect("JSON")
         };
         let manifest = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: c}\ndata: {a: b}\n";
-        let made = run(json!({"arguments": ["apply", "-f", "-"], "stdin": manifest})).await;
-        assert_eq!(made, json!({"exitCode": 0, "stdout": "configmap/c created\n", "stderr": ""}));
-        let gone = run(json!({"arguments": ["delete", "configmap", "c", "-n", "elsewhere"]})).await;
-        assert_eq!(gone["exitCode"], 1);
-        assert_eq!(gone["stderr"], "Error from server (NotFound): configmaps \"c\" not found\n");
+        let created = run(json!({"arguments": ["apply", "-f", "-"], "stdin": manifest})).await;
+        assert_eq!(created, json!({"exitCode": 0, "stdout": "configmap/c created\n", "stderr": ""}));
+        let deleted = run(json!({"arguments": ["delete", "configmap", "c", "-n", "elsewhere"]})).await;
+        assert_eq!(deleted["exitCode"], 1);
+        assert_eq!(deleted["stderr"], "Error from server (NotFound): configmaps \"c\" not found\n");
         let wrong = browser.post("/stead/run", &json!({"words": []})).await;
         assert!(code(&wrong) == "400" && wrong.contains("the body is no command"), "{wrong}");
     })
@@ -290,9 +293,9 @@ async fn commands_run_as_they_are_shown() {
 }
 
 #[tokio::test]
-async fn reasons_change_with_what_they_tell_of() {
+async fn why_stream_follows_changes() {
     let stead = Stead::start().await;
-    with_page(&stead, async |out| {
+    with_ui(&stead, async |out| {
         let browser = Browser::open(out).await;
         let request = browser.socket("/stead/why?namespace=default", &[(ORIGIN, &browser.origin())]);
         let connection = TcpStream::connect(&browser.host).await.expect("a connection");
@@ -306,10 +309,10 @@ async fn reasons_change_with_what_they_tell_of() {
                      accessModes: [ReadWriteOnce]\n  storageClassName: none\n  resources: {requests: {storage: 1Gi}}\n";
         let file = stead.manifest("claim.yaml", claim);
         stead.ok(&format!("create -f {}", file.display())).await;
-        let told = next().await;
-        assert_eq!(told["items"][0]["name"], "data", "{told}");
-        let asked: Value = serde_json::from_str(&stead.ok("why -o json").await).expect("JSON");
-        assert_eq!(told, asked);
+        let update = next().await;
+        assert_eq!(update["items"][0]["name"], "data", "{update}");
+        let requested: Value = serde_json::from_str(&stead.ok("why -o json").await).expect("JSON");
+        assert_eq!(update, requested);
         // Nobody is here who would let it go.
         stead.ok(r#"patch pvc data --type=merge -p {"metadata":{"finalizers":null}}"#).await;
         stead.ok("delete pvc data").await;

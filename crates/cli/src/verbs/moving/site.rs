@@ -8,31 +8,31 @@ use serde_json::{Value, json};
 
 use crate::api::{PatchType, Url};
 use crate::error::Error;
-use crate::follow::{Seen, follow};
+use crate::follow::{WatchUpdateRef, follow};
 use crate::selection;
 use crate::session::Session;
 
 /// How often a change is tried that others come in between of.
-const TRIES: usize = 10;
+const MAX_CONFLICT_RETRIES: usize = 10;
 
 /// What must be true of a set that is changed: two commands may work on one move.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Expected<'e> {
+pub(super) enum Precondition<'e> {
     /// This command works on its move.
-    Run(&'e str),
+    OwnedBy(&'e str),
     /// Its move is as far as it was here, and it runs or not, as here.
-    Seen(&'e Value),
+    Unchanged(&'e Value),
     /// Nothing.
     Any,
 }
 
 /// What a command says when another one has taken its place.
-pub(super) fn gone_on() -> Error {
+pub(super) fn superseded_error() -> Error {
     Error::plain("another command works on this move now, and this one ends")
 }
 
 /// Where a set is, or will be.
-pub(super) struct Place {
+pub(super) struct Site {
     /// The cluster and the namespace.
     pub(super) session: Session,
     /// What the cluster is known by: the uid of its namespace `kube-system`, which no cluster gives up.
@@ -41,7 +41,7 @@ pub(super) struct Place {
     pub(super) set: String,
 }
 
-impl Place {
+impl Site {
     pub(super) async fn new(session: Session, set: &str) -> Result<Self, Error> {
         let cluster = match session.api.get(&Url::new("/api/v1/namespaces/kube-system")).await {
             // Not everybody may look at it.
@@ -58,7 +58,7 @@ impl Place {
     }
 
     /// For people: `namespace shop at https://…`.
-    pub(super) fn words(&self) -> String {
+    pub(super) fn describe(&self) -> String {
         format!("namespace {} at {}", self.session.namespace, self.session.api.server())
     }
 
@@ -96,28 +96,28 @@ impl Place {
         let resource = self.session.resource_of(object).await?;
         let url = resource.collection(Some(&self.session.namespace));
         match self.session.api.quiet().create(&url, object).await {
-            Err(error) if error.is_already_there() => Ok(()),
+            Err(error) if error.is_already_exists() => Ok(()),
             made => made.map(drop).map_err(|error| {
-                error.when("creating", &format!("{}/{}", resource.type_name(), object.name()))
+                error.with_operation("creating", &format!("{}/{}", resource.type_name(), object.name()))
             }),
         }
     }
 
     /// Changes the set, if it is as it has to be.
-    pub(super) async fn patch_set(&self, expected: Expected<'_>, patch: &Value) -> Result<(), Error> {
+    pub(super) async fn patch_set(&self, expected: Precondition<'_>, patch: &Value) -> Result<(), Error> {
         let url = self.url("sts", Some(&self.set)).await?;
-        for _ in 0..TRIES {
+        for _ in 0..MAX_CONFLICT_RETRIES {
             let set = self.session.api.get(&url).await?;
             let is_expected = match expected {
-                Expected::Run(run) => State::of(&set).is_some_and(|state| state.run == run),
-                Expected::Seen(seen) => {
-                    let of = |set: &Value| (State::of(set), set.uid().to_owned(), replicas(set) > 0);
-                    of(&set) == of(seen)
+                Precondition::OwnedBy(run) => State::of(&set).is_some_and(|state| state.run == run),
+                Precondition::Unchanged(event) => {
+                    let move_state = |set: &Value| (State::of(set), set.uid().to_owned(), replicas(set) > 0);
+                    move_state(&set) == move_state(event)
                 }
-                Expected::Any => true,
+                Precondition::Any => true,
             };
             if !is_expected {
-                return Err(gone_on());
+                return Err(superseded_error());
             }
             let mut patch = patch.clone();
             patch["metadata"]["resourceVersion"] = set.resource_version().into();
@@ -130,27 +130,27 @@ impl Place {
     }
 
     /// Waits until the set's controller has seen what was written last: until then it may make pods again.
-    async fn until_seen(&self) -> Result<(), Error> {
-        self.until_set(is_seen).await
+    async fn wait_until_observed(&self) -> Result<(), Error> {
+        self.wait_for_set(is_observed).await
     }
 
     /// Waits until one of the set's pods is gone.
-    pub(super) async fn until_gone(&self, pod: &str) -> Result<(), Error> {
-        self.until_seen().await?;
+    pub(super) async fn wait_for_pod_deletion(&self, pod: &str) -> Result<(), Error> {
+        self.wait_until_observed().await?;
         let url = self.url("pods", None).await?.with("fieldSelector", format!("metadata.name={pod}"));
-        self.until_no_pod(url, |_| true).await
+        self.wait_until_no_pod(url, |_| true).await
     }
 
     /// Waits until the set's pods are gone.
-    pub(super) async fn until_stopped(&self, set: &Value) -> Result<(), Error> {
-        self.until_seen().await?;
+    pub(super) async fn wait_until_stopped(&self, set: &Value) -> Result<(), Error> {
+        self.wait_until_observed().await?;
         let uid = set.uid().to_owned();
-        self.until_no_pod(self.url("pods", None).await?, |pod| pod.controller_uid() == uid).await
+        self.wait_until_no_pod(self.url("pods", None).await?, |pod| pod.controller_uid() == uid).await
     }
 
     /// Removes the pods that copy data, also those of a command that broke off, and waits until they are gone.
     pub(super) async fn remove_copiers(&self) -> Result<(), Error> {
-        self.until_no_pod(self.remove_all("pods").await?, |_| true).await
+        self.wait_until_no_pod(self.remove_all("pods").await?, |_| true).await
     }
 
     /// Removes the pods that copy data for this command alone.
@@ -171,36 +171,38 @@ impl Place {
         Ok(url)
     }
 
-    async fn until_no_pod(&self, url: Url, is_it: impl Fn(&Value) -> bool) -> Result<(), Error> {
-        let mut left = BTreeSet::new();
-        follow(&self.session.api, &url, false, |seen| {
-            match seen {
-                Seen::List(list) => {
-                    let pods = list["items"].as_array().into_iter().flatten().filter(|pod| is_it(pod));
-                    left = pods.map(|pod| pod.uid().to_owned()).collect();
+    async fn wait_until_no_pod(&self, url: Url, predicate: impl Fn(&Value) -> bool) -> Result<(), Error> {
+        let mut remaining = BTreeSet::new();
+        follow(&self.session.api, &url, false, |event| {
+            match event {
+                WatchUpdateRef::List(list) => {
+                    let pods = list["items"].as_array().into_iter().flatten().filter(|pod| predicate(pod));
+                    remaining = pods.map(|pod| pod.uid().to_owned()).collect();
                 }
-                Seen::Change("DELETED", pod) => _ = left.remove(pod.uid()),
-                Seen::Change(_, pod) if is_it(pod) => _ = left.insert(pod.uid().to_owned()),
-                Seen::Change(..) => {}
+                WatchUpdateRef::Change("DELETED", pod) => _ = remaining.remove(pod.uid()),
+                WatchUpdateRef::Change(_, pod) if predicate(pod) => {
+                    _ = remaining.insert(pod.uid().to_owned())
+                }
+                WatchUpdateRef::Change(..) => {}
             }
-            Ok(left.is_empty().then_some(()))
+            Ok(remaining.is_empty().then_some(()))
         })
         .await
     }
 
     /// Makes the namespace, and waits until pods can be made in it.
-    pub(super) async fn make_namespace(&self) -> Result<(), Error> {
+    pub(super) async fn create_namespace(&self) -> Result<(), Error> {
         let object =
             json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": self.session.namespace}});
         match self.session.api.create(&Url::new("/api/v1/namespaces"), &object).await {
-            Err(error) if !error.is_already_there() => return Err(error),
+            Err(error) if !error.is_already_exists() => return Err(error),
             _ => {}
         }
         let url = self.url("serviceaccounts", None).await?.with("fieldSelector", "metadata.name=default");
-        let found = follow(&self.session.api, &url, false, |seen| {
-            Ok(match seen {
-                Seen::List(list) => (!list["items"][0].is_null()).then_some(()),
-                Seen::Change(change, _) => (change != "DELETED").then_some(()),
+        let found = follow(&self.session.api, &url, false, |event| {
+            Ok(match event {
+                WatchUpdateRef::List(list) => (!list["items"][0].is_null()).then_some(()),
+                WatchUpdateRef::Change(change, _) => (change != "DELETED").then_some(()),
             })
         });
         // Who may not look has to try.
@@ -208,25 +210,26 @@ impl Place {
     }
 
     /// Waits until all replicas of the set are ready.
-    pub(super) async fn until_ready(&self) -> Result<(), Error> {
+    pub(super) async fn wait_until_ready(&self) -> Result<(), Error> {
         let ready = |set: &Value| set["status"]["readyReplicas"].as_i64().unwrap_or(0);
-        self.until_set(|set| is_seen(set) && ready(set) >= replicas(set)).await
+        self.wait_for_set(|set| is_observed(set) && ready(set) >= replicas(set)).await
     }
 
-    async fn until_set(&self, is_so: impl Fn(&Value) -> bool) -> Result<(), Error> {
+    async fn wait_for_set(&self, condition: impl Fn(&Value) -> bool) -> Result<(), Error> {
         let url = self.url("sts", None).await?.with("fieldSelector", format!("metadata.name={}", self.set));
-        let gone = || Error::plain(format!("statefulset/{} was deleted in {}", self.set, self.words()));
-        follow(&self.session.api, &url, false, |seen| match seen {
-            Seen::List(list) if list["items"][0].is_null() => Err(gone()),
-            Seen::List(list) => Ok(is_so(&list["items"][0]).then_some(())),
-            Seen::Change("DELETED", _) => Err(gone()),
-            Seen::Change(_, set) => Ok(is_so(set).then_some(())),
+        let deleted_error =
+            || Error::plain(format!("statefulset/{} was deleted in {}", self.set, self.describe()));
+        follow(&self.session.api, &url, false, |event| match event {
+            WatchUpdateRef::List(list) if list["items"][0].is_null() => Err(deleted_error()),
+            WatchUpdateRef::List(list) => Ok(condition(&list["items"][0]).then_some(())),
+            WatchUpdateRef::Change("DELETED", _) => Err(deleted_error()),
+            WatchUpdateRef::Change(_, set) => Ok(condition(set).then_some(())),
         })
         .await
     }
 }
 
 /// Whether the set's controller knows what the set is to be.
-fn is_seen(set: &Value) -> bool {
+fn is_observed(set: &Value) -> bool {
     set["status"]["observedGeneration"].as_i64() >= set["metadata"]["generation"].as_i64()
 }

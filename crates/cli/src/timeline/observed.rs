@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::{list, text};
-use crate::pods::status_of;
+use crate::pods::container_status;
 
 /// What became of an object between two looks at it.
 pub(super) fn changes(before: &Value, now: &Value) -> Vec<String> {
@@ -25,21 +25,21 @@ fn bound(claim: &Value) -> Vec<String> {
 
 /// Probes of running containers that have begun to succeed or to fail.
 fn probes(before: &Value, now: &Value) -> Vec<String> {
-    let mut told = Vec::new();
+    let mut descriptions = Vec::new();
     for container in list(&now["spec"]["containers"]).iter().chain(list(&now["spec"]["initContainers"])) {
         let name = text(&container["name"]);
-        let (old, new) = (status_of(before, name), status_of(now, name));
+        let (old, new) = (container_status(before, name), container_status(now, name));
         // Another run begins anew.
         if !new["state"]["running"].is_object() || old["containerID"] != new["containerID"] {
             continue;
         }
         if container["startupProbe"].is_object() && old["started"] != true && new["started"] == true {
-            told.push(format!("container {name} passed its startup probe"));
+            descriptions.push(format!("container {name} passed its startup probe"));
         }
         if container["readinessProbe"].is_object() && old["ready"] != new["ready"] {
             let verb = if new["ready"] == true { "passed" } else { "fails" };
-            told.push(format!("container {name} {verb} its readiness probe"));
+            descriptions.push(format!("container {name} {verb} its readiness probe"));
         }
     }
-    told
+    descriptions
 }

@@ -15,26 +15,26 @@ const COOKIE_NAME: &str = "stead-ui";
 
 /// Why somebody may not come in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Refused {
+pub(super) enum AccessDenied {
     /// The request names another host: a site may have led its name here (DNS rebinding).
     Host,
     /// The request comes from another site's page.
     Origin,
     /// The browser was never given the address.
-    Stranger,
+    NoSession,
     /// The address was used before.
-    Used,
+    TokenUsed,
 }
 
 /// Keeps the door.
-pub(super) struct Entrance {
+pub(super) struct Authenticator {
     token: String,
     is_used: Cell<bool>,
     /// What the cookie holds; nobody has it before the token was used.
     secret: String,
 }
 
-impl Entrance {
+impl Authenticator {
     pub(super) fn new() -> Self {
         Self { token: secret(), is_used: Cell::new(false), secret: secret() }
     }
@@ -45,39 +45,42 @@ impl Entrance {
     }
 
     /// Lets a request pass that came to the address `local` of this machine.
-    pub(super) fn check<B>(&self, request: &Request<B>, local: IpAddr) -> Result<(), Refused> {
+    pub(super) fn check<B>(&self, request: &Request<B>, local: IpAddr) -> Result<(), AccessDenied> {
         let headers = request.headers();
         let host = text(headers, HOST.as_str());
-        if !is_here(host, local) {
-            return Err(Refused::Host);
+        if !is_local_host(host, local) {
+            return Err(AccessDenied::Host);
         }
         // Newer browsers say whose page asks. A link to the page may stand anywhere.
         let from = text(headers, "sec-fetch-site");
         let is_others = !matches!(from, "" | "none" | "same-origin") && request.uri().path() != "/";
-        let is_own = text(headers, ORIGIN.as_str()) == format!("http://{host}");
-        if is_others || (must_tell_origin(request) && !is_own) {
-            return Err(Refused::Origin);
+        let is_same_origin = text(headers, ORIGIN.as_str()) == format!("http://{host}");
+        if is_others || (requires_origin(request) && !is_same_origin) {
+            return Err(AccessDenied::Origin);
         }
         let cookie = format!("{}={}", cookie_name(host), self.secret);
         let cookies = headers.get_all(COOKIE).iter().filter_map(|cookies| cookies.to_str().ok());
-        match cookies.flat_map(|cookies| cookies.split("; ")).any(|held| is_same(held, &cookie)) {
+        match cookies
+            .flat_map(|cookies| cookies.split("; "))
+            .any(|expected| constant_time_eq(expected, &cookie))
+        {
             true => Ok(()),
-            false => Err(Refused::Stranger),
+            false => Err(AccessDenied::NoSession),
         }
     }
 
     /// The cookie for whoever brings the token first.
-    pub(super) fn redeem<B>(&self, request: &Request<B>) -> Result<HeaderValue, Refused> {
+    pub(super) fn redeem<B>(&self, request: &Request<B>) -> Result<HeaderValue, AccessDenied> {
         let token = token_of(request.uri()).filter(|_| request.method() == Method::GET);
-        if !token.is_some_and(|token| is_same(token, &self.token)) {
-            return Err(Refused::Stranger);
+        if !token.is_some_and(|token| constant_time_eq(token, &self.token)) {
+            return Err(AccessDenied::NoSession);
         }
         if self.is_used.replace(true) {
-            return Err(Refused::Used);
+            return Err(AccessDenied::TokenUsed);
         }
         let name = cookie_name(text(request.headers(), HOST.as_str()));
         let cookie = format!("{name}={}; Path=/; HttpOnly; SameSite=Strict", self.secret);
-        HeaderValue::try_from(cookie).map_err(|_| Refused::Stranger)
+        HeaderValue::try_from(cookie).map_err(|_| AccessDenied::NoSession)
     }
 }
 
@@ -92,7 +95,7 @@ fn text<'h>(headers: &'h HeaderMap, name: &str) -> &'h str {
 
 /// The names of this machine that nobody else can take: addresses, and `localhost`. The port may be another one, as
 /// behind `ssh -L`.
-fn is_here(host: &str, local: IpAddr) -> bool {
+fn is_local_host(host: &str, local: IpAddr) -> bool {
     let name = without_port(host);
     let name = name.strip_prefix('[').and_then(|name| name.strip_suffix(']')).unwrap_or(name);
     let is_address = name.parse().is_ok_and(|ip: IpAddr| ip.to_canonical() == local.to_canonical());
@@ -100,7 +103,7 @@ fn is_here(host: &str, local: IpAddr) -> bool {
 }
 
 /// Whether a request does something, or opens a stream that another site could read: browsers say whose those are.
-fn must_tell_origin<B>(request: &Request<B>) -> bool {
+fn requires_origin<B>(request: &Request<B>) -> bool {
     let reads = matches!(*request.method(), Method::GET | Method::HEAD | Method::OPTIONS);
     !reads || request.headers().contains_key(UPGRADE)
 }
@@ -119,7 +122,7 @@ pub(super) fn token_of(uri: &Uri) -> Option<&str> {
 }
 
 /// Compares secrets in a time that tells nothing of where they differ.
-fn is_same(given: &str, held: &str) -> bool {
-    let differences = given.bytes().zip(held.bytes()).fold(0, |sum, (a, b)| sum | (a ^ b));
-    given.len() == held.len() && differences == 0
+fn constant_time_eq(given: &str, expected: &str) -> bool {
+    let differences = given.bytes().zip(expected.bytes()).fold(0, |sum, (a, b)| sum | (a ^ b));
+    given.len() == expected.len() && differences == 0
 }

@@ -10,15 +10,15 @@ use mover::clean::{cleaned, is_within};
 use mover::state::{ANNOTATION, Phase, State, replicas};
 use serde_json::{Value, json};
 
-use super::forecast::Forecast;
-use super::place::Place;
-use super::progress::size;
+use super::estimate::Estimate;
+use super::progress::format_size;
+use super::site::Site;
 use crate::api::Url;
 use crate::error::Error;
 
 /// What becomes of an object at the new place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum ObjectStatus {
     /// It is made.
     New,
     /// It is there, and says the same.
@@ -29,7 +29,7 @@ pub(super) enum Fate {
 
 /// How a set gets to its new place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum How {
+pub(super) enum MoveMode {
     /// All replicas together.
     Together,
     /// One after the other.
@@ -39,113 +39,127 @@ pub(super) enum How {
 }
 
 /// All that a move is about.
-pub(super) struct Survey {
+pub(super) struct MovePlan {
     /// The set at its old place.
     pub(super) set: Value,
     /// The one at its new place, if there is one.
-    pub(super) there: Option<Value>,
+    pub(super) destination_set: Option<Value>,
     /// How many replicas it has when it runs.
     pub(super) replicas: i64,
     /// Its claims, with the class that each gets.
     pub(super) claims: Vec<(Claim, String)>,
     /// Claims that are there.
-    pub(super) claims_there: BTreeSet<String>,
+    pub(super) existing_claims: BTreeSet<String>,
     /// What else belongs to the set, cleaned.
-    pub(super) objects: Vec<(Value, Fate)>,
+    pub(super) objects: Vec<(Value, ObjectStatus)>,
     /// Whether the new place has the namespace.
     pub(super) has_namespace: bool,
     /// What people should know.
     pub(super) notes: Vec<String>,
     /// How it moves.
-    pub(super) how: How,
+    pub(super) mode: MoveMode,
 }
 
-impl Survey {
+impl MovePlan {
     /// Looks at both places. Nothing is changed.
-    pub(super) async fn take(old: &Place, new: &Place, storage_class: Option<&str>) -> Result<Self, Error> {
-        let name = &old.set;
-        let set = old.find_set().await?.ok_or_else(|| {
-            Error::plain(format!("there is no statefulset/{name} in {}: check the name and -n", old.words()))
+    pub(super) async fn build(
+        source: &Site,
+        destination: &Site,
+        storage_class: Option<&str>,
+    ) -> Result<Self, Error> {
+        let name = &source.set;
+        let set = source.find_set().await?.ok_or_else(|| {
+            Error::plain(format!(
+                "there is no statefulset/{name} in {}: check the name and -n",
+                source.describe()
+            ))
         })?;
-        let there = new.find_set().await?;
-        check_other(old, new, &set, there.as_ref())?;
+        let at_destination = destination.find_set().await?;
+        check_conflicts(source, destination, &set, at_destination.as_ref())?;
         let state = State::of(&set);
         let is_shared = state.as_ref().is_some_and(State::leaves_one_by_one);
-        let how = if is_shared { How::OneByOne } else { How::Together };
+        let mode = if is_shared { MoveMode::OneByOne } else { MoveMode::Together };
         let replicas = match (replicas(&set), state) {
             (_, Some(state)) if state.phase == Phase::Leaving => state.replicas,
             (0, Some(state)) if matches!(state.phase, Phase::Stopped | Phase::Moved) => state.replicas,
             (count, _) => count,
         };
-        if !are_ordinals_usual(&set, replicas) && !new.is_stead().await? {
+        if !are_ordinals_usual(&set, replicas) && !destination.is_stead().await? {
             return Err(Error::plain(format!(
                 "statefulset/{name} leaves out ordinals (annotation {RESERVE_ORDINALS}), which only stead can do: its \
                  pods would get other PVCs in {}",
-                new.words()
+                destination.describe()
             )));
         }
-        let namespace = &new.session.namespace;
+        let namespace = &destination.session.namespace;
         let namespaces = Url::new(format!("/api/v1/namespaces/{}", crate::api::segment(namespace)));
-        let has_namespace = match new.session.api.find(&namespaces).await {
+        let has_namespace = match destination.session.api.find(&namespaces).await {
             // Who may work in a namespace may not always look at it.
             Err(error) if error.is_forbidden() => true,
             found => found?.is_some(),
         };
         let mut survey = Self {
             set,
-            there,
+            destination_set: at_destination,
             replicas,
             claims: Vec::new(),
-            claims_there: BTreeSet::new(),
+            existing_claims: BTreeSet::new(),
             objects: Vec::new(),
             has_namespace,
             notes: Vec::new(),
-            how,
+            mode,
         };
-        survey.look_at_claims(old, new, storage_class).await?;
-        survey.look_at_objects(old, new).await?;
+        survey.plan_claims(source, destination, storage_class).await?;
+        survey.plan_objects(source, destination).await?;
         Ok(survey)
     }
 
-    async fn look_at_claims(&mut self, old: &Place, new: &Place, asked: Option<&str>) -> Result<(), Error> {
-        let classes = match (new.list("storageclasses").await, asked) {
+    async fn plan_claims(
+        &mut self,
+        source: &Site,
+        destination: &Site,
+        requested: Option<&str>,
+    ) -> Result<(), Error> {
+        let classes = match (destination.list("storageclasses").await, requested) {
             // Who names one need not see it.
-            (Err(error), Some(asked)) if error.is_forbidden() => {
-                Some(vec![json!({"metadata": {"name": asked}})])
+            (Err(error), Some(requested)) if error.is_forbidden() => {
+                Some(vec![json!({"metadata": {"name": requested}})])
             }
             (Err(error), None) if error.is_forbidden() => None,
             (classes, _) => Some(classes?),
         };
-        let there = new.list("persistentvolumeclaims").await?;
-        let here = old.list("persistentvolumeclaims").await?;
-        let found = claims(&self.set, self.replicas, &here).map_err(Error::plain)?;
-        let left = unused_claims(&self.set, &found, &here);
-        if !left.is_empty() {
-            self.notes.push(format!("no replica uses {} now: its data stays where it is", left.join(", ")));
+        let at_destination = destination.list("persistentvolumeclaims").await?;
+        let at_source = source.list("persistentvolumeclaims").await?;
+        let found = claims(&self.set, self.replicas, &at_source).map_err(Error::plain)?;
+        let unused = unused_claims(&self.set, &found, &at_source);
+        if !unused.is_empty() {
+            self.notes.push(format!("no replica uses {} now: its data stays where it is", unused.join(", ")));
         }
         for claim in found {
-            let class = match there.iter().find(|there| there.name() == claim.name) {
-                Some(held) => {
-                    let is_ours = self.there.is_some() || held.annotation(ANNOTATION) == Some(&old.id());
+            let class = match at_destination.iter().find(|at_destination| at_destination.name() == claim.name)
+            {
+                Some(existing) => {
+                    let is_ours = self.destination_set.is_some()
+                        || existing.annotation(ANNOTATION) == Some(&source.id());
                     if !is_ours {
                         return Err(Error::plain(format!(
                             "PVC {} exists in {}, and its data would be replaced: choose another namespace with \
                              --to-namespace, or delete it first and lose that data",
                             claim.name,
-                            new.words()
+                            destination.describe()
                         )));
                     }
-                    self.claims_there.insert(claim.name.clone());
-                    held["spec"]["storageClassName"].as_str().unwrap_or_default().to_owned()
+                    self.existing_claims.insert(claim.name.clone());
+                    existing["spec"]["storageClassName"].as_str().unwrap_or_default().to_owned()
                 }
                 None => {
                     let classes = classes.as_deref().ok_or_else(|| {
                         Error::plain(format!(
                             "you may not see the StorageClasses in {}: choose one with --storage-class",
-                            new.words()
+                            destination.describe()
                         ))
                     })?;
-                    class(&claim, asked, classes).map_err(Error::plain)?
+                    class(&claim, requested, classes).map_err(Error::plain)?
                 }
             };
             self.claims.push((claim, class));
@@ -153,40 +167,41 @@ impl Survey {
         Ok(())
     }
 
-    async fn look_at_objects(&mut self, old: &Place, new: &Place) -> Result<(), Error> {
-        let (mut here, mut there) = (Vec::new(), Vec::new());
+    async fn plan_objects(&mut self, source: &Site, destination: &Site) -> Result<(), Error> {
+        let (mut at_source, mut at_destination) = (Vec::new(), Vec::new());
         for kind in KINDS {
-            for (place, found) in [(old, &mut here), (new, &mut there)] {
-                match place.list(kind).await {
+            for (site, found) in [(source, &mut at_source), (destination, &mut at_destination)] {
+                match site.list(kind).await {
                     Err(error) if error.is_forbidden() => {
                         let note =
-                            format!("you may not see the {kind} in {}: they are left out", place.words());
+                            format!("you may not see the {kind} in {}: they are left out", site.describe());
                         self.notes.push(note);
                     }
                     objects => found.extend(objects?),
                 }
             }
         }
-        let services = there.iter().filter(|object| object["kind"] == "Service");
+        let services = at_destination.iter().filter(|object| object["kind"] == "Service");
         let ports = services.flat_map(|service| service["spec"]["ports"].as_array().into_iter().flatten());
         let taken: BTreeSet<i64> = ports.filter_map(|port| port["nodePort"].as_i64()).collect();
-        for object in belongings(&self.set, &here) {
-            let held =
-                there.iter().find(|there| there["kind"] == object["kind"] && there.name() == object.name());
-            let clean = cleaned(object, &new.session.namespace, &taken);
-            let fate = match held {
-                None => Fate::New,
-                Some(held) => {
+        for object in belongings(&self.set, &at_source) {
+            let existing = at_destination.iter().find(|at_destination| {
+                at_destination["kind"] == object["kind"] && at_destination.name() == object.name()
+            });
+            let clean = cleaned(object, &destination.session.namespace, &taken);
+            let fate = match existing {
+                None => ObjectStatus::New,
+                Some(existing) => {
                     // Its own ports are not taken by others.
-                    let held = cleaned(held, &new.session.namespace, &taken);
-                    if is_within(&clean, &held) { Fate::Same } else { Fate::Differs }
+                    let existing = cleaned(existing, &destination.session.namespace, &taken);
+                    if is_within(&clean, &existing) { ObjectStatus::Same } else { ObjectStatus::Differs }
                 }
             };
             self.objects.push((clean, fate));
         }
-        if old.session.namespace != new.session.namespace {
-            let address = format!(".{}.svc", old.session.namespace);
-            let of_set = cleaned(&self.set, &new.session.namespace, &BTreeSet::new());
+        if source.session.namespace != destination.session.namespace {
+            let address = format!(".{}.svc", source.session.namespace);
+            let of_set = cleaned(&self.set, &destination.session.namespace, &BTreeSet::new());
             let all = self.objects.iter().map(|(object, _)| object).chain([&of_set]);
             let named: Vec<String> =
                 all.filter(|o| o.to_string().contains(&address)).map(type_and_name).collect();
@@ -218,33 +233,37 @@ impl Survey {
     }
 
     /// The plan in words.
-    pub(super) fn words(&self, old: &Place, new: &Place, forecast: &Forecast) -> String {
+    pub(super) fn describe(&self, source: &Site, destination: &Site, estimate: &Estimate) -> String {
         let pods =
             if self.replicas == 1 { "1 replica".to_owned() } else { format!("{} replicas", self.replicas) };
-        let mut text =
-            format!("statefulset/{} ({pods})\n  from {}\n  to   {}\n", old.set, old.words(), new.words());
+        let mut text = format!(
+            "statefulset/{} ({pods})\n  from {}\n  to   {}\n",
+            source.set,
+            source.describe(),
+            destination.describe()
+        );
         if !self.has_namespace {
-            text += &format!("  namespace/{}: will be created\n", new.session.namespace);
+            text += &format!("  namespace/{}: will be created\n", destination.session.namespace);
         }
         for (claim, class) in &self.claims {
-            let what = if self.claims_there.contains(&claim.name) {
+            let status = if self.existing_claims.contains(&claim.name) {
                 "exists, gets what differs"
             } else {
                 "will be created"
             };
-            let used = forecast.used.get(&claim.name);
-            let used = used.map_or_else(String::new, |used| format!(", with {} in it", size(*used)));
-            text += &format!("  pvc/{}: {what}, {} of class {class}{used}\n", claim.name, claim.size());
+            let used = estimate.used.get(&claim.name);
+            let used = used.map_or_else(String::new, |used| format!(", with {} in it", format_size(*used)));
+            text += &format!("  pvc/{}: {status}, {} of class {class}{used}\n", claim.name, claim.size());
         }
         for (object, fate) in &self.objects {
             let fate = match fate {
-                Fate::New => "will be created",
-                Fate::Same => "exists and is the same",
-                Fate::Differs => "exists and differs: it stays as it is there",
+                ObjectStatus::New => "will be created",
+                ObjectStatus::Same => "exists and is the same",
+                ObjectStatus::Differs => "exists and differs: it stays as it is there",
             };
             text += &format!("  {}: {fate}\n", type_and_name(object));
         }
-        if self.how == How::OneByOne {
+        if self.mode == MoveMode::OneByOne {
             let services: Vec<&str> = self.services().into_iter().collect();
             text += &format!(
                 "  One replica after the other moves while the others run on. Pods of both places must reach each other: \
@@ -254,7 +273,7 @@ impl Survey {
             );
         }
         self.notes.iter().for_each(|note| text += &format!("  Note: {note}\n"));
-        forecast.lines.iter().for_each(|line| text += &format!("  {line}\n"));
+        estimate.lines.iter().for_each(|line| text += &format!("  {line}\n"));
         text
     }
 }
@@ -265,12 +284,17 @@ fn type_and_name(object: &Value) -> String {
 }
 
 /// Refuses a move where one of the two sets has nothing to do with it.
-fn check_other(old: &Place, new: &Place, set: &Value, there: Option<&Value>) -> Result<(), Error> {
-    let name = &old.set;
-    if old.id() == new.id() {
+fn check_conflicts(
+    source: &Site,
+    destination: &Site,
+    set: &Value,
+    at_destination: Option<&Value>,
+) -> Result<(), Error> {
+    let name = &source.set;
+    if source.id() == destination.id() {
         return Err(Error::plain(format!(
             "statefulset/{name} is in {} already: choose another cluster, or another namespace with --to-namespace",
-            new.words()
+            destination.describe()
         )));
     }
     let state = State::of(set);
@@ -279,11 +303,11 @@ fn check_other(old: &Place, new: &Place, set: &Value, there: Option<&Value>) -> 
         Some(Phase::Receiving | Phase::Joining) => {
             return Err(Error::plain(format!(
                 "statefulset/{name} in {} has not got all its data yet: first finish or undo its move from {other}",
-                old.words()
+                source.describe()
             )));
         }
         Some(Phase::Copying | Phase::Stopped | Phase::Moved | Phase::Leaving)
-            if state.as_ref().is_some_and(|state| state.other_id != new.id()) =>
+            if state.as_ref().is_some_and(|state| state.other_id != destination.id()) =>
         {
             return Err(Error::plain(format!(
                 "statefulset/{name} is being moved to {other}: first finish that move, or end it with --undo"
@@ -291,7 +315,10 @@ fn check_other(old: &Place, new: &Place, set: &Value, there: Option<&Value>) -> 
         }
         _ => {}
     }
-    if phase == Some(Phase::Moved) && replicas(set) > 0 && there.is_some_and(|there| replicas(there) > 0) {
+    if phase == Some(Phase::Moved)
+        && replicas(set) > 0
+        && at_destination.is_some_and(|at_destination| replicas(at_destination) > 0)
+    {
         return Err(Error::plain(format!(
             "statefulset/{name} runs at both places, and they write different data: scale the one to 0 whose data is \
              old (stead scale sts/{name} --replicas=0), and move the other one"
@@ -302,17 +329,19 @@ fn check_other(old: &Place, new: &Place, set: &Value, there: Option<&Value>) -> 
             "statefulset/{name} has no replicas, so nothing says which PVCs are to move: scale it up first"
         )));
     }
-    let Some(there) = there else { return Ok(()) };
-    match State::of(there) {
-        Some(other) if other.other_id == old.id() && replicas(there) == 0 => Ok(()),
+    let Some(at_destination) = at_destination else { return Ok(()) };
+    match State::of(at_destination) {
+        Some(other) if other.other_id == source.id() && replicas(at_destination) == 0 => Ok(()),
         // The move is over, and its last words were not heard; or both have a part of the set.
-        Some(other) if other.other_id == old.id() && matches!(phase, Some(Phase::Moved | Phase::Leaving)) => {
+        Some(other)
+            if other.other_id == source.id() && matches!(phase, Some(Phase::Moved | Phase::Leaving)) =>
+        {
             Ok(())
         }
         _ => Err(Error::plain(format!(
             "statefulset/{name} exists in {}, and not from a move of this one: choose another namespace with \
              --to-namespace, or delete that StatefulSet, which can delete its PVCs and their data",
-            new.words()
+            destination.describe()
         ))),
     }
 }

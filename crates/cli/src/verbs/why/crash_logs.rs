@@ -11,7 +11,7 @@ use super::excerpt::{TAIL, excerpt};
 use crate::session::Session;
 
 /// The logs of at most so many containers are read for their last words.
-const MOST_LOGS: usize = 8;
+const MAX_LOGS: usize = 8;
 /// The number of final lines that are searched for the cause. Stack traces and shutdown messages can follow it.
 const SEARCHED_LINES: usize = 500;
 /// The exit code after SIGKILL, whose cause is outside the program.
@@ -24,7 +24,7 @@ const KILLED: i32 = 137;
 pub(super) async fn add(session: &Session, namespace: Option<&str>, target: &Value, pods: &mut [Value]) {
     let Ok(resource) = session.resource("pods").await else { return };
     // Those that are asked about come first: the number of logs is limited.
-    let is_asked_about = |pod: &Value| {
+    let is_target = |pod: &Value| {
         pod.uid() == target.uid() || pod.owner_references().iter().any(|owner| owner["uid"] == *target.uid())
     };
     let is_near = |pod: &Value| namespace.is_none_or(|namespace| pod.namespace() == namespace);
@@ -34,12 +34,13 @@ pub(super) async fn add(session: &Session, namespace: Option<&str>, target: &Val
     }
     // Current failures come before past ones, of which the newest are reported.
     runs.sort_by_key(|(index, run)| {
-        (!is_asked_about(&pods[*index]), run.has_recovered.then_some(Reverse(run.exited)))
+        (!is_target(&pods[*index]), run.has_recovered.then_some(Reverse(run.exited)))
     });
-    for (index, run) in runs.into_iter().take(MOST_LOGS) {
+    for (index, run) in runs.into_iter().take(MAX_LOGS) {
         let pod = &mut pods[index];
-        let url =
-            resource.part_url(pod.namespace(), pod.name(), "log").with("container", run.container.as_str());
+        let url = resource
+            .subresource_url(pod.namespace(), pod.name(), "log")
+            .with("container", run.container.as_str());
         let Some(end) = pod.pointer_mut(&run.pointer) else { continue };
         let lines = if end["exitCode"] == KILLED { TAIL } else { SEARCHED_LINES }.to_string();
         let url =

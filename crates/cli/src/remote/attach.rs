@@ -9,81 +9,81 @@ use serde_json::Value;
 use super::Streams;
 use crate::api::Url;
 use crate::error::Error;
-use crate::follow::{Seen, follow};
+use crate::follow::{WatchUpdateRef, follow};
 use crate::log_line;
 use crate::pods;
 use crate::session::Session;
 
 /// How long a pod's status may take to tell that a container has ended.
-const STATUS_DELAY: Duration = Duration::from_secs(5);
+const STATUS_UPDATE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Waits until the container of the pod has started, and joins it. What it wrote before that comes from its log.
 ///
 /// # Errors
 /// When it does not start in time, and what its process ends with.
-pub(crate) async fn join(
+pub(crate) async fn attach_when_started(
     session: &Session,
     pod: &Value,
     container: &str,
-    patience: Duration,
+    timeout: Duration,
     (stdin, tty): (bool, bool),
 ) -> Result<(), Error> {
     let has_started = |pod: &Value| {
-        let state = &pods::status_of(pod, container)["state"];
+        let state = &pods::container_status(pod, container)["state"];
         !state["running"].is_null() || !state["terminated"].is_null()
     };
-    let pod = until(session, pod, patience, has_started).await?;
+    let pod = wait_for_pod(session, pod, timeout, has_started).await?;
     let resource = session.resource("pods").await?;
-    let log = resource.part_url(pod.namespace(), pod.name(), "log").with("container", container);
-    let state = &pods::status_of(&pod, container)["state"];
+    let log = resource.subresource_url(pod.namespace(), pod.name(), "log").with("container", container);
+    let state = &pods::container_status(&pod, container)["state"];
     if !state["terminated"].is_null() {
         return print_log(session, &log, 0).await;
     }
-    let made_with = |flag: &str| pods::spec_of(&pod, container).is_some_and(|c| c[flag] == true);
-    let tty = made_with("tty") && super::terminal_for(session, stdin, tty)?;
+    let has_flag = |flag: &str| pods::container_spec(&pod, container).is_some_and(|c| c[flag] == true);
+    let tty = has_flag("tty") && super::can_use_tty(session, stdin, tty)?;
     if stdin {
-        session.note("If you don't see a command prompt, try pressing enter.")?;
+        session.eprintln("If you don't see a command prompt, try pressing enter.")?;
     }
     let streams = Streams { stdin, tty };
     let url = super::url(session, &pod, container, "attach", streams).await?;
-    let mut told = None;
+    let mut printed_bytes = None;
     let output = async |data: &[u8]| {
         // An empty message comes first: what the process says from now on comes here, and what it said is in its log.
-        if data.is_empty() && told.is_none() {
-            told = Some(print_log_until(session, &log, Timestamp::now()).await.unwrap_or(0));
+        if data.is_empty() && printed_bytes.is_none() {
+            printed_bytes = Some(print_log_until(session, &log, Timestamp::now()).await.unwrap_or(0));
         }
         session.out.write(data)
     };
-    let refused = match super::run_into(session, &url, streams, output).await {
-        Err(refused @ Error::Server(_)) => refused,
+    let attach_error = match super::run_with_output(session, &url, streams, output).await {
+        Err(attach_error @ Error::Server(_)) => attach_error,
         other => return other,
     };
     // Most often because the process has ended meanwhile, of which the pod's status tells a moment later.
-    let has_ended = |now: &Value| pods::status_of(now, container)["state"] != *state;
-    if until(session, &pod, STATUS_DELAY, has_ended).await.is_err() {
-        return Err(refused);
+    let has_ended = |current: &Value| pods::container_status(current, container)["state"] != *state;
+    if wait_for_pod(session, &pod, STATUS_UPDATE_TIMEOUT, has_ended).await.is_err() {
+        return Err(attach_error);
     }
-    print_log(session, &log, told.unwrap_or(0)).await
+    print_log(session, &log, printed_bytes.unwrap_or(0)).await
 }
 
 /// Prints what a container wrote before a moment; tells how many bytes that was.
 async fn print_log_until(session: &Session, log: &Url, end: Timestamp) -> Result<usize, Error> {
     let mut lines = session.api.stream(&log.clone().flag("timestamps", true)).await?;
-    let mut told = 0;
+    let mut printed_bytes = 0;
     while let Some(line) = lines.next().await? {
-        let Some((_, text)) = log_line::split(&line).filter(|(at, _)| *at < end) else { break };
+        let Some((_, text)) = log_line::split(&line).filter(|(timestamp, _)| *timestamp < end) else { break };
         session.out.write(text)?;
-        told += text.len();
+        printed_bytes += text.len();
     }
-    Ok(told)
+    Ok(printed_bytes)
 }
 
-/// Prints what a container wrote, but for the bytes that were `told` already.
-async fn print_log(session: &Session, log: &Url, mut told: usize) -> Result<(), Error> {
+/// Prints what a container wrote, but for the bytes that were `printed_bytes` already.
+async fn print_log(session: &Session, log: &Url, mut printed_bytes: usize) -> Result<(), Error> {
     let mut lines = session.api.stream(log).await?;
     while let Some(line) = lines.next().await? {
-        let skipped = told.min(line.len());
-        told -= skipped;
+        let skipped = printed_bytes.min(line.len());
+        printed_bytes -= skipped;
         session.out.write(&line[skipped..])?;
     }
     Ok(())
@@ -93,32 +93,32 @@ async fn print_log(session: &Session, log: &Url, mut told: usize) -> Result<(), 
 ///
 /// # Errors
 /// When it goes, or is not so in time.
-pub(crate) async fn until(
+pub(crate) async fn wait_for_pod(
     session: &Session,
     pod: &Value,
-    patience: Duration,
-    is_so: impl Fn(&Value) -> bool,
+    timeout: Duration,
+    condition: impl Fn(&Value) -> bool,
 ) -> Result<Value, Error> {
     let name = pod.name();
     let collection = session.resource("pods").await?.collection(Some(pod.namespace()));
     let url = collection.with("fieldSelector", format!("metadata.name={name}"));
-    let waiting = follow(&session.api, &url, false, |seen| {
-        let now = match seen {
-            Seen::List(list) => &list["items"][0],
-            Seen::Change("DELETED", _) => &Value::Null,
-            Seen::Change(_, object) => object,
+    let waiting = follow(&session.api, &url, false, |update| {
+        let current = match update {
+            WatchUpdateRef::List(list) => &list["items"][0],
+            WatchUpdateRef::Change("DELETED", _) => &Value::Null,
+            WatchUpdateRef::Change(_, object) => object,
         };
-        if now.uid() != pod.uid() {
+        if current.uid() != pod.uid() {
             return Err(Error::plain(format!("pod {name} was deleted")));
         }
-        Ok(is_so(now).then(|| now.clone()))
+        Ok(condition(current).then(|| current.clone()))
     });
-    let waited = tokio::time::timeout(patience, waiting).await;
-    waited.unwrap_or_else(|_| {
+    let result = tokio::time::timeout(timeout, waiting).await;
+    result.unwrap_or_else(|_| {
         let flag = planner::explain::flag(pod.namespace());
-        let why = format!(
+        let message = format!(
             "timed out waiting for the condition: see what keeps it with `stead why pod/{name}{flag}`"
         );
-        Err(Error::plain(session.flags.add_to(&why)))
+        Err(Error::plain(session.flags.add_to(&message)))
     })
 }

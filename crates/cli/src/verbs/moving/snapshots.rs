@@ -9,27 +9,27 @@ use mover::set::Where;
 use mover::state::{ANNOTATION, Phase, start};
 use serde_json::{Value, json};
 
-use super::place::Expected;
-use super::progress::{size, span};
-use super::steps::{Copiers, Steps};
+use super::progress::{format_duration, format_size};
+use super::site::Precondition;
+use super::steps::{Copiers, Migration};
 use crate::error::Error;
-use crate::follow::{Seen, follow};
+use crate::follow::{WatchUpdateRef, follow};
 
-impl Steps<'_> {
+impl Migration<'_> {
     /// Copies the set from snapshots, and starts the copy.
     pub(super) async fn copy(&self) -> Result<(), Error> {
-        let set = &self.old.set;
+        let set = &self.source.set;
         self.remove_leftovers().await?;
-        self.make_objects().await?;
+        self.create_objects().await?;
         self.check_images().await?;
-        let new = self.copiers(self.new).await?;
+        let new = self.copiers(self.destination).await?;
         let old = self.copiers_of_snapshots().await?;
-        self.copy_the_rest(&self.volumes(&old, &new), Vec::new()).await?;
+        self.final_copy(&self.volumes(&old, &new), Vec::new()).await?;
         self.remove_leftovers().await?;
-        let state = self.state_there(Phase::Arrived);
-        self.new.patch_set(Expected::Run(&self.run), &start(&state, None)).await?;
-        self.new.until_ready().await?;
-        self.session.say(format!("a copy of statefulset/{set} runs in {}", self.new.words()))
+        let state = self.destination_move_state(Phase::Arrived);
+        self.destination.patch_set(Precondition::OwnedBy(&self.run_id), &start(&state, None)).await?;
+        self.destination.wait_until_ready().await?;
+        self.session.println(format!("a copy of statefulset/{set} runs in {}", self.destination.describe()))
     }
 
     /// Copies the data of this moment while the set runs, though its volumes are for its own pods alone. Where that
@@ -40,14 +40,17 @@ impl Steps<'_> {
         }
         match self.copiers_of_snapshots().await {
             Ok(old) => {
-                let since = Instant::now();
-                let (crossed, _) = self.pass(&self.volumes(&old, new), Vec::new()).await?;
-                let (crossed, time) = (size(crossed), span(since.elapsed()));
-                self.session.say(format!("{crossed} copied in {time} while {} runs", self.old.set))?;
+                let started = Instant::now();
+                let (transferred, _) = self.copy_pass(&self.volumes(&old, new), Vec::new()).await?;
+                let (transferred, time) = (format_size(transferred), format_duration(started.elapsed()));
+                self.session
+                    .println(format!("{transferred} copied in {time} while {} runs", self.source.set))?;
             }
-            Err(error) => self.session.note(format!("{error}: data is copied once the set has stopped"))?,
+            Err(error) => {
+                self.session.eprintln(format!("{error}: data is copied once the set has stopped"))?
+            }
         }
-        self.old.remove_copiers().await?;
+        self.source.remove_copiers().await?;
         self.remove_snapshots().await.map(drop)
     }
 
@@ -55,11 +58,11 @@ impl Steps<'_> {
     async fn copiers_of_snapshots(&self) -> Result<Copiers<'_>, Error> {
         let all = self.survey.claims.iter().map(|(claim, _)| self.snapshot(claim));
         let snapshots = future::try_join_all(all).await?;
-        self.session.say(format!("took a snapshot of each volume of {}", self.old.set))?;
+        self.session.println(format!("took a snapshot of each volume of {}", self.source.set))?;
         for ((claim, _), snapshot) in self.survey.claims.iter().zip(&snapshots) {
-            self.old.create(&claim.from_snapshot(snapshot)).await?;
+            self.source.create(&claim.from_snapshot(snapshot)).await?;
         }
-        self.copiers_of(self.old, |_| Where::Anywhere, |claim| self.snapshot_name(claim)).await
+        self.copiers_of(self.source, |_| Where::Anywhere, |claim| self.snapshot_name(claim)).await
     }
 
     /// Removes what copies have needed beside the sets.
@@ -70,8 +73,8 @@ impl Steps<'_> {
 
     /// Removes the snapshots that moves of this set have taken, and their PVCs. Answers whether the old place has any.
     pub(super) async fn remove_snapshots(&self) -> Result<bool, Error> {
-        self.old.remove_all("pvc").await?;
-        match self.old.remove_all("volumesnapshots").await {
+        self.source.remove_all("pvc").await?;
+        match self.source.remove_all("volumesnapshots").await {
             Err(error) if error.is_not_found() => Ok(false),
             done => done.map(|_| true),
         }
@@ -80,12 +83,12 @@ impl Steps<'_> {
     fn no_snapshots(&self) -> Error {
         Error::plain(format!(
             "{} has no VolumeSnapshots, and a set that runs cannot be copied at one moment without: leave --copy out",
-            self.old.words()
+            self.source.describe()
         ))
     }
 
     fn snapshot_name(&self, claim: &Claim) -> String {
-        format!("move-{}-{}", claim.name, self.run)
+        format!("move-{}-{}", claim.name, self.run_id)
     }
 
     /// Takes a snapshot, and waits until it is complete.
@@ -94,25 +97,27 @@ impl Steps<'_> {
         let snapshot = json!({
             "apiVersion": "snapshot.storage.k8s.io/v1",
             "kind": "VolumeSnapshot",
-            "metadata": {"name": name, "namespace": self.old.session.namespace, "labels": {ANNOTATION: self.old.set}},
+            "metadata": {"name": name, "namespace": self.source.session.namespace, "labels": {ANNOTATION: self.source.set}},
             "spec": {"source": {"persistentVolumeClaimName": claim.name}},
         });
-        self.old.create(&snapshot).await?;
+        self.source.create(&snapshot).await?;
         let url = self
-            .old
+            .source
             .url("volumesnapshots", None)
             .await?
             .with("fieldSelector", format!("metadata.name={name}"));
         let is_ready = |snapshot: &Value| {
-            if let Some(why) = snapshot["status"]["error"]["message"].as_str() {
-                return Err(Error::plain(format!("cannot take a snapshot of PVC {}: {why}", claim.name)));
+            if let Some(cause) = snapshot["status"]["error"]["message"].as_str() {
+                return Err(Error::plain(format!("cannot take a snapshot of PVC {}: {cause}", claim.name)));
             }
             Ok((snapshot["status"]["readyToUse"] == true).then(|| snapshot.clone()))
         };
-        follow(&self.old.session.api, &url, false, |seen| match seen {
-            Seen::List(list) => is_ready(&list["items"][0]),
-            Seen::Change("DELETED", _) => Err(Error::plain(format!("volumesnapshot/{name} was deleted"))),
-            Seen::Change(_, snapshot) => is_ready(snapshot),
+        follow(&self.source.session.api, &url, false, |event| match event {
+            WatchUpdateRef::List(list) => is_ready(&list["items"][0]),
+            WatchUpdateRef::Change("DELETED", _) => {
+                Err(Error::plain(format!("volumesnapshot/{name} was deleted")))
+            }
+            WatchUpdateRef::Change(_, snapshot) => is_ready(snapshot),
         })
         .await
     }

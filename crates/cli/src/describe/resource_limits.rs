@@ -6,10 +6,10 @@ use apimachinery::meta::ObjectExt;
 use apimachinery::quantity::Quantity;
 use serde_json::Value;
 
-use super::parts::{Lines, at, items, joined, map, moment, shown};
+use super::common::{Lines, items, joined, map, text_at, timestamp_at, value_text};
 
 /// The columns of ranges, and where their values are.
-const LIMITS: [(&str, &str); 7] = [
+const LIMIT_COLUMNS: [(&str, &str); 7] = [
     ("Type", ""),
     ("Resource", ""),
     ("Min", "min"),
@@ -25,7 +25,7 @@ pub(super) fn quota(lines: &mut Lines, quota: &Value) {
     scopes(lines, 0, " * ", quota);
     lines.line(0, "Resource\tUsed\tHard");
     lines.line(0, "--------\t----\t----");
-    used(lines, 0, quota);
+    usage_rows(lines, 0, quota);
 }
 
 pub(super) fn limit_range(lines: &mut Lines, range: &Value) {
@@ -36,16 +36,17 @@ pub(super) fn limit_range(lines: &mut Lines, range: &Value) {
 }
 
 /// What a namespace shows besides itself: these are all that it has.
-pub(super) fn of_namespace(lines: &mut Lines, namespace: &Value, quotas: &[Value], ranges: &[Value]) {
+pub(super) fn namespace_details(lines: &mut Lines, namespace: &Value, quotas: &[Value], ranges: &[Value]) {
     let conditions = items(namespace, "/status/conditions");
     if !conditions.is_empty() {
         lines.line(0, "Conditions:");
         lines.line(1, "Type\tStatus\tLastTransitionTime\tReason\tMessage");
         lines.line(1, "----\t------\t------------------\t------\t-------");
         for condition in conditions {
-            let said = |field: &str| at(condition, &format!("/{field}"));
-            let when = moment(condition, "/lastTransitionTime");
-            let cells = [said("type"), said("status"), when, said("reason"), said("message")];
+            let field_text = |field: &str| text_at(condition, &format!("/{field}"));
+            let when = timestamp_at(condition, "/lastTransitionTime");
+            let cells =
+                [field_text("type"), field_text("status"), when, field_text("reason"), field_text("message")];
             lines.line(1, cells.join("\t"));
         }
     }
@@ -60,7 +61,7 @@ pub(super) fn of_namespace(lines: &mut Lines, namespace: &Value, quotas: &[Value
         scopes(lines, 1, "* ", quota);
         lines.line(1, "Resource\tUsed\tHard");
         lines.line(1, "--------\t---\t---");
-        used(lines, 1, quota);
+        usage_rows(lines, 1, quota);
     }
     lines.line(0, "");
     if ranges.is_empty() {
@@ -76,7 +77,7 @@ fn scopes(lines: &mut Lines, level: usize, bullet: &str, quota: &Value) {
     if scopes.is_empty() {
         return;
     }
-    scopes.sort_by_key(shown);
+    scopes.sort_by_key(value_text);
     lines.field(level, "Scopes", joined(&scopes, ", "));
     for scope in &scopes {
         let help = match scope.as_str() {
@@ -102,37 +103,37 @@ fn scopes(lines: &mut Lines, level: usize, bullet: &str, quota: &Value) {
     }
 }
 
-fn used(lines: &mut Lines, level: usize, quota: &Value) {
+fn usage_rows(lines: &mut Lines, level: usize, quota: &Value) {
     for (name, hard) in map(quota, "/status/hard").into_iter().flatten() {
         let used = &quota["status"]["used"][name];
-        let used = if used.is_null() { "0".to_owned() } else { amount(used) };
-        lines.line(level, format!("{name}\t{used}\t{}", amount(hard)));
+        let used = if used.is_null() { "0".to_owned() } else { canonical_quantity(used) };
+        lines.line(level, format!("{name}\t{used}\t{}", canonical_quantity(hard)));
     }
 }
 
 fn limits_head(lines: &mut Lines, prefix: &str) {
-    let titles = LIMITS.map(|(title, _)| title);
+    let titles = LIMIT_COLUMNS.map(|(title, _)| title);
     lines.line(0, format!("{prefix}{}", titles.join("\t")));
     lines.line(0, format!("{prefix}{}", titles.map(|title| "-".repeat(title.len())).join("\t")));
 }
 
 fn limits(lines: &mut Lines, prefix: &str, range: &Value) {
     for limit in items(range, "/spec/limits") {
-        let lists = LIMITS.iter().map(|(_, list)| *list).filter(|list| !list.is_empty());
+        let lists = LIMIT_COLUMNS.iter().map(|(_, list)| *list).filter(|list| !list.is_empty());
         let lists: Vec<&Value> = lists.map(|list| &limit[list]).collect();
         let names = lists.iter().filter_map(|list| list.as_object()).flatten().map(|(name, _)| name);
         for name in names.collect::<BTreeSet<_>>() {
             let cells = lists.iter().map(|list| match &list[name.as_str()] {
                 Value::Null => "-".to_owned(),
-                value => amount(value),
+                value => canonical_quantity(value),
             });
             let cells = cells.collect::<Vec<_>>().join("\t");
-            lines.line(0, format!("{prefix}{}\t{name}\t{cells}", at(limit, "/type")));
+            lines.line(0, format!("{prefix}{}\t{name}\t{cells}", text_at(limit, "/type")));
         }
     }
 }
 
 /// An amount in its shortest form.
-fn amount(value: &Value) -> String {
-    Quantity::from_value(value).map_or_else(|_| shown(value), |quantity| quantity.to_string())
+fn canonical_quantity(value: &Value) -> String {
+    Quantity::from_value(value).map_or_else(|_| value_text(value), |quantity| quantity.to_string())
 }

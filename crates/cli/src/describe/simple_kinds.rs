@@ -5,9 +5,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::Value;
 
-use super::parts::{Lines, at, map, shown};
+use super::common::{Lines, map, text_at, value_text};
 
-fn head(lines: &mut Lines, object: &Value) {
+fn write_header(lines: &mut Lines, object: &Value) {
     lines.field(0, "Name", object.name());
     if !object.namespace().is_empty() {
         lines.field(0, "Namespace", object.namespace());
@@ -17,43 +17,43 @@ fn head(lines: &mut Lines, object: &Value) {
 }
 
 pub(super) fn config_map(lines: &mut Lines, object: &Value) {
-    head(lines, object);
+    write_header(lines, object);
     lines.line(0, "\nData\n====");
     for (key, value) in map(object, "/data").into_iter().flatten() {
-        lines.line(0, format!("{key}:\n----\n{}\n", shown(value)));
+        lines.line(0, format!("{key}:\n----\n{}\n", value_text(value)));
     }
     lines.line(0, "\nBinaryData\n====");
     for (key, value) in map(object, "/binaryData").into_iter().flatten() {
-        lines.line(0, format!("{key}: {} bytes", decoded(value)));
+        lines.line(0, format!("{key}: {} bytes", decoded_len(value)));
     }
     lines.line(0, "");
 }
 
 pub(super) fn secret(lines: &mut Lines, object: &Value) {
-    head(lines, object);
-    lines.line(0, format!("\nType:\t{}", at(object, "/type")));
+    write_header(lines, object);
+    lines.line(0, format!("\nType:\t{}", text_at(object, "/type")));
     lines.line(0, "\nData\n====");
     for (key, value) in map(object, "/data").into_iter().flatten() {
-        lines.field(0, key, format!("{} bytes", decoded(value)));
+        lines.field(0, key, format!("{} bytes", decoded_len(value)));
     }
     lines.line(0, "");
 }
 
 pub(super) fn namespace(lines: &mut Lines, object: &Value) {
-    head(lines, object);
-    lines.field(0, "Status", at(object, "/status/phase"));
+    write_header(lines, object);
+    lines.field(0, "Status", text_at(object, "/status/phase"));
 }
 
 pub(super) fn priority_class(lines: &mut Lines, object: &Value) {
     lines.field(0, "Name", object.name());
     lines.field(0, "Value", object["value"].as_i64().unwrap_or(0).to_string());
     lines.field(0, "GlobalDefault", (object["globalDefault"] == true).to_string());
-    lines.field(0, "PreemptionPolicy", at(object, "/preemptionPolicy"));
-    lines.field(0, "Description", at(object, "/description"));
+    lines.field(0, "PreemptionPolicy", text_at(object, "/preemptionPolicy"));
+    lines.field(0, "Description", text_at(object, "/description"));
     lines.annotations(0, object);
 }
 
 /// How many bytes a text in base64 stands for.
-fn decoded(value: &Value) -> usize {
+fn decoded_len(value: &Value) -> usize {
     value.as_str().and_then(|text| BASE64.decode(text).ok()).map_or(0, |bytes| bytes.len())
 }

@@ -13,39 +13,39 @@ use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncSeekExt, AsyncWriteExt};
 use tokio::sync::oneshot;
 
-use super::place::{Place, gone_on};
 use super::progress::Progress;
+use super::site::{Site, superseded_error};
 use crate::error::Error;
-use crate::follow::{Seen, follow};
+use crate::follow::{WatchUpdateRef, follow};
 use crate::remote;
 
 /// How much waits between the two sides.
-const BUFFER: usize = 1 << 20;
+const BUFFER_SIZE: usize = 1 << 20;
 /// How often a copy is begun again whose connection broke, and the first pause before that.
-const TRIES: u32 = 6;
-const PAUSE: Duration = Duration::from_millis(500);
+const MAX_ATTEMPTS: u32 = 6;
+const INITIAL_BACKOFF: Duration = Duration::from_millis(500);
 /// The only container of a copying pod.
 const CONTAINER: &str = "copier";
 
 /// A pod with volumes, and the copier in it.
 pub(super) struct Copier<'p> {
-    place: &'p Place,
+    site: &'p Site,
     pod: Value,
 }
 
 impl<'p> Copier<'p> {
     /// Makes the pod, and waits until the copier can be run.
-    pub(super) async fn start(place: &'p Place, pod: &Value) -> Result<Self, Error> {
-        place.create(pod).await?;
+    pub(super) async fn start(site: &'p Site, pod: &Value) -> Result<Self, Error> {
+        site.create(pod).await?;
         let url =
-            place.url("pods", None).await?.with("fieldSelector", format!("metadata.name={}", pod.name()));
-        let pod = follow(&place.session.api, &url, false, |seen| match seen {
-            Seen::List(list) => runs(place, &list["items"][0]),
-            Seen::Change("DELETED", _) => Err(gone_on()),
-            Seen::Change(_, pod) => runs(place, pod),
+            site.url("pods", None).await?.with("fieldSelector", format!("metadata.name={}", pod.name()));
+        let pod = follow(&site.session.api, &url, false, |event| match event {
+            WatchUpdateRef::List(list) => running_pod(site, &list["items"][0]),
+            WatchUpdateRef::Change("DELETED", _) => Err(superseded_error()),
+            WatchUpdateRef::Change(_, pod) => running_pod(site, pod),
         })
         .await?;
-        let copier = Self { place, pod };
+        let copier = Self { site, pod };
         copier.upload().await?;
         Ok(copier)
     }
@@ -55,10 +55,10 @@ impl<'p> Copier<'p> {
         // Not every server tells the end of what it is sent.
         let script = format!("head -c {} > {TOOLS}/copier && chmod 755 {TOOLS}/copier", program.len());
         let container = (&self.pod, CONTAINER);
-        let session = &self.place.session;
-        let done =
+        let session = &self.site.session;
+        let result =
             remote::pipe(session, container, &["sh", "-c", &script], program, async |_| Ok(())).await?;
-        if done {
+        if result {
             Ok(())
         } else {
             Err(Error::plain(format!("cannot put the copier into pod/{}", self.pod.name())))
@@ -74,43 +74,44 @@ impl<'p> Copier<'p> {
         data: impl AsyncFnMut(&[u8]) -> io::Result<()>,
         progress: impl Fn(u64, u64),
     ) -> Result<Outcome, Error> {
-        let done = self.ask(job, &format!("{VOLUMES}/{claim}"), input, data, progress).await?;
-        done.map_err(|why| Error::plain(format!("PVC {claim} in {}: {why}", self.place.words())))
+        let result = self.exec(job, &format!("{VOLUMES}/{claim}"), input, data, progress).await?;
+        result.map_err(|cause| Error::plain(format!("PVC {claim} in {}: {cause}", self.site.describe())))
     }
 
     /// Connects from here to an address; answers why it cannot.
-    pub(super) async fn reach(&self, address: &str) -> Result<Result<(), String>, Error> {
-        let done = self.ask("reach", address, tokio::io::empty(), async |_| Ok(()), |_, _| {}).await?;
-        Ok(done.map(drop))
+    pub(super) async fn check_connection(&self, address: &str) -> Result<Result<(), String>, Error> {
+        let result = self.exec("reach", address, tokio::io::empty(), async |_| Ok(()), |_, _| {}).await?;
+        Ok(result.map(drop))
     }
 
     /// Connects from the pod of another copier to this one; answers why it cannot.
-    pub(super) async fn meet(&self, other: &Copier<'_>) -> Result<Result<(), String>, Error> {
-        let (told, port) = oneshot::channel();
-        let mut told = Some(told);
-        let hear = async |data: &[u8]| {
-            if let (Some(told), [high, low, ..]) = (told.take(), data) {
+    pub(super) async fn check_reachable_from(&self, other: &Copier<'_>) -> Result<Result<(), String>, Error> {
+        let (port_sender, port) = oneshot::channel();
+        let mut port_sender = Some(port_sender);
+        let on_data = async |data: &[u8]| {
+            if let (Some(port_sender), [high, low, ..]) = (port_sender.take(), data) {
                 // Whoever waits for it may have ended.
-                let _ = told.send(u16::from_be_bytes([*high, *low]));
+                let _ = port_sender.send(u16::from_be_bytes([*high, *low]));
             }
             Ok(())
         };
-        let listen = self.ask("listen", "-", tokio::io::empty(), hear, |_, _| {});
+        let listen = self.exec("listen", "-", tokio::io::empty(), on_data, |_, _| {});
         let connect = async {
             let Ok(port) = port.await else { return Ok(Err("nobody listens there".to_owned())) };
             let host = self.pod["status"]["podIP"].as_str().unwrap_or_default();
             let address = mover::peers::host_and_port(host, port);
-            let done = other.ask("meet", &address, tokio::io::empty(), async |_| Ok(()), |_, _| {}).await?;
-            Ok::<_, Error>(done.map(drop).map_err(|why| format!("{address}: {why}")))
+            let result =
+                other.exec("meet", &address, tokio::io::empty(), async |_| Ok(()), |_, _| {}).await?;
+            Ok::<_, Error>(result.map(drop).map_err(|cause| format!("{address}: {cause}")))
         };
         tokio::select! {
             Err(error) = listen => Err(error),
-            done = connect => done,
+            result = connect => result,
         }
     }
 
     /// Runs one job of the copier; answers with its outcome, or why it failed.
-    async fn ask(
+    async fn exec(
         &self,
         job: &str,
         target: &str,
@@ -138,16 +139,16 @@ impl<'p> Copier<'p> {
             if arrived.is_empty() { Ok(()) } else { data(&arrived).await }
         };
         let command = [program.as_str(), job, target];
-        remote::pipe(&self.place.session, (&self.pod, CONTAINER), &command, input, output).await?;
+        remote::pipe(&self.site.session, (&self.pod, CONTAINER), &command, input, output).await?;
         end.ok_or_else(|| Error::Unreachable(format!("the copier in pod/{} was cut off", self.pod.name())))
     }
 }
 
 /// Makes a pod with images that need not run, and waits until its node has them.
-pub(super) async fn has_images(place: &Place, pod: &Value) -> Result<(), Error> {
-    place.create(pod).await?;
-    let url = place.url("pods", None).await?.with("fieldSelector", format!("metadata.name={}", pod.name()));
-    let wanted = pod["spec"]["containers"].as_array().map_or(0, Vec::len);
+pub(super) async fn pull_images(site: &Site, pod: &Value) -> Result<(), Error> {
+    site.create(pod).await?;
+    let url = site.url("pods", None).await?.with("fieldSelector", format!("metadata.name={}", pod.name()));
+    let expected = pod["spec"]["containers"].as_array().map_or(0, Vec::len);
     let all_there = |pod: &Value| {
         let statuses = pod["status"]["containerStatuses"].as_array().map(Vec::as_slice).unwrap_or_default();
         for status in statuses {
@@ -155,42 +156,42 @@ pub(super) async fn has_images(place: &Place, pod: &Value) -> Result<(), Error> 
             if waiting["reason"].as_str().is_some_and(|reason| reason.contains("Image")) {
                 let name = |container: &&Value| container["name"] == status["name"];
                 let container = pod["spec"]["containers"].as_array().into_iter().flatten().find(name);
-                return Err(no_image(place, container.unwrap_or(status), waiting));
+                return Err(image_pull_error(site, container.unwrap_or(status), waiting));
             }
         }
-        let is_there = |status: &&Value| {
+        let is_pulled = |status: &&Value| {
             !matches!(
                 status["state"]["waiting"]["reason"].as_str(),
                 Some("ContainerCreating" | "PodInitializing")
             )
         };
-        Ok((statuses.iter().filter(is_there).count() == wanted).then_some(()))
+        Ok((statuses.iter().filter(is_pulled).count() == expected).then_some(()))
     };
-    follow(&place.session.api, &url, false, |seen| match seen {
-        Seen::List(list) => all_there(&list["items"][0]),
-        Seen::Change("DELETED", _) => Err(gone_on()),
-        Seen::Change(_, pod) => all_there(pod),
+    follow(&site.session.api, &url, false, |event| match event {
+        WatchUpdateRef::List(list) => all_there(&list["items"][0]),
+        WatchUpdateRef::Change("DELETED", _) => Err(superseded_error()),
+        WatchUpdateRef::Change(_, pod) => all_there(pod),
     })
     .await
 }
 
 /// What is said when the cluster cannot pull an image.
-fn no_image(place: &Place, container: &Value, waiting: &Value) -> Error {
+fn image_pull_error(site: &Site, container: &Value, waiting: &Value) -> Error {
     Error::plain(format!(
         "{} cannot have the image {}: {}\n→ push it to a registry that the cluster can reach; the set runs on where it \
          was",
-        place.words(),
+        site.describe(),
         container["image"].as_str().unwrap_or_default(),
         waiting["message"].as_str().unwrap_or_default()
     ))
 }
 
 /// Whether the copying pod runs; an error when it never will.
-fn runs(place: &Place, pod: &Value) -> Result<Option<Value>, Error> {
+fn running_pod(site: &Site, pod: &Value) -> Result<Option<Value>, Error> {
     let state = &pod["status"]["containerStatuses"][0]["state"];
     let reason = state["waiting"]["reason"].as_str().unwrap_or_default();
     if reason.contains("Image") {
-        return Err(no_image(place, &pod["spec"]["containers"][0], &state["waiting"]));
+        return Err(image_pull_error(site, &pod["spec"]["containers"][0], &state["waiting"]));
     }
     if matches!(reason, "CrashLoopBackOff" | "RunContainerError" | "CreateContainerError") {
         return Err(Error::plain(format!(
@@ -206,22 +207,22 @@ fn runs(place: &Place, pod: &Value) -> Result<Option<Value>, Error> {
 /// A volume at both places.
 pub(super) struct Volume<'p> {
     pub(super) claim: &'p Claim,
-    pub(super) old: &'p Copier<'p>,
-    pub(super) new: &'p Copier<'p>,
+    pub(super) source: &'p Copier<'p>,
+    pub(super) destination: &'p Copier<'p>,
     /// Its number in the progress.
-    pub(super) number: usize,
+    pub(super) progress_index: usize,
 }
 
 impl Volume<'_> {
     /// What the new place has, with a hash of every block.
     pub(super) async fn index(&self) -> Result<tokio::fs::File, Error> {
-        let mut pause = PAUSE;
-        for _ in 1..TRIES {
+        let mut backoff = INITIAL_BACKOFF;
+        for _ in 1..MAX_ATTEMPTS {
             match self.index_once().await {
-                Err(Error::Unreachable(_) | Error::NotRunning { .. }) => tokio::time::sleep(pause).await,
-                done => return done,
+                Err(Error::Unreachable(_) | Error::NotRunning { .. }) => tokio::time::sleep(backoff).await,
+                result => return result,
             }
-            pause *= 2;
+            backoff *= 2;
         }
         self.index_once().await
     }
@@ -229,7 +230,7 @@ impl Volume<'_> {
     async fn index_once(&self) -> Result<tokio::fs::File, Error> {
         let mut file = tokio::fs::File::from_std(tempfile::tempfile()?);
         let data = async |data: &[u8]| file.write_all(data).await;
-        self.new.run("index", &self.claim.name, tokio::io::empty(), data, |_, _| {}).await?;
+        self.destination.run("index", &self.claim.name, tokio::io::empty(), data, |_, _| {}).await?;
         file.flush().await?;
         Ok(file)
     }
@@ -241,20 +242,20 @@ impl Volume<'_> {
         index: Option<tokio::fs::File>,
         progress: &Progress,
     ) -> Result<(u64, Outcome), Error> {
-        let (mut index, mut pause) = (index, PAUSE);
-        for _ in 1..TRIES {
-            let held = match index.take() {
+        let (mut index, mut backoff) = (index, INITIAL_BACKOFF);
+        for _ in 1..MAX_ATTEMPTS {
+            let index_file = match index.take() {
                 Some(index) => index,
                 None => self.index().await?,
             };
-            match self.copy_once(held, progress).await {
-                Err(Error::Unreachable(why) | Error::NotRunning { why, .. }) => {
-                    self.old.place.session.note(format!("{}: {why}; it goes on", self.claim.name))?;
-                    tokio::time::sleep(pause).await;
+            match self.copy_once(index_file, progress).await {
+                Err(Error::Unreachable(cause) | Error::NotRunning { cause, .. }) => {
+                    self.source.site.session.eprintln(format!("{}: {cause}; it goes on", self.claim.name))?;
+                    tokio::time::sleep(backoff).await;
                 }
-                done => return done,
+                result => return result,
             }
-            pause *= 2;
+            backoff *= 2;
         }
         let index = self.index().await?;
         self.copy_once(index, progress).await
@@ -266,19 +267,19 @@ impl Volume<'_> {
         progress: &Progress,
     ) -> Result<(u64, Outcome), Error> {
         index.rewind().await?;
-        let (mut stream, changes) = tokio::io::duplex(BUFFER);
-        let (name, crossed) = (&self.claim.name, Cell::new(0));
+        let (mut stream, changes) = tokio::io::duplex(BUFFER_SIZE);
+        let (name, transferred) = (&self.claim.name, Cell::new(0));
         let compare = async {
             let data = async |data: &[u8]| {
-                crossed.set(crossed.get() + data.len() as u64);
+                transferred.set(transferred.get() + data.len() as u64);
                 stream.write_all(data).await
             };
-            let told = |done, all| progress.show(self.number, done, all);
-            self.old.run("diff", name, index, data, told).await
+            let port_sender = |result, all| progress.update(self.progress_index, result, all);
+            self.source.run("diff", name, index, data, port_sender).await
         };
-        let apply = self.new.run("apply", name, changes, async |_| Ok(()), |_, _| {});
+        let apply = self.destination.run("apply", name, changes, async |_| Ok(()), |_, _| {});
         // What fails first ends the other, and says why.
         let (_, outcome) = tokio::try_join!(compare, apply)?;
-        Ok((crossed.get(), outcome))
+        Ok((transferred.get(), outcome))
     }
 }

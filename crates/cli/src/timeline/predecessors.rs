@@ -1,0 +1,50 @@
+//! Names come again: events of an earlier set, and of its pods, are told apart by the uids of what they are about.
+
+use std::collections::HashMap;
+
+use apimachinery::meta::ObjectExt;
+use serde_json::Value;
+
+use super::{StepTime, TimelineScope, events, text};
+
+/// The events without those about earlier objects of the same names. Of pods that are gone only their events are left:
+/// those that began before the set was created were another one's.
+pub(super) fn filter_out<'e, 'o>(
+    mut events: Vec<&'e Value>,
+    objects: impl Iterator<Item = &'o Value>,
+    scope: &TimelineScope,
+) -> Vec<&'e Value> {
+    let by_uid: HashMap<&str, &Value> = objects.map(|object| (object.uid(), object)).collect();
+    let mut first_seen: HashMap<&str, i64> = HashMap::new();
+    for event in &events {
+        if let Some(first) = events::first_seen(event) {
+            let begin = first_seen.entry(involved_uid(event)).or_insert(first.second());
+            *begin = (*begin).min(first.second());
+        }
+    }
+    let root = by_uid.values().find(|object| scope.is_root(object));
+    let (root, born) = match root {
+        Some(root) => {
+            (root.uid(), StepTime::read(&root["metadata"]["creationTimestamp"]).map(StepTime::second))
+        }
+        // It is gone: the one that was there last is meant.
+        None => {
+            let heads =
+                events.iter().filter(|event| scope.is_about_root(event)).map(|event| involved_uid(event));
+            let last = heads.max_by_key(|uid| first_seen.get(uid)).unwrap_or_default();
+            (last, first_seen.get(last).copied())
+        }
+    };
+    events.retain(|event| match (involved_uid(event), by_uid.get(involved_uid(event))) {
+        ("", _) => true,
+        (_, Some(object)) => scope.includes(object),
+        (uid, None) if scope.is_about_root(event) => root.is_empty() || uid == root,
+        (uid, None) => first_seen.get(uid).copied() >= born,
+    });
+    events
+}
+
+/// The uid of what an event is about; empty where it does not say.
+fn involved_uid(event: &Value) -> &str {
+    text(&event["involvedObject"]["uid"])
+}
