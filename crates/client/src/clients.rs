@@ -10,18 +10,18 @@ use kube::Client;
 pub struct Clients(Arc<dyn Fn(&str) -> Client + Send + Sync>);
 
 impl Clients {
-    /// Clients that `make` makes for each user.
-    pub fn new(make: impl Fn(&str) -> Client + Send + Sync + 'static) -> Self {
-        Self(Arc::new(make))
+    /// Clients that `factory` makes for each user.
+    pub fn new(factory: impl Fn(&str) -> Client + Send + Sync + 'static) -> Self {
+        Self(Arc::new(factory))
     }
 
     /// One client, whoever asks.
-    pub fn one(client: Client) -> Self {
+    pub fn shared(client: Client) -> Self {
         Self::new(move |_| client.clone())
     }
 
     /// The client of one user.
-    pub fn of(&self, user: &str) -> Client {
+    pub fn for_user(&self, user: &str) -> Client {
         (self.0)(user)
     }
 }

@@ -6,23 +6,24 @@ use apimachinery::interner::intern;
 use planner::World;
 use tokio::task::{AbortHandle, JoinSet};
 
-use crate::informers::{Followed, Informers};
+use crate::informers::{Informers, WatchedKind};
 
 /// Follows whatever kinds the definitions of the world add, until it is dropped.
 pub(crate) async fn follow(informers: Arc<Informers>) {
-    let Some(defined) = &informers.defined else { return };
-    let (mut tasks, mut followed): (JoinSet<()>, Vec<(Followed, AbortHandle)>) = (JoinSet::new(), Vec::new());
+    let Some(defined) = &informers.crds_changed else { return };
+    let (mut tasks, mut followed): (JoinSet<()>, Vec<(WatchedKind, AbortHandle)>) =
+        (JoinSet::new(), Vec::new());
     loop {
-        let wanted = wanted(&informers.world());
+        let served = served_kinds(&informers.world());
         followed.retain(|(kind, task)| {
-            let stays = wanted.contains(kind);
-            if !stays {
+            let is_served = served.contains(kind);
+            if !is_served {
                 task.abort();
                 informers.change(|world| world.forget(kind.name));
             }
-            stays
+            is_served
         });
-        for kind in wanted {
+        for kind in served {
             if followed.iter().all(|(known, _)| *known != kind) {
                 let (informers, kind_followed) = (Arc::clone(&informers), kind.clone());
                 let task = tasks.spawn(async move { informers.follow(kind_followed).await });
@@ -35,14 +36,14 @@ pub(crate) async fn follow(informers: Arc<Informers>) {
 }
 
 /// The kinds that are served, each in one version.
-fn wanted(world: &World) -> Vec<Followed> {
+fn served_kinds(world: &World) -> Vec<WatchedKind> {
     let established = world.definitions.iter().filter(|definition| definition.is("Established"));
     let kinds = established.filter_map(|definition| {
         let spec = &definition.spec;
         let version = definition.served_version()?;
         let is_built_in =
             registry::served().any(|kind| kind.group == spec.group && kind.plural == spec.names.plural);
-        (!is_built_in).then(|| Followed {
+        (!is_built_in).then(|| WatchedKind {
             // Only their metadata is read: that needs no webhook that converts the rest.
             path: format!("/apis/{version}/{}?asStored=true", spec.names.plural),
             name: (intern(&version), intern(&definition.world_kind())),

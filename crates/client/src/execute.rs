@@ -27,18 +27,18 @@ use crate::reservation::Reservation;
 
 /// Writes of one plan that are under way at the same time. The store commits what waits for it together, so a plan
 /// of many takes as many commits fewer.
-const TOGETHER: usize = 32;
+const MAX_CONCURRENT_WRITES: usize = 32;
 
 /// Why an action was not carried out.
 #[derive(Debug, thiserror::Error)]
 pub enum ExecuteError {
     /// The API refused, or could not be reached.
-    #[error("{doing} {what}: {}", words(source))]
+    #[error("{verb} {object}: {}", error_message(source))]
     Api {
         /// The verb.
-        doing: &'static str,
+        verb: &'static str,
         /// The object.
-        what: String,
+        object: String,
         /// What came back.
         source: kube::Error,
     },
@@ -68,7 +68,7 @@ impl ExecuteError {
     /// What the API said, without what was asked of it: events say that themselves.
     pub(crate) fn reason(&self) -> String {
         match self {
-            Self::Api { source, .. } => words(source),
+            Self::Api { source, .. } => error_message(source),
             other => other.to_string(),
         }
     }
@@ -76,8 +76,8 @@ impl ExecuteError {
     /// What the API had against a write, where planning again will not help by itself.
     pub fn refusal(&self) -> Option<Refusal> {
         match self {
-            Self::Api { doing, source: source @ kube::Error::Api(_), .. } if !self.is_stale() => {
-                Some(Refusal { verb: doing, message: words(source) })
+            Self::Api { verb, source: source @ kube::Error::Api(_), .. } if !self.is_stale() => {
+                Some(Refusal { verb, message: error_message(source) })
             }
             _ => None,
         }
@@ -90,7 +90,7 @@ impl ExecuteError {
 }
 
 /// What came back in plain words.
-fn words(error: &kube::Error) -> String {
+fn error_message(error: &kube::Error) -> String {
     match error {
         kube::Error::Api(status) if !status.message.is_empty() => status.message.clone(),
         other => other.to_string(),
@@ -116,11 +116,12 @@ impl Executor {
     /// From now on a pod that can go to a node at once is made with it, and `scheduler` tells of that. For where the
     /// scheduler plans on the same informers' world.
     #[must_use]
-    pub fn beside_scheduler(self, scheduler: Option<Recorder>) -> Self {
+    pub fn with_scheduler(self, scheduler: Option<Recorder>) -> Self {
         Self { scheduler, ..self }
     }
 
-    /// Carries out a whole plan in order. Writes that need not wait for each other ([`go_together`]) are under way
+    /// Carries out a whole plan in order. Writes that need not wait for each other ([`can_run_concurrently`]) are under
+    /// way
     /// at the same time.
     ///
     /// # Errors
@@ -130,7 +131,7 @@ impl Executor {
         // Events follow the write they speak of: what became of it decides how they are told.
         let steps: Vec<&[Action]> =
             plan.actions.chunk_by(|_, next| matches!(next, Action::Record { .. })).collect();
-        for wave in steps.chunk_by(|one, next| go_together(plan, &one[0], &next[0])) {
+        for wave in steps.chunk_by(|one, next| can_run_concurrently(plan, &one[0], &next[0])) {
             // Where a failure stops the rest, one goes ahead to see (upstream: `slowStartBatch`).
             let (ahead, rest) = wave.split_at(usize::from(!plan.independent));
             for steps in [ahead, rest] {
@@ -147,7 +148,7 @@ impl Executor {
     async fn steps(&self, steps: &[&[Action]], independent: bool) -> Result<(), ExecuteError> {
         let (mut outcome, mut waiting, mut under_way) = (Ok(()), steps.iter(), FuturesOrdered::new());
         loop {
-            while under_way.len() < TOGETHER && (independent || outcome.is_ok()) {
+            while under_way.len() < MAX_CONCURRENT_WRITES && (independent || outcome.is_ok()) {
                 let Some(step) = waiting.next() else { break };
                 under_way.push_back(self.step(step));
             }
@@ -164,20 +165,20 @@ impl Executor {
         let mut created = String::new();
         let outcome = match write {
             Action::Create(object) => self.create(object).await.map(|name| created = name),
-            _ => self.act(write).await,
+            _ => self.execute_action(write).await,
         };
         if let (Err(error), []) = (&outcome, events) {
             let event = blocked_deletion_event(&self.informers.world(), write, &error.reason());
-            if let Some(Action::Record { about, event_type, reason, message, .. }) = event {
-                self.recorder.record(&about, event_type, &reason, &message);
+            if let Some(Action::Record { about: subject, event_type, reason, message, .. }) = event {
+                self.recorder.record(&subject, event_type, &reason, &message);
             }
         }
         for event in events {
             match (&outcome, event) {
-                (Err(error), _) => self.tell_failure(event, error).await?,
-                (Ok(()), Action::Record { about, event_type, reason, message, .. }) => {
+                (Err(error), _) => self.record_failure(event, error).await?,
+                (Ok(()), Action::Record { about: subject, event_type, reason, message, .. }) => {
                     let message = message.replace(CREATED_NAME, &created);
-                    self.recorder.record(about, *event_type, reason, &message);
+                    self.recorder.record(subject, *event_type, reason, &message);
                 }
                 (Ok(()), _) => {}
             }
@@ -185,9 +186,9 @@ impl Executor {
         outcome
     }
 
-    async fn tell_failure(&self, event: &Action, error: &ExecuteError) -> Result<(), ExecuteError> {
+    async fn record_failure(&self, event: &Action, error: &ExecuteError) -> Result<(), ExecuteError> {
         match planner::plan::failure_event(event, &error.reason()) {
-            Some(event) if !error.is_stale() => Box::pin(self.act(&event)).await,
+            Some(event) if !error.is_stale() => Box::pin(self.execute_action(&event)).await,
             _ => Ok(()),
         }
     }
@@ -196,13 +197,13 @@ impl Executor {
     ///
     /// # Errors
     /// When the API refuses it.
-    pub async fn act(&self, action: &Action) -> Result<(), ExecuteError> {
+    pub async fn execute_action(&self, action: &Action) -> Result<(), ExecuteError> {
         match action {
             Action::Create(object) => self.create(object).await.map(drop),
-            Action::Replace(object) => self.put(object, Part::Whole).await,
+            Action::Replace(object) => self.put(object, Part::Object).await,
             Action::ReplaceStatus(object) => self.put(object, Part::Status).await,
             Action::Patch { target, patch } => {
-                let path = self.path(target, Part::Whole);
+                let path = self.path(target, Part::Object);
                 self.send("patch", target, Method::PATCH, path, patch).await
             }
             Action::PatchStatus { target, patch } => {
@@ -215,12 +216,12 @@ impl Executor {
             }
             Action::ExpectGone(target) => self.expect_gone(target).await,
             Action::Scale { target, replicas } => self.scale(target, *replicas).await,
-            Action::Measure { about, target } => {
-                self.measure(about, target).await;
+            Action::Measure { about: subject, target } => {
+                self.measure(subject, target).await;
                 Ok(())
             }
-            Action::Remember { about, memory } => {
-                self.informers.remember(about, memory.as_ref());
+            Action::Remember { about: subject, memory: state } => {
+                self.informers.set_autoscaler_state(subject, state.as_ref());
                 Ok(())
             }
             Action::Delete { target, resource_version, grace_period } => {
@@ -228,7 +229,7 @@ impl Executor {
                 if self.would_orphan(target) {
                     options["propagationPolicy"] = "Background".into();
                 }
-                let path = self.path(target, Part::Whole);
+                let path = self.path(target, Part::Object);
                 self.send("delete", target, Method::DELETE, path, &options).await
             }
             Action::Bind { pod, node } => {
@@ -240,11 +241,11 @@ impl Executor {
                 let path = self.path(pod, Part::Binding);
                 let bound = self.send("bind", pod, Method::POST, path, &binding).await;
                 // The answer is no pod: what became of it is read, so that nobody plans on the room twice.
-                let seen = self.look(pod).await;
-                bound.and(seen.map(drop))
+                let refreshed = self.refresh(pod).await;
+                bound.and(refreshed.map(drop))
             }
-            Action::Record { about, event_type, reason, message, .. } => {
-                self.recorder.record(about, *event_type, reason, message);
+            Action::Record { about: subject, event_type, reason, message, .. } => {
+                self.recorder.record(subject, *event_type, reason, message);
                 Ok(())
             }
         }
@@ -258,10 +259,10 @@ impl Executor {
             kind.semantics.garbage_collection == GarbageCollectionPolicy::OrphanDependents
         };
         kind.is_some_and(orphans) && {
-            let held = self.informers.world().find(&target.kind, &target.namespace, &target.name);
-            !held.is_some_and(|held| {
-                let finalizers = held.metadata().finalizers.iter().flatten();
-                finalizers.into_iter().any(|held| held == FOREGROUND || held == ORPHAN)
+            let cached = self.informers.world().find(&target.kind, &target.namespace, &target.name);
+            !cached.is_some_and(|cached| {
+                let finalizers = cached.metadata().finalizers.iter().flatten();
+                finalizers.into_iter().any(|cached| cached == FOREGROUND || cached == ORPHAN)
             })
         }
     }
@@ -272,14 +273,14 @@ impl Executor {
         let path = self.collection(&target.api_version, &target.kind, &target.namespace);
         let scheduler = self.scheduler.as_ref();
         let placed =
-            scheduler.and_then(|scheduler| Some((scheduler, Reservation::of(object, &self.informers)?)));
+            scheduler.and_then(|scheduler| Some((scheduler, Reservation::acquire(object, &self.informers)?)));
         let mut object = Cow::Borrowed(object);
         if let Some((_, room)) = &placed {
             assign(object.to_mut(), &room.node);
         }
-        let answer = self.ask("create", &target, Method::POST, path, &object).await?;
-        self.informers.observe(&answer);
-        let head = Head::of(&answer);
+        let response = self.request("create", &target, Method::POST, path, &object).await?;
+        self.informers.observe(&response);
+        let head = Head::parse(&response);
         if let Some((scheduler, room)) = &placed {
             let pod = ObjectRef { name: head.name().to_owned(), uid: head.uid().to_owned(), ..target };
             scheduler.record(&pod, EventType::Normal, SCHEDULED, &assignment(&pod, &room.node));
@@ -291,7 +292,7 @@ impl Executor {
         if target.name.is_empty() {
             return self.expect_none(target, &target.api_version, &target.kind, &target.namespace).await;
         }
-        match self.look(target).await? {
+        match self.refresh(target).await? {
             Some(uid) if target.uid.is_empty() || uid == target.uid => {
                 Err(ExecuteError::StillThere(format!("{} {}/{}", target.kind, target.namespace, target.name)))
             }
@@ -321,13 +322,13 @@ impl Executor {
     /// Asks the API itself whether there is an object of this kind, in one namespace or at all.
     async fn expect_none(
         &self,
-        about: &ObjectRef,
+        subject: &ObjectRef,
         version: &str,
         kind: &str,
         namespace: &str,
     ) -> Result<(), ExecuteError> {
         let path = self.collection(version, kind, namespace).map(|path| path + "?limit=1");
-        let list = match self.ask("look into", about, Method::GET, path, &Value::Null).await {
+        let list = match self.request("look into", subject, Method::GET, path, &Value::Null).await {
             Err(error) if error.is_not_found() => return Ok(()),
             list => list?,
         };
@@ -335,7 +336,7 @@ impl Executor {
             serde_json::from_str::<List>(list.get()).ok().and_then(|list| list.items.into_iter().next());
         match first {
             Some(first) => {
-                let name = Head::of(first).name().to_owned();
+                let name = Head::parse(first).name().to_owned();
                 Err(ExecuteError::StillThere(format!("{kind} {namespace}/{name}")))
             }
             None => Ok(()),
@@ -355,12 +356,12 @@ impl Executor {
     ///
     /// # Errors
     /// When the API refuses, or cannot be reached.
-    pub async fn look(&self, target: &ObjectRef) -> Result<Option<String>, ExecuteError> {
-        let path = self.path(target, Part::Whole);
-        match self.ask("look for", target, Method::GET, path, &Value::Null).await {
+    pub async fn refresh(&self, target: &ObjectRef) -> Result<Option<String>, ExecuteError> {
+        let path = self.path(target, Part::Object);
+        match self.request("look for", target, Method::GET, path, &Value::Null).await {
             Ok(object) => {
                 self.informers.observe(&object);
-                Ok(Some(Head::of(&object).uid().to_owned()))
+                Ok(Some(Head::parse(&object).uid().to_owned()))
             }
             Err(error) if error.is_not_found() => Ok(None),
             Err(error) => Err(error),
@@ -385,20 +386,20 @@ impl Executor {
 
     async fn send(
         &self,
-        doing: &'static str,
+        verb: &'static str,
         target: &ObjectRef,
         method: Method,
         path: Option<String>,
         body: &Value,
     ) -> Result<(), ExecuteError> {
-        let answer = self.ask(doing, target, method, path, body).await?;
-        self.informers.observe(&answer);
+        let response = self.request(verb, target, method, path, body).await?;
+        self.informers.observe(&response);
         Ok(())
     }
 
-    pub(crate) async fn ask(
+    pub(crate) async fn request(
         &self,
-        doing: &'static str,
+        verb: &'static str,
         target: &ObjectRef,
         method: Method,
         path: Option<String>,
@@ -406,8 +407,8 @@ impl Executor {
     ) -> Result<Box<RawValue>, ExecuteError> {
         let path = path.ok_or_else(|| unknown_kind(target))?;
         let failed = |source| ExecuteError::Api {
-            doing,
-            what: format!("{} {}/{}", target.kind, target.namespace, target.name),
+            verb,
+            object: format!("{} {}/{}", target.kind, target.namespace, target.name),
             source,
         };
         send_for(&self.client, method, &path, body).await.map_err(failed)
@@ -417,7 +418,7 @@ impl Executor {
 /// Whether two actions that stand next to each other may be under way at the same time: objects of one kind that are
 /// made, and, where the plan says that nothing in it depends on anything else, pods that are bound. Deletions keep
 /// their order: it is what an ordered set promises.
-fn go_together(plan: &Plan, one: &Action, next: &Action) -> bool {
+fn can_run_concurrently(plan: &Plan, one: &Action, next: &Action) -> bool {
     match (one, next) {
         (Action::Create(one), Action::Create(next)) => one["kind"] == next["kind"],
         (Action::Bind { .. }, Action::Bind { .. }) => plan.independent,

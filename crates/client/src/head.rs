@@ -37,7 +37,7 @@ struct Meta<'a> {
 
 impl<'a> Head<'a> {
     /// The head of an object; an empty one of what is no object.
-    pub(crate) fn of(object: &'a RawValue) -> Self {
+    pub(crate) fn parse(object: &'a RawValue) -> Self {
         serde_json::from_str(object.get()).unwrap_or(Self {
             api_version: Cow::default(),
             kind: Cow::default(),
@@ -66,7 +66,7 @@ impl<'a> Head<'a> {
 
     /// The text of the object that this is the head of, without who owns which field: no planner asks that, and it is
     /// half of what there is to read.
-    pub(crate) fn without_owners(&self, object: &'a RawValue) -> Cow<'a, str> {
+    pub(crate) fn without_managed_fields(&self, object: &'a RawValue) -> Cow<'a, str> {
         let text = object.get();
         let Some(owners) = self.metadata.managed_fields.map(RawValue::get) else { return text.into() };
         let begin = owners.as_ptr().addr() - text.as_ptr().addr();
@@ -85,14 +85,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_who_owns_which_field_is_left_out() {
+    fn strips_only_managed_fields() {
         let object = |owners: Value| json!({"metadata": {"finalizers": [], "managedFields": owners, "name": "db-0"}, "spec": {"a": []}});
         for owners in [json!([]), json!([{"manager": "kubectl", "fieldsV1": {"f:spec": {}}}])] {
             let text = serde_json::value::to_raw_value(&object(owners)).expect("JSON");
-            let rest: Value = serde_json::from_str(&Head::of(&text).without_owners(&text)).expect("JSON");
+            let rest: Value =
+                serde_json::from_str(&Head::parse(&text).without_managed_fields(&text)).expect("JSON");
             assert_eq!(rest, object(Value::Null));
         }
         let text = serde_json::value::to_raw_value(&json!({"metadata": {"name": "db-0"}})).expect("JSON");
-        assert_eq!(Head::of(&text).without_owners(&text), text.get());
+        assert_eq!(Head::parse(&text).without_managed_fields(&text), text.get());
     }
 }

@@ -31,24 +31,24 @@ use crate::clock_steps::StepDetector;
 use crate::custom;
 use crate::head::Head;
 use crate::paths::collection_path;
-use crate::singles::{self, Named, Singles};
+use crate::referenced::{self, PodReference, ReferencedObjects};
 
-/// The first pause after a failed list or watch; it doubles up to [`LONGEST_PAUSE`].
-const FIRST_PAUSE: Duration = Duration::from_millis(20);
+/// The first pause after a failed list or watch; it doubles up to [`MAX_BACKOFF`].
+const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
 /// The longest pause between tries. A watch that lived as long as this was a good one.
-const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
 /// How long the API is asked to keep one watch open, in seconds.
 const WATCH_SECONDS: u32 = 290;
 /// How to ask for whole objects, alone and in lists.
-const WHOLE: [&str; 2] = ["application/json"; 2];
+const ACCEPT_FULL: [&str; 2] = ["application/json"; 2];
 /// How to ask for nothing but their metadata.
-const METADATA: [&str; 2] = [
+const ACCEPT_METADATA: [&str; 2] = [
     "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1",
     "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1",
 ];
 
 /// What a node looks at besides its own pods: whom they may talk to, where services lead, and their volumes.
-const OF_NODES: [KindName; 13] = [
+const NODE_KINDS: [KindName; 13] = [
     ("v1", "Namespace"),
     ("v1", "Node"),
     ("v1", "Pod"),
@@ -75,9 +75,9 @@ pub struct Informers {
     clock_offset: watch::Sender<SignedDuration>,
     kinds: Vec<Collected>,
     /// Told when the kinds that definitions add may be others; `None` where nobody asks for them.
-    pub(crate) defined: Option<Notify>,
+    pub(crate) crds_changed: Option<Notify>,
     /// The objects that are followed one by one; `None` where their kinds are.
-    pub(crate) singles: Option<Singles>,
+    pub(crate) singles: Option<ReferencedObjects>,
     world: RwLock<World>,
     /// Held from a change of the world until all listeners know of it: they hear of changes in the order in
     /// which the world took them, whoever brought them.
@@ -93,32 +93,37 @@ impl Informers {
     /// Informers with an empty world; [`Informers::run`] fills it with the objects that planners act on, and notes by
     /// `clock` when nodes are heard of.
     pub fn new(client: Client, clock: Clock) -> Arc<Self> {
-        let kinds = COLLECTED.iter().filter(|kind| is_whole(kind)).copied().collect();
-        Self::of(kinds, (None, None), client, clock)
+        let kinds = COLLECTED.iter().filter(|kind| is_fully_cached(kind)).copied().collect();
+        Self::with_kinds(kinds, (None, None), client, clock)
     }
 
     /// The same, with the metadata of all that can own or be owned besides, custom resources too: what the garbage
     /// collector needs.
-    pub fn of_all_kinds(client: Client, clock: Clock) -> Arc<Self> {
-        Self::of(COLLECTED.clone(), (Some(Notify::new()), None), client, clock)
+    pub fn for_all_kinds(client: Client, clock: Clock) -> Arc<Self> {
+        Self::with_kinds(COLLECTED.clone(), (Some(Notify::new()), None), client, clock)
     }
 
-    /// What the agent of a node needs that may read no more than that: of ConfigMaps and Secrets those that `named`
-    /// finds in its pods.
-    pub fn of_node(client: Client, clock: Clock, node: &str, named: fn(&Pod) -> Vec<Named>) -> Arc<Self> {
-        let kinds = COLLECTED.iter().filter(|kind| OF_NODES.contains(&kind.name)).copied().collect();
-        let singles = Singles { node: node.to_owned(), named, changed: Notify::new() };
-        Self::of(kinds, (None, Some(singles)), client, clock)
+    /// What the agent of a node needs that may read no more than that: of ConfigMaps and Secrets those that
+    /// `references` finds in its pods.
+    pub fn for_node(
+        client: Client,
+        clock: Clock,
+        node: &str,
+        references: fn(&Pod) -> Vec<PodReference>,
+    ) -> Arc<Self> {
+        let kinds = COLLECTED.iter().filter(|kind| NODE_KINDS.contains(&kind.name)).copied().collect();
+        let singles = ReferencedObjects { node: node.to_owned(), references, changed: Notify::new() };
+        Self::with_kinds(kinds, (None, Some(singles)), client, clock)
     }
 
-    fn of(
+    fn with_kinds(
         kinds: Vec<Collected>,
-        (defined, singles): (Option<Notify>, Option<Singles>),
+        (crds_changed, singles): (Option<Notify>, Option<ReferencedObjects>),
         client: Client,
         clock: Clock,
     ) -> Arc<Self> {
         Arc::new(Self {
-            defined,
+            crds_changed,
             client,
             clock,
             step_detector: Mutex::default(),
@@ -150,18 +155,18 @@ impl Informers {
     /// Resolves once every kind has been listed.
     pub async fn synced(&self) {
         // It counts from here on as waiting: what is told while we look is not missed.
-        let told = self.synced.notified();
+        let notified = self.synced.notified();
         if self.unsynced.load(Ordering::Acquire) > 0 {
-            told.await;
+            notified.await;
         }
     }
 
     /// Takes the answer to a write into the world, so that nobody plans on something older than it.
     pub fn observe(&self, object: &RawValue) {
-        let head = Head::of(object);
+        let head = Head::parse(object);
         let Some(kind) = head.known_kind() else { return };
         // No watch has come as far with all objects of such a kind.
-        let is_single = self.singles.is_some() && Singles::has(kind);
+        let is_single = self.singles.is_some() && ReferencedObjects::has(kind);
         if !is_single && self.world().has_observed(kind, &head.key(), head.revision().unwrap_or(0)) {
             return;
         }
@@ -180,14 +185,14 @@ impl Informers {
     }
 
     /// Takes in what was measured for an autoscaler ([`planner::horizontal_pod_autoscaler::measured`]).
-    pub(crate) fn measured(&self, about: &Key, answer: Measured) {
+    pub(crate) fn record_measurement(&self, key: &Key, measurement: Measured) {
         let now = self.clock.now();
-        self.change(|world| measured(world, about, answer, now).into_iter().collect());
+        self.change(|world| measured(world, key, measurement, now).into_iter().collect());
     }
 
     /// Takes in what an autoscaler is to remember.
-    pub(crate) fn remember(&self, about: &Key, memory: Option<&Arc<Memory>>) {
-        self.write().autoscaling.remember(about, memory);
+    pub(crate) fn set_autoscaler_state(&self, key: &Key, state: Option<&Arc<Memory>>) {
+        self.write().autoscaling.remember(key, state);
     }
 
     /// Lists and watches every kind until `shutdown` resolves.
@@ -201,17 +206,17 @@ impl Informers {
         let mut tasks = JoinSet::new();
         for kind in self.kinds.clone() {
             let this = Arc::clone(&self);
-            tasks.spawn(async move { this.follow(Followed::built_in(&kind)).await });
+            tasks.spawn(async move { this.follow(WatchedKind::built_in(&kind)).await });
         }
         let this = Arc::clone(&self);
         tasks.spawn(async move { this.watch_clock().await });
         tasks.spawn(custom::follow(Arc::clone(&self)));
-        tasks.spawn(singles::follow(self));
+        tasks.spawn(referenced::follow(self));
         tasks
     }
 
-    pub(crate) async fn follow(&self, kind: Followed) {
-        let mut pause = Pause::default();
+    pub(crate) async fn follow(&self, kind: WatchedKind) {
+        let mut backoff = Backoff::default();
         let mut first = true;
         loop {
             match Box::pin(self.list(&kind)).await {
@@ -219,12 +224,12 @@ impl Informers {
                     if std::mem::take(&mut first) && kind.is_awaited {
                         self.count_synced();
                     }
-                    let lost = self.watch_on(&kind, revision, &mut pause).await;
-                    tracing::debug!(kind = kind.name.1, "listing again: {lost}");
+                    let cause = self.watch_until_expired(&kind, revision, &mut backoff).await;
+                    tracing::debug!(kind = kind.name.1, "listing again: {cause}");
                 }
                 // Not every cluster has every kind, and the garbage collector can do without.
                 Err(kube::Error::Api(status))
-                    if first && !kind.is_whole() && !kind.is_custom && is_final(status.code) =>
+                    if first && !kind.is_fully_cached() && !kind.is_custom && is_permanent(status.code) =>
                 {
                     tracing::warn!(kind = kind.name.1, "not collecting garbage: {}", status.message);
                     return self.count_synced();
@@ -232,13 +237,13 @@ impl Informers {
                 Err(error) => {
                     tracing::debug!(kind = kind.name.1, "list failed: {error}");
                     // One that a node may not read (any more) keeps nobody waiting.
-                    let is_refused = matches!(&error, kube::Error::Api(status) if is_final(status.code));
+                    let is_refused = matches!(&error, kube::Error::Api(status) if is_permanent(status.code));
                     if is_refused && kind.only.is_some() && std::mem::take(&mut first) && kind.is_awaited {
                         self.count_synced();
                     }
                 }
             }
-            pause.take().await;
+            backoff.take().await;
         }
     }
 
@@ -261,8 +266,8 @@ impl Informers {
         self.unsynced.fetch_add(count, Ordering::AcqRel);
     }
 
-    async fn list(&self, kind: &Followed) -> Result<u64, kube::Error> {
-        let [_, accept] = kind.accepted();
+    async fn list(&self, kind: &WatchedKind) -> Result<u64, kube::Error> {
+        let [_, accept] = kind.accept_headers();
         let mut list: Value = self.client.request(kind.request("", accept)?).await?;
         let revision = list["metadata"]["resourceVersion"].as_str().and_then(|v| v.parse().ok()).unwrap_or(0);
         let items = match list["items"].take() {
@@ -270,7 +275,7 @@ impl Informers {
             _ => Vec::new(),
         };
         if let Some(key) = &kind.only {
-            self.take_single(kind.name, key, items, revision);
+            self.apply_single(kind.name, key, items, revision);
             return Ok(revision);
         }
         self.change(|world| {
@@ -280,7 +285,7 @@ impl Informers {
                 changes.extend(world.owned_by_kind(kind.name));
             }
             for error in unreadable {
-                passed_over(kind.name, &error);
+                log_undecodable(kind.name, &error);
             }
             changes
         });
@@ -288,13 +293,13 @@ impl Informers {
     }
 
     /// Takes in the one object that a list could have.
-    fn take_single(&self, kind: KindName, key: &Key, items: Vec<Value>, revision: u64) {
+    fn apply_single(&self, kind: KindName, key: &Key, items: Vec<Value>, revision: u64) {
         self.change(|world| match items.into_iter().next() {
             None => world.remove(kind, key, revision).into_iter().collect(),
             Some(object) => match world.apply(kind, object) {
                 Ok(change) => change.into_iter().collect(),
                 Err(error) => {
-                    passed_over(kind, &error);
+                    log_undecodable(kind, &error);
                     Vec::new()
                 }
             },
@@ -302,28 +307,33 @@ impl Informers {
     }
 
     /// Watches, again and again from where the last watch ended in good order, until the place is lost.
-    async fn watch_on(&self, kind: &Followed, mut reached: u64, pause: &mut Pause) -> kube::Error {
+    async fn watch_until_expired(
+        &self,
+        kind: &WatchedKind,
+        mut last_revision: u64,
+        backoff: &mut Backoff,
+    ) -> kube::Error {
         loop {
-            let (from, began) = (reached, Instant::now());
-            let ended = self.watch(kind, &mut reached).await;
+            let (from, began) = (last_revision, Instant::now());
+            let result = self.watch(kind, &mut last_revision).await;
             // A server that ends watches at once is not well, and is not asked again at once.
-            let good = reached > from || began.elapsed() >= LONGEST_PAUSE;
+            let good = last_revision > from || began.elapsed() >= MAX_BACKOFF;
             if good {
-                pause.reset();
+                backoff.reset();
             }
-            match ended {
+            match result {
                 Ok(()) if good => {}
-                Ok(()) => pause.take().await,
+                Ok(()) => backoff.take().await,
                 Err(error) => return error,
             }
         }
     }
 
-    async fn watch(&self, kind: &Followed, reached: &mut u64) -> Result<(), kube::Error> {
+    async fn watch(&self, kind: &WatchedKind, last_revision: &mut u64) -> Result<(), kube::Error> {
         let query = format!(
-            "watch=true&allowWatchBookmarks=true&timeoutSeconds={WATCH_SECONDS}&resourceVersion={reached}"
+            "watch=true&allowWatchBookmarks=true&timeoutSeconds={WATCH_SECONDS}&resourceVersion={last_revision}"
         );
-        let [accept, _] = kind.accepted();
+        let [accept, _] = kind.accept_headers();
         let request = kind.request(&query, accept)?;
         let kind = kind.name;
         // Most watches are of kinds of which there is nothing: such a one holds no buffer.
@@ -337,9 +347,9 @@ impl Informers {
             // Events are read in two steps, for which their type must come first: upstream's servers write it so.
             match serde_json::from_slice::<WatchEvent<&RawValue>>(&line).map_err(kube::Error::SerdeError)? {
                 WatchEvent::Added(object) | WatchEvent::Modified(object) => {
-                    let head = Head::of(object);
+                    let head = Head::parse(object);
                     let revision = head.revision();
-                    *reached = revision.unwrap_or(*reached);
+                    *last_revision = revision.unwrap_or(*last_revision);
                     // Most of it was an answer to a write of our own.
                     if self.write().has_heard(kind, &head.key(), revision.unwrap_or(0)) {
                         continue;
@@ -348,16 +358,18 @@ impl Informers {
                         Ok(object) => {
                             self.change(|world| world.apply_object(object).into_iter().collect());
                         }
-                        Err(error) => passed_over(kind, &error),
+                        Err(error) => log_undecodable(kind, &error),
                     }
                 }
                 WatchEvent::Deleted(object) => {
-                    let head = Head::of(object);
-                    *reached = head.revision().unwrap_or(*reached);
-                    self.change(|world| world.remove(kind, &head.key(), *reached).into_iter().collect());
+                    let head = Head::parse(object);
+                    *last_revision = head.revision().unwrap_or(*last_revision);
+                    self.change(|world| {
+                        world.remove(kind, &head.key(), *last_revision).into_iter().collect()
+                    });
                 }
                 WatchEvent::Bookmark(bookmark) => {
-                    *reached = bookmark.metadata.resource_version.parse().unwrap_or(*reached);
+                    *last_revision = bookmark.metadata.resource_version.parse().unwrap_or(*last_revision);
                 }
                 WatchEvent::Error(status) => return Err(kube::Error::Api(status)),
             }
@@ -365,18 +377,18 @@ impl Informers {
     }
 
     /// Changes the world and tells the listeners.
-    pub(crate) fn change(&self, take: impl FnOnce(&mut World) -> Vec<Change>) {
+    pub(crate) fn change(&self, update: impl FnOnce(&mut World) -> Vec<Change>) {
         let _in_order = self.order.lock().unwrap_or_else(PoisonError::into_inner);
         let changes = {
             let (mut world, now) = self.with_time(|| self.write());
-            let changes = take(&mut world);
+            let changes = update(&mut world);
             for change in &changes {
                 world.heartbeats.hear(change, now);
                 world.count(change);
             }
             changes
         };
-        if let Some(defined) = &self.defined
+        if let Some(defined) = &self.crds_changed
             && changes.iter().any(|change| change.new.iter().chain(&change.old).any(is_definition))
         {
             defined.notify_one();
@@ -405,7 +417,7 @@ impl Informers {
 }
 
 /// Whether planners act on the kind.
-fn is_whole(kind: &Collected) -> bool {
+fn is_fully_cached(kind: &Collected) -> bool {
     World::KINDS.contains(&kind.name)
 }
 
@@ -415,7 +427,7 @@ fn is_definition(object: &Object) -> bool {
 
 /// A kind that is listed and watched.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Followed {
+pub(crate) struct WatchedKind {
     pub(crate) name: KindName,
     pub(crate) is_namespaced: bool,
     /// Whether a definition has added it.
@@ -428,20 +440,20 @@ pub(crate) struct Followed {
     pub(crate) only: Option<Key>,
 }
 
-impl Followed {
+impl WatchedKind {
     fn built_in(kind: &Collected) -> Self {
         let path = collection_path(kind.name.0, kind.name.1, "").unwrap_or_default();
         let (name, is_namespaced) = (kind.name, kind.is_namespaced);
         Self { name, is_namespaced, is_custom: false, is_awaited: true, path, only: None }
     }
 
-    fn is_whole(&self) -> bool {
+    fn is_fully_cached(&self) -> bool {
         World::KINDS.contains(&self.name)
     }
 
     /// In which forms its objects are asked for, alone and in lists.
-    fn accepted(&self) -> [&'static str; 2] {
-        if self.is_whole() { WHOLE } else { METADATA }
+    fn accept_headers(&self) -> [&'static str; 2] {
+        if self.is_fully_cached() { ACCEPT_FULL } else { ACCEPT_METADATA }
     }
 
     fn request(&self, query: &str, accept: &str) -> Result<Request<Vec<u8>>, kube::Error> {
@@ -456,28 +468,28 @@ impl Followed {
 }
 
 /// Whether a refusal will be the same the next time.
-fn is_final(code: u16) -> bool {
+fn is_permanent(code: u16) -> bool {
     matches!(code, 403 | 404)
 }
 
 /// Reads an object outside the world, which others wait for.
 fn read<'a>(kind: KindName, head: &Head<'a>, object: &'a RawValue) -> Result<Object, serde_json::Error> {
-    Object::read(kind, &*head.without_owners(object))
+    Object::read(kind, &*head.without_managed_fields(object))
 }
 
 /// Grows with every failure in a row.
-struct Pause(Duration);
+struct Backoff(Duration);
 
-impl Default for Pause {
+impl Default for Backoff {
     fn default() -> Self {
-        Self(FIRST_PAUSE)
+        Self(INITIAL_BACKOFF)
     }
 }
 
-impl Pause {
+impl Backoff {
     async fn take(&mut self) {
         tokio::time::sleep(self.0).await;
-        self.0 = (self.0 * 2).min(LONGEST_PAUSE);
+        self.0 = (self.0 * 2).min(MAX_BACKOFF);
     }
 
     fn reset(&mut self) {
@@ -485,6 +497,6 @@ impl Pause {
     }
 }
 
-fn passed_over(kind: KindName, error: &serde_json::Error) {
+fn log_undecodable(kind: KindName, error: &serde_json::Error) {
     tracing::warn!(kind = kind.1, "passing over an object that is not what its kind says: {error}");
 }

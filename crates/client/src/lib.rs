@@ -8,21 +8,21 @@
 mod clients;
 mod clock_steps;
 mod custom;
+mod custom_metrics;
 mod execute;
-mod foreign;
 mod head;
 mod informers;
 mod measure;
 mod paths;
 mod recorder;
+mod referenced;
 mod request;
 mod reservation;
-mod singles;
 
 pub use clients::Clients;
 pub use execute::{ExecuteError, Executor};
 pub use informers::Informers;
 pub use paths::{Part, collection_path, object_path};
 pub use recorder::Recorder;
+pub use referenced::PodReference;
 pub use request::send_json;
-pub use singles::Named;

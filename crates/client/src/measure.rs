@@ -17,17 +17,20 @@ const POD_METRICS: (&str, &str) = ("metrics.k8s.io/v1beta1", "PodMetrics");
 
 impl Executor {
     /// Asks for an object's scale and for what its pods use, and lets the informers know what came of it.
-    pub(crate) async fn measure(&self, about: &Key, target: &ObjectRef) {
+    pub(crate) async fn measure(&self, hpa_key: &Key, target: &ObjectRef) {
         let mut scale = self.scale_of(target).await;
-        let (mut usage, mut others) = (Ok(Value::Null), Vec::new());
+        let (mut usage, mut custom_metrics) = (Ok(Value::Null), Vec::new());
         if let Ok(found) = &scale {
             let pods = found["status"]["selector"].as_str().unwrap_or_default();
             usage = self.usage(target, pods).await;
-            others = self.foreign(about, target, pods).await;
+            custom_metrics = self.custom_metrics(hpa_key, target, pods).await;
             // Measuring can take a second, in which somebody may have scaled the object.
             scale = self.scale_of(target).await;
         }
-        self.informers.measured(about, Measured { target: target.clone(), scale, usage, others });
+        self.informers.record_measurement(
+            hpa_key,
+            Measured { target: target.clone(), scale, usage, others: custom_metrics },
+        );
     }
 
     async fn scale_of(&self, target: &ObjectRef) -> Result<Value, String> {
@@ -36,7 +39,7 @@ impl Executor {
             return Err(format!("no matches for kind {:?} in group {group:?}", target.kind));
         };
         let path = self.path(&target, Part::Scale);
-        read(self.ask("get the scale of", &target, Method::GET, path, &Value::Null).await)
+        read(self.request("get the scale of", &target, Method::GET, path, &Value::Null).await)
     }
 
     async fn usage(&self, target: &ObjectRef, selector: &str) -> Result<Value, String> {
@@ -44,7 +47,7 @@ impl Executor {
         let selector = utf8_percent_encode(selector, NON_ALPHANUMERIC);
         let path = collection_path(version, kind, &target.namespace);
         let path = path.map(|path| format!("{path}?labelSelector={selector}"));
-        read(self.ask("measure the pods of", target, Method::GET, path, &Value::Null).await)
+        read(self.request("measure the pods of", target, Method::GET, path, &Value::Null).await)
     }
 
     /// Sets how many pods an object has.
@@ -55,7 +58,7 @@ impl Executor {
             "spec": {"replicas": replicas}});
         // The answer is no object of the target's kind: its informer tells of the change.
         let path = self.path(&target, Part::Scale);
-        self.ask(SCALE, &target, Method::PUT, path, &scale).await.map(drop)
+        self.request(SCALE, &target, Method::PUT, path, &scale).await.map(drop)
     }
 
     /// The object in a version that is served: references outlive versions. Its kind may be one that a definition adds.
@@ -72,7 +75,7 @@ impl Executor {
     }
 }
 
-pub(crate) fn read(answer: Result<Box<RawValue>, ExecuteError>) -> Result<Value, String> {
-    let answer = answer.map_err(|error| error.reason())?;
-    serde_json::from_str(answer.get()).map_err(|error| error.to_string())
+pub(crate) fn read(response: Result<Box<RawValue>, ExecuteError>) -> Result<Value, String> {
+    let response = response.map_err(|error| error.reason())?;
+    serde_json::from_str(response.get()).map_err(|error| error.to_string())
 }

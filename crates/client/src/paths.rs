@@ -7,7 +7,7 @@ use registry::{Scope, by_gvk};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
     /// The object itself.
-    Whole,
+    Object,
     /// `/status`.
     Status,
     /// `/binding`.
@@ -48,18 +48,18 @@ fn collection(api_version: &str, plural: &str, is_namespaced: bool, namespace: &
 /// The path of one object, or of a part of it. `None` when no such kind is in the table.
 pub fn object_path(object: &ObjectRef, part: Part) -> Option<String> {
     let collection = collection_path(&object.api_version, &object.kind, &object.namespace)?;
-    Some(below(&collection, object, part))
+    Some(item_path(&collection, object, part))
 }
 
 /// The same also of the kinds that the definitions of a world add.
 pub(crate) fn object_in(world: &World, object: &ObjectRef, part: Part) -> Option<String> {
     let collection = collection_in(world, &object.api_version, &object.kind, &object.namespace)?;
-    Some(below(&collection, object, part))
+    Some(item_path(&collection, object, part))
 }
 
-fn below(collection: &str, object: &ObjectRef, part: Part) -> String {
+fn item_path(collection: &str, object: &ObjectRef, part: Part) -> String {
     let suffix = match part {
-        Part::Whole => "",
+        Part::Object => "",
         Part::Status => "/status",
         Part::Binding => "/binding",
         Part::Finalize => "/finalize",

@@ -17,7 +17,7 @@ pub(crate) struct Reservation {
 
 impl Reservation {
     /// Room for an object that is about to be made, when it is one that needs some and can have it at once.
-    pub(crate) fn of(object: &Value, informers: &Arc<Informers>) -> Option<Self> {
+    pub(crate) fn acquire(object: &Value, informers: &Arc<Informers>) -> Option<Self> {
         let (version, kind) = scheduler::PLACED;
         let kind = registry::by_gvk(version, kind).filter(|kind| object["kind"] == kind.kind)?;
         if !scheduler::can_reserve(&informers.world()) {

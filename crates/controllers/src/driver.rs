@@ -55,16 +55,17 @@ pub async fn run(
     shutdown: impl Future<Output = ()>,
 ) {
     let mut tasks = tokio::task::JoinSet::new();
-    let recorder = |of: &dyn Planner| Recorder::new(clients.of(of.user()), of.name(), host, clock.clone());
+    let recorder =
+        |of: &dyn Planner| Recorder::new(clients.for_user(of.user()), of.name(), host, clock.clone());
     // Where the scheduler plans on the same world, pods can have their node as they are made.
     let scheduler = planners.iter().find(|planner| planner.name() == SCHEDULER_NAME).map(|of| recorder(*of));
     for planner in planners.iter().copied() {
-        let client = clients.of(planner.user());
+        let client = clients.for_user(planner.user());
         let controller = Arc::new(Controller {
             planner,
             informers: Arc::clone(&informers),
             executor: Executor::new(client, Arc::clone(&informers), recorder(planner))
-                .beside_scheduler(scheduler.clone()),
+                .with_scheduler(scheduler.clone()),
             queue: Queue::new(),
             pace: Pace::new(),
             failures: Mutex::default(),
@@ -80,7 +81,8 @@ pub async fn run(
         }
     }
     if let Some(planner) = planners.iter().copied().find(|planner| planner.name() == Fencing.name()) {
-        let executor = Executor::new(clients.of(planner.user()), Arc::clone(&informers), recorder(planner));
+        let executor =
+            Executor::new(clients.for_user(planner.user()), Arc::clone(&informers), recorder(planner));
         tasks.spawn(fencing::run(informers, executor, clock));
     }
     shutdown.await;

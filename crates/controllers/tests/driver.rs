@@ -92,7 +92,7 @@ fn planner(plan: impl Fn(&Key) -> Plan + Send + Sync + 'static) -> &'static dyn 
 fn drive(planner: &'static dyn Planner, client: Client, informers: &Arc<Informers>) {
     let informers = Arc::clone(informers);
     tokio::spawn(async move {
-        let clients = Clients::one(client);
+        let clients = Clients::shared(client);
         controllers::run(&[planner], &clients, informers, "here", paused_clock(), &Arc::default(), pending())
             .await;
     });

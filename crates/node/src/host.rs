@@ -158,10 +158,11 @@ pub(crate) struct Host {
 
 impl Host {
     pub(crate) fn new(config: Config, parts: Parts) -> Self {
-        let client = parts.clients.of(&format!("system:node:{}", config.name));
+        let client = parts.clients.for_user(&format!("system:node:{}", config.name));
         let Hands { executor, recorder } = Hands::new(client.clone(), &parts.informers, "kubelet", &config);
-        let others =
-            |user: &str, component| Hands::new(parts.clients.of(user), &parts.informers, component, &config);
+        let others = |user: &str, component| {
+            Hands::new(parts.clients.for_user(user), &parts.informers, component, &config)
+        };
         Self {
             provisioner: others(PROVISIONER, "volume-provisioner"),
             balancer: others(SERVICE_CONTROLLER, "service-controller"),
@@ -243,7 +244,13 @@ impl Host {
         reason: &str,
         message: &str,
     ) {
-        self.recorder.record_of(&object_ref(pod), field_path(pod, container), event_type, reason, message);
+        self.recorder.record_for_field(
+            &object_ref(pod),
+            field_path(pod, container),
+            event_type,
+            reason,
+            message,
+        );
     }
 
     /// Tells people what happened to the node.

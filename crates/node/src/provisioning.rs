@@ -163,7 +163,7 @@ async fn delete(host: &Host, volume: ObjectRef) -> Result<(), Failure> {
         lock(&host.trashed).insert(volume.uid.clone());
     }
     let delete = Action::Delete { target: volume, resource_version: None, grace_period: None };
-    match host.provisioner.executor.act(&delete).await {
+    match host.provisioner.executor.execute_action(&delete).await {
         Err(error) if !error.is_stale() => Err(failed(error.to_string())),
         _ => Ok(()),
     }
@@ -180,7 +180,7 @@ async fn copy(host: &Arc<Host>, action: VolumeAction, unwanted: CancellationToke
             if let Some(local) = volume.spec.as_mut().and_then(|s| s.local.as_mut()) {
                 local.path = path.display().to_string();
             }
-            match host.provisioner.executor.act(&Action::Create(to_value(&volume))).await {
+            match host.provisioner.executor.execute_action(&Action::Create(to_value(&volume))).await {
                 Err(error) if error.is_not_found() => discard(host, &volume).await.map_err(failed),
                 Err(error) if !error.is_stale() => Err(failed(error.to_string())),
                 _ => {
@@ -231,7 +231,7 @@ async fn grow(host: &Arc<Host>, growth: Growth) -> Result<(), Failure> {
         warn_of_size(host, &growth.claim, bytes);
     }
     for action in &growth.then {
-        match host.provisioner.executor.act(action).await {
+        match host.provisioner.executor.execute_action(action).await {
             // Somebody has changed it meanwhile: the step is planned anew.
             Err(error) if error.is_stale() => return Ok(()),
             Err(error) => return Err(failed(error.to_string())),
@@ -340,7 +340,7 @@ async fn snapshot(host: &Arc<Host>, work: SnapshotWork, unwanted: CancellationTo
         }
     };
     if let Some(write) = write {
-        match host.provisioner.executor.act(&write).await {
+        match host.provisioner.executor.execute_action(&write).await {
             Err(error) if !error.is_stale() => {
                 return Err(Failure {
                     reason: "SnapshotContentObjectUpdateFailed",

@@ -49,7 +49,7 @@ pub(crate) fn unsure_volumes(world: &World, pod: &Pod) -> Vec<ObjectRef> {
 }
 
 /// The ConfigMaps and Secrets that a pod names: what a node may read of them.
-pub fn named_files(pod: &Pod) -> Vec<client::Named> {
+pub fn named_files(pod: &Pod) -> Vec<client::PodReference> {
     of(pod).into_iter().map(|(kind, name)| (kind, name.to_owned())).collect()
 }
 

@@ -357,7 +357,7 @@ impl Worker {
         let pod = self.handle.pod();
         let target = object_ref(&*pod);
         let delete = Action::Delete { target, resource_version: None, grace_period: Some(0) };
-        match self.host.executor.act(&delete).await {
+        match self.host.executor.execute_action(&delete).await {
             // A conflict does not say that it is gone: it is asked again, or its removal is heard of.
             Err(error) if !error.is_not_found() => Err(error.to_string()),
             _ => Ok(true),

@@ -302,7 +302,7 @@ impl Kubelet {
             VolumeAction::Snapshot(_) => Vec::new(),
         };
         for write in &writes {
-            match self.provisioner.act(write).await {
+            match self.provisioner.execute_action(write).await {
                 Ok(()) => {}
                 Err(error) => return error.is_stale(),
             }

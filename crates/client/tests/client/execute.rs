@@ -9,7 +9,7 @@ use planner::{Action, EventType, Key, ObjectRef, Plan};
 use serde_json::{Value, json};
 use tokio::sync::Barrier;
 
-use crate::fake::{Asked, Fake, clock, list, pod, raw, refusal};
+use crate::fake::{Fake, RecordedRequest, clock, list, pod, raw, refusal};
 
 fn executor(api: &Fake) -> Executor {
     let recorder = Recorder::new(api.client.clone(), "test-controller", "here", clock());
@@ -39,21 +39,23 @@ fn create(name: &str) -> [Action; 2] {
 
 /// db-0 is refused with `code`, everything else is taken.
 fn refusing(code: u16, reason: &'static str) -> Fake {
-    Fake::new(move |asked: &Asked| match asked.body["metadata"]["name"] == "db-0" {
+    Fake::new(move |request: &RecordedRequest| match request.body["metadata"]["name"] == "db-0" {
         true => refusal(code, reason),
-        false => (201, asked.body.clone()),
+        false => (201, request.body.clone()),
     })
 }
 
-fn brief(asked: &Asked) -> String {
-    match asked.body["reason"].as_str() {
-        Some(reason) => format!("{} {}", reason, asked.body["message"].as_str().unwrap_or_default()),
-        None => format!("{} {}", asked.method, asked.body["metadata"]["name"].as_str().unwrap_or_default()),
+fn brief(request: &RecordedRequest) -> String {
+    match request.body["reason"].as_str() {
+        Some(reason) => format!("{} {}", reason, request.body["message"].as_str().unwrap_or_default()),
+        None => {
+            format!("{} {}", request.method, request.body["metadata"]["name"].as_str().unwrap_or_default())
+        }
     }
 }
 
 #[tokio::test]
-async fn the_scale_of_a_custom_resource_is_asked_for_in_a_version_that_is_served() {
+async fn custom_resource_scale_uses_served_version() {
     let scale = json!({"spec": {"replicas": 1}, "status": {"replicas": 1, "selector": "app=db"}});
     let mut api = Fake::new(move |_| (200, scale.clone()));
     let informers = Informers::new(api.client.clone(), clock());
@@ -68,16 +70,16 @@ async fn the_scale_of_a_custom_resource_is_asked_for_in_a_version_that_is_served
     let recorder = Recorder::new(api.client.clone(), "test-controller", "here", clock());
     let executor = Executor::new(api.client.clone(), informers, recorder);
     let target = ObjectRef { api_version: "db.example.com/v1alpha1".into(), kind: "PodSet".into(), ..set() };
-    let about = Key::new("default", "scaler");
-    let plan = Plan { actions: vec![Action::Measure { about, target }], ..Plan::default() };
+    let subject = Key::new("default", "scaler");
+    let plan = Plan { actions: vec![Action::Measure { about: subject, target }], ..Plan::default() };
     executor.execute(&plan).await.unwrap();
     assert_eq!(api.next().await.path, "/apis/db.example.com/v1/namespaces/default/podsets/db/scale");
     assert_eq!(api.next().await.path, "/apis/metrics.k8s.io/v1beta1/namespaces/default/pods");
 }
 
 #[tokio::test]
-async fn other_servers_are_asked_for_the_metrics_that_an_autoscaler_names() {
-    let mut api = Fake::new(|asked| match asked.path.as_str() {
+async fn custom_and_external_metrics_are_fetched() {
+    let mut api = Fake::new(|request| match request.path.as_str() {
         "/apis/custom.metrics.k8s.io" => (200, json!({"preferredVersion": {"version": "v1beta2"}})),
         _ => (200, list(1, &[])),
     });
@@ -109,39 +111,39 @@ async fn other_servers_are_asked_for_the_metrics_that_an_autoscaler_names() {
         ("metrics/hits", "metricLabelSelector=verb%3DGET"),
     ] {
         assert_eq!(api.next().await.path, "/apis/custom.metrics.k8s.io");
-        let asked = api.next().await;
-        assert_eq!((asked.path, asked.query), (format!("{custom}/{place}"), selectors.to_owned()));
+        let request = api.next().await;
+        assert_eq!((request.path, request.query), (format!("{custom}/{place}"), selectors.to_owned()));
     }
-    let asked = api.next().await;
-    assert_eq!(asked.path, "/apis/external.metrics.k8s.io/v1beta1/namespaces/default/hits");
-    assert_eq!(asked.query, "labelSelector=verb%3DGET");
+    let request = api.next().await;
+    assert_eq!(request.path, "/apis/external.metrics.k8s.io/v1beta1/namespaces/default/hits");
+    assert_eq!(request.query, "labelSelector=verb%3DGET");
 }
 
 #[tokio::test]
-async fn a_refused_write_ends_the_plan_and_is_told_as_a_failure() {
+async fn rejected_write_stops_plan_and_records_event() {
     let mut api = refusing(403, "Forbidden");
     let plan = Plan { actions: [create("db-0"), create("db-1")].concat(), ..Plan::default() };
     let error = executor(&api).execute(&plan).await.unwrap_err();
     assert!(!error.is_stale());
     assert_eq!(brief(&api.next().await), "POST db-0");
-    let told = brief(&api.next().await);
-    assert_eq!(told, "FailedCreate create Pod db-0 in StatefulSet db failed error: no: Forbidden");
+    let reported = brief(&api.next().await);
+    assert_eq!(reported, "FailedCreate create Pod db-0 in StatefulSet db failed error: no: Forbidden");
     assert_eq!(api.rest().await, [], "nothing comes after it");
 }
 
 #[tokio::test]
-async fn objects_of_one_kind_are_made_together_once_the_first_is_taken() {
+async fn creates_run_concurrently_after_first_succeeds() {
     // The first is answered at once, the others only when they all have come.
-    let meeting = Arc::new((AtomicUsize::new(0), Barrier::new(2)));
-    let seen = Arc::clone(&meeting);
+    let barrier = Arc::new((AtomicUsize::new(0), Barrier::new(2)));
+    let seen = Arc::clone(&barrier);
     let service = tower::service_fn(move |request: http::Request<kube::client::Body>| {
-        let meeting = Arc::clone(&seen);
+        let barrier = Arc::clone(&seen);
         async move {
-            if request.uri().path().ends_with("/pods") && meeting.0.fetch_add(1, Ordering::Relaxed) > 0 {
-                meeting.1.wait().await;
+            if request.uri().path().ends_with("/pods") && barrier.0.fetch_add(1, Ordering::Relaxed) > 0 {
+                barrier.1.wait().await;
             }
-            let made = pod("db", 1).to_string();
-            Ok::<_, Infallible>(http::Response::new(http_body_util::Full::new(bytes::Bytes::from(made))))
+            let created = pod("db", 1).to_string();
+            Ok::<_, Infallible>(http::Response::new(http_body_util::Full::new(bytes::Bytes::from(created))))
         }
     });
     let client = kube::Client::new(service, "default");
@@ -149,11 +151,11 @@ async fn objects_of_one_kind_are_made_together_once_the_first_is_taken() {
     let executor = Executor::new(client.clone(), Informers::new(client, clock()), recorder);
     let plan = Plan { actions: [create("db-0"), create("db-1"), create("db-2")].concat(), ..Plan::default() };
     executor.execute(&plan).await.expect("all are taken");
-    assert_eq!(meeting.0.load(Ordering::Relaxed), 3);
+    assert_eq!(barrier.0.load(Ordering::Relaxed), 3);
 }
 
 #[tokio::test]
-async fn actions_that_do_not_depend_on_each_other_go_on_and_the_first_failure_is_answered() {
+async fn independent_actions_continue_after_failure() {
     let api = refusing(409, "AlreadyExists");
     let actions = [create("db-0"), create("db-1")].concat();
     let plan = Plan { actions, independent: true, ..Plan::default() };
@@ -168,7 +170,7 @@ async fn actions_that_do_not_depend_on_each_other_go_on_and_the_first_failure_is
 }
 
 #[tokio::test]
-async fn what_was_taken_for_gone_and_is_there_makes_the_plan_stale() {
+async fn expect_gone_fails_if_object_exists() {
     let api = Fake::new(|_| (200, pod("db-0", 7)));
     let informers = Informers::new(api.client.clone(), clock());
     let recorder = Recorder::new(api.client.clone(), "test-controller", "here", clock());
@@ -180,32 +182,35 @@ async fn what_was_taken_for_gone_and_is_there_makes_the_plan_stale() {
         name: "db-0".into(),
         uid: uid.into(),
     };
-    let error = executor.act(&Action::ExpectGone(target("uid-db-0"))).await.unwrap_err();
+    let error = executor.execute_action(&Action::ExpectGone(target("uid-db-0"))).await.unwrap_err();
     assert!(matches!(error, ExecuteError::StillThere(_)) && error.is_stale());
     assert!(informers.world().pods.get("default", "db-0").is_some(), "it is known from now on");
-    executor.act(&Action::ExpectGone(target("an older one"))).await.expect("only a successor is there");
+    executor
+        .execute_action(&Action::ExpectGone(target("an older one")))
+        .await
+        .expect("only a successor is there");
 }
 
 #[tokio::test]
-async fn a_deletion_carries_what_it_was_planned_on() {
+async fn delete_has_preconditions() {
     let mut api = Fake::new(|_| (200, json!({"kind": "Status", "apiVersion": "v1", "status": "Success"})));
     let target = ObjectRef { api_version: "v1".into(), kind: "Pod".into(), name: "db-0".into(), ..set() };
     let action = Action::Delete { target, resource_version: Some("7".into()), grace_period: Some(0) };
-    executor(&api).act(&action).await.unwrap();
-    let asked = api.next().await;
+    executor(&api).execute_action(&action).await.unwrap();
+    let request = api.next().await;
     assert_eq!(
-        (asked.method.as_str(), asked.path.as_str()),
+        (request.method.as_str(), request.path.as_str()),
         ("DELETE", "/api/v1/namespaces/default/pods/db-0")
     );
-    assert_eq!(asked.body["preconditions"], json!({"uid": "1", "resourceVersion": "7"}));
-    assert_eq!(asked.body["gracePeriodSeconds"], 0);
+    assert_eq!(request.body["preconditions"], json!({"uid": "1", "resourceVersion": "7"}));
+    assert_eq!(request.body["gracePeriodSeconds"], 0);
 }
 
 #[tokio::test]
-async fn a_namespace_is_not_let_go_while_the_api_finds_something_in_it() {
+async fn non_empty_namespace_is_not_finalized() {
     let api = Fake::new(|_| (200, list(5, &[pod("late", 4)])));
     let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "default"}});
-    let error = executor(&api).act(&Action::Finalize(namespace)).await.unwrap_err();
+    let error = executor(&api).execute_action(&Action::Finalize(namespace)).await.unwrap_err();
     assert_eq!((error.to_string().as_str(), error.is_stale()), ("Pod default/late still exists", true));
 }
 
@@ -213,13 +218,13 @@ async fn a_namespace_is_not_let_go_while_the_api_finds_something_in_it() {
 async fn a_kind_that_is_not_served_is_named() {
     let api = Fake::new(|_| (200, Value::Null));
     let target = ObjectRef { kind: "Gadget".into(), ..set() };
-    let error = executor(&api).act(&Action::ExpectGone(target)).await.unwrap_err();
+    let error = executor(&api).execute_action(&Action::ExpectGone(target)).await.unwrap_err();
     assert_eq!(error.to_string(), "no kind Gadget of apps/v1 is served");
 }
 
 #[tokio::test]
-async fn what_was_bound_is_known_as_bound_before_any_watch_tells() {
-    let api = Fake::new(|asked| match asked.method.as_str() {
+async fn binding_updates_cache_before_watch() {
+    let api = Fake::new(|request| match request.method.as_str() {
         "POST" => (201, json!({"kind": "Status", "apiVersion": "v1", "status": "Success"})),
         _ => {
             let mut bound = pod("db-0", 7);
@@ -231,16 +236,16 @@ async fn what_was_bound_is_known_as_bound_before_any_watch_tells() {
     let recorder = Recorder::new(api.client.clone(), "test-controller", "here", clock());
     let executor = Executor::new(api.client.clone(), informers.clone(), recorder);
     let pod = ObjectRef { api_version: "v1".into(), kind: "Pod".into(), name: "db-0".into(), ..set() };
-    executor.act(&Action::Bind { pod, node: "here".to_owned() }).await.unwrap();
+    executor.execute_action(&Action::Bind { pod, node: "here".to_owned() }).await.unwrap();
     let world = informers.world();
-    let held = world.pods.get("default", "db-0").expect("it is known");
-    assert_eq!(held.spec.as_ref().and_then(|spec| spec.node_name.as_deref()), Some("here"));
+    let cached = world.pods.get("default", "db-0").expect("it is known");
+    assert_eq!(cached.spec.as_ref().and_then(|spec| spec.node_name.as_deref()), Some("here"));
 }
 
 #[tokio::test]
-async fn an_event_tells_the_name_that_the_api_gave() {
-    let mut api = Fake::new(|asked: &Asked| {
-        let mut object = asked.body.clone();
+async fn event_contains_generated_name() {
+    let mut api = Fake::new(|request: &RecordedRequest| {
+        let mut object = request.body.clone();
         if object["metadata"]["generateName"].is_string() {
             object["metadata"]["name"] = "web-x4z2b".into();
         }
@@ -257,17 +262,17 @@ async fn an_event_tells_the_name_that_the_api_gave() {
 }
 
 #[tokio::test]
-async fn a_pod_that_can_go_to_a_node_at_once_is_made_with_it() {
-    let mut api = Fake::new(|asked: &Asked| {
-        let mut made = asked.body.clone();
-        if made["metadata"]["name"] == "refused" {
+async fn pod_is_scheduled_on_creation() {
+    let mut api = Fake::new(|request: &RecordedRequest| {
+        let mut created = request.body.clone();
+        if created["metadata"]["name"] == "refused" {
             return refusal(403, "Forbidden");
         }
-        if made["kind"] == "Pod" {
-            let resources = &mut made["spec"]["containers"][0]["resources"];
+        if created["kind"] == "Pod" {
+            let resources = &mut created["spec"]["containers"][0]["resources"];
             resources["requests"] = resources["limits"].clone();
         }
-        (201, made)
+        (201, created)
     });
     let informers = Informers::new(api.client.clone(), clock());
     informers.observe(&raw(&json!({
@@ -276,7 +281,7 @@ async fn a_pod_that_can_go_to_a_node_at_once_is_made_with_it() {
     })));
     let recorder = || Recorder::new(api.client.clone(), "test", "here", clock());
     let executor = Executor::new(api.client.clone(), informers.clone(), recorder());
-    let executor = executor.beside_scheduler(Some(recorder()));
+    let executor = executor.with_scheduler(Some(recorder()));
     // What it may use at most it also asks for: there is room for one.
     let sent = |name: &str| {
         let mut pod = pod(name, 2);
@@ -284,17 +289,17 @@ async fn a_pod_that_can_go_to_a_node_at_once_is_made_with_it() {
         pod["spec"] = json!({"containers": [{"name": "main", "image": "a", "resources": limits}]});
         pod
     };
-    executor.act(&Action::Create(sent("refused"))).await.unwrap_err();
+    executor.execute_action(&Action::Create(sent("refused"))).await.unwrap_err();
     assert_eq!(api.next().await.body["spec"]["nodeName"], "here");
-    executor.act(&Action::Create(sent("db-0"))).await.unwrap();
+    executor.execute_action(&Action::Create(sent("db-0"))).await.unwrap();
     assert_eq!(
         api.next().await.body["spec"]["nodeName"],
         "here",
         "the one that was refused has left its room"
     );
-    let told = api.next().await;
-    assert_eq!(brief(&told), "Scheduled Successfully assigned default/db-0 to here");
-    assert_eq!(told.body["involvedObject"]["uid"], "uid-db-0");
-    executor.act(&Action::Create(sent("db-1"))).await.unwrap();
+    let reported = api.next().await;
+    assert_eq!(brief(&reported), "Scheduled Successfully assigned default/db-0 to here");
+    assert_eq!(reported.body["involvedObject"]["uid"], "uid-db-0");
+    executor.execute_action(&Action::Create(sent("db-1"))).await.unwrap();
     assert_eq!(api.next().await.body, sent("db-1"), "it waits for the scheduler");
 }

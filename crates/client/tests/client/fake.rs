@@ -20,7 +20,7 @@ use tokio::sync::mpsc as queue;
 
 /// A request as the API sees it.
 #[derive(Debug, PartialEq)]
-pub(crate) struct Asked {
+pub(crate) struct RecordedRequest {
     pub(crate) method: String,
     pub(crate) path: String,
     pub(crate) query: String,
@@ -28,14 +28,14 @@ pub(crate) struct Asked {
 }
 
 /// How the test answers what is no watch: the status code and the body.
-type Answers = Arc<dyn Fn(&Asked) -> (u16, Value) + Send + Sync>;
+type Handler = Arc<dyn Fn(&RecordedRequest) -> (u16, Value) + Send + Sync>;
 type Lines = mpsc::UnboundedReceiver<Result<http_body::Frame<Bytes>, Infallible>>;
 
 /// The API's inside, for the test.
 pub(crate) struct Fake {
     pub(crate) client: Client,
     /// Everything that was asked of pods, events and metrics, in order.
-    pub(crate) asked: queue::UnboundedReceiver<Asked>,
+    pub(crate) requests: queue::UnboundedReceiver<RecordedRequest>,
     watches: Arc<Mutex<VecDeque<Lines>>>,
 }
 
@@ -43,7 +43,7 @@ pub(crate) struct Fake {
 pub(crate) struct Watch(mpsc::UnboundedSender<Result<http_body::Frame<Bytes>, Infallible>>);
 
 impl Watch {
-    pub(crate) fn tell(&self, kind: &str, object: &Value) {
+    pub(crate) fn send(&self, kind: &str, object: &Value) {
         // The type first, as every server writes it.
         let line = format!("{{\"type\":\"{kind}\",\"object\":{object}}}\n");
         self.0.unbounded_send(Ok(http_body::Frame::data(line.into()))).expect("somebody watches");
@@ -51,15 +51,15 @@ impl Watch {
 }
 
 impl Fake {
-    pub(crate) fn new(answers: impl Fn(&Asked) -> (u16, Value) + Send + Sync + 'static) -> Self {
-        let (sender, asked) = queue::unbounded_channel();
+    pub(crate) fn new(handler: impl Fn(&RecordedRequest) -> (u16, Value) + Send + Sync + 'static) -> Self {
+        let (sender, requests) = queue::unbounded_channel();
         let watches = Arc::new(Mutex::new(VecDeque::new()));
-        let (answers, held): (Answers, _) = (Arc::new(answers), Arc::clone(&watches));
+        let (handler, held): (Handler, _) = (Arc::new(handler), Arc::clone(&watches));
         let service = tower::service_fn(move |request: Request<Body>| {
-            let (answers, held, sender) = (Arc::clone(&answers), Arc::clone(&held), sender.clone());
-            async move { Ok::<_, Infallible>(answer(request, &answers, &held, &sender).await) }
+            let (handler, held, sender) = (Arc::clone(&handler), Arc::clone(&held), sender.clone());
+            async move { Ok::<_, Infallible>(respond(request, &handler, &held, &sender).await) }
         });
-        Self { client: Client::new(service, "default"), asked, watches }
+        Self { client: Client::new(service, "default"), requests, watches }
     }
 
     /// The next watch of pods that begins is this one. Without any, a watch tells nothing and does not end.
@@ -70,56 +70,56 @@ impl Fake {
     }
 
     /// All further requests about pods or events, until nobody is left who could ask.
-    pub(crate) async fn rest(self) -> Vec<Asked> {
-        let Self { client, mut asked, .. } = self;
+    pub(crate) async fn rest(self) -> Vec<RecordedRequest> {
+        let Self { client, mut requests, .. } = self;
         drop(client);
         let mut rest = Vec::new();
-        while let Some(asked) = asked.recv().await {
-            rest.push(asked);
+        while let Some(requests) = requests.recv().await {
+            rest.push(requests);
         }
         rest
     }
 
     /// The next request about pods or events.
-    pub(crate) async fn next(&mut self) -> Asked {
-        self.asked.recv().await.expect("the API lives on")
+    pub(crate) async fn next(&mut self) -> RecordedRequest {
+        self.requests.recv().await.expect("the API lives on")
     }
 }
 
-async fn answer(
+async fn respond(
     request: Request<Body>,
-    answers: &Answers,
+    handler: &Handler,
     watches: &Mutex<VecDeque<Lines>>,
-    sender: &queue::UnboundedSender<Asked>,
+    sender: &queue::UnboundedSender<RecordedRequest>,
 ) -> Response<UnsyncBoxBody<Bytes, Infallible>> {
     let (parts, body) = request.into_parts();
     let bytes = body.collect().await.expect("a body").to_bytes();
-    let asked = Asked {
+    let requested = RecordedRequest {
         method: parts.method.to_string(),
         path: parts.uri.path().to_owned(),
         query: parts.uri.query().unwrap_or_default().to_owned(),
         body: serde_json::from_slice(&bytes).unwrap_or_default(),
     };
-    let interesting = ["/pods", "/events", "metrics.k8s.io"].iter().any(|part| asked.path.contains(part));
-    if asked.query.contains("watch=true") {
+    let interesting = ["/pods", "/events", "metrics.k8s.io"].iter().any(|part| requested.path.contains(part));
+    if requested.query.contains("watch=true") {
         let watch = interesting.then(|| watches.lock().expect("no panic").pop_front()).flatten();
         let lines = match watch {
             Some(lines) => lines.boxed(),
             None => stream::pending().boxed(),
         };
         if interesting {
-            let _ = sender.send(asked);
+            let _ = sender.send(requested);
         }
         return Response::new(UnsyncBoxBody::new(StreamBody::new(lines)));
     }
     let (code, value) = match interesting {
-        true => answers(&asked),
+        true => handler(&requested),
         // An older cluster lacks some kinds.
-        false if asked.path.ends_with("/deviceclasses") => refusal(404, "NotFound"),
+        false if requested.path.ends_with("/deviceclasses") => refusal(404, "NotFound"),
         false => (200, list(1, &[])),
     };
     if interesting {
-        let _ = sender.send(asked);
+        let _ = sender.send(requested);
     }
     let body = UnsyncBoxBody::new(Full::new(Bytes::from(value.to_string())));
     Response::builder().status(code).body(body).expect("a response")

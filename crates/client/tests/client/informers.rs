@@ -15,17 +15,17 @@ use crate::fake::{Fake, clock, list, pod, raw};
 /// Informers that run, and what a listener hears of pods: `+ db-0 7`, `- db-0`.
 fn start(api: &Fake) -> (Arc<Informers>, UnboundedReceiver<String>) {
     let informers = Informers::new(api.client.clone(), clock());
-    let (sender, heard) = unbounded_channel();
+    let (sender, received) = unbounded_channel();
     informers.on_change(move |world, change| {
-        if let Some(told) = told(world, change) {
-            let _ = sender.send(told);
+        if let Some(reported) = describe_change(world, change) {
+            let _ = sender.send(reported);
         }
     });
     tokio::spawn(Arc::clone(&informers).run(std::future::pending()));
-    (informers, heard)
+    (informers, received)
 }
 
-fn told(world: &World, change: &Change) -> Option<String> {
+fn describe_change(world: &World, change: &Change) -> Option<String> {
     match (&change.old, &change.new) {
         (_, Some(Object::Pod(pod))) => {
             let meta = &pod.metadata;
@@ -39,39 +39,39 @@ fn told(world: &World, change: &Change) -> Option<String> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_watch_that_ends_in_good_order_goes_on_from_where_it_was() {
+async fn watch_resumes_from_last_revision() {
     let mut api = Fake::new(|_| (200, list(5, &[pod("db-0", 4)])));
     let watch = api.next_watch();
-    let (_informers, mut heard) = start(&api);
-    assert_eq!(heard.recv().await.unwrap(), "+ db-0 4");
+    let (_informers, mut received) = start(&api);
+    assert_eq!(received.recv().await.unwrap(), "+ db-0 4");
     assert_eq!(api.next().await.query, "");
     assert!(api.next().await.query.ends_with("&resourceVersion=5"));
-    watch.tell("ADDED", &pod("db-1", 6));
-    watch.tell("BOOKMARK", &json!({"kind": "Pod", "apiVersion": "v1", "metadata": {"resourceVersion": "9"}}));
+    watch.send("ADDED", &pod("db-1", 6));
+    watch.send("BOOKMARK", &json!({"kind": "Pod", "apiVersion": "v1", "metadata": {"resourceVersion": "9"}}));
     drop(watch);
-    assert_eq!(heard.recv().await.unwrap(), "+ db-1 6");
+    assert_eq!(received.recv().await.unwrap(), "+ db-1 6");
     assert!(api.next().await.query.ends_with("&resourceVersion=9"), "a watch and no list follows");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_place_that_is_lost_is_listed_anew_and_what_was_missed_is_told() {
+async fn expired_watch_relists_and_reports_missed_changes() {
     let lists = Mutex::new(vec![list(50, &[pod("db-1", 40)]), list(5, &[pod("db-0", 4)])]);
     let mut api = Fake::new(move |_| (200, lists.lock().unwrap().pop().unwrap()));
     let watch = api.next_watch();
-    let (_informers, mut heard) = start(&api);
-    assert_eq!(heard.recv().await.unwrap(), "+ db-0 4");
+    let (_informers, mut received) = start(&api);
+    assert_eq!(received.recv().await.unwrap(), "+ db-0 4");
     let gone = json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure",
         "message": "too old resource version: 5 (30)", "reason": "Expired", "code": 410});
-    watch.tell("ERROR", &gone);
-    assert_eq!(heard.recv().await.unwrap(), "+ db-1 40");
-    assert_eq!(heard.recv().await.unwrap(), "- db-0");
+    watch.send("ERROR", &gone);
+    assert_eq!(received.recv().await.unwrap(), "+ db-1 40");
+    assert_eq!(received.recv().await.unwrap(), "- db-0");
     let queries = [api.next().await.query, api.next().await.query, api.next().await.query];
     assert!(queries[1].ends_with("=5") && queries[2].is_empty(), "{queries:?}");
     assert!(api.next().await.query.ends_with("&resourceVersion=50"));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_that_ends_watches_at_once_is_asked_less_and_less() {
+async fn short_watches_back_off() {
     let mut api = Fake::new(|_| (200, list(5, &[])));
     for _ in 0..12 {
         drop(api.next_watch());
@@ -92,12 +92,12 @@ async fn an_unreadable_object_does_not_hide_the_others() {
     let (first, then) = (broken.clone(), broken);
     let api = Fake::new(move |_| (200, list(5, &[first.clone(), pod("db-0", 4)])));
     let watch = api.next_watch();
-    let (informers, mut heard) = start(&api);
+    let (informers, mut received) = start(&api);
     informers.synced().await;
-    assert_eq!(heard.recv().await.unwrap(), "+ db-0 4");
-    watch.tell("MODIFIED", &then);
-    watch.tell("ADDED", &pod("db-1", 7));
-    assert_eq!(heard.recv().await.unwrap(), "+ db-1 7");
+    assert_eq!(received.recv().await.unwrap(), "+ db-0 4");
+    watch.send("MODIFIED", &then);
+    watch.send("ADDED", &pod("db-1", 7));
+    assert_eq!(received.recv().await.unwrap(), "+ db-1 7");
 }
 
 #[tokio::test(start_paused = true)]
@@ -106,18 +106,18 @@ async fn a_listener_that_panics_ends_neither_the_watch_nor_the_others() {
     let watch = api.next_watch();
     let informers = Informers::new(api.client.clone(), clock());
     informers.on_change(|_, _| panic!("on purpose"));
-    let (sender, mut heard) = unbounded_channel();
+    let (sender, mut received) = unbounded_channel();
     informers.on_change(move |world, change| {
-        let _ = sender.send(told(world, change));
+        let _ = sender.send(describe_change(world, change));
     });
     tokio::spawn(Arc::clone(&informers).run(std::future::pending()));
-    watch.tell("ADDED", &pod("db-1", 6));
-    assert_eq!(heard.recv().await.unwrap().as_deref(), Some("+ db-0 4"));
-    assert_eq!(heard.recv().await.unwrap().as_deref(), Some("+ db-1 6"));
+    watch.send("ADDED", &pod("db-1", 6));
+    assert_eq!(received.recv().await.unwrap().as_deref(), Some("+ db-0 4"));
+    assert_eq!(received.recv().await.unwrap().as_deref(), Some("+ db-1 6"));
 }
 
 #[tokio::test]
-async fn listeners_hear_of_changes_in_the_order_in_which_the_world_took_them() {
+async fn listeners_receive_changes_in_order() {
     let api = Fake::new(|_| (200, list(5, &[])));
     let informers = Informers::new(api.client.clone(), clock());
     let newest = AtomicU64::new(0);
@@ -145,21 +145,21 @@ async fn listeners_hear_of_changes_in_the_order_in_which_the_world_took_them() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_answer_that_is_no_object_of_the_world_changes_nothing() {
+async fn unrelated_response_is_ignored() {
     let api = Fake::new(|_| (200, list(5, &[])));
-    let (informers, mut heard) = start(&api);
+    let (informers, mut received) = start(&api);
     informers.synced().await;
-    for answer in [json!({"kind": "Status", "apiVersion": "v1"}), Value::Null] {
-        informers.observe(&raw(&answer));
+    for response in [json!({"kind": "Status", "apiVersion": "v1"}), Value::Null] {
+        informers.observe(&raw(&response));
     }
     informers.observe(&raw(&pod("db-0", 8)));
-    assert_eq!(heard.recv().await.unwrap(), "+ db-0 8");
+    assert_eq!(received.recv().await.unwrap(), "+ db-0 8");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_kind_that_a_cluster_lacks_holds_nobody_up() {
+async fn missing_kind_does_not_block_sync() {
     let api = Fake::new(|_| (200, list(5, &[])));
-    let informers = Informers::of_all_kinds(api.client.clone(), clock());
+    let informers = Informers::for_all_kinds(api.client.clone(), clock());
     tokio::spawn(Arc::clone(&informers).run(std::future::pending()));
     informers.synced().await;
     let known: Vec<_> = informers.world().kinds().map(|(_, kind)| kind).collect();

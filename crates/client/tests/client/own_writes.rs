@@ -19,30 +19,30 @@ async fn watching(later: Value) -> (Arc<Informers>, Fake, Watch) {
 }
 
 /// The revision of a pod in the world.
-fn held(informers: &Informers, name: &str) -> Option<String> {
+fn cached_revision(informers: &Informers, name: &str) -> Option<String> {
     informers.world().pods.get("default", name)?.metadata.resource_version.clone()
 }
 
 /// Resolves when the informers have taken in what the watch has told so far.
-async fn heard(informers: &Arc<Informers>, watch: &Watch, revision: u64) {
-    let (sender, mut told) = tokio::sync::mpsc::unbounded_channel();
+async fn wait_for_watch(informers: &Arc<Informers>, watch: &Watch, revision: u64) {
+    let (sender, mut reported) = tokio::sync::mpsc::unbounded_channel();
     informers.on_change(move |world, _| {
         if world.pods.get("default", "marker").is_some() {
             let _ = sender.send(());
         }
     });
-    watch.tell("ADDED", &pod("marker", revision));
-    told.recv().await;
+    watch.send("ADDED", &pod("marker", revision));
+    reported.recv().await;
 }
 
 /// Resolves when the informers have lost their place, and listed and watched anew.
-async fn listed_anew(api: &mut Fake, lost: &Watch) {
+async fn force_relist(api: &mut Fake, lost: &Watch) {
     let gone = json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure",
         "message": "too old resource version", "reason": "Expired", "code": 410});
-    lost.tell("ERROR", &gone);
+    lost.send("ERROR", &gone);
     for expected in ["list", "watch", "list", "watch"] {
-        let asked = api.next().await;
-        assert_eq!(if asked.query.is_empty() { "list" } else { "watch" }, expected);
+        let requested = api.next().await;
+        assert_eq!(if requested.query.is_empty() { "list" } else { "watch" }, expected);
     }
 }
 
@@ -50,39 +50,39 @@ async fn listed_anew(api: &mut Fake, lost: &Watch) {
 async fn a_late_watch_does_not_take_the_world_back() {
     let (informers, _api, watch) = watching(Value::Null).await;
     informers.observe(&raw(&pod("db-0", 8)));
-    watch.tell("ADDED", &pod("db-0", 6));
-    watch.tell("MODIFIED", &pod("db-0", 7));
-    heard(&informers, &watch, 9).await;
-    assert_eq!(held(&informers, "db-0").as_deref(), Some("8"));
+    watch.send("ADDED", &pod("db-0", 6));
+    watch.send("MODIFIED", &pod("db-0", 7));
+    wait_for_watch(&informers, &watch, 9).await;
+    assert_eq!(cached_revision(&informers, "db-0").as_deref(), Some("8"));
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_made_here_is_not_taken_for_gone_because_an_older_list_lacks_it() {
+async fn stale_list_does_not_remove_created_object() {
     let (informers, mut api, watch) = watching(list(6, &[])).await;
     let later = api.next_watch();
     informers.observe(&raw(&pod("db-0", 8)));
-    listed_anew(&mut api, &watch).await;
-    assert_eq!(held(&informers, "db-0").as_deref(), Some("8"));
+    force_relist(&mut api, &watch).await;
+    assert_eq!(cached_revision(&informers, "db-0").as_deref(), Some("8"));
     // The watch goes on from the list, and tells what became of it.
-    later.tell("ADDED", &pod("db-0", 8));
-    later.tell("DELETED", &pod("db-0", 9));
-    heard(&informers, &later, 10).await;
-    assert_eq!(held(&informers, "db-0"), None);
+    later.send("ADDED", &pod("db-0", 8));
+    later.send("DELETED", &pod("db-0", 9));
+    wait_for_watch(&informers, &later, 10).await;
+    assert_eq!(cached_revision(&informers, "db-0"), None);
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_older_list_does_not_bring_an_older_version_back() {
     let (informers, mut api, watch) = watching(list(7, &[pod("db-0", 6)])).await;
     informers.observe(&raw(&pod("db-0", 8)));
-    listed_anew(&mut api, &watch).await;
-    assert_eq!(held(&informers, "db-0").as_deref(), Some("8"));
+    force_relist(&mut api, &watch).await;
+    assert_eq!(cached_revision(&informers, "db-0").as_deref(), Some("8"));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_deletion_that_was_asked_for_here_is_known_before_the_watch_tells() {
+async fn own_deletion_is_cached_before_watch_event() {
     let (informers, _api, watch) = watching(Value::Null).await;
-    watch.tell("ADDED", &pod("db-0", 6));
-    heard(&informers, &watch, 7).await;
+    watch.send("ADDED", &pod("db-0", 6));
+    wait_for_watch(&informers, &watch, 7).await;
     let mut terminating = pod("db-0", 8);
     terminating["metadata"]["deletionTimestamp"] = "2026-01-01T00:00:00Z".into();
     informers.observe(&raw(&terminating));
@@ -92,30 +92,30 @@ async fn a_deletion_that_was_asked_for_here_is_known_before_the_watch_tells() {
     };
     assert!(is_terminating());
     // What the pod was before the deletion comes late.
-    watch.tell("MODIFIED", &pod("db-0", 7));
-    heard(&informers, &watch, 9).await;
+    watch.send("MODIFIED", &pod("db-0", 7));
+    wait_for_watch(&informers, &watch, 9).await;
     assert!(is_terminating());
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_answer_of_a_removal_does_not_outlive_what_the_watch_tells_of_it() {
+async fn delete_response_does_not_outlive_watch_event() {
     let (informers, _api, watch) = watching(Value::Null).await;
     // The answer shows the object as it went, with the revision at which it went.
     informers.observe(&raw(&pod("db-0", 8)));
-    watch.tell("DELETED", &pod("db-0", 8));
-    heard(&informers, &watch, 9).await;
-    assert_eq!(held(&informers, "db-0"), None);
+    watch.send("DELETED", &pod("db-0", 8));
+    wait_for_watch(&informers, &watch, 9).await;
+    assert_eq!(cached_revision(&informers, "db-0"), None);
     // And when the watch was first.
     informers.observe(&raw(&pod("db-0", 8)));
-    assert_eq!(held(&informers, "db-0"), None);
+    assert_eq!(cached_revision(&informers, "db-0"), None);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_late_answer_does_not_bring_back_what_a_list_has_found_gone() {
+async fn late_response_does_not_restore_deleted_object() {
     let (informers, mut api, watch) = watching(list(20, &[])).await;
-    watch.tell("ADDED", &pod("db-0", 6));
-    heard(&informers, &watch, 7).await;
-    listed_anew(&mut api, &watch).await;
+    watch.send("ADDED", &pod("db-0", 6));
+    wait_for_watch(&informers, &watch, 7).await;
+    force_relist(&mut api, &watch).await;
     informers.observe(&raw(&pod("db-0", 8)));
-    assert_eq!(held(&informers, "db-0"), None);
+    assert_eq!(cached_revision(&informers, "db-0"), None);
 }

@@ -6,9 +6,9 @@ use jiff::Timestamp;
 use planner::{EventType, ObjectRef};
 use serde_json::json;
 
-use crate::fake::{Asked, Fake, clock, refusal};
+use crate::fake::{Fake, RecordedRequest, clock, refusal};
 
-fn about(name: &str) -> ObjectRef {
+fn involved_object(name: &str) -> ObjectRef {
     ObjectRef {
         api_version: "v1".into(),
         kind: "Pod".into(),
@@ -18,8 +18,8 @@ fn about(name: &str) -> ObjectRef {
     }
 }
 
-fn accept(asked: &Asked) -> (u16, serde_json::Value) {
-    (200, asked.body.clone())
+fn accept(request: &RecordedRequest) -> (u16, serde_json::Value) {
+    (200, request.body.clone())
 }
 
 #[tokio::test]
@@ -27,7 +27,7 @@ async fn equal_events_are_counted_in_one_object() {
     let mut api = Fake::new(accept);
     let recorder = Recorder::new(api.client.clone(), "kubelet", "here", clock());
     for message in ["back-off", "back-off", "another"] {
-        recorder.record(&about("db-0"), EventType::Warning, "BackOff", message);
+        recorder.record(&involved_object("db-0"), EventType::Warning, "BackOff", message);
     }
     let (first, second, third) = (api.next().await, api.next().await, api.next().await);
     let name = first.body["metadata"]["name"].as_str().unwrap();
@@ -40,11 +40,11 @@ async fn equal_events_are_counted_in_one_object() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_count_that_goes_on_is_written_once_a_second() {
+async fn count_is_updated_once_per_second() {
     let mut api = Fake::new(accept);
     let recorder = Recorder::new(api.client.clone(), "kubelet", "here", clock());
     for _ in 0..50 {
-        recorder.record(&about("db-0"), EventType::Warning, "BackOff", "back-off");
+        recorder.record(&involved_object("db-0"), EventType::Warning, "BackOff", "back-off");
     }
     let start = tokio::time::Instant::now();
     assert_eq!(api.next().await.method, "POST");
@@ -55,31 +55,31 @@ async fn a_count_that_goes_on_is_written_once_a_second() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_very_many_events_that_are_alike_the_rest_is_told_as_one() {
+async fn similar_events_are_aggregated() {
     let mut api = Fake::new(accept);
     let recorder = Recorder::new(api.client.clone(), "statefulset-controller", "here", clock());
     for pod in 0..1000 {
         let message = format!("create Pod db-{pod} in StatefulSet db successful");
-        recorder.record(&about("db"), EventType::Normal, "SuccessfulCreate", &message);
+        recorder.record(&involved_object("db"), EventType::Normal, "SuccessfulCreate", &message);
     }
-    let mut told = Vec::new();
-    while told.last() != Some(&json!(900)) {
-        let asked = api.next().await;
-        told.push(asked.body["count"].clone());
+    let mut reported = Vec::new();
+    while reported.last() != Some(&json!(900)) {
+        let request = api.next().await;
+        reported.push(request.body["count"].clone());
         let combined =
-            asked.body["message"].as_str().unwrap().starts_with("(combined from similar events): ");
-        assert_eq!(combined, told.len() > 100);
+            request.body["message"].as_str().unwrap().starts_with("(combined from similar events): ");
+        assert_eq!(combined, reported.len() > 100);
     }
-    assert_eq!(told[100..], [json!(1), json!(2), json!(900)]);
+    assert_eq!(reported[100..], [json!(1), json!(2), json!(900)]);
 }
 
 #[tokio::test]
-async fn events_of_one_moment_have_names_of_their_own() {
+async fn simultaneous_events_have_unique_names() {
     let mut api = Fake::new(accept);
     let moment: Timestamp = "2026-01-01T00:00:00Z".parse().unwrap();
     let recorder = Recorder::new(api.client.clone(), "kubelet", "here", Clock::new(move || moment));
     for message in ["one", "another", "a third"] {
-        recorder.record(&about("db-0"), EventType::Normal, "Told", message);
+        recorder.record(&involved_object("db-0"), EventType::Normal, "Told", message);
     }
     let mut names = Vec::new();
     for _ in 0..3 {
@@ -90,14 +90,14 @@ async fn events_of_one_moment_have_names_of_their_own() {
 }
 
 #[tokio::test]
-async fn an_event_that_somebody_removed_begins_anew() {
-    let mut api = Fake::new(|asked| match asked.method.as_str() {
+async fn deleted_event_is_recreated() {
+    let mut api = Fake::new(|request| match request.method.as_str() {
         "PATCH" => refusal(404, "NotFound"),
-        _ => accept(asked),
+        _ => accept(request),
     });
     let recorder = Recorder::new(api.client.clone(), "kubelet", "here", clock());
     for _ in 0..2 {
-        recorder.record(&about("db-0"), EventType::Normal, "Started", "Started container db");
+        recorder.record(&involved_object("db-0"), EventType::Normal, "Started", "Started container db");
     }
     let first = api.next().await;
     assert_eq!(api.next().await.method, "PATCH");
@@ -111,29 +111,29 @@ async fn an_object_with_the_longest_of_names_has_events_too() {
     let mut api = Fake::new(accept);
     let recorder = Recorder::new(api.client.clone(), "kubelet", "here", clock());
     let longest = format!("{}.{}", "a".repeat(15), "b".repeat(237));
-    recorder.record(&about(&longest), EventType::Normal, "Scheduled", "assigned");
-    let asked = api.next().await;
-    let name = asked.body["metadata"]["name"].as_str().unwrap();
+    recorder.record(&involved_object(&longest), EventType::Normal, "Scheduled", "assigned");
+    let request = api.next().await;
+    let name = request.body["metadata"]["name"].as_str().unwrap();
     assert!(name.len() <= 253 && name.starts_with('b'), "{name}");
-    assert_eq!(asked.body["involvedObject"]["name"], longest);
+    assert_eq!(request.body["involvedObject"]["name"], longest);
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_goes_well_is_told_a_moment_later_and_a_warning_at_once_after_all_before_it() {
+async fn normal_events_are_batched_and_warnings_flush() {
     let mut api = Fake::new(accept);
     let recorder = Recorder::new(api.client.clone(), "kubelet", "here", clock());
     let start = tokio::time::Instant::now();
-    recorder.record(&about("db-0"), EventType::Normal, "Pulled", "");
+    recorder.record(&involved_object("db-0"), EventType::Normal, "Pulled", "");
     assert_eq!(api.next().await.body["reason"], "Pulled");
     assert_eq!(start.elapsed().as_millis(), 10);
 
-    recorder.record(&about("db-0"), EventType::Normal, "Created", "");
-    recorder.record(&about("db-0"), EventType::Warning, "Failed", "");
+    recorder.record(&involved_object("db-0"), EventType::Normal, "Created", "");
+    recorder.record(&involved_object("db-0"), EventType::Warning, "Failed", "");
     assert_eq!(api.next().await.body["reason"], "Created");
     assert_eq!(api.next().await.body["reason"], "Failed");
     assert_eq!(start.elapsed().as_millis(), 10);
 
-    recorder.record(&about("db-0"), EventType::Normal, "Killing", "");
+    recorder.record(&involved_object("db-0"), EventType::Normal, "Killing", "");
     drop(recorder);
     assert_eq!(api.next().await.body["reason"], "Killing");
     assert_eq!(start.elapsed().as_millis(), 10, "the last ones wait for nobody");

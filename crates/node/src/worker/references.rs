@@ -27,7 +27,7 @@ impl Worker {
 
     /// What the API does not tell is as the node has heard.
     async fn look_up(&self, objects: &[ObjectRef]) {
-        for answer in join_all(objects.iter().map(|object| self.host.executor.look(object))).await {
+        for answer in join_all(objects.iter().map(|object| self.host.executor.refresh(object))).await {
             if let Err(error) = answer {
                 tracing::debug!(pod = %self.handle.key.name, "{error}");
             }

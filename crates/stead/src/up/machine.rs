@@ -112,7 +112,7 @@ pub(super) async fn start(
     let servers = own.is_none().then(|| membership.servers.clone());
     let (clients, tells_of_services) = match own {
         Some(own) => (own.clients, own.answers),
-        None => (Clients::one(client.clone()), watch::Sender::new(false).subscribe()),
+        None => (Clients::shared(client.clone()), watch::Sender::new(false).subscribe()),
     };
     let place = Place { name: &membership.node, host_ip, tells_of_services };
     let (node, informers) =

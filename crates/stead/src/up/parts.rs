@@ -90,7 +90,7 @@ pub(super) async fn start(
     }
     if let Some(dns) = dns {
         control.show_figures(api, Some(dns.figures()), here);
-        start_dns(dns, control.clients.of("system:serviceaccount:kube-system:coredns"), group);
+        start_dns(dns, control.clients.for_user("system:serviceaccount:kube-system:coredns"), group);
     } else {
         control.show_figures(api, None, here);
     }
@@ -121,7 +121,8 @@ impl Control {
         let clients =
             Clients::new(move |user| Client::new(handlers.service(UserInfo::component(user)), "default"));
         let clock = Clock::new(Timestamp::now);
-        let informers = Informers::of_all_kinds(clients.of("system:kube-controller-manager"), clock.clone());
+        let informers =
+            Informers::for_all_kinds(clients.for_user("system:kube-controller-manager"), clock.clone());
         group.spawn(Arc::clone(&informers).run(group.stop.clone().cancelled_owned()));
         Self { clients, informers, clock, figures: Arc::default() }
     }
@@ -158,7 +159,7 @@ pub(super) async fn start_member(
     let dns = prepare((asked, pods), instance, api_port, running).await?;
     let group = &running.clients;
     let clock = Clock::new(Timestamp::now);
-    let informers = Informers::of_node(client.clone(), clock, place.name, node::named_files);
+    let informers = Informers::for_node(client.clone(), clock, place.name, node::named_files);
     group.spawn(Arc::clone(&informers).run(group.stop.clone().cancelled_owned()));
     let parts = (clients, Arc::clone(&informers));
     let node = start_node(&asked.settings, instance, parts, running, place).await?;

@@ -18,78 +18,86 @@ const EXTERNAL: &str = "/apis/external.metrics.k8s.io/v1beta1";
 
 impl Executor {
     /// What other API servers say of the metrics that the autoscaler goes by.
-    pub(crate) async fn foreign(
+    pub(crate) async fn custom_metrics(
         &self,
-        about: &Key,
+        hpa_key: &Key,
         target: &ObjectRef,
         pods: &str,
     ) -> Vec<(MetricSpec, Result<Value, String>)> {
-        let scaler =
-            self.informers.world().horizontal_pod_autoscalers.get(&about.namespace, &about.name).cloned();
-        let metrics = scaler.iter().flat_map(|scaler| scaler.spec.metrics.iter().flatten());
-        let mut answers = Vec::new();
+        let hpa =
+            self.informers.world().horizontal_pod_autoscalers.get(&hpa_key.namespace, &hpa_key.name).cloned();
+        let metrics = hpa.iter().flat_map(|hpa| hpa.spec.metrics.iter().flatten());
+        let mut results = Vec::new();
         for metric in metrics.filter(|metric| is_foreign(metric)) {
-            answers.push((metric.clone(), self.asked(target, pods, metric).await));
+            results.push((metric.clone(), self.fetch_metric(target, pods, metric).await));
         }
-        answers
+        results
     }
 
-    async fn asked(&self, target: &ObjectRef, pods: &str, metric: &MetricSpec) -> Result<Value, String> {
-        let home = format!("namespaces/{}", target.namespace);
+    async fn fetch_metric(
+        &self,
+        target: &ObjectRef,
+        pods: &str,
+        metric: &MetricSpec,
+    ) -> Result<Value, String> {
+        let namespace_path = format!("namespaces/{}", target.namespace);
         if let Some(external) = &metric.external {
             let MetricIdentifier { name, selector } = &external.metric;
-            let path = format!("{EXTERNAL}/{home}/{name}?labelSelector={}", query(selector.as_ref())?);
-            return self.figures(target, path).await.map_err(|why| match why.as_str() {
+            let path =
+                format!("{EXTERNAL}/{namespace_path}/{name}?labelSelector={}", query(selector.as_ref())?);
+            return self.get_metrics(target, path).await.map_err(|cause| match cause.as_str() {
                 // As upstream's client says what it has asked for.
                 "the server could not find the requested resource" => {
-                    format!("{why} (get {name}.external.metrics.k8s.io)")
+                    format!("{cause} (get {name}.external.metrics.k8s.io)")
                 }
-                _ => why,
+                _ => cause,
             });
         }
-        let group = self.figures(target, CUSTOM.to_owned()).await.unwrap_or_default();
+        let group = self.get_metrics(target, CUSTOM.to_owned()).await.unwrap_or_default();
         let version = group["preferredVersion"]["version"].as_str();
         let version = version.ok_or("no custom metrics API (custom.metrics.k8s.io) registered")?;
         let (place, MetricIdentifier { name, selector }) = match (&metric.pods, &metric.object) {
             (Some(source), _) => ("pods/*".to_owned(), &source.metric),
-            (_, Some(source)) => (self.place(source)?, &source.metric),
+            (_, Some(source)) => (self.object_metric_path(source)?, &source.metric),
             (None, None) => return Err("the metric is not described".to_owned()),
         };
         let selector = query(selector.as_ref())?;
-        let mut path = format!("{CUSTOM}/{version}/{home}/{place}/{name}?metricLabelSelector={selector}");
+        let mut path =
+            format!("{CUSTOM}/{version}/{namespace_path}/{place}/{name}?metricLabelSelector={selector}");
         if metric.pods.is_some() {
             path += &format!("&labelSelector={}", utf8_percent_encode(pods, NON_ALPHANUMERIC));
         }
-        self.figures(target, path).await
+        self.get_metrics(target, path).await
     }
 
-    async fn figures(&self, target: &ObjectRef, path: String) -> Result<Value, String> {
-        read(self.ask("measure what scales", target, Method::GET, Some(path), &Value::Null).await)
+    async fn get_metrics(&self, target: &ObjectRef, path: String) -> Result<Value, String> {
+        read(self.request("measure what scales", target, Method::GET, Some(path), &Value::Null).await)
     }
 
     /// `ingresses.networking.k8s.io/front`; a namespace has its metrics beside those of what is in it.
-    fn place(&self, source: &ObjectMetricSource) -> Result<String, String> {
-        let of = &source.described_object;
-        let api_version = of.api_version.as_deref().unwrap_or_default();
+    fn object_metric_path(&self, source: &ObjectMetricSource) -> Result<String, String> {
+        let described = &source.described_object;
+        let api_version = described.api_version.as_deref().unwrap_or_default();
         let group = api_version.split_once('/').map_or("", |(group, _)| group);
-        if of.kind == "Namespace" && group.is_empty() {
+        if described.kind == "Namespace" && group.is_empty() {
             return Ok("metrics".to_owned());
         }
-        let built_in = registry::served().find(|kind| kind.kind == of.kind && kind.group == group);
+        let built_in = registry::served().find(|kind| kind.kind == described.kind && kind.group == group);
         let resource = built_in.map(Kind::resource).or_else(|| {
             let world = self.informers.world();
             let mut specs = world.definitions.iter().map(|definition| &definition.spec);
-            let spec = specs.find(|spec| spec.group == group && spec.names.kind == of.kind)?;
+            let spec = specs.find(|spec| spec.group == group && spec.names.kind == described.kind)?;
             Some(format!("{}.{group}", spec.names.plural))
         });
         let resource = resource.ok_or_else(|| {
-            let kind = if group.is_empty() { of.kind.clone() } else { format!("{}.{group}", of.kind) };
+            let kind =
+                if group.is_empty() { described.kind.clone() } else { format!("{}.{group}", described.kind) };
             format!(
                 "unable to map kind {kind} to resource: no matches for kind {:?} in group {group:?}",
-                of.kind
+                described.kind
             )
         })?;
-        Ok(format!("{resource}/{}", of.name))
+        Ok(format!("{resource}/{}", described.name))
     }
 }
 

@@ -10,26 +10,26 @@ use planner::{Change, Key, Object, World};
 use tokio::sync::Notify;
 use tokio::task::{AbortHandle, JoinSet};
 
-use crate::informers::{Followed, Informers};
+use crate::informers::{Informers, WatchedKind};
 use crate::paths::collection_path;
 
 /// The kinds whose objects are followed one by one.
 const KINDS: [KindName; 2] = [("v1", "ConfigMap"), ("v1", "Secret")];
 
 /// An object that a pod names: its kind, one of `ConfigMap` and `Secret`, and its name in the pod's namespace.
-pub type Named = (&'static str, String);
+pub type PodReference = (&'static str, String);
 
 /// What the pods of a node need.
-pub(crate) struct Singles {
+pub(crate) struct ReferencedObjects {
     /// The node's name.
     pub(crate) node: String,
     /// What a pod names.
-    pub(crate) named: fn(&Pod) -> Vec<Named>,
+    pub(crate) references: fn(&Pod) -> Vec<PodReference>,
     /// Told when it may be something else.
     pub(crate) changed: Notify,
 }
 
-impl Singles {
+impl ReferencedObjects {
     pub(crate) fn has(kind: KindName) -> bool {
         KINDS.contains(&kind)
     }
@@ -37,18 +37,18 @@ impl Singles {
     /// Whether a change is about a pod of the node.
     pub(crate) fn are_changed_by(&self, change: &Change) -> bool {
         let mut objects = change.new.iter().chain(&change.old);
-        objects.any(|object| matches!(object, Object::Pod(pod) if self.is_here(pod)))
+        objects.any(|object| matches!(object, Object::Pod(pod) if self.is_on_node(pod)))
     }
 
-    fn is_here(&self, pod: &Pod) -> bool {
+    fn is_on_node(&self, pod: &Pod) -> bool {
         pod.spec.as_ref().is_some_and(|spec| spec.node_name.as_ref() == Some(&self.node))
     }
 
     fn needed(&self, world: &World) -> BTreeSet<(KindName, Key)> {
-        let pods = world.pods.iter().filter(|pod| self.is_here(pod));
+        let pods = world.pods.iter().filter(|pod| self.is_on_node(pod));
         let named = pods.flat_map(|pod| {
             let namespace = pod.metadata.namespace.clone().unwrap_or_default();
-            (self.named)(pod).into_iter().map(move |(kind, name)| (kind, Key::new(&namespace, &name)))
+            (self.references)(pod).into_iter().map(move |(kind, name)| (kind, Key::new(&namespace, &name)))
         });
         named.map(|(kind, key)| (("v1", kind), key)).collect()
     }
@@ -67,12 +67,12 @@ pub(crate) async fn follow(informers: Arc<Informers>) {
         }
         let needed = singles.needed(&informers.world());
         followed.retain(|object, task| {
-            let stays = needed.contains(object);
-            if !stays {
+            let is_needed = needed.contains(object);
+            if !is_needed {
                 task.abort();
                 informers.change(|world| world.remove(object.0, &object.1, 0).into_iter().collect());
             }
-            stays
+            is_needed
         });
         let new: Vec<_> = needed.into_iter().filter(|object| !followed.contains_key(object)).collect();
         if is_awaited {
@@ -90,9 +90,9 @@ pub(crate) async fn follow(informers: Arc<Informers>) {
     }
 }
 
-fn single((kind, key): &(KindName, Key), is_awaited: bool) -> Followed {
+fn single((kind, key): &(KindName, Key), is_awaited: bool) -> WatchedKind {
     let path = collection_path(kind.0, kind.1, &key.namespace).unwrap_or_default();
-    Followed {
+    WatchedKind {
         name: *kind,
         is_namespaced: true,
         is_custom: false,
