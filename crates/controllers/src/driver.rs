@@ -17,41 +17,41 @@ use planner::{Key, Object, Planner, Refusal, World};
 use tokio::sync::watch;
 
 use crate::fencing;
-use crate::figures::Figures;
-use crate::pace::Pace;
+use crate::metrics::Metrics;
 use crate::queue::Queue;
+use crate::rate_limit::StatusLimiter;
 
 /// Keys of one planner that are worked on at the same time.
 const WORKERS: usize = 8;
 /// The first pause after a failed plan; it doubles with each failure.
-const FIRST_RETRY: Duration = Duration::from_millis(5);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(5);
 /// The longest pause after a failed plan.
-pub const LONGEST_RETRY: Duration = Duration::from_secs(10);
+pub const MAX_BACKOFF: Duration = Duration::from_secs(10);
 /// A plan may be a little older than the world. One that is refused as stale this often in a row has another
 /// trouble, for instance somebody else's object under the name that it wants.
-const OFTEN: u32 = 8;
+const MAX_STALE_RETRIES: u32 = 8;
 
 struct Controller {
     planner: &'static dyn Planner,
     informers: Arc<Informers>,
     executor: Executor,
     queue: Queue<Key>,
-    pace: Pace<Key>,
+    status_limiter: StatusLimiter<Key>,
     failures: Mutex<HashMap<Key, u32>>,
     clock: Clock,
-    figures: Arc<Figures>,
+    metrics: Arc<Metrics>,
 }
 
 /// Runs `planners` against the API, each as its own user of `clients`, until `shutdown` resolves. The informers must be
-/// running. `host` is named as the source of events; `clock` must be the informers' clock.
-/// Plans are counted in `figures`.
+/// running. `host` is named as the source of events; `clock` must be the informers' clock. Plans are counted in
+/// `metrics`.
 pub async fn run(
     planners: &[&'static dyn Planner],
     clients: &Clients,
     informers: Arc<Informers>,
     host: &str,
     clock: Clock,
-    figures: &Arc<Figures>,
+    metrics: &Arc<Metrics>,
     shutdown: impl Future<Output = ()>,
 ) {
     let mut tasks = tokio::task::JoinSet::new();
@@ -67,10 +67,10 @@ pub async fn run(
             executor: Executor::new(client, Arc::clone(&informers), recorder(planner))
                 .with_scheduler(scheduler.clone()),
             queue: Queue::new(),
-            pace: Pace::new(),
+            status_limiter: StatusLimiter::new(),
             failures: Mutex::default(),
             clock: clock.clone(),
-            figures: Arc::clone(figures),
+            metrics: Arc::clone(metrics),
         });
         controller.listen();
         let (steps, stepped) = (informers.clock_steps(), Arc::clone(&controller));
@@ -95,33 +95,33 @@ impl Controller {
         let listener = Arc::downgrade(self);
         self.informers.on_change(move |world, change| {
             if let Some(controller) = listener.upgrade() {
-                controller.note(world, change.old.iter().chain(&change.new));
-                may_have_room(change).into_iter().for_each(|namespace| controller.try_again(namespace));
+                controller.enqueue(world, change.old.iter().chain(&change.new));
+                may_have_room(change).into_iter().for_each(|namespace| controller.retry_namespace(namespace));
             }
         });
         let world = self.informers.world();
-        self.note(&world, &world.objects());
+        self.enqueue(&world, &world.objects());
     }
 
     /// Queues every key after each clock step, which invalidates the delays that plans requested.
     async fn replan_after(&self, mut steps: watch::Receiver<SignedDuration>) {
         while steps.changed().await.is_ok() {
             let world = self.informers.world();
-            self.note(&world, &world.objects());
+            self.enqueue(&world, &world.objects());
         }
     }
 
-    fn note<'a>(&self, world: &World, objects: impl IntoIterator<Item = &'a Object>) {
+    fn enqueue<'a>(&self, world: &World, objects: impl IntoIterator<Item = &'a Object>) {
         for object in objects {
             for key in self.planner.keys(world, object) {
                 self.queue.add(key);
-                self.figures.added(self.planner.name(), self.queue.len());
+                self.metrics.record_add(self.planner.name(), self.queue.len());
             }
         }
     }
 
     /// Plans what has failed in a namespace without waiting for its turn: it may have been refused for want of room.
-    fn try_again(&self, namespace: &str) {
+    fn retry_namespace(&self, namespace: &str) {
         let failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
         let mut keys: Vec<&Key> = failures.keys().filter(|key| key.namespace == namespace).collect();
         keys.sort();
@@ -133,28 +133,28 @@ impl Controller {
         self.informers.synced().await;
         loop {
             let key = self.queue.next().await;
-            self.figures.deep(self.planner.name(), self.queue.len());
-            let begun = Instant::now();
+            self.metrics.set_depth(self.planner.name(), self.queue.len());
+            let started = Instant::now();
             // A planner that panics over one key must go on with the others, and with this one later.
-            if AssertUnwindSafe(self.step(&key)).catch_unwind().await.is_err() {
+            if AssertUnwindSafe(self.reconcile(&key)).catch_unwind().await.is_err() {
                 tracing::error!(controller = self.planner.name(), ?key, "the planner panicked");
-                self.queue.add_after(key.clone(), self.failed(&key).1);
+                self.queue.add_after(key.clone(), self.record_failure(&key).1);
             }
-            self.figures.worked(self.planner.name(), begun.elapsed());
+            self.metrics.record_duration(self.planner.name(), started.elapsed());
             self.queue.done(&key);
         }
     }
 
-    async fn step(&self, key: &Key) {
+    async fn reconcile(&self, key: &Key) {
         let mut plan = {
             let (world, now) = self.informers.world_and_time();
             self.planner.plan(&world, key, now)
         };
-        self.figures.planned(self.planner.name(), key, &plan);
+        self.metrics.record_plan(self.planner.name(), key, &plan);
         if let Some(after) = plan.requeue_after {
             self.queue.add_after(key.clone(), after.max(SignedDuration::ZERO).unsigned_abs());
         }
-        if let Some(after) = self.pace.hold_back(key, &mut plan) {
+        if let Some(after) = self.status_limiter.defer_status(key, &mut plan) {
             self.queue.add_after(key.clone(), after);
         }
         if plan.actions.is_empty() {
@@ -166,7 +166,7 @@ impl Controller {
             Ok(()) => self.forget(key),
             Err(error) => {
                 if let Some(refusal) = error.refusal() {
-                    self.tell(key, &refusal).await;
+                    self.report_rejection(key, &refusal).await;
                 }
                 self.retry(key, &error);
             }
@@ -174,7 +174,7 @@ impl Controller {
     }
 
     /// Writes what the planner has to say of a refusal. Where that is refused as well, the next one says it again.
-    async fn tell(&self, key: &Key, refusal: &Refusal) {
+    async fn report_rejection(&self, key: &Key, refusal: &Refusal) {
         let plan = self.planner.plan_after(refusal, &self.informers.world(), key, self.clock.now());
         if let Err(error) = self.executor.execute(&plan).await {
             tracing::debug!(controller = self.planner.name(), ?key, "{error}");
@@ -182,11 +182,11 @@ impl Controller {
     }
 
     fn retry(&self, key: &Key, error: &ExecuteError) {
-        let (failures, pause) = self.failed(key);
-        if !error.is_stale() || failures >= OFTEN {
+        let (failures, pause) = self.record_failure(key);
+        if !error.is_stale() || failures >= MAX_STALE_RETRIES {
             tracing::warn!(controller = self.planner.name(), ?key, failures, "{error}");
         }
-        self.figures.retried(self.planner.name());
+        self.metrics.record_retry(self.planner.name());
         self.queue.add_after(key.clone(), pause);
     }
 
@@ -195,10 +195,10 @@ impl Controller {
     }
 
     /// Counts a failure; answers how many there were in a row, and how long to wait now.
-    fn failed(&self, key: &Key) -> (u32, Duration) {
+    fn record_failure(&self, key: &Key) -> (u32, Duration) {
         let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
         let count = failures.entry(key.clone()).or_default();
         *count = count.saturating_add(1);
-        (*count, FIRST_RETRY.saturating_mul(1 << (*count - 1).min(20)).min(LONGEST_RETRY))
+        (*count, INITIAL_BACKOFF.saturating_mul(1 << (*count - 1).min(20)).min(MAX_BACKOFF))
     }
 }

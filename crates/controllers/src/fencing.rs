@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 /// The pause after a mark was refused: the renewal that is the reason for it is heard of soon.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 fn lock(silences: &Mutex<Silences>) -> MutexGuard<'_, Silences> {
     silences.lock().unwrap_or_else(PoisonError::into_inner)
@@ -20,14 +20,14 @@ fn lock(silences: &Mutex<Silences>) -> MutexGuard<'_, Silences> {
 
 /// Runs until it is dropped. Where no node has promised to cut itself off, it sleeps.
 pub(crate) async fn run(informers: Arc<Informers>, executor: Executor, clock: Clock) {
-    let begun = Instant::now();
+    let started = Instant::now();
     // A clock that nobody sets.
-    let elapsed = move || SignedDuration::try_from(begun.elapsed()).unwrap_or(SignedDuration::MAX);
+    let elapsed = move || SignedDuration::try_from(started.elapsed()).unwrap_or(SignedDuration::MAX);
     let (silences, news) = (Arc::new(Mutex::new(Silences::default())), Arc::new(Notify::new()));
-    let (heard, told) = (Arc::clone(&silences), Arc::clone(&news));
+    let (received, reported) = (Arc::clone(&silences), Arc::clone(&news));
     informers.on_change(move |_, change| {
-        if lock(&heard).hear(change, elapsed()) {
-            told.notify_one();
+        if lock(&received).hear(change, elapsed()) {
+            reported.notify_one();
         }
     });
     // What was heard before anybody listened is as good as heard now: nobody was late for us.
@@ -42,7 +42,7 @@ pub(crate) async fn run(informers: Arc<Informers>, executor: Executor, clock: Cl
             if let Err(error) = executor.execute(&plan).await {
                 tracing::debug!("a silent node was not given up: {error}");
             }
-            wait = Some(wait.map_or(AGAIN, |wait| wait.min(AGAIN)));
+            wait = Some(wait.map_or(RETRY_INTERVAL, |wait| wait.min(RETRY_INTERVAL)));
         }
         match wait {
             Some(wait) => drop(tokio::time::timeout(wait, news.notified()).await),

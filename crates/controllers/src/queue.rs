@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 use tokio::time::{Duration, Instant};
 
 /// The longest delay of a key: some of the clock's distances overflow, and nobody plans for a year ahead.
-const LONGEST_DELAY: Duration = Duration::from_secs(365 * 86_400);
+const MAX_DELAY: Duration = Duration::from_secs(365 * 86_400);
 
 /// A queue that is bounded by the number of keys: adding a key that waits already changes nothing, and a key
 /// that is added while a worker has it comes again when the worker is done.
@@ -21,11 +21,11 @@ pub(crate) struct Queue<K> {
 struct State<K> {
     ready: VecDeque<K>,
     waiting: HashSet<K>,
-    busy: HashSet<K>,
-    again: HashSet<K>,
-    /// Keys that come later, by time; `later_of` finds a key's time.
-    later: BTreeMap<(Instant, u64), K>,
-    later_of: HashMap<K, (Instant, u64)>,
+    processing: HashSet<K>,
+    dirty: HashSet<K>,
+    /// Keys that come later, by time; `delayed_at` finds a key's time.
+    delayed: BTreeMap<(Instant, u64), K>,
+    delayed_at: HashMap<K, (Instant, u64)>,
     sequence: u64,
 }
 
@@ -35,10 +35,10 @@ impl<K: Clone + Eq + Hash> Queue<K> {
             state: Mutex::new(State {
                 ready: VecDeque::new(),
                 waiting: HashSet::new(),
-                busy: HashSet::new(),
-                again: HashSet::new(),
-                later: BTreeMap::new(),
-                later_of: HashMap::new(),
+                processing: HashSet::new(),
+                dirty: HashSet::new(),
+                delayed: BTreeMap::new(),
+                delayed_at: HashMap::new(),
                 sequence: 0,
             }),
             wake: Notify::new(),
@@ -51,20 +51,20 @@ impl<K: Clone + Eq + Hash> Queue<K> {
         self.wake.notify_one();
     }
 
-    /// Adds a key to be worked on after `delay` (of at most [`LONGEST_DELAY`]), unless it comes sooner anyway.
+    /// Adds a key to be worked on after `delay` (of at most [`MAX_DELAY`]), unless it comes sooner anyway.
     pub(crate) fn add_after(&self, key: K, delay: Duration) {
         let mut state = self.lock();
-        let at = Instant::now() + delay.min(LONGEST_DELAY);
-        if let Some(held) = state.later_of.get(&key).copied() {
-            if held.0 <= at {
+        let at = Instant::now() + delay.min(MAX_DELAY);
+        if let Some(existing) = state.delayed_at.get(&key).copied() {
+            if existing.0 <= at {
                 return;
             }
-            state.later.remove(&held);
+            state.delayed.remove(&existing);
         }
         state.sequence += 1;
         let slot = (at, state.sequence);
-        state.later.insert(slot, key.clone());
-        state.later_of.insert(key, slot);
+        state.delayed.insert(slot, key.clone());
+        state.delayed_at.insert(key, slot);
         drop(state);
         self.wake.notify_one();
     }
@@ -78,13 +78,13 @@ impl<K: Clone + Eq + Hash> Queue<K> {
                 state.promote(Instant::now());
                 if let Some(key) = state.ready.pop_front() {
                     state.waiting.remove(&key);
-                    state.busy.insert(key.clone());
+                    state.processing.insert(key.clone());
                     if !state.ready.is_empty() {
                         self.wake.notify_one();
                     }
                     return key;
                 }
-                state.later.keys().next().map(|(at, _)| *at)
+                state.delayed.keys().next().map(|(at, _)| *at)
             };
             match sleep {
                 Some(at) => tokio::select! {
@@ -100,8 +100,8 @@ impl<K: Clone + Eq + Hash> Queue<K> {
     /// Gives a key back. If it was added meanwhile it is ready again.
     pub(crate) fn done(&self, key: &K) {
         let mut state = self.lock();
-        state.busy.remove(key);
-        if state.again.remove(key) {
+        state.processing.remove(key);
+        if state.dirty.remove(key) {
             state.add(key.clone());
             drop(state);
             self.wake.notify_one();
@@ -120,20 +120,20 @@ impl<K: Clone + Eq + Hash> Queue<K> {
 
 impl<K: Clone + Eq + Hash> State<K> {
     fn add(&mut self, key: K) {
-        if self.busy.contains(&key) {
-            self.again.insert(key);
+        if self.processing.contains(&key) {
+            self.dirty.insert(key);
         } else if self.waiting.insert(key.clone()) {
             self.ready.push_back(key);
         }
     }
 
     fn promote(&mut self, now: Instant) {
-        while let Some(entry) = self.later.first_entry() {
+        while let Some(entry) = self.delayed.first_entry() {
             if entry.key().0 > now {
                 break;
             }
             let key = entry.remove();
-            self.later_of.remove(&key);
+            self.delayed_at.remove(&key);
             self.add(key);
         }
     }

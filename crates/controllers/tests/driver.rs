@@ -31,7 +31,7 @@ fn api() -> (Client, UnboundedReceiver<Instant>) {
             let (code, body) = match (request.method(), request.uri().path()) {
                 (&Method::POST, _) => {
                     let _ = sender.send(Instant::now());
-                    (409, taken())
+                    (409, already_exists())
                 }
                 (_, "/api/v1/pods") => (200, list(&["good", "bad"])),
                 _ => (200, list(&[])),
@@ -49,7 +49,7 @@ fn paused_clock() -> Clock {
     Clock::new(move || Timestamp::UNIX_EPOCH + start.elapsed())
 }
 
-fn taken() -> Value {
+fn already_exists() -> Value {
     json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure",
         "message": "pods \"x\" already exists", "reason": "AlreadyExists", "code": 409})
 }
@@ -99,22 +99,22 @@ fn drive(planner: &'static dyn Planner, client: Client, informers: &Arc<Informer
 }
 
 /// A planner that says which names it was asked to plan.
-fn telling(names: UnboundedSender<String>) -> impl Fn(&Key) {
+fn reporting_planner(names: UnboundedSender<String>) -> impl Fn(&Key) {
     move |key| {
         let _ = names.send(key.name.clone());
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_there_before_the_driver_is_planned() {
+async fn existing_objects_are_reconciled() {
     let (client, _) = api();
     let informers = Informers::new(client.clone(), paused_clock());
     tokio::spawn(Arc::clone(&informers).run(pending()));
     informers.synced().await;
     let (names, mut planned) = unbounded_channel();
-    let tell = telling(names);
+    let report = reporting_planner(names);
     let planner = planner(move |key| {
-        tell(key);
+        report(key);
         Plan::default()
     });
     drive(planner, client, &informers);
@@ -124,19 +124,19 @@ async fn what_was_there_before_the_driver_is_planned() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_planner_that_panics_over_one_key_goes_on_with_others_and_tries_that_one_again() {
+async fn panicking_key_is_retried_and_others_continue() {
     let (client, _) = api();
     let informers = Informers::new(client.clone(), paused_clock());
     let (names, mut planned) = unbounded_channel();
     // More often than there are workers.
-    let (tell, panics) = (telling(names), AtomicU32::new(20));
+    let (report, panics) = (reporting_planner(names), AtomicU32::new(20));
     let planner = planner(move |key| {
         if key.name == "bad"
             && panics.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |n| n.checked_sub(1)).is_ok()
         {
             panic!("on purpose");
         }
-        tell(key);
+        report(key);
         Plan::default()
     });
     drive(planner, client, &informers);
@@ -146,7 +146,7 @@ async fn a_planner_that_panics_over_one_key_goes_on_with_others_and_tries_that_o
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_name_that_somebody_else_has_is_asked_for_less_and_less_often() {
+async fn name_conflict_backs_off() {
     let (client, mut creations) = api();
     let informers = Informers::new(client.clone(), paused_clock());
     let planner = planner(|key| {
@@ -173,9 +173,9 @@ async fn keys_are_planned_again_within_a_minute_of_a_clock_step() {
     let clock = Clock::new(move || steady.now() + SignedDuration::from_hours(offset.load(Ordering::SeqCst)));
     let informers = Informers::new(client.clone(), clock);
     let (names, mut planned) = unbounded_channel();
-    let tell = telling(names);
+    let report = reporting_planner(names);
     let planner = planner(move |key| {
-        tell(key);
+        report(key);
         Plan { requeue_after: Some(SignedDuration::from_hours(24)), ..Plan::default() }
     });
     drive(planner, client, &informers);

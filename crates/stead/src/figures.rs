@@ -15,7 +15,7 @@ pub(crate) struct Figures {
     /// What the planners see. They ask the API, which has this: it would never end.
     pub(crate) informers: Weak<Informers>,
     /// The planners.
-    pub(crate) controllers: Arc<controllers::Figures>,
+    pub(crate) controllers: Arc<controllers::Metrics>,
     /// DNS, when this process serves it.
     pub(crate) dns: Option<Arc<dns::Figures>>,
     /// The node of this process.
@@ -30,7 +30,7 @@ impl FigureSource for Figures {
         Box::pin(async move {
             let informers = self.informers.upgrade();
             let mut text =
-                informers.map_or_else(String::new, |informers| self.controllers.text(&informers.world()));
+                informers.map_or_else(String::new, |informers| self.controllers.encode(&informers.world()));
             text.extend(self.dns.iter().map(|dns| dns.text()));
             if let Some(node) = &self.node {
                 text += &node.text().await;

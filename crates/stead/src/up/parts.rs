@@ -111,7 +111,7 @@ struct Control {
     clients: Clients,
     informers: Arc<Informers>,
     clock: Clock,
-    figures: Arc<controllers::Figures>,
+    figures: Arc<controllers::Metrics>,
 }
 
 impl Control {

@@ -9,50 +9,50 @@ use planner::{Action, Plan};
 use tokio::time::{Duration, Instant};
 
 /// Statuses of one object that are written at once, however quickly one follows the other.
-const AT_ONCE: u32 = 40;
+const BURST: u32 = 40;
 /// How many more are written at once when nothing is waited for any more: no better one will follow.
-const LAST_WORDS: u32 = 40;
+const FINAL_STATUS_BURST: u32 = 40;
 /// After those, one is written in this time; each such time of rest earns one of them back.
-const EVERY: Duration = Duration::from_millis(25);
+const REFILL_INTERVAL: Duration = Duration::from_millis(25);
 /// Objects that are remembered before those are forgotten that have rested.
-const REMEMBERED: usize = 1024;
+const MAX_TRACKED_KEYS: usize = 1024;
 
 /// Who wrote how much lately.
-pub(crate) struct Pace<K> {
+pub(crate) struct StatusLimiter<K> {
     /// When each will have rested from all that it wrote.
-    rested: Mutex<HashMap<K, Instant>>,
+    refilled_at: Mutex<HashMap<K, Instant>>,
 }
 
-impl<K: Clone + Eq + Hash> Pace<K> {
+impl<K: Clone + Eq + Hash> StatusLimiter<K> {
     pub(crate) fn new() -> Self {
-        Self { rested: Mutex::default() }
+        Self { refilled_at: Mutex::default() }
     }
 
     /// Takes the status that a plan ends with out of it when there were too many; answers when to plan again for it.
-    pub(crate) fn hold_back(&self, key: &K, plan: &mut Plan) -> Option<Duration> {
+    pub(crate) fn defer_status(&self, key: &K, plan: &mut Plan) -> Option<Duration> {
         let last = plan.actions.iter().rposition(|action| !matches!(action, Action::Record { .. }))?;
         if !matches!(plan.actions[last], Action::ReplaceStatus(_)) {
             return None;
         }
-        let is_last_word = last == 0 && plan.waiting_on.is_empty();
-        let at_once = if is_last_word { AT_ONCE + LAST_WORDS } else { AT_ONCE };
-        let wait = self.write(key, at_once, Instant::now())?;
+        let is_final = last == 0 && plan.waiting_on.is_empty();
+        let burst = if is_final { BURST + FINAL_STATUS_BURST } else { BURST };
+        let wait = self.write(key, burst, Instant::now())?;
         plan.actions.truncate(last);
         Some(wait)
     }
 
     /// Counts a write, or says after how long it may be made.
-    fn write(&self, key: &K, at_once: u32, now: Instant) -> Option<Duration> {
-        let mut rested = self.rested.lock().unwrap_or_else(PoisonError::into_inner);
-        if rested.len() >= REMEMBERED {
-            rested.retain(|_, at| *at > now);
+    fn write(&self, key: &K, burst: u32, now: Instant) -> Option<Duration> {
+        let mut refilled_at = self.refilled_at.lock().unwrap_or_else(PoisonError::into_inner);
+        if refilled_at.len() >= MAX_TRACKED_KEYS {
+            refilled_at.retain(|_, at| *at > now);
         }
-        let at = rested.get(key).copied().unwrap_or(now).max(now);
-        let full = now + EVERY * (at_once - 1);
+        let at = refilled_at.get(key).copied().unwrap_or(now).max(now);
+        let full = now + REFILL_INTERVAL * (burst - 1);
         if at > full {
             return Some(at - full);
         }
-        rested.insert(key.clone(), at + EVERY);
+        refilled_at.insert(key.clone(), at + REFILL_INTERVAL);
         None
     }
 }
@@ -66,21 +66,21 @@ mod tests {
 
     #[test]
     fn many_writes_in_a_short_time_are_followed_by_one_in_each_interval() {
-        let (pace, start) = (Pace::new(), Instant::now());
-        let write = |key, now| pace.write(&key, AT_ONCE, now);
-        for _ in 0..AT_ONCE {
+        let (limiter, start) = (StatusLimiter::new(), Instant::now());
+        let write = |key, now| limiter.write(&key, BURST, now);
+        for _ in 0..BURST {
             assert_eq!(write("many", start), None);
         }
-        assert_eq!(write("many", start), Some(EVERY));
+        assert_eq!(write("many", start), Some(REFILL_INTERVAL));
         assert_eq!(write("other", start), None, "each has a pace of its own");
-        assert_eq!(write("many", start + EVERY), None, "when it was told to come");
-        assert_eq!(write("many", start + EVERY), Some(EVERY));
-        let rested = start + EVERY * (AT_ONCE + 1);
-        assert!((0..AT_ONCE).all(|_| write("many", rested).is_none()));
+        assert_eq!(write("many", start + REFILL_INTERVAL), None, "when it was told to come");
+        assert_eq!(write("many", start + REFILL_INTERVAL), Some(REFILL_INTERVAL));
+        let refilled_at = start + REFILL_INTERVAL * (BURST + 1);
+        assert!((0..BURST).all(|_| write("many", refilled_at).is_none()));
     }
 
     #[test]
-    fn only_the_status_at_the_end_of_a_plan_waits_and_the_events_that_speak_of_it() {
+    fn only_trailing_status_and_its_events_are_deferred() {
         let about = || ObjectRef {
             api_version: "apps/v1".into(),
             kind: "StatefulSet".into(),
@@ -96,27 +96,27 @@ mod tests {
             plan.record(&about(), EventType::Warning, "Stalled", "waits".into());
             plan
         };
-        let pace = Pace::new();
-        for _ in 0..AT_ONCE {
+        let limiter = StatusLimiter::new();
+        for _ in 0..BURST {
             let mut whole = plan();
-            assert_eq!(pace.hold_back(&"db", &mut whole), None);
+            assert_eq!(limiter.defer_status(&"db", &mut whole), None);
             assert_eq!(whole, plan());
         }
         let mut short = plan();
-        assert!(pace.hold_back(&"db", &mut short).is_some());
+        assert!(limiter.defer_status(&"db", &mut short).is_some());
         assert_eq!(short.actions, plan().actions[..2]);
-        assert_eq!(pace.hold_back(&"db", &mut short), None, "no status is left in it");
+        assert_eq!(limiter.defer_status(&"db", &mut short), None, "no status is left in it");
     }
 
     #[test]
-    fn a_last_word_does_not_wait_for_those_before_it() {
+    fn final_status_has_its_own_burst() {
         let status = || Action::ReplaceStatus(json!({"kind": "StatefulSet"}));
-        let pace = Pace::new();
-        let is_held_back = |mut plan: Plan| pace.hold_back(&"db", &mut plan).is_some();
+        let limiter = StatusLimiter::new();
+        let is_held_back = |mut plan: Plan| limiter.defer_status(&"db", &mut plan).is_some();
         let on_the_way = || Plan { actions: vec![Action::Create(json!({})), status()], ..Plan::default() };
         let last_word = || Plan { actions: vec![status()], ..Plan::default() };
         while !is_held_back(on_the_way()) {}
         assert!(!is_held_back(last_word()));
-        assert!((0..=LAST_WORDS).any(|_| is_held_back(last_word())), "they have a bound, too");
+        assert!((0..=FINAL_STATUS_BURST).any(|_| is_held_back(last_word())), "they have a bound, too");
     }
 }

@@ -18,7 +18,7 @@ use prometheus_client::registry::{Registry, Unit};
 const BUCKETS: [f64; 10] = [0.0001, 0.0005, 0.001, 0.005, 0.01, 0.05, 0.1, 0.5, 1.0, 10.0];
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Named {
+struct NameLabel {
     name: &'static str,
 }
 
@@ -35,23 +35,23 @@ struct Phase {
 }
 
 /// What the planners of one process do. There are as many labels as planners and reasons.
-pub struct Figures {
+pub struct Metrics {
     registry: Registry,
-    depth: Family<Named, Gauge>,
-    adds: Family<Named, Counter>,
-    retries: Family<Named, Counter>,
-    work: Family<Named, Histogram>,
+    depth: Family<NameLabel, Gauge>,
+    adds: Family<NameLabel, Counter>,
+    retries: Family<NameLabel, Counter>,
+    work: Family<NameLabel, Histogram>,
     /// For what each key waits, as of its last plan; keys that wait for nothing are not in it.
     waits: Mutex<HashMap<(&'static str, Key), Vec<&'static str>>>,
 }
 
-impl Default for Figures {
+impl Default for Metrics {
     fn default() -> Self {
         let mut registry = Registry::default();
-        let depth = Family::<Named, Gauge>::default();
-        let adds = Family::<Named, Counter>::default();
-        let retries = Family::<Named, Counter>::default();
-        let work = Family::<Named, Histogram>::new_with_constructor(|| Histogram::new(BUCKETS));
+        let depth = Family::<NameLabel, Gauge>::default();
+        let adds = Family::<NameLabel, Counter>::default();
+        let retries = Family::<NameLabel, Counter>::default();
+        let work = Family::<NameLabel, Histogram>::new_with_constructor(|| Histogram::new(BUCKETS));
         registry.register("workqueue_depth", "Keys that wait for a worker", depth.clone());
         registry.register("workqueue_adds", "Keys that were put into the queue", adds.clone());
         registry.register("workqueue_retries", "Plans that could not be carried out", retries.clone());
@@ -65,36 +65,36 @@ impl Default for Figures {
     }
 }
 
-impl Figures {
-    pub(crate) fn added(&self, name: &'static str, depth: usize) {
-        self.adds.get_or_create(&Named { name }).inc();
-        self.deep(name, depth);
+impl Metrics {
+    pub(crate) fn record_add(&self, name: &'static str, depth: usize) {
+        self.adds.get_or_create(&NameLabel { name }).inc();
+        self.set_depth(name, depth);
     }
 
-    pub(crate) fn deep(&self, name: &'static str, depth: usize) {
-        self.depth.get_or_create(&Named { name }).set(i64::try_from(depth).unwrap_or(i64::MAX));
+    pub(crate) fn set_depth(&self, name: &'static str, depth: usize) {
+        self.depth.get_or_create(&NameLabel { name }).set(i64::try_from(depth).unwrap_or(i64::MAX));
     }
 
-    pub(crate) fn planned(&self, name: &'static str, key: &Key, plan: &Plan) {
+    pub(crate) fn record_plan(&self, name: &'static str, key: &Key, plan: &Plan) {
         let mut waits = self.waits.lock().unwrap_or_else(PoisonError::into_inner);
-        let place = (name, key.clone());
+        let entry_key = (name, key.clone());
         if plan.waiting_on.is_empty() {
-            waits.remove(&place);
+            waits.remove(&entry_key);
         } else {
-            waits.insert(place, plan.waiting_on.iter().map(|waiting| waiting.reason).collect());
+            waits.insert(entry_key, plan.waiting_on.iter().map(|waiting| waiting.reason).collect());
         }
     }
 
-    pub(crate) fn worked(&self, name: &'static str, took: Duration) {
-        self.work.get_or_create(&Named { name }).observe(took.as_secs_f64());
+    pub(crate) fn record_duration(&self, name: &'static str, elapsed: Duration) {
+        self.work.get_or_create(&NameLabel { name }).observe(elapsed.as_secs_f64());
     }
 
-    pub(crate) fn retried(&self, name: &'static str) {
-        self.retries.get_or_create(&Named { name }).inc();
+    pub(crate) fn record_retry(&self, name: &'static str) {
+        self.retries.get_or_create(&NameLabel { name }).inc();
     }
 
     /// Everything, in OpenMetrics text without the end mark; `world` is what the planners see.
-    pub fn text(&self, world: &World) -> String {
+    pub fn encode(&self, world: &World) -> String {
         let mut now = Registry::default();
         let waits = Family::<Waits, Gauge>::default();
         let objects = Family::<Phase, Gauge>::default();
