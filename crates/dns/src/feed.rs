@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use crate::zone::{Endpoint, Key, Port, Service, Slice, Target, Zone};
 
 /// The pause before the API server is asked again after a failure; it doubles with each failure in a row.
-const FIRST_BACKOFF: Duration = Duration::from_millis(50);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
 
 /// The longest pause.
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
@@ -44,14 +44,14 @@ pub(crate) async fn follow(client: Client, zone: SharedZone, complete: oneshot::
 
 /// A kind that has a place in the zone.
 trait Source: Resource + Clone + Debug + DeserializeOwned {
-    fn known(zone: &Zone) -> Vec<Key>;
+    fn cached_keys(zone: &Zone) -> Vec<Key>;
     fn set(&self, key: &Key, zone: &mut Zone);
     fn remove(key: &Key, zone: &mut Zone);
 }
 
 async fn follow_kind<K: Source>(api: Api<K>, listed: oneshot::Sender<()>, zone: &SharedZone) {
     let mut listed = Some(listed);
-    let mut backoff = FIRST_BACKOFF;
+    let mut backoff = INITIAL_BACKOFF;
     loop {
         match list(&api, zone).await {
             Ok(version) => {
@@ -77,11 +77,11 @@ async fn pause(backoff: &mut Duration) {
 async fn list<K: Source>(api: &Api<K>, zone: &SharedZone) -> kube::Result<String> {
     let list = api.list(&ListParams::default()).await?;
     let mut zone = zone.write().unwrap_or_else(PoisonError::into_inner);
-    let mut gone = K::known(&zone);
+    let mut removed = K::cached_keys(&zone);
     let keyed: Vec<_> = list.items.iter().filter_map(|object| Some((key(object)?, object))).collect();
     let present: std::collections::HashSet<_> = keyed.iter().map(|(key, _)| key).collect();
-    gone.retain(|key| !present.contains(key));
-    for key in &gone {
+    removed.retain(|key| !present.contains(key));
+    for key in &removed {
         K::remove(key, &mut zone);
     }
     for (key, object) in &keyed {
@@ -99,13 +99,13 @@ async fn watch<K: Source>(
 ) -> kube::Error {
     loop {
         let started = Instant::now();
-        let mut heard = false;
-        if let Err(error) = watch_once(api, &mut version, zone, &mut heard).await {
+        let mut had_events = false;
+        if let Err(error) = watch_once(api, &mut version, zone, &mut had_events).await {
             return error;
         }
         // A server that ends watches at once is not well; one that does so in its time is.
-        if heard || started.elapsed() >= MAX_BACKOFF {
-            *backoff = FIRST_BACKOFF;
+        if had_events || started.elapsed() >= MAX_BACKOFF {
+            *backoff = INITIAL_BACKOFF;
         } else {
             pause(backoff).await;
         }
@@ -116,7 +116,7 @@ async fn watch_once<K: Source>(
     api: &Api<K>,
     version: &mut String,
     zone: &SharedZone,
-    heard: &mut bool,
+    had_events: &mut bool,
 ) -> kube::Result<()> {
     let params = WatchParams { bookmarks: true, ..WatchParams::default() };
     let events = api.watch(&params, version).await?;
@@ -141,7 +141,7 @@ async fn watch_once<K: Source>(
         if let Some(next) = next {
             *version = next;
         }
-        *heard = true;
+        *had_events = true;
     }
     Ok(())
 }
@@ -152,7 +152,7 @@ fn key(object: &impl Resource) -> Option<Key> {
 }
 
 impl Source for core::Service {
-    fn known(zone: &Zone) -> Vec<Key> {
+    fn cached_keys(zone: &Zone) -> Vec<Key> {
         zone.service_keys()
     }
 
@@ -166,7 +166,7 @@ impl Source for core::Service {
 }
 
 impl Source for discovery::EndpointSlice {
-    fn known(zone: &Zone) -> Vec<Key> {
+    fn cached_keys(zone: &Zone) -> Vec<Key> {
         zone.slice_keys()
     }
 

@@ -24,7 +24,7 @@
 //! ```
 
 mod feed;
-mod figures;
+mod metrics;
 mod server;
 mod upstream;
 mod wire;
@@ -35,15 +35,15 @@ use std::path::PathBuf;
 use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
-pub use figures::Figures;
 use futures::future::BoxFuture;
+pub use metrics::Metrics;
 use server::Server;
 use tokio::sync::oneshot;
 use zone::Zone;
 
 /// How long queries wait unanswered in their sockets for the first list of Services at most. After that,
 /// names of the cluster are refused with SERVFAIL until it is there, and all others are answered.
-pub const FIRST_LIST_PATIENCE: Duration = Duration::from_secs(2);
+pub const INITIAL_SYNC_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What to serve, and where.
 #[derive(Clone, Debug)]
@@ -114,8 +114,8 @@ impl Dns {
     }
 
     /// What it counts, also while it runs.
-    pub fn figures(&self) -> Arc<Figures> {
-        self.server.figures()
+    pub fn metrics(&self) -> Arc<Metrics> {
+        self.server.metrics()
     }
 
     /// Follows the Services and EndpointSlices of all namespaces, and answers queries until `shutdown`.
@@ -136,7 +136,7 @@ impl Dns {
         let follow = feed::follow(client, zone, listed);
         let serve = async move {
             // Until then, queries wait in their sockets.
-            let _ = tokio::time::timeout(FIRST_LIST_PATIENCE, complete).await;
+            let _ = tokio::time::timeout(INITIAL_SYNC_TIMEOUT, complete).await;
             server.run().await
         };
         Box::pin(async move {

@@ -12,7 +12,7 @@ use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
-use crate::figures::Figures;
+use crate::metrics::Metrics;
 use crate::upstream::{Upstream, read_message, write_message};
 use crate::wire::{self, Step, Transport};
 use crate::zone::Zone;
@@ -25,7 +25,7 @@ const MAX_FORWARDED: usize = 512;
 const MAX_CONNECTIONS: usize = 128;
 
 /// How long a TCP connection may be silent (RFC 7766, section 6.2.3).
-const IDLE: Duration = Duration::from_secs(10);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The longest UDP query that is read in full. Queries are one name and little else.
 const MAX_QUERY: usize = 4096;
@@ -34,7 +34,7 @@ const MAX_QUERY: usize = 4096;
 const PORT_ATTEMPTS: usize = 16;
 
 /// How long nothing is accepted after an accept failed for want of something (files, memory).
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Sockets for UDP and TCP, and what it takes to answer on them.
 pub(crate) struct Server {
@@ -47,8 +47,8 @@ struct Shared {
     zone: Arc<RwLock<Zone>>,
     upstream: Upstream,
     forwarded: Semaphore,
-    turn: AtomicUsize,
-    figures: Arc<Figures>,
+    rotation: AtomicUsize,
+    metrics: Arc<Metrics>,
 }
 
 impl Server {
@@ -69,14 +69,14 @@ impl Server {
             zone,
             upstream: Upstream::new(upstreams, addresses.clone()),
             forwarded: Semaphore::new(MAX_FORWARDED),
-            turn: AtomicUsize::new(0),
-            figures: Arc::default(),
+            rotation: AtomicUsize::new(0),
+            metrics: Arc::default(),
         });
         Ok(Self { sockets, addresses, shared })
     }
 
-    pub(crate) fn figures(&self) -> Arc<Figures> {
-        Arc::clone(&self.shared.figures)
+    pub(crate) fn metrics(&self) -> Arc<Metrics> {
+        Arc::clone(&self.shared.metrics)
     }
 
     pub(crate) fn addresses(&self) -> &[SocketAddr] {
@@ -109,17 +109,17 @@ async fn bind_pair(address: SocketAddr) -> io::Result<(UdpSocket, TcpListener)> 
 
 impl Shared {
     fn handle(&self, packet: &[u8], transport: Transport) -> Step {
-        let turn = self.turn.fetch_add(1, Ordering::Relaxed);
+        let turn = self.rotation.fetch_add(1, Ordering::Relaxed);
         let zone = self.zone.read().unwrap_or_else(PoisonError::into_inner);
         let step = wire::handle(packet, transport, &zone, turn);
         drop(zone);
-        self.figures.asked(match &step {
+        self.metrics.record_query(match &step {
             Step::Ignore => "none",
             Step::Reply(_) => "zone",
             Step::Forward | Step::Complete(_) => "forward",
         });
         if let Step::Reply(reply) = &step {
-            self.figures.answered(reply);
+            self.metrics.record_response(reply);
         }
         step
     }
@@ -127,7 +127,7 @@ impl Shared {
     /// Does what the zone cannot do alone. `None`: there is nothing to reply.
     async fn finish(&self, step: Step, packet: &[u8], transport: Transport) -> Option<Vec<u8>> {
         let reply = self.finished(step, packet, transport).await;
-        reply.iter().for_each(|reply| self.figures.answered(reply));
+        reply.iter().for_each(|reply| self.metrics.record_response(reply));
         reply
     }
 
@@ -139,7 +139,7 @@ impl Shared {
             Step::Ignore => None,
             Step::Reply(reply) => Some(reply),
             Step::Forward => {
-                let answer = self.upstream.ask(packet, transport).await;
+                let answer = self.upstream.forward(packet, transport).await;
                 Some(answer.unwrap_or_else(|| wire::failure(packet, ResponseCode::ServFail)))
             }
             Step::Complete(unfinished) => {
@@ -204,7 +204,7 @@ async fn serve_tcp(listener: TcpListener, shared: Arc<Shared>) -> io::Result<()>
             }
             Err(error) => {
                 tracing::debug!(%error, "a connection was not accepted");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             }
         }
     }
@@ -212,12 +212,12 @@ async fn serve_tcp(listener: TcpListener, shared: Arc<Shared>) -> io::Result<()>
 
 async fn serve_connection(mut stream: TcpStream, shared: &Shared) -> io::Result<()> {
     loop {
-        let packet = tokio::time::timeout(IDLE, read_message(&mut stream)).await??;
+        let packet = tokio::time::timeout(IDLE_TIMEOUT, read_message(&mut stream)).await??;
         let reply = match shared.handle(&packet, Transport::Tcp) {
             Step::Reply(reply) => Some(reply),
             step => shared.finish(step, &packet, Transport::Tcp).await,
         };
         let Some(reply) = reply else { return Ok(()) };
-        tokio::time::timeout(IDLE, write_message(&mut stream, &reply)).await??;
+        tokio::time::timeout(IDLE_TIMEOUT, write_message(&mut stream, &reply)).await??;
     }
 }

@@ -13,7 +13,7 @@ use crate::Upstreams;
 use crate::wire::Transport;
 
 /// How long each resolver has for its answer.
-const PATIENCE: Duration = Duration::from_secs(2);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How many resolvers are asked, one after the other: as many as the C library reads from resolv.conf.
 const MAX_SERVERS: usize = 3;
@@ -25,21 +25,21 @@ const MIN_DATAGRAM: u16 = 4096;
 pub(crate) struct Upstream {
     source: Upstreams,
     /// Our own addresses: asking them would be asking ourselves, for ever.
-    own: Vec<SocketAddr>,
+    own_addresses: Vec<SocketAddr>,
     read: Mutex<Option<(SystemTime, Vec<SocketAddr>)>>,
 }
 
 impl Upstream {
-    pub(crate) fn new(source: Upstreams, own: Vec<SocketAddr>) -> Self {
-        Self { source, own, read: Mutex::default() }
+    pub(crate) fn new(source: Upstreams, own_addresses: Vec<SocketAddr>) -> Self {
+        Self { source, own_addresses, read: Mutex::default() }
     }
 
     /// The answer to a query by the first resolver that gives a good one, as it came; else whatever answer
     /// there was; `None` when there was none.
-    pub(crate) async fn ask(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
+    pub(crate) async fn forward(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
         let mut answer = None;
         for server in self.servers().into_iter().take(MAX_SERVERS) {
-            match tokio::time::timeout(PATIENCE, exchange(server, query, transport)).await {
+            match tokio::time::timeout(QUERY_TIMEOUT, exchange(server, query, transport)).await {
                 Ok(Ok(found)) if is_final(&found) => return Some(found),
                 Ok(Ok(found)) => answer = Some(found),
                 Ok(Err(error)) => tracing::debug!(%server, %error, "a resolver failed"),
@@ -49,15 +49,15 @@ impl Upstream {
         answer
     }
 
-    /// Like [`Self::ask`], for an answer in full.
+    /// Like [`Self::forward`], for an answer in full.
     pub(crate) async fn resolve(&self, query: &Message) -> Option<Message> {
         let query = query.to_vec().ok()?;
-        let answer = self.ask(&query, Transport::Udp).await?;
+        let answer = self.forward(&query, Transport::Udp).await?;
         let answer = Message::from_vec(&answer).ok()?;
         if !answer.metadata.truncation {
             return Some(answer);
         }
-        Message::from_vec(&self.ask(&query, Transport::Tcp).await?).ok()
+        Message::from_vec(&self.forward(&query, Transport::Tcp).await?).ok()
     }
 
     fn servers(&self) -> Vec<SocketAddr> {
@@ -69,7 +69,7 @@ impl Upstream {
     }
 
     fn is_own(&self, server: SocketAddr) -> bool {
-        self.own.iter().any(|own| {
+        self.own_addresses.iter().any(|own| {
             let reaches = own.ip() == server.ip() || own.ip().is_unspecified() && server.ip().is_loopback();
             own.port() == server.port() && reaches
         })
@@ -126,7 +126,7 @@ async fn exchange_udp(server: SocketAddr, query: &[u8]) -> std::io::Result<Vec<u
     let mut answer = vec![0; usize::from(allowed.max(MIN_DATAGRAM))];
     loop {
         let length = socket.recv(&mut answer).await?;
-        if answers(&answer[..length], query) {
+        if matches_query(&answer[..length], query) {
             answer.truncate(length);
             return Ok(answer);
         }
@@ -137,7 +137,7 @@ async fn exchange_tcp(server: SocketAddr, query: &[u8]) -> std::io::Result<Vec<u
     let mut stream = TcpStream::connect(server).await?;
     write_message(&mut stream, query).await?;
     let answer = read_message(&mut stream).await?;
-    if !answers(&answer, query) {
+    if !matches_query(&answer, query) {
         return Err(std::io::Error::other("the answer is to another question"));
     }
     Ok(answer)
@@ -145,7 +145,7 @@ async fn exchange_tcp(server: SocketAddr, query: &[u8]) -> std::io::Result<Vec<u
 
 /// Whether this is the response to that query: same number, and the same question if it repeats one. It is
 /// not decoded: its records are between the resolver and the client.
-fn answers(answer: &[u8], query: &[u8]) -> bool {
+fn matches_query(answer: &[u8], query: &[u8]) -> bool {
     let is_response = answer.get(2).is_some_and(|flags| flags & 0x80 != 0);
     let same_question = match (question(answer), question(query)) {
         (Some(theirs), Some(ours)) => theirs.eq_ignore_ascii_case(ours),
@@ -190,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn resolv_conf_lines_that_name_no_server_are_passed_over() {
+    fn resolv_conf_parser_skips_other_lines() {
         let text = "# nameserver 9.9.9.9\nsearch lan\nnameserver 192.0.2.1\n nameserver\t2001:db8::1 # home\n\
                     nameserver fe80::1%eth0\nnameserver nonsense\nnameserver\noptions ndots:1\n";
         let servers: Vec<_> = parse(text).iter().map(ToString::to_string).collect();

@@ -65,7 +65,7 @@ impl Unfinished {
 }
 
 /// Decides about a packet.
-pub(crate) fn handle(packet: &[u8], transport: Transport, zone: &Zone, turn: usize) -> Step {
+pub(crate) fn handle(packet: &[u8], transport: Transport, zone: &Zone, rotation: usize) -> Step {
     let is_response = packet.get(2).is_none_or(|flags| flags & 0x80 != 0);
     if packet.len() < HEADER_BYTES || is_response {
         return Step::Ignore;
@@ -74,7 +74,7 @@ pub(crate) fn handle(packet: &[u8], transport: Transport, zone: &Zone, turn: usi
         return Step::Reply(failure(packet, ResponseCode::FormErr));
     };
     let limit = limit(&request, transport);
-    let refuse = |code| Step::Reply(encode(response(&request, Answer::of(code)), limit));
+    let refuse = |code| Step::Reply(encode(response(&request, Answer::with_code(code)), limit));
     if request.metadata.op_code != OpCode::Query {
         return refuse(ResponseCode::NotImp);
     }
@@ -87,10 +87,10 @@ pub(crate) fn handle(packet: &[u8], transport: Transport, zone: &Zone, turn: usi
     if matches!(query.query_type(), RecordType::AXFR | RecordType::IXFR) {
         return refuse(ResponseCode::Refused);
     }
-    let Some(mut answer) = zone.answer(query, turn) else {
+    let Some(mut answer) = zone.answer(query, rotation) else {
         return Step::Forward;
     };
-    let outside = answer.outside.take();
+    let outside = answer.external_alias.take();
     let response = response(&request, answer);
     match outside {
         None => Step::Reply(encode(response, limit)),
@@ -111,7 +111,7 @@ pub(crate) fn failure(packet: &[u8], code: ResponseCode) -> Vec<u8> {
     };
     let mut message = Message::error_msg(id, OpCode::Query, code);
     if let Ok(request) = Message::from_vec(packet) {
-        message = response(&request, Answer::of(code));
+        message = response(&request, Answer::with_code(code));
     }
     encode(message, PLAIN_UDP)
 }
@@ -145,14 +145,14 @@ fn response(request: &Message, answer: Answer) -> Message {
 /// Encodes what fits into `limit` bytes. Additional records may be left out silently; if an answer is, the
 /// message says so (RFC 2181, section 9).
 fn encode(mut message: Message, limit: u16) -> Vec<u8> {
-    let whole = emit(&message, u16::MAX);
-    if whole.len() <= usize::from(limit) && !is_truncated(&whole) {
-        return whole;
+    let full = emit(&message, u16::MAX);
+    if full.len() <= usize::from(limit) && !is_truncated(&full) {
+        return full;
     }
     message.additionals = Vec::<Record>::new();
     let edns = message.edns.take();
-    let room = if edns.is_some() { limit - OPT_BYTES } else { limit };
-    let fitting = emit(&message, room);
+    let available = if edns.is_some() { limit - OPT_BYTES } else { limit };
+    let fitting = emit(&message, available);
     if let [_, _, _, _, _, _, high, low, ..] = fitting[..] {
         message.answers.truncate(usize::from(u16::from_be_bytes([high, low])));
     }

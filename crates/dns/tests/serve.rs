@@ -35,7 +35,7 @@ struct State {
 
 type Reply = Response<BoxBody<Bytes, std::io::Error>>;
 
-fn whole(status: u16, value: &Value) -> Reply {
+fn json_reply(status: u16, value: &Value) -> Reply {
     let body = http_body_util::Full::new(Bytes::from(value.to_string()));
     let body = BoxBody::new(http_body_util::BodyExt::map_err(body, |never| match never {}));
     Response::builder().status(status).body(body).unwrap()
@@ -56,7 +56,7 @@ impl Api {
         if state.failures > 0 {
             state.failures -= 1;
             let status = json!({"kind": "Status", "status": "Failure", "code": 500, "message": "not now"});
-            return whole(500, &status);
+            return json_reply(500, &status);
         }
         let slices = uri.path() == "/apis/discovery.k8s.io/v1/endpointslices";
         assert!(slices || uri.path() == "/api/v1/services", "{uri}");
@@ -78,7 +78,7 @@ impl Api {
             return Response::new(BoxBody::new(StreamBody::new(events)));
         }
         let items = if slices { &state.slices } else { &state.services };
-        whole(200, &json!({"metadata": {"resourceVersion": "1"}, "items": items}))
+        json_reply(200, &json!({"metadata": {"resourceVersion": "1"}, "items": items}))
     }
 
     /// Resolves when slices are watched (again).
@@ -213,7 +213,7 @@ async fn records_follow_the_endpoints() {
 }
 
 #[tokio::test]
-async fn lost_place_in_the_watch_is_found_again_by_listing() {
+async fn expired_watch_relists() {
     let api = database();
     let watched = api.next_watch();
     let dns = Running::start(&api, Vec::new()).await;
@@ -229,7 +229,7 @@ async fn lost_place_in_the_watch_is_found_again_by_listing() {
 }
 
 #[tokio::test]
-async fn failing_api_server_is_asked_again() {
+async fn api_errors_are_retried() {
     let api = database();
     api.0.lock().unwrap().failures = 3;
     let dns = Running::start(&api, Vec::new()).await;
@@ -290,7 +290,7 @@ async fn resolver(code: ResponseCode, truncate: bool) -> SocketAddr {
 }
 
 #[tokio::test]
-async fn other_names_are_the_hosts_resolvers_business() {
+async fn other_names_are_forwarded() {
     let dns = Running::start(&database(), vec![resolver(ResponseCode::NoError, false).await]).await;
     assert_eq!(dns.addresses("www.example.com.").await, ["192.0.2.1"]);
     let mut stream = TcpStream::connect(dns.address).await.unwrap();
@@ -333,7 +333,7 @@ async fn without_resolvers_other_names_fail() {
 }
 
 #[tokio::test]
-async fn cluster_names_are_never_asked_for_outside() {
+async fn cluster_names_are_never_forwarded() {
     let dns = Running::start(&database(), vec![resolver(ResponseCode::NoError, false).await]).await;
     for name in ["nope.default.svc.cluster.local.", "cluster.local.", "nope.cluster.local."] {
         assert!(dns.addresses(name).await.is_empty(), "{name}");

@@ -17,7 +17,7 @@ pub(crate) struct Figures {
     /// The planners.
     pub(crate) controllers: Arc<controllers::Metrics>,
     /// DNS, when this process serves it.
-    pub(crate) dns: Option<Arc<dns::Figures>>,
+    pub(crate) dns: Option<Arc<dns::Metrics>>,
     /// The node of this process.
     pub(crate) node: Option<OfNode>,
 }
@@ -31,7 +31,7 @@ impl FigureSource for Figures {
             let informers = self.informers.upgrade();
             let mut text =
                 informers.map_or_else(String::new, |informers| self.controllers.encode(&informers.world()));
-            text.extend(self.dns.iter().map(|dns| dns.text()));
+            text.extend(self.dns.iter().map(|dns| dns.encode()));
             if let Some(node) = &self.node {
                 text += &node.text().await;
             }

@@ -45,7 +45,7 @@ fn with_edns(mut message: Message, payload: u16) -> Message {
 }
 
 #[test]
-fn reply_repeats_the_question_and_says_what_we_are() {
+fn reply_echoes_question_and_sets_flags() {
     let request = query(MANY);
     let (reply, _) = reply(&request, Transport::Udp, 3);
     assert_eq!((reply.metadata.id, &reply.queries), (request.metadata.id, &request.queries));
@@ -55,7 +55,7 @@ fn reply_repeats_the_question_and_says_what_we_are() {
 }
 
 #[test]
-fn udp_answer_is_cut_to_what_the_client_takes() {
+fn udp_response_is_truncated_to_client_limit() {
     let (plain, length) = reply(&query(MANY), Transport::Udp, 200);
     assert!(plain.metadata.truncation && length <= 512);
     // As many are there as fit: one takes 16 bytes, with its name compressed.
@@ -85,7 +85,7 @@ fn packets_that_are_no_queries_are_ignored() {
 }
 
 #[test]
-fn malformed_queries_are_told_so() {
+fn malformed_queries_get_formerr() {
     let mut cut = query(MANY).to_vec().unwrap();
     cut.truncate(20);
     let Step::Reply(bytes) = handle(&cut, Transport::Udp, &zone(1), 0) else { panic!("a reply") };
@@ -98,7 +98,7 @@ fn malformed_queries_are_told_so() {
 }
 
 #[test]
-fn what_we_do_not_do_is_refused() {
+fn unsupported_queries_are_refused() {
     let code = |request: &Message| reply(request, Transport::Tcp, 1).0.metadata.response_code;
     let mut update = query(MANY);
     update.metadata.op_code = OpCode::Notify;
@@ -118,7 +118,7 @@ fn what_we_do_not_do_is_refused() {
 }
 
 #[test]
-fn alias_is_completed_by_what_the_resolvers_say() {
+fn alias_is_completed_from_upstream() {
     let request = query("mirror.default.svc.cluster.local.");
     let step = || match handle(&request.to_vec().unwrap(), Transport::Udp, &zone(0), 0) {
         Step::Complete(unfinished) => unfinished,
@@ -142,7 +142,7 @@ fn alias_is_completed_by_what_the_resolvers_say() {
 
 proptest! {
     #[test]
-    fn any_packet_is_taken(packet in proptest::collection::vec(any::<u8>(), 0..600), tcp in any::<bool>()) {
+    fn arbitrary_packets_do_not_panic(packet in proptest::collection::vec(any::<u8>(), 0..600), tcp in any::<bool>()) {
         let transport = if tcp { Transport::Tcp } else { Transport::Udp };
         if let Step::Reply(reply) = handle(&packet, transport, &zone(2), 7) {
             prop_assert_eq!(&reply[..2], &packet[..2]);
@@ -151,7 +151,7 @@ proptest! {
     }
 
     #[test]
-    fn any_change_to_a_query_is_taken(at in 0usize..60, byte in any::<u8>(), cut in 0usize..60) {
+    fn mutated_queries_do_not_panic(at in 0usize..60, byte in any::<u8>(), cut in 0usize..60) {
         let mut packet = with_edns(query(MANY), 1232).to_vec().unwrap();
         let length = packet.len();
         packet[at % length] = byte;

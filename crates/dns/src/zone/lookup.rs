@@ -34,71 +34,78 @@ pub struct Answer {
     /// Addresses of the names in `answers`.
     pub additionals: Vec<Record>,
     /// An alias for a name that is not the cluster's, whose records belong at the end of `answers`.
-    pub outside: Option<Name>,
+    pub external_alias: Option<Name>,
 }
 
 /// What is at a name.
-enum Found {
+enum Lookup {
     /// There is no such name, and none below it.
-    Nothing,
+    NoSuchName,
     /// The name exists, and has these records of the type asked for.
     Records(Vec<RData>),
     Alias(Name),
 }
 
-const NO_RECORDS: Found = Found::Records(Vec::new());
+const NO_RECORDS: Lookup = Lookup::Records(Vec::new());
 
 impl Zone {
-    /// The answer to a query, or `None` when the name is not the cluster's. `turn` rotates the order of
-    /// addresses: count it up to spread clients that take the first.
-    pub fn answer(&self, query: &Query, turn: usize) -> Option<Answer> {
+    /// The answer to a query, or `None` when the name is not the cluster's. `rotation` rotates the order of addresses:
+    /// count it up to spread clients that take the first.
+    pub fn answer(&self, query: &Query, rotation: usize) -> Option<Answer> {
         let labels = self.labels_below(query.name());
         if labels.is_none() && query.query_type() != RecordType::PTR {
             return None;
         }
         if query.query_class() != DNSClass::IN {
-            return labels.map(|_| Answer::of(ResponseCode::Refused));
+            return labels.map(|_| Answer::with_code(ResponseCode::Refused));
         }
         let Some(labels) = labels else {
-            let names = self.names_of(address_of(query.name())?);
+            let names = self.reverse_names(address_of(query.name())?);
             return (!names.is_empty()).then(|| Answer::with(query.name(), names));
         };
         if !self.complete {
-            return Some(Answer::of(ResponseCode::ServFail));
+            return Some(Answer::with_code(ResponseCode::ServFail));
         }
-        let mut answer = Answer::of(ResponseCode::NoError);
-        self.resolve(query.name(), labels, query.query_type(), turn, &mut answer);
+        let mut answer = Answer::with_code(ResponseCode::NoError);
+        self.resolve(query.name(), labels, query.query_type(), rotation, &mut answer);
         Some(answer)
     }
 
-    fn resolve(&self, name: &Name, labels: Vec<String>, kind: RecordType, turn: usize, answer: &mut Answer) {
+    fn resolve(
+        &self,
+        name: &Name,
+        labels: Vec<String>,
+        kind: RecordType,
+        rotation: usize,
+        answer: &mut Answer,
+    ) {
         let (mut name, mut labels) = (name.clone(), labels);
         for _ in 0..MAX_ALIASES {
             let below: Vec<&str> = labels.iter().map(String::as_str).collect();
             match self.find(&below, kind) {
-                Found::Nothing => {
+                Lookup::NoSuchName => {
                     answer.code = ResponseCode::NXDomain;
                     answer.authorities = vec![self.authority()];
                     return;
                 }
-                Found::Records(mut records) if !records.is_empty() => {
-                    let turn = turn % records.len();
-                    records.rotate_left(turn);
+                Lookup::Records(mut records) if !records.is_empty() => {
+                    let rotation = rotation % records.len();
+                    records.rotate_left(rotation);
                     answer.additionals = self.targets(&records);
                     answer.answers.extend(records.into_iter().map(|data| record(&name, data)));
                     return;
                 }
-                Found::Records(_) => {
+                Lookup::Records(_) => {
                     answer.authorities = vec![self.authority()];
                     return;
                 }
-                Found::Alias(target) => {
+                Lookup::Alias(target) => {
                     answer.answers.push(record(&name, RData::CNAME(CNAME(target.clone()))));
                     if kind == RecordType::CNAME {
                         return;
                     }
                     let Some(below) = self.labels_below(&target) else {
-                        answer.outside = Some(target);
+                        answer.external_alias = Some(target);
                         return;
                     };
                     (name, labels) = (target, below);
@@ -106,7 +113,7 @@ impl Zone {
             }
         }
         // Aliases in a circle: there is no right answer.
-        *answer = Answer::of(ResponseCode::ServFail);
+        *answer = Answer::with_code(ResponseCode::ServFail);
     }
 
     /// The labels of `name` below the cluster's domain, topmost first, in lower case; `None` when it is not
@@ -125,47 +132,49 @@ impl Zone {
         Some(labels)
     }
 
-    fn find(&self, labels: &[&str], kind: RecordType) -> Found {
+    fn find(&self, labels: &[&str], kind: RecordType) -> Lookup {
         match labels {
-            [] if wants(kind, RecordType::SOA) => Found::Records(vec![self.authority().data]),
+            [] if matches_type(kind, RecordType::SOA) => Lookup::Records(vec![self.authority().data]),
             [] | ["svc" | "pod"] => NO_RECORDS,
-            ["dns-version"] if wants(kind, RecordType::TXT) => {
-                Found::Records(vec![RData::TXT(TXT::new(vec![SCHEMA_VERSION.into()]))])
+            ["dns-version"] if matches_type(kind, RecordType::TXT) => {
+                Lookup::Records(vec![RData::TXT(TXT::new(vec![SCHEMA_VERSION.into()]))])
             }
             ["dns-version"] => NO_RECORDS,
             ["pod", _] => NO_RECORDS,
             ["pod", _, dashed] => pod_address(dashed, kind),
             ["svc", namespace] if self.namespaces.contains_key(*namespace) => NO_RECORDS,
             ["svc", namespace, name, rest @ ..] => self.find_service(namespace, name, rest, kind),
-            _ => Found::Nothing,
+            _ => Lookup::NoSuchName,
         }
     }
 
-    fn find_service(&self, namespace: &str, name: &str, rest: &[&str], kind: RecordType) -> Found {
+    fn find_service(&self, namespace: &str, name: &str, rest: &[&str], kind: RecordType) -> Lookup {
         let entry = self.namespaces.get(namespace).and_then(|services| services.get(name));
         let Some((entry, service)) = entry.and_then(|entry| Some((entry, entry.service.as_ref()?))) else {
-            return Found::Nothing;
+            return Lookup::NoSuchName;
         };
-        let here = Here { zone: self, namespace, name, entry, service };
+        let service_records = ServiceRecords { zone: self, namespace, name, entry, service };
         match (rest, &service.target) {
             ([], Target::External(target)) => match Name::from_ascii(target) {
                 Ok(mut target) if target.num_labels() > 0 => {
                     target.set_fqdn(true);
-                    Found::Alias(target)
+                    Lookup::Alias(target)
                 }
                 _ => NO_RECORDS,
             },
-            (_, Target::External(_)) => Found::Nothing,
-            ([], _) => here.service(kind),
-            ([protocol, port @ ..], _) if protocol.starts_with('_') => here.port(protocol, port, kind),
-            ([hostname], _) => here.endpoint(hostname, kind),
-            _ => Found::Nothing,
+            (_, Target::External(_)) => Lookup::NoSuchName,
+            ([], _) => service_records.service(kind),
+            ([protocol, port @ ..], _) if protocol.starts_with('_') => {
+                service_records.port(protocol, port, kind)
+            }
+            ([hostname], _) => service_records.endpoint(hostname, kind),
+            _ => Lookup::NoSuchName,
         }
     }
 
     /// The names that an address stands for: a Service's for its cluster address, else those of its endpoints that have
     /// a hostname (upstream: CoreDNS, `plugin/kubernetes/reverse.go`).
-    fn names_of(&self, address: IpAddr) -> Vec<RData> {
+    fn reverse_names(&self, address: IpAddr) -> Vec<RData> {
         let (mut services, mut hostnames) = (Vec::new(), Vec::new());
         for (namespace, entries) in &self.namespaces {
             for (name, entry) in entries {
@@ -197,8 +206,8 @@ impl Zone {
             let labels = self.labels_below(name).unwrap_or_default();
             let labels: Vec<&str> = labels.iter().map(String::as_str).collect();
             let found = [RecordType::A, RecordType::AAAA].map(|kind| match self.find(&labels, kind) {
-                Found::Records(records) => records,
-                Found::Nothing | Found::Alias(_) => Vec::new(),
+                Lookup::Records(records) => records,
+                Lookup::NoSuchName | Lookup::Alias(_) => Vec::new(),
             });
             found.into_iter().flatten().map(|data| record(name, data))
         });
@@ -219,7 +228,7 @@ impl Zone {
 }
 
 /// A Service, in its place.
-struct Here<'a> {
+struct ServiceRecords<'a> {
     zone: &'a Zone,
     namespace: &'a str,
     name: &'a str,
@@ -227,61 +236,61 @@ struct Here<'a> {
     service: &'a Service,
 }
 
-impl Here<'_> {
+impl ServiceRecords<'_> {
     /// `<service>.<namespace>.svc`
-    fn service(&self, kind: RecordType) -> Found {
+    fn service(&self, kind: RecordType) -> Lookup {
         let addresses: Vec<IpAddr> = match &self.service.target {
             Target::ClusterIps(addresses) => addresses.clone(),
             _ => self.entry.ready().flat_map(|(_, endpoint)| endpoint.addresses.iter().copied()).collect(),
         };
         if addresses.is_empty() && self.service.target == Target::Headless {
             // What the specification asks for, section 2.4.1.
-            return Found::Nothing;
+            return Lookup::NoSuchName;
         }
         let mut records = addresses_of(addresses, kind);
-        if wants(kind, RecordType::SRV) {
+        if matches_type(kind, RecordType::SRV) {
             records.extend(self.ports(|_| true));
         }
-        Found::Records(records)
+        Lookup::Records(records)
     }
 
     /// `<hostname>.<service>.<namespace>.svc`
-    fn endpoint(&self, hostname: &str, kind: RecordType) -> Found {
+    fn endpoint(&self, hostname: &str, kind: RecordType) -> Lookup {
         let mut addresses = Vec::new();
         let mut records = Vec::new();
         for (slice, endpoint) in self.entry.ready() {
             let found = endpoint.addresses.iter().filter(|address| label(endpoint, **address) == hostname);
             let before = addresses.len();
             addresses.extend(found.copied());
-            if addresses.len() > before && wants(kind, RecordType::SRV) {
+            if addresses.len() > before && matches_type(kind, RecordType::SRV) {
                 records.extend(slice.ports.iter().filter_map(|port| self.srv(Some(hostname), port, 1)));
             }
         }
         if addresses.is_empty() {
-            return Found::Nothing;
+            return Lookup::NoSuchName;
         }
         records.extend(addresses_of(addresses, kind));
-        Found::Records(unique(records))
+        Lookup::Records(unique(records))
     }
 
     /// `_<port>._<protocol>.<service>.<namespace>.svc`, and the name above it, which has no records.
-    fn port(&self, protocol: &str, port: &[&str], kind: RecordType) -> Found {
+    fn port(&self, protocol: &str, port: &[&str], kind: RecordType) -> Lookup {
         let protocol = &protocol[1..];
         let name = match port {
             [] => None,
             [port] => match port.strip_prefix('_') {
                 Some(name) if !name.is_empty() => Some(name),
-                _ => return Found::Nothing,
+                _ => return Lookup::NoSuchName,
             },
-            _ => return Found::Nothing,
+            _ => return Lookup::NoSuchName,
         };
         let matching = |port: &Port| {
             port.protocol == protocol && !port.name.is_empty() && name.is_none_or(|name| port.name == name)
         };
         let records = self.ports(matching);
         match (records.is_empty(), name) {
-            (true, _) => Found::Nothing,
-            (false, Some(_)) if wants(kind, RecordType::SRV) => Found::Records(records),
+            (true, _) => Lookup::NoSuchName,
+            (false, Some(_)) if matches_type(kind, RecordType::SRV) => Lookup::Records(records),
             _ => NO_RECORDS,
         }
     }
@@ -319,13 +328,19 @@ impl Entry {
 }
 
 impl Answer {
-    pub(crate) fn of(code: ResponseCode) -> Self {
-        Self { code, answers: Vec::new(), authorities: Vec::new(), additionals: Vec::new(), outside: None }
+    pub(crate) fn with_code(code: ResponseCode) -> Self {
+        Self {
+            code,
+            answers: Vec::new(),
+            authorities: Vec::new(),
+            additionals: Vec::new(),
+            external_alias: None,
+        }
     }
 
     fn with(name: &Name, records: Vec<RData>) -> Self {
         let answers = records.into_iter().map(|data| record(name, data)).collect();
-        Self { answers, ..Self::of(ResponseCode::NoError) }
+        Self { answers, ..Self::with_code(ResponseCode::NoError) }
     }
 }
 
@@ -335,25 +350,25 @@ fn label(endpoint: &Endpoint, address: IpAddr) -> String {
 }
 
 /// `1-2-3-4.<namespace>.pod`, for any address: `CoreDNS`'s `pods insecure`, as kubeadm sets it up.
-fn pod_address(dashed: &str, kind: RecordType) -> Found {
+fn pod_address(dashed: &str, kind: RecordType) -> Lookup {
     let address = match dashed.replace('-', ".").parse::<Ipv4Addr>() {
         Ok(address) => IpAddr::V4(address),
         Err(_) => match dashed.replace('-', ":").parse() {
             Ok(address) => IpAddr::V6(address),
-            Err(_) => return Found::Nothing,
+            Err(_) => return Lookup::NoSuchName,
         },
     };
-    Found::Records(addresses_of(vec![address], kind))
+    Lookup::Records(addresses_of(vec![address], kind))
 }
 
-fn wants(asked: RecordType, kind: RecordType) -> bool {
-    asked == kind || asked == RecordType::ANY
+fn matches_type(query_type: RecordType, kind: RecordType) -> bool {
+    query_type == kind || query_type == RecordType::ANY
 }
 
 fn addresses_of(addresses: Vec<IpAddr>, kind: RecordType) -> Vec<RData> {
     unique(addresses.into_iter().filter_map(|address| match address {
-        IpAddr::V4(address) => wants(kind, RecordType::A).then_some(RData::A(A(address))),
-        IpAddr::V6(address) => wants(kind, RecordType::AAAA).then_some(RData::AAAA(AAAA(address))),
+        IpAddr::V4(address) => matches_type(kind, RecordType::A).then_some(RData::A(A(address))),
+        IpAddr::V6(address) => matches_type(kind, RecordType::AAAA).then_some(RData::AAAA(AAAA(address))),
     }))
 }
 

@@ -59,12 +59,12 @@ fn zone() -> Zone {
 }
 
 /// The answer as text: its code, then a line a record; `!` marks the start of authority, `+` additional ones.
-fn ask(zone: &Zone, question: &str, turn: usize) -> String {
+fn lookup(zone: &Zone, question: &str, rotation: usize) -> String {
     let (name, kind) = question.split_once(' ').unwrap();
     let mut name = Name::from_ascii(name).unwrap();
     name.set_fqdn(true);
     let query = Query::query(name, kind.parse().unwrap());
-    let Some(answer) = zone.answer(&query, turn) else { return "not ours".into() };
+    let Some(answer) = zone.answer(&query, rotation) else { return "not ours".into() };
     let code = match answer.code {
         ResponseCode::NoError => "NOERROR".into(),
         ResponseCode::NXDomain => "NXDOMAIN".into(),
@@ -74,12 +74,12 @@ fn ask(zone: &Zone, question: &str, turn: usize) -> String {
     lines.extend(answer.answers.iter().map(ToString::to_string));
     lines.extend(answer.authorities.iter().map(|record| format!("! {}", record.record_type())));
     lines.extend(answer.additionals.iter().map(|record| format!("+ {record}")));
-    lines.extend(answer.outside.iter().map(|name| format!("then {name}")));
+    lines.extend(answer.external_alias.iter().map(|name| format!("then {name}")));
     lines.join("\n")
 }
 
 fn check(question: &str, expected: &str) {
-    assert_eq!(ask(&zone(), question, 0), expected, "{question}");
+    assert_eq!(lookup(&zone(), question, 0), expected, "{question}");
 }
 
 #[test]
@@ -93,8 +93,8 @@ fn headless_service_is_all_its_ready_endpoints() {
 }
 
 #[test]
-fn order_of_addresses_turns() {
-    let second = ask(&zone(), "db.default.svc.cluster.local A", 1);
+fn addresses_are_rotated() {
+    let second = lookup(&zone(), "db.default.svc.cluster.local A", 1);
     let first = second.lines().nth(1).unwrap();
     assert_eq!(first, "db.default.svc.cluster.local. 5 IN A 10.42.0.6");
 }
@@ -149,7 +149,7 @@ fn names_above_others_exist() {
 }
 
 #[test]
-fn names_that_nothing_stands_for_do_not_exist() {
+fn unknown_names_get_nxdomain() {
     for name in [
         "nope.cluster.local",
         "nope.svc.cluster.local",
@@ -170,7 +170,7 @@ fn names_that_nothing_stands_for_do_not_exist() {
 }
 
 #[test]
-fn absence_is_not_remembered() {
+fn negative_ttl_is_zero() {
     let name = Name::from_ascii("nope.default.svc.cluster.local.").unwrap();
     let query = Query::query(name, "A".parse().unwrap());
     let answer = zone().answer(&query, 0).unwrap();
@@ -222,7 +222,7 @@ fn all_ports_are_at_the_service_itself() {
 }
 
 #[test]
-fn address_leads_back_to_its_name() {
+fn reverse_lookup_returns_name() {
     check(
         "10.0.43.10.in-addr.arpa PTR",
         "NOERROR\n10.0.43.10.in-addr.arpa. 5 IN PTR web.default.svc.cluster.local.",
@@ -238,7 +238,7 @@ fn address_leads_back_to_its_name() {
 }
 
 #[test]
-fn addresses_that_are_not_ours_are_asked_for_elsewhere() {
+fn unknown_reverse_lookups_are_forwarded() {
     check("7.0.42.10.in-addr.arpa PTR", "not ours");
     check("0.42.10.in-addr.arpa PTR", "not ours");
     check("5.0.42.10.in-addr.arpa A", "not ours");
@@ -273,7 +273,7 @@ fn external_name_is_an_alias() {
 }
 
 #[test]
-fn pod_address_is_what_the_name_says() {
+fn pod_name_encodes_its_address() {
     check(
         "10-42-0-5.default.pod.cluster.local A",
         "NOERROR\n10-42-0-5.default.pod.cluster.local. 5 IN A 10.42.0.5",
@@ -282,12 +282,12 @@ fn pod_address_is_what_the_name_says() {
 }
 
 #[test]
-fn schema_version_is_told() {
+fn schema_version_is_served() {
     check("dns-version.cluster.local TXT", "NOERROR\ndns-version.cluster.local. 5 IN TXT 1.1.0");
 }
 
 #[test]
-fn case_is_the_askers() {
+fn query_case_is_preserved() {
     check(
         "Db-0.DB.default.SVC.Cluster.LOCAL A",
         "NOERROR\nDb-0.DB.default.SVC.Cluster.LOCAL. 5 IN A 10.42.0.5",
@@ -297,11 +297,11 @@ fn case_is_the_askers() {
 #[test]
 fn nothing_is_denied_before_everything_was_listed() {
     let mut zone = Zone::new("cluster.local.").unwrap();
-    assert_eq!(ask(&zone, "db.default.svc.cluster.local A", 0), "SERVFAIL");
-    assert_eq!(ask(&zone, "example.com A", 0), "not ours");
+    assert_eq!(lookup(&zone, "db.default.svc.cluster.local A", 0), "SERVFAIL");
+    assert_eq!(lookup(&zone, "example.com A", 0), "not ours");
     zone.set_service(&key("db"), service(Target::Headless, &[]));
     zone.set_complete();
-    assert_eq!(ask(&zone, "db.default.svc.cluster.local A", 0), "NXDOMAIN\n! SOA");
+    assert_eq!(lookup(&zone, "db.default.svc.cluster.local A", 0), "NXDOMAIN\n! SOA");
 }
 
 #[test]
@@ -311,35 +311,35 @@ fn slices_may_come_before_their_service_and_go_after_it() {
     let name = "db-0.db.default.svc.cluster.local A";
     let ready = [endpoint("10.42.0.5", Some("db-0"), true)];
     zone.set_slice(&key("db-1"), slice("db", &ready, &[]));
-    assert_eq!(ask(&zone, name, 0), "NXDOMAIN\n! SOA");
+    assert_eq!(lookup(&zone, name, 0), "NXDOMAIN\n! SOA");
     zone.set_service(&key("db"), service(Target::Headless, &[]));
-    assert!(ask(&zone, name, 0).starts_with("NOERROR"));
+    assert!(lookup(&zone, name, 0).starts_with("NOERROR"));
     zone.set_service(&key("db"), None);
-    assert_eq!(ask(&zone, name, 0), "NXDOMAIN\n! SOA");
+    assert_eq!(lookup(&zone, name, 0), "NXDOMAIN\n! SOA");
     zone.set_slice(&key("db-1"), None);
-    assert_eq!(ask(&zone, "default.svc.cluster.local A", 0), "NXDOMAIN\n! SOA");
+    assert_eq!(lookup(&zone, "default.svc.cluster.local A", 0), "NXDOMAIN\n! SOA");
     assert!(zone.service_keys().is_empty() && zone.slice_keys().is_empty());
 }
 
 #[test]
-fn slice_that_changes_hands_leaves_its_old_service() {
+fn relabelled_slice_leaves_its_old_service() {
     let mut zone = zone();
     let moved = [endpoint("10.42.0.5", Some("db-0"), true)];
     zone.set_slice(&key("db-abcde"), slice("empty", &moved, &[]));
-    assert_eq!(ask(&zone, "db-0.db.default.svc.cluster.local A", 0), "NXDOMAIN\n! SOA");
-    assert!(ask(&zone, "db-0.empty.default.svc.cluster.local A", 0).starts_with("NOERROR"));
+    assert_eq!(lookup(&zone, "db-0.db.default.svc.cluster.local A", 0), "NXDOMAIN\n! SOA");
+    assert!(lookup(&zone, "db-0.empty.default.svc.cluster.local A", 0).starts_with("NOERROR"));
 }
 
 #[test]
 fn endpoint_in_two_slices_is_one_address() {
     let mut zone = zone();
     zone.set_slice(&key("db-copy"), slice("db", &[endpoint("10.42.0.5", Some("db-0"), true)], &[]));
-    let answer = ask(&zone, "db-0.db.default.svc.cluster.local A", 0);
+    let answer = lookup(&zone, "db-0.db.default.svc.cluster.local A", 0);
     assert_eq!(answer, "NOERROR\ndb-0.db.default.svc.cluster.local. 5 IN A 10.42.0.5");
 }
 
 #[test]
-fn domain_that_is_none_is_refused() {
+fn invalid_domain_is_rejected() {
     assert!(Zone::new("").is_err());
     assert!(Zone::new(".").is_err());
     assert!(Zone::new("a..b").is_err());

@@ -89,7 +89,7 @@ pub(super) async fn start(
         here = Some(OfNode(link.clone()));
     }
     if let Some(dns) = dns {
-        control.show_figures(api, Some(dns.figures()), here);
+        control.show_figures(api, Some(dns.metrics()), here);
         start_dns(dns, control.clients.for_user("system:serviceaccount:kube-system:coredns"), group);
     } else {
         control.show_figures(api, None, here);
@@ -127,7 +127,7 @@ impl Control {
         Self { clients, informers, clock, figures: Arc::default() }
     }
 
-    fn show_figures(&self, api: &ApiServer, dns: Option<Arc<dns::Figures>>, node: Option<OfNode>) {
+    fn show_figures(&self, api: &ApiServer, dns: Option<Arc<dns::Metrics>>, node: Option<OfNode>) {
         let informers = Arc::downgrade(&self.informers);
         api.set_metrics_source(Arc::new(Figures {
             informers,
