@@ -13,9 +13,9 @@ fn check(input: &[u8]) -> Option<()> {
     normalize(&mut object, type_id);
     let checked = check::check(&object, type_id);
     assert!(checked.errors.is_empty() && checked.unknown.is_empty(), "{checked:?}");
-    let mut again = object.clone();
-    normalize(&mut again, type_id);
-    assert_eq!(again, object);
+    let mut renormalized = object.clone();
+    normalize(&mut renormalized, type_id);
+    assert_eq!(renormalized, object);
     apimachinery::protobuf::encode(object.to_string().as_bytes()).expect("an accepted object can be encoded");
     Some(())
 }

@@ -41,7 +41,7 @@ fn encode(entry: &Entry) -> Vec<u8> {
 
 fn seeds() -> Vec<impl AsRef<[u8]>> {
     let meta = Meta { attributes: vec![(c"user.a".into(), vec![1])], ..Meta::default() };
-    let entry = |what| encode(&Entry { path: b"a/b".to_vec(), meta: meta.clone(), what });
+    let entry = |kind| encode(&Entry { path: b"a/b".to_vec(), meta: meta.clone(), kind });
     let mut block = Vec::new();
     pack(&b"abcd".repeat(64), &mut block);
     vec![

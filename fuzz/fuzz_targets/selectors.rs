@@ -12,9 +12,9 @@ fn check(input: &[u8]) -> Option<()> {
     let text = str::from_utf8(input).ok()?;
     let by_label = labels::Selector::parse(text).ok().map(|selector| {
         let labels = BTreeMap::from([("a".to_owned(), "1".to_owned())]);
-        let again =
+        let reparsed =
             labels::Selector::parse(&selector.to_string()).expect("a printed label selector is valid");
-        assert_eq!(again.matches(&labels), selector.matches(&labels));
+        assert_eq!(reparsed.matches(&labels), selector.matches(&labels));
     });
     let by_field = fields::Selector::parse(text).ok().map(|selector| {
         selector.matches(|_| "1");
