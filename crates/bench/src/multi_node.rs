@@ -145,7 +145,7 @@ async fn measure_failover(paths: &BenchPaths, report: &mut Report) -> Result<()>
     report.add(row, start.elapsed().as_secs_f64());
     // One of several stays while it reaches another.
     for (number, mut server) in [leader, second, third].into_iter().enumerate() {
-        hosts[number].set_cable(false)?;
+        hosts[number].set_link_up(false)?;
         if number > 0 {
             server.kill().await?;
         }

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 
 /// What a host does first. Mounts below a folder that others use are let go here: they would be held for as long as
 /// this host lives. One whose folder is removed meanwhile is gone by itself.
-const HOST: &str = r#"
+const HOST_SETUP: &str = r#"
 echo "$1" > /proc/sys/kernel/hostname
 awk -v below="$2/" '{ at = $5; gsub(/\\040/, " ", at) } index(at, below) == 1 { print at }' /proc/self/mountinfo |
     tac | xargs -r -d '\n' umount -l || :
@@ -20,18 +20,18 @@ mkdir -p /run/stead
 mount -t tmpfs run /run/stead
 "#;
 /// The bridge between the hosts. It is also where they send what is for nobody here, and goes no further.
-const SWITCH: &str = "echo 1 > /proc/sys/net/ipv4/ip_forward && ip link add hosts type bridge && ip addr add 10.0.0.254/24 dev hosts && ip link set hosts up";
+const BRIDGE_SETUP: &str = "echo 1 > /proc/sys/net/ipv4/ip_forward && ip link add hosts type bridge && ip addr add 10.0.0.254/24 dev hosts && ip link set hosts up";
 /// Plugs a host (name, process, address) into the bridge.
-const PLUG: &str =
+const ADD_VETH: &str =
     r#"ip link add name "$1" type veth peer name eth0 netns "$2" && ip link set dev "$1" master hosts up"#;
 /// A tap device (name) on the bridge: the cable of a machine in an emulator.
 const TAP: &str = r#"ip tuntap add dev "$1" mode tap && ip link set dev "$1" master hosts up"#;
 /// The host's end of that.
-const PLUGGED: &str = r#"ip link set lo up && ip addr add "$1/24" dev eth0 && ip link set eth0 up &&
+const CONFIGURE_INTERFACE: &str = r#"ip link set lo up && ip addr add "$1/24" dev eth0 && ip link set eth0 up &&
     ip route add default via 10.0.0.254"#;
 /// Waits until the bridge forwards what comes from a host (name). The kernel notices a cable a moment after it is in,
 /// and what is sent before that is lost (net/core/link_watch.c).
-const FORWARDS: &str = r#"for _ in $(seq 1000); do
+const WAIT_FOR_FORWARDING: &str = r#"for _ in $(seq 1000); do
     case $(ip -details link show dev "$1") in *"state forwarding"*) exit ;; esac
     sleep 0.01
 done
@@ -44,18 +44,18 @@ struct Namespaces {
 }
 
 impl Namespaces {
-    /// New ones of these kinds, in which `script` has run with `words`.
-    fn new(kinds: &'static [&'static str], script: &str, words: &[&str]) -> io::Result<Self> {
+    /// New ones of these kinds, in which `script` has run with `args`.
+    fn new(kinds: &'static [&'static str], script: &str, args: &[&str]) -> io::Result<Self> {
         let mut holder = Command::new("unshare")
             .args(kinds)
             .args(["sh", "-ec", &format!("{script}\necho made\nexec cat"), "sh"])
-            .args(words)
+            .args(args)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()?;
         let mut line = String::new();
-        let said = holder.stdout.take().map(|said| BufReader::new(said).read_line(&mut line));
-        said.transpose()?;
+        let output = holder.stdout.take().map(|output| BufReader::new(output).read_line(&mut line));
+        output.transpose()?;
         let namespaces = Self { kinds, holder };
         match line.as_str() {
             "made\n" => Ok(namespaces),
@@ -72,8 +72,8 @@ impl Namespaces {
         command
     }
 
-    fn run(&self, script: &str, words: &[&str]) -> io::Result<()> {
-        let output = self.command(Path::new("sh")).args(["-ec", script, "sh"]).args(words).output()?;
+    fn run(&self, script: &str, args: &[&str]) -> io::Result<()> {
+        let output = self.command(Path::new("sh")).args(["-ec", script, "sh"]).args(args).output()?;
         match output.status.success() {
             true => Ok(()),
             false => Err(io::Error::other(format!("{script}: {}", String::from_utf8_lossy(&output.stderr)))),
@@ -89,12 +89,12 @@ impl Drop for Namespaces {
 }
 
 /// Where a machine is among the others.
-pub struct Place {
+pub struct HostIdentity {
     name: String,
     number: u8,
 }
 
-impl Place {
+impl HostIdentity {
     fn new(number: u8) -> Self {
         Self { name: char::from(b'a' + number - 1).to_string(), number }
     }
@@ -117,16 +117,16 @@ impl Place {
 
 /// A host. Dropping it removes it.
 pub struct Host {
-    place: Place,
+    identity: HostIdentity,
     namespaces: Namespaces,
     switch: Arc<Namespaces>,
 }
 
 impl Deref for Host {
-    type Target = Place;
+    type Target = HostIdentity;
 
-    fn deref(&self) -> &Place {
-        &self.place
+    fn deref(&self) -> &HostIdentity {
+        &self.identity
     }
 }
 
@@ -145,7 +145,7 @@ impl Host {
     ///
     /// # Errors
     /// When there is a way to them already.
-    pub fn reach_pods_of(&self, other: &Self) -> io::Result<()> {
+    pub fn add_route_to_pods(&self, other: &Self) -> io::Result<()> {
         self.namespaces.run(r#"ip route add "$1" via "$2""#, &[&other.pod_cidr(), &other.address()])
     }
 
@@ -153,28 +153,28 @@ impl Host {
     ///
     /// # Errors
     /// When the kernel refuses that.
-    pub fn set_cable(&self, is_in: bool) -> io::Result<()> {
-        self.switch.run(r#"ip link set dev "$1" "$2""#, &[self.name(), if is_in { "up" } else { "down" }])?;
-        if is_in { self.switch.run(FORWARDS, &[self.name()]) } else { Ok(()) }
+    pub fn set_link_up(&self, is_up: bool) -> io::Result<()> {
+        self.switch.run(r#"ip link set dev "$1" "$2""#, &[self.name(), if is_up { "up" } else { "down" }])?;
+        if is_up { self.switch.run(WAIT_FOR_FORWARDING, &[self.name()]) } else { Ok(()) }
     }
 }
 
 /// A place at the bridge for a machine with a kernel of its own: the emulator that runs it has a tap
 /// device of its name.
-pub struct Socket {
-    place: Place,
+pub struct VmPort {
+    identity: HostIdentity,
     switch: Arc<Namespaces>,
 }
 
-impl Deref for Socket {
-    type Target = Place;
+impl Deref for VmPort {
+    type Target = HostIdentity;
 
-    fn deref(&self) -> &Place {
-        &self.place
+    fn deref(&self) -> &HostIdentity {
+        &self.identity
     }
 }
 
-impl Socket {
+impl VmPort {
     /// An emulator, to be run where the tap device is.
     pub fn command(&self, program: impl AsRef<Path>) -> Command {
         self.switch.command(program.as_ref())
@@ -185,40 +185,45 @@ impl Socket {
 pub struct Hosts {
     hosts: Vec<Arc<Host>>,
     /// How many other machines have a place.
-    sockets: AtomicU8,
+    vm_ports: AtomicU8,
 }
 
 impl Hosts {
-    /// So many, which have nothing to do with what is mounted below `others`.
+    /// So many, which have nothing to do with what is mounted below `foreign_mounts`.
     ///
     /// # Errors
     /// Without root, util-linux or iproute2.
-    pub fn new(count: u8, others: &Path) -> io::Result<Self> {
-        let others = others.to_str().ok_or_else(|| io::Error::other("a path that is no text"))?;
-        let switch = Arc::new(Namespaces::new(&["--net"], SWITCH, &[])?);
+    pub fn new(count: u8, foreign_mounts: &Path) -> io::Result<Self> {
+        let foreign_mounts =
+            foreign_mounts.to_str().ok_or_else(|| io::Error::other("a path that is no text"))?;
+        let switch = Arc::new(Namespaces::new(&["--net"], BRIDGE_SETUP, &[])?);
         let host = |number: u8| {
-            let place = Place::new(number);
-            let namespaces = Namespaces::new(&["--net", "--mount", "--uts"], HOST, &[place.name(), others])?;
-            let host = Host { place, namespaces, switch: Arc::clone(&switch) };
-            switch.run(PLUG, &[host.name(), &host.process().to_string()])?;
-            host.namespaces.run(PLUGGED, &[&host.address()])?;
-            switch.run(FORWARDS, &[host.name()])?;
+            let identity = HostIdentity::new(number);
+            let namespaces = Namespaces::new(
+                &["--net", "--mount", "--uts"],
+                HOST_SETUP,
+                &[identity.name(), foreign_mounts],
+            )?;
+            let host = Host { identity, namespaces, switch: Arc::clone(&switch) };
+            switch.run(ADD_VETH, &[host.name(), &host.process().to_string()])?;
+            host.namespaces.run(CONFIGURE_INTERFACE, &[&host.address()])?;
+            switch.run(WAIT_FOR_FORWARDING, &[host.name()])?;
             Ok(Arc::new(host))
         };
         let hosts = (1..=count).map(host).collect::<io::Result<_>>()?;
-        Ok(Self { hosts, sockets: AtomicU8::new(0) })
+        Ok(Self { hosts, vm_ports: AtomicU8::new(0) })
     }
 
     /// A place for one more machine, after all others.
     ///
     /// # Errors
     /// Without `/dev/net/tun`.
-    pub fn socket(&self) -> io::Result<Socket> {
+    pub fn add_vm_port(&self) -> io::Result<VmPort> {
         let last = self.hosts.last().ok_or_else(|| io::Error::other("a machine that nobody reaches"))?;
-        let number = last.number + 1 + self.sockets.fetch_add(1, Ordering::Relaxed);
-        let (place, switch) = (Place::new(number), Arc::clone(&last.switch));
-        switch.run(TAP, &[place.name()])?;
-        Ok(Socket { place, switch })
+        let number = last.number + 1 + self.vm_ports.fetch_add(1, Ordering::Relaxed);
+        let (identity, switch) = (HostIdentity::new(number), Arc::clone(&last.switch));
+        switch.run(TAP, &[identity.name()])?;
+        Ok(VmPort { identity, switch })
     }
 
     /// One of them, to be kept by whoever runs something there.
@@ -240,16 +245,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hosts_reach_each_other_by_their_cables() {
+    fn hosts_are_reachable_only_while_links_are_up() {
         let hosts = Hosts::new(2, Path::new("/nowhere")).expect("two hosts");
         let reaches = || {
             let ping = hosts[0].command("busybox").args(["ping", "-c1", "-W1", &hosts[1].address()]).output();
             ping.expect("busybox runs").status.success()
         };
         assert!(reaches());
-        hosts[1].set_cable(false).expect("a cable");
+        hosts[1].set_link_up(false).expect("a cable");
         assert!(!reaches());
-        hosts[1].set_cable(true).expect("a cable");
+        hosts[1].set_link_up(true).expect("a cable");
         assert!(reaches());
     }
 }

@@ -52,7 +52,7 @@ impl Host {
 
     /// Pulls its cable, or puts it back.
     pub(crate) fn set_cable(&self, is_in: bool) {
-        self.host.set_cable(is_in).expect("a cable");
+        self.host.set_link_up(is_in).expect("a cable");
     }
 }
 
@@ -103,12 +103,12 @@ impl Hosts {
 
     /// Lets a host reach the pods of another one.
     pub(crate) fn route(&self, from: usize, to: usize) {
-        self[from].reach_pods_of(&self[to]).expect("a route");
+        self[from].add_route_to_pods(&self[to]).expect("a route");
     }
 
     /// A place for a machine with a kernel of its own, which is called and reached like one host more.
-    pub(crate) fn socket(&self) -> hosts::Socket {
-        self.bridge.socket().expect("a tap device")
+    pub(crate) fn socket(&self) -> hosts::VmPort {
+        self.bridge.add_vm_port().expect("a tap device")
     }
 
     /// The stead that a kubeconfig leads to, spoken to from a host.

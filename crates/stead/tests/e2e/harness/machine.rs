@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use hosts::Socket;
+use hosts::VmPort;
 
 use super::{Followed, layer};
 
@@ -55,7 +55,7 @@ pub(crate) struct Machine {
     folder: tempfile::TempDir,
     /// The kernel's, as `cargo xtask kernel` has unpacked it.
     package: PathBuf,
-    socket: Socket,
+    socket: VmPort,
     /// The layers of its disk that there are above the first: each time that it is on it writes to one of its own.
     layers: usize,
 }
@@ -64,7 +64,7 @@ impl Machine {
     /// A machine with stead, busybox, these other `programs` and `images`, at a place on a bridge. When it is switched
     /// on for the first time it runs `stead BEGIN`, and later `stead up`. There is none where the distribution has no
     /// kernel for it.
-    pub(crate) fn new(socket: Socket, programs: &[&str], images: &[&str], begin: &str) -> Option<Self> {
+    pub(crate) fn new(socket: VmPort, programs: &[&str], images: &[&str], begin: &str) -> Option<Self> {
         let package =
             PathBuf::from(std::env::var_os("STEAD_KERNEL").expect("`cargo xtask test` sets STEAD_KERNEL"));
         if !package.exists() {
