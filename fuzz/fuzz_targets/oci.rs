@@ -61,7 +61,7 @@ fn check(input: &[u8]) -> Option<()> {
 }
 
 fn seeds() -> Vec<impl AsRef<[u8]>> {
-    let digest = digest::Digest::of(b"").to_string();
+    let digest = digest::Digest::compute(b"").to_string();
     let blob = json!({"digest": digest, "size": 1, "annotations": {"a": "b"}});
     let arm = json!({"digest": digest, "size": 1, "platform": {"os": "linux", "architecture": "arm64", "variant": "v8"}});
     let config = json!({"rootfs": {"diff_ids": [digest]}, "config": {"Cmd": null, "Volumes": {"/a": {}}}});

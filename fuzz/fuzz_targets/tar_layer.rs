@@ -41,7 +41,7 @@ fn check(input: &[u8]) -> Option<()> {
     let parent = tempfile::tempdir().unwrap();
     let (root, file) = (parent.path().join("root"), parent.path().join("archive"));
     fs::write(&file, &layer).unwrap();
-    if let Ok(archive) = archive::Archive::of(File::open(&file).unwrap(), parent.path(), &|_| {}) {
+    if let Ok(archive) = archive::Archive::open(File::open(&file).unwrap(), parent.path(), &|_| {}) {
         _ = archive.read("link", 1 << 16);
     }
     chown(parent.path(), Some(owner.as_raw()), None).unwrap();

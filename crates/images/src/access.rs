@@ -55,7 +55,7 @@ impl VerifiedSecret {
             Auth::Identity { token } => json!([salt, "identity", token]),
             Auth::Token { token } => json!([salt, "token", token]),
         };
-        Self { uid: secret.uid.clone(), hash: Digest::of(fields.to_string().as_bytes()) }
+        Self { uid: secret.uid.clone(), hash: Digest::compute(fields.to_string().as_bytes()) }
     }
 }
 
@@ -131,7 +131,7 @@ impl ImageStore {
         }
         let path = self.dir().join(FILE);
         let write = || atomic_file::write(&path, &serde_json::to_vec(&records)?, 0o600);
-        write().map_err(|why| io_error(&path, why))
+        write().map_err(|cause| io_error(&path, cause))
     }
 
     /// Reads the records. If the file is corrupt, every pulled image has to be verified again.
@@ -143,7 +143,7 @@ impl ImageStore {
                 Ok(self.record_keys()?.into_iter().map(|key| (key, PullRecord::default())).collect())
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(BTreeMap::new()),
-            Err(why) => Err(io_error(&path, why)),
+            Err(cause) => Err(io_error(&path, cause)),
         }
     }
 

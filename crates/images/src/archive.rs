@@ -29,9 +29,9 @@ const BLOCK: u64 = 512;
 pub(crate) enum OpenError {
     Read(io::Error),
     /// What had to be copied or decompressed does not fit here.
-    Keep(io::Error),
+    Spool(io::Error),
     Empty,
-    CutShort,
+    Truncated,
 }
 
 /// An archive (tar; plain, gzip or zstd) or a folder.
@@ -39,7 +39,7 @@ pub(crate) enum Archive {
     /// Read where it lies, by position: blobs of gigabytes are not copied.
     Tar { file: File, members: Members },
     /// A folder with the same files.
-    Folder(PathBuf),
+    Directory(PathBuf),
 }
 
 /// The files of an archive, by name.
@@ -47,7 +47,7 @@ pub(crate) enum Archive {
 pub(crate) struct Members {
     files: HashMap<PathBuf, Member>,
     /// It ends before its end.
-    is_cut: bool,
+    is_truncated: bool,
 }
 
 /// A file of an archive.
@@ -59,12 +59,12 @@ enum Member {
 impl Archive {
     /// Looks into an archive. One that is compressed, or comes through a pipe, is first written to a nameless file in
     /// `tmp`; `progress` hears of each piece that was read for that.
-    pub(crate) fn of(mut file: File, tmp: &Path, progress: &dyn Fn(u64)) -> Result<Self, OpenError> {
+    pub(crate) fn open(mut file: File, tmp: &Path, progress: &dyn Fn(u64)) -> Result<Self, OpenError> {
         let is_file = file.metadata().map_err(OpenError::Read)?.is_file();
         if !(is_file && file.stream_position().is_ok_and(|at| at == 0))
             || is_compressed(&file).map_err(OpenError::Read)?
         {
-            file = spool(Counted { inner: file, progress }, tmp)?;
+            file = spool(ProgressReader { inner: file, progress }, tmp)?;
         }
         let length = file.metadata().map_err(OpenError::Read)?.len();
         if length == 0 {
@@ -75,8 +75,8 @@ impl Archive {
     }
 
     /// Whether its end is missing.
-    pub(crate) fn is_cut(&self) -> bool {
-        matches!(self, Self::Tar { members, .. } if members.is_cut)
+    pub(crate) fn is_truncated(&self) -> bool {
+        matches!(self, Self::Tar { members, .. } if members.is_truncated)
     }
 
     /// Whether it has files at all.
@@ -94,8 +94,8 @@ impl Archive {
         let missing = || io::Error::new(io::ErrorKind::NotFound, format!("{name} is missing"));
         let path = clean(name.as_bytes()).ok_or_else(missing)?;
         match self {
-            Self::Folder(folder) => {
-                let file = File::open(folder.join(path)).map_err(|error| match error.kind() {
+            Self::Directory(dir) => {
+                let file = File::open(dir.join(path)).map_err(|error| match error.kind() {
                     io::ErrorKind::NotFound => missing(),
                     _ => error,
                 })?;
@@ -108,7 +108,7 @@ impl Archive {
                     match members.files.get(path).ok_or_else(missing)? {
                         Member::Link(target) => path = target,
                         Member::File { position, size } => {
-                            let section = Section { file, position: *position, left: *size };
+                            let section = Section { file, position: *position, remaining: *size };
                             return Ok((Box::new(section), *size));
                         }
                     }
@@ -132,26 +132,28 @@ impl Archive {
 
 fn is_compressed(file: &File) -> io::Result<bool> {
     let mut start = Vec::new();
-    let section = Section { file, position: 0, left: file.metadata()?.len().min(4) };
+    let section = Section { file, position: 0, remaining: file.metadata()?.len().min(4) };
     section.take(4).read_to_end(&mut start)?;
-    Ok(Compression::of(&start) != Compression::None)
+    Ok(Compression::detect(&start) != Compression::None)
 }
 
 /// Copies what cannot be read by position, decompressed.
 fn spool(from: impl Read, tmp: &Path) -> Result<File, OpenError> {
-    let mut plain = tempfile::tempfile_in(tmp).map_err(OpenError::Keep)?;
-    let disk = DiskGuard::new(tmp, None).map_err(OpenError::Keep)?;
+    let mut plain = tempfile::tempfile_in(tmp).map_err(OpenError::Spool)?;
+    let disk = DiskGuard::new(tmp, None).map_err(OpenError::Spool)?;
     let mut buffer = vec![0; 256 << 10];
     let cut = |error: io::Error| match error.kind() {
-        io::ErrorKind::UnexpectedEof => OpenError::CutShort,
+        io::ErrorKind::UnexpectedEof => OpenError::Truncated,
         _ => OpenError::Read(error),
     };
     let mut content = HashingReader::new(decompress(from).map_err(cut)?, LIMITS.bytes);
     loop {
         match content.read(&mut buffer) {
-            Ok(0) => return plain.rewind().map(|()| plain).map_err(OpenError::Keep),
+            Ok(0) => return plain.rewind().map(|()| plain).map_err(OpenError::Spool),
             Ok(n) => {
-                disk.check(n as u64).and_then(|()| plain.write_all(&buffer[..n])).map_err(OpenError::Keep)?;
+                disk.check(n as u64)
+                    .and_then(|()| plain.write_all(&buffer[..n]))
+                    .map_err(OpenError::Spool)?;
             }
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) => return Err(cut(error)),
@@ -173,7 +175,7 @@ fn members(file: &File, length: u64) -> io::Result<Members> {
             Err(error) if end == 0 && error.raw_os_error().is_none() => return Ok(members),
             // It was read up to its end, and wanted more.
             Err(_) if (&*file).stream_position()? >= length => {
-                members.is_cut = true;
+                members.is_truncated = true;
                 return Ok(members);
             }
             entry => entry?,
@@ -201,7 +203,7 @@ fn members(file: &File, length: u64) -> io::Result<Members> {
     }
     // A block of zeros follows the last file.
     let whole = end.checked_next_multiple_of(BLOCK).and_then(|end| end.checked_add(BLOCK));
-    members.is_cut = whole.is_none_or(|whole| length < whole);
+    members.is_truncated = whole.is_none_or(|whole| length < whole);
     Ok(members)
 }
 
@@ -222,12 +224,12 @@ fn link_target(path: &Path, kind: EntryType, target: &[u8]) -> Option<PathBuf> {
 }
 
 /// Tells how much was read.
-pub(crate) struct Counted<'a, R> {
+pub(crate) struct ProgressReader<'a, R> {
     pub(crate) inner: R,
     pub(crate) progress: &'a dyn Fn(u64),
 }
 
-impl<R: Read> Read for Counted<'_, R> {
+impl<R: Read> Read for ProgressReader<'_, R> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         let n = self.inner.read(buf)?;
         (self.progress)(n as u64);
@@ -239,18 +241,18 @@ impl<R: Read> Read for Counted<'_, R> {
 struct Section<'a> {
     file: &'a File,
     position: u64,
-    left: u64,
+    remaining: u64,
 }
 
 impl Read for Section<'_> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        let most = buf.len().min(usize::try_from(self.left).unwrap_or(usize::MAX));
+        let most = buf.len().min(usize::try_from(self.remaining).unwrap_or(usize::MAX));
         let n = self.file.read_at(&mut buf[..most], self.position)?;
         if n == 0 && most > 0 {
             return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the archive is cut off"));
         }
         self.position += n as u64;
-        self.left -= n as u64;
+        self.remaining -= n as u64;
         Ok(n)
     }
 }

@@ -8,7 +8,7 @@ use rustix::fs::{Timespec, lgetxattr, llistxattr};
 use tar::EntryType;
 
 use crate::pax;
-use crate::tree::Place;
+use crate::tree::ResolvedPath;
 
 /// Linux's limit for one extended attribute, and for the list of their names, in bytes.
 const MAX_XATTR: usize = 64 << 10;
@@ -98,13 +98,13 @@ impl Attributes {
     }
 
     /// The order matters: a change of the owner clears setuid bits and capabilities.
-    pub(crate) fn apply(&self, place: &Place, kind: EntryType) -> io::Result<()> {
-        place.chown(self.uid, self.gid)?;
+    pub(crate) fn apply(&self, location: &ResolvedPath, kind: EntryType) -> io::Result<()> {
+        location.chown(self.uid, self.gid)?;
         if kind != EntryType::Symlink {
-            place.chmod(self.mode)?;
+            location.chmod(self.mode)?;
         }
         for (name, value) in &self.xattrs {
-            match place.set_xattr(name, value) {
+            match location.set_xattr(name, value) {
                 Err(error) if error.kind() == io::ErrorKind::Unsupported => {}
                 // Only files and directories can have `user.*`.
                 Err(error)
@@ -112,6 +112,6 @@ impl Attributes {
                 other => other?,
             }
         }
-        place.set_times(self.mtime)
+        location.set_times(self.mtime)
     }
 }

@@ -11,34 +11,34 @@ use reqwest::Client;
 use reqwest::header::HeaderValue;
 use tokio::sync::Mutex;
 
-use crate::answer::no_access;
 use crate::challenge::Challenge;
 use crate::credentials::Auth;
 use crate::fault::Fault;
+use crate::response::no_access;
 use crate::tokens;
 
 /// Answers a registry's challenges, once for all requests of a pull.
 pub(crate) struct Authorizer {
     /// `repository:NAME:pull`.
     scope: String,
-    patience: Duration,
-    held: Mutex<Held>,
+    retry_budget: Duration,
+    state: Mutex<AuthState>,
 }
 
-struct Held {
+struct AuthState {
     auth: Auth,
     header: Option<HeaderValue>,
 }
 
 impl Authorizer {
-    pub(crate) fn new(auth: Auth, repository: &str, patience: Duration) -> Self {
+    pub(crate) fn new(auth: Auth, repository: &str, retry_budget: Duration) -> Self {
         let scope = format!("repository:{repository}:pull");
-        Self { scope, patience, held: Mutex::new(Held { auth, header: None }) }
+        Self { scope, retry_budget, state: Mutex::new(AuthState { auth, header: None }) }
     }
 
     /// What requests carry now. Waits for a token that is on its way.
     pub(crate) async fn header(&self) -> Option<HeaderValue> {
-        self.held.lock().await.header.clone()
+        self.state.lock().await.header.clone()
     }
 
     /// Finds a header that meets one of the challenges, after a request with `refused` was turned away: there was
@@ -47,23 +47,23 @@ impl Authorizer {
     /// # Errors
     ///
     /// When there is no answer to any of them.
-    pub(crate) async fn answer(
+    pub(crate) async fn respond_to(
         &self,
         client: &Client,
         challenges: &[Challenge],
         refused: Option<&HeaderValue>,
     ) -> Result<(), Fault> {
-        let mut held = self.held.lock().await;
+        let mut held = self.state.lock().await;
         if held.header.as_ref() != refused {
             // Another layer's request was turned away, too, and has done it.
             return Ok(());
         }
-        let of = |scheme: &str| challenges.iter().find(|challenge| challenge.scheme == scheme);
-        let header = match (of("bearer"), of("basic"), &held.auth) {
+        let with_scheme = |scheme: &str| challenges.iter().find(|challenge| challenge.scheme == scheme);
+        let header = match (with_scheme("bearer"), with_scheme("basic"), &held.auth) {
             // Somebody has fetched it already.
             (_, _, Auth::Token { token }) => secret("Bearer", token),
             (Some(bearer), _, _) if bearer.parameter("realm").is_some() => {
-                let got = tokens::fetch(client, bearer, &self.scope, &held.auth, self.patience).await?;
+                let got = tokens::fetch(client, bearer, &self.scope, &held.auth, self.retry_budget).await?;
                 if let (Auth::Identity { token }, Some(next)) = (&mut held.auth, got.refresh) {
                     *token = next;
                 }

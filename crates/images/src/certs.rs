@@ -10,40 +10,42 @@ use reqwest::{Certificate, Identity};
 #[derive(Default)]
 pub(crate) struct Certificates {
     /// Authorities to trust.
-    pub(crate) authorities: Vec<Certificate>,
+    pub(crate) ca_certificates: Vec<Certificate>,
     /// What shows the registry who we are.
     pub(crate) identity: Option<Identity>,
 }
 
 /// Whether somebody has said which certificates are a registry's own.
-pub(crate) fn has(certs: Option<&Path>, authority: &str) -> bool {
+pub(crate) fn is_configured(certs: Option<&Path>, authority: &str) -> bool {
     certs.is_some_and(|certs| certs.join(authority).is_dir())
 }
 
 /// The certificates for a registry; the error is a sentence.
-pub(crate) fn of(certs: Option<&Path>, authority: &str) -> Result<Certificates, String> {
+pub(crate) fn load(certs: Option<&Path>, authority: &str) -> Result<Certificates, String> {
     let mut all = Certificates::default();
-    let Some(folder) = certs.map(|certs| certs.join(authority)).filter(|folder| folder.is_dir()) else {
+    let Some(dir) = certs.map(|certs| certs.join(authority)).filter(|dir| dir.is_dir()) else {
         return Ok(all);
     };
-    let why = |path: &Path, why: &dyn std::fmt::Display| format!("certificates in {}: {why}", path.display());
-    let entries = fs::read_dir(&folder).map_err(|e| why(&folder, &e))?;
+    let cause =
+        |path: &Path, cause: &dyn std::fmt::Display| format!("certificates in {}: {cause}", path.display());
+    let entries = fs::read_dir(&dir).map_err(|e| cause(&dir, &e))?;
     let mut files: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
     files.sort();
     for file in files {
-        let read = |file: &Path| fs::read(file).map_err(|e| why(file, &e));
+        let read = |file: &Path| fs::read(file).map_err(|e| cause(file, &e));
         match file.extension().and_then(|extension| extension.to_str()) {
             Some("crt") => {
-                let found = Certificate::from_pem_bundle(&read(&file)?).map_err(|e| why(&file, &e))?;
+                let found = Certificate::from_pem_bundle(&read(&file)?).map_err(|e| cause(&file, &e))?;
                 if found.is_empty() {
-                    return Err(why(&file, &"there is none in PEM"));
+                    return Err(cause(&file, &"there is none in PEM"));
                 }
-                all.authorities.extend(found);
+                all.ca_certificates.extend(found);
             }
             Some("cert") => {
                 let pair = [read(&file)?, read(&file.with_extension("key"))?].join(&b'\n');
                 let identity = Identity::from_pem(&pair);
-                all.identity = Some(identity.map_err(|_| why(&file, &"it and its .key are no pair in PEM"))?);
+                all.identity =
+                    Some(identity.map_err(|_| cause(&file, &"it and its .key are no pair in PEM"))?);
             }
             _ => {}
         }
@@ -60,25 +62,25 @@ mod tests {
     #[test]
     fn a_registry_has_the_certificates_of_its_own_folder() {
         let certs = tempfile::tempdir().unwrap();
-        let folder = certs.path().join("registry.test:5000");
-        fs::create_dir(&folder).unwrap();
+        let dir = certs.path().join("registry.test:5000");
+        fs::create_dir(&dir).unwrap();
         let key = KeyPair::generate().unwrap();
         let pem = CertificateParams::default().self_signed(&key).unwrap().pem();
-        fs::write(folder.join("ca.crt"), format!("# two\n{pem}\n{pem}")).unwrap();
-        let read = || of(Some(certs.path()), "registry.test:5000");
+        fs::write(dir.join("ca.crt"), format!("# two\n{pem}\n{pem}")).unwrap();
+        let read = || load(Some(certs.path()), "registry.test:5000");
         let found = read().unwrap();
-        assert_eq!((found.authorities.len(), found.identity.is_some()), (2, false));
-        assert!(of(Some(certs.path()), "registry.test").unwrap().authorities.is_empty());
-        assert!(of(None, "registry.test:5000").unwrap().authorities.is_empty());
+        assert_eq!((found.ca_certificates.len(), found.identity.is_some()), (2, false));
+        assert!(load(Some(certs.path()), "registry.test").unwrap().ca_certificates.is_empty());
+        assert!(load(None, "registry.test:5000").unwrap().ca_certificates.is_empty());
 
-        fs::write(folder.join("client.cert"), &pem).unwrap();
-        let why = read().err().unwrap();
-        assert!(why.contains("client.key: No such file"), "{why}");
-        fs::write(folder.join("client.key"), key.serialize_pem()).unwrap();
+        fs::write(dir.join("client.cert"), &pem).unwrap();
+        let cause = read().err().unwrap();
+        assert!(cause.contains("client.key: No such file"), "{cause}");
+        fs::write(dir.join("client.key"), key.serialize_pem()).unwrap();
         assert!(read().unwrap().identity.is_some());
 
-        fs::write(folder.join("other.crt"), "nothing").unwrap();
-        let why = read().err().unwrap();
-        assert!(why.ends_with("other.crt: there is none in PEM"), "{why}");
+        fs::write(dir.join("other.crt"), "nothing").unwrap();
+        let cause = read().err().unwrap();
+        assert!(cause.ends_with("other.crt: there is none in PEM"), "{cause}");
     }
 }

@@ -25,21 +25,21 @@ fn parse(field: &str) -> Vec<Challenge> {
     let mut rest = field;
     loop {
         rest = rest.trim_start_matches([' ', '\t', ',']);
-        let (word, behind) = token(rest);
+        let (word, after) = token(rest);
         if word.is_empty() {
             return all;
         }
-        let behind = behind.trim_start();
+        let after = after.trim_start();
         // A word with a value belongs to the challenge before it; one without begins the next.
-        let Some(value) = behind.strip_prefix('=') else {
+        let Some(value) = after.strip_prefix('=') else {
             all.push(Challenge { scheme: word.to_lowercase(), parameters: Vec::new() });
-            rest = behind;
+            rest = after;
             continue;
         };
         let Some(challenge) = all.last_mut() else { return all };
-        let (value, behind) = token_or_quoted(value.trim_start());
+        let (value, after) = token_or_quoted(value.trim_start());
         challenge.parameters.push((word.to_lowercase(), value));
-        rest = behind;
+        rest = after;
     }
 }
 
@@ -55,11 +55,11 @@ fn token_or_quoted(text: &str) -> (String, &str) {
         return (text[..end].to_owned(), &text[end..]);
     };
     let mut value = String::new();
-    let mut letters = quoted.char_indices();
-    while let Some((at, letter)) = letters.next() {
+    let mut chars = quoted.char_indices();
+    while let Some((at, letter)) = chars.next() {
         match letter {
             '"' => return (value, &quoted[at + 1..]),
-            '\\' => value.extend(letters.next().map(|(_, letter)| letter)),
+            '\\' => value.extend(chars.next().map(|(_, letter)| letter)),
             letter => value.push(letter),
         }
     }
@@ -70,7 +70,7 @@ fn token_or_quoted(text: &str) -> (String, &str) {
 mod tests {
     use super::*;
 
-    fn shown(fields: &[&str]) -> Vec<String> {
+    fn formatted(fields: &[&str]) -> Vec<String> {
         let all = challenges(fields.iter().copied());
         let show = |challenge: &Challenge| {
             let parameters = challenge.parameters.iter().map(|(name, value)| format!(" {name}={value}"));
@@ -84,20 +84,20 @@ mod tests {
         let bearer =
             r#"Bearer realm="https://a.test/token?x=1,2",service=a.test,scope="repository:x:pull,push""#;
         let parsed = "bearer realm=https://a.test/token?x=1,2 service=a.test scope=repository:x:pull,push";
-        assert_eq!(shown(&[bearer]), [parsed]);
+        assert_eq!(formatted(&[bearer]), [parsed]);
         let both = format!("Negotiate, BASIC Realm=\"say \\\"hi\\\"\" , {bearer}");
-        assert_eq!(shown(&[&both]), ["negotiate", "basic realm=say \"hi\"", parsed]);
-        assert_eq!(shown(&["Basic realm=x", bearer]), ["basic realm=x", parsed]);
-        assert_eq!(shown(&["bearer realm=https://a.test/token"]), ["bearer realm=https://a.test/token"]);
+        assert_eq!(formatted(&[&both]), ["negotiate", "basic realm=say \"hi\"", parsed]);
+        assert_eq!(formatted(&["Basic realm=x", bearer]), ["basic realm=x", parsed]);
+        assert_eq!(formatted(&["bearer realm=https://a.test/token"]), ["bearer realm=https://a.test/token"]);
         let all = challenges([bearer]);
         assert_eq!((all[0].parameter("service"), all[0].parameter("error")), (Some("a.test"), None));
     }
 
     #[test]
-    fn what_is_no_challenge_is_none() {
+    fn malformed_input_yields_no_challenge() {
         for field in ["", ",", "realm=\"x\"", "\"", "=", "äöü"] {
-            assert_eq!(shown(&[field]), [""; 0], "{field:?}");
+            assert_eq!(formatted(&[field]), [""; 0], "{field:?}");
         }
-        assert_eq!(shown(&["Basic realm=\"never closed"]), ["basic realm=never closed"]);
+        assert_eq!(formatted(&["Basic realm=\"never closed"]), ["basic realm=never closed"]);
     }
 }

@@ -17,7 +17,7 @@ pub(crate) enum Compression {
 
 impl Compression {
     /// Of what starts with these bytes (four are enough).
-    pub(crate) fn of(start: &[u8]) -> Self {
+    pub(crate) fn detect(start: &[u8]) -> Self {
         match start {
             [0x1f, 0x8b, ..] => Self::Gzip,
             [0x28, 0xb5, 0x2f, 0xfd, ..] => Self::Zstd,
@@ -32,7 +32,7 @@ impl Compression {
 pub(crate) fn decompress<'a>(mut reader: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
     let mut start = Vec::with_capacity(4);
     reader.by_ref().take(4).read_to_end(&mut start)?;
-    let compression = Compression::of(&start);
+    let compression = Compression::detect(&start);
     let whole = Cursor::new(start).chain(reader);
     Ok(match compression {
         Compression::None => Box::new(whole),

@@ -61,13 +61,13 @@ impl fmt::Debug for Auth {
 /// The credentials for an image among several `auths`, those first whose registry's name says most.
 pub fn credentials(all: impl IntoIterator<Item = Map<String, Value>>, image: &Reference) -> Vec<Auth> {
     let mut found: Vec<(usize, Auth)> = Vec::new();
-    for (place, entry) in all.into_iter().flatten() {
-        let place = place_of(&place);
-        if is_for(&place, image)
+    for (scope, entry) in all.into_iter().flatten() {
+        let scope = normalize_key(&scope);
+        if applies_to(&scope, image)
             && let Some(auth) = auth(&entry)
             && !found.iter().any(|(_, held)| *held == auth)
         {
-            found.push((place.len(), auth));
+            found.push((scope.len(), auth));
         }
     }
     // Stable: of two places that say as much, the one that was named first.
@@ -76,8 +76,8 @@ pub fn credentials(all: impl IntoIterator<Item = Map<String, Value>>, image: &Re
 }
 
 /// A registry's name with whatever path limits it, as the file has it: `https://index.docker.io/v1/` is the host.
-fn place_of(written: &str) -> String {
-    let bare = written.trim_start_matches("https://").trim_start_matches("http://");
+fn normalize_key(key: &str) -> String {
+    let bare = key.trim_start_matches("https://").trim_start_matches("http://");
     let (host, path) = bare.split_once('/').unwrap_or((bare, ""));
     let path = path.trim_matches('/');
     if path.is_empty() || matches!(path, "v1" | "v2") { host.to_owned() } else { format!("{host}/{path}") }
@@ -85,8 +85,8 @@ fn place_of(written: &str) -> String {
 
 /// Whether the credentials of a place are for an image: the host is the same, part by part, where `*` stands for
 /// anything, and the repository lies below the path.
-fn is_for(place: &str, image: &Reference) -> bool {
-    let (host, path) = place.split_once('/').unwrap_or((place, ""));
+fn applies_to(scope: &str, image: &Reference) -> bool {
+    let (host, path) = scope.split_once('/').unwrap_or((scope, ""));
     let is_hub = |host: &str| DOCKER_HUB.contains(&host);
     let registry = image.registry();
     let same_host = (is_hub(host) && is_hub(registry)) || matches(host, registry);
@@ -121,8 +121,8 @@ fn auth(entry: &Value) -> Option<Auth> {
     if let (Some(username), Some(password)) = (text("username"), text("password")) {
         return Some(Auth::Basic { username, password });
     }
-    let written: String = text("auth")?.split_whitespace().collect();
-    let decoded = BASE64.decode(written).ok()?;
+    let key: String = text("auth")?.split_whitespace().collect();
+    let decoded = BASE64.decode(key).ok()?;
     let (username, password) = std::str::from_utf8(&decoded).ok()?.split_once(':')?;
     let password = password.trim_matches('\0').to_owned();
     Some(Auth::Basic { username: username.to_owned(), password })
@@ -161,7 +161,7 @@ mod tests {
         assert_eq!(users(&all, "other.test/db"), ["me"]);
     }
     #[test]
-    fn each_way_to_write_credentials_down_is_read() {
+    fn all_credential_formats_are_parsed() {
         let basic = |username: &str, password: &str| Auth::Basic {
             username: username.into(),
             password: password.into(),

@@ -18,7 +18,7 @@ pub(crate) struct DigestError(String);
 
 impl Digest {
     /// Of some bytes.
-    pub(crate) fn of(bytes: &[u8]) -> Self {
+    pub(crate) fn compute(bytes: &[u8]) -> Self {
         Self::from_hash(Sha256::new_with_prefix(bytes))
     }
 
@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_a_digest_is_one() {
+    fn invalid_digests_are_rejected() {
         let good = format!("sha256:{}", "0a".repeat(32));
         assert_eq!(Digest::try_from(good.clone()).unwrap().hex(), &good[7..]);
         let upper = good.replace('a', "A");
@@ -111,7 +111,7 @@ mod tests {
     fn more_than_the_limit_is_not_read() {
         let bytes = [7; 100];
         let (digest, size) = HashingReader::new(&bytes[..], 100).finish().unwrap();
-        assert_eq!((digest, size), (Digest::of(&bytes), 100));
+        assert_eq!((digest, size), (Digest::compute(&bytes), 100));
         let error = HashingReader::new(io::repeat(7), 100).finish().unwrap_err();
         assert_eq!(error.to_string(), "more than 100 bytes");
     }

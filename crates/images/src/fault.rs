@@ -35,12 +35,12 @@ impl fmt::Display for Fault {
             Self::NotFound => f.write_str("has no such image"),
             Self::Unauthorized => f.write_str("asks for credentials, or has no such image"),
             Self::Denied => f.write_str("refuses these credentials, or has no such image"),
-            Self::Busy(why) => write!(f, "is busy: {why}"),
-            Self::Unreachable(why) => write!(f, "cannot be reached: {why}"),
-            Self::Proxy(why) => write!(f, "was not reached through {why}"),
-            Self::Refused(why) => write!(f, "refused: {why}"),
-            Self::Bad(why) => write!(f, "sent what cannot be used: {why}"),
-            Self::Store(why) => write!(f, "sent it, but it cannot be stored: {why}"),
+            Self::Busy(cause) => write!(f, "is busy: {cause}"),
+            Self::Unreachable(cause) => write!(f, "cannot be reached: {cause}"),
+            Self::Proxy(cause) => write!(f, "was not reached through {cause}"),
+            Self::Refused(cause) => write!(f, "refused: {cause}"),
+            Self::Bad(cause) => write!(f, "sent what cannot be used: {cause}"),
+            Self::Store(cause) => write!(f, "sent it, but it cannot be stored: {cause}"),
         }
     }
 }
@@ -94,7 +94,7 @@ fn advice(attempts: &[Attempt]) -> &'static str {
             "; check back later, or give credentials: many registries allow more pulls with them"
         }
         Some(Fault::NotFound) => "; check the name and the tag",
-        Some(Fault::Unreachable(why) | Fault::Proxy(why)) if why.contains("certificate") => {
+        Some(Fault::Unreachable(cause) | Fault::Proxy(cause)) if cause.contains("certificate") => {
             "; put the certificate of its authority into certs.d/HOST/ca.crt of stead's data directory"
         }
         Some(Fault::Unreachable(_)) => {

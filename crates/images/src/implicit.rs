@@ -15,7 +15,7 @@ use tar::EntryType;
 use crate::attributes::Attributes;
 use crate::digest::Digest;
 use crate::disk::DiskGuard;
-use crate::rootfs::{Found, look};
+use crate::rootfs::{MergedEntry, lookup};
 use crate::tree::Tree;
 
 /// The extended attribute of an implicit directory, and of the root of a layer that has any.
@@ -29,7 +29,7 @@ pub(crate) fn is_marked(directory: &Path) -> bool {
 /// tar header, so no archive can be stored under it.
 pub(crate) fn layer_id(diff_ids: &[Digest]) -> Digest {
     let chain: String = diff_ids.iter().map(Digest::as_str).collect();
-    Digest::of(format!("implicit directories of {}", Digest::of(chain.as_bytes())).as_bytes())
+    Digest::compute(format!("implicit directories of {}", Digest::compute(chain.as_bytes())).as_bytes())
 }
 
 /// Writes the additional layer for `layers` (top first) into the empty directory `root`. Returns whether it is needed.
@@ -49,7 +49,7 @@ impl Writer<'_> {
         let mut written = false;
         // The bottom layer inherits nothing.
         for name in subdirectories(&all[..all.len().saturating_sub(1)])? {
-            let Found::Directory(visible) = look(visible, &name)? else { continue };
+            let MergedEntry::Directory(visible) = lookup(visible, &name)? else { continue };
             let (path, all) = (path.join(&name), stacked(all, &name));
             let [top, _, ..] = all.as_slice() else { continue };
             let inherited =
@@ -58,11 +58,11 @@ impl Writer<'_> {
                 || !inherited.same_access(&Attributes::of_directory(top)?)
             {
                 self.disk.check(0)?;
-                let place = self.tree.place(&path, true)?;
-                if place.stat()?.is_none() {
-                    place.make_directory()?;
+                let location = self.tree.resolve_entry(&path, true)?;
+                if location.stat()?.is_none() {
+                    location.create_directory()?;
                 }
-                inherited.apply(&place, EntryType::Directory)?;
+                inherited.apply(&location, EntryType::Directory)?;
                 written = true;
             }
         }

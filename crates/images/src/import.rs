@@ -8,7 +8,7 @@ use std::path::Path;
 use serde::Deserialize;
 
 use crate::access::Origin;
-use crate::archive::{Archive, Counted, OpenError};
+use crate::archive::{Archive, OpenError, ProgressReader};
 use crate::digest::Digest;
 use crate::layers::Expected;
 use crate::manifest::{
@@ -29,20 +29,20 @@ const MAX_TRIES: usize = 3;
 #[derive(Debug, thiserror::Error)]
 pub enum ImportError {
     /// It cannot be read.
-    #[error("cannot read {path}: {why}")]
+    #[error("cannot read {path}: {cause}")]
     Read {
         /// The archive.
         path: String,
         /// What went wrong.
-        why: io::Error,
+        cause: io::Error,
     },
     /// It has to be copied or decompressed first, and that cannot be stored.
-    #[error("cannot store what {path} holds while it is read: {why}")]
+    #[error("cannot store what {path} holds while it is read: {cause}")]
     Keep {
         /// The archive.
         path: String,
         /// What went wrong.
-        why: io::Error,
+        cause: io::Error,
     },
     /// It has no bytes.
     #[error("{path} is empty: see what the command said that should have written it")]
@@ -88,12 +88,12 @@ pub enum ImportError {
     #[error(transparent)]
     Name(#[from] ReferenceError),
     /// What is in it does not fit together, or a digest is wrong.
-    #[error("{path}: {why}")]
+    #[error("{path}: {cause}")]
     Image {
         /// The archive.
         path: String,
         /// What is wrong.
-        why: String,
+        cause: String,
     },
     /// The store could not take it.
     #[error(transparent)]
@@ -167,22 +167,22 @@ impl ImageStore {
         names: &[String],
         progress: &dyn Fn(Progress),
     ) -> Result<Vec<Image>, ImportError> {
-        let shown = match &source {
+        let display_path = match &source {
             Source::Path(path) => path.display().to_string(),
             Source::Open(_, name) => (*name).to_owned(),
         };
-        let path = || shown.clone();
-        let archive = self.look_into(source, progress).map_err(|error| match error {
-            OpenError::Read(why) => ImportError::Read { path: path(), why },
-            OpenError::Keep(why) => ImportError::Keep { path: path(), why },
+        let path = || display_path.clone();
+        let archive = self.open_archive(source, progress).map_err(|error| match error {
+            OpenError::Read(cause) => ImportError::Read { path: path(), cause },
+            OpenError::Spool(cause) => ImportError::Keep { path: path(), cause },
             OpenError::Empty => ImportError::Empty { path: path() },
-            OpenError::CutShort => ImportError::CutShort { path: path() },
+            OpenError::Truncated => ImportError::CutShort { path: path() },
         })?;
         let mut candidates = if archive.has("index.json") {
             oci(&archive)
         } else if archive.has("manifest.json") {
             docker(&archive)
-        } else if archive.is_cut() {
+        } else if archive.is_truncated() {
             return Err(ImportError::CutShort { path: path() });
         } else if archive.has_files() {
             return Err(ImportError::NoImage { path: path() });
@@ -190,8 +190,8 @@ impl ImageStore {
             return Err(ImportError::NotAnArchive { path: path() });
         }
         .map_err(|fault| match fault {
-            Fault::Io(why) => unusable(&shown, &archive, &why),
-            Fault::Manifest(why) => unusable(&shown, &archive, &why),
+            Fault::Io(cause) => unusable(&display_path, &archive, &cause),
+            Fault::Manifest(cause) => unusable(&display_path, &archive, &cause),
         })?;
         if !names.is_empty() {
             match candidates.as_mut_slice() {
@@ -199,12 +199,15 @@ impl ImageStore {
                 many => return Err(ImportError::ManyImages { path: path(), count: many.len() }),
             }
         }
-        candidates.iter().map(|candidate| self.take(&shown, &archive, candidate, progress)).collect()
+        candidates
+            .iter()
+            .map(|candidate| self.import_candidate(&display_path, &archive, candidate, progress))
+            .collect()
     }
 
-    fn look_into(&self, source: Source<'_>, progress: &dyn Fn(Progress)) -> Result<Archive, OpenError> {
+    fn open_archive(&self, source: Source<'_>, progress: &dyn Fn(Progress)) -> Result<Archive, OpenError> {
         let file = match source {
-            Source::Path(path) if path.is_dir() => return Ok(Archive::Folder(path.to_owned())),
+            Source::Path(path) if path.is_dir() => return Ok(Archive::Directory(path.to_owned())),
             Source::Path(path) => File::open(path).map_err(OpenError::Read)?,
             Source::Open(file, _) => file,
         };
@@ -213,12 +216,12 @@ impl ImageStore {
             read.set(read.get() + bytes);
             progress(Progress { bytes_done: read.get(), ..Progress::default() });
         };
-        Archive::of(file, self.layers.tmp(), &count)
+        Archive::open(file, self.layers.tmp(), &count)
     }
 
-    fn take(
+    fn import_candidate(
         &self,
-        shown: &str,
+        display_path: &str,
         archive: &Archive,
         candidate: &Candidate,
         progress: &dyn Fn(Progress),
@@ -226,33 +229,34 @@ impl ImageStore {
         let names = candidate.names.iter().map(|name| Reference::parse(name));
         let names = names.collect::<Result<Vec<_>, _>>()?;
         if names.is_empty() {
-            return Err(ImportError::NoName { path: shown.to_owned() });
+            return Err(ImportError::NoName { path: display_path.to_owned() });
         }
         let mut tries = 1;
         loop {
             let mut layers = Vec::with_capacity(candidate.layers.len());
             for layer in &candidate.layers {
-                let found = archive.reader(&layer.file).map_err(|why| unusable(shown, archive, &why))?;
+                let found =
+                    archive.reader(&layer.file).map_err(|cause| unusable(display_path, archive, &cause))?;
                 layers.push((layer, found));
             }
             let bytes = layers.iter().map(|(_, (_, size))| size).sum();
-            let told = Cell::new(Progress { layers: layers.len(), bytes, ..Progress::default() });
+            let last_progress = Cell::new(Progress { layers: layers.len(), bytes, ..Progress::default() });
             let mut before = 0;
             for (layer, (reader, size)) in layers {
                 let count = |more: u64| {
-                    let now = told.get();
-                    told.set(Progress { bytes_done: now.bytes_done + more, ..now });
-                    progress(told.get());
+                    let now = last_progress.get();
+                    last_progress.set(Progress { bytes_done: now.bytes_done + more, ..now });
+                    progress(last_progress.get());
                 };
-                let reader = Counted { inner: reader, progress: &count };
+                let reader = ProgressReader { inner: reader, progress: &count };
                 self.layers
                     .put(&layer.diff_id, layer.expected.as_ref(), reader, None)
-                    .map_err(|why| unusable(shown, archive, &why))?;
+                    .map_err(|cause| unusable(display_path, archive, &cause))?;
                 // One that was here already is not read.
                 before += size;
-                let now = told.get();
-                told.set(Progress { layers_done: now.layers_done + 1, bytes_done: before, ..now });
-                progress(told.get());
+                let now = last_progress.get();
+                last_progress.set(Progress { layers_done: now.layers_done + 1, bytes_done: before, ..now });
+                progress(last_progress.get());
             }
             match self.commit(
                 &names,
@@ -261,7 +265,7 @@ impl ImageStore {
                 candidate.index.as_ref(),
                 &Origin::Imported,
             ) {
-                Err(StoreError::LayerGone(_)) if tries < MAX_TRIES => tries += 1,
+                Err(StoreError::LayerRemoved(_)) if tries < MAX_TRIES => tries += 1,
                 other => return Ok(other?),
             }
         }
@@ -269,12 +273,12 @@ impl ImageStore {
 }
 
 /// What does not fit together, unless that is because the end is missing.
-fn unusable(shown: &str, archive: &Archive, why: &dyn std::fmt::Display) -> ImportError {
-    let path = shown.to_owned();
-    if archive.is_cut() {
+fn unusable(display_path: &str, archive: &Archive, cause: &dyn std::fmt::Display) -> ImportError {
+    let path = display_path.to_owned();
+    if archive.is_truncated() {
         ImportError::CutShort { path }
     } else {
-        ImportError::Image { path, why: why.to_string() }
+        ImportError::Image { path, cause: cause.to_string() }
     }
 }
 
@@ -350,7 +354,7 @@ fn name_as_docker(archive: &Archive, candidates: &mut [Candidate]) -> Result<(),
     }
     let images: Vec<DockerImage> = json(&archive.read("manifest.json", MAX_DOCUMENT)?, "manifest")?;
     for candidate in candidates.iter_mut().filter(|candidate| candidate.names.is_empty()) {
-        let config = blob_path(&Digest::of(&candidate.config));
+        let config = blob_path(&Digest::compute(&candidate.config));
         let image = images.iter().find(|image| image.config == config);
         candidate.names = image.and_then(|image| image.repo_tags.clone()).unwrap_or_default();
     }
@@ -369,7 +373,7 @@ fn docker(archive: &Archive) -> Result<Vec<Candidate>, Fault> {
         let layers = image.layers.into_iter().zip(diff_ids);
         let layers: Vec<Layer> =
             layers.map(|(file, diff_id)| Layer { file, diff_id, expected: None }).collect();
-        let manifest = made_up_manifest(archive, &config, &layers)?;
+        let manifest = synthesize_manifest(archive, &config, &layers)?;
         let names = image.repo_tags.unwrap_or_default();
         Ok(Candidate { manifest, config, index: None, names, layers })
     };
@@ -377,7 +381,7 @@ fn docker(archive: &Archive) -> Result<Vec<Candidate>, Fault> {
 }
 
 /// docker's older archives hold no manifest; the store wants one. It describes the layers uncompressed.
-fn made_up_manifest(archive: &Archive, config: &[u8], layers: &[Layer]) -> Result<Vec<u8>, Fault> {
+fn synthesize_manifest(archive: &Archive, config: &[u8], layers: &[Layer]) -> Result<Vec<u8>, Fault> {
     let descriptor = |media_type: &str, digest: Digest, size: u64| Descriptor {
         media_type: media_type.to_owned(),
         digest,
@@ -396,7 +400,7 @@ fn made_up_manifest(archive: &Archive, config: &[u8], layers: &[Layer]) -> Resul
         media_type: "application/vnd.oci.image.manifest.v1+json".to_owned(),
         config: descriptor(
             "application/vnd.oci.image.config.v1+json",
-            Digest::of(config),
+            Digest::compute(config),
             config.len() as u64,
         ),
         layers: described,
@@ -407,7 +411,7 @@ fn made_up_manifest(archive: &Archive, config: &[u8], layers: &[Layer]) -> Resul
 /// A document by its digest, verified.
 fn blob(archive: &Archive, digest: &Digest) -> Result<Vec<u8>, Fault> {
     let bytes = archive.read(&blob_path(digest), MAX_DOCUMENT)?;
-    let actual = Digest::of(&bytes);
+    let actual = Digest::compute(&bytes);
     if actual != *digest {
         return Err(io::Error::other(format!("the digest of blob {digest} is wrong: it is {actual}")).into());
     }

@@ -27,8 +27,8 @@ pub(crate) enum LayerError {
     /// The bytes are not those that the manifest or the configuration promised.
     #[error("the {what} of layer {expected} is wrong: it is {actual}")]
     Mismatch { what: &'static str, expected: String, actual: String },
-    #[error("cannot store layer {layer}: {why}")]
-    Io { layer: String, why: io::Error },
+    #[error("cannot store layer {layer}: {cause}")]
+    Io { layer: String, cause: io::Error },
 }
 
 /// What a layer's bytes must be, as they travel.
@@ -115,7 +115,7 @@ impl Layers {
         if self.has(diff_id) {
             return Ok(());
         }
-        let io = |why| LayerError::Io { layer: diff_id.to_string(), why };
+        let io = |cause| LayerError::Io { layer: diff_id.to_string(), cause };
         let scratch = self.scratch().map_err(io)?;
         let root = scratch.make_root().map_err(io)?;
         let disk = DiskGuard::new(&root, eviction_threshold).map_err(io)?;
@@ -129,7 +129,7 @@ impl Layers {
         unpack(&mut content, &root, LIMITS, &disk)?;
         let padding = io::copy(&mut content.by_ref().take(MAX_PADDING + 1), &mut io::sink());
         if padding.map_err(UnpackError::Read)? > MAX_PADDING {
-            return Err(UnpackError::TooBig { what: "bytes after its last entry", limit: MAX_PADDING }.into());
+            return Err(UnpackError::TooBig { unit: "bytes after its last entry", limit: MAX_PADDING }.into());
         }
         let (actual, _) = content.finish().map_err(UnpackError::Read)?;
         let (travelled, size) = travelled.finish().map_err(UnpackError::Read)?;

@@ -16,7 +16,6 @@
 //! ```
 
 mod access;
-mod answer;
 mod archive;
 mod attributes;
 mod authorizer;
@@ -32,7 +31,6 @@ mod implicit;
 mod import;
 mod layers;
 mod manifest;
-mod patience;
 mod pax;
 mod platform;
 mod pull;
@@ -40,6 +38,8 @@ mod reference;
 mod refs;
 mod registry;
 mod repository;
+mod response;
+mod retry;
 mod rootfs;
 mod store;
 mod tokens;

@@ -33,8 +33,8 @@ pub(crate) const ACCEPTED: [&str; 4] = [
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum ManifestError {
     /// Not JSON, or a field of the wrong type.
-    #[error("the {what} is not understood: {why}")]
-    Malformed { what: &'static str, why: String },
+    #[error("the {what} is not understood: {cause}")]
+    Malformed { what: &'static str, cause: String },
     /// An index without an image for this machine.
     #[error("there is no image for linux/{wanted}, only for {found}")]
     NoPlatform { wanted: &'static str, found: String },
@@ -249,10 +249,13 @@ fn null<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(deserializer: 
 /// Parses JSON; `what` is for the message.
 pub(crate) fn json<'a, T: Deserialize<'a>>(bytes: &'a [u8], what: &'static str) -> Result<T, ManifestError> {
     if count_values(bytes) > MAX_VALUES {
-        return Err(ManifestError::Malformed { what, why: format!("it has more than {MAX_VALUES} values") });
+        return Err(ManifestError::Malformed {
+            what,
+            cause: format!("it has more than {MAX_VALUES} values"),
+        });
     }
     serde_json::from_slice(bytes)
-        .map_err(|error| ManifestError::Malformed { what, why: truncate(&error.to_string()) })
+        .map_err(|error| ManifestError::Malformed { what, cause: truncate(&error.to_string()) })
 }
 
 /// Counts the separators and opening brackets outside strings.

@@ -184,7 +184,7 @@ impl Pull {
         for endpoint in endpoints(&self.name, &self.options) {
             match self.from(&endpoint).await {
                 Ok(image) => return Ok(image),
-                Err(fault) => attempts.push(Attempt { host: endpoint.shown, fault }),
+                Err(fault) => attempts.push(Attempt { host: endpoint.display_name, fault }),
             }
         }
         Err(PullError::Failed { name: self.name.to_string(), attempts })
@@ -197,7 +197,7 @@ impl Pull {
         let mut document = Document::parse(&bytes)?;
         for _ in 0..MAX_NESTING {
             let Document::Index(list) = &document else { break };
-            index.get_or_insert_with(|| Digest::of(&bytes));
+            index.get_or_insert_with(|| Digest::compute(&bytes));
             bytes = repository.manifest(None, Some(list.choose()?.digest.as_str())).await?;
             document = Document::parse(&bytes)?;
         }
@@ -218,7 +218,7 @@ impl Pull {
             let origin = Origin::Pulled(self.options.secret_uid.clone().map(secret));
             match blocking(move || store.commit(&[name], &bytes, &config, index.as_ref(), &origin)).await? {
                 Ok(image) => return Ok(image),
-                Err(StoreError::LayerGone(_)) if tries < MAX_TRIES => tries += 1,
+                Err(StoreError::LayerRemoved(_)) if tries < MAX_TRIES => tries += 1,
                 Err(error) => return Err(Fault::Store(error.to_string())),
             }
         }

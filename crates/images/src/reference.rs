@@ -21,18 +21,18 @@ pub struct Reference {
 
 /// The name of an image cannot be understood; Kubernetes' reason for it is `InvalidImageName`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("image name {name:?} is not valid: {why}")]
+#[error("image name {name:?} is not valid: {cause}")]
 pub struct ReferenceError {
     /// The name as it was given.
     pub name: String,
     /// What is wrong with it.
-    pub why: &'static str,
+    pub cause: &'static str,
 }
 
 impl Reference {
     /// Parses a name and completes it: `postgres` is `docker.io/library/postgres:latest`.
     pub fn parse(name: &str) -> Result<Self, ReferenceError> {
-        parse(name).map_err(|why| ReferenceError { name: name.to_owned(), why })
+        parse(name).map_err(|cause| ReferenceError { name: name.to_owned(), cause })
     }
 
     /// The registry as the name has it: `docker.io`, `localhost:5000`.
@@ -141,10 +141,10 @@ fn split_registry(path: &str) -> (String, String) {
 }
 
 fn check_registry(registry: &str) -> Result<(), &'static str> {
-    const WHY: &str = "the registry must be a host name or address, with or without a port";
+    const MESSAGE: &str = "the registry must be a host name or address, with or without a port";
     let (host, port) = match registry.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
         Some((address, port)) => {
-            address.parse::<std::net::Ipv6Addr>().map_err(|_| WHY)?;
+            address.parse::<std::net::Ipv6Addr>().map_err(|_| MESSAGE)?;
             (None, port.strip_prefix(':').or(port.is_empty().then_some("0")))
         }
         None => match registry.split_once(':') {
@@ -161,7 +161,7 @@ fn check_registry(registry: &str) -> Result<(), &'static str> {
     let good_host = host.is_none_or(|host| host.split('.').all(good_label));
     let good_port =
         port.is_some_and(|port| port.parse::<u16>().is_ok() && port.bytes().all(|b| b.is_ascii_digit()));
-    if good_host && good_port { Ok(()) } else { Err(WHY) }
+    if good_host && good_port { Ok(()) } else { Err(MESSAGE) }
 }
 
 fn check_repository(repository: &str) -> Result<(), &'static str> {
@@ -242,7 +242,7 @@ mod tests {
 
     #[test]
     fn a_bad_name_is_refused_in_one_sentence() {
-        for (name, why) in [
+        for (name, cause) in [
             ("", "it is empty"),
             ("a b", "it has a space in it"),
             ("Postgres:14", "the repository must be lower case"),
@@ -261,7 +261,7 @@ mod tests {
             (HEX, "64 hex digits are an image's id, not a name"),
         ] {
             let error = Reference::parse(name).unwrap_err();
-            assert_eq!(error.to_string(), format!("image name {name:?} is not valid: {why}"));
+            assert_eq!(error.to_string(), format!("image name {name:?} is not valid: {cause}"));
         }
     }
 }

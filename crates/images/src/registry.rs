@@ -8,9 +8,9 @@ use percent_encoding::percent_decode_str;
 
 use crate::certs;
 use crate::credentials::Auth;
-use crate::patience::PATIENCE;
 use crate::pull::PullOptions;
 use crate::reference::Reference;
+use crate::retry::RETRY_TIMEOUT;
 
 /// Docker Hub's registry, which no image names.
 const DOCKER_HUB: &str = "registry-1.docker.io";
@@ -34,12 +34,12 @@ impl FromStr for Mirror {
 
     /// Parses `HOST=URL`; the error is a sentence.
     fn from_str(text: &str) -> Result<Self, String> {
-        let why = || format!("mirror {text:?} is not HOST=URL, such as docker.io=http://127.0.0.1:5000");
-        let (host, url) = text.split_once('=').ok_or_else(why)?;
+        let cause = || format!("mirror {text:?} is not HOST=URL, such as docker.io=http://127.0.0.1:5000");
+        let (host, url) = text.split_once('=').ok_or_else(cause)?;
         let (plain_http, rest) = match (url.strip_prefix("http://"), url.strip_prefix("https://")) {
             (Some(rest), _) => (true, rest),
             (_, Some(rest)) => (false, rest),
-            _ => return Err(why()),
+            _ => return Err(cause()),
         };
         let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
         let (user, authority) = authority.rsplit_once('@').unwrap_or(("", authority));
@@ -52,13 +52,13 @@ impl FromStr for Mirror {
         };
         let authority_good = authority.contains(['.', ':']) || authority == "localhost";
         if host.is_empty() || !registry(host, "") || !registry(authority, &prefix) || !authority_good {
-            return Err(why());
+            return Err(cause());
         }
         let decoded = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
         let auth = match user.split_once(':') {
             Some((user, password)) => Auth::Basic { username: decoded(user), password: decoded(password) },
             None if user.is_empty() => Auth::Anonymous,
-            None => return Err(why()),
+            None => return Err(cause()),
         };
         Ok(Self { host: host.to_owned(), authority: authority.to_owned(), plain_http, prefix, auth })
     }
@@ -68,7 +68,7 @@ impl FromStr for Mirror {
 #[derive(Clone, Debug)]
 pub(crate) struct Endpoint {
     /// For messages: what the user wrote.
-    pub(crate) shown: String,
+    pub(crate) display_name: String,
     /// Host and port, as its certificates are filed.
     pub(crate) authority: String,
     pub(crate) plain_http: bool,
@@ -78,7 +78,7 @@ pub(crate) struct Endpoint {
     /// Where the certificates of registries are.
     pub(crate) certs: Option<PathBuf>,
     /// How long a request waits when it is busy. Nobody waits for a mirror: there is another place to ask.
-    pub(crate) patience: Duration,
+    pub(crate) retry_budget: Duration,
 }
 
 impl Endpoint {
@@ -92,22 +92,25 @@ impl Endpoint {
 pub(crate) fn endpoints(name: &Reference, options: &PullOptions) -> Vec<Endpoint> {
     let mirrors =
         options.mirrors.iter().filter(|mirror| mirror.host == name.registry()).map(|mirror| Endpoint {
-            shown: format!("mirror {}/{}", mirror.authority, mirror.prefix).trim_end_matches('/').to_owned(),
+            display_name: format!("mirror {}/{}", mirror.authority, mirror.prefix)
+                .trim_end_matches('/')
+                .to_owned(),
             authority: mirror.authority.clone(),
             plain_http: mirror.plain_http,
             prefix: mirror.prefix.clone(),
             auth: mirror.auth.clone(),
             certs: options.certs.clone(),
-            patience: Duration::ZERO,
+            retry_budget: Duration::ZERO,
         });
     let own = Endpoint {
-        shown: name.registry().to_owned(),
+        display_name: name.registry().to_owned(),
         authority: name.registry().to_owned(),
-        plain_http: is_loopback(name.registry()) && !certs::has(options.certs.as_deref(), name.registry()),
+        plain_http: is_loopback(name.registry())
+            && !certs::is_configured(options.certs.as_deref(), name.registry()),
         prefix: String::new(),
         auth: options.auth.clone(),
         certs: options.certs.clone(),
-        patience: PATIENCE,
+        retry_budget: RETRY_TIMEOUT,
     };
     mirrors.chain([own]).collect()
 }
@@ -137,7 +140,7 @@ mod tests {
         let shown = |name: &Reference| {
             endpoints(name, &options)
                 .iter()
-                .map(|e| format!("{} http={} auth={:?}", e.shown, e.plain_http, e.auth))
+                .map(|e| format!("{} http={} auth={:?}", e.display_name, e.plain_http, e.auth))
                 .collect::<Vec<_>>()
         };
         assert_eq!(

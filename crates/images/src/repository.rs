@@ -8,18 +8,18 @@ use futures::stream::BoxStream;
 use reqwest::header::{ACCEPT, AUTHORIZATION, RANGE, WWW_AUTHENTICATE};
 use reqwest::{Client, Response, StatusCode, Url};
 
-use crate::answer::{no_answer, refusal};
 use crate::authorizer::Authorizer;
 use crate::certs;
 use crate::challenge::{Challenge, challenges};
 use crate::credentials::Auth;
 use crate::digest::Digest;
-use crate::download::Piece;
+use crate::download::BlobStream;
 use crate::fault::Fault;
 use crate::manifest::{ACCEPTED, MAX_DOCUMENT};
-use crate::patience;
 use crate::reference::Reference;
 use crate::registry::Endpoint;
+use crate::response::{classify, transport_fault};
+use crate::retry;
 
 /// A registry that does not take a connection within this is not reachable.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -35,20 +35,21 @@ pub(crate) struct Repository {
     name: String,
     auth: Auth,
     authorizer: Authorizer,
-    patience: Duration,
+    retry_budget: Duration,
 }
 
 impl Repository {
     /// Makes a client; nothing is asked yet.
     pub(crate) fn new(endpoint: &Endpoint, name: &Reference) -> Result<Self, Fault> {
-        let certs = certs::of(endpoint.certs.as_deref(), &endpoint.authority).map_err(Fault::Unreachable)?;
+        let certs =
+            certs::load(endpoint.certs.as_deref(), &endpoint.authority).map_err(Fault::Unreachable)?;
         let select_proxy = |url: &Url| Some(proxy::for_url(url.as_str()).ok()??.url_with_credentials());
         let mut client = Client::builder()
             .proxy(reqwest::Proxy::custom(select_proxy))
             .connect_timeout(CONNECT_TIMEOUT)
             .read_timeout(READ_TIMEOUT)
             .user_agent(concat!("stead/", env!("CARGO_PKG_VERSION")))
-            .tls_certs_merge(certs.authorities);
+            .tls_certs_merge(certs.ca_certificates);
         if let Some(identity) = certs.identity {
             client = client.identity(identity);
         }
@@ -57,12 +58,12 @@ impl Repository {
         proxy::for_url(&root).map_err(|error| Fault::Proxy(format!("proxy settings: {error}")))?;
         let name = format!("{}{}", endpoint.prefix, name.repository());
         Ok(Self {
-            client: client.build().map_err(|error| no_answer(&error))?,
+            client: client.build().map_err(|error| transport_fault(&error))?,
             root: root.parse().map_err(|error| Fault::Unreachable(format!("{root}: {error}")))?,
-            authorizer: Authorizer::new(endpoint.auth.clone(), &name, endpoint.patience),
+            authorizer: Authorizer::new(endpoint.auth.clone(), &name, endpoint.retry_budget),
             name,
             auth: endpoint.auth.clone(),
-            patience: endpoint.patience,
+            retry_budget: endpoint.retry_budget,
         })
     }
 
@@ -70,30 +71,34 @@ impl Repository {
     pub(crate) async fn manifest(&self, tag: Option<&str>, digest: Option<&str>) -> Result<Bytes, Fault> {
         let wanted = digest.or(tag).unwrap_or("latest");
         let response = self.get(&format!("manifests/{wanted}"), &ACCEPTED.join(", "), 0).await?;
-        let said = response.headers().get("docker-content-digest").and_then(|said| said.to_str().ok());
-        let said = said.filter(|said| said.starts_with("sha256:")).map(str::to_owned);
-        let bytes = whole(response, "manifest").await?;
-        check("manifest", digest.or(said.as_deref()), &bytes)?;
+        let header_value = response
+            .headers()
+            .get("docker-content-digest")
+            .and_then(|header_value| header_value.to_str().ok());
+        let header_value =
+            header_value.filter(|header_value| header_value.starts_with("sha256:")).map(str::to_owned);
+        let bytes = read_body(response, "manifest").await?;
+        check("manifest", digest.or(header_value.as_deref()), &bytes)?;
         Ok(bytes.into())
     }
 
     /// A small blob, whole.
     pub(crate) async fn document(&self, digest: &str) -> Result<Vec<u8>, Fault> {
         let response = self.get(&format!("blobs/{digest}"), "*/*", 0).await?;
-        let bytes = whole(response, "configuration").await?;
+        let bytes = read_body(response, "configuration").await?;
         check("configuration", Some(digest), &bytes)?;
         Ok(bytes)
     }
 
     /// A blob from a byte on, as far as this connection brings it; `None` when it ends there. Nobody has checked it.
-    pub(crate) async fn blob_from(&self, digest: &str, offset: u64) -> Result<Option<Piece>, Fault> {
+    pub(crate) async fn blob_from(&self, digest: &str, offset: u64) -> Result<Option<BlobStream>, Fault> {
         let response = self.get(&format!("blobs/{digest}"), "*/*", offset).await?;
         let skip = match response.status() {
             StatusCode::RANGE_NOT_SATISFIABLE => return Ok(None),
             StatusCode::PARTIAL_CONTENT => 0,
             _ => offset,
         };
-        Ok(Some(Piece { skip, stream: pieces(response) }))
+        Ok(Some(BlobStream { skip, stream: body_chunks(response) }))
     }
 
     /// Asks for something of the repository, and says who asks if the registry wants to know.
@@ -112,17 +117,17 @@ impl Repository {
                 }
                 request
             };
-            let response = patience::send(request, self.patience, "it").await?;
+            let response = retry::send(request, self.retry_budget, "it").await?;
             let status = response.status();
             if status.is_success() || (offset > 0 && status == StatusCode::RANGE_NOT_SATISFIABLE) {
                 return Ok(response);
             }
-            let is_own = self.is_own(&response);
+            let is_own = self.is_from_registry(&response);
             if !is_own && matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
                 // Nobody's credentials are for a place that the registry sends to.
-                let place = response.url().authority().to_owned();
+                let host = response.url().authority().to_owned();
                 return Err(Fault::Refused(format!(
-                    "{place}, where it sends for the data, answers HTTP status {status}"
+                    "{host}, where it sends for the data, answers HTTP status {status}"
                 )));
             }
             let challenges = if is_answered || !is_own {
@@ -131,51 +136,51 @@ impl Repository {
                 self.challenges(&response, header.is_some()).await?
             };
             if challenges.is_empty() {
-                return Err(refusal(response, &self.auth).await);
+                return Err(classify(response, &self.auth).await);
             }
-            self.authorizer.answer(&self.client, &challenges, header.as_ref()).await?;
+            self.authorizer.respond_to(&self.client, &challenges, header.as_ref()).await?;
             is_answered = true;
         }
     }
 
     /// How the registry wants to know who asks, if that may be why it refuses.
-    async fn challenges(&self, response: &Response, is_known: bool) -> Result<Vec<Challenge>, Fault> {
-        let own = of(response);
-        let is_asked = response.status() == StatusCode::UNAUTHORIZED;
-        if is_asked && !own.is_empty() {
+    async fn challenges(&self, response: &Response, is_authenticated: bool) -> Result<Vec<Challenge>, Fault> {
+        let own = challenges_in(response);
+        let is_challenged = response.status() == StatusCode::UNAUTHORIZED;
+        if is_challenged && !own.is_empty() {
             return Ok(own);
         }
         // Some have nothing private for those who did not say who they are, and ask at their front alone.
         let is_hidden = matches!(response.status(), StatusCode::FORBIDDEN | StatusCode::NOT_FOUND);
-        if !is_asked && (!is_hidden || is_known || self.auth == Auth::Anonymous) {
+        if !is_challenged && (!is_hidden || is_authenticated || self.auth == Auth::Anonymous) {
             return Ok(Vec::new());
         }
-        let front = patience::send(|| self.client.get(self.root.clone()), self.patience, "it").await?;
-        Ok(if self.is_own(&front) { of(&front) } else { Vec::new() })
+        let front = retry::send(|| self.client.get(self.root.clone()), self.retry_budget, "it").await?;
+        Ok(if self.is_from_registry(&front) { challenges_in(&front) } else { Vec::new() })
     }
 
     /// Whether the registry itself has answered, and not a place that it sends to.
-    fn is_own(&self, response: &Response) -> bool {
-        let place = |url: &Url| (url.host_str().map(str::to_owned), url.port_or_known_default());
-        place(response.url()) == place(&self.root)
+    fn is_from_registry(&self, response: &Response) -> bool {
+        let host = |url: &Url| (url.host_str().map(str::to_owned), url.port_or_known_default());
+        host(response.url()) == host(&self.root)
     }
 }
 
-fn of(response: &Response) -> Vec<Challenge> {
+fn challenges_in(response: &Response) -> Vec<Challenge> {
     let fields = response.headers().get_all(WWW_AUTHENTICATE);
     challenges(fields.iter().filter_map(|field| field.to_str().ok()))
 }
 
-fn pieces(response: Response) -> BoxStream<'static, Result<Bytes, Fault>> {
-    response.bytes_stream().map(|piece| piece.map_err(|error| no_answer(&error))).boxed()
+fn body_chunks(response: Response) -> BoxStream<'static, Result<Bytes, Fault>> {
+    response.bytes_stream().map(|chunk| chunk.map_err(|error| transport_fault(&error))).boxed()
 }
 
 /// A document that fits into memory.
-pub(crate) async fn whole(response: Response, what: &str) -> Result<Vec<u8>, Fault> {
+pub(crate) async fn read_body(response: Response, what: &str) -> Result<Vec<u8>, Fault> {
     let mut bytes = Vec::new();
-    let mut pieces = pieces(response);
-    while let Some(piece) = pieces.next().await {
-        bytes.extend_from_slice(&piece?);
+    let mut chunks = body_chunks(response);
+    while let Some(chunk) = chunks.next().await {
+        bytes.extend_from_slice(&chunk?);
         if bytes.len() as u64 > MAX_DOCUMENT {
             return Err(Fault::Bad(format!("its {what} has more than {MAX_DOCUMENT} bytes")));
         }
@@ -184,7 +189,7 @@ pub(crate) async fn whole(response: Response, what: &str) -> Result<Vec<u8>, Fau
 }
 
 fn check(what: &str, expected: Option<&str>, bytes: &[u8]) -> Result<(), Fault> {
-    let actual = Digest::of(bytes);
+    let actual = Digest::compute(bytes);
     match expected {
         Some(expected) if expected != actual.as_str() => {
             Err(Fault::Bad(format!("the digest of its {what} {expected} is wrong: it is {actual}")))

@@ -14,7 +14,7 @@ use std::path::{Component, Path, PathBuf};
 pub(crate) const MAX_LINKS: usize = 40;
 
 /// What stands at a path, all layers seen as one.
-pub(crate) enum Found {
+pub(crate) enum MergedEntry {
     /// A directory, in these layers, top first.
     Directory(Vec<PathBuf>),
     File(PathBuf),
@@ -30,17 +30,17 @@ pub(crate) fn read_file(layers: &[PathBuf], path: &str, max: u64) -> io::Result<
     let mut todo: Vec<OsString> = Vec::new();
     push(&mut todo, Path::new(path));
     let root: Vec<PathBuf> = layers.iter().rev().cloned().collect();
-    let mut above = vec![root];
+    let mut ancestors = vec![root];
     let mut links = 0;
     while let Some(name) = todo.pop() {
         if name == ".." {
             // The root's parent is the root.
-            above.truncate(above.len().saturating_sub(1).max(1));
+            ancestors.truncate(ancestors.len().saturating_sub(1).max(1));
             continue;
         }
-        match look(&above[above.len() - 1], &name)? {
-            Found::Directory(layers) => above.push(layers),
-            Found::File(file) if todo.is_empty() => {
+        match lookup(&ancestors[ancestors.len() - 1], &name)? {
+            MergedEntry::Directory(layers) => ancestors.push(layers),
+            MergedEntry::File(file) if todo.is_empty() => {
                 let mut bytes = Vec::new();
                 File::open(file)?.take(max + 1).read_to_end(&mut bytes)?;
                 if bytes.len() as u64 > max {
@@ -48,18 +48,20 @@ pub(crate) fn read_file(layers: &[PathBuf], path: &str, max: u64) -> io::Result<
                 }
                 return Ok(Some(bytes));
             }
-            Found::Link(target) => {
+            MergedEntry::Link(target) => {
                 links += 1;
                 if links > MAX_LINKS {
                     return Ok(None);
                 }
                 if target.is_absolute() {
-                    above.truncate(1);
+                    ancestors.truncate(1);
                 }
                 push(&mut todo, &target);
             }
-            Found::Special if todo.is_empty() => return Err(io::Error::other("it is not a regular file")),
-            Found::File(_) | Found::Special | Found::Nothing => return Ok(None),
+            MergedEntry::Special if todo.is_empty() => {
+                return Err(io::Error::other("it is not a regular file"));
+            }
+            MergedEntry::File(_) | MergedEntry::Special | MergedEntry::Nothing => return Ok(None),
         }
     }
     Ok(None)
@@ -75,7 +77,7 @@ pub(crate) fn push(todo: &mut Vec<OsString>, path: &Path) {
 }
 
 /// Looks for a name in a directory that is the union of several, top first.
-pub(crate) fn look(directories: &[PathBuf], name: &OsStr) -> io::Result<Found> {
+pub(crate) fn lookup(directories: &[PathBuf], name: &OsStr) -> io::Result<MergedEntry> {
     let mut found = Vec::new();
     for directory in directories {
         let path = directory.join(name);
@@ -94,14 +96,14 @@ pub(crate) fn look(directories: &[PathBuf], name: &OsStr) -> io::Result<Found> {
         } else if !found.is_empty() || (kind.is_char_device() && meta.rdev() == 0) {
             break;
         } else if kind.is_symlink() {
-            return Ok(Found::Link(fs::read_link(&path)?));
+            return Ok(MergedEntry::Link(fs::read_link(&path)?));
         } else if kind.is_file() {
-            return Ok(Found::File(path));
+            return Ok(MergedEntry::File(path));
         } else {
-            return Ok(Found::Special);
+            return Ok(MergedEntry::Special);
         }
     }
-    Ok(if found.is_empty() { Found::Nothing } else { Found::Directory(found) })
+    Ok(if found.is_empty() { MergedEntry::Nothing } else { MergedEntry::Directory(found) })
 }
 
 fn is_opaque(directory: &Path) -> bool {

@@ -30,22 +30,22 @@ pub enum StoreError {
     NotFound(String),
     /// A layer went away between its unpacking and the image's completion: another process pruned.
     #[error("layer {0} was removed meanwhile; try again")]
-    LayerGone(String),
+    LayerRemoved(String),
     /// A document in the store cannot be used.
-    #[error("{path}: {why}")]
-    Damaged {
+    #[error("{path}: {cause}")]
+    Corrupt {
         /// The file.
         path: String,
         /// What is wrong with it.
-        why: String,
+        cause: String,
     },
     /// The disk refused.
-    #[error("{path}: {why}")]
+    #[error("{path}: {cause}")]
     Io {
         /// The file or directory.
         path: String,
         /// What went wrong.
-        why: io::Error,
+        cause: io::Error,
     },
 }
 
@@ -63,21 +63,21 @@ pub struct Pruned {
 pub struct ImageStore {
     dir: PathBuf,
     pub(crate) layers: Layers,
-    known: Mutex<Known>,
+    cache: Mutex<ImageCache>,
     pub(crate) flights: Flights,
-    reserve: OnceLock<Reserve>,
+    reserve: OnceLock<DiskReserve>,
 }
 
 /// Who gives a full disk a little room, and where.
 #[derive(Debug)]
-struct Reserve {
-    give: fn(&Path),
-    place: PathBuf,
+struct DiskReserve {
+    release: fn(&Path),
+    path: PathBuf,
 }
 
 /// What `refs.json` said when it was last read.
 #[derive(Debug, Default)]
-struct Known {
+struct ImageCache {
     stamp: Option<Stamp>,
     /// By normalised name.
     images: BTreeMap<String, Arc<Image>>,
@@ -100,16 +100,16 @@ impl ImageStore {
             let layers = Layers::open(&dir)?;
             Ok((dir, layers))
         };
-        let (dir, layers) = open().map_err(|why| io_error(dir, why))?;
+        let (dir, layers) = open().map_err(|cause| io_error(dir, cause))?;
         let store = Self {
             dir,
             layers,
-            known: Mutex::default(),
+            cache: Mutex::default(),
             flights: Flights::default(),
             reserve: OnceLock::new(),
         };
         let lock = store.lock()?;
-        store.layers.remove_leftovers().map_err(|why| io_error(store.layers.tmp(), why))?;
+        store.layers.remove_leftovers().map_err(|cause| io_error(store.layers.tmp(), cause))?;
         drop(lock);
         Ok(Arc::new(store))
     }
@@ -122,17 +122,17 @@ impl ImageStore {
     /// The image that a name leads to: `postgres:14`, `repository@sha256:…`, or an image's id, `sha256:…`.
     /// `None` when it is not here, or not complete.
     pub fn resolve(&self, name: &str) -> Option<Image> {
-        let known =
-            self.known().inspect_err(|error| tracing::warn!(%error, "cannot read the images")).ok()?;
+        let cache =
+            self.cache().inspect_err(|error| tracing::warn!(%error, "cannot read the images")).ok()?;
         let found = if Digest::try_from(name.to_owned()).is_ok() {
-            known.images.values().find(|image| image.id == name)
+            cache.images.values().find(|image| image.id == name)
         } else {
             let reference = Reference::parse(name).ok()?;
-            known.images.get(&reference.key()).or_else(|| {
+            cache.images.get(&reference.key()).or_else(|| {
                 let digest = reference.digest()?;
                 let repository = reference.without_version();
-                known.images.iter().find_map(|(name, image)| {
-                    let same = image.digest == digest && is_of(name, &repository);
+                cache.images.iter().find_map(|(name, image)| {
+                    let same = image.digest == digest && is_in_repository(name, &repository);
                     same.then_some(image)
                 })
             })
@@ -142,9 +142,9 @@ impl ImageStore {
 
     /// All images, by name.
     pub fn list(&self) -> Result<Vec<Image>, StoreError> {
-        let known = self.known()?;
+        let cache = self.cache()?;
         let mut seen = HashSet::new();
-        let images = known.images.values().filter(|image| seen.insert((&image.id, &image.digest)));
+        let images = cache.images.values().filter(|image| seen.insert((&image.id, &image.digest)));
         Ok(images.map(|image| Image::clone(image)).collect())
     }
 
@@ -154,9 +154,9 @@ impl ImageStore {
         let lock = self.lock()?;
         let refs = self.read_refs()?;
         let names: Vec<String> = if Digest::try_from(name.to_owned()).is_ok() {
-            let known = self.known()?;
-            let of_id = known.images.iter().filter(|(_, image)| image.id == name);
-            of_id.map(|(name, _)| name.clone()).collect()
+            let cache = self.cache()?;
+            let matching = cache.images.iter().filter(|(_, image)| image.id == name);
+            matching.map(|(name, _)| name.clone()).collect()
         } else {
             let key = Reference::parse(name).map(|reference| reference.key()).unwrap_or_default();
             refs.names.contains_key(&key).then_some(key).into_iter().collect()
@@ -164,7 +164,7 @@ impl ImageStore {
         if names.is_empty() {
             return Err(StoreError::NotFound(name.to_owned()));
         }
-        self.forget(lock, refs, names, in_use)
+        self.remove_names(lock, refs, names, in_use)
     }
 
     /// Removes the names of an image's id that a registry can give again, as [`ImageStore::remove`] does; returns them.
@@ -172,26 +172,26 @@ impl ImageStore {
     pub fn remove_pulled(&self, id: &str, in_use: &HashSet<PathBuf>) -> Result<Vec<String>, StoreError> {
         let lock = self.lock()?;
         let refs = self.read_refs()?;
-        let known = self.known()?;
-        let is_of_id = |name: &String| known.images.get(name).is_some_and(|image| image.id == id);
-        let pulled = refs.names.iter().filter(|(name, target)| !target.imported && is_of_id(name));
+        let cache = self.cache()?;
+        let has_id = |name: &String| cache.images.get(name).is_some_and(|image| image.id == id);
+        let pulled = refs.names.iter().filter(|(name, target)| !target.imported && has_id(name));
         let names: Vec<String> = pulled.map(|(name, _)| name.clone()).collect();
-        drop(known);
+        drop(cache);
         if names.is_empty() {
             return Ok(names);
         }
-        self.forget(lock, refs, names, in_use)
+        self.remove_names(lock, refs, names, in_use)
     }
 
     /// Takes these names away, and what nothing needs without them; returns the names.
-    fn forget(
+    fn remove_names(
         &self,
         lock: Lock,
         mut refs: Refs,
         names: Vec<String>,
         in_use: &HashSet<PathBuf>,
     ) -> Result<Vec<String>, StoreError> {
-        self.make_room();
+        self.release_reserve();
         refs.names.retain(|name, _| !names.contains(name));
         self.write_refs(&refs)?;
         let retired = self.sweep(&refs, in_use)?;
@@ -201,20 +201,20 @@ impl ImageStore {
         Ok(names)
     }
 
-    /// From now on `give` is called with `place` before anything is removed: on a full disk that takes a little room
+    /// From now on `release` is called with `path` before anything is removed: on a full disk that takes a little room
     /// first, which somebody must have kept.
-    pub fn keep_removing_with(&self, give: fn(&Path), place: PathBuf) {
-        let _ = self.reserve.set(Reserve { give, place });
+    pub fn set_disk_reserve(&self, release: fn(&Path), path: PathBuf) {
+        let _ = self.reserve.set(DiskReserve { release, path });
     }
 
-    fn make_room(&self) {
-        if let Some(Reserve { give, place }) = self.reserve.get() {
-            give(place);
+    fn release_reserve(&self) {
+        if let Some(DiskReserve { release, path }) = self.reserve.get() {
+            release(path);
         }
     }
 
     /// When an image came here, by its id.
-    pub fn came(&self, id: &str) -> Option<SystemTime> {
+    pub fn added_at(&self, id: &str) -> Option<SystemTime> {
         let id = Digest::try_from(id.to_owned()).ok()?;
         fs::metadata(self.blob_path(&id)).ok()?.modified().ok()
     }
@@ -226,16 +226,16 @@ impl ImageStore {
         let lock = self.lock()?;
         let mut refs = self.read_refs()?;
         let used = layer_names(in_use);
-        let known = self.known()?;
+        let cache = self.cache()?;
         let is_used = |name: &String| {
-            let image = known.images.get(name);
+            let image = cache.images.get(name);
             image.is_some_and(|image| layer_names(&image.layers).is_subset(&used))
         };
-        let free =
+        let unused =
             refs.names.iter().filter(|(name, target)| (also_imported || !target.imported) && !is_used(name));
-        let names: Vec<String> = free.map(|(name, _)| name.clone()).collect();
-        drop(known);
-        self.make_room();
+        let names: Vec<String> = unused.map(|(name, _)| name.clone()).collect();
+        drop(cache);
+        self.release_reserve();
         refs.names.retain(|name, _| !names.contains(name));
         self.write_refs(&refs)?;
         let retired = self.sweep(&refs, in_use)?;
@@ -253,21 +253,21 @@ impl ImageStore {
         origin: &Origin,
     ) -> Result<Image, StoreError> {
         let _lock = self.lock()?;
-        let digest = Digest::of(manifest);
+        let digest = Digest::compute(manifest);
         let image = self.image(&digest, manifest, config)?;
-        if let Some(gone) = image.layers.iter().find(|layer| !layer.is_dir()) {
-            return Err(StoreError::LayerGone(gone.display().to_string()));
+        if let Some(missing) = image.layers.iter().find(|layer| !layer.is_dir()) {
+            return Err(StoreError::LayerRemoved(missing.display().to_string()));
         }
-        let diff_ids = Configuration::diff_ids(config).map_err(|why| damaged(&self.dir, &why))?;
-        self.layers.inherit_attributes(&diff_ids).map_err(|why| io_error(&self.dir, why))?;
+        let diff_ids = Configuration::diff_ids(config).map_err(|cause| corrupt_error(&self.dir, &cause))?;
+        self.layers.inherit_attributes(&diff_ids).map_err(|cause| io_error(&self.dir, cause))?;
         if let Origin::Pulled(secret) = origin {
             names.iter().try_for_each(|name| self.record_pull(name, &image.id, secret.as_ref()))?;
         }
         let imported = matches!(origin, Origin::Imported);
         for bytes in [config, manifest] {
-            let path = self.blob_path(&Digest::of(bytes));
+            let path = self.blob_path(&Digest::compute(bytes));
             if !path.exists() {
-                atomic_file::write(&path, bytes, 0o600).map_err(|why| io_error(&path, why))?;
+                atomic_file::write(&path, bytes, 0o600).map_err(|cause| io_error(&path, cause))?;
             }
         }
         let mut refs = self.read_refs()?;
@@ -276,8 +276,8 @@ impl ImageStore {
                 .insert(name.key(), Target { manifest: digest.clone(), index: index.cloned(), imported });
         }
         self.write_refs(&refs)?;
-        let known = self.known()?;
-        let image = names.first().and_then(|name| known.images.get(&name.key()));
+        let cache = self.cache()?;
+        let image = names.first().and_then(|name| cache.images.get(&name.key()));
         image.map(|image| Image::clone(image)).ok_or_else(|| StoreError::NotFound(digest.to_string()))
     }
 
@@ -289,8 +289,8 @@ impl ImageStore {
                 Ok(bytes) => {
                     ids.extend(Manifest::parse(&bytes).map(|manifest| (name, manifest.config.digest.into())));
                 }
-                Err(StoreError::Damaged { .. }) => {}
-                Err(StoreError::Io { why, .. }) if why.kind() == io::ErrorKind::NotFound => {}
+                Err(StoreError::Corrupt { .. }) => {}
+                Err(StoreError::Io { cause, .. }) if cause.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => return Err(error),
             }
         }
@@ -305,18 +305,18 @@ impl ImageStore {
             flock(&file, FlockOperation::LockExclusive)?;
             Ok(Lock { _file: file })
         };
-        lock().map_err(|why| io_error(&path, why))
+        lock().map_err(|cause| io_error(&path, cause))
     }
 
     /// What the names lead to, read again if they have changed.
-    fn known(&self) -> Result<MutexGuard<'_, Known>, StoreError> {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+    fn cache(&self) -> Result<MutexGuard<'_, ImageCache>, StoreError> {
+        let mut cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
         let path = self.refs_path();
-        let stamp = Refs::stamp(&path).map_err(|why| io_error(&path, why))?;
-        if known.stamp != stamp {
-            *known = Known { stamp, images: self.load()? };
+        let stamp = Refs::stamp(&path).map_err(|cause| io_error(&path, cause))?;
+        if cache.stamp != stamp {
+            *cache = ImageCache { stamp, images: self.load()? };
         }
-        Ok(known)
+        Ok(cache)
     }
 
     fn load(&self) -> Result<BTreeMap<String, Arc<Image>>, StoreError> {
@@ -330,7 +330,7 @@ impl ImageStore {
             let read = || {
                 let bytes = self.read_blob(&target.manifest)?;
                 let path = self.blob_path(&target.manifest);
-                let manifest = Manifest::parse(&bytes).map_err(|why| damaged(&path, &why))?;
+                let manifest = Manifest::parse(&bytes).map_err(|cause| corrupt_error(&path, &cause))?;
                 let config = self.read_blob(&manifest.config.digest)?;
                 self.image(&target.manifest, &bytes, &config)
             };
@@ -353,9 +353,10 @@ impl ImageStore {
 
     fn image(&self, digest: &Digest, manifest: &[u8], config: &[u8]) -> Result<Image, StoreError> {
         let path = self.blob_path(digest);
-        let manifest = Manifest::parse(manifest).map_err(|why| damaged(&path, &why))?;
+        let manifest = Manifest::parse(manifest).map_err(|cause| corrupt_error(&path, &cause))?;
         let path = self.blob_path(&manifest.config.digest);
-        let configuration = Configuration::parse(config, &manifest).map_err(|why| damaged(&path, &why))?;
+        let configuration =
+            Configuration::parse(config, &manifest).map_err(|cause| corrupt_error(&path, &cause))?;
         Ok(Image {
             id: manifest.config.digest.to_string(),
             digest: digest.to_string(),
@@ -378,7 +379,7 @@ impl ImageStore {
         let mut layers: BTreeSet<String> = layer_names(in_use);
         let mut blobs = BTreeSet::new();
         for target in refs.names.values() {
-            let (documents, diff_ids) = self.needs_of(target)?;
+            let (documents, diff_ids) = self.referenced_blobs_and_layers(target)?;
             layers.extend(diff_ids.iter().map(|diff_id| diff_id.hex().to_owned()));
             blobs.extend(documents.map(|document| document.hex().to_owned()));
         }
@@ -395,17 +396,17 @@ impl ImageStore {
             }
             Ok(retired)
         };
-        sweep().map_err(|why| io_error(&self.dir, why))
+        sweep().map_err(|cause| io_error(&self.dir, cause))
     }
 
     /// The documents of an image, and its layers.
-    fn needs_of(&self, target: &Target) -> Result<([Digest; 2], Vec<Digest>), StoreError> {
+    fn referenced_blobs_and_layers(&self, target: &Target) -> Result<([Digest; 2], Vec<Digest>), StoreError> {
         let path = self.blob_path(&target.manifest);
         let manifest = self.read_blob(&target.manifest)?;
-        let manifest = Manifest::parse(&manifest).map_err(|why| damaged(&path, &why))?;
+        let manifest = Manifest::parse(&manifest).map_err(|cause| corrupt_error(&path, &cause))?;
         let path = self.blob_path(&manifest.config.digest);
         let config = self.read_blob(&manifest.config.digest)?;
-        let diff_ids = Configuration::diff_ids(&config).map_err(|why| damaged(&path, &why))?;
+        let diff_ids = Configuration::diff_ids(&config).map_err(|cause| corrupt_error(&path, &cause))?;
         Ok(([target.manifest.clone(), manifest.config.digest], self.layers.stack(&diff_ids)))
     }
 
@@ -417,14 +418,14 @@ impl ImageStore {
         refs.names.retain(|_, target| target.imported);
         let mut paths = BTreeSet::new();
         for target in refs.names.values() {
-            let (documents, layers) = self.needs_of(target)?;
+            let (documents, layers) = self.referenced_blobs_and_layers(target)?;
             paths.extend(documents.iter().map(|digest| self.blob_path(digest)));
             paths.extend(layers.iter().map(|diff_id| self.layers.path(diff_id)));
         }
-        let below = |path: PathBuf| path.strip_prefix(&self.dir).map(Path::to_owned).unwrap_or(path);
+        let relative = |path: PathBuf| path.strip_prefix(&self.dir).map(Path::to_owned).unwrap_or(path);
         let names =
-            serde_json::to_vec_pretty(&refs).map_err(|why| io_error(&self.refs_path(), why.into()))?;
-        Ok((names, paths.into_iter().map(below).collect()))
+            serde_json::to_vec_pretty(&refs).map_err(|cause| io_error(&self.refs_path(), cause.into()))?;
+        Ok((names, paths.into_iter().map(relative).collect()))
     }
 
     fn read_blob(&self, digest: &Digest) -> Result<Vec<u8>, StoreError> {
@@ -434,23 +435,23 @@ impl ImageStore {
             File::open(&path)?.take(MAX_DOCUMENT).read_to_end(&mut bytes)?;
             Ok(bytes)
         };
-        let bytes = read().map_err(|why| io_error(&path, why))?;
-        let actual = Digest::of(&bytes);
+        let bytes = read().map_err(|cause| io_error(&path, cause))?;
+        let actual = Digest::compute(&bytes);
         if actual != *digest {
-            let why = format!("its digest is {actual}");
-            return Err(StoreError::Damaged { path: path.display().to_string(), why });
+            let cause = format!("its digest is {actual}");
+            return Err(StoreError::Corrupt { path: path.display().to_string(), cause });
         }
         Ok(bytes)
     }
 
     fn read_refs(&self) -> Result<Refs, StoreError> {
         let path = self.refs_path();
-        Refs::read(&path).map_err(|why| io_error(&path, why))
+        Refs::read(&path).map_err(|cause| io_error(&path, cause))
     }
 
     fn write_refs(&self, refs: &Refs) -> Result<(), StoreError> {
         let path = self.refs_path();
-        refs.write(&path).map_err(|why| io_error(&path, why))
+        refs.write(&path).map_err(|cause| io_error(&path, cause))
     }
 
     fn refs_path(&self) -> PathBuf {
@@ -463,7 +464,7 @@ impl ImageStore {
 }
 
 /// Whether a normalised name is of a repository, whatever its tag or digest.
-fn is_of(name: &str, repository: &str) -> bool {
+fn is_in_repository(name: &str, repository: &str) -> bool {
     name.strip_prefix(repository).is_some_and(|version| version.starts_with([':', '@']))
 }
 
@@ -473,10 +474,10 @@ fn layer_names<'a>(paths: impl IntoIterator<Item = &'a PathBuf>) -> BTreeSet<Str
     names.map(|name| name.to_string_lossy().into_owned()).collect()
 }
 
-pub(crate) fn io_error(path: &Path, why: io::Error) -> StoreError {
-    StoreError::Io { path: path.display().to_string(), why }
+pub(crate) fn io_error(path: &Path, cause: io::Error) -> StoreError {
+    StoreError::Io { path: path.display().to_string(), cause }
 }
 
-fn damaged(path: &Path, why: &ManifestError) -> StoreError {
-    StoreError::Damaged { path: path.display().to_string(), why: why.to_string() }
+fn corrupt_error(path: &Path, cause: &ManifestError) -> StoreError {
+    StoreError::Corrupt { path: path.display().to_string(), cause: cause.to_string() }
 }

@@ -6,19 +6,19 @@ use reqwest::header::CONTENT_TYPE;
 use reqwest::{Client, RequestBuilder, Response, StatusCode, Url};
 use serde::Deserialize;
 
-use crate::answer::{message, no_access, words};
 use crate::challenge::Challenge;
 use crate::credentials::Auth;
 use crate::fault::Fault;
-use crate::patience;
-use crate::repository::whole;
+use crate::repository::read_body;
+use crate::response::{message, no_access, single_line};
+use crate::retry;
 
 /// What stead calls itself where a client must have a name.
-const CLIENT: &str = "stead";
+const CLIENT_ID: &str = "stead";
 
 /// What a server of tokens answers. Old ones say `token`, those of OAuth 2 `access_token`, some both.
 #[derive(Deserialize)]
-struct Answer {
+struct TokenResponse {
     #[serde(default)]
     token: Option<String>,
     #[serde(default)]
@@ -43,54 +43,59 @@ pub(crate) async fn fetch(
     challenge: &Challenge,
     scope: &str,
     auth: &Auth,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<Tokens, Fault> {
     let realm = challenge.parameter("realm").unwrap_or_default();
     let realm: Url = realm.parse().map_err(|error| {
-        Fault::Refused(format!("it sends for a token to {:?}, which is no address: {error}", words(realm)))
+        Fault::Refused(format!(
+            "it sends for a token to {:?}, which is no address: {error}",
+            single_line(realm)
+        ))
     })?;
     let server = format!("its token server {}", realm.authority());
     let query = query(challenge, scope);
     let response = match auth {
         Auth::Identity { token } => {
-            let post = || exchange(client, &realm, &query, token);
-            let response = patience::send(post, patience, &server).await?;
+            let post = || refresh_request(client, &realm, &query, token);
+            let response = retry::send(post, timeout, &server).await?;
             // As containerd: some servers know no such request, and take the token for a password.
-            let is_unknown = matches!(response.status().as_u16(), 400 | 401 | 404 | 405);
-            if is_unknown {
-                let get = || ask(client, &realm, &query).basic_auth("", Some(token));
-                let second = patience::send(get, patience, &server).await?;
-                if second.status().is_success() { second } else { response }
+            let is_unsupported = matches!(response.status().as_u16(), 400 | 401 | 404 | 405);
+            if is_unsupported {
+                let get = || token_request(client, &realm, &query).basic_auth("", Some(token));
+                let fallback = retry::send(get, timeout, &server).await?;
+                if fallback.status().is_success() { fallback } else { response }
             } else {
                 response
             }
         }
         Auth::Basic { username, password } => {
-            let get = || ask(client, &realm, &query).basic_auth(username, Some(password));
-            patience::send(get, patience, &server).await?
+            let get = || token_request(client, &realm, &query).basic_auth(username, Some(password));
+            retry::send(get, timeout, &server).await?
         }
         Auth::Anonymous | Auth::Token { .. } => {
-            patience::send(|| ask(client, &realm, &query), patience, &server).await?
+            retry::send(|| token_request(client, &realm, &query), timeout, &server).await?
         }
     };
-    read(response, auth, &server).await
+    parse_response(response, auth, &server).await
 }
 
 /// What the token is to be good for. A registry may ask for more than what we want to read (`aws`).
 fn query(challenge: &Challenge, scope: &str) -> Vec<(&'static str, String)> {
-    let asked = challenge.parameter("scope").unwrap_or_default().split_whitespace();
+    let requested = challenge.parameter("scope").unwrap_or_default().split_whitespace();
     let mut query = vec![("scope", scope.to_owned())];
-    query.extend(asked.filter(|asked| *asked != scope).map(|asked| ("scope", asked.to_owned())));
+    query.extend(
+        requested.filter(|requested| *requested != scope).map(|requested| ("scope", requested.to_owned())),
+    );
     query.extend(challenge.parameter("service").map(|service| ("service", service.to_owned())));
     query
 }
 
-fn ask(client: &Client, realm: &Url, query: &[(&str, String)]) -> RequestBuilder {
+fn token_request(client: &Client, realm: &Url, query: &[(&str, String)]) -> RequestBuilder {
     client.get(realm.clone()).query(query)
 }
 
 /// The OAuth 2 request that makes an access token of a refresh token.
-fn exchange(client: &Client, realm: &Url, query: &[(&str, String)], token: &str) -> RequestBuilder {
+fn refresh_request(client: &Client, realm: &Url, query: &[(&str, String)], token: &str) -> RequestBuilder {
     let scopes: Vec<&str> =
         query.iter().filter(|(name, _)| *name == "scope").map(|(_, scope)| scope.as_str()).collect();
     let mut form = realm.clone();
@@ -98,30 +103,31 @@ fn exchange(client: &Client, realm: &Url, query: &[(&str, String)], token: &str)
     form.query_pairs_mut()
         .append_pair("grant_type", "refresh_token")
         .append_pair("refresh_token", token)
-        .append_pair("client_id", CLIENT)
+        .append_pair("client_id", CLIENT_ID)
         .append_pair("scope", &scopes.join(" "))
         .extend_pairs(query.iter().filter(|(name, _)| *name != "scope"));
     let body = form.query().unwrap_or_default().to_owned();
     client.post(realm.clone()).header(CONTENT_TYPE, "application/x-www-form-urlencoded").body(body)
 }
 
-async fn read(response: Response, auth: &Auth, server: &str) -> Result<Tokens, Fault> {
+async fn parse_response(response: Response, auth: &Auth, server: &str) -> Result<Tokens, Fault> {
     let status = response.status();
     if matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
         return Err(no_access(auth));
     }
     if !status.is_success() {
-        let said = words(&message(response).await);
+        let detail = single_line(&message(response).await);
         return Err(Fault::Refused(
-            format!("{server} answers HTTP status {status} {said}").trim_end().to_owned(),
+            format!("{server} answers HTTP status {status} {detail}").trim_end().to_owned(),
         ));
     }
-    let none = || Fault::Refused(format!("{server} gives no token"));
-    let answer: Answer = serde_json::from_slice(&whole(response, "token").await?).map_err(|_| none())?;
-    let access = [answer.access_token, answer.token].into_iter().flatten().find(|token| !token.is_empty());
+    let no_token = || Fault::Refused(format!("{server} gives no token"));
+    let body: TokenResponse =
+        serde_json::from_slice(&read_body(response, "token").await?).map_err(|_| no_token())?;
+    let access = [body.access_token, body.token].into_iter().flatten().find(|token| !token.is_empty());
     Ok(Tokens {
-        access: access.ok_or_else(none)?,
-        refresh: answer.refresh_token.filter(|token| !token.is_empty()),
+        access: access.ok_or_else(no_token)?,
+        refresh: body.refresh_token.filter(|token| !token.is_empty()),
     })
 }
 
@@ -131,7 +137,7 @@ mod tests {
     use crate::challenge::challenges;
 
     #[test]
-    fn a_token_is_for_what_we_read_and_what_the_registry_asks_for() {
+    fn query_includes_pull_scope_and_challenge_scopes() {
         let scope = "repository:a/b:pull";
         let query = |field| query(&challenges([field])[0], scope);
         let only = [("scope", scope.to_owned()), ("service", "s".to_owned())];

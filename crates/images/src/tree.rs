@@ -20,7 +20,7 @@ use crate::rootfs::{MAX_LINKS, push};
 const MAX_DEPTH: usize = 256;
 
 /// A place in the tree: an open parent and a name in it.
-pub(crate) struct Place {
+pub(crate) struct ResolvedPath {
     parent: Rc<OwnedFd>,
     name: OsString,
 }
@@ -29,7 +29,7 @@ pub(crate) struct Place {
 pub(crate) struct Tree {
     root: Rc<OwnedFd>,
     /// The parent found last: archives come directory by directory.
-    last: Option<(PathBuf, Rc<OwnedFd>)>,
+    last_parent: Option<(PathBuf, Rc<OwnedFd>)>,
     implicit_directories: u64,
 }
 
@@ -37,37 +37,41 @@ impl Tree {
     /// Opens an existing directory as the root.
     pub(crate) fn open(root: &Path) -> io::Result<Self> {
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC | OFlags::NOFOLLOW;
-        Ok(Self { root: Rc::new(fs::open(root, flags, Mode::empty())?), last: None, implicit_directories: 0 })
+        Ok(Self {
+            root: Rc::new(fs::open(root, flags, Mode::empty())?),
+            last_parent: None,
+            implicit_directories: 0,
+        })
     }
 
     /// The root itself.
-    pub(crate) fn root(&self) -> Place {
-        Place { parent: Rc::clone(&self.root), name: ".".into() }
+    pub(crate) fn root(&self) -> ResolvedPath {
+        ResolvedPath { parent: Rc::clone(&self.root), name: ".".into() }
     }
 
-    /// The place of a path made of plain names (see [`clean`]). With `make`, missing parents are made, owned by
-    /// root and open to all for reading.
-    pub(crate) fn place(&mut self, path: &Path, make: bool) -> io::Result<Place> {
+    /// The place of a path made of plain names (see [`clean`]). With `create_parents`, missing parents are made, owned
+    /// by root and open to all for reading.
+    pub(crate) fn resolve_entry(&mut self, path: &Path, create_parents: bool) -> io::Result<ResolvedPath> {
         let Some(name) = path.file_name() else { return Ok(self.root()) };
-        let parent = self.directory(path.parent().unwrap_or(Path::new("")), make)?;
-        Ok(Place { parent, name: name.to_owned() })
+        let parent = self.directory(path.parent().unwrap_or(Path::new("")), create_parents)?;
+        Ok(ResolvedPath { parent, name: name.to_owned() })
     }
 
-    fn directory(&mut self, path: &Path, make: bool) -> io::Result<Rc<OwnedFd>> {
+    fn directory(&mut self, path: &Path, create_parents: bool) -> io::Result<Rc<OwnedFd>> {
         if path.as_os_str().is_empty() {
             return Ok(Rc::clone(&self.root));
         }
-        if let Some((last, fd)) = &self.last
+        if let Some((last, fd)) = &self.last_parent
             && last == path
         {
             return Ok(Rc::clone(fd));
         }
-        let fd = self.resolve(path, make)?;
-        self.last = Some((path.to_owned(), Rc::clone(&fd)));
+        let fd = self.resolve(path, create_parents)?;
+        self.last_parent = Some((path.to_owned(), Rc::clone(&fd)));
         Ok(fd)
     }
 
-    fn resolve(&mut self, path: &Path, make: bool) -> io::Result<Rc<OwnedFd>> {
+    fn resolve(&mut self, path: &Path, create_parents: bool) -> io::Result<Rc<OwnedFd>> {
         let (mut parents, mut remaining, mut links) = (Vec::new(), Vec::new(), 0);
         push(&mut remaining, path);
         while let Some(name) = remaining.pop() {
@@ -78,15 +82,15 @@ impl Tree {
             if parents.len() >= MAX_DEPTH {
                 return Err(io::Error::other(format!("directories are nested more than {MAX_DEPTH} deep")));
             }
-            let place = Place { parent: Rc::clone(parents.last().unwrap_or(&self.root)), name };
-            match place.open_directory() {
-                Err(Errno::NOENT) if make => {
-                    self.make_implicit(&place)?;
-                    parents.push(place.open_directory()?);
+            let resolved = ResolvedPath { parent: Rc::clone(parents.last().unwrap_or(&self.root)), name };
+            match resolved.open_directory() {
+                Err(Errno::NOENT) if create_parents => {
+                    self.create_implicit_directory(&resolved)?;
+                    parents.push(resolved.open_directory()?);
                 }
                 Err(Errno::NOTDIR) => {
-                    let target =
-                        fs::readlinkat(&*place.parent, &place.name, Vec::new()).map_err(|_| Errno::NOTDIR)?;
+                    let target = fs::readlinkat(&*resolved.parent, &resolved.name, Vec::new())
+                        .map_err(|_| Errno::NOTDIR)?;
                     let target = Path::new(OsStr::from_bytes(target.as_bytes()));
                     links += 1;
                     if links > MAX_LINKS {
@@ -103,14 +107,14 @@ impl Tree {
         Ok(parents.pop().unwrap_or_else(|| Rc::clone(&self.root)))
     }
 
-    fn make_implicit(&mut self, place: &Place) -> io::Result<()> {
+    fn create_implicit_directory(&mut self, resolved: &ResolvedPath) -> io::Result<()> {
         if self.implicit_directories == 0 {
             self.root().set_xattr(implicit::MARK, b"y")?;
         }
         self.implicit_directories += 1;
-        place.make_directory()?;
-        place.chmod(0o755)?;
-        place.set_xattr(implicit::MARK, b"y")
+        resolved.create_directory()?;
+        resolved.chmod(0o755)?;
+        resolved.set_xattr(implicit::MARK, b"y")
     }
 
     /// Returns the number of missing parents that were created.
@@ -119,12 +123,12 @@ impl Tree {
     }
 
     /// Forgets what was resolved: something that may be part of a path was taken away.
-    pub(crate) fn changed(&mut self) {
-        self.last = None;
+    pub(crate) fn invalidate_cache(&mut self) {
+        self.last_parent = None;
     }
 }
 
-impl Place {
+impl ResolvedPath {
     /// Fails with `ENOTDIR` for a symbolic link.
     fn open_directory(&self) -> Result<Rc<OwnedFd>, Errno> {
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC | OFlags::NOFOLLOW;
@@ -165,29 +169,29 @@ impl Place {
     }
 
     /// Makes a directory.
-    pub(crate) fn make_directory(&self) -> io::Result<()> {
+    pub(crate) fn create_directory(&self) -> io::Result<()> {
         Ok(fs::mkdirat(&*self.parent, &self.name, Mode::from_raw_mode(0o700))?)
     }
 
     /// Makes an empty file and opens it for writing.
-    pub(crate) fn make_file(&self) -> io::Result<std::fs::File> {
+    pub(crate) fn create_file(&self) -> io::Result<std::fs::File> {
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let fd = fs::openat(&*self.parent, &self.name, flags, Mode::from_raw_mode(0o600))?;
         Ok(fd.into())
     }
 
     /// Makes a symbolic link; where it points is the container's affair.
-    pub(crate) fn make_symlink(&self, target: &[u8]) -> io::Result<()> {
+    pub(crate) fn create_symlink(&self, target: &[u8]) -> io::Result<()> {
         Ok(fs::symlinkat(target, &*self.parent, &self.name)?)
     }
 
     /// Makes this another name of `other`, which is not followed.
-    pub(crate) fn make_hard_link(&self, other: &Self) -> io::Result<()> {
+    pub(crate) fn create_hard_link(&self, other: &Self) -> io::Result<()> {
         Ok(fs::linkat(&*other.parent, &other.name, &*self.parent, &self.name, AtFlags::empty())?)
     }
 
     /// Makes a device or a named pipe.
-    pub(crate) fn make_node(&self, kind: FileType, device: fs::Dev) -> io::Result<()> {
+    pub(crate) fn mknod(&self, kind: FileType, device: fs::Dev) -> io::Result<()> {
         Ok(fs::mknodat(&*self.parent, &self.name, kind, Mode::from_raw_mode(0o600), device)?)
     }
 

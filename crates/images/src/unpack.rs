@@ -16,7 +16,7 @@ use tar::EntryType;
 
 use crate::attributes::{Attributes, attributes};
 use crate::disk::DiskGuard;
-use crate::tree::{Place, Tree, clean, is_directory, is_whiteout};
+use crate::tree::{ResolvedPath, Tree, clean, is_directory, is_whiteout};
 use crate::{implicit, pax};
 
 /// The most bytes of one tar header with its extensions (long names, attributes): they are kept in memory.
@@ -25,7 +25,7 @@ pub(crate) const MAX_HEADER: u64 = 1 << 20;
 /// Memory for the modification times of directories, in bytes. Above it they are applied early.
 const MAX_PENDING_TIMES: usize = 16 << 20;
 /// The longest path quoted in an error, in bytes.
-const MAX_SHOWN_PATH: usize = 512;
+const MAX_DISPLAY_PATH: usize = 512;
 
 /// Bounds on one layer.
 #[derive(Clone, Copy, Debug)]
@@ -61,20 +61,20 @@ pub enum UnpackError {
         kind: u8,
     },
     /// More than the limits.
-    #[error("the layer has more than {limit} {what}")]
+    #[error("the layer has more than {limit} {unit}")]
     TooBig {
         /// `bytes` or `entries`.
-        what: &'static str,
+        unit: &'static str,
         /// The bound.
         limit: u64,
     },
     /// The disk or the kernel refused.
-    #[error("cannot unpack {path:?}: {why}")]
+    #[error("cannot unpack {path:?}: {cause}")]
     Write {
         /// As the archive has it.
         path: String,
         /// What went wrong.
-        why: io::Error,
+        cause: io::Error,
     },
 }
 
@@ -89,23 +89,23 @@ pub(crate) fn unpack(
     let headers = RefCell::default();
     let reader = HeaderRecorder { inner: reader, budget: &budget, headers: &headers };
     let tree =
-        Tree::open(root).map_err(|why| UnpackError::Write { path: root.display().to_string(), why })?;
+        Tree::open(root).map_err(|cause| UnpackError::Write { path: root.display().to_string(), cause })?;
     let mut unpacker =
         Unpacker { tree, directory_times: BTreeMap::new(), pending_bytes: 0, bytes: 0, limits, disk };
     let mut archive = tar::Archive::new(reader);
     let mut entries = archive.entries().map_err(UnpackError::Read)?;
-    let mut seen = 0;
+    let mut entry_count = 0;
     loop {
         budget.set(Some(MAX_HEADER));
         headers.borrow_mut().clear();
         let Some(entry) = entries.next() else { break };
         let mut entry = entry.map_err(UnpackError::Read)?;
         budget.set(None);
-        seen += 1;
-        if seen + unpacker.tree.implicit_directories() > limits.entries {
-            return Err(UnpackError::TooBig { what: "entries", limit: limits.entries });
+        entry_count += 1;
+        if entry_count + unpacker.tree.implicit_directories() > limits.entries {
+            return Err(UnpackError::TooBig { unit: "entries", limit: limits.entries });
         }
-        unpacker.entry(&mut entry, &pax::records(&headers.take()).map_err(UnpackError::Read)?)?;
+        unpacker.unpack_entry(&mut entry, &pax::records(&headers.take()).map_err(UnpackError::Read)?)?;
         if unpacker.pending_bytes > MAX_PENDING_TIMES {
             unpacker.set_directory_times()?;
         }
@@ -113,7 +113,7 @@ pub(crate) fn unpack(
         if io::copy(&mut entry.take(MAX_HEADER + 1), &mut io::sink()).map_err(UnpackError::Read)? > MAX_HEADER
         {
             return Err(UnpackError::TooBig {
-                what: "bytes in an entry that is not a file",
+                unit: "bytes in an entry that is not a file",
                 limit: MAX_HEADER,
             });
         }
@@ -158,11 +158,11 @@ impl<R> HeaderGuard<R> {
 impl<R: Read> Read for HeaderGuard<R> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         let n = self.inner.read(buf)?;
-        if let Some(left) = self.budget.get() {
-            let left = left
+        if let Some(remaining) = self.budget.get() {
+            let remaining = remaining
                 .checked_sub(n as u64)
                 .ok_or_else(|| io::Error::other(format!("a header of more than {MAX_HEADER} bytes")))?;
-            self.budget.set(Some(left));
+            self.budget.set(Some(remaining));
         }
         Ok(n)
     }
@@ -186,15 +186,15 @@ struct Unpacker<'a> {
 }
 
 impl Unpacker<'_> {
-    fn entry(
+    fn unpack_entry(
         &mut self,
         entry: &mut tar::Entry<'_, impl Read>,
         records: &[pax::Record<'_>],
     ) -> Result<(), UnpackError> {
-        let long = records.iter().rfind(|(key, value)| *key == b"path" && !value.is_empty());
-        let raw = long.map_or_else(|| entry.path_bytes().into_owned(), |(_, path)| path.to_vec());
-        let shown = String::from_utf8_lossy(&raw[..raw.len().min(MAX_SHOWN_PATH)]).into_owned();
-        let path = clean(&raw).ok_or_else(|| UnpackError::Escape { path: shown.clone() })?;
+        let pax_path = records.iter().rfind(|(key, value)| *key == b"path" && !value.is_empty());
+        let raw = pax_path.map_or_else(|| entry.path_bytes().into_owned(), |(_, path)| path.to_vec());
+        let display_path = String::from_utf8_lossy(&raw[..raw.len().min(MAX_DISPLAY_PATH)]).into_owned();
+        let path = clean(&raw).ok_or_else(|| UnpackError::Escape { path: display_path.clone() })?;
         let kind = match entry.header().entry_type() {
             // From before POSIX: a directory was a file whose name ends in a slash.
             EntryType::Regular if raw.ends_with(b"/") => EntryType::Directory,
@@ -205,114 +205,122 @@ impl Unpacker<'_> {
             // As in containerd, a layer does not change the root's attributes.
             return Ok(());
         }
-        let place = self.disk.check(0).and_then(|()| self.tree.place(&path, true));
-        let place = place.map_err(|why| UnpackError::Write { path: shown.clone(), why })?;
-        let name = place.name().as_bytes();
+        let resolved = self.disk.check(0).and_then(|()| self.tree.resolve_entry(&path, true));
+        let resolved = resolved.map_err(|cause| UnpackError::Write { path: display_path.clone(), cause })?;
+        let name = resolved.name().as_bytes();
         if let Some(hidden) = name.strip_prefix(b".wh.") {
-            let done = self.whiteout(&place, hidden);
-            return done.map_err(|why| UnpackError::Write { path: shown, why });
+            let result = self.whiteout(&resolved, hidden);
+            return result.map_err(|cause| UnpackError::Write { path: display_path, cause });
         }
         let attributes = attributes(entry.header(), records)
-            .map_err(|why| UnpackError::Write { path: shown.clone(), why })?;
-        self.make(entry, kind, &path, &place, &attributes).map_err(|error| match error {
-            MakeError::Io(why) => UnpackError::Write { path: shown, why },
-            MakeError::Unpack(error) => error,
-            MakeError::Escape => UnpackError::Escape { path: shown },
-            MakeError::Kind => UnpackError::UnknownKind { path: shown, kind: kind.as_byte() },
+            .map_err(|cause| UnpackError::Write { path: display_path.clone(), cause })?;
+        self.create_entry(entry, kind, &path, &resolved, &attributes).map_err(|error| match error {
+            EntryError::Io(cause) => UnpackError::Write { path: display_path, cause },
+            EntryError::Unpack(error) => error,
+            EntryError::Escape => UnpackError::Escape { path: display_path },
+            EntryError::Kind => UnpackError::UnknownKind { path: display_path, kind: kind.as_byte() },
         })
     }
 
-    fn whiteout(&mut self, place: &Place, hidden: &[u8]) -> io::Result<()> {
+    fn whiteout(&mut self, resolved: &ResolvedPath, hidden: &[u8]) -> io::Result<()> {
         match hidden {
-            b".wh..opq" => set_opaque(&place.directory()),
+            b".wh..opq" => set_opaque(&resolved.directory()),
             // The rest of that kind is aufs' own book-keeping.
             hidden if hidden.starts_with(b".wh.") => Ok(()),
             b"" | b"." | b".." => Err(io::Error::other("not the name of anything")),
             hidden => {
-                let place = place.sibling(OsStr::from_bytes(hidden));
-                match place.stat()? {
+                let resolved = resolved.sibling(OsStr::from_bytes(hidden));
+                match resolved.stat()? {
                     // Whiteouts are about the layers below, wherever in the archive they stand.
-                    Some(stat) if is_directory(&stat) => set_opaque(&place),
+                    Some(stat) if is_directory(&stat) => set_opaque(&resolved),
                     Some(_) => Ok(()),
-                    None => place.make_node(FileType::CharacterDevice, 0),
+                    None => resolved.mknod(FileType::CharacterDevice, 0),
                 }
             }
         }
     }
 
-    fn make(
+    fn create_entry(
         &mut self,
         entry: &mut tar::Entry<'_, impl Read>,
         kind: EntryType,
         path: &Path,
-        place: &Place,
+        resolved: &ResolvedPath,
         attributes: &Attributes,
-    ) -> Result<(), MakeError> {
-        let existing = place.stat()?;
+    ) -> Result<(), EntryError> {
+        let existing = resolved.stat()?;
         let replaces_whiteout = existing.as_ref().is_some_and(is_whiteout);
         let keep = kind == EntryType::Directory && existing.as_ref().is_some_and(is_directory);
         if path.as_os_str().is_empty() {
-            return Err(MakeError::Escape);
+            return Err(EntryError::Escape);
         }
         if let Some(stat) = existing.filter(|_| !keep) {
-            self.tree.changed();
-            while let Some((below, _)) = self.directory_times.range(path.to_owned()..).next()
-                && below.starts_with(path)
+            self.tree.invalidate_cache();
+            while let Some((descendant, _)) = self.directory_times.range(path.to_owned()..).next()
+                && descendant.starts_with(path)
             {
-                let below = below.clone();
-                self.directory_times.remove(&below);
+                let descendant = descendant.clone();
+                self.directory_times.remove(&descendant);
             }
-            place.remove(&stat)?;
+            resolved.remove(&stat)?;
         }
         match kind {
             EntryType::Directory => {
                 if keep {
-                    place.remove_xattr(implicit::MARK)?;
+                    resolved.remove_xattr(implicit::MARK)?;
                 } else {
-                    place.make_directory()?;
+                    resolved.create_directory()?;
                 }
                 if replaces_whiteout {
-                    set_opaque(place)?;
+                    set_opaque(resolved)?;
                 }
                 self.directory_times.insert(path.to_owned(), attributes.mtime);
                 self.pending_bytes += path.as_os_str().len() + 2 * size_of::<(PathBuf, Timespec)>();
             }
-            EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => self.file(entry, place)?,
+            EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => {
+                self.write_file(entry, resolved)?
+            }
             EntryType::Symlink => {
                 let target = entry.link_name_bytes().ok_or_else(|| io::Error::other("a link to nothing"))?;
-                place.make_symlink(&target)?;
+                resolved.create_symlink(&target)?;
             }
             EntryType::Link => {
                 let target = entry.link_name_bytes().ok_or_else(|| io::Error::other("a link to nothing"))?;
-                let target = clean(&target).ok_or(MakeError::Escape)?;
+                let target = clean(&target).ok_or(EntryError::Escape)?;
                 // The attributes are those of the file that it is another name of.
-                return Ok(place.make_hard_link(&self.tree.place(&target, false)?)?);
+                return Ok(resolved.create_hard_link(&self.tree.resolve_entry(&target, false)?)?);
             }
-            EntryType::Char | EntryType::Block | EntryType::Fifo => special(entry, kind, place)?,
-            _ => return Err(MakeError::Kind),
+            EntryType::Char | EntryType::Block | EntryType::Fifo => {
+                create_special_file(entry, kind, resolved)?
+            }
+            _ => return Err(EntryError::Kind),
         }
-        Ok(attributes.apply(place, kind)?)
+        Ok(attributes.apply(resolved, kind)?)
     }
 
-    fn file(&mut self, entry: &mut tar::Entry<'_, impl Read>, place: &Place) -> Result<(), MakeError> {
+    fn write_file(
+        &mut self,
+        entry: &mut tar::Entry<'_, impl Read>,
+        resolved: &ResolvedPath,
+    ) -> Result<(), EntryError> {
         if entry.size() > self.limits.bytes - self.bytes {
-            return Err(MakeError::Unpack(UnpackError::TooBig { what: "bytes", limit: self.limits.bytes }));
+            return Err(EntryError::Unpack(UnpackError::TooBig { unit: "bytes", limit: self.limits.bytes }));
         }
-        let mut file = place.make_file()?;
+        let mut file = resolved.create_file()?;
         let mut buffer = vec![0; (entry.size() as usize).clamp(1, 256 << 10)];
         let mut written = 0;
         loop {
             let n = match entry.read(&mut buffer) {
                 Ok(0) => break,
                 Ok(n) => n,
-                Err(error) => return Err(MakeError::Unpack(UnpackError::Read(error))),
+                Err(error) => return Err(EntryError::Unpack(UnpackError::Read(error))),
             };
             self.disk.check(entry.size().saturating_sub(written))?;
             written += n as u64;
             io::Write::write_all(&mut file, &buffer[..n])?;
         }
         if written != entry.size() {
-            return Err(MakeError::Unpack(UnpackError::Read(io::ErrorKind::UnexpectedEof.into())));
+            return Err(EntryError::Unpack(UnpackError::Read(io::ErrorKind::UnexpectedEof.into())));
         }
         self.bytes += written;
         Ok(())
@@ -322,40 +330,44 @@ impl Unpacker<'_> {
         self.pending_bytes = 0;
         // The deepest first: setting a time does not change the parent's, but reads well that way round.
         for (path, time) in std::mem::take(&mut self.directory_times).into_iter().rev() {
-            let set = self.tree.place(&path, false).and_then(|place| place.set_times(time));
-            set.map_err(|why| UnpackError::Write { path: path.display().to_string(), why })?;
+            let result = self.tree.resolve_entry(&path, false).and_then(|resolved| resolved.set_times(time));
+            result.map_err(|cause| UnpackError::Write { path: path.display().to_string(), cause })?;
         }
         Ok(())
     }
 }
 
 /// What can go wrong with one entry, before its path is put to it.
-enum MakeError {
+enum EntryError {
     Io(io::Error),
     Unpack(UnpackError),
     Escape,
     Kind,
 }
 
-impl From<io::Error> for MakeError {
+impl From<io::Error> for EntryError {
     fn from(error: io::Error) -> Self {
         Self::Io(error)
     }
 }
 
-fn set_opaque(place: &Place) -> io::Result<()> {
-    place.set_xattr(b"trusted.overlay.opaque", b"y")
+fn set_opaque(resolved: &ResolvedPath) -> io::Result<()> {
+    resolved.set_xattr(b"trusted.overlay.opaque", b"y")
 }
 
-fn special(entry: &tar::Entry<'_, impl Read>, kind: EntryType, place: &Place) -> io::Result<()> {
+fn create_special_file(
+    entry: &tar::Entry<'_, impl Read>,
+    kind: EntryType,
+    resolved: &ResolvedPath,
+) -> io::Result<()> {
     let device = || -> io::Result<u64> {
         let number = |n: io::Result<Option<u32>>| n.map(Option::unwrap_or_default);
         Ok(makedev(number(entry.header().device_major())?, number(entry.header().device_minor())?))
     };
     match kind {
-        EntryType::Char => place.make_node(FileType::CharacterDevice, device()?),
-        EntryType::Block => place.make_node(FileType::BlockDevice, device()?),
-        _ => place.make_node(FileType::Fifo, 0),
+        EntryType::Char => resolved.mknod(FileType::CharacterDevice, device()?),
+        EntryType::Block => resolved.mknod(FileType::BlockDevice, device()?),
+        _ => resolved.mknod(FileType::Fifo, 0),
     }
 }
 
@@ -378,16 +390,16 @@ mod tests {
     }
 
     #[test]
-    fn a_layer_may_have_as_many_bytes_as_the_limit_and_no_more() {
+    fn byte_limit_is_inclusive() {
         let limits = Limits { bytes: 1000, entries: 10 };
         assert_eq!(unpack_files(&[400, 600], limits), Ok(()));
-        let refusal = Err("the layer has more than 1000 bytes".to_owned());
-        assert_eq!(unpack_files(&[400, 601], limits), refusal);
-        assert_eq!(unpack_files(&[1001], limits), refusal);
+        let expected = Err("the layer has more than 1000 bytes".to_owned());
+        assert_eq!(unpack_files(&[400, 601], limits), expected);
+        assert_eq!(unpack_files(&[1001], limits), expected);
     }
 
     #[test]
-    fn a_layer_may_have_as_many_entries_as_the_limit_and_no_more() {
+    fn entry_limit_is_inclusive() {
         let limits = Limits { bytes: 1000, entries: 2 };
         assert_eq!(unpack_files(&[1, 1], limits), Ok(()));
         assert_eq!(unpack_files(&[1, 1, 1], limits), Err("the layer has more than 2 entries".to_owned()));

@@ -9,7 +9,7 @@ use crate::Image;
 use crate::rootfs::read_file;
 
 /// The largest /etc/passwd or /etc/group, in bytes.
-const MAX_FILE: u64 = 4 << 20;
+const MAX_FILE_SIZE: u64 = 4 << 20;
 /// The highest number, from upstream's `maxID`.
 const MAX_ID: u32 = i32::MAX as u32;
 
@@ -28,10 +28,10 @@ pub struct UserIds {
 #[derive(Debug, thiserror::Error)]
 pub enum UserError {
     /// No such name in the image.
-    #[error("the image has no {what} {name:?} in {file}")]
+    #[error("the image has no {kind} {name:?} in {file}")]
     Unknown {
         /// `user` or `group`.
-        what: &'static str,
+        kind: &'static str,
         /// As it was given.
         name: String,
         /// Where it was looked for.
@@ -41,12 +41,12 @@ pub enum UserError {
     #[error("{0} is not a user's or group's number: they go up to {MAX_ID}")]
     Range(String),
     /// The file is unreadable, too large or not a regular file.
-    #[error("cannot read {file} of the image: {why}")]
+    #[error("cannot read {file} of the image: {cause}")]
     Io {
         /// Which file.
         file: &'static str,
         /// What went wrong.
-        why: io::Error,
+        cause: io::Error,
     },
 }
 
@@ -68,7 +68,7 @@ struct GroupEntry {
 pub fn resolve_user(image: &Image, spec: &str) -> Result<UserIds, UserError> {
     let (user, group) = spec.split_once(':').unwrap_or((spec, ""));
     let user = if user.is_empty() { "0" } else { user };
-    let number = number(user)?;
+    let number = parse_id(user)?;
     let passwd = entries(image, "/etc/passwd", passwd_entry)?;
     let entry = passwd.into_iter().find(|entry| match number {
         Some(number) => entry.uid == number,
@@ -78,7 +78,7 @@ pub fn resolve_user(image: &Image, spec: &str) -> Result<UserIds, UserError> {
         (Some(entry), _) => (entry.uid, entry.gid),
         (None, Some(number)) => (number, 0),
         (None, None) => {
-            return Err(UserError::Unknown { what: "user", name: user.into(), file: "/etc/passwd" });
+            return Err(UserError::Unknown { kind: "user", name: user.into(), file: "/etc/passwd" });
         }
     };
     let groups = entries(image, "/etc/group", group_entry)?;
@@ -95,14 +95,14 @@ pub fn resolve_user(image: &Image, spec: &str) -> Result<UserIds, UserError> {
 }
 
 fn find_group(groups: &[GroupEntry], spec: &str) -> Result<u32, UserError> {
-    if let Some(number) = number(spec)? {
+    if let Some(number) = parse_id(spec)? {
         return Ok(number);
     }
     let found = groups.iter().find(|group| group.name == spec).map(|group| group.gid);
-    found.ok_or_else(|| UserError::Unknown { what: "group", name: spec.into(), file: "/etc/group" })
+    found.ok_or_else(|| UserError::Unknown { kind: "group", name: spec.into(), file: "/etc/group" })
 }
 
-fn number(text: &str) -> Result<Option<u32>, UserError> {
+fn parse_id(text: &str) -> Result<Option<u32>, UserError> {
     if !text.bytes().all(|b| b.is_ascii_digit()) {
         return Ok(None);
     }
@@ -113,7 +113,8 @@ fn number(text: &str) -> Result<Option<u32>, UserError> {
 }
 
 fn entries<T>(image: &Image, file: &'static str, parse: fn(&str) -> Option<T>) -> Result<Vec<T>, UserError> {
-    let bytes = read_file(&image.layers, file, MAX_FILE).map_err(|why| UserError::Io { file, why })?;
+    let bytes =
+        read_file(&image.layers, file, MAX_FILE_SIZE).map_err(|cause| UserError::Io { file, cause })?;
     let bytes = bytes.unwrap_or_default();
     Ok(String::from_utf8_lossy(&bytes).lines().filter_map(parse).collect())
 }

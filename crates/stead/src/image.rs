@@ -74,7 +74,7 @@ pub(crate) fn run(image: Image, data_dir: &Path) -> Result<()> {
         _ => Instance::find(data_dir)?,
     };
     let store = ImageStore::open(&instance.dir.join("images"))?;
-    store.keep_removing_with(store::make_room, instance.state());
+    store.set_disk_reserve(store::make_room, instance.state());
     match image.verb {
         Verb::Import { file, names } => import(&store, file.as_deref(), &names),
         Verb::Pull { reference, registry_mirror: mirrors, creds } => {

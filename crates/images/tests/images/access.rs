@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use images::{Auth, Image, ImageStore, PullOptions, PullSecret};
 
-use crate::small::Small;
+use crate::mock_registry::MockRegistry;
 use crate::support::{TestImage, TestStore};
 
 fn secret(uid: &str, password: &str) -> PullSecret {
@@ -15,7 +15,7 @@ fn secret(uid: &str, password: &str) -> PullSecret {
 }
 
 async fn registry() -> String {
-    format!("{}/app:1", Small::with(&TestImage::small("x", "private"), |_| None).await.host)
+    format!("{}/app:1", MockRegistry::with_image(&TestImage::small("x", "private"), |_| None).await.host)
 }
 
 async fn pull(store: &TestStore, name: &str, secret: Option<PullSecret>) -> Image {

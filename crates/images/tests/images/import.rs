@@ -55,7 +55,7 @@ fn an_archive_of_docker_save_is_imported() {
 }
 
 #[test]
-fn the_configuration_says_how_to_run_it() {
+fn image_configuration_is_parsed() {
     let mut image = TestImage::small("a", "");
     image.config = json!({
         "Entrypoint": ["run"], "Cmd": null, "Env": ["A=1", "B=2"], "WorkingDir": "/w", "User": "app:app",
@@ -86,17 +86,17 @@ fn a_name_can_be_given_where_the_archive_has_none() {
     let index = String::from_utf8(layout.files["index.json"].clone()).unwrap();
     let index = index.replace("io.containerd.image.name", "nothing");
     layout.files.insert("index.json".into(), index.into_bytes());
-    let folder = store.dir.path().join("folder");
-    layout.write_folder(&folder);
-    let shown = folder.display();
-    let error = store.store.import(&folder, &[]).unwrap_err().to_string();
+    let dir = store.dir.path().join("folder");
+    layout.write_dir(&dir);
+    let shown = dir.display();
+    let error = store.store.import(&dir, &[]).unwrap_err().to_string();
     assert_eq!(error, format!("{shown} does not say what its image is called: name it with --name"));
-    let imported = store.store.import(&folder, &["a:1".into(), "b:2".into()]).unwrap();
+    let imported = store.store.import(&dir, &["a:1".into(), "b:2".into()]).unwrap();
     assert_eq!(imported[0].names, ["docker.io/library/a:1", "docker.io/library/b:2"]);
 }
 
 #[test]
-fn what_is_no_image_is_refused() {
+fn non_image_input_is_rejected() {
     let store = TestStore::new();
     let path = store.dir.path().join("archive");
     let shown = path.display().to_string();
@@ -111,13 +111,13 @@ fn what_is_no_image_is_refused() {
     );
     assert!(refusal(b"").starts_with(&format!("{shown} is empty: ")));
     let two = [&TestImage::small("a", "a"), &TestImage::small("b", "b")];
-    fs::write(&path, Layout::of(&two).tar()).unwrap();
+    fs::write(&path, Layout::from_images(&two).tar()).unwrap();
     let error = store.store.import(&path, &["c".into()]).unwrap_err().to_string();
     assert_eq!(error, format!("{shown} holds 2 images: --name is for one alone"));
 }
 
 #[test]
-fn an_archive_that_is_cut_short_is_told_as_such_wherever_it_ends() {
+fn truncation_is_reported_at_any_offset() {
     let store = TestStore::new();
     let image = TestImage::new("a", [Tar::new().file("content", &"long ".repeat(2000))]);
     for archive in [image.layout().tar(), image.docker_archive().tar()] {
@@ -134,7 +134,7 @@ fn an_archive_that_is_cut_short_is_told_as_such_wherever_it_ends() {
             assert!(error.contains("archive is cut short: "), "{error}");
         }
     }
-    assert_eq!((store.layer_count(), store.unfinished()), (0, 0));
+    assert_eq!((store.layer_count(), store.temp_entry_count()), (0, 0));
 }
 
 #[test]
@@ -144,17 +144,17 @@ fn an_archive_may_come_through_a_pipe() {
     for bytes in [tar.clone(), gzip(&tar), zstd(&tar)] {
         let store = TestStore::new();
         let (reader, mut writer) = std::io::pipe().unwrap();
-        let heard = std::cell::RefCell::new(Vec::new());
+        let received = std::cell::RefCell::new(Vec::new());
         let imported = std::thread::scope(|scope| {
             scope.spawn(move || writer.write_all(&bytes).unwrap());
             let source = Source::Open(fs::File::from(OwnedFd::from(reader)), "standard input");
-            store.store.import_from(source, &[], &|progress| heard.borrow_mut().push(progress)).unwrap()
+            store.store.import_from(source, &[], &|progress| received.borrow_mut().push(progress)).unwrap()
         });
         assert_eq!(read(&imported[0].layers[0], "content"), "piped");
-        let heard = heard.into_inner();
-        assert!(heard[0].bytes_done > 0 && heard[0].bytes == 0, "{heard:?}");
+        let received = received.into_inner();
+        assert!(received[0].bytes_done > 0 && received[0].bytes == 0, "{received:?}");
         let bytes = image.layers.iter().map(|(travels, _)| travels.len() as u64).sum();
-        assert_eq!(heard.last(), Some(&Progress { layers: 2, layers_done: 2, bytes, bytes_done: bytes }));
+        assert_eq!(received.last(), Some(&Progress { layers: 2, layers_done: 2, bytes, bytes_done: bytes }));
     }
 }
 
@@ -182,7 +182,7 @@ fn a_wrong_digest_is_refused() {
     layout.files.insert(blob_path(&config), b"{}".to_vec());
     let error = import_bytes(&store, &layout.tar()).unwrap_err().to_string();
     assert!(error.contains(&format!("the digest of blob {} is wrong", digest(&config))), "{error}");
-    assert_eq!((store.layer_count(), store.unfinished()), (0, 0));
+    assert_eq!((store.layer_count(), store.temp_entry_count()), (0, 0));
 }
 
 #[test]
@@ -200,7 +200,7 @@ fn the_image_for_this_machine_is_chosen() {
         let inner = json!({"schemaVersion": 2, "manifests": entries}).to_string().into_bytes();
         let mut outer = descriptor("application/vnd.oci.image.index.v1+json", &inner);
         outer["annotations"] = json!({"org.opencontainers.image.ref.name": "docker.io/library/a:1"});
-        let mut layout = Layout::of(images);
+        let mut layout = Layout::from_images(images);
         let index = json!({"schemaVersion": 2, "manifests": [outer]});
         layout.files.insert("index.json".into(), index.to_string().into_bytes());
         layout.files.insert(blob_path(&inner), inner.clone());
@@ -237,12 +237,12 @@ fn layers_are_shared_and_go_with_the_last_image_that_has_them() {
     assert_eq!(read(&store.store.resolve("two").unwrap().layers[0], "base"), "shared");
     let id = store.store.resolve("two").unwrap().id;
     store.store.remove(&id, &nothing).unwrap();
-    assert_eq!((store.layer_count(), store.unfinished()), (0, 0));
+    assert_eq!((store.layer_count(), store.temp_entry_count()), (0, 0));
     assert!(matches!(store.store.remove("two", &nothing), Err(StoreError::NotFound(_))));
 }
 
 #[test]
-fn what_containers_use_stays_until_they_are_gone() {
+fn layers_in_use_are_kept() {
     let store = TestStore::new();
     let used = store.import(&TestImage::small("used", "u")).unwrap().remove(0);
     store.import(&TestImage::small("unused", "n")).unwrap();

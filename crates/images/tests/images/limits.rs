@@ -7,7 +7,7 @@ use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use serde_json::json;
 use tar::EntryType;
 
-use crate::small::{Answer, Small};
+use crate::mock_registry::{MockRegistry, MockResponse};
 use crate::support::{Tar, TestImage, TestStore, zstd};
 
 /// A store on a tmpfs.
@@ -34,7 +34,7 @@ fn files(count: usize, size: usize) -> TestImage {
 #[track_caller]
 fn check(store: &TestStore, error: &dyn std::error::Error, expected: &str) {
     assert!(error.to_string().contains(expected), "{error}");
-    assert_eq!((store.layer_count(), store.unfinished()), (0, 0));
+    assert_eq!((store.layer_count(), store.temp_entry_count()), (0, 0));
 }
 
 #[test]
@@ -57,7 +57,10 @@ fn import_stops_before_the_disk_is_full() {
 #[tokio::test]
 async fn pull_stops_above_the_eviction_threshold() {
     let disk = SmallDisk::new(c"size=8m");
-    let name = format!("{}/app:1", Small::with(&files(1, 4 << 20).compressed(zstd), |_| None).await.host);
+    let name = format!(
+        "{}/app:1",
+        MockRegistry::with_image(&files(1, 4 << 20).compressed(zstd), |_| None).await.host
+    );
     let options = |threshold| PullOptions { eviction_threshold: Some(threshold), ..PullOptions::default() };
     let error = disk.0.store.pull(&name, &options(4 << 20), |_| {}).await.unwrap_err();
     check(&disk.0, &error, "5Mi must stay free");
@@ -90,9 +93,9 @@ fn oversized_structures_are_refused() {
 
 #[tokio::test]
 async fn oversized_token_response_is_refused() {
-    let registry = Small::start(|request| match request.line.starts_with("GET /token") {
-        true => Answer::new(200, vec![b' '; 9 << 20]),
-        false => Answer::new(401, "{}").with("www-authenticate", request.bearer()),
+    let registry = MockRegistry::start(|request| match request.line.starts_with("GET /token") {
+        true => MockResponse::new(200, vec![b' '; 9 << 20]),
+        false => MockResponse::new(401, "{}").with_header("www-authenticate", request.bearer_challenge()),
     })
     .await;
     let store = TestStore::new();

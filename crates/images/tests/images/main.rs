@@ -2,17 +2,17 @@
 //! only root may set. Pulls go to Debian's docker-registry on loopback.
 
 mod access;
-mod cut;
 mod import;
+mod interruptions;
 mod limits;
 mod login;
+mod mock_registry;
 mod overlay;
 mod parallel;
 mod platforms;
 mod pull;
 mod push;
 mod registry;
-mod small;
 mod support;
 mod tokens;
 mod unpack;

@@ -16,17 +16,17 @@ fn stat(image: &Image, paths: &str) -> String {
     let layers: Vec<_> = image.layers.iter().rev().map(|layer| layer.to_str().unwrap()).collect();
     let options = CString::new(format!("lowerdir={}", layers.join(":"))).unwrap();
     mount("overlay", root.path(), "overlay", MountFlags::RDONLY, Some(options.as_c_str())).unwrap();
-    let found = paths.split(' ').map(|path| match root.path().join(path).symlink_metadata() {
+    let stats = paths.split(' ').map(|path| match root.path().join(path).symlink_metadata() {
         Ok(meta) => format!("{:o}:{}", meta.mode() & 0o7777, meta.uid()),
         Err(_) => "-".to_owned(),
     });
-    let found = found.collect::<Vec<_>>().join(" ");
+    let stats = stats.collect::<Vec<_>>().join(" ");
     unmount(root.path(), UnmountFlags::DETACH).unwrap();
-    found
+    stats
 }
 
-fn directories(all: &[(&str, u32, u64)]) -> Tar {
-    all.iter().fold(Tar::new(), |tar, (path, mode, uid)| {
+fn directories(entries: &[(&str, u32, u64)]) -> Tar {
+    entries.iter().fold(Tar::new(), |tar, (path, mode, uid)| {
         tar.entry(path, EntryType::Directory, "", |header| {
             header.set_mode(*mode);
             header.set_uid(*uid);

@@ -14,15 +14,15 @@ use crate::support::{Tar, TestImage, TestStore, digest, read};
 const LAYERS: usize = 3;
 
 /// A way to a registry that lets no request for a layer through before all layers are asked for.
-async fn gate(registry: &Registry, image: &TestImage) -> String {
+async fn barrier_proxy(registry: &Registry, image: &TestImage) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let host = listener.local_addr().unwrap().to_string();
-    let layers: Arc<[String]> = image.layers.iter().map(|(travels, _)| digest(travels)).collect();
-    let (to, all) = (registry.host.clone(), Arc::new(Barrier::new(LAYERS)));
+    let layers: Arc<[String]> = image.layers.iter().map(|(blob, _)| digest(blob)).collect();
+    let (upstream, barrier) = (registry.host.clone(), Arc::new(Barrier::new(LAYERS)));
     tokio::spawn(async move {
         while let Ok((client, _)) = listener.accept().await {
-            let server = TcpStream::connect(&to).await.unwrap();
-            let (layers, all) = (Arc::clone(&layers), Arc::clone(&all));
+            let server = TcpStream::connect(&upstream).await.unwrap();
+            let (layers, barrier) = (Arc::clone(&layers), Arc::clone(&barrier));
             tokio::spawn(async move {
                 let (mut from_client, mut to_client) = client.into_split();
                 let (mut from_server, mut to_server) = server.into_split();
@@ -31,7 +31,7 @@ async fn gate(registry: &Registry, image: &TestImage) -> String {
                 while let Ok(count @ 1..) = from_client.read(&mut request).await {
                     let text = String::from_utf8_lossy(&request[..count]);
                     if layers.iter().any(|layer| text.contains(layer)) {
-                        all.wait().await;
+                        barrier.wait().await;
                     }
                     to_server.write_all(&request[..count]).await.unwrap();
                 }
@@ -46,7 +46,7 @@ async fn layers_are_fetched_at_the_same_time() {
     let registry = Registry::start();
     let image = TestImage::new("x", (0..LAYERS).map(|n| Tar::new().file("content", &n.to_string())));
     registry.push("app", "1", &image).await;
-    let (store, name) = (TestStore::new(), format!("{}/app:1", gate(&registry, &image).await));
+    let (store, name) = (TestStore::new(), format!("{}/app:1", barrier_proxy(&registry, &image).await));
     let options = PullOptions::default();
     let pulled = tokio::time::timeout(Duration::from_secs(60), store.store.pull(&name, &options, |_| {}));
     let pulled = pulled.await.expect("each layer waits for the others").unwrap();

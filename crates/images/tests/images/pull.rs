@@ -10,7 +10,7 @@ use crate::registry::Registry;
 use crate::support::{Tar, TestImage, TestStore, descriptor, digest, gzip, read, zstd};
 use crate::tokens::TokenServer;
 
-fn mirrored(host: &str, registry: &Registry) -> PullOptions {
+fn mirror_options(host: &str, registry: &Registry) -> PullOptions {
     let mirror: Mirror = format!("{host}=http://{}", registry.host).parse().unwrap();
     PullOptions { mirrors: vec![mirror], ..PullOptions::default() }
 }
@@ -23,7 +23,7 @@ fn faults(error: PullError) -> Vec<Fault> {
 }
 
 /// A host on which nobody listens.
-fn nobody() -> String {
+fn unused_address() -> String {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     listener.local_addr().unwrap().to_string()
 }
@@ -37,18 +37,19 @@ async fn an_image_is_pulled_from_its_registry() {
         let image = TestImage::new("x", layers).compressed(compress);
         registry.push("team/app", tag, &image).await;
         let name = format!("{}/team/app:{tag}", registry.host);
-        let heard = Arc::new(Mutex::new(Progress::default()));
-        let hear = Arc::clone(&heard);
+        let progress = Arc::new(Mutex::new(Progress::default()));
+        let progress_sink = Arc::clone(&progress);
         let options = PullOptions::default();
-        let pulled = store.store.pull(&name, &options, move |p| *hear.lock().unwrap() = p).await.unwrap();
+        let pulled =
+            store.store.pull(&name, &options, move |p| *progress_sink.lock().unwrap() = p).await.unwrap();
         assert_eq!(pulled.names, std::slice::from_ref(&name));
         assert_eq!(pulled.id, digest(&image.config_file()));
         assert_eq!(pulled.digest, digest(&image.manifest()));
         let contents: Vec<_> = pulled.layers.iter().map(|layer| read(layer, "content")).collect();
         assert_eq!(contents, (0..5).map(|n| format!("{tag} {n}")).collect::<Vec<_>>());
-        let bytes = image.layers.iter().map(|(travels, _)| travels.len() as u64).sum();
-        let all = Progress { layers: 5, layers_done: 5, bytes, bytes_done: bytes };
-        assert_eq!(*heard.lock().unwrap(), all);
+        let bytes = image.layers.iter().map(|(blob, _)| blob.len() as u64).sum();
+        let expected = Progress { layers: 5, layers_done: 5, bytes, bytes_done: bytes };
+        assert_eq!(*progress.lock().unwrap(), expected);
         assert_eq!(store.store.resolve(&name).as_ref(), Some(&pulled));
         // By digest it is known without another pull, and can be pulled too.
         let pinned = format!("{}/team/app@{}", registry.host, pulled.digest);
@@ -64,41 +65,41 @@ async fn an_image_of_docker_hub_comes_from_a_mirror() {
     let registry = Registry::start();
     registry.push("library/postgres", "14", &TestImage::small("x", "mirrored")).await;
     let store = TestStore::new();
-    let options = mirrored("docker.io", &registry);
+    let options = mirror_options("docker.io", &registry);
     let image = store.store.pull("postgres:14", &options, |_| {}).await.unwrap();
     assert_eq!(image.names, ["docker.io/library/postgres:14"]);
     assert_eq!(read(&image.layers[0], "content"), "mirrored");
 }
 
 #[tokio::test]
-async fn what_was_imported_by_hand_is_not_removed_with_what_a_registry_has() {
+async fn imported_image_survives_removal_of_pulled_images() {
     let registry = Registry::start();
     registry.push("library/pulled", "latest", &TestImage::small("x", "of both")).await;
     registry.push("library/old", "latest", &TestImage::small("x", "of the registry")).await;
-    let (store, options) = (TestStore::new(), mirrored("docker.io", &registry));
+    let (store, options) = (TestStore::new(), mirror_options("docker.io", &registry));
     let imported = store.import(&TestImage::small("by-hand", "of both")).unwrap().remove(0);
     let mut ids = Vec::new();
     for name in ["pulled", "old"] {
         ids.push(store.store.pull(name, &options, |_| {}).await.unwrap().id);
     }
     assert_eq!(ids[0], imported.id, "one image under two names");
-    let nothing = std::collections::HashSet::new();
-    assert_eq!(store.store.remove_pulled(&ids[0], &nothing).unwrap(), ["docker.io/library/pulled:latest"]);
-    assert!(store.store.remove_pulled(&ids[0], &nothing).unwrap().is_empty());
-    assert!(store.store.came(&imported.id).is_some());
-    let pruned = store.store.prune(&nothing, false).unwrap();
+    let in_use = std::collections::HashSet::new();
+    assert_eq!(store.store.remove_pulled(&ids[0], &in_use).unwrap(), ["docker.io/library/pulled:latest"]);
+    assert!(store.store.remove_pulled(&ids[0], &in_use).unwrap().is_empty());
+    assert!(store.store.added_at(&imported.id).is_some());
+    let pruned = store.store.prune(&in_use, false).unwrap();
     assert_eq!((pruned.names, pruned.layers), (vec!["docker.io/library/old:latest".to_owned()], 1));
     assert_eq!(read(&store.store.resolve("by-hand").unwrap().layers[0], "content"), "of both");
-    assert_eq!(store.store.prune(&nothing, true).unwrap().names, ["docker.io/library/by-hand:latest"]);
+    assert_eq!(store.store.prune(&in_use, true).unwrap().names, ["docker.io/library/by-hand:latest"]);
 }
 
 #[tokio::test]
-async fn a_mirror_without_the_image_is_passed_over() {
+async fn mirror_without_the_image_is_skipped() {
     let (empty, registry) = (Registry::start(), Registry::start());
     registry.push("app", "1", &TestImage::small("x", "from the registry itself")).await;
     let store = TestStore::new();
     let name = format!("{}/app:1", registry.host);
-    let options = mirrored(&registry.host, &empty);
+    let options = mirror_options(&registry.host, &empty);
     let image = store.store.pull(&name, &options, |_| {}).await.unwrap();
     assert_eq!(read(&image.layers[0], "content"), "from the registry itself");
 
@@ -115,14 +116,14 @@ async fn a_mirror_without_the_image_is_passed_over() {
 }
 
 #[tokio::test]
-async fn the_image_for_this_machine_is_pulled() {
+async fn image_for_host_platform_is_pulled() {
     let registry = Registry::start();
-    let mine = TestImage::small("x", "mine");
+    let native = TestImage::small("x", "mine");
     let mut other = TestImage::small("x", "other");
     other.architecture = "riscv64";
-    registry.push("app", "mine", &mine).await;
+    registry.push("app", "mine", &native).await;
     registry.push("app", "other", &other).await;
-    let entries: Vec<_> = [&other, &mine]
+    let entries: Vec<_> = [&other, &native]
         .map(|image| {
             let mut entry = descriptor("application/vnd.oci.image.manifest.v1+json", &image.manifest());
             entry["platform"] = json!({"os": "linux", "architecture": image.architecture});
@@ -140,7 +141,7 @@ async fn the_image_for_this_machine_is_pulled() {
 }
 
 #[tokio::test]
-async fn pulls_of_one_image_at_one_time_are_one() {
+async fn concurrent_pulls_are_deduplicated() {
     let registry = Registry::start();
     let image = TestImage::small("x", "once");
     registry.push("app", "1", &image).await;
@@ -150,8 +151,8 @@ async fn pulls_of_one_image_at_one_time_are_one() {
     let pulls = (0..8).map(|_| store.store.pull(&name, &options, |_| {}));
     let pulled = futures::future::try_join_all(pulls).await.unwrap();
     assert!(pulled.iter().all(|image| *image == pulled[0]));
-    let none = store.store.pull(&format!("{}/last:1", registry.host), &options, |_| {}).await;
-    assert_eq!(faults(none.unwrap_err()), [Fault::NotFound]);
+    let missing = store.store.pull(&format!("{}/last:1", registry.host), &options, |_| {}).await;
+    assert_eq!(faults(missing.unwrap_err()), [Fault::NotFound]);
     let layer = format!("\"GET /v2/app/blobs/{}", digest(&image.layers[0].0));
     let requests = registry.requests_until("\"GET /v2/last/manifests/1");
     assert_eq!(requests.iter().filter(|line| line.contains(&layer)).count(), 1);
@@ -173,17 +174,17 @@ async fn a_layer_that_two_images_share_is_pulled_once() {
         store.store.pull(&name_one, &options, |_| {}),
         store.store.pull(&name_two, &options, |_| {}),
     );
-    let (one_here, two_here) = both.await.unwrap();
-    assert_eq!(one_here.layers[0], two_here.layers[0]);
-    let none = store.store.pull(&format!("{}/last:1", registry.host), &options, |_| {}).await;
-    assert_eq!(faults(none.unwrap_err()), [Fault::NotFound]);
+    let (pulled_one, pulled_two) = both.await.unwrap();
+    assert_eq!(pulled_one.layers[0], pulled_two.layers[0]);
+    let missing = store.store.pull(&format!("{}/last:1", registry.host), &options, |_| {}).await;
+    assert_eq!(faults(missing.unwrap_err()), [Fault::NotFound]);
     let layer = format!("\"GET /v2/app/blobs/{}", digest(&one.layers[0].0));
     let requests = registry.requests_until("\"GET /v2/last/manifests/1");
     assert_eq!(requests.iter().filter(|line| line.contains(&layer)).count(), 1);
 }
 
 #[tokio::test]
-async fn a_blob_that_is_not_what_its_digest_says_is_refused() {
+async fn blob_with_wrong_digest_is_rejected() {
     let registry = Registry::start();
     let image = TestImage::small("x", "right");
     registry.push("app", "1", &image).await;
@@ -193,12 +194,12 @@ async fn a_blob_that_is_not_what_its_digest_says_is_refused() {
     let error = store.store.pull(&name, &PullOptions::default(), |_| {}).await.unwrap_err();
     let text = error.to_string();
     assert!(matches!(faults(error)[..], [Fault::Bad(_)]), "{text}");
-    assert_eq!((store.layer_count(), store.unfinished()), (0, 0));
+    assert_eq!((store.layer_count(), store.temp_entry_count()), (0, 0));
     assert_eq!(store.store.resolve(&name), None);
 }
 
 #[tokio::test]
-async fn a_registry_with_a_password_wants_it() {
+async fn basic_auth_registry_requires_password() {
     let registry = Registry::with_password();
     registry.push("app", "1", &TestImage::small("x", "secret")).await;
     let store = TestStore::new();
@@ -223,7 +224,7 @@ async fn a_registry_with_a_password_wants_it() {
 }
 
 #[tokio::test]
-async fn a_registry_with_an_authority_of_its_own_needs_its_certificate() {
+async fn registry_with_private_ca_requires_ca_certificate() {
     let (registry, ca) = Registry::with_tls();
     registry.push("app", "1", &TestImage::small("x", "over TLS")).await;
     let store = TestStore::new();
@@ -240,11 +241,11 @@ async fn a_registry_with_an_authority_of_its_own_needs_its_certificate() {
 }
 
 #[tokio::test]
-async fn a_registry_that_wants_tokens_says_where_they_are() {
+async fn bearer_token_is_fetched_from_realm() {
     let server = TokenServer::start().await;
     let registry = Registry::with_tokens(&server);
     registry.push("team/app", "1", &TestImage::small("x", "by token")).await;
-    server.asked.lock().unwrap().clear();
+    server.requests.lock().unwrap().clear();
     let store = TestStore::new();
     let name = format!("{}/team/app:1", registry.host);
     let error = store.store.pull(&name, &PullOptions::default(), |_| {}).await.unwrap_err();
@@ -253,17 +254,17 @@ async fn a_registry_that_wants_tokens_says_where_they_are() {
     let options = PullOptions { auth, ..PullOptions::default() };
     let image = store.store.pull(&name, &options, |_| {}).await.unwrap();
     assert_eq!(read(&image.layers[0], "content"), "by token");
-    let asked = server.asked.lock().unwrap().clone();
-    assert_eq!(asked.len(), 2, "one token is enough for a pull: {asked:?}");
-    assert!(asked.iter().all(|line| line.contains("team%2Fapp%3Apull&")), "{asked:?}");
+    let requests = server.requests.lock().unwrap().clone();
+    assert_eq!(requests.len(), 2, "one token is enough for a pull: {requests:?}");
+    assert!(requests.iter().all(|line| line.contains("team%2Fapp%3Apull&")), "{requests:?}");
 }
 
 #[tokio::test]
-async fn a_registry_that_is_not_there_is_named() {
+async fn error_names_unreachable_registry() {
     // For the cryptographic provider that every client needs.
     let _registry = Registry::start();
     let store = TestStore::new();
-    let host = nobody();
+    let host = unused_address();
     let name = format!("{host}/app:1");
     let error = store.store.pull(&name, &PullOptions::default(), |_| {}).await.unwrap_err();
     assert_eq!(
@@ -276,7 +277,7 @@ async fn a_registry_that_is_not_there_is_named() {
 }
 
 #[tokio::test]
-async fn a_bad_name_is_no_pull_at_all() {
+async fn invalid_image_name_is_rejected() {
     let store = TestStore::new();
     let error = store.store.pull("Not A Name", &PullOptions::default(), |_| {}).await.unwrap_err();
     assert_eq!(error.reason(), "InvalidImageName");
@@ -313,7 +314,7 @@ async fn a_manifest_that_is_too_large_is_refused() {
 }
 
 #[tokio::test]
-async fn a_pull_that_nobody_waits_for_ends_and_leaves_nothing() {
+async fn cancelled_pull_leaves_no_files() {
     // A registry that says what an image is made of, and then is silent.
     let registry = Registry::start();
     let image = TestImage::small("x", "slow");
@@ -331,8 +332,8 @@ async fn a_pull_that_nobody_waits_for_ends_and_leaves_nothing() {
     };
     drop(pull);
     // The next one starts anew, at a registry that answers.
-    let options = mirrored(&host.to_string(), &registry);
+    let options = mirror_options(&host.to_string(), &registry);
     let image = store.store.pull(&name, &options, |_| {}).await.unwrap();
     assert_eq!(read(&image.layers[0], "content"), "slow");
-    assert_eq!(store.unfinished(), 0);
+    assert_eq!(store.temp_entry_count(), 0);
 }

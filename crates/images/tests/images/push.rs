@@ -13,7 +13,7 @@ pub(crate) const BASIC: &str = "Basic c3RlYWQ6c2VzYW1l";
 #[derive(Clone)]
 pub(crate) enum Login {
     /// Nothing.
-    Nobody,
+    Anonymous,
     /// The user `stead` with password `sesame`.
     Password,
     /// A token that this user gets here.
@@ -33,23 +33,23 @@ impl Pusher {
         let ca = ca.map(|pem| Certificate::from_pem(pem).unwrap());
         let client = Client::builder().tls_certs_merge(ca).build().unwrap();
         let authorization = match login {
-            Login::Nobody => None,
+            Login::Anonymous => None,
             Login::Password => Some(BASIC.to_owned()),
             Login::Tokens(realm) => {
                 let url = format!("{realm}?service=registry&scope=repository:{repository}:pull,push");
-                let answer = client.get(url).header(AUTHORIZATION, BASIC).send().await.unwrap();
-                let answer: Value = answer.error_for_status().unwrap().json().await.unwrap();
-                Some(format!("Bearer {}", answer["token"].as_str().unwrap()))
+                let response = client.get(url).header(AUTHORIZATION, BASIC).send().await.unwrap();
+                let response: Value = response.error_for_status().unwrap().json().await.unwrap();
+                Some(format!("Bearer {}", response["token"].as_str().unwrap()))
             }
         };
         Self { client, repository: format!("{registry}/v2/{repository}"), authorization }
     }
 
     pub(crate) async fn push_blob(&self, blob: Vec<u8>) {
-        let begun = self.send(self.client.post(format!("{}/blobs/uploads/", self.repository))).await;
-        let place = begun.headers()[LOCATION].to_str().unwrap();
+        let upload = self.send(self.client.post(format!("{}/blobs/uploads/", self.repository))).await;
+        let location = upload.headers()[LOCATION].to_str().unwrap();
         let digest = digest(&blob);
-        self.send(self.client.put(format!("{place}&digest={digest}")).body(blob)).await;
+        self.send(self.client.put(format!("{location}&digest={digest}")).body(blob)).await;
     }
 
     pub(crate) async fn push_manifest(&self, tag: &str, media_type: &str, bytes: Vec<u8>) {

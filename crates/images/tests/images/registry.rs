@@ -27,7 +27,7 @@ pub(crate) struct Registry {
 
 impl Registry {
     pub(crate) fn start() -> Self {
-        Self::start_with("", "", Login::Nobody, None)
+        Self::start_with("", "", Login::Anonymous, None)
     }
 
     /// Lets in `stead` with password `sesame` alone.
@@ -50,7 +50,7 @@ impl Registry {
         let (ca, certificate, key) = certificates();
         let files = [("tls.crt", &certificate), ("tls.key", &key)];
         let tls = ", tls: {certificate: DIR/tls.crt, key: DIR/tls.key}";
-        (Self::start_with(tls, "", Login::Nobody, Some((&ca, files))), ca)
+        (Self::start_with(tls, "", Login::Anonymous, Some((&ca, files))), ca)
     }
 
     /// `http` and `auth` are parts of its configuration, where `DIR` is its folder.
@@ -146,10 +146,10 @@ fn certificates() -> (String, String, String) {
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let ca = params.self_signed(&key).unwrap();
     let issuer = Issuer::new(params, key);
-    let own = KeyPair::generate().unwrap();
+    let server_key = KeyPair::generate().unwrap();
     let params = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
-    let certificate = params.signed_by(&own, &issuer).unwrap();
-    (ca.pem(), certificate.pem(), own.serialize_pem())
+    let certificate = params.signed_by(&server_key, &issuer).unwrap();
+    (ca.pem(), certificate.pem(), server_key.serialize_pem())
 }
 
 impl Drop for Registry {

@@ -24,9 +24,9 @@ impl TestStore {
 
     /// Imports an image by way of a layout folder.
     pub(crate) fn import(&self, image: &TestImage) -> Result<Vec<Image>, images::ImportError> {
-        let folder = tempfile::tempdir().unwrap();
-        image.layout().write_folder(folder.path());
-        self.store.import(folder.path(), &[])
+        let dir = tempfile::tempdir().unwrap();
+        image.layout().write_dir(dir.path());
+        self.store.import(dir.path(), &[])
     }
 
     /// The layers on the disk.
@@ -35,7 +35,7 @@ impl TestStore {
     }
 
     /// What is being worked on, or was left behind.
-    pub(crate) fn unfinished(&self) -> usize {
+    pub(crate) fn temp_entry_count(&self) -> usize {
         std::fs::read_dir(self.dir.path().join("images/tmp")).unwrap().count()
     }
 }
@@ -117,14 +117,14 @@ impl TestImage {
     }
 
     pub(crate) fn compressed(mut self, compress: fn(&[u8]) -> Vec<u8>) -> Self {
-        for (travels, plain) in &mut self.layers {
-            *travels = compress(plain);
+        for (blob, uncompressed) in &mut self.layers {
+            *blob = compress(uncompressed);
         }
         self
     }
 
     pub(crate) fn config_file(&self) -> Vec<u8> {
-        let diff_ids: Vec<_> = self.layers.iter().map(|(_, plain)| digest(plain)).collect();
+        let diff_ids: Vec<_> = self.layers.iter().map(|(_, uncompressed)| digest(uncompressed)).collect();
         let file = json!({
             "architecture": self.architecture,
             "os": "linux",
@@ -139,7 +139,7 @@ impl TestImage {
         let layers: Vec<_> = self
             .layers
             .iter()
-            .map(|(travels, _)| descriptor("application/vnd.oci.image.layer.v1.tar", travels))
+            .map(|(blob, _)| descriptor("application/vnd.oci.image.layer.v1.tar", blob))
             .collect();
         let manifest = json!({
             "schemaVersion": 2,
@@ -152,13 +152,13 @@ impl TestImage {
 
     /// Every blob but the manifest.
     pub(crate) fn blobs(&self) -> Vec<Vec<u8>> {
-        let mut blobs: Vec<_> = self.layers.iter().map(|(travels, _)| travels.clone()).collect();
+        let mut blobs: Vec<_> = self.layers.iter().map(|(blob, _)| blob.clone()).collect();
         blobs.push(self.config_file());
         blobs
     }
 
     pub(crate) fn layout(&self) -> Layout {
-        Layout::of(&[self])
+        Layout::from_images(&[self])
     }
 
     /// The older archive of `docker save`: its second and further layers as links, when they are equal.
@@ -167,9 +167,9 @@ impl TestImage {
         let config_name = format!("{}.json", &digest(&config)["sha256:".len()..]);
         let mut files = BTreeMap::from([(config_name.clone(), config)]);
         let mut layers = Vec::new();
-        for (number, (_, plain)) in self.layers.iter().enumerate() {
+        for (number, (_, uncompressed)) in self.layers.iter().enumerate() {
             let name = format!("{number}/layer.tar");
-            files.insert(name.clone(), plain.clone());
+            files.insert(name.clone(), uncompressed.clone());
             layers.push(name);
         }
         let manifest = json!([{"Config": config_name, "RepoTags": [self.name], "Layers": layers}]);
@@ -184,7 +184,7 @@ pub(crate) struct Layout {
 }
 
 impl Layout {
-    pub(crate) fn of(images: &[&TestImage]) -> Self {
+    pub(crate) fn from_images(images: &[&TestImage]) -> Self {
         let mut files = BTreeMap::new();
         let mut manifests = Vec::new();
         for image in images {
@@ -202,9 +202,9 @@ impl Layout {
         Self { files }
     }
 
-    pub(crate) fn write_folder(&self, folder: &Path) {
+    pub(crate) fn write_dir(&self, dir: &Path) {
         for (name, content) in &self.files {
-            let path = folder.join(name);
+            let path = dir.join(name);
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             std::fs::write(path, content).unwrap();
         }

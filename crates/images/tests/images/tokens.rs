@@ -22,30 +22,30 @@ pub(crate) struct TokenServer {
     /// What its tokens are signed with, in PEM.
     pub(crate) certificate: tempfile::NamedTempFile,
     /// The first lines of all requests.
-    pub(crate) asked: Arc<Mutex<Vec<String>>>,
+    pub(crate) requests: Arc<Mutex<Vec<String>>>,
 }
 
 impl TokenServer {
     pub(crate) async fn start() -> Self {
         install();
         let key = KeyPair::generate().unwrap();
-        let made = rcgen::CertificateParams::default().self_signed(&key).unwrap();
+        let self_signed = rcgen::CertificateParams::default().self_signed(&key).unwrap();
         let mut certificate = tempfile::NamedTempFile::new().unwrap();
-        certificate.write_all(made.pem().as_bytes()).unwrap();
+        certificate.write_all(self_signed.pem().as_bytes()).unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let realm = format!("http://{}/token", listener.local_addr().unwrap());
-        let asked: Arc<Mutex<Vec<String>>> = Arc::default();
-        let (requests, der) = (Arc::clone(&asked), STANDARD.encode(made.der()));
+        let request_log: Arc<Mutex<Vec<String>>> = Arc::default();
+        let (requests, der) = (Arc::clone(&request_log), STANDARD.encode(self_signed.der()));
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                answer(stream, &key, &der, &requests).await;
+                respond(stream, &key, &der, &requests).await;
             }
         });
-        Self { realm, certificate, asked }
+        Self { realm, certificate, requests: request_log }
     }
 }
 
-async fn answer(mut stream: TcpStream, key: &KeyPair, certificate: &str, asked: &Mutex<Vec<String>>) {
+async fn respond(mut stream: TcpStream, key: &KeyPair, certificate: &str, request_log: &Mutex<Vec<String>>) {
     let mut request = Vec::new();
     while !request.ends_with(b"\r\n\r\n") {
         let mut byte = [0];
@@ -56,16 +56,16 @@ async fn answer(mut stream: TcpStream, key: &KeyPair, certificate: &str, asked: 
     }
     let request = String::from_utf8(request).unwrap();
     let line = request.lines().next().unwrap().to_owned();
-    let known = format!("authorization: Basic {}", STANDARD.encode("stead:sesame"));
-    let (status, body) = if request.lines().any(|line| line.eq_ignore_ascii_case(&known)) {
+    let expected_header = format!("authorization: Basic {}", STANDARD.encode("stead:sesame"));
+    let (status, body) = if request.lines().any(|line| line.eq_ignore_ascii_case(&expected_header)) {
         ("200 OK", json!({"token": token(&line, key, certificate)}).to_string())
     } else {
         ("401 Unauthorized", "{}".to_owned())
     };
-    asked.lock().unwrap().push(line);
-    let answer =
+    request_log.lock().unwrap().push(line);
+    let response =
         format!("HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}", body.len());
-    stream.write_all(answer.as_bytes()).await.unwrap();
+    stream.write_all(response.as_bytes()).await.unwrap();
 }
 
 /// A token for the scope that the request names: `scope=repository:NAME:ACTIONS`.

@@ -17,10 +17,10 @@ fn unpack(tar: Tar) -> (TestStore, PathBuf) {
     (store, layer)
 }
 
-fn refusal(tar: Tar) -> String {
+fn unpack_error(tar: Tar) -> String {
     let store = TestStore::new();
     let error = store.import(&TestImage::new("test", [tar])).unwrap_err().to_string();
-    assert_eq!((store.layer_count(), store.unfinished()), (0, 0), "a refused layer leaves nothing");
+    assert_eq!((store.layer_count(), store.temp_entry_count()), (0, 0), "a refused layer leaves nothing");
     assert_eq!(store.store.resolve("test"), None);
     // The archive's path differs every time.
     error.split_once(": ").unwrap().1.to_owned()
@@ -41,7 +41,7 @@ fn is_opaque(path: &Path) -> bool {
 }
 
 #[test]
-fn owners_modes_times_links_and_devices_arrive() {
+fn owners_modes_times_links_and_devices_are_preserved() {
     let capability = [1, 0, 0, 2, 0, 4, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
     let (_store, layer) = unpack(
         Tar::new()
@@ -82,7 +82,7 @@ fn owners_modes_times_links_and_devices_arrive() {
 }
 
 #[test]
-fn an_owner_that_is_left_out_is_root() {
+fn missing_owner_defaults_to_root() {
     let (_store, layer) = unpack(Tar::new().entry("bin", EntryType::Directory, "", |header| {
         header.as_old_mut().uid = [0; 8];
         header.as_old_mut().gid = [0; 8];
@@ -99,9 +99,9 @@ fn whiteouts_become_overlayfs_marks() {
             .file("var/cache/.wh..wh..opq", "")
             .file(".wh..wh.plnk", ""),
     );
-    let gone = meta(&layer, "etc/gone");
-    assert!(gone.file_type().is_char_device());
-    assert_eq!(gone.rdev(), 0);
+    let whiteout = meta(&layer, "etc/gone");
+    assert!(whiteout.file_type().is_char_device());
+    assert_eq!(whiteout.rdev(), 0);
     assert!(is_opaque(&layer.join("var/cache")));
     assert!(!is_opaque(&layer.join("etc")));
     let mut names: Vec<_> = fs::read_dir(&layer).unwrap().map(|e| e.unwrap().file_name()).collect();
@@ -110,7 +110,7 @@ fn whiteouts_become_overlayfs_marks() {
 }
 
 #[test]
-fn a_directory_that_replaces_a_removed_one_hides_what_is_below() {
+fn directory_replacing_a_whiteout_is_opaque() {
     let before = Tar::new().file(".wh.data", "").directory("data").file("data/new", "new");
     let after = Tar::new().directory("data").file("data/new", "new").file(".wh.data", "");
     for tar in [before, after] {
@@ -138,7 +138,7 @@ fn a_later_entry_replaces_an_earlier_one() {
 }
 
 #[test]
-fn links_in_parents_lead_as_after_a_chroot() {
+fn parent_symlinks_resolve_inside_the_layer() {
     let (store, layer) = unpack(
         Tar::new()
             .directory("usr/lib")
@@ -157,7 +157,7 @@ fn links_in_parents_lead_as_after_a_chroot() {
 }
 
 #[test]
-fn no_path_leads_out_of_the_image() {
+fn paths_cannot_escape_the_image() {
     let outside = tempfile::tempdir().unwrap();
     let target = outside.path().to_str().unwrap();
     // As in containerd, a link's missing target is created inside the image.
@@ -168,27 +168,27 @@ fn no_path_leads_out_of_the_image() {
     assert_eq!(fs::read_dir(outside.path()).unwrap().count(), 0);
 
     assert_eq!(
-        refusal(Tar::new().file("a/../../b", "")),
+        unpack_error(Tar::new().file("a/../../b", "")),
         "the layer's entry \"a/../../b\" leads out of the image"
     );
     assert_eq!(
-        refusal(Tar::new().file("a", "").link(EntryType::Link, "b", "../../../etc/passwd")),
+        unpack_error(Tar::new().file("a", "").link(EntryType::Link, "b", "../../../etc/passwd")),
         "the layer's entry \"b\" leads out of the image"
     );
     assert_eq!(
-        refusal(Tar::new().link(EntryType::Link, "b", "/etc/passwd")),
+        unpack_error(Tar::new().link(EntryType::Link, "b", "/etc/passwd")),
         "cannot unpack \"b\": No such file or directory (os error 2)"
     );
     // A file over the root itself.
-    assert_eq!(refusal(Tar::new().file(".", "x")), "the layer's entry \".\" leads out of the image");
+    assert_eq!(unpack_error(Tar::new().file(".", "x")), "the layer's entry \".\" leads out of the image");
     assert_eq!(
-        refusal(Tar::new().file("x/.wh...", "")),
+        unpack_error(Tar::new().file("x/.wh...", "")),
         "cannot unpack \"x/.wh...\": not the name of anything"
     );
 }
 
 #[test]
-fn a_layer_cannot_set_overlayfs_marks_itself() {
+fn layer_cannot_set_overlayfs_xattrs() {
     let (_store, layer) = unpack(
         Tar::new()
             .pax(&[
@@ -205,22 +205,22 @@ fn a_layer_cannot_set_overlayfs_marks_itself() {
 }
 
 #[test]
-fn a_header_that_would_fill_the_memory_is_refused() {
+fn oversized_header_is_rejected() {
     let long = "x".repeat(2 << 20);
     let tar = Tar::new().entry("name", EntryType::GNULongName, &long, |_| {}).file("a", "");
-    let error = refusal(tar);
+    let error = unpack_error(tar);
     assert_eq!(error, "cannot read the layer: a header of more than 1048576 bytes");
 }
 
 #[test]
-fn an_archive_that_is_cut_off_is_refused() {
+fn truncated_archive_is_rejected() {
     let mut image = TestImage::new("test", [Tar::new().file("a", &"a".repeat(4000))]);
-    let cut = image.layers[0].0[..2000].to_vec();
-    image.layers[0] = (cut.clone(), cut);
+    let truncated = image.layers[0].0[..2000].to_vec();
+    image.layers[0] = (truncated.clone(), truncated);
     let store = TestStore::new();
     let error = store.import(&image).unwrap_err().to_string();
     assert!(error.contains("cannot read the layer: "), "{error}");
-    assert_eq!((store.layer_count(), store.unfinished()), (0, 0));
+    assert_eq!((store.layer_count(), store.temp_entry_count()), (0, 0));
 }
 
 #[test]

@@ -42,7 +42,7 @@ fn users_are_found_by_name_and_number() {
 }
 
 #[test]
-fn an_image_without_files_knows_numbers_only() {
+fn image_without_passwd_accepts_only_numeric_ids() {
     let empty = || Tar::new().directory("bin");
     assert_eq!(resolve([empty()], ""), ids(0, 0, &[]));
     assert_eq!(resolve([empty()], "5:6"), ids(5, 6, &[]));
@@ -57,7 +57,7 @@ fn the_topmost_layer_wins() {
 }
 
 #[test]
-fn whiteouts_and_opaque_directories_hide_what_is_below() {
+fn whiteouts_and_opaque_directories_hide_lower_layers() {
     let hidden = [
         Tar::new().file("etc/.wh.passwd", ""),
         Tar::new().file(".wh.etc", ""),
@@ -79,22 +79,22 @@ fn links_stay_inside_the_image() {
     let looping = Tar::new().link(EntryType::Symlink, "etc/passwd", "passwd");
     assert!(resolve([looping], "app").is_err());
     // The machine's own /etc/passwd has a root, the image has none.
-    let out = Tar::new().link(EntryType::Symlink, "etc/passwd", "../../../../../../etc/passwd");
-    assert!(resolve([out], "root").is_err());
+    let escaping = Tar::new().link(EntryType::Symlink, "etc/passwd", "../../../../../../etc/passwd");
+    assert!(resolve([escaping], "root").is_err());
 }
 
 #[test]
 fn special_or_oversized_account_files_are_refused() {
     for file in ["etc/passwd", "etc/group"] {
         let pipe = || Tar::new().entry("pipe", EntryType::Fifo, "", |_| {});
-        for (layer, why) in [
+        for (layer, reason) in [
             (Tar::new().entry(file, EntryType::Fifo, "", |_| {}), "it is not a regular file"),
             (pipe().link(EntryType::Symlink, file, "/pipe"), "it is not a regular file"),
             (Tar::new().file(file, &"x".repeat(5 << 20)), "it is larger than 4194304 bytes"),
         ] {
             assert_eq!(
                 resolve([base(), layer], "1"),
-                Err(format!("cannot read /{file} of the image: {why}"))
+                Err(format!("cannot read /{file} of the image: {reason}"))
             );
         }
     }

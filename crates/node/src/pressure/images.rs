@@ -99,7 +99,7 @@ impl Collector {
         let noted = images.into_iter().filter(|image| !image.imported).map(|image| {
             let is_used =
                 named.contains(&image.id) || image.layers.iter().all(|layer| layers.contains(layer));
-            let came = self.host.images.came(&image.id).and_then(|came| Timestamp::try_from(came).ok());
+            let came = self.host.images.added_at(&image.id).and_then(|came| Timestamp::try_from(came).ok());
             (image.id, came.unwrap_or(at), is_used)
         });
         self.uses.note(noted, at);

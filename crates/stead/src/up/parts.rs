@@ -248,7 +248,7 @@ async fn start_node(
         fence_file: instance.runtime().run_dir.join(runtime::fence::FILE),
     };
     let images = ImageStore::open(&instance.dir.join("images"))?;
-    images.keep_removing_with(store::make_room, instance.state());
+    images.set_disk_reserve(store::make_room, instance.state());
     let parts = node::Parts {
         clients,
         informers,

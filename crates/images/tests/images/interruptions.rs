@@ -11,7 +11,7 @@ use crate::registry::Registry;
 use crate::support::{Tar, TestImage, TestStore, read};
 
 /// What a connection lets through before it breaks, in bytes.
-const PIECE: usize = 300_000;
+const BYTES_PER_CONNECTION: usize = 300_000;
 
 /// A way to a registry on which connections break.
 struct Proxy {
@@ -23,7 +23,7 @@ struct Proxy {
 }
 
 impl Proxy {
-    /// Each connection breaks after [`PIECE`] bytes; with `dead` it takes none once one has broken.
+    /// Each connection breaks after [`BYTES_PER_CONNECTION`] bytes; with `dead` it takes none once one has broken.
     async fn to(registry: &Registry, dead: bool) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let host = listener.local_addr().unwrap().to_string();
@@ -47,11 +47,11 @@ impl Proxy {
                             }
                         }
                     });
-                    let mut piece = (&mut from_server).take(PIECE as u64);
+                    let mut piece = (&mut from_server).take(BYTES_PER_CONNECTION as u64);
                     let copied = tokio::io::copy(&mut piece, &mut to_client).await.unwrap_or(0);
                     counted.fetch_add(usize::try_from(copied).unwrap(), Ordering::Relaxed);
                     asking.abort();
-                    copied == PIECE as u64
+                    copied == BYTES_PER_CONNECTION as u64
                 });
                 if dead && connection.await.unwrap() {
                     return;
@@ -70,12 +70,12 @@ fn large() -> TestImage {
         state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
         char::from(b' ' + u8::try_from(state >> 25).unwrap() % 90)
     };
-    let content: String = (0..4 * PIECE).map(|_| next()).collect();
+    let content: String = (0..4 * BYTES_PER_CONNECTION).map(|_| next()).collect();
     TestImage::new("x", [Tar::new().file("content", &content)])
 }
 
 #[tokio::test]
-async fn a_layer_that_is_cut_off_goes_on_where_it_was() {
+async fn interrupted_layer_is_resumed() {
     let registry = Registry::start();
     let image = large();
     registry.push("app", "1", &image).await;
@@ -83,7 +83,7 @@ async fn a_layer_that_is_cut_off_goes_on_where_it_was() {
     let store = TestStore::new();
     let name = format!("{}/app:1", proxy.host);
     let pulled = store.store.pull(&name, &PullOptions::default(), |_| {}).await.unwrap();
-    assert_eq!(read(&pulled.layers[0], "content").len(), 4 * PIECE);
+    assert_eq!(read(&pulled.layers[0], "content").len(), 4 * BYTES_PER_CONNECTION);
     let size = image.layers[0].0.len();
     let ranges = proxy.ranges.lock().unwrap().clone();
     assert!(ranges.len() >= 3, "{ranges:?}");
@@ -97,7 +97,7 @@ async fn a_layer_that_is_cut_off_goes_on_where_it_was() {
 }
 
 #[tokio::test]
-async fn a_layer_that_does_not_go_on_is_given_up() {
+async fn download_without_progress_fails() {
     let registry = Registry::start();
     registry.push("app", "1", &large()).await;
     let proxy = Proxy::to(&registry, true).await;
@@ -105,5 +105,5 @@ async fn a_layer_that_does_not_go_on_is_given_up() {
     let name = format!("{}/app:1", proxy.host);
     let error = store.store.pull(&name, &PullOptions::default(), |_| {}).await.unwrap_err().to_string();
     assert!(error.contains(&format!("{} cannot be reached: Connection refused", proxy.host)), "{error}");
-    assert_eq!((store.layer_count(), store.unfinished()), (0, 0));
+    assert_eq!((store.layer_count(), store.temp_entry_count()), (0, 0));
 }

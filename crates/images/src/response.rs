@@ -8,17 +8,17 @@ use crate::credentials::Auth;
 use crate::fault::Fault;
 
 /// How much of a server's own words goes into a message, in characters.
-const MAX_WORDS: usize = 200;
+const MAX_MESSAGE_CHARS: usize = 200;
 /// How much of an answer is searched for them, in bytes.
-const MAX_ANSWER: usize = 64 << 10;
+const MAX_BODY_BYTES: usize = 64 << 10;
 
 /// The fault that a registry's answer stands for. `auth` is what it was told.
-pub(crate) async fn refusal(response: Response, auth: &Auth) -> Fault {
+pub(crate) async fn classify(response: Response, auth: &Auth) -> Fault {
     let status = response.status();
-    let body = start_of(response).await;
-    let answer: Value = serde_json::from_slice(&body).unwrap_or_default();
+    let body = read_prefix(response).await;
+    let response: Value = serde_json::from_slice(&body).unwrap_or_default();
     let codes =
-        || answer["errors"].as_array().into_iter().flatten().filter_map(|error| error["code"].as_str());
+        || response["errors"].as_array().into_iter().flatten().filter_map(|error| error["code"].as_str());
     if matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
         || codes().any(|code| matches!(code, "UNAUTHORIZED" | "DENIED"))
     {
@@ -29,7 +29,9 @@ pub(crate) async fn refusal(response: Response, auth: &Auth) -> Fault {
     {
         return Fault::NotFound;
     }
-    Fault::Refused(format!("HTTP status {status} {}", words(&said(&body))).trim_end().to_owned())
+    Fault::Refused(
+        format!("HTTP status {status} {}", single_line(&parse_message(&body))).trim_end().to_owned(),
+    )
 }
 
 /// Who was let in nowhere: somebody, or nobody in particular.
@@ -39,29 +41,30 @@ pub(crate) fn no_access(auth: &Auth) -> Fault {
 
 /// What a server says about its refusal.
 pub(crate) async fn message(response: Response) -> String {
-    said(&start_of(response).await)
+    parse_message(&read_prefix(response).await)
 }
 
 /// The messages of a registry's or a token server's error, or its text as it is; pages for browsers say nothing here.
-fn said(body: &[u8]) -> String {
-    let Ok(answer) = serde_json::from_slice::<Value>(body) else {
+fn parse_message(body: &[u8]) -> String {
+    let Ok(response) = serde_json::from_slice::<Value>(body) else {
         let text = String::from_utf8_lossy(body);
         return if text.trim_start().starts_with('<') { String::new() } else { text.into_owned() };
     };
-    let errors = answer["errors"].as_array().into_iter().flatten();
-    let own =
-        ["error_description", "details", "message", "error"].iter().find_map(|field| answer[*field].as_str());
+    let errors = response["errors"].as_array().into_iter().flatten();
+    let own = ["error_description", "details", "message", "error"]
+        .iter()
+        .find_map(|field| response[*field].as_str());
     let messages: Vec<&str> = errors.filter_map(|error| error["message"].as_str()).chain(own).collect();
     messages.join("; ")
 }
 
-async fn start_of(response: Response) -> Vec<u8> {
+async fn read_prefix(response: Response) -> Vec<u8> {
     let mut body = Vec::new();
     let mut stream = response.bytes_stream();
     // What does not arrive is not said.
     while let Some(Ok(piece)) = stream.next().await {
         body.extend_from_slice(&piece);
-        if body.len() >= MAX_ANSWER {
+        if body.len() >= MAX_BODY_BYTES {
             break;
         }
     }
@@ -69,9 +72,12 @@ async fn start_of(response: Response) -> Vec<u8> {
 }
 
 /// Why a request had no answer, or one that broke off.
-pub(crate) fn no_answer(error: &reqwest::Error) -> Fault {
-    let cause =
-        if error.is_timeout() { "it does not answer".to_owned() } else { words(&proxy::root_cause(error)) };
+pub(crate) fn transport_fault(error: &reqwest::Error) -> Fault {
+    let cause = if error.is_timeout() {
+        "it does not answer".to_owned()
+    } else {
+        single_line(&proxy::root_cause(error))
+    };
     error.url().and_then(|url| proxy_fault(url, &cause)).unwrap_or(Fault::Unreachable(cause))
 }
 
@@ -82,9 +88,9 @@ pub(crate) fn proxy_fault(url: &Url, cause: &str) -> Option<Fault> {
 }
 
 /// Somebody else's words, made fit for one line.
-pub(crate) fn words(text: &str) -> String {
+pub(crate) fn single_line(text: &str) -> String {
     let line = text.split_whitespace().collect::<Vec<_>>().join(" ");
-    line.chars().filter(|letter| !letter.is_control()).take(MAX_WORDS).collect()
+    line.chars().filter(|letter| !letter.is_control()).take(MAX_MESSAGE_CHARS).collect()
 }
 
 #[cfg(test)]
@@ -101,7 +107,7 @@ mod tests {
             ("overloaded\u{1b}[31m\r\n", "overloaded[31m"),
             ("{}", ""),
         ] {
-            assert_eq!(words(&said(body.as_bytes())), text, "{body}");
+            assert_eq!(single_line(&parse_message(body.as_bytes())), text, "{body}");
         }
     }
 }

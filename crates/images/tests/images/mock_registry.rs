@@ -20,81 +20,87 @@ pub(crate) struct Request {
 impl Request {
     /// A header's value, or nothing.
     pub(crate) fn header(&self, name: &str) -> &str {
-        self.headers.iter().find(|(held, _)| held == name).map_or("", |(_, value)| value)
+        self.headers.iter().find(|(key, _)| key == name).map_or("", |(_, value)| value)
     }
 
     /// A challenge for a token that this very server gives at `/token`.
-    pub(crate) fn bearer(&self) -> String {
+    pub(crate) fn bearer_challenge(&self) -> String {
         format!("Bearer realm=\"http://{}/token\",service=\"small\"", self.header("host"))
     }
 }
 
 /// What it is told.
-pub(crate) struct Answer {
+pub(crate) struct MockResponse {
     status: u16,
     headers: Vec<(&'static str, String)>,
     body: Vec<u8>,
 }
 
-impl Answer {
+impl MockResponse {
     pub(crate) fn new(status: u16, body: impl Into<Vec<u8>>) -> Self {
         Self { status, headers: Vec::new(), body: body.into() }
     }
 
-    pub(crate) fn with(mut self, name: &'static str, value: impl Into<String>) -> Self {
+    pub(crate) fn with_header(mut self, name: &'static str, value: impl Into<String>) -> Self {
         self.headers.push((name, value.into()));
         self
     }
 }
 
 /// A server on loopback that lives as long as the test's runtime.
-pub(crate) struct Small {
+pub(crate) struct MockRegistry {
     pub(crate) host: String,
-    asked: Arc<Mutex<Vec<Request>>>,
+    requests: Arc<Mutex<Vec<Request>>>,
 }
 
-impl Small {
-    pub(crate) async fn start(answer: impl Fn(&Request) -> Answer + Send + Sync + 'static) -> Self {
+impl MockRegistry {
+    pub(crate) async fn start(handler: impl Fn(&Request) -> MockResponse + Send + Sync + 'static) -> Self {
         install();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let host = listener.local_addr().unwrap().to_string();
-        let asked: Arc<Mutex<Vec<Request>>> = Arc::default();
-        let (answer, noted) = (Arc::new(answer), Arc::clone(&asked));
+        let requests: Arc<Mutex<Vec<Request>>> = Arc::default();
+        let (handler, recorded) = (Arc::new(handler), Arc::clone(&requests));
         tokio::spawn(async move {
             while let Ok((mut stream, _)) = listener.accept().await {
-                let (answer, noted) = (Arc::clone(&answer), Arc::clone(&noted));
+                let (handler, recorded) = (Arc::clone(&handler), Arc::clone(&recorded));
                 tokio::spawn(async move {
                     let Some(request) = read(&mut stream).await else { return };
-                    noted.lock().unwrap().push(request.clone());
-                    write(&mut stream, answer(&request)).await;
+                    recorded.lock().unwrap().push(request.clone());
+                    write(&mut stream, handler(&request)).await;
                 });
             }
         });
-        Self { host, asked }
+        Self { host, requests }
     }
 
     /// One that has an image as `app:1`, for those who get past `guard`.
-    pub(crate) async fn with(
+    pub(crate) async fn with_image(
         image: &TestImage,
-        guard: impl Fn(&Request) -> Option<Answer> + Send + Sync + 'static,
+        guard: impl Fn(&Request) -> Option<MockResponse> + Send + Sync + 'static,
     ) -> Self {
         let mut content = vec![("GET /v2/app/manifests/1".to_owned(), image.manifest())];
         content.extend(
             image.blobs().into_iter().map(|blob| (format!("GET /v2/app/blobs/{}", digest(&blob)), blob)),
         );
         Self::start(move |request| {
-            let found = || content.iter().find(|(line, _)| *line == request.line);
-            guard(request).unwrap_or_else(|| match found() {
-                Some((_, bytes)) => Answer::new(200, bytes.clone()),
-                None => Answer::new(404, "{}"),
+            let lookup = || content.iter().find(|(line, _)| *line == request.line);
+            guard(request).unwrap_or_else(|| match lookup() {
+                Some((_, bytes)) => MockResponse::new(200, bytes.clone()),
+                None => MockResponse::new(404, "{}"),
             })
         })
         .await
     }
 
     /// The requests so far whose first line begins so.
-    pub(crate) fn asked(&self, line: &str) -> Vec<Request> {
-        self.asked.lock().unwrap().iter().filter(|request| request.line.starts_with(line)).cloned().collect()
+    pub(crate) fn requests(&self, line: &str) -> Vec<Request> {
+        self.requests
+            .lock()
+            .unwrap()
+            .iter()
+            .filter(|request| request.line.starts_with(line))
+            .cloned()
+            .collect()
     }
 }
 
@@ -115,11 +121,12 @@ async fn read(stream: &mut TcpStream) -> Option<Request> {
     Some(request)
 }
 
-async fn write(stream: &mut TcpStream, answer: Answer) {
-    let headers: String = answer.headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
-    let (status, length) = (answer.status, answer.body.len());
+async fn write(stream: &mut TcpStream, response: MockResponse) {
+    let headers: String =
+        response.headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
+    let (status, length) = (response.status, response.body.len());
     let head =
         format!("HTTP/1.1 {status} \r\nconnection: close\r\ncontent-length: {length}\r\n{headers}\r\n");
     // The client may have seen enough before the end.
-    let _ = stream.write_all(&[head.into_bytes(), answer.body].concat()).await;
+    let _ = stream.write_all(&[head.into_bytes(), response.body].concat()).await;
 }

@@ -7,30 +7,30 @@ use jiff::fmt::rfc2822::DateTimeParser;
 use reqwest::header::RETRY_AFTER;
 use reqwest::{RequestBuilder, Response, StatusCode};
 
-use crate::answer::{message, no_answer, proxy_fault, words};
 use crate::fault::Fault;
+use crate::response::{message, proxy_fault, single_line, transport_fault};
 
 /// How long a request waits in all for a registry that asks for pauses.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often a request is made, whatever pauses are asked for.
 const MAX_TRIES: u32 = 5;
 /// The first pause where the server names none; it doubles.
-const FIRST_PAUSE: Duration = Duration::from_millis(250);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(250);
 
-/// Sends a request until it gets an answer other than "later", or `patience` is used up.
+/// Sends a request until it gets an answer other than "later", or `retry_budget` is used up.
 ///
 /// # Errors
 ///
 /// When there is no answer, or none but "later". `server` is named then: "it", "its token server HOST".
 pub(crate) async fn send(
     request: impl Fn() -> RequestBuilder,
-    patience: Duration,
+    retry_budget: Duration,
     server: &str,
 ) -> Result<Response, Fault> {
-    let (mut left, mut tries) = (patience, 0);
+    let (mut left, mut tries) = (retry_budget, 0);
     loop {
         tries += 1;
-        let response = request().send().await.map_err(|error| no_answer(&error))?;
+        let response = request().send().await.map_err(|error| transport_fault(&error))?;
         // Without a TLS tunnel, a proxy reports its own failures as responses.
         if response.url().scheme() == "http"
             && matches!(response.status().as_u16(), 407 | 502..=504)
@@ -39,21 +39,21 @@ pub(crate) async fn send(
         {
             return Err(fault);
         }
-        if !is_later(response.status()) {
+        if !is_retryable(response.status()) {
             return Ok(response);
         }
-        let asked = retry_after(&response, Timestamp::now());
-        let pause = asked.unwrap_or(FIRST_PAUSE * (1 << (tries - 1).min(8)));
-        if tries >= MAX_TRIES || pause > left {
-            return Err(busy(response, asked, server).await);
+        let requested = retry_after(&response, Timestamp::now());
+        let delay = requested.unwrap_or(INITIAL_BACKOFF * (1 << (tries - 1).min(8)));
+        if tries >= MAX_TRIES || delay > left {
+            return Err(busy(response, requested, server).await);
         }
-        tracing::debug!(status = response.status().as_u16(), ?pause, "the server asks for a pause");
-        left -= pause;
-        tokio::time::sleep(pause).await;
+        tracing::debug!(status = response.status().as_u16(), ?delay, "the server asks for a pause");
+        left -= delay;
+        tokio::time::sleep(delay).await;
     }
 }
 
-fn is_later(status: StatusCode) -> bool {
+fn is_retryable(status: StatusCode) -> bool {
     matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE)
 }
 
@@ -73,12 +73,12 @@ fn parse_retry_after(text: &str, now: Timestamp) -> Option<Duration> {
 }
 
 /// What its last answer was, in one sentence.
-async fn busy(response: Response, asked: Option<Duration>, server: &str) -> Fault {
+async fn busy(response: Response, requested: Option<Duration>, server: &str) -> Fault {
     let status = response.status();
-    let pause = asked.map(|pause| format!(", and asks for a pause of {} s", pause.as_secs()));
-    let said = words(&message(response).await);
-    let said = if said.is_empty() { said } else { format!(" ({said})") };
-    Fault::Busy(format!("{server} answers HTTP status {status}{said}{}", pause.unwrap_or_default()))
+    let delay = requested.map(|delay| format!(", and asks for a pause of {} s", delay.as_secs()));
+    let output = single_line(&message(response).await);
+    let output = if output.is_empty() { output } else { format!(" ({output})") };
+    Fault::Busy(format!("{server} answers HTTP status {status}{output}{}", delay.unwrap_or_default()))
 }
 
 #[cfg(test)]
@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pause_is_asked_for_in_seconds_or_until_a_date() {
+    fn retry_after_is_seconds_or_a_date() {
         let now: Timestamp = "2026-12-22T06:00:00Z".parse().unwrap();
         for (text, seconds) in [
             ("120", Some(120)),
@@ -94,7 +94,7 @@ mod tests {
             ("Tue, 22 Dec 2026 05:00:00 GMT", Some(0)),
             ("soon", None),
         ] {
-            assert_eq!(parse_retry_after(text, now).map(|pause| pause.as_secs()), seconds, "{text}");
+            assert_eq!(parse_retry_after(text, now).map(|delay| delay.as_secs()), seconds, "{text}");
         }
     }
 }
