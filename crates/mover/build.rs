@@ -11,35 +11,35 @@ fn main() -> io::Result<()> {
     println!("cargo::rerun-if-changed=helper");
     println!("cargo::rerun-if-changed=src/files");
     println!("cargo::rerun-if-changed=../blocks/src");
-    let folder = variable("OUT_DIR");
-    let (library, program) = (Path::new(&folder).join("libblocks.rlib"), Path::new(&folder).join("copier"));
-    let mut made = compile("../blocks/src/lib.rs", "blocks", &["--crate-type=rlib"], &library)?;
-    if made.status.success() {
+    let out_dir = env_var("OUT_DIR");
+    let (library, binary) = (Path::new(&out_dir).join("libblocks.rlib"), Path::new(&out_dir).join("copier"));
+    let mut output = compile("../blocks/src/lib.rs", "blocks", &["--crate-type=rlib"], &library)?;
+    if output.status.success() {
         let blocks = format!("--extern=blocks={}", library.display());
-        made = compile("helper/main.rs", "copier", &[&blocks], &program)?;
+        output = compile("helper/main.rs", "copier", &[&blocks], &binary)?;
     }
-    if !made.status.success() {
+    if !output.status.success() {
         // Some systems package the static C library apart. All else of stead needs none.
-        let said = String::from_utf8_lossy(&made.stderr);
-        let why = said.lines().find(|line| line.contains("error")).unwrap_or("the compiler failed");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        let reason = stderr.lines().find(|line| line.contains("error")).unwrap_or("the compiler failed");
         println!(
-            "cargo::warning=`stead move` will not work: no static program can be built ({why}); install libc.a"
+            "cargo::warning=`stead move` will not work: no static program can be built ({reason}); install libc.a"
         );
-        fs::write(program, [])?;
+        fs::write(binary, [])?;
     }
     Ok(())
 }
 
-fn variable(name: &str) -> String {
+fn env_var(name: &str) -> String {
     env::var(name).unwrap_or_default()
 }
 
 fn compile(source: &str, name: &str, flags: &[&str], result: &Path) -> io::Result<Output> {
-    let mut compiler = Command::new(variable("RUSTC"));
+    let mut compiler = Command::new(env_var("RUSTC"));
     compiler.args([source, "--edition=2024", "--crate-name", name, "--cap-lints=allow"]).args(flags);
     compiler.args(["-Copt-level=3", "-Cpanic=abort", "-Cstrip=symbols", "-Ccodegen-units=1"]);
     compiler.args(["-Ctarget-feature=+crt-static", "-Crelocation-model=static"]);
-    compiler.args(["--target", &variable("TARGET")]).arg("-o").arg(result);
+    compiler.args(["--target", &env_var("TARGET")]).arg("-o").arg(result);
     if let Ok(linker) = env::var("RUSTC_LINKER") {
         compiler.arg(format!("-Clinker={linker}"));
     }

@@ -13,7 +13,7 @@ mod wire;
 use std::io;
 
 use blocks::lz4::{pack, unpack};
-use entry::{Entry, Meta, What};
+use entry::{Entry, EntryKind, Meta};
 
 fuzz::target!();
 
@@ -23,12 +23,12 @@ fn check(input: &[u8]) -> Option<()> {
         assert_eq!(unpack(&packed, input.len()).as_deref(), Ok(input));
     }
     let block = unpack(input, 256).ok().map(|block| assert_eq!(block.len(), 256));
-    let mut unframer = wire::Unframer::default();
+    let mut unframer = wire::FrameDecoder::default();
     let frames = input.chunks(7).try_for_each(|chunk| unframer.feed(chunk, |_, _| io::Result::Ok(()))).ok();
-    let entry = Entry::take(&mut &*input).ok().map(|entry| {
-        let path = entry::place("/volume".as_ref(), &entry.path);
+    let entry = Entry::decode(&mut &*input).ok().map(|entry| {
+        let path = entry::full_path("/volume".as_ref(), &entry.path);
         assert!(path.starts_with("/volume") && path.iter().all(|part| part != ".."), "{path:?}");
-        assert_eq!(Entry::take(&mut &*encode(&entry)).unwrap(), entry);
+        assert_eq!(Entry::decode(&mut &*encode(&entry)).unwrap(), entry);
     });
     block.or(frames).or(entry)
 }
@@ -45,8 +45,8 @@ fn seeds() -> Vec<impl AsRef<[u8]>> {
     let mut block = Vec::new();
     pack(&b"abcd".repeat(64), &mut block);
     vec![
-        entry(What::Folder(vec![b"c".to_vec()])),
-        entry(What::Again(b"c".to_vec())),
+        entry(EntryKind::Directory(vec![b"c".to_vec()])),
+        entry(EntryKind::HardLink(b"c".to_vec())),
         block,
         b"\x01\0\0\0\x01a".to_vec(),
     ]

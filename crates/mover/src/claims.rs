@@ -7,7 +7,7 @@ use apimachinery::quantity::Quantity;
 use serde_json::{Value, json};
 
 /// What makes a class the one of claims that name none.
-const DEFAULT_CLASS: &str = "storageclass.kubernetes.io/is-default-class";
+const DEFAULT_CLASS_ANNOTATION: &str = "storageclass.kubernetes.io/is-default-class";
 
 /// A claim that moves.
 #[derive(Clone, Debug, PartialEq)]
@@ -31,7 +31,7 @@ pub fn ordinals(set: &Value, replicas: i64) -> Vec<i64> {
 }
 
 /// Whether the ordinals of the set's pods are those that any cluster would give them.
-pub fn are_ordinals_usual(set: &Value, replicas: i64) -> bool {
+pub fn are_ordinals_contiguous(set: &Value, replicas: i64) -> bool {
     let ordinals = ordinals(set, replicas);
     ordinals.windows(2).all(|pair| pair[0] + 1 == pair[1])
         && ordinals
@@ -82,15 +82,15 @@ pub fn claims(set: &Value, replicas: i64, all: &[Value]) -> Result<Vec<Claim>, S
 /// The names of claims that are of the set's templates, and of none of its replicas: it had more once.
 pub fn unused_claims<'c>(set: &Value, used: &[Claim], all: &'c [Value]) -> Vec<&'c str> {
     let templates = set["spec"]["volumeClaimTemplates"].as_array().into_iter().flatten();
-    let starts: Vec<String> =
+    let prefixes: Vec<String> =
         templates.map(|template| format!("{}-{}-", template.name(), set.name())).collect();
-    let is_of_set = |name: &&str| {
-        let rest = starts.iter().find_map(|start| name.strip_prefix(start.as_str()));
+    let matches_template = |name: &&str| {
+        let rest = prefixes.iter().find_map(|start| name.strip_prefix(start.as_str()));
         rest.is_some_and(|rest| rest.parse::<u32>().is_ok())
     };
     all.iter()
         .map(ObjectExt::name)
-        .filter(is_of_set)
+        .filter(matches_template)
         .filter(|name| used.iter().all(|claim| claim.name != *name))
         .collect()
 }
@@ -99,25 +99,31 @@ pub fn unused_claims<'c>(set: &Value, used: &[Claim], all: &'c [Value]) -> Vec<&
 ///
 /// # Errors
 /// A sentence that lists the classes that there are.
-pub fn class(claim: &Claim, asked: Option<&str>, there: &[Value]) -> Result<String, String> {
-    let own = claim.object["spec"]["storageClassName"].as_str();
-    let names = || there.iter().map(ObjectExt::name);
-    let known = |name: &&str| names().any(|there| there == *name);
-    if let Some(asked) = asked {
-        return match known(&asked) {
-            true => Ok(asked.to_owned()),
-            false => Err(format!("there is no StorageClass {asked} there; {}", listed(there))),
+pub fn select_storage_class(
+    claim: &Claim,
+    requested: Option<&str>,
+    available: &[Value],
+) -> Result<String, String> {
+    let source_class = claim.object["spec"]["storageClassName"].as_str();
+    let names = || available.iter().map(ObjectExt::name);
+    let known = |name: &&str| names().any(|available| available == *name);
+    if let Some(requested) = requested {
+        return match known(&requested) {
+            true => Ok(requested.to_owned()),
+            false => {
+                Err(format!("there is no StorageClass {requested} there; {}", describe_classes(available)))
+            }
         };
     }
-    let default = there.iter().find(|class| class.annotation(DEFAULT_CLASS) == Some("true"));
-    own.filter(known).or(default.map(ObjectExt::name)).map(str::to_owned).ok_or_else(|| {
-        let own = own.unwrap_or("its name");
-        format!("PVC {} has the class {own}, which is not there, and no class is the default one: choose one with \
-                 --storage-class; {}", claim.name, listed(there))
+    let default = available.iter().find(|class| class.annotation(DEFAULT_CLASS_ANNOTATION) == Some("true"));
+    source_class.filter(known).or(default.map(ObjectExt::name)).map(str::to_owned).ok_or_else(|| {
+        let source_class = source_class.unwrap_or("its name");
+        format!("PVC {} has the class {source_class}, which is not there, and no class is the default one: choose one with \
+                 --storage-class; {}", claim.name, describe_classes(available))
     })
 }
 
-fn listed(classes: &[Value]) -> String {
+fn describe_classes(classes: &[Value]) -> String {
     let names: Vec<&str> = classes.iter().map(ObjectExt::name).collect();
     if names.is_empty() { "it has none".to_owned() } else { format!("it has {}", names.join(", ")) }
 }
@@ -126,18 +132,18 @@ impl Claim {
     /// How much it asks for, or has been given if that is more.
     pub fn size(&self) -> Quantity {
         let size = |value: &Value| Quantity::from_value(value).ok();
-        let asked = size(&self.object["spec"]["resources"]["requests"]["storage"]);
-        let given = size(&self.object["status"]["capacity"]["storage"]);
-        asked.max(given).unwrap_or_else(|| Quantity::from_bytes(0))
+        let requested = size(&self.object["spec"]["resources"]["requests"]["storage"]);
+        let capacity = size(&self.object["status"]["capacity"]["storage"]);
+        requested.max(capacity).unwrap_or_else(|| Quantity::from_bytes(0))
     }
 
     /// The claim for a new place.
-    pub fn made_anew(&self, namespace: &str, class: &str, mark: (&str, &str)) -> Value {
+    pub fn for_destination(&self, namespace: &str, class: &str, annotation: (&str, &str)) -> Value {
         let modes = self.object["spec"]["accessModes"].clone();
         let mut claim = json!({
             "apiVersion": "v1",
             "kind": "PersistentVolumeClaim",
-            "metadata": {"name": self.name, "namespace": namespace, "annotations": {mark.0: mark.1}},
+            "metadata": {"name": self.name, "namespace": namespace, "annotations": {annotation.0: annotation.1}},
             "spec": {
                 "accessModes": modes,
                 "storageClassName": class,
@@ -173,7 +179,7 @@ impl Claim {
     }
 
     /// Whether one pod alone may mount it.
-    pub fn is_for_one_pod(&self) -> bool {
+    pub fn is_read_write_once_pod(&self) -> bool {
         self.object["spec"]["accessModes"]
             .as_array()
             .is_some_and(|modes| modes.iter().any(|m| m == "ReadWriteOncePod"))
@@ -197,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn each_replica_has_its_claims_and_the_first_one_those_of_all() {
+    fn shared_pvcs_are_assigned_to_first_replica() {
         let all =
             [claim("data-db-1", "a"), claim("data-db-2", "a"), claim("data-db-3", "a"), claim("shared", "a")];
         let found = claims(&set(), 2, &all).expect("claims");
@@ -209,30 +215,30 @@ mod tests {
     }
 
     #[test]
-    fn a_set_may_leave_ordinals_out_where_it_runs_on_stead() {
+    fn reserved_ordinals_are_skipped() {
         let mut set = set();
-        assert!(are_ordinals_usual(&set, 3));
+        assert!(are_ordinals_contiguous(&set, 3));
         set["metadata"]["annotations"] = json!({RESERVE_ORDINALS: "2"});
         assert_eq!(ordinals(&set, 3), [1, 3, 4]);
-        assert!(!are_ordinals_usual(&set, 3) && are_ordinals_usual(&set, 1));
+        assert!(!are_ordinals_contiguous(&set, 3) && are_ordinals_contiguous(&set, 1));
     }
 
     #[test]
-    fn a_claim_gets_a_class_that_there_is() {
+    fn pvc_gets_existing_storage_class() {
         let found =
             claims(&set(), 1, &[claim("data-db-1", "fast"), claim("shared", "fast")]).expect("claims");
-        let class_of = |name: &str, is_default: &str| json!({"metadata": {"name": name, "annotations": {DEFAULT_CLASS: is_default}}});
+        let class_of = |name: &str, is_default: &str| json!({"metadata": {"name": name, "annotations": {DEFAULT_CLASS_ANNOTATION: is_default}}});
         let (fast, gp3, other) =
             (class_of("fast", "false"), class_of("gp3", "true"), class_of("other", "false"));
-        let chosen = |asked, there: &[Value]| class(&found[0], asked, there);
+        let chosen = |requested, available: &[Value]| select_storage_class(&found[0], requested, available);
         assert_eq!(chosen(None, &[gp3.clone(), fast.clone()]), Ok("fast".to_owned()));
         assert_eq!(chosen(None, &[other.clone(), gp3.clone()]), Ok("gp3".to_owned()));
         assert_eq!(chosen(Some("other"), &[other.clone(), gp3]), Ok("other".to_owned()));
-        let refused = chosen(None, &[other]).expect_err("no class");
-        assert!(refused.contains("has the class fast") && refused.ends_with("it has other"), "{refused}");
-        let anew = found[0].made_anew("new", "gp3", ("mark", "x"));
+        let error = chosen(None, &[other]).expect_err("no class");
+        assert!(error.contains("has the class fast") && error.ends_with("it has other"), "{error}");
+        let destination_pvc = found[0].for_destination("new", "gp3", ("mark", "x"));
         assert_eq!(
-            anew["spec"],
+            destination_pvc["spec"],
             json!({"accessModes": ["ReadWriteOnce"], "storageClassName": "gp3",
             "resources": {"requests": {"storage": "2Gi"}}})
         );

@@ -7,7 +7,7 @@ use apimachinery::meta::ObjectExt;
 use serde_json::{Map, Value};
 
 /// Annotations that parts of a cluster have made for themselves.
-const OF_A_CLUSTER: [&str; 8] = [
+const CLUSTER_ANNOTATION_PREFIXES: [&str; 8] = [
     PREFIX,
     LAST_APPLIED,
     "deployment.kubernetes.io/",
@@ -20,13 +20,13 @@ const OF_A_CLUSTER: [&str; 8] = [
 
 fn is_kept(annotation: &str) -> bool {
     STATEFUL_SET_ANNOTATIONS.contains(&annotation)
-        || !OF_A_CLUSTER.iter().any(|of| annotation.starts_with(of))
+        || !CLUSTER_ANNOTATION_PREFIXES.iter().any(|prefix| annotation.starts_with(prefix))
 }
 
-/// The object for the namespace of a new place, in which services have `taken` these ports of nodes.
-pub fn cleaned(object: &Value, namespace: &str, taken: &BTreeSet<i64>) -> Value {
+/// The object for the namespace of a new place, in which services have `used_node_ports` these ports of nodes.
+pub fn sanitize(object: &Value, namespace: &str, used_node_ports: &BTreeSet<i64>) -> Value {
     let mut clean = object.clone();
-    let old = object.namespace();
+    let source_namespace = object.namespace();
     let annotations = object.meta_map("annotations").cloned().unwrap_or_default();
     let kept = annotations.into_iter().filter(|(key, _)| is_kept(key));
     let mut meta = Map::new();
@@ -44,11 +44,11 @@ pub fn cleaned(object: &Value, namespace: &str, taken: &BTreeSet<i64>) -> Value 
         fields.remove("status");
     }
     match object["kind"].as_str().unwrap_or_default() {
-        "Service" => service(&mut clean["spec"], taken),
+        "Service" => sanitize_service(&mut clean["spec"], used_node_ports),
         "ServiceAccount" => _ = clean.as_object_mut().and_then(|fields| fields.remove("secrets")),
         "RoleBinding" => {
             for subject in clean["subjects"].as_array_mut().into_iter().flatten() {
-                if subject["namespace"] == old {
+                if subject["namespace"] == source_namespace {
                     subject["namespace"] = namespace.into();
                 }
             }
@@ -59,7 +59,7 @@ pub fn cleaned(object: &Value, namespace: &str, taken: &BTreeSet<i64>) -> Value 
 }
 
 /// Addresses are given by each cluster itself.
-fn service(spec: &mut Value, taken: &BTreeSet<i64>) {
+fn sanitize_service(spec: &mut Value, used_node_ports: &BTreeSet<i64>) {
     let is_headless = spec["clusterIP"] == "None";
     let Some(fields) = spec.as_object_mut() else { return };
     for field in ["clusterIPs", "ipFamilies", "ipFamilyPolicy", "healthCheckNodePort"] {
@@ -69,23 +69,23 @@ fn service(spec: &mut Value, taken: &BTreeSet<i64>) {
         fields.remove("clusterIP");
     }
     for port in fields.get_mut("ports").and_then(Value::as_array_mut).into_iter().flatten() {
-        if port["nodePort"].as_i64().is_none_or(|port| taken.contains(&port)) {
+        if port["nodePort"].as_i64().is_none_or(|port| used_node_ports.contains(&port)) {
             port.as_object_mut().and_then(|port| port.remove("nodePort"));
         }
     }
 }
 
-/// Whether all that `wanted` says is true of `there`, which may say more: clusters fill in what is left out.
-pub fn is_within(wanted: &Value, there: &Value) -> bool {
-    match (wanted, there) {
-        (Value::Object(wanted), Value::Object(there)) => {
-            wanted.iter().all(|(key, value)| there.get(key).is_some_and(|there| is_within(value, there)))
+/// Whether all that `desired` says is true of `actual`, which may say more: clusters fill in what is left out.
+pub fn is_subset(desired: &Value, actual: &Value) -> bool {
+    match (desired, actual) {
+        (Value::Object(desired), Value::Object(actual)) => {
+            desired.iter().all(|(key, value)| actual.get(key).is_some_and(|actual| is_subset(value, actual)))
         }
-        (Value::Array(wanted), Value::Array(there)) => {
-            wanted.len() == there.len()
-                && wanted.iter().zip(there).all(|(wanted, there)| is_within(wanted, there))
+        (Value::Array(desired), Value::Array(actual)) => {
+            desired.len() == actual.len()
+                && desired.iter().zip(actual).all(|(desired, actual)| is_subset(desired, actual))
         }
-        _ => wanted == there,
+        _ => desired == actual,
     }
 }
 
@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_belongs_to_the_old_place_stays_there() {
+    fn source_specific_fields_are_removed() {
         let service = json!({"apiVersion": "v1", "kind": "Service",
             "metadata": {"name": "db", "namespace": "old", "uid": "u", "resourceVersion": "7",
                 "creationTimestamp": "x", "managedFields": [], "ownerReferences": [{}], "finalizers": ["f"],
@@ -106,25 +106,25 @@ mod tests {
                 "ports": [{"port": 1, "nodePort": 30001}, {"port": 2, "nodePort": 30002}]},
             "status": {"loadBalancer": {}}});
         assert_eq!(
-            cleaned(&service, "new", &BTreeSet::from([30002])),
+            sanitize(&service, "new", &BTreeSet::from([30002])),
             json!({"apiVersion": "v1", "kind": "Service",
                 "metadata": {"name": "db", "namespace": "new", "labels": {"app": "db"}, "annotations": {"own": "kept"}},
                 "spec": {"type": "NodePort", "ports": [{"port": 1, "nodePort": 30001}, {"port": 2}]}})
         );
         let headless = json!({"kind": "Service", "metadata": {"name": "db"}, "spec": {"clusterIP": "None"}});
-        assert_eq!(cleaned(&headless, "new", &BTreeSet::new())["spec"], json!({"clusterIP": "None"}));
+        assert_eq!(sanitize(&headless, "new", &BTreeSet::new())["spec"], json!({"clusterIP": "None"}));
         let binding = json!({"kind": "RoleBinding", "metadata": {"name": "b", "namespace": "old"},
             "subjects": [{"namespace": "old"}, {"namespace": "third"}]});
         assert_eq!(
-            cleaned(&binding, "new", &BTreeSet::new())["subjects"],
+            sanitize(&binding, "new", &BTreeSet::new())["subjects"],
             json!([{"namespace": "new"}, {"namespace": "third"}])
         );
     }
 
     #[test]
-    fn what_a_cluster_has_filled_in_is_no_difference() {
-        let (wanted, there) = (json!({"a": [{"b": 1}]}), json!({"a": [{"b": 1, "c": 2}], "d": 3}));
-        assert!(is_within(&wanted, &there) && !is_within(&there, &wanted));
-        assert!(!is_within(&wanted, &json!({"a": [{"b": 2}]})));
+    fn defaulted_fields_are_ignored() {
+        let (desired, actual) = (json!({"a": [{"b": 1}]}), json!({"a": [{"b": 1, "c": 2}], "d": 3}));
+        assert!(is_subset(&desired, &actual) && !is_subset(&actual, &desired));
+        assert!(!is_subset(&desired, &json!({"a": [{"b": 2}]})));
     }
 }

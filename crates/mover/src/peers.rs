@@ -17,12 +17,12 @@ const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
 /// Whether an endpoint is a pod of this set.
 fn is_member(endpoint: &Value, set: &str) -> bool {
     let target = &endpoint["targetRef"];
-    target["kind"] == "Pod" && crate::belongings::names_pod_of(&target["name"], set)
+    target["kind"] == "Pod" && crate::dependencies::is_pod_name_of(&target["name"], set)
 }
 
 /// The slice that makes a Service lead to the set's pods elsewhere, too; `slice` is that place's own. `None` when it
 /// has none of them.
-pub fn mirrored(slice: &Value, set: &str, namespace: &str) -> Option<Value> {
+pub fn mirror_slice(slice: &Value, set: &str, namespace: &str) -> Option<Value> {
     let service = slice.label(SERVICE_NAME)?;
     if slice.label(ANNOTATION).is_some() {
         return None;
@@ -65,7 +65,7 @@ pub fn host_and_port(address: &str, port: impl Display) -> String {
 
 /// Whether somebody listens at an endpoint. `ready` alone does not say: a Service that publishes addresses that are not
 /// ready calls all of them that.
-fn answers(endpoint: &Value) -> bool {
+fn is_serving(endpoint: &Value) -> bool {
     let conditions = &endpoint["conditions"];
     conditions["ready"] != false && conditions["serving"] != false && conditions["terminating"] != true
 }
@@ -73,24 +73,24 @@ fn answers(endpoint: &Value) -> bool {
 /// Addresses and ports at which the set's pods of these ordinals can be reached, one port of each pod. Slices still
 /// tell of a pod for a while after the set has given it up.
 pub fn addresses(slices: &[Value], set: &str, ordinals: &Range<i64>) -> Vec<String> {
-    let stays = |endpoint: &Value| {
-        let ordinal = crate::belongings::ordinal_in(&endpoint["targetRef"]["name"], set);
+    let is_in_range = |endpoint: &Value| {
+        let ordinal = crate::dependencies::parse_ordinal(&endpoint["targetRef"]["name"], set);
         ordinal.is_some_and(|ordinal| ordinals.contains(&ordinal.into()))
     };
-    let (mut known, mut found) = (HashSet::new(), Vec::new());
+    let (mut seen, mut targets) = (HashSet::new(), Vec::new());
     for slice in slices.iter().filter(|slice| slice.label(ANNOTATION).is_none()) {
         let ports = slice["ports"].as_array().into_iter().flatten();
         let mut tcp = ports.filter(|port| port["protocol"].as_str().unwrap_or("TCP") == "TCP");
         let Some(port) = tcp.find_map(|port| port["port"].as_i64()) else { continue };
         let members = slice["endpoints"].as_array().into_iter().flatten();
-        for member in members.filter(|e| is_member(e, set) && stays(e) && answers(e)) {
+        for member in members.filter(|e| is_member(e, set) && is_in_range(e) && is_serving(e)) {
             let Some(address) = member["addresses"][0].as_str() else { continue };
-            if known.insert(address) {
-                found.push(host_and_port(address, port));
+            if seen.insert(address) {
+                targets.push(host_and_port(address, port));
             }
         }
     }
-    found
+    targets
 }
 
 #[cfg(test)]
@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_service_leads_to_members_at_the_other_place_under_their_names() {
+    fn mirrored_slice_keeps_member_hostnames() {
         let endpoint = |pod: &str, address: &str| {
             json!({"addresses": [address], "hostname": pod, "nodeName": "n",
             "conditions": {"ready": true}, "targetRef": {"kind": "Pod", "name": pod, "uid": "u"}})
@@ -106,18 +106,19 @@ mod tests {
         let slice = json!({"metadata": {"name": "db-x1", "namespace": "old", "labels": {SERVICE_NAME: "db"}},
             "addressType": "IPv4", "ports": [{"name": "", "port": 7, "protocol": "TCP"}],
             "endpoints": [endpoint("db-2", "10.0.0.2"), endpoint("db-web-0", "10.0.0.3"), endpoint("other-1", "10.0.0.4")]});
-        let made = mirrored(&slice, "db", "new").expect("a slice");
-        assert_eq!((made.name(), made.namespace()), ("db-x1-moving", "new"));
-        let wanted = json!([{"addresses": ["10.0.0.2"], "hostname": "db-2", "conditions": {"ready": true}}]);
-        assert_eq!(made["endpoints"], wanted);
-        assert_eq!(made["ports"], slice["ports"]);
-        assert_eq!(addresses(&[slice.clone(), slice.clone(), made.clone()], "db", &(0..3)), ["10.0.0.2:7"]);
-        assert_eq!(mirrored(&made, "db", "old"), None, "what came from here does not come back");
-        assert_eq!(mirrored(&slice, "none", "new"), None);
+        let mirror = mirror_slice(&slice, "db", "new").expect("a slice");
+        assert_eq!((mirror.name(), mirror.namespace()), ("db-x1-moving", "new"));
+        let expected =
+            json!([{"addresses": ["10.0.0.2"], "hostname": "db-2", "conditions": {"ready": true}}]);
+        assert_eq!(mirror["endpoints"], expected);
+        assert_eq!(mirror["ports"], slice["ports"]);
+        assert_eq!(addresses(&[slice.clone(), slice.clone(), mirror.clone()], "db", &(0..3)), ["10.0.0.2:7"]);
+        assert_eq!(mirror_slice(&mirror, "db", "old"), None, "what came from here does not come back");
+        assert_eq!(mirror_slice(&slice, "none", "new"), None);
     }
 
     #[test]
-    fn nobody_is_expected_to_answer_who_begins_or_ends() {
+    fn addresses_skip_starting_and_terminating_pods() {
         let endpoint = |ordinal: u8, serving: bool, terminating: bool| {
             json!({"addresses": [format!("10.0.0.{ordinal}")], "targetRef": {"kind": "Pod", "name": format!("db-{ordinal}")},
                 "conditions": {"ready": true, "serving": serving, "terminating": terminating}})

@@ -6,25 +6,25 @@ use apimachinery::labels::Selector;
 use apimachinery::meta::ObjectExt;
 use serde_json::{Map, Value, json};
 
-use crate::clean::cleaned;
+use crate::clean::sanitize;
 use crate::state::{ANNOTATION, State};
 
 /// The folder of the copying pods in which volumes are mounted.
-pub const VOLUMES: &str = "/move/volumes";
+pub const VOLUMES_DIR: &str = "/move/volumes";
 /// The folder in which the copier is put.
-pub const TOOLS: &str = "/move/tools";
+pub const TOOLS_DIR: &str = "/move/tools";
 /// What a copying pod runs: nothing, until it is told to end.
-const REST: &str = "trap 'exit 0' TERM; while :; do sleep 3600 & wait $!; done";
-const ARCHITECTURE: &str = "kubernetes.io/arch";
+const IDLE_SCRIPT: &str = "trap 'exit 0' TERM; while :; do sleep 3600 & wait $!; done";
+const ARCH_LABEL: &str = "kubernetes.io/arch";
 
 /// What keeps the claims of a set that has no pods.
-pub fn kept_claims() -> Value {
+pub fn retain_pvcs_policy() -> Value {
     json!({"whenDeleted": "Retain", "whenScaled": "Retain"})
 }
 
 /// The set for its new place. `classes` has the class of each template.
 pub fn new_set(set: &Value, namespace: &str, classes: &BTreeMap<String, String>) -> Value {
-    let mut new = cleaned(set, namespace, &BTreeSet::new());
+    let mut new = sanitize(set, namespace, &BTreeSet::new());
     for template in new["spec"]["volumeClaimTemplates"].as_array_mut().into_iter().flatten() {
         template.as_object_mut().and_then(|fields| fields.remove("status"));
         template.meta_mut().remove("creationTimestamp");
@@ -37,64 +37,64 @@ pub fn new_set(set: &Value, namespace: &str, classes: &BTreeMap<String, String>)
 }
 
 /// The same, with no pods yet.
-pub fn waiting_set(mut new: Value, state: &State) -> Value {
+pub fn scaled_to_zero(mut new: Value, state: &State) -> Value {
     new["spec"]["replicas"] = 0.into();
-    new["spec"]["persistentVolumeClaimRetentionPolicy"] = kept_claims();
+    new["spec"]["persistentVolumeClaimRetentionPolicy"] = retain_pvcs_policy();
     new["metadata"]["annotations"][ANNOTATION] = state.to_string().into();
     new
 }
 
 /// A JSON patch that gives a set without pods, which an earlier move has left, what can be changed of one.
-pub fn renewal(new: &Value) -> Value {
+pub fn mutable_fields_patch(new: &Value) -> Value {
     let fields = ["template", "updateStrategy", "minReadySeconds", "ordinals"];
-    let given = fields.iter().filter_map(|field| Some((field, new["spec"].get(field)?)));
-    given
+    let present = fields.iter().filter_map(|field| Some((field, new["spec"].get(field)?)));
+    present
         .map(|(field, value)| json!({"op": "add", "path": format!("/spec/{field}"), "value": value}))
         .collect()
 }
 
 /// Where a copying pod is to run.
 #[derive(Clone, Copy, Debug)]
-pub enum Where<'a> {
+pub enum Placement<'a> {
     /// Beside the pod that has the volumes.
-    On(&'a str),
+    OnNode(&'a str),
     /// Where the set's own pod can run: the volumes will be there.
-    AsTheSet,
+    LikeStatefulSet,
     /// Where the volumes are.
     Anywhere,
 }
 
 /// A pod that has the claims of one replica, and does nothing. Of each comes first the name of its folder, then that of
 /// the claim.
-pub fn copying_pod(
+pub fn copier_pod(
     set: &Value,
     namespace: &str,
     ordinal: i64,
     claims: &[(String, String)],
     image: &str,
-    place: Where<'_>,
-    run: &str,
+    placement: Placement<'_>,
+    run_id: &str,
 ) -> Value {
     let template = &set["spec"]["template"];
     let mut spec = json!({
         "automountServiceAccountToken": false,
         "enableServiceLinks": false,
         "terminationGracePeriodSeconds": 5,
-        "nodeSelector": {ARCHITECTURE: architecture()},
+        "nodeSelector": {ARCH_LABEL: architecture()},
         "containers": [{
             "name": "copier",
             "image": image,
-            "command": ["sh", "-c", REST],
+            "command": ["sh", "-c", IDLE_SCRIPT],
             "workingDir": "/",
             // Owners and modes of files are the superuser's to set.
             "securityContext": {"runAsUser": 0, "runAsGroup": 0, "runAsNonRoot": false, "allowPrivilegeEscalation": false},
             "resources": {"requests": {"cpu": "50m", "memory": "64Mi"}},
-            "volumeMounts": [{"name": "tools", "mountPath": TOOLS}],
+            "volumeMounts": [{"name": "tools", "mountPath": TOOLS_DIR}],
         }],
         "volumes": [{"name": "tools", "emptyDir": {}}],
     });
-    for (number, (folder, claim)) in claims.iter().enumerate() {
-        let (name, path) = (format!("volume-{number}"), format!("{VOLUMES}/{folder}"));
+    for (index, (dir, claim)) in claims.iter().enumerate() {
+        let (name, path) = (format!("volume-{index}"), format!("{VOLUMES_DIR}/{dir}"));
         push(&mut spec["containers"][0]["volumeMounts"], json!({"name": name, "mountPath": path}));
         push(&mut spec["volumes"], json!({"name": name, "persistentVolumeClaim": {"claimName": claim}}));
     }
@@ -104,21 +104,21 @@ pub fn copying_pod(
     if let Some(policy) = pull_policy(set, image) {
         spec["containers"][0]["imagePullPolicy"] = policy.clone();
     }
-    match place {
-        Where::On(node) => {
+    match placement {
+        Placement::OnNode(node) => {
             let term = json!({"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]});
             spec["affinity"] = json!({"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution":
                 {"nodeSelectorTerms": [term]}}});
             spec["tolerations"] = json!([{"operator": "Exists"}]);
         }
-        Where::AsTheSet => as_the_set(&mut spec, template, set.name()),
-        Where::Anywhere => spec["tolerations"] = json!([{"operator": "Exists"}]),
+        Placement::LikeStatefulSet => copy_scheduling_constraints(&mut spec, template, set.name()),
+        Placement::Anywhere => spec["tolerations"] = json!([{"operator": "Exists"}]),
     }
     json!({
         "apiVersion": "v1",
         "kind": "Pod",
         "metadata": {
-            "name": format!("move-{}-{ordinal}-{run}", set.name()),
+            "name": format!("move-{}-{ordinal}-{run_id}", set.name()),
             "namespace": namespace,
             "labels": {ANNOTATION: set.name()},
             "annotations": {"sidecar.istio.io/inject": "false", "linkerd.io/inject": "disabled"},
@@ -143,14 +143,14 @@ fn pull_policy<'s>(set: &'s Value, image: &str) -> Option<&'s Value> {
 }
 
 /// A pod that shows whether the cluster can have these images: it runs nothing that they have, and ends.
-pub fn image_pod(set: &Value, namespace: &str, images: &BTreeSet<&str>, run: &str) -> Value {
+pub fn image_check_pod(set: &Value, namespace: &str, images: &BTreeSet<&str>, run_id: &str) -> Value {
     let containers: Vec<Value> = images
         .iter()
         .enumerate()
-        .map(|(number, image)| {
-            let (name, nothing) = (format!("image-{number}"), [format!("{TOOLS}/nothing")]);
+        .map(|(index, image)| {
+            let (name, missing_command) = (format!("image-{index}"), [format!("{TOOLS_DIR}/nothing")]);
             let resources = json!({"requests": {"cpu": "1m", "memory": "8Mi"}});
-            let mut container = json!({"name": name, "image": image, "command": nothing, "resources": resources,
+            let mut container = json!({"name": name, "image": image, "command": missing_command, "resources": resources,
                 "securityContext": {"allowPrivilegeEscalation": false}});
             if let Some(policy) = pull_policy(set, image) {
                 container["imagePullPolicy"] = policy.clone();
@@ -168,11 +168,11 @@ pub fn image_pod(set: &Value, namespace: &str, images: &BTreeSet<&str>, run: &st
     if let Some(secrets) = set["spec"]["template"]["spec"].get("imagePullSecrets") {
         spec["imagePullSecrets"] = secrets.clone();
     }
-    as_the_set(&mut spec, &set["spec"]["template"], set.name());
+    copy_scheduling_constraints(&mut spec, &set["spec"]["template"], set.name());
     json!({
         "apiVersion": "v1",
         "kind": "Pod",
-        "metadata": {"name": format!("move-{}-images-{run}", set.name()), "namespace": namespace,
+        "metadata": {"name": format!("move-{}-images-{run_id}", set.name()), "namespace": namespace,
             "labels": {ANNOTATION: set.name()}},
         "spec": spec,
     })
@@ -195,7 +195,7 @@ fn push(list: &mut Value, item: Value) {
 
 /// Copies what decides about the pod's node. Volumes are made there: replicas that are to be in different zones need
 /// theirs in these. What is said of the set's pods is said of those that copy.
-fn as_the_set(spec: &mut Value, template: &Value, set: &str) {
+fn copy_scheduling_constraints(spec: &mut Value, template: &Value, set: &str) {
     for field in ["affinity", "tolerations", "topologySpreadConstraints", "schedulerName"] {
         if let Some(value) = template["spec"].get(field) {
             spec[field] = value.clone();
@@ -249,9 +249,9 @@ mod tests {
     }
 
     #[test]
-    fn a_set_waits_without_pods_and_keeps_its_claims() {
+    fn destination_starts_scaled_to_zero_and_retains_pvcs() {
         let classes = BTreeMap::from([("data".to_owned(), "gp3".to_owned())]);
-        let new = waiting_set(new_set(&set(), "new", &classes), &State::default());
+        let new = scaled_to_zero(new_set(&set(), "new", &classes), &State::default());
         assert_eq!(new["spec"]["replicas"], 0);
         assert_eq!(new["spec"]["persistentVolumeClaimRetentionPolicy"]["whenScaled"], "Retain");
         let template = json!([{"metadata": {"name": "data"}, "spec": {"storageClassName": "gp3"}}]);
@@ -261,13 +261,20 @@ mod tests {
     }
 
     #[test]
-    fn copying_pods_are_where_the_replicas_will_be() {
+    fn copier_pods_are_scheduled_like_replicas() {
         let claim = ("data".to_owned(), "data-db-1".to_owned());
-        let pod =
-            copying_pod(&set(), "new", 1, std::slice::from_ref(&claim), "busybox", Where::AsTheSet, "x");
+        let pod = copier_pod(
+            &set(),
+            "new",
+            1,
+            std::slice::from_ref(&claim),
+            "busybox",
+            Placement::LikeStatefulSet,
+            "x",
+        );
         assert_eq!(pod.name(), "move-db-1-x");
         assert_eq!(pod["spec"]["containers"][0]["imagePullPolicy"], "IfNotPresent", "as the set has it");
-        assert_eq!(pod["spec"]["nodeSelector"], json!({ARCHITECTURE: architecture(), "disk": "fast"}));
+        assert_eq!(pod["spec"]["nodeSelector"], json!({ARCH_LABEL: architecture(), "disk": "fast"}));
         let terms =
             &pod["spec"]["affinity"]["podAntiAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"];
         assert_eq!(
@@ -278,8 +285,15 @@ mod tests {
         assert_eq!(terms[1]["labelSelector"], json!({"matchLabels": {"app": "web"}}));
         assert_eq!(pod["spec"]["volumes"][1]["persistentVolumeClaim"]["claimName"], "data-db-1");
         assert_eq!(pod["metadata"]["labels"], json!({ANNOTATION: "db"}), "no service leads there");
-        let beside =
-            copying_pod(&set(), "old", 1, std::slice::from_ref(&claim), "busybox", Where::On("n1"), "x");
-        assert!(beside["spec"]["affinity"]["nodeAffinity"].is_object());
+        let pinned = copier_pod(
+            &set(),
+            "old",
+            1,
+            std::slice::from_ref(&claim),
+            "busybox",
+            Placement::OnNode("n1"),
+            "x",
+        );
+        assert!(pinned["spec"]["affinity"]["nodeAffinity"].is_object());
     }
 }

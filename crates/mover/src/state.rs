@@ -40,21 +40,25 @@ pub struct State {
     /// The other set, for programs: the uid of its cluster's namespace `kube-system`, and its namespace.
     pub other_id: String,
     /// The command that works on the move: another one that goes on with it takes its place.
-    pub run: String,
+    #[serde(rename = "run")]
+    pub run_id: String,
     /// The number of replicas that the set is to have when it runs.
     pub replicas: i64,
     /// Its own rule for claims. While it has no pods, they are kept.
     #[serde(skip_serializing_if = "Value::is_null")]
-    pub claims: Value,
+    #[serde(rename = "claims")]
+    pub pvc_retention_policy: Value,
     /// Whether its replicas have moved one after the other: so they would go back.
     #[serde(skip_serializing_if = "is_false")]
     pub one_by_one: bool,
     /// Whether a replica that runs nowhere was stopped at the new place, to go back: its newest data is there.
     #[serde(skip_serializing_if = "is_false")]
-    pub back: bool,
+    #[serde(rename = "back")]
+    pub moving_back: bool,
     /// What is being done, for people.
     #[serde(skip_serializing_if = "String::is_empty")]
-    pub doing: String,
+    #[serde(rename = "doing")]
+    pub current_step: String,
 }
 
 #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde hands it over so")]
@@ -70,12 +74,12 @@ impl fmt::Display for State {
 
 impl State {
     /// What is written on a set; `None` when it is in no move.
-    pub fn of(set: &Value) -> Option<Self> {
+    pub fn from_set(set: &Value) -> Option<Self> {
         serde_json::from_str(set.annotation(ANNOTATION)?).ok()
     }
 
     /// Whether it is the old set's, of which some or all replicas have gone one after the other.
-    pub fn leaves_one_by_one(&self) -> bool {
+    pub fn is_rolling_move_source(&self) -> bool {
         self.one_by_one && matches!(self.phase, Phase::Leaving | Phase::Moved)
     }
 }
@@ -86,20 +90,21 @@ pub fn replicas(set: &Value) -> i64 {
 }
 
 /// A merge patch that stops a set, keeps its claims, and writes down how it was.
-pub fn stop(state: &State) -> Value {
-    let mut patch = note(Some(state));
-    patch["spec"] = json!({"replicas": 0, "persistentVolumeClaimRetentionPolicy": crate::set::kept_claims()});
+pub fn stop_patch(state: &State) -> Value {
+    let mut patch = annotation_patch(Some(state));
+    patch["spec"] =
+        json!({"replicas": 0, "persistentVolumeClaimRetentionPolicy": crate::set::retain_pvcs_policy()});
     patch
 }
 
-/// A merge patch that lets a set run as `state` says, and writes `note` down.
-pub fn start(state: &State, note: Option<&State>) -> Value {
-    let mut patch = self::note(note);
-    patch["spec"] = json!({"replicas": state.replicas, "persistentVolumeClaimRetentionPolicy": state.claims});
+/// A merge patch that lets a set run as `state` says, and writes `annotation` down.
+pub fn start_patch(state: &State, annotation: Option<&State>) -> Value {
+    let mut patch = self::annotation_patch(annotation);
+    patch["spec"] = json!({"replicas": state.replicas, "persistentVolumeClaimRetentionPolicy": state.pvc_retention_policy});
     patch
 }
 
 /// A merge patch that only writes down how far a move is, or that there is none.
-pub fn note(state: Option<&State>) -> Value {
+pub fn annotation_patch(state: Option<&State>) -> Value {
     json!({"metadata": {"annotations": {ANNOTATION: state.map(ToString::to_string)}}})
 }

@@ -12,32 +12,37 @@ use blocks::lz4::unpack;
 
 use super::Outcome;
 use super::compare::mark;
-use super::entry::{Entry, Meta, What, place, shown_name};
-use super::scan::{BLOCK, at, scan};
+use super::entry::{Entry, EntryKind, Meta, display_xattr_name, full_path};
+use super::scan::{BLOCK_SIZE, path_error, scan};
 use super::sys;
-use super::wire::{Frames, broken, take, take_bytes};
+use super::wire::{FrameWriter, corrupt_stream, read_bytes, read_varint};
 
 /// Where memory and disks have the borders of holes.
-const PAGE: usize = 4096;
+const PAGE_SIZE: usize = 4096;
 
 /// Changes what is below `root`. All that was written is on the disk when this returns.
-pub(crate) fn apply(root: &Path, mut input: impl Read, out: &mut Frames<impl Write>) -> io::Result<Outcome> {
+pub(crate) fn apply(
+    root: &Path,
+    mut input: impl Read,
+    out: &mut FrameWriter<impl Write>,
+) -> io::Result<Outcome> {
     // Folders whose contents are being made: what is done in them changes their times.
-    let mut open: Vec<Entry> = Vec::new();
+    let mut open_dirs: Vec<Entry> = Vec::new();
     let mut written = 0;
     let digest = loop {
-        match take(&mut input)? {
-            mark::WORKING => out.tell()?,
+        match read_varint(&mut input)? {
+            mark::HEARTBEAT => out.report_progress()?,
             mark::ENTRY => {
-                let entry = Entry::take(&mut input)?;
-                while let Some(folder) = open.pop_if(|folder| !is_below(&entry.path, &folder.path)) {
-                    finish(root, &folder)?;
+                let entry = Entry::decode(&mut input)?;
+                while let Some(dir) = open_dirs.pop_if(|dir| !is_descendant(&entry.path, &dir.path)) {
+                    finish_entry(root, &dir)?;
                 }
-                written += make(root, &entry, &mut input, out).map_err(|e| at(&entry.path, "write", &e))?;
-                match entry.what {
-                    What::Folder(_) => open.push(entry),
-                    What::Again(_) => {}
-                    _ => finish(root, &entry)?,
+                written += create_entry(root, &entry, &mut input, out)
+                    .map_err(|e| path_error(&entry.path, "write", &e))?;
+                match entry.kind {
+                    EntryKind::Directory(_) => open_dirs.push(entry),
+                    EntryKind::HardLink(_) => {}
+                    _ => finish_entry(root, &entry)?,
                 }
             }
             mark::END => {
@@ -45,38 +50,43 @@ pub(crate) fn apply(root: &Path, mut input: impl Read, out: &mut Frames<impl Wri
                 input.read_exact(&mut digest)?;
                 break digest;
             }
-            _ => return Err(broken("a change is unknown")),
+            _ => return Err(corrupt_stream("a change is unknown")),
         }
     };
-    while let Some(folder) = open.pop() {
-        finish(root, &folder)?;
+    while let Some(dir) = open_dirs.pop() {
+        finish_entry(root, &dir)?;
     }
-    let folder = File::open(root)?;
-    out.during(|| sys::sync(&folder))??;
-    let mut own = Hash::default();
+    let dir = File::open(root)?;
+    out.with_keepalive(|| sys::sync(&dir))??;
+    let mut local_digest = Hash::default();
     scan(root, &mut |entry| {
-        own = entry.add_to(own)?;
+        local_digest = entry.chain_digest(local_digest)?;
         Ok(())
     })?;
-    Ok(Outcome { written, is_same: own == digest })
+    Ok(Outcome { written, metadata_matches: local_digest == digest })
 }
 
-fn is_below(path: &[u8], folder: &[u8]) -> bool {
-    folder.is_empty() || path.strip_prefix(folder).is_some_and(|rest| rest.first() == Some(&b'/'))
+fn is_descendant(path: &[u8], dir: &[u8]) -> bool {
+    dir.is_empty() || path.strip_prefix(dir).is_some_and(|rest| rest.first() == Some(&b'/'))
 }
 
 /// Makes what the entry says, and answers how many bytes that took.
-fn make(root: &Path, entry: &Entry, input: &mut impl Read, out: &mut Frames<impl Write>) -> io::Result<u64> {
-    let path = place(root, &entry.path);
-    let there = fs::symlink_metadata(&path).ok();
-    match &entry.what {
-        What::Folder(names) => {
-            if !there.is_some_and(|there| there.is_dir()) {
+fn create_entry(
+    root: &Path,
+    entry: &Entry,
+    input: &mut impl Read,
+    out: &mut FrameWriter<impl Write>,
+) -> io::Result<u64> {
+    let path = full_path(root, &entry.path);
+    let existing = fs::symlink_metadata(&path).ok();
+    match &entry.kind {
+        EntryKind::Directory(names) => {
+            if !existing.is_some_and(|existing| existing.is_dir()) {
                 remove(&path)?;
                 fs::create_dir(&path)?;
             }
-            for held in fs::read_dir(&path)? {
-                let name = held?.file_name();
+            for child in fs::read_dir(&path)? {
+                let name = child?.file_name();
                 let is_kept = names.binary_search_by(|kept| kept.as_slice().cmp(name.as_bytes())).is_ok()
                     || entry.path.is_empty() && name == "lost+found";
                 if !is_kept {
@@ -84,30 +94,32 @@ fn make(root: &Path, entry: &Entry, input: &mut impl Read, out: &mut Frames<impl
                 }
             }
         }
-        What::File(size) => {
-            if take(input)? != 0 || !there.is_some_and(|there| there.is_file()) {
+        EntryKind::File(size) => {
+            if read_varint(input)? != 0 || !existing.is_some_and(|existing| existing.is_file()) {
                 remove(&path)?;
             }
-            return write(&path, *size, input, out);
+            return write_blocks(&path, *size, input, out);
         }
-        What::Symlink(to) => {
-            let to = std::ffi::OsStr::from_bytes(to);
-            if fs::read_link(&path).ok().is_none_or(|there| there != to) {
+        EntryKind::Symlink(target) => {
+            let target = std::ffi::OsStr::from_bytes(target);
+            if fs::read_link(&path).ok().is_none_or(|existing| existing != target) {
                 remove(&path)?;
-                symlink(to, &path)?;
+                symlink(target, &path)?;
             }
         }
-        What::Again(first) => {
-            let first = place(root, first);
-            let same = fs::symlink_metadata(&first)?;
-            if there.is_none_or(|there| (there.dev(), there.ino()) != (same.dev(), same.ino())) {
+        EntryKind::HardLink(first) => {
+            let first = full_path(root, first);
+            let target_metadata = fs::symlink_metadata(&first)?;
+            if existing.is_none_or(|existing| {
+                (existing.dev(), existing.ino()) != (target_metadata.dev(), target_metadata.ino())
+            }) {
                 remove(&path)?;
                 fs::hard_link(&first, &path)?;
             }
         }
-        What::Special(kind, device) => {
+        EntryKind::Special(kind, device) => {
             remove(&path)?;
-            sys::make_special(&path, kind | 0o600, *device)?;
+            sys::create_special(&path, kind | 0o600, *device)?;
         }
     }
     Ok(0)
@@ -115,19 +127,24 @@ fn make(root: &Path, entry: &Entry, input: &mut impl Read, out: &mut Frames<impl
 
 /// Removes whatever has this name, if anything has.
 fn remove(path: &Path) -> io::Result<()> {
-    let gone = match fs::symlink_metadata(path) {
-        Ok(found) if found.is_dir() => fs::remove_dir_all(path),
+    let result = match fs::symlink_metadata(path) {
+        Ok(metadata) if metadata.is_dir() => fs::remove_dir_all(path),
         Ok(_) => fs::remove_file(path),
         Err(error) => Err(error),
     };
-    match gone {
+    match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        gone => gone,
+        result => result,
     }
 }
 
 /// Writes the blocks of a file that come, and compares each with its checksum as it is read back.
-fn write(path: &Path, size: u64, input: &mut impl Read, out: &mut Frames<impl Write>) -> io::Result<u64> {
+fn write_blocks(
+    path: &Path,
+    size: u64,
+    input: &mut impl Read,
+    out: &mut FrameWriter<impl Write>,
+) -> io::Result<u64> {
     let file =
         OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(0o600).open(path)?;
     if file.metadata()?.len() != size {
@@ -135,53 +152,53 @@ fn write(path: &Path, size: u64, input: &mut impl Read, out: &mut Frames<impl Wr
     }
     let mut written = 0;
     loop {
-        let kind = take(input)?;
+        let kind = read_varint(input)?;
         match kind {
             mark::END => return Ok(written),
-            mark::WORKING => {
-                out.tell()?;
+            mark::HEARTBEAT => {
+                out.report_progress()?;
                 continue;
             }
-            mark::DATA | mark::PACKED | mark::ZEROS | mark::HOLE => {}
-            _ => return Err(broken("a change of a file is unknown")),
+            mark::DATA | mark::COMPRESSED | mark::ZEROS | mark::HOLE => {}
+            _ => return Err(corrupt_stream("a change of a file is unknown")),
         }
-        let offset = take(input)?;
+        let offset = read_varint(input)?;
         if matches!(kind, mark::ZEROS | mark::HOLE) {
-            let length = take(input)?.min(BLOCK as u64);
-            if kind == mark::HOLE && sys::punch(&file, offset, length).is_ok() {
+            let length = read_varint(input)?.min(BLOCK_SIZE as u64);
+            if kind == mark::HOLE && sys::punch_hole(&file, offset, length).is_ok() {
                 continue;
             }
             file.write_all_at(&vec![0; length as usize], offset)?;
             continue;
         }
-        let has_holes = take(input)? != 0;
-        let mut wanted = Hash::default();
-        input.read_exact(&mut wanted)?;
-        let mut data = if kind == mark::PACKED {
-            let size = take(input)?.min(BLOCK as u64) as usize;
-            unpack(&take_bytes(input, BLOCK)?, size).map_err(broken)?
+        let has_holes = read_varint(input)? != 0;
+        let mut expected_hash = Hash::default();
+        input.read_exact(&mut expected_hash)?;
+        let mut data = if kind == mark::COMPRESSED {
+            let size = read_varint(input)?.min(BLOCK_SIZE as u64) as usize;
+            unpack(&read_bytes(input, BLOCK_SIZE)?, size).map_err(corrupt_stream)?
         } else {
-            take_bytes(input, BLOCK)?
+            read_bytes(input, BLOCK_SIZE)?
         };
         if has_holes {
-            write_around_holes(&file, &data, offset)?;
+            write_sparse(&file, &data, offset)?;
         } else {
             file.write_all_at(&data, offset)?;
         }
         written += data.len() as u64;
         data.fill(0);
         file.read_exact_at(&mut data, offset)?;
-        if block_hash(&data) != wanted {
+        if block_hash(&data) != expected_hash {
             return Err(io::Error::other(format!("the checksum at byte {offset} is wrong after writing")));
         }
-        out.count(data.len() as u64)?;
+        out.add_progress(data.len() as u64)?;
     }
 }
 
 /// Keeps no room for pages without data.
-fn write_around_holes(file: &File, data: &[u8], offset: u64) -> io::Result<()> {
-    for (page, offset) in data.chunks(PAGE).zip((offset..).step_by(PAGE)) {
-        if !is_zero(page) || sys::punch(file, offset, page.len() as u64).is_err() {
+fn write_sparse(file: &File, data: &[u8], offset: u64) -> io::Result<()> {
+    for (page, offset) in data.chunks(PAGE_SIZE).zip((offset..).step_by(PAGE_SIZE)) {
+        if !is_zero(page) || sys::punch_hole(file, offset, page.len() as u64).is_err() {
             file.write_all_at(page, offset)?;
         }
     }
@@ -189,29 +206,30 @@ fn write_around_holes(file: &File, data: &[u8], offset: u64) -> io::Result<()> {
 }
 
 /// Gives a file its owner, its mode, its attributes and its time, in the order in which one undoes no other.
-fn finish(root: &Path, entry: &Entry) -> io::Result<()> {
-    let path = place(root, &entry.path);
-    set(&path, &entry.meta, matches!(entry.what, What::Symlink(_)))
-        .map_err(|error| at(&entry.path, "set owner, mode and attributes of", &error))
+fn finish_entry(root: &Path, entry: &Entry) -> io::Result<()> {
+    let path = full_path(root, &entry.path);
+    set_metadata(&path, &entry.meta, matches!(entry.kind, EntryKind::Symlink(_)))
+        .map_err(|error| path_error(&entry.path, "set owner, mode and attributes of", &error))
 }
 
-fn set(path: &Path, meta: &Meta, is_link: bool) -> io::Result<()> {
-    let there = fs::symlink_metadata(path)?;
-    if (there.uid(), there.gid()) != (meta.user, meta.group) {
+fn set_metadata(path: &Path, meta: &Meta, is_link: bool) -> io::Result<()> {
+    let existing = fs::symlink_metadata(path)?;
+    if (existing.uid(), existing.gid()) != (meta.user, meta.group) {
         lchown(path, Some(meta.user), Some(meta.group))?;
     }
     if !is_link && fs::symlink_metadata(path)?.mode() & 0o7777 != meta.mode {
         fs::set_permissions(path, fs::Permissions::from_mode(meta.mode))?;
     }
     for name in sys::attributes(path)? {
-        if super::entry::is_ours(&name) && !meta.attributes.iter().any(|(kept, _)| *kept == name) {
+        if super::entry::is_copied_xattr(&name) && !meta.attributes.iter().any(|(kept, _)| *kept == name) {
             sys::remove_attribute(path, &name)?;
         }
     }
     for (name, value) in &meta.attributes {
         if sys::attribute(path, name).ok().flatten().as_ref() != Some(value) {
-            sys::set_attribute(path, name, value)
-                .map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", shown_name(name))))?;
+            sys::set_attribute(path, name, value).map_err(|error| {
+                io::Error::new(error.kind(), format!("{}: {error}", display_xattr_name(name)))
+            })?;
         }
     }
     sys::set_modified(path, meta.modified)

@@ -8,9 +8,9 @@ use blocks::hash::{Hash, block_hash};
 use blocks::is_zero;
 use blocks::lz4::pack;
 
-use super::entry::{Entry, What, order, place};
-use super::scan::{BLOCK, Block, Blocks, at, measure, scan};
-use super::wire::{Frames, broken, put, put_bytes, take};
+use super::entry::{Entry, EntryKind, compare_paths, full_path};
+use super::scan::{BLOCK_SIZE, Block, BlockReader, disk_usage, path_error, scan};
+use super::wire::{FrameWriter, corrupt_stream, read_varint, write_bytes, write_varint};
 
 /// Stands for the hash of a block that is a hole.
 const HOLE: Hash = [0; 16];
@@ -22,11 +22,11 @@ pub(crate) mod mark {
     /// An entry; of a file, its blocks.
     pub(crate) const ENTRY: u64 = 1;
     /// Nothing: the other side hears that work goes on.
-    pub(crate) const WORKING: u64 = 2;
+    pub(crate) const HEARTBEAT: u64 = 2;
     /// Of a file: data.
     pub(crate) const DATA: u64 = 3;
     /// The same, packed.
-    pub(crate) const PACKED: u64 = 4;
+    pub(crate) const COMPRESSED: u64 = 4;
     /// Zeros that take room.
     pub(crate) const ZEROS: u64 = 5;
     /// Zeros that take none.
@@ -34,40 +34,41 @@ pub(crate) mod mark {
 }
 
 /// Tells what is below `root`, with a hash of every block.
-pub(crate) fn index(root: &Path, out: &mut Frames<impl Write>) -> io::Result<()> {
-    out.all = out.during(|| measure(root))?;
+pub(crate) fn index(root: &Path, out: &mut FrameWriter<impl Write>) -> io::Result<()> {
+    out.total_bytes = out.with_keepalive(|| disk_usage(root))?;
     let mut buffer = Vec::new();
     scan(root, &mut |entry| {
-        put(out, mark::ENTRY)?;
+        write_varint(out, mark::ENTRY)?;
         entry.write(out)?;
-        let What::File(size) = entry.what else { return Ok(()) };
-        let file = File::open(place(root, &entry.path)).map_err(|e| at(&entry.path, "read", &e))?;
-        let mut blocks = Blocks::new(&file, size);
-        while let Some(block) = blocks.next(&mut buffer).map_err(|e| at(&entry.path, "read", &e))? {
+        let EntryKind::File(size) = entry.kind else { return Ok(()) };
+        let file =
+            File::open(full_path(root, &entry.path)).map_err(|e| path_error(&entry.path, "read", &e))?;
+        let mut blocks = BlockReader::new(&file, size);
+        while let Some(block) = blocks.next(&mut buffer).map_err(|e| path_error(&entry.path, "read", &e))? {
             if block == Block::Hole {
                 out.write_all(&HOLE)?;
             } else {
                 out.write_all(&block_hash(&buffer))?;
-                out.count(buffer.len() as u64)?;
+                out.add_progress(buffer.len() as u64)?;
             }
         }
         Ok(())
     })?;
-    put(out, mark::END)
+    write_varint(out, mark::END)
 }
 
 /// Reads what [`index`] has told, in step with a scan of another tree.
-struct Index<R> {
+struct IndexReader<R> {
     input: R,
     next: Option<Entry>,
     /// Hashes that belong to the last entry and have not been read.
-    left: u64,
+    remaining_hashes: u64,
     ended: bool,
 }
 
-impl<R: Read> Index<R> {
+impl<R: Read> IndexReader<R> {
     fn new(input: R) -> Self {
-        Self { input, next: None, left: 0, ended: false }
+        Self { input, next: None, remaining_hashes: 0, ended: false }
     }
 
     /// The other tree's entry of that name.
@@ -75,22 +76,22 @@ impl<R: Read> Index<R> {
         loop {
             while self.next.is_none() && self.hash()?.is_some() {}
             if self.next.is_none() && !self.ended {
-                match take(&mut self.input)? {
+                match read_varint(&mut self.input)? {
                     mark::END => self.ended = true,
-                    mark::ENTRY => self.next = Some(Entry::take(&mut self.input)?),
-                    _ => return Err(broken("an entry was expected")),
+                    mark::ENTRY => self.next = Some(Entry::decode(&mut self.input)?),
+                    _ => return Err(corrupt_stream("an entry was expected")),
                 }
             }
             let Some(next) = &self.next else { return Ok(None) };
-            let place = order(&next.path, path);
-            if place.is_gt() {
+            let ordering = compare_paths(&next.path, path);
+            if ordering.is_gt() {
                 return Ok(None);
             }
             let next = self.next.take();
-            if let Some(What::File(size)) = next.as_ref().map(|next| &next.what) {
-                self.left = size.div_ceil(BLOCK as u64);
+            if let Some(EntryKind::File(size)) = next.as_ref().map(|next| &next.kind) {
+                self.remaining_hashes = size.div_ceil(BLOCK_SIZE as u64);
             }
-            if place.is_eq() {
+            if ordering.is_eq() {
                 return Ok(next);
             }
         }
@@ -98,10 +99,10 @@ impl<R: Read> Index<R> {
 
     /// The next hash of the entry that was found.
     fn hash(&mut self) -> io::Result<Option<Hash>> {
-        if self.left == 0 {
+        if self.remaining_hashes == 0 {
             return Ok(None);
         }
-        self.left -= 1;
+        self.remaining_hashes -= 1;
         let mut hash = Hash::default();
         self.input.read_exact(&mut hash)?;
         Ok(Some(hash))
@@ -109,104 +110,105 @@ impl<R: Read> Index<R> {
 }
 
 /// Tells what another tree, whose index is `input`, needs to be as the one below `root`.
-pub(crate) fn diff(root: &Path, input: impl Read, out: &mut Frames<impl Write>) -> io::Result<()> {
-    out.all = out.during(|| measure(root))?;
-    let (mut index, mut digest, mut buffer) = (Index::new(input), Hash::default(), Vec::new());
+pub(crate) fn diff(root: &Path, input: impl Read, out: &mut FrameWriter<impl Write>) -> io::Result<()> {
+    out.total_bytes = out.with_keepalive(|| disk_usage(root))?;
+    let (mut index, mut digest, mut buffer) = (IndexReader::new(input), Hash::default(), Vec::new());
     scan(root, &mut |mut entry| {
-        let there = index.find(&entry.path)?;
-        if let What::File(size) = &mut entry.what {
-            let file = match File::open(place(root, &entry.path)) {
+        let remote_entry = index.find(&entry.path)?;
+        if let EntryKind::File(size) = &mut entry.kind {
+            let file = match File::open(full_path(root, &entry.path)) {
                 // It has gone since the scan saw it.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-                file => file.map_err(|error| at(&entry.path, "read", &error))?,
+                file => file.map_err(|error| path_error(&entry.path, "read", &error))?,
             };
             *size = file.metadata()?.len();
-            digest = entry.add_to(digest)?;
-            return changed_blocks(&file, &entry, there.as_ref(), &mut index, out, &mut buffer);
+            digest = entry.chain_digest(digest)?;
+            return send_changed_blocks(&file, &entry, remote_entry.as_ref(), &mut index, out, &mut buffer);
         }
-        digest = entry.add_to(digest)?;
+        digest = entry.chain_digest(digest)?;
         // Folders are always told: their times change with what is done in them.
-        if matches!(entry.what, What::Folder(_)) || there.as_ref() != Some(&entry) {
-            put(out, mark::ENTRY)?;
+        if matches!(entry.kind, EntryKind::Directory(_)) || remote_entry.as_ref() != Some(&entry) {
+            write_varint(out, mark::ENTRY)?;
             entry.write(out)?;
         }
         Ok(())
     })?;
-    put(out, mark::END)?;
+    write_varint(out, mark::END)?;
     out.write_all(&digest)
 }
 
 /// Tells of a file what differs; nothing when it is the same.
-fn changed_blocks(
+fn send_changed_blocks(
     file: &File,
     entry: &Entry,
-    there: Option<&Entry>,
-    index: &mut Index<impl Read>,
-    out: &mut Frames<impl Write>,
+    remote_entry: Option<&Entry>,
+    index: &mut IndexReader<impl Read>,
+    out: &mut FrameWriter<impl Write>,
     buffer: &mut Vec<u8>,
 ) -> io::Result<()> {
-    let What::File(size) = entry.what else { return Ok(()) };
-    let is_new = !there.is_some_and(|there| matches!(there.what, What::File(_)));
-    let begin = |out: &mut Frames<_>| {
-        put(out, mark::ENTRY)?;
+    let EntryKind::File(size) = entry.kind else { return Ok(()) };
+    let is_new = !remote_entry.is_some_and(|remote_entry| matches!(remote_entry.kind, EntryKind::File(_)));
+    let send_header = |out: &mut FrameWriter<_>| {
+        write_varint(out, mark::ENTRY)?;
         entry.write(out)?;
-        put(out, is_new.into())
+        write_varint(out, is_new.into())
     };
-    let mut begun = is_new || there != Some(entry);
-    if begun {
-        begin(out)?;
+    let mut header_sent = is_new || remote_entry != Some(entry);
+    if header_sent {
+        send_header(out)?;
     }
-    let mut blocks = Blocks::new(file, size);
+    let mut blocks = BlockReader::new(file, size);
     loop {
         let offset = blocks.offset;
-        let Some(block) = blocks.next(buffer).map_err(|error| at(&entry.path, "read", &error))? else {
+        let Some(block) = blocks.next(buffer).map_err(|error| path_error(&entry.path, "read", &error))?
+        else {
             break;
         };
-        let held = if is_new { None } else { index.hash()? };
+        let remote_hash = if is_new { None } else { index.hash()? };
         let (kind, hash) = match block {
             // A file is made longer with holes.
-            Block::Hole if held.is_none_or(|held| held == HOLE) => continue,
+            Block::Hole if remote_hash.is_none_or(|remote_hash| remote_hash == HOLE) => continue,
             Block::Hole => (mark::HOLE, HOLE),
             Block::Data { .. } => (mark::DATA, block_hash(buffer)),
         };
-        if out.count(if kind == mark::HOLE { 0 } else { buffer.len() as u64 })? {
-            put(out, mark::WORKING)?;
+        if out.add_progress(if kind == mark::HOLE { 0 } else { buffer.len() as u64 })? {
+            write_varint(out, mark::HEARTBEAT)?;
         }
-        if held == Some(hash) {
+        if remote_hash == Some(hash) {
             continue;
         }
-        if !begun {
-            begin(out)?;
-            begun = true;
+        if !header_sent {
+            send_header(out)?;
+            header_sent = true;
         }
-        send(block, offset, kind, &hash, out, buffer)?;
+        send_block(block, offset, kind, &hash, out, buffer)?;
     }
-    if begun { put(out, mark::END) } else { Ok(()) }
+    if header_sent { write_varint(out, mark::END) } else { Ok(()) }
 }
 
-fn send(
+fn send_block(
     block: Block,
     offset: u64,
     kind: u64,
     hash: &Hash,
-    out: &mut Frames<impl Write>,
+    out: &mut FrameWriter<impl Write>,
     buffer: &[u8],
 ) -> io::Result<()> {
     let is_empty = kind == mark::DATA && is_zero(buffer);
     let kind = if is_empty { mark::ZEROS } else { kind };
     if kind != mark::DATA {
-        put(out, kind)?;
-        put(out, offset)?;
-        return put(out, buffer.len() as u64);
+        write_varint(out, kind)?;
+        write_varint(out, offset)?;
+        return write_varint(out, buffer.len() as u64);
     }
-    let mut packed = Vec::new();
-    let is_packed = pack(buffer, &mut packed);
-    put(out, if is_packed { mark::PACKED } else { mark::DATA })?;
-    put(out, offset)?;
-    put(out, (block == Block::Data { has_holes: true }).into())?;
+    let mut compressed = Vec::new();
+    let is_compressed = pack(buffer, &mut compressed);
+    write_varint(out, if is_compressed { mark::COMPRESSED } else { mark::DATA })?;
+    write_varint(out, offset)?;
+    write_varint(out, (block == Block::Data { has_holes: true }).into())?;
     out.write_all(hash)?;
-    if is_packed {
-        put(out, buffer.len() as u64)?;
+    if is_compressed {
+        write_varint(out, buffer.len() as u64)?;
     }
-    put_bytes(out, if is_packed { &packed } else { buffer })
+    write_bytes(out, if is_compressed { &compressed } else { buffer })
 }

@@ -5,8 +5,8 @@
 
 mod apply;
 mod compare;
+mod connectivity;
 mod entry;
-mod reach;
 mod scan;
 mod sys;
 #[cfg(test)]
@@ -17,7 +17,7 @@ use std::fs::OpenOptions;
 use std::io::{self, BufReader, Read, Write};
 use std::path::Path;
 
-use wire::{END, ERROR, Frames};
+use wire::{END, ERROR, FrameWriter};
 
 /// What came of changing a tree.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -25,22 +25,22 @@ pub struct Outcome {
     /// Bytes of files that were written.
     pub written: u64,
     /// Whether all names, owners, modes, times and attributes are now as on the other side.
-    pub is_same: bool,
+    pub metadata_matches: bool,
 }
 
 impl Outcome {
     fn to_bytes(self) -> [u8; 9] {
         let mut bytes = [0; 9];
-        bytes[0] = self.is_same.into();
+        bytes[0] = self.metadata_matches.into();
         bytes[1..].copy_from_slice(&self.written.to_be_bytes());
         bytes
     }
 
     /// Reads the contents of the last frame.
     pub fn from_bytes(bytes: &[u8]) -> Self {
-        let Some((is_same, written)) = bytes.split_first() else { return Self::default() };
+        let Some((metadata_matches, written)) = bytes.split_first() else { return Self::default() };
         let written = written.try_into().map(u64::from_be_bytes).unwrap_or_default();
-        Self { written, is_same: *is_same == 1 }
+        Self { written, metadata_matches: *metadata_matches == 1 }
     }
 }
 
@@ -57,15 +57,17 @@ impl Outcome {
 ///
 /// # Errors
 /// When nobody reads the answer. All other errors are told there.
-pub fn work(job: &str, root: &Path, input: impl Read, output: impl Write) -> io::Result<()> {
-    let mut input = BufReader::with_capacity(wire::LONGEST, input);
-    let mut out = Frames::new(output);
+pub fn execute_job(job: &str, root: &Path, input: impl Read, output: impl Write) -> io::Result<()> {
+    let mut input = BufReader::with_capacity(wire::MAX_FRAME_LEN, input);
+    let mut out = FrameWriter::new(output);
     let result = match job {
         "index" => compare::index(root, &mut out).map(|()| Outcome::default()),
         "diff" => compare::diff(root, &mut input, &mut out).map(|()| Outcome::default()),
         "apply" => apply::apply(root, &mut input, &mut out),
-        "listen" => reach::listen(&mut out).map(|()| Outcome::default()),
-        "meet" | "reach" => reach::reach(&root.to_string_lossy(), job == "meet").map(|()| Outcome::default()),
+        "listen" => connectivity::listen(&mut out).map(|()| Outcome::default()),
+        "meet" | "reach" => {
+            connectivity::check_reachable(&root.to_string_lossy(), job == "meet").map(|()| Outcome::default())
+        }
         _ => Err(io::Error::other(format!("there is no job {job}"))),
     };
     match result {
@@ -77,14 +79,14 @@ pub fn work(job: &str, root: &Path, input: impl Read, output: impl Write) -> io:
 /// The program: `JOB FOLDER`. One works on a folder at a time: a copier whose connection broke may not have ended.
 ///
 /// # Errors
-/// See [`work`].
+/// See [`execute_job`].
 pub fn main() -> io::Result<()> {
-    let words: Vec<String> = std::env::args().collect();
-    let [program, job, root] = words.as_slice() else {
+    let args: Vec<String> = std::env::args().collect();
+    let [program, job, root] = args.as_slice() else {
         return Err(io::Error::other("usage: copier index|diff|apply FOLDER, or listen|meet|reach ADDRESS"));
     };
     let lock = Path::new(program).with_file_name(format!("{}.lock", root.replace('/', "-")));
     let lock = OpenOptions::new().create(true).append(true).open(lock)?;
     lock.lock()?;
-    work(job, Path::new(root), io::stdin().lock(), io::stdout().lock())
+    execute_job(job, Path::new(root), io::stdin().lock(), io::stdout().lock())
 }

@@ -6,60 +6,60 @@ use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 
-use super::entry::{Entry, What, place, shown};
+use super::entry::{Entry, EntryKind, display_path, full_path};
 use super::sys;
 
 /// How much of a file is compared and sent at once.
-pub(crate) const BLOCK: usize = 64 << 10;
+pub(crate) const BLOCK_SIZE: usize = 64 << 10;
 
-/// Hands each entry to `on`, folders before what is in them. What goes meanwhile is left out.
-pub(crate) fn scan(root: &Path, on: &mut dyn FnMut(Entry) -> io::Result<()>) -> io::Result<()> {
-    visit(root, &[], &mut HashMap::new(), on)
+/// Hands each entry to `on_entry`, folders before what is in them. What goes meanwhile is left out.
+pub(crate) fn scan(root: &Path, on_entry: &mut dyn FnMut(Entry) -> io::Result<()>) -> io::Result<()> {
+    visit(root, &[], &mut HashMap::new(), on_entry)
 }
 
 fn visit(
     root: &Path,
     path: &[u8],
-    known: &mut HashMap<(u64, u64), Vec<u8>>,
-    on: &mut dyn FnMut(Entry) -> io::Result<()>,
+    paths_by_inode: &mut HashMap<(u64, u64), Vec<u8>>,
+    on_entry: &mut dyn FnMut(Entry) -> io::Result<()>,
 ) -> io::Result<()> {
-    let read = fs::symlink_metadata(place(root, path))
-        .and_then(|found| Ok((found.clone(), Entry::read(root, path.to_vec(), &found)?)));
-    let (found, mut entry) = match read {
+    let read = fs::symlink_metadata(full_path(root, path))
+        .and_then(|metadata| Ok((metadata.clone(), Entry::read(root, path.to_vec(), &metadata)?)));
+    let (metadata, mut entry) = match read {
         Err(error) if error.kind() == io::ErrorKind::NotFound && !path.is_empty() => return Ok(()),
-        read => read.map_err(|error| at(path, "read", &error))?,
+        read => read.map_err(|error| path_error(path, "read", &error))?,
     };
-    if found.nlink() > 1 && !found.is_dir() {
-        match known.get(&(found.dev(), found.ino())) {
-            Some(first) => entry.what = What::Again(first.clone()),
-            None => _ = known.insert((found.dev(), found.ino()), path.to_vec()),
+    if metadata.nlink() > 1 && !metadata.is_dir() {
+        match paths_by_inode.get(&(metadata.dev(), metadata.ino())) {
+            Some(first) => entry.kind = EntryKind::HardLink(first.clone()),
+            None => _ = paths_by_inode.insert((metadata.dev(), metadata.ino()), path.to_vec()),
         }
     }
-    let names = match &entry.what {
-        What::Folder(names) => names.clone(),
+    let names = match &entry.kind {
+        EntryKind::Directory(names) => names.clone(),
         _ => Vec::new(),
     };
-    on(entry)?;
+    on_entry(entry)?;
     for name in names {
-        let below = if path.is_empty() { name } else { [path, &name].join(&b'/') };
-        visit(root, &below, known, on)?;
+        let child_path = if path.is_empty() { name } else { [path, &name].join(&b'/') };
+        visit(root, &child_path, paths_by_inode, on_entry)?;
     }
     Ok(())
 }
 
 /// How many bytes the files of a tree have on the disk.
-pub(crate) fn measure(root: &Path) -> u64 {
-    let Ok(found) = fs::symlink_metadata(root) else { return 0 };
-    if !found.is_dir() {
-        return if found.is_file() { found.len().min(found.blocks() * 512) } else { 0 };
+pub(crate) fn disk_usage(root: &Path) -> u64 {
+    let Ok(metadata) = fs::symlink_metadata(root) else { return 0 };
+    if !metadata.is_dir() {
+        return if metadata.is_file() { metadata.len().min(metadata.blocks() * 512) } else { 0 };
     }
     let entries = fs::read_dir(root).into_iter().flatten().flatten();
-    entries.map(|entry| measure(&entry.path())).sum()
+    entries.map(|entry| disk_usage(&entry.path())).sum()
 }
 
 /// An error with the file that it is about.
-pub(crate) fn at(path: &[u8], verb: &str, error: &io::Error) -> io::Error {
-    io::Error::new(error.kind(), format!("cannot {verb} {}: {error}", shown(path)))
+pub(crate) fn path_error(path: &[u8], verb: &str, error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("cannot {verb} {}: {error}", display_path(path)))
 }
 
 /// What a block of a file is.
@@ -72,34 +72,34 @@ pub(crate) enum Block {
 }
 
 /// Reads a file block by block, and knows its holes.
-pub(crate) struct Blocks<'f> {
+pub(crate) struct BlockReader<'f> {
     file: &'f File,
     size: u64,
     /// The next block begins here.
     pub(crate) offset: u64,
     /// The first data that ends after that.
-    data: (u64, u64),
+    data_extent: (u64, u64),
 }
 
-impl<'f> Blocks<'f> {
+impl<'f> BlockReader<'f> {
     pub(crate) fn new(file: &'f File, size: u64) -> Self {
-        Self { file, size, offset: 0, data: (0, 0) }
+        Self { file, size, offset: 0, data_extent: (0, 0) }
     }
 
     /// Reads the next block into `buffer`, which gets its length; zeros where it is a hole. A file that has become
     /// shorter has zeros there, too.
     pub(crate) fn next(&mut self, buffer: &mut Vec<u8>) -> io::Result<Option<Block>> {
-        let (start, end) = (self.offset, self.size.min(self.offset + BLOCK as u64));
+        let (start, end) = (self.offset, self.size.min(self.offset + BLOCK_SIZE as u64));
         if start == end {
             return Ok(None);
         }
         self.offset = end;
-        if self.data.1 <= start {
-            self.data = self.extent(start);
+        if self.data_extent.1 <= start {
+            self.data_extent = self.extent(start);
         }
         buffer.clear();
         buffer.resize((end - start) as usize, 0);
-        if self.data.0 >= end {
+        if self.data_extent.0 >= end {
             return Ok(Some(Block::Hole));
         }
         let mut filled = 0;
@@ -109,20 +109,20 @@ impl<'f> Blocks<'f> {
                 count => filled += count,
             }
         }
-        Ok(Some(Block::Data { has_holes: self.data.0 > start || self.data.1 < end }))
+        Ok(Some(Block::Data { has_holes: self.data_extent.0 > start || self.data_extent.1 < end }))
     }
 
     /// The next data. A file system that knows no holes has nothing but data.
     fn extent(&self, from: u64) -> (u64, u64) {
-        let all = (from, u64::MAX);
-        match sys::next(self.file, from, true) {
+        let remainder = (from, u64::MAX);
+        match sys::seek_extent(self.file, from, true) {
             Ok(None) => (u64::MAX, u64::MAX),
-            Ok(Some(start)) => match sys::next(self.file, start, false) {
+            Ok(Some(start)) => match sys::seek_extent(self.file, start, false) {
                 Ok(Some(end)) if end >= self.size => (start, u64::MAX),
                 Ok(Some(end)) => (start, end),
                 _ => (start, u64::MAX),
             },
-            Err(_) => all,
+            Err(_) => remainder,
         }
     }
 }

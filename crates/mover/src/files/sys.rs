@@ -25,7 +25,7 @@ unsafe extern "C" {
     fn lremovexattr(path: *const c_char, name: *const c_char) -> c_int;
     fn lseek(fd: c_int, offset: i64, whence: c_int) -> i64;
     fn fallocate(fd: c_int, mode: c_int, offset: i64, length: i64) -> c_int;
-    fn utimensat(folder: c_int, path: *const c_char, times: *const Timespec, flags: c_int) -> c_int;
+    fn utimensat(dir: c_int, path: *const c_char, times: *const Timespec, flags: c_int) -> c_int;
     fn mknod(path: *const c_char, mode: u32, device: u64) -> c_int;
     fn syncfs(fd: c_int) -> c_int;
 }
@@ -41,19 +41,19 @@ const ENODATA: i32 = 61;
 const ENXIO: i32 = 6;
 const ENOTSUP: i32 = 95;
 /// The most that Linux keeps in one attribute, and in a list of names.
-const LONGEST: usize = 64 << 10;
+const MAX_XATTR_LEN: usize = 64 << 10;
 
-fn text(path: &Path) -> io::Result<CString> {
+fn c_path(path: &Path) -> io::Result<CString> {
     Ok(CString::new(path.as_os_str().as_bytes())?)
 }
 
-fn done(result: c_int) -> io::Result<()> {
+fn check_errno(result: c_int) -> io::Result<()> {
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
 /// The names of a file's extended attributes; none where the file system has no such thing.
 pub(crate) fn attributes(path: &Path) -> io::Result<Vec<CString>> {
-    let (path, mut list) = (text(path)?, vec![0u8; LONGEST]);
+    let (path, mut list) = (c_path(path)?, vec![0u8; MAX_XATTR_LEN]);
     let length = unsafe { llistxattr(path.as_ptr(), list.as_mut_ptr().cast(), list.len()) };
     let Ok(length) = usize::try_from(length) else {
         let error = io::Error::last_os_error();
@@ -68,7 +68,7 @@ pub(crate) fn attributes(path: &Path) -> io::Result<Vec<CString>> {
 
 /// The value of an attribute; `None` when it is gone.
 pub(crate) fn attribute(path: &Path, name: &CStr) -> io::Result<Option<Vec<u8>>> {
-    let (path, mut value) = (text(path)?, vec![0u8; LONGEST]);
+    let (path, mut value) = (c_path(path)?, vec![0u8; MAX_XATTR_LEN]);
     let length = unsafe { lgetxattr(path.as_ptr(), name.as_ptr(), value.as_mut_ptr().cast(), value.len()) };
     let Ok(length) = usize::try_from(length) else {
         let error = io::Error::last_os_error();
@@ -80,47 +80,47 @@ pub(crate) fn attribute(path: &Path, name: &CStr) -> io::Result<Option<Vec<u8>>>
 
 /// Sets an attribute.
 pub(crate) fn set_attribute(path: &Path, name: &CStr, value: &[u8]) -> io::Result<()> {
-    let path = text(path)?;
-    done(unsafe { lsetxattr(path.as_ptr(), name.as_ptr(), value.as_ptr().cast(), value.len(), 0) })
+    let path = c_path(path)?;
+    check_errno(unsafe { lsetxattr(path.as_ptr(), name.as_ptr(), value.as_ptr().cast(), value.len(), 0) })
 }
 
 /// Removes an attribute.
 pub(crate) fn remove_attribute(path: &Path, name: &CStr) -> io::Result<()> {
-    let path = text(path)?;
-    done(unsafe { lremovexattr(path.as_ptr(), name.as_ptr()) })
+    let path = c_path(path)?;
+    check_errno(unsafe { lremovexattr(path.as_ptr(), name.as_ptr()) })
 }
 
 /// The first byte from `offset` on that is data, or that is none; `None` when there is no such byte.
-pub(crate) fn next(file: &File, offset: u64, data: bool) -> io::Result<Option<u64>> {
+pub(crate) fn seek_extent(file: &File, offset: u64, data: bool) -> io::Result<Option<u64>> {
     let whence = if data { SEEK_DATA } else { SEEK_HOLE };
-    let found = unsafe { lseek(file.as_raw_fd(), offset.cast_signed(), whence) };
-    if let Ok(found) = u64::try_from(found) {
-        return Ok(Some(found));
+    let position = unsafe { lseek(file.as_raw_fd(), offset.cast_signed(), whence) };
+    if let Ok(position) = u64::try_from(position) {
+        return Ok(Some(position));
     }
     let error = io::Error::last_os_error();
     if error.raw_os_error() == Some(ENXIO) { Ok(None) } else { Err(error) }
 }
 
 /// Gives the space of a part of a file back; it reads as zeros.
-pub(crate) fn punch(file: &File, offset: u64, length: u64) -> io::Result<()> {
+pub(crate) fn punch_hole(file: &File, offset: u64, length: u64) -> io::Result<()> {
     let mode = KEEP_SIZE | PUNCH_HOLE;
-    done(unsafe { fallocate(file.as_raw_fd(), mode, offset.cast_signed(), length.cast_signed()) })
+    check_errno(unsafe { fallocate(file.as_raw_fd(), mode, offset.cast_signed(), length.cast_signed()) })
 }
 
 /// Sets when the contents changed, of a link itself, too.
 pub(crate) fn set_modified(path: &Path, (seconds, nanoseconds): (i64, i64)) -> io::Result<()> {
-    let path = text(path)?;
+    let path = c_path(path)?;
     let times = [Timespec { seconds: 0, nanoseconds: UTIME_OMIT }, Timespec { seconds, nanoseconds }];
-    done(unsafe { utimensat(AT_FDCWD, path.as_ptr(), times.as_ptr(), AT_SYMLINK_NOFOLLOW) })
+    check_errno(unsafe { utimensat(AT_FDCWD, path.as_ptr(), times.as_ptr(), AT_SYMLINK_NOFOLLOW) })
 }
 
 /// Makes a pipe, a socket or a device.
-pub(crate) fn make_special(path: &Path, mode: u32, device: u64) -> io::Result<()> {
-    let path = text(path)?;
-    done(unsafe { mknod(path.as_ptr(), mode, device) })
+pub(crate) fn create_special(path: &Path, mode: u32, device: u64) -> io::Result<()> {
+    let path = c_path(path)?;
+    check_errno(unsafe { mknod(path.as_ptr(), mode, device) })
 }
 
 /// Returns when all of a file system is on its disk.
-pub(crate) fn sync(folder: &File) -> io::Result<()> {
-    done(unsafe { syncfs(folder.as_raw_fd()) })
+pub(crate) fn sync(dir: &File) -> io::Result<()> {
+    check_errno(unsafe { syncfs(dir.as_raw_fd()) })
 }

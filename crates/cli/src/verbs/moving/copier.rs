@@ -7,8 +7,8 @@ use std::time::Duration;
 use apimachinery::meta::ObjectExt;
 use mover::claims::Claim;
 use mover::files::Outcome;
-use mover::files::wire::{DATA, END, ERROR, PROGRESS, Unframer};
-use mover::set::{TOOLS, VOLUMES};
+use mover::files::wire::{DATA, END, ERROR, FrameDecoder, PROGRESS};
+use mover::set::{TOOLS_DIR, VOLUMES_DIR};
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncSeekExt, AsyncWriteExt};
 use tokio::sync::oneshot;
@@ -53,7 +53,8 @@ impl<'p> Copier<'p> {
     async fn upload(&self) -> Result<(), Error> {
         let program = mover::COPIER;
         // Not every server tells the end of what it is sent.
-        let script = format!("head -c {} > {TOOLS}/copier && chmod 755 {TOOLS}/copier", program.len());
+        let script =
+            format!("head -c {} > {TOOLS_DIR}/copier && chmod 755 {TOOLS_DIR}/copier", program.len());
         let container = (&self.pod, CONTAINER);
         let session = &self.site.session;
         let result =
@@ -74,7 +75,7 @@ impl<'p> Copier<'p> {
         data: impl AsyncFnMut(&[u8]) -> io::Result<()>,
         progress: impl Fn(u64, u64),
     ) -> Result<Outcome, Error> {
-        let result = self.exec(job, &format!("{VOLUMES}/{claim}"), input, data, progress).await?;
+        let result = self.exec(job, &format!("{VOLUMES_DIR}/{claim}"), input, data, progress).await?;
         result.map_err(|cause| Error::plain(format!("PVC {claim} in {}: {cause}", self.site.describe())))
     }
 
@@ -119,8 +120,8 @@ impl<'p> Copier<'p> {
         mut data: impl AsyncFnMut(&[u8]) -> io::Result<()>,
         progress: impl Fn(u64, u64),
     ) -> Result<Result<Outcome, String>, Error> {
-        let program = format!("{TOOLS}/copier");
-        let (mut frames, mut end) = (Unframer::default(), None);
+        let program = format!("{TOOLS_DIR}/copier");
+        let (mut frames, mut end) = (FrameDecoder::default(), None);
         let output = async |piece: &[u8]| {
             let mut arrived = Vec::new();
             frames.feed(piece, |kind, contents| {

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use apimachinery::meta::ObjectExt;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use mover::forecast::{imported, nodes, times, used};
+use mover::estimate::{copy_time_and_downtime, local_only_images, nodes, pvc_usage};
 use mover::state::replicas;
 use serde_json::{Value, json};
 
@@ -44,7 +44,7 @@ impl Estimate {
             let size = claim.and_then(|(claim, _)| u64::try_from(claim.size().value()).ok());
             size.is_some_and(|size| is_measured || capacity <= size / 10 * 11)
         };
-        let used = used(&summaries, &source.session.namespace, is_own);
+        let used = pvc_usage(&summaries, &source.session.namespace, is_own);
         let mut lines = Vec::new();
         if replicas(&survey.set) > 0 && !used.is_empty() {
             lines.push(duration_summary(source, destination, survey, used.values().sum()).await);
@@ -52,7 +52,7 @@ impl Estimate {
         let own: Vec<Value> =
             pods.into_iter().filter(|pod| pod.controller_uid() == survey.set.uid()).collect();
         let there = destination.list("nodes").await.unwrap_or_default();
-        for image in imported(&own, &there) {
+        for image in local_only_images(&own, &there) {
             lines.push(format!(
                 "Note: the image {image} came from no registry: push it to one that {} can reach",
                 destination.session.api.server()
@@ -64,7 +64,7 @@ impl Estimate {
 
 async fn duration_summary(source: &Site, destination: &Site, survey: &MovePlan, bytes: u64) -> String {
     let rates = [measure_bandwidth(source).await, measure_bandwidth(destination).await];
-    let (copy, away) = times(bytes, rates.into_iter().flatten().min());
+    let (copy, away) = copy_time_and_downtime(bytes, rates.into_iter().flatten().min());
     let set = &source.set;
     let total = format_size(bytes);
     if survey.mode == MoveMode::Copy {
@@ -76,7 +76,7 @@ async fn duration_summary(source: &Site, destination: &Site, survey: &MovePlan, 
             format_approximate(copy)
         );
     }
-    let is_for_one = survey.claims.iter().any(|(claim, _)| claim.is_for_one_pod());
+    let is_for_one = survey.claims.iter().any(|(claim, _)| claim.is_read_write_once_pod());
     if is_for_one && source.url("volumesnapshots", None).await.is_err() {
         return format!(
             "{total} to copy, {} in which {set} is stopped (ReadWriteOncePod)",

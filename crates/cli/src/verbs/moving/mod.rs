@@ -17,7 +17,7 @@ use std::io::{self, IsTerminal, Write};
 use std::path::PathBuf;
 
 use mover::claims::Claim;
-use mover::halves::Way;
+use mover::ordinal_split::Direction;
 use mover::set::new_set;
 use mover::state::ANNOTATION;
 use serde_json::json;
@@ -128,7 +128,11 @@ impl Move {
         let name = &old.set;
         if self.undo && steps.undoes_one_by_one() {
             let prompt = format!("Bring all replicas of statefulset/{name} back to {}?", old.describe());
-            return if self.confirm(&prompt)? { steps.one_by_one(Way::Back).await } else { cancelled() };
+            return if self.confirm(&prompt)? {
+                steps.one_by_one(Direction::Back).await
+            } else {
+                cancelled()
+            };
         }
         if self.undo {
             let prompt = format!(
@@ -190,7 +194,7 @@ impl Move {
             return cancelled();
         }
         if steps.survey.mode == MoveMode::OneByOne {
-            steps.one_by_one(Way::There).await?;
+            steps.one_by_one(Direction::Forward).await?;
         } else {
             steps.resume().await?;
         }
@@ -244,7 +248,7 @@ fn print(session: &Session, format: &Format, survey: &MovePlan, new: &Site) -> R
     let namespace = &new.session.namespace;
     let mut items: Vec<_> = survey.objects.iter().map(|(object, _)| object.clone()).collect();
     for (claim, class) in &survey.claims {
-        let mut claim = claim.made_anew(namespace, class, (ANNOTATION, ""));
+        let mut claim = claim.for_destination(namespace, class, (ANNOTATION, ""));
         claim["metadata"].as_object_mut().and_then(|meta| meta.remove("annotations"));
         items.push(claim);
     }

@@ -1,13 +1,13 @@
 //! `--one-by-one`: replicas move one after the other, each with its data, while the others run on. Which are where is
-//! in both sets' `replicas` (`mover::halves`), so that any command can go on.
+//! in both sets' `replicas` (`mover::ordinal_split`), so that any command can go on.
 
 use std::time::Instant;
 
 use futures::future;
-use mover::halves::{Halves, Way, obstacle};
+use mover::ordinal_split::{Direction, OrdinalSplit, rolling_move_blocker};
 use mover::peers::addresses;
-use mover::set::{Where, copying_pod, new_set};
-use mover::state::{Phase, State, note, replicas, start};
+use mover::set::{Placement, copier_pod, new_set};
+use mover::state::{Phase, State, annotation_patch, replicas, start_patch};
 use serde_json::{Value, json};
 
 use super::copier::Copier;
@@ -23,7 +23,7 @@ impl Migration<'_> {
         let survey = self.survey;
         let is_shared = survey.claims.iter().any(|(claim, _)| claim.template.is_none());
         let objects: Vec<&Value> = survey.objects.iter().map(|(object, _)| object).collect();
-        obstacle(survey.replicas, is_shared, &objects).map_or(Ok(()), |cause| {
+        rolling_move_blocker(survey.replicas, is_shared, &objects).map_or(Ok(()), |cause| {
             Err(Error::plain(format!(
                 "the replicas of statefulset/{} cannot move one after the other: {cause}. Without --one-by-one all of \
                  them move together",
@@ -34,12 +34,12 @@ impl Migration<'_> {
 
     /// Whether some or all of its replicas went one after the other, so that they can come back with their data.
     pub(super) fn undoes_one_by_one(&self) -> bool {
-        State::of(&self.survey.set).is_some_and(|state| state.leaves_one_by_one())
+        State::from_set(&self.survey.set).is_some_and(|state| state.is_rolling_move_source())
             && self.survey.destination_set.is_some()
     }
 
     /// Moves all replicas that are not there yet, or brings back all that have gone.
-    pub(super) async fn one_by_one(&self, direction: Way) -> Result<(), Error> {
+    pub(super) async fn one_by_one(&self, direction: Direction) -> Result<(), Error> {
         let Err(error) = self.move_in_order(direction).await else { return Ok(()) };
         let _ = future::join(
             self.source.remove_own_copiers(&self.run_id),
@@ -47,13 +47,15 @@ impl Migration<'_> {
         )
         .await;
         if let Ok(Some(set)) = self.source.find_set().await
-            && let Some(state) = State::of(&set).filter(|state| state.run == self.run_id)
+            && let Some(state) = State::from_set(&set).filter(|state| state.run_id == self.run_id)
             && state.phase == Phase::Leaving
         {
             if replicas(&set) == state.replicas {
                 // Nothing has moved yet: the set is as it was.
-                let _ =
-                    self.source.patch_set(Precondition::OwnedBy(&self.run_id), &start(&state, None)).await;
+                let _ = self
+                    .source
+                    .patch_set(Precondition::OwnedBy(&self.run_id), &start_patch(&state, None))
+                    .await;
                 return Err(error);
             }
             self.session.eprintln(format!(
@@ -64,10 +66,10 @@ impl Migration<'_> {
         Err(error)
     }
 
-    async fn move_in_order(&self, direction: Way) -> Result<(), Error> {
+    async fn move_in_order(&self, direction: Direction) -> Result<(), Error> {
         let mut split = self.begin(direction).await?;
         self.remove_copiers().await?;
-        if direction == Way::There {
+        if direction == Direction::Forward {
             self.check_images().await?;
             self.check_connectivity(split).await?;
         }
@@ -81,14 +83,15 @@ impl Migration<'_> {
     }
 
     /// Writes down at both places that this command works on the move, and makes what is missing there.
-    async fn begin(&self, direction: Way) -> Result<Halves, Error> {
+    async fn begin(&self, direction: Direction) -> Result<OrdinalSplit, Error> {
         let survey = self.survey;
-        let back = State::of(&survey.set).is_some_and(|state| state.back);
-        let mut split = Halves::of(&survey.set, survey.destination_set.as_ref(), survey.replicas);
+        let back = State::from_set(&survey.set).is_some_and(|state| state.moving_back);
+        let mut split =
+            OrdinalSplit::from_sets(&survey.set, survey.destination_set.as_ref(), survey.replicas);
         let state = self.source_state(split, back, "the first one follows");
         self.source.patch_set(Precondition::Unchanged(&survey.set), &split.old_patch(&state)).await?;
         if let Some(there) =
-            survey.destination_set.as_ref().filter(|_| split.new > 0 || direction == Way::Back)
+            survey.destination_set.as_ref().filter(|_| split.new > 0 || direction == Direction::Back)
         {
             self.destination
                 .patch_set(Precondition::Unchanged(there), &split.new_patch(&self.destination_state()))
@@ -98,19 +101,19 @@ impl Migration<'_> {
         split.new = 0;
         self.create_dependencies().await?;
         let mut set = new_set(&survey.set, &self.destination.session.namespace, &survey.template_classes());
-        set["spec"]["ordinals"] = json!({"start": split.start + split.all});
+        set["spec"]["ordinals"] = json!({"start": split.start + split.total});
         self.create_set(set, &self.destination_state(), &split.new_patch(&self.destination_state())).await?;
         Ok(split)
     }
 
-    async fn move_replicas(&self, split: &mut Halves, direction: Way) -> Result<(), Error> {
-        let back = State::of(&self.survey.set).is_some_and(|state| state.back);
-        if let Some(ordinal) = split.between() {
-            let is_newest_behind = back == (direction == Way::Back);
+    async fn move_replicas(&self, split: &mut OrdinalSplit, direction: Direction) -> Result<(), Error> {
+        let back = State::from_set(&self.survey.set).is_some_and(|state| state.moving_back);
+        if let Some(ordinal) = split.in_transit() {
+            let is_newest_behind = back == (direction == Direction::Back);
             self.move_replica(split, direction, ordinal, is_newest_behind).await?;
         }
         while let Some(ordinal) = split.next(direction) {
-            if direction == Way::There {
+            if direction == Direction::Forward {
                 // Whoever stops one more must know that the others can go on without it.
                 future::try_join(self.source.wait_until_ready(), self.destination.wait_until_ready()).await?;
             }
@@ -123,19 +126,19 @@ impl Migration<'_> {
     /// way.
     async fn move_replica(
         &self,
-        split: &mut Halves,
-        direction: Way,
+        split: &mut OrdinalSplit,
+        direction: Direction,
         ordinal: i64,
         is_newest_behind: bool,
     ) -> Result<(), Error> {
         let (from, to) = self.endpoints(direction);
-        let (pod, is_back) = (format!("{}-{ordinal}", self.source.set), direction == Way::Back);
+        let (pod, is_back) = (format!("{}-{ordinal}", self.source.set), direction == Direction::Back);
         let only = Migration { only_ordinal: Some(ordinal), run_id: self.run_id.clone(), ..*self };
-        let (mut since, runs) = (Instant::now(), split.between().is_none());
+        let (mut since, runs) = (Instant::now(), split.in_transit().is_none());
         if is_newest_behind {
             self.record_progress(*split, is_back, &format!("the data of {pod} is copied")).await?;
             let there = only.copiers(to).await?;
-            let is_shared = !self.survey.claims.iter().any(|(claim, _)| claim.is_for_one_pod());
+            let is_shared = !self.survey.claims.iter().any(|(claim, _)| claim.is_read_write_once_pod());
             let here = if runs && is_shared { Some(only.copiers(from).await?) } else { None };
             let mut indexes = Vec::new();
             if let Some(here) = &here {
@@ -165,18 +168,18 @@ impl Migration<'_> {
     }
 
     /// Where replicas come from, and where they go.
-    fn endpoints(&self, direction: Way) -> (&Site, &Site) {
-        if direction == Way::There {
+    fn endpoints(&self, direction: Direction) -> (&Site, &Site) {
+        if direction == Direction::Forward {
             (self.source, self.destination)
         } else {
             (self.destination, self.source)
         }
     }
 
-    async fn stop_one(&self, split: &mut Halves, direction: Way, pod: &str) -> Result<(), Error> {
+    async fn stop_one(&self, split: &mut OrdinalSplit, direction: Direction, pod: &str) -> Result<(), Error> {
         let run = Precondition::OwnedBy(&self.run_id);
         let activity = format!("{pod} is stopped until what changed last has been copied");
-        if direction == Way::There {
+        if direction == Direction::Forward {
             split.old -= 1;
             return self
                 .source
@@ -189,10 +192,15 @@ impl Migration<'_> {
         self.destination.patch_set(run, &split.new_patch(&self.destination_state())).await
     }
 
-    async fn start_one(&self, split: &mut Halves, direction: Way, pod: &str) -> Result<(), Error> {
+    async fn start_one(
+        &self,
+        split: &mut OrdinalSplit,
+        direction: Direction,
+        pod: &str,
+    ) -> Result<(), Error> {
         let run = Precondition::OwnedBy(&self.run_id);
         let activity = format!("{pod} starts in {}", self.endpoints(direction).1.describe());
-        if direction == Way::There {
+        if direction == Direction::Forward {
             split.new += 1;
             self.destination.patch_set(run, &split.new_patch(&self.destination_state())).await?;
             return self.record_progress(*split, false, &activity).await;
@@ -202,18 +210,18 @@ impl Migration<'_> {
     }
 
     /// Writes down what is being done.
-    async fn record_progress(&self, split: Halves, back: bool, activity: &str) -> Result<(), Error> {
+    async fn record_progress(&self, split: OrdinalSplit, back: bool, activity: &str) -> Result<(), Error> {
         self.source
             .patch_set(
                 Precondition::OwnedBy(&self.run_id),
-                &note(Some(&self.source_state(split, back, activity))),
+                &annotation_patch(Some(&self.source_state(split, back, activity))),
             )
             .await
     }
 
-    fn source_state(&self, split: Halves, moving_back: bool, activity: &str) -> State {
-        let activity = format!("{} of {} replicas run here; {activity}", split.old, split.all);
-        State { one_by_one: true, back: moving_back, doing: activity, ..self.move_state(Phase::Leaving) }
+    fn source_state(&self, split: OrdinalSplit, moving_back: bool, activity: &str) -> State {
+        let activity = format!("{} of {} replicas run here; {activity}", split.old, split.total);
+        State { one_by_one: true, moving_back, current_step: activity, ..self.move_state(Phase::Leaving) }
     }
 
     fn destination_state(&self) -> State {
@@ -221,13 +229,13 @@ impl Migration<'_> {
     }
 
     /// The end: one place has all of the set.
-    async fn complete(&self, direction: Way, peers: &Peers<'_>) -> Result<(), Error> {
+    async fn complete(&self, direction: Direction, peers: &Peers<'_>) -> Result<(), Error> {
         let run = Precondition::OwnedBy(&self.run_id);
         let set = &self.source.set;
-        if direction == Way::Back {
+        if direction == Direction::Back {
             let there = self.destination_move_state(Phase::Receiving);
-            self.source.patch_set(run, &start(&self.move_state(Phase::Leaving), None)).await?;
-            self.destination.patch_set(run, &note(Some(&there))).await?;
+            self.source.patch_set(run, &start_patch(&self.move_state(Phase::Leaving), None)).await?;
+            self.destination.patch_set(run, &annotation_patch(Some(&there))).await?;
             for site in [self.source, self.destination] {
                 site.remove_all("endpointslices").await?;
             }
@@ -236,9 +244,9 @@ impl Migration<'_> {
                 .println(format!("all replicas of statefulset/{set} run in {}", self.source.describe()));
         }
         let state = State { one_by_one: true, ..self.destination_move_state(Phase::Arrived) };
-        self.destination.patch_set(run, &start(&state, Some(&state))).await?;
+        self.destination.patch_set(run, &start_patch(&state, Some(&state))).await?;
         let moved = State { one_by_one: true, ..self.move_state(Phase::Moved) };
-        self.source.patch_set(run, &note(Some(&moved))).await?;
+        self.source.patch_set(run, &annotation_patch(Some(&moved))).await?;
         peers.sync().await?;
         self.session.println(format!(
             "all replicas of statefulset/{set} run in {}; the Services in {} lead there",
@@ -248,14 +256,15 @@ impl Migration<'_> {
     }
 
     /// Whether pods of both places reach each other, and those that move the ones that are still here.
-    async fn check_connectivity(&self, split: Halves) -> Result<(), Error> {
-        let pod_at = |site: &Site, at: Where<'_>| {
+    async fn check_connectivity(&self, split: OrdinalSplit) -> Result<(), Error> {
+        let pod_at = |site: &Site, at: Placement<'_>| {
             let namespace = &site.session.namespace;
-            let mut pod = copying_pod(&self.survey.set, namespace, 0, &[], self.image, at, &self.run_id);
+            let mut pod = copier_pod(&self.survey.set, namespace, 0, &[], self.image, at, &self.run_id);
             pod["metadata"]["name"] = format!("move-{}-reach-{}", site.set, self.run_id).into();
             pod
         };
-        let (here, there) = (pod_at(self.source, Where::Anywhere), pod_at(self.destination, Where::AsTheSet));
+        let (here, there) =
+            (pod_at(self.source, Placement::Anywhere), pod_at(self.destination, Placement::LikeStatefulSet));
         let (here, there) =
             future::try_join(Copier::start(self.source, &here), Copier::start(self.destination, &there))
                 .await?;

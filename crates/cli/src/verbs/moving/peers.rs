@@ -6,8 +6,8 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use apimachinery::meta::ObjectExt;
-use mover::clean::is_within;
-use mover::peers::{SERVICE_NAME, mirrored};
+use mover::clean::is_subset;
+use mover::peers::{SERVICE_NAME, mirror_slice};
 use mover::state::ANNOTATION;
 use serde_json::{Value, json};
 
@@ -64,7 +64,8 @@ impl<'a> Peers<'a> {
         let is_own =
             |slice: &&Value| slice.label(SERVICE_NAME).is_some_and(|name| self.services.contains(name));
         let remote = from.list("endpointslices").await?;
-        let remote = remote.iter().filter(is_own).filter_map(|slice| mirrored(slice, &from.set, namespace));
+        let remote =
+            remote.iter().filter(is_own).filter_map(|slice| mirror_slice(slice, &from.set, namespace));
         let desired: Vec<Value> = remote.collect();
         let existing = to.list("endpointslices").await?;
         let existing: Vec<&Value> =
@@ -72,7 +73,7 @@ impl<'a> Peers<'a> {
         let find = |slices: &[&Value], name: &str| slices.iter().any(|slice| slice.name() == name);
         for slice in &desired {
             let exists =
-                existing.iter().any(|existing| existing.name() == slice.name() && is_within(slice, existing));
+                existing.iter().any(|existing| existing.name() == slice.name() && is_subset(slice, existing));
             if !exists {
                 let url = to.url("endpointslices", Some(slice.name())).await?;
                 let url = url.with("fieldManager", "stead-move").flag("force", true);

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use apimachinery::annotations::RESERVE_ORDINALS;
 use apimachinery::meta::ObjectExt;
-use mover::belongings::{KINDS, belongings};
-use mover::claims::{Claim, are_ordinals_usual, claims, class, unused_claims};
-use mover::clean::{cleaned, is_within};
+use mover::claims::{Claim, are_ordinals_contiguous, claims, select_storage_class, unused_claims};
+use mover::clean::{is_subset, sanitize};
+use mover::dependencies::{KINDS, dependencies};
 use mover::state::{ANNOTATION, Phase, State, replicas};
 use serde_json::{Value, json};
 
@@ -76,15 +76,15 @@ impl MovePlan {
         })?;
         let at_destination = destination.find_set().await?;
         check_conflicts(source, destination, &set, at_destination.as_ref())?;
-        let state = State::of(&set);
-        let is_shared = state.as_ref().is_some_and(State::leaves_one_by_one);
+        let state = State::from_set(&set);
+        let is_shared = state.as_ref().is_some_and(State::is_rolling_move_source);
         let mode = if is_shared { MoveMode::OneByOne } else { MoveMode::Together };
         let replicas = match (replicas(&set), state) {
             (_, Some(state)) if state.phase == Phase::Leaving => state.replicas,
             (0, Some(state)) if matches!(state.phase, Phase::Stopped | Phase::Moved) => state.replicas,
             (count, _) => count,
         };
-        if !are_ordinals_usual(&set, replicas) && !destination.is_stead().await? {
+        if !are_ordinals_contiguous(&set, replicas) && !destination.is_stead().await? {
             return Err(Error::plain(format!(
                 "statefulset/{name} leaves out ordinals (annotation {RESERVE_ORDINALS}), which only stead can do: its \
                  pods would get other PVCs in {}",
@@ -159,7 +159,7 @@ impl MovePlan {
                             destination.describe()
                         ))
                     })?;
-                    class(&claim, requested, classes).map_err(Error::plain)?
+                    select_storage_class(&claim, requested, classes).map_err(Error::plain)?
                 }
             };
             self.claims.push((claim, class));
@@ -184,24 +184,24 @@ impl MovePlan {
         let services = at_destination.iter().filter(|object| object["kind"] == "Service");
         let ports = services.flat_map(|service| service["spec"]["ports"].as_array().into_iter().flatten());
         let taken: BTreeSet<i64> = ports.filter_map(|port| port["nodePort"].as_i64()).collect();
-        for object in belongings(&self.set, &at_source) {
+        for object in dependencies(&self.set, &at_source) {
             let existing = at_destination.iter().find(|at_destination| {
                 at_destination["kind"] == object["kind"] && at_destination.name() == object.name()
             });
-            let clean = cleaned(object, &destination.session.namespace, &taken);
+            let clean = sanitize(object, &destination.session.namespace, &taken);
             let fate = match existing {
                 None => ObjectStatus::New,
                 Some(existing) => {
                     // Its own ports are not taken by others.
-                    let existing = cleaned(existing, &destination.session.namespace, &taken);
-                    if is_within(&clean, &existing) { ObjectStatus::Same } else { ObjectStatus::Differs }
+                    let existing = sanitize(existing, &destination.session.namespace, &taken);
+                    if is_subset(&clean, &existing) { ObjectStatus::Same } else { ObjectStatus::Differs }
                 }
             };
             self.objects.push((clean, fate));
         }
         if source.session.namespace != destination.session.namespace {
             let address = format!(".{}.svc", source.session.namespace);
-            let of_set = cleaned(&self.set, &destination.session.namespace, &BTreeSet::new());
+            let of_set = sanitize(&self.set, &destination.session.namespace, &BTreeSet::new());
             let all = self.objects.iter().map(|(object, _)| object).chain([&of_set]);
             let named: Vec<String> =
                 all.filter(|o| o.to_string().contains(&address)).map(type_and_name).collect();
@@ -297,7 +297,7 @@ fn check_conflicts(
             destination.describe()
         )));
     }
-    let state = State::of(set);
+    let state = State::from_set(set);
     let (phase, other) = state.as_ref().map_or((None, ""), |state| (Some(state.phase), &state.other));
     match phase {
         Some(Phase::Receiving | Phase::Joining) => {
@@ -330,7 +330,7 @@ fn check_conflicts(
         )));
     }
     let Some(at_destination) = at_destination else { return Ok(()) };
-    match State::of(at_destination) {
+    match State::from_set(at_destination) {
         Some(other) if other.other_id == source.id() && replicas(at_destination) == 0 => Ok(()),
         // The move is over, and its last words were not heard; or both have a part of the set.
         Some(other)

@@ -109,9 +109,10 @@ impl Site {
         for _ in 0..MAX_CONFLICT_RETRIES {
             let set = self.session.api.get(&url).await?;
             let is_expected = match expected {
-                Precondition::OwnedBy(run) => State::of(&set).is_some_and(|state| state.run == run),
+                Precondition::OwnedBy(run) => State::from_set(&set).is_some_and(|state| state.run_id == run),
                 Precondition::Unchanged(event) => {
-                    let move_state = |set: &Value| (State::of(set), set.uid().to_owned(), replicas(set) > 0);
+                    let move_state =
+                        |set: &Value| (State::from_set(set), set.uid().to_owned(), replicas(set) > 0);
                     move_state(&set) == move_state(event)
                 }
                 Precondition::Any => true,

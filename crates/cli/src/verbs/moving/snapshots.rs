@@ -5,8 +5,8 @@ use std::time::Instant;
 
 use futures::future;
 use mover::claims::Claim;
-use mover::set::Where;
-use mover::state::{ANNOTATION, Phase, start};
+use mover::set::Placement;
+use mover::state::{ANNOTATION, Phase, start_patch};
 use serde_json::{Value, json};
 
 use super::progress::{format_duration, format_size};
@@ -27,7 +27,7 @@ impl Migration<'_> {
         self.final_copy(&self.volumes(&old, &new), Vec::new()).await?;
         self.remove_leftovers().await?;
         let state = self.destination_move_state(Phase::Arrived);
-        self.destination.patch_set(Precondition::OwnedBy(&self.run_id), &start(&state, None)).await?;
+        self.destination.patch_set(Precondition::OwnedBy(&self.run_id), &start_patch(&state, None)).await?;
         self.destination.wait_until_ready().await?;
         self.session.println(format!("a copy of statefulset/{set} runs in {}", self.destination.describe()))
     }
@@ -62,7 +62,7 @@ impl Migration<'_> {
         for ((claim, _), snapshot) in self.survey.claims.iter().zip(&snapshots) {
             self.source.create(&claim.from_snapshot(snapshot)).await?;
         }
-        self.copiers_of(self.source, |_| Where::Anywhere, |claim| self.snapshot_name(claim)).await
+        self.copiers_of(self.source, |_| Placement::Anywhere, |claim| self.snapshot_name(claim)).await
     }
 
     /// Removes what copies have needed beside the sets.

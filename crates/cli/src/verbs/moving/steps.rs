@@ -6,8 +6,10 @@ use std::time::{Duration, Instant};
 use apimachinery::meta::ObjectExt;
 use futures::{StreamExt, TryStreamExt, future};
 use mover::claims::Claim;
-use mover::set::{Where, copying_pod, image_pod, images, new_set, renewal, waiting_set};
-use mover::state::{ANNOTATION, Phase, State, note, replicas, start, stop};
+use mover::set::{
+    Placement, copier_pod, image_check_pod, images, mutable_fields_patch, new_set, scaled_to_zero,
+};
+use mover::state::{ANNOTATION, Phase, State, annotation_patch, replicas, start_patch, stop_patch};
 use serde_json::{Value, json};
 
 use super::copier::{self, Copier, Volume};
@@ -53,11 +55,12 @@ impl Migration<'_> {
             self.destination.remove_own_copiers(&self.run_id),
         )
         .await;
-        if self.survey.claims.iter().any(|(claim, _)| claim.is_for_one_pod()) {
+        if self.survey.claims.iter().any(|(claim, _)| claim.is_read_write_once_pod()) {
             let _ = self.remove_snapshots().await;
         }
         if let Ok(Some(set)) = self.source.find_set().await
-            && State::of(&set).is_some_and(|state| state.phase == Phase::Stopped && state.run == self.run_id)
+            && State::from_set(&set)
+                .is_some_and(|state| state.phase == Phase::Stopped && state.run_id == self.run_id)
         {
             self.session.eprintln(format!(
                 "statefulset/{} is stopped: the same command goes on with its move, with --undo it starts again",
@@ -68,14 +71,14 @@ impl Migration<'_> {
     }
 
     async fn all_steps(&self) -> Result<(), Error> {
-        let state = State::of(&self.survey.set);
+        let state = State::from_set(&self.survey.set);
         let phase = state.as_ref().map_or(Phase::Copying, |state| state.phase);
         let is_running = replicas(&self.survey.set) > 0;
         let unchanged = Precondition::Unchanged(&self.survey.set);
         if let Some(existing) =
             self.survey.destination_set.as_ref().filter(|_| phase == Phase::Moved && !is_running)
         {
-            self.source.patch_set(unchanged, &note(Some(&self.move_state(Phase::Moved)))).await?;
+            self.source.patch_set(unchanged, &annotation_patch(Some(&self.move_state(Phase::Moved)))).await?;
             return self.start(Precondition::Unchanged(existing), None).await;
         }
         if phase == Phase::Moved && !is_running && !self.survey.existing_claims.is_empty() {
@@ -87,12 +90,12 @@ impl Migration<'_> {
             )));
         }
         let phase = if is_running { Phase::Copying } else { Phase::Stopped };
-        self.source.patch_set(unchanged, &note(Some(&self.move_state(phase)))).await?;
+        self.source.patch_set(unchanged, &annotation_patch(Some(&self.move_state(phase)))).await?;
         self.remove_copiers().await?;
         self.create_objects().await?;
         self.check_images().await?;
         let new = self.copiers(self.destination).await?;
-        let is_shared = !self.survey.claims.iter().any(|(claim, _)| claim.is_for_one_pod());
+        let is_shared = !self.survey.claims.iter().any(|(claim, _)| claim.is_read_write_once_pod());
         let old = if is_running && is_shared { Some(self.copiers(self.source).await?) } else { None };
         match &old {
             Some(old) => self.precopy(&self.volumes(old, &new)).await?,
@@ -111,7 +114,10 @@ impl Migration<'_> {
         };
         self.final_copy(&self.volumes(&old, &new), indexes).await?;
         self.source
-            .patch_set(Precondition::OwnedBy(&self.run_id), &note(Some(&self.move_state(Phase::Moved))))
+            .patch_set(
+                Precondition::OwnedBy(&self.run_id),
+                &annotation_patch(Some(&self.move_state(Phase::Moved))),
+            )
             .await?;
         self.start(Precondition::OwnedBy(&self.run_id), Some(started).filter(|_| is_running)).await
     }
@@ -124,16 +130,18 @@ impl Migration<'_> {
     /// What is written on the old set.
     pub(super) fn move_state(&self, phase: Phase) -> State {
         let set = &self.survey.set;
-        let before = State::of(set).filter(|state| replicas(set) == 0 || state.phase == Phase::Leaving);
-        let pvc_retention_policy =
-            before.map_or_else(|| set["spec"]["persistentVolumeClaimRetentionPolicy"].clone(), |s| s.claims);
+        let before = State::from_set(set).filter(|state| replicas(set) == 0 || state.phase == Phase::Leaving);
+        let pvc_retention_policy = before.map_or_else(
+            || set["spec"]["persistentVolumeClaimRetentionPolicy"].clone(),
+            |s| s.pvc_retention_policy,
+        );
         State {
             phase,
             other: self.destination.describe(),
             other_id: self.destination.id(),
-            run: self.run_id.clone(),
+            run_id: self.run_id.clone(),
             replicas: self.survey.replicas,
-            claims: pvc_retention_policy,
+            pvc_retention_policy,
             ..State::default()
         }
     }
@@ -149,17 +157,23 @@ impl Migration<'_> {
         let state = self.destination_move_state(Phase::Receiving);
         let set =
             new_set(&self.survey.set, &self.destination.session.namespace, &self.survey.template_classes());
-        self.create_set(set, &state, &stop(&state)).await
+        self.create_set(set, &state, &stop_patch(&state)).await
     }
 
     /// The set without pods. If it is there, it is patched.
     pub(super) async fn create_set(&self, set: Value, state: &State, patch: &Value) -> Result<(), Error> {
         let Some(existing) = &self.survey.destination_set else {
-            return self.destination.create(&waiting_set(set, state)).await;
+            return self.destination.create(&scaled_to_zero(set, state)).await;
         };
         self.destination.patch_set(Precondition::Unchanged(existing), patch).await?;
         let url = self.destination.url("sts", Some(&self.destination.set)).await?;
-        self.destination.session.api.quiet().patch(&url, PatchType::Json, &renewal(&set)).await.map(drop)
+        self.destination
+            .session
+            .api
+            .quiet()
+            .patch(&url, PatchType::Json, &mutable_fields_patch(&set))
+            .await
+            .map(drop)
     }
 
     /// The namespace, the set's claims and what else belongs to it.
@@ -174,7 +188,9 @@ impl Migration<'_> {
         let mark = self.source.id();
         for (claim, class) in &self.survey.claims {
             if !self.survey.existing_claims.contains(&claim.name) {
-                self.destination.create(&claim.made_anew(namespace, class, (ANNOTATION, &mark))).await?;
+                self.destination
+                    .create(&claim.for_destination(namespace, class, (ANNOTATION, &mark)))
+                    .await?;
             }
         }
         Ok(())
@@ -187,7 +203,8 @@ impl Migration<'_> {
         if images.is_empty() {
             return Ok(());
         }
-        let pod = image_pod(&self.survey.set, &self.destination.session.namespace, &images, &self.run_id);
+        let pod =
+            image_check_pod(&self.survey.set, &self.destination.session.namespace, &images, &self.run_id);
         copier::pull_images(self.destination, &pod).await?;
         self.destination.remove_copiers().await
     }
@@ -202,9 +219,9 @@ impl Migration<'_> {
             pod.and_then(|pod| pod["spec"]["nodeName"].as_str())
         };
         let at = |ordinal| match node_of(ordinal) {
-            Some(node) => Where::On(node),
-            None if is_old => Where::Anywhere,
-            None => Where::AsTheSet,
+            Some(node) => Placement::OnNode(node),
+            None if is_old => Placement::Anywhere,
+            None => Placement::LikeStatefulSet,
         };
         self.copiers_of(site, at, |claim| claim.name.clone()).await
     }
@@ -213,7 +230,7 @@ impl Migration<'_> {
     pub(super) async fn copiers_of<'p, 'n>(
         &self,
         site: &'p Site,
-        at: impl Fn(i64) -> Where<'n>,
+        at: impl Fn(i64) -> Placement<'n>,
         claim_name: impl Fn(&Claim) -> String,
     ) -> Result<Copiers<'p>, Error> {
         let mut claims: BTreeMap<i64, Vec<(String, String)>> = BTreeMap::new();
@@ -223,7 +240,7 @@ impl Migration<'_> {
         }
         let (set, namespace) = (&self.survey.set, &site.session.namespace);
         let pods = claims.iter().map(|(ordinal, claims)| {
-            (*ordinal, copying_pod(set, namespace, *ordinal, claims, self.image, at(*ordinal), &self.run_id))
+            (*ordinal, copier_pod(set, namespace, *ordinal, claims, self.image, at(*ordinal), &self.run_id))
         });
         let start =
             pods.map(async |(ordinal, pod)| Ok::<_, Error>((ordinal, Copier::start(site, &pod).await?)));
@@ -283,14 +300,14 @@ impl Migration<'_> {
         let all = all.map(async |(volume, index)| volume.copy(index, &progress).await);
         let done: Vec<_> = all.buffered(MAX_CONCURRENT_COPIES).try_collect().await?;
         Ok(done.iter().fold((0, true), |(total, same), (transferred, outcome)| {
-            (total + transferred, same && outcome.is_same)
+            (total + transferred, same && outcome.metadata_matches)
         }))
     }
 
     async fn stop(&self) -> Result<(), Error> {
         if replicas(&self.survey.set) > 0 {
             self.source
-                .patch_set(Precondition::OwnedBy(&self.run_id), &stop(&self.move_state(Phase::Stopped)))
+                .patch_set(Precondition::OwnedBy(&self.run_id), &stop_patch(&self.move_state(Phase::Stopped)))
                 .await?;
             self.session.println(format!(
                 "statefulset/{} stops in {}",
@@ -332,7 +349,7 @@ impl Migration<'_> {
         let set = &self.source.set;
         self.source.wait_until_stopped(&self.survey.set).await?;
         let state = self.destination_move_state(Phase::Arrived);
-        self.destination.patch_set(expected, &start(&state, Some(&state))).await?;
+        self.destination.patch_set(expected, &start_patch(&state, Some(&state))).await?;
         self.settle().await?;
         let downtime = started.map_or_else(String::new, |started| {
             format!("; it was away for {}", format_duration(started.elapsed()))
@@ -348,7 +365,7 @@ impl Migration<'_> {
     /// Stops the new set if it runs, and starts the old one again.
     pub(super) async fn undo(&self) -> Result<(), Error> {
         let set = &self.source.set;
-        let Some(state) = State::of(&self.survey.set)
+        let Some(state) = State::from_set(&self.survey.set)
             .filter(|s| matches!(s.phase, Phase::Copying | Phase::Stopped | Phase::Moved | Phase::Leaving))
         else {
             return Err(Error::plain(format!(
@@ -357,16 +374,18 @@ impl Migration<'_> {
             )));
         };
         // Whoever works on the move hears of it, and ends.
-        self.source.patch_set(Precondition::Any, &note(Some(&self.move_state(state.phase)))).await?;
+        self.source
+            .patch_set(Precondition::Any, &annotation_patch(Some(&self.move_state(state.phase))))
+            .await?;
         if let Some(existing) = &self.survey.destination_set {
             self.destination
-                .patch_set(Precondition::Any, &stop(&self.destination_move_state(Phase::Receiving)))
+                .patch_set(Precondition::Any, &stop_patch(&self.destination_move_state(Phase::Receiving)))
                 .await?;
             self.destination.wait_until_stopped(existing).await?;
         }
         self.remove_copiers().await?;
         let is_as_before = replicas(&self.survey.set) > 0 && state.phase != Phase::Leaving;
-        let patch = if is_as_before { note(None) } else { start(&state, None) };
+        let patch = if is_as_before { annotation_patch(None) } else { start_patch(&state, None) };
         self.source.patch_set(Precondition::OwnedBy(&self.run_id), &patch).await?;
         self.source.wait_until_ready().await?;
         self.session.println(format!("statefulset/{set} runs in {}", self.source.describe()))
@@ -385,7 +404,7 @@ impl Migration<'_> {
         if self.survey.mode == MoveMode::OneByOne {
             self.source.remove_all("endpointslices").await?;
         }
-        self.destination.patch_set(Precondition::Any, &note(None)).await?;
+        self.destination.patch_set(Precondition::Any, &annotation_patch(None)).await?;
         self.session.println(format!("statefulset/{set} and its PVCs deleted in {}", self.source.describe()))
     }
 
@@ -400,7 +419,7 @@ impl Migration<'_> {
 
     /// Whether the move is over, but for the old set.
     pub(super) fn is_complete(&self) -> bool {
-        let phase = |set: &Value| State::of(set).map(|state| state.phase);
+        let phase = |set: &Value| State::from_set(set).map(|state| state.phase);
         phase(&self.survey.set) == Some(Phase::Moved)
             && self.survey.destination_set.as_ref().and_then(phase) == Some(Phase::Arrived)
     }

@@ -7,41 +7,41 @@ use apimachinery::meta::ObjectExt;
 use serde_json::Value;
 
 /// What two copiers get through in a second where nothing else holds them up.
-const COPIED: u64 = 50_000_000;
+const COPY_BYTES_PER_SECOND: u64 = 50_000_000;
 /// A connection that seems to carry less holds them up. What is measured above says more of the server than of it.
-const SLOW: u64 = 10_000_000;
+const SLOW_LINK_BYTES_PER_SECOND: u64 = 10_000_000;
 /// How much of the data is read again in a second while the set is stopped.
-const COMPARED: u64 = 1_000_000_000;
+const COMPARE_BYTES_PER_SECOND: u64 = 1_000_000_000;
 /// Stopping the old pods and starting the new ones.
-const RESTART: Duration = Duration::from_secs(3);
+const RESTART_DELAY: Duration = Duration::from_secs(3);
 
 fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
 
 /// The bytes in each PVC of a namespace, from what kubelets say at `/stats/summary`. What they say of a folder is true
-/// of the whole disk that it lies on: `is_own` says whether a file system of this size can be the PVC's own.
-pub fn used(
+/// of the whole disk that it lies on: `is_dedicated` says whether a file system of this size can be the PVC's own.
+pub fn pvc_usage(
     summaries: &[Value],
     namespace: &str,
-    is_own: impl Fn(&str, u64) -> bool,
+    is_dedicated: impl Fn(&str, u64) -> bool,
 ) -> BTreeMap<String, u64> {
     let volumes =
         summaries.iter().flat_map(|summary| items(&summary["pods"])).flat_map(|pod| items(&pod["volume"]));
-    let of_claim = |volume: &Value| {
+    let claim_usage = |volume: &Value| {
         let claim = &volume["pvcRef"];
         let name = claim["name"].as_str().filter(|_| claim["namespace"] == namespace)?;
         let capacity = volume["capacityBytes"].as_u64().unwrap_or(0);
-        if !is_own(name, capacity) {
+        if !is_dedicated(name, capacity) {
             return None;
         }
         Some((name.to_owned(), volume["usedBytes"].as_u64()?))
     };
-    volumes.filter_map(of_claim).collect()
+    volumes.filter_map(claim_usage).collect()
 }
 
 /// Images of these pods that came from no registry, and that none of the other cluster's `nodes` has either.
-pub fn imported(pods: &[Value], nodes: &[Value]) -> BTreeSet<String> {
+pub fn local_only_images(pods: &[Value], nodes: &[Value]) -> BTreeSet<String> {
     let known: BTreeSet<&str> = nodes
         .iter()
         .flat_map(|node| items(&node["status"]["images"]))
@@ -84,15 +84,16 @@ fn full_name(image: &str) -> String {
 
 /// How long it takes to copy this much while the set runs, and how long the set is away then. `rate` is how much was
 /// seen to cross the connection in a second.
-pub fn times(bytes: u64, rate: Option<u64>) -> (Duration, Duration) {
-    let copy = bytes / rate.filter(|rate| *rate < SLOW).unwrap_or(COPIED).max(1);
-    (Duration::from_secs(copy), RESTART + Duration::from_secs(bytes / COMPARED))
+pub fn copy_time_and_downtime(bytes: u64, rate: Option<u64>) -> (Duration, Duration) {
+    let copy = bytes
+        / rate.filter(|rate| *rate < SLOW_LINK_BYTES_PER_SECOND).unwrap_or(COPY_BYTES_PER_SECOND).max(1);
+    (Duration::from_secs(copy), RESTART_DELAY + Duration::from_secs(bytes / COMPARE_BYTES_PER_SECOND))
 }
 
 /// The nodes on which the set's pods run.
 pub fn nodes<'p>(set: &Value, pods: &'p [Value]) -> BTreeSet<&'p str> {
-    let own = pods.iter().filter(|pod| pod.controller_uid() == set.uid());
-    own.filter_map(|pod| pod["spec"]["nodeName"].as_str()).collect()
+    let owned_pods = pods.iter().filter(|pod| pod.controller_uid() == set.uid());
+    owned_pods.filter_map(|pod| pod["spec"]["nodeName"].as_str()).collect()
 }
 
 #[cfg(test)]
@@ -102,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn kubelets_say_how_much_each_pvc_holds() {
+    fn pvc_usage_comes_from_kubelet_summaries() {
         let volume = |name: &str, namespace: &str, used: u64| json!({"name": "data", "usedBytes": used, "capacityBytes": 9, "pvcRef": {"name": name, "namespace": namespace}});
         let pods = json!([{"volume": [volume("data-db-0", "shop", 7), volume("data-db-0", "test", 8), {"usedBytes": 9}]},
             {"podRef": {}}]);
@@ -111,14 +112,14 @@ mod tests {
             json!({"pods": [{"volume": [volume("data-db-1", "shop", 6)]}]}),
             json!({}),
         ];
-        let all: Vec<_> = used(&summaries, "shop", |_, _| true).into_iter().collect();
+        let all: Vec<_> = pvc_usage(&summaries, "shop", |_, _| true).into_iter().collect();
         assert_eq!(all, [("data-db-0".to_owned(), 7), ("data-db-1".to_owned(), 6)]);
-        let own = used(&summaries, "shop", |name, size| name == "data-db-1" && size == 9);
+        let own = pvc_usage(&summaries, "shop", |name, size| name == "data-db-1" && size == 9);
         assert_eq!(own.len(), 1, "the other one is a folder on a larger disk");
     }
 
     #[test]
-    fn images_that_came_from_no_registry_are_named_unless_the_other_cluster_has_them() {
+    fn imported_images_are_listed_unless_destination_has_them() {
         let pod = json!({
             "spec": {"initContainers": [{"name": "i", "image": "setup"}], "containers": [
                 {"name": "a", "image": "shop:1"}, {"name": "b", "image": "ghcr.io/x/y:2"}, {"name": "c", "image": "z/w:3"}]},
@@ -127,17 +128,17 @@ mod tests {
                 "containerStatuses": [{"name": "a", "imageID": "sha256:2"}, {"name": "b", "imageID": "ghcr.io/x/y@sha256:3"},
                     {"name": "c", "imageID": "sha256:4"}]}});
         let node = json!({"status": {"images": [{"names": ["docker.io/z/w@sha256:4", "docker.io/z/w:3"]}]}});
-        let named = imported(std::slice::from_ref(&pod), &[node]);
-        assert_eq!(named.iter().map(String::as_str).collect::<Vec<_>>(), ["setup", "shop:1"]);
+        let images = local_only_images(std::slice::from_ref(&pod), &[node]);
+        assert_eq!(images.iter().map(String::as_str).collect::<Vec<_>>(), ["setup", "shop:1"]);
         assert_eq!(full_name("setup"), "docker.io/library/setup:latest");
         assert_eq!(full_name("localhost:5000/a@sha256:1"), "localhost:5000/a@sha256:1");
     }
 
     #[test]
-    fn a_slow_connection_makes_the_copy_longer_and_not_the_time_without_the_set() {
+    fn slow_connection_increases_copy_time_but_not_downtime() {
         let seconds = |bytes, rate| {
-            let (copy, away) = times(bytes, rate);
-            (copy.as_secs(), away.as_secs())
+            let (copy, downtime) = copy_time_and_downtime(bytes, rate);
+            (copy.as_secs(), downtime.as_secs())
         };
         assert_eq!(seconds(20_000_000_000, Some(5_000_000)), (4000, 23));
         assert_eq!(seconds(20_000_000_000, Some(15_000_000)), (400, 23), "that was the server");

@@ -4,74 +4,73 @@
 use apimachinery::meta::ObjectExt;
 use serde_json::{Value, json};
 
-use crate::state::{State, note, replicas};
+use crate::state::{State, annotation_patch, replicas};
 
 /// Where a replica goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Way {
+pub enum Direction {
     /// To the new place.
-    There,
+    Forward,
     /// To the old one.
     Back,
 }
 
 /// How a set's replicas are shared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Halves {
+pub struct OrdinalSplit {
     /// The set's first ordinal.
     pub start: i64,
     /// The replicas of the whole set.
-    pub all: i64,
+    pub total: i64,
     /// Those at the old place.
     pub old: i64,
     /// Those at the new one.
     pub new: i64,
 }
 
-impl Halves {
+impl OrdinalSplit {
     /// Reads both sets. One that is not there yet has none.
-    pub fn of(old: &Value, new: Option<&Value>, all: i64) -> Self {
+    pub fn from_sets(old: &Value, new: Option<&Value>, total: i64) -> Self {
         let start = old["spec"]["ordinals"]["start"].as_i64().unwrap_or(0);
-        Self { start, all, old: replicas(old), new: new.map_or(0, replicas) }
+        Self { start, total, old: replicas(old), new: new.map_or(0, replicas) }
     }
 
     /// The replica that has been stopped at one place and not started at the other.
-    pub fn between(&self) -> Option<i64> {
-        (self.old + self.new < self.all).then_some(self.start + self.old)
+    pub fn in_transit(&self) -> Option<i64> {
+        (self.old + self.new < self.total).then_some(self.start + self.old)
     }
 
     /// The one that goes next, when none is between the places.
-    pub fn next(&self, way: Way) -> Option<i64> {
-        match way {
-            Way::There => (self.old > 0).then(|| self.start + self.old - 1),
-            Way::Back => (self.new > 0).then(|| self.start + self.all - self.new),
+    pub fn next(&self, direction: Direction) -> Option<i64> {
+        match direction {
+            Direction::Forward => (self.old > 0).then(|| self.start + self.old - 1),
+            Direction::Back => (self.new > 0).then(|| self.start + self.total - self.new),
         }
     }
 
     /// A merge patch for the set at the old place.
     pub fn old_patch(&self, state: &State) -> Value {
-        let mut patch = note(Some(state));
-        patch["spec"] =
-            json!({"replicas": self.old, "persistentVolumeClaimRetentionPolicy": crate::set::kept_claims()});
+        let mut patch = annotation_patch(Some(state));
+        patch["spec"] = json!({"replicas": self.old, "persistentVolumeClaimRetentionPolicy": crate::set::retain_pvcs_policy()});
         patch
     }
 
     /// A merge patch for the set at the new one.
     pub fn new_patch(&self, state: &State) -> Value {
-        let mut patch = note(Some(state));
-        let start = self.start + self.all - self.new;
+        let mut patch = annotation_patch(Some(state));
+        let start = self.start + self.total - self.new;
         // As the old set has it, when all are there.
         let ordinals = if start == 0 { Value::Null } else { json!({"start": start}) };
         patch["spec"] = json!({"replicas": self.new, "ordinals": ordinals,
-            "persistentVolumeClaimRetentionPolicy": crate::set::kept_claims()});
+            "persistentVolumeClaimRetentionPolicy": crate::set::retain_pvcs_policy()});
         patch
     }
 }
 
 /// Why the replicas of a set cannot move one after the other: a sentence without its subject. `objects` is what belongs
 /// to it.
-pub fn obstacle(all: i64, has_shared_claim: bool, objects: &[&Value]) -> Option<String> {
-    if all < 2 {
+pub fn rolling_move_blocker(total: i64, has_shared_claim: bool, objects: &[&Value]) -> Option<String> {
+    if total < 2 {
         return Some("it has one replica".to_owned());
     }
     if has_shared_claim {
@@ -80,7 +79,7 @@ pub fn obstacle(all: i64, has_shared_claim: bool, objects: &[&Value]) -> Option<
     if let Some(scaler) = objects.iter().find(|object| object["kind"] == "HorizontalPodAutoscaler") {
         return Some(format!("horizontalpodautoscaler/{} scales it: delete that first", scaler.name()));
     }
-    let role = objects.iter().find(|object| object["kind"] == "Role" && elects(object))?;
+    let role = objects.iter().find(|object| object["kind"] == "Role" && allows_leader_election(object))?;
     Some(format!(
         "its pods keep what they agree on in the API (role/{} lets them), of which each place has its own",
         role.name()
@@ -88,10 +87,10 @@ pub fn obstacle(all: i64, has_shared_claim: bool, objects: &[&Value]) -> Option<
 }
 
 /// Whether a role is for pods that elect a leader in the API, as Patroni's do: two places would elect two.
-fn elects(role: &Value) -> bool {
+fn allows_leader_election(role: &Value) -> bool {
     let has = |rule: &Value, field: &str, wanted: &[&str]| {
-        let mut words = rule[field].as_array().into_iter().flatten().filter_map(Value::as_str);
-        words.any(|word| word == "*" || wanted.contains(&word))
+        let mut values = rule[field].as_array().into_iter().flatten().filter_map(Value::as_str);
+        values.any(|value| value == "*" || wanted.contains(&value))
     };
     role["rules"].as_array().into_iter().flatten().any(|rule| {
         has(rule, "resources", &["endpoints", "configmaps", "leases"])
@@ -104,37 +103,42 @@ mod tests {
     use super::*;
 
     #[test]
-    fn replicas_go_from_the_highest_ordinal_down_and_back_the_other_way() {
+    fn replicas_move_in_descending_order_and_return_in_ascending_order() {
         let set = json!({"spec": {"replicas": 3, "ordinals": {"start": 5}}});
-        let mut halves = Halves::of(&set, None, 3);
-        let mut way = Vec::new();
-        while let Some(ordinal) = halves.next(Way::There) {
-            halves.old -= 1;
-            assert_eq!(halves.between(), Some(ordinal));
-            halves.new += 1;
-            assert_eq!(halves.between(), None);
-            let spec = halves.new_patch(&State::default())["spec"].clone();
-            way.push((ordinal, spec["ordinals"]["start"].as_i64(), spec["replicas"].as_i64()));
+        let mut split = OrdinalSplit::from_sets(&set, None, 3);
+        let mut steps = Vec::new();
+        while let Some(ordinal) = split.next(Direction::Forward) {
+            split.old -= 1;
+            assert_eq!(split.in_transit(), Some(ordinal));
+            split.new += 1;
+            assert_eq!(split.in_transit(), None);
+            let spec = split.new_patch(&State::default())["spec"].clone();
+            steps.push((ordinal, spec["ordinals"]["start"].as_i64(), spec["replicas"].as_i64()));
         }
-        assert_eq!(way, [(7, Some(7), Some(1)), (6, Some(6), Some(2)), (5, Some(5), Some(3))]);
-        assert_eq!(halves.next(Way::Back), Some(5));
-        halves.new -= 1;
-        assert_eq!(halves.between(), Some(5));
-        let usual = Halves { start: 0, all: 2, old: 0, new: 2 };
-        assert_eq!(usual.new_patch(&State::default())["spec"]["ordinals"], Value::Null);
+        assert_eq!(steps, [(7, Some(7), Some(1)), (6, Some(6), Some(2)), (5, Some(5), Some(3))]);
+        assert_eq!(split.next(Direction::Back), Some(5));
+        split.new -= 1;
+        assert_eq!(split.in_transit(), Some(5));
+        let zero_based = OrdinalSplit { start: 0, total: 2, old: 0, new: 2 };
+        assert_eq!(zero_based.new_patch(&State::default())["spec"]["ordinals"], Value::Null);
     }
 
     #[test]
-    fn a_set_whose_members_elect_in_the_api_moves_as_a_whole() {
+    fn api_leader_election_prevents_rolling_move() {
         let role = |resource: &str, verb: &str| {
             json!({"kind": "Role", "metadata": {"name": "db"},
             "rules": [{"resources": ["pods"], "verbs": ["*"]}, {"resources": [resource], "verbs": [verb]}]})
         };
         let (elects, reads) = (role("endpoints", "patch"), role("configmaps", "get"));
-        assert_eq!(obstacle(3, false, &[&reads]), None);
-        assert!(obstacle(3, false, &[&reads, &elects]).is_some_and(|why| why.contains("role/db")));
-        assert!(obstacle(1, false, &[]).is_some() && obstacle(2, true, &[]).is_some());
+        assert_eq!(rolling_move_blocker(3, false, &[&reads]), None);
+        assert!(
+            rolling_move_blocker(3, false, &[&reads, &elects])
+                .is_some_and(|reason| reason.contains("role/db"))
+        );
+        assert!(
+            rolling_move_blocker(1, false, &[]).is_some() && rolling_move_blocker(2, true, &[]).is_some()
+        );
         let scaler = json!({"kind": "HorizontalPodAutoscaler", "metadata": {"name": "db"}});
-        assert!(obstacle(3, false, &[&scaler]).is_some());
+        assert!(rolling_move_blocker(3, false, &[&scaler]).is_some());
     }
 }

@@ -20,23 +20,24 @@ pub const KINDS: &[&str] = &[
 ];
 
 /// What every cluster makes by itself in each namespace.
-const EVERYWHERE: [(&str, &str); 2] = [("ConfigMap", "kube-root-ca.crt"), ("ServiceAccount", "default")];
+const NAMESPACE_DEFAULTS: [(&str, &str); 2] =
+    [("ConfigMap", "kube-root-ca.crt"), ("ServiceAccount", "default")];
 
-type Name = (&'static str, String);
+type KindAndName = (&'static str, String);
 
 fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
 /// All names that a pod's spec refers to.
-fn referred(value: &Value, names: &mut BTreeSet<Name>) {
+fn collect_references(value: &Value, names: &mut BTreeSet<KindAndName>) {
     let mut add = |kind, name: &Value| {
         if !text(name).is_empty() {
             names.insert((kind, text(name).to_owned()));
         }
     };
     match value {
-        Value::Array(items) => items.iter().for_each(|item| referred(item, names)),
+        Value::Array(items) => items.iter().for_each(|item| collect_references(item, names)),
         Value::Object(fields) => {
             for (field, value) in fields {
                 match field.as_str() {
@@ -54,40 +55,40 @@ fn referred(value: &Value, names: &mut BTreeSet<Name>) {
                     _ => {}
                 }
             }
-            fields.values().for_each(|value| referred(value, names));
+            fields.values().for_each(|value| collect_references(value, names));
         }
         _ => {}
     }
 }
 
 /// Labels that each pod of a set has for itself.
-const OF_ONE_POD: [&str; 2] = ["statefulset.kubernetes.io/pod-name", "apps.kubernetes.io/pod-index"];
+const PER_POD_LABELS: [&str; 2] = ["statefulset.kubernetes.io/pod-name", "apps.kubernetes.io/pod-index"];
 
 /// Whether this is the name of a pod of the set: the set's own and an ordinal.
-pub(crate) fn names_pod_of(name: &Value, set: &str) -> bool {
-    ordinal_in(name, set).is_some()
+pub(crate) fn is_pod_name_of(name: &Value, set: &str) -> bool {
+    parse_ordinal(name, set).is_some()
 }
 
 /// The ordinal in a name, if that is of a pod of the set.
-pub(crate) fn ordinal_in(name: &Value, set: &str) -> Option<u32> {
+pub(crate) fn parse_ordinal(name: &Value, set: &str) -> Option<u32> {
     name.as_str()?.strip_prefix(set)?.strip_prefix('-')?.parse().ok()
 }
 
 /// Whether a service leads to one pod of the set, such as the one that takes writes.
-fn selects_one(selector: &Value, set: &str, labels: Option<&Map<String, Value>>) -> bool {
+fn selects_single_pod(selector: &Value, set: &str, labels: Option<&Map<String, Value>>) -> bool {
     let Some(fields) = selector.as_object() else { return false };
-    fields.get(OF_ONE_POD[0]).is_some_and(|name| names_pod_of(name, set))
+    fields.get(PER_POD_LABELS[0]).is_some_and(|name| is_pod_name_of(name, set))
         && fields
             .iter()
-            .filter(|(key, _)| !OF_ONE_POD.contains(&key.as_str()))
+            .filter(|(key, _)| !PER_POD_LABELS.contains(&key.as_str()))
             .all(|(key, value)| labels.and_then(|labels| labels.get(key)) == Some(value))
 }
 
 /// Whether a service, a budget or a policy is about pods with these labels.
 fn selects(selector: &Value, labels: Option<&Map<String, Value>>) -> bool {
     let Some(fields) = selector.as_object().filter(|fields| !fields.is_empty()) else { return false };
-    let is_full = fields.contains_key("matchLabels") || fields.contains_key("matchExpressions");
-    let selector = if is_full {
+    let is_label_selector = fields.contains_key("matchLabels") || fields.contains_key("matchExpressions");
+    let selector = if is_label_selector {
         Selector::from_label_selector(selector).ok()
     } else {
         Some(Selector::from_set(fields.iter().filter_map(|(k, v)| Some((k.as_str(), v.as_str()?)))))
@@ -96,16 +97,16 @@ fn selects(selector: &Value, labels: Option<&Map<String, Value>>) -> bool {
 }
 
 /// The objects that belong to `set`, of all of its namespace, in the order of [`KINDS`].
-pub fn belongings<'o>(set: &Value, objects: &'o [Value]) -> Vec<&'o Value> {
+pub fn dependencies<'o>(set: &Value, objects: &'o [Value]) -> Vec<&'o Value> {
     let (template, set_name) = (&set["spec"]["template"], set.name());
     let labels = template.meta_map("labels");
     let mut names = BTreeSet::new();
-    referred(&template["spec"], &mut names);
+    collect_references(&template["spec"], &mut names);
     names.insert(("Service", text(&set["spec"]["serviceName"]).to_owned()));
     let find = |kind: &str, name: &str| objects.iter().find(|o| o["kind"] == kind && o.name() == name);
     for (kind, name) in names.clone() {
         if let Some(account) = find(kind, &name).filter(|_| kind == "ServiceAccount") {
-            referred(account, &mut names);
+            collect_references(account, &mut names);
         }
     }
     let is_account = |subject: &Value| {
@@ -119,14 +120,15 @@ pub fn belongings<'o>(set: &Value, objects: &'o [Value]) -> Vec<&'o Value> {
     };
     let roles = objects.iter().filter(binds).filter(|binding| binding["roleRef"]["kind"] == "Role");
     let roles: BTreeSet<&str> = roles.map(|binding| text(&binding["roleRef"]["name"])).collect();
-    let is_own = |object: &&Value| {
+    let is_dependency = |object: &&Value| {
         let (kind, spec) = (text(&object["kind"]), &object["spec"]);
-        let is_named = names.iter().any(|(of, name)| *of == kind && name == object.name());
-        let is_everywhere = EVERYWHERE.contains(&(kind, object.name()));
+        let is_referenced =
+            names.iter().any(|(referenced_kind, name)| *referenced_kind == kind && name == object.name());
+        let is_namespace_default = NAMESPACE_DEFAULTS.contains(&(kind, object.name()));
         let is_token = object["type"] == "kubernetes.io/service-account-token";
-        let is_about = match kind {
+        let targets_set = match kind {
             "Service" => {
-                selects(&spec["selector"], labels) || selects_one(&spec["selector"], set_name, labels)
+                selects(&spec["selector"], labels) || selects_single_pod(&spec["selector"], set_name, labels)
             }
             "PodDisruptionBudget" => selects(&spec["selector"], labels),
             "NetworkPolicy" => selects(&spec["podSelector"], labels),
@@ -137,9 +139,9 @@ pub fn belongings<'o>(set: &Value, objects: &'o [Value]) -> Vec<&'o Value> {
             "Role" => roles.contains(object.name()),
             _ => false,
         };
-        (is_named || is_about) && !is_everywhere && !is_token
+        (is_referenced || targets_set) && !is_namespace_default && !is_token
     };
-    objects.iter().filter(is_own).collect()
+    objects.iter().filter(is_dependency).collect()
 }
 
 #[cfg(test)]
@@ -157,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn references_and_selectors_say_what_belongs_to_a_set() {
+    fn dependencies_are_found_by_reference_and_selector() {
         let set = json!({"metadata": {"name": "db"}, "spec": {"serviceName": "db-pods", "template": {
         "metadata": {"labels": {"app": "db", "tier": "x"}},
         "spec": {
@@ -192,8 +194,8 @@ mod tests {
             named("Service", "db-pods", json!({"spec": {"selector": {"elsewhere": "x"}}})),
             named("Service", "db", json!({"spec": {"selector": app}})),
             named("Service", "web", json!({"spec": {"selector": {"app": "web"}}})),
-            named("Service", "primary", json!({"spec": {"selector": {OF_ONE_POD[0]: "db-1"}}})),
-            named("Service", "db-web", json!({"spec": {"selector": {OF_ONE_POD[0]: "db-web-1"}}})),
+            named("Service", "primary", json!({"spec": {"selector": {PER_POD_LABELS[0]: "db-1"}}})),
+            named("Service", "db-web", json!({"spec": {"selector": {PER_POD_LABELS[0]: "db-web-1"}}})),
             named("Service", "by-hand", json!({"spec": {}})),
             named("PodDisruptionBudget", "db", json!({"spec": {"selector": {"matchLabels": app}}})),
             named("NetworkPolicy", "all", json!({"spec": {"podSelector": {}}})),
@@ -204,8 +206,10 @@ mod tests {
                 json!({"spec": {"scaleTargetRef": {"kind": "StatefulSet", "name": "db"}}}),
             ),
         ];
-        let found: Vec<String> =
-            belongings(&set, &objects).iter().map(|o| format!("{}/{}", text(&o["kind"]), o.name())).collect();
+        let found: Vec<String> = dependencies(&set, &objects)
+            .iter()
+            .map(|o| format!("{}/{}", text(&o["kind"]), o.name()))
+            .collect();
         assert_eq!(
             found,
             [
