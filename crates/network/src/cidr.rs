@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_knows_its_corners() {
+    fn cidr_computes_gateway_broadcast_and_capacity() {
         let pods = cidr("10.42.0.0/16");
         assert_eq!(pods.gateway(), Ipv4Addr::new(10, 42, 0, 1));
         assert_eq!(pods.broadcast(), Ipv4Addr::new(10, 42, 255, 255));
@@ -159,17 +159,20 @@ mod tests {
     }
 
     #[test]
-    fn unusable_text_is_refused_with_what_to_write() {
-        let refusal = |text: &str| text.parse::<Ipv4Cidr>().unwrap_err().to_string();
+    fn invalid_cidr_is_rejected_with_hint() {
+        let parse_error = |text: &str| text.parse::<Ipv4Cidr>().unwrap_err().to_string();
         assert_eq!(
-            refusal("10.42.0.0"),
+            parse_error("10.42.0.0"),
             "\"10.42.0.0\" is not a range of IPv4 addresses: write it like 10.42.0.0/16"
         );
-        assert_eq!(refusal("10.42.3.1/16"), "10.42.3.1/16 has bits set after its prefix: write 10.42.0.0/16");
         assert_eq!(
-            refusal("10.42.0.0/31"),
+            parse_error("10.42.3.1/16"),
+            "10.42.3.1/16 has bits set after its prefix: write 10.42.0.0/16"
+        );
+        assert_eq!(
+            parse_error("10.42.0.0/31"),
             "10.42.0.0/31 cannot hold pods: the prefix must be between /8 and /30"
         );
-        assert!(refusal("10.42.0.0/33").contains("write it like"));
+        assert!(parse_error("10.42.0.0/33").contains("write it like"));
     }
 }

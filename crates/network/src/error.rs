@@ -18,26 +18,30 @@ pub struct Obstacle {
 }
 
 impl Obstacle {
-    /// `bridge`: pods of this bridge do not get through. `links`: nor does what other machines send to this UDP port.
-    pub(crate) fn new(table: &str, bridge: Option<&String>, links: Option<u16>) -> Obstacle {
+    /// `bridge`: pods of this bridge do not get through. `overlay_port`: nor does what other machines send to this UDP
+    /// port.
+    pub(crate) fn new(table: &str, bridge: Option<&String>, overlay_port: Option<u16>) -> Obstacle {
         let zone = bridge.map(|bridge| format!("--zone=trusted --add-interface={bridge}"));
-        let port = links.map(|port| format!("--add-port={port}/udp"));
+        let port = overlay_port.map(|port| format!("--add-port={port}/udp"));
         let fix = if table == "firewalld" {
             let rules =
                 [zone, port].into_iter().flatten().map(|rule| format!("firewall-cmd --permanent {rule}"));
             rules.chain(["firewall-cmd --reload".to_owned()]).collect::<Vec<_>>().join(" && ")
         } else {
             let interface = bridge.map(|bridge| format!("what comes from interface {bridge}"));
-            let port = links.map(|port| format!("what is sent to UDP port {port}"));
+            let port = overlay_port.map(|port| format!("what is sent to UDP port {port}"));
             let what = [interface, port].into_iter().flatten().collect::<Vec<_>>().join(" and ");
             format!("let {what} through in that table: nft list table {table}")
         };
-        let others = if bridge.is_some() {
+        let unreachable = if bridge.is_some() {
             "names, from the API and from each other"
         } else {
             "those of other machines"
         };
-        Obstacle { cause: format!("the firewall (nf_tables table {table}) keeps pods from {others}"), fix }
+        Obstacle {
+            cause: format!("the firewall (nf_tables table {table}) keeps pods from {unreachable}"),
+            fix,
+        }
     }
 }
 
@@ -58,7 +62,7 @@ pub enum NetworkError {
     #[error(
         "service range {cidr} is also that of another stead ({bridge}): choose another one with --service-cidr"
     )]
-    ServicesTaken {
+    ServiceCidrInUse {
         /// The range that was asked for.
         cidr: Ipv4Cidr,
         /// The other's bridge.
@@ -110,7 +114,7 @@ pub enum NetworkError {
     #[error(
         "NetworkPolicies cannot be enforced between pods without the kernel module br_netfilter: modprobe br_netfilter"
     )]
-    BridgedUnseen,
+    NoBridgeNetfilter,
     /// Traffic between machines cannot be encrypted.
     #[error(
         "the kernel has no WireGuard, which encrypts what pods of several machines send each other: install its module \

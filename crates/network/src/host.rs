@@ -4,26 +4,26 @@ use std::path::Path;
 
 use crate::cidr::Ipv4Cidr;
 use crate::error::NetworkError;
-use crate::links::device_name;
 use crate::netlink::Socket;
 use crate::netlink::route::{self, Address, Link, Route};
 use crate::network::{Bridge, gateway_mac};
+use crate::overlay::device_name;
 use crate::sysctls;
 
 const DEFAULT_MTU: u32 = 1500;
 /// Routes with shorter prefixes send "everything else" somewhere (default routes, those of VPNs) and give
 /// way to the bridge's.
-pub(crate) const NARROW_ROUTE: u8 = 8;
+pub(crate) const MIN_CONFLICTING_PREFIX_LEN: u8 = 8;
 
 /// How the names of all instances' bridges begin.
-pub(crate) const BRIDGES: &str = "stead-";
+pub(crate) const BRIDGE_PREFIX: &str = "stead-";
 
 /// How a bridge's label begins that tells which range the instance's services have.
-const SERVICES: &str = "services ";
+const SERVICE_CIDR_ALIAS_PREFIX: &str = "services ";
 
 /// What the bridge of an instance is called, and its table too.
 pub(crate) fn bridge_name(instance: &str) -> String {
-    format!("{BRIDGES}{instance}")
+    format!("{BRIDGE_PREFIX}{instance}")
 }
 
 /// How the names of the bridge's ports begin.
@@ -40,16 +40,16 @@ pub(crate) fn ensure_bridge(
 ) -> Result<Bridge, NetworkError> {
     let (name, port_prefix) = (bridge_name(instance), port_prefix(instance));
     let links = route::links(socket)?;
-    let found = links.iter().find(|link| link.name == name).cloned();
-    refuse_collisions(socket, (&links, &device_name(instance)), found.as_ref(), cidr)?;
+    let existing = links.iter().find(|link| link.name == name).cloned();
+    check_cidr_conflicts(socket, (&links, &device_name(instance)), existing.as_ref(), cidr)?;
     let mtu = mtu
         .or(mtu_of_default_route(&route::routes(socket)?, &links))
-        .or(found.as_ref().map(|link| link.mtu))
+        .or(existing.as_ref().map(|link| link.mtu))
         .unwrap_or(DEFAULT_MTU);
-    let link = match found {
+    let link = match existing {
         Some(link) if link.kind != "bridge" => return Err(NetworkError::NotABridge { name }),
         Some(link) => link,
-        None => make_bridge(socket, &name, cidr, mtu)?,
+        None => create_bridge(socket, &name, cidr, mtu)?,
     };
     sysctls::harden(&name)?;
     let address = Address { ip: cidr.gateway(), prefix_len: cidr.prefix_len(), link: link.index };
@@ -57,7 +57,7 @@ pub(crate) fn ensure_bridge(
         // The kernel forgets it when the last port goes.
         route::set_mtu(link.index, mtu),
         route::set_up(link.index),
-        route::see_bridged(&name),
+        route::enable_bridge_netfilter(&name),
         route::add_address(address, cidr.broadcast()),
     ];
     for port in &links {
@@ -70,9 +70,9 @@ pub(crate) fn ensure_bridge(
     Ok(Bridge { name, index: link.index, mtu, port_prefix })
 }
 
-fn make_bridge(socket: &mut Socket, name: &str, cidr: Ipv4Cidr, mtu: u32) -> Result<Link, NetworkError> {
-    let doing = format!("cannot make bridge {name}");
-    socket.request(&doing, vec![route::add_bridge(name, gateway_mac(cidr), mtu)])?;
+fn create_bridge(socket: &mut Socket, name: &str, cidr: Ipv4Cidr, mtu: u32) -> Result<Link, NetworkError> {
+    let context = format!("cannot make bridge {name}");
+    socket.request(&context, vec![route::add_bridge(name, gateway_mac(cidr), mtu)])?;
     route::link_by_name(socket, name)?.ok_or_else(|| NetworkError::NotABridge { name: name.to_owned() })
 }
 
@@ -84,58 +84,64 @@ fn mtu_of_default_route(routes: &[Route], links: &[Link]) -> Option<u32> {
 
 /// Notes on the bridge which range its services have, for other instances. Their pods reach their own services in any
 /// case, but the host can have only one instance's at an address.
-pub(crate) fn claim_services(
+pub(crate) fn record_service_cidr(
     socket: &mut Socket,
     bridge: &Bridge,
     services: Ipv4Cidr,
 ) -> Result<(), NetworkError> {
-    let alias = route::set_alias(&bridge.name, &format!("{SERVICES}{services}"));
+    let alias = route::set_alias(&bridge.name, &format!("{SERVICE_CIDR_ALIAS_PREFIX}{services}"));
     Ok(socket.request(&format!("cannot label bridge {}", bridge.name), vec![alias])?)
 }
 
 /// The bridge of another instance whose services have addresses of this range.
-pub(crate) fn claimant(
+pub(crate) fn service_cidr_owner(
     socket: &mut Socket,
     instance: &str,
     services: Ipv4Cidr,
 ) -> Result<Option<String>, NetworkError> {
     let mut others = route::links(socket)?.into_iter().filter(|link| {
-        let theirs = link.alias.strip_prefix(SERVICES).and_then(|range| range.parse::<Ipv4Cidr>().ok());
+        let other_cidr = link
+            .alias
+            .strip_prefix(SERVICE_CIDR_ALIAS_PREFIX)
+            .and_then(|range| range.parse::<Ipv4Cidr>().ok());
         link.name != bridge_name(instance)
-            && theirs.is_some_and(|theirs| services.overlaps(theirs.network(), theirs.prefix_len()))
+            && other_cidr
+                .is_some_and(|other_cidr| services.overlaps(other_cidr.network(), other_cidr.prefix_len()))
     });
     Ok(others.next().map(|link| link.name))
 }
 
-fn refuse_collisions(
+fn check_cidr_conflicts(
     socket: &mut Socket,
     (links, device): (&[Link], &str),
     bridge: Option<&Link>,
     cidr: Ipv4Cidr,
 ) -> Result<(), NetworkError> {
-    let own = bridge.map(|link| link.index);
-    let to_machines = links.iter().find(|link| link.name == device).map(|link| link.index);
+    let bridge_index = bridge.map(|link| link.index);
+    let tunnel_index = links.iter().find(|link| link.name == device).map(|link| link.index);
     let name_of = |index: Option<u32>| {
         let link = links.iter().find(|link| Some(link.index) == index);
         link.map_or_else(|| "(none)".to_owned(), |link| link.name.clone())
     };
     let addresses = route::addresses(socket)?;
     // The range is already in use, so a conflict arose later. It must not prevent a restart: `diagnosis` reports it.
-    let gateway = own.map(|link| Address { ip: cidr.gateway(), prefix_len: cidr.prefix_len(), link });
+    let gateway =
+        bridge_index.map(|link| Address { ip: cidr.gateway(), prefix_len: cidr.prefix_len(), link });
     if gateway.is_some_and(|gateway| addresses.contains(&gateway)) {
         return Ok(());
     }
     for address in addresses {
-        if ![own, to_machines].contains(&Some(address.link)) && cidr.overlaps(address.ip, address.prefix_len)
+        if ![bridge_index, tunnel_index].contains(&Some(address.link))
+            && cidr.overlaps(address.ip, address.prefix_len)
         {
             let what = format!("address {}/{}", address.ip, address.prefix_len);
             return Err(NetworkError::Collision { cidr, what, interface: name_of(Some(address.link)) });
         }
     }
     for route in route::routes(socket)? {
-        let narrow = route.prefix_len >= NARROW_ROUTE;
-        if narrow
-            && (own.is_none() || route.link != own)
+        let is_specific = route.prefix_len >= MIN_CONFLICTING_PREFIX_LEN;
+        if is_specific
+            && (bridge_index.is_none() || route.link != bridge_index)
             && cidr.overlaps(route.destination, route.prefix_len)
         {
             let what = format!("the route to {}/{}", route.destination, route.prefix_len);
@@ -148,31 +154,32 @@ fn refuse_collisions(
 /// Lets connections from the host's loopback go out over the bridge, and answers come back: node ports answer
 /// on 127.0.0.1. Only the bridge's setting, which goes with the bridge; the firewall's chain `guard` keeps
 /// pods from using it.
-pub(crate) fn route_loopback(bridge: &str) -> Result<(), NetworkError> {
+pub(crate) fn enable_route_localnet(bridge: &str) -> Result<(), NetworkError> {
     sysctls::set(&format!("net.ipv4.conf.{bridge}.route_localnet"))
 }
 
 /// Lets the host pass packets on, between pods and elsewhere. That is for the whole machine (or network namespace):
 /// answers come in by whichever interface they like.
-pub(crate) fn enable_forwarding(notes: &Path) -> Result<(), NetworkError> {
-    if !sees_bridged() {
+pub(crate) fn enable_forwarding(sysctl_state_file: &Path) -> Result<(), NetworkError> {
+    if !has_br_netfilter() {
         tracing::warn!(
             "the kernel module br_netfilter is missing: without it, service addresses and NetworkPolicies do not work \
              between pods"
         );
     }
-    sysctls::turn_on("net.ipv4.ip_forward", notes)
+    sysctls::enable_and_record("net.ipv4.ip_forward", sysctl_state_file)
 }
 
 /// Whether the kernel can show the firewall what two pods of a bridge send each other (br_netfilter). The bridge asks
-/// for that itself ([`route::see_bridged`]), so that the machine's setting for all bridges may be what it likes.
-pub(crate) fn sees_bridged() -> bool {
+/// for that itself ([`route::enable_bridge_netfilter`]), so that the machine's setting for all bridges may be what it
+/// likes.
+pub(crate) fn has_br_netfilter() -> bool {
     Path::new("/proc/sys/net/bridge").exists()
 }
 
 /// Turns off again what [`enable_forwarding`] turned on, when no bridge needs it any more.
-pub(crate) fn disable_forwarding(socket: &mut Socket, notes: &Path) -> Result<(), NetworkError> {
-    sysctls::turn_off(notes, &route::links(socket)?)
+pub(crate) fn disable_forwarding(socket: &mut Socket, sysctl_state_file: &Path) -> Result<(), NetworkError> {
+    sysctls::restore_recorded(sysctl_state_file, &route::links(socket)?)
 }
 
 /// Removes the bridge of an instance, the links on it, and the way to other machines: with the bridge's address go the
@@ -181,23 +188,23 @@ pub(crate) fn remove_bridge(socket: &mut Socket, instance: &str) -> Result<(), N
     let (name, port_prefix) = (bridge_name(instance), port_prefix(instance));
     let links = route::links(socket)?;
     let ports = links.iter().filter(|link| link.name.starts_with(&port_prefix) && link.kind == "veth");
-    let own = links
+    let own_links = links
         .iter()
         .filter(|link| link.name == device_name(instance) || (link.name == name && link.kind == "bridge"));
-    for link in ports.chain(own) {
+    for link in ports.chain(own_links) {
         match socket.request_each(vec![route::delete_link(link.index)]) {
             Ok(results) if results == [Err(rustix::io::Errno::NODEV)] => {}
             Ok(results) => {
                 for result in results {
-                    result.map_err(|errno| failed_removal(&link.name, errno))?;
+                    result.map_err(|errno| removal_error(&link.name, errno))?;
                 }
             }
-            Err(errno) => return Err(failed_removal(&link.name, errno)),
+            Err(errno) => return Err(removal_error(&link.name, errno)),
         }
     }
     Ok(())
 }
 
-fn failed_removal(link: &str, errno: rustix::io::Errno) -> NetworkError {
+fn removal_error(link: &str, errno: rustix::io::Errno) -> NetworkError {
     crate::netlink::NetlinkError::new(format!("cannot remove link {link}"), errno).into()
 }

@@ -17,9 +17,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::cidr::Ipv4Cidr;
 
-const FILE: &str = "leases";
+const LEASE_FILE: &str = "leases";
 /// The file is rewritten when it holds this many more records than there are leases.
-const STALE_RECORDS: usize = 4096;
+const MAX_STALE_RECORDS: usize = 4096;
 
 /// The pod that an address belongs to. Only the uid counts; the names are for people.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -98,7 +98,7 @@ pub(crate) struct Leases {
     cidr: Ipv4Cidr,
     path: PathBuf,
     /// Holds the lock on the folder.
-    folder: File,
+    dir_lock: File,
     file: File,
     records: usize,
     by_uid: BTreeMap<String, Lease>,
@@ -110,25 +110,29 @@ pub(crate) struct Leases {
 impl Leases {
     /// Opens or makes the folder, locks it and reads what is there.
     pub(crate) fn open(path: &Path, cidr: Ipv4Cidr) -> Result<Leases, LeaseError> {
-        let failed = |doing| move |error| LeaseError::Io { doing, path: path.to_owned(), error };
-        std::fs::create_dir_all(path).map_err(failed("make a folder for"))?;
-        let folder = File::open(path).map_err(failed("open"))?;
-        match flock(&folder, FlockOperation::NonBlockingLockExclusive) {
+        let io_error =
+            |operation| move |error| LeaseError::Io { doing: operation, path: path.to_owned(), error };
+        std::fs::create_dir_all(path).map_err(io_error("make a folder for"))?;
+        let dir = File::open(path).map_err(io_error("open"))?;
+        match flock(&dir, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => {}
             Err(rustix::io::Errno::WOULDBLOCK) => return Err(LeaseError::Locked { path: path.to_owned() }),
-            Err(errno) => return Err(failed("lock")(errno.into())),
+            Err(errno) => return Err(io_error("lock")(errno.into())),
         }
-        let text = match std::fs::read(path.join(FILE)) {
+        let text = match std::fs::read(path.join(LEASE_FILE)) {
             Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
             Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
-            Err(error) => return Err(failed("read")(error)),
+            Err(error) => return Err(io_error("read")(error)),
         };
-        let file =
-            OpenOptions::new().append(true).create(true).open(path.join(FILE)).map_err(failed("open"))?;
+        let file = OpenOptions::new()
+            .append(true)
+            .create(true)
+            .open(path.join(LEASE_FILE))
+            .map_err(io_error("open"))?;
         let mut leases = Leases {
             cidr,
             path: path.to_owned(),
-            folder,
+            dir_lock: dir,
             file,
             records: 0,
             by_uid: BTreeMap::new(),
@@ -158,12 +162,12 @@ impl Leases {
                 self.cursor = lease.ip;
                 if !self.in_use.insert(lease.ip) {
                     // Whoever had it has released it, which a full disk did not take.
-                    self.by_uid.retain(|uid, held| held.ip != lease.ip || *uid == lease.pod.uid);
+                    self.by_uid.retain(|uid, existing| existing.ip != lease.ip || *uid == lease.pod.uid);
                 }
-                if let Some(before) = self.by_uid.insert(lease.pod.uid.clone(), lease.clone())
-                    && before.ip != lease.ip
+                if let Some(previous) = self.by_uid.insert(lease.pod.uid.clone(), lease.clone())
+                    && previous.ip != lease.ip
                 {
-                    self.in_use.remove(&before.ip);
+                    self.in_use.remove(&previous.ip);
                 }
             }
             Record::Release { uid } => {
@@ -225,7 +229,7 @@ impl Leases {
         if let Err(error) = self.append(&record) {
             tracing::warn!(%uid, "cannot write down that an address is free: {error}");
         }
-        self.take_up(record);
+        self.apply_and_compact(record);
     }
 
     fn free_after(&self, cursor: Ipv4Addr) -> Option<Ipv4Addr> {
@@ -241,21 +245,21 @@ impl Leases {
     }
 
     fn write(&mut self, record: Record) -> Result<(), LeaseError> {
-        self.append(&record).map_err(|error| self.failed("write", error))?;
-        self.take_up(record);
+        self.append(&record).map_err(|error| self.io_error("write", error))?;
+        self.apply_and_compact(record);
         Ok(())
     }
 
     /// What was written holds, and the file stays short.
-    fn take_up(&mut self, record: Record) {
+    fn apply_and_compact(&mut self, record: Record) {
         self.apply(record);
-        if self.records > self.by_uid.len() + STALE_RECORDS {
+        if self.records > self.by_uid.len() + MAX_STALE_RECORDS {
             self.compact();
         }
     }
 
     fn append(&mut self, record: &Record) -> io::Result<()> {
-        self.file.write_all(&line(record)?)?;
+        self.file.write_all(&encode_line(record)?)?;
         self.records += 1;
         Ok(())
     }
@@ -269,11 +273,11 @@ impl Leases {
 
     /// Rewrites the file with what holds now, durably.
     fn rewrite(&mut self) -> io::Result<()> {
-        let path = self.path.join(FILE);
+        let path = self.path.join(LEASE_FILE);
         let mut text = Vec::new();
         let records = self.by_uid.values().cloned().map(Record::Lease);
         for record in records.chain([Record::Cursor { ip: self.cursor }]) {
-            text.extend(line(&record)?);
+            text.extend(encode_line(&record)?);
         }
         let written = atomic_file::write(&path, &text, 0o644);
         // The file may have been replaced even if the write failed.
@@ -283,22 +287,22 @@ impl Leases {
         Ok(())
     }
 
-    fn failed(&self, doing: &'static str, error: io::Error) -> LeaseError {
-        LeaseError::Io { doing, path: self.path.clone(), error }
+    fn io_error(&self, operation: &'static str, error: io::Error) -> LeaseError {
+        LeaseError::Io { doing: operation, path: self.path.clone(), error }
     }
 }
 
 impl Drop for Leases {
     /// Closing the file would not do while a child that was just forked shares it.
     fn drop(&mut self) {
-        if let Err(error) = flock(&self.folder, FlockOperation::Unlock) {
+        if let Err(error) = flock(&self.dir_lock, FlockOperation::Unlock) {
             tracing::warn!(%error, "cannot unlock the address leases");
         }
     }
 }
 
 /// A record begins its own line, so that a torn one before it spoils only itself.
-fn line(record: &Record) -> io::Result<Vec<u8>> {
+fn encode_line(record: &Record) -> io::Result<Vec<u8>> {
     let mut line = vec![b'\n'];
     serde_json::to_writer(&mut line, record)?;
     Ok(line)
@@ -312,8 +316,8 @@ mod tests {
         PodRef { uid: uid.into(), namespace: "default".into(), name: format!("db-{uid}") }
     }
 
-    fn open(folder: &tempfile::TempDir, cidr: &str) -> Leases {
-        Leases::open(folder.path(), cidr.parse().unwrap()).unwrap()
+    fn open(dir: &tempfile::TempDir, cidr: &str) -> Leases {
+        Leases::open(dir.path(), cidr.parse().unwrap()).unwrap()
     }
 
     fn allocate(leases: &mut Leases, uid: &str) -> String {
@@ -322,35 +326,35 @@ mod tests {
 
     #[test]
     fn a_pod_keeps_its_address() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut leases = open(&folder, "10.42.0.0/24");
+        let dir = tempfile::tempdir().unwrap();
+        let mut leases = open(&dir, "10.42.0.0/24");
         assert_eq!(allocate(&mut leases, "a"), "10.42.0.2", "after the gateway");
         assert_eq!(allocate(&mut leases, "b"), "10.42.0.3");
         assert_eq!(allocate(&mut leases, "a"), "10.42.0.2");
         drop(leases);
-        let mut leases = open(&folder, "10.42.0.0/24");
+        let mut leases = open(&dir, "10.42.0.0/24");
         assert_eq!(allocate(&mut leases, "b"), "10.42.0.3", "also after a restart");
     }
 
     #[test]
     fn a_released_address_is_reused_last() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut leases = open(&folder, "10.42.0.0/29");
+        let dir = tempfile::tempdir().unwrap();
+        let mut leases = open(&dir, "10.42.0.0/29");
         for uid in ["a", "b", "c"] {
             allocate(&mut leases, uid);
         }
         leases.release("c");
         leases.release("a");
         drop(leases);
-        let mut leases = open(&folder, "10.42.0.0/29");
+        let mut leases = open(&dir, "10.42.0.0/29");
         let order: Vec<String> = ["d", "e", "f", "g"].iter().map(|uid| allocate(&mut leases, uid)).collect();
         assert_eq!(order, ["10.42.0.5", "10.42.0.6", "10.42.0.2", "10.42.0.4"]);
     }
 
     #[test]
-    fn a_full_range_says_so() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut leases = open(&folder, "10.42.0.0/30");
+    fn exhausted_cidr_is_reported() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut leases = open(&dir, "10.42.0.0/30");
         allocate(&mut leases, "a");
         assert_eq!(
             leases.allocate(&pod("b")).unwrap_err().to_string(),
@@ -361,36 +365,36 @@ mod tests {
     }
 
     #[test]
-    fn a_torn_file_loses_only_what_is_torn() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut leases = open(&folder, "10.42.0.0/24");
+    fn torn_write_loses_only_one_record() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut leases = open(&dir, "10.42.0.0/24");
         allocate(&mut leases, "a");
         allocate(&mut leases, "b");
         drop(leases);
-        let path = folder.path().join(FILE);
+        let path = dir.path().join(LEASE_FILE);
         let bytes = std::fs::read(&path).unwrap();
         std::fs::write(&path, &bytes[..bytes.len() - 5]).unwrap();
-        let mut leases = open(&folder, "10.42.0.0/24");
+        let mut leases = open(&dir, "10.42.0.0/24");
         assert_eq!(leases.find("a").unwrap().ip.to_string(), "10.42.0.2");
         assert_eq!(leases.find("b"), None);
         assert_eq!(allocate(&mut leases, "c"), "10.42.0.3");
         drop(leases);
-        assert_eq!(allocate(&mut open(&folder, "10.42.0.0/24"), "c"), "10.42.0.3");
+        assert_eq!(allocate(&mut open(&dir, "10.42.0.0/24"), "c"), "10.42.0.3");
     }
 
     #[test]
     fn another_range_gives_new_addresses() {
-        let folder = tempfile::tempdir().unwrap();
-        allocate(&mut open(&folder, "10.42.0.0/24"), "a");
-        let mut leases = open(&folder, "10.50.0.0/24");
+        let dir = tempfile::tempdir().unwrap();
+        allocate(&mut open(&dir, "10.42.0.0/24"), "a");
+        let mut leases = open(&dir, "10.50.0.0/24");
         assert_eq!(allocate(&mut leases, "a"), "10.50.0.2");
         assert_eq!(leases.iter().count(), 1);
     }
 
     #[test]
-    fn a_found_address_is_taken_up_unless_it_is_another_pods() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut leases = open(&folder, "10.42.0.0/24");
+    fn address_is_adopted_unless_leased_to_another_pod() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut leases = open(&dir, "10.42.0.0/24");
         leases.adopt(&pod("a"), Ipv4Addr::new(10, 42, 0, 9)).unwrap();
         leases.adopt(&pod("a"), Ipv4Addr::new(10, 42, 0, 9)).unwrap();
         assert_eq!(
@@ -402,32 +406,32 @@ mod tests {
 
     #[test]
     fn the_file_does_not_grow_for_ever() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut leases = open(&folder, "10.42.0.0/24");
-        for round in 0..STALE_RECORDS {
+        let dir = tempfile::tempdir().unwrap();
+        let mut leases = open(&dir, "10.42.0.0/24");
+        for round in 0..MAX_STALE_RECORDS {
             allocate(&mut leases, &round.to_string());
             leases.release(&round.to_string());
         }
-        let lines = std::fs::read_to_string(folder.path().join(FILE)).unwrap().lines().count();
-        assert!(lines <= STALE_RECORDS + 2, "{lines} lines");
+        let lines = std::fs::read_to_string(dir.path().join(LEASE_FILE)).unwrap().lines().count();
+        assert!(lines <= MAX_STALE_RECORDS + 2, "{lines} lines");
     }
 
     #[test]
-    fn a_file_that_cannot_be_rewritten_is_as_good() {
-        let folder = tempfile::tempdir().unwrap();
-        allocate(&mut open(&folder, "10.42.0.0/24"), "a");
+    fn failed_compaction_keeps_leases() {
+        let dir = tempfile::tempdir().unwrap();
+        allocate(&mut open(&dir, "10.42.0.0/24"), "a");
         // As a full disk would be, in the way of the new file.
-        std::fs::create_dir(folder.path().join("leases.new")).unwrap();
-        let mut leases = open(&folder, "10.42.0.0/24");
+        std::fs::create_dir(dir.path().join("leases.new")).unwrap();
+        let mut leases = open(&dir, "10.42.0.0/24");
         assert_eq!(allocate(&mut leases, "b"), "10.42.0.3");
         drop(leases);
-        assert_eq!(open(&folder, "10.42.0.0/24").iter().count(), 2);
+        assert_eq!(open(&dir, "10.42.0.0/24").iter().count(), 2);
     }
 
     #[test]
-    fn an_address_is_free_though_a_full_disk_does_not_take_it() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut leases = open(&folder, "10.42.0.0/30");
+    fn release_works_on_full_disk() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut leases = open(&dir, "10.42.0.0/30");
         allocate(&mut leases, "a");
         let file =
             std::mem::replace(&mut leases.file, File::options().write(true).open("/dev/full").unwrap());
@@ -435,17 +439,17 @@ mod tests {
         leases.file = file;
         assert_eq!(allocate(&mut leases, "b"), "10.42.0.2");
         drop(leases);
-        let mut leases = open(&folder, "10.42.0.0/30");
+        let mut leases = open(&dir, "10.42.0.0/30");
         assert_eq!(leases.iter().map(|lease| lease.pod.uid.as_str()).collect::<Vec<_>>(), ["b"]);
         leases.release("a");
         assert!(leases.allocate(&pod("c")).is_err(), "it is another's by now");
     }
 
     #[test]
-    fn one_process_at_a_time_has_the_leases() {
-        let folder = tempfile::tempdir().unwrap();
-        let _first = open(&folder, "10.42.0.0/24");
-        let second = Leases::open(folder.path(), "10.42.0.0/24".parse().unwrap());
+    fn lease_directory_is_locked() {
+        let dir = tempfile::tempdir().unwrap();
+        let _first = open(&dir, "10.42.0.0/24");
+        let second = Leases::open(dir.path(), "10.42.0.0/24".parse().unwrap());
         assert!(matches!(second, Err(LeaseError::Locked { .. })));
     }
 }

@@ -31,7 +31,6 @@
 //! ```
 
 mod cidr;
-mod claims;
 #[cfg(test)]
 #[path = "../tests/common/mod.rs"]
 mod common;
@@ -39,28 +38,29 @@ mod diagnosis;
 mod error;
 mod firewall;
 mod host;
+mod host_addresses;
+mod host_firewall;
 mod leases;
-mod links;
+mod link_wait;
 mod netlink;
 mod netns;
 mod network;
-mod own;
-mod passage;
+mod overlay;
 mod policies;
+mod port_reservations;
 mod service_rules;
 mod services;
-mod settle;
 mod sysctls;
 mod watch;
 
 pub use cidr::{CidrError, Ipv4Cidr};
 pub use diagnosis::Diagnosis;
 pub use error::{NetworkError, Obstacle};
+pub use host_addresses::{address_towards, default_route_address, interface_addresses, own_addresses};
 pub use leases::{Lease, LeaseError, PodRef};
-pub use links::{Linked, Machine, PublicKey, Transport};
 pub use netlink::socket::NetlinkError;
 pub use network::{Config, Network, PodNetwork};
-pub use own::{address_towards, interface_addresses, outward_address, own_addresses};
-pub use policies::{Gate, NamedPort, Pass, Peer, PodRules, Policy, PolicyErrors, Port};
+pub use overlay::{OverlayStatus, PublicKey, RemoteNode, Transport};
+pub use policies::{AllowRule, DirectionRules, NamedPort, Peer, PodRules, Policy, PolicyErrors, Port};
 pub use services::{Frontend, Protocol, ServiceRule};
 pub use watch::{AddressWatch, RuleWatch};

@@ -13,13 +13,13 @@ use crate::netlink::NetlinkError;
 
 /// Runs `work` on the calling thread inside another network namespace.
 pub(crate) fn within<T>(netns: BorrowedFd<'_>, work: impl FnOnce() -> T) -> Result<T, NetlinkError> {
-    let failed = |errno| NetlinkError::new("cannot enter the network namespace of the pod", errno);
+    let to_error = |errno| NetlinkError::new("cannot enter the network namespace of the pod", errno);
     let enter = |netns| move_into_link_name_space(netns, Some(LinkNameSpaceType::Network));
     let flags = OFlags::RDONLY | OFlags::CLOEXEC;
-    let home = rustix::fs::open("/proc/thread-self/ns/net", flags, Mode::empty()).map_err(failed)?;
-    enter(netns).map_err(failed)?;
+    let original = rustix::fs::open("/proc/thread-self/ns/net", flags, Mode::empty()).map_err(to_error)?;
+    enter(netns).map_err(to_error)?;
     let result = work();
-    if enter(home.as_fd()).is_err() {
+    if enter(original.as_fd()).is_err() {
         // Whatever this thread is given next would be done in the pod's network. Pods run on without stead.
         std::process::abort();
     }

@@ -12,29 +12,29 @@ use rustix::io::Errno;
 use tokio::sync::watch;
 
 use crate::cidr::Ipv4Cidr;
-use crate::claims::Claims;
 use crate::diagnosis::Diagnosis;
 use crate::error::{NetworkError, Obstacle};
-use crate::firewall::{self, Elsewhere, Firewall};
+use crate::firewall::{self, Firewall, RemoteNodes};
 use crate::host;
+use crate::host_firewall::HostFirewall;
 use crate::leases::{Lease, LeaseError, Leases, PodRef};
-use crate::links::{Linked, Links, Machine, PublicKey, Transport};
+use crate::link_wait::LinkWaiter;
 use crate::netlink::nft::Table;
 use crate::netlink::route::{self, Address, Link, Mac, Veth};
 use crate::netlink::{NetlinkError, Socket};
 use crate::netns::{self, namespace_id, open_namespace};
-use crate::passage::Passage;
+use crate::overlay::{Overlay, OverlayStatus, PublicKey, RemoteNode, Transport};
 use crate::policies::{PodRules, Policies, PolicyErrors, Quarantine};
+use crate::port_reservations::PortReservations;
 use crate::service_rules::ServiceRules;
 use crate::services::{Frontend, Protocol, ServiceRule};
-use crate::settle::Settling;
 use crate::sysctls;
 use crate::watch::RuleWatch;
 
 /// What the pod's end of its link is called.
 const POD_INTERFACE: &str = "eth0";
 /// How many addresses may be passed over because dying namespaces still hold them.
-const ATTEMPTS: usize = 1024;
+const MAX_ALLOCATION_ATTEMPTS: usize = 1024;
 
 /// What a network needs to know.
 #[derive(Clone, Debug)]
@@ -53,7 +53,7 @@ pub struct Config {
     pub mtu: Option<u32>,
     /// A file for all instances of the machine, gone after a reboot: which of the machine's settings were off
     /// before one of them turned them on.
-    pub notes: PathBuf,
+    pub sysctl_state_file: PathBuf,
     /// Ports of this machine that every pod needs (names, the API): other people's firewalls are told to let pods
     /// reach them.
     pub host_ports: Vec<(Protocol, u16)>,
@@ -79,8 +79,8 @@ pub struct Network {
     /// See [`instance_tag`].
     instance: String,
     cidr: Ipv4Cidr,
-    /// See [`Config::notes`].
-    notes: PathBuf,
+    /// See [`Config::sysctl_state_file`].
+    sysctl_state_file: PathBuf,
     /// Device and inode of the host's network namespace.
     host_netns: (u64, u64),
     bridge: Bridge,
@@ -91,9 +91,9 @@ pub struct Network {
     policies: Mutex<Policies>,
     policy_errors: watch::Receiver<PolicyErrors>,
     diagnosis: Diagnosis,
-    claims: Mutex<Claims>,
-    links: Mutex<Links>,
-    settling: Mutex<Settling>,
+    port_reservations: Mutex<PortReservations>,
+    overlay: Mutex<Overlay>,
+    link_waiter: Mutex<LinkWaiter>,
 }
 
 /// The bridge that all pods of the instance hang off.
@@ -128,10 +128,10 @@ impl Network {
         let mut route = Socket::route()?;
         let mut socket = Socket::netfilter()?;
         if let Some(cidr) = config.service_cidr
-            && let Some(bridge) = host::claimant(&mut route, &instance, cidr)?
+            && let Some(bridge) = host::service_cidr_owner(&mut route, &instance, cidr)?
         {
             if !config.shares_service_cidr {
-                return Err(NetworkError::ServicesTaken { cidr, bridge });
+                return Err(NetworkError::ServiceCidrInUse { cidr, bridge });
             }
             tracing::warn!(
                 "{bridge}, another stead's, has the service range {cidr}, too: this machine, not its pods, may reach that \
@@ -140,25 +140,28 @@ impl Network {
         }
         let bridge = host::ensure_bridge(&mut route, &instance, config.pod_cidr, config.mtu)?;
         if let Some(services) = config.service_cidr {
-            host::claim_services(&mut route, &bridge, services)?;
+            host::record_service_cidr(&mut route, &bridge, services)?;
         }
-        host::enable_forwarding(&config.notes)?;
-        let passage = Passage::new(&bridge.name, &config.host_ports);
-        let links = Links::new(&instance, config.pod_cidr, &config.dir, bridge.mtu);
-        let (elsewhere, mtu) = links.held(&mut route)?;
-        let firewall = Firewall::new(&bridge.name, config.pod_cidr, config.service_cidr, passage)
-            .with_elsewhere(elsewhere);
+        host::enable_forwarding(&config.sysctl_state_file)?;
+        let host_firewall = HostFirewall::new(&bridge.name, &config.host_ports);
+        let overlay = Overlay::new(&instance, config.pod_cidr, &config.dir, bridge.mtu);
+        let (remote_nodes, mtu) = overlay.read_existing(&mut route)?;
+        let firewall = Firewall::new(&bridge.name, config.pod_cidr, config.service_cidr, host_firewall)
+            .with_remote_nodes(remote_nodes);
         firewall.ensure(&mut socket)?;
-        host::route_loopback(&bridge.name)?;
+        host::enable_route_localnet(&bridge.name)?;
         let services = ServiceRules::open(socket, &firewall)?;
-        let policies =
-            Policies::new(Socket::netfilter()?, Table::of_policies(&bridge.name), Quarantine::open(&bridge)?);
+        let policies = Policies::new(
+            Socket::netfilter()?,
+            Table::for_policies(&bridge.name),
+            Quarantine::open(&bridge)?,
+        );
         let host_netns = namespace_id("/proc/thread-self/ns/net")
             .map_err(|error| NetworkError::Namespace { pid: std::process::id(), error })?;
         Ok(Arc::new(Network {
             instance,
             cidr: config.pod_cidr,
-            notes: config.notes.clone(),
+            sysctl_state_file: config.sysctl_state_file.clone(),
             host_netns,
             policy_errors: policies.errors.subscribe(),
             diagnosis: Diagnosis::new(&bridge, config),
@@ -167,15 +170,15 @@ impl Network {
             state: Mutex::new(State { leases, route, mtu }),
             services: Mutex::new(services),
             policies: Mutex::new(policies),
-            claims: Mutex::default(),
-            links: Mutex::new(links),
-            settling: Mutex::new(Settling::new()?),
+            port_reservations: Mutex::default(),
+            overlay: Mutex::new(overlay),
+            link_waiter: Mutex::new(LinkWaiter::new()?),
         }))
     }
 
     /// The firewalls that keep pods from what they need, until the machine's owner changes that.
     pub fn obstacles(&self) -> Vec<Obstacle> {
-        self.firewall.passage.obstacles()
+        self.firewall.host_firewall.obstacles()
     }
 
     /// Returns the checks for host configuration that breaks pod traffic.
@@ -219,7 +222,7 @@ impl Network {
     ///
     /// When no address is left, the process is gone, or the kernel refuses.
     pub async fn attach(self: &Arc<Self>, pod: PodRef, netns_pid: u32) -> Result<PodNetwork, NetworkError> {
-        self.blocking(move |network| network.attach_now(&pod, netns_pid)).await
+        self.blocking(move |network| network.attach_blocking(&pod, netns_pid)).await
     }
 
     /// Gives the pod's address back; nothing happens if it has none. The link goes with the namespace, so
@@ -232,10 +235,10 @@ impl Network {
     /// Gives back the addresses of all pods but these, and lists what was given back.
     pub async fn retain(self: &Arc<Self>, uids: HashSet<String>) -> Vec<Lease> {
         self.blocking(move |network| {
-            let mut gone = network.leases();
-            gone.retain(|lease| !uids.contains(&lease.pod.uid));
-            gone.iter().for_each(|lease| network.release(&lease.pod.uid));
-            gone
+            let mut released = network.leases();
+            released.retain(|lease| !uids.contains(&lease.pod.uid));
+            released.iter().for_each(|lease| network.release(&lease.pod.uid));
+            released
         })
         .await
     }
@@ -307,22 +310,27 @@ impl Network {
     /// When the kernel does not tell.
     pub fn watch_rules(&self) -> Result<RuleWatch, NetworkError> {
         let own_ports = [self.services().socket.port()?, self.policies().socket.port()?];
-        let tables = [self.firewall.table.name.clone(), Table::of_policies(self.bridge()).name];
+        let tables = [self.firewall.table.name.clone(), Table::for_policies(self.bridge()).name];
         Ok(RuleWatch::open(tables, own_ports)?)
     }
 
     /// Holds more ports of the host, so that nobody else can listen there, and lets go of others. Answers with those
     /// that somebody has already, each with what the kernel said.
-    pub async fn claim_ports(
+    pub async fn reserve_ports(
         self: &Arc<Self>,
-        given_up: Vec<Frontend>,
-        wanted: Vec<Frontend>,
+        released: Vec<Frontend>,
+        requested: Vec<Frontend>,
     ) -> BTreeMap<Frontend, io::Error> {
-        let claim = move |network: &Network| {
-            let mut claims = network.claims.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
-            claims.change(&given_up, &wanted).into_iter().map(|(at, errno)| (at, errno.into())).collect()
+        let reserve = move |network: &Network| {
+            let mut reservations =
+                network.port_reservations.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+            reservations
+                .update(&released, &requested)
+                .into_iter()
+                .map(|(frontend, errno)| (frontend, errno.into()))
+                .collect()
         };
-        self.blocking(claim).await
+        self.blocking(reserve).await
     }
 
     /// Leads to the pods of these machines, and of no others. While there are none, nothing of this is on the machine.
@@ -330,12 +338,12 @@ impl Network {
     /// # Errors
     ///
     /// When the kernel refuses, or cannot carry packets that way. What concerns single machines is in the answer.
-    pub async fn link(
+    pub async fn sync_overlay(
         self: &Arc<Self>,
         transport: Transport,
-        others: Vec<Machine>,
-    ) -> Result<Linked, NetworkError> {
-        self.blocking(move |network| network.link_now(transport, &others)).await
+        nodes: Vec<RemoteNode>,
+    ) -> Result<OverlayStatus, NetworkError> {
+        self.blocking(move |network| network.sync_overlay_blocking(transport, &nodes)).await
     }
 
     /// When WireGuard and each of the other machines have agreed on a key for the last time, in seconds since 1970; 0:
@@ -344,21 +352,21 @@ impl Network {
     /// # Errors
     ///
     /// When there is no WireGuard here.
-    pub async fn heard(self: &Arc<Self>) -> Result<HashMap<PublicKey, u64>, NetworkError> {
-        self.blocking(|network| network.links().heard()).await
+    pub async fn last_handshakes(self: &Arc<Self>) -> Result<HashMap<PublicKey, u64>, NetworkError> {
+        self.blocking(|network| network.overlay().last_handshakes()).await
     }
 
     /// Tells pods that are attached already, by a process of each, how large their packets to elsewhere may be now.
-    pub async fn fit(self: &Arc<Self>, processes: Vec<u32>) {
-        let fit = move |network: &Network| {
-            for pid in processes {
+    pub async fn update_pod_mtus(self: &Arc<Self>, pids: Vec<u32>) {
+        let update = move |network: &Network| {
+            for pid in pids {
                 // One that has ended sends nothing.
-                if let Err(error) = network.fit_now(pid) {
+                if let Err(error) = network.update_pod_mtu(pid) {
                     tracing::debug!(pid, "{error}");
                 }
             }
         };
-        self.blocking(fit).await;
+        self.blocking(update).await;
     }
 
     /// [`Network::remove`] for this one. Leases stay.
@@ -367,19 +375,30 @@ impl Network {
     ///
     /// When the kernel refuses.
     pub fn teardown(&self) -> Result<(), NetworkError> {
-        remove_from(&mut self.state().route, &mut self.services().socket, &self.instance, &self.notes)
+        remove_from(
+            &mut self.state().route,
+            &mut self.services().socket,
+            &self.instance,
+            &self.sysctl_state_file,
+        )
     }
 
     /// Removes the bridge of an instance that does not run, the links on it, and the rules; what is not
-    /// there needs no removing. The machine's settings that are in the notes ([`Config::notes`]) go back to off
+    /// there needs no removing. The machine's settings that are in the notes ([`Config::sysctl_state_file`]) go back to
+    /// off
     /// with the last bridge. Makes nothing, so it works where [`Network::open`] fails. Blocks for some
     /// milliseconds a link.
     ///
     /// # Errors
     ///
     /// When the id is none, or the kernel refuses (not root).
-    pub fn remove(instance: &str, notes: &Path) -> Result<(), NetworkError> {
-        remove_from(&mut Socket::route()?, &mut Socket::netfilter()?, &instance_tag(instance)?, notes)
+    pub fn remove(instance: &str, sysctl_state_file: &Path) -> Result<(), NetworkError> {
+        remove_from(
+            &mut Socket::route()?,
+            &mut Socket::netfilter()?,
+            &instance_tag(instance)?,
+            sysctl_state_file,
+        )
     }
 
     async fn blocking<T: Send + 'static>(
@@ -388,7 +407,7 @@ impl Network {
     ) -> T {
         let network = Arc::clone(self);
         match tokio::task::spawn_blocking(move || work(&network)).await {
-            Ok(done) => done,
+            Ok(result) => result,
             Err(error) => match error.try_into_panic() {
                 Ok(panic) => std::panic::resume_unwind(panic),
                 // The runtime is shutting down and drops the caller too.
@@ -408,8 +427,8 @@ impl Network {
     }
 
     /// And here.
-    fn links(&self) -> MutexGuard<'_, Links> {
-        self.links.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
+    fn overlay(&self) -> MutexGuard<'_, Overlay> {
+        self.overlay.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 
     /// The address is free for another pod, whose rules are others.
@@ -424,50 +443,54 @@ impl Network {
         self.state.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 
-    fn link_now(&self, transport: Transport, others: &[Machine]) -> Result<Linked, NetworkError> {
-        let mut links = self.links();
-        let mut linked = links.set(&mut self.state().route, transport, others)?;
-        let elsewhere = match others {
-            [] => Elsewhere::default(),
-            others => links.elsewhere(transport, others, &linked),
+    fn sync_overlay_blocking(
+        &self,
+        transport: Transport,
+        nodes: &[RemoteNode],
+    ) -> Result<OverlayStatus, NetworkError> {
+        let mut overlay = self.overlay();
+        let mut status = overlay.sync(&mut self.state().route, transport, nodes)?;
+        let remote_nodes = match nodes {
+            [] => RemoteNodes::default(),
+            nodes => overlay.remote_nodes(transport, nodes, &status),
         };
-        self.diagnosis.set_peers(others, elsewhere.port);
-        self.firewall.set_elsewhere(&mut self.services().socket, &elsewhere)?;
-        let mtu = links.mtu(transport).filter(|_| !others.is_empty());
-        linked.is_other_size = std::mem::replace(&mut self.state().mtu, mtu) != mtu;
-        Ok(linked)
+        self.diagnosis.set_peers(nodes, remote_nodes.port);
+        self.firewall.set_remote_nodes(&mut self.services().socket, &remote_nodes)?;
+        let mtu = overlay.mtu(transport).filter(|_| !nodes.is_empty());
+        status.mtu_changed = std::mem::replace(&mut self.state().mtu, mtu) != mtu;
+        Ok(status)
     }
 
-    fn fit_now(&self, pid: u32) -> Result<(), NetworkError> {
+    fn update_pod_mtu(&self, pid: u32) -> Result<(), NetworkError> {
         let (netns, id) = open_namespace(pid)?;
         if id == self.host_netns {
             return Ok(());
         }
-        let mut inside = Socket::route_in(netns.as_fd())?;
-        let Some(link) = route::link_by_name(&mut inside, POD_INTERFACE)? else { return Ok(()) };
+        let mut pod_socket = Socket::route_in(netns.as_fd())?;
+        let Some(link) = route::link_by_name(&mut pod_socket, POD_INTERFACE)? else { return Ok(()) };
         let route = route::add_default_route(self.cidr.gateway(), link.index, self.state().mtu);
-        Ok(inside.request("cannot tell a pod how large packets may be", vec![route])?)
+        Ok(pod_socket.request("cannot tell a pod how large packets may be", vec![route])?)
     }
 
-    fn attach_now(&self, pod: &PodRef, pid: u32) -> Result<PodNetwork, NetworkError> {
+    fn attach_blocking(&self, pod: &PodRef, pid: u32) -> Result<PodNetwork, NetworkError> {
         let (netns, id) = open_namespace(pid)?;
         if id == self.host_netns {
             return Err(NetworkError::HostNamespace { pid });
         }
-        let mut inside = Socket::route_in(netns.as_fd())?;
+        let mut pod_socket = Socket::route_in(netns.as_fd())?;
         let mut state = self.state();
-        let ip = match route::link_by_name(&mut inside, POD_INTERFACE)? {
+        let ip = match route::link_by_name(&mut pod_socket, POD_INTERFACE)? {
             Some(link) => self.adopt_link(&mut state, pod, &link)?,
-            None => self.make_link(&mut state, pod, &netns)?,
+            None => self.create_link(&mut state, pod, &netns)?,
         };
         let mtu = state.mtu;
         drop(state);
         sysctls::disable_ipv6(&self.bridge.port_name(ip))?;
         netns::within(netns.as_fd(), || sysctls::disable_ipv6(POD_INTERFACE))??;
         self.policies().attach(&pod.uid, ip)?;
-        self.configure(&mut inside, ip, mtu)?;
-        let mut settling = self.settling.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
-        settling.wait(&self.bridge.port_name(ip), &self.bridge.name)?;
+        self.configure(&mut pod_socket, ip, mtu)?;
+        let mut link_waiter = self.link_waiter.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+        link_waiter.wait(&self.bridge.port_name(ip), &self.bridge.name)?;
         Ok(PodNetwork {
             ip,
             gateway: self.cidr.gateway(),
@@ -480,9 +503,9 @@ impl Network {
     ///
     /// Links are named after their addresses, and a namespace takes a while to die with its link: so the
     /// kernel itself says whether an address is still somebody's, whatever the leases say.
-    fn make_link(&self, state: &mut State, pod: &PodRef, netns: &File) -> Result<Ipv4Addr, NetworkError> {
+    fn create_link(&self, state: &mut State, pod: &PodRef, netns: &File) -> Result<Ipv4Addr, NetworkError> {
         let mut ip = state.leases.allocate(pod)?;
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_ALLOCATION_ATTEMPTS {
             let host_name = self.bridge.port_name(ip);
             let veth = Veth {
                 host_name: &host_name,
@@ -499,19 +522,19 @@ impl Network {
                 route::set_hairpin(&host_name),
                 route::set_alias(&host_name, &label),
             ];
-            let doing = || format!("cannot make a link for pod {label}");
+            let context = || format!("cannot make a link for pod {label}");
             let results =
-                state.route.request_each(messages).map_err(|errno| NetlinkError::new(doing(), errno))?;
+                state.route.request_each(messages).map_err(|errno| NetlinkError::new(context(), errno))?;
             match results.first() {
                 Some(Err(Errno::EXIST)) => ip = state.leases.allocate_next(pod)?,
                 _ => {
-                    let made = results.into_iter().collect::<Result<(), Errno>>();
-                    made.map_err(|errno| NetlinkError::new(doing(), errno))?;
+                    let result = results.into_iter().collect::<Result<(), Errno>>();
+                    result.map_err(|errno| NetlinkError::new(context(), errno))?;
                     return Ok(ip);
                 }
             }
         }
-        Err(LeaseError::Exhausted { cidr: self.cidr, in_use: ATTEMPTS }.into())
+        Err(LeaseError::Exhausted { cidr: self.cidr, in_use: MAX_ALLOCATION_ATTEMPTS }.into())
     }
 
     /// The link is there already: if its lease was lost, its hardware address says what it was made for.
@@ -527,19 +550,19 @@ impl Network {
         Ok(ip)
     }
 
-    fn configure(&self, inside: &mut Socket, ip: Ipv4Addr, mtu: Option<u32>) -> Result<(), NetworkError> {
-        let link = route::link_by_name(inside, POD_INTERFACE)?
+    fn configure(&self, pod_socket: &mut Socket, ip: Ipv4Addr, mtu: Option<u32>) -> Result<(), NetworkError> {
+        let link = route::link_by_name(pod_socket, POD_INTERFACE)?
             .ok_or_else(|| NetlinkError::new(format!("cannot find link {POD_INTERFACE}"), Errno::NODEV))?;
         let address = Address { ip, prefix_len: self.cidr.prefix_len(), link: link.index };
         // By an IPv6 address pods could reach each other, whatever the rules for IPv4 say. A kernel without IPv6
         // refuses, and need not be asked.
-        let _ = inside.request_each(vec![route::without_ipv6(link.index)]);
+        let _ = pod_socket.request_each(vec![route::disable_ipv6_autoconf(link.index)]);
         let messages = vec![
             route::set_up(link.index),
             route::add_address(address, self.cidr.broadcast()),
             route::add_default_route(self.cidr.gateway(), link.index, mtu),
         ];
-        Ok(inside.request(&format!("cannot give a pod the address {ip}"), messages)?)
+        Ok(pod_socket.request(&format!("cannot give a pod the address {ip}"), messages)?)
     }
 }
 
@@ -554,11 +577,11 @@ fn remove_from(
     route: &mut Socket,
     netfilter: &mut Socket,
     instance: &str,
-    notes: &Path,
+    sysctl_state_file: &Path,
 ) -> Result<(), NetworkError> {
     host::remove_bridge(route, instance)?;
     firewall::remove(&host::bridge_name(instance), netfilter)?;
-    host::disable_forwarding(route, notes)
+    host::disable_forwarding(route, sysctl_state_file)
 }
 
 /// The first six characters of the instance's id, which interface names have room for.

@@ -9,18 +9,18 @@ use crate::firewall::Firewall;
 use crate::netlink::nft::{Element, ElementData, Table};
 use crate::netlink::{NetlinkError, Socket, conntrack, nft};
 use crate::services::{
-    self, Counts, Difference, Elements, Frontend, FrontendSets, Protocol, ServiceRule, SetName, Shared,
+    self, Difference, Elements, Frontend, FrontendSets, Protocol, RefCounts, ServiceRule, SetName, SharedSet,
 };
 
 /// What is known of the kernel's side. It is known only after the kernel took it.
 pub(crate) struct ServiceRules {
     pub(crate) socket: Socket,
-    held: Held,
+    kernel: KernelElements,
     /// The names of what services share and the kernel has.
     shared: BTreeSet<String>,
     /// With more than so many of them, those that no service needs any more are removed: new connections are looked up
     /// in one set after the other.
-    most_shared: usize,
+    cleanup_threshold: usize,
     set: BTreeMap<Frontend, ServiceRule>,
 }
 
@@ -28,34 +28,39 @@ pub(crate) struct ServiceRules {
 pub(crate) type Changes = BTreeMap<Frontend, Option<ServiceRule>>;
 
 /// The elements that the kernel has.
-enum Held {
+enum KernelElements {
     /// Those of services from before, or of who knows whom.
     Loaded(Elements),
     /// Those of the services that were set last.
-    Counted(Counts),
+    Counted(RefCounts),
 }
 
 impl ServiceRules {
     /// With what the kernel has already.
     pub(crate) fn open(socket: Socket, firewall: &Firewall) -> Result<ServiceRules, NetlinkError> {
-        let held = Held::Loaded(Elements::new());
-        let mut rules =
-            ServiceRules { socket, held, shared: BTreeSet::new(), most_shared: 0, set: BTreeMap::new() };
+        let kernel = KernelElements::Loaded(Elements::new());
+        let mut rules = ServiceRules {
+            socket,
+            kernel,
+            shared: BTreeSet::new(),
+            cleanup_threshold: 0,
+            set: BTreeMap::new(),
+        };
         rules.load(firewall)?;
         Ok(rules)
     }
 
     fn load(&mut self, firewall: &Firewall) -> Result<(), NetlinkError> {
         let shared = services::shared(&firewall.table, &mut self.socket)?;
-        self.shared = shared.iter().map(Shared::name).collect();
-        self.held = Held::Loaded(services::load(&firewall.table, &mut self.socket)?);
+        self.shared = shared.iter().map(SharedSet::name).collect();
+        self.kernel = KernelElements::Loaded(services::load(&firewall.table, &mut self.socket)?);
         Ok(())
     }
 
     /// Makes the kernel's services these and no others.
     pub(crate) fn set(&mut self, firewall: &Firewall, rules: Vec<ServiceRule>) -> Result<(), NetlinkError> {
-        let mut changes: Changes = self.set.keys().map(|at| (*at, None)).collect();
-        changes.extend(rules.into_iter().map(|rule| (rule.at, Some(rule))));
+        let mut changes: Changes = self.set.keys().map(|frontend| (*frontend, None)).collect();
+        changes.extend(rules.into_iter().map(|rule| (rule.frontend, Some(rule))));
         self.change(firewall, &changes)
     }
 
@@ -65,17 +70,17 @@ impl ServiceRules {
             return Ok(());
         }
         // Somebody changed the table under us (a firewall was reloaded): put it right and compare anew.
-        self.put_back(firewall, changes)
+        self.resync(firewall, changes)
     }
 
     /// Makes what is missing of the firewall and of the services that were set last.
     pub(crate) fn restore(&mut self, firewall: &Firewall) -> Result<(), NetlinkError> {
-        self.put_back(firewall, &Changes::new())
+        self.resync(firewall, &Changes::new())
     }
 
-    fn put_back(&mut self, firewall: &Firewall, changes: &Changes) -> Result<(), NetlinkError> {
+    fn resync(&mut self, firewall: &Firewall, changes: &Changes) -> Result<(), NetlinkError> {
         // Should this fail half-way, nothing of what was known holds.
-        self.held = Held::Loaded(Elements::new());
+        self.kernel = KernelElements::Loaded(Elements::new());
         self.shared.clear();
         firewall.ensure(&mut self.socket)?;
         self.load(firewall)?;
@@ -84,76 +89,82 @@ impl ServiceRules {
     }
 
     fn apply(&mut self, firewall: &Firewall, changes: &Changes) -> Result<(), Errno> {
-        let pods = firewall.cidr;
-        let changed = changes.iter().filter(|(at, rule)| self.set.get(at) != rule.as_ref());
-        let (gone, come): (Vec<_>, Vec<_>) =
-            changed.map(|(at, rule)| (self.set.get(at), rule.as_ref())).unzip();
-        let (gone, come): (Vec<&ServiceRule>, Vec<&ServiceRule>) =
-            (gone.into_iter().flatten().collect(), come.into_iter().flatten().collect());
+        let pod_cidr = firewall.cidr;
+        let changed = changes.iter().filter(|(frontend, rule)| self.set.get(frontend) != rule.as_ref());
+        let (removed, added): (Vec<_>, Vec<_>) =
+            changed.map(|(frontend, rule)| (self.set.get(frontend), rule.as_ref())).unzip();
+        let (removed, added): (Vec<&ServiceRule>, Vec<&ServiceRule>) =
+            (removed.into_iter().flatten().collect(), added.into_iter().flatten().collect());
         let mut chains = Vec::new();
-        let difference = match &self.held {
-            Held::Loaded(is) => {
-                let stays = self.set.values().filter(|rule| !changes.contains_key(&rule.at));
-                let wanted = services::wanted(stays.chain(changes.values().flatten()), pods);
+        let difference = match &self.kernel {
+            KernelElements::Loaded(current) => {
+                let unchanged = self.set.values().filter(|rule| !changes.contains_key(&rule.frontend));
+                let desired = services::desired_state(unchanged.chain(changes.values().flatten()), pod_cidr);
                 // Rewriting a long chain overflows the rule watch, which would trigger the next restore.
-                let there = wanted.shared.iter().filter(|(name, _)| self.shared.contains(*name));
+                let existing = desired.shared.iter().filter(|(name, _)| self.shared.contains(*name));
                 let damaged =
-                    there.filter(|(_, shared)| shared.is_chain_damaged(&firewall.table, &mut self.socket));
+                    existing.filter(|(_, shared)| shared.is_chain_damaged(&firewall.table, &mut self.socket));
                 chains.extend(damaged.flat_map(|(_, shared)| shared.chain(&firewall.table)));
-                Difference::between(is, &wanted, &self.shared)
+                Difference::between(current, &desired, &self.shared)
             }
-            Held::Counted(counts) => Difference::of_change(&gone, &come, counts, pods, &self.shared),
+            KernelElements::Counted(counts) => {
+                Difference::incremental(&removed, &added, counts, pod_cidr, &self.shared)
+            }
         };
         chains.extend(difference.messages(&firewall.table));
         nft::commit(&mut self.socket, chains)?;
-        if let Held::Counted(counts) = &mut self.held {
-            counts.change(&gone, &come, pods);
+        if let KernelElements::Counted(counts) = &mut self.kernel {
+            counts.change(&removed, &added, pod_cidr);
         }
-        if let Err(error) = forget_clients(&mut self.socket, &firewall.table, &difference) {
+        if let Err(error) = clear_stale_affinity(&mut self.socket, &firewall.table, &difference) {
             tracing::warn!("clients stay with endpoints that are gone: {error}");
         }
         self.shared.extend(difference.shared.into_keys());
-        if let Err(error) = move_flows(&mut self.socket, &come) {
+        if let Err(error) = clear_stale_udp_conntrack(&mut self.socket, &added) {
             tracing::warn!("connections to endpoints that are gone stay: {error}");
         }
-        for (at, rule) in changes {
+        for (frontend, rule) in changes {
             match rule {
-                Some(rule) => drop(self.set.insert(*at, rule.clone())),
-                None => drop(self.set.remove(at)),
+                Some(rule) => drop(self.set.insert(*frontend, rule.clone())),
+                None => drop(self.set.remove(frontend)),
             }
         }
-        let is_first = matches!(self.held, Held::Loaded(_));
+        let is_first = matches!(self.kernel, KernelElements::Loaded(_));
         if is_first {
-            self.held = Held::Counted(Counts::of(self.set.values(), pods));
+            self.kernel = KernelElements::Counted(RefCounts::from_rules(self.set.values(), pod_cidr));
         }
-        if is_first || self.shared.len() > self.most_shared {
-            let shared = services::wanted(self.set.values(), pods).shared;
-            if let Err(error) = firewall.sweep(&mut self.socket, &shared) {
+        if is_first || self.shared.len() > self.cleanup_threshold {
+            let shared = services::desired_state(self.set.values(), pod_cidr).shared;
+            if let Err(error) = firewall.remove_unused(&mut self.socket, &shared) {
                 tracing::warn!("{error}");
             }
             self.shared = shared.into_keys().collect();
-            self.most_shared = 2 * self.shared.len() + FEW_SHARED;
+            self.cleanup_threshold = 2 * self.shared.len() + CLEANUP_SLACK;
         }
         Ok(())
     }
 }
 
 /// So many sets and chains may be left over.
-const FEW_SHARED: usize = 16;
+const CLEANUP_SLACK: usize = 16;
 /// How often clients are looked through again when one of them went by itself meanwhile.
-const ATTEMPTS: usize = 5;
+const MAX_DELETE_ATTEMPTS: usize = 5;
 
 /// Makes clients forget endpoints that are no longer their service's. By now nobody is brought to one in another way,
 /// so that no client learns of it again.
-fn forget_clients(socket: &mut Socket, table: &Table, difference: &Difference) -> Result<(), NetlinkError> {
-    for sets in [FrontendSets::of(false), FrontendSets::of(true)] {
-        let sticky = |of: &BTreeMap<SetName, Vec<Element>>| -> HashSet<Vec<u8>> {
-            let sets = of.iter().filter(|(name, _)| name.starts_with(sets.by_affinity));
+fn clear_stale_affinity(
+    socket: &mut Socket,
+    table: &Table,
+    difference: &Difference,
+) -> Result<(), NetlinkError> {
+    for sets in [FrontendSets::select(false), FrontendSets::select(true)] {
+        let affinity_keys = |elements_by_set: &BTreeMap<SetName, Vec<Element>>| -> HashSet<Vec<u8>> {
+            let sets = elements_by_set.iter().filter(|(name, _)| name.starts_with(sets.affinity_set_prefix));
             sets.flat_map(|(_, elements)| elements).map(|element| element.key.clone()).collect()
         };
         // Those that are remembered for another time are not gone.
-        let gone = &sticky(&difference.removed) - &sticky(&difference.added);
-        if gone.is_empty() {
+        let removed = &affinity_keys(&difference.removed) - &affinity_keys(&difference.added);
+        if removed.is_empty() {
             continue;
         }
         for attempt in 1.. {
@@ -162,12 +173,12 @@ fn forget_clients(socket: &mut Socket, table: &Table, difference: &Difference) -
                 // The service and the client's address lead to the endpoint.
                 let service = &client.key[..client.key.len().saturating_sub(4)];
                 let Some(ElementData::Value(endpoint)) = &client.data else { return false };
-                gone.contains(&[service, endpoint].concat()[..])
+                removed.contains(&[service, endpoint].concat()[..])
             });
             clients.iter_mut().for_each(|client| client.data = None);
             match nft::commit(socket, table.delete_elements(sets.clients, &clients)) {
                 Ok(()) => break,
-                Err(Errno::NOENT) if attempt < ATTEMPTS => {}
+                Err(Errno::NOENT) if attempt < MAX_DELETE_ATTEMPTS => {}
                 Err(errno) => {
                     return Err(NetlinkError::new("cannot remove elements of an nf_tables set", errno));
                 }
@@ -180,10 +191,10 @@ fn forget_clients(socket: &mut Socket, table: &Table, difference: &Difference) -
 /// UDP has no connections that would end: a client that goes on sending from one port goes on reaching the
 /// endpoint that it had, or nobody where there was none. So those flows of changed services that lead
 /// elsewhere than they would now are forgotten, and go on as new ones.
-fn move_flows(socket: &mut Socket, changed: &[&ServiceRule]) -> Result<(), NetlinkError> {
-    let udp = changed.iter().filter(|rule| rule.at.protocol == Protocol::Udp);
+fn clear_stale_udp_conntrack(socket: &mut Socket, changed: &[&ServiceRule]) -> Result<(), NetlinkError> {
+    let udp = changed.iter().filter(|rule| rule.frontend.protocol == Protocol::Udp);
     let changed: HashMap<_, &[_]> =
-        udp.map(|rule| ((rule.at.address, rule.at.port), &rule.endpoints[..])).collect();
+        udp.map(|rule| ((rule.frontend.address, rule.frontend.port), &rule.endpoints[..])).collect();
     if changed.is_empty() {
         return Ok(());
     }
@@ -194,7 +205,8 @@ fn move_flows(socket: &mut Socket, changed: &[&ServiceRule]) -> Result<(), Netli
         let exact = changed.get(&(Some(address), port));
         // On the host's addresses, a flow that was not translated is some process's own.
         let endpoints = exact.or_else(|| changed.get(&(None, port)).filter(|_| translated));
-        flow.protocol == Protocol::Udp as u8 && endpoints.is_some_and(|all| !all.contains(&flow.endpoint))
+        flow.protocol == Protocol::Udp as u8
+            && endpoints.is_some_and(|current_endpoints| !current_endpoints.contains(&flow.endpoint))
     });
-    conntrack::forget(socket, &stale)
+    conntrack::delete_entries(socket, &stale)
 }

@@ -14,7 +14,7 @@ use crate::netlink::route::Link;
 
 /// Sets `name` to 1.
 pub(crate) fn set(name: &str) -> Result<(), NetworkError> {
-    turn(name, |path| {
+    with_sysctl(name, |path| {
         if !is_on(path)? {
             fs::write(path, "1")?;
             tracing::info!("set {name}=1");
@@ -29,7 +29,7 @@ pub(crate) fn set(name: &str) -> Result<(), NetworkError> {
 /// (CVE-2020-10749), or reach other pods by IPv6, which NetworkPolicies do not filter.
 pub(crate) fn disable_ipv6(interface: &str) -> Result<(), NetworkError> {
     for (setting, value) in [("accept_ra", "0"), ("disable_ipv6", "1")] {
-        match turn(&format!("net.ipv6.conf.{interface}.{setting}"), |path| fs::write(path, value)) {
+        match with_sysctl(&format!("net.ipv6.conf.{interface}.{setting}"), |path| fs::write(path, value)) {
             Err(error) if is_missing(&error) => {}
             result => result?,
         }
@@ -40,49 +40,49 @@ pub(crate) fn disable_ipv6(interface: &str) -> Result<(), NetworkError> {
 /// Prevents pods from changing the host's routes through an interface, by IPv6 or by ICMP redirects.
 pub(crate) fn harden(interface: &str) -> Result<(), NetworkError> {
     disable_ipv6(interface)?;
-    turn(&format!("net.ipv4.conf.{interface}.accept_redirects"), |path| fs::write(path, "0"))
+    with_sysctl(&format!("net.ipv4.conf.{interface}.accept_redirects"), |path| fs::write(path, "0"))
 }
 
 /// Sets `name` to 1, and notes that it was not.
-pub(crate) fn turn_on(name: &str, notes: &Path) -> Result<(), NetworkError> {
-    turn(name, |path| if is_on(path)? { Ok(()) } else { note(name, notes) })?;
+pub(crate) fn enable_and_record(name: &str, state_file: &Path) -> Result<(), NetworkError> {
+    with_sysctl(name, |path| if is_on(path)? { Ok(()) } else { record(name, state_file) })?;
     set(name)
 }
 
 /// Turns off what is noted, unless one of the machine's links is a bridge.
-pub(crate) fn turn_off(notes: &Path, links: &[Link]) -> Result<(), NetworkError> {
+pub(crate) fn restore_recorded(state_file: &Path, links: &[Link]) -> Result<(), NetworkError> {
     if links.iter().any(|link| link.kind == "bridge") {
         return Ok(());
     }
-    let Ok(noted) = fs::read_to_string(notes) else { return Ok(()) };
-    for name in noted.lines().filter(|name| !name.is_empty()) {
-        match turn(name, |path| fs::write(path, "0")) {
+    let Ok(recorded) = fs::read_to_string(state_file) else { return Ok(()) };
+    for name in recorded.lines().filter(|name| !name.is_empty()) {
+        match with_sysctl(name, |path| fs::write(path, "0")) {
             Ok(()) => tracing::info!("set {name}=0, as it was"),
             // Whatever it is, nobody can turn it off: that holds nobody up.
-            Err(error) if is_missing(&error) => tracing::warn!(%error, "{} is damaged", notes.display()),
+            Err(error) if is_missing(&error) => tracing::warn!(%error, "{} is damaged", state_file.display()),
             Err(error) => return Err(error),
         }
     }
     // Turning off twice does no harm.
-    let _ = fs::remove_file(notes);
+    let _ = fs::remove_file(state_file);
     Ok(())
 }
 
-fn note(name: &str, notes: &Path) -> io::Result<()> {
-    if let Some(dir) = notes.parent() {
+fn record(name: &str, state_file: &Path) -> io::Result<()> {
+    if let Some(dir) = state_file.parent() {
         fs::create_dir_all(dir)?;
     }
     // In one piece: several instances may begin at once.
-    fs::File::options().create(true).append(true).open(notes)?.write_all(format!("{name}\n").as_bytes())
+    fs::File::options().create(true).append(true).open(state_file)?.write_all(format!("{name}\n").as_bytes())
 }
 
 fn is_on(path: &str) -> io::Result<bool> {
     Ok(fs::read_to_string(path)?.trim() == "1")
 }
 
-fn turn(name: &str, how: impl FnOnce(&str) -> io::Result<()>) -> Result<(), NetworkError> {
+fn with_sysctl(name: &str, operation: impl FnOnce(&str) -> io::Result<()>) -> Result<(), NetworkError> {
     let path = format!("/proc/sys/{}", name.replace('.', "/"));
-    how(&path).map_err(|error| NetworkError::Sysctl { name: name.to_owned(), error })
+    operation(&path).map_err(|error| NetworkError::Sysctl { name: name.to_owned(), error })
 }
 
 /// Whether the kernel has no such setting.
@@ -95,25 +95,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn instances_that_begin_at_once_note_whole_names() {
+    fn concurrent_records_do_not_interleave() {
         let dir = tempfile::tempdir().unwrap();
-        let notes = dir.path().join("sysctls");
+        let state_file = dir.path().join("sysctls");
         let name = "net.ipv4.ip_forward";
         std::thread::scope(|scope| {
             for _ in 0..4 {
-                scope.spawn(|| (0..500).for_each(|_| note(name, &notes).unwrap()));
+                scope.spawn(|| (0..500).for_each(|_| record(name, &state_file).unwrap()));
             }
         });
-        let noted = fs::read_to_string(&notes).unwrap();
-        assert_eq!(noted.lines().filter(|line| *line == name).count(), 2000);
+        let recorded = fs::read_to_string(&state_file).unwrap();
+        assert_eq!(recorded.lines().filter(|line| *line == name).count(), 2000);
     }
 
     #[test]
-    fn notes_that_are_damaged_hold_nobody_up() {
+    fn corrupt_state_file_does_not_block_teardown() {
         let dir = tempfile::tempdir().unwrap();
-        let notes = dir.path().join("sysctls");
-        fs::write(&notes, "net.ipv4.ip_forwardnet.ipv4.ip_forward\n\n").unwrap();
-        turn_off(&notes, &[]).unwrap();
-        assert!(!notes.exists());
+        let state_file = dir.path().join("sysctls");
+        fs::write(&state_file, "net.ipv4.ip_forwardnet.ipv4.ip_forward\n\n").unwrap();
+        restore_recorded(&state_file, &[]).unwrap();
+        assert!(!state_file.exists());
     }
 }

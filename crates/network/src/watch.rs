@@ -6,19 +6,22 @@ use std::os::fd::{AsFd, BorrowedFd};
 use rustix::io::Errno;
 
 use crate::error::NetworkError;
-use crate::netlink::nft::Notices;
+use crate::netlink::nft::NotificationFilter;
 use crate::netlink::{NetlinkError, Socket};
 
 /// Tells when rules of the network may be gone. Its descriptor is readable when there is news.
 pub struct RuleWatch {
     socket: Socket,
-    notices: Notices,
+    filter: NotificationFilter,
 }
 
 impl RuleWatch {
     /// For the tables of these names, which the sockets of those ports change themselves.
     pub(crate) fn open(tables: [String; 2], own_ports: [u32; 2]) -> Result<RuleWatch, NetlinkError> {
-        Ok(RuleWatch { socket: Socket::netfilter_events()?, notices: Notices::new(tables, own_ports) })
+        Ok(RuleWatch {
+            socket: Socket::netfilter_events()?,
+            filter: NotificationFilter::new(tables, own_ports),
+        })
     }
 
     /// Reads the news; does not wait for any. Answers whether somebody else has removed or changed something
@@ -28,13 +31,13 @@ impl RuleWatch {
     ///
     /// When the kernel's news cannot be read any more.
     pub fn changed_by_others(&mut self) -> Result<bool, NetlinkError> {
-        let mut concerned = false;
+        let mut changed = false;
         loop {
-            match self.notices.read(&mut self.socket) {
-                Ok(concerns) => concerned |= concerns,
+            match self.filter.read(&mut self.socket) {
+                Ok(is_relevant) => changed |= is_relevant,
                 // What was lost may have been about us.
-                Err(Errno::NOBUFS) => concerned = true,
-                Err(Errno::AGAIN) => return Ok(concerned),
+                Err(Errno::NOBUFS) => changed = true,
+                Err(Errno::AGAIN) => return Ok(changed),
                 Err(errno) => return Err(NetlinkError::new("cannot read news of nf_tables", errno)),
             }
         }
@@ -64,12 +67,12 @@ impl AddressWatch {
     }
 
     /// Whether there was a change since this was asked last. Does not wait for any.
-    pub fn has_news(&mut self) -> bool {
-        let mut news = false;
+    pub fn poll_changed(&mut self) -> bool {
+        let mut changed = false;
         loop {
-            match self.socket.notices(|_| {}) {
-                Ok(()) | Err(Errno::NOBUFS) => news = true,
-                Err(Errno::AGAIN) => return news,
+            match self.socket.read_notifications(|_| {}) {
+                Ok(()) | Err(Errno::NOBUFS) => changed = true,
+                Err(Errno::AGAIN) => return changed,
                 Err(_) => return true,
             }
         }

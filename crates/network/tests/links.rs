@@ -5,12 +5,12 @@ use std::net::{Ipv4Addr, TcpListener, TcpStream, UdpSocket};
 use std::sync::Arc;
 
 use network::{
-    Config, Frontend, Linked, Machine, Network, NetworkError, PodNetwork, PodRef, Protocol, ServiceRule,
-    Transport,
+    Config, Frontend, Network, NetworkError, OverlayStatus, PodNetwork, PodRef, Protocol, RemoteNode,
+    ServiceRule, Transport,
 };
 
 mod common;
-use common::{Namespace, ask, config, ip};
+use common::{Namespace, config, ip, read_banner};
 
 /// A machine with pods.
 struct Host {
@@ -40,7 +40,7 @@ impl Lan {
     }
 
     /// Connects a host, which gets this address.
-    fn plug(&self, host: &Namespace, address: Ipv4Addr) {
+    fn connect(&self, host: &Namespace, address: Ipv4Addr) {
         let (tid, [a, b, c, d]) = (host.tid, address.octets());
         let (port, is_routed) = (format!("h{d}"), self.is_routed);
         self.namespace.run(move || {
@@ -65,7 +65,7 @@ impl Lan {
     fn host(&self, number: u8) -> Host {
         let namespace = Namespace::new();
         let address = Ipv4Addr::new(192, 168, if self.is_routed { number } else { 0 }, number);
-        self.plug(&namespace, address);
+        self.connect(&namespace, address);
         let dir = tempfile::tempdir().unwrap();
         let config: Config = config(dir.path(), &format!("10.42.{number}.0/24"));
         let network = namespace.run(move || Network::open(&config).unwrap());
@@ -75,10 +75,10 @@ impl Lan {
 
 impl Host {
     /// How the others know this one.
-    fn machine(&self) -> Machine {
-        Machine {
+    fn remote_node(&self) -> RemoteNode {
+        RemoteNode {
             name: format!("host{}", self.number),
-            pods: format!("10.42.{}.0/24", self.number).parse().unwrap(),
+            pod_cidr: format!("10.42.{}.0/24", self.number).parse().unwrap(),
             address: self.address,
             key: None,
             endpoint: None,
@@ -86,7 +86,7 @@ impl Host {
     }
 
     /// Runs something asynchronous on the host.
-    fn wait<T: Send + 'static, F: Future<Output = T>>(
+    fn block_on<T: Send + 'static, F: Future<Output = T>>(
         &self,
         work: impl FnOnce(Arc<Network>) -> F + Send + 'static,
     ) -> T {
@@ -97,40 +97,45 @@ impl Host {
         })
     }
 
-    fn link(&self, transport: Transport, others: &[Machine]) -> Result<Linked, NetworkError> {
-        let others = others.to_vec();
-        self.wait(move |network| async move { network.link(transport, others).await })
+    fn sync_overlay(
+        &self,
+        transport: Transport,
+        peers: &[RemoteNode],
+    ) -> Result<OverlayStatus, NetworkError> {
+        let peers = peers.to_vec();
+        self.block_on(move |network| async move { network.sync_overlay(transport, peers).await })
     }
 
     fn pod(&self, name: &str) -> (Namespace, PodNetwork) {
         let pod = Namespace::new();
         let (tid, name) = (pod.tid, name.to_owned());
         let reference = PodRef { uid: name.clone(), namespace: "default".into(), name };
-        let given = self.wait(move |network| async move { network.attach(reference, tid).await.unwrap() });
-        (pod, given)
+        let attachment =
+            self.block_on(move |network| async move { network.attach(reference, tid).await.unwrap() });
+        (pod, attachment)
     }
 }
 
 /// Tells hosts of each other: first who there is, and then, where there are any, the keys.
-fn link_all(transport: Transport, hosts: &[&Host]) {
-    let mut machines: Vec<Machine> = hosts.iter().map(|host| host.machine()).collect();
+fn sync_all_overlays(transport: Transport, hosts: &[&Host]) {
+    let mut nodes: Vec<RemoteNode> = hosts.iter().map(|host| host.remote_node()).collect();
     for _ in 0..2 {
-        let before = machines.clone();
-        for (at, host) in hosts.iter().enumerate() {
-            let mut others = before.clone();
-            others.remove(at);
-            let linked = host.link(transport, &others).unwrap();
-            assert_eq!(linked.trouble, [""; 0]);
-            if let Some((key, port)) = linked.wireguard {
-                machines[at].key = Some(key);
-                machines[at].endpoint = Some(std::net::SocketAddrV4::new(host.address, port));
+        let before = nodes.clone();
+        for (index, host) in hosts.iter().enumerate() {
+            let mut peers = before.clone();
+            peers.remove(index);
+            let status = host.sync_overlay(transport, &peers).unwrap();
+            assert_eq!(status.problems, [""; 0]);
+            if let Some((key, port)) = status.wireguard {
+                nodes[index].key = Some(key);
+                nodes[index].endpoint = Some(std::net::SocketAddrV4::new(host.address, port));
             }
         }
     }
 }
 
 /// The unencrypted transport that suits the network.
-fn plain(is_routed: bool) -> Transport {
+fn unencrypted_transport(is_routed: bool) -> Transport {
     if is_routed { Transport::Vxlan } else { Transport::Routes }
 }
 
@@ -138,9 +143,9 @@ fn plain(is_routed: bool) -> Transport {
 fn require_wireguard() -> bool {
     let probe = Namespace::new();
     let has_wireguard = probe.run(|| {
-        let made =
+        let output =
             std::process::Command::new("ip").args(["link", "add", "probe", "type", "wireguard"]).output();
-        made.unwrap().status.success()
+        output.unwrap().status.success()
     });
     if !has_wireguard {
         println!(
@@ -164,16 +169,16 @@ fn stream(from: &Namespace, to: &Namespace, ip: Ipv4Addr) {
 }
 
 /// Sends one packet that is as large as the pod believes it may be, and answers with its size.
-fn largest_packet(from: &Namespace, to: &Namespace, at: Ipv4Addr) -> usize {
+fn largest_packet(from: &Namespace, to: &Namespace, destination: Ipv4Addr) -> usize {
     const HEADERS: usize = 28;
     let receiver = to.run(|| UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 9001)).unwrap());
     receiver.set_read_timeout(Some(std::time::Duration::from_secs(20))).unwrap();
-    let route = from.run(move || ip(&format!("route get {at}")));
+    let route = from.run(move || ip(&format!("route get {destination}")));
     let mtu =
         route.split(" mtu ").nth(1).map_or(1500, |rest| rest.split(' ').next().unwrap().parse().unwrap());
     from.run(move || {
         let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).unwrap();
-        socket.send_to(&vec![7; mtu - HEADERS], (at, 9001)).unwrap()
+        socket.send_to(&vec![7; mtu - HEADERS], (destination, 9001)).unwrap()
     });
     receiver.recv(&mut [0; 2000]).unwrap() + HEADERS
 }
@@ -181,27 +186,27 @@ fn largest_packet(from: &Namespace, to: &Namespace, at: Ipv4Addr) -> usize {
 fn pods_reach_each_other(is_routed: bool, transport: Transport) {
     let lan = Lan::new(is_routed);
     let (one, two) = (lan.host(1), lan.host(2));
-    let (a, a_at) = one.pod("a");
-    link_all(transport, &[&one, &two]);
-    one.wait({
+    let (a, a_net) = one.pod("a");
+    sync_all_overlays(transport, &[&one, &two]);
+    one.block_on({
         let tid = a.tid;
-        move |network| async move { network.fit(vec![tid]).await }
+        move |network| async move { network.update_pod_mtus(vec![tid]).await }
     });
-    let (b, b_at) = two.pod("b");
+    let (b, b_net) = two.pod("b");
     a.serve(80, None);
     b.serve(80, None);
-    assert_eq!(a.ask(b_at.ip, 80).unwrap(), a_at.ip.to_string(), "{transport}: its own address");
-    assert_eq!(b.ask(a_at.ip, 80).unwrap(), b_at.ip.to_string());
-    let from_host = one.namespace.run(move || ask(b_at.ip, 80).unwrap());
+    assert_eq!(a.read_banner(b_net.ip, 80).unwrap(), a_net.ip.to_string(), "{transport}: its own address");
+    assert_eq!(b.read_banner(a_net.ip, 80).unwrap(), b_net.ip.to_string());
+    let from_host = one.namespace.run(move || read_banner(b_net.ip, 80).unwrap());
     assert_eq!(from_host, one.network.gateway().to_string(), "the host comes from its gateway");
-    stream(&a, &b, b_at.ip);
+    stream(&a, &b, b_net.ip);
     let largest = match transport {
         Transport::Wireguard => 1420,
         Transport::Vxlan => 1450,
         Transport::Routes => 1500,
     };
-    assert_eq!(largest_packet(&a, &b, b_at.ip), largest, "attached before");
-    assert_eq!(largest_packet(&b, &a, a_at.ip), largest, "attached after");
+    assert_eq!(largest_packet(&a, &b, b_net.ip), largest, "attached before");
+    assert_eq!(largest_packet(&b, &a, a_net.ip), largest, "attached after");
 }
 
 #[test]
@@ -223,7 +228,7 @@ fn pods_reach_each_other_through_wireguard() {
 }
 
 #[test]
-fn a_host_that_has_another_address_is_found_there() {
+fn overlay_follows_an_address_change() {
     link_follows_address_change(true, Transport::Vxlan);
     link_follows_address_change(false, Transport::Routes);
 }
@@ -239,135 +244,141 @@ fn wireguard_follows_an_address_change() {
 fn link_follows_address_change(is_routed: bool, transport: Transport) {
     let lan = Lan::new(is_routed);
     let (one, mut two) = (lan.host(1), lan.host(2));
-    let ((a, _), (b, b_at)) = (one.pod("a"), two.pod("b"));
+    let ((a, _), (b, b_net)) = (one.pod("a"), two.pod("b"));
     b.serve(80, None);
-    link_all(transport, &[&one, &two]);
-    a.ask(b_at.ip, 80).unwrap();
+    sync_all_overlays(transport, &[&one, &two]);
+    a.read_banner(b_net.ip, 80).unwrap();
 
     two.namespace.run(|| ip("link delete eth0"));
     two.address = Ipv4Addr::new(192, 168, if is_routed { 7 } else { 0 }, 77);
-    lan.plug(&two.namespace, two.address);
-    link_all(transport, &[&one, &two]);
-    a.ask(b_at.ip, 80).unwrap();
+    lan.connect(&two.namespace, two.address);
+    sync_all_overlays(transport, &[&one, &two]);
+    a.read_banner(b_net.ip, 80).unwrap();
 }
 
 /// What there is on a host for pods of others.
-fn traces(host: &Host) -> String {
+fn overlay_state(host: &Host) -> String {
     host.namespace.run(|| {
         let rules = std::process::Command::new("nft").args(["list", "ruleset"]).output().unwrap();
         let rules = String::from_utf8(rules.stdout).unwrap();
-        let about = rules.lines().filter(|line| line.contains("machine") || line.contains("links-"));
+        let overlay_rules = rules.lines().filter(|line| line.contains("machine") || line.contains("links-"));
         let links = ip("-o link show");
         let devices = links.lines().filter(|line| line.contains("links-"));
-        about.chain(devices).collect::<Vec<_>>().join("\n") + &ip("route show proto 83")
+        overlay_rules.chain(devices).collect::<Vec<_>>().join("\n") + &ip("route show proto 83")
     })
 }
 
 #[test]
-fn a_host_that_leaves_takes_everything_with_it() {
+fn removing_nodes_removes_their_overlay_state() {
     for is_routed in [true, false] {
         let lan = Lan::new(is_routed);
-        let transport = plain(is_routed);
+        let transport = unencrypted_transport(is_routed);
         let (one, two, three) = (lan.host(1), lan.host(2), lan.host(3));
-        assert_eq!(traces(&one), "", "one machine has nothing of this");
-        link_all(transport, &[&one, &two, &three]);
-        let ((a, _), (b, b_at), (c, c_at)) = (one.pod("a"), two.pod("b"), three.pod("c"));
+        assert_eq!(overlay_state(&one), "", "one machine has nothing of this");
+        sync_all_overlays(transport, &[&one, &two, &three]);
+        let ((a, _), (b, b_net), (c, c_net)) = (one.pod("a"), two.pod("b"), three.pod("c"));
         b.serve(80, None);
         c.serve(80, None);
-        a.ask(b_at.ip, 80).unwrap();
+        a.read_banner(b_net.ip, 80).unwrap();
 
-        one.link(transport, &[three.machine()]).unwrap();
-        a.ask(c_at.ip, 80).unwrap();
-        let left = one.namespace.run(|| ip("route show proto 83") + &ip("neigh show nud permanent"));
-        assert!(!left.contains("10.42.2."), "{left}");
-        assert!(one.link(transport, &[]).unwrap().is_other_size == is_routed);
-        assert_eq!(traces(&one), "");
-        assert!(!one.link(transport, &[]).unwrap().is_other_size, "again, and nothing is different");
+        one.sync_overlay(transport, &[three.remote_node()]).unwrap();
+        a.read_banner(c_net.ip, 80).unwrap();
+        let remaining = one.namespace.run(|| ip("route show proto 83") + &ip("neigh show nud permanent"));
+        assert!(!remaining.contains("10.42.2."), "{remaining}");
+        assert!(one.sync_overlay(transport, &[]).unwrap().mtu_changed == is_routed);
+        assert_eq!(overlay_state(&one), "");
+        assert!(!one.sync_overlay(transport, &[]).unwrap().mtu_changed, "again, and nothing is different");
 
         // A stead that is removed leaves nothing either.
         three.network.teardown().unwrap();
-        assert_eq!(traces(&three), "");
+        assert_eq!(overlay_state(&three), "");
     }
 }
 
 #[test]
-fn a_restart_finds_the_way_as_it_was() {
+fn overlay_survives_restart() {
     let lan = Lan::new(true);
     let (one, two) = (lan.host(1), lan.host(2));
-    let ((a, a_at), (b, b_at)) = (one.pod("a"), two.pod("b"));
+    let ((a, a_net), (b, b_net)) = (one.pod("a"), two.pod("b"));
     b.serve(80, None);
-    link_all(Transport::Vxlan, &[&one, &two]);
+    sync_all_overlays(Transport::Vxlan, &[&one, &two]);
     let before = one.namespace.run(|| ip("-o link show dev links-012345"));
     let Host { namespace, network, _dir: dir, .. } = one;
     drop(network);
     let config: Config = config(dir.path(), "10.42.1.0/24");
-    let others = vec![two.machine()];
-    let again = config.clone();
-    drop(namespace.run(move || Network::open(&again).unwrap()));
-    assert_eq!(a.ask(b_at.ip, 80).unwrap(), a_at.ip.to_string(), "before anybody says who there is");
+    let peers = vec![two.remote_node()];
+    let reopen_config = config.clone();
+    drop(namespace.run(move || Network::open(&reopen_config).unwrap()));
+    assert_eq!(
+        a.read_banner(b_net.ip, 80).unwrap(),
+        a_net.ip.to_string(),
+        "before anybody says who there is"
+    );
     namespace.run(move || {
         let network = Network::open(&config).unwrap();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        let linked = runtime.block_on(network.link(Transport::Vxlan, others)).unwrap();
-        assert!(!linked.is_other_size);
+        let status = runtime.block_on(network.sync_overlay(Transport::Vxlan, peers)).unwrap();
+        assert!(!status.mtu_changed);
         assert_eq!(ip("-o link show dev links-012345"), before);
     });
-    a.ask(b_at.ip, 80).unwrap();
+    a.read_banner(b_net.ip, 80).unwrap();
 }
 
 #[test]
-fn services_lead_to_pods_of_other_hosts() {
+fn services_reach_pods_on_other_nodes() {
     let lan = Lan::new(true);
     let (one, two) = (lan.host(1), lan.host(2));
-    link_all(Transport::Vxlan, &[&one, &two]);
-    let ((a, a_at), (b, b_at)) = (one.pod("a"), two.pod("b"));
+    sync_all_overlays(Transport::Vxlan, &[&one, &two]);
+    let ((a, a_net), (b, b_net)) = (one.pod("a"), two.pod("b"));
     b.serve(8080, None);
     let service = Ipv4Addr::new(10, 43, 0, 1);
     let rule = |address, port| ServiceRule {
-        at: Frontend { address, protocol: Protocol::Tcp, port },
-        endpoints: vec![(b_at.ip, 8080)],
+        frontend: Frontend { address, protocol: Protocol::Tcp, port },
+        endpoints: vec![(b_net.ip, 8080)],
         drops_when_empty: false,
         affinity: None,
         sources: Vec::new(),
         pods_only: false,
     };
     let rules = vec![rule(Some(service), 80), rule(None, 30_080)];
-    one.wait(move |network| async move { network.set_services(rules).await.unwrap() });
-    assert_eq!(a.ask(service, 80).unwrap(), a_at.ip.to_string(), "pods keep their addresses");
+    one.block_on(move |network| async move { network.set_services(rules).await.unwrap() });
+    assert_eq!(a.read_banner(service, 80).unwrap(), a_net.ip.to_string(), "pods keep their addresses");
 
     let gateway = one.network.gateway();
-    let by_host =
-        move |at| one.namespace.run(move || ask(at, if at == service { 80 } else { 30_080 }).unwrap());
+    let by_host = move |destination| {
+        one.namespace
+            .run(move || read_banner(destination, if destination == service { 80 } else { 30_080 }).unwrap())
+    };
     assert_eq!(by_host(service), gateway.to_string());
     assert_eq!(by_host(Ipv4Addr::LOCALHOST), gateway.to_string());
     let outside = Namespace::new();
-    lan.plug(&outside, Ipv4Addr::new(192, 168, 9, 9));
-    assert_eq!(outside.ask(Ipv4Addr::new(192, 168, 1, 1), 30_080).unwrap(), gateway.to_string());
+    lan.connect(&outside, Ipv4Addr::new(192, 168, 9, 9));
+    assert_eq!(outside.read_banner(Ipv4Addr::new(192, 168, 1, 1), 30_080).unwrap(), gateway.to_string());
 }
 
 #[test]
-fn what_cannot_work_is_said_in_one_sentence() {
+fn unroutable_nodes_are_reported() {
     let lan = Lan::new(true);
     let (one, two) = (lan.host(1), lan.host(2));
-    let apart = one.link(Transport::Routes, &[two.machine()]).unwrap();
+    let other_subnet = one.sync_overlay(Transport::Routes, &[two.remote_node()]).unwrap();
     assert_eq!(
-        apart.trouble,
+        other_subnet.problems,
         [
             "host2 (192.168.2.2) is not in the same network as this machine, and plain routes lead to neighbours only: \
           choose --links wireguard or vxlan"
         ]
     );
-    let at_home = Machine { pods: "192.168.1.0/24".parse().unwrap(), ..two.machine() };
-    let taken = one.link(Transport::Vxlan, &[at_home]).unwrap();
+    let overlapping = RemoteNode { pod_cidr: "192.168.1.0/24".parse().unwrap(), ..two.remote_node() };
+    let conflict = one.sync_overlay(Transport::Vxlan, &[overlapping]).unwrap();
     assert_eq!(
-        taken.trouble,
+        conflict.problems,
         [
             "host2 has pods with addresses (192.168.1.0/24) that lead elsewhere from here (192.168.1.0/24): start stead there \
           with another --pod-cidr"
         ]
     );
-    match one.link(Transport::Wireguard, &[two.machine()]) {
-        Ok(linked) => assert!(linked.wireguard.is_some()),
+    match one.sync_overlay(Transport::Wireguard, &[two.remote_node()]) {
+        Ok(status) => assert!(status.wireguard.is_some()),
         Err(error) => assert!(error.to_string().starts_with("the kernel has no WireGuard"), "{error}"),
     }
 }

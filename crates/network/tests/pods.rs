@@ -7,7 +7,7 @@ use std::sync::Arc;
 use network::{Config, Network, NetworkError, PodNetwork, PodRef};
 
 mod common;
-use common::{Namespace, ask, config, ip, on_a_host};
+use common::{Namespace, config, in_host_namespace, ip, read_banner};
 
 fn pod(uid: &str) -> PodRef {
     PodRef { uid: uid.into(), namespace: "default".into(), name: format!("db-{uid}") }
@@ -21,26 +21,26 @@ fn links() -> Vec<String> {
 
 async fn attach(network: &Arc<Network>, uid: &str) -> (Namespace, PodNetwork) {
     let namespace = Namespace::new();
-    let given = network.attach(pod(uid), namespace.tid).await.unwrap();
-    (namespace, given)
+    let attachment = network.attach(pod(uid), namespace.tid).await.unwrap();
+    (namespace, attachment)
 }
 
 #[test]
 fn pods_reach_each_other_and_the_host_reaches_them() {
-    on_a_host(|| async {
+    in_host_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
         let network = Network::open(&config(dir.path(), "10.42.0.0/24")).unwrap();
-        let (a, a_given) = attach(&network, "a").await;
-        let (b, b_given) = attach(&network, "b").await;
-        assert_eq!(a_given.ip, Ipv4Addr::new(10, 42, 0, 2));
-        assert_eq!(a_given.gateway, Ipv4Addr::new(10, 42, 0, 1));
-        assert_eq!((a_given.prefix_len, a_given.interface.as_str()), (24, "eth0"));
+        let (a, a_net) = attach(&network, "a").await;
+        let (b, b_net) = attach(&network, "b").await;
+        assert_eq!(a_net.ip, Ipv4Addr::new(10, 42, 0, 2));
+        assert_eq!(a_net.gateway, Ipv4Addr::new(10, 42, 0, 1));
+        assert_eq!((a_net.prefix_len, a_net.interface.as_str()), (24, "eth0"));
 
         a.serve(5432, None);
         b.serve(5432, None);
-        assert_eq!(b.ask(a_given.ip, 5432).unwrap(), b_given.ip.to_string());
-        assert_eq!(a.ask(b_given.ip, 5432).unwrap(), a_given.ip.to_string());
-        assert_eq!(ask(a_given.ip, 5432).unwrap(), "10.42.0.1", "the host comes from the gateway");
+        assert_eq!(b.read_banner(a_net.ip, 5432).unwrap(), b_net.ip.to_string());
+        assert_eq!(a.read_banner(b_net.ip, 5432).unwrap(), a_net.ip.to_string());
+        assert_eq!(read_banner(a_net.ip, 5432).unwrap(), "10.42.0.1", "the host comes from the gateway");
     });
 }
 
@@ -54,14 +54,14 @@ fn a_pod_reaches_the_host_at_the_gateway() {
             let dir = tempfile::tempdir().unwrap();
             let network = Network::open(&config(dir.path(), "10.42.0.0/24")).unwrap();
             let (a, _) = attach(&network, "a").await;
-            assert_eq!(a.ask(network.gateway(), 53).unwrap(), "dns");
+            assert_eq!(a.read_banner(network.gateway(), 53).unwrap(), "dns");
         });
     });
 }
 
 #[test]
-fn traffic_to_elsewhere_leaves_with_the_hosts_address() {
-    on_a_host(|| async {
+fn external_traffic_is_masqueraded() {
+    in_host_namespace(|| async {
         let outside = Namespace::new();
         ip(&format!("link add up0 type veth peer name eth0 netns {}", outside.tid));
         ip("addr add 198.51.100.1/24 dev up0");
@@ -76,15 +76,15 @@ fn traffic_to_elsewhere_leaves_with_the_hosts_address() {
         let dir = tempfile::tempdir().unwrap();
         let network = Network::open(&config(dir.path(), "10.42.0.0/24")).unwrap();
         let (a, _) = attach(&network, "a").await;
-        assert_eq!(a.ask(Ipv4Addr::new(198, 51, 100, 2), 80).unwrap(), "198.51.100.1");
+        assert_eq!(a.read_banner(Ipv4Addr::new(198, 51, 100, 2), 80).unwrap(), "198.51.100.1");
         let link = a.run(|| ip("link show eth0"));
         assert!(link.contains("mtu 1400"), "as the way out: {link}");
     });
 }
 
 #[test]
-fn packets_fit_the_way_out_after_a_restart_without_pods_too() {
-    on_a_host(|| async {
+fn mtu_matches_uplink_after_restart_without_pods() {
+    in_host_namespace(|| async {
         ip("link add up0 type veth peer name up1");
         ip("link set up1 up");
         ip("addr add 198.51.100.1/24 dev up0");
@@ -106,10 +106,10 @@ fn packets_fit_the_way_out_after_a_restart_without_pods_too() {
 
 #[test]
 fn a_restart_changes_nothing_for_running_pods() {
-    on_a_host(|| async {
+    in_host_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
         let network = Network::open(&config(dir.path(), "10.42.0.0/24")).unwrap();
-        let (a, a_given) = attach(&network, "a").await;
+        let (a, a_net) = attach(&network, "a").await;
         let (b, _) = attach(&network, "b").await;
         let before = links();
         drop(network);
@@ -117,82 +117,82 @@ fn a_restart_changes_nothing_for_running_pods() {
         let network = Network::open(&config(dir.path(), "10.42.0.0/24")).unwrap();
         assert_eq!(links(), before);
         a.serve(80, None);
-        b.ask(a_given.ip, 80).unwrap();
-        assert_eq!(network.attach(pod("a"), a.tid).await.unwrap(), a_given, "attached once more");
+        b.read_banner(a_net.ip, 80).unwrap();
+        assert_eq!(network.attach(pod("a"), a.tid).await.unwrap(), a_net, "attached once more");
         assert_eq!(links(), before);
-        let (_c, c_given) = attach(&network, "c").await;
-        assert_eq!(c_given.ip, Ipv4Addr::new(10, 42, 0, 4));
+        let (_c, c_net) = attach(&network, "c").await;
+        assert_eq!(c_net.ip, Ipv4Addr::new(10, 42, 0, 4));
     });
 }
 
 #[test]
-fn a_lost_bridge_is_made_again_with_its_ports() {
-    on_a_host(|| async {
+fn deleted_bridge_is_recreated_with_its_ports() {
+    in_host_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
         let network = Network::open(&config(dir.path(), "10.42.0.0/24")).unwrap();
-        let (a, a_given) = attach(&network, "a").await;
+        let (a, a_net) = attach(&network, "a").await;
         ip(&format!("link delete {}", network.bridge()));
         drop(network);
 
         let _network = Network::open(&config(dir.path(), "10.42.0.0/24")).unwrap();
         a.serve(80, None);
-        assert_eq!(ask(a_given.ip, 80).unwrap(), "10.42.0.1");
+        assert_eq!(read_banner(a_net.ip, 80).unwrap(), "10.42.0.1");
         assert!(ip("-d link show v0123450a2a0002").contains("hairpin on"));
     });
 }
 
 #[test]
 fn an_address_is_free_only_when_its_namespace_is_gone() {
-    on_a_host(|| async {
+    in_host_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
         let network = Network::open(&config(dir.path(), "10.42.0.0/29")).unwrap();
-        let (_still_alive, given) = attach(&network, "a").await;
+        let (_still_alive, attachment) = attach(&network, "a").await;
         network.detach("a").await;
         assert_eq!(network.leases(), []);
         let mut pods = Vec::new();
         for uid in ["b", "c", "d", "e"] {
             pods.push(attach(&network, uid).await);
         }
-        assert!(pods.iter().all(|(_, other)| other.ip != given.ip));
+        assert!(pods.iter().all(|(_, other)| other.ip != attachment.ip));
         let namespace = Namespace::new();
-        let full = network.attach(pod("f"), namespace.tid).await.unwrap_err();
-        assert!(full.to_string().contains("10.42.0.0/29 are in use"), "{full}");
+        let exhausted = network.attach(pod("f"), namespace.tid).await.unwrap_err();
+        assert!(exhausted.to_string().contains("10.42.0.0/29 are in use"), "{exhausted}");
     });
 }
 
 #[test]
 fn lost_leases_do_not_give_an_address_twice() {
-    on_a_host(|| async {
+    in_host_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
         let network = Network::open(&config(dir.path(), "10.42.0.0/24")).unwrap();
-        let (a, a_given) = attach(&network, "a").await;
+        let (a, a_net) = attach(&network, "a").await;
         drop(network);
         std::fs::remove_file(dir.path().join("network/leases")).unwrap();
 
         let network = Network::open(&config(dir.path(), "10.42.0.0/24")).unwrap();
-        let (_b, b_given) = attach(&network, "b").await;
-        assert_ne!(a_given.ip, b_given.ip);
-        assert_eq!(network.attach(pod("a"), a.tid).await.unwrap(), a_given, "found from its link");
+        let (_b, b_net) = attach(&network, "b").await;
+        assert_ne!(a_net.ip, b_net.ip);
+        assert_eq!(network.attach(pod("a"), a.tid).await.unwrap(), a_net, "found from its link");
     });
 }
 
 #[test]
 fn a_pod_that_changes_its_hardware_address_gets_no_other_pods_lease() {
-    on_a_host(|| async {
+    in_host_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
         let network = Network::open(&config(dir.path(), "10.42.0.0/24")).unwrap();
-        let (a, a_given) = attach(&network, "a").await;
-        let (_b, b_given) = attach(&network, "b").await;
+        let (a, a_net) = attach(&network, "a").await;
+        let (_b, b_net) = attach(&network, "b").await;
         a.run(|| ip("link set eth0 address 0a:58:0a:2a:00:03"));
-        assert_eq!(network.attach(pod("a"), a.tid).await.unwrap(), a_given);
+        assert_eq!(network.attach(pod("a"), a.tid).await.unwrap(), a_net);
         let ips: Vec<Ipv4Addr> = network.leases().iter().map(|lease| lease.ip).collect();
-        assert_eq!(ips, [a_given.ip, b_given.ip]);
+        assert_eq!(ips, [a_net.ip, b_net.ip]);
     });
 }
 
 #[test]
 fn twenty_pods_at_once_get_twenty_addresses() {
-    on_a_host(|| async {
+    in_host_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
         let network = Network::open(&config(dir.path(), "10.42.0.0/24")).unwrap();
         let namespaces: Vec<Namespace> = (0..20).map(|_| Namespace::new()).collect();
@@ -205,54 +205,54 @@ fn twenty_pods_at_once_get_twenty_addresses() {
         assert_eq!(ips.iter().collect::<HashSet<_>>().len(), 20);
         assert_eq!(network.leases().len(), 20);
         namespaces[7].serve(80, None);
-        let of_seven = network.leases().into_iter().find(|lease| lease.pod.uid == "7").unwrap().ip;
-        assert_eq!(ask(of_seven, 80).unwrap(), "10.42.0.1");
+        let pod_ip = network.leases().into_iter().find(|lease| lease.pod.uid == "7").unwrap().ip;
+        assert_eq!(read_banner(pod_ip, 80).unwrap(), "10.42.0.1");
     });
 }
 
 #[test]
 fn leases_of_pods_that_are_gone_are_dropped() {
-    on_a_host(|| async {
+    in_host_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
         let network = Network::open(&config(dir.path(), "10.42.0.0/24")).unwrap();
         for uid in ["a", "b", "c"] {
             attach(&network, uid).await;
         }
-        let gone = network.retain(HashSet::from(["b".to_owned()])).await;
-        assert_eq!(gone.iter().map(|lease| lease.pod.uid.as_str()).collect::<Vec<_>>(), ["a", "c"]);
+        let released = network.retain(HashSet::from(["b".to_owned()])).await;
+        assert_eq!(released.iter().map(|lease| lease.pod.uid.as_str()).collect::<Vec<_>>(), ["a", "c"]);
         assert_eq!(network.leases().iter().map(|lease| lease.pod.uid.as_str()).collect::<Vec<_>>(), ["b"]);
     });
 }
 
 #[test]
 fn the_hosts_own_namespace_is_refused() {
-    on_a_host(|| async {
+    in_host_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
         let network = Network::open(&config(dir.path(), "10.42.0.0/24")).unwrap();
-        let here = nix::unistd::gettid().as_raw().unsigned_abs();
-        let refused = network.attach(pod("a"), here).await.unwrap_err();
-        assert!(matches!(refused, NetworkError::HostNamespace { .. }), "{refused}");
+        let host_tid = nix::unistd::gettid().as_raw().unsigned_abs();
+        let error = network.attach(pod("a"), host_tid).await.unwrap_err();
+        assert!(matches!(error, NetworkError::HostNamespace { .. }), "{error}");
         assert_eq!(network.leases(), []);
     });
 }
 
 #[test]
-fn a_range_that_the_host_uses_is_refused() {
-    on_a_host(|| async {
+fn pod_cidr_in_use_on_host_is_rejected() {
+    in_host_namespace(|| async {
         ip("link add lan0 type veth peer name lan1");
         ip("link set lan1 up");
         ip("addr add 10.42.7.1/24 dev lan0");
         ip("link set lan0 up");
         ip("route add 10.99.0.0/16 via 10.42.7.2");
         let dir = tempfile::tempdir().unwrap();
-        let refusal = |cidr| Network::open(&config(dir.path(), cidr)).err().unwrap().to_string();
+        let open_error = |cidr| Network::open(&config(dir.path(), cidr)).err().unwrap().to_string();
         assert_eq!(
-            refusal("10.42.0.0/16"),
+            open_error("10.42.0.0/16"),
             "pod range 10.42.0.0/16 overlaps address 10.42.7.1/24 of interface lan0: choose another one with \
              --pod-cidr"
         );
         assert_eq!(
-            refusal("10.99.3.0/24"),
+            open_error("10.99.3.0/24"),
             "pod range 10.99.3.0/24 overlaps the route to 10.99.0.0/16 of interface lan0: choose another one \
              with --pod-cidr"
         );
@@ -261,30 +261,30 @@ fn a_range_that_the_host_uses_is_refused() {
 }
 
 #[test]
-fn two_instances_live_side_by_side() {
-    on_a_host(|| async {
+fn two_instances_coexist() {
+    in_host_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
         let one = Network::open(&config(&dir.path().join("one"), "10.42.0.0/24")).unwrap();
         let other = Config { instance: "fedcba".into(), ..config(&dir.path().join("two"), "10.52.0.0/24") };
         let two = Network::open(&other).unwrap();
-        let (a, a_given) = attach(&one, "a").await;
-        let (b, b_given) = attach(&two, "a").await;
+        let (a, a_net) = attach(&one, "a").await;
+        let (b, b_net) = attach(&two, "a").await;
         a.serve(80, None);
         b.serve(80, None);
-        ask(a_given.ip, 80).unwrap();
+        read_banner(a_net.ip, 80).unwrap();
         two.teardown().unwrap();
-        assert_eq!(ask(a_given.ip, 80).unwrap(), "10.42.0.1", "the other one's end is not noticed");
-        assert!(!b.run(|| ip("link show")).contains("eth0"), "{} has lost its link", b_given.ip);
+        assert_eq!(read_banner(a_net.ip, 80).unwrap(), "10.42.0.1", "the other one's end is not noticed");
+        assert!(!b.run(|| ip("link show")).contains("eth0"), "{} has lost its link", b_net.ip);
         let same_range =
             Config { instance: "aaaaaa".into(), ..config(&dir.path().join("three"), "10.42.0.0/24") };
-        let refusal = Network::open(&same_range).err().unwrap().to_string();
-        assert!(refusal.contains("of interface stead-012345"), "{refusal}");
+        let open_error = Network::open(&same_range).err().unwrap().to_string();
+        assert!(open_error.contains("of interface stead-012345"), "{open_error}");
     });
 }
 
 #[test]
 fn teardown_leaves_no_link() {
-    on_a_host(|| async {
+    in_host_namespace(|| async {
         let before = links();
         let dir = tempfile::tempdir().unwrap();
         let network = Network::open(&config(dir.path(), "10.42.0.0/24")).unwrap();
@@ -297,8 +297,8 @@ fn teardown_leaves_no_link() {
 }
 
 #[test]
-fn what_was_turned_on_is_turned_off_with_the_last_bridge() {
-    on_a_host(|| async {
+fn forwarding_is_restored_when_last_bridge_is_removed() {
+    in_host_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
         let forwarding = || std::fs::read_to_string("/proc/sys/net/ipv4/ip_forward").unwrap();
         std::fs::write("/proc/sys/net/ipv4/ip_forward", "0").unwrap();
@@ -325,7 +325,7 @@ fn what_was_turned_on_is_turned_off_with_the_last_bridge() {
 
 #[test]
 fn an_instance_is_removed_without_being_opened() {
-    on_a_host(|| async {
+    in_host_namespace(|| async {
         let before = links();
         let dir = tempfile::tempdir().unwrap();
         let network = Network::open(&config(dir.path(), "10.42.0.0/24")).unwrap();
@@ -341,7 +341,7 @@ fn an_instance_is_removed_without_being_opened() {
 
 #[test]
 fn a_port_is_labelled_with_its_pod() {
-    on_a_host(|| async {
+    in_host_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
         let network = Network::open(&config(dir.path(), "10.42.0.0/24")).unwrap();
         let (_a, _) = attach(&network, "a").await;
@@ -353,7 +353,7 @@ fn a_port_is_labelled_with_its_pod() {
 
 #[test]
 fn packets_pass_when_a_pod_is_attached() {
-    on_a_host(|| async {
+    in_host_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
         let network = Network::open(&config(dir.path(), "10.42.0.0/24")).unwrap();
         let mut pods = Vec::new();

@@ -8,7 +8,7 @@ use network::{Config, Frontend, Network, PodRef, Protocol, ServiceRule};
 
 mod common;
 mod others;
-use common::{Namespace, ask, config, ip, on_a_host};
+use common::{Namespace, config, in_host_namespace, ip, read_banner};
 
 const SERVICE: Ipv4Addr = Ipv4Addr::new(10, 43, 0, 10);
 
@@ -44,13 +44,13 @@ async fn server(network: &Arc<Network>, name: &str) -> (Namespace, Ipv4Addr) {
 }
 
 fn service(endpoints: &[Ipv4Addr]) -> ServiceRule {
-    at(Some(SERVICE), 80, endpoints)
+    service_at(Some(SERVICE), 80, endpoints)
 }
 
 /// The same at an address, or as a port of the host.
-fn at(address: Option<Ipv4Addr>, port: u16, endpoints: &[Ipv4Addr]) -> ServiceRule {
+fn service_at(address: Option<Ipv4Addr>, port: u16, endpoints: &[Ipv4Addr]) -> ServiceRule {
     ServiceRule {
-        at: Frontend { address, port, protocol: Protocol::Tcp },
+        frontend: Frontend { address, port, protocol: Protocol::Tcp },
         endpoints: endpoints.iter().map(|ip| (*ip, 8080)).collect(),
         drops_when_empty: false,
         affinity: None,
@@ -60,67 +60,67 @@ fn at(address: Option<Ipv4Addr>, port: u16, endpoints: &[Ipv4Addr]) -> ServiceRu
 }
 
 #[test]
-fn a_service_address_leads_to_an_endpoint() {
-    on_a_host(|| async {
+fn cluster_ip_reaches_an_endpoint() {
+    in_host_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
         let network = open(dir.path());
         let (a, a_ip) = server(&network, "a").await;
         let (b, _) = server(&network, "b").await;
         network.set_services(vec![service(&[a_ip])]).await.unwrap();
-        assert_eq!(b.ask(SERVICE, 80).unwrap(), "a", "from another pod");
-        assert_eq!(ask(SERVICE, 80).unwrap(), "a", "from the host");
-        assert_eq!(a.ask(SERVICE, 80).unwrap(), "a", "from the endpoint itself");
+        assert_eq!(b.read_banner(SERVICE, 80).unwrap(), "a", "from another pod");
+        assert_eq!(read_banner(SERVICE, 80).unwrap(), "a", "from the host");
+        assert_eq!(a.read_banner(SERVICE, 80).unwrap(), "a", "from the endpoint itself");
     });
 }
 
 #[test]
-fn endpoints_take_turns() {
-    on_a_host(|| async {
+fn connections_are_balanced_across_endpoints() {
+    in_host_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
         let network = open(dir.path());
         let (a, a_ip) = server(&network, "a").await;
         let (_b, b_ip) = server(&network, "b").await;
         network.set_services(vec![service(&[a_ip, b_ip])]).await.unwrap();
         // One in 2^63 that one of two is never drawn in 64 turns.
-        let heard: std::collections::BTreeSet<String> =
-            (0..64).map(|_| a.ask(SERVICE, 80).unwrap()).collect();
-        assert_eq!(heard.into_iter().collect::<Vec<_>>(), ["a", "b"]);
+        let responders: std::collections::BTreeSet<String> =
+            (0..64).map(|_| a.read_banner(SERVICE, 80).unwrap()).collect();
+        assert_eq!(responders.into_iter().collect::<Vec<_>>(), ["a", "b"]);
     });
 }
 
 #[test]
 fn a_service_without_endpoints_refuses_until_it_has_one() {
-    on_a_host(|| async {
+    in_host_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
         let network = open(dir.path());
         let (a, a_ip) = server(&network, "a").await;
         network.set_services(vec![service(&[])]).await.unwrap();
-        for refused in [a.ask(SERVICE, 80), ask(SERVICE, 80)] {
+        for refused in [a.read_banner(SERVICE, 80), read_banner(SERVICE, 80)] {
             assert_eq!(refused.unwrap_err().kind(), std::io::ErrorKind::ConnectionRefused);
         }
         network.set_services(vec![service(&[a_ip])]).await.unwrap();
-        assert_eq!(a.ask(SERVICE, 80).unwrap(), "a");
+        assert_eq!(a.read_banner(SERVICE, 80).unwrap(), "a");
     });
 }
 
 #[test]
-fn a_pod_that_asks_for_no_service_is_refused_and_nobody_outside_hears_of_it() {
-    on_a_host(|| async {
+fn unknown_service_address_is_rejected() {
+    in_host_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
         let network = open(dir.path());
         let (a, a_ip) = server(&network, "a").await;
         network.set_services(vec![service(&[a_ip])]).await.unwrap();
         for (address, port) in [(SERVICE, 81), (Ipv4Addr::new(10, 43, 0, 77), 80)] {
-            let refusal = a.ask(address, port).unwrap_err();
-            assert_eq!(refusal.kind(), std::io::ErrorKind::ConnectionRefused, "{address}:{port}");
+            let error = a.read_banner(address, port).unwrap_err();
+            assert_eq!(error.kind(), std::io::ErrorKind::ConnectionRefused, "{address}:{port}");
         }
-        assert_eq!(a.ask(SERVICE, 80).unwrap(), "a");
+        assert_eq!(a.read_banner(SERVICE, 80).unwrap(), "a");
     });
 }
 
 #[test]
-fn a_range_of_services_that_another_instance_has_is_refused_unless_it_was_chosen() {
-    on_a_host(|| async {
+fn service_cidr_of_another_instance_is_rejected_unless_shared() {
+    in_host_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
         let open = |pods: &str, services: &str, instance: &str, shares_service_cidr| {
             let dir = dir.path().join(instance);
@@ -142,19 +142,19 @@ fn a_range_of_services_that_another_instance_has_is_refused_unless_it_was_chosen
 }
 
 #[test]
-fn services_outlast_a_restart_and_follow_what_comes_after() {
-    on_a_host(|| async {
+fn services_survive_restart_and_can_be_updated() {
+    in_host_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
         let network = open(dir.path());
         let (a, a_ip) = server(&network, "a").await;
         let (_b, b_ip) = server(&network, "b").await;
         network.set_services(vec![service(&[a_ip])]).await.unwrap();
         drop(network);
-        assert_eq!(a.ask(SERVICE, 80).unwrap(), "a", "while stead is away");
+        assert_eq!(a.read_banner(SERVICE, 80).unwrap(), "a", "while stead is away");
         let network = open(dir.path());
-        assert_eq!(a.ask(SERVICE, 80).unwrap(), "a", "before stead knows its services again");
+        assert_eq!(a.read_banner(SERVICE, 80).unwrap(), "a", "before stead knows its services again");
         network.set_services(vec![service(&[b_ip])]).await.unwrap();
-        assert_eq!(a.ask(SERVICE, 80).unwrap(), "b");
+        assert_eq!(a.read_banner(SERVICE, 80).unwrap(), "b");
     });
 }
 
@@ -172,26 +172,26 @@ fn outside() -> (Namespace, Ipv4Addr) {
 }
 
 #[test]
-fn a_port_of_the_host_leads_there_from_everywhere_by_every_address() {
-    on_a_host(|| async {
+fn node_port_works_on_all_host_addresses() {
+    in_host_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
         let network = open(dir.path());
         let (outside, _) = outside();
         let (a, a_ip) = server(&network, "a").await;
         let (b, _) = server(&network, "b").await;
-        network.set_services(vec![at(None, 30080, &[a_ip])]).await.unwrap();
+        network.set_services(vec![service_at(None, 30080, &[a_ip])]).await.unwrap();
         let addresses = [Ipv4Addr::new(198, 51, 100, 1), Ipv4Addr::new(203, 0, 113, 1), network.gateway()];
         for address in addresses.into_iter().chain([Ipv4Addr::LOCALHOST, Ipv4Addr::new(127, 0, 0, 2)]) {
-            assert_eq!(ask(address, 30080).unwrap(), "a", "from the host by {address}");
+            assert_eq!(read_banner(address, 30080).unwrap(), "a", "from the host by {address}");
         }
         for address in addresses {
-            assert_eq!(b.ask(address, 30080).unwrap(), "a", "from a pod by {address}");
-            assert_eq!(a.ask(address, 30080).unwrap(), "a", "from the endpoint itself by {address}");
+            assert_eq!(b.read_banner(address, 30080).unwrap(), "a", "from a pod by {address}");
+            assert_eq!(a.read_banner(address, 30080).unwrap(), "a", "from the endpoint itself by {address}");
         }
-        assert_eq!(outside.ask(Ipv4Addr::new(203, 0, 113, 1), 30080).unwrap(), "a", "from elsewhere");
-        network.set_services(vec![at(None, 30080, &[])]).await.unwrap();
-        let refused = [ask(Ipv4Addr::LOCALHOST, 30080), b.ask(network.gateway(), 30080)];
-        let refused = refused.into_iter().chain([outside.ask(Ipv4Addr::new(203, 0, 113, 1), 30080)]);
+        assert_eq!(outside.read_banner(Ipv4Addr::new(203, 0, 113, 1), 30080).unwrap(), "a", "from elsewhere");
+        network.set_services(vec![service_at(None, 30080, &[])]).await.unwrap();
+        let refused = [read_banner(Ipv4Addr::LOCALHOST, 30080), b.read_banner(network.gateway(), 30080)];
+        let refused = refused.into_iter().chain([outside.read_banner(Ipv4Addr::new(203, 0, 113, 1), 30080)]);
         for refused in refused {
             assert_eq!(refused.unwrap_err().kind(), std::io::ErrorKind::ConnectionRefused);
         }
@@ -199,95 +199,95 @@ fn a_port_of_the_host_leads_there_from_everywhere_by_every_address() {
 }
 
 #[test]
-fn the_host_itself_reaches_real_machines_whose_addresses_no_service_has() {
-    on_a_host(|| async {
+fn host_reaches_external_hosts_in_service_cidr() {
+    in_host_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
         let network = open(dir.path());
         let (outside, _) = outside();
         outside.run(|| ip("addr add 10.43.0.77/32 dev eth0"));
         outside.serve(80, Some("a real one".into()));
         ip("route add 10.43.0.77 via 203.0.113.2");
-        assert_eq!(ask(Ipv4Addr::new(10, 43, 0, 77), 80).unwrap(), "a real one");
+        assert_eq!(read_banner(Ipv4Addr::new(10, 43, 0, 77), 80).unwrap(), "a real one");
         drop(network);
     });
 }
 
 #[test]
-fn an_address_that_is_led_to_the_host_is_reached_from_outside() {
-    on_a_host(|| async {
+fn external_ip_is_reachable_from_outside() {
+    in_host_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
         let network = open(dir.path());
         let (outside, _) = outside();
         let (a, a_ip) = server(&network, "a").await;
         let external = Ipv4Addr::new(192, 0, 2, 7);
-        network.set_services(vec![at(Some(external), 80, &[a_ip])]).await.unwrap();
+        network.set_services(vec![service_at(Some(external), 80, &[a_ip])]).await.unwrap();
         outside.run(move || ip(&format!("route add {external} via 203.0.113.1")));
-        assert_eq!(outside.ask(external, 80).unwrap(), "a");
-        assert_eq!(a.ask(external, 80).unwrap(), "a");
+        assert_eq!(outside.read_banner(external, 80).unwrap(), "a");
+        assert_eq!(a.read_banner(external, 80).unwrap(), "a");
     });
 }
 
 #[test]
-fn a_name_server_s_service_without_endpoints_refuses_as_any_other() {
-    on_a_host(|| async {
+fn dns_service_without_endpoints_rejects() {
+    in_host_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
         let network = open(dir.path());
         let (a, _) = server(&network, "a").await;
         let closed = Frontend { address: Some(SERVICE), port: 53, protocol: Protocol::Udp };
-        network.set_services(vec![ServiceRule { at: closed, ..service(&[]) }]).await.unwrap();
-        let heard = a.run(|| {
+        network.set_services(vec![ServiceRule { frontend: closed, ..service(&[]) }]).await.unwrap();
+        let error_kind = a.run(|| {
             let socket = std::net::UdpSocket::bind("0.0.0.0:0").unwrap();
             socket.connect((SERVICE, 53)).unwrap();
             socket.set_read_timeout(Some(std::time::Duration::from_secs(20))).unwrap();
             socket.send(b"?").unwrap();
             socket.recv(&mut [0]).unwrap_err().kind()
         });
-        assert_eq!(heard, std::io::ErrorKind::ConnectionRefused);
+        assert_eq!(error_kind, std::io::ErrorKind::ConnectionRefused);
     });
 }
 
 #[test]
 fn pods_reach_the_services_of_their_own_instance_where_another_has_the_same_addresses() {
-    on_a_host(|| async {
+    in_host_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
         let one = open(&dir.path().join("one"));
         let two = open_instance(&dir.path().join("two"), "fedcba", "10.52.0.0/24");
         let (a, a_ip) = server(&one, "a").await;
         let (b, b_ip) = server(&two, "b").await;
         let host = Ipv4Addr::new(198, 51, 100, 1);
-        let of_host = [at(None, 30080, &[b_ip]), at(Some(host), 80, &[b_ip])];
+        let host_rules = [service_at(None, 30080, &[b_ip]), service_at(Some(host), 80, &[b_ip])];
         one.set_services(vec![service(&[a_ip])]).await.unwrap();
-        two.set_services([&[service(&[b_ip])], &of_host[..]].concat()).await.unwrap();
-        assert_eq!(a.ask(SERVICE, 80).unwrap(), "a");
-        assert_eq!(b.ask(SERVICE, 80).unwrap(), "b");
-        assert_eq!(a.ask(host, 30080).unwrap(), "b", "the host's ports are for everybody");
-        assert_eq!(a.ask(host, 80).unwrap(), "b", "the host's addresses are for everybody");
+        two.set_services([&[service(&[b_ip])], &host_rules[..]].concat()).await.unwrap();
+        assert_eq!(a.read_banner(SERVICE, 80).unwrap(), "a");
+        assert_eq!(b.read_banner(SERVICE, 80).unwrap(), "b");
+        assert_eq!(a.read_banner(host, 30080).unwrap(), "b", "the host's ports are for everybody");
+        assert_eq!(a.read_banner(host, 80).unwrap(), "b", "the host's addresses are for everybody");
 
         one.set_services(vec![service(&[])]).await.unwrap();
-        let refused = a.ask(SERVICE, 80).unwrap_err();
+        let refused = a.read_banner(SERVICE, 80).unwrap_err();
         assert_eq!(refused.kind(), std::io::ErrorKind::ConnectionRefused, "no stand-in from elsewhere");
     });
 }
 
 #[test]
-fn an_endpoint_sees_who_comes_from_outside() {
-    on_a_host(|| async {
+fn external_client_ip_is_preserved() {
+    in_host_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
         let network = open(dir.path());
         let (outside, address) = outside();
         let pod = Namespace::new();
-        let given = PodRef { uid: "a".into(), namespace: "default".into(), name: "a".into() };
-        let pod_ip = network.attach(given, pod.tid).await.unwrap().ip;
+        let pod_ref = PodRef { uid: "a".into(), namespace: "default".into(), name: "a".into() };
+        let pod_ip = network.attach(pod_ref, pod.tid).await.unwrap().ip;
         pod.serve(8080, None);
-        network.set_services(vec![at(None, 30080, &[pod_ip])]).await.unwrap();
-        assert_eq!(outside.ask(Ipv4Addr::new(203, 0, 113, 1), 30080).unwrap(), address.to_string());
-        assert_eq!(ask(Ipv4Addr::LOCALHOST, 30080).unwrap(), network.gateway().to_string());
+        network.set_services(vec![service_at(None, 30080, &[pod_ip])]).await.unwrap();
+        assert_eq!(outside.read_banner(Ipv4Addr::new(203, 0, 113, 1), 30080).unwrap(), address.to_string());
+        assert_eq!(read_banner(Ipv4Addr::LOCALHOST, 30080).unwrap(), network.gateway().to_string());
     });
 }
 
 #[test]
-fn pods_do_not_reach_what_listens_on_the_host_s_loopback_only() {
-    on_a_host(|| async {
+fn pods_cannot_reach_host_loopback() {
+    in_host_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
         let network = open(dir.path());
         let (a, _) = server(&network, "a").await;
@@ -313,8 +313,8 @@ fn pods_do_not_reach_what_listens_on_the_host_s_loopback_only() {
 }
 
 #[test]
-fn a_client_stays_with_its_endpoint_as_long_as_that_is_one() {
-    on_a_host(|| async {
+fn session_affinity_lasts_until_endpoint_is_removed() {
+    in_host_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
         let network = open(dir.path());
         let mut pods = Vec::new();
@@ -323,53 +323,53 @@ fn a_client_stays_with_its_endpoint_as_long_as_that_is_one() {
         }
         let all: Vec<Ipv4Addr> = pods.iter().map(|(_, ip)| *ip).collect();
         let sticky = |endpoints: &[Ipv4Addr]| {
-            let host = ServiceRule { affinity: Some(60), ..at(None, 30080, endpoints) };
+            let host = ServiceRule { affinity: Some(60), ..service_at(None, 30080, endpoints) };
             vec![ServiceRule { affinity: Some(60), ..service(endpoints) }, host]
         };
         network.set_services(sticky(&all)).await.unwrap();
         let client = &pods[0].0;
-        let before = client.ask(SERVICE, 80).unwrap();
-        let again: Vec<String> = (0..32).map(|_| client.ask(SERVICE, 80).unwrap()).collect();
-        assert!(again.iter().all(|name| *name == before), "{before}, and then {again:?}");
-        let by_host: std::collections::BTreeSet<String> =
-            (0..32).map(|_| client.ask(network.gateway(), 30080).unwrap()).collect();
-        assert_eq!(by_host.len(), 1, "{by_host:?}");
+        let before = client.read_banner(SERVICE, 80).unwrap();
+        let responses: Vec<String> = (0..32).map(|_| client.read_banner(SERVICE, 80).unwrap()).collect();
+        assert!(responses.iter().all(|name| *name == before), "{before}, and then {responses:?}");
+        let via_node_port: std::collections::BTreeSet<String> =
+            (0..32).map(|_| client.read_banner(network.gateway(), 30080).unwrap()).collect();
+        assert_eq!(via_node_port.len(), 1, "{via_node_port:?}");
 
         // Its endpoint is gone: another one, and that one from now on.
-        let gone = ["a", "b", "c"].iter().position(|name| *name == before).unwrap();
-        let left: Vec<Ipv4Addr> = all.iter().filter(|ip| **ip != all[gone]).copied().collect();
-        network.set_services(sticky(&left)).await.unwrap();
-        let after = client.ask(SERVICE, 80).unwrap();
+        let removed = ["a", "b", "c"].iter().position(|name| *name == before).unwrap();
+        let remaining: Vec<Ipv4Addr> = all.iter().filter(|ip| **ip != all[removed]).copied().collect();
+        network.set_services(sticky(&remaining)).await.unwrap();
+        let after = client.read_banner(SERVICE, 80).unwrap();
         assert_ne!(after, before);
         network.set_services(sticky(&all)).await.unwrap();
-        let again: Vec<String> = (0..32).map(|_| client.ask(SERVICE, 80).unwrap()).collect();
-        assert!(again.iter().all(|name| *name == after), "{after}, and then {again:?}");
+        let responses: Vec<String> = (0..32).map(|_| client.read_banner(SERVICE, 80).unwrap()).collect();
+        assert!(responses.iter().all(|name| *name == after), "{after}, and then {responses:?}");
     });
 }
 
 #[test]
-fn a_client_has_an_affinity_for_each_way_in() {
-    on_a_host(|| async {
+fn session_affinity_is_per_frontend() {
+    in_host_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
         let network = open(dir.path());
         let (client, a_ip) = server(&network, "a").await;
         let (_b, b_ip) = server(&network, "b").await;
-        let sticky = |inside: &[Ipv4Addr], by_host: &[Ipv4Addr]| {
-            let host = ServiceRule { affinity: Some(60), ..at(None, 30080, by_host) };
+        let sticky = |inside: &[Ipv4Addr], via_node_port: &[Ipv4Addr]| {
+            let host = ServiceRule { affinity: Some(60), ..service_at(None, 30080, via_node_port) };
             vec![ServiceRule { affinity: Some(60), ..service(inside) }, host]
         };
         network.set_services(sticky(&[a_ip], &[b_ip])).await.unwrap();
-        assert_eq!(client.ask(SERVICE, 80).unwrap(), "a");
-        assert_eq!(client.ask(network.gateway(), 30080).unwrap(), "b");
+        assert_eq!(client.read_banner(SERVICE, 80).unwrap(), "a");
+        assert_eq!(client.read_banner(network.gateway(), 30080).unwrap(), "b");
         network.set_services(sticky(&[a_ip, b_ip], &[a_ip, b_ip])).await.unwrap();
-        assert_eq!(client.ask(SERVICE, 80).unwrap(), "a");
-        assert_eq!(client.ask(network.gateway(), 30080).unwrap(), "b");
+        assert_eq!(client.read_banner(SERVICE, 80).unwrap(), "a");
+        assert_eq!(client.read_banner(network.gateway(), 30080).unwrap(), "b");
     });
 }
 
 #[test]
-fn an_affinity_ends_in_time() {
-    on_a_host(|| async {
+fn session_affinity_expires() {
+    in_host_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
         let network = open(dir.path());
         let (a, a_ip) = server(&network, "a").await;
@@ -377,51 +377,54 @@ fn an_affinity_ends_in_time() {
         let sticky = ServiceRule { affinity: Some(1), ..service(&[a_ip, b_ip]) };
         network.set_services(vec![sticky]).await.unwrap();
         // Each connection makes it last a second longer, so only who pauses for longer is drawn anew.
-        let first = a.ask(SERVICE, 80).unwrap();
+        let first = a.read_banner(SERVICE, 80).unwrap();
         let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
-        let mut pause = tokio::time::interval(std::time::Duration::from_millis(1100));
-        pause.tick().await;
-        while a.ask(SERVICE, 80).unwrap() == first {
+        let mut interval = tokio::time::interval(std::time::Duration::from_millis(1100));
+        interval.tick().await;
+        while a.read_banner(SERVICE, 80).unwrap() == first {
             assert!(std::time::Instant::now() < deadline, "it stays with {first} for ever");
-            pause.tick().await;
+            interval.tick().await;
         }
     });
 }
 
 #[test]
-fn only_those_who_may_connect_do() {
-    on_a_host(|| async {
+fn source_ranges_are_enforced() {
+    in_host_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
         let network = open(dir.path());
         let (outside, _) = outside();
         let (a, a_ip) = server(&network, "a").await;
         let host = Ipv4Addr::new(203, 0, 113, 1);
-        let mut balancer = at(Some(host), 80, &[a_ip]);
+        let mut balancer = service_at(Some(host), 80, &[a_ip]);
         balancer.sources = vec![(Ipv4Addr::new(203, 0, 113, 0), 24)];
         network.set_services(vec![balancer.clone()]).await.unwrap();
-        assert_eq!(outside.ask(host, 80).unwrap(), "a");
+        assert_eq!(outside.read_banner(host, 80).unwrap(), "a");
         balancer.sources = vec![(Ipv4Addr::new(10, 42, 0, 0), 16), (Ipv4Addr::new(192, 0, 2, 9), 32)];
         network.set_services(vec![balancer]).await.unwrap();
-        assert_eq!(a.ask(host, 80).unwrap(), "a", "a range that fits");
-        let soon = std::time::Duration::from_millis(300);
-        let silent = outside.run(move || std::net::TcpStream::connect_timeout(&(host, 80).into(), soon));
-        assert_eq!(silent.unwrap_err().kind(), std::io::ErrorKind::TimedOut);
+        assert_eq!(a.read_banner(host, 80).unwrap(), "a", "a range that fits");
+        let timeout = std::time::Duration::from_millis(300);
+        let dropped = outside.run(move || std::net::TcpStream::connect_timeout(&(host, 80).into(), timeout));
+        assert_eq!(dropped.unwrap_err().kind(), std::io::ErrorKind::TimedOut);
     });
 }
 
 #[test]
-fn an_endpoint_on_another_machine_answers_by_way_of_the_host() {
-    on_a_host(|| async {
+fn remote_endpoint_is_masqueraded() {
+    in_host_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
         let network = open(dir.path());
-        let (outside, far) = outside();
+        let (outside, remote_ip) = outside();
         outside.serve(8080, Some("far".into()));
         let (a, _) = server(&network, "a").await;
-        network.set_services(vec![service(&[far]), at(None, 30080, &[far])]).await.unwrap();
-        assert_eq!(a.ask(SERVICE, 80).unwrap(), "far");
-        assert_eq!(ask(SERVICE, 80).unwrap(), "far");
+        network
+            .set_services(vec![service(&[remote_ip]), service_at(None, 30080, &[remote_ip])])
+            .await
+            .unwrap();
+        assert_eq!(a.read_banner(SERVICE, 80).unwrap(), "far");
+        assert_eq!(read_banner(SERVICE, 80).unwrap(), "far");
         // Without a translated source it would answer itself, and be refused by its own kernel.
-        assert_eq!(outside.ask(Ipv4Addr::new(203, 0, 113, 1), 30080).unwrap(), "far");
+        assert_eq!(outside.read_banner(Ipv4Addr::new(203, 0, 113, 1), 30080).unwrap(), "far");
     });
 }
 
@@ -443,8 +446,8 @@ async fn echo(network: &Arc<Network>, name: &'static str) -> (Namespace, Ipv4Add
 }
 
 #[test]
-fn a_udp_client_goes_on_with_another_endpoint_when_its_own_is_gone() {
-    on_a_host(|| async {
+fn udp_flow_moves_when_endpoint_is_removed() {
+    in_host_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
         let network = open(dir.path());
         let (_a, a_ip) = echo(&network, "a").await;
@@ -452,56 +455,56 @@ fn a_udp_client_goes_on_with_another_endpoint_when_its_own_is_gone() {
         let rules = |endpoint: Ipv4Addr| {
             [(Some(SERVICE), 53), (None, 30053)]
                 .map(|(address, port)| ServiceRule {
-                    at: Frontend { address, port, protocol: Protocol::Udp },
+                    frontend: Frontend { address, port, protocol: Protocol::Udp },
                     endpoints: vec![(endpoint, 53)],
                     ..service(&[])
                 })
                 .to_vec()
         };
         network.set_services(rules(a_ip)).await.unwrap();
-        let say = |socket: &std::net::UdpSocket, to: (Ipv4Addr, u16)| {
+        let query = |socket: &std::net::UdpSocket, to: (Ipv4Addr, u16)| {
             let mut buffer = [0; 64];
             socket.send_to(b"who?", to).unwrap();
             let len = socket.recv(&mut buffer).unwrap();
             String::from_utf8(buffer[..len].to_vec()).unwrap()
         };
-        let places = [(SERVICE, 53), (Ipv4Addr::LOCALHOST, 30053)];
-        let sockets = places.map(|_| {
+        let frontends = [(SERVICE, 53), (Ipv4Addr::LOCALHOST, 30053)];
+        let sockets = frontends.map(|_| {
             let socket = std::net::UdpSocket::bind("0.0.0.0:0").unwrap();
             socket.set_read_timeout(Some(std::time::Duration::from_secs(20))).unwrap();
             socket
         });
-        for (socket, place) in sockets.iter().zip(places) {
-            assert_eq!(say(socket, place), "a");
+        for (socket, frontend) in sockets.iter().zip(frontends) {
+            assert_eq!(query(socket, frontend), "a");
         }
         network.set_services(rules(b_ip)).await.unwrap();
-        for (socket, place) in sockets.iter().zip(places) {
-            assert_eq!(say(socket, place), "b", "the same client, a flow that the kernel knew");
+        for (socket, frontend) in sockets.iter().zip(frontends) {
+            assert_eq!(query(socket, frontend), "b", "the same client, a flow that the kernel knew");
         }
     });
 }
 
 #[test]
-fn a_port_that_somebody_listens_on_is_not_taken_from_them() {
-    on_a_host(|| async {
+fn port_in_use_is_not_reserved() {
+    in_host_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
         let network = open(dir.path());
         let frontend = |address, port| Frontend { address, port, protocol: Protocol::Tcp };
         let host = Some(network.gateway());
         let other = std::net::TcpListener::bind((network.gateway(), 80)).unwrap();
-        let wanted = vec![frontend(host, 80), frontend(None, 30080)];
-        let refused = network.claim_ports(Vec::new(), wanted.clone()).await;
-        assert_eq!(refused.keys().collect::<Vec<_>>(), [&wanted[0]]);
-        assert_eq!(refused[&wanted[0]].kind(), std::io::ErrorKind::AddrInUse);
+        let requested = vec![frontend(host, 80), frontend(None, 30080)];
+        let refused = network.reserve_ports(Vec::new(), requested.clone()).await;
+        assert_eq!(refused.keys().collect::<Vec<_>>(), [&requested[0]]);
+        assert_eq!(refused[&requested[0]].kind(), std::io::ErrorKind::AddrInUse);
         let late = std::net::TcpListener::bind("0.0.0.0:30080").unwrap_err();
         assert_eq!(late.kind(), std::io::ErrorKind::AddrInUse, "whoever comes later");
         drop(other);
         // A program that another test is about to start has the descriptor until it runs.
         let late = std::time::Instant::now() + std::time::Duration::from_secs(20);
-        while !network.claim_ports(Vec::new(), wanted.clone()).await.is_empty() {
+        while !network.reserve_ports(Vec::new(), requested.clone()).await.is_empty() {
             assert!(std::time::Instant::now() < late, "it is free by now");
         }
-        assert!(network.claim_ports(wanted, Vec::new()).await.is_empty());
+        assert!(network.reserve_ports(requested, Vec::new()).await.is_empty());
         while let Err(error) = std::net::TcpListener::bind("0.0.0.0:30080") {
             assert!(std::time::Instant::now() < late, "{error}");
         }
@@ -509,40 +512,41 @@ fn a_port_that_somebody_listens_on_is_not_taken_from_them() {
 }
 
 #[test]
-fn what_services_shared_does_not_pile_up() {
-    on_a_host(|| async {
+fn unused_shared_sets_are_cleaned_up() {
+    in_host_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
         let network = open(dir.path());
         let (a, a_ip) = server(&network, "a").await;
         for count in (1..=60).rev() {
             let rule = service(&vec![a_ip; count]);
-            network.change_services([(rule.at, Some(rule))].into()).await.unwrap();
+            network.change_services([(rule.frontend, Some(rule))].into()).await.unwrap();
         }
-        let listed = std::process::Command::new("nft").args(["list", "sets"]).output().unwrap();
-        let listed = String::from_utf8(listed.stdout).unwrap();
-        let left = listed.matches("set services-of-").count();
-        assert!((1..=20).contains(&left), "a new connection is looked up in each of them: {listed}");
-        assert_eq!(a.ask(SERVICE, 80).unwrap(), "a");
+        let listing = std::process::Command::new("nft").args(["list", "sets"]).output().unwrap();
+        let listing = String::from_utf8(listing.stdout).unwrap();
+        let remaining = listing.matches("set services-of-").count();
+        assert!((1..=20).contains(&remaining), "a new connection is looked up in each of them: {listing}");
+        assert_eq!(a.read_banner(SERVICE, 80).unwrap(), "a");
     });
 }
 
 #[test]
-fn a_thousand_services_of_three_are_set_at_once_and_one_more_in_an_instant() {
-    on_a_host(|| async {
+fn thousand_services_are_programmed_then_updated_incrementally() {
+    in_host_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
         let network = open(dir.path());
         let (a, a_ip) = server(&network, "a").await;
         let first = Ipv4Addr::new(10, 44, 0, 0).to_bits();
         let endpoints = [102, 103, 104].map(|pod| Ipv4Addr::new(10, 42, 0, pod));
-        let services: Vec<ServiceRule> =
-            (0..1000u32).map(|index| at(Some(Ipv4Addr::from_bits(first + index)), 80, &endpoints)).collect();
-        let begun = std::time::Instant::now();
+        let services: Vec<ServiceRule> = (0..1000u32)
+            .map(|index| service_at(Some(Ipv4Addr::from_bits(first + index)), 80, &endpoints))
+            .collect();
+        let started = std::time::Instant::now();
         network.set_services(services).await.unwrap();
-        let all = begun.elapsed();
-        let begun = std::time::Instant::now();
+        let all = started.elapsed();
+        let started = std::time::Instant::now();
         let one = service(&[a_ip]);
-        network.change_services([(one.at, Some(one))].into()).await.unwrap();
-        println!("1000 services of 3: {all:?}; one more: {:?}", begun.elapsed());
-        assert_eq!(a.ask(SERVICE, 80).unwrap(), "a");
+        network.change_services([(one.frontend, Some(one))].into()).await.unwrap();
+        println!("1000 services of 3: {all:?}; one more: {:?}", started.elapsed());
+        assert_eq!(a.read_banner(SERVICE, 80).unwrap(), "a");
     });
 }

@@ -62,7 +62,9 @@ impl HostNetwork {
 
     fn update_addresses(&self) {
         match network::interface_addresses() {
-            Ok(all) => *lock(&self.published) = lock(&self.tracker).update(&all, network::outward_address()),
+            Ok(all) => {
+                *lock(&self.published) = lock(&self.tracker).update(&all, network::default_route_address())
+            }
             Err(error) => tracing::warn!("cannot list the host's addresses: {error}"),
         }
     }
@@ -161,6 +163,6 @@ impl Changes {
         if let Ok(mut ready) = ready {
             ready.clear_ready();
         }
-        self.watch.has_news()
+        self.watch.poll_changed()
     }
 }

@@ -11,7 +11,7 @@ use apimachinery::time::format_seconds;
 use client::send_json;
 use http::Method;
 use jiff::Timestamp;
-use network::{Ipv4Cidr, Linked, Machine, NetworkError};
+use network::{Ipv4Cidr, NetworkError, OverlayStatus, RemoteNode};
 use planner::Object;
 use planner::machines::{self, ENDPOINT, Links, PUBLIC_KEY};
 use serde_json::{Value, json};
@@ -59,7 +59,7 @@ pub(crate) async fn run(host: Arc<Host>) {
             waker.notify_one();
         }
     });
-    let mut keeper = Keeper { host, known: None, linked: Linked::default(), since: None };
+    let mut keeper = Keeper { host, known: None, linked: OverlayStatus::default(), since: None };
     let mut pause = FIRST_PAUSE;
     loop {
         match keeper.settle().await {
@@ -85,7 +85,7 @@ struct Keeper {
     /// What the network has been told.
     known: Option<Links>,
     /// And what came of it.
-    linked: Linked,
+    linked: OverlayStatus,
     /// When there were links for the first time, in seconds since 1970.
     since: Option<u64>,
 }
@@ -118,10 +118,10 @@ impl Keeper {
     /// What is wrong with single machines.
     async fn trouble(&self) -> Vec<String> {
         let Some(links) = &self.known else { return Vec::new() };
-        let unreached = self.linked.trouble.iter().map(|trouble| format!("node {trouble}"));
+        let unreached = self.linked.problems.iter().map(|trouble| format!("node {trouble}"));
         let mut trouble: Vec<String> = links.trouble.iter().cloned().chain(unreached).collect();
         if let (Some((_, port)), Some(since)) = (self.linked.wireguard, self.since) {
-            let heard = self.host.network.heard().await.unwrap_or_default();
+            let heard = self.host.network.last_handshakes().await.unwrap_or_default();
             let now = now().as_second().unsigned_abs();
             for machine in links.others.iter().filter_map(machine) {
                 let last = machine.key.and_then(|key| heard.get(&key)).copied().unwrap_or_default();
@@ -140,15 +140,15 @@ impl Keeper {
         trouble
     }
 
-    async fn link(&self, links: &Links) -> Result<Linked, NetworkError> {
+    async fn link(&self, links: &Links) -> Result<OverlayStatus, NetworkError> {
         let said = links.transport.as_deref().and_then(|transport| transport.parse().ok());
         let transport = said.or(self.host.config.links).unwrap_or_default();
         let others = links.others.iter().filter_map(machine).collect();
-        let linked = self.host.network.link(transport, others).await?;
-        if linked.is_other_size {
+        let linked = self.host.network.sync_overlay(transport, others).await?;
+        if linked.mtu_changed {
             let sandboxes = self.host.runtime.list_pod_sandboxes().await.unwrap_or_default();
             let processes = sandboxes.iter().filter_map(|sandbox| sandbox.pid).collect();
-            self.host.network.fit(processes).await;
+            self.host.network.update_pod_mtus(processes).await;
         }
         Ok(linked)
     }
@@ -185,10 +185,10 @@ impl Keeper {
 }
 
 /// What the network is to know of another machine.
-fn machine(said: &machines::Machine) -> Option<Machine> {
-    Some(Machine {
+fn machine(said: &machines::Machine) -> Option<RemoteNode> {
+    Some(RemoteNode {
         name: said.name.clone(),
-        pods: Ipv4Cidr::new(said.pods.first, said.pods.len).ok()?,
+        pod_cidr: Ipv4Cidr::new(said.pods.first, said.pods.len).ok()?,
         address: said.address,
         key: said.key.as_ref().and_then(|key| key.parse().ok()),
         endpoint: said.endpoint,

@@ -8,7 +8,9 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use network::{Gate, NamedPort, NetworkError, Pass, Peer, PodRules, Policy, PolicyErrors, Port, Protocol};
+use network::{
+    AllowRule, DirectionRules, NamedPort, NetworkError, Peer, PodRules, Policy, PolicyErrors, Port, Protocol,
+};
 use planner::network_policy::failures::{NOT_PROGRAMMED, PROGRAMMED};
 use planner::network_policy::{self as compiled, Changed, Direction, Enforcer};
 use planner::world::object_ref;
@@ -150,21 +152,21 @@ fn pods_rules(changes: Changes<compiled::PodRules>) -> Changes<PodRules> {
 /// Compiles each gate and each policy once.
 #[derive(Default)]
 struct Gates {
-    gates: HashMap<*const compiled::Gate, Arc<Gate>>,
+    gates: HashMap<*const compiled::Gate, Arc<DirectionRules>>,
     policies: BTreeMap<(Direction, Arc<Key>), Arc<Policy>>,
 }
 
 impl Gates {
-    fn get(&mut self, direction: Direction, gate: &Arc<compiled::Gate>) -> Arc<Gate> {
+    fn get(&mut self, direction: Direction, gate: &Arc<compiled::Gate>) -> Arc<DirectionRules> {
         let policy = |key: &Arc<Key>| {
             let compile = || {
-                let passes: Vec<Pass> =
+                let passes: Vec<AllowRule> =
                     gate.rules.iter().filter(|rule| rule.policy == *key).map(pass).collect();
                 Arc::new(Policy::new(&format!("{}/{}", key.namespace, key.name), &passes))
             };
             Arc::clone(self.policies.entry((direction, Arc::clone(key))).or_insert_with(compile))
         };
-        let compile = || Arc::new(Gate::new(gate.policies.iter().map(policy).collect()));
+        let compile = || Arc::new(DirectionRules::new(gate.policies.iter().map(policy).collect()));
         Arc::clone(self.gates.entry(Arc::as_ptr(gate)).or_insert_with(compile))
     }
 }
@@ -180,13 +182,13 @@ fn pod_rules(rules: &compiled::PodRules, gates: &mut Gates) -> PodRules {
         egress: rules.egress.as_ref().map(|gate| gates.get(Direction::Egress, gate)),
         groups: rules.groups.clone(),
         ports: ports.collect(),
-        elsewhere: rules.elsewhere,
+        remote_ip: rules.elsewhere,
     }
 }
 
-fn pass(rule: &compiled::Rule) -> Pass {
+fn pass(rule: &compiled::Rule) -> AllowRule {
     let peer = |peer: &compiled::Peer| match peer {
-        compiled::Peer::Anybody => Peer::Anybody,
+        compiled::Peer::Anybody => Peer::Any,
         compiled::Peer::Group(group) => Peer::Group(Arc::clone(group)),
         compiled::Peer::Block { range, except } => Peer::Range { range: *range, except: except.clone() },
     };
@@ -199,7 +201,7 @@ fn pass(rule: &compiled::Rule) -> Pass {
             Port::Named { protocol: protocol_of(protocol), name: name.clone() }
         }
     };
-    Pass { peers: rule.peers.iter().map(peer).collect(), ports: rule.ports.iter().map(port).collect() }
+    AllowRule { peers: rule.peers.iter().map(peer).collect(), ports: rule.ports.iter().map(port).collect() }
 }
 
 fn protocol_of(name: &str) -> Protocol {

@@ -174,7 +174,7 @@ impl Loop {
             return;
         }
         let all = |places: &[Place]| places.iter().copied().map(frontend).collect();
-        let refused = self.host.network.claim_ports(all(&claims.given_up), all(&claims.wanted)).await;
+        let refused = self.host.network.reserve_ports(all(&claims.given_up), all(&claims.wanted)).await;
         let taken: Vec<Place> =
             claims.wanted.into_iter().filter(|at| refused.contains_key(&frontend(*at))).collect();
         self.proxy.set_taken(&taken);
@@ -320,7 +320,7 @@ fn frontend(at: Place) -> Frontend {
 
 fn service_rule(network: &Network, rule: &Rule) -> ServiceRule {
     ServiceRule {
-        at: frontend(rule.at),
+        frontend: frontend(rule.at),
         endpoints: rule.endpoints.clone(),
         drops_when_empty: rule.drops_when_empty,
         affinity: rule.affinity,

@@ -319,7 +319,7 @@ impl Instance {
             shares_service_cidr: is_service_cidr_chosen || self.pod_cidr()?.is_some(),
             instance: self.id.clone(),
             mtu: None,
-            notes: Self::network_notes(),
+            sysctl_state_file: Self::network_notes(),
             host_ports,
         })
     }

@@ -10,9 +10,9 @@ use std::path::Path;
 use super::Diagnosis;
 use super::xtables::{DNAT, ESTABLISHED, Filter, NEW, Packet};
 use crate::error::Obstacle;
+use crate::host_addresses::EXTERNAL_ADDRESS;
 use crate::netlink::nft::Hook;
 use crate::netlink::{Socket, route};
-use crate::own::ELSEWHERE;
 use crate::services::Protocol;
 
 /// The port that represents all forwarded traffic.
@@ -49,8 +49,8 @@ impl Diagnosis {
         let drops = |from: (&str, Ipv4Addr), to: (&str, Ipv4Addr), state| {
             filter.drops(&Packet { hook: Hook::Forward, from, to, port: SAMPLE_PORT, state }) == Some(true)
         };
-        let (bridge, uplink) = (self.bridge.name.as_str(), interface_towards(socket, ELSEWHERE.0));
-        let (pod, outside) = ((bridge, self.pods.first_pod()), (uplink.as_str(), ELSEWHERE.0));
+        let (bridge, uplink) = (self.bridge.name.as_str(), interface_towards(socket, EXTERNAL_ADDRESS.0));
+        let (pod, outside) = ((bridge, self.pods.first_pod()), (uplink.as_str(), EXTERNAL_ADDRESS.0));
         let mut is_outbound_dropped = drops(pod, pod, NEW) || drops(pod, outside, NEW);
         let mut rules = Vec::new();
         if drops(outside, pod, ESTABLISHED) || drops(outside, pod, NEW | DNAT) {

@@ -11,8 +11,8 @@ use std::sync::{Mutex, PoisonError};
 
 use crate::cidr::Ipv4Cidr;
 use crate::error::Obstacle;
-use crate::links::Machine;
 use crate::network::{Bridge, Config};
+use crate::overlay::RemoteNode;
 use crate::services::Protocol;
 
 /// Checks the host for obstacles to the pod traffic of one network. Its methods block.
@@ -36,8 +36,8 @@ impl Diagnosis {
         Diagnosis { bridge: bridge.clone(), pods, host_ports, peers: Mutex::default() }
     }
 
-    pub(crate) fn set_peers(&self, machines: &[Machine], port: Option<u16>) {
-        let nodes = machines.iter().map(|machine| (machine.address, machine.pods)).collect();
+    pub(crate) fn set_peers(&self, machines: &[RemoteNode], port: Option<u16>) {
+        let nodes = machines.iter().map(|machine| (machine.address, machine.pod_cidr)).collect();
         *self.peers.lock().unwrap_or_else(PoisonError::into_inner) = Peers { nodes, port };
     }
 

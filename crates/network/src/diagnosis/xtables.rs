@@ -89,8 +89,8 @@ impl Filter {
     /// A rule with an unsupported match is skipped, unless it accepts and names an interface or an address of the
     /// packet: such a rule was written for this traffic.
     pub(super) fn drops(&self, packet: &Packet<'_>) -> Option<bool> {
-        let of_hook = |field| u32_at(&self.info, field + 4 * packet.hook as usize).map(|at| at as usize);
-        let (mut next, mut callers) = (of_hook(INFO_ENTRY)?, Vec::new());
+        let hook_offset = |field| u32_at(&self.info, field + 4 * packet.hook as usize).map(|at| at as usize);
+        let (mut next, mut callers) = (hook_offset(INFO_ENTRY)?, Vec::new());
         for _ in 0..MAX_STEPS {
             let entry = self.entries.get(next..)?;
             next += usize::from(u16_at(entry, NEXT_OFFSET)?);
@@ -109,7 +109,7 @@ impl Filter {
             }
             match verdict {
                 DROP | ACCEPT => return Some(verdict == DROP),
-                RETURN => next = callers.pop().or(of_hook(INFO_POLICY))?,
+                RETURN => next = callers.pop().or(hook_offset(INFO_POLICY))?,
                 offset => {
                     let offset = usize::try_from(offset).ok()?;
                     if offset != next && entry[FLAGS] & IPT_F_GOTO == 0 {
@@ -139,7 +139,7 @@ fn header_matches(entry: &[u8], packet: &Packet<'_>) -> Option<bool> {
         (entry[FLAGS] & IPT_F_FRAG == 0, 0x20),
         ([0, packet.port.0 as u16].contains(&u16_at(entry, PROTOCOL)?), 0x40),
     ];
-    Some(tests.into_iter().all(|(holds, bit)| holds != (entry[INVERSIONS] & bit != 0)))
+    Some(tests.into_iter().all(|(is_match, bit)| is_match != (entry[INVERSIONS] & bit != 0)))
 }
 
 /// Evaluates a rule's `-m` matches; an unsupported one counts as `unsupported`.
@@ -177,8 +177,8 @@ fn extension_matches(name: &[u8], data: &[u8], packet: &Packet<'_>) -> Option<bo
 
 /// Splits off a match or target: its name, its data, and the bytes after it.
 fn extension(bytes: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
-    let (own, rest) = bytes.split_at_checked(u16_at(bytes, 0)?.into())?;
-    let (header, data) = own.split_at_checked(EXTENSION_HEADER_LEN)?;
+    let (current, rest) = bytes.split_at_checked(u16_at(bytes, 0)?.into())?;
+    let (header, data) = current.split_at_checked(EXTENSION_HEADER_LEN)?;
     Some((header[2..].split(|byte| *byte == 0).next()?, data, rest))
 }
 

@@ -42,23 +42,23 @@ pub(crate) fn connections(socket: &mut Socket) -> Result<Vec<Connection>, Netlin
 }
 
 /// Makes the kernel forget these: the next packet of each is that of a new one.
-pub(crate) fn forget(socket: &mut Socket, connections: &[Connection]) -> Result<(), NetlinkError> {
+pub(crate) fn delete_entries(socket: &mut Socket, connections: &[Connection]) -> Result<(), NetlinkError> {
     // Each deletion is acknowledged, and too many acknowledgements overflow the socket's queue.
-    const PER_REQUEST: usize = 64;
-    connections.chunks(PER_REQUEST).try_for_each(|chunk| forget_chunk(socket, chunk))
+    const MAX_DELETIONS_PER_REQUEST: usize = 64;
+    connections.chunks(MAX_DELETIONS_PER_REQUEST).try_for_each(|chunk| delete_chunk(socket, chunk))
 }
 
-fn forget_chunk(socket: &mut Socket, connections: &[Connection]) -> Result<(), NetlinkError> {
-    let doing = "cannot forget connections";
+fn delete_chunk(socket: &mut Socket, connections: &[Connection]) -> Result<(), NetlinkError> {
+    let context = "cannot forget connections";
     let deletions = connections.iter().map(|connection| {
         message(IPCTNL_MSG_CT_DELETE)
             .attr(CTA_TUPLE_ORIG | NLA_F_NESTED, &connection.original)
             .attr(CTA_ID, &connection.id)
     });
-    let failed = |errno| NetlinkError::new(doing, errno);
-    for result in socket.request_each(deletions.collect()).map_err(failed)? {
+    let to_error = |errno| NetlinkError::new(context, errno);
+    for result in socket.request_each(deletions.collect()).map_err(to_error)? {
         // It ended by itself meanwhile.
-        result.or_else(|errno| if errno == Errno::NOENT { Ok(()) } else { Err(failed(errno)) })?;
+        result.or_else(|errno| if errno == Errno::NOENT { Ok(()) } else { Err(to_error(errno)) })?;
     }
     Ok(())
 }
@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn there_may_be_nothing_to_forget() {
-        assert!(forget(&mut Socket::netfilter().expect("a socket"), &[]).is_ok());
+    fn deleting_no_entries_succeeds() {
+        assert!(delete_entries(&mut Socket::netfilter().expect("a socket"), &[]).is_ok());
     }
 }

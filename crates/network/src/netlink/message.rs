@@ -93,7 +93,7 @@ impl Message {
     }
 
     /// Adds flags and the sequence number, and closes the header.
-    pub(crate) fn seal(mut self, more_flags: u16, sequence: u32) -> Vec<u8> {
+    pub(crate) fn finish(mut self, more_flags: u16, sequence: u32) -> Vec<u8> {
         let len = u32::try_from(self.bytes.len()).expect("a netlink message is shorter than 4 GiB");
         let flags = u16::from_ne_bytes([self.bytes[6], self.bytes[7]]) | more_flags;
         self.bytes[0..4].copy_from_slice(&len.to_ne_bytes());
@@ -124,7 +124,7 @@ impl<'a> Attributes<'a> {
     /// The value of the first attribute of this kind.
     pub(crate) fn find(self, kind: u16) -> Option<&'a [u8]> {
         let mut attributes = self;
-        attributes.find_map(|(found, value)| (found == kind).then_some(value))
+        attributes.find_map(|(attr_kind, value)| (attr_kind == kind).then_some(value))
     }
 
     /// The attributes inside this one; none if it is missing.
@@ -161,13 +161,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn attributes_come_back_as_they_were_written() {
+    fn attributes_round_trip() {
         let message = Message::new(16, NLM_F_ACK, &[])
             .string(3, "eth0")
             .u8(5, 7)
             .nest(18, |inner| inner.raw(&[1, 2, 3, 4]).u32(1, 99))
             .be32(4, 0x0102_0304);
-        let bytes = message.seal(NLM_F_EXCL, 42);
+        let bytes = message.finish(NLM_F_EXCL, 42);
         assert_eq!(u32::from_ne_bytes(bytes[0..4].try_into().unwrap()) as usize, bytes.len());
         assert_eq!(bytes[6..8], (NLM_F_REQUEST | NLM_F_ACK | NLM_F_EXCL).to_ne_bytes());
         assert_eq!(bytes[8..12], 42u32.to_ne_bytes());
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn broken_attributes_end_the_reading() {
+    fn malformed_attribute_stops_iteration() {
         assert_eq!(Attributes(&[3, 0, 1, 0]).count(), 0, "shorter than its own header");
         assert_eq!(Attributes(&[200, 0, 1, 0, 1]).count(), 0, "longer than the message");
         assert_eq!(Attributes(&[1, 2]).count(), 0, "half a header");

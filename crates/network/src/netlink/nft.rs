@@ -3,7 +3,7 @@
 use rustix::io::Errno;
 
 use super::message::{NLM_F_APPEND, NLM_F_CREATE};
-use super::socket::Notice;
+use super::socket::Notification;
 use super::{Attributes, Message, NetlinkError, Socket};
 
 const NFNL_SUBSYS_NFTABLES: u16 = 10;
@@ -76,7 +76,7 @@ const UDATA_RULE_COMMENT: u8 = 0;
 /// Elements per message: an attribute is shorter than 64 KiB.
 const ELEMENTS_PER_MESSAGE: usize = 400;
 /// How the names of the tables of all instances begin: they leave each other alone.
-const OUR_TABLES: &str = "stead-";
+const STEAD_TABLE_PREFIX: &str = "stead-";
 
 pub(crate) use super::nft_expr::{Expressions, Verdict};
 use super::nft_expr::{NFT_JUMP, NFTA_EXPR_DATA, NFTA_EXPR_NAME};
@@ -110,11 +110,11 @@ pub(crate) struct SetSpec<'a> {
     pub(crate) key: (u32, u32),
     pub(crate) data: Option<DataSpec>,
     /// The most elements that packets themselves may add, each for a while; `None`: they add none.
-    pub(crate) learns: Option<u32>,
+    pub(crate) dynamic_size: Option<u32>,
     /// Whether its elements are where ranges begin and end.
-    pub(crate) has_ranges: bool,
+    pub(crate) is_interval: bool,
     /// What the `nft` tool notes beside it; see [`super::type_of`].
-    pub(crate) notes: Option<Vec<u8>>,
+    pub(crate) user_data: Option<Vec<u8>>,
 }
 
 /// What a map's elements lead to.
@@ -142,7 +142,7 @@ pub(crate) enum ElementData {
     /// The packet is nobody's.
     Drop,
     /// The first key that is not in a range any more.
-    End,
+    IntervalEnd,
 }
 
 /// A table of one family; what it makes are messages for [`commit`].
@@ -212,8 +212,8 @@ impl Table {
 
     fn names(&self, bodies: &[Vec<u8>], table: u16, name: u16) -> Vec<String> {
         let all = bodies.iter().filter_map(|body| body.get(4..).map(Attributes));
-        let own = all.filter(|one| one.string(table).as_deref() == Some(&self.name));
-        own.filter_map(|one| one.string(name)).collect()
+        let in_table = all.filter(|item| item.string(table).as_deref() == Some(&self.name));
+        in_table.filter_map(|item| item.string(name)).collect()
     }
 
     pub(crate) fn delete_rule(&self, chain: &str, handle: u64) -> Message {
@@ -257,22 +257,22 @@ impl Table {
     /// Makes a set; `id` is unique among the sets that one transaction makes.
     pub(crate) fn add_set(&self, set: &SetSpec<'_>, id: u32) -> Message {
         let kind = if set.data.is_some() { NFT_SET_MAP } else { 0 };
-        let ranges = if set.has_ranges { NFT_SET_INTERVAL } else { 0 };
-        let learning = if set.learns.is_some() { NFT_SET_TIMEOUT | NFT_SET_EVAL } else { 0 };
+        let ranges = if set.is_interval { NFT_SET_INTERVAL } else { 0 };
+        let dynamic_flags = if set.dynamic_size.is_some() { NFT_SET_TIMEOUT | NFT_SET_EVAL } else { 0 };
         let message = self
             .message(NFT_MSG_NEWSET, NLM_F_CREATE)
             .string(NFTA_SET_TABLE, &self.name)
             .string(NFTA_SET_NAME, set.name)
-            .be32(NFTA_SET_FLAGS, kind | ranges | learning)
+            .be32(NFTA_SET_FLAGS, kind | ranges | dynamic_flags)
             .be32(NFTA_SET_KEY_TYPE, set.key.0)
             .be32(NFTA_SET_KEY_LEN, set.key.1)
             .be32(NFTA_SET_ID, id);
-        let message = match set.learns {
+        let message = match set.dynamic_size {
             Some(size) => message.nest(NFTA_SET_DESC, |desc| desc.be32(NFTA_SET_DESC_SIZE, size)),
             None => message,
         };
-        let message = match &set.notes {
-            Some(notes) => message.attr(NFTA_SET_USERDATA, notes),
+        let message = match &set.user_data {
+            Some(user_data) => message.attr(NFTA_SET_USERDATA, user_data),
             None => message,
         };
         match set.data {
@@ -302,7 +302,9 @@ impl Table {
             .chunks(ELEMENTS_PER_MESSAGE)
             .map(|chunk| {
                 self.element_list(kind, flags, set).nest(NFTA_SET_ELEM_LIST_ELEMENTS, |list| {
-                    chunk.iter().fold(list, |list, element| list.nest(NFTA_LIST_ELEM, |one| element.put(one)))
+                    chunk
+                        .iter()
+                        .fold(list, |list, element| list.nest(NFTA_LIST_ELEM, |item| element.encode(item)))
                 })
             })
             .collect()
@@ -340,13 +342,13 @@ impl Table {
     fn list_rules(
         &self,
         socket: &mut Socket,
-        narrow: impl FnOnce(Message) -> Message,
+        add_filter: impl FnOnce(Message) -> Message,
     ) -> Result<Vec<Rule>, NetlinkError> {
-        let request = narrow(self.message(NFT_MSG_GETRULE, 0).string(NFTA_RULE_TABLE, &self.name));
+        let request = add_filter(self.message(NFT_MSG_GETRULE, 0).string(NFTA_RULE_TABLE, &self.name));
         let bodies = socket.dump("cannot list nf_tables rules", &request)?;
         let all = bodies.iter().filter_map(|body| body.get(4..).map(Attributes));
-        let own = all.filter(|rule| rule.string(NFTA_RULE_TABLE).as_deref() == Some(&self.name));
-        Ok(own.filter_map(Rule::parse).collect())
+        let in_table = all.filter(|rule| rule.string(NFTA_RULE_TABLE).as_deref() == Some(&self.name));
+        Ok(in_table.filter_map(Rule::parse).collect())
     }
 }
 
@@ -357,7 +359,7 @@ pub(crate) struct Rule {
     chain: String,
     pub(crate) comment: String,
     /// Whether it drops or rejects whatever comes as far as this.
-    pub(crate) refuses_all: bool,
+    pub(crate) denies_all: bool,
     /// As the kernel has it.
     expressions: Vec<u8>,
 }
@@ -365,18 +367,19 @@ pub(crate) struct Rule {
 impl Rule {
     fn parse(rule: Attributes<'_>) -> Option<Rule> {
         let expressions = rule.nested(NFTA_RULE_EXPRESSIONS);
-        let parts: Vec<Part> = expressions.map(|(_, one)| Part::of(Attributes(one))).collect();
+        let parts: Vec<ExpressionKind> =
+            expressions.map(|(_, item)| ExpressionKind::classify(Attributes(item))).collect();
         Some(Rule {
             handle: rule.be64(NFTA_RULE_HANDLE)?,
             chain: rule.string(NFTA_RULE_CHAIN)?,
-            comment: rule.find(NFTA_RULE_USERDATA).and_then(comment_in).unwrap_or_default(),
-            refuses_all: !parts.contains(&Part::Other) && parts.contains(&Part::Refusal),
+            comment: rule.find(NFTA_RULE_USERDATA).and_then(parse_comment).unwrap_or_default(),
+            denies_all: !parts.contains(&ExpressionKind::Other) && parts.contains(&ExpressionKind::Deny),
             expressions: rule.find(NFTA_RULE_EXPRESSIONS)?.to_vec(),
         })
     }
 
     /// Whether it is about packets from or to this interface.
-    pub(crate) fn is_about(&self, interface: &str) -> bool {
+    pub(crate) fn matches_interface(&self, interface: &str) -> bool {
         self.expressions
             .windows(interface.len() + 1)
             .any(|part| part.strip_suffix(&[0]).is_some_and(|name| name == interface.as_bytes()))
@@ -385,7 +388,7 @@ impl Rule {
 
 impl Rule {
     /// Whether it is about packets to this port.
-    pub(crate) fn is_about_port(&self, port: u16) -> bool {
+    pub(crate) fn matches_port(&self, port: u16) -> bool {
         // An attribute with two bytes.
         let value = [6_u16.to_ne_bytes(), NFTA_DATA_VALUE.to_ne_bytes(), port.to_be_bytes()].concat();
         self.expressions.windows(value.len()).any(|part| part == value)
@@ -394,32 +397,32 @@ impl Rule {
 
 /// An expression of a rule.
 #[derive(PartialEq, Eq)]
-enum Part {
+enum ExpressionKind {
     /// Drops or rejects.
-    Refusal,
+    Deny,
     /// Counts or writes down.
-    Note,
+    CounterOrLog,
     Other,
 }
 
-impl Part {
-    fn of(expression: Attributes<'_>) -> Part {
+impl ExpressionKind {
+    fn classify(expression: Attributes<'_>) -> ExpressionKind {
         let data = expression.nested(NFTA_EXPR_DATA);
         // Of `immediate` it is the second attribute that has the verdict; of iptables' `target` the first is its
         // name.
         let verdict = || data.nested(2).nested(NFTA_DATA_VERDICT).be32(NFTA_VERDICT_CODE);
         match expression.string(NFTA_EXPR_NAME).as_deref() {
-            Some("reject") => Part::Refusal,
-            Some("immediate") if verdict() == Some(NF_DROP) => Part::Refusal,
-            Some("target") if data.string(1).as_deref() == Some("REJECT") => Part::Refusal,
-            Some("counter" | "log") => Part::Note,
-            _ => Part::Other,
+            Some("reject") => ExpressionKind::Deny,
+            Some("immediate") if verdict() == Some(NF_DROP) => ExpressionKind::Deny,
+            Some("target") if data.string(1).as_deref() == Some("REJECT") => ExpressionKind::Deny,
+            Some("counter" | "log") => ExpressionKind::CounterOrLog,
+            _ => ExpressionKind::Other,
         }
     }
 }
 
 impl Element {
-    fn put(&self, message: Message) -> Message {
+    fn encode(&self, message: Message) -> Message {
         let message = message.nest(NFTA_SET_ELEM_KEY, |key| key.attr(NFTA_DATA_VALUE, &self.key));
         match &self.data {
             None => message,
@@ -427,24 +430,24 @@ impl Element {
                 message.nest(NFTA_SET_ELEM_DATA, |data| data.attr(NFTA_DATA_VALUE, value))
             }
             Some(ElementData::Goto(chain)) => {
-                message.nest(NFTA_SET_ELEM_DATA, |data| Verdict::Goto(chain).put(data))
+                message.nest(NFTA_SET_ELEM_DATA, |data| Verdict::Goto(chain).encode(data))
             }
             Some(ElementData::Jump(chain)) => {
-                message.nest(NFTA_SET_ELEM_DATA, |data| Verdict::Jump(chain).put(data))
+                message.nest(NFTA_SET_ELEM_DATA, |data| Verdict::Jump(chain).encode(data))
             }
-            Some(ElementData::Drop) => message.nest(NFTA_SET_ELEM_DATA, |data| Verdict::Drop.put(data)),
-            Some(ElementData::End) => message.be32(NFTA_SET_ELEM_FLAGS, NFT_SET_ELEM_INTERVAL_END),
+            Some(ElementData::Drop) => message.nest(NFTA_SET_ELEM_DATA, |data| Verdict::Drop.encode(data)),
+            Some(ElementData::IntervalEnd) => message.be32(NFTA_SET_ELEM_FLAGS, NFT_SET_ELEM_INTERVAL_END),
         }
     }
 
     fn parse(attributes: Attributes<'_>) -> Option<Element> {
         let key = attributes.nested(NFTA_SET_ELEM_KEY).find(NFTA_DATA_VALUE)?.to_vec();
         let data = attributes.nested(NFTA_SET_ELEM_DATA);
-        let decides = data.nested(NFTA_DATA_VERDICT);
-        let drops = || (decides.be32(NFTA_VERDICT_CODE) == Some(NF_DROP)).then_some(ElementData::Drop);
-        let is_jump = decides.be32(NFTA_VERDICT_CODE) == Some(NFT_JUMP);
-        let leads = if is_jump { ElementData::Jump } else { ElementData::Goto };
-        let verdict = decides.string(NFTA_VERDICT_CHAIN).map(leads).or_else(drops);
+        let verdict_attrs = data.nested(NFTA_DATA_VERDICT);
+        let drops = || (verdict_attrs.be32(NFTA_VERDICT_CODE) == Some(NF_DROP)).then_some(ElementData::Drop);
+        let is_jump = verdict_attrs.be32(NFTA_VERDICT_CODE) == Some(NFT_JUMP);
+        let variant = if is_jump { ElementData::Jump } else { ElementData::Goto };
+        let verdict = verdict_attrs.string(NFTA_VERDICT_CHAIN).map(variant).or_else(drops);
         let value = || data.find(NFTA_DATA_VALUE).map(|value| ElementData::Value(value.to_vec()));
         Some(Element { key, data: verdict.or_else(value) })
     }
@@ -457,13 +460,13 @@ pub(crate) struct ForeignChain {
     pub(crate) name: String,
     pub(crate) hook: Hook,
     /// Whether it drops what no rule accepts, as Docker's and ufw's do.
-    drops: bool,
+    has_drop_policy: bool,
 }
 
 impl ForeignChain {
     /// Whether it lets nothing through but what a rule accepts: by its policy, or by a rule for all, as firewalld's.
-    pub(crate) fn is_closed(&self, socket: &mut Socket) -> Result<bool, NetlinkError> {
-        Ok(self.drops || self.table.rules(socket, &self.name)?.iter().any(|rule| rule.refuses_all))
+    pub(crate) fn is_default_deny(&self, socket: &mut Socket) -> Result<bool, NetlinkError> {
+        Ok(self.has_drop_policy || self.table.rules(socket, &self.name)?.iter().any(|rule| rule.denies_all))
     }
 }
 
@@ -488,15 +491,15 @@ pub(crate) fn foreign_chains(socket: &mut Socket) -> Result<Vec<ForeignChain>, N
     let parse = |body: &Vec<u8>| {
         let family = *body.first()?;
         let chain = Attributes(body.get(4..)?);
-        let at = chain.nested(NFTA_CHAIN_HOOK).be32(NFTA_HOOK_HOOKNUM)?;
-        let hook = [Hook::Input, Hook::Forward].into_iter().find(|hook| *hook as u32 == at)?;
+        let hook_number = chain.nested(NFTA_CHAIN_HOOK).be32(NFTA_HOOK_HOOKNUM)?;
+        let hook = [Hook::Input, Hook::Forward].into_iter().find(|hook| *hook as u32 == hook_number)?;
         let table = Table { family, name: chain.string(NFTA_CHAIN_TABLE)? };
-        let sees_ipv4 = matches!(family, NFPROTO_IPV4 | NFPROTO_INET);
-        (sees_ipv4 && !table.name.starts_with(OUR_TABLES)).then_some(ForeignChain {
+        let handles_ipv4 = matches!(family, NFPROTO_IPV4 | NFPROTO_INET);
+        (handles_ipv4 && !table.name.starts_with(STEAD_TABLE_PREFIX)).then_some(ForeignChain {
             table,
             name: chain.string(NFTA_CHAIN_NAME)?,
             hook,
-            drops: chain.be32(NFTA_CHAIN_POLICY) == Some(NF_DROP),
+            has_drop_policy: chain.be32(NFTA_CHAIN_POLICY) == Some(NF_DROP),
         })
     };
     Ok(bodies.iter().filter_map(parse).collect())
@@ -507,8 +510,8 @@ pub(crate) fn commit(socket: &mut Socket, messages: Vec<Message>) -> Result<(), 
     if messages.is_empty() {
         return Ok(());
     }
-    let fence = |kind| Message::new(kind, 0, &header(NFPROTO_UNSPEC, NFNL_SUBSYS_NFTABLES));
-    socket.transaction(fence(NFNL_MSG_BATCH_BEGIN), messages, fence(NFNL_MSG_BATCH_END))
+    let batch_marker = |kind| Message::new(kind, 0, &header(NFPROTO_UNSPEC, NFNL_SUBSYS_NFTABLES));
+    socket.transaction(batch_marker(NFNL_MSG_BATCH_BEGIN), messages, batch_marker(NFNL_MSG_BATCH_END))
 }
 
 fn message(kind: u16, flags: u16, family: u8) -> Message {
@@ -522,15 +525,15 @@ fn header(family: u8, resource: u16) -> [u8; 4] {
 }
 
 /// The longest comment that the `nft` tool takes (`NFTNL_UDATA_COMMENT_MAXLEN`).
-const COMMENT_MAX: usize = 128;
+const MAX_COMMENT_LEN: usize = 128;
 
 /// As much of the text as a comment can hold.
-pub(crate) fn cut(text: &str) -> &str {
-    &text[..text.floor_char_boundary(COMMENT_MAX)]
+pub(crate) fn truncate_comment(text: &str) -> &str {
+    &text[..text.floor_char_boundary(MAX_COMMENT_LEN)]
 }
 
 /// The comment within a rule's user data: type, length, text and a zero.
-fn comment_in(data: &[u8]) -> Option<String> {
+fn parse_comment(data: &[u8]) -> Option<String> {
     let (&[UDATA_RULE_COMMENT, len], text) = data.split_first_chunk()? else { return None };
     let text = text.get(..usize::from(len).checked_sub(1)?)?;
     Some(String::from_utf8_lossy(text).into_owned())
@@ -545,35 +548,37 @@ fn comment_data(comment: &str) -> Vec<u8> {
 }
 
 /// Reads what the kernel tells of changes, and says which concern some tables.
-pub(crate) struct Notices {
+pub(crate) struct NotificationFilter {
     tables: [String; 2],
     own_ports: [u32; 2],
 }
 
-impl Notices {
+impl NotificationFilter {
     /// About these tables, but not what the sockets of those ports do.
-    pub(crate) fn new(tables: [String; 2], own_ports: [u32; 2]) -> Notices {
-        Notices { tables, own_ports }
+    pub(crate) fn new(tables: [String; 2], own_ports: [u32; 2]) -> NotificationFilter {
+        NotificationFilter { tables, own_ports }
     }
 
     /// Whether the next datagram tells of a change that others made and that concerns the tables: one of their
     /// own, or of somebody's chains and rules, which may drop what is forwarded.
     pub(crate) fn read(&self, socket: &mut Socket) -> Result<bool, Errno> {
-        let mut concerns = false;
-        socket
-            .notices(|notice| concerns |= !self.own_ports.contains(&notice.port) && self.is_about(&notice))?;
-        Ok(concerns)
+        let mut is_relevant = false;
+        socket.read_notifications(|notification| {
+            is_relevant |= !self.own_ports.contains(&notification.port) && self.is_relevant(&notification)
+        })?;
+        Ok(is_relevant)
     }
 
-    fn is_about(&self, notice: &Notice<'_>) -> bool {
-        if notice.kind >> 8 != NFNL_SUBSYS_NFTABLES {
+    fn is_relevant(&self, notification: &Notification<'_>) -> bool {
+        if notification.kind >> 8 != NFNL_SUBSYS_NFTABLES {
             return false;
         }
         // Every message about something inside a table begins with the table's name.
-        let table = notice.body.get(4..).and_then(|body| Attributes(body).string(NFTA_TABLE_NAME));
-        let of_chains = matches!(notice.kind & 0xff, NFT_MSG_NEWCHAIN | NFT_MSG_DELRULE | NFT_MSG_NEWRULE);
+        let table = notification.body.get(4..).and_then(|body| Attributes(body).string(NFTA_TABLE_NAME));
+        let is_chain_change =
+            matches!(notification.kind & 0xff, NFT_MSG_NEWCHAIN | NFT_MSG_DELRULE | NFT_MSG_NEWRULE);
         table.is_some_and(|table| {
-            self.tables.contains(&table) || (of_chains && !table.starts_with(OUR_TABLES))
+            self.tables.contains(&table) || (is_chain_change && !table.starts_with(STEAD_TABLE_PREFIX))
         })
     }
 }

@@ -46,7 +46,7 @@ const NFT_GOTO: u32 = 0xffff_fffc;
 const IFNAMSIZ: usize = 16;
 
 /// `NF_CT_STATE_BIT` of `IP_CT_ESTABLISHED` and of `IP_CT_RELATED`.
-pub(crate) const CT_STATE_ANSWERED: u32 = 2 | 4;
+pub(crate) const CT_STATE_ESTABLISHED_OR_RELATED: u32 = 2 | 4;
 /// `NF_CT_STATE_BIT(IP_CT_NEW)`.
 pub(crate) const CT_STATE_NEW: u32 = 8;
 /// `IPS_DST_NAT`.
@@ -63,7 +63,7 @@ pub(crate) enum Ipv4Field {
 /// Whether a comparison must or must not hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
-pub(crate) enum Is {
+pub(crate) enum CmpOp {
     Equal = NFT_CMP_EQ,
     NotEqual = NFT_CMP_NEQ,
 }
@@ -78,7 +78,7 @@ pub(crate) enum Verdict<'a> {
 }
 
 impl Verdict<'_> {
-    pub(super) fn put(self, data: Message) -> Message {
+    pub(super) fn encode(self, data: Message) -> Message {
         data.nest(NFTA_DATA_VERDICT, |verdict| match self {
             Verdict::Accept => verdict.be32(NFTA_VERDICT_CODE, NF_ACCEPT),
             Verdict::Drop => verdict.be32(NFTA_VERDICT_CODE, NF_DROP),
@@ -106,14 +106,14 @@ impl Expressions {
         self.expr("meta", |data| data.be32(1, NFT_REG32_00 + register).be32(2, key))
     }
 
-    fn cmp(self, register: u32, is: Is, value: &[u8]) -> Expressions {
-        self.compare(register, is as u32, value)
+    fn cmp(self, register: u32, op: CmpOp, value: &[u8]) -> Expressions {
+        self.compare(register, op as u32, value)
     }
 
-    fn compare(self, register: u32, how: u32, value: &[u8]) -> Expressions {
+    fn compare(self, register: u32, op: u32, value: &[u8]) -> Expressions {
         self.expr("cmp", |data| {
             data.be32(1, NFT_REG32_00 + register)
-                .be32(2, how)
+                .be32(2, op)
                 .nest(3, |operand| operand.attr(NFTA_DATA_VALUE, value))
         })
     }
@@ -135,38 +135,44 @@ impl Expressions {
     }
 
     /// Goes on only for packets from (or not from) this interface.
-    pub(crate) fn input_interface(self, is: Is, name: &str) -> Expressions {
-        self.meta(NFT_META_IIFNAME, 0).cmp(0, is, &interface_name(name))
+    pub(crate) fn input_interface(self, op: CmpOp, name: &str) -> Expressions {
+        self.meta(NFT_META_IIFNAME, 0).cmp(0, op, &interface_name(name))
     }
 
     /// Goes on only for packets from interfaces whose names begin (or do not begin) so.
-    pub(crate) fn input_interfaces(self, is: Is, prefix: &str) -> Expressions {
-        self.meta(NFT_META_IIFNAME, 0).cmp(0, is, prefix.as_bytes())
+    pub(crate) fn input_interfaces(self, op: CmpOp, prefix: &str) -> Expressions {
+        self.meta(NFT_META_IIFNAME, 0).cmp(0, op, prefix.as_bytes())
     }
 
     /// Goes on only for packets to (or not to) this interface.
-    pub(crate) fn output_interface(self, is: Is, name: &str) -> Expressions {
-        self.meta(NFT_META_OIFNAME, 0).cmp(0, is, &interface_name(name))
+    pub(crate) fn output_interface(self, op: CmpOp, name: &str) -> Expressions {
+        self.meta(NFT_META_OIFNAME, 0).cmp(0, op, &interface_name(name))
     }
 
     /// Goes on only when the address is (or is not) in the range.
-    pub(crate) fn ipv4_in(self, field: Ipv4Field, is: Is, network: Ipv4Addr, mask: Ipv4Addr) -> Expressions {
-        self.load_ipv4(field, 0).and(0, mask.octets()).cmp(0, is, &network.octets())
+    pub(crate) fn ipv4_in(
+        self,
+        field: Ipv4Field,
+        op: CmpOp,
+        network: Ipv4Addr,
+        mask: Ipv4Addr,
+    ) -> Expressions {
+        self.load_ipv4(field, 0).and(0, mask.octets()).cmp(0, op, &network.octets())
     }
 
     /// Goes on only when the connection has (or has none of) these state bits.
-    pub(crate) fn ct_state(self, is: Is, bits: u32) -> Expressions {
-        self.ct(NFT_CT_STATE, is, bits)
+    pub(crate) fn ct_state(self, op: CmpOp, bits: u32) -> Expressions {
+        self.ct(NFT_CT_STATE, op, bits)
     }
 
     /// Goes on only when the connection has (or has none of) these status bits.
-    pub(crate) fn ct_status(self, is: Is, bits: u32) -> Expressions {
-        self.ct(NFT_CT_STATUS, is, bits)
+    pub(crate) fn ct_status(self, op: CmpOp, bits: u32) -> Expressions {
+        self.ct(NFT_CT_STATUS, op, bits)
     }
 
-    /// `Is::Equal`: any of the bits; `Is::NotEqual`: none of them.
-    fn ct(self, key: u32, is: Is, bits: u32) -> Expressions {
-        let against_zero = if is == Is::Equal { Is::NotEqual } else { Is::Equal };
+    /// `CmpOp::Equal`: any of the bits; `CmpOp::NotEqual`: none of them.
+    fn ct(self, key: u32, op: CmpOp, bits: u32) -> Expressions {
+        let against_zero = if op == CmpOp::Equal { CmpOp::NotEqual } else { CmpOp::Equal };
         self.expr("ct", |data| data.be32(1, NFT_REG32_00).be32(2, key)).and(0, bits.to_ne_bytes()).cmp(
             0,
             against_zero,
@@ -204,7 +210,7 @@ impl Expressions {
 
     /// Goes on only for packets of this transport protocol.
     pub(crate) fn protocol(self, number: u8) -> Expressions {
-        self.load_protocol(0).cmp(0, Is::Equal, &[number])
+        self.load_protocol(0).cmp(0, CmpOp::Equal, &[number])
     }
 
     /// Puts an address into a register.
@@ -219,7 +225,7 @@ impl Expressions {
 
     /// Goes on only for packets to this port.
     pub(crate) fn destination_port(self, port: u16) -> Expressions {
-        self.load_destination_port(0).cmp(0, Is::Equal, &port.to_be_bytes())
+        self.load_destination_port(0).cmp(0, CmpOp::Equal, &port.to_be_bytes())
     }
 
     /// Goes on only for packets to a port from `first` to `last`.
@@ -242,18 +248,18 @@ impl Expressions {
 
     /// Goes on only for the news that nobody listens at this port of this address: ICMP, with the head of the packet
     /// in it.
-    pub(crate) fn refusal_of(self, address: Ipv4Addr, port: u16) -> Expressions {
+    pub(crate) fn port_unreachable_for(self, address: Ipv4Addr, port: u16) -> Expressions {
         const ICMP: u8 = 1;
         const ICMP_HEADER: u32 = 8;
         const IPV4_HEADER: u32 = 20;
         self.load_protocol(0)
-            .cmp(0, Is::Equal, &[ICMP])
+            .cmp(0, CmpOp::Equal, &[ICMP])
             .payload(NFT_PAYLOAD_TRANSPORT_HEADER, 0, 2, 0)
-            .cmp(0, Is::Equal, &[ICMP_DEST_UNREACH, ICMP_PORT_UNREACH])
+            .cmp(0, CmpOp::Equal, &[ICMP_DEST_UNREACH, ICMP_PORT_UNREACH])
             .payload(NFT_PAYLOAD_TRANSPORT_HEADER, ICMP_HEADER + Ipv4Field::Destination as u32, 4, 0)
-            .cmp(0, Is::Equal, &address.octets())
+            .cmp(0, CmpOp::Equal, &address.octets())
             .payload(NFT_PAYLOAD_TRANSPORT_HEADER, ICMP_HEADER + IPV4_HEADER + 2, 2, 0)
-            .cmp(0, Is::Equal, &port.to_be_bytes())
+            .cmp(0, CmpOp::Equal, &port.to_be_bytes())
     }
 
     /// Puts a random number below `modulus` into a register.
@@ -268,9 +274,9 @@ impl Expressions {
         self.expr("lookup", |data| data.string(1, set).be32(2, NFT_REG32_00))
     }
 
-    /// Replaces the registers from `to` on by what the map has for the key that begins at register 0.
-    pub(crate) fn map_to_register(self, map: &str, to: u32) -> Expressions {
-        self.expr("lookup", |data| data.string(1, map).be32(2, NFT_REG32_00).be32(3, NFT_REG32_00 + to))
+    /// Replaces the registers from `register` on by what the map has for the key that begins at register 0.
+    pub(crate) fn map_to_register(self, map: &str, register: u32) -> Expressions {
+        self.expr("lookup", |data| data.string(1, map).be32(2, NFT_REG32_00).be32(3, NFT_REG32_00 + register))
     }
 
     /// Does what the map has for the key that begins at register 0.
@@ -283,12 +289,12 @@ impl Expressions {
         self.expr("fib", |data| {
             data.be32(1, NFT_REG32_00).be32(2, NFT_FIB_RESULT_ADDRTYPE).be32(3, NFTA_FIB_F_DADDR)
         })
-        .cmp(0, Is::Equal, &RTN_LOCAL.to_ne_bytes())
+        .cmp(0, CmpOp::Equal, &RTN_LOCAL.to_ne_bytes())
     }
 
     /// Notes in a map, for so many seconds from now on, that the key that begins at register 0 leads to what
     /// is in the registers from `data` on. A key that is there keeps its value.
-    pub(crate) fn remember(self, map: &str, data: u32, seconds: u32) -> Expressions {
+    pub(crate) fn update_map(self, map: &str, data: u32, seconds: u32) -> Expressions {
         self.expr("dynset", |expr| {
             expr.string(1, map)
                 .be32(3, NFT_DYNSET_OP_UPDATE)
@@ -332,7 +338,7 @@ impl Expressions {
     }
 
     pub(crate) fn verdict(self, verdict: Verdict<'_>) -> Expressions {
-        self.expr("immediate", |data| data.be32(1, NFT_REG_VERDICT).nest(2, |value| verdict.put(value)))
+        self.expr("immediate", |data| data.be32(1, NFT_REG_VERDICT).nest(2, |value| verdict.encode(value)))
     }
 }
 

@@ -72,7 +72,7 @@ const RTNH_F_ONLINK: u32 = 4;
 const RTPROT_STEAD: u8 = 83;
 
 /// The longest alias that a link may have, in bytes (`IFALIASZ` less the NUL).
-const ALIAS_MAX: usize = 255;
+const MAX_ALIAS_LEN: usize = 255;
 
 /// A hardware address.
 pub(crate) type Mac = [u8; 6];
@@ -114,29 +114,29 @@ pub(crate) struct Route {
     pub(crate) link: Option<u32>,
     /// The next machine on the way, if it is no neighbour.
     pub(crate) gateway: Option<Ipv4Addr>,
-    /// The address that this machine sends from, if one was made for the pods of another machine ([`Way`]).
-    pub(crate) way_from: Option<Ipv4Addr>,
+    /// The address that this machine sends from, if one was made for the pods of another machine ([`OverlayRoute`]).
+    pub(crate) overlay_source: Option<Ipv4Addr>,
 }
 
 /// A route to pods of another machine.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Way {
+pub(crate) struct OverlayRoute {
     pub(crate) destination: Ipv4Cidr,
     /// The address that this machine itself sends from: others know the way back to it. It also tells whose the route
     /// is, where several instances have some.
-    pub(crate) from: Ipv4Addr,
-    pub(crate) by: By,
+    pub(crate) source: Ipv4Addr,
+    pub(crate) next_hop: NextHop,
 }
 
 /// Which way a route leads.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum By {
+pub(crate) enum NextHop {
     /// Through a device that knows who is where.
     Device(u32),
     /// Through a device, to a neighbour there.
     Neighbour(u32, Ipv4Addr),
     /// By a machine of a network that this one is in.
-    Machine(Ipv4Addr),
+    Gateway(Ipv4Addr),
 }
 
 /// A pod's link to be: both ends.
@@ -214,7 +214,7 @@ pub(crate) fn set_hairpin(name: &str) -> Message {
 }
 
 /// Shows the firewall what two ports of the bridge send each other, whatever the machine does with other bridges.
-pub(crate) fn see_bridged(name: &str) -> Message {
+pub(crate) fn enable_bridge_netfilter(name: &str) -> Message {
     Message::new(RTM_NEWLINK, 0, &link_header(0, 0)).string(IFLA_IFNAME, name).nest(IFLA_LINKINFO, |info| {
         info.string(IFLA_INFO_KIND, "bridge")
             .nest(IFLA_INFO_DATA, |data| data.u8(IFLA_BR_NF_CALL_IPTABLES, 1))
@@ -222,7 +222,7 @@ pub(crate) fn see_bridged(name: &str) -> Message {
 }
 
 /// Keeps the kernel from giving the link an IPv6 address of its own.
-pub(crate) fn without_ipv6(index: u32) -> Message {
+pub(crate) fn disable_ipv6_autoconf(index: u32) -> Message {
     Message::new(RTM_NEWLINK, 0, &link_header(index, 0)).nest(IFLA_AF_SPEC, |families| {
         families.nest(AF_INET6, |ipv6| ipv6.u8(IFLA_INET6_ADDR_GEN_MODE, IN6_ADDR_GEN_MODE_NONE))
     })
@@ -230,7 +230,7 @@ pub(crate) fn without_ipv6(index: u32) -> Message {
 
 /// Labels the link for people.
 pub(crate) fn set_alias(name: &str, alias: &str) -> Message {
-    let mut end = alias.len().min(ALIAS_MAX);
+    let mut end = alias.len().min(MAX_ALIAS_LEN);
     while !alias.is_char_boundary(end) {
         end -= 1;
     }
@@ -285,35 +285,39 @@ pub(crate) fn add_default_route(gateway: Ipv4Addr, link: u32, mtu: Option<u32>) 
     }
 }
 
-impl Way {
+impl OverlayRoute {
     /// Whether this route is it.
-    pub(crate) fn is(&self, route: &Route) -> bool {
-        let leads = match self.by {
-            By::Device(link) => (route.link, route.gateway) == (Some(link), None),
-            By::Neighbour(link, gateway) => (route.link, route.gateway) == (Some(link), Some(gateway)),
-            By::Machine(gateway) => route.gateway == Some(gateway),
+    pub(crate) fn matches(&self, route: &Route) -> bool {
+        let same_next_hop = match self.next_hop {
+            NextHop::Device(link) => (route.link, route.gateway) == (Some(link), None),
+            NextHop::Neighbour(link, gateway) => (route.link, route.gateway) == (Some(link), Some(gateway)),
+            NextHop::Gateway(gateway) => route.gateway == Some(gateway),
         };
         let (network, len) = (self.destination.network(), self.destination.prefix_len());
-        leads && (route.destination, route.prefix_len) == (network, len) && route.way_from == Some(self.from)
+        same_next_hop
+            && (route.destination, route.prefix_len) == (network, len)
+            && route.overlay_source == Some(self.source)
     }
 
     /// Makes the route, in the place of one to the same range.
     pub(crate) fn add(&self) -> Message {
-        let (scope, flags) = match self.by {
-            By::Device(_) => (RT_SCOPE_LINK, 0),
-            By::Neighbour(..) => (RT_SCOPE_UNIVERSE, RTNH_F_ONLINK),
-            By::Machine(_) => (RT_SCOPE_UNIVERSE, 0),
+        let (scope, flags) = match self.next_hop {
+            NextHop::Device(_) => (RT_SCOPE_LINK, 0),
+            NextHop::Neighbour(..) => (RT_SCOPE_UNIVERSE, RTNH_F_ONLINK),
+            NextHop::Gateway(_) => (RT_SCOPE_UNIVERSE, 0),
         };
         let len = self.destination.prefix_len();
         let mut header = [AF_INET, len, 0, 0, RT_TABLE_MAIN, RTPROT_STEAD, scope, RTN_UNICAST, 0, 0, 0, 0];
         header[8..].copy_from_slice(&flags.to_ne_bytes());
         let route = Message::new(RTM_NEWROUTE, NLM_F_CREATE | NLM_F_REPLACE, &header)
             .attr(RTA_DST, &self.destination.network().octets())
-            .attr(RTA_PREFSRC, &self.from.octets());
-        match self.by {
-            By::Device(link) => route.u32(RTA_OIF, link),
-            By::Neighbour(link, gateway) => route.u32(RTA_OIF, link).attr(RTA_GATEWAY, &gateway.octets()),
-            By::Machine(gateway) => route.attr(RTA_GATEWAY, &gateway.octets()),
+            .attr(RTA_PREFSRC, &self.source.octets());
+        match self.next_hop {
+            NextHop::Device(link) => route.u32(RTA_OIF, link),
+            NextHop::Neighbour(link, gateway) => {
+                route.u32(RTA_OIF, link).attr(RTA_GATEWAY, &gateway.octets())
+            }
+            NextHop::Gateway(gateway) => route.attr(RTA_GATEWAY, &gateway.octets()),
         }
     }
 }
@@ -328,8 +332,8 @@ impl Route {
         let header =
             [AF_INET, self.prefix_len, 0, 0, RT_TABLE_MAIN, RTPROT_STEAD, RT_SCOPE_NOWHERE, 0, 0, 0, 0, 0];
         let route = Message::new(RTM_DELROUTE, 0, &header).attr(RTA_DST, &self.destination.octets());
-        match self.way_from {
-            Some(from) => route.attr(RTA_PREFSRC, &from.octets()),
+        match self.overlay_source {
+            Some(source) => route.attr(RTA_PREFSRC, &source.octets()),
             None => route,
         }
     }
@@ -417,6 +421,6 @@ fn parse_route(body: &[u8]) -> Option<Route> {
         prefix_len: body[1],
         link: attributes.u32(RTA_OIF),
         gateway: attributes.ipv4(RTA_GATEWAY),
-        way_from: attributes.ipv4(RTA_PREFSRC).filter(|_| body[5] == RTPROT_STEAD),
+        overlay_source: attributes.ipv4(RTA_PREFSRC).filter(|_| body[5] == RTPROT_STEAD),
     })
 }

@@ -23,7 +23,7 @@ const NFNLGRP_NFTABLES: u32 = 1 << 6;
 const NLM_F_DUMP_INTR: u16 = 0x10;
 
 /// The kernel answers at once; a longer silence is a fault and not a reason to hang.
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A batch of nf_tables goes out as one datagram, however many services it is about.
 const SEND_BUFFER: usize = 8 << 20;
 /// The send buffer grows for larger transactions, up to this many bytes.
@@ -31,21 +31,21 @@ const MAX_TRANSACTION: usize = 1 << 30;
 /// The kernel's largest part of a dump is 32 KiB.
 const RECEIVE_BUFFER: usize = 64 << 10;
 /// How often a dump that a change ran across is begun again.
-const DUMP_ATTEMPTS: usize = 16;
+const MAX_DUMP_ATTEMPTS: usize = 16;
 
 /// A request that the kernel refused, or a socket that failed.
 #[derive(Debug, thiserror::Error)]
-#[error("{doing}: {errno}")]
+#[error("{context}: {errno}")]
 pub struct NetlinkError {
     /// What was being done, as words for a person.
-    pub doing: String,
+    pub context: String,
     /// What the kernel said.
     pub errno: Errno,
 }
 
 impl NetlinkError {
-    pub(crate) fn new(doing: impl Into<String>, errno: Errno) -> NetlinkError {
-        NetlinkError { doing: doing.into(), errno }
+    pub(crate) fn new(context: impl Into<String>, errno: Errno) -> NetlinkError {
+        NetlinkError { context: context.into(), errno }
     }
 }
 
@@ -60,7 +60,7 @@ pub(crate) struct Socket {
 }
 
 /// One message of an answer, without its header.
-struct Answer<'a> {
+struct Response<'a> {
     kind: u16,
     flags: u16,
     sequence: u32,
@@ -70,7 +70,7 @@ struct Answer<'a> {
 }
 
 /// What the kernel tells of a change that somebody made.
-pub(crate) struct Notice<'a> {
+pub(crate) struct Notification<'a> {
     pub(crate) kind: u16,
     /// The socket that made it.
     pub(crate) port: u32,
@@ -106,47 +106,53 @@ impl Socket {
         Socket::open(Some(netlink::GENERIC))
     }
 
-    /// Every change of nf_tables in the caller's network namespace; see [`Socket::notices`].
+    /// Every change of nf_tables in the caller's network namespace; see [`Socket::read_notifications`].
     pub(crate) fn netfilter_events() -> Result<Socket, NetlinkError> {
-        let failed = |errno| NetlinkError::new("cannot watch nf_tables", errno);
+        let to_error = |errno| NetlinkError::new("cannot watch nf_tables", errno);
         let socket = Socket::open(Some(netlink::NETFILTER))?;
-        bind(&socket.fd, &netlink::SocketAddrNetlink::new(0, NFNLGRP_NFTABLES)).map_err(failed)?;
-        rustix::fs::fcntl_setfl(&socket.fd, rustix::fs::OFlags::NONBLOCK).map_err(failed)?;
+        bind(&socket.fd, &netlink::SocketAddrNetlink::new(0, NFNLGRP_NFTABLES)).map_err(to_error)?;
+        rustix::fs::fcntl_setfl(&socket.fd, rustix::fs::OFlags::NONBLOCK).map_err(to_error)?;
         Ok(socket)
     }
 
-    /// Every change of IPv4 addresses and routes in the caller's network namespace; see [`Socket::notices`].
+    /// Every change of IPv4 addresses and routes in the caller's network namespace; see [`Socket::read_notifications`].
     pub(crate) fn address_events() -> Result<Socket, NetlinkError> {
-        let failed = |errno| NetlinkError::new("cannot watch addresses", errno);
+        let to_error = |errno| NetlinkError::new("cannot watch addresses", errno);
         let socket = Socket::open(None)?;
         let groups = RTMGRP_IPV4_IFADDR | RTMGRP_IPV4_ROUTE | RTMGRP_IPV4_RULE;
-        bind(&socket.fd, &netlink::SocketAddrNetlink::new(0, groups)).map_err(failed)?;
-        rustix::fs::fcntl_setfl(&socket.fd, rustix::fs::OFlags::NONBLOCK).map_err(failed)?;
+        bind(&socket.fd, &netlink::SocketAddrNetlink::new(0, groups)).map_err(to_error)?;
+        rustix::fs::fcntl_setfl(&socket.fd, rustix::fs::OFlags::NONBLOCK).map_err(to_error)?;
         Ok(socket)
     }
 
     /// The number that the kernel knows this socket by; it gets one here, or with its first message.
     pub(crate) fn port(&self) -> Result<u32, NetlinkError> {
-        let ask = || getsockname(&self.fd).and_then(netlink::SocketAddrNetlink::try_from);
-        let port = ask().and_then(|name| match name.pid() {
-            0 => bind(&self.fd, &netlink::SocketAddrNetlink::new(0, 0)).and_then(|()| Ok(ask()?.pid())),
+        let local_address = || getsockname(&self.fd).and_then(netlink::SocketAddrNetlink::try_from);
+        let port = local_address().and_then(|name| match name.pid() {
+            0 => bind(&self.fd, &netlink::SocketAddrNetlink::new(0, 0))
+                .and_then(|()| Ok(local_address()?.pid())),
             port => Ok(port),
         });
         port.map_err(|errno| NetlinkError::new("cannot ask for a socket's name", errno))
     }
 
     /// Shows what one datagram tells; `Errno::AGAIN` when there is none, `Errno::NOBUFS` when some were lost.
-    pub(crate) fn notices(&mut self, mut each: impl FnMut(Notice<'_>)) -> Result<(), Errno> {
-        self.receive(|answer| each(Notice { kind: answer.kind, port: answer.port, body: answer.body }))
+    pub(crate) fn read_notifications(
+        &mut self,
+        mut on_message: impl FnMut(Notification<'_>),
+    ) -> Result<(), Errno> {
+        self.receive(|response| {
+            on_message(Notification { kind: response.kind, port: response.port, body: response.body })
+        })
     }
 
-    /// Wakes when any link of the caller's network namespace changes: see [`Socket::wait_for_any`], which
-    /// answers `Errno::AGAIN` after `patience`.
-    pub(crate) fn link_events(patience: Duration) -> Result<Socket, NetlinkError> {
-        let failed = |errno| NetlinkError::new("cannot watch links", errno);
+    /// Wakes when any link of the caller's network namespace changes: see [`Socket::wait_for_any`], which answers
+    /// `Errno::AGAIN` after `timeout`.
+    pub(crate) fn link_events(timeout: Duration) -> Result<Socket, NetlinkError> {
+        let to_error = |errno| NetlinkError::new("cannot watch links", errno);
         let socket = Socket::open(None)?;
-        bind(&socket.fd, &netlink::SocketAddrNetlink::new(0, RTMGRP_LINK)).map_err(failed)?;
-        sockopt::set_socket_timeout(&socket.fd, sockopt::Timeout::Recv, Some(patience)).map_err(failed)?;
+        bind(&socket.fd, &netlink::SocketAddrNetlink::new(0, RTMGRP_LINK)).map_err(to_error)?;
+        sockopt::set_socket_timeout(&socket.fd, sockopt::Timeout::Recv, Some(timeout)).map_err(to_error)?;
         Ok(socket)
     }
 
@@ -165,12 +171,12 @@ impl Socket {
     }
 
     fn open(protocol: Option<Protocol>) -> Result<Socket, NetlinkError> {
-        let failed = |errno| NetlinkError::new("cannot open a netlink socket", errno);
+        let to_error = |errno| NetlinkError::new("cannot open a netlink socket", errno);
         let fd = socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, protocol)
-            .map_err(failed)?;
-        sockopt::set_socket_timeout(&fd, sockopt::Timeout::Recv, Some(ANSWER_WITHIN)).map_err(failed)?;
+            .map_err(to_error)?;
+        sockopt::set_socket_timeout(&fd, sockopt::Timeout::Recv, Some(RESPONSE_TIMEOUT)).map_err(to_error)?;
         if protocol.is_some() && sockopt::set_socket_send_buffer_size_force(&fd, SEND_BUFFER).is_err() {
-            sockopt::set_socket_send_buffer_size(&fd, SEND_BUFFER).map_err(failed)?;
+            sockopt::set_socket_send_buffer_size(&fd, SEND_BUFFER).map_err(to_error)?;
         }
         Ok(Socket {
             fd,
@@ -197,14 +203,14 @@ impl Socket {
         let mut results = vec![None; messages.len()];
         for message in messages {
             let sequence = self.next_sequence();
-            datagram.extend(message.seal(NLM_F_ACK, sequence));
+            datagram.extend(message.finish(NLM_F_ACK, sequence));
         }
         self.send(&datagram)?;
         while results.iter().any(Option::is_none) {
-            self.receive(|answer| {
-                let index = answer.sequence.wrapping_sub(first) as usize;
-                if let (NLMSG_ERROR, Some(result)) = (answer.kind, results.get_mut(index)) {
-                    *result = Some(error_code(answer.body));
+            self.receive(|response| {
+                let index = response.sequence.wrapping_sub(first) as usize;
+                if let (NLMSG_ERROR, Some(result)) = (response.kind, results.get_mut(index)) {
+                    *result = Some(error_code(response.body));
                 }
             })?;
         }
@@ -212,9 +218,9 @@ impl Socket {
     }
 
     /// Sends the messages; an error of any of them is the answer.
-    pub(crate) fn request(&mut self, doing: &str, messages: Vec<Message>) -> Result<(), NetlinkError> {
-        let results = self.request_each(messages).map_err(|errno| NetlinkError::new(doing, errno))?;
-        results.into_iter().collect::<Result<(), Errno>>().map_err(|errno| NetlinkError::new(doing, errno))
+    pub(crate) fn request(&mut self, context: &str, messages: Vec<Message>) -> Result<(), NetlinkError> {
+        let results = self.request_each(messages).map_err(|errno| NetlinkError::new(context, errno))?;
+        results.into_iter().collect::<Result<(), Errno>>().map_err(|errno| NetlinkError::new(context, errno))
     }
 
     /// Sends messages that hold or fail together: `begin`, the messages, `end` (nf_tables' transactions).
@@ -225,15 +231,15 @@ impl Socket {
         end: Message,
     ) -> Result<(), Errno> {
         let first = self.next_sequence();
-        let mut datagram = begin.seal(0, first);
+        let mut datagram = begin.finish(0, first);
         let mut last = first;
         let count = messages.len();
         for (index, message) in messages.into_iter().enumerate() {
             last = self.next_sequence();
-            datagram.extend(message.seal(if index + 1 == count { NLM_F_ACK } else { 0 }, last));
+            datagram.extend(message.finish(if index + 1 == count { NLM_F_ACK } else { 0 }, last));
         }
         let end_sequence = self.next_sequence();
-        datagram.extend(end.seal(0, end_sequence));
+        datagram.extend(end.finish(0, end_sequence));
         if datagram.len() > self.max_transaction {
             return Err(Errno::MSGSIZE);
         }
@@ -242,65 +248,65 @@ impl Socket {
             let _ = sockopt::set_socket_send_buffer_size_force(&self.fd, datagram.len());
         }
         self.send(&datagram)?;
-        let mut refused = Ok(());
+        let mut outcome = Ok(());
         let mut done = count == 0;
         while !done {
-            let received = self.receive(|answer| {
-                if answer.kind != NLMSG_ERROR
-                    || answer.sequence.wrapping_sub(first) > last.wrapping_sub(first)
+            let received = self.receive(|response| {
+                if response.kind != NLMSG_ERROR
+                    || response.sequence.wrapping_sub(first) > last.wrapping_sub(first)
                 {
                     return;
                 }
-                if refused.is_ok() {
-                    refused = error_code(answer.body);
+                if outcome.is_ok() {
+                    outcome = error_code(response.body);
                 }
                 // The last one is acknowledged in any case; the first one answers for the whole batch when
                 // it was not even looked at.
-                done |= answer.sequence == last || answer.sequence == first;
+                done |= response.sequence == last || response.sequence == first;
             });
             if received == Err(Errno::NOBUFS) {
                 // The errors overflowed the queue, and the kernel drops all responses until it is empty.
-                let _ = self.receive(|answer| refused = refused.and(error_code(answer.body)));
+                let _ = self.receive(|response| outcome = outcome.and(error_code(response.body)));
                 self.drain();
-                return refused.and(received);
+                return outcome.and(received);
             }
             received?;
         }
-        refused
+        outcome
     }
 
     /// Everything that the request lists, one body each.
-    pub(crate) fn dump(&mut self, doing: &str, message: &Message) -> Result<Vec<Vec<u8>>, NetlinkError> {
-        for _ in 0..DUMP_ATTEMPTS {
+    pub(crate) fn dump(&mut self, context: &str, message: &Message) -> Result<Vec<Vec<u8>>, NetlinkError> {
+        for _ in 0..MAX_DUMP_ATTEMPTS {
             match self.dump_once(message) {
                 Ok(Some(bodies)) => return Ok(bodies),
                 Ok(None) => {}
-                Err(errno) => return Err(NetlinkError::new(doing, errno)),
+                Err(errno) => return Err(NetlinkError::new(context, errno)),
             }
         }
-        Err(NetlinkError::new(doing, Errno::AGAIN))
+        Err(NetlinkError::new(context, Errno::AGAIN))
     }
 
     /// `None` if something changed while the kernel was listing.
     fn dump_once(&mut self, message: &Message) -> Result<Option<Vec<Vec<u8>>>, Errno> {
         let sequence = self.next_sequence();
-        self.send(&message.clone().seal(NLM_F_DUMP, sequence))?;
+        self.send(&message.clone().finish(NLM_F_DUMP, sequence))?;
         let mut bodies = Vec::new();
-        let mut ended = None;
+        let mut final_status = None;
         let mut interrupted = false;
-        while ended.is_none() {
-            self.receive(|answer| {
-                if answer.sequence != sequence {
+        while final_status.is_none() {
+            self.receive(|response| {
+                if response.sequence != sequence {
                     return;
                 }
-                interrupted |= answer.flags & NLM_F_DUMP_INTR != 0;
-                match answer.kind {
-                    NLMSG_DONE | NLMSG_ERROR => ended = Some(error_code(answer.body)),
-                    _ => bodies.push(answer.body.to_vec()),
+                interrupted |= response.flags & NLM_F_DUMP_INTR != 0;
+                match response.kind {
+                    NLMSG_DONE | NLMSG_ERROR => final_status = Some(error_code(response.body)),
+                    _ => bodies.push(response.body.to_vec()),
                 }
             })?;
         }
-        match ended {
+        match final_status {
             Some(Err(Errno::INTR)) => Ok(None),
             Some(Err(errno)) => Err(errno),
             _ => Ok((!interrupted).then_some(bodies)),
@@ -310,19 +316,19 @@ impl Socket {
     /// The one thing that the request names.
     pub(crate) fn get(&mut self, message: Message) -> Result<Vec<u8>, Errno> {
         let sequence = self.next_sequence();
-        self.send(&message.seal(0, sequence))?;
-        let mut found = None;
-        while found.is_none() {
-            self.receive(|answer| {
-                if answer.sequence == sequence {
-                    found = Some(match answer.kind {
-                        NLMSG_ERROR => Err(error_code(answer.body).err().unwrap_or(Errno::PROTO)),
-                        _ => Ok(answer.body.to_vec()),
+        self.send(&message.finish(0, sequence))?;
+        let mut result = None;
+        while result.is_none() {
+            self.receive(|response| {
+                if response.sequence == sequence {
+                    result = Some(match response.kind {
+                        NLMSG_ERROR => Err(error_code(response.body).err().unwrap_or(Errno::PROTO)),
+                        _ => Ok(response.body.to_vec()),
                     });
                 }
             })?;
         }
-        found.unwrap_or(Err(Errno::PROTO))
+        result.unwrap_or(Err(Errno::PROTO))
     }
 
     fn send(&self, datagram: &[u8]) -> Result<(), Errno> {
@@ -330,7 +336,7 @@ impl Socket {
     }
 
     /// Reads one datagram and shows each message in it.
-    fn receive(&mut self, mut each: impl FnMut(Answer<'_>)) -> Result<(), Errno> {
+    fn receive(&mut self, mut on_message: impl FnMut(Response<'_>)) -> Result<(), Errno> {
         self.buffer.clear();
         let (read, len) =
             rustix::io::retry_on_intr(|| recv(&self.fd, spare_capacity(&mut self.buffer), RecvFlags::TRUNC))?;
@@ -339,10 +345,12 @@ impl Socket {
         }
         let mut rest = self.buffer.as_slice();
         while rest.len() >= HEADER_LEN {
-            let field = |at: usize| u32::from_ne_bytes([rest[at], rest[at + 1], rest[at + 2], rest[at + 3]]);
+            let field = |offset: usize| {
+                u32::from_ne_bytes([rest[offset], rest[offset + 1], rest[offset + 2], rest[offset + 3]])
+            };
             let len = field(0) as usize;
             let body = rest.get(HEADER_LEN..len).ok_or(Errno::PROTO)?;
-            each(Answer {
+            on_message(Response {
                 kind: u16::from_ne_bytes([rest[4], rest[5]]),
                 flags: u16::from_ne_bytes([rest[6], rest[7]]),
                 sequence: field(8),

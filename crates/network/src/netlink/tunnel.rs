@@ -33,12 +33,10 @@ pub(crate) fn add_wireguard(name: &str, mtu: u32) -> Message {
 }
 
 /// Makes a VXLAN device that is still down, and learns nothing from what it receives.
-pub(crate) fn add_vxlan(name: &str, mtu: u32, mac: Mac, (network, port): (u32, u16)) -> Message {
+pub(crate) fn add_vxlan(name: &str, mtu: u32, mac: Mac, (vni, port): (u32, u16)) -> Message {
     add_device(name, mtu).attr(IFLA_ADDRESS, &mac).nest(IFLA_LINKINFO, |info| {
         info.string(IFLA_INFO_KIND, "vxlan").nest(IFLA_INFO_DATA, |data| {
-            data.u32(IFLA_VXLAN_ID, network)
-                .u8(IFLA_VXLAN_LEARNING, 0)
-                .attr(IFLA_VXLAN_PORT, &port.to_be_bytes())
+            data.u32(IFLA_VXLAN_ID, vni).u8(IFLA_VXLAN_LEARNING, 0).attr(IFLA_VXLAN_PORT, &port.to_be_bytes())
         })
     })
 }
@@ -60,10 +58,10 @@ pub(crate) struct Neighbour {
 
 impl Neighbour {
     /// Says which hardware address the neighbour has, and which machine that is.
-    pub(crate) fn add(&self, machine: Ipv4Addr) -> [Message; 2] {
+    pub(crate) fn add(&self, node_ip: Ipv4Addr) -> [Message; 2] {
         let flags = NLM_F_CREATE | NLM_F_REPLACE;
         let [by_ip, by_mac] = self.entries(RTM_NEWNEIGH, flags);
-        [by_ip.attr(NDA_LLADDR, &self.mac), by_mac.attr(NDA_DST, &machine.octets())]
+        [by_ip.attr(NDA_LLADDR, &self.mac), by_mac.attr(NDA_DST, &node_ip.octets())]
     }
 
     /// Forgets the neighbour.
@@ -72,7 +70,7 @@ impl Neighbour {
     }
 
     /// Its entry in the table of neighbours, and the one in the device's own.
-    fn entries(&self, kind: u16, how: u16) -> [Message; 2] {
+    fn entries(&self, kind: u16, message_flags: u16) -> [Message; 2] {
         let header = |family: u8, flags: u8| {
             let mut header = [0; 12];
             header[0] = family;
@@ -82,8 +80,8 @@ impl Neighbour {
             header
         };
         [
-            Message::new(kind, how, &header(AF_INET, 0)).attr(NDA_DST, &self.ip.octets()),
-            Message::new(kind, how, &header(AF_BRIDGE, NTF_SELF)).attr(NDA_LLADDR, &self.mac),
+            Message::new(kind, message_flags, &header(AF_INET, 0)).attr(NDA_DST, &self.ip.octets()),
+            Message::new(kind, message_flags, &header(AF_BRIDGE, NTF_SELF)).attr(NDA_LLADDR, &self.mac),
         ]
     }
 }

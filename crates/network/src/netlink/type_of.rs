@@ -45,13 +45,13 @@ pub(crate) fn random() -> Vec<u8> {
 /// What people read beside a set: a type, the length, the text and a zero.
 pub(crate) fn comment(text: &str) -> Vec<u8> {
     const COMMENT: u8 = 7;
-    field(COMMENT, format!("{}\0", super::nft::cut(text)).as_bytes())
+    field(COMMENT, format!("{}\0", super::nft::truncate_comment(text)).as_bytes())
 }
 
 /// A map from keys that are made of these expressions to values that are made of those.
 pub(crate) fn map(key: &[Vec<u8>], data: &[Vec<u8>]) -> Vec<u8> {
     let concat = |parts: &[Vec<u8>]| {
-        let parts = (0..).zip(parts).flat_map(|(at, part)| field(at, part));
+        let parts = (0..).zip(parts).flat_map(|(index, part)| field(index, part));
         expression(CONCAT, &parts.collect::<Vec<u8>>())
     };
     let unknown = 0_u32.to_ne_bytes();
@@ -69,7 +69,7 @@ fn expression(number: u32, details: &[u8]) -> Vec<u8> {
 }
 
 fn numbers(numbers: &[u32]) -> Vec<u8> {
-    (0..).zip(numbers).flat_map(|(at, number)| field(at, &number.to_ne_bytes())).collect()
+    (0..).zip(numbers).flat_map(|(index, number)| field(index, &number.to_ne_bytes())).collect()
 }
 
 /// Type, length, value.

@@ -53,14 +53,14 @@ pub(crate) struct Peer {
     /// Where it was heard last, or where it is said to be.
     pub(crate) endpoint: Option<SocketAddrV4>,
     /// Whose packets it may send, and gets.
-    pub(crate) pods: Vec<Ipv4Cidr>,
+    pub(crate) allowed_ips: Vec<Ipv4Cidr>,
     /// When both last agreed on a key, in seconds since 1970; 0: never.
-    pub(crate) handshake: u64,
+    pub(crate) last_handshake: u64,
 }
 
 /// What to change about a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Change {
+pub(crate) enum PeerChange {
     Remove(Key),
     /// Makes it what this says, if it is there or not.
     Set {
@@ -82,13 +82,13 @@ pub(crate) struct Wireguard {
 impl Wireguard {
     /// Finds it; there is a device already, or the kernel need not have loaded it.
     pub(crate) fn open() -> Result<Wireguard, NetlinkError> {
-        let failed = |errno| NetlinkError::new("cannot talk to the kernel's WireGuard", errno);
+        let to_error = |errno| NetlinkError::new("cannot talk to the kernel's WireGuard", errno);
         let mut socket = Socket::generic()?;
         let request = message(GENL_ID_CTRL, CTRL_CMD_GETFAMILY).string(CTRL_ATTR_FAMILY_NAME, "wireguard");
-        let answer = socket.get(request).map_err(failed)?;
-        let id = answer.get(4..).and_then(|body| Attributes(body).find(CTRL_ATTR_FAMILY_ID));
+        let response = socket.get(request).map_err(to_error)?;
+        let id = response.get(4..).and_then(|body| Attributes(body).find(CTRL_ATTR_FAMILY_ID));
         let family = id.and_then(|id| id.try_into().ok()).map(u16::from_ne_bytes);
-        Ok(Wireguard { socket, family: family.ok_or(failed(Errno::PROTO))? })
+        Ok(Wireguard { socket, family: family.ok_or(to_error(Errno::PROTO))? })
     }
 
     /// Gives a device its key and its port; 0: any.
@@ -100,12 +100,12 @@ impl Wireguard {
         self.socket.request(&format!("cannot set up {name}"), vec![request])
     }
 
-    pub(crate) fn change_peers(&mut self, name: &str, changes: &[Change]) -> Result<(), NetlinkError> {
-        let request = |changes: &[Change]| {
+    pub(crate) fn change_peers(&mut self, name: &str, changes: &[PeerChange]) -> Result<(), NetlinkError> {
+        let request = |changes: &[PeerChange]| {
             message(self.family, WG_CMD_SET_DEVICE)
                 .string(WGDEVICE_A_IFNAME, name)
                 .nest(WGDEVICE_A_PEERS, |peers| {
-                    changes.iter().fold(peers, |peers, change| peers.nest(0, |peer| change.put(peer)))
+                    changes.iter().fold(peers, |peers, change| peers.nest(0, |peer| change.encode(peer)))
                 })
         };
         let requests = changes.chunks(PEERS_PER_MESSAGE).map(request).collect();
@@ -134,7 +134,7 @@ impl Device {
         }
         for peer in message.nested(WGDEVICE_A_PEERS).filter_map(|(_, peer)| Peer::parse(Attributes(peer))) {
             match self.peers.last_mut().filter(|last| last.key == peer.key) {
-                Some(last) => last.pods.extend(peer.pods),
+                Some(last) => last.allowed_ips.extend(peer.allowed_ips),
                 None => self.peers.push(peer),
             }
         }
@@ -151,22 +151,22 @@ impl Peer {
         Some(Peer {
             key: peer.find(WGPEER_A_PUBLIC_KEY)?.try_into().ok()?,
             endpoint: peer.find(WGPEER_A_ENDPOINT).and_then(endpoint),
-            pods: peer
+            allowed_ips: peer
                 .nested(WGPEER_A_ALLOWEDIPS)
                 .filter_map(|(_, allowed)| range(Attributes(allowed)))
                 .collect(),
-            handshake: handshake.map_or(0, |seconds| u64::from_ne_bytes(*seconds)),
+            last_handshake: handshake.map_or(0, |seconds| u64::from_ne_bytes(*seconds)),
         })
     }
 }
 
-impl Change {
-    fn put(&self, peer: Message) -> Message {
+impl PeerChange {
+    fn encode(&self, peer: Message) -> Message {
         match self {
-            Change::Remove(key) => {
+            PeerChange::Remove(key) => {
                 peer.attr(WGPEER_A_PUBLIC_KEY, key).u32(WGPEER_A_FLAGS, WGPEER_F_REMOVE_ME)
             }
-            Change::Set { key, pods, endpoint, keepalive } => {
+            PeerChange::Set { key, pods, endpoint, keepalive } => {
                 let peer = peer
                     .attr(WGPEER_A_PUBLIC_KEY, key)
                     .u32(WGPEER_A_FLAGS, WGPEER_F_REPLACE_ALLOWEDIPS)
@@ -195,11 +195,11 @@ fn message(family: u16, command: u8) -> Message {
 }
 
 /// `struct sockaddr_in`.
-fn socket_address(at: SocketAddrV4) -> [u8; 16] {
+fn socket_address(address: SocketAddrV4) -> [u8; 16] {
     let mut bytes = [0; 16];
     bytes[..2].copy_from_slice(&AF_INET.to_ne_bytes());
-    bytes[2..4].copy_from_slice(&at.port().to_be_bytes());
-    bytes[4..8].copy_from_slice(&at.ip().octets());
+    bytes[2..4].copy_from_slice(&address.port().to_be_bytes());
+    bytes[4..8].copy_from_slice(&address.ip().octets());
     bytes
 }
 
@@ -216,18 +216,21 @@ mod tests {
     use crate::netlink::message::HEADER_LEN;
 
     #[test]
-    fn a_peer_is_read_as_it_was_written() {
+    fn peer_round_trips() {
         let pods: Ipv4Cidr = "10.44.0.0/22".parse().unwrap();
-        let at = SocketAddrV4::new(Ipv4Addr::new(192, 0, 2, 7), 51_842);
-        let change = Change::Set { key: [7; 32], pods, endpoint: Some(at), keepalive: 25 };
+        let address = SocketAddrV4::new(Ipv4Addr::new(192, 0, 2, 7), 51_842);
+        let change = PeerChange::Set { key: [7; 32], pods, endpoint: Some(address), keepalive: 25 };
         let bytes = message(30, WG_CMD_SET_DEVICE)
             .string(WGDEVICE_A_IFNAME, "links-012345")
             .u16(WGDEVICE_A_LISTEN_PORT, 51_842)
-            .nest(WGDEVICE_A_PEERS, |peers| peers.nest(0, |peer| change.put(peer)))
-            .seal(0, 1);
+            .nest(WGDEVICE_A_PEERS, |peers| peers.nest(0, |peer| change.encode(peer)))
+            .finish(0, 1);
         let mut device = Device::default();
         device.read(Attributes(&bytes[HEADER_LEN + 4..]));
         assert_eq!(device.port, 51_842);
-        assert_eq!(device.peers, [Peer { key: [7; 32], endpoint: Some(at), pods: vec![pods], handshake: 0 }]);
+        assert_eq!(
+            device.peers,
+            [Peer { key: [7; 32], endpoint: Some(address), allowed_ips: vec![pods], last_handshake: 0 }]
+        );
     }
 }

@@ -1,19 +1,19 @@
 //! Tests of policies that cannot be programmed.
 
 use super::*;
-use crate::common::{Namespace, config, ip, on_a_host};
+use crate::common::{Namespace, config, in_host_namespace, ip};
 use crate::netlink::nft::{commit, set_owner};
-use crate::{Gate, Pass, Peer, Policy, Port};
+use crate::{AllowRule, DirectionRules, Peer, Policy, Port};
 
 /// Returns a policy that allows `count` ports, starting at `first`.
 fn policy(name: &str, first: u16, count: u16) -> Arc<Policy> {
     let ports =
         (0..count).map(|n| first + 2 * n).map(|n| Port::Range { protocol: Protocol::Tcp, first: n, last: n });
-    Arc::new(Policy::new(name, &[Pass { peers: vec![Peer::Anybody], ports: ports.collect() }]))
+    Arc::new(Policy::new(name, &[AllowRule { peers: vec![Peer::Any], ports: ports.collect() }]))
 }
 
 fn isolate(uid: &str, policies: Vec<Arc<Policy>>) -> BTreeMap<String, Option<PodRules>> {
-    let rules = PodRules { ingress: Some(Arc::new(Gate::new(policies))), ..PodRules::default() };
+    let rules = PodRules { ingress: Some(Arc::new(DirectionRules::new(policies))), ..PodRules::default() };
     [(uid.to_owned(), Some(rules))].into()
 }
 
@@ -32,12 +32,12 @@ fn failed(network: &Network) -> Vec<String> {
 
 #[test]
 fn a_rejected_policy_allows_nothing_and_does_not_block_others() {
-    on_a_host(|| async {
+    in_host_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
         let network = Network::open(&config(dir.path(), "10.42.0.0/24")).unwrap();
         network.policies().socket.max_transaction = 16 << 10;
         let ((client, _), (_db, db)) = (pod(&network, "client").await, pod(&network, "db").await);
-        let open_ports = |ip| [80, 81].map(|port| client.ask(ip, port).is_ok());
+        let open_ports = |ip| [80, 81].map(|port| client.read_banner(ip, port).is_ok());
         // The first change creates the table; the second one updates it.
         for name in ["a/large", "a/replacement"] {
             let policies = vec![policy(name, 80, 2000), policy("a/small", 81, 1)];
@@ -57,13 +57,13 @@ fn a_rejected_policy_allows_nothing_and_does_not_block_others() {
 
 #[test]
 fn isolated_pods_are_disconnected_until_the_table_is_writable_even_across_a_restart() {
-    on_a_host(|| async {
+    in_host_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
         let open = || Network::open(&config(dir.path(), "10.42.0.0/24")).unwrap();
         let network = open();
         let (_db, db) = pod(&network, "db").await;
         let mut owner = Socket::netfilter().unwrap();
-        let table = Table::of_policies(network.bridge());
+        let table = Table::for_policies(network.bridge());
         commit(&mut owner, vec![set_owner(table.add())]).unwrap();
         // Enough rules that their errors overflow the socket's receive queue.
         let changes = || isolate("db", (0..500).map(|n| policy("a/db", 80 + 2 * n, 1)).collect());
@@ -80,6 +80,6 @@ fn isolated_pods_are_disconnected_until_the_table_is_writable_even_across_a_rest
         commit(&mut owner, vec![table.delete()]).unwrap();
         drop(network);
         open().change_policies(changes()).await.unwrap();
-        assert_eq!([80, 81].map(|port| client.ask(db, port).is_ok()), [true, false]);
+        assert_eq!([80, 81].map(|port| client.read_banner(db, port).is_ok()), [true, false]);
     });
 }

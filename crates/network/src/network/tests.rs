@@ -1,7 +1,7 @@
 //! What the kernel has is what was set, whatever happens in between.
 
 use super::*;
-use crate::common::{config, on_a_host};
+use crate::common::{config, in_host_namespace};
 use crate::services;
 
 fn open(dir: &std::path::Path) -> Arc<Network> {
@@ -11,7 +11,7 @@ fn open(dir: &std::path::Path) -> Arc<Network> {
 fn service(endpoints: usize) -> ServiceRule {
     let address = Some(Ipv4Addr::new(10, 43, 0, 1));
     ServiceRule {
-        at: Frontend { address, port: 80, protocol: Protocol::Udp },
+        frontend: Frontend { address, port: 80, protocol: Protocol::Udp },
         endpoints: (0..endpoints).map(|_| (Ipv4Addr::new(10, 42, 0, 2), 53)).collect(),
         drops_when_empty: false,
         affinity: (endpoints == 2).then_some(60),
@@ -25,42 +25,42 @@ fn set(network: &Network, rules: &[ServiceRule]) {
 }
 
 /// What the kernel says.
-fn held(network: &Network) -> services::Elements {
+fn kernel_elements(network: &Network) -> services::Elements {
     services::load(&network.firewall.table, &mut Socket::netfilter().unwrap()).unwrap()
 }
 
-fn wanted(rules: &[ServiceRule]) -> services::Elements {
-    services::wanted(rules, "10.42.0.0/24".parse().unwrap()).elements
+fn desired_elements(rules: &[ServiceRule]) -> services::Elements {
+    services::desired_state(rules, "10.42.0.0/24".parse().unwrap()).elements
 }
 
 #[test]
-fn the_kernel_says_back_what_was_set() {
-    on_a_host(|| async {
+fn service_elements_round_trip() {
+    in_host_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
         let network = open(dir.path());
         let dropped = ServiceRule { drops_when_empty: true, ..service(0) };
         for rule in [service(3), service(0), service(2), dropped, service(1)] {
             set(&network, std::slice::from_ref(&rule));
-            assert_eq!(held(&network), wanted(&[rule]));
+            assert_eq!(kernel_elements(&network), desired_elements(&[rule]));
         }
     });
 }
 
 #[test]
-fn a_table_that_somebody_removed_is_made_again() {
-    on_a_host(|| async {
+fn deleted_table_is_recreated() {
+    in_host_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
         let network = open(dir.path());
         set(&network, &[service(2)]);
         firewall::remove(network.bridge(), &mut Socket::netfilter().unwrap()).unwrap();
         set(&network, &[service(1)]);
-        assert_eq!(held(&network), wanted(&[service(1)]));
+        assert_eq!(kernel_elements(&network), desired_elements(&[service(1)]));
     });
 }
 
 #[test]
-fn a_removed_table_is_noticed_and_put_back_and_what_stead_does_itself_is_no_news() {
-    on_a_host(|| async {
+fn rule_watch_reports_only_external_changes() {
+    in_host_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
         let network = open(dir.path());
         let mut watch = network.watch_rules().unwrap();
@@ -70,7 +70,7 @@ fn a_removed_table_is_noticed_and_put_back_and_what_stead_does_itself_is_no_news
         firewall::remove(network.bridge(), &mut Socket::netfilter().unwrap()).unwrap();
         assert!(watch.changed_by_others().unwrap(), "somebody removed the table");
         network.restore_rules().await.unwrap();
-        assert_eq!(held(&network), wanted(&[service(2)]));
+        assert_eq!(kernel_elements(&network), desired_elements(&[service(2)]));
         assert!(!watch.changed_by_others().unwrap(), "putting it back is no news either");
 
         // Another stead's table is none of this one's business.
@@ -78,7 +78,7 @@ fn a_removed_table_is_noticed_and_put_back_and_what_stead_does_itself_is_no_news
             "stead-fedcba",
             "10.42.1.0/24".parse().unwrap(),
             None,
-            Passage::new("stead-fedcba", &[]),
+            HostFirewall::new("stead-fedcba", &[]),
         );
         other.ensure(&mut Socket::netfilter().unwrap()).unwrap();
         assert!(!watch.changed_by_others().unwrap());
@@ -87,10 +87,10 @@ fn a_removed_table_is_noticed_and_put_back_and_what_stead_does_itself_is_no_news
 
 #[test]
 fn teardown_leaves_no_table() {
-    on_a_host(|| async {
+    in_host_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
         let network = open(dir.path());
-        assert_eq!(held(&network), services::Elements::new());
+        assert_eq!(kernel_elements(&network), services::Elements::new());
         network.teardown().unwrap();
         let mut socket = Socket::netfilter().unwrap();
         let missing = services::load(&network.firewall.table, &mut socket).unwrap_err();

@@ -19,10 +19,10 @@ pub(super) fn merge(mut intervals: Vec<Interval>) -> Vec<Interval> {
 }
 
 /// Returns the addresses of `cidr` that are in none of `except`.
-pub(super) fn of_block(cidr: (Ipv4Addr, u8), except: &[(Ipv4Addr, u8)]) -> Vec<Interval> {
-    let (mut next, last) = of_cidr(cidr);
+pub(super) fn from_ip_block(cidr: (Ipv4Addr, u8), except: &[(Ipv4Addr, u8)]) -> Vec<Interval> {
+    let (mut next, last) = from_cidr(cidr);
     let mut remaining = Vec::new();
-    for (start, end) in merge(except.iter().copied().map(of_cidr).collect()) {
+    for (start, end) in merge(except.iter().copied().map(from_cidr).collect()) {
         if end < next || start > last {
             continue;
         }
@@ -38,7 +38,7 @@ pub(super) fn of_block(cidr: (Ipv4Addr, u8), except: &[(Ipv4Addr, u8)]) -> Vec<I
     remaining
 }
 
-fn of_cidr((network, prefix_len): (Ipv4Addr, u8)) -> Interval {
+fn from_cidr((network, prefix_len): (Ipv4Addr, u8)) -> Interval {
     let host_bits = u32::MAX.checked_shr(prefix_len.into()).unwrap_or(0);
     (network.to_bits() & !host_bits, network.to_bits() | host_bits)
 }
@@ -55,7 +55,7 @@ mod tests {
             let cidrs: Vec<(Ipv4Addr, u8)> = cidrs.collect();
             let pairs = cidrs.iter().flat_map(|a| cidrs.iter().map(move |b| [*a, *b]));
             for (cidr, except) in pairs.flat_map(|pair| cidrs.iter().map(move |cidr| (*cidr, pair))) {
-                let intervals = of_block(cidr, &except);
+                let intervals = from_ip_block(cidr, &except);
                 for ip in addresses() {
                     let has =
                         |(net, len): (Ipv4Addr, u8)| (net.to_bits() ^ ip).leading_zeros() >= u32::from(len);

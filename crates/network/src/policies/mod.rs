@@ -20,21 +20,21 @@
 //!
 //! **Only what is forwarded is judged**: what this machine itself sends to a pod, or hears from it, never comes by.
 //! There the destination is a pod already and no service, and the source is still the pod that asks. Between two pods
-//! of the bridge that takes br_netfilter (`host::sees_bridged`).
+//! of the bridge that takes br_netfilter (`host::has_br_netfilter`).
 
-mod held;
 mod intervals;
 mod parts;
 mod policy;
 mod quarantine;
+mod reconcile;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-pub(crate) use held::Policies;
 pub use policy::Policy;
 pub(crate) use quarantine::Quarantine;
+pub(crate) use reconcile::Policies;
 use sha2::{Digest, Sha256};
 
 use crate::services::Protocol;
@@ -46,15 +46,15 @@ pub type PolicyErrors = BTreeMap<String, String>;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PodRules {
     /// Who may connect to it; `None`: everybody.
-    pub ingress: Option<Arc<Gate>>,
+    pub ingress: Option<Arc<DirectionRules>>,
     /// To whom it may connect; `None`: to everybody.
-    pub egress: Option<Arc<Gate>>,
+    pub egress: Option<Arc<DirectionRules>>,
     /// The groups that it is in, as far as gates speak of them.
     pub groups: BTreeSet<Arc<str>>,
     /// Its ports that gates know by a name.
     pub ports: BTreeSet<NamedPort>,
     /// Its address, if it is a pod of another machine.
-    pub elsewhere: Option<Ipv4Addr>,
+    pub remote_ip: Option<Ipv4Addr>,
 }
 
 /// A port of a pod that has a name.
@@ -70,7 +70,7 @@ pub struct NamedPort {
 
 /// What may pass in one direction; everything else is refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Gate {
+pub struct DirectionRules {
     policies: Vec<Arc<Policy>>,
     /// Of all that it says.
     hash: String,
@@ -78,7 +78,7 @@ pub struct Gate {
 
 /// Allows connections with any of the peers on any of the ports.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Pass {
+pub struct AllowRule {
     /// Who is at the other end.
     pub peers: Vec<Peer>,
     /// What is connected to.
@@ -89,7 +89,7 @@ pub struct Pass {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Peer {
     /// Whoever it is.
-    Anybody,
+    Any,
     /// A pod of this group.
     Group(Arc<str>),
     /// Whoever has an address of this range and of none of the others, each with the length of its prefix.
@@ -124,11 +124,11 @@ pub enum Port {
     },
 }
 
-impl Gate {
+impl DirectionRules {
     /// Returns a gate that allows what any of the policies allows.
-    pub fn new(policies: Vec<Arc<Policy>>) -> Gate {
+    pub fn new(policies: Vec<Arc<Policy>>) -> DirectionRules {
         let hash = hash(&policies.iter().map(|policy| policy.hash.as_str()).collect::<String>());
-        Gate { policies, hash }
+        DirectionRules { policies, hash }
     }
 }
 

@@ -3,14 +3,14 @@
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use super::{Gate, NamedPort, PodRules, Policy, hash};
+use super::{DirectionRules, NamedPort, PodRules, Policy, hash};
 use crate::netlink::Message;
-use crate::netlink::nft::{BaseChain, DataSpec, ElementData, Hook, Table, Verdict, cut};
-use crate::netlink::nft_expr::{CT_STATE_ANSWERED, Expressions, Ipv4Field, Is};
+use crate::netlink::nft::{BaseChain, DataSpec, ElementData, Hook, Table, Verdict, truncate_comment};
+use crate::netlink::nft_expr::{CT_STATE_ESTABLISHED_OR_RELATED, CmpOp, Expressions, Ipv4Field};
 use crate::netlink::type_of;
-use crate::services::{ADDRESS, ADDRESSES, Elements, Frontend, PORT_OF_ADDRESS, set};
+use crate::services::{ADDRESS, ADDRESS_AND_PORT, ADDRESS_PAIR, Elements, Frontend, set};
 
-const ITSELF: &str = "itself";
+const HAIRPIN_SET: &str = "itself";
 const EGRESS: &str = "egress";
 const INGRESS: &str = "ingress";
 /// Each direction has its own base chain, so that a connection accepted as egress is still checked as ingress.
@@ -47,7 +47,7 @@ impl Direction {
 /// A chain or a set that pods need.
 #[derive(Clone, Debug)]
 pub(super) enum Part {
-    Gate(Direction, Arc<Gate>),
+    Dispatch(Direction, Arc<DirectionRules>),
     Policy(Direction, Arc<Policy>),
     Group(Arc<str>),
     Ports(String),
@@ -56,7 +56,7 @@ pub(super) enum Part {
 impl Part {
     pub(super) fn name(&self) -> String {
         match self {
-            Part::Gate(direction, gate) => gate_name(*direction, gate),
+            Part::Dispatch(direction, direction_rules) => dispatch_chain_name(*direction, direction_rules),
             Part::Policy(direction, policy) => policy_name(*direction, policy),
             Part::Group(group) => group_name(group),
             Part::Ports(name) => ports_name(name),
@@ -67,22 +67,24 @@ impl Part {
     pub(super) fn add(&self, table: &Table, id: u32) -> Message {
         let name = self.name();
         match self {
-            Part::Gate(..) | Part::Policy(..) => table.add_chain(&name),
+            Part::Dispatch(..) | Part::Policy(..) => table.add_chain(&name),
             Part::Group(group) => {
                 let mut spec = set(&name, ADDRESS, None);
-                spec.notes = Some(type_of::comment(group));
+                spec.user_data = Some(type_of::comment(group));
                 table.add_set(&spec, id)
             }
-            Part::Ports(_) => table.add_set(&set(&name, PORT_OF_ADDRESS, None), id),
+            Part::Ports(_) => table.add_set(&set(&name, ADDRESS_AND_PORT, None), id),
         }
     }
 
     /// Returns the parts that its rules refer to.
     pub(super) fn dependencies(&self) -> Vec<Part> {
         match self {
-            Part::Gate(direction, gate) => {
-                gate.policies.iter().map(|policy| Part::Policy(*direction, Arc::clone(policy))).collect()
-            }
+            Part::Dispatch(direction, direction_rules) => direction_rules
+                .policies
+                .iter()
+                .map(|policy| Part::Policy(*direction, Arc::clone(policy)))
+                .collect(),
             Part::Policy(_, policy) => policy.dependencies(),
             Part::Group(_) | Part::Ports(_) => Vec::new(),
         }
@@ -92,10 +94,12 @@ impl Part {
     pub(super) fn fill(&self, table: &Table) -> Vec<Message> {
         let name = self.name();
         match self {
-            Part::Gate(direction, gate) => {
-                let jumps = gate.policies.iter().map(|policy| {
+            Part::Dispatch(direction, direction_rules) => {
+                let jumps = direction_rules.policies.iter().map(|policy| {
                     let chain = policy_name(*direction, policy);
-                    table.append_rule(&name, cut(&policy.name), |rule| rule.verdict(Verdict::Jump(&chain)))
+                    table.append_rule(&name, truncate_comment(&policy.name), |rule| {
+                        rule.verdict(Verdict::Jump(&chain))
+                    })
                 });
                 jumps
                     .chain([table.append_rule(&name, "no policy allows it", Expressions::prohibit)])
@@ -110,7 +114,7 @@ impl Part {
     pub(super) fn clear(&self, table: &Table) -> Vec<Message> {
         let name = self.name();
         match self {
-            Part::Gate(..) => vec![table.flush_chain(&name)],
+            Part::Dispatch(..) => vec![table.flush_chain(&name)],
             Part::Policy(_, policy) => {
                 let sets = policy.sets(&name).map(|(set, _)| table.delete_set(&set));
                 [table.flush_chain(&name)].into_iter().chain(sets).collect()
@@ -122,7 +126,7 @@ impl Part {
     /// Removes it, which nothing leads to any more.
     pub(super) fn delete(&self, table: &Table) -> Message {
         match self {
-            Part::Gate(..) | Part::Policy(..) => table.delete_chain(&self.name()),
+            Part::Dispatch(..) | Part::Policy(..) => table.delete_chain(&self.name()),
             Part::Group(_) | Part::Ports(_) => table.delete_set(&self.name()),
         }
     }
@@ -132,8 +136,8 @@ fn policy_name(direction: Direction, policy: &Policy) -> String {
     format!("{}-{}", if direction == Direction::Ingress { "from" } else { "to" }, policy.hash)
 }
 
-fn gate_name(direction: Direction, gate: &Gate) -> String {
-    format!("{}-{}", direction.name(), gate.hash)
+fn dispatch_chain_name(direction: Direction, direction_rules: &DirectionRules) -> String {
+    format!("{}-{}", direction.name(), direction_rules.hash)
 }
 
 pub(super) fn group_name(group: &str) -> String {
@@ -147,16 +151,16 @@ pub(super) fn ports_name(name: &str) -> String {
 }
 
 /// The sets and maps that are always there.
-pub(super) const BASE_SETS: [&str; 3] = [ITSELF, EGRESS, INGRESS];
+pub(super) const BASE_SETS: [&str; 3] = [HAIRPIN_SET, EGRESS, INGRESS];
 
 /// The table with what is always in it.
 pub(super) fn base(table: &Table) -> Vec<Message> {
-    let gates = |name| set(name, ADDRESS, Some(DataSpec::Verdict));
+    let verdict_map = |name| set(name, ADDRESS, Some(DataSpec::Verdict));
     let mut messages = vec![
         table.add(),
-        table.add_set(&set(ITSELF, ADDRESSES, None), 1),
-        table.add_set(&gates(EGRESS), 2),
-        table.add_set(&gates(INGRESS), 3),
+        table.add_set(&set(HAIRPIN_SET, ADDRESS_PAIR, None), 1),
+        table.add_set(&verdict_map(EGRESS), 2),
+        table.add_set(&verdict_map(INGRESS), 3),
     ];
     messages.extend(BASE_CHAINS.map(|(_, name)| {
         table.add_base_chain(BaseChain {
@@ -166,20 +170,20 @@ pub(super) fn base(table: &Table) -> Vec<Message> {
             priority: PRIORITY_FILTER,
         })
     }));
-    messages.extend(judging(table));
+    messages.extend(base_rules(table));
     messages
 }
 
 /// The rules that lead new connections to the gates.
-pub(super) fn judging(table: &Table) -> Vec<Message> {
+pub(super) fn base_rules(table: &Table) -> Vec<Message> {
     let rules = |(direction, chain): (Direction, &str)| {
         [
             table.append_rule(chain, "answers", |rule| {
-                rule.ct_state(Is::Equal, CT_STATE_ANSWERED).verdict(Verdict::Accept)
+                rule.ct_state(CmpOp::Equal, CT_STATE_ESTABLISHED_OR_RELATED).verdict(Verdict::Accept)
             }),
             table.append_rule(chain, "a pod reaches itself", |rule| {
                 let pair = rule.load_ipv4(Ipv4Field::Source, 0).load_ipv4(Ipv4Field::Destination, 1);
-                pair.in_set(ITSELF).verdict(Verdict::Accept)
+                pair.in_set(HAIRPIN_SET).verdict(Verdict::Accept)
             }),
             table.append_rule(chain, "isolated pods", |rule| {
                 rule.load_ipv4(direction.fields().0, 0).map_to_verdict(direction.name())
@@ -190,23 +194,26 @@ pub(super) fn judging(table: &Table) -> Vec<Message> {
 }
 
 /// The first number for a set that is not always there.
-pub(super) const FIRST_ID: u32 = 4;
+pub(super) const FIRST_DYNAMIC_SET_ID: u32 = 4;
 
 impl PodRules {
-    fn gates(&self) -> impl Iterator<Item = (Direction, &Arc<Gate>)> {
-        let ingress = self.ingress.iter().map(|gate| (Direction::Ingress, gate));
-        ingress.chain(self.egress.iter().map(|gate| (Direction::Egress, gate)))
+    fn direction_rules(&self) -> impl Iterator<Item = (Direction, &Arc<DirectionRules>)> {
+        let ingress = self.ingress.iter().map(|direction_rules| (Direction::Ingress, direction_rules));
+        ingress.chain(self.egress.iter().map(|direction_rules| (Direction::Egress, direction_rules)))
     }
 
     pub(super) fn is_isolated(&self) -> bool {
-        self.gates().next().is_some()
+        self.direction_rules().next().is_some()
     }
 
     /// Returns the parts that the pod's elements refer to.
     pub(super) fn parts(&self) -> Vec<Part> {
         let mut parts: Vec<Part> = self.groups.iter().cloned().map(Part::Group).collect();
         parts.extend(self.ports.iter().map(|port| Part::Ports(port.name.clone())));
-        parts.extend(self.gates().map(|(direction, gate)| Part::Gate(direction, Arc::clone(gate))));
+        parts.extend(
+            self.direction_rules()
+                .map(|(direction, direction_rules)| Part::Dispatch(direction, Arc::clone(direction_rules))),
+        );
         parts
     }
 
@@ -214,17 +221,17 @@ impl PodRules {
     pub(super) fn elements(&self, ip: Ipv4Addr) -> Elements {
         let address = ip.octets().to_vec();
         let mut elements = Elements::new();
-        for (direction, gate) in self.gates() {
-            let to_gate = ElementData::Jump(gate_name(direction, gate));
-            elements.insert((direction.name().into(), address.clone()), Some(to_gate));
-            elements.insert((ITSELF.into(), [&address[..], &address].concat()), None);
+        for (direction, direction_rules) in self.direction_rules() {
+            let jump = ElementData::Jump(dispatch_chain_name(direction, direction_rules));
+            elements.insert((direction.name().into(), address.clone()), Some(jump));
+            elements.insert((HAIRPIN_SET.into(), [&address[..], &address].concat()), None);
         }
         for group in &self.groups {
             elements.insert((group_name(group).into(), address.clone()), None);
         }
         for NamedPort { name, protocol, number } in &self.ports {
-            let at = Frontend { address: Some(ip), protocol: *protocol, port: *number };
-            elements.insert((ports_name(name).into(), at.key()), None);
+            let frontend = Frontend { address: Some(ip), protocol: *protocol, port: *number };
+            elements.insert((ports_name(name).into(), frontend.key()), None);
         }
         elements
     }

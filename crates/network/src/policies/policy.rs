@@ -9,11 +9,11 @@ use std::sync::Arc;
 
 use super::intervals::{self, Interval};
 use super::parts::{Direction, Part, group_name, ports_name};
-use super::{Pass, Peer, Port, hash};
+use super::{AllowRule, Peer, Port, hash};
 use crate::netlink::Message;
-use crate::netlink::nft::{Element, ElementData, SetSpec, Table, Verdict, cut};
-use crate::netlink::nft_expr::{Expressions, Ipv4Field, Is};
-use crate::services::{ADDRESS, AT_ADDRESS, PORT, PROTOCOLS, Protocol, set};
+use crate::netlink::nft::{Element, ElementData, SetSpec, Table, Verdict, truncate_comment};
+use crate::netlink::nft_expr::{CmpOp, Expressions, Ipv4Field};
+use crate::services::{ADDRESS, ADDRESS_SETS, PORT, PROTOCOLS, Protocol, set};
 
 /// Up to this many intervals, or pairs of intervals, are written as rules instead of a set.
 const MAX_INLINE: usize = 8;
@@ -53,12 +53,12 @@ struct IntervalSet {
 
 impl Policy {
     /// Compiles a policy. `name` identifies it in rule comments and in [`crate::PolicyErrors`].
-    pub fn new(name: &str, passes: &[Pass]) -> Policy {
-        let hash = hash(&format!("{name:?} {passes:?}"));
+    pub fn new(name: &str, allow_rules: &[AllowRule]) -> Policy {
+        let hash = hash(&format!("{name:?} {allow_rules:?}"));
         let mut policy = Policy { hash, name: name.to_owned(), rules: Vec::new(), sets: BTreeMap::new() };
-        for pass in passes {
-            let peers = policy.compile_peers(&pass.peers);
-            for port in policy.compile_ports(&pass.ports, peers.len()) {
+        for allow_rule in allow_rules {
+            let peers = policy.compile_peers(&allow_rule.peers);
+            for port in policy.compile_ports(&allow_rule.ports, peers.len()) {
                 policy.rules.extend(peers.iter().map(|peer| (peer.clone(), port.clone())));
             }
         }
@@ -69,9 +69,9 @@ impl Policy {
         let (mut matches, mut addresses) = (Vec::new(), Vec::new());
         for peer in peers {
             match peer {
-                Peer::Anybody => return vec![PeerMatch::Any],
+                Peer::Any => return vec![PeerMatch::Any],
                 Peer::Group(group) => matches.push(PeerMatch::Group(Arc::clone(group))),
-                Peer::Range { range, except } => addresses.extend(intervals::of_block(*range, except)),
+                Peer::Range { range, except } => addresses.extend(intervals::from_ip_block(*range, except)),
             }
         }
         let addresses = intervals::merge(addresses);
@@ -95,7 +95,10 @@ impl Policy {
             }
         }
         for protocol in PROTOCOLS {
-            let ports = numbered.iter().filter(|(of, _)| *of == protocol).map(|(_, interval)| *interval);
+            let ports = numbered
+                .iter()
+                .filter(|(port_protocol, _)| *port_protocol == protocol)
+                .map(|(_, interval)| *interval);
             let ports = intervals::merge(ports.collect());
             if ports.len() > 1 && ports.len() * peer_count > MAX_INLINE {
                 matches.push(PortMatch::Set(protocol, self.set_number(PORT, ports)));
@@ -145,12 +148,13 @@ impl Policy {
         for (intervals, number) in &self.sets {
             let name = set_name(chain, *number);
             // Rules refer to sets by name, so the id is not used.
-            messages.push(table.add_set(&SetSpec { has_ranges: true, ..set(&name, intervals.key, None) }, 0));
+            messages
+                .push(table.add_set(&SetSpec { is_interval: true, ..set(&name, intervals.key, None) }, 0));
             messages.extend(table.add_elements(&name, &intervals.elements()));
         }
         let (_, field) = direction.fields();
         messages.extend(self.rules.iter().map(|(peer, port)| {
-            table.append_rule(chain, cut(&self.name), |rule| {
+            table.append_rule(chain, truncate_comment(&self.name), |rule| {
                 port.append(peer.append(rule, field, chain), chain).verdict(Verdict::Accept)
             })
         }));
@@ -172,8 +176,9 @@ impl IntervalSet {
         let mut elements = Vec::new();
         for &(first, last) in &self.intervals {
             elements.push(Element { key: key(first), data: None });
-            elements
-                .extend((last < max).then(|| Element { key: key(last + 1), data: Some(ElementData::End) }));
+            elements.extend(
+                (last < max).then(|| Element { key: key(last + 1), data: Some(ElementData::IntervalEnd) }),
+            );
         }
         elements
     }
@@ -190,7 +195,7 @@ impl PeerMatch {
                 if (host_bits + 1).is_power_of_two() && first & host_bits == 0 {
                     rule.ipv4_in(
                         field,
-                        Is::Equal,
+                        CmpOp::Equal,
                         Ipv4Addr::from_bits(*first),
                         Ipv4Addr::from_bits(!host_bits),
                     )
@@ -214,7 +219,7 @@ impl PortMatch {
                 rule.protocol(*protocol as u8).load_destination_port(0).in_set(&set_name(chain, *number))
             }
             PortMatch::Named(protocol, name) => {
-                AT_ADDRESS.load(rule.protocol(*protocol as u8)).in_set(&ports_name(name))
+                ADDRESS_SETS.load(rule.protocol(*protocol as u8)).in_set(&ports_name(name))
             }
         }
     }

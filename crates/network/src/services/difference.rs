@@ -3,7 +3,7 @@
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use super::{Elements, ServiceRule, SetName, Shared, Wanted, wanted};
+use super::{DesiredState, Elements, ServiceRule, SetName, SharedSet, desired_state};
 use crate::cidr::Ipv4Cidr;
 use crate::netlink::Message;
 use crate::netlink::nft::{Element, ElementData, Table};
@@ -12,109 +12,121 @@ use crate::netlink::nft::{Element, ElementData, Table};
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Difference {
     /// What services share and is not there yet.
-    pub(crate) shared: BTreeMap<String, Shared>,
+    pub(crate) shared: BTreeMap<String, SharedSet>,
     pub(crate) removed: BTreeMap<SetName, Vec<Element>>,
     pub(crate) added: BTreeMap<SetName, Vec<Element>>,
 }
 
 /// How many services each element stands for; endpoints may be several services'.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Counts(HashMap<(SetName, Vec<u8>), usize>);
+pub(crate) struct RefCounts(HashMap<(SetName, Vec<u8>), usize>);
 
-impl Counts {
-    pub(crate) fn of<'s>(rules: impl IntoIterator<Item = &'s ServiceRule>, pods: Ipv4Cidr) -> Counts {
-        let mut counts = Counts::default();
-        counts.change(&[], &rules.into_iter().collect::<Vec<_>>(), pods);
+impl RefCounts {
+    pub(crate) fn from_rules<'s>(
+        rules: impl IntoIterator<Item = &'s ServiceRule>,
+        pod_cidr: Ipv4Cidr,
+    ) -> RefCounts {
+        let mut counts = RefCounts::default();
+        counts.change(&[], &rules.into_iter().collect::<Vec<_>>(), pod_cidr);
         counts
     }
 
     /// After these services went and those came.
-    pub(crate) fn change(&mut self, gone: &[&ServiceRule], come: &[&ServiceRule], pods: Ipv4Cidr) {
-        for at in come.iter().flat_map(|rule| elements_of(rule, pods).into_keys()) {
-            *self.0.entry(at).or_default() += 1;
+    pub(crate) fn change(&mut self, removed: &[&ServiceRule], added: &[&ServiceRule], pod_cidr: Ipv4Cidr) {
+        for element_id in added.iter().flat_map(|rule| elements_of(rule, pod_cidr).into_keys()) {
+            *self.0.entry(element_id).or_default() += 1;
         }
-        for at in gone.iter().flat_map(|rule| elements_of(rule, pods).into_keys()) {
-            if let Entry::Occupied(mut held) = self.0.entry(at) {
-                *held.get_mut() -= 1;
-                if *held.get() == 0 {
-                    held.remove();
+        for element_id in removed.iter().flat_map(|rule| elements_of(rule, pod_cidr).into_keys()) {
+            if let Entry::Occupied(mut entry) = self.0.entry(element_id) {
+                *entry.get_mut() -= 1;
+                if *entry.get() == 0 {
+                    entry.remove();
                 }
             }
         }
     }
 }
 
-fn elements_of(rule: &ServiceRule, pods: Ipv4Cidr) -> Elements {
-    wanted([rule], pods).elements
+fn elements_of(rule: &ServiceRule, pod_cidr: Ipv4Cidr) -> Elements {
+    desired_state([rule], pod_cidr).elements
 }
 
 /// An element that services gain or lose.
 #[derive(Default)]
-struct Turn {
-    gone: usize,
-    come: usize,
-    was: Option<ElementData>,
-    shall: Option<ElementData>,
+struct ElementChange {
+    released: usize,
+    acquired: usize,
+    old_data: Option<ElementData>,
+    new_data: Option<ElementData>,
 }
 
 impl Difference {
     /// What it takes when these services go and those come, given how many there are for each element. The
     /// same as [`Difference::between`] all before and all after, without looking at those that stay.
-    pub(crate) fn of_change(
-        gone: &[&ServiceRule],
-        come: &[&ServiceRule],
-        counts: &Counts,
-        pods: Ipv4Cidr,
+    pub(crate) fn incremental(
+        removed: &[&ServiceRule],
+        added: &[&ServiceRule],
+        counts: &RefCounts,
+        pod_cidr: Ipv4Cidr,
         shared: &BTreeSet<String>,
     ) -> Difference {
-        let mut turns: BTreeMap<(SetName, Vec<u8>), Turn> = BTreeMap::new();
-        for (at, data) in gone.iter().flat_map(|rule| elements_of(rule, pods)) {
-            let turn = turns.entry(at).or_default();
-            turn.gone += 1;
-            turn.was = data;
+        let mut changes: BTreeMap<(SetName, Vec<u8>), ElementChange> = BTreeMap::new();
+        for (element_id, data) in removed.iter().flat_map(|rule| elements_of(rule, pod_cidr)) {
+            let change = changes.entry(element_id).or_default();
+            change.released += 1;
+            change.old_data = data;
         }
         let mut difference = Difference::default();
-        for rule in come {
-            let wanted = wanted([*rule], pods);
-            for (at, data) in wanted.elements {
-                let turn = turns.entry(at).or_default();
-                turn.come += 1;
-                turn.shall = data;
+        for rule in added {
+            let desired = desired_state([*rule], pod_cidr);
+            for (element_id, data) in desired.elements {
+                let change = changes.entry(element_id).or_default();
+                change.acquired += 1;
+                change.new_data = data;
             }
-            difference.shared.extend(wanted.shared.into_iter().filter(|(name, _)| !shared.contains(name)));
+            difference.shared.extend(desired.shared.into_iter().filter(|(name, _)| !shared.contains(name)));
         }
-        for (at, turn) in turns {
-            let before = counts.0.get(&at).copied().unwrap_or_default();
-            let (set, key) = at;
-            let after = before + turn.come - turn.gone.min(before);
-            let another = turn.gone > 0 && turn.come > 0 && turn.was != turn.shall;
+        for (element_id, change) in changes {
+            let before = counts.0.get(&element_id).copied().unwrap_or_default();
+            let (set, key) = element_id;
+            let after = before + change.acquired - change.released.min(before);
+            let is_replaced =
+                change.released > 0 && change.acquired > 0 && change.old_data != change.new_data;
             let element = |data: &Option<ElementData>| Element { key: key.clone(), data: data.clone() };
-            if before > 0 && (after == 0 || another) {
-                difference.removed.entry(set.clone()).or_default().push(element(&turn.was));
+            if before > 0 && (after == 0 || is_replaced) {
+                difference.removed.entry(set.clone()).or_default().push(element(&change.old_data));
             }
-            if after > 0 && (before == 0 || another) {
-                difference.added.entry(set).or_default().push(element(&turn.shall));
+            if after > 0 && (before == 0 || is_replaced) {
+                difference.added.entry(set).or_default().push(element(&change.new_data));
             }
         }
         difference
     }
 
     /// The difference between what is and what shall be, given the names of what is there to share.
-    pub(crate) fn between(is: &Elements, shall: &Wanted, shared: &BTreeSet<String>) -> Difference {
+    pub(crate) fn between(
+        current: &Elements,
+        desired: &DesiredState,
+        shared: &BTreeSet<String>,
+    ) -> Difference {
         let mut difference = Difference::default();
         let element =
             |key: &[u8], data: &Option<ElementData>| Element { key: key.to_vec(), data: data.clone() };
-        for (at, data) in is {
-            if shall.elements.get(at) != Some(data) {
-                difference.removed.entry(at.0.clone()).or_default().push(element(&at.1, data));
+        for (element_id, data) in current {
+            if desired.elements.get(element_id) != Some(data) {
+                difference
+                    .removed
+                    .entry(element_id.0.clone())
+                    .or_default()
+                    .push(element(&element_id.1, data));
             }
         }
-        for (at, data) in &shall.elements {
-            if is.get(at) != Some(data) {
-                difference.added.entry(at.0.clone()).or_default().push(element(&at.1, data));
+        for (element_id, data) in &desired.elements {
+            if current.get(element_id) != Some(data) {
+                difference.added.entry(element_id.0.clone()).or_default().push(element(&element_id.1, data));
             }
         }
-        let missing = shall.shared.iter().filter(|(name, _)| !shared.contains(*name));
+        let missing = desired.shared.iter().filter(|(name, _)| !shared.contains(*name));
         difference.shared = missing.map(|(name, shared)| (name.clone(), shared.clone())).collect();
         difference
     }
@@ -138,12 +150,16 @@ impl Difference {
 mod tests {
     use std::net::Ipv4Addr;
 
-    use super::super::{AT_ADDRESS, Frontend, HAIRPIN, Protocol, REMOTE};
+    use super::super::{ADDRESS_SETS, Frontend, HAIRPIN, Protocol, REMOTE};
     use super::*;
 
     fn service(last: u8, endpoints: &[u8]) -> ServiceRule {
         ServiceRule {
-            at: Frontend { address: Some(Ipv4Addr::new(10, 43, 0, last)), port: 80, protocol: Protocol::Tcp },
+            frontend: Frontend {
+                address: Some(Ipv4Addr::new(10, 43, 0, last)),
+                port: 80,
+                protocol: Protocol::Tcp,
+            },
             endpoints: endpoints.iter().map(|pod| (Ipv4Addr::new(10, 42, 0, *pod), 8080)).collect(),
             drops_when_empty: false,
             affinity: None,
@@ -152,42 +168,42 @@ mod tests {
         }
     }
 
-    fn all(services: &[ServiceRule]) -> Wanted {
-        wanted(services, "10.42.0.0/24".parse().unwrap())
+    fn state_for(services: &[ServiceRule]) -> DesiredState {
+        desired_state(services, "10.42.0.0/24".parse().unwrap())
     }
 
     #[test]
-    fn looking_at_what_changes_finds_the_same_as_looking_at_all() {
-        let mut far = service(3, &[]);
-        far.endpoints = vec![(Ipv4Addr::new(192, 0, 2, 7), 5432)];
+    fn incremental_diff_equals_full_diff() {
+        let mut remote = service(3, &[]);
+        remote.endpoints = vec![(Ipv4Addr::new(192, 0, 2, 7), 5432)];
         let mut sticky = service(2, &[2, 3]);
         sticky.affinity = Some(60);
         let states = [
             vec![],
             vec![service(1, &[2, 3]), service(2, &[2, 3])],
-            vec![service(1, &[3]), sticky.clone(), far.clone()],
+            vec![service(1, &[3]), sticky.clone(), remote.clone()],
             vec![service(1, &[]), sticky, service(4, &[2])],
-            vec![far, service(1, &[4, 3, 2])],
+            vec![remote, service(1, &[4, 3, 2])],
             vec![service(4, &[])],
         ];
-        let pods = "10.42.0.0/24".parse().unwrap();
+        let pod_cidr = "10.42.0.0/24".parse().unwrap();
         for before in &states {
             for after in &states {
-                let (is, shall) = (all(before), all(after));
-                let gone: Vec<_> = before.iter().filter(|rule| !after.contains(rule)).collect();
-                let come: Vec<_> = after.iter().filter(|rule| !before.contains(rule)).collect();
-                let mut counts = Counts::of(before, pods);
-                let shared = is.shared.keys().cloned().collect();
-                let found = Difference::of_change(&gone, &come, &counts, pods, &shared);
-                assert_eq!(found, from(&is, &shall), "{before:?} to {after:?}");
-                counts.change(&gone, &come, pods);
-                assert_eq!(counts, Counts::of(after, pods));
+                let (current, desired) = (state_for(before), state_for(after));
+                let removed: Vec<_> = before.iter().filter(|rule| !after.contains(rule)).collect();
+                let added: Vec<_> = after.iter().filter(|rule| !before.contains(rule)).collect();
+                let mut counts = RefCounts::from_rules(before, pod_cidr);
+                let shared = current.shared.keys().cloned().collect();
+                let actual = Difference::incremental(&removed, &added, &counts, pod_cidr, &shared);
+                assert_eq!(actual, diff(&current, &desired), "{before:?} to {after:?}");
+                counts.change(&removed, &added, pod_cidr);
+                assert_eq!(counts, RefCounts::from_rules(after, pod_cidr));
             }
         }
     }
 
-    fn from(is: &Wanted, shall: &Wanted) -> Difference {
-        Difference::between(&is.elements, shall, &is.shared.keys().cloned().collect())
+    fn diff(current: &DesiredState, desired: &DesiredState) -> Difference {
+        Difference::between(&current.elements, desired, &current.shared.keys().cloned().collect())
     }
 
     /// How many elements go from and come into each set.
@@ -205,32 +221,37 @@ mod tests {
 
     #[test]
     fn the_same_services_make_no_difference() {
-        let services = all(&[service(1, &[2, 3]), service(2, &[])]);
-        assert_eq!(from(&services, &services), Difference::default());
+        let services = state_for(&[service(1, &[2, 3]), service(2, &[])]);
+        assert_eq!(diff(&services, &services), Difference::default());
     }
 
     #[test]
     fn a_new_endpoint_touches_only_its_service() {
-        let is = all(&[service(1, &[2, 3]), service(2, &[4])]);
-        let shall = all(&[service(1, &[2, 3, 5]), service(2, &[4])]);
-        let difference = from(&is, &shall);
+        let current = state_for(&[service(1, &[2, 3]), service(2, &[4])]);
+        let desired = state_for(&[service(1, &[2, 3, 5]), service(2, &[4])]);
+        let difference = diff(&current, &desired);
         assert_eq!(
             counts(&difference),
-            [(HAIRPIN, 0, 1), (AT_ADDRESS.endpoints, 0, 1), ("services-of-2", 1, 0), ("services-of-3", 0, 1)]
+            [
+                (HAIRPIN, 0, 1),
+                (ADDRESS_SETS.endpoints, 0, 1),
+                ("services-of-2", 1, 0),
+                ("services-of-3", 0, 1)
+            ]
         );
         assert_eq!(shared(&difference), ["services-of-3"]);
     }
 
     #[test]
-    fn a_service_that_loses_its_last_endpoint_refuses() {
-        let is = all(&[service(1, &[2])]);
-        let difference = from(&is, &all(&[service(1, &[])]));
+    fn service_without_endpoints_rejects() {
+        let current = state_for(&[service(1, &[2])]);
+        let difference = diff(&current, &state_for(&[service(1, &[])]));
         assert_eq!(
             counts(&difference),
             [
                 (HAIRPIN, 1, 0),
-                (AT_ADDRESS.no_endpoints, 0, 1),
-                (AT_ADDRESS.endpoints, 1, 0),
+                (ADDRESS_SETS.no_endpoints, 0, 1),
+                (ADDRESS_SETS.endpoints, 1, 0),
                 ("services-of-1", 1, 0)
             ]
         );
@@ -238,54 +259,61 @@ mod tests {
     }
 
     #[test]
-    fn a_service_whose_policy_leaves_nobody_answers_nothing() {
-        let mut nobody = service(1, &[]);
-        nobody.drops_when_empty = true;
-        assert_eq!(counts(&from(&all(&[]), &all(&[nobody]))), [(AT_ADDRESS.services, 0, 1)]);
+    fn service_without_local_endpoints_drops() {
+        let mut local_only = service(1, &[]);
+        local_only.drops_when_empty = true;
+        assert_eq!(
+            counts(&diff(&state_for(&[]), &state_for(&[local_only]))),
+            [(ADDRESS_SETS.services, 0, 1)]
+        );
     }
 
     #[test]
-    fn affinity_is_a_set_of_its_own_and_knows_its_endpoints() {
+    fn affinity_adds_a_set_of_endpoints() {
         let mut sticky = service(1, &[2, 3]);
         sticky.affinity = Some(60);
-        let difference = from(&all(&[service(1, &[2, 3])]), &all(&[sticky]));
+        let difference = diff(&state_for(&[service(1, &[2, 3])]), &state_for(&[sticky]));
         assert_eq!(counts(&difference), [("sticky-for-60", 0, 2)]);
         assert_eq!(shared(&difference), ["sticky-for-60"]);
     }
 
     #[test]
-    fn sources_are_looked_at_before_endpoints_are_chosen() {
-        let mut narrow = service(1, &[2]);
-        narrow.at.address = None;
-        narrow.sources = vec![(Ipv4Addr::new(192, 0, 2, 0), 24)];
-        let mut other = narrow.clone();
+    fn source_ranges_get_their_own_set() {
+        let mut restricted = service(1, &[2]);
+        restricted.frontend.address = None;
+        restricted.sources = vec![(Ipv4Addr::new(192, 0, 2, 0), 24)];
+        let mut other = restricted.clone();
         other.sources[0].1 = 25;
-        let difference = from(&all(&[]), &all(&[narrow.clone()]));
+        let difference = diff(&state_for(&[]), &state_for(&[restricted.clone()]));
         let [guard, endpoints] = shared(&difference)[..] else { panic!("{difference:?}") };
         assert_eq!(endpoints, "host-services-of-1");
         assert!(guard.starts_with("host-services-from-"), "{guard}");
-        assert_eq!(shared(&from(&all(&[narrow]), &all(&[other]))).len(), 1, "another list, another set");
+        assert_eq!(
+            shared(&diff(&state_for(&[restricted]), &state_for(&[other]))).len(),
+            1,
+            "another list, another set"
+        );
     }
 
     #[test]
-    fn the_thousandth_service_costs_the_kernel_what_the_second_did() {
-        let pods = "10.42.0.0/24".parse().unwrap();
-        let (mut counts, mut names) = (Counts::default(), BTreeSet::new());
+    fn cost_per_service_is_constant() {
+        let pod_cidr = "10.42.0.0/24".parse().unwrap();
+        let (mut counts, mut names) = (RefCounts::default(), BTreeSet::new());
         let mut sent = (0..1000_u16).map(|number| {
             let mut rule = service(0, &[2, 3, 4]);
-            rule.at.port = 1 + number;
+            rule.frontend.port = 1 + number;
             rule.affinity = Some(10_800);
             rule.sources = vec![(Ipv4Addr::new(192, 0, 2, 0), 24)];
-            let difference = Difference::of_change(&[], &[&rule], &counts, pods, &names);
-            counts.change(&[], &[&rule], pods);
+            let difference = Difference::incremental(&[], &[&rule], &counts, pod_cidr, &names);
+            counts.change(&[], &[&rule], pod_cidr);
             let elements: Vec<Element> = difference.added.into_values().flatten().collect();
-            let leads_to_chain = |element: &&Element| {
+            let references_chain = |element: &&Element| {
                 matches!(element.data, Some(ElementData::Goto(_) | ElementData::Jump(_)))
             };
-            let makes = difference.shared.len();
+            let new_sets = difference.shared.len();
             names.extend(difference.shared.into_keys());
             // For each element that leads to a chain the kernel looks at all others that do.
-            (makes, elements.len(), elements.iter().filter(leads_to_chain).count())
+            (new_sets, elements.len(), elements.iter().filter(references_chain).count())
         });
         assert_eq!(
             sent.next(),
@@ -296,12 +324,12 @@ mod tests {
     }
 
     #[test]
-    fn an_endpoint_that_is_no_pod_of_the_node_is_masqueraded() {
-        let mut far = service(1, &[]);
-        far.endpoints = vec![(Ipv4Addr::new(192, 0, 2, 7), 5432)];
+    fn remote_endpoint_is_masqueraded() {
+        let mut remote = service(1, &[]);
+        remote.endpoints = vec![(Ipv4Addr::new(192, 0, 2, 7), 5432)];
         assert_eq!(
-            counts(&from(&all(&[]), &all(&[far]))),
-            [(REMOTE, 0, 1), (AT_ADDRESS.endpoints, 0, 1), ("services-of-1", 0, 1)]
+            counts(&diff(&state_for(&[]), &state_for(&[remote]))),
+            [(REMOTE, 0, 1), (ADDRESS_SETS.endpoints, 0, 1), ("services-of-1", 0, 1)]
         );
     }
 }

@@ -22,17 +22,17 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
-pub(crate) use chains::{Shared, common};
-pub(crate) use difference::{Counts, Difference};
+pub(crate) use chains::{SharedSet, common_chains};
+pub(crate) use difference::{Difference, RefCounts};
 pub(crate) use sets::{
-    ADDRESS, ADDRESSES, AT_ADDRESS, FrontendSets, PORT, PORT_OF_ADDRESS, all as sets, set,
+    ADDRESS, ADDRESS_AND_PORT, ADDRESS_PAIR, ADDRESS_SETS, FrontendSets, PORT, all as sets, set,
 };
-use sets::{HAIRPIN, OF_HOST, PODS_ONLY, REMOTE};
+use sets::{HAIRPIN, HOST_PORT_SETS, PODS_ONLY, REMOTE};
 
 use crate::cidr::Ipv4Cidr;
-use crate::host::BRIDGES;
+use crate::host::BRIDGE_PREFIX;
 use crate::netlink::nft::{ElementData, Table, Verdict};
-use crate::netlink::nft_expr::{CT_STATE_NEW, CT_STATUS_DNAT, Expressions, Ipv4Field, Is};
+use crate::netlink::nft_expr::{CT_STATE_NEW, CT_STATUS_DNAT, CmpOp, Expressions, Ipv4Field};
 use crate::netlink::{Message, NetlinkError, Socket};
 
 /// A transport protocol; the number is the one in the IP header.
@@ -64,7 +64,7 @@ pub struct Frontend {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServiceRule {
     /// Where it is reached.
-    pub at: Frontend,
+    pub frontend: Frontend,
     /// The endpoints' addresses and target ports; without any, connections are refused.
     pub endpoints: Vec<(Ipv4Addr, u16)>,
     /// Without endpoints, packets get no answer instead of a refusal: there are endpoints, but not for who
@@ -87,26 +87,26 @@ pub(crate) type SetName = Cow<'static, str>;
 
 /// What stands for a list of services.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Wanted {
+pub(crate) struct DesiredState {
     pub(crate) elements: Elements,
     /// What the services share, by name.
-    pub(crate) shared: BTreeMap<String, Shared>,
+    pub(crate) shared: BTreeMap<String, SharedSet>,
 }
 
 /// The chain that remembers which client is with which endpoint.
-pub(crate) const REMEMBER: &str = "remember";
+pub(crate) const AFFINITY_CHAIN: &str = "remember";
 
 /// The rules that remember where a new connection went, when it has been decided and before its source may change.
-pub(crate) fn remembering(table: &Table) -> Vec<Message> {
+pub(crate) fn affinity_rules(table: &Table) -> Vec<Message> {
     let comment = "clients that stay with their endpoint";
     vec![
         table.append_rule("postrouting", comment, |rule| {
-            rule.ct_status(Is::Equal, CT_STATUS_DNAT).verdict(Verdict::Jump(REMEMBER))
+            rule.ct_status(CmpOp::Equal, CT_STATUS_DNAT).verdict(Verdict::Jump(AFFINITY_CHAIN))
         }),
         table.append_rule("input", comment, |rule| {
-            rule.ct_state(Is::Equal, CT_STATE_NEW)
-                .ct_status(Is::Equal, CT_STATUS_DNAT)
-                .verdict(Verdict::Jump(REMEMBER))
+            rule.ct_state(CmpOp::Equal, CT_STATE_NEW)
+                .ct_status(CmpOp::Equal, CT_STATUS_DNAT)
+                .verdict(Verdict::Jump(AFFINITY_CHAIN))
         }),
     ]
 }
@@ -117,44 +117,51 @@ pub(crate) fn remembering(table: &Table) -> Vec<Message> {
 /// one. Its pods reach only those services here that are at an address of the host. And whoever is no pod of this one
 /// is not led to addresses here that are outside this one's range.
 pub(crate) fn rules(table: &Table, bridge: &str) -> Vec<Message> {
-    let not_here = |chain, from_elsewhere: bool| {
+    let skip_pods_only = |chain, except_bridge: bool| {
         table.append_rule(chain, "addresses that only pods know", |rule| {
-            let rule = if from_elsewhere { rule.input_interface(Is::NotEqual, bridge) } else { rule };
+            let rule = if except_bridge { rule.input_interface(CmpOp::NotEqual, bridge) } else { rule };
             rule.load_ipv4(Ipv4Field::Destination, 0).in_set(PODS_ONLY).verdict(Verdict::Accept)
         })
     };
-    let lead_on = |sets: &FrontendSets, chain, comment, restrict: &dyn Fn(Expressions) -> Expressions| {
+    let jump_rules = |sets: &FrontendSets, chain, comment, restrict: &dyn Fn(Expressions) -> Expressions| {
         [sets.admission, sets.balance]
             .map(|next| table.append_rule(chain, comment, |rule| restrict(rule).verdict(Verdict::Jump(next))))
     };
     let service_addresses = |chain, restrict: &dyn Fn(Expressions) -> Expressions| {
-        lead_on(&AT_ADDRESS, chain, "service addresses", restrict)
+        jump_rules(&ADDRESS_SETS, chain, "service addresses", restrict)
     };
     let mut messages = vec![
-        not_here("prerouting", true),
-        not_here("forward", true),
-        not_here("output", false),
-        not_here("output-filter", false),
+        skip_pods_only("prerouting", true),
+        skip_pods_only("forward", true),
+        skip_pods_only("output", false),
+        skip_pods_only("output-filter", false),
     ];
-    messages.extend(service_addresses("prerouting", &|rule| rule.input_interface(Is::Equal, bridge)));
-    messages.extend(service_addresses("prerouting", &|rule| rule.input_interfaces(Is::NotEqual, BRIDGES)));
+    messages.extend(service_addresses("prerouting", &|rule| rule.input_interface(CmpOp::Equal, bridge)));
+    messages.extend(service_addresses("prerouting", &|rule| {
+        rule.input_interfaces(CmpOp::NotEqual, BRIDGE_PREFIX)
+    }));
     messages.extend(service_addresses("prerouting", &Expressions::destined_for_this_host));
     messages.extend(service_addresses("output", &|rule| rule));
     for chain in ["prerouting", "output"] {
-        messages.extend(lead_on(&OF_HOST, chain, "ports of the host", &Expressions::destined_for_this_host));
+        messages.extend(jump_rules(
+            &HOST_PORT_SETS,
+            chain,
+            "ports of the host",
+            &Expressions::destined_for_this_host,
+        ));
     }
     for chain in ["forward", "input", "output-filter"] {
         messages.push(table.append_rule(chain, "no endpoints", |rule| {
-            AT_ADDRESS.load(rule).in_set(AT_ADDRESS.no_endpoints).reject()
+            ADDRESS_SETS.load(rule).in_set(ADDRESS_SETS.no_endpoints).reject()
         }));
     }
     for chain in ["input", "output-filter"] {
         messages.push(table.append_rule(chain, "ports of the host without endpoints", |rule| {
-            OF_HOST.load(rule.destined_for_this_host()).in_set(OF_HOST.no_endpoints).reject()
+            HOST_PORT_SETS.load(rule.destined_for_this_host()).in_set(HOST_PORT_SETS.no_endpoints).reject()
         }));
     }
     messages.push(table.append_rule("postrouting", "a pod that reaches itself through a service", |rule| {
-        rule.ct_status(Is::Equal, CT_STATUS_DNAT)
+        rule.ct_status(CmpOp::Equal, CT_STATUS_DNAT)
             .load_ipv4(Ipv4Field::Source, 0)
             .load_ipv4(Ipv4Field::Destination, 1)
             .in_set(HAIRPIN)
@@ -164,8 +171,8 @@ pub(crate) fn rules(table: &Table, bridge: &str) -> Vec<Message> {
         "postrouting",
         "an endpoint elsewhere answers by way of the host",
         |rule| {
-            AT_ADDRESS
-                .load(rule.ct_status(Is::Equal, CT_STATUS_DNAT).output_interface(Is::NotEqual, "lo"))
+            ADDRESS_SETS
+                .load(rule.ct_status(CmpOp::Equal, CT_STATUS_DNAT).output_interface(CmpOp::NotEqual, "lo"))
                 .in_set(REMOTE)
                 .masquerade()
         },
@@ -174,18 +181,21 @@ pub(crate) fn rules(table: &Table, bridge: &str) -> Vec<Message> {
 }
 
 /// The elements and sets that stand for these services, where pods have these addresses.
-pub(crate) fn wanted<'s>(services: impl IntoIterator<Item = &'s ServiceRule>, pods: Ipv4Cidr) -> Wanted {
-    let mut wanted = Wanted::default();
+pub(crate) fn desired_state<'s>(
+    services: impl IntoIterator<Item = &'s ServiceRule>,
+    pod_cidr: Ipv4Cidr,
+) -> DesiredState {
+    let mut desired = DesiredState::default();
     for service in services {
-        wanted.add(service, pods);
+        desired.add(service, pod_cidr);
     }
-    wanted
+    desired
 }
 
-impl Wanted {
-    fn add(&mut self, service: &ServiceRule, pods: Ipv4Cidr) {
-        let (sets, key) = (FrontendSets::of(service.at.address.is_none()), service.at.key());
-        if let Some(address) = service.at.address.filter(|_| service.pods_only) {
+impl DesiredState {
+    fn add(&mut self, service: &ServiceRule, pod_cidr: Ipv4Cidr) {
+        let (sets, key) = (FrontendSets::select(service.frontend.address.is_none()), service.frontend.key());
+        if let Some(address) = service.frontend.address.filter(|_| service.pods_only) {
             self.elements.insert((PODS_ONLY.into(), address.octets().to_vec()), None);
         }
         if service.endpoints.is_empty() {
@@ -195,28 +205,29 @@ impl Wanted {
             self.elements.insert((set.into(), key), data);
             return;
         }
-        let balance = Shared::balance(service);
+        let balance = SharedSet::balance(service);
         self.elements.insert((balance.name().into(), key.clone()), None);
-        let from = (!service.sources.is_empty()).then(|| Shared::from(sets, &service.sources));
-        if let Some(from) = &from {
-            self.elements.insert((from.name().into(), key.clone()), None);
+        let source_filter =
+            (!service.sources.is_empty()).then(|| SharedSet::source_ranges(sets, &service.sources));
+        if let Some(source_filter) = &source_filter {
+            self.elements.insert((source_filter.name().into(), key.clone()), None);
         }
-        let remembers = service.affinity.map(|seconds| Shared::Remember { sets, seconds });
+        let affinity = service.affinity.map(|seconds| SharedSet::Affinity { sets, seconds });
         for (index, (ip, port)) in (0u32..).zip(&service.endpoints) {
             let endpoint = [&ip.octets()[..], &port.to_be_bytes(), &[0, 0]].concat();
-            if let Some(remembers) = &remembers {
-                self.elements.insert((remembers.name().into(), [&key[..], &endpoint].concat()), None);
+            if let Some(affinity) = &affinity {
+                self.elements.insert((affinity.name().into(), [&key[..], &endpoint].concat()), None);
             }
-            let at = [&key[..], &index.to_ne_bytes()].concat();
-            self.elements.insert((sets.endpoints.into(), at), Some(ElementData::Value(endpoint)));
-            if pods.contains(*ip) {
+            let endpoint_key = [&key[..], &index.to_ne_bytes()].concat();
+            self.elements.insert((sets.endpoints.into(), endpoint_key), Some(ElementData::Value(endpoint)));
+            if pod_cidr.contains(*ip) {
                 self.elements.insert((HAIRPIN.into(), [ip.octets(), ip.octets()].concat()), None);
             } else {
-                let remote = Frontend { address: Some(*ip), port: *port, ..service.at };
+                let remote = Frontend { address: Some(*ip), port: *port, ..service.frontend };
                 self.elements.insert((REMOTE.into(), remote.key()), None);
             }
         }
-        let shared = [Some(balance), from, remembers].into_iter().flatten();
+        let shared = [Some(balance), source_filter, affinity].into_iter().flatten();
         self.shared.extend(shared.map(|shared| (shared.name(), shared)));
     }
 }
@@ -233,8 +244,8 @@ impl Frontend {
 }
 
 /// What services share and the kernel has, for instance from before a restart.
-pub(crate) fn shared(table: &Table, socket: &mut Socket) -> Result<Vec<Shared>, NetlinkError> {
-    Ok(table.sets(socket)?.iter().filter_map(|name| Shared::of_set(name)).collect())
+pub(crate) fn shared(table: &Table, socket: &mut Socket) -> Result<Vec<SharedSet>, NetlinkError> {
+    Ok(table.sets(socket)?.iter().filter_map(|name| SharedSet::from_set_name(name)).collect())
 }
 
 /// The elements that the kernel has.
@@ -242,7 +253,7 @@ pub(crate) fn load(table: &Table, socket: &mut Socket) -> Result<Elements, Netli
     let mut elements = Elements::new();
     let shared = shared(table, socket)?;
     let shared = shared.iter().map(|shared| SetName::from(shared.name()));
-    for set in sets::filled().map(SetName::from).chain(shared) {
+    for set in sets::managed_set_names().map(SetName::from).chain(shared) {
         for element in table.list_elements(socket, &set)? {
             elements.insert((set.clone(), element.key), element.data);
         }

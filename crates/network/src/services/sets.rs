@@ -12,7 +12,7 @@ pub(super) const REMOTE: &str = "remote-endpoints";
 /// Service addresses outside the instance's own range.
 pub(super) const PODS_ONLY: &str = "pods-only";
 /// Clients whose endpoint is remembered, over all services of one kind; others are balanced as if they were new.
-const MOST_CLIENTS: u32 = 65_535;
+const MAX_AFFINITY_CLIENTS: u32 = 65_535;
 
 /// Types as the `nft` tool numbers and concatenates them, so that it can show our sets.
 const TYPE_INTEGER: u32 = 4;
@@ -24,18 +24,18 @@ const TYPE_ENDPOINT: u32 = concat(&[TYPE_IPV4_ADDR, TYPE_INET_SERVICE]);
 
 /// The type and the length of a key that is an address, of two addresses, and of an address with protocol and port.
 pub(crate) const ADDRESS: (u32, u32) = (TYPE_IPV4_ADDR, 4);
-pub(crate) const ADDRESSES: (u32, u32) = (concat(&[TYPE_IPV4_ADDR, TYPE_IPV4_ADDR]), 8);
-pub(crate) const PORT_OF_ADDRESS: (u32, u32) = (TYPE_IPV4_ADDR << 12 | TYPE_PORT, 12);
+pub(crate) const ADDRESS_PAIR: (u32, u32) = (concat(&[TYPE_IPV4_ADDR, TYPE_IPV4_ADDR]), 8);
+pub(crate) const ADDRESS_AND_PORT: (u32, u32) = (TYPE_IPV4_ADDR << 12 | TYPE_PORT, 12);
 /// The same for a port number.
 pub(crate) const PORT: (u32, u32) = (TYPE_INET_SERVICE, 2);
 
 const fn concat(types: &[u32]) -> u32 {
-    let (mut all, mut at) = (0, 0);
-    while at < types.len() {
-        all = all << 6 | types[at];
-        at += 1;
+    let (mut combined, mut index) = (0, 0);
+    while index < types.len() {
+        combined = combined << 6 | types[index];
+        index += 1;
     }
-    all
+    combined
 }
 
 /// The sets of one kind of frontends.
@@ -48,10 +48,10 @@ pub(crate) struct FrontendSets {
     pub(crate) admission: &'static str,
     /// How the names of the sets begin in which frontends are by who may connect to them, and of the chains that let
     /// those in.
-    pub(crate) by_sources: &'static str,
+    pub(crate) source_set_prefix: &'static str,
     /// How the names of the sets begin in which frontends are by how many endpoints they have. (Chains of earlier
     /// releases are called `one-of-3`.)
-    pub(crate) by_count: &'static str,
+    pub(crate) balance_set_prefix: &'static str,
     /// The endpoints of a frontend, by number.
     pub(crate) endpoints: &'static str,
     /// The chain in which an endpoint is chosen.
@@ -59,69 +59,69 @@ pub(crate) struct FrontendSets {
     pub(crate) no_endpoints: &'static str,
     /// How the names of the sets begin in which are the endpoints of frontends whose clients stay with theirs, by for
     /// how many seconds.
-    pub(crate) by_affinity: &'static str,
+    pub(crate) affinity_set_prefix: &'static str,
     /// Which client is with which endpoint; packets fill it, so it is no part of the differences.
     pub(crate) clients: &'static str,
 }
 
 /// Frontends at one address.
-pub(crate) static AT_ADDRESS: FrontendSets = FrontendSets {
+pub(crate) static ADDRESS_SETS: FrontendSets = FrontendSets {
     is_host: false,
     services: "services",
     admission: "admission",
-    by_sources: "services-from-",
-    by_count: "services-of-",
+    source_set_prefix: "services-from-",
+    balance_set_prefix: "services-of-",
     endpoints: "service-endpoints",
     balance: "balance",
     no_endpoints: "no-endpoints",
-    by_affinity: "sticky-for-",
+    affinity_set_prefix: "sticky-for-",
     clients: "clients",
 };
 
 /// Ports at every address of the host.
-pub(crate) static OF_HOST: FrontendSets = FrontendSets {
+pub(crate) static HOST_PORT_SETS: FrontendSets = FrontendSets {
     is_host: true,
     services: "host-services",
     admission: "host-admission",
-    by_sources: "host-services-from-",
-    by_count: "host-services-of-",
+    source_set_prefix: "host-services-from-",
+    balance_set_prefix: "host-services-of-",
     endpoints: "host-service-endpoints",
     balance: "host-balance",
     no_endpoints: "host-no-endpoints",
-    by_affinity: "host-sticky-for-",
+    affinity_set_prefix: "host-sticky-for-",
     clients: "host-clients",
 };
 
 /// The sets that are always there and whose elements follow from the services.
-pub(crate) fn filled() -> impl Iterator<Item = &'static str> {
-    let of = |sets: &'static FrontendSets| [sets.services, sets.endpoints, sets.no_endpoints];
-    [&AT_ADDRESS, &OF_HOST].into_iter().flat_map(of).chain([HAIRPIN, REMOTE, PODS_ONLY])
+pub(crate) fn managed_set_names() -> impl Iterator<Item = &'static str> {
+    let names = |sets: &'static FrontendSets| [sets.services, sets.endpoints, sets.no_endpoints];
+    [&ADDRESS_SETS, &HOST_PORT_SETS].into_iter().flat_map(names).chain([HAIRPIN, REMOTE, PODS_ONLY])
 }
 
 /// A set, or a map when it has data, that packets do not change.
 pub(crate) fn set(name: &str, key: (u32, u32), data: Option<DataSpec>) -> SetSpec<'_> {
-    SetSpec { name, key, data, learns: None, has_ranges: false, notes: None }
+    SetSpec { name, key, data, dynamic_size: None, is_interval: false, user_data: None }
 }
 
 /// All sets and maps that are always there.
 pub(crate) fn all() -> Vec<SetSpec<'static>> {
     let mut specs = vec![
-        set(HAIRPIN, ADDRESSES, None),
-        set(REMOTE, AT_ADDRESS.key(), None),
+        set(HAIRPIN, ADDRESS_PAIR, None),
+        set(REMOTE, ADDRESS_SETS.key(), None),
         set(PODS_ONLY, ADDRESS, None),
     ];
-    for sets in [&AT_ADDRESS, &OF_HOST] {
+    for sets in [&ADDRESS_SETS, &HOST_PORT_SETS] {
         let (kind, len) = sets.key();
         let endpoint = || Some(DataSpec::Value(TYPE_ENDPOINT, 8));
         specs.extend([
             set(sets.services, (kind, len), Some(DataSpec::Verdict)),
             SetSpec {
-                notes: Some(sets.type_of_endpoints()),
+                user_data: Some(sets.type_of_endpoints()),
                 ..set(sets.endpoints, (kind << 6 | TYPE_INTEGER, len + 4), endpoint())
             },
             set(sets.no_endpoints, (kind, len), None),
             SetSpec {
-                learns: Some(MOST_CLIENTS),
+                dynamic_size: Some(MAX_AFFINITY_CLIENTS),
                 ..set(sets.clients, (kind << 6 | TYPE_IPV4_ADDR, len + 4), endpoint())
             },
         ]);
@@ -130,13 +130,13 @@ pub(crate) fn all() -> Vec<SetSpec<'static>> {
 }
 
 impl FrontendSets {
-    pub(crate) fn of(is_host: bool) -> &'static FrontendSets {
-        if is_host { &OF_HOST } else { &AT_ADDRESS }
+    pub(crate) fn select(is_host: bool) -> &'static FrontendSets {
+        if is_host { &HOST_PORT_SETS } else { &ADDRESS_SETS }
     }
 
     /// For frontends at one address, and for those of the host.
     pub(crate) fn both() -> [&'static FrontendSets; 2] {
-        [&AT_ADDRESS, &OF_HOST]
+        [&ADDRESS_SETS, &HOST_PORT_SETS]
     }
 
     /// A set of frontends.
@@ -152,7 +152,7 @@ impl FrontendSets {
 
     /// The type and the length of a frontend's key.
     fn key(&self) -> (u32, u32) {
-        if self.is_host { (TYPE_PORT, 8) } else { PORT_OF_ADDRESS }
+        if self.is_host { (TYPE_PORT, 8) } else { ADDRESS_AND_PORT }
     }
 
     /// How many registers a frontend's key takes.

@@ -13,7 +13,7 @@ use std::time::Duration;
 use nix::sched::{CloneFlags, unshare};
 
 /// Long enough for a busy machine; nothing waits this long unless it fails.
-const PATIENCE: Duration = Duration::from_secs(20);
+const IO_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A network that keeps what it knows below a folder.
 pub(crate) fn config(dir: &Path, pod_cidr: &str) -> super::Config {
@@ -24,7 +24,7 @@ pub(crate) fn config(dir: &Path, pod_cidr: &str) -> super::Config {
         shares_service_cidr: false,
         instance: "0123456789ab".into(),
         mtu: None,
-        notes: dir.join("sysctls"),
+        sysctl_state_file: dir.join("sysctls"),
         host_ports: Vec::new(),
     }
 }
@@ -41,11 +41,11 @@ pub(crate) struct Namespace {
 impl Namespace {
     pub(crate) fn new() -> Namespace {
         let (jobs, inbox) = mpsc::channel::<Job>();
-        let (told, tid) = mpsc::channel();
+        let (tid_sender, tid) = mpsc::channel();
         let thread = std::thread::spawn(move || {
             unshare(CloneFlags::CLONE_NEWNET).expect("tests need root");
             ip("link set lo up");
-            told.send(nix::unistd::gettid().as_raw().unsigned_abs()).unwrap();
+            tid_sender.send(nix::unistd::gettid().as_raw().unsigned_abs()).unwrap();
             for job in inbox {
                 job();
             }
@@ -78,8 +78,8 @@ impl Namespace {
     }
 
     /// What the server at this address says.
-    pub(crate) fn ask(&self, ip: Ipv4Addr, port: u16) -> std::io::Result<String> {
-        self.run(move || ask(ip, port))
+    pub(crate) fn read_banner(&self, ip: Ipv4Addr, port: u16) -> std::io::Result<String> {
+        self.run(move || read_banner(ip, port))
     }
 }
 
@@ -91,12 +91,12 @@ impl Drop for Namespace {
 }
 
 /// What the server at this address says to the calling thread's namespace.
-pub(crate) fn ask(ip: Ipv4Addr, port: u16) -> std::io::Result<String> {
-    let mut stream = TcpStream::connect_timeout(&SocketAddr::from((ip, port)), PATIENCE)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    Ok(answer)
+pub(crate) fn read_banner(ip: Ipv4Addr, port: u16) -> std::io::Result<String> {
+    let mut stream = TcpStream::connect_timeout(&SocketAddr::from((ip, port)), IO_TIMEOUT)?;
+    stream.set_read_timeout(Some(IO_TIMEOUT))?;
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    Ok(response)
 }
 
 /// Runs `ip` in the calling thread's namespace; answers with what it printed.
@@ -107,7 +107,7 @@ pub(crate) fn ip(args: &str) -> String {
 }
 
 /// Runs a test on a host of its own.
-pub(crate) fn on_a_host<F: Future<Output = ()>>(test: impl FnOnce() -> F + Send + 'static) {
+pub(crate) fn in_host_namespace<F: Future<Output = ()>>(test: impl FnOnce() -> F + Send + 'static) {
     let host = Namespace::new();
     host.run(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();

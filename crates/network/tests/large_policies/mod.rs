@@ -27,13 +27,15 @@ fn blocks(allowed: Ipv4Addr, count: u32) -> impl Iterator<Item = Peer> {
 #[test]
 fn large_policies_are_enforced_exactly() {
     // From an allowed and a denied client, to rules that open port 80 and not port 81.
-    let cases: [fn(Ipv4Addr, Ipv4Addr) -> Vec<Pass>; 4] = [
-        |_, denied| vec![Pass { peers: vec![all_except(denied, 43)], ports: vec![TCP_80] }],
-        |_, denied| vec![Pass { peers: vec![all_except(denied, 20_000)], ports: ports(9) }],
-        |allowed, _| vec![Pass { peers: blocks(allowed, 10_000).collect(), ports: ports(10_000) }],
-        |allowed, _| blocks(allowed, 8000).map(|peer| Pass { peers: vec![peer], ports: ports(5) }).collect(),
+    let cases: [fn(Ipv4Addr, Ipv4Addr) -> Vec<AllowRule>; 4] = [
+        |_, denied| vec![AllowRule { peers: vec![all_except(denied, 43)], ports: vec![TCP_80] }],
+        |_, denied| vec![AllowRule { peers: vec![all_except(denied, 20_000)], ports: ports(9) }],
+        |allowed, _| vec![AllowRule { peers: blocks(allowed, 10_000).collect(), ports: ports(10_000) }],
+        |allowed, _| {
+            blocks(allowed, 8000).map(|peer| AllowRule { peers: vec![peer], ports: ports(5) }).collect()
+        },
     ];
-    on_a_host(move || async move {
+    in_host_namespace(move || async move {
         let dir = tempfile::tempdir().unwrap();
         let network = open(dir.path());
         let (_db, db) = pod(&network, "db").await;
@@ -41,12 +43,13 @@ fn large_policies_are_enforced_exactly() {
         for (index, case) in cases.into_iter().enumerate() {
             let (allowed, allowed_ip) = pod(&network, &format!("allowed-{index}")).await;
             let (denied, denied_ip) = pod(&network, &format!("denied-{index}")).await;
-            let rules = PodRules { ingress: gate_of(&case(allowed_ip, denied_ip)), ..PodRules::default() };
-            say(&network, &[("db", rules)]).await;
+            let rules =
+                PodRules { ingress: direction_rules(&case(allowed_ip, denied_ip)), ..PodRules::default() };
+            apply_rules(&network, &[("db", rules)]).await;
             assert_eq!(*network.policy_errors().borrow(), BTreeMap::new(), "case {index}");
-            assert_eq!(allowed.ask(db, 80).unwrap(), "db", "case {index}");
-            is_refused(allowed.ask(db, 81));
-            is_refused(denied.ask(db, 80));
+            assert_eq!(allowed.read_banner(db, 80).unwrap(), "db", "case {index}");
+            assert_denied(allowed.read_banner(db, 81));
+            assert_denied(denied.read_banner(db, 80));
             network.restore_rules().await.unwrap();
             tables.push(nft(&["--json", "list", "tables"]));
         }
@@ -57,24 +60,24 @@ fn large_policies_are_enforced_exactly() {
 
 #[test]
 fn interval_sets_survive_a_reload_and_are_repaired() {
-    on_a_host(|| async {
+    in_host_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
         let network = open(dir.path());
         let (_db, db) = pod(&network, "db").await;
         let (web, _) = pod(&network, "web").await;
         let (_other, other) = pod(&network, "other").await;
-        let egress = gate_of(&[Pass { peers: vec![all_except(other, 20)], ports: ports(20) }]);
-        say(&network, &[("web", PodRules { egress, ..PodRules::default() })]).await;
+        let egress = direction_rules(&[AllowRule { peers: vec![all_except(other, 20)], ports: ports(20) }]);
+        apply_rules(&network, &[("web", PodRules { egress, ..PodRules::default() })]).await;
         let (listed, file) = (nft(&["list", "ruleset"]), dir.path().join("saved.nft"));
         std::fs::write(&file, format!("flush ruleset\n{listed}")).unwrap();
         nft(&["-f", file.to_str().unwrap()]);
         assert_eq!(nft(&["list", "ruleset"]), listed);
-        assert_eq!(web.ask(db, 80).unwrap(), "db");
-        is_refused(web.ask(other, 80));
+        assert_eq!(web.read_banner(db, 80).unwrap(), "db");
+        assert_denied(web.read_banner(other, 80));
         let set = listed.split_whitespace().find(|word| word.starts_with("set0-")).unwrap();
         nft(&["flush", "set", "ip", "stead-012345-policies", set]);
-        is_refused(web.ask(db, 80));
+        assert_denied(web.read_banner(db, 80));
         network.restore_rules().await.unwrap();
-        assert_eq!(web.ask(db, 80).unwrap(), "db");
+        assert_eq!(web.read_banner(db, 80).unwrap(), "db");
     });
 }

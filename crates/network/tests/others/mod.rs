@@ -6,8 +6,8 @@ mod obstacles;
 use super::*;
 
 #[test]
-fn an_instance_made_from_a_backup_answers_its_own_pods_alone_at_addresses_of_the_first_one() {
-    on_a_host(|| async {
+fn restored_instance_serves_original_addresses_only_to_its_own_pods() {
+    in_host_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
         let first = open(&dir.path().join("first"));
         let config = Config {
@@ -19,18 +19,19 @@ fn an_instance_made_from_a_backup_answers_its_own_pods_alone_at_addresses_of_the
         assert!(!copy.is_own_service(SERVICE) && first.is_own_service(SERVICE));
         let (_a, a_ip) = server(&first, "a").await;
         let (b, b_ip) = server(&copy, "b").await;
-        let foreign = |rule| ServiceRule { pods_only: true, ..rule };
-        let closed = Frontend { port: 81, ..service(&[]).at };
-        let rules = vec![foreign(service(&[b_ip])), foreign(ServiceRule { at: closed, ..service(&[]) })];
+        let pods_only = |rule| ServiceRule { pods_only: true, ..rule };
+        let closed = Frontend { port: 81, ..service(&[]).frontend };
+        let rules =
+            vec![pods_only(service(&[b_ip])), pods_only(ServiceRule { frontend: closed, ..service(&[]) })];
         copy.set_services(rules).await.unwrap();
-        first.set_services(vec![service(&[a_ip]), at(Some(SERVICE), 81, &[a_ip])]).await.unwrap();
+        first.set_services(vec![service(&[a_ip]), service_at(Some(SERVICE), 81, &[a_ip])]).await.unwrap();
         for _ in 0..8 {
-            assert_eq!(ask(SERVICE, 80).unwrap(), "a", "the machine means the first one");
-            assert_eq!(ask(SERVICE, 81).unwrap(), "a");
-            assert_eq!(b.ask(SERVICE, 80).unwrap(), "b", "its own pods mean the copy");
+            assert_eq!(read_banner(SERVICE, 80).unwrap(), "a", "the machine means the first one");
+            assert_eq!(read_banner(SERVICE, 81).unwrap(), "a");
+            assert_eq!(b.read_banner(SERVICE, 80).unwrap(), "b", "its own pods mean the copy");
         }
         first.set_services(vec![service(&[])]).await.unwrap();
-        let refused = ask(SERVICE, 80).unwrap_err();
+        let refused = read_banner(SERVICE, 80).unwrap_err();
         assert_eq!(refused.kind(), std::io::ErrorKind::ConnectionRefused, "no stand-in from the copy");
     });
 }
@@ -43,67 +44,76 @@ fn nft(args: &[&str]) -> String {
 }
 
 #[test]
-fn people_can_list_the_firewall_and_load_again_what_it_lists() {
-    on_a_host(|| async {
+fn service_ruleset_survives_nft_save_and_reload() {
+    in_host_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
         let network = open(dir.path());
         let (a, a_ip) = server(&network, "a").await;
         let (_b, b_ip) = server(&network, "b").await;
         let sticky = |rule| ServiceRule { affinity: Some(10_800), ..rule };
-        let narrow = |rule| ServiceRule { sources: vec![(Ipv4Addr::new(10, 42, 0, 0), 16)], ..rule };
+        let restricted = |rule| ServiceRule { sources: vec![(Ipv4Addr::new(10, 42, 0, 0), 16)], ..rule };
         let rules = vec![
             sticky(service(&[a_ip, b_ip])),
-            sticky(at(None, 30080, &[a_ip, b_ip])),
-            at(Some(SERVICE), 81, &[a_ip, b_ip, Ipv4Addr::new(192, 0, 2, 7)]),
-            at(None, 30081, &[b_ip]),
-            narrow(at(Some(network.gateway()), 82, &[b_ip])),
-            at(Some(SERVICE), 83, &[]),
-            at(None, 30083, &[]),
-            ServiceRule { drops_when_empty: true, ..at(Some(SERVICE), 84, &[]) },
+            sticky(service_at(None, 30080, &[a_ip, b_ip])),
+            service_at(Some(SERVICE), 81, &[a_ip, b_ip, Ipv4Addr::new(192, 0, 2, 7)]),
+            service_at(None, 30081, &[b_ip]),
+            restricted(service_at(Some(network.gateway()), 82, &[b_ip])),
+            service_at(Some(SERVICE), 83, &[]),
+            service_at(None, 30083, &[]),
+            ServiceRule { drops_when_empty: true, ..service_at(Some(SERVICE), 84, &[]) },
         ];
         network.set_services(rules).await.unwrap();
-        let before = (a.ask(SERVICE, 80).unwrap(), a.ask(network.gateway(), 30080).unwrap());
+        let before = (a.read_banner(SERVICE, 80).unwrap(), a.read_banner(network.gateway(), 30080).unwrap());
 
-        let listed = nft(&["list", "ruleset"]);
-        assert!(!listed.contains("invalid"), "{listed}");
+        let listing = nft(&["list", "ruleset"]);
+        assert!(!listing.contains("invalid"), "{listing}");
         let file = dir.path().join("saved.nft");
-        std::fs::write(&file, &listed).unwrap();
+        std::fs::write(&file, &listing).unwrap();
         nft(&["flush", "ruleset"]);
         nft(&["-f", file.to_str().unwrap()]);
         // Of clients, it is also told how long they are remembered from now on.
-        let without_times = |listed: &str| {
-            let words = listed.split_whitespace().collect::<Vec<_>>();
-            let is_time = |at: usize| words[at] == "expires" || (at > 0 && words[at - 1] == "expires");
-            (0..words.len()).filter(|at| !is_time(*at)).map(|at| words[at]).collect::<Vec<_>>().join(" ")
+        let without_times = |listing: &str| {
+            let words = listing.split_whitespace().collect::<Vec<_>>();
+            let is_time =
+                |index: usize| words[index] == "expires" || (index > 0 && words[index - 1] == "expires");
+            (0..words.len())
+                .filter(|index| !is_time(*index))
+                .map(|index| words[index])
+                .collect::<Vec<_>>()
+                .join(" ")
         };
-        assert_eq!(without_times(&nft(&["list", "ruleset"])), without_times(&listed));
+        assert_eq!(without_times(&nft(&["list", "ruleset"])), without_times(&listing));
         for _ in 0..8 {
-            assert_eq!((a.ask(SERVICE, 80).unwrap(), a.ask(network.gateway(), 30080).unwrap()), before);
+            assert_eq!(
+                (a.read_banner(SERVICE, 80).unwrap(), a.read_banner(network.gateway(), 30080).unwrap()),
+                before
+            );
         }
         for port in [30081, 82] {
-            assert_eq!(a.ask(network.gateway(), port).unwrap(), "b");
+            assert_eq!(a.read_banner(network.gateway(), port).unwrap(), "b");
         }
-        let refused = a.ask(SERVICE, 83).unwrap_err();
+        let refused = a.read_banner(SERVICE, 83).unwrap_err();
         assert_eq!(refused.kind(), std::io::ErrorKind::ConnectionRefused);
 
         // What nobody needs any more does not stay for ever.
         network.set_services(Vec::new()).await.unwrap();
         network.restore_rules().await.unwrap();
-        let listed = nft(&["list", "ruleset"]);
+        let listing = nft(&["list", "ruleset"]);
         for prefix in ["services-of-", "services-from-", "sticky-for-"] {
-            assert!(!listed.contains(prefix), "{listed}");
+            assert!(!listing.contains(prefix), "{listing}");
         }
     });
 }
 
 #[test]
-fn services_that_an_earlier_release_has_led_through_chains_are_taken_over() {
-    on_a_host(|| async {
+fn chain_based_rules_of_earlier_release_are_migrated() {
+    in_host_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
         let network = open(dir.path());
         let (a, a_ip) = server(&network, "a").await;
-        let listed = nft(&["list", "tables"]);
-        let table = listed.split_whitespace().find(|word| word.starts_with("stead-")).expect("stead's table");
+        let listing = nft(&["list", "tables"]);
+        let table =
+            listing.split_whitespace().find(|word| word.starts_with("stead-")).expect("stead's table");
         nft(&["add", "chain", "ip", table, "one-of-1"]);
         let element = format!("{{ {SERVICE} . tcp . 80 : goto one-of-1 }}");
         nft(&["add", "element", "ip", table, "services", &element]);
@@ -115,28 +125,29 @@ fn services_that_an_earlier_release_has_led_through_chains_are_taken_over() {
         drop(network);
         let network = open(dir.path());
         network.set_services(vec![service(&[a_ip])]).await.unwrap();
-        assert_eq!(a.ask(SERVICE, 80).unwrap(), "a");
-        let listed = nft(&["list", "ruleset"]);
-        assert!(!listed.contains("one-of-1") && !listed.contains("clients-60"), "{listed}");
+        assert_eq!(a.read_banner(SERVICE, 80).unwrap(), "a");
+        let listing = nft(&["list", "ruleset"]);
+        assert!(!listing.contains("one-of-1") && !listing.contains("clients-60"), "{listing}");
     });
 }
 
 #[test]
-fn whoever_may_not_connect_is_kept_out_also_after_somebody_has_emptied_the_table() {
-    on_a_host(|| async {
+fn source_ranges_are_restored_after_table_flush() {
+    in_host_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
         let network = open(dir.path());
         let (a, a_ip) = server(&network, "a").await;
         let (b, _) = server(&network, "b").await;
         let rule = ServiceRule { sources: vec![(a_ip, 32)], affinity: Some(60), ..service(&[a_ip]) };
         network.set_services(vec![rule]).await.unwrap();
-        let listed = nft(&["list", "tables"]);
-        let table = listed.split_whitespace().find(|word| word.starts_with("stead-")).expect("stead's table");
-        let soon = std::time::Duration::from_millis(300);
+        let listing = nft(&["list", "tables"]);
+        let table =
+            listing.split_whitespace().find(|word| word.starts_with("stead-")).expect("stead's table");
+        let timeout = std::time::Duration::from_millis(300);
         for _ in 0..2 {
-            assert_eq!(a.ask(SERVICE, 80).unwrap(), "a");
-            let silent = b.run(move || std::net::TcpStream::connect_timeout(&(SERVICE, 80).into(), soon));
-            assert_eq!(silent.unwrap_err().kind(), std::io::ErrorKind::TimedOut);
+            assert_eq!(a.read_banner(SERVICE, 80).unwrap(), "a");
+            let dropped = b.run(move || std::net::TcpStream::connect_timeout(&(SERVICE, 80).into(), timeout));
+            assert_eq!(dropped.unwrap_err().kind(), std::io::ErrorKind::TimedOut);
             nft(&["flush", "table", "ip", table]);
             network.restore_rules().await.unwrap();
         }
@@ -144,14 +155,14 @@ fn whoever_may_not_connect_is_kept_out_also_after_somebody_has_emptied_the_table
 }
 
 #[test]
-fn a_change_of_the_machine_s_addresses_is_news_once() {
-    on_a_host(|| async {
+fn address_change_is_reported_once() {
+    in_host_namespace(|| async {
         let mut watch = network::AddressWatch::open().unwrap();
-        assert!(!watch.has_news());
+        assert!(!watch.poll_changed());
         ip("link add lan0 type veth peer name lan1");
-        assert!(!watch.has_news(), "a link without an address, as pods have");
+        assert!(!watch.poll_changed(), "a link without an address, as pods have");
         ip("addr add 198.51.100.1/24 dev lan0");
-        assert!(watch.has_news());
-        assert!(!watch.has_news());
+        assert!(watch.poll_changed());
+        assert!(!watch.poll_changed());
     });
 }

@@ -24,7 +24,7 @@ fn obstacles(network: &Network) -> Vec<Obstacle> {
 /// Runs `script` on a host with running pods. `cause` is part of the expected report; `None` means it is harmless.
 fn check(script: &str, cause: Option<&'static str>) {
     let script = script.to_owned();
-    on_a_host(move || async move {
+    in_host_namespace(move || async move {
         let outside = Namespace::new();
         shell(&format!(
             "ip link add lan0 up type veth peer name eth0 netns {}; ip addr add 192.0.2.1/24 dev lan0

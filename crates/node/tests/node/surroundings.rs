@@ -38,7 +38,7 @@ pub(crate) fn network_of_its_own(dir: &Path) -> Arc<Network> {
         shares_service_cidr: false,
         instance: "nodetest".to_owned(),
         mtu: Some(1500),
-        notes: dir.join("sysctls"),
+        sysctl_state_file: dir.join("sysctls"),
         host_ports: Vec::new(),
     };
     let open = move || {

@@ -124,7 +124,7 @@ pub(super) async fn follow_addresses(pki: Arc<Pki>, pods: Ipv4Cidr, services: Ip
     let mut is_stale = true;
     loop {
         tokio::time::sleep(ADDRESS_CHECK_INTERVAL).await;
-        if watch.as_mut().is_none_or(AddressWatch::has_news) || is_stale {
+        if watch.as_mut().is_none_or(AddressWatch::poll_changed) || is_stale {
             let result = server_names(pods, services, ip).and_then(|names| Ok(pki.set_server_names(&names)?));
             is_stale = result
                 .inspect_err(|error| tracing::warn!("cannot update the certificate: {error:#}"))

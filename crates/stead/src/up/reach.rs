@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 pub(super) fn listening(address: SocketAddr) -> Option<Ipv4Addr> {
     match address.ip() {
         ip if ip.is_loopback() => None,
-        ip if ip.is_unspecified() => network::outward_address(),
+        ip if ip.is_unspecified() => network::default_route_address(),
         IpAddr::V4(ip) => Some(ip),
         IpAddr::V6(_) => None,
     }

@@ -13,13 +13,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::error::Obstacle;
 use crate::netlink::nft::{Expressions, ForeignChain, Hook, Rule, Verdict, commit, foreign_chains};
-use crate::netlink::nft_expr::Is;
+use crate::netlink::nft_expr::CmpOp;
 use crate::netlink::{Message, NetlinkError, Socket};
 use crate::services::Protocol;
 
 /// The way for the pods of one bridge.
 #[derive(Clone, Debug)]
-pub(crate) struct Passage {
+pub(crate) struct HostFirewall {
     bridge: String,
     /// Ports of this machine that pods need.
     ports: Vec<(Protocol, u16)>,
@@ -27,42 +27,46 @@ pub(crate) struct Passage {
     obstacles: Arc<Mutex<Vec<Obstacle>>>,
 }
 
-impl Passage {
-    pub(crate) fn new(bridge: &str, ports: &[(Protocol, u16)]) -> Passage {
-        Passage { bridge: bridge.to_owned(), ports: ports.to_vec(), obstacles: Arc::default() }
+impl HostFirewall {
+    pub(crate) fn new(bridge: &str, ports: &[(Protocol, u16)]) -> HostFirewall {
+        HostFirewall { bridge: bridge.to_owned(), ports: ports.to_vec(), obstacles: Arc::default() }
     }
 
     /// The chains that would keep pods from something.
-    pub(crate) fn closed_chains(socket: &mut Socket) -> Result<Vec<ForeignChain>, NetlinkError> {
-        let mut closed = Vec::new();
+    pub(crate) fn default_deny_chains(socket: &mut Socket) -> Result<Vec<ForeignChain>, NetlinkError> {
+        let mut deny_chains = Vec::new();
         for chain in foreign_chains(socket)? {
-            if chain.is_closed(socket)? {
-                closed.push(chain);
+            if chain.is_default_deny(socket)? {
+                deny_chains.push(chain);
             }
         }
-        Ok(closed)
+        Ok(deny_chains)
     }
 
-    /// Leads through these chains, where it does not yet; and lets other machines send their pods' packets to `links`,
-    /// a UDP port.
-    pub(crate) fn open(
+    /// Leads through these chains, where it does not yet; and lets other machines send their pods' packets to
+    /// `overlay_port`, a UDP port.
+    pub(crate) fn allow_pod_traffic(
         &self,
         socket: &mut Socket,
-        closed: &[ForeignChain],
-        links: Option<u16>,
+        deny_chains: &[ForeignChain],
+        overlay_port: Option<u16>,
     ) -> Result<(), NetlinkError> {
         let mut obstacles: Vec<Obstacle> = Vec::new();
         let mut reported = Vec::new();
-        for chain in closed {
-            let Err(error) = self.pass(socket, chain, links) else { continue };
+        for chain in deny_chains {
+            let Err(error) = self.sync_chain(socket, chain, overlay_port) else { continue };
             let rules = chain.table.all_rules(socket)?;
             // Whoever owns the table has heard of the bridge and of the port, and has decided.
-            let is_known = rules.iter().any(|rule| rule.is_about(&self.bridge));
-            let links = links.filter(|port| !rules.iter().any(|rule| rule.is_about_port(*port)));
-            let is_open = is_known && links.is_none();
+            let mentions_bridge = rules.iter().any(|rule| rule.matches_interface(&self.bridge));
+            let overlay_port = overlay_port.filter(|port| !rules.iter().any(|rule| rule.matches_port(*port)));
+            let is_open = mentions_bridge && overlay_port.is_none();
             if !is_open && !reported.contains(&&chain.table.name) {
                 reported.push(&chain.table.name);
-                let obstacle = Obstacle::new(&chain.table.name, (!is_known).then_some(&self.bridge), links);
+                let obstacle = Obstacle::new(
+                    &chain.table.name,
+                    (!mentions_bridge).then_some(&self.bridge),
+                    overlay_port,
+                );
                 tracing::warn!(chain = chain.name, %error, "{obstacle}: {}", obstacle.fix);
                 obstacles.push(obstacle);
             }
@@ -76,56 +80,58 @@ impl Passage {
         self.obstacles.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    fn pass(
+    fn sync_chain(
         &self,
         socket: &mut Socket,
         chain: &ForeignChain,
-        links: Option<u16>,
+        overlay_port: Option<u16>,
     ) -> Result<(), NetlinkError> {
-        let held = own_rules(socket, chain, &self.bridge)?;
-        let wanted = self.wanted(chain, links);
-        let missing = wanted.iter().filter(|(comment, _)| !held.iter().any(|rule| rule.comment == *comment));
+        let existing = own_rules(socket, chain, &self.bridge)?;
+        let desired = self.desired_rules(chain, overlay_port);
+        let missing =
+            desired.iter().filter(|(comment, _)| !existing.iter().any(|rule| rule.comment == *comment));
         let mut messages: Vec<Message> = missing.map(|(_, message)| message.clone()).collect();
-        let stale = held.iter().filter(|rule| !wanted.iter().any(|(comment, _)| rule.comment == *comment));
+        let stale =
+            existing.iter().filter(|rule| !desired.iter().any(|(comment, _)| rule.comment == *comment));
         messages.extend(stale.map(|rule| chain.table.delete_rule(&chain.name, rule.handle)));
         commit(socket, messages)
             .map_err(|errno| NetlinkError::new(format!("cannot add rules to chain {}", chain.name), errno))
     }
 
     /// The rules that the chain is to have, by their comments.
-    fn wanted(&self, chain: &ForeignChain, links: Option<u16>) -> Vec<(String, Message)> {
-        let rule = |words: &str, fill: &dyn Fn(Expressions) -> Expressions| {
-            let comment = format!("{}{words}", comment(&self.bridge));
+    fn desired_rules(&self, chain: &ForeignChain, overlay_port: Option<u16>) -> Vec<(String, Message)> {
+        let rule = |suffix: &str, fill: &dyn Fn(Expressions) -> Expressions| {
+            let comment = format!("{}{suffix}", comment_prefix(&self.bridge));
             let accept = |rule| fill(rule).counter().verdict(Verdict::Accept);
             (comment.clone(), chain.table.insert_rule(&chain.name, &comment, accept))
         };
         if chain.hook == Hook::Forward {
             return vec![
-                rule("", &|rule| rule.input_interface(Is::Equal, &self.bridge)),
-                rule(", to them", &|rule| rule.output_interface(Is::Equal, &self.bridge)),
+                rule("", &|rule| rule.input_interface(CmpOp::Equal, &self.bridge)),
+                rule(", to them", &|rule| rule.output_interface(CmpOp::Equal, &self.bridge)),
             ];
         }
         let port = |(protocol, port): &(Protocol, u16)| {
             rule(&format!(", {protocol:?} {port}"), &|rule| {
-                rule.input_interface(Is::Equal, &self.bridge)
+                rule.input_interface(CmpOp::Equal, &self.bridge)
                     .protocol(*protocol as u8)
                     .destination_port(*port)
             })
         };
-        let from_machines = links.map(|port| {
+        let overlay_rule = overlay_port.map(|port| {
             rule(&format!(", from other machines: {port}"), &|rule| {
                 rule.protocol(Protocol::Udp as u8).destination_port(port)
             })
         });
-        self.ports.iter().map(port).chain(from_machines).collect()
+        self.ports.iter().map(port).chain(overlay_rule).collect()
     }
 }
 
 /// Takes the rules for a bridge out of other people's chains.
-pub(crate) fn close(socket: &mut Socket, bridge: &str) -> Result<(), NetlinkError> {
+pub(crate) fn remove_rules(socket: &mut Socket, bridge: &str) -> Result<(), NetlinkError> {
     for chain in foreign_chains(socket)? {
-        let own = own_rules(socket, &chain, bridge)?;
-        let deletions = own.iter().map(|rule| chain.table.delete_rule(&chain.name, rule.handle)).collect();
+        let rules = own_rules(socket, &chain, bridge)?;
+        let deletions = rules.iter().map(|rule| chain.table.delete_rule(&chain.name, rule.handle)).collect();
         commit(socket, deletions).map_err(|errno| {
             NetlinkError::new(format!("cannot remove rules from chain {}", chain.name), errno)
         })?;
@@ -135,12 +141,12 @@ pub(crate) fn close(socket: &mut Socket, bridge: &str) -> Result<(), NetlinkErro
 
 fn own_rules(socket: &mut Socket, chain: &ForeignChain, bridge: &str) -> Result<Vec<Rule>, NetlinkError> {
     let mut rules = chain.table.rules(socket, &chain.name)?;
-    rules.retain(|rule| rule.comment.starts_with(&comment(bridge)));
+    rules.retain(|rule| rule.comment.starts_with(&comment_prefix(bridge)));
     Ok(rules)
 }
 
 /// What tells the rules for a bridge from others in a foreign chain: how their comments begin.
-fn comment(bridge: &str) -> String {
+fn comment_prefix(bridge: &str) -> String {
     format!("pods of {bridge}")
 }
 
@@ -149,16 +155,16 @@ mod tests {
     use std::net::Ipv4Addr;
 
     use super::*;
-    use crate::common::{Namespace, config, ip, on_a_host};
+    use crate::common::{Namespace, config, in_host_namespace, ip};
     use crate::netlink::nft::{BaseChain, NFPROTO_INET, NFPROTO_IPV4, Table, set_owner, set_policy_drop};
     use crate::{Config, Network, PodRef};
 
     /// A port of the machine that pods need, and one that they do not.
-    const NEEDED: u16 = 53;
-    const OTHER: u16 = 22;
+    const REQUIRED_PORT: u16 = 53;
+    const UNRELATED_PORT: u16 = 22;
 
     /// What iptables, Docker and ufw make: chains that drop by policy.
-    fn make_a_firewall_that_drops(socket: &mut Socket) -> Table {
+    fn create_dropping_firewall(socket: &mut Socket) -> Table {
         let table = Table { family: NFPROTO_IPV4, name: "filter".into() };
         let mut messages = vec![table.add()];
         for (name, hook) in [("INPUT", Hook::Input), ("FORWARD", Hook::Forward)] {
@@ -171,13 +177,14 @@ mod tests {
 
     /// What firewalld makes: chains whose last rule rejects; and whose table is nobody else's, if `is_owned`, as long
     /// as the socket is open.
-    fn make_a_firewall_that_rejects(socket: &mut Socket, is_owned: bool) -> Table {
+    fn create_rejecting_firewall(socket: &mut Socket, is_owned: bool) -> Table {
         let table = Table { family: NFPROTO_INET, name: "firewalld".into() };
         let mut messages = vec![if is_owned { set_owner(table.add()) } else { table.add() }];
         for (name, hook) in [("filter_INPUT", Hook::Input), ("filter_FORWARD", Hook::Forward)] {
             messages.push(table.add_base_chain(BaseChain { name, kind: "filter", hook, priority: 10 }));
             messages.push(table.append_rule(name, "answers", |rule| {
-                rule.ct_state(Is::NotEqual, crate::netlink::nft_expr::CT_STATE_NEW).verdict(Verdict::Accept)
+                rule.ct_state(CmpOp::NotEqual, crate::netlink::nft_expr::CT_STATE_NEW)
+                    .verdict(Verdict::Accept)
             }));
             messages.push(table.append_rule(name, "nobody else", Expressions::reject));
         }
@@ -186,37 +193,41 @@ mod tests {
     }
 
     fn open(dir: &std::path::Path) -> Arc<Network> {
-        let host_ports = vec![(Protocol::Tcp, NEEDED)];
+        let host_ports = vec![(Protocol::Tcp, REQUIRED_PORT)];
         Network::open(&Config { host_ports, ..config(dir, "10.42.0.0/24") }).unwrap()
     }
 
     /// How many rules both chains have for the bridge.
-    fn passages(socket: &mut Socket, bridge: &str) -> usize {
+    fn count_own_rules(socket: &mut Socket, bridge: &str) -> usize {
         let chains = foreign_chains(socket).unwrap();
         chains.iter().map(|chain| own_rules(socket, chain, bridge).unwrap().len()).sum()
     }
 
     #[test]
-    fn a_firewall_is_told_once_and_is_left_as_it_was() {
-        on_a_host(|| async {
+    fn rules_are_added_once_and_removed_on_teardown() {
+        in_host_namespace(|| async {
             let mut socket = Socket::netfilter().unwrap();
-            make_a_firewall_that_drops(&mut socket);
+            create_dropping_firewall(&mut socket);
             let dir = tempfile::tempdir().unwrap();
             let bridge = open(dir.path()).bridge().to_owned();
-            assert_eq!(passages(&mut socket, &bridge), 3);
+            assert_eq!(count_own_rules(&mut socket, &bridge), 3);
             let network = open(dir.path());
-            assert_eq!(passages(&mut socket, &bridge), 3, "not again after a restart");
-            let other = Passage::new(&bridge, &[(Protocol::Udp, 5353)]);
-            let closed = Passage::closed_chains(&mut socket).unwrap();
-            other.open(&mut socket, &closed, None).unwrap();
-            assert_eq!(passages(&mut socket, &bridge), 3, "another port in the place of the one before");
+            assert_eq!(count_own_rules(&mut socket, &bridge), 3, "not again after a restart");
+            let other = HostFirewall::new(&bridge, &[(Protocol::Udp, 5353)]);
+            let deny_chains = HostFirewall::default_deny_chains(&mut socket).unwrap();
+            other.allow_pod_traffic(&mut socket, &deny_chains, None).unwrap();
+            assert_eq!(
+                count_own_rules(&mut socket, &bridge),
+                3,
+                "another port in the place of the one before"
+            );
             network.teardown().unwrap();
-            assert_eq!(passages(&mut socket, &bridge), 0);
+            assert_eq!(count_own_rules(&mut socket, &bridge), 0);
         });
     }
 
-    async fn pods_get_through(make: fn(&mut Socket)) {
-        make(&mut Socket::netfilter().unwrap());
+    async fn pods_get_through(create_firewall: fn(&mut Socket)) {
+        create_firewall(&mut Socket::netfilter().unwrap());
         let outside = Namespace::new();
         ip(&format!("link add up0 type veth peer name eth0 netns {}", outside.tid));
         ip("addr add 198.51.100.1/24 dev up0");
@@ -235,19 +246,19 @@ mod tests {
             network.attach(pod_ref, pod.tid).await.unwrap();
         }
         b.serve(80, None);
-        assert_eq!(a.ask(Ipv4Addr::new(10, 42, 0, 3), 80).unwrap(), "10.42.0.2");
-        assert_eq!(a.ask(Ipv4Addr::new(198, 51, 100, 2), 80).unwrap(), "198.51.100.1");
+        assert_eq!(a.read_banner(Ipv4Addr::new(10, 42, 0, 3), 80).unwrap(), "10.42.0.2");
+        assert_eq!(a.read_banner(Ipv4Addr::new(198, 51, 100, 2), 80).unwrap(), "198.51.100.1");
 
         let gateway = network.gateway();
         let serve = |port| {
             let listener = std::net::TcpListener::bind((gateway, port)).unwrap();
             std::thread::spawn(move || listener.incoming().for_each(drop));
         };
-        [NEEDED, OTHER].into_iter().for_each(serve);
-        assert_eq!(a.ask(gateway, NEEDED).unwrap(), "");
+        [REQUIRED_PORT, UNRELATED_PORT].into_iter().for_each(serve);
+        assert_eq!(a.read_banner(gateway, REQUIRED_PORT).unwrap(), "");
         let refused = a.run(move || {
-            let at = std::net::SocketAddr::from((gateway, OTHER));
-            std::net::TcpStream::connect_timeout(&at, std::time::Duration::from_millis(300)).is_err()
+            let address = std::net::SocketAddr::from((gateway, UNRELATED_PORT));
+            std::net::TcpStream::connect_timeout(&address, std::time::Duration::from_millis(300)).is_err()
         });
         assert!(refused, "what the machine keeps to itself stays closed");
         assert!(network.obstacles().is_empty());
@@ -255,19 +266,19 @@ mod tests {
 
     #[test]
     fn pods_get_through_a_firewall_that_drops() {
-        on_a_host(|| pods_get_through(|socket| drop(make_a_firewall_that_drops(socket))));
+        in_host_namespace(|| pods_get_through(|socket| drop(create_dropping_firewall(socket))));
     }
 
     #[test]
     fn pods_get_through_a_firewall_that_rejects_in_a_rule() {
-        on_a_host(|| pods_get_through(|socket| drop(make_a_firewall_that_rejects(socket, false))));
+        in_host_namespace(|| pods_get_through(|socket| drop(create_rejecting_firewall(socket, false))));
     }
 
     #[test]
-    fn of_a_firewall_that_lets_nobody_write_its_owner_is_told_until_it_knows_the_bridge() {
-        on_a_host(|| async {
+    fn owned_table_is_reported_until_it_allows_the_bridge() {
+        in_host_namespace(|| async {
             let mut firewalld = Socket::netfilter().unwrap();
-            let table = make_a_firewall_that_rejects(&mut firewalld, true);
+            let table = create_rejecting_firewall(&mut firewalld, true);
             let dir = tempfile::tempdir().unwrap();
             let network = open(dir.path());
             let obstacles = network.obstacles();
@@ -276,7 +287,7 @@ mod tests {
             assert_eq!(fixes, [fix]);
 
             let trust = table.insert_rule("filter_INPUT", "a zone", |rule| {
-                rule.input_interface(Is::Equal, network.bridge()).verdict(Verdict::Accept)
+                rule.input_interface(CmpOp::Equal, network.bridge()).verdict(Verdict::Accept)
             });
             commit(&mut firewalld, vec![trust]).unwrap();
             network.restore_rules().await.unwrap();

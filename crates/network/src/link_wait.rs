@@ -12,23 +12,23 @@ use crate::netlink::route;
 use crate::netlink::{NetlinkError, Socket};
 
 /// Longer than the kernel ever takes; after that the pod may as well try for itself.
-const PATIENCE: Duration = Duration::from_secs(2);
+const FORWARDING_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Tells when ports of a bridge have begun to forward.
-pub(crate) struct Settling {
+pub(crate) struct LinkWaiter {
     /// Wakes at any change of any link. What it misses does not matter: the state is asked for.
     events: Socket,
     queries: Socket,
 }
 
-impl Settling {
-    pub(crate) fn new() -> Result<Settling, NetlinkError> {
-        Ok(Settling { events: Socket::link_events(PATIENCE)?, queries: Socket::route()? })
+impl LinkWaiter {
+    pub(crate) fn new() -> Result<LinkWaiter, NetlinkError> {
+        Ok(LinkWaiter { events: Socket::link_events(FORWARDING_TIMEOUT)?, queries: Socket::route()? })
     }
 
     /// Waits until frames pass between the port and the bridge, or the port is gone with its namespace.
     pub(crate) fn wait(&mut self, port: &str, bridge: &str) -> Result<(), NetlinkError> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + FORWARDING_TIMEOUT;
         self.events.drain();
         while Instant::now() < deadline {
             let Some(port) = route::link_by_name(&mut self.queries, port)? else { return Ok(()) };

@@ -8,8 +8,8 @@ use std::path::Path;
 
 use rustix::io::Errno;
 
-use super::routes::mac_of;
-use super::{Links, Machine, PublicKey, Transport};
+use super::routes::vtep_mac;
+use super::{Overlay, PublicKey, RemoteNode, Transport};
 use crate::error::NetworkError;
 use crate::host;
 use crate::netlink::route::{self, Address, Link};
@@ -23,7 +23,7 @@ const WIREGUARD_PORT: u16 = 51_842;
 /// The UDP port of VXLAN, the same on all machines: Linux' own.
 pub(super) const VXLAN_PORT: u16 = 8472;
 /// The number of the network within VXLAN.
-const VXLAN_NETWORK: u32 = 51_842;
+const VXLAN_VNI: u32 = 51_842;
 
 /// What the device of an instance is called.
 pub(crate) fn device_name(instance: &str) -> String {
@@ -32,45 +32,45 @@ pub(crate) fn device_name(instance: &str) -> String {
 
 /// Where routes to other machines lead.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Road {
+pub(super) enum RouteMode {
     /// Through this device, which knows by itself who is where.
     Wireguard(u32),
     /// Through this device, which is told of each machine.
     Vxlan(u32),
     /// To the machine itself.
-    Plain,
+    Direct,
 }
 
-impl Links {
+impl Overlay {
     /// Finds or makes the device, if this takes one. Answers with this machine's key and port, if it has any.
-    pub(super) fn ensure_road(
+    pub(super) fn ensure_transport(
         &mut self,
         socket: &mut Socket,
         transport: Transport,
-        others: &[Machine],
-    ) -> Result<(Road, Option<(PublicKey, u16)>), NetworkError> {
+        nodes: &[RemoteNode],
+    ) -> Result<(RouteMode, Option<(PublicKey, u16)>), NetworkError> {
         match transport {
             Transport::Routes => {
                 self.remove_device(socket)?;
-                Ok((Road::Plain, None))
+                Ok((RouteMode::Direct, None))
             }
             Transport::Vxlan => {
                 let device = self.ensure_device(socket, transport)?;
-                self.turn_on(socket, device)?;
-                Ok((Road::Vxlan(device), None))
+                self.bring_up(socket, device)?;
+                Ok((RouteMode::Vxlan(device), None))
             }
             Transport::Wireguard => {
                 let device = self.ensure_device(socket, transport)?;
-                let own = self.ensure_wireguard(socket, device, others)?;
-                Ok((Road::Wireguard(device), Some(own)))
+                let key_and_port = self.ensure_wireguard(socket, device, nodes)?;
+                Ok((RouteMode::Wireguard(device), Some(key_and_port)))
             }
         }
     }
 
     pub(super) fn remove_device(&self, socket: &mut Socket) -> Result<(), NetworkError> {
         let Some(link) = route::link_by_name(socket, &self.device)? else { return Ok(()) };
-        let doing = format!("cannot remove link {}", self.device);
-        Ok(socket.request(&doing, vec![route::delete_link(link.index)])?)
+        let context = format!("cannot remove link {}", self.device);
+        Ok(socket.request(&context, vec![route::delete_link(link.index)])?)
     }
 
     /// A device of the right kind and size, with an address. It may be off still.
@@ -78,31 +78,31 @@ impl Links {
         let mtu = self.mtu - transport.overhead();
         let (kind, message) = match transport {
             Transport::Vxlan => {
-                let mac = mac_of(self.pods.network());
-                ("vxlan", add_vxlan(&self.device, mtu, mac, (VXLAN_NETWORK, VXLAN_PORT)))
+                let mac = vtep_mac(self.pod_cidr.network());
+                ("vxlan", add_vxlan(&self.device, mtu, mac, (VXLAN_VNI, VXLAN_PORT)))
             }
             _ => ("wireguard", add_wireguard(&self.device, mtu)),
         };
         let find = |socket: &mut Socket| route::link_by_name(socket, &self.device);
-        let is_right = |link: &Link| link.kind == kind;
-        let device = match find(socket)?.filter(is_right) {
+        let has_expected_kind = |link: &Link| link.kind == kind;
+        let device = match find(socket)?.filter(has_expected_kind) {
             Some(link) => link.index,
             None => {
                 self.remove_device(socket)?;
-                let made = socket.request(&format!("cannot make link {}", self.device), vec![message]);
-                made.map_err(|error| match (error.errno, transport) {
+                let created = socket.request(&format!("cannot make link {}", self.device), vec![message]);
+                created.map_err(|error| match (error.errno, transport) {
                     (Errno::OPNOTSUPP, Transport::Wireguard) => NetworkError::NoWireguard,
                     (Errno::OPNOTSUPP, _) => NetworkError::NoVxlan,
                     _ => error.into(),
                 })?;
                 // A kernel without IPv6 refuses, and need not be asked.
-                let made =
+                let created =
                     find(socket)?.ok_or_else(|| NetlinkError::new("a new link is gone", Errno::NODEV))?;
-                let _ = socket.request_each(vec![route::without_ipv6(made.index)]);
-                made.index
+                let _ = socket.request_each(vec![route::disable_ipv6_autoconf(created.index)]);
+                created.index
             }
         };
-        let address = Address { ip: self.pods.gateway(), prefix_len: 32, link: device };
+        let address = Address { ip: self.pod_cidr.gateway(), prefix_len: 32, link: device };
         let mut messages = vec![route::set_mtu(device, mtu)];
         // To add it once more would be news for whoever watches addresses.
         if !route::addresses(socket)?.contains(&address) {
@@ -110,12 +110,12 @@ impl Links {
         }
         socket.request(&format!("cannot set up link {}", self.device), messages)?;
         // Node ports of the loopback lead to pods of other machines, too; `guard` keeps those from using it.
-        host::route_loopback(&self.device)?;
+        host::enable_route_localnet(&self.device)?;
         crate::sysctls::harden(&self.device)?;
         Ok(device)
     }
 
-    fn turn_on(&self, socket: &mut Socket, device: u32) -> Result<(), NetlinkError> {
+    fn bring_up(&self, socket: &mut Socket, device: u32) -> Result<(), NetlinkError> {
         socket.request(&format!("cannot turn on link {}", self.device), vec![route::set_up(device)])
     }
 
@@ -124,11 +124,11 @@ impl Links {
         &mut self,
         socket: &mut Socket,
         device: u32,
-        others: &[Machine],
+        nodes: &[RemoteNode],
     ) -> Result<(PublicKey, u16), NetworkError> {
         let mut wireguard = Wireguard::open()?;
-        let mut held = wireguard.device(&self.device)?;
-        if held.public_key == Key::default() {
+        let mut current = wireguard.device(&self.device)?;
+        if current.public_key == Key::default() {
             let key = private_key(&self.key_file)
                 .map_err(|error| NetworkError::Key { path: self.key_file.clone(), error })?;
             wireguard.set_device(&self.device, &key, WIREGUARD_PORT)?;
@@ -136,10 +136,10 @@ impl Links {
                 wireguard.set_device(&self.device, &key, 0)?;
             }
         }
-        self.turn_on(socket, device)?;
-        held = wireguard.device(&self.device)?;
-        wireguard.change_peers(&self.device, &self.told.changes(&held.peers, others))?;
-        Ok((PublicKey(held.public_key), held.port))
+        self.bring_up(socket, device)?;
+        current = wireguard.device(&self.device)?;
+        wireguard.change_peers(&self.device, &self.advertised_endpoints.changes(&current.peers, nodes))?;
+        Ok((PublicKey(current.public_key), current.port))
     }
 }
 
@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_machine_keeps_its_key_to_itself() {
+    fn private_key_is_persisted_with_mode_0600() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("wireguard-key");
         let key = private_key(&path).unwrap();

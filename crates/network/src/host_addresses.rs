@@ -4,18 +4,18 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, ToSocketAddrs, UdpSocket};
 
 /// An address that is nobody's (RFC 5737), by way of the default route.
-pub(crate) const ELSEWHERE: (Ipv4Addr, u16) = (Ipv4Addr::new(198, 51, 100, 1), 9);
+pub(crate) const EXTERNAL_ADDRESS: (Ipv4Addr, u16) = (Ipv4Addr::new(198, 51, 100, 1), 9);
 
 /// All that the machine has now.
 ///
 /// # Errors
 /// When the kernel does not say.
 pub fn own_addresses() -> io::Result<Vec<IpAddr>> {
-    let of = |address: nix::sys::socket::SockaddrStorage| {
+    let to_ip = |address: nix::sys::socket::SockaddrStorage| {
         let v4 = address.as_sockaddr_in().map(|address| IpAddr::from(address.ip()));
         v4.or_else(|| address.as_sockaddr_in6().map(|address| IpAddr::from(address.ip())))
     };
-    Ok(nix::ifaddrs::getifaddrs()?.filter_map(|interface| of(interface.address?)).collect())
+    Ok(nix::ifaddrs::getifaddrs()?.filter_map(|interface| to_ip(interface.address?)).collect())
 }
 
 /// Returns each IPv4 address of the machine with the name of its interface.
@@ -23,14 +23,16 @@ pub fn own_addresses() -> io::Result<Vec<IpAddr>> {
 /// # Errors
 /// When the addresses cannot be listed.
 pub fn interface_addresses() -> io::Result<Vec<(String, Ipv4Addr)>> {
-    let all = nix::ifaddrs::getifaddrs()?;
-    Ok(all.filter_map(|one| Some((one.interface_name, one.address?.as_sockaddr_in()?.ip()))).collect())
+    let interfaces = nix::ifaddrs::getifaddrs()?;
+    Ok(interfaces
+        .filter_map(|interface| Some((interface.interface_name, interface.address?.as_sockaddr_in()?.ip())))
+        .collect())
 }
 
 /// The one on the way to another machine. Connecting a datagram socket sends nothing, and chooses one.
-pub fn address_towards(there: impl ToSocketAddrs) -> Option<Ipv4Addr> {
+pub fn address_towards(destination: impl ToSocketAddrs) -> Option<Ipv4Addr> {
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
-    socket.connect(there).ok()?;
+    socket.connect(destination).ok()?;
     match socket.local_addr().ok()?.ip() {
         IpAddr::V4(address) if !address.is_unspecified() => Some(address),
         _ => None,
@@ -38,8 +40,8 @@ pub fn address_towards(there: impl ToSocketAddrs) -> Option<Ipv4Addr> {
 }
 
 /// The one that the default route begins with.
-pub fn outward_address() -> Option<Ipv4Addr> {
-    address_towards(ELSEWHERE).filter(|address| !address.is_loopback())
+pub fn default_route_address() -> Option<Ipv4Addr> {
+    address_towards(EXTERNAL_ADDRESS).filter(|address| !address.is_loopback())
 }
 
 #[cfg(test)]
@@ -47,9 +49,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_way_to_an_address_of_this_machine_begins_at_one() {
-        let towards = address_towards("127.0.0.1:9");
-        assert_eq!(towards, Some(Ipv4Addr::LOCALHOST));
+    fn source_address_for_loopback_is_loopback() {
+        let source = address_towards("127.0.0.1:9");
+        assert_eq!(source, Some(Ipv4Addr::LOCALHOST));
         assert!(own_addresses().expect("addresses").contains(&Ipv4Addr::LOCALHOST.into()));
     }
 }

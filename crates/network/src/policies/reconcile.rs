@@ -6,7 +6,7 @@ use std::net::Ipv4Addr;
 use rustix::io::Errno;
 use tokio::sync::watch;
 
-use super::parts::{BASE_SETS, FIRST_ID, Part, base, judging};
+use super::parts::{BASE_SETS, FIRST_DYNAMIC_SET_ID, Part, base, base_rules};
 use super::{PodRules, PolicyErrors, Quarantine};
 use crate::error::NetworkError;
 use crate::host;
@@ -23,7 +23,7 @@ pub(crate) struct Policies {
     /// The chains and sets that pods with an address need, and how often.
     parts: Parts,
     unfilled: Unfilled,
-    kernel: Kernel,
+    kernel: KernelState,
     quarantine: Quarantine,
     pub(crate) errors: watch::Sender<PolicyErrors>,
 }
@@ -40,25 +40,25 @@ struct Pod {
     /// Its address, while it has one.
     ip: Option<Ipv4Addr>,
     /// Its object is gone. The rules hold as long as its processes may still send something.
-    is_gone: bool,
+    is_deleted: bool,
 }
 
 /// What the kernel has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kernel {
+enum KernelState {
     /// What an earlier stead left there; it holds until somebody says what holds now.
-    Former,
+    Inherited,
     /// Nobody knows: all of it is made anew the next time.
     Unknown,
     /// What is known here.
-    Same,
+    InSync,
 }
 
 impl Policies {
     pub(crate) fn new(socket: Socket, table: Table, quarantine: Quarantine) -> Policies {
         let (pods, parts) = (HashMap::new(), BTreeMap::new());
         let (unfilled, errors) = Default::default();
-        Policies { socket, table, pods, parts, unfilled, kernel: Kernel::Former, quarantine, errors }
+        Policies { socket, table, pods, parts, unfilled, kernel: KernelState::Inherited, quarantine, errors }
     }
 
     /// Changes the rules of some pods; `None`: the pod's object is gone. `ip_of` says what address a pod has.
@@ -67,72 +67,72 @@ impl Policies {
         changes: BTreeMap<String, Option<PodRules>>,
         ip_of: impl Fn(&str) -> Option<Ipv4Addr>,
     ) -> Result<(), NetworkError> {
-        if self.kernel == Kernel::Former {
-            self.kernel = Kernel::Unknown;
+        if self.kernel == KernelState::Inherited {
+            self.kernel = KernelState::Unknown;
         }
         if changes.is_empty() {
             self.unfilled.values_mut().for_each(|error| *error = None);
         }
-        let mut turns = Vec::new();
+        let mut updates = Vec::new();
         for (uid, rules) in changes {
-            let ip = ip_of(&uid).or(rules.as_ref().and_then(|rules| rules.elsewhere));
+            let ip = ip_of(&uid).or(rules.as_ref().and_then(|rules| rules.remote_ip));
             let pod = match (rules, self.pods.get(&uid)) {
-                (Some(rules), _) => Some(Pod { rules, ip, is_gone: false }),
-                (None, Some(pod)) => Some(Pod { is_gone: true, ip, ..pod.clone() }),
+                (Some(rules), _) => Some(Pod { rules, ip, is_deleted: false }),
+                (None, Some(pod)) => Some(Pod { is_deleted: true, ip, ..pod.clone() }),
                 (None, None) => None,
             };
-            turns.push((uid, pod));
+            updates.push((uid, pod));
         }
-        self.turn(turns)
+        self.apply(updates)
     }
 
     /// The pod is about to send and receive from this address. It fails where the pod would be more open than allowed.
     pub(crate) fn attach(&mut self, uid: &str, ip: Ipv4Addr) -> Result<(), NetworkError> {
-        let before = self.pods.iter().filter(|(other, pod)| pod.ip == Some(ip) && *other != uid);
-        let mut turns: Vec<(String, Option<Pod>)> =
-            before.map(|(uid, pod)| (uid.clone(), Some(Pod { ip: None, ..pod.clone() }))).collect();
-        let own = self.pods.get(uid).map(|pod| Pod { ip: Some(ip), ..pod.clone() });
-        let has_gate = own.as_ref().is_some_and(|pod| pod.rules.is_isolated());
-        turns.extend(own.map(|pod| (uid.to_owned(), Some(pod))));
+        let previous_owners = self.pods.iter().filter(|(other, pod)| pod.ip == Some(ip) && *other != uid);
+        let mut updates: Vec<(String, Option<Pod>)> =
+            previous_owners.map(|(uid, pod)| (uid.clone(), Some(Pod { ip: None, ..pod.clone() }))).collect();
+        let attached = self.pods.get(uid).map(|pod| Pod { ip: Some(ip), ..pod.clone() });
+        let is_isolated = attached.as_ref().is_some_and(|pod| pod.rules.is_isolated());
+        updates.extend(attached.map(|pod| (uid.to_owned(), Some(pod))));
         // Nothing is known of any pod before the first word on policies.
-        if turns.is_empty() {
+        if updates.is_empty() {
             return Ok(());
         }
-        self.turn(turns).or_else(|error| if has_gate { Err(error) } else { Ok(()) })
+        self.apply(updates).or_else(|error| if is_isolated { Err(error) } else { Ok(()) })
     }
 
     /// Nobody uses the pod's address any more.
     pub(crate) fn detach(&mut self, uid: &str) {
         let Some(pod) = self.pods.get(uid).cloned() else { return };
-        if let Err(error) = self.turn(vec![(uid.to_owned(), Some(Pod { ip: None, ..pod }))]) {
+        if let Err(error) = self.apply(vec![(uid.to_owned(), Some(Pod { ip: None, ..pod }))]) {
             tracing::warn!("rules of a former pod stay for now: {error}");
         }
     }
 
     /// Makes everything anew if something is missing, after others changed the firewall.
     pub(crate) fn restore(&mut self) -> Result<(), NetworkError> {
-        if self.kernel == Kernel::Former || (self.kernel == Kernel::Same && self.is_whole()) {
+        if self.kernel == KernelState::Inherited || (self.kernel == KernelState::InSync && self.is_intact()) {
             return Ok(());
         }
-        self.kernel = Kernel::Unknown;
-        self.turn(Vec::new())
+        self.kernel = KernelState::Unknown;
+        self.apply(Vec::new())
     }
 
     /// Puts pods in the place of those that are known, and tells the kernel.
-    fn turn(&mut self, turns: Vec<(String, Option<Pod>)>) -> Result<(), NetworkError> {
-        let mut turn = Turn { was_empty: self.parts.is_empty(), ..Turn::default() };
-        for (uid, new) in turns {
+    fn apply(&mut self, updates: Vec<(String, Option<Pod>)>) -> Result<(), NetworkError> {
+        let mut delta = Delta { was_empty: self.parts.is_empty(), ..Delta::default() };
+        for (uid, new) in updates {
             // Of a pod that nothing is said about, or that is gone for good, nothing is kept.
             let new =
-                new.filter(|pod| pod.rules != PodRules::default() && (pod.ip.is_some() || !pod.is_gone));
+                new.filter(|pod| pod.rules != PodRules::default() && (pod.ip.is_some() || !pod.is_deleted));
             let old = match new.clone() {
                 Some(new) => self.pods.insert(uid, new),
                 None => self.pods.remove(&uid),
             };
-            turn.note(old.as_ref(), new.as_ref());
+            delta.record(old.as_ref(), new.as_ref());
         }
-        turn.settle(&mut self.parts);
-        let result = self.program(&turn);
+        delta.update_ref_counts(&mut self.parts);
+        let result = self.program(&delta);
         self.unfilled.retain(|name, _| self.parts.contains_key(name));
         if result.is_ok() {
             self.fill_policies();
@@ -142,23 +142,23 @@ impl Policies {
                 .set(self.pods.values().filter(|pod| pod.rules.is_isolated()).filter_map(|pod| pod.ip));
         }
         let errors = self.list_errors(result.as_ref().err());
-        self.errors.send_if_modified(|held| std::mem::replace(held, errors) != *held);
+        self.errors.send_if_modified(|current| std::mem::replace(current, errors) != *current);
         result
     }
 
     /// Commits a change in one transaction. If the kernel rejects that, policy chains are left empty for
     /// [`Policies::fill_policies`]: first only the new ones, so that other policies are not interrupted.
-    fn program(&mut self, turn: &Turn) -> Result<(), NetworkError> {
-        if self.kernel == Kernel::Same {
-            let (has_table, needs_table) = (!turn.was_empty, !self.parts.is_empty());
+    fn program(&mut self, delta: &Delta) -> Result<(), NetworkError> {
+        if self.kernel == KernelState::InSync {
+            let (has_table, needs_table) = (!delta.was_empty, !self.parts.is_empty());
             if !has_table && !needs_table {
                 return Ok(());
             }
             if has_table && needs_table {
                 let mut attempt =
-                    |unfilled: &Unfilled| commit(&mut self.socket, turn.messages(&self.table, unfilled));
+                    |unfilled: &Unfilled| commit(&mut self.socket, delta.messages(&self.table, unfilled));
                 let result = attempt(&self.unfilled).or_else(|_| {
-                    defer(&mut self.unfilled, &turn.made);
+                    defer(&mut self.unfilled, &delta.created);
                     attempt(&self.unfilled)
                 });
                 if result.is_ok() {
@@ -167,19 +167,19 @@ impl Policies {
             }
         }
         // Should this fail, nothing of what was known holds.
-        self.kernel = Kernel::Unknown;
-        if !self.parts.is_empty() && !host::sees_bridged() {
-            return Err(NetworkError::BridgedUnseen);
+        self.kernel = KernelState::Unknown;
+        if !self.parts.is_empty() && !host::has_br_netfilter() {
+            return Err(NetworkError::NoBridgeNetfilter);
         }
-        let all = self.anew();
-        if commit(&mut self.socket, all).is_err() {
+        let messages = self.rebuild_messages();
+        if commit(&mut self.socket, messages).is_err() {
             defer(&mut self.unfilled, self.parts.values().map(|(part, _)| part));
-            let all = self.anew();
-            commit(&mut self.socket, all).map_err(|errno| {
+            let messages = self.rebuild_messages();
+            commit(&mut self.socket, messages).map_err(|errno| {
                 NetlinkError::new(format!("cannot write the nftables table {}", self.table.name), errno)
             })?;
         }
-        self.kernel = Kernel::Same;
+        self.kernel = KernelState::InSync;
         Ok(())
     }
 
@@ -193,11 +193,11 @@ impl Policies {
         });
     }
 
-    /// Returns the errors of all policies. `of_table` applies to each of them.
-    fn list_errors(&self, of_table: Option<&NetworkError>) -> PolicyErrors {
+    /// Returns the errors of all policies. `table_error` applies to each of them.
+    fn list_errors(&self, table_error: Option<&NetworkError>) -> PolicyErrors {
         let errors = self.parts.iter().filter_map(|(name, (part, _))| {
             let Part::Policy(_, policy) = part else { return None };
-            let error = match of_table {
+            let error = match table_error {
                 Some(error) => format!("the selected pods are disconnected: {error}"),
                 None => format!("nftables rejected the rules: {}", (*self.unfilled.get(name)?)?),
             };
@@ -207,41 +207,43 @@ impl Policies {
     }
 
     /// Removes the table, and makes it with all that is known, if that is anything.
-    fn anew(&self) -> Vec<Message> {
+    fn rebuild_messages(&self) -> Vec<Message> {
         // Adding it first makes the deletion succeed when it was not there.
         let mut messages = vec![self.table.add(), self.table.delete()];
         if self.parts.is_empty() {
             return messages;
         }
         messages.extend(base(&self.table));
-        let mut turn =
-            Turn { made: self.parts.values().map(|(part, _)| part.clone()).collect(), ..Turn::default() };
-        turn.come = self.elements();
-        messages.extend(turn.messages(&self.table, &self.unfilled));
+        let mut delta = Delta {
+            created: self.parts.values().map(|(part, _)| part.clone()).collect(),
+            ..Delta::default()
+        };
+        delta.added = self.elements();
+        messages.extend(delta.messages(&self.table, &self.unfilled));
         messages
     }
 
     /// What all pods that have an address need.
     fn elements(&self) -> Elements {
-        let located = self.pods.values().filter_map(|pod| Some(pod.rules.elements(pod.ip?)));
-        located.flatten().collect()
+        let pod_elements = self.pods.values().filter_map(|pod| Some(pod.rules.elements(pod.ip?)));
+        pod_elements.flatten().collect()
     }
 
     /// Whether the kernel has every element, and as many rules as it was given. Looking is cheaper than making all
     /// anew, which would also be news for whoever watches the firewall.
-    fn is_whole(&mut self) -> bool {
-        self.parts.is_empty() || self.finds_all().unwrap_or(false)
+    fn is_intact(&mut self) -> bool {
+        self.parts.is_empty() || self.matches_kernel().unwrap_or(false)
     }
 
-    fn finds_all(&mut self) -> Result<bool, NetlinkError> {
-        let mut found = Elements::new();
+    fn matches_kernel(&mut self) -> Result<bool, NetlinkError> {
+        let mut actual = Elements::new();
         let sets = self.parts.values().filter(|(part, _)| matches!(part, Part::Group(_) | Part::Ports(_)));
         for set in BASE_SETS.into_iter().map(str::to_owned).chain(sets.map(|(part, _)| part.name())) {
             for element in self.table.list_elements(&mut self.socket, &set)? {
-                found.insert((set.clone().into(), element.key), element.data);
+                actual.insert((set.clone().into(), element.key), element.data);
             }
         }
-        let mut rules = judging(&self.table).len();
+        let mut rules = base_rules(&self.table).len();
         for (name, (part, _)) in self.parts.iter().filter(|(name, _)| !self.unfilled.contains_key(*name)) {
             let Part::Policy(_, policy) = part else {
                 rules += part.fill(&self.table).len();
@@ -254,7 +256,7 @@ impl Policies {
                 }
             }
         }
-        Ok(found == self.elements() && rules == self.table.all_rules(&mut self.socket)?.len())
+        Ok(actual == self.elements() && rules == self.table.all_rules(&mut self.socket)?.len())
     }
 }
 
@@ -271,38 +273,38 @@ fn defer<'p>(unfilled: &mut Unfilled, parts: impl IntoIterator<Item = &'p Part>)
 
 /// What changes at once.
 #[derive(Default)]
-struct Turn {
+struct Delta {
     was_empty: bool,
     /// One entry for each reference that is added or dropped.
     acquired: Vec<Part>,
     released: Vec<Part>,
-    made: Vec<Part>,
+    created: Vec<Part>,
     /// Each part precedes its dependencies.
     unneeded: Vec<Part>,
-    gone: Elements,
-    come: Elements,
+    removed: Elements,
+    added: Elements,
 }
 
-impl Turn {
-    fn note(&mut self, old: Option<&Pod>, new: Option<&Pod>) {
+impl Delta {
+    fn record(&mut self, old: Option<&Pod>, new: Option<&Pod>) {
         if let Some((pod, ip)) = old.and_then(|pod| Some((pod, pod.ip?))) {
-            self.gone.extend(pod.rules.elements(ip));
+            self.removed.extend(pod.rules.elements(ip));
             self.released.extend(pod.rules.parts());
         }
         if let Some((pod, ip)) = new.and_then(|pod| Some((pod, pod.ip?))) {
-            self.come.extend(pod.rules.elements(ip));
+            self.added.extend(pod.rules.elements(ip));
             self.acquired.extend(pod.rules.parts());
         }
     }
 
     /// Counts anew how often parts are needed, and leaves out what stays as it is.
-    fn settle(&mut self, parts: &mut Parts) {
+    fn update_ref_counts(&mut self, parts: &mut Parts) {
         while let Some(part) = self.acquired.pop() {
             let (part, count) = parts.entry(part.name()).or_insert((part, 0));
             *count += 1;
             if *count == 1 {
                 self.acquired.extend(part.dependencies());
-                self.made.push(part.clone());
+                self.created.push(part.clone());
             }
         }
         while let Some(part) = self.released.pop() {
@@ -315,13 +317,13 @@ impl Turn {
                 self.unneeded.push(part);
             }
         }
-        let (gone, come) = (&mut self.gone, &mut self.come);
-        gone.retain(|at, data| {
-            let stays = come.get(at) == Some(data);
-            if stays {
-                come.remove(at);
+        let (removed, added) = (&mut self.removed, &mut self.added);
+        removed.retain(|key, data| {
+            let is_unchanged = added.get(key) == Some(data);
+            if is_unchanged {
+                added.remove(key);
             }
-            !stays
+            !is_unchanged
         });
     }
 
@@ -329,12 +331,12 @@ impl Turn {
     fn messages(&self, table: &Table, unfilled: &Unfilled) -> Vec<Message> {
         let is_filled = |part: &&Part| !unfilled.contains_key(&part.name());
         let mut messages: Vec<Message> =
-            (FIRST_ID..).zip(&self.made).map(|(id, part)| part.add(table, id)).collect();
-        messages.extend(self.made.iter().filter(is_filled).flat_map(|part| part.fill(table)));
-        for (set, elements) in by_set(&self.gone) {
+            (FIRST_DYNAMIC_SET_ID..).zip(&self.created).map(|(id, part)| part.add(table, id)).collect();
+        messages.extend(self.created.iter().filter(is_filled).flat_map(|part| part.fill(table)));
+        for (set, elements) in by_set(&self.removed) {
             messages.extend(table.delete_elements(set, &elements));
         }
-        for (set, elements) in by_set(&self.come) {
+        for (set, elements) in by_set(&self.added) {
             messages.extend(table.add_elements(set, &elements));
         }
         messages.extend(self.unneeded.iter().filter(is_filled).flat_map(|part| part.clear(table)));
@@ -357,9 +359,9 @@ mod tests {
     use std::time::Instant;
 
     use super::*;
-    use crate::common::{config, on_a_host};
+    use crate::common::{config, in_host_namespace};
     use crate::network::Bridge;
-    use crate::policies::{Gate, Pass, Peer, Policy, Port};
+    use crate::policies::{AllowRule, DirectionRules, Peer, Policy, Port};
     use crate::{Network, Protocol};
 
     const PODS: u32 = 1000;
@@ -368,21 +370,28 @@ mod tests {
     /// A pod of one of a hundred sets, each with a gate for two groups.
     fn rules(pod: u32) -> PodRules {
         let group = |set: u32| -> Arc<str> { format!("pods with app={}", set % POLICIES).into() };
-        let pass = |set| Pass {
+        let allow_rule = |set| AllowRule {
             peers: vec![Peer::Group(group(set))],
             ports: vec![Port::Range { protocol: Protocol::Tcp, first: 80, last: 80 }],
         };
-        let gate =
-            Some(Arc::new(Gate::new(vec![Arc::new(Policy::new("test", &[pass(pod), pass(pod + 1)]))])));
-        PodRules { ingress: gate.clone(), egress: gate, groups: [group(pod)].into(), ..PodRules::default() }
+        let direction_rules = Some(Arc::new(DirectionRules::new(vec![Arc::new(Policy::new(
+            "test",
+            &[allow_rule(pod), allow_rule(pod + 1)],
+        ))])));
+        PodRules {
+            ingress: direction_rules.clone(),
+            egress: direction_rules,
+            groups: [group(pod)].into(),
+            ..PodRules::default()
+        }
     }
 
     #[test]
-    fn a_thousand_pods_are_told_at_once_and_one_more_in_an_instant() {
-        on_a_host(|| async {
+    fn thousand_pods_are_programmed_then_updated_incrementally() {
+        in_host_namespace(|| async {
             let dir = tempfile::tempdir().unwrap();
             let _network = Network::open(&config(dir.path(), "10.42.0.0/16")).unwrap();
-            let table = Table::of_policies("stead-test");
+            let table = Table::for_policies("stead-test");
             let bridge =
                 Bridge { name: "stead-test".into(), index: 0, mtu: 1500, port_prefix: "vtest".into() };
             let mut policies = Policies::new(
@@ -392,15 +401,18 @@ mod tests {
             );
             let ip = |uid: &str| Some(Ipv4Addr::from_bits(0x0a2a_0100 + uid.parse::<u32>().unwrap()));
             let all = (0..PODS).map(|pod| (pod.to_string(), Some(rules(pod)))).collect();
-            let begun = Instant::now();
+            let started = Instant::now();
             policies.change(all, ip).unwrap();
-            let at_once = begun.elapsed();
-            let begun = Instant::now();
+            let bulk_time = started.elapsed();
+            let started = Instant::now();
             policies.change([(PODS.to_string(), Some(rules(PODS)))].into(), ip).unwrap();
-            let one_more = begun.elapsed();
-            let begun = Instant::now();
+            let incremental_time = started.elapsed();
+            let started = Instant::now();
             policies.detach("7");
-            println!("{PODS} pods: {at_once:?}; one more: {one_more:?}; one less: {:?}", begun.elapsed());
+            println!(
+                "{PODS} pods: {bulk_time:?}; one more: {incremental_time:?}; one less: {:?}",
+                started.elapsed()
+            );
             let mut socket = Socket::netfilter().unwrap();
             assert_eq!(table.list_elements(&mut socket, "ingress").unwrap().len(), PODS as usize);
         });

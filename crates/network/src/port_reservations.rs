@@ -16,42 +16,46 @@ use crate::services::{Frontend, Protocol};
 
 /// The ports that are held.
 #[derive(Default)]
-pub(crate) struct Claims {
-    held: BTreeMap<Frontend, OwnedFd>,
+pub(crate) struct PortReservations {
+    sockets: BTreeMap<Frontend, OwnedFd>,
 }
 
-impl Claims {
+impl PortReservations {
     /// Lets go of some ports and holds others; answers with those that cannot be had, and why.
-    pub(crate) fn change(&mut self, given_up: &[Frontend], wanted: &[Frontend]) -> BTreeMap<Frontend, Errno> {
-        given_up.iter().for_each(|at| drop(self.held.remove(at)));
-        let mut refused = BTreeMap::new();
+    pub(crate) fn update(
+        &mut self,
+        released: &[Frontend],
+        requested: &[Frontend],
+    ) -> BTreeMap<Frontend, Errno> {
+        released.iter().for_each(|frontend| drop(self.sockets.remove(frontend)));
+        let mut failures = BTreeMap::new();
         // A Service with thousands of ports must not exhaust the file descriptors: further ports are only checked.
-        let max_held = getrlimit(Resource::Nofile).current.map_or(u64::MAX, |limit| limit / 4);
-        for at in wanted {
-            if self.held.contains_key(at) {
+        let max_sockets = getrlimit(Resource::Nofile).current.map_or(u64::MAX, |limit| limit / 4);
+        for frontend in requested {
+            if self.sockets.contains_key(frontend) {
                 continue;
             }
-            match hold(*at) {
-                Ok(Some(socket)) if (self.held.len() as u64) < max_held => {
-                    drop(self.held.insert(*at, socket));
+            match reserve_port(*frontend) {
+                Ok(Some(socket)) if (self.sockets.len() as u64) < max_sockets => {
+                    drop(self.sockets.insert(*frontend, socket));
                 }
                 Ok(_) => {}
-                Err(errno) => drop(refused.insert(*at, errno)),
+                Err(errno) => drop(failures.insert(*frontend, errno)),
             }
         }
-        refused
+        failures
     }
 }
 
 /// `SO_REUSEADDR` stays off: two sockets that have it and do not listen would share a port.
-fn hold(at: Frontend) -> Result<Option<OwnedFd>, Errno> {
-    let kind = match at.protocol {
+fn reserve_port(frontend: Frontend) -> Result<Option<OwnedFd>, Errno> {
+    let kind = match frontend.protocol {
         Protocol::Tcp => SocketType::STREAM,
         Protocol::Udp => SocketType::DGRAM,
         // Many kernels have no SCTP of their own, and forward it all the same.
         Protocol::Sctp => return Ok(None),
     };
     let socket = socket_with(AddressFamily::INET, kind, SocketFlags::CLOEXEC, None)?;
-    bind(&socket, &SocketAddrV4::new(at.address.unwrap_or(Ipv4Addr::UNSPECIFIED), at.port))?;
+    bind(&socket, &SocketAddrV4::new(frontend.address.unwrap_or(Ipv4Addr::UNSPECIFIED), frontend.port))?;
     Ok(Some(socket))
 }

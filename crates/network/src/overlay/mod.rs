@@ -1,5 +1,5 @@
-//! The way to pods of other machines: a route for each machine, and a device that carries packets there where they
-//! need that.
+//! The way to pods of other machines: a route for each machine, and a device that carries packets there where they need
+//! that.
 //!
 //! | [`Transport`] | device | who is where |
 //! |---|---|---|
@@ -10,9 +10,9 @@
 //! Device and routes send from the address that pods know as their gateway: so what this machine itself sends comes
 //! from where the others know the way back to, whatever reverse path filters they have.
 //!
-//! [`Links::set`] is told who the others are, and makes exactly that so. It remembers next to nothing: what is there is
-//! read from the kernel, where an earlier stead or somebody else may have changed it. **While there are no others there
-//! is no device and no route.**
+//! [`Overlay::sync`] is told who the others are, and makes exactly that so. It remembers next to nothing: what is there
+//! is read from the kernel, where an earlier stead or somebody else may have changed it. **While there are no others
+//! there is no device and no route.**
 
 mod device;
 mod peers;
@@ -28,11 +28,11 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 
 pub(crate) use self::device::device_name;
-use self::device::{Road, VXLAN_PORT};
-use self::peers::Told;
+use self::device::{RouteMode, VXLAN_PORT};
+use self::peers::AdvertisedEndpoints;
 use crate::cidr::Ipv4Cidr;
 use crate::error::NetworkError;
-use crate::firewall::Elsewhere;
+use crate::firewall::RemoteNodes;
 use crate::netlink::wireguard::{Key, Wireguard};
 use crate::netlink::{Socket, route};
 
@@ -74,8 +74,8 @@ impl FromStr for Transport {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Transport, &'static str> {
-        let found = TRANSPORTS.iter().find(|(_, name)| *name == text);
-        found.map(|(transport, _)| *transport).ok_or("write wireguard, vxlan or routes")
+        let entry = TRANSPORTS.iter().find(|(_, name)| *name == text);
+        entry.map(|(transport, _)| *transport).ok_or("write wireguard, vxlan or routes")
     }
 }
 
@@ -100,11 +100,11 @@ impl FromStr for PublicKey {
 
 /// Another machine whose pods are to be reached.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Machine {
+pub struct RemoteNode {
     /// Its name, for messages.
     pub name: String,
     /// The addresses of its pods.
-    pub pods: Ipv4Cidr,
+    pub pod_cidr: Ipv4Cidr,
     /// Where this machine reaches it.
     pub address: Ipv4Addr,
     /// Its key, when it has told it. Only WireGuard needs that.
@@ -115,46 +115,57 @@ pub struct Machine {
 
 /// What came of it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Linked {
+pub struct OverlayStatus {
     /// This machine's key, and the port that it listens at: the others need them.
     pub wireguard: Option<(PublicKey, u16)>,
     /// One sentence for each machine whose pods cannot be reached: its name, what is wrong, `: `, and what to do.
-    pub trouble: Vec<String>,
+    pub problems: Vec<String>,
     /// Whether pods that are attached already send larger packets than get through, or smaller ones than they may:
-    /// [`Network::fit`](crate::Network::fit).
-    pub is_other_size: bool,
+    /// [`Network::update_pod_mtus`](crate::Network::update_pod_mtus).
+    pub mtu_changed: bool,
 }
 
 /// The way to the others.
-pub(crate) struct Links {
+pub(crate) struct Overlay {
     device: String,
     /// The addresses of this machine's pods.
-    pods: Ipv4Cidr,
+    pod_cidr: Ipv4Cidr,
     key_file: PathBuf,
     /// The largest packet that leaves this machine, in bytes.
     mtu: u32,
-    told: Told,
+    advertised_endpoints: AdvertisedEndpoints,
 }
 
-impl Links {
-    pub(crate) fn new(instance: &str, pods: Ipv4Cidr, dir: &Path, mtu: u32) -> Links {
+impl Overlay {
+    pub(crate) fn new(instance: &str, pod_cidr: Ipv4Cidr, dir: &Path, mtu: u32) -> Overlay {
         let key_file = dir.join("wireguard-key");
-        Links { device: device_name(instance), pods, key_file, mtu, told: Told::default() }
+        Overlay {
+            device: device_name(instance),
+            pod_cidr,
+            key_file,
+            mtu,
+            advertised_endpoints: AdvertisedEndpoints::default(),
+        }
     }
 
     /// When WireGuard has heard of each machine for the last time, in seconds since 1970; 0: never.
-    pub(crate) fn heard(&self) -> Result<HashMap<PublicKey, u64>, NetworkError> {
+    pub(crate) fn last_handshakes(&self) -> Result<HashMap<PublicKey, u64>, NetworkError> {
         let device = Wireguard::open()?.device(&self.device)?;
-        Ok(device.peers.iter().map(|peer| (PublicKey(peer.key), peer.handshake)).collect())
+        Ok(device.peers.iter().map(|peer| (PublicKey(peer.key), peer.last_handshake)).collect())
     }
 
     /// What the firewall is to know.
-    pub(crate) fn elsewhere(&self, transport: Transport, others: &[Machine], linked: &Linked) -> Elsewhere {
-        Elsewhere {
-            pods: others.iter().map(|machine| machine.pods).collect(),
+    pub(crate) fn remote_nodes(
+        &self,
+        transport: Transport,
+        nodes: &[RemoteNode],
+        status: &OverlayStatus,
+    ) -> RemoteNodes {
+        RemoteNodes {
+            pod_cidrs: nodes.iter().map(|node| node.pod_cidr).collect(),
             device: (transport != Transport::Routes).then(|| self.device.clone()),
             port: match transport {
-                Transport::Wireguard => linked.wireguard.map(|(_, port)| port),
+                Transport::Wireguard => status.wireguard.map(|(_, port)| port),
                 Transport::Vxlan => Some(VXLAN_PORT),
                 Transport::Routes => None,
             },
@@ -166,35 +177,40 @@ impl Links {
         Some(self.mtu - transport.overhead()).filter(|mtu| *mtu < self.mtu)
     }
 
-    /// What an earlier stead has left: what the firewall is to know, and the largest packet as [`Links::mtu`] has it.
+    /// What an earlier stead has left: what the firewall is to know, and the largest packet as [`Overlay::mtu`] has it.
     /// It holds until somebody says who the others are now.
-    pub(crate) fn held(&self, socket: &mut Socket) -> Result<(Elsewhere, Option<u32>), NetworkError> {
-        let own =
-            route::routes(socket)?.into_iter().filter(|route| route.way_from == Some(self.pods.gateway()));
-        let pods = own.filter_map(|route| Ipv4Cidr::new(route.destination, route.prefix_len).ok()).collect();
+    pub(crate) fn read_existing(
+        &self,
+        socket: &mut Socket,
+    ) -> Result<(RemoteNodes, Option<u32>), NetworkError> {
+        let own_routes = route::routes(socket)?
+            .into_iter()
+            .filter(|route| route.overlay_source == Some(self.pod_cidr.gateway()));
+        let pod_cidrs =
+            own_routes.filter_map(|route| Ipv4Cidr::new(route.destination, route.prefix_len).ok()).collect();
         let Some(device) = route::link_by_name(socket, &self.device)? else {
-            return Ok((Elsewhere { pods, ..Elsewhere::default() }, None));
+            return Ok((RemoteNodes { pod_cidrs, ..RemoteNodes::default() }, None));
         };
         let is_wireguard = device.kind == "wireguard";
         let port = if is_wireguard { Wireguard::open()?.device(&self.device)?.port } else { VXLAN_PORT };
         let mtu = Some(device.mtu).filter(|mtu| *mtu < self.mtu);
-        Ok((Elsewhere { pods, device: Some(device.name), port: Some(port) }, mtu))
+        Ok((RemoteNodes { pod_cidrs, device: Some(device.name), port: Some(port) }, mtu))
     }
 
     /// Leads to the pods of these machines, and to nobody else's.
-    pub(crate) fn set(
+    pub(crate) fn sync(
         &mut self,
         socket: &mut Socket,
         transport: Transport,
-        others: &[Machine],
-    ) -> Result<Linked, NetworkError> {
-        if others.is_empty() {
+        nodes: &[RemoteNode],
+    ) -> Result<OverlayStatus, NetworkError> {
+        if nodes.is_empty() {
             self.remove_device(socket)?;
-            let trouble = self.set_routes(socket, Road::Plain, others)?;
-            return Ok(Linked { trouble, ..Linked::default() });
+            let problems = self.set_routes(socket, RouteMode::Direct, nodes)?;
+            return Ok(OverlayStatus { problems, ..OverlayStatus::default() });
         }
-        let (road, wireguard) = self.ensure_road(socket, transport, others)?;
-        let trouble = self.set_routes(socket, road, others)?;
-        Ok(Linked { wireguard, trouble, is_other_size: false })
+        let (route_mode, wireguard) = self.ensure_transport(socket, transport, nodes)?;
+        let problems = self.set_routes(socket, route_mode, nodes)?;
+        Ok(OverlayStatus { wireguard, problems, mtu_changed: false })
     }
 }

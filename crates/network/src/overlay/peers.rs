@@ -1,0 +1,130 @@
+//! Which peers WireGuard is to have, and what of that the kernel has not got yet.
+
+use std::collections::HashMap;
+use std::net::SocketAddrV4;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use super::RemoteNode;
+use crate::netlink::wireguard::{Key, Peer, PeerChange};
+
+/// After how many silent seconds something is sent all the same: machines behind NAT stay reachable (`wg(8)` recommends
+/// this), and those that move are heard at their new address.
+const KEEPALIVE_INTERVAL: u16 = 25;
+/// A peer that is there agrees on a new key every two minutes, and its keys are worth nothing after three (WireGuard's
+/// `REJECT_AFTER_TIME`).
+const HANDSHAKE_TTL: u64 = 180;
+
+/// Where each peer was said to be the last time.
+#[derive(Debug, Default)]
+pub(super) struct AdvertisedEndpoints(HashMap<Key, SocketAddrV4>);
+
+impl AdvertisedEndpoints {
+    /// What leads from the peers that there are to those that are to be.
+    ///
+    /// A peer that answers is known best by the kernel: it may be behind NAT, or have moved. So where it is said to be
+    /// counts only when that is news, or when nothing has been heard of it for long.
+    pub(super) fn changes(&mut self, current: &[Peer], nodes: &[RemoteNode]) -> Vec<PeerChange> {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+        let desired: HashMap<Key, &RemoteNode> =
+            nodes.iter().filter_map(|node| Some((node.key?.0, node))).collect();
+        let removed = current.iter().filter(|peer| !desired.contains_key(&peer.key));
+        let mut changes: Vec<PeerChange> = removed.map(|peer| PeerChange::Remove(peer.key)).collect();
+        for (key, node) in &desired {
+            let peer = current.iter().find(|peer| peer.key == *key);
+            let endpoint_changed = self.0.get(key) != node.endpoint.as_ref() && self.0.contains_key(key);
+            let is_stale = peer.is_none_or(|peer| now.saturating_sub(peer.last_handshake) > HANDSHAKE_TTL);
+            let current_endpoint = peer.and_then(|peer| peer.endpoint);
+            let endpoint = node
+                .endpoint
+                .filter(|address| (endpoint_changed || is_stale) && current_endpoint != Some(*address));
+            if endpoint.is_some() || peer.is_none_or(|peer| peer.allowed_ips != [node.pod_cidr]) {
+                changes.push(PeerChange::Set {
+                    key: *key,
+                    pods: node.pod_cidr,
+                    endpoint,
+                    keepalive: KEEPALIVE_INTERVAL,
+                });
+            }
+        }
+        self.0 = desired.iter().filter_map(|(key, node)| Some((*key, node.endpoint?))).collect();
+        changes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use super::super::PublicKey;
+    use super::*;
+
+    fn socket_addr(last: u8) -> SocketAddrV4 {
+        SocketAddrV4::new(Ipv4Addr::new(192, 0, 2, last), 51_842)
+    }
+
+    fn remote_node(endpoint: SocketAddrV4) -> RemoteNode {
+        RemoteNode {
+            name: "b".into(),
+            pod_cidr: "10.44.0.0/22".parse().unwrap(),
+            address: *endpoint.ip(),
+            key: Some(PublicKey([2; 32])),
+            endpoint: Some(endpoint),
+        }
+    }
+
+    fn peer(endpoint: SocketAddrV4, has_handshake: bool) -> Peer {
+        let last_handshake = if has_handshake { u64::MAX } else { 0 };
+        Peer {
+            key: [2; 32],
+            endpoint: Some(endpoint),
+            allowed_ips: vec![remote_node(endpoint).pod_cidr],
+            last_handshake,
+        }
+    }
+
+    fn set(endpoint: Option<SocketAddrV4>) -> Vec<PeerChange> {
+        vec![PeerChange::Set {
+            key: [2; 32],
+            pods: remote_node(socket_addr(2)).pod_cidr,
+            endpoint,
+            keepalive: KEEPALIVE_INTERVAL,
+        }]
+    }
+
+    #[test]
+    fn peers_are_added_and_removed_with_nodes() {
+        let mut advertised = AdvertisedEndpoints::default();
+        assert_eq!(advertised.changes(&[], &[remote_node(socket_addr(2))]), set(Some(socket_addr(2))));
+        assert_eq!(advertised.changes(&[peer(socket_addr(2), false)], &[remote_node(socket_addr(2))]), []);
+        assert_eq!(advertised.changes(&[peer(socket_addr(2), true)], &[]), [PeerChange::Remove([2; 32])]);
+        let without_key = RemoteNode { key: None, ..remote_node(socket_addr(2)) };
+        assert_eq!(advertised.changes(&[], &[without_key]), []);
+    }
+
+    #[test]
+    fn observed_endpoint_overrides_advertised_endpoint() {
+        let behind_nat = peer(socket_addr(200), true);
+        let mut advertised = AdvertisedEndpoints::default();
+        assert_eq!(advertised.changes(std::slice::from_ref(&behind_nat), &[remote_node(socket_addr(2))]), []);
+        assert_eq!(
+            advertised.changes(&[behind_nat], &[remote_node(socket_addr(3))]),
+            set(Some(socket_addr(3))),
+            "it has moved"
+        );
+        assert_eq!(
+            advertised.changes(&[peer(socket_addr(200), false)], &[remote_node(socket_addr(3))]),
+            set(Some(socket_addr(3))),
+            "silent for long"
+        );
+    }
+
+    #[test]
+    fn pod_cidr_change_keeps_endpoint() {
+        let previous =
+            Peer { allowed_ips: vec!["10.45.0.0/22".parse().unwrap()], ..peer(socket_addr(2), true) };
+        assert_eq!(
+            AdvertisedEndpoints::default().changes(&[previous], &[remote_node(socket_addr(2))]),
+            set(None)
+        );
+    }
+}

@@ -1,0 +1,114 @@
+//! A route for each other machine.
+
+use std::net::Ipv4Addr;
+
+use rustix::io::Errno;
+
+use super::device::RouteMode;
+use super::{Overlay, RemoteNode};
+use crate::error::NetworkError;
+use crate::host::MIN_CONFLICTING_PREFIX_LEN;
+use crate::netlink::route::{self, Mac, NextHop, OverlayRoute, Route};
+use crate::netlink::tunnel::Neighbour;
+use crate::netlink::{Message, NetlinkError, Socket};
+
+/// The hardware address of a machine behind VXLAN, made from the first address of its range: so nobody has to ask.
+pub(super) fn vtep_mac(network: Ipv4Addr) -> Mac {
+    let [a, b, c, d] = network.octets();
+    [0x0a, 0x59, a, b, c, d]
+}
+
+impl Overlay {
+    /// Makes the routes to these machines' pods, and removes those to others. Answers with what is wrong with single
+    /// ones.
+    pub(super) fn set_routes(
+        &self,
+        socket: &mut Socket,
+        mode: RouteMode,
+        nodes: &[RemoteNode],
+    ) -> Result<Vec<String>, NetworkError> {
+        // Other instances have routes of their own.
+        let (own_routes, other_routes): (Vec<Route>, Vec<Route>) = route::routes(socket)?
+            .into_iter()
+            .partition(|route| route.overlay_source == Some(self.pod_cidr.gateway()));
+        let is_desired = |route: &Route| {
+            let network = (route.destination, route.prefix_len);
+            nodes.iter().any(|node| network == (node.pod_cidr.network(), node.pod_cidr.prefix_len()))
+        };
+        let deletions =
+            own_routes.iter().filter(|route| !is_desired(route)).flat_map(delete_route_messages).collect();
+        let results = socket
+            .request_each(deletions)
+            .map_err(|errno| NetlinkError::new("cannot remove routes to other machines", errno))?;
+        for errno in results.into_iter().filter_map(Result::err) {
+            // It went by itself meanwhile, or somebody has removed it.
+            if ![Errno::SRCH, Errno::NOENT, Errno::NODEV].contains(&errno) {
+                return Err(NetlinkError::new("cannot remove a route to another machine", errno).into());
+            }
+        }
+        let mut problems = Vec::new();
+        for node in nodes {
+            let RemoteNode { name, pod_cidr, address, .. } = node;
+            let conflict = other_routes.iter().find(|route| {
+                route.prefix_len >= MIN_CONFLICTING_PREFIX_LEN
+                    && pod_cidr.overlaps(route.destination, route.prefix_len)
+            });
+            // A route that was added later than ours only matters if it takes precedence: `diagnosis` reports that.
+            let is_routed = own_routes.iter().any(|route| {
+                (route.destination, route.prefix_len) == (pod_cidr.network(), pod_cidr.prefix_len())
+            });
+            if let Some(Route { destination, prefix_len, .. }) = conflict.filter(|_| !is_routed) {
+                problems.push(format!(
+                    "{name} has pods with addresses ({pod_cidr}) that lead elsewhere from here \
+                     ({destination}/{prefix_len}): start stead there with another --pod-cidr"
+                ));
+                continue;
+            }
+            let results = socket
+                .request_each(self.add_route_messages(mode, node, &own_routes))
+                .map_err(|errno| NetlinkError::new("cannot make routes to other machines", errno))?;
+            match (results.into_iter().find_map(Result::err), mode) {
+                (None, _) => {}
+                (Some(_), RouteMode::Direct) => problems.push(format!(
+                    "{name} ({address}) is not in the same network as this machine, and plain routes lead to \
+                     neighbours only: choose --links wireguard or vxlan"
+                )),
+                (Some(errno), _) => {
+                    problems.push(format!(
+                        "{name} ({address}) cannot be led to ({errno}): see what `ip route get {address}` says"
+                    ));
+                }
+            }
+        }
+        Ok(problems)
+    }
+
+    /// What it takes to lead to a machine. A route that is there is left alone: each change of one is news for whoever
+    /// watches them.
+    fn add_route_messages(&self, mode: RouteMode, node: &RemoteNode, own_routes: &[Route]) -> Vec<Message> {
+        let network = node.pod_cidr.network();
+        let (mut messages, next_hop) = match mode {
+            RouteMode::Wireguard(device) => (Vec::new(), NextHop::Device(device)),
+            RouteMode::Vxlan(device) => {
+                let neighbour = Neighbour { device, ip: network, mac: vtep_mac(network) };
+                (neighbour.add(node.address).into(), NextHop::Neighbour(device, network))
+            }
+            RouteMode::Direct => (Vec::new(), NextHop::Gateway(node.address)),
+        };
+        let desired = OverlayRoute { destination: node.pod_cidr, source: self.pod_cidr.gateway(), next_hop };
+        if !own_routes.iter().any(|route| desired.matches(route)) {
+            messages.push(desired.add());
+        }
+        messages
+    }
+}
+
+/// Removes a route, and what the device knows of the machine.
+fn delete_route_messages(route: &Route) -> Vec<Message> {
+    let mut messages = vec![route.delete()];
+    // Only behind VXLAN a range's first address is somebody.
+    if let (Some(device), Some(ip)) = (route.link, route.gateway.filter(|ip| *ip == route.destination)) {
+        messages.extend(Neighbour { device, ip, mac: vtep_mac(ip) }.delete());
+    }
+    messages
+}
