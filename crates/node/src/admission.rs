@@ -17,26 +17,26 @@ use tokio::sync::Notify;
 use crate::worker::Handle;
 
 /// The pause before the second refusal of a name; it doubles with each refusal in a row.
-const FIRST_PAUSE: SignedDuration = SignedDuration::from_millis(50);
+const INITIAL_BACKOFF: SignedDuration = SignedDuration::from_millis(50);
 /// The longest pause before a refusal.
-const LONGEST_PAUSE: SignedDuration = SignedDuration::from_secs(10);
+const MAX_BACKOFF: SignedDuration = SignedDuration::from_secs(10);
 /// A refusal this long ago is forgotten.
-const FORGOTTEN_AFTER: SignedDuration = SignedDuration::from_mins(1);
+const REJECTION_TTL: SignedDuration = SignedDuration::from_mins(1);
 /// Refused names that are remembered at most.
-const REMEMBERED: usize = 1000;
+const MAX_TRACKED_REJECTIONS: usize = 1000;
 
 /// What the node says to a pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     /// It runs here.
-    Taken,
+    Admitted,
     /// It fails.
-    Refused(Rejection),
+    Rejected(Rejection),
     /// It would be refused now; ask again after this long, or when woken.
-    Later(SignedDuration),
+    RetryAfter(SignedDuration),
     /// What it asks for is free as the API has it, but its former owners have not ended yet.
     /// It is woken when they have.
-    Crowded(Rejection),
+    AwaitingTermination(Rejection),
 }
 
 /// The pods that the node has taken, and the names that it has refused lately.
@@ -52,14 +52,14 @@ pub(crate) struct Admission {
 #[derive(Default)]
 struct State {
     /// By uid, until nothing of them runs.
-    taken: HashMap<String, Arc<Handle>>,
+    admitted: HashMap<String, Arc<Handle>>,
     /// Those that ask again later, by uid.
     waiting: HashMap<String, Arc<Handle>>,
-    refused: HashMap<Key, Refusals>,
+    rejections: HashMap<Key, RejectionHistory>,
 }
 
-struct Refusals {
-    in_a_row: u32,
+struct RejectionHistory {
+    consecutive: u32,
     last: Timestamp,
 }
 
@@ -70,8 +70,8 @@ impl Admission {
     }
 
     /// Takes a pod without a question: it runs here already.
-    pub(crate) fn take(&self, handle: &Arc<Handle>) {
-        self.lock().taken.insert(handle.uid.clone(), Arc::clone(handle));
+    pub(crate) fn admit_running(&self, handle: &Arc<Handle>) {
+        self.lock().admitted.insert(handle.uid.clone(), Arc::clone(handle));
         self.changed.notify_one();
     }
 
@@ -89,8 +89,8 @@ impl Admission {
     pub(crate) fn decide(&self, handle: &Arc<Handle>, node: Option<&Node>, now: Timestamp) -> Verdict {
         let pod = handle.pod();
         let mut state = self.lock();
-        if state.taken.contains_key(&handle.uid) {
-            return Verdict::Taken;
+        if state.admitted.contains_key(&handle.uid) {
+            return Verdict::Admitted;
         }
         let key = backoff_key(&pod);
         let fits_beside = |others: &[Arc<Pod>]| {
@@ -101,25 +101,25 @@ impl Admission {
         let others = state.pods(|_| true);
         let Err(rejection) = fits_beside(&others) else {
             state.waiting.remove(&handle.uid);
-            state.refused.remove(&key);
-            state.taken.insert(handle.uid.clone(), Arc::clone(handle));
+            state.rejections.remove(&key);
+            state.admitted.insert(handle.uid.clone(), Arc::clone(handle));
             self.changed.notify_one();
-            return Verdict::Taken;
+            return Verdict::Admitted;
         };
         // Who was deleted by force is gone for the scheduler, while its processes still end.
-        let staying = state.pods(|other| !other.is_given_up());
-        if staying.len() < others.len() && fits_beside(&staying).is_ok() {
+        let active = state.pods(|other| !other.is_removed_or_terminal());
+        if active.len() < others.len() && fits_beside(&active).is_ok() {
             state.waiting.insert(handle.uid.clone(), Arc::clone(handle));
-            return Verdict::Crowded(rejection);
+            return Verdict::AwaitingTermination(rejection);
         }
-        let rest = state.pause(&key, now);
-        if rest.is_positive() {
+        let remaining = state.remaining_backoff(&key, now);
+        if remaining.is_positive() {
             state.waiting.insert(handle.uid.clone(), Arc::clone(handle));
-            return Verdict::Later(rest);
+            return Verdict::RetryAfter(remaining);
         }
         state.waiting.remove(&handle.uid);
-        state.note_refusal(&key, now);
-        Verdict::Refused(rejection)
+        state.record_rejection(&key, now);
+        Verdict::Rejected(rejection)
     }
 
     /// Whether the pod, which is here, may have the resources that its spec asks for now. When it may not, it is woken
@@ -132,13 +132,13 @@ impl Admission {
         let mut state = self.lock();
         let others = state.pods(|other| other.uid != handle.uid);
         let pod = handle.pod();
-        let answer =
+        let result =
             node.map_or(Ok(()), |node| admit_resize(node, others.iter().map(|other| &**other), &pod));
-        match answer {
+        match result {
             Ok(()) => state.waiting.remove(&handle.uid),
             Err(_) => state.waiting.insert(handle.uid.clone(), Arc::clone(handle)),
         };
-        answer
+        result
     }
 
     /// Somebody has let go of something: who waits may ask again.
@@ -151,7 +151,7 @@ impl Admission {
     pub(crate) fn release(&self, uid: &str) {
         let mut state = self.lock();
         state.waiting.remove(uid);
-        if state.taken.remove(uid).is_some() {
+        if state.admitted.remove(uid).is_some() {
             self.changed.notify_one();
             state.wake();
         }
@@ -174,8 +174,8 @@ fn backoff_key(pod: &Pod) -> Key {
 
 impl State {
     /// The pods that have not ended, of such workers.
-    fn pods(&self, which: impl Fn(&Handle) -> bool) -> Vec<Arc<Pod>> {
-        let handles = self.taken.values().filter(|handle| !handle.is_over() && which(handle));
+    fn pods(&self, filter: impl Fn(&Handle) -> bool) -> Vec<Arc<Pod>> {
+        let handles = self.admitted.values().filter(|handle| !handle.has_terminated() && filter(handle));
         handles.map(|handle| handle.pod()).collect()
     }
 
@@ -184,20 +184,21 @@ impl State {
     }
 
     /// How much longer a name is not refused again.
-    fn pause(&self, key: &Key, now: Timestamp) -> SignedDuration {
-        let Some(refusals) = self.refused.get(key) else { return SignedDuration::ZERO };
-        let doubled = FIRST_PAUSE.saturating_mul(1 << (refusals.in_a_row.max(1) - 1).min(10));
-        doubled.min(LONGEST_PAUSE) - now.duration_since(refusals.last).abs()
+    fn remaining_backoff(&self, key: &Key, now: Timestamp) -> SignedDuration {
+        let Some(history) = self.rejections.get(key) else { return SignedDuration::ZERO };
+        let doubled = INITIAL_BACKOFF.saturating_mul(1 << (history.consecutive.max(1) - 1).min(10));
+        doubled.min(MAX_BACKOFF) - now.duration_since(history.last).abs()
     }
 
-    fn note_refusal(&mut self, key: &Key, now: Timestamp) {
-        self.refused.retain(|_, refusals| now.duration_since(refusals.last) < FORGOTTEN_AFTER);
-        if self.refused.len() >= REMEMBERED {
-            self.refused.clear();
+    fn record_rejection(&mut self, key: &Key, now: Timestamp) {
+        self.rejections.retain(|_, history| now.duration_since(history.last) < REJECTION_TTL);
+        if self.rejections.len() >= MAX_TRACKED_REJECTIONS {
+            self.rejections.clear();
         }
-        let refusals = self.refused.entry(key.clone()).or_insert(Refusals { in_a_row: 0, last: now });
-        refusals.in_a_row = refusals.in_a_row.saturating_add(1);
-        refusals.last = now;
+        let history =
+            self.rejections.entry(key.clone()).or_insert(RejectionHistory { consecutive: 0, last: now });
+        history.consecutive = history.consecutive.saturating_add(1);
+        history.last = now;
     }
 }
 
@@ -214,92 +215,100 @@ mod tests {
         Handle::new(Arc::new(serde_json::from_value(pod).unwrap()))
     }
 
-    struct Asked {
+    struct Fixture {
         admission: Admission,
         node: Node,
         now: Timestamp,
     }
 
-    impl Asked {
+    impl Fixture {
         fn new() -> Self {
             let now = "2026-01-01T00:00:00Z".parse().unwrap();
             Self { admission: Admission::default(), node: Node::default(), now }
         }
 
-        fn ask(&self, handle: &Arc<Handle>) -> Verdict {
+        fn decide(&self, handle: &Arc<Handle>) -> Verdict {
             self.admission.decide(handle, Some(&self.node), self.now)
         }
 
-        fn is_refused(&self, handle: &Arc<Handle>) -> bool {
-            matches!(self.ask(handle), Verdict::Refused(why) if why.reason == "NodePorts")
+        fn is_rejected(&self, handle: &Arc<Handle>) -> bool {
+            matches!(self.decide(handle), Verdict::Rejected(rejection) if rejection.reason == "NodePorts")
         }
     }
 
     #[test]
-    fn a_port_is_one_pod_s_until_nothing_of_it_runs() {
-        let asked = Asked::new();
+    fn host_port_is_held_until_pod_is_released() {
+        let fixture = Fixture::new();
         let (first, second) = (handle("first", "1"), handle("second", "2"));
-        assert_eq!(asked.ask(&first), Verdict::Taken);
-        assert_eq!(asked.ask(&first), Verdict::Taken, "it does not stand in its own way");
-        assert!(asked.is_refused(&second));
-        asked.admission.release("1");
-        assert_eq!(asked.ask(&handle("second", "3")), Verdict::Taken);
+        assert_eq!(fixture.decide(&first), Verdict::Admitted);
+        assert_eq!(fixture.decide(&first), Verdict::Admitted, "it does not stand in its own way");
+        assert!(fixture.is_rejected(&second));
+        fixture.admission.release("1");
+        assert_eq!(fixture.decide(&handle("second", "3")), Verdict::Admitted);
     }
 
     #[test]
-    fn a_pod_that_has_ended_has_nothing_any_more() {
-        let asked = Asked::new();
+    fn terminal_pod_holds_no_resources() {
+        let fixture = Fixture::new();
         let first = handle("first", "1");
-        asked.admission.take(&first);
+        fixture.admission.admit_running(&first);
         let mut ended = (*first.pod()).clone();
         let phase = Some("Succeeded".to_owned());
         ended.status = Some(k8s_openapi::api::core::v1::PodStatus { phase, ..Default::default() });
         first.update(Arc::new(ended));
-        assert_eq!(asked.ask(&handle("second", "2")), Verdict::Taken);
+        assert_eq!(fixture.decide(&handle("second", "2")), Verdict::Admitted);
     }
 
     #[test]
-    fn a_name_is_refused_again_only_after_a_pause_that_grows() {
-        let mut asked = Asked::new();
-        asked.admission.take(&handle("first", "1"));
-        let mut pauses = Vec::new();
-        assert!(asked.is_refused(&handle("second", "2")), "the first time at once");
+    fn repeated_rejections_back_off_exponentially() {
+        let mut fixture = Fixture::new();
+        fixture.admission.admit_running(&handle("first", "1"));
+        let mut backoffs = Vec::new();
+        assert!(fixture.is_rejected(&handle("second", "2")), "the first time at once");
         for uid in 3..12 {
-            let again = handle("second", &uid.to_string());
-            let Verdict::Later(pause) = asked.ask(&again) else { panic!("refused at once") };
-            pauses.push(pause.as_millis());
-            asked.now += pause;
-            assert!(asked.is_refused(&again));
+            let replacement = handle("second", &uid.to_string());
+            let Verdict::RetryAfter(backoff) = fixture.decide(&replacement) else {
+                panic!("refused at once")
+            };
+            backoffs.push(backoff.as_millis());
+            fixture.now += backoff;
+            assert!(fixture.is_rejected(&replacement));
         }
-        assert_eq!(pauses, [50, 100, 200, 400, 800, 1600, 3200, 6400, 10_000]);
-        asked.now += FORGOTTEN_AFTER;
-        assert!(asked.is_refused(&handle("second", "new")), "at once: that was long ago");
-        assert_eq!(asked.ask(&handle("second", "newer")), Verdict::Later(FIRST_PAUSE), "it begins anew");
+        assert_eq!(backoffs, [50, 100, 200, 400, 800, 1600, 3200, 6400, 10_000]);
+        fixture.now += REJECTION_TTL;
+        assert!(fixture.is_rejected(&handle("second", "new")), "at once: that was long ago");
+        assert_eq!(
+            fixture.decide(&handle("second", "newer")),
+            Verdict::RetryAfter(INITIAL_BACKOFF),
+            "it begins anew"
+        );
     }
 
     #[tokio::test]
-    async fn nobody_is_refused_for_what_a_pod_has_that_was_deleted_by_force_and_still_ends() {
-        let asked = Asked::new();
+    async fn pod_waits_for_resources_of_force_deleted_pod() {
+        let fixture = Fixture::new();
         let (first, second) = (handle("first", "1"), handle("second", "2"));
-        assert_eq!(asked.ask(&first), Verdict::Taken);
+        assert_eq!(fixture.decide(&first), Verdict::Admitted);
         first.remove();
-        assert!(matches!(asked.ask(&second), Verdict::Crowded(why) if why.reason == "NodePorts"));
-        asked.admission.release("1");
+        assert!(
+            matches!(fixture.decide(&second), Verdict::AwaitingTermination(rejection) if rejection.reason == "NodePorts")
+        );
+        fixture.admission.release("1");
         second.woken().await;
-        assert_eq!(asked.ask(&second), Verdict::Taken);
-        assert!(asked.is_refused(&handle("third", "3")), "the port is taken by one that stays");
+        assert_eq!(fixture.decide(&second), Verdict::Admitted);
+        assert!(fixture.is_rejected(&handle("third", "3")), "the port is taken by one that stays");
     }
 
     #[tokio::test]
-    async fn who_waits_is_woken_and_taken_when_the_port_becomes_free() {
-        let asked = Asked::new();
-        asked.admission.take(&handle("first", "1"));
-        assert!(asked.is_refused(&handle("second", "2")));
-        let again = handle("second", "3");
-        assert!(matches!(asked.ask(&again), Verdict::Later(_)));
-        asked.admission.release("1");
-        again.woken().await;
-        assert_eq!(asked.ask(&again), Verdict::Taken);
+    async fn waiting_pod_is_admitted_when_port_is_released() {
+        let fixture = Fixture::new();
+        fixture.admission.admit_running(&handle("first", "1"));
+        assert!(fixture.is_rejected(&handle("second", "2")));
+        let replacement = handle("second", "3");
+        assert!(matches!(fixture.decide(&replacement), Verdict::RetryAfter(_)));
+        fixture.admission.release("1");
+        replacement.woken().await;
+        assert_eq!(fixture.decide(&replacement), Verdict::Admitted);
     }
 
     #[test]
@@ -310,9 +319,9 @@ mod tests {
             pod.metadata.owner_references = serde_json::from_value(json!([owner])).unwrap();
             Handle::new(Arc::new(pod))
         };
-        let asked = Asked::new();
-        asked.admission.take(&handle("first", "1"));
-        assert!(asked.is_refused(&replica("web-a")));
-        assert_eq!(asked.ask(&replica("web-b")), Verdict::Later(FIRST_PAUSE));
+        let fixture = Fixture::new();
+        fixture.admission.admit_running(&handle("first", "1"));
+        assert!(fixture.is_rejected(&replica("web-a")));
+        assert_eq!(fixture.decide(&replica("web-b")), Verdict::RetryAfter(INITIAL_BACKOFF));
     }
 }

@@ -10,7 +10,7 @@ use planner::pod_actions::ContainerId;
 use runtime::{ContainerConfig, Device, Mount, Resources, Security};
 
 use crate::env::Budget;
-use crate::{farewell, probes, resources};
+use crate::{offline_termination, probes, resources};
 
 /// The search path of a container whose image names none.
 const DEFAULT_PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -19,19 +19,19 @@ const DEFAULT_PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/b
 pub(crate) const DEFAULT_GRACE_SECONDS: u64 = 30;
 
 /// Annotations with which the runtime keeps what the node must know again after a restart.
-pub(crate) mod kept {
+pub(crate) mod annotation_keys {
     pub(crate) const NAME: &str = "name";
     pub(crate) const ATTEMPT: &str = "attempt";
     pub(crate) const BACKOFF_STEP: &str = "backoff-step";
     pub(crate) const IMAGE: &str = "image";
     pub(crate) const IMAGE_ID: &str = "image-id";
     /// The image as the spec names it.
-    pub(crate) const ASKED_IMAGE: &str = "asked-image";
+    pub(crate) const SPEC_IMAGE: &str = "asked-image";
     pub(crate) const STOP_SIGNAL: &str = "stop-signal";
     pub(crate) const TERMINATION_MESSAGE: &str = "termination-message";
     pub(crate) const RESOURCES: &str = "resources";
     /// How it is ended when no node looks after it.
-    pub(crate) const FAREWELL: &str = "farewell";
+    pub(crate) const OFFLINE_TERMINATION: &str = "farewell";
     /// Of the sandbox.
     pub(crate) const GRACE_SECONDS: &str = "termination-grace-period-seconds";
     /// Of the sandbox: the names of the pod's claims, with commas between them.
@@ -46,7 +46,7 @@ pub(crate) mod kept {
 
 /// What the image says about running it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct ImageFacts {
+pub(crate) struct ImageInfo {
     pub(crate) name: String,
     pub(crate) id: String,
     pub(crate) entrypoint: Vec<String>,
@@ -59,12 +59,12 @@ pub(crate) struct ImageFacts {
 }
 
 /// Everything that a run of a container is made of.
-pub(crate) struct Parts<'a> {
+pub(crate) struct ContainerInputs<'a> {
     pub(crate) pod: &'a Pod,
     pub(crate) container: &'a Container,
     pub(crate) id: &'a ContainerId,
     pub(crate) backoff_step: u32,
-    pub(crate) image: ImageFacts,
+    pub(crate) image: ImageInfo,
     /// The pod's address.
     pub(crate) ip: Option<IpAddr>,
     /// What the pod is called.
@@ -76,7 +76,7 @@ pub(crate) struct Parts<'a> {
     pub(crate) security: Security,
     pub(crate) resources: Resources,
     /// The runtime's id of the container whose processes it sees, and which see it.
-    pub(crate) joins_processes_of: Option<String>,
+    pub(crate) pid_namespace_target: Option<String>,
     pub(crate) log_path: PathBuf,
     /// Where the container may leave its last words, on the host.
     pub(crate) termination_message: &'a Path,
@@ -88,10 +88,10 @@ pub(crate) fn runtime_id(id: &ContainerId) -> String {
 }
 
 /// The configuration for the runtime, or what is wrong with it.
-pub(crate) fn container_config(parts: Parts<'_>) -> Result<ContainerConfig, String> {
-    let Parts { pod, container, id, image, .. } = parts;
+pub(crate) fn container_config(inputs: ContainerInputs<'_>) -> Result<ContainerConfig, String> {
+    let ContainerInputs { pod, container, id, image, .. } = inputs;
     resources::check_cpu_limit(pod, container)?;
-    let [command, args] = expand_commands(pod, container, &parts.env)?;
+    let [command, args] = expand_commands(pod, container, &inputs.env)?;
     // A command of the manifest takes the place of the image's entrypoint and of its arguments.
     let argv: Vec<String> = match (command.is_empty(), args.is_empty()) {
         (false, _) => command.into_iter().chain(args).collect(),
@@ -111,33 +111,33 @@ pub(crate) fn container_config(parts: Parts<'_>) -> Result<ContainerConfig, Stri
         .unwrap_or_default();
     let stop_signal = container.lifecycle.as_ref().and_then(|lifecycle| lifecycle.stop_signal.clone());
     let annotations = [
-        (kept::NAME, id.name.clone()),
-        (kept::ATTEMPT, id.attempt.to_string()),
-        (kept::BACKOFF_STEP, parts.backoff_step.to_string()),
-        (kept::IMAGE, image.name.clone()),
-        (kept::IMAGE_ID, image.id.clone()),
-        (kept::ASKED_IMAGE, container.image.clone().unwrap_or_default()),
-        (kept::STOP_SIGNAL, stop_signal.unwrap_or_else(|| image.stop_signal.clone())),
-        (kept::TERMINATION_MESSAGE, parts.termination_message.display().to_string()),
-        (kept::RESOURCES, kept::resources(container)),
-        (kept::FAREWELL, farewell::note(pod, container, parts.ip)),
+        (annotation_keys::NAME, id.name.clone()),
+        (annotation_keys::ATTEMPT, id.attempt.to_string()),
+        (annotation_keys::BACKOFF_STEP, inputs.backoff_step.to_string()),
+        (annotation_keys::IMAGE, image.name.clone()),
+        (annotation_keys::IMAGE_ID, image.id.clone()),
+        (annotation_keys::SPEC_IMAGE, container.image.clone().unwrap_or_default()),
+        (annotation_keys::STOP_SIGNAL, stop_signal.unwrap_or_else(|| image.stop_signal.clone())),
+        (annotation_keys::TERMINATION_MESSAGE, inputs.termination_message.display().to_string()),
+        (annotation_keys::RESOURCES, annotation_keys::resources(container)),
+        (annotation_keys::OFFLINE_TERMINATION, offline_termination::annotation(pod, container, inputs.ip)),
     ];
     Ok(ContainerConfig {
         id: runtime_id(id),
         layers: image.layers,
         argv,
-        env: environment(container, &image.env, &parts.env, &parts.hostname),
+        env: environment(container, &image.env, &inputs.env, &inputs.hostname),
         cwd,
-        mounts: parts.mounts,
+        mounts: inputs.mounts,
         image_volumes: image.volumes.into_iter().map(PathBuf::from).collect(),
-        devices: parts.devices,
-        security: parts.security,
-        resources: parts.resources,
-        log_path: parts.log_path,
+        devices: inputs.devices,
+        security: inputs.security,
+        resources: inputs.resources,
+        log_path: inputs.log_path,
         tty: container.tty.unwrap_or(false),
         stdin: container.stdin.unwrap_or(false),
         stdin_once: container.stdin_once.unwrap_or(false),
-        joins_processes_of: parts.joins_processes_of,
+        joins_processes_of: inputs.pid_namespace_target,
         annotations: annotations.into_iter().map(|(key, value)| (key.to_owned(), value)).collect(),
     })
 }
@@ -154,17 +154,17 @@ fn expand_commands(
     let too_large = |field: &str, error| {
         format!("{field} of container {} {error}; pass large values in files", container.name)
     };
-    let mut expand = |field: &str, words: &Option<Vec<String>>| {
-        let words = words.iter().flatten().map(|word| budget.expand(word, |name| lookup.get(name).copied()));
-        words.collect::<Result<Vec<_>, _>>().map_err(|error| too_large(field, error))
+    let mut expand = |field: &str, values: &Option<Vec<String>>| {
+        let values = values.iter().flatten().map(|arg| budget.expand(arg, |name| lookup.get(name).copied()));
+        values.collect::<Result<Vec<_>, _>>().map_err(|error| too_large(field, error))
     };
     let expanded = [expand("command", &container.command)?, expand("args", &container.args)?];
-    let all = [
+    let container_probes = [
         ("startupProbe", &container.startup_probe),
         ("readinessProbe", &container.readiness_probe),
         ("livenessProbe", &container.liveness_probe),
     ];
-    for (field, probe) in all {
+    for (field, probe) in container_probes {
         if let Some(probe) = probe {
             probes::expanded(probe, container, &mut budget).map_err(|error| too_large(field, error))?;
         }
@@ -177,22 +177,22 @@ fn expand_commands(
 fn environment(
     container: &Container,
     image: &[String],
-    own: &[(String, String)],
+    container_env: &[(String, String)],
     hostname: &str,
 ) -> Vec<String> {
-    let set = |key: &str| own.iter().any(|(held, _)| held == key);
+    let is_set = |key: &str| container_env.iter().any(|(name, _)| name == key);
     let key = |entry: &String| entry.split('=').next().unwrap_or_default().to_owned();
-    let mut out: Vec<String> = image.iter().filter(|entry| !set(&key(entry))).cloned().collect();
-    if !set("PATH") && !out.iter().any(|entry| entry.starts_with("PATH=")) {
+    let mut out: Vec<String> = image.iter().filter(|entry| !is_set(&key(entry))).cloned().collect();
+    if !is_set("PATH") && !out.iter().any(|entry| entry.starts_with("PATH=")) {
         out.insert(0, DEFAULT_PATH.to_owned());
     }
-    if container.tty == Some(true) && !set("TERM") && !out.iter().any(|entry| entry.starts_with("TERM=")) {
+    if container.tty == Some(true) && !is_set("TERM") && !out.iter().any(|entry| entry.starts_with("TERM=")) {
         out.push("TERM=xterm".to_owned());
     }
-    if !set("HOSTNAME") {
+    if !is_set("HOSTNAME") {
         out.push(format!("HOSTNAME={hostname}"));
     }
-    out.extend(own.iter().map(|(key, value)| format!("{key}={value}")));
+    out.extend(container_env.iter().map(|(key, value)| format!("{key}={value}")));
     out
 }
 
@@ -207,12 +207,12 @@ mod tests {
         let pod: Pod = serde_json::from_value(json!({"metadata": {"name": "p"},
             "spec": {"containers": [container]}}))
         .unwrap();
-        let image = ImageFacts {
+        let image = ImageInfo {
             entrypoint: vec!["/entry".into()],
             cmd: vec!["serve".into()],
-            ..ImageFacts::default()
+            ..ImageInfo::default()
         };
-        container_config(Parts {
+        container_config(ContainerInputs {
             pod: &pod,
             container: &pod.spec.as_ref().unwrap().containers[0],
             id: &ContainerId { name: "c".into(), attempt: 0 },
@@ -229,7 +229,7 @@ mod tests {
                 crate::security::ImageUser::default(),
             )?,
             resources: Resources::default(),
-            joins_processes_of: None,
+            pid_namespace_target: None,
             log_path: PathBuf::new(),
             termination_message: Path::new(""),
         })
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn command_and_args_replace_entrypoint_and_cmd_as_upstream_s_table_says() {
+    fn command_and_args_override_entrypoint_and_cmd() {
         let cases = [
             (json!({"name": "c"}), vec!["/entry", "serve"]),
             (json!({"name": "c", "args": ["$(A)", "$(B)"]}), vec!["/entry", "x", "$(B)"]),
@@ -251,10 +251,10 @@ mod tests {
 
     #[test]
     fn commands_that_expand_too_far_are_refused() {
-        let words = json!(vec!["$(BIG)"; 33]);
-        let probe = json!({"exec": {"command": words}});
+        let values = json!(vec!["$(BIG)"; 33]);
+        let probe = json!({"exec": {"command": values}});
         let env = json!([{"name": "BIG", "value": "x".repeat(1 << 16)}]);
-        for (field, value) in [("command", &words), ("args", &words), ("livenessProbe", &probe)] {
+        for (field, value) in [("command", &values), ("args", &values), ("livenessProbe", &probe)] {
             let error = argv(json!({"name": "c", "env": env, field: value})).unwrap_err();
             assert!(error.starts_with(&format!("{field} of container c exceeds")), "{error}");
         }

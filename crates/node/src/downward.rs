@@ -6,25 +6,25 @@ use std::collections::BTreeMap;
 use apimachinery::quantity::Quantity;
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceFieldSelector};
 
-use crate::env::Surroundings;
+use crate::env::DownwardContext;
 use crate::resources;
 
 /// The value of a field path such as `metadata.name` or `metadata.labels['app']`; `None` for paths that are
 /// not offered.
-pub(crate) fn field(pod: &Pod, path: &str, around: Surroundings<'_>) -> Option<String> {
+pub(crate) fn field(pod: &Pod, path: &str, context: DownwardContext<'_>) -> Option<String> {
     let meta = &pod.metadata;
     let spec = pod.spec.as_ref()?;
-    let plain = |value: &Option<String>| Some(value.clone().unwrap_or_default());
+    let or_empty = |value: &Option<String>| Some(value.clone().unwrap_or_default());
     match path {
-        "metadata.name" => plain(&meta.name),
-        "metadata.namespace" => plain(&meta.namespace),
-        "metadata.uid" => plain(&meta.uid),
-        "metadata.labels" => Some(lines(meta.labels.as_ref())),
-        "metadata.annotations" => Some(lines(meta.annotations.as_ref())),
-        "spec.nodeName" => plain(&spec.node_name),
-        "spec.serviceAccountName" => plain(&spec.service_account_name),
-        "status.hostIP" | "status.hostIPs" => Some(around.host_ip.to_owned()),
-        "status.podIP" | "status.podIPs" => Some(around.pod_ip.to_owned()),
+        "metadata.name" => or_empty(&meta.name),
+        "metadata.namespace" => or_empty(&meta.namespace),
+        "metadata.uid" => or_empty(&meta.uid),
+        "metadata.labels" => Some(format_map(meta.labels.as_ref())),
+        "metadata.annotations" => Some(format_map(meta.annotations.as_ref())),
+        "spec.nodeName" => or_empty(&spec.node_name),
+        "spec.serviceAccountName" => or_empty(&spec.service_account_name),
+        "status.hostIP" | "status.hostIPs" => Some(context.host_ip.to_owned()),
+        "status.podIP" | "status.podIPs" => Some(context.pod_ip.to_owned()),
         _ => {
             let (map, key) = path.strip_suffix("']")?.split_once("['")?;
             let map = match map {
@@ -38,7 +38,7 @@ pub(crate) fn field(pod: &Pod, path: &str, around: Surroundings<'_>) -> Option<S
 }
 
 /// `key="value"` lines, as the downward API's files show maps.
-fn lines(map: Option<&BTreeMap<String, String>>) -> String {
+fn format_map(map: Option<&BTreeMap<String, String>>) -> String {
     let lines: Vec<String> = map.into_iter().flatten().map(|(k, v)| format!("{k}={v:?}")).collect();
     lines.join("\n")
 }
@@ -49,7 +49,7 @@ pub(crate) fn resource(
     pod: &Pod,
     container: &Container,
     selector: &ResourceFieldSelector,
-    around: Surroundings<'_>,
+    context: DownwardContext<'_>,
 ) -> Option<String> {
     let container = match &selector.container_name {
         Some(name) if !name.is_empty() => crate::records::find(pod, name)?,
@@ -62,18 +62,18 @@ pub(crate) fn resource(
         "requests" => resources.and_then(|r| r.requests.as_ref()),
         _ => return None,
     };
-    let shared = if list == "limits" { resources::shared_limit(pod, resource) } else { None };
+    let shared = if list == "limits" { resources::pod_level_limit(pod, resource) } else { None };
     let scaled = if resource == "cpu" { Quantity::milli_value } else { Quantity::value };
-    let held = match (map.and_then(|m| m.get(resource)), shared, list, resource) {
+    let value = match (map.and_then(|m| m.get(resource)), shared, list, resource) {
         (Some(amount), ..) => scaled(Quantity::parse(&amount.0).ok()?),
         (None, Some(shared), ..) => scaled(shared),
-        (None, None, "limits", "memory") => around.node_memory,
-        (None, None, "limits", "cpu") => around.node_cpu_millis,
-        (None, None, "limits", "ephemeral-storage") => around.node_disk,
+        (None, None, "limits", "memory") => context.node_memory,
+        (None, None, "limits", "cpu") => context.node_cpu_millis,
+        (None, None, "limits", "ephemeral-storage") => context.node_disk,
         _ => 0,
     };
     let divisor = selector.divisor.as_ref().map_or("1", |q| q.0.as_str());
     let divisor = if divisor.is_empty() || divisor == "0" { "1" } else { divisor };
     let divisor = scaled(Quantity::parse(divisor).ok()?).max(1);
-    Some((held / divisor + i64::from(held % divisor > 0)).to_string())
+    Some((value / divisor + i64::from(value % divisor > 0)).to_string())
 }

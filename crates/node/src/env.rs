@@ -61,11 +61,11 @@ pub(crate) enum EnvError {
 }
 
 /// Finds what a `fileKeyRef` names; `None` for an optional value that is not there.
-pub(crate) type Files<'a> = &'a dyn Fn(&FileKeySelector) -> Result<Option<String>, String>;
+pub(crate) type FileKeyResolver<'a> = &'a dyn Fn(&FileKeySelector) -> Result<Option<String>, String>;
 
 /// What of the pod's surroundings its environment may tell.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Surroundings<'a> {
+pub(crate) struct DownwardContext<'a> {
     /// The pod's address.
     pub(crate) pod_ip: &'a str,
     /// The node's address.
@@ -83,13 +83,13 @@ pub(crate) fn environment(
     pod: &Pod,
     container: &Container,
     world: &World,
-    files: Files<'_>,
-    around: Surroundings<'_>,
+    files: FileKeyResolver<'_>,
+    context: DownwardContext<'_>,
 ) -> Result<Vec<(String, String)>, EnvError> {
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let links = pod.spec.as_ref().and_then(|s| s.enable_service_links).unwrap_or(true);
     let mut values: BTreeMap<String, String> =
-        service_links(world.services.iter().filter(|service| is_told(service, namespace, links)));
+        service_links(world.services.iter().filter(|service| is_linked(service, namespace, links)));
     let mut order: Vec<String> = values.keys().cloned().collect();
     let mut set = |values: &mut BTreeMap<String, String>, key: String, value: String| {
         if values.insert(key.clone(), value).is_none() {
@@ -100,7 +100,7 @@ pub(crate) fn environment(
     let too_large = |variable: &str, source| EnvError::TooLarge { variable: variable.to_owned(), source };
     for source in container.env_from.iter().flatten() {
         let prefix = source.prefix.as_deref().unwrap_or_default();
-        for (key, value) in whole_source(world, namespace, source)? {
+        for (key, value) in env_from_source(world, namespace, source)? {
             let size = prefix.len() + key.len() + value.len() + ENTRY_OVERHEAD;
             budget.charge(size).map_err(|error| too_large(&key, error))?;
             set(&mut values, format!("{prefix}{key}"), value);
@@ -108,7 +108,7 @@ pub(crate) fn environment(
     }
     for variable in container.env.iter().flatten() {
         let value = match (&variable.value, &variable.value_from) {
-            (None, Some(_)) => match referenced(pod, container, world, variable, files, around)? {
+            (None, Some(_)) => match resolve_value_from(pod, container, world, variable, files, context)? {
                 Some(value) => budget.charge(value.len()).map(|()| value),
                 None => continue,
             },
@@ -123,10 +123,11 @@ pub(crate) fn environment(
 
 /// Whether a pod is told of the service: those of its namespace, if it wants to, and always the API's (upstream:
 /// `getServiceEnvVarMap`).
-fn is_told(service: &Service, namespace: &str, links: bool) -> bool {
+fn is_linked(service: &Service, namespace: &str, links: bool) -> bool {
     let meta = &service.metadata;
-    let (within, name) = (meta.namespace.as_deref(), meta.name.as_deref());
-    (links && within == Some(namespace)) || (within == Some("default") && name == Some("kubernetes"))
+    let (service_namespace, name) = (meta.namespace.as_deref(), meta.name.as_deref());
+    (links && service_namespace == Some(namespace))
+        || (service_namespace == Some("default") && name == Some("kubernetes"))
 }
 
 /// `DB_SERVICE_HOST` and so on, for every service of the namespace that has an address
@@ -148,11 +149,11 @@ fn service_links<'a>(services: impl Iterator<Item = &'a Arc<Service>>) -> BTreeM
                 out.insert(format!("{name}_SERVICE_PORT_{port_name}"), port.port.to_string());
             }
             let protocol = port.protocol.as_deref().unwrap_or("TCP");
-            let stem = format!("{name}_PORT_{}_{protocol}", port.port);
-            out.insert(stem.clone(), format!("{}://{ip}:{}", protocol.to_lowercase(), port.port));
-            out.insert(format!("{stem}_PROTO"), protocol.to_lowercase());
-            out.insert(format!("{stem}_PORT"), port.port.to_string());
-            out.insert(format!("{stem}_ADDR"), ip.to_owned());
+            let prefix = format!("{name}_PORT_{}_{protocol}", port.port);
+            out.insert(prefix.clone(), format!("{}://{ip}:{}", protocol.to_lowercase(), port.port));
+            out.insert(format!("{prefix}_PROTO"), protocol.to_lowercase());
+            out.insert(format!("{prefix}_PORT"), port.port.to_string());
+            out.insert(format!("{prefix}_ADDR"), ip.to_owned());
         }
     }
     out
@@ -164,7 +165,7 @@ fn address(service: &Service) -> Option<(&str, &[k8s_openapi::api::core::v1::Ser
     Some((ip, spec.ports.as_deref()?))
 }
 
-fn whole_source(
+fn env_from_source(
     world: &World,
     namespace: &str,
     source: &k8s_openapi::api::core::v1::EnvFromSource,
@@ -194,13 +195,13 @@ fn whole_source(
 }
 
 /// The value that `valueFrom` names; `None` for an optional one that is not there.
-fn referenced(
+fn resolve_value_from(
     pod: &Pod,
     container: &Container,
     world: &World,
     variable: &EnvVar,
-    files: Files<'_>,
-    around: Surroundings<'_>,
+    files: FileKeyResolver<'_>,
+    context: DownwardContext<'_>,
 ) -> Result<Option<String>, EnvError> {
     let Some(from) = &variable.value_from else { return Ok(None) };
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
@@ -208,7 +209,7 @@ fn referenced(
         let secret = world.secrets.get(namespace, &key.name);
         let value = secret.and_then(|s| s.data.as_ref()?.get(&key.key));
         let value = value.map(|v| String::from_utf8_lossy(&v.0).into_owned());
-        return keyed(
+        return require_key(
             value,
             secret.is_some(),
             key.optional,
@@ -221,7 +222,7 @@ fn referenced(
     if let Some(key) = &from.config_map_key_ref {
         let map = world.config_maps.get(namespace, &key.name);
         let value = map.and_then(|m| m.data.as_ref()?.get(&key.key)).cloned();
-        return keyed(
+        return require_key(
             value,
             map.is_some(),
             key.optional,
@@ -234,21 +235,21 @@ fn referenced(
     if let Some(field) = &from.field_ref {
         let unknown =
             || EnvError::UnknownField { variable: variable.name.clone(), path: field.field_path.clone() };
-        return downward::field(pod, &field.field_path, around).map(Some).ok_or_else(unknown);
+        return downward::field(pod, &field.field_path, context).map(Some).ok_or_else(unknown);
     }
     if let Some(resource) = &from.resource_field_ref {
         let unknown =
             || EnvError::UnknownField { variable: variable.name.clone(), path: resource.resource.clone() };
-        return downward::resource(pod, container, resource, around).map(Some).ok_or_else(unknown);
+        return downward::resource(pod, container, resource, context).map(Some).ok_or_else(unknown);
     }
     from.file_key_ref.as_ref().map_or(Ok(None), files).map_err(EnvError::File)
 }
 
-fn keyed(
+fn require_key(
     value: Option<String>,
     object_exists: bool,
     optional: Option<bool>,
-    (word, kind): (&'static str, &'static str),
+    (lowercase_kind, kind): (&'static str, &'static str),
     namespace: &str,
     name: &str,
     key: &str,
@@ -262,7 +263,7 @@ fn keyed(
             name: name.to_owned(),
             key: key.to_owned(),
         }),
-        None => Err(EnvError::Missing { kind: word, name: name.to_owned() }),
+        None => Err(EnvError::Missing { kind: lowercase_kind, name: name.to_owned() }),
     }
 }
 
@@ -287,7 +288,7 @@ mod tests {
         world
     }
 
-    fn made(env: serde_json::Value, env_from: serde_json::Value) -> Result<Vec<String>, String> {
+    fn build_env(env: serde_json::Value, env_from: serde_json::Value) -> Result<Vec<String>, String> {
         let container = json!({"name": "c", "env": env, "envFrom": env_from});
         let pod: Pod = serde_json::from_value(json!({
             "metadata": {"name": "db-0", "namespace": "d", "uid": "u", "labels": {"app": "db"}},
@@ -295,20 +296,20 @@ mod tests {
         }))
         .unwrap();
         let container = &pod.spec.as_ref().unwrap().containers[0];
-        let around = Surroundings {
+        let context = DownwardContext {
             pod_ip: "10.42.0.7",
             host_ip: "10.0.0.1",
             node_memory: 1 << 30,
             node_cpu_millis: 2000,
             node_disk: 1 << 40,
         };
-        environment(&pod, container, &world(), &|_| Ok(Some("written".to_owned())), around)
+        environment(&pod, container, &world(), &|_| Ok(Some("written".to_owned())), context)
             .map(|all| all.into_iter().map(|(k, v)| format!("{k}={v}")).collect())
             .map_err(|e| e.to_string())
     }
 
     #[test]
-    fn values_references_and_expansion_come_together() {
+    fn values_references_and_expansion_are_resolved() {
         let env = json!([
             {"name": "HOST", "value": "db-0"},
             {"name": "URL", "value": "postgres://$(HOST):$(PORT)/$$(HOST)"},
@@ -322,7 +323,7 @@ mod tests {
             {"name": "NONE", "valueFrom": {"configMapKeyRef": {"name": "m", "key": "x", "optional": true}}},
         ]);
         assert_eq!(
-            made(env, json!([{"configMapRef": {"name": "m"}, "prefix": "P_"}])).unwrap(),
+            build_env(env, json!([{"configMapRef": {"name": "m"}, "prefix": "P_"}])).unwrap(),
             [
                 "P_A=1",
                 "P_B=2",
@@ -340,34 +341,37 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_named() {
+    fn error_names_missing_object_or_key() {
         let secret = |name: &str, key: &str| json!([{"name": "P", "valueFrom": {"secretKeyRef": {"name": name, "key": key}}}]);
-        assert_eq!(made(secret("x", "password"), json!(null)).unwrap_err(), "secret \"x\" not found");
-        assert_eq!(made(secret("s", "pw"), json!(null)).unwrap_err(), "couldn't find key pw in Secret d/s");
-        let whole = json!([{"configMapRef": {"name": "y"}}]);
-        assert_eq!(made(json!(null), whole).unwrap_err(), "configmap \"y\" not found");
+        assert_eq!(build_env(secret("x", "password"), json!(null)).unwrap_err(), "secret \"x\" not found");
+        assert_eq!(
+            build_env(secret("s", "pw"), json!(null)).unwrap_err(),
+            "couldn't find key pw in Secret d/s"
+        );
+        let env_from = json!([{"configMapRef": {"name": "y"}}]);
+        assert_eq!(build_env(json!(null), env_from).unwrap_err(), "configmap \"y\" not found");
     }
 
     #[test]
-    fn services_are_told_by_name() {
-        let links = service_links(world().services.iter().filter(|service| is_told(service, "d", true)));
+    fn service_links_use_service_name() {
+        let links = service_links(world().services.iter().filter(|service| is_linked(service, "d", true)));
         assert_eq!(links["MY_DB_SERVICE_HOST"], "10.43.0.9");
         assert_eq!(links["MY_DB_PORT_5432_TCP_ADDR"], "10.43.0.9");
     }
 
     #[test]
-    fn an_environment_that_multiplies_its_input_is_refused() {
+    fn exponential_expansion_is_rejected() {
         let mut env = vec![json!({"name": "V", "value": "$(V)$(V)"}); 22];
-        let error = made(json!(env), json!(null)).unwrap_err();
+        let error = build_env(json!(env), json!(null)).unwrap_err();
         assert!(
             error.starts_with("env V: the environment exceeds the total size limit of 2097152"),
             "{error}"
         );
         env.truncate(10);
-        assert!(made(json!(env), json!(null)).is_ok());
+        assert!(build_env(json!(env), json!(null)).is_ok());
         env.extend((0..600).map(|i| json!({"name": format!("W{i}"), "value": "$(V)"})));
-        assert!(made(json!(env), json!(null)).unwrap_err().starts_with("env W"));
+        assert!(build_env(json!(env), json!(null)).unwrap_err().starts_with("env W"));
         let from = json!([{"configMapRef": {"name": "m"}, "prefix": "P".repeat(1 << 20)}]);
-        assert!(made(json!(null), from).unwrap_err().starts_with("env B: the environment exceeds"));
+        assert!(build_env(json!(null), from).unwrap_err().starts_with("env B: the environment exceeds"));
     }
 }

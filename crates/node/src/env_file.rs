@@ -12,13 +12,13 @@ use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, openat2};
 use crate::pod_volumes::PodMounts;
 
 /// Longer files are not read: a Secret cannot be longer either.
-const LONGEST: u64 = 1 << 20;
+const MAX_FILE_SIZE: u64 = 1 << 20;
 
 const BLANKS: [char; 2] = [' ', '\t'];
 
 /// The value that is named; `None` for an optional one that is not there.
-pub(crate) fn value(volumes: &PodMounts, wanted: &FileKeySelector) -> Result<Option<String>, String> {
-    let FileKeySelector { volume_name, path, key, optional } = wanted;
+pub(crate) fn value(volumes: &PodMounts, selector: &FileKeySelector) -> Result<Option<String>, String> {
+    let FileKeySelector { volume_name, path, key, optional } = selector;
     let is_optional = *optional == Some(true);
     let Some(volume) = volumes.get(volume_name) else {
         return Err(format!("cannot find the volume {volume_name:?} referenced by FileKeyRef"));
@@ -29,7 +29,7 @@ pub(crate) fn value(volumes: &PodMounts, wanted: &FileKeySelector) -> Result<Opt
         Ok(text) => find(&text, key),
     };
     match found
-        .map_err(|why| format!("couldn't parse env file: {path:?} of volume {volume_name:?}: {why}"))?
+        .map_err(|reason| format!("couldn't parse env file: {path:?} of volume {volume_name:?}: {reason}"))?
     {
         None if !is_optional => Err(format!(
             "environment variable key {key:?} not found in file {path:?} of volume {volume_name:?}"
@@ -40,22 +40,22 @@ pub(crate) fn value(volumes: &PodMounts, wanted: &FileKeySelector) -> Result<Opt
 
 /// A file of a volume. Containers may put links there: none leads out of it.
 fn read(volume: &Path, path: &Path) -> io::Result<String> {
-    let folder = openat2(CWD, volume, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), ResolveFlags::empty())?;
+    let dir = openat2(CWD, volume, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), ResolveFlags::empty())?;
     // A container can create FIFOs and device nodes here. Opening one would block, or act on a device of the host.
     let flags = OFlags::PATH | OFlags::CLOEXEC;
-    let file = File::from(openat2(&folder, path, flags, Mode::empty(), ResolveFlags::IN_ROOT)?);
-    let about = file.metadata()?;
-    if !about.is_file() {
+    let file = File::from(openat2(&dir, path, flags, Mode::empty(), ResolveFlags::IN_ROOT)?);
+    let metadata = file.metadata()?;
+    if !metadata.is_file() {
         return Err(io::Error::other("it is not a file"));
     }
-    if about.len() > LONGEST {
-        return Err(io::Error::other(format!("it is longer than {LONGEST} bytes")));
+    if metadata.len() > MAX_FILE_SIZE {
+        return Err(io::Error::other(format!("it is longer than {MAX_FILE_SIZE} bytes")));
     }
     let mut text = String::new();
     // NONBLOCK: a lease on the file must not delay the node either.
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
     let readable = rustix::fs::open(format!("/proc/self/fd/{}", file.as_raw_fd()), flags, Mode::empty())?;
-    File::from(readable).take(LONGEST).read_to_string(&mut text)?;
+    File::from(readable).take(MAX_FILE_SIZE).read_to_string(&mut text)?;
     Ok(text)
 }
 
@@ -64,43 +64,47 @@ fn find(text: &str, key: &str) -> Result<Option<String>, String> {
     let text = text.replace("\r\n", "\n");
     let mut rest = text.as_str();
     while !rest.is_empty() {
-        let wrong = |what: &str| {
+        let syntax_error = |message: &str| {
             let number = text[..text.len() - rest.len()].matches('\n').count() + 1;
-            Err(format!("invalid environment variable format at line {number}: {what}"))
+            Err(format!("invalid environment variable format at line {number}: {message}"))
         };
-        let (line, below) = rest.split_once('\n').unwrap_or((rest, ""));
+        let (line, next_lines) = rest.split_once('\n').unwrap_or((rest, ""));
         let line = line.trim_start_matches(BLANKS);
         if line.is_empty() || line.starts_with('#') {
-            rest = below;
+            rest = next_lines;
             continue;
         }
-        let Some((name, value)) = line.split_once('=') else { return wrong("missing '='") };
+        let Some((name, value)) = line.split_once('=') else { return syntax_error("missing '='") };
         if name.is_empty() {
-            return wrong("empty variable name");
+            return syntax_error("empty variable name");
         }
         if name.ends_with(BLANKS) {
-            return wrong("whitespace before '=' is not allowed");
+            return syntax_error("whitespace before '=' is not allowed");
         }
         if value.starts_with(BLANKS) {
             // A shell would set nothing here, and take what follows for a command.
             if name == key {
                 return Ok(None);
             }
-            rest = below;
+            rest = next_lines;
             continue;
         }
         let quoted = rest.split_once("='").filter(|_| value.starts_with('\''));
-        let Some((_, quoted)) = quoted else { return wrong("value must be enclosed in single quotes") };
-        let Some((value, after)) = quoted.split_once('\'') else { return wrong("unclosed single quote") };
-        let (after, below) = after.split_once('\n').unwrap_or((after, ""));
+        let Some((_, quoted)) = quoted else {
+            return syntax_error("value must be enclosed in single quotes");
+        };
+        let Some((value, after)) = quoted.split_once('\'') else {
+            return syntax_error("unclosed single quote");
+        };
+        let (after, next_lines) = after.split_once('\n').unwrap_or((after, ""));
         let after = after.trim_start_matches(BLANKS);
         if !after.is_empty() && !after.starts_with('#') {
-            return wrong("unexpected content after closing quote");
+            return syntax_error("unexpected content after closing quote");
         }
         if name == key {
             return Ok(Some(value.to_owned()));
         }
-        rest = below;
+        rest = next_lines;
     }
     Ok(None)
 }
@@ -113,7 +117,7 @@ mod tests {
     use crate::pod_volumes::PodMount;
 
     #[test]
-    fn values_stand_in_single_quotes_and_may_have_several_lines() {
+    fn single_quoted_values_can_span_lines() {
         let text = "# made by setup\n\n  URL='postgres://db=1' # the first\r\nKEY='one\n two = \"2\"'\nEMPTY=''\nNONE= 'x'\n";
         let found = |key| find(text, key).unwrap();
         assert_eq!(found("URL").as_deref(), Some("postgres://db=1"));
@@ -123,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_understood_is_told_with_its_line() {
+    fn syntax_errors_include_line_number() {
         let cases = [
             ("export A", "missing '='"),
             ("='1'", "empty variable name"),
@@ -133,14 +137,14 @@ mod tests {
             ("A='1", "unclosed single quote"),
             ("A='1'2", "unexpected content after closing quote"),
         ];
-        for (line, what) in cases {
-            let expected = format!("invalid environment variable format at line 3: {what}");
+        for (line, message) in cases {
+            let expected = format!("invalid environment variable format at line 3: {message}");
             assert_eq!(find(&format!("B='\n'\n{line}"), "C"), Err(expected), "{line}");
         }
     }
 
     #[test]
-    fn a_file_is_read_from_its_volume_and_from_nowhere_else() {
+    fn path_cannot_escape_volume() {
         let dir = tempfile::tempdir().unwrap();
         let volume = dir.path().join("volume");
         std::fs::create_dir(&volume).unwrap();
@@ -150,26 +154,26 @@ mod tests {
         nix::unistd::mkfifo(&volume.join("pipe"), nix::sys::stat::Mode::S_IRWXU).unwrap();
         let mounts =
             PodMounts::from([("shared".to_owned(), PodMount { path: volume, ..PodMount::default() })]);
-        let wanted = |volume: &str, path: &str, key: &str, optional| {
+        let resolve = |volume: &str, path: &str, key: &str, optional| {
             let (volume_name, path, key) = (volume.to_owned(), path.to_owned(), key.to_owned());
             value(&mounts, &FileKeySelector { volume_name, path, key, optional: Some(optional) })
         };
         for path in ["env", "up", "../env"] {
-            assert_eq!(wanted("shared", path, "KEY", false), Ok(Some("inside".to_owned())), "{path}");
+            assert_eq!(resolve("shared", path, "KEY", false), Ok(Some("inside".to_owned())), "{path}");
         }
         assert_eq!(
-            [wanted("shared", "env", "X", true), wanted("shared", "no", "X", true)],
+            [resolve("shared", "env", "X", true), resolve("shared", "no", "X", true)],
             [Ok(None), Ok(None)]
         );
-        let refused = |volume, path, key| wanted(volume, path, key, false).unwrap_err();
+        let error_for = |volume, path, key| resolve(volume, path, key, false).unwrap_err();
         assert_eq!(
-            refused("other", "env", "KEY"),
+            error_for("other", "env", "KEY"),
             "cannot find the volume \"other\" referenced by FileKeyRef"
         );
-        let told = "environment variable key \"X\" not found in file \"env\" of volume \"shared\"";
-        assert_eq!(refused("shared", "env", "X"), told);
-        let told = "couldn't parse env file: \"pipe\" of volume \"shared\": it is not a file";
-        assert_eq!(refused("shared", "pipe", "KEY"), told);
+        let expected = "environment variable key \"X\" not found in file \"env\" of volume \"shared\"";
+        assert_eq!(error_for("shared", "env", "X"), expected);
+        let expected = "couldn't parse env file: \"pipe\" of volume \"shared\": it is not a file";
+        assert_eq!(error_for("shared", "pipe", "KEY"), expected);
     }
 
     #[test]

@@ -7,56 +7,57 @@ pub(crate) fn is_on_host_network(pod: &Pod) -> bool {
 }
 
 /// The longest hostname that the kernel takes (`fqdnMaxLen`).
-const LONGEST: usize = 64;
+const MAX_FQDN_LEN: usize = 64;
 
 /// What `hostname` says in the pod: its own name, with its domain where it asks for that (`setHostnameAsFQDN`). One on
-/// the machine's network is called as the `machine` is.
-pub(crate) fn hostname(pod: &Pod, machine: &str, cluster_domain: &str) -> Result<String, String> {
+/// the machine's network is called as the `node_hostname` is.
+pub(crate) fn hostname(pod: &Pod, node_hostname: &str, cluster_domain: &str) -> Result<String, String> {
     if is_on_host_network(pod) {
-        return Ok(machine.to_owned());
+        return Ok(node_hostname.to_owned());
     }
-    let (name, domain) = own_name(pod, cluster_domain);
-    let is_full = pod.spec.as_ref().and_then(|spec| spec.set_hostname_as_fqdn) == Some(true);
-    let Some(domain) = domain.filter(|_| is_full) else { return Ok(name) };
-    let full = format!("{name}.{domain}");
-    if full.len() > LONGEST {
+    let (name, domain) = hostname_and_domain(pod, cluster_domain);
+    let use_fqdn = pod.spec.as_ref().and_then(|spec| spec.set_hostname_as_fqdn) == Some(true);
+    let Some(domain) = domain.filter(|_| use_fqdn) else { return Ok(name) };
+    let fqdn = format!("{name}.{domain}");
+    if fqdn.len() > MAX_FQDN_LEN {
         return Err(format!(
-            "failed to construct FQDN from pod hostname and cluster domain, FQDN {full} is too long ({LONGEST} \
+            "failed to construct FQDN from pod hostname and cluster domain, FQDN {fqdn} is too long ({MAX_FQDN_LEN} \
              characters is the max, {} characters requested)",
-            full.len()
+            fqdn.len()
         ));
     }
-    Ok(full)
+    Ok(fqdn)
 }
 
 /// The pod's name, cut to 63 bytes, and its domain, where it has one: `spec.hostnameOverride`, which has none,
 /// `spec.hostname`, or else its name in the API (`GeneratePodHostNameAndDomain`).
-fn own_name(pod: &Pod, cluster_domain: &str) -> (String, Option<String>) {
+fn hostname_and_domain(pod: &Pod, cluster_domain: &str) -> (String, Option<String>) {
     let spec = pod.spec.as_ref();
-    let given = |name: fn(&PodSpec) -> &Option<String>| {
+    let spec_field = |name: fn(&PodSpec) -> &Option<String>| {
         spec.and_then(|spec| name(spec).clone()).filter(|name| !name.is_empty())
     };
-    let instead = given(|spec| &spec.hostname_override);
+    let hostname_override = spec_field(|spec| &spec.hostname_override);
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
-    let domain = given(|spec| &spec.subdomain).filter(|_| instead.is_none());
+    let domain = spec_field(|spec| &spec.subdomain).filter(|_| hostname_override.is_none());
     let domain = domain.map(|subdomain| format!("{subdomain}.{namespace}.svc.{cluster_domain}"));
-    let name = instead.or_else(|| given(|spec| &spec.hostname)).or_else(|| pod.metadata.name.clone());
+    let name =
+        hostname_override.or_else(|| spec_field(|spec| &spec.hostname)).or_else(|| pod.metadata.name.clone());
     let mut name = name.unwrap_or_default();
     name.truncate(63);
     (name.trim_end_matches(['-', '.']).to_owned(), domain)
 }
 
-/// `/etc/hosts`: the pod's own names, or those that the `host` knows where it is on that one's network, and
+/// `/etc/hosts`: the pod's own names, or those that the `node_hosts` knows where it is on that one's network, and
 /// `hostAliases`.
-pub(crate) fn hosts(pod: &Pod, ip: &str, cluster_domain: &str, host: &str) -> String {
+pub(crate) fn hosts(pod: &Pod, ip: &str, cluster_domain: &str, node_hosts: &str) -> String {
     // Programs tell by these words that they are in a pod.
     let mut out = String::from("# Kubernetes-managed hosts file");
     if is_on_host_network(pod) {
         out += " (host network).\n";
-        out.extend(host.lines().flat_map(|line| [line, "\n"]));
+        out.extend(node_hosts.lines().flat_map(|line| [line, "\n"]));
     } else {
         out += ".\n";
-        out += &own_names(pod, ip, cluster_domain);
+        out += &pod_hosts_entries(pod, ip, cluster_domain);
     }
     for alias in pod.spec.iter().flat_map(|s| s.host_aliases.iter().flatten()) {
         out += &format!("{}\t{}\n", alias.ip, alias.hostnames.as_deref().unwrap_or_default().join("\t"));
@@ -64,12 +65,12 @@ pub(crate) fn hosts(pod: &Pod, ip: &str, cluster_domain: &str, host: &str) -> St
     out
 }
 
-fn own_names(pod: &Pod, ip: &str, cluster_domain: &str) -> String {
+fn pod_hosts_entries(pod: &Pod, ip: &str, cluster_domain: &str) -> String {
     let mut out = String::from(
         "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n\
          fe00::0\tip6-localnet\nfe00::0\tip6-mcastprefix\nfe00::1\tip6-allnodes\nfe00::2\tip6-allrouters\n",
     );
-    let (name, domain) = own_name(pod, cluster_domain);
+    let (name, domain) = hostname_and_domain(pod, cluster_domain);
     out += &match domain {
         Some(domain) => format!("{ip}\t{name}.{domain}\t{name}\n"),
         None => format!("{ip}\t{name}\n"),
@@ -89,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn a_set_s_pod_knows_its_full_name() {
+    fn hosts_file_contains_pod_fqdn() {
         let pod = pod(json!({"containers": [], "hostname": "db-0", "subdomain": "database",
             "hostAliases": [{"ip": "1.2.3.4", "hostnames": ["a", "b"]}]}));
         let hosts = hosts(&pod, "10.42.0.7", "cluster.local", "192.0.2.1 other\n");
@@ -98,26 +99,29 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_may_be_called_by_its_full_name_or_by_any_other() {
-        let named = |spec: serde_json::Value| {
+    fn hostname_honors_fqdn_and_override() {
+        let resolve = |spec: serde_json::Value| {
             let pod = pod(spec);
             let hosts = hosts(&pod, "10.42.0.7", "cluster.local", "");
             (hostname(&pod, "machine", "cluster.local"), hosts.lines().last().unwrap().to_owned())
         };
-        let (name, hosts) = named(json!({"containers": [], "subdomain": "db", "setHostnameAsFQDN": true}));
+        let (name, hosts) = resolve(json!({"containers": [], "subdomain": "db", "setHostnameAsFQDN": true}));
         assert_eq!(name.unwrap(), "db-0.db.d.svc.cluster.local");
         assert_eq!(hosts, "10.42.0.7\tdb-0.db.d.svc.cluster.local\tdb-0");
-        let (name, hosts) = named(json!({"containers": [], "hostname": "x", "subdomain": "db",
+        let (name, hosts) = resolve(json!({"containers": [], "hostname": "x", "subdomain": "db",
             "hostnameOverride": "db.example.com"}));
         assert_eq!((name.unwrap().as_str(), hosts.as_str()), ("db.example.com", "10.42.0.7\tdb.example.com"));
         let long = "d".repeat(42);
-        let (name, _) = named(json!({"containers": [], "subdomain": long, "setHostnameAsFQDN": true}));
-        let told = name.unwrap_err();
-        assert!(told.ends_with("is too long (64 characters is the max, 67 characters requested)"), "{told}");
+        let (name, _) = resolve(json!({"containers": [], "subdomain": long, "setHostnameAsFQDN": true}));
+        let error = name.unwrap_err();
+        assert!(
+            error.ends_with("is too long (64 characters is the max, 67 characters requested)"),
+            "{error}"
+        );
     }
 
     #[test]
-    fn a_pod_on_the_machine_s_network_knows_what_the_machine_knows() {
+    fn host_network_pod_uses_node_hostname_and_hosts() {
         let pod = pod(json!({"containers": [], "hostNetwork": true, "hostname": "db-0",
             "hostAliases": [{"ip": "1.2.3.4", "hostnames": ["a"]}]}));
         assert_eq!(hostname(&pod, "machine", "cluster.local").unwrap(), "machine");

@@ -41,12 +41,12 @@ pub type Input = Box<dyn tokio::io::AsyncWrite + Send + Unpin>;
 pub type Output = Box<dyn tokio::io::AsyncRead + Send + Unpin>;
 
 /// How many changes of a terminal's size may wait.
-const SIZES_WAITING: usize = 8;
+const RESIZE_QUEUE_LEN: usize = 8;
 /// How long a container that runs on is heard after the end of somebody's input.
-const LAST_ANSWER: Duration = Duration::from_millis(500);
+const OUTPUT_DRAIN_PERIOD: Duration = Duration::from_millis(500);
 /// How long a command may keep processing piped input after its client has disconnected. Before protocol v5,
 /// disconnecting is the only way to end the input, and client libraries upload files like that.
-const INPUT_GRACE: Duration = Duration::from_secs(10);
+const INPUT_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
 /// The client's ends of a running command, or of the container's own.
 pub struct Exec {
@@ -73,12 +73,12 @@ pub(crate) async fn start(
 ) -> Result<Exec, Error> {
     let terminal =
         if request.tty { Some(open_terminal(&*runtime, &sandbox, &container).await?) } else { None };
-    join(runtime, (sandbox, container), command, request, terminal, permit)
+    spawn_command(runtime, (sandbox, container), command, request, terminal, permit)
         .map_err(|source| Error::Io { doing: "exec", source })
 }
 
 /// Joins pipes, or the terminal, to a new command.
-fn join(
+fn spawn_command(
     runtime: Arc<dyn Runtime>,
     (sandbox, container): (String, String),
     command: Vec<String>,
@@ -89,18 +89,18 @@ fn join(
     let mut config = ExecConfig { argv: command, stdin: None, stdout: None, stderr: None, tty: request.tty };
     let mut exec =
         Exec { stdin: None, stdout: None, stderr: None, resize: None, exit: Box::pin(async { Ok(0) }) };
-    if let Some(near) = terminal {
-        attach_terminal(near, &mut config, &mut exec, request)?;
+    if let Some(master) = terminal {
+        attach_terminal(master, &mut config, &mut exec, request)?;
     } else {
         if request.stdin {
             let (reader, writer) = pipe_with(PipeFlags::CLOEXEC)?;
             config.stdin = Some(reader);
             exec.stdin = Some(Box::new(pipe::Sender::from_owned_fd(nonblocking(writer)?)?));
         }
-        (exec.stdout, config.stdout) = output(request.stdout)?;
-        (exec.stderr, config.stderr) = output(request.stderr)?;
+        (exec.stdout, config.stdout) = output_pipe(request.stdout)?;
+        (exec.stderr, config.stderr) = output_pipe(request.stderr)?;
     }
-    let grace = if request.stdin && !request.tty { INPUT_GRACE } else { Duration::ZERO };
+    let grace = if request.stdin && !request.tty { INPUT_GRACE_PERIOD } else { Duration::ZERO };
     let (mut outcome, running) = oneshot::channel();
     tokio::spawn(async move {
         let _permit = permit;
@@ -119,8 +119,8 @@ fn join(
 }
 
 /// A pipe for output, if it is wanted: the client's end, and the other.
-fn output(wanted: bool) -> io::Result<(Option<Output>, Option<OwnedFd>)> {
-    if !wanted {
+fn output_pipe(requested: bool) -> io::Result<(Option<Output>, Option<OwnedFd>)> {
+    if !requested {
         return Ok((None, None));
     }
     let (reader, writer) = pipe_with(PipeFlags::CLOEXEC)?;
@@ -129,13 +129,13 @@ fn output(wanted: bool) -> io::Result<(Option<Output>, Option<OwnedFd>)> {
 
 /// How a container was made, which cannot be changed.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct MadeWith {
+pub(crate) struct ContainerStdio {
     /// `tty`.
-    pub(crate) terminal: bool,
+    pub(crate) tty: bool,
     /// `stdin`.
-    pub(crate) input: bool,
+    pub(crate) stdin: bool,
     /// `stdinOnce`.
-    pub(crate) input_once: bool,
+    pub(crate) stdin_once: bool,
 }
 
 /// Joins a container that runs.
@@ -145,15 +145,15 @@ pub(crate) struct MadeWith {
 pub(crate) async fn attach(
     runtime: Arc<dyn Runtime>,
     (sandbox, container): (&str, &str),
-    made_with: MadeWith,
-    wanted: Streams,
+    stdio: ContainerStdio,
+    requested: Streams,
     permit: Permit,
 ) -> Result<Exec, Error> {
-    let has_terminal = made_with.terminal;
+    let has_terminal = stdio.tty;
     let io = |source| Error::Io { doing: "attach", source };
-    let (stdout, to_stdout) = output(wanted.stdout).map_err(io)?;
-    let (stderr, to_stderr) = output(wanted.stderr && !has_terminal).map_err(io)?;
-    let takes_input = wanted.stdin && made_with.input;
+    let (stdout, to_stdout) = output_pipe(requested.stdout).map_err(io)?;
+    let (stderr, to_stderr) = output_pipe(requested.stderr && !has_terminal).map_err(io)?;
+    let takes_input = requested.stdin && stdio.stdin;
     let config = AttachConfig { stdin: takes_input, stdout: to_stdout, stderr: to_stderr };
     let attached = runtime.attach(sandbox, container, config).await.map_err(Error::Runtime)?;
     let mut exec = Exec { stdin: None, stdout, stderr, resize: None, exit: Box::pin(async { Ok(0) }) };
@@ -170,18 +170,18 @@ pub(crate) async fn attach(
         }
     }
     let mut ended = attached.ended.map(move |()| drop(permit));
-    let stays = has_terminal || !made_with.input_once;
-    let Some(input) = exec.stdin.take_if(|_| stays) else {
+    let stdin_stays_open = has_terminal || !stdio.stdin_once;
+    let Some(input) = exec.stdin.take_if(|_| stdin_stays_open) else {
         exec.exit = Box::pin(ended.map(|()| Ok(0)));
         return Ok(exec);
     };
-    let (watched, left) = Watched::new(input);
+    let (watched, input_closed) = DropNotifyingInput::new(input);
     exec.stdin = Some(Box::new(watched));
     exec.exit = Box::pin(async move {
         tokio::select! {
             () = &mut ended => {}
             // The container is left when `ended` is dropped: what it says to the last words is still heard.
-            () = left => drop(tokio::spawn(tokio::time::timeout(LAST_ANSWER, ended))),
+            () = input_closed => drop(tokio::spawn(tokio::time::timeout(OUTPUT_DRAIN_PERIOD, ended))),
         }
         Ok(0)
     });
@@ -189,20 +189,20 @@ pub(crate) async fn attach(
 }
 
 /// Input that tells when its writer has let go of it.
-struct Watched {
+struct DropNotifyingInput {
     input: Input,
     _writer: oneshot::Sender<()>,
 }
 
-impl Watched {
+impl DropNotifyingInput {
     /// The same input, and what resolves when nobody has it any more.
     fn new(input: Input) -> (Self, impl Future<Output = ()>) {
-        let (_writer, gone) = oneshot::channel();
-        (Self { input, _writer }, gone.map(drop))
+        let (_writer, dropped) = oneshot::channel();
+        (Self { input, _writer }, dropped.map(drop))
     }
 }
 
-impl AsyncWrite for Watched {
+impl AsyncWrite for DropNotifyingInput {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -227,7 +227,7 @@ fn nonblocking(fd: OwnedFd) -> io::Result<OwnedFd> {
 
 /// Gives a terminal the sizes that come.
 fn resizer(terminal: OwnedFd) -> mpsc::Sender<(u16, u16)> {
-    let (resize, mut sizes) = mpsc::channel::<(u16, u16)>(SIZES_WAITING);
+    let (resize, mut sizes) = mpsc::channel::<(u16, u16)>(RESIZE_QUEUE_LEN);
     tokio::spawn(async move {
         while let Some((columns, rows)) = sizes.recv().await {
             let size = Winsize { ws_col: columns, ws_row: rows, ws_xpixel: 0, ws_ypixel: 0 };
@@ -241,11 +241,13 @@ fn resizer(terminal: OwnedFd) -> mpsc::Sender<(u16, u16)> {
 
 /// Makes a terminal among the container's own, where programs look for its name.
 async fn open_terminal(runtime: &dyn Runtime, sandbox: &str, container: &str) -> Result<OwnedFd, Error> {
-    let all = runtime.containers(sandbox).await.map_err(Error::Runtime)?;
+    let containers = runtime.containers(sandbox).await.map_err(Error::Runtime)?;
     let pid =
-        all.iter().filter(|status| status.config.id == container).find_map(|status| match status.state {
-            ContainerState::Running { pid, .. } => Some(pid),
-            _ => None,
+        containers.iter().filter(|status| status.config.id == container).find_map(|status| {
+            match status.state {
+                ContainerState::Running { pid, .. } => Some(pid),
+                _ => None,
+            }
         });
     let open = || -> io::Result<OwnedFd> {
         let root = format!("/proc/{}/root", pid.ok_or(io::ErrorKind::NotFound)?);
@@ -253,30 +255,30 @@ async fn open_terminal(runtime: &dyn Runtime, sandbox: &str, container: &str) ->
         let flags = OFlags::RDWR | OFlags::NOCTTY | OFlags::CLOEXEC;
         // The container says what is there, and may not lead out of itself.
         let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS;
-        let near = openat2(root, "dev/pts/ptmx", flags, Mode::empty(), resolve)?;
-        unlockpt(&near)?;
-        Ok(near)
+        let master = openat2(root, "dev/pts/ptmx", flags, Mode::empty(), resolve)?;
+        unlockpt(&master)?;
+        Ok(master)
     };
     open().map_err(|source| Error::Io { doing: "making a terminal in the container", source })
 }
 
 /// The command gets the far side of the terminal, the client the near one.
 fn attach_terminal(
-    near: OwnedFd,
+    master: OwnedFd,
     config: &mut ExecConfig,
     exec: &mut Exec,
     request: Streams,
 ) -> io::Result<()> {
-    let far = ioctl_tiocgptpeer(&near, OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC)?;
-    config.stdin = Some(far.try_clone()?);
-    config.stdout = Some(far.try_clone()?);
-    config.stderr = Some(far);
-    exec.resize = Some(resizer(near.try_clone()?));
+    let slave = ioctl_tiocgptpeer(&master, OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC)?;
+    config.stdin = Some(slave.try_clone()?);
+    config.stdout = Some(slave.try_clone()?);
+    config.stderr = Some(slave);
+    exec.resize = Some(resizer(master.try_clone()?));
     if request.stdin {
-        exec.stdin = Some(Box::new(TtyStream::new(nonblocking(near.try_clone()?)?)?));
+        exec.stdin = Some(Box::new(TtyStream::new(nonblocking(master.try_clone()?)?)?));
     }
     if request.stdout {
-        exec.stdout = Some(Box::new(TtyStream::new(nonblocking(near)?)?));
+        exec.stdout = Some(Box::new(TtyStream::new(nonblocking(master)?)?));
     }
     Ok(())
 }

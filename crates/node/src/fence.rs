@@ -19,27 +19,27 @@ use tokio::sync::Notify;
 use crate::host::{Host, lock};
 use crate::manager::Manager;
 use crate::registration;
-use crate::worker::{Handle, Remains};
+use crate::worker::{Footprint, Handle};
 
 /// The pause before what the API refused is tried again.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What the node has promised, and what became of it.
 #[derive(Default)]
 pub(crate) struct Fence {
     /// What the shims look at.
     file: PathBuf,
-    after: Option<Duration>,
+    timeout: Option<Duration>,
     /// All pods would end in time: the lease may say so.
     is_armed: AtomicBool,
     /// Others have given up the node's pods.
-    is_given_up: AtomicBool,
-    given_up: Notify,
-    former: Mutex<Option<Former>>,
+    is_fenced: AtomicBool,
+    fenced: Notify,
+    fenced_pods: Mutex<Option<FencedPods>>,
 }
 
 /// The pods that were given up.
-struct Former {
+struct FencedPods {
     /// Those that the API still had when that was over.
     uids: HashSet<String>,
     /// Its revision then. What is not known to be newer may be gone.
@@ -47,32 +47,32 @@ struct Former {
 }
 
 impl Fence {
-    pub(crate) fn new(file: PathBuf, after: Option<Duration>) -> Self {
-        Self { file, after, ..Self::default() }
+    pub(crate) fn new(file: PathBuf, timeout: Option<Duration>) -> Self {
+        Self { file, timeout, ..Self::default() }
     }
 
     /// How often the lease must be renewed, so that a renewal or two may fail.
-    pub(crate) fn renewal(&self, usual: Duration) -> Duration {
-        self.after.map_or(usual, |after| usual.min(after / 4))
+    pub(crate) fn renewal_interval(&self, default_interval: Duration) -> Duration {
+        self.timeout.map_or(default_interval, |timeout| default_interval.min(timeout / 4))
     }
 
     /// What the lease says of the node: nothing, as long as a pod might run on.
-    pub(crate) fn promise(&self) -> Value {
-        let promised = self.after.filter(|_| self.is_armed.load(Ordering::Acquire));
-        promised.map_or(Value::Null, |after| after.as_secs().to_string().into())
+    pub(crate) fn lease_annotation(&self) -> Value {
+        let armed_timeout = self.timeout.filter(|_| self.is_armed.load(Ordering::Acquire));
+        armed_timeout.map_or(Value::Null, |timeout| timeout.as_secs().to_string().into())
     }
 
     /// Whether others have given up the node's pods, and not all of them have ended.
-    pub(crate) fn is_given_up(&self) -> bool {
-        self.is_given_up.load(Ordering::Acquire)
+    pub(crate) fn is_fenced(&self) -> bool {
+        self.is_fenced.load(Ordering::Acquire)
     }
 
     /// Whether the pod was given up with the node: nothing of it may run here again.
-    pub(crate) fn has_given_up(&self, pod: &Pod) -> bool {
+    pub(crate) fn is_pod_fenced(&self, pod: &Pod) -> bool {
         let revision = pod.metadata.resource_version.as_deref().and_then(|version| version.parse().ok());
-        lock(&self.former).as_ref().is_some_and(|former| {
-            revision.unwrap_or(0) <= former.revision
-                || pod.metadata.uid.as_ref().is_some_and(|uid| former.uids.contains(uid))
+        lock(&self.fenced_pods).as_ref().is_some_and(|fenced_pods| {
+            revision.unwrap_or(0) <= fenced_pods.revision
+                || pod.metadata.uid.as_ref().is_some_and(|uid| fenced_pods.uids.contains(uid))
         })
     }
 }
@@ -84,32 +84,32 @@ pub(crate) fn eviction(host: &Host) -> Eviction {
 }
 
 /// The lease was renewed, as `lease` has it, by a request that was sent so long after the machine's boot.
-pub(crate) async fn renewed(host: &Host, sent: Duration, lease: &Value) {
+pub(crate) async fn on_lease_renewed(host: &Host, sent: Duration, lease: &Value) {
     let fence = &host.fence;
     if !lease["metadata"]["annotations"][GIVEN_UP].is_null() {
-        fence.is_given_up.store(true, Ordering::Release);
-        fence.given_up.notify_one();
+        fence.is_fenced.store(true, Ordering::Release);
+        fence.fenced.notify_one();
     }
     // No time is won before all that was given up has ended, even when the mark has just been taken away.
-    if fence.is_given_up() {
+    if fence.is_fenced() {
         return;
     }
-    let Some(after) = fence.after else { return disarm(host).await };
-    if let Err(error) = fence::write(&fence.file, sent + after) {
+    let Some(timeout) = fence.timeout else { return disarm(host).await };
+    if let Err(error) = fence::write(&fence.file, sent + timeout) {
         return tracing::error!("{} cannot be written, and pods will end: {error}", fence.file.display());
     }
     if fence.is_armed.load(Ordering::Acquire) {
         return;
     }
     match host.runtime.mind_fence().await {
-        Ok(others) if others.is_empty() => {
+        Ok(unfenced_pods) if unfenced_pods.is_empty() => {
             fence.is_armed.store(true, Ordering::Release);
             // The lease is to say so.
-            host.news.notify_one();
+            host.status_changed.notify_one();
         }
-        Ok(others) => tracing::warn!(
+        Ok(unfenced_pods) => tracing::warn!(
             "--fence-after does not hold yet: an older stead started {}; delete them, so that they are made anew",
-            others.join(", ")
+            unfenced_pods.join(", ")
         ),
         Err(error) => tracing::warn!("--fence-after does not hold yet: {error}"),
     }
@@ -129,62 +129,66 @@ async fn disarm(host: &Host) {
 /// Begins anew whenever the node's pods were given up, for ever.
 pub(crate) async fn run(host: Arc<Host>, manager: Arc<Manager>) {
     loop {
-        host.fence.given_up.notified().await;
-        come_back(&host, Some(&manager)).await;
+        host.fence.fenced.notified().await;
+        rejoin(&host, Some(&manager)).await;
     }
 }
 
 /// Ends what is left of the pods that were given up, and takes others from then on. Before that nothing can begin here,
 /// since the time of all pods is over.
-pub(crate) async fn come_back(host: &Host, manager: Option<&Manager>) {
-    if !host.fence.is_given_up() {
+pub(crate) async fn rejoin(host: &Host, manager: Option<&Manager>) {
+    if !host.fence.is_fenced() {
         return;
     }
     tracing::warn!("this node was not heard for too long, and its pods were given up: it begins anew");
-    let all = || manager.map(Manager::all).unwrap_or_default();
-    end(host, all()).await;
-    while let Err(error) = forget(host).await {
+    let all_pods = || manager.map(Manager::all).unwrap_or_default();
+    evict_and_wait(host, all_pods()).await;
+    while let Err(error) = clear_fenced_mark(host).await {
         tracing::warn!("this node cannot begin anew yet: {error}");
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
     // Those that were heard of meanwhile. Later ones are judged when they are.
-    end(host, all().into_iter().filter(|handle| host.fence.has_given_up(&handle.pod())).collect()).await;
-    host.fence.is_given_up.store(false, Ordering::Release);
+    evict_and_wait(
+        host,
+        all_pods().into_iter().filter(|handle| host.fence.is_pod_fenced(&handle.pod())).collect(),
+    )
+    .await;
+    host.fence.is_fenced.store(false, Ordering::Release);
     if let Err(error) = registration::register(host).await {
         tracing::warn!("node {}: {error}", host.config.name);
-        host.news.notify_one();
+        host.status_changed.notify_one();
     }
 }
 
 /// Ends pods, and waits until nothing of them runs.
-async fn end(host: &Host, pods: Vec<Arc<Handle>>) {
+async fn evict_and_wait(host: &Host, pods: Vec<Arc<Handle>>) {
     for handle in &pods {
         handle.evict(eviction(host));
     }
     // Whoever was about to begin something has seen that by then.
-    futures::future::join_all(pods.iter().map(|handle| handle.left(Remains::Files))).await;
+    futures::future::join_all(pods.iter().map(|handle| handle.wait_for_cleanup(Footprint::Files))).await;
 }
 
 /// Takes the mark off the lease, then looks which pods were bound here in that moment: those that are bound later are
 /// nobody else's.
-async fn forget(host: &Host) -> Result<(), kube::Error> {
+async fn clear_fenced_mark(host: &Host) -> Result<(), kube::Error> {
     let name = &host.config.name;
     let lease = format!("/apis/coordination.k8s.io/v1/namespaces/{LEASE_NAMESPACE}/leases/{name}");
-    let mark = json!({"metadata": {"annotations": {GIVEN_UP: null, FENCE_AFTER: null}}});
-    let unmarked = send_json(&host.client, Method::PATCH, &lease, &mark).await?;
-    let moment = unmarked["metadata"]["resourceVersion"].as_str().unwrap_or_default();
-    let now = format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{name}");
-    let then = format!("{now}&resourceVersion={moment}&resourceVersionMatch=Exact");
-    let bound = match send_json(&host.client, Method::GET, &then, &Value::Null).await {
+    let patch = json!({"metadata": {"annotations": {GIVEN_UP: null, FENCE_AFTER: null}}});
+    let patched = send_json(&host.client, Method::PATCH, &lease, &patch).await?;
+    let resource_version = patched["metadata"]["resourceVersion"].as_str().unwrap_or_default();
+    let current_url = format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{name}");
+    let snapshot_url = format!("{current_url}&resourceVersion={resource_version}&resourceVersionMatch=Exact");
+    let bound = match send_json(&host.client, Method::GET, &snapshot_url, &Value::Null).await {
         // That is forgotten: a try before this one took the mark off, long ago.
         Err(kube::Error::Api(status)) if status.code == 410 => {
-            send_json(&host.client, Method::GET, &now, &Value::Null).await?
+            send_json(&host.client, Method::GET, &current_url, &Value::Null).await?
         }
         bound => bound?,
     };
     let pods = bound["items"].as_array().into_iter().flatten();
     let uids = pods.filter_map(|pod| pod["metadata"]["uid"].as_str()).map(str::to_owned).collect();
     let revision = bound["metadata"]["resourceVersion"].as_str().and_then(|v| v.parse().ok()).unwrap_or(0);
-    *lock(&host.fence.former) = Some(Former { uids, revision });
+    *lock(&host.fence.fenced_pods) = Some(FencedPods { uids, revision });
     Ok(())
 }

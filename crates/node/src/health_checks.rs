@@ -22,11 +22,11 @@ use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 /// Questions under way on one port; more of them wait in the kernel.
-const QUESTIONS: usize = 32;
+const MAX_CONNECTIONS: usize = 32;
 /// How long a question and its answer may take together.
-const PATIENCE: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after the kernel gave no connection, for instance because there are too many open files.
-const REFUSED_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The ports that are open; dropping it closes them.
 #[derive(Default)]
@@ -35,12 +35,12 @@ pub(crate) struct HealthChecks {
 }
 
 struct Port {
-    answer: watch::Sender<Answer>,
+    status: watch::Sender<HealthStatus>,
     _serving: AbortOnDropHandle<()>,
 }
 
 #[derive(Clone)]
-struct Answer {
+struct HealthStatus {
     check: HealthCheck,
     /// Whether the kernel knows of the service's endpoints as they are now.
     proxy_is_healthy: bool,
@@ -54,62 +54,64 @@ impl HealthChecks {
         proxy_is_healthy: bool,
     ) -> BTreeMap<u16, io::Error> {
         self.ports.retain(|port, _| checks.contains_key(port));
-        let mut closed = BTreeMap::new();
+        let mut bind_errors = BTreeMap::new();
         for (number, check) in checks {
-            let answer = Answer { check: check.clone(), proxy_is_healthy };
+            let status = HealthStatus { check: check.clone(), proxy_is_healthy };
             match self.ports.entry(*number) {
-                Entry::Occupied(open) => drop(open.get().answer.send_replace(answer)),
-                Entry::Vacant(place) => match TcpListener::bind((Ipv4Addr::UNSPECIFIED, *number)).await {
-                    Ok(listener) => drop(place.insert(Port::open(listener, answer))),
-                    Err(error) => drop(closed.insert(*number, error)),
+                Entry::Occupied(server) => drop(server.get().status.send_replace(status)),
+                Entry::Vacant(entry) => match TcpListener::bind((Ipv4Addr::UNSPECIFIED, *number)).await {
+                    Ok(listener) => drop(entry.insert(Port::open(listener, status))),
+                    Err(error) => drop(bind_errors.insert(*number, error)),
                 },
             }
         }
-        closed
+        bind_errors
     }
 }
 
 impl Port {
-    fn open(listener: TcpListener, answer: Answer) -> Self {
-        let (answer, answers) = watch::channel(answer);
-        Self { answer, _serving: AbortOnDropHandle::new(tokio::spawn(serve(listener, answers))) }
+    fn open(listener: TcpListener, status: HealthStatus) -> Self {
+        let (status, statuses) = watch::channel(status);
+        Self { status, _serving: AbortOnDropHandle::new(tokio::spawn(serve(listener, statuses))) }
     }
 }
 
-async fn serve(listener: TcpListener, answers: watch::Receiver<Answer>) {
-    let mut questions = JoinSet::new();
+async fn serve(listener: TcpListener, statuses: watch::Receiver<HealthStatus>) {
+    let mut connections = JoinSet::new();
     loop {
-        while questions.try_join_next().is_some() {}
-        if questions.len() >= QUESTIONS {
-            questions.join_next().await;
+        while connections.try_join_next().is_some() {}
+        if connections.len() >= MAX_CONNECTIONS {
+            connections.join_next().await;
         }
         match listener.accept().await {
-            Ok((stream, _)) => drop(questions.spawn(timeout(PATIENCE, hear(stream, answers.clone())))),
+            Ok((stream, _)) => {
+                drop(connections.spawn(timeout(REQUEST_TIMEOUT, handle_connection(stream, statuses.clone()))))
+            }
             Err(error) => {
                 tracing::warn!("a health check: {error}");
-                sleep(REFUSED_PAUSE).await;
+                sleep(ACCEPT_BACKOFF).await;
             }
         }
     }
 }
 
 /// Who hangs up in the middle does not want to know.
-async fn hear(stream: TcpStream, answers: watch::Receiver<Answer>) {
-    let service = service_fn(|_: Request<Incoming>| std::future::ready(answers.borrow().response()));
+async fn handle_connection(stream: TcpStream, statuses: watch::Receiver<HealthStatus>) {
+    let service = service_fn(|_: Request<Incoming>| std::future::ready(statuses.borrow().response()));
     let _ = http1::Builder::new().keep_alive(false).serve_connection(TokioIo::new(stream), service).await;
 }
 
-impl Answer {
+impl HealthStatus {
     fn response(&self) -> http::Result<Response<Full<Bytes>>> {
         let HealthCheck { owner, local_endpoints } = &self.check;
-        let is_well = self.proxy_is_healthy && *local_endpoints > 0;
+        let is_healthy = self.proxy_is_healthy && *local_endpoints > 0;
         let body = json!({
             "service": {"namespace": owner.namespace, "name": owner.name},
             "localEndpoints": local_endpoints,
             "serviceProxyHealthy": self.proxy_is_healthy,
         });
         Response::builder()
-            .status(if is_well { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE })
+            .status(if is_healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE })
             .header("Content-Type", "application/json")
             .header("X-Content-Type-Options", "nosniff")
             .header("X-Load-Balancing-Endpoint-Weight", *local_endpoints)
@@ -135,42 +137,45 @@ mod tests {
         BTreeMap::from([(port, HealthCheck { owner, local_endpoints })])
     }
 
-    async fn ask(port: u16) -> io::Result<String> {
+    async fn get_healthz(port: u16) -> io::Result<String> {
         let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await?;
         stream.write_all(b"GET /healthz HTTP/1.1\r\nHost: node\r\n\r\n").await?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await?;
-        Ok(answer)
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await?;
+        Ok(response)
     }
 
     #[tokio::test]
-    async fn it_is_well_with_endpoints_here_that_the_kernel_knows_of() {
+    async fn healthy_only_with_programmed_local_endpoints() {
         let port = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap().local_addr().unwrap().port();
-        let mut open = HealthChecks::default();
-        assert!(open.set(&checks(port, 2), true).await.is_empty());
-        let answer = ask(port).await.unwrap().to_ascii_lowercase();
-        assert!(answer.starts_with("http/1.1 200 ok\r\n"), "{answer}");
-        assert!(answer.contains("\r\nx-load-balancing-endpoint-weight: 2\r\n"), "{answer}");
-        assert!(answer.contains(r#""service":{"name":"web","namespace":"shop"}"#), "{answer}");
-        for (endpoints, kernel_knows) in [(0, true), (2, false)] {
-            assert!(open.set(&checks(port, endpoints), kernel_knows).await.is_empty());
-            assert!(ask(port).await.unwrap().starts_with("HTTP/1.1 503 "), "{endpoints} {kernel_knows}");
+        let mut server = HealthChecks::default();
+        assert!(server.set(&checks(port, 2), true).await.is_empty());
+        let response = get_healthz(port).await.unwrap().to_ascii_lowercase();
+        assert!(response.starts_with("http/1.1 200 ok\r\n"), "{response}");
+        assert!(response.contains("\r\nx-load-balancing-endpoint-weight: 2\r\n"), "{response}");
+        assert!(response.contains(r#""service":{"name":"web","namespace":"shop"}"#), "{response}");
+        for (endpoints, is_programmed) in [(0, true), (2, false)] {
+            assert!(server.set(&checks(port, endpoints), is_programmed).await.is_empty());
+            assert!(
+                get_healthz(port).await.unwrap().starts_with("HTTP/1.1 503 "),
+                "{endpoints} {is_programmed}"
+            );
         }
     }
 
     #[tokio::test]
-    async fn a_port_that_somebody_has_is_said_and_opened_once_it_is_free() {
+    async fn port_in_use_is_reported_and_bound_once_free() {
         let holder = TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0)).await.unwrap();
         let port = holder.local_addr().unwrap().port();
-        let mut open = HealthChecks::default();
-        let closed = open.set(&checks(port, 1), true).await;
-        assert_eq!(closed[&port].kind(), io::ErrorKind::AddrInUse);
+        let mut server = HealthChecks::default();
+        let bind_errors = server.set(&checks(port, 1), true).await;
+        assert_eq!(bind_errors[&port].kind(), io::ErrorKind::AddrInUse);
         drop(holder);
-        assert!(open.set(&checks(port, 1), true).await.is_empty());
-        assert!(ask(port).await.is_ok());
-        assert!(open.set(&BTreeMap::new(), true).await.is_empty());
+        assert!(server.set(&checks(port, 1), true).await.is_empty());
+        assert!(get_healthz(port).await.is_ok());
+        assert!(server.set(&BTreeMap::new(), true).await.is_empty());
         // Its task ends a moment later.
-        while ask(port).await.is_ok() {
+        while get_healthz(port).await.is_ok() {
             tokio::task::yield_now().await;
         }
     }

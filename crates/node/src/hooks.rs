@@ -13,13 +13,13 @@ use tokio::net::unix::pipe;
 use crate::probes::{Target, http_hook};
 
 /// How much of a command's output is kept, in bytes (upstream: 10 KiB).
-const KEPT_OUTPUT: usize = 10 * 1024;
+const MAX_OUTPUT_BYTES: usize = 10 * 1024;
 
 /// What a command said and how it ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Output {
     pub(crate) exit_code: i32,
-    /// Standard output and error, the first [`KEPT_OUTPUT`] bytes.
+    /// Standard output and error, the first [`MAX_OUTPUT_BYTES`] bytes.
     pub(crate) text: String,
 }
 
@@ -45,70 +45,71 @@ impl ExecInContainer for RuntimeExec {
     async fn exec(&self, argv: Vec<String>) -> Result<Output, String> {
         let (reader, writer) = rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC)
             .map_err(|e| format!("pipe for a command's output: {e}"))?;
-        let errors: OwnedFd = writer.try_clone().map_err(|e| format!("pipe for a command's output: {e}"))?;
-        let config = ExecConfig { argv, stdin: None, stdout: Some(writer), stderr: Some(errors), tty: false };
-        let mut output = Kept::of(reader).map_err(|e| format!("pipe for a command's output: {e}"))?;
+        let stderr: OwnedFd = writer.try_clone().map_err(|e| format!("pipe for a command's output: {e}"))?;
+        let config = ExecConfig { argv, stdin: None, stdout: Some(writer), stderr: Some(stderr), tty: false };
+        let mut output =
+            OutputCapture::from_pipe(reader).map_err(|e| format!("pipe for a command's output: {e}"))?;
         let running = self.runtime.exec(&self.sandbox, &self.container, config);
         tokio::pin!(running);
-        let ended = loop {
+        let result = loop {
             tokio::select! {
-                ended = &mut running => break ended,
-                () = output.read_more(), if !output.over => {}
+                result = &mut running => break result,
+                () = output.read_more(), if !output.is_eof => {}
             }
         };
-        let exit_code = ended.map_err(|e| e.to_string())?;
+        let exit_code = result.map_err(|e| e.to_string())?;
         // What the command left behind may hold the pipe for ever: what is in it now is all that counts.
         output.read_rest();
-        Ok(Output { exit_code, text: String::from_utf8_lossy(&output.kept).into_owned() })
+        Ok(Output { exit_code, text: String::from_utf8_lossy(&output.captured).into_owned() })
     }
 
     async fn is_running(&self) -> bool {
-        let Ok(all) = self.runtime.containers(&self.sandbox).await else { return true };
-        let own = all.iter().find(|container| container.config.id == self.container);
-        own.is_some_and(|container| !matches!(container.state, ContainerState::Exited { .. }))
+        let Ok(containers) = self.runtime.containers(&self.sandbox).await else { return true };
+        let status = containers.iter().find(|container| container.config.id == self.container);
+        status.is_some_and(|container| !matches!(container.state, ContainerState::Exited { .. }))
     }
 }
 
 /// Reads a command's output and keeps the beginning. The rest is still read, or the command would block on
 /// a full pipe.
-struct Kept {
+struct OutputCapture {
     pipe: pipe::Receiver,
-    kept: Vec<u8>,
-    over: bool,
+    captured: Vec<u8>,
+    is_eof: bool,
 }
 
-impl Kept {
-    fn of(reader: OwnedFd) -> std::io::Result<Self> {
+impl OutputCapture {
+    fn from_pipe(reader: OwnedFd) -> std::io::Result<Self> {
         rustix::io::ioctl_fionbio(&reader, true)?;
-        Ok(Self { pipe: pipe::Receiver::from_owned_fd(reader)?, kept: Vec::new(), over: false })
+        Ok(Self { pipe: pipe::Receiver::from_owned_fd(reader)?, captured: Vec::new(), is_eof: false })
     }
 
     async fn read_more(&mut self) {
         match self.pipe.readable().await {
-            Ok(()) => self.read_by(pipe::Receiver::try_read),
-            Err(_) => self.over = true,
+            Ok(()) => self.read_with(pipe::Receiver::try_read),
+            Err(_) => self.is_eof = true,
         }
     }
 
     /// Asks the kernel: `try_read` finds nothing in a pipe that tokio has not heard of yet.
     fn read_rest(&mut self) {
-        self.read_by(|pipe, buffer| Ok(rustix::io::read(pipe, buffer)?));
+        self.read_with(|pipe, buffer| Ok(rustix::io::read(pipe, buffer)?));
     }
 
-    fn read_by(&mut self, read: fn(&pipe::Receiver, &mut [u8]) -> std::io::Result<usize>) {
+    fn read_with(&mut self, read: fn(&pipe::Receiver, &mut [u8]) -> std::io::Result<usize>) {
         let mut buffer = [0; 4096];
         loop {
             match read(&self.pipe, &mut buffer) {
                 Ok(0) => break,
                 Ok(count) => {
-                    let room = KEPT_OUTPUT - self.kept.len();
-                    self.kept.extend_from_slice(&buffer[..count.min(room)]);
+                    let remaining = MAX_OUTPUT_BYTES - self.captured.len();
+                    self.captured.extend_from_slice(&buffer[..count.min(remaining)]);
                 }
                 Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => return,
                 Err(_) => break,
             }
         }
-        self.over = true;
+        self.is_eof = true;
     }
 }
 
@@ -148,11 +149,11 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_a_command_says_at_its_very_end_is_kept() {
+    async fn output_written_just_before_exit_is_captured() {
         let (reader, writer) = rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC).unwrap();
-        let mut output = Kept::of(reader).unwrap();
+        let mut output = OutputCapture::from_pipe(reader).unwrap();
         rustix::io::write(&writer, b"over").unwrap();
         output.read_rest();
-        assert_eq!(output.kept, b"over");
+        assert_eq!(output.captured, b"over");
     }
 }

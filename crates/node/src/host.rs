@@ -23,16 +23,16 @@ use tokio::sync::{Notify, Semaphore, watch};
 use volumes::Volumes;
 
 use crate::admission::Admission;
-use crate::env::Surroundings;
+use crate::env::DownwardContext;
 use crate::fence::Fence;
-use crate::figures::Operations;
 use crate::host_network::HostNetwork;
-use crate::machines::Machines;
+use crate::metrics::Operations;
+use crate::overlay::OverlayHandle;
 use crate::policies::Policies;
-use crate::pressure::{Gauge, PressureConfig};
-use crate::services::Told;
+use crate::pressure::{PressureConfig, PressureMonitor};
+use crate::services::ProxySyncState;
 use crate::tokens::Tokens;
-use crate::work::Work;
+use crate::work::PodTasks;
 
 /// The node's settings.
 #[derive(Clone, Debug)]
@@ -46,7 +46,7 @@ pub struct Config {
     /// The node's address at startup.
     pub host_ip: Ipv4Addr,
     /// Whether this node writes where services are reached: one does it for all, and it may become another one.
-    pub tells_of_services: watch::Receiver<bool>,
+    pub is_service_status_writer: watch::Receiver<bool>,
     /// Where pods ask for names.
     pub cluster_dns: Ipv4Addr,
     /// `cluster.local`.
@@ -62,7 +62,7 @@ pub struct Config {
     /// Kernel parameters that pods may set besides the safe ones.
     pub allowed_unsafe_sysctls: Vec<SysctlPattern>,
     /// How pods of several machines reach each other; `None`: as the others say. See [`planner::machines::TRANSPORT`].
-    pub links: Option<Transport>,
+    pub overlay_transport: Option<Transport>,
     /// After which time without being heard the node ends its pods, so that they can run elsewhere. `None`: never.
     pub fence_after: Option<Duration>,
     /// What its shims look at for that: [`runtime::fence::FILE`] beside their sockets.
@@ -70,7 +70,7 @@ pub struct Config {
 }
 
 /// What the node works with.
-pub struct Parts {
+pub struct Dependencies {
     /// The API.
     pub clients: Clients,
     /// The world, kept current by somebody.
@@ -91,12 +91,12 @@ const PROVISIONER: &str = "system:serviceaccount:kube-system:stead-provisioner";
 const SERVICE_CONTROLLER: &str = "system:serviceaccount:kube-system:service-controller";
 
 /// What writes as one user.
-pub(crate) struct Hands {
+pub(crate) struct ApiWriter {
     pub(crate) executor: Executor,
     pub(crate) recorder: Recorder,
 }
 
-impl Hands {
+impl ApiWriter {
     fn new(client: Client, informers: &Arc<Informers>, component: &'static str, config: &Config) -> Self {
         let recorder = Recorder::new(client.clone(), component, &config.name, Clock::new(now));
         Self { executor: Executor::new(client, Arc::clone(informers), recorder.clone()), recorder }
@@ -104,10 +104,10 @@ impl Hands {
 }
 
 /// The most of a seccomp profile that is read, in bytes.
-const MAX_PROFILE: u64 = 1 << 20;
+const MAX_SECCOMP_PROFILE_SIZE: u64 = 1 << 20;
 
 /// Containers that are made at the same time on this node; more wait.
-const STARTING_AT_ONCE: usize = 8;
+const MAX_CONCURRENT_STARTS: usize = 8;
 
 /// The node's settings and hands, shared by all workers.
 pub(crate) struct Host {
@@ -117,9 +117,9 @@ pub(crate) struct Host {
     pub(crate) executor: Executor,
     pub(crate) recorder: Recorder,
     /// Those of who makes and deletes volumes, which is no node's right.
-    pub(crate) provisioner: Hands,
+    pub(crate) provisioner: ApiWriter,
     /// Those of who writes where services are reached.
-    pub(crate) balancer: Hands,
+    pub(crate) service_controller: ApiWriter,
     pub(crate) runtime: Arc<dyn Runtime>,
     /// How long it takes for what.
     pub(crate) operations: Operations,
@@ -128,26 +128,26 @@ pub(crate) struct Host {
     /// The uids of volumes whose data went to the trash, as long as their objects are still seen.
     pub(crate) trashed: Mutex<HashSet<String>>,
     /// Held by the copy whose pods were told of it: a pod that hears of the end of one may write while another goes on.
-    pub(crate) telling: Arc<tokio::sync::Mutex<()>>,
+    pub(crate) quiesce_lock: Arc<tokio::sync::Mutex<()>>,
     pub(crate) images: Arc<ImageStore>,
-    pub(crate) starting: Semaphore,
+    pub(crate) start_permits: Semaphore,
     pub(crate) admission: Admission,
     /// Services, as far as the kernel knows them.
-    pub(crate) services: Told,
+    pub(crate) services: ProxySyncState,
     /// Who may connect to whom.
     pub(crate) policies: Policies,
     /// The way to pods of other machines.
-    pub(crate) machines: Machines,
+    pub(crate) overlay: OverlayHandle,
     /// Until when pods may run.
     pub(crate) fence: Fence,
     /// What the machine is short of.
-    pub(crate) pressure: Gauge,
+    pub(crate) pressure: PressureMonitor,
     /// Of the pods' service accounts.
     pub(crate) tokens: Tokens,
     /// The workers of pods, and what they do beside their loops.
-    pub(crate) work: Work,
+    pub(crate) work: PodTasks,
     /// The API is to hear anew how the node is.
-    pub(crate) news: Arc<Notify>,
+    pub(crate) status_changed: Arc<Notify>,
     /// The host's current addresses, and what blocks pod traffic.
     pub(crate) host_network: HostNetwork,
     /// Bytes of memory of the machine.
@@ -157,40 +157,41 @@ pub(crate) struct Host {
 }
 
 impl Host {
-    pub(crate) fn new(config: Config, parts: Parts) -> Self {
-        let client = parts.clients.for_user(&format!("system:node:{}", config.name));
-        let Hands { executor, recorder } = Hands::new(client.clone(), &parts.informers, "kubelet", &config);
-        let others = |user: &str, component| {
-            Hands::new(parts.clients.for_user(user), &parts.informers, component, &config)
+    pub(crate) fn new(config: Config, dependencies: Dependencies) -> Self {
+        let client = dependencies.clients.for_user(&format!("system:node:{}", config.name));
+        let ApiWriter { executor, recorder } =
+            ApiWriter::new(client.clone(), &dependencies.informers, "kubelet", &config);
+        let writer_for = |user: &str, component| {
+            ApiWriter::new(dependencies.clients.for_user(user), &dependencies.informers, component, &config)
         };
         Self {
-            provisioner: others(PROVISIONER, "volume-provisioner"),
-            balancer: others(SERVICE_CONTROLLER, "service-controller"),
+            provisioner: writer_for(PROVISIONER, "volume-provisioner"),
+            service_controller: writer_for(SERVICE_CONTROLLER, "service-controller"),
             host_network: HostNetwork::new(config.host_ip),
-            memory: crate::registration::machine_memory(),
-            cpu_millis: crate::registration::machine_cpus() * 1000,
+            memory: crate::registration::total_memory(),
+            cpu_millis: crate::registration::cpu_count() * 1000,
             fence: Fence::new(config.fence_file.clone(), config.fence_after),
             admission: Admission::new(config.allowed_unsafe_sysctls.clone()),
             policies: Policies::new(&config.name),
             config,
             client,
-            informers: parts.informers,
+            informers: dependencies.informers,
             executor,
             recorder,
-            runtime: parts.runtime,
+            runtime: dependencies.runtime,
             operations: Operations::default(),
-            network: parts.network,
-            volumes: parts.volumes,
-            telling: Arc::default(),
+            network: dependencies.network,
+            volumes: dependencies.volumes,
+            quiesce_lock: Arc::default(),
             trashed: Mutex::default(),
-            images: parts.images,
-            starting: Semaphore::new(STARTING_AT_ONCE),
-            services: Told::default(),
-            machines: Machines::default(),
-            pressure: Gauge::default(),
+            images: dependencies.images,
+            start_permits: Semaphore::new(MAX_CONCURRENT_STARTS),
+            services: ProxySyncState::default(),
+            overlay: OverlayHandle::default(),
+            pressure: PressureMonitor::default(),
             tokens: Tokens::default(),
-            work: Work::default(),
-            news: Arc::default(),
+            work: PodTasks::default(),
+            status_changed: Arc::default(),
         }
     }
 
@@ -212,22 +213,23 @@ impl Host {
     /// A seccomp profile of this machine, by its path below the folder of them. What leads out of that folder is no
     /// such path.
     pub(crate) fn seccomp_profile(&self, file: &str) -> Result<String, String> {
-        let (folder, path) = (self.data_dir().join("seccomp"), Path::new(file));
-        let why = |why: String| format!("cannot load seccomp profile {:?}: {why}", folder.join(file));
+        let (dir, path) = (self.data_dir().join("seccomp"), Path::new(file));
+        let load_error =
+            |load_error: String| format!("cannot load seccomp profile {:?}: {load_error}", dir.join(file));
         if !path.components().all(|part| matches!(part, Component::Normal(_))) {
-            return Err(why("it must be a relative path without '..'".to_owned()));
+            return Err(load_error("it must be a relative path without '..'".to_owned()));
         }
-        let opened = std::fs::File::open(folder.join(path)).map_err(|e| why(e.to_string()))?;
+        let opened = std::fs::File::open(dir.join(path)).map_err(|e| load_error(e.to_string()))?;
         let mut text = String::new();
-        let read = opened.take(MAX_PROFILE).read_to_string(&mut text);
-        read.map(|_| text).map_err(|e| why(e.to_string()))
+        let read = opened.take(MAX_SECCOMP_PROFILE_SIZE).read_to_string(&mut text);
+        read.map(|_| text).map_err(|e| load_error(e.to_string()))
     }
 
     /// What a pod with this address may be told of where it is.
-    pub(crate) fn surroundings<'a>(&'a self, pod_ip: &'a str) -> Surroundings<'a> {
+    pub(crate) fn downward_context<'a>(&'a self, pod_ip: &'a str) -> DownwardContext<'a> {
         let (node_memory, node_cpu_millis) = (self.memory, self.cpu_millis);
         let node_disk = i64::try_from(crate::registration::disk_bytes(self)).unwrap_or(i64::MAX);
-        Surroundings { pod_ip, host_ip: self.host_ip(), node_memory, node_cpu_millis, node_disk }
+        DownwardContext { pod_ip, host_ip: self.host_ip(), node_memory, node_cpu_millis, node_disk }
     }
 
     /// Tells people what happened to a pod.
@@ -270,7 +272,7 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// What the machine is called.
-pub(crate) fn machine_name() -> String {
+pub(crate) fn host_name() -> String {
     nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned()
 }
 

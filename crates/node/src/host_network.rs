@@ -109,11 +109,11 @@ fn follow_addresses(host: &Host, manager: &Manager) {
     let previous = host.host_network.node_address();
     host.host_network.update_addresses();
     host.services.addresses_changed();
-    host.machines.routes_changed();
+    host.overlay.routes_changed();
     let current = host.host_network.node_address();
     if current != previous {
         tracing::info!("the node's address changed from {previous} to {current}");
-        host.news.notify_one();
+        host.status_changed.notify_one();
         manager.all().iter().for_each(|pod| pod.wake());
     }
 }
@@ -139,7 +139,7 @@ fn inspect(host: &Host, have_routes_changed: bool) {
             tracing::warn!("{obstacle}: {}", obstacle.fix);
         }
         *lock(&host.host_network.obstacles) = current;
-        host.news.notify_one();
+        host.status_changed.notify_one();
     }
 }
 

@@ -12,7 +12,7 @@ pub(crate) struct Watch(AsyncFd<OwnedFd>);
 
 impl Watch {
     /// Begins to listen.
-    pub(crate) fn of(path: &Path, events: WatchFlags) -> std::io::Result<Self> {
+    pub(crate) fn open(path: &Path, events: WatchFlags) -> std::io::Result<Self> {
         let inotify = inotify::init(inotify::CreateFlags::NONBLOCK | inotify::CreateFlags::CLOEXEC)?;
         inotify::add_watch(&inotify, path, events)?;
         Ok(Self(crate::async_fd::watch(inotify)?))

@@ -9,23 +9,23 @@ mod admission;
 mod async_fd;
 mod claims;
 mod container_config;
+mod cpu_shares;
 mod downward;
 mod env;
 mod env_file;
 mod etc_files;
 mod exec;
-mod farewell;
 mod fence;
-mod figures;
 mod health_checks;
 mod hooks;
 mod host;
 mod host_network;
-mod image_needs;
 mod inotify;
 mod logs;
-mod machines;
 mod manager;
+mod metrics;
+mod offline_termination;
+mod overlay;
 mod pod_volumes;
 mod policies;
 mod pressure;
@@ -35,12 +35,12 @@ mod pull_secrets;
 mod records;
 mod references;
 mod registration;
+mod required_images;
 mod resolver;
 mod resources;
 mod security;
 mod services;
 mod sessions;
-mod shares;
 pub mod shutdown;
 mod sub_path;
 pub mod tls;
@@ -63,17 +63,17 @@ use planner::pod_actions::{ContainerId, Record, RecordState};
 use tokio::task::JoinSet;
 
 pub use exec::{Exec, Input, Output, Streams};
-pub use figures::Measured;
-pub use host::{Config, Parts};
+pub use host::{Config, Dependencies};
 pub use logs::{LogQuery, LogStream};
+pub use metrics::UsageMetrics;
 pub use pressure::PressureConfig;
-pub use provisioning::KEEP_TRASH;
-pub use references::named_files;
-pub use registration::pod_range;
+pub use provisioning::TRASH_TTL;
+pub use references::referenced_config_objects;
+pub use registration::wait_for_pod_cidr;
 
 use crate::host::Host;
 use crate::manager::Manager;
-use crate::worker::{statuses, waiting_of};
+use crate::worker::{statuses, waiting_state};
 
 /// A container of a pod on this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -103,7 +103,7 @@ pub enum Error {
     #[error(
         "the server gives the pods of node {name} no range of addresses: name a free one with --pod-cidr"
     )]
-    NoRange {
+    NoPodCidr {
         /// The node's name.
         name: String,
     },
@@ -149,8 +149,8 @@ pub enum Error {
 pub struct Node {
     host: Arc<Host>,
     manager: Arc<Manager>,
-    samples: Arc<figures::Samples>,
-    sizes: Arc<figures::Sizes>,
+    samples: Arc<metrics::Samples>,
+    sizes: Arc<metrics::DiskUsageCache>,
     sessions: Arc<sessions::Sessions>,
 }
 
@@ -160,7 +160,7 @@ impl Node {
     ///
     /// # Errors
     /// When the API refuses the node or the runtime cannot be asked.
-    pub fn start(config: Config, parts: Parts) -> BoxFuture<'static, Result<Self, Error>> {
+    pub fn start(config: Config, parts: Dependencies) -> BoxFuture<'static, Result<Self, Error>> {
         Self::launch(config, parts, false)
     }
 
@@ -168,28 +168,31 @@ impl Node {
     ///
     /// # Errors
     /// As [`Node::start`].
-    pub fn start_for_shutdown(config: Config, parts: Parts) -> BoxFuture<'static, Result<Self, Error>> {
+    pub fn start_for_shutdown(
+        config: Config,
+        parts: Dependencies,
+    ) -> BoxFuture<'static, Result<Self, Error>> {
         Self::launch(config, parts, true)
     }
 
     fn launch(
         config: Config,
-        parts: Parts,
+        parts: Dependencies,
         is_for_shutdown: bool,
     ) -> BoxFuture<'static, Result<Self, Error>> {
         Box::pin(async move {
             let host = Arc::new(Host::new(config, parts));
             if is_for_shutdown {
-                host.work.end().await;
+                host.work.shut_down().await;
             }
             host.informers.synced().await;
             // It is told from the first word on.
-            host.pressure.look(&host);
+            host.pressure.observe(&host);
             host.node_event(EventType::Normal, "Starting", "Starting kubelet.");
             let registered = registration::register(&host).await;
             registered.map_err(|source| Error::Register { name: host.config.name.clone(), source })?;
-            policies::begin(&host).await;
-            fence::come_back(&host, None).await;
+            policies::start(&host).await;
+            fence::rejoin(&host, None).await;
             let manager = Manager::new(Arc::clone(&host));
             manager.start().await?;
             Ok(Self {
@@ -208,7 +211,7 @@ impl Node {
         let mut tasks = self.tasks();
         shutdown.await;
         tasks.shutdown().await;
-        self.host.work.end().await;
+        self.host.work.shut_down().await;
     }
 
     fn tasks(&self) -> JoinSet<()> {
@@ -220,9 +223,9 @@ impl Node {
         tasks.spawn(provisioning::run(Arc::clone(&self.host)));
         tasks.spawn(services::run(Arc::clone(&self.host)));
         tasks.spawn(policies::run(Arc::clone(&self.host)));
-        tasks.spawn(machines::run(Arc::clone(&self.host)));
+        tasks.spawn(overlay::run(Arc::clone(&self.host)));
         tasks.spawn(host_network::run(Arc::clone(&self.host), Arc::clone(&self.manager)));
-        tasks.spawn(shares::run(Arc::clone(&self.host)));
+        tasks.spawn(cpu_shares::run(Arc::clone(&self.host)));
         tasks.spawn(fence::run(Arc::clone(&self.host), Arc::clone(&self.manager)));
         tasks
     }
@@ -240,13 +243,13 @@ impl Node {
         let handle = self.find(name)?;
         let mut records = handle.records();
         let logged = pod_volumes::logged_attempts(&self.host, &handle.uid, &name.container);
-        let waits = waiting_reason(&handle.pod(), &name.container);
-        let attempt = pick_attempt(&records.borrow(), &logged, name, previous, waits.as_deref())?;
+        let waiting = waiting_reason(&handle.pod(), &name.container);
+        let attempt = pick_attempt(&records.borrow(), &logged, name, previous, waiting.as_deref())?;
         let id = ContainerId { name: name.container.clone(), attempt };
         let path = pod_volumes::log_path(&self.host, &handle.uid, &id);
         let ended = async move {
             // Without a worker there is no run either.
-            let _ = records.wait_for(|all| !all.iter().any(|r| r.id == id && r.is_alive())).await;
+            let _ = records.wait_for(|current| !current.iter().any(|r| r.id == id && r.is_alive())).await;
         };
         Ok(logs::read(path, query, ended))
     }
@@ -262,7 +265,7 @@ impl Node {
         streams: Streams,
     ) -> Result<Exec, Error> {
         let handle = self.find(name)?;
-        let run = running(&handle, name)?;
+        let run = running_container(&handle, name)?;
         let runtime = Arc::clone(&self.host.runtime);
         let permit = self.sessions.acquire(&handle.uid, &name.pod)?;
         exec::start(runtime, handle.uid.clone(), container_config::runtime_id(&run), command, streams, permit)
@@ -275,20 +278,26 @@ impl Node {
     /// When the pod is not here or the container does not run.
     pub async fn attach(&self, name: &ContainerName, streams: Streams) -> Result<Exec, Error> {
         let handle = self.find(name)?;
-        let run = running(&handle, name)?;
+        let run = running_container(&handle, name)?;
         let pod = handle.pod();
         let container = records::find(&pod, &run.name);
-        let made_with =
+        let stdio_config =
             |flag: fn(&Container) -> Option<bool>| container.as_deref().and_then(flag).unwrap_or(false);
-        let made_with = exec::MadeWith {
-            terminal: made_with(|c| c.tty),
-            input: made_with(|c| c.stdin),
-            input_once: made_with(|c| c.stdin_once),
+        let stdio_config = exec::ContainerStdio {
+            tty: stdio_config(|c| c.tty),
+            stdin: stdio_config(|c| c.stdin),
+            stdin_once: stdio_config(|c| c.stdin_once),
         };
         let runtime = Arc::clone(&self.host.runtime);
         let permit = self.sessions.acquire(&handle.uid, &name.pod)?;
-        exec::attach(runtime, (&handle.uid, &container_config::runtime_id(&run)), made_with, streams, permit)
-            .await
+        exec::attach(
+            runtime,
+            (&handle.uid, &container_config::runtime_id(&run)),
+            stdio_config,
+            streams,
+            permit,
+        )
+        .await
     }
 
     /// Connects to a port on a pod's loopback (the container's name means nothing here).
@@ -314,24 +323,24 @@ impl Node {
     }
 
     /// What the machine uses now; that takes a second when nobody has asked lately.
-    pub async fn usage(&self) -> Measured {
-        figures::node(&self.samples, &self.host, &self.manager).await
+    pub async fn usage(&self) -> UsageMetrics {
+        metrics::node(&self.samples, &self.host, &self.manager).await
     }
 
     /// What its pods use now, by namespace and name; that takes a second when nobody has asked lately.
-    pub async fn pods_usage(&self) -> BTreeMap<(String, String), Measured> {
-        figures::pods(&self.samples, &self.host, &self.manager).await
+    pub async fn pods_usage(&self) -> BTreeMap<(String, String), UsageMetrics> {
+        metrics::pods(&self.samples, &self.host, &self.manager).await
     }
 
     /// What it and its pods use, as upstream's kubelet says it at `/stats/summary`: with what they have on disk, when
     /// that is asked for.
     pub async fn summary(&self, with_disk: bool) -> serde_json::Value {
-        figures::summary(&self.samples, &self.sizes, &self.host, &self.manager, with_disk).await
+        metrics::summary(&self.samples, &self.sizes, &self.host, &self.manager, with_disk).await
     }
 
     /// All that it counts, in OpenMetrics text without the end mark.
-    pub async fn figures(&self) -> String {
-        figures::text(&self.host, &self.manager).await
+    pub async fn metrics(&self) -> String {
+        metrics::encode_text(&self.host, &self.manager).await
     }
 
     fn find(&self, name: &ContainerName) -> Result<Arc<worker::Handle>, Error> {
@@ -342,7 +351,7 @@ impl Node {
 }
 
 /// The run of a container that runs.
-fn running(handle: &worker::Handle, name: &ContainerName) -> Result<ContainerId, Error> {
+fn running_container(handle: &worker::Handle, name: &ContainerName) -> Result<ContainerId, Error> {
     let records = handle.records();
     let records = records.borrow();
     let running = records.iter().find(|r| r.id.name == name.container && is_running(r));
@@ -362,15 +371,16 @@ fn pick_attempt(
     logged: &[u32],
     name: &ContainerName,
     previous: bool,
-    waits: Option<&str>,
+    waiting: Option<&str>,
 ) -> Result<u32, Error> {
     let recorded = records.iter().filter(|r| r.id.name == name.container).map(|r| r.id.attempt);
     let current = recorded.max().or_else(|| logged.iter().copied().max());
     let (container, pod) = (&name.container, &name.pod);
     if previous {
         // While it waits to be started again, the run that has just ended is the previous one, as `lastState` has it.
-        let is_before =
-            |attempt: u32| current.is_some_and(|last| attempt < last || (attempt == last && waits.is_some()));
+        let is_before = |attempt: u32| {
+            current.is_some_and(|last| attempt < last || (attempt == last && waiting.is_some()))
+        };
         let before = logged.iter().copied().filter(|attempt| is_before(*attempt)).max();
         // A restart removes the older log before the new run has a record.
         let is_alive = records.iter().any(|r| r.id.name == *container && r.is_alive());
@@ -388,15 +398,15 @@ fn pick_attempt(
         ))),
         None => Err(Error::NotStarted(format!(
             "container \"{container}\" in pod \"{pod}\" is waiting to start{}",
-            waits.unwrap_or_default()
+            waiting.unwrap_or_default()
         ))),
     }
 }
 
 /// What to add about a container that waits (upstream: `validateContainerLogStatus`); `None` when it does not.
 fn waiting_reason(pod: &Pod, container: &str) -> Option<String> {
-    let mut all = pod.status.iter().flat_map(statuses).filter(|status| status.name == container);
-    let waiting = all.find_map(waiting_of)?;
+    let mut matching = pod.status.iter().flat_map(statuses).filter(|status| status.name == container);
+    let waiting = matching.find_map(waiting_state)?;
     Some(match waiting.reason.as_deref() {
         Some("ErrImagePull") => ": image can't be pulled".to_owned(),
         Some("ImagePullBackOff") => ": trying and failing to pull image".to_owned(),
@@ -412,14 +422,14 @@ mod tests {
     use super::{ContainerName, pick_attempt, waiting_reason};
 
     #[test]
-    fn the_previous_run_is_the_last_one_while_the_next_is_waited_for() {
+    fn previous_log_is_the_latest_run_during_backoff() {
         let name = ContainerName {
             namespace: "default".into(),
             pod: "db-0".into(),
             uid: String::new(),
             container: "db".into(),
         };
-        let previous = |logged: &[u32], waits| pick_attempt(&[], logged, &name, true, waits).ok();
+        let previous = |logged: &[u32], waiting| pick_attempt(&[], logged, &name, true, waiting).ok();
         assert_eq!(previous(&[1, 2], None), Some(1));
         assert_eq!(previous(&[1, 2], Some(": CrashLoopBackOff")), Some(2));
         assert_eq!(previous(&[0], None), None);
@@ -427,20 +437,20 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_is_not_there_yet_says_what_its_container_waits_for() {
-        let waits = |name: &str, reason: &str| {
+    fn missing_log_reports_waiting_reason() {
+        let waiting = |name: &str, reason: &str| {
             json!([{"name": name, "image": "i", "imageID": "", "ready": false, "restartCount": 0,
                 "state": {"waiting": {"reason": reason}}}])
         };
         let pod = json!({"status": {
-            "initContainerStatuses": waits("first", "PodInitializing"),
-            "containerStatuses": waits("main", "ErrImagePull"),
-            "ephemeralContainerStatuses": waits("debugger", "ImagePullBackOff")}});
+            "initContainerStatuses": waiting("first", "PodInitializing"),
+            "containerStatuses": waiting("main", "ErrImagePull"),
+            "ephemeralContainerStatuses": waiting("debugger", "ImagePullBackOff")}});
         let pod = serde_json::from_value(pod).expect("a pod");
-        let waits = |container| waiting_reason(&pod, container);
-        assert_eq!(waits("first").as_deref(), Some(": PodInitializing"));
-        assert_eq!(waits("main").as_deref(), Some(": image can't be pulled"));
-        assert_eq!(waits("debugger").as_deref(), Some(": trying and failing to pull image"));
-        assert_eq!(waits("other"), None);
+        let waiting = |container| waiting_reason(&pod, container);
+        assert_eq!(waiting("first").as_deref(), Some(": PodInitializing"));
+        assert_eq!(waiting("main").as_deref(), Some(": image can't be pulled"));
+        assert_eq!(waiting("debugger").as_deref(), Some(": trying and failing to pull image"));
+        assert_eq!(waiting("other"), None);
     }
 }

@@ -13,12 +13,12 @@ use tokio::sync::mpsc;
 use crate::inotify::{Watch, WatchFlags};
 
 /// How much is read from the file at a time, in bytes.
-const CHUNK: usize = 64 * 1024;
+const CHUNK_SIZE: usize = 64 * 1024;
 /// Chunks that wait for a slow client; reading stops while they do.
-const CHUNKS_WAITING: usize = 8;
+const MAX_QUEUED_CHUNKS: usize = 8;
 
 /// What a reader wakes for: more text, and that the file has lost its name to a new one because it is full.
-const WRITTEN: WatchFlags = WatchFlags::MODIFY.union(WatchFlags::ATTRIB);
+const WATCH_EVENTS: WatchFlags = WatchFlags::MODIFY.union(WatchFlags::ATTRIB);
 
 /// Which lines, and how (`core/v1.PodLogOptions`).
 #[derive(Clone, Debug, Default)]
@@ -62,7 +62,7 @@ pub(crate) fn read(
     query: LogQuery,
     ended: impl Future<Output = ()> + Send + 'static,
 ) -> BoxStream<'static, std::io::Result<Bytes>> {
-    let (sender, mut receiver) = mpsc::channel(CHUNKS_WAITING);
+    let (sender, mut receiver) = mpsc::channel(MAX_QUEUED_CHUNKS);
     tokio::spawn(async move {
         if let Err(error) = pump(&path, &query, ended, &sender).await {
             // A client that has gone is no error.
@@ -82,22 +82,22 @@ async fn pump(
     let mut last_round = false;
     let (mut file, mut watch) = open(path, query.follow).await?;
     let mut next = None;
-    let mut lines = Lines::new(query);
+    let mut decoder = LogDecoder::new(query);
     let older = match (query.tail_lines, query.since) {
         (Some(tail), _) => match skip_to_tail(&mut file, tail).await? {
             0 => Vec::new(),
-            missing => tail_of_older(path, &file, missing).await?,
+            missing => tail_of_rotated(path, &file, missing).await?,
         },
-        (None, Some(since)) => older(path, &file, since).await?,
+        (None, Some(since)) => rotated_since(path, &file, since).await?,
         (None, None) => Vec::new(),
     };
     for mut file in older {
-        if !pour(&mut file, &mut lines, sender).await? {
+        if !forward_to_eof(&mut file, &mut decoder, sender).await? {
             return Ok(());
         }
     }
     loop {
-        if !pour(&mut file, &mut lines, sender).await? {
+        if !forward_to_eof(&mut file, &mut decoder, sender).await? {
             return Ok(());
         }
         if let Some(fresh) = next.take() {
@@ -124,92 +124,92 @@ async fn pump(
 }
 
 /// Passes on what is left in a file; answers whether more is wanted.
-async fn pour(
+async fn forward_to_eof(
     file: &mut tokio::fs::File,
-    lines: &mut Lines<'_>,
+    decoder: &mut LogDecoder<'_>,
     sender: &mpsc::Sender<std::io::Result<Bytes>>,
 ) -> std::io::Result<bool> {
-    let mut buffer = vec![0; CHUNK];
+    let mut buffer = vec![0; CHUNK_SIZE];
     loop {
         let count = file.read(&mut buffer).await?;
         if count == 0 {
             // Of an entry that a full disk has cut off the shim takes the half back: it is read again.
-            let half = lines.forget_half();
-            if half > 0 {
-                file.seek(std::io::SeekFrom::Current(-half)).await?;
+            let partial_len = decoder.discard_partial();
+            if partial_len > 0 {
+                file.seek(std::io::SeekFrom::Current(-partial_len)).await?;
             }
             return Ok(true);
         }
-        let out = lines.take(&buffer[..count]);
-        let is_gone = !out.is_empty() && sender.send(Ok(out.into())).await.is_err();
-        if is_gone || lines.is_full() {
+        let out = decoder.decode(&buffer[..count]);
+        let is_disconnected = !out.is_empty() && sender.send(Ok(out.into())).await.is_err();
+        if is_disconnected || decoder.is_full() {
             return Ok(false);
         }
     }
 }
 
 /// The files that were full and moved aside before `file` was begun, and written since then, the oldest first.
-async fn older(
+async fn rotated_since(
     path: &Path,
     file: &tokio::fs::File,
     since: Timestamp,
 ) -> std::io::Result<Vec<tokio::fs::File>> {
-    let all = all(path).await?;
-    let younger = place(&all, file).await?.map_or(all.len(), |own| own + 1);
-    let mut found = Vec::new();
-    for (file, meta) in all.into_iter().skip(younger) {
+    let files = open_all(path).await?;
+    let newer = position_of(&files, file).await?.map_or(files.len(), |current| current + 1);
+    let mut opened = Vec::new();
+    for (file, meta) in files.into_iter().skip(newer) {
         if Timestamp::try_from(meta.modified()?).is_ok_and(|written| written < since) {
             break;
         }
-        found.push(file);
+        opened.push(file);
     }
-    found.reverse();
-    Ok(found)
+    opened.reverse();
+    Ok(opened)
 }
 
 /// The files that were moved aside before `file` was begun and have its last `wanted` lines, the oldest first, each
 /// from where these begin.
-async fn tail_of_older(
+async fn tail_of_rotated(
     path: &Path,
     file: &tokio::fs::File,
     mut wanted: u64,
 ) -> std::io::Result<Vec<tokio::fs::File>> {
-    let mut found = Vec::new();
-    for mut file in older(path, file, Timestamp::MIN).await?.into_iter().rev() {
+    let mut opened = Vec::new();
+    for mut file in rotated_since(path, file, Timestamp::MIN).await?.into_iter().rev() {
         wanted = skip_to_tail(&mut file, wanted).await?;
-        found.push(file);
+        opened.push(file);
         if wanted == 0 {
             break;
         }
     }
-    found.reverse();
-    Ok(found)
+    opened.reverse();
+    Ok(opened)
 }
 
 /// All files of a log, each once, the youngest first. Meanwhile each may be moved on, to where we look next; so none is
 /// missed, and a place may be empty.
-async fn all(path: &Path) -> std::io::Result<Vec<(tokio::fs::File, Metadata)>> {
-    let mut found: Vec<(_, Metadata)> = Vec::new();
+async fn open_all(path: &Path) -> std::io::Result<Vec<(tokio::fs::File, Metadata)>> {
+    let mut opened: Vec<(_, Metadata)> = Vec::new();
     for path in std::iter::once(path.to_owned()).chain(runtime::shim::moved_aside(path)) {
         let file = match tokio::fs::File::open(path).await {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
             other => other?,
         };
         let meta = file.metadata().await?;
-        if found.iter().all(|(_, other)| identity(other) != identity(&meta)) {
-            found.push((file, meta));
+        if opened.iter().all(|(_, other)| identity(other) != identity(&meta)) {
+            opened.push((file, meta));
         }
     }
-    Ok(found)
+    Ok(opened)
 }
 
 /// Where `file` stands among them, if it is still there.
-async fn place(
-    all: &[(tokio::fs::File, Metadata)],
+async fn position_of(
+    files: &[(tokio::fs::File, Metadata)],
     file: &tokio::fs::File,
 ) -> std::io::Result<Option<usize>> {
-    let own = identity(&file.metadata().await?);
-    Ok(all.iter().position(|(_, meta)| identity(meta) == own))
+    let current = identity(&file.metadata().await?);
+    Ok(files.iter().position(|(_, meta)| identity(meta) == current))
 }
 
 /// What tells a file from another that had its name.
@@ -225,7 +225,7 @@ type Source = (tokio::fs::File, Option<Watch>);
 /// to which nothing is added any more.
 async fn open(path: &Path, watched: bool) -> std::io::Result<Source> {
     let file = tokio::fs::File::open(path).await?;
-    let watch = if watched { Some(Watch::of(path, WRITTEN)?) } else { None };
+    let watch = if watched { Some(Watch::open(path, WATCH_EVENTS)?) } else { None };
     Ok((file, watch))
 }
 
@@ -240,11 +240,11 @@ async fn successor(path: &Path, file: &tokio::fs::File) -> std::io::Result<Optio
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(error),
     }
-    let mut all = all(path).await?;
-    all.truncate(place(&all, file).await?.unwrap_or(all.len()));
+    let mut files = open_all(path).await?;
+    files.truncate(position_of(&files, file).await?.unwrap_or(files.len()));
     // The watch comes after the file is opened, as in `open`.
-    Ok(match all.pop() {
-        Some((next, _)) => Some((next, Some(Watch::of(path, WRITTEN)?))),
+    Ok(match files.pop() {
+        Some((next, _)) => Some((next, Some(Watch::open(path, WATCH_EVENTS)?))),
         None => None,
     })
 }
@@ -256,11 +256,11 @@ async fn skip_to_tail(file: &mut tokio::fs::File, tail: u64) -> std::io::Result<
         return Ok(0);
     }
     let mut newlines = 0;
-    let mut buffer = vec![0; CHUNK];
+    let mut buffer = vec![0; CHUNK_SIZE];
     while end > 0 {
-        let size = end.min(CHUNK as u64);
+        let size = end.min(CHUNK_SIZE as u64);
         file.seek(std::io::SeekFrom::Start(end - size)).await?;
-        let chunk = &mut buffer[..usize::try_from(size).unwrap_or(CHUNK)];
+        let chunk = &mut buffer[..usize::try_from(size).unwrap_or(CHUNK_SIZE)];
         file.read_exact(chunk).await?;
         for (index, _) in chunk.iter().enumerate().rev().filter(|(_, byte)| **byte == b'\n') {
             newlines += 1;
@@ -278,39 +278,39 @@ async fn skip_to_tail(file: &mut tokio::fs::File, tail: u64) -> std::io::Result<
 }
 
 /// Turns the file's bytes into what a client sees.
-struct Lines<'a> {
+struct LogDecoder<'a> {
     query: &'a LogQuery,
-    rest: Vec<u8>,
-    left: Option<u64>,
+    partial: Vec<u8>,
+    remaining_bytes: Option<u64>,
     /// Inside a line that was written in parts: its time was printed already.
     continued: bool,
 }
 
-impl<'a> Lines<'a> {
+impl<'a> LogDecoder<'a> {
     fn new(query: &'a LogQuery) -> Self {
-        Self { query, rest: Vec::new(), left: query.limit_bytes, continued: false }
+        Self { query, partial: Vec::new(), remaining_bytes: query.limit_bytes, continued: false }
     }
 
     fn is_full(&self) -> bool {
-        self.left == Some(0)
+        self.remaining_bytes == Some(0)
     }
 
     /// Forgets the entry that has no end yet. Answers with how many bytes of it there were.
-    fn forget_half(&mut self) -> i64 {
-        i64::try_from(std::mem::take(&mut self.rest).len()).unwrap_or(i64::MAX)
+    fn discard_partial(&mut self) -> i64 {
+        i64::try_from(std::mem::take(&mut self.partial).len()).unwrap_or(i64::MAX)
     }
 
-    fn take(&mut self, bytes: &[u8]) -> Vec<u8> {
-        self.rest.extend_from_slice(bytes);
+    fn decode(&mut self, bytes: &[u8]) -> Vec<u8> {
+        self.partial.extend_from_slice(bytes);
         let mut out = Vec::new();
-        let held = std::mem::take(&mut self.rest);
-        let mut rest = held.as_slice();
+        let buffered = std::mem::take(&mut self.partial);
+        let mut rest = buffered.as_slice();
         while let Some(end) = rest.iter().position(|byte| *byte == b'\n') {
             self.entry(&rest[..end], &mut out);
             rest = &rest[end + 1..];
         }
-        self.rest = rest.to_vec();
-        if let Some(left) = &mut self.left {
+        self.partial = rest.to_vec();
+        if let Some(left) = &mut self.remaining_bytes {
             out.truncate(usize::try_from(*left).unwrap_or(usize::MAX));
             *left -= out.len() as u64;
         }
@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn lines_come_as_they_were_printed() {
+    async fn partial_entries_are_joined_into_lines() {
         assert_eq!(text(LogQuery::default()).await, "one\ntwo\nthree\n");
     }
 
@@ -384,35 +384,35 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_was_moved_aside_since_then_is_told_first() {
+    async fn rotated_files_are_read_first() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("0.log");
         for (name, text) in [("0.log.2", "one"), ("0.log.1", "two"), ("0.log", "three")] {
             std::fs::write(dir.path().join(name), format!("2026-01-01T00:00:04Z stdout F {text}\n")).unwrap();
         }
-        let all = async |since: &str, tail_lines| {
+        let read_log = async |since: &str, tail_lines| {
             let query = LogQuery { since: since.parse().ok(), tail_lines, ..LogQuery::default() };
             let chunks: Vec<Bytes> = read(path.clone(), query, async {}).try_collect().await.unwrap();
             String::from_utf8(chunks.concat()).unwrap()
         };
-        assert_eq!(all("2026-01-01T00:00:00Z", None).await, "one\ntwo\nthree\n");
+        assert_eq!(read_log("2026-01-01T00:00:00Z", None).await, "one\ntwo\nthree\n");
         for (tail, expected) in [(9, "one\ntwo\nthree\n"), (2, "two\nthree\n"), (1, "three\n"), (0, "")] {
-            assert_eq!(all("2026-01-01T00:00:00Z", Some(tail)).await, expected);
+            assert_eq!(read_log("2026-01-01T00:00:00Z", Some(tail)).await, expected);
         }
-        assert_eq!(all("", None).await, "three\n");
+        assert_eq!(read_log("", None).await, "three\n");
         let old = std::time::SystemTime::UNIX_EPOCH;
         std::fs::File::open(dir.path().join("0.log.1")).unwrap().set_modified(old).unwrap();
-        assert_eq!(all("2026-01-01T00:00:00Z", None).await, "three\n");
+        assert_eq!(read_log("2026-01-01T00:00:00Z", None).await, "three\n");
     }
 
     #[tokio::test]
-    async fn following_sees_what_is_written_later_and_ends_with_the_container() {
+    async fn follow_streams_new_lines_until_container_exits() {
         use std::io::Write;
 
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("0.log");
         std::fs::write(&path, LOG).unwrap();
-        let (over, ended) = tokio::sync::oneshot::channel::<()>();
+        let (exit_sender, ended) = tokio::sync::oneshot::channel::<()>();
         let query = LogQuery { follow: true, ..LogQuery::default() };
         let mut stream = read(path.clone(), query, async { ended.await.unwrap() });
         assert_eq!(stream.try_next().await.unwrap().unwrap(), "one\ntwo\nthree\n");
@@ -420,35 +420,35 @@ mod tests {
         file.write_all(b"2026-01-01T00:00:04Z stdout F four\n").unwrap();
         assert_eq!(stream.try_next().await.unwrap().unwrap(), "four\n");
         file.write_all(b"2026-01-01T00:00:05Z stdout F five\n").unwrap();
-        over.send(()).unwrap();
+        exit_sender.send(()).unwrap();
         assert_eq!(stream.try_next().await.unwrap().unwrap(), "five\n");
         assert!(stream.try_next().await.unwrap().is_none());
     }
 
     #[tokio::test]
-    async fn following_goes_on_in_the_file_that_comes_after_a_full_one() {
+    async fn follow_continues_after_rotation() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("0.log");
         std::fs::write(&path, LOG).unwrap();
-        let (over, ended) = tokio::sync::oneshot::channel::<()>();
+        let (exit_sender, ended) = tokio::sync::oneshot::channel::<()>();
         let query = LogQuery { follow: true, ..LogQuery::default() };
         let mut stream = read(path.clone(), query, async { ended.await.unwrap() });
         assert_eq!(stream.try_next().await.unwrap().unwrap(), "one\ntwo\nthree\n");
         for text in ["four", "five"] {
-            begin_anew(&path, text);
+            rotate(&path, text);
             assert_eq!(stream.try_next().await.unwrap().unwrap(), format!("{text}\n"));
         }
-        over.send(()).unwrap();
+        exit_sender.send(()).unwrap();
         assert!(stream.try_next().await.unwrap().is_none());
     }
 
     /// As the shim does it: the full file gets another name, and a new one, with one line, its own.
-    fn begin_anew(path: &Path, text: &str) {
-        let (asides, new) = (runtime::shim::moved_aside(path), path.with_extension("new"));
-        for places in asides.windows(2).rev().filter(|places| places[0].exists()) {
-            std::fs::rename(&places[0], &places[1]).unwrap();
+    fn rotate(path: &Path, text: &str) {
+        let (rotated, new) = (runtime::shim::moved_aside(path), path.with_extension("new"));
+        for pair in rotated.windows(2).rev().filter(|pair| pair[0].exists()) {
+            std::fs::rename(&pair[0], &pair[1]).unwrap();
         }
-        std::fs::hard_link(path, &asides[0]).unwrap();
+        std::fs::hard_link(path, &rotated[0]).unwrap();
         std::fs::write(&new, format!("2026-01-01T00:00:04Z stdout F {text}\n")).unwrap();
         std::fs::rename(new, path).unwrap();
     }
@@ -456,36 +456,36 @@ mod tests {
     #[tokio::test]
     async fn a_slow_client_misses_no_file_that_is_still_there() {
         // More than may wait for a client, so that the reader is held in this file.
-        let long = format!("{LOG}{}", "2026-01-01T00:00:04Z stdout F x\n".repeat(CHUNK));
-        for (files, heard) in [(2, "1\n2\n"), (6, "2\n3\n4\n5\n6\n")] {
+        let long = format!("{LOG}{}", "2026-01-01T00:00:04Z stdout F x\n".repeat(CHUNK_SIZE));
+        for (files, expected) in [(2, "1\n2\n"), (6, "2\n3\n4\n5\n6\n")] {
             let dir = tempfile::tempdir().unwrap();
             let path = dir.path().join("0.log");
             std::fs::write(&path, &long).unwrap();
             let mut stream = read(path.clone(), LogQuery { follow: true, ..LogQuery::default() }, async {});
             let mut text = stream.try_next().await.unwrap().unwrap().to_vec();
             for number in 1..=files {
-                begin_anew(&path, &number.to_string());
+                rotate(&path, &number.to_string());
             }
             while let Some(more) = stream.try_next().await.unwrap() {
                 text.extend_from_slice(&more);
             }
             let text = String::from_utf8(text).unwrap();
-            assert_eq!(text.rsplit_once("x\n").unwrap().1, heard);
+            assert_eq!(text.rsplit_once("x\n").unwrap().1, expected);
         }
     }
 
     #[tokio::test]
-    async fn half_an_entry_that_is_taken_back_was_never_read() {
+    async fn truncated_partial_entry_is_discarded() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("0.log");
-        let (sender, mut receiver) = mpsc::channel(CHUNKS_WAITING);
+        let (sender, mut receiver) = mpsc::channel(MAX_QUEUED_CHUNKS);
         let query = LogQuery::default();
-        let mut lines = Lines::new(&query);
+        let mut decoder = LogDecoder::new(&query);
         std::fs::write(&path, format!("{LOG}2026-01-01T00:00:04Z stdout F half of wh")).unwrap();
         let mut file = tokio::fs::File::open(&path).await.unwrap();
-        assert!(pour(&mut file, &mut lines, &sender).await.unwrap());
+        assert!(forward_to_eof(&mut file, &mut decoder, &sender).await.unwrap());
         std::fs::write(&path, format!("{LOG}2026-01-01T00:00:05Z stdout F four\n")).unwrap();
-        assert!(pour(&mut file, &mut lines, &sender).await.unwrap());
+        assert!(forward_to_eof(&mut file, &mut decoder, &sender).await.unwrap());
         assert_eq!(receiver.recv().await.unwrap().unwrap(), "one\ntwo\nthree\n");
         assert_eq!(receiver.recv().await.unwrap().unwrap(), "four\n");
     }

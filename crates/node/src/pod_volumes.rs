@@ -16,11 +16,11 @@ use runtime::{Device, Mount, Propagation};
 use volumes::{EmptyDir, FsGroupChangePolicy, Medium, VolumeError};
 
 use crate::etc_files;
-use crate::host::{Host, machine_name};
+use crate::host::{Host, host_name};
 use crate::resolver::Resolver;
 use crate::sub_path;
 use crate::tokens::PodTokens;
-use crate::volume_plan::{Missing, Source, source};
+use crate::volume_plan::{Source, VolumeNotReady, source};
 
 /// Where the host says whom it asks for names, and where systemd-resolved says whom that one asks.
 const HOST_RESOLV_CONF: &str = "/etc/resolv.conf";
@@ -33,7 +33,7 @@ const HOST_HOSTS: &str = "/etc/hosts";
 pub(crate) enum SetUpError {
     /// Something is not there yet.
     #[error(transparent)]
-    Missing(#[from] Missing),
+    Missing(#[from] VolumeNotReady),
     /// The disk refused.
     #[error("MountVolume.SetUp failed for volume \"{volume}\": {source}")]
     Disk {
@@ -79,7 +79,7 @@ pub(crate) struct PodMount {
     /// It shows Secrets, ConfigMaps or the pod itself, and nothing else can be made there.
     pub(crate) is_projected: bool,
     /// The [`digest`] of the files that it shows, where it is known what those are.
-    pub(crate) written: Option<u64>,
+    pub(crate) content_digest: Option<u64>,
     /// The image that it shows. It has no path then: it is mounted for each container.
     pub(crate) image: Option<String>,
 }
@@ -87,15 +87,15 @@ pub(crate) struct PodMount {
 /// Makes all volumes of the pod; doing it again changes nothing. `in_use`: its containers ran before, and
 /// what they have made of the owners of their files is left alone. Answers where each volume is on the host.
 pub(crate) async fn prepare(host: &Arc<Host>, pod: &Arc<Pod>, in_use: bool) -> Result<PodMounts, SetUpError> {
-    let tokens = host.tokens.of(&host.client, pod).await?;
+    let tokens = host.tokens.for_pod(&host.client, pod).await?;
     let planned = plan(host, pod, pod_volumes(pod), &tokens, in_use).into_iter().collect::<Result<_, _>>()?;
     let (host, pod) = (Arc::clone(host), Arc::clone(pod));
     blocking(move || set_up_all(&host, &pod, planned, in_use)).await
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    let done = tokio::task::spawn_blocking(work).await;
-    done.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
+    let result = tokio::task::spawn_blocking(work).await;
+    result.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
 }
 
 fn pod_volumes(pod: &Pod) -> impl Iterator<Item = &Volume> {
@@ -109,15 +109,15 @@ fn plan<'p>(
     volumes: impl Iterator<Item = &'p Volume>,
     tokens: &PodTokens,
     in_use: bool,
-) -> Vec<Result<(String, Source), Missing>> {
+) -> Vec<Result<(String, Source), VolumeNotReady>> {
     let ip = pod.status.as_ref().and_then(|s| s.pod_ip.clone()).unwrap_or_default();
-    let around = host.surroundings(&ip);
+    let context = host.downward_context(&ip);
     let world = host.informers.world();
-    if let Err(too_large) = projected_size::check(pod, &world, around) {
+    if let Err(too_large) = projected_size::check(pod, &world, context) {
         return vec![Err(too_large)];
     }
     volumes
-        .map(|volume| Ok((volume.name.clone(), source(pod, volume, &world, tokens, around, in_use)?)))
+        .map(|volume| Ok((volume.name.clone(), source(pod, volume, &world, tokens, context, in_use)?)))
         .collect()
 }
 
@@ -130,22 +130,22 @@ fn set_up_all(
     let dir = volumes_dir(host, pod.metadata.uid.as_deref().unwrap_or_default());
     let mut mounts = PodMounts::new();
     for (name, source) in planned {
-        let disk = |error| SetUpError::Disk { volume: name.clone(), source: error };
-        let own = |path: &Path| if in_use { Ok(()) } else { own(pod, path) };
-        let written = digest(&source);
+        let disk_error = |error| SetUpError::Disk { volume: name.clone(), source: error };
+        let chown_if_unused = |path: &Path| if in_use { Ok(()) } else { set_ownership(pod, path) };
+        let content_digest = digest(&source);
         let (path, read_only) = match source {
             Source::EmptyDir { size_limit, .. } => {
                 let path = dir.join(&name);
                 let medium = medium(pod, &name)?;
-                volumes::set_up_empty_dir(&path, &EmptyDir { medium, size_limit }).map_err(disk)?;
-                own(&path).map_err(disk)?;
+                volumes::set_up_empty_dir(&path, &EmptyDir { medium, size_limit }).map_err(disk_error)?;
+                chown_if_unused(&path).map_err(disk_error)?;
                 (path, false)
             }
             Source::Files { files, secret } => {
                 let path = dir.join(&name);
                 let medium = if secret { Medium::Memory } else { Medium::Disk };
-                volumes::set_up_projected(&path, medium).map_err(disk)?;
-                volumes::write_projected(&path, &files, fs_group(pod)).map_err(disk)?;
+                volumes::set_up_projected(&path, medium).map_err(disk_error)?;
+                volumes::write_projected(&path, &files, fs_group(pod)).map_err(disk_error)?;
                 (path, true)
             }
             Source::Image { image } => {
@@ -159,13 +159,13 @@ fn set_up_all(
                 (path, read_only)
             }
             Source::Claim { path: Some(path), .. } if !path.exists() => {
-                let why = format!("path {} does not exist", path.display());
-                return Err(Missing { volume: name, why }.into());
+                let reason = format!("path {} does not exist", path.display());
+                return Err(VolumeNotReady { volume: name, reason }.into());
             }
             Source::Claim { volume, path, read_only, is_device: true } => {
                 let path = match path {
                     Some(path) => path,
-                    None => host.volumes.device(&volume).map_err(disk)?,
+                    None => host.volumes.device(&volume).map_err(disk_error)?,
                 };
                 mounts.insert(name, PodMount { path, read_only, is_device: true, ..PodMount::default() });
                 continue;
@@ -173,26 +173,33 @@ fn set_up_all(
             Source::Claim { volume, path, read_only, is_device: false } => {
                 let path = match path {
                     Some(path) => path,
-                    None => host.volumes.path(&volume).map_err(disk)?,
+                    None => host.volumes.path(&volume).map_err(disk_error)?,
                 };
                 if !read_only {
-                    own(&path).map_err(disk)?;
+                    chown_if_unused(&path).map_err(disk_error)?;
                 }
                 (path, read_only)
             }
         };
         mounts.insert(
             name,
-            PodMount { path, read_only, is_projected: written.is_some(), written, ..PodMount::default() },
+            PodMount {
+                path,
+                read_only,
+                is_projected: content_digest.is_some(),
+                content_digest,
+                ..PodMount::default()
+            },
         );
     }
     Ok(mounts)
 }
 
-fn medium(pod: &Pod, name: &str) -> Result<Medium, Missing> {
+fn medium(pod: &Pod, name: &str) -> Result<Medium, VolumeNotReady> {
     let volume = pod_volumes(pod).find(|volume| volume.name == name);
     let medium = volume.and_then(|volume| volume.empty_dir.as_ref()?.medium.as_deref()).unwrap_or_default();
-    crate::resources::huge_pages::medium(pod, medium).map_err(|why| Missing { volume: name.to_owned(), why })
+    crate::resources::huge_pages::medium(pod, medium)
+        .map_err(|reason| VolumeNotReady { volume: name.to_owned(), reason })
 }
 
 /// What tells one set of files from another, where a volume is made of files.
@@ -210,7 +217,7 @@ fn fs_group(pod: &Pod) -> Option<u32> {
 }
 
 /// Gives a volume to the pod's `fsGroup`, when it has one.
-fn own(pod: &Pod, path: &Path) -> Result<(), VolumeError> {
+fn set_ownership(pod: &Pod, path: &Path) -> Result<(), VolumeError> {
     let Some(gid) = fs_group(pod) else { return Ok(()) };
     let context = pod.spec.as_ref().and_then(|s| s.security_context.as_ref());
     let policy = match context.and_then(|c| c.fs_group_change_policy.as_deref()) {
@@ -224,24 +231,28 @@ fn own(pod: &Pod, path: &Path) -> Result<(), VolumeError> {
 /// runtimes make it (containerd's `WithMounts`).
 fn check_host_path(volume: &str, path: &Path, kind: &str) -> Result<(), SetUpError> {
     use std::os::unix::fs::FileTypeExt;
-    let wrong = |why: String| SetUpError::HostPath { volume: volume.to_owned(), path: path.to_owned(), why };
-    let cannot = |error: std::io::Error| wrong(format!("cannot be made: {error}"));
-    let made = std::fs::metadata(path).is_err();
+    let path_error = |reason: String| SetUpError::HostPath {
+        volume: volume.to_owned(),
+        path: path.to_owned(),
+        why: reason,
+    };
+    let create_error = |error: std::io::Error| path_error(format!("cannot be made: {error}"));
+    let is_missing = std::fs::metadata(path).is_err();
     match kind {
-        "" | "DirectoryOrCreate" if made => std::fs::create_dir_all(path).map_err(cannot)?,
-        "FileOrCreate" if made => std::fs::File::create(path).map(drop).map_err(cannot)?,
+        "" | "DirectoryOrCreate" if is_missing => std::fs::create_dir_all(path).map_err(create_error)?,
+        "FileOrCreate" if is_missing => std::fs::File::create(path).map(drop).map_err(create_error)?,
         _ => {}
     }
-    let there = std::fs::metadata(path).map_err(|_| wrong("does not exist".to_owned()))?.file_type();
-    let (fits, thing) = match kind {
-        "Directory" | "DirectoryOrCreate" => (there.is_dir(), "directory"),
-        "File" | "FileOrCreate" => (there.is_file(), "file"),
-        "Socket" => (there.is_socket(), "socket"),
-        "CharDevice" => (there.is_char_device(), "character device"),
-        "BlockDevice" => (there.is_block_device(), "block device"),
+    let file_type = std::fs::metadata(path).map_err(|_| path_error("does not exist".to_owned()))?.file_type();
+    let (is_expected_type, type_name) = match kind {
+        "Directory" | "DirectoryOrCreate" => (file_type.is_dir(), "directory"),
+        "File" | "FileOrCreate" => (file_type.is_file(), "file"),
+        "Socket" => (file_type.is_socket(), "socket"),
+        "CharDevice" => (file_type.is_char_device(), "character device"),
+        "BlockDevice" => (file_type.is_block_device(), "block device"),
         _ => (true, ""),
     };
-    if fits { Ok(()) } else { Err(wrong(format!("is not a {thing}"))) }
+    if is_expected_type { Ok(()) } else { Err(path_error(format!("is not a {type_name}"))) }
 }
 
 /// Writes the files that show Secrets, ConfigMaps and the pod itself again, where they have changed. What keeps one
@@ -254,21 +265,21 @@ pub(crate) async fn refresh_files(
     pod: &Arc<Pod>,
     mounts: &mut PodMounts,
 ) -> Result<(), SetUpError> {
-    let (tokens, mut failure) = match host.tokens.of(&host.client, pod).await {
+    let (tokens, mut failure) = match host.tokens.for_pod(&host.client, pod).await {
         Ok(tokens) => (tokens, None),
         Err(missing) => (PodTokens::default(), Some(missing.into())),
     };
     let is_claim = |volume: &Volume| volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some();
-    let no_claims = pod_volumes(pod).filter(|volume| !is_claim(volume));
-    for planned in plan(host, pod, no_claims, &tokens, true) {
+    let non_pvc_volumes = pod_volumes(pod).filter(|volume| !is_claim(volume));
+    for planned in plan(host, pod, non_pvc_volumes, &tokens, true) {
         let written = match planned {
             Ok((name, source @ Source::Files { .. })) => {
                 let Some(mount) = mounts.get_mut(&name) else { continue };
-                if mount.written == digest(&source) {
+                if mount.content_digest == digest(&source) {
                     continue;
                 }
                 // Should writing fail, nobody knows what is there.
-                mount.written = None;
+                mount.content_digest = None;
                 let (host, pod) = (Arc::clone(host), Arc::clone(pod));
                 let written = blocking(move || set_up_all(&host, &pod, vec![(name, source)], true));
                 written.await.map(|written| mounts.extend(written))
@@ -283,7 +294,7 @@ pub(crate) async fn refresh_files(
 
 /// Removes the pod's volumes; claims' data stays where it is.
 pub(crate) async fn teardown(host: &Arc<Host>, uid: &str) -> Result<(), VolumeError> {
-    host.tokens.forget(uid);
+    host.tokens.remove_pod(uid);
     remove(volumes_dir(host, uid)).await
 }
 
@@ -294,13 +305,13 @@ pub(crate) async fn keep_only_logs(host: &Arc<Host>, uid: &str) -> Result<(), Vo
 }
 
 /// Removes the logs of a finished pod.
-pub(crate) async fn forget_logs(host: &Host, uid: &str) -> Result<(), VolumeError> {
+pub(crate) async fn remove_logs(host: &Host, uid: &str) -> Result<(), VolumeError> {
     remove(host.pod_dir(uid).join("logs")).await
 }
 
 /// Removes everything of the pod, its logs too.
-pub(crate) async fn forget(host: &Arc<Host>, uid: &str) -> Result<(), VolumeError> {
-    host.tokens.forget(uid);
+pub(crate) async fn remove_pod_dir(host: &Arc<Host>, uid: &str) -> Result<(), VolumeError> {
+    host.tokens.remove_pod(uid);
     remove(host.pod_dir(uid)).await
 }
 
@@ -310,11 +321,11 @@ async fn remove(path: PathBuf) -> Result<(), VolumeError> {
 
 /// Removes what was left behind by pods that nobody knows any more: a crash fell between their end and the
 /// removal of their folder.
-pub(crate) async fn forget_strangers(host: &Arc<Host>, known: &HashSet<String>) {
+pub(crate) async fn remove_orphaned_dirs(host: &Arc<Host>, known: &HashSet<String>) {
     let Ok(entries) = std::fs::read_dir(&host.config.pods_dir) else { return };
     let names = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok());
     for uid in names.filter(|uid| !known.contains(uid)) {
-        match forget(host, &uid).await {
+        match remove_pod_dir(host, &uid).await {
             Ok(()) => tracing::info!(%uid, "removed what a former pod left"),
             Err(error) => tracing::warn!(%uid, "{error}"),
         }
@@ -322,10 +333,10 @@ pub(crate) async fn forget_strangers(host: &Arc<Host>, known: &HashSet<String>) 
 }
 
 /// Removes the log and the last words of a run that nobody asks for any more.
-pub(crate) async fn forget_run(host: &Host, uid: &str, id: &ContainerId) -> std::io::Result<()> {
+pub(crate) async fn remove_run_files(host: &Host, uid: &str, id: &ContainerId) -> std::io::Result<()> {
     let log = log_path(host, uid, id);
-    let aside = runtime::shim::moved_aside(&log);
-    for path in [log, message_path(host, uid, id)].into_iter().chain(aside) {
+    let rotated = runtime::shim::moved_aside(&log);
+    for path in [log, message_path(host, uid, id)].into_iter().chain(rotated) {
         match tokio::fs::remove_file(path).await {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
             _ => {}
@@ -335,10 +346,10 @@ pub(crate) async fn forget_run(host: &Host, uid: &str, id: &ContainerId) -> std:
 }
 
 /// Removes the logs of all runs but `id`, which is about to begin, and the one before it.
-pub(crate) async fn forget_older_logs(host: &Host, uid: &str, id: &ContainerId) -> std::io::Result<()> {
+pub(crate) async fn remove_older_logs(host: &Host, uid: &str, id: &ContainerId) -> std::io::Result<()> {
     for attempt in logged_attempts(host, uid, &id.name) {
         if attempt + 1 < id.attempt {
-            forget_run(host, uid, &ContainerId { name: id.name.clone(), attempt }).await?;
+            remove_run_files(host, uid, &ContainerId { name: id.name.clone(), attempt }).await?;
         }
     }
     Ok(())
@@ -355,24 +366,24 @@ pub(crate) fn logged_attempts(host: &Host, uid: &str, container: &str) -> Vec<u3
 /// stay: the sandbox's containers use them, and may have changed them.
 pub(crate) async fn write_etc_files(host: &Arc<Host>, pod: &Arc<Pod>, ip: &str) -> std::io::Result<()> {
     let (host, pod, ip) = (Arc::clone(host), Arc::clone(pod), ip.to_owned());
-    blocking(move || put_etc_files(&host, &pod, &ip)).await
+    blocking(move || write_etc_files_blocking(&host, &pod, &ip)).await
 }
 
-fn put_etc_files(host: &Host, pod: &Pod, ip: &str) -> std::io::Result<()> {
+fn write_etc_files_blocking(host: &Host, pod: &Pod, ip: &str) -> std::io::Result<()> {
     let dir = host.pod_dir(pod.metadata.uid.as_deref().unwrap_or_default()).join("etc");
     let config = &host.config;
-    let [own, resolved] = [HOST_RESOLV_CONF, RESOLVED_RESOLV_CONF]
+    let [resolv_conf, resolved] = [HOST_RESOLV_CONF, RESOLVED_RESOLV_CONF]
         .map(|path| std::fs::read_to_string(path).unwrap_or_default());
-    let host_dns = Resolver::of_host(&own, &resolved);
+    let host_dns = Resolver::for_host(&resolv_conf, &resolved);
     let host_names = std::fs::read_to_string(HOST_HOSTS).unwrap_or_default();
     let dns = config.cluster_dns.to_string();
-    let hostname = etc_files::hostname(pod, &machine_name(), &config.cluster_domain);
+    let hostname = etc_files::hostname(pod, &host_name(), &config.cluster_domain);
     let hostname = hostname.map_err(std::io::Error::other)?;
     std::fs::create_dir_all(&dir)?;
     let files = [
         ("hosts", etc_files::hosts(pod, ip, &config.cluster_domain, &host_names)),
         ("hostname", format!("{hostname}\n")),
-        ("resolv.conf", Resolver::of_pod(pod, &dns, &config.cluster_domain, host_dns).to_string()),
+        ("resolv.conf", Resolver::for_pod(pod, &dns, &config.cluster_domain, host_dns).to_string()),
     ];
     for (name, text) in files {
         let path = dir.join(name);
@@ -384,7 +395,7 @@ fn put_etc_files(host: &Host, pod: &Pod, ip: &str) -> std::io::Result<()> {
 }
 
 /// Removes what [`write_etc_files`] made, with the sandbox that it was for.
-pub(crate) async fn forget_etc_files(host: &Host, uid: &str) -> std::io::Result<()> {
+pub(crate) async fn remove_etc_files(host: &Host, uid: &str) -> std::io::Result<()> {
     match tokio::fs::remove_dir_all(host.pod_dir(uid).join("etc")).await {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
@@ -394,7 +405,7 @@ pub(crate) async fn forget_etc_files(host: &Host, uid: &str) -> std::io::Result<
 /// The mounts of the files under /etc, where the container mounts nothing of its own there.
 pub(crate) fn etc_mounts(host: &Host, pod: &Pod, container: &Container) -> Vec<Mount> {
     let dir = host.pod_dir(pod.metadata.uid.as_deref().unwrap_or_default()).join("etc");
-    let taken = |path: &Path| {
+    let is_mounted = |path: &Path| {
         container.volume_mounts.iter().flatten().any(|mount| Path::new(&mount.mount_path) == path)
     };
     // The kubelet's /etc/hosts is always writable; containerd's other two files follow the root file system.
@@ -403,7 +414,7 @@ pub(crate) fn etc_mounts(host: &Host, pod: &Pod, container: &Container) -> Vec<M
     [("hosts", false), ("hostname", read_only), ("resolv.conf", read_only)]
         .into_iter()
         .map(|(name, read_only)| (dir.join(name), Path::new("/etc").join(name), read_only))
-        .filter(|(_, destination, _)| !taken(destination))
+        .filter(|(_, destination, _)| !is_mounted(destination))
         .map(|(source, destination, read_only)| Mount { source, destination, read_only, ..Mount::default() })
         .collect()
 }
@@ -417,8 +428,8 @@ pub(crate) fn container_mounts(
     volumes: &PodMounts,
     env: &[(String, String)],
 ) -> Result<Vec<Mount>, String> {
-    let asked = container.volume_mounts.iter().flatten().enumerate();
-    let mounts = asked.map(|(index, mount)| {
+    let requested = container.volume_mounts.iter().flatten().enumerate();
+    let mounts = requested.map(|(index, mount)| {
         let volume = volumes.get(&mount.name).ok_or_else(|| {
             format!("container {} mounts {:?}, which is no volume", container.name, mount.name)
         })?;
@@ -428,19 +439,19 @@ pub(crate) fn container_mounts(
                 mount.name
             ));
         }
-        let (part, mut layers) = (sub_path::of(mount, env)?, Vec::new());
-        let source = match (&volume.image, part) {
-            (Some(image), part) => {
+        let (relative_path, mut layers) = (sub_path::resolve_sub_path(mount, env)?, Vec::new());
+        let source = match (&volume.image, relative_path) {
+            (Some(image), relative_path) => {
                 layers = image_layers(host, image)?;
-                part.unwrap_or_default().into()
+                relative_path.unwrap_or_default().into()
             }
             (None, None) => volume.path.clone(),
-            (None, Some(part)) => {
+            (None, Some(relative_path)) => {
                 // No volume is named like this.
-                let place = volumes_dir(host, uid).join(".subpaths").join(&container.name);
-                bind_part(volume, &part, &place.join(index.to_string())).map_err(|error| {
+                let target = volumes_dir(host, uid).join(".subpaths").join(&container.name);
+                bind_sub_path(volume, &relative_path, &target.join(index.to_string())).map_err(|error| {
                     format!(
-                        "failed to prepare subPath {part:?} for volumeMount {:?} of container {}: {error}",
+                        "failed to prepare subPath {relative_path:?} for volumeMount {:?} of container {}: {error}",
                         mount.name, container.name
                     )
                 })?
@@ -465,38 +476,38 @@ pub(crate) fn container_mounts(
 }
 
 fn image_layers(host: &Host, image: &str) -> Result<Vec<PathBuf>, String> {
-    let held = host.images.resolve(image).ok_or_else(|| format!("image {image} is no longer here"))?;
-    if held.layers.is_empty() {
+    let resolved = host.images.resolve(image).ok_or_else(|| format!("image {image} is no longer here"))?;
+    if resolved.layers.is_empty() {
         return Err(format!("image {image} has no files"));
     }
-    Ok(held.layers)
+    Ok(resolved.layers)
 }
 
-fn bind_part(volume: &PodMount, part: &str, place: &Path) -> std::io::Result<PathBuf> {
-    if volume.is_projected && !volume.path.join(part).exists() {
-        sub_path::empty(place)
+fn bind_sub_path(volume: &PodMount, relative_path: &str, target: &Path) -> std::io::Result<PathBuf> {
+    if volume.is_projected && !volume.path.join(relative_path).exists() {
+        sub_path::create_empty_dir(target)
     } else {
-        sub_path::bind(&volume.path, part, place)
+        sub_path::bind(&volume.path, relative_path, target)
     }
 }
 
 /// What the container mounts of its Secrets and ConfigMaps that they do not have, a sentence each. It gets an empty
 /// folder there, as with upstream's kubelet, and rarely wants that.
-pub(crate) fn missing_parts(container: &Container, volumes: &PodMounts) -> Vec<String> {
-    let asked = container.volume_mounts.iter().flatten();
-    let missing = asked.filter_map(|mount| {
-        let part = mount.sub_path.as_deref().filter(|part| !part.is_empty())?;
+pub(crate) fn missing_sub_paths(container: &Container, volumes: &PodMounts) -> Vec<String> {
+    let requested = container.volume_mounts.iter().flatten();
+    let missing = requested.filter_map(|mount| {
+        let relative_path = mount.sub_path.as_deref().filter(|relative_path| !relative_path.is_empty())?;
         let volume = volumes.get(&mount.name).filter(|volume| volume.is_projected)?;
-        if volume.path.join(part).exists() {
+        if volume.path.join(relative_path).exists() {
             return None;
         }
         let entries = std::fs::read_dir(&volume.path).into_iter().flatten().flatten();
         let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
         let mut names: Vec<String> = names.filter(|name| !name.starts_with("..")).collect();
         names.sort();
-        let has = if names.is_empty() { "nothing".to_owned() } else { names.join(", ") };
+        let keys = if names.is_empty() { "nothing".to_owned() } else { names.join(", ") };
         Some(format!(
-            "subPath {part:?}, mounted on {}, is not in volume {:?}, which has {has}: add that key, or correct subPath",
+            "subPath {relative_path:?}, mounted on {}, is not in volume {:?}, which has {keys}: add that key, or correct subPath",
             mount.mount_path, mount.name
         ))
     });
@@ -505,8 +516,8 @@ pub(crate) fn missing_parts(container: &Container, volumes: &PodMounts) -> Vec<S
 
 /// The block devices that the container asks for.
 pub(crate) fn container_devices(container: &Container, volumes: &PodMounts) -> Result<Vec<Device>, String> {
-    let asked = container.volume_devices.iter().flatten();
-    let devices = asked.map(|device| {
+    let requested = container.volume_devices.iter().flatten();
+    let devices = requested.map(|device| {
         let volume = volumes.get(&device.name).ok_or_else(|| {
             format!("container {} uses device {:?}, which is no volume", container.name, device.name)
         })?;

@@ -20,9 +20,9 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::host::{Host, lock};
 
-/// The pause after the kernel refused; it doubles up to [`LONGEST_PAUSE`].
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
-const LONGEST_PAUSE: Duration = Duration::from_secs(10);
+/// The pause after the kernel refused; it doubles up to [`MAX_BACKOFF`].
+const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_secs(10);
 
 /// The policies of one node.
 pub(crate) struct Policies {
@@ -35,19 +35,19 @@ pub(crate) struct Policies {
 struct Rules {
     enforcer: Enforcer,
     /// Whether the kernel has taken all that the enforcer said.
-    is_told: bool,
+    is_synced: bool,
 }
 
 impl Policies {
     /// For the node of this name.
     pub(crate) fn new(node: &str) -> Self {
-        let rules = Rules { enforcer: Enforcer::on(node), is_told: false };
+        let rules = Rules { enforcer: Enforcer::on(node), is_synced: false };
         Self { wake: Arc::default(), changed: Arc::default(), rules: tokio::sync::Mutex::new(rules) }
     }
 }
 
 /// Tells the kernel of all policies, and listens from now on. No pod may get an address before.
-pub(crate) async fn begin(host: &Host) {
+pub(crate) async fn start(host: &Host) {
     let (waker, changed) = (Arc::clone(&host.policies.wake), Arc::clone(&host.policies.changed));
     let node = host.config.name.clone();
     host.informers.on_change(move |_, change| {
@@ -56,7 +56,7 @@ pub(crate) async fn begin(host: &Host) {
         }
     });
     *lock(&host.policies.changed) = Changed::all();
-    if let Err(error) = settle(host, None).await {
+    if let Err(error) = sync(host, None).await {
         tracing::error!("{error}");
     }
 }
@@ -65,7 +65,7 @@ pub(crate) async fn begin(host: &Host) {
 pub(crate) async fn run(host: Arc<Host>) {
     let mut errors = host.network.policy_errors();
     let mut reported = PolicyErrors::new();
-    let (mut pause, mut retry_at) = (FIRST_PAUSE, None);
+    let (mut backoff, mut retry_at) = (INITIAL_BACKOFF, None);
     loop {
         // Changes are applied during the backoff too: a failed policy must not delay others.
         let is_retry = tokio::select! {
@@ -73,7 +73,7 @@ pub(crate) async fn run(host: Arc<Host>) {
             Ok(()) = errors.changed() => false,
             () = sleep_until(retry_at.unwrap_or_else(Instant::now)), if retry_at.is_some() => true,
         };
-        let mut result = settle(&host, None).await;
+        let mut result = sync(&host, None).await;
         if is_retry && result.is_ok() {
             result = host.network.change_policies(Changes::new()).await;
         }
@@ -86,10 +86,10 @@ pub(crate) async fn run(host: Arc<Host>) {
             reported = current;
         }
         if result.is_ok() && reported.is_empty() {
-            (pause, retry_at) = (FIRST_PAUSE, None);
+            (backoff, retry_at) = (INITIAL_BACKOFF, None);
         } else if is_retry || retry_at.is_none() {
-            retry_at = Some(Instant::now() + pause);
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            retry_at = Some(Instant::now() + backoff);
+            backoff = (backoff * 2).min(MAX_BACKOFF);
         }
     }
 }
@@ -109,25 +109,25 @@ fn report(host: &Host, previous: &PolicyErrors, current: &PolicyErrors) {
         record(policy, EventType::Normal, PROGRAMMED, &format!("programmed on node {}", host.config.name));
     }
     if previous != current {
-        host.news.notify_one();
+        host.status_changed.notify_one();
     }
 }
 
 /// Returns when the kernel knows what follows from the world as it is now, for this pod in any case. It fails for a pod
 /// that rules are about and that they would not hold for.
-pub(crate) async fn settle(host: &Host, pod: Option<Key>) -> Result<(), NetworkError> {
+pub(crate) async fn sync(host: &Host, pod: Option<Key>) -> Result<(), NetworkError> {
     let mut rules = host.policies.rules.lock().await;
     let mut changed = std::mem::take(&mut *lock(&host.policies.changed));
     if let Some(pod) = &pod {
         changed.note_pod(pod.clone());
     }
     let changes = rules.enforcer.update(&host.informers.world(), changed);
-    if changes.is_empty() && rules.is_told {
+    if changes.is_empty() && rules.is_synced {
         return Ok(());
     }
-    rules.is_told = false;
-    match host.network.change_policies(pods_rules(changes)).await {
-        Ok(()) => rules.is_told = true,
+    rules.is_synced = false;
+    match host.network.change_policies(convert_changes(changes)).await {
+        Ok(()) => rules.is_synced = true,
         Err(error) => {
             // The loop schedules the retries.
             if pod.is_some() {
@@ -143,50 +143,50 @@ pub(crate) async fn settle(host: &Host, pod: Option<Key>) -> Result<(), NetworkE
 
 type Changes<R> = BTreeMap<String, Option<R>>;
 
-fn pods_rules(changes: Changes<compiled::PodRules>) -> Changes<PodRules> {
+fn convert_changes(changes: Changes<compiled::PodRules>) -> Changes<PodRules> {
     // What is the same for many pods is said once.
-    let mut gates = Gates::default();
-    changes.into_iter().map(|(uid, new)| (uid, new.map(|new| pod_rules(&new, &mut gates)))).collect()
+    let mut cache = CompileCache::default();
+    changes.into_iter().map(|(uid, new)| (uid, new.map(|new| pod_rules(&new, &mut cache)))).collect()
 }
 
 /// Compiles each gate and each policy once.
 #[derive(Default)]
-struct Gates {
-    gates: HashMap<*const compiled::Gate, Arc<DirectionRules>>,
+struct CompileCache {
+    direction_rules: HashMap<*const compiled::Gate, Arc<DirectionRules>>,
     policies: BTreeMap<(Direction, Arc<Key>), Arc<Policy>>,
 }
 
-impl Gates {
-    fn get(&mut self, direction: Direction, gate: &Arc<compiled::Gate>) -> Arc<DirectionRules> {
+impl CompileCache {
+    fn get(&mut self, direction: Direction, direction_rules: &Arc<compiled::Gate>) -> Arc<DirectionRules> {
         let policy = |key: &Arc<Key>| {
             let compile = || {
-                let passes: Vec<AllowRule> =
-                    gate.rules.iter().filter(|rule| rule.policy == *key).map(pass).collect();
-                Arc::new(Policy::new(&format!("{}/{}", key.namespace, key.name), &passes))
+                let allow_rules: Vec<AllowRule> =
+                    direction_rules.rules.iter().filter(|rule| rule.policy == *key).map(allow_rule).collect();
+                Arc::new(Policy::new(&format!("{}/{}", key.namespace, key.name), &allow_rules))
             };
             Arc::clone(self.policies.entry((direction, Arc::clone(key))).or_insert_with(compile))
         };
-        let compile = || Arc::new(DirectionRules::new(gate.policies.iter().map(policy).collect()));
-        Arc::clone(self.gates.entry(Arc::as_ptr(gate)).or_insert_with(compile))
+        let compile = || Arc::new(DirectionRules::new(direction_rules.policies.iter().map(policy).collect()));
+        Arc::clone(self.direction_rules.entry(Arc::as_ptr(direction_rules)).or_insert_with(compile))
     }
 }
 
-fn pod_rules(rules: &compiled::PodRules, gates: &mut Gates) -> PodRules {
+fn pod_rules(rules: &compiled::PodRules, cache: &mut CompileCache) -> PodRules {
     let ports = rules.ports.iter().map(|(name, protocol, number)| NamedPort {
         name: name.clone(),
         protocol: protocol_of(protocol),
         number: *number,
     });
     PodRules {
-        ingress: rules.ingress.as_ref().map(|gate| gates.get(Direction::Ingress, gate)),
-        egress: rules.egress.as_ref().map(|gate| gates.get(Direction::Egress, gate)),
+        ingress: rules.ingress.as_ref().map(|direction_rules| cache.get(Direction::Ingress, direction_rules)),
+        egress: rules.egress.as_ref().map(|direction_rules| cache.get(Direction::Egress, direction_rules)),
         groups: rules.groups.clone(),
         ports: ports.collect(),
         remote_ip: rules.elsewhere,
     }
 }
 
-fn pass(rule: &compiled::Rule) -> AllowRule {
+fn allow_rule(rule: &compiled::Rule) -> AllowRule {
     let peer = |peer: &compiled::Peer| match peer {
         compiled::Peer::Anybody => Peer::Any,
         compiled::Peer::Group(group) => Peer::Group(Arc::clone(group)),

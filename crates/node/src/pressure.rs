@@ -20,20 +20,20 @@ use planner::pod_actions::{Record, is_terminal};
 use planner::world::object_ref;
 use tokio::time::{Instant, timeout};
 
-use self::images::Collector;
+use self::images::ImageCollector;
 use crate::host::{Host, now};
 use crate::manager::Manager;
 use crate::registration;
-use crate::worker::{Handle, Remains};
+use crate::worker::{Footprint, Handle};
 
 /// How often the node looks at itself (`evictionMonitoringPeriod`).
-const PERIOD: Duration = Duration::from_secs(10);
+const MONITORING_INTERVAL: Duration = Duration::from_secs(10);
 /// How long the end of an evicted pod is waited for before the node looks again (`podCleanupTimeout`).
-const CLEANUP: Duration = Duration::from_secs(30);
+const POD_CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// Counting what pods have written takes no more than this part of the time,
-const COUNTING_SHARE: u32 = 1000;
+const SCAN_INTERVAL_FACTOR: u32 = 1000;
 /// unless it would be done more seldom than this.
-const SELDOM: Duration = Duration::from_secs(300);
+const MAX_SCAN_INTERVAL: Duration = Duration::from_secs(300);
 
 /// When memory and disk count as short, and what is done before that.
 #[derive(Clone, Debug)]
@@ -43,27 +43,27 @@ pub struct PressureConfig {
     /// How long the node says that something is short after it was last so.
     pub transition_period: SignedDuration,
     /// How full the disk may be before images go that nobody uses.
-    pub images: Band,
+    pub image_gc: Band,
 }
 
 impl Default for PressureConfig {
     fn default() -> Self {
-        let (thresholds, images) = (Thresholds::default(), Band::default());
-        Self { thresholds, transition_period: TRANSITION_PERIOD, images }
+        let (thresholds, image_gc) = (Thresholds::default(), Band::default());
+        Self { thresholds, transition_period: TRANSITION_PERIOD, image_gc }
     }
 }
 
 /// What the node knows of its own shortages.
 #[derive(Default)]
-pub(crate) struct Gauge(Mutex<Pressure>);
+pub(crate) struct PressureMonitor(Mutex<Pressure>);
 
-impl Gauge {
+impl PressureMonitor {
     /// Looks at the machine; answers what is short.
-    pub(crate) fn look(&self, host: &Host) -> (Observed, Vec<Lack>) {
+    pub(crate) fn observe(&self, host: &Host) -> (Observed, Vec<Lack>) {
         let observed = measure::observe(host);
-        let lacks = host.config.pressure.thresholds.met(&observed);
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).note(&lacks, now());
-        (observed, lacks)
+        let thresholds_met = host.config.pressure.thresholds.met(&observed);
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).note(&thresholds_met, now());
+        (observed, thresholds_met)
     }
 
     /// What the node says of itself.
@@ -79,76 +79,77 @@ pub(crate) async fn disk_use(host: &Arc<Host>, pod: &Arc<Pod>) -> PodUse {
 }
 
 /// How long to let what pods have on disk alone when counting it took so long.
-pub(crate) fn until_next_count(took: Duration) -> Duration {
-    (took * COUNTING_SHARE).min(SELDOM)
+pub(crate) fn scan_interval(scan_duration: Duration) -> Duration {
+    (scan_duration * SCAN_INTERVAL_FACTOR).min(MAX_SCAN_INTERVAL)
 }
 
-struct Keeper {
+struct EvictionManager {
     host: Arc<Host>,
     manager: Arc<Manager>,
-    images: Collector,
+    images: ImageCollector,
     /// What the API was told.
-    told: BTreeSet<Condition>,
+    reported: BTreeSet<Condition>,
     /// When to count again what pods with limits have written.
-    next_count: Instant,
+    next_scan: Instant,
 }
 
 /// Keeps the node from running full, for ever.
 pub(crate) async fn run(host: Arc<Host>, manager: Arc<Manager>) {
-    let told = host.pressure.conditions(&host);
-    let images = Collector::new(Arc::clone(&host));
-    let mut keeper = Keeper { host, manager, images, told, next_count: Instant::now() };
+    let reported = host.pressure.conditions(&host);
+    let images = ImageCollector::new(Arc::clone(&host));
+    let mut eviction_manager = EvictionManager { host, manager, images, reported, next_scan: Instant::now() };
     loop {
         // Who went may have been enough, or not: that is seen at once.
-        if !keeper.look().await {
-            tokio::time::sleep(PERIOD).await;
+        if !eviction_manager.synchronize().await {
+            tokio::time::sleep(MONITORING_INTERVAL).await;
         }
     }
 }
 
-impl Keeper {
+impl EvictionManager {
     /// Looks once, and does what is needed; answers whether pods were evicted.
-    async fn look(&mut self) -> bool {
-        let (observed, lacks) = self.host.pressure.look(&self.host);
-        self.tell().await;
+    async fn synchronize(&mut self) -> bool {
+        let (observed, thresholds_met) = self.host.pressure.observe(&self.host);
+        self.report_conditions().await;
         let mut evicted = self.evict_over_limits().await;
         if evicted.is_empty() {
-            match lacks.first() {
-                Some(lack) => evicted.extend(self.relieve(lack).await),
-                None => self.images.keep_within(observed.disk).await,
+            match thresholds_met.first() {
+                Some(threshold) => evicted.extend(self.reclaim(threshold).await),
+                None => self.images.garbage_collect(observed.disk).await,
             }
         }
-        let gone = futures::future::join_all(evicted.iter().map(|handle| handle.left(Remains::Files)));
-        if timeout(CLEANUP, gone).await.is_err() {
-            tracing::warn!("evicted pods are not gone after {} s", CLEANUP.as_secs());
+        let cleanup =
+            futures::future::join_all(evicted.iter().map(|handle| handle.wait_for_cleanup(Footprint::Files)));
+        if timeout(POD_CLEANUP_TIMEOUT, cleanup).await.is_err() {
+            tracing::warn!("evicted pods are not gone after {} s", POD_CLEANUP_TIMEOUT.as_secs());
         }
         !evicted.is_empty()
     }
 
     /// Tells the API what the node says of itself, when that is news.
-    async fn tell(&mut self) {
+    async fn report_conditions(&mut self) {
         let conditions = self.host.pressure.conditions(&self.host);
-        if conditions == self.told {
+        if conditions == self.reported {
             return;
         }
-        if let Err(error) = registration::refresh(&self.host).await {
+        if let Err(error) = registration::update_status(&self.host).await {
             // The next look tries again.
             return tracing::warn!("node {}: {error}", self.host.config.name);
         }
-        for condition in conditions.symmetric_difference(&self.told) {
+        for condition in conditions.symmetric_difference(&self.reported) {
             let [.., reason] = condition.words(conditions.contains(condition));
             self.host.node_status_event(reason);
         }
-        self.told = conditions;
+        self.reported = conditions;
     }
 
     /// Evicts the pods that have written more than they said they would.
     async fn evict_over_limits(&mut self) -> Vec<Arc<Handle>> {
         let limited: Vec<_> = self.active().into_iter().filter(|(_, pod)| has_limits(pod)).collect();
-        if limited.is_empty() || Instant::now() < self.next_count {
+        if limited.is_empty() || Instant::now() < self.next_scan {
             return Vec::new();
         }
-        let (begun, mut evicted) = (Instant::now(), Vec::new());
+        let (started, mut evicted) = (Instant::now(), Vec::new());
         for (handle, pod) in limited {
             let used = measure::pod_use(&self.host, &pod, Resource::EphemeralStorage).await;
             if let Some(eviction) = over_limit(&pod, &used) {
@@ -156,43 +157,49 @@ impl Keeper {
                 evicted.push(handle);
             }
         }
-        self.next_count = Instant::now() + until_next_count(begun.elapsed());
+        self.next_scan = Instant::now() + scan_interval(started.elapsed());
         evicted
     }
 
     /// Frees what nobody uses, and evicts a pod where that is not enough.
-    async fn relieve(&mut self, lack: &Lack) -> Option<Arc<Handle>> {
-        let message = format!("Attempting to reclaim {}", lack.resource.name());
+    async fn reclaim(&mut self, threshold: &Lack) -> Option<Arc<Handle>> {
+        let message = format!("Attempting to reclaim {}", threshold.resource.name());
         self.host.node_event(EventType::Warning, reasons::EVICTION_THRESHOLD_MET, &message);
-        if lack.resource != Resource::Memory {
-            self.clear_ended().await;
+        if threshold.resource != Resource::Memory {
+            self.clean_up_terminated().await;
             self.images.remove_unused().await;
-            if self.host.pressure.look(&self.host).1.is_empty() {
+            if self.host.pressure.observe(&self.host).1.is_empty() {
                 return None;
             }
         }
         let active = self.active();
         let mut candidates = Vec::new();
         for (_, pod) in &active {
-            candidates.push((&**pod, measure::pod_use(&self.host, pod, lack.resource).await));
+            candidates.push((&**pod, measure::pod_use(&self.host, pod, threshold.resource).await));
         }
-        let Some((place, eviction)) = choose(lack, &candidates) else {
-            tracing::debug!("the node is short of {}, and there is no pod to evict", lack.resource.name());
+        let Some((index, eviction)) = choose(threshold, &candidates) else {
+            tracing::debug!(
+                "the node is short of {}, and there is no pod to evict",
+                threshold.resource.name()
+            );
             return None;
         };
-        let (handle, pod) = &active[place];
+        let (handle, pod) = &active[index];
         self.evict(handle, pod, eviction);
         Some(Arc::clone(handle))
     }
 
     /// Removes what is left of pods that have ended (`DeleteAllUnusedContainers`).
-    async fn clear_ended(&self) {
-        let ended: Vec<_> = self.manager.all().into_iter().filter(|handle| handle.is_over()).collect();
-        let gone = futures::future::join_all(ended.iter().map(|handle| handle.left(Remains::Nothing)));
+    async fn clean_up_terminated(&self) {
+        let terminated: Vec<_> =
+            self.manager.all().into_iter().filter(|handle| handle.has_terminated()).collect();
+        let cleanup = futures::future::join_all(
+            terminated.iter().map(|handle| handle.wait_for_cleanup(Footprint::Nothing)),
+        );
         // What takes longer is seen at the next look.
-        let _ = timeout(CLEANUP, gone).await;
-        for handle in ended.into_iter().chain(self.manager.retired()) {
-            if let Err(error) = crate::pod_volumes::forget_logs(&self.host, &handle.uid).await {
+        let _ = timeout(POD_CLEANUP_TIMEOUT, cleanup).await;
+        for handle in terminated.into_iter().chain(self.manager.retired()) {
+            if let Err(error) = crate::pod_volumes::remove_logs(&self.host, &handle.uid).await {
                 tracing::warn!(pod = %handle.key.name, "{error}");
             }
         }
@@ -202,9 +209,9 @@ impl Keeper {
     fn active(&self) -> Vec<(Arc<Handle>, Arc<Pod>)> {
         let all = self.manager.all().into_iter().map(|handle| (Arc::clone(&handle), handle.pod()));
         let is_active = |(handle, pod): &(Arc<Handle>, Arc<Pod>)| {
-            let is_going = handle.is_removed() || pod.metadata.deletion_timestamp.is_some();
-            let runs = handle.records().borrow().iter().any(Record::is_alive);
-            runs && !is_going && !is_terminal(pod) && handle.evicted().is_none()
+            let is_terminating = handle.is_removed() || pod.metadata.deletion_timestamp.is_some();
+            let is_running = handle.records().borrow().iter().any(Record::is_alive);
+            is_running && !is_terminating && !is_terminal(pod) && handle.evicted().is_none()
         };
         all.filter(is_active).collect()
     }

@@ -25,7 +25,7 @@ use crate::hooks::ExecInContainer;
 use crate::host::lock;
 
 /// The first pause before a probe that has not succeeded yet is tried again; it doubles up to the period.
-const FIRST_RETRY: Duration = Duration::from_millis(5);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(5);
 
 /// What probes need to reach a container.
 #[derive(Clone)]
@@ -37,12 +37,12 @@ pub(crate) struct Target {
 }
 
 /// Warns people of what a probe has found: the event's reason and its message.
-pub(crate) type Warn = Arc<dyn Fn(&'static str, String) + Send + Sync>;
+pub(crate) type WarningRecorder = Arc<dyn Fn(&'static str, String) + Send + Sync>;
 
 /// The probes of one run of a container. Dropping it ends them.
 pub(crate) struct Prober {
     state: Arc<Mutex<ProbeState>>,
-    tasks: Vec<(Role, JoinHandle<()>)>,
+    tasks: Vec<(ProbeType, JoinHandle<()>)>,
 }
 
 impl Drop for Prober {
@@ -54,14 +54,14 @@ impl Drop for Prober {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Role {
+enum ProbeType {
     Startup,
     Readiness,
     Liveness,
 }
 
-impl Role {
-    fn word(self) -> &'static str {
+impl ProbeType {
+    fn name(self) -> &'static str {
         match self {
             Self::Startup => "Startup",
             Self::Readiness => "Readiness",
@@ -71,37 +71,37 @@ impl Role {
 }
 
 impl Prober {
-    /// Starts the probes of a run that was started `age` ago. `known` is what was known before a restart of
-    /// stead: it holds until a probe says otherwise. `changed` is notified of each change.
+    /// Starts the probes of a run that was started `age` ago. `recovered` is what was known before a restart of stead:
+    /// it holds until a probe says otherwise. `changed` is notified of each change.
     pub(crate) fn start(
         container: &Container,
         target: &Target,
         age: Duration,
-        known: Option<ProbeState>,
+        recovered: Option<ProbeState>,
         changed: &Arc<Notify>,
-        warn: &Warn,
+        warn: &WarningRecorder,
     ) -> Self {
-        let first = ProbeState {
+        let initial = ProbeState {
             started: container.startup_probe.is_none(),
             ready: container.readiness_probe.is_none(),
             ..ProbeState::default()
         };
-        let state = Arc::new(Mutex::new(known.unwrap_or(first)));
+        let state = Arc::new(Mutex::new(recovered.unwrap_or(initial)));
         let started = Arc::new(Notify::new());
-        let roles = [
-            (Role::Startup, &container.startup_probe),
-            (Role::Readiness, &container.readiness_probe),
-            (Role::Liveness, &container.liveness_probe),
+        let probe_specs = [
+            (ProbeType::Startup, &container.startup_probe),
+            (ProbeType::Readiness, &container.readiness_probe),
+            (ProbeType::Liveness, &container.liveness_probe),
         ];
         let ports = ports(container);
         let mut budget = Budget::new(CONTAINER_LIMIT);
-        let born = Instant::now().checked_sub(age).unwrap_or_else(Instant::now);
-        let tasks = roles
+        let started_at = Instant::now().checked_sub(age).unwrap_or_else(Instant::now);
+        let tasks = probe_specs
             .into_iter()
-            .filter_map(|(role, probe)| {
+            .filter_map(|(probe_type, probe)| {
                 let probe = probe.as_ref()?;
                 let worker = Worker {
-                    role,
+                    probe_type,
                     // The size was checked when the container was created, unless an older release created it.
                     probe: expanded(probe, container, &mut budget).unwrap_or_else(|_| probe.clone()),
                     ports: ports.clone(),
@@ -111,7 +111,7 @@ impl Prober {
                     changed: Arc::clone(changed),
                     warn: Arc::clone(warn),
                 };
-                Some((role, tokio::spawn(worker.run(born))))
+                Some((probe_type, tokio::spawn(worker.run(started_at))))
             })
             .collect();
         Self { state, tasks }
@@ -120,7 +120,7 @@ impl Prober {
     /// The container is being ended: whether it lives is no question any more, whether it is Ready is
     /// (`StopLivenessAndStartup`).
     pub(crate) fn stop_liveness(&self) {
-        for (_, task) in self.tasks.iter().filter(|(role, _)| *role != Role::Readiness) {
+        for (_, task) in self.tasks.iter().filter(|(probe_type, _)| *probe_type != ProbeType::Readiness) {
             task.abort();
         }
     }
@@ -140,8 +140,8 @@ pub(crate) fn expanded(probe: &Probe, container: &Container, budget: &mut Budget
         .collect();
     let mut probe = probe.clone();
     let command = probe.exec.as_mut().and_then(|exec| exec.command.as_mut());
-    for word in command.into_iter().flatten() {
-        *word = budget.expand(word, |name| variables.get(name).copied())?;
+    for arg in command.into_iter().flatten() {
+        *arg = budget.expand(arg, |name| variables.get(name).copied())?;
     }
     Ok(probe)
 }
@@ -152,18 +152,18 @@ pub(crate) fn ports(container: &Container) -> HashMap<String, u16> {
 }
 
 struct Worker {
-    role: Role,
+    probe_type: ProbeType,
     probe: Probe,
     ports: HashMap<String, u16>,
     target: Target,
     state: Arc<Mutex<ProbeState>>,
     started: Arc<Notify>,
     changed: Arc<Notify>,
-    warn: Warn,
+    warn: WarningRecorder,
 }
 
 impl Worker {
-    async fn run(self, born: Instant) {
+    async fn run(self, started_at: Instant) {
         let seconds = |value: Option<i32>, default: i32| {
             Duration::from_secs(u64::try_from(value.unwrap_or(default)).unwrap_or(0))
         };
@@ -172,58 +172,67 @@ impl Worker {
         let failures_allowed = self.probe.failure_threshold.unwrap_or(3).max(1);
         let successes_needed = self.probe.success_threshold.unwrap_or(1).max(1);
         self.wait_for_startup().await;
-        let begin = born + seconds(self.probe.initial_delay_seconds, 0);
+        let begin = started_at + seconds(self.probe.initial_delay_seconds, 0);
         tokio::time::sleep_until(begin).await;
 
         let (mut successes, mut failures, mut warned) = (0, 0, None);
-        let mut retry = FIRST_RETRY;
+        let mut retry = INITIAL_BACKOFF;
         // The first period is the container's: only what fails after that counts against it.
-        let mut counted_at = (self.role != Role::Readiness).then_some(begin);
+        let mut counted_at = (self.probe_type != ProbeType::Readiness).then_some(begin);
         loop {
             let outcome = attempt::attempt(&self.probe, &self.ports, &self.target, timeout).await;
-            let settled = self.succeeds();
+            let was_passing = self.is_passing();
             match outcome {
                 Ok(warning) => {
-                    if let Some(news) = warning.as_ref().filter(|_| warning != warned) {
-                        (self.warn)("ProbeWarning", format!("{} probe warning: {news}", self.role.word()));
+                    if let Some(message) = warning.as_ref().filter(|_| warning != warned) {
+                        (self.warn)(
+                            "ProbeWarning",
+                            format!("{} probe warning: {message}", self.probe_type.name()),
+                        );
                     }
                     warned = warning;
                     failures = 0;
                     successes += 1;
                     if successes >= successes_needed {
                         self.on_success();
-                        if self.role == Role::Startup {
+                        if self.probe_type == ProbeType::Startup {
                             return;
                         }
                     }
                 }
                 // There is nothing to find out about a container that has ended.
                 Err(_) if !self.target.exec.is_running().await => return,
-                Err(why) => {
+                Err(reason) => {
                     successes = 0;
                     // Tries between two periods do not count: a threshold means periods.
                     if counted_at.is_none_or(|at| at.elapsed() >= period.mul_f32(0.9)) {
                         counted_at = Some(Instant::now());
                         failures += 1;
-                        (self.warn)("Unhealthy", format!("{} probe failed: {why}", self.role.word()));
+                        (self.warn)(
+                            "Unhealthy",
+                            format!("{} probe failed: {reason}", self.probe_type.name()),
+                        );
                     }
-                    self.note(&why);
+                    self.record_failure_reason(&reason);
                     if failures >= failures_allowed {
-                        self.on_failed(&why);
+                        self.on_failed(&reason);
                     }
                 }
             }
             // A success on the way to its threshold counts by the period, too.
-            let waiting = !settled && self.role != Role::Liveness && !self.succeeds() && successes == 0;
-            let pause = if waiting { retry.min(period) } else { period };
-            retry = if waiting { retry.saturating_mul(2) } else { FIRST_RETRY };
-            tokio::time::sleep(pause).await;
+            let waiting = !was_passing
+                && self.probe_type != ProbeType::Liveness
+                && !self.is_passing()
+                && successes == 0;
+            let delay = if waiting { retry.min(period) } else { period };
+            retry = if waiting { retry.saturating_mul(2) } else { INITIAL_BACKOFF };
+            tokio::time::sleep(delay).await;
         }
     }
 
     /// Readiness and liveness begin when the startup probe has succeeded.
     async fn wait_for_startup(&self) {
-        if self.role == Role::Startup {
+        if self.probe_type == ProbeType::Startup {
             return;
         }
         loop {
@@ -237,45 +246,45 @@ impl Worker {
         }
     }
 
-    fn succeeds(&self) -> bool {
+    fn is_passing(&self) -> bool {
         let state = lock(&self.state);
-        match self.role {
-            Role::Startup => state.started,
-            Role::Readiness => state.ready,
-            Role::Liveness => state.failed.is_none(),
+        match self.probe_type {
+            ProbeType::Startup => state.started,
+            ProbeType::Readiness => state.ready,
+            ProbeType::Liveness => state.failed.is_none(),
         }
     }
 
     fn on_success(&self) {
-        self.change(|state| match self.role {
-            Role::Startup => state.started = true,
-            Role::Readiness => {
+        self.update_state(|state| match self.probe_type {
+            ProbeType::Startup => state.started = true,
+            ProbeType::Readiness => {
                 state.ready = true;
                 state.not_ready_because = None;
             }
-            Role::Liveness => {}
+            ProbeType::Liveness => {}
         });
-        if self.role == Role::Startup {
+        if self.probe_type == ProbeType::Startup {
             self.started.notify_waiters();
         }
     }
 
-    fn note(&self, why: &str) {
-        if self.role == Role::Readiness {
-            lock(&self.state).not_ready_because = Some(why.to_owned());
+    fn record_failure_reason(&self, reason: &str) {
+        if self.probe_type == ProbeType::Readiness {
+            lock(&self.state).not_ready_because = Some(reason.to_owned());
         }
     }
 
-    fn on_failed(&self, why: &str) {
-        let failure = |probe| Some(ProbeFailure { probe, why: why.to_owned() });
-        self.change(|state| match self.role {
-            Role::Readiness => state.ready = false,
-            Role::Startup => state.failed = failure("startup"),
-            Role::Liveness => state.failed = failure("liveness"),
+    fn on_failed(&self, reason: &str) {
+        let failure = |probe| Some(ProbeFailure { probe, why: reason.to_owned() });
+        self.update_state(|state| match self.probe_type {
+            ProbeType::Readiness => state.ready = false,
+            ProbeType::Startup => state.failed = failure("startup"),
+            ProbeType::Liveness => state.failed = failure("liveness"),
         });
     }
 
-    fn change(&self, change: impl FnOnce(&mut ProbeState)) {
+    fn update_state(&self, change: impl FnOnce(&mut ProbeState)) {
         let mut state = lock(&self.state);
         let before = state.clone();
         change(&mut state);
@@ -297,17 +306,17 @@ mod tests {
     use crate::hooks::Output;
 
     /// A container that succeeds or fails by the time since its start.
-    struct ByTime {
-        born: Instant,
+    struct TimedContainer {
+        started_at: Instant,
         succeeds: fn(Duration) -> bool,
-        asked: Mutex<Vec<Duration>>,
+        probe_times: Mutex<Vec<Duration>>,
     }
 
     #[async_trait]
-    impl ExecInContainer for ByTime {
+    impl ExecInContainer for TimedContainer {
         async fn exec(&self, _: Vec<String>) -> Result<Output, String> {
-            let age = self.born.elapsed();
-            self.asked.lock().unwrap().push(age);
+            let age = self.started_at.elapsed();
+            self.probe_times.lock().unwrap().push(age);
             Ok(Output { exit_code: i32::from(!(self.succeeds)(age)), text: "no".to_owned() })
         }
 
@@ -316,97 +325,101 @@ mod tests {
         }
     }
 
-    struct Probed {
-        container: Arc<ByTime>,
+    struct Fixture {
+        container: Arc<TimedContainer>,
         prober: Prober,
         changed: Arc<Notify>,
-        told: Arc<Mutex<Vec<String>>>,
+        warnings: Arc<Mutex<Vec<String>>>,
     }
 
-    impl Probed {
+    impl Fixture {
         fn start(probes: serde_json::Value, succeeds: fn(Duration) -> bool) -> Self {
             let container: Container = serde_json::from_value(probes).unwrap();
-            let by_time = Arc::new(ByTime { born: Instant::now(), succeeds, asked: Mutex::default() });
-            let target = Target { ip: [127, 0, 0, 1].into(), exec: Arc::clone(&by_time) as _ };
-            let (changed, told) = (Arc::new(Notify::new()), Arc::new(Mutex::new(Vec::new())));
-            let tells = Arc::clone(&told);
-            let warn: Warn = Arc::new(move |_, message| tells.lock().unwrap().push(message));
+            let timed = Arc::new(TimedContainer {
+                started_at: Instant::now(),
+                succeeds,
+                probe_times: Mutex::default(),
+            });
+            let target = Target { ip: [127, 0, 0, 1].into(), exec: Arc::clone(&timed) as _ };
+            let (changed, warnings) = (Arc::new(Notify::new()), Arc::new(Mutex::new(Vec::new())));
+            let recorded = Arc::clone(&warnings);
+            let warn: WarningRecorder = Arc::new(move |_, message| recorded.lock().unwrap().push(message));
             let prober = Prober::start(&container, &target, Duration::ZERO, None, &changed, &warn);
-            Self { container: by_time, prober, changed, told }
+            Self { container: timed, prober, changed, warnings }
         }
 
         /// Waits until the probes say so; answers with the time since the start, in milliseconds.
-        async fn until(&self, is_so: impl Fn(&ProbeState) -> bool) -> u128 {
-            while !is_so(&self.prober.state()) {
+        async fn wait_until(&self, predicate: impl Fn(&ProbeState) -> bool) -> u128 {
+            while !predicate(&self.prober.state()) {
                 self.changed.notified().await;
             }
-            self.container.born.elapsed().as_millis()
+            self.container.started_at.elapsed().as_millis()
         }
     }
 
-    fn probe(more: serde_json::Value) -> serde_json::Value {
+    fn probe(overrides: serde_json::Value) -> serde_json::Value {
         let mut probe = json!({"exec": {"command": ["x"]}, "periodSeconds": 10, "failureThreshold": 3});
-        for (key, value) in more.as_object().unwrap() {
+        for (key, value) in overrides.as_object().unwrap() {
             probe[key] = value.clone();
         }
         probe
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_container_is_ready_when_it_is_and_not_a_period_later() {
+    async fn readiness_is_detected_before_the_next_period() {
         let probes = json!({"name": "c", "readinessProbe": probe(json!({}))});
-        let probed = Probed::start(probes, |age| age >= Duration::from_millis(100));
-        let at = probed.until(|state| state.ready).await;
+        let probed = Fixture::start(probes, |age| age >= Duration::from_millis(100));
+        let at = probed.wait_until(|state| state.ready).await;
         assert!((100..=200).contains(&at), "ready after {at} ms");
-        assert_eq!(*probed.told.lock().unwrap(), ["Readiness probe failed: command exited with 1: no"]);
+        assert_eq!(*probed.warnings.lock().unwrap(), ["Readiness probe failed: command exited with 1: no"]);
     }
 
     #[tokio::test(start_paused = true)]
     async fn thresholds_count_periods_and_not_tries() {
         let liveness = json!({"name": "c", "livenessProbe": probe(json!({}))});
-        let probed = Probed::start(liveness, |_| false);
-        assert_eq!(probed.until(|state| state.failed.is_some()).await, 30_000, "at 10, 20 and 30 s");
+        let probed = Fixture::start(liveness, |_| false);
+        assert_eq!(probed.wait_until(|state| state.failed.is_some()).await, 30_000, "at 10, 20 and 30 s");
 
         let startup = json!({"name": "c", "startupProbe": probe(json!({"failureThreshold": 2}))});
-        let probed = Probed::start(startup, |_| false);
-        let at = probed.until(|state| state.failed.is_some()).await;
+        let probed = Fixture::start(startup, |_| false);
+        let at = probed.wait_until(|state| state.failed.is_some()).await;
         assert!((18_000..=22_000).contains(&at), "failed after {at} ms");
 
         let twice = json!({"name": "c", "readinessProbe": probe(json!({"successThreshold": 2}))});
-        let probed = Probed::start(twice, |_| true);
-        assert_eq!(probed.until(|state| state.ready).await, 10_000, "at 0 and 10 s");
+        let probed = Fixture::start(twice, |_| true);
+        assert_eq!(probed.wait_until(|state| state.ready).await, 10_000, "at 0 and 10 s");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn one_failure_does_not_end_readiness_but_a_threshold_of_them_does() {
+    async fn container_becomes_unready_at_failure_threshold() {
         let probes = json!({"name": "c", "readinessProbe": probe(json!({}))});
-        let probed = Probed::start(probes, |age| age < Duration::from_secs(5));
-        probed.until(|state| state.ready).await;
-        assert_eq!(probed.until(|state| !state.ready).await, 30_000, "failed at 10, 20 and 30 s");
+        let probed = Fixture::start(probes, |age| age < Duration::from_secs(5));
+        probed.wait_until(|state| state.ready).await;
+        assert_eq!(probed.wait_until(|state| !state.ready).await, 30_000, "failed at 10, 20 and 30 s");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_container_that_is_being_ended_is_asked_whether_it_is_ready_and_not_whether_it_lives() {
+    async fn terminating_container_keeps_only_readiness_probe() {
         let all = json!({"name": "c", "readinessProbe": probe(json!({})),
             "livenessProbe": probe(json!({"failureThreshold": 1}))});
-        let probed = Probed::start(all, |age| age < Duration::from_secs(5));
-        probed.until(|state| state.ready).await;
+        let probed = Fixture::start(all, |age| age < Duration::from_secs(5));
+        probed.wait_until(|state| state.ready).await;
         probed.prober.stop_liveness();
-        probed.until(|state| !state.ready).await;
+        probed.wait_until(|state| !state.ready).await;
         assert_eq!(probed.prober.state().failed, None);
-        assert!(probed.told.lock().unwrap().iter().all(|message| message.starts_with("Readiness")));
+        assert!(probed.warnings.lock().unwrap().iter().all(|message| message.starts_with("Readiness")));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn nothing_is_asked_before_the_startup_probe_and_the_initial_delay() {
+    async fn probes_wait_for_startup_probe_and_initial_delay() {
         let probes = json!({"name": "c",
             "startupProbe": probe(json!({"periodSeconds": 1, "failureThreshold": 100})),
             "livenessProbe": probe(json!({"failureThreshold": 1})),
             "readinessProbe": probe(json!({"initialDelaySeconds": 7}))});
-        let probed = Probed::start(probes, |age| age >= Duration::from_secs(3));
-        probed.until(|state| state.started).await;
-        assert_eq!(probed.until(|state| state.ready).await, 7_000);
+        let probed = Fixture::start(probes, |age| age >= Duration::from_secs(3));
+        probed.wait_until(|state| state.started).await;
+        assert_eq!(probed.wait_until(|state| state.ready).await, 7_000);
         assert_eq!(probed.prober.state().failed, None, "liveness failed while it was starting");
-        assert!(probed.container.asked.lock().unwrap().len() < 25, "tries grow apart");
+        assert!(probed.container.probe_times.lock().unwrap().len() < 25, "tries grow apart");
     }
 }

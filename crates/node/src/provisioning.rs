@@ -25,15 +25,15 @@ use volumes::{FsType, SnapshotOf, VolumeSpec};
 
 use crate::host::{Host, lock, now};
 use copies::Copies;
-use writers::{Held, PodWriters};
+use writers::{PodWriters, QuiesceState};
 
-/// The pause after a failure; it doubles up to [`LONGEST_PAUSE`].
-const FIRST_PAUSE: Duration = Duration::from_millis(200);
-const LONGEST_PAUSE: Duration = Duration::from_secs(10);
+/// The pause after a failure; it doubles up to [`MAX_BACKOFF`].
+const INITIAL_BACKOFF: Duration = Duration::from_millis(200);
+const MAX_BACKOFF: Duration = Duration::from_secs(10);
 /// Deleted volumes rest in the trash for this long.
-pub const KEEP_TRASH: Duration = Duration::from_secs(24 * 60 * 60);
+pub const TRASH_TTL: Duration = Duration::from_secs(24 * 60 * 60);
 /// How often the trash is looked at.
-const TRASH_ROUND: Duration = Duration::from_secs(45);
+const TRASH_CHECK_INTERVAL: Duration = Duration::from_secs(45);
 
 /// Follows claims and volumes for ever.
 pub(crate) async fn run(host: Arc<Host>) {
@@ -64,12 +64,12 @@ pub(crate) async fn run(host: Arc<Host>) {
 }
 
 async fn provision(host: &Arc<Host>, changed: &Notify) {
-    let mut pause = FIRST_PAUSE;
+    let mut backoff = INITIAL_BACKOFF;
     let mut copies = Copies::new();
-    let mut told = Told::default();
+    let mut reporter = FailureReporter::default();
     // Who is told of a copy has heard of the end of the one before it.
-    let (ending, mut has_ended) = (writers::end_all(host), false);
-    tokio::pin!(ending);
+    let (resuming, mut has_resumed) = (writers::resume_interrupted(host), false);
+    tokio::pin!(resuming);
     loop {
         let actions = {
             let dir = host.config.volumes_dir.display().to_string();
@@ -77,51 +77,51 @@ async fn provision(host: &Arc<Host>, changed: &Notify) {
             lock(&host.trashed).retain(|uid| world.find_uid("PersistentVolume", uid).is_some());
             provisioner::plan(&world, &host.config.name, &dir)
         };
-        copies.keep_wanted(&actions);
-        let begun = Instant::now();
+        copies.cancel_unplanned(&actions);
+        let started = Instant::now();
         let mut failed = false;
         for action in actions {
-            let about = about(&action);
-            if copies.has(&about) {
+            let object = involved_object(&action);
+            if copies.is_running(&object) {
                 continue;
             }
             if copies_data(&action) {
-                if has_ended {
-                    copies.begin(host, action, begun);
+                if has_resumed {
+                    copies.start(host, action, started);
                 }
                 continue;
             }
-            let done = copy(host, action, CancellationToken::new()).await;
-            failed |= done.is_err();
-            told.tell(host, &about, done);
+            let result = execute(host, action, CancellationToken::new()).await;
+            failed |= result.is_err();
+            reporter.report(host, &object, result);
         }
         // Somebody may make room meanwhile: what is on the disk cannot be watched.
-        let again = if failed { pause } else { Duration::MAX };
-        pause = if failed { (pause * 2).min(LONGEST_PAUSE) } else { FIRST_PAUSE };
-        let retry = copies.next_retry(begun);
+        let retry_delay = if failed { backoff } else { Duration::MAX };
+        backoff = if failed { (backoff * 2).min(MAX_BACKOFF) } else { INITIAL_BACKOFF };
+        let retry = copies.next_retry(started);
         tokio::select! {
             () = changed.notified() => {}
-            () = &mut ending, if !has_ended => has_ended = true,
-            (about, ended) = copies.next() => told.tell(host, &about, ended),
-            () = copies::at(retry) => {}
-            () = tokio::time::sleep(again) => {}
+            () = &mut resuming, if !has_resumed => has_resumed = true,
+            (object, result) = copies.next() => reporter.report(host, &object, result),
+            () = copies::sleep_until_opt(retry) => {}
+            () = tokio::time::sleep(retry_delay) => {}
         }
     }
 }
 
 /// What was told of each object last, so that the same failure is not told again and again.
 #[derive(Default)]
-struct Told(HashMap<ObjectRef, String>);
+struct FailureReporter(HashMap<ObjectRef, String>);
 
-impl Told {
-    fn tell(&mut self, host: &Host, about: &ObjectRef, done: Result<(), Failure>) {
-        match done {
+impl FailureReporter {
+    fn report(&mut self, host: &Host, object: &ObjectRef, result: Result<(), Failure>) {
+        match result {
             Ok(()) => {
-                self.0.remove(about);
+                self.0.remove(object);
             }
             Err(Failure { reason, message }) => {
-                if self.0.insert(about.clone(), message.clone()).as_ref() != Some(&message) {
-                    host.provisioner.recorder.record(about, EventType::Warning, reason, &message);
+                if self.0.insert(object.clone(), message.clone()).as_ref() != Some(&message) {
+                    host.provisioner.recorder.record(object, EventType::Warning, reason, &message);
                 }
             }
         }
@@ -129,11 +129,11 @@ impl Told {
 }
 
 /// The object that something is done about.
-fn about(action: &VolumeAction) -> ObjectRef {
+fn involved_object(action: &VolumeAction) -> ObjectRef {
     match action {
         VolumeAction::ProvisionVolume { claim, .. } => claim.clone(),
         VolumeAction::DeleteVolume { volume, .. } => volume.clone(),
-        VolumeAction::Grow(growth) => growth.claim.clone(),
+        VolumeAction::Grow(expansion) => expansion.claim.clone(),
         VolumeAction::Snapshot(work) => work.content.clone(),
     }
 }
@@ -170,12 +170,16 @@ async fn delete(host: &Host, volume: ObjectRef) -> Result<(), Failure> {
 }
 
 /// Carries out what is planned; a copy ends soon when it is not wanted any more.
-async fn copy(host: &Arc<Host>, action: VolumeAction, unwanted: CancellationToken) -> Result<(), Failure> {
+async fn execute(
+    host: &Arc<Host>,
+    action: VolumeAction,
+    cancellation: CancellationToken,
+) -> Result<(), Failure> {
     match action {
         VolumeAction::ProvisionVolume { claim, volume, source } => {
             let failed = |message: String| Failure { reason: "ProvisioningFailed", message };
             let name = volume.metadata.name.clone().unwrap_or_default();
-            let path = make_folder(host, &claim, &volume, source, unwanted).await.map_err(failed)?;
+            let path = create_volume(host, &claim, &volume, source, cancellation).await.map_err(failed)?;
             let mut volume = *volume;
             if let Some(local) = volume.spec.as_mut().and_then(|s| s.local.as_mut()) {
                 local.path = path.display().to_string();
@@ -191,14 +195,14 @@ async fn copy(host: &Arc<Host>, action: VolumeAction, unwanted: CancellationToke
                         "ProvisioningSucceeded",
                         &message,
                     );
-                    warn_of_size(host, &claim, capacity(&volume));
+                    warn_if_larger_than_disk(host, &claim, capacity(&volume));
                     Ok(())
                 }
             }
         }
         VolumeAction::DeleteVolume { volume, .. } => delete(host, volume).await,
-        VolumeAction::Grow(growth) => grow(host, growth).await,
-        VolumeAction::Snapshot(work) => snapshot(host, work, unwanted).await,
+        VolumeAction::Grow(expansion) => expand(host, expansion).await,
+        VolumeAction::Snapshot(work) => snapshot(host, work, cancellation).await,
     }
 }
 
@@ -216,21 +220,21 @@ async fn discard(host: &Host, volume: &PersistentVolume) -> Result<(), String> {
 }
 
 /// One step of a claim's growth: the disk first, then what is said of it.
-async fn grow(host: &Arc<Host>, growth: Growth) -> Result<(), Failure> {
+async fn expand(host: &Arc<Host>, expansion: Growth) -> Result<(), Failure> {
     let reason =
-        if growth.work == Work::FileSystem { "FileSystemResizeFailed" } else { "VolumeResizeFailed" };
+        if expansion.work == Work::FileSystem { "FileSystemResizeFailed" } else { "VolumeResizeFailed" };
     let failed = |message: String| Failure { reason, message };
-    let (volumes, name, work) = (Arc::clone(&host.volumes), growth.volume.clone(), growth.work);
-    let grown = blocking(move || match work {
+    let (volumes, name, work) = (Arc::clone(&host.volumes), expansion.volume.clone(), expansion.work);
+    let expanded = blocking(move || match work {
         Work::Nothing => Ok(()),
         Work::Volume { bytes } => volumes.grow(&name, bytes),
         Work::FileSystem => volumes.grow_file_system(&name),
     });
-    grown.await.map_err(|e| failed(format!("failed to grow volume {}: {e}", growth.volume)))?;
+    expanded.await.map_err(|e| failed(format!("failed to grow volume {}: {e}", expansion.volume)))?;
     if let Work::Volume { bytes } = work {
-        warn_of_size(host, &growth.claim, bytes);
+        warn_if_larger_than_disk(host, &expansion.claim, bytes);
     }
-    for action in &growth.then {
+    for action in &expansion.then {
         match host.provisioner.executor.execute_action(action).await {
             // Somebody has changed it meanwhile: the step is planned anew.
             Err(error) if error.is_stale() => return Ok(()),
@@ -242,11 +246,11 @@ async fn grow(host: &Arc<Host>, growth: Growth) -> Result<(), Failure> {
 }
 
 /// Says on the claim when its volume is larger than the disk. That can only be a folder, whose size nobody enforces.
-fn warn_of_size(host: &Host, claim: &ObjectRef, bytes: u64) {
+fn warn_if_larger_than_disk(host: &Host, claim: &ObjectRef, bytes: u64) {
     let Some(space) = host.volumes.space().ok().filter(|space| bytes > space.total) else { return };
-    let [asked, total, left] = [bytes, space.total, space.available].map(volumes::in_gib);
+    let [requested, total, available] = [bytes, space.total, space.available].map(volumes::in_gib);
     let message = format!(
-        "the claim asks for {asked}, and the disk has {total}, of which {left} are free for all volumes: it cannot hold \
+        "the claim asks for {requested}, and the disk has {total}, of which {available} are free for all volumes: it cannot hold \
          more"
     );
     host.provisioner.recorder.record(claim, EventType::Warning, "VolumeLargerThanDisk", &message);
@@ -260,14 +264,14 @@ fn capacity(volume: &PersistentVolume) -> u64 {
 }
 
 /// Makes the volume's folder; the message of a failure names what to do.
-async fn make_folder(
+async fn create_volume(
     host: &Arc<Host>,
     claim: &ObjectRef,
     volume: &PersistentVolume,
     source: Option<String>,
-    unwanted: CancellationToken,
+    cancellation: CancellationToken,
 ) -> Result<PathBuf, String> {
-    let wanted = volume.spec.clone().unwrap_or_default();
+    let pv_spec = volume.spec.clone().unwrap_or_default();
     let spec = VolumeSpec {
         name: volume.metadata.name.clone().unwrap_or_default(),
         capacity_bytes: capacity(volume),
@@ -277,51 +281,60 @@ async fn make_folder(
             Backing::Directory => volumes::Backing::Directory,
             Backing::Image => volumes::Backing::Image,
         },
-        fs_type: wanted.local.and_then(|local| FsType::of(&local.fs_type?)),
-        mount_options: wanted.mount_options.unwrap_or_default(),
-        storage_class: wanted.storage_class_name.unwrap_or_default(),
-        access_modes: wanted.access_modes.unwrap_or_default(),
+        fs_type: pv_spec.local.and_then(|local| FsType::of(&local.fs_type?)),
+        mount_options: pv_spec.mount_options.unwrap_or_default(),
+        storage_class: pv_spec.storage_class_name.unwrap_or_default(),
+        access_modes: pv_spec.access_modes.unwrap_or_default(),
         snapshot: None,
     };
     let volumes = Arc::clone(&host.volumes);
-    let made = match source {
+    let created = match source {
         None => blocking(move || volumes.provision(&spec)).await,
         Some(from) => {
-            let writers = writers_to(host, &from, claim, unwanted);
+            let writers = writers_to(host, &from, claim, cancellation);
             blocking(move || volumes.copy(&spec, &from, &writers)).await
         }
     };
-    made.map_err(|e| format!("failed to provision volume for claim {}: {e}", claim.name))
+    created.map_err(|e| format!("failed to provision volume for claim {}: {e}", claim.name))
 }
 
 /// Those who write to a volume of this node; nobody, when it is a snapshot.
-fn writers_to(host: &Arc<Host>, volume: &str, about: &ObjectRef, unwanted: CancellationToken) -> PodWriters {
+fn writers_to(
+    host: &Arc<Host>,
+    volume: &str,
+    object: &ObjectRef,
+    cancellation: CancellationToken,
+) -> PodWriters {
     let claim = {
         let world = host.informers.world();
-        let held = world.volumes.get("", volume);
-        let claim = held.and_then(|volume| volume.spec.as_ref()?.claim_ref.clone());
+        let state = world.volumes.get("", volume);
+        let claim = state.and_then(|volume| volume.spec.as_ref()?.claim_ref.clone());
         claim.and_then(|claim| Some((claim.namespace?, claim.name?)))
     };
-    let held = Mutex::new(Held::default());
+    let state = Mutex::new(QuiesceState::default());
     let (host, handle) = (Arc::clone(host), tokio::runtime::Handle::current());
-    PodWriters { host, handle, claim, about: about.clone(), unwanted, held }
+    PodWriters { host, handle, claim, event_target: object.clone(), cancellation, state }
 }
 
 /// Makes, finds or deletes the data of a snapshot, and says on its object what has become of it.
-async fn snapshot(host: &Arc<Host>, work: SnapshotWork, unwanted: CancellationToken) -> Result<(), Failure> {
+async fn snapshot(
+    host: &Arc<Host>,
+    work: SnapshotWork,
+    cancellation: CancellationToken,
+) -> Result<(), Failure> {
     let content = host.informers.world().snapshot_contents.get("", &work.content.name).cloned();
     // It is gone: so is the work.
     let Some(content) = content else { return Ok(()) };
     let (volumes, handle) = (Arc::clone(&host.volumes), work.handle.clone());
-    let done = match work.step {
-        Step::Delete { then } => {
+    let result = match work.step {
+        Step::Delete { then: on_success } => {
             let deleted = blocking(move || volumes.delete(&handle, SystemTime::now())).await;
-            deleted.map(|_| *then)
+            deleted.map(|_| *on_success)
         }
         Step::Find => blocking(move || volumes.describe(&handle)).await.map(|spec| ready(&content, &spec)),
         Step::Take { volume } => {
             let spec = snapshot_spec(host, &content, handle, &volume);
-            let writers = writers_to(host, &volume, &reference(&content), unwanted);
+            let writers = writers_to(host, &volume, &snapshot_ref(&content), cancellation);
             let taken = blocking(move || {
                 volumes.copy(&spec, &volume, &writers)?;
                 volumes.describe(&spec.name)
@@ -329,7 +342,7 @@ async fn snapshot(host: &Arc<Host>, work: SnapshotWork, unwanted: CancellationTo
             taken.await.map(|spec| ready(&content, &spec))
         }
     };
-    let (write, failure) = match done {
+    let (write, failure) = match result {
         Ok(write) => (Some(write), None),
         Err(volumes::VolumeError::Unwanted) => return Ok(()),
         Err(error) => {
@@ -359,7 +372,7 @@ fn ready(content: &VolumeSnapshotContent, spec: &VolumeSpec) -> Action {
 }
 
 /// The VolumeSnapshot of a content.
-fn reference(content: &VolumeSnapshotContent) -> ObjectRef {
+fn snapshot_ref(content: &VolumeSnapshotContent) -> ObjectRef {
     let snapshot = content.spec.volume_snapshot_ref.clone();
     ObjectRef {
         api_version: "snapshot.storage.k8s.io/v1".to_owned(),
@@ -372,26 +385,26 @@ fn reference(content: &VolumeSnapshotContent) -> ObjectRef {
 
 /// What is written down about a snapshot: whose volume it is of, and what that was.
 fn snapshot_spec(host: &Host, content: &VolumeSnapshotContent, name: String, volume: &str) -> VolumeSpec {
-    let of = host.volumes.describe(volume).unwrap_or_default();
+    let source_spec = host.volumes.describe(volume).unwrap_or_default();
     let is_device = content.spec.source_volume_mode.as_deref() == Some("Block");
     let backing = if is_device { volumes::Backing::Image } else { volumes::Backing::Directory };
     let snapshot = Some(SnapshotOf { volume: volume.to_owned(), taken_at: 0 });
-    VolumeSpec { name, backing, fs_type: None, mount_options: Vec::new(), snapshot, ..of }
+    VolumeSpec { name, backing, fs_type: None, mount_options: Vec::new(), snapshot, ..source_spec }
 }
 
 async fn empty_trash(host: &Arc<Host>) {
     loop {
         let volumes = Arc::clone(&host.volumes);
-        match blocking(move || volumes.empty_trash(SystemTime::now(), KEEP_TRASH)).await {
+        match blocking(move || volumes.empty_trash(SystemTime::now(), TRASH_TTL)).await {
             Ok(removed) if removed.is_empty() => {}
             Ok(removed) => tracing::info!("emptied from the trash: {}", removed.join(", ")),
             Err(error) => tracing::warn!("trash: {error}"),
         }
-        tokio::time::sleep(TRASH_ROUND).await;
+        tokio::time::sleep(TRASH_CHECK_INTERVAL).await;
     }
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    let done = tokio::task::spawn_blocking(work).await;
-    done.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
+    let result = tokio::task::spawn_blocking(work).await;
+    result.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
 }

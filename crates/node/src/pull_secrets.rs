@@ -15,7 +15,7 @@ pub(crate) fn names(pod: &Pod) -> impl Iterator<Item = &str> {
 pub(crate) fn for_image(secrets: &[&Secret], image: &Reference) -> Vec<PullSecret> {
     let by_secret: Vec<_> = secrets.iter().map(|secret| (secret, credentials([*secret], image))).collect();
     let with_source = |auth| {
-        let (secret, _) = by_secret.iter().find(|(_, own)| own.contains(&auth))?;
+        let (secret, _) = by_secret.iter().find(|(_, auths)| auths.contains(&auth))?;
         Some(PullSecret { uid: secret.metadata.uid.clone()?, auth })
     };
     credentials(secrets.iter().copied(), image).into_iter().filter_map(with_source).collect()
@@ -30,15 +30,15 @@ fn credentials<'s>(secrets: impl IntoIterator<Item = &'s Secret>, image: &Refere
 fn entries(secret: &Secret) -> Map<String, Value> {
     let data =
         |key: &str| -> Option<Value> { serde_json::from_slice(&secret.data.as_ref()?.get(key)?.0).ok() };
-    let all = match secret.type_.as_deref() {
+    let registries = match secret.type_.as_deref() {
         Some("kubernetes.io/dockerconfigjson") => {
             data(".dockerconfigjson").and_then(|mut file| file.get_mut("auths").map(Value::take))
         }
         Some("kubernetes.io/dockercfg") => data(".dockercfg"),
         _ => None,
     };
-    match all {
-        Some(Value::Object(all)) => all,
+    match registries {
+        Some(Value::Object(registries)) => registries,
         _ => Map::new(),
     }
 }

@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{Container, Pod};
 use planner::pod_actions::{ContainerId, Record, RecordState, ephemeral_containers};
 use runtime::{ContainerState, ContainerStatus};
 
-use crate::container_config::kept;
+use crate::container_config::annotation_keys;
 
 /// The most that a container may leave as its last words, in bytes (upstream's `MaxContainerTerminationMessageLength`).
 const MAX_MESSAGE: u64 = 4096;
@@ -17,21 +17,21 @@ const MAX_MESSAGE_FROM_LOG: usize = 2048;
 /// How many lines at the most, whichever is less (`MaxContainerTerminationMessageLogLines`).
 const MAX_LINES_FROM_LOG: usize = 80;
 /// So much of a log has a whole message, also where its lines are short.
-const LOG_END: u64 = 64 << 10;
+const LOG_TAIL_BYTES: u64 = 64 << 10;
 
 /// The record of one run; `None` for containers that the node did not make.
 pub(crate) fn record(pod: &Pod, status: &ContainerStatus) -> Option<Record> {
-    let kept = |key: &str| status.config.annotations.get(key).cloned();
+    let annotation = |key: &str| status.config.annotations.get(key).cloned();
     let id = id(status)?;
     let uid = pod.metadata.uid.as_deref().unwrap_or_default();
     Some(Record {
         state: state(pod, &id, status),
-        backoff_step: kept(kept::BACKOFF_STEP).and_then(|s| s.parse().ok()).unwrap_or(0),
+        backoff_step: annotation(annotation_keys::BACKOFF_STEP).and_then(|s| s.parse().ok()).unwrap_or(0),
         container_id: format!("stead://{uid}/{}", status.config.id),
-        image: kept(kept::IMAGE).unwrap_or_default(),
-        image_id: kept(kept::IMAGE_ID).unwrap_or_default(),
-        asked_image: kept(kept::ASKED_IMAGE).unwrap_or_default(),
-        resources: match kept(kept::RESOURCES) {
+        image: annotation(annotation_keys::IMAGE).unwrap_or_default(),
+        image_id: annotation(annotation_keys::IMAGE_ID).unwrap_or_default(),
+        asked_image: annotation(annotation_keys::SPEC_IMAGE).unwrap_or_default(),
+        resources: match annotation(annotation_keys::RESOURCES) {
             Some(text) => serde_json::from_str::<Option<_>>(&text).ok().flatten().unwrap_or_default(),
             // An older stead made it, which never changed any.
             None => find(pod, &id.name).and_then(|c| c.resources.clone()).unwrap_or_default(),
@@ -42,8 +42,11 @@ pub(crate) fn record(pod: &Pod, status: &ContainerStatus) -> Option<Record> {
 
 /// Returns the container name and attempt of a run that the node started.
 pub(crate) fn id(status: &ContainerStatus) -> Option<ContainerId> {
-    let kept = |key: &str| status.config.annotations.get(key);
-    Some(ContainerId { name: kept(kept::NAME)?.clone(), attempt: kept(kept::ATTEMPT)?.parse().ok()? })
+    let annotation = |key: &str| status.config.annotations.get(key);
+    Some(ContainerId {
+        name: annotation(annotation_keys::NAME)?.clone(),
+        attempt: annotation(annotation_keys::ATTEMPT)?.parse().ok()?,
+    })
 }
 
 fn state(pod: &Pod, id: &ContainerId, status: &ContainerStatus) -> RecordState {
@@ -56,8 +59,11 @@ fn state(pod: &Pod, id: &ContainerId, status: &ContainerStatus) -> RecordState {
                 (_, 0) => "Completed",
                 _ => "Error",
             };
-            let message =
-                if message.is_empty() { last_words(pod, id, status, *exit_code) } else { message.clone() };
+            let message = if message.is_empty() {
+                termination_message(pod, id, status, *exit_code)
+            } else {
+                message.clone()
+            };
             RecordState::Exited {
                 started_at: *started_at,
                 finished_at: *finished_at,
@@ -71,15 +77,15 @@ fn state(pod: &Pod, id: &ContainerId, status: &ContainerStatus) -> RecordState {
 }
 
 /// What the container left in its termination message file, or the end of its log where it asked for that.
-fn last_words(pod: &Pod, id: &ContainerId, status: &ContainerStatus, exit_code: i32) -> String {
-    let path = status.config.annotations.get(kept::TERMINATION_MESSAGE);
-    let written = path.map(|path| beginning(Path::new(path))).unwrap_or_default();
+fn termination_message(pod: &Pod, id: &ContainerId, status: &ContainerStatus, exit_code: i32) -> String {
+    let path = status.config.annotations.get(annotation_keys::TERMINATION_MESSAGE);
+    let message = path.map(|path| read_head(Path::new(path))).unwrap_or_default();
     let from_log = find(pod, &id.name)
         .is_some_and(|c| c.termination_message_policy.as_deref() == Some("FallbackToLogsOnError"));
-    if written.is_empty() && ((from_log && exit_code != 0) || job_deletes_log(pod, exit_code)) {
-        return end_of_log(&status.config.log_path);
+    if message.is_empty() && ((from_log && exit_code != 0) || job_deletes_log(pod, exit_code)) {
+        return log_tail(&status.config.log_path);
     }
-    written
+    message
 }
 
 /// Returns whether the log may be deleted by a failing Job, which then keeps only the termination message.
@@ -89,7 +95,7 @@ fn job_deletes_log(pod: &Pod, exit_code: i32) -> bool {
         && (pod.metadata.deletion_timestamp.is_some() || (restarts && exit_code != 0))
 }
 
-fn beginning(path: &Path) -> String {
+fn read_head(path: &Path) -> String {
     let mut bytes = Vec::new();
     match std::fs::File::open(path).map(|file| file.take(MAX_MESSAGE).read_to_end(&mut bytes)) {
         Ok(Ok(_)) => String::from_utf8_lossy(&bytes).into_owned(),
@@ -98,9 +104,9 @@ fn beginning(path: &Path) -> String {
 }
 
 /// The last lines of a log: enough for a message, also where each says but one word.
-fn ending(path: &Path) -> std::io::Result<Vec<u8>> {
+fn read_tail(path: &Path) -> std::io::Result<Vec<u8>> {
     let mut file = std::fs::File::open(path)?;
-    let from = file.metadata()?.len().saturating_sub(LOG_END);
+    let from = file.metadata()?.len().saturating_sub(LOG_TAIL_BYTES);
     let mut text = Vec::new();
     file.seek(SeekFrom::Start(from.saturating_sub(1)))?;
     file.read_to_end(&mut text)?;
@@ -112,17 +118,17 @@ fn ending(path: &Path) -> std::io::Result<Vec<u8>> {
 }
 
 /// What an entry of a log stands for, `<time> <stream> <F|P> <text>`: only a full line has ended with a newline.
-fn words(entry: &str) -> Option<[&str; 2]> {
+fn entry_text(entry: &str) -> Option<[&str; 2]> {
     let mut fields = entry.splitn(4, ' ').skip(2);
     let (tag, text) = (fields.next()?, fields.next()?);
     Some([text, if tag == "P" { "" } else { "\n" }])
 }
 
 /// Returns the last lines of a container log as plain text.
-pub(crate) fn end_of_log(path: &Path) -> String {
-    let text = ending(path).unwrap_or_default();
+pub(crate) fn log_tail(path: &Path) -> String {
+    let text = read_tail(path).unwrap_or_default();
     let text = String::from_utf8_lossy(&text);
-    let entries: Vec<[&str; 2]> = text.lines().filter_map(words).collect();
+    let entries: Vec<[&str; 2]> = text.lines().filter_map(entry_text).collect();
     let plain = entries[entries.len().saturating_sub(MAX_LINES_FROM_LOG)..].concat().concat();
     let from = plain.len().saturating_sub(MAX_MESSAGE_FROM_LOG);
     let from = (from..plain.len()).find(|at| plain.is_char_boundary(*at)).unwrap_or(plain.len());
@@ -137,8 +143,8 @@ pub(crate) fn find<'a>(pod: &'a Pod, name: &str) -> Option<Cow<'a, Container>> {
 /// All containers of the pod's spec.
 pub(crate) fn all_containers(pod: &Pod) -> Vec<Cow<'_, Container>> {
     let spec = pod.spec.iter();
-    let lasting = spec.flat_map(|spec| spec.init_containers.iter().flatten().chain(&spec.containers));
-    lasting.map(Cow::Borrowed).chain(ephemeral_containers(pod).into_iter().map(Cow::Owned)).collect()
+    let regular = spec.flat_map(|spec| spec.init_containers.iter().flatten().chain(&spec.containers));
+    regular.map(Cow::Borrowed).chain(ephemeral_containers(pod).into_iter().map(Cow::Owned)).collect()
 }
 
 #[cfg(test)]
@@ -152,25 +158,25 @@ mod tests {
         let lines =
             |from: u32| (from..100_000).map(|n| format!("2026-12-20T10:00:00.000000000Z stdout F {n}\n"));
         std::fs::write(&path, lines(0).collect::<String>()).unwrap();
-        let said = end_of_log(&path);
-        assert!(said.starts_with("99920\n") && said.ends_with("\n99999\n"), "{said}");
+        let tail = log_tail(&path);
+        assert!(tail.starts_with("99920\n") && tail.ends_with("\n99999\n"), "{tail}");
         std::fs::write(&path, lines(99_999).collect::<String>()).unwrap();
-        assert_eq!(end_of_log(&path), "99999\n");
+        assert_eq!(log_tail(&path), "99999\n");
         std::fs::write(&path, "").unwrap();
-        assert_eq!(end_of_log(&path), "");
+        assert_eq!(log_tail(&path), "");
     }
 
     #[test]
-    fn a_message_from_the_log_has_the_newlines_that_were_written_and_no_other() {
+    fn log_tail_preserves_newlines() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("0.log");
         let time = "2026-12-20T10:00:00.000000000Z";
-        let said = |entries: &[&str]| {
+        let tail = |entries: &[&str]| {
             let log: String = entries.iter().map(|entry| format!("{time} stderr {entry}\n")).collect();
             std::fs::write(&path, log).unwrap();
-            end_of_log(&path)
+            log_tail(&path)
         };
-        assert_eq!(said(&["P DONE"]), "DONE");
-        assert_eq!(said(&["F one", "F ", "P half ", "F of two", "P DONE"]), "one\n\nhalf of two\nDONE");
+        assert_eq!(tail(&["P DONE"]), "DONE");
+        assert_eq!(tail(&["F one", "F ", "P half ", "F of two", "P DONE"]), "one\n\nhalf of two\nDONE");
     }
 }

@@ -11,19 +11,21 @@ use crate::pull_secrets;
 type Reference<'p> = (&'static str, &'p str);
 
 /// The objects that the pod refers to and that the node should ask for before it says how they are: those that it does
-/// not know, or knows from a time when they were not complete. With `all`, also ConfigMaps and Secrets that it does
-/// know: they may have changed since it last heard of them.
-pub(crate) fn unsure(world: &World, pod: &Pod, all: bool) -> Vec<ObjectRef> {
+/// not know, or knows from a time when they were not complete. With `include_cached`, also ConfigMaps and Secrets that
+/// it does know: they may have changed since it last heard of them.
+pub(crate) fn objects_to_refetch(world: &World, pod: &Pod, include_cached: bool) -> Vec<ObjectRef> {
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
-    let is_known = |(kind, name): &Reference<'_>| match *kind {
+    let is_cached = |(kind, name): &Reference<'_>| match *kind {
         "Secret" => world.secrets.get(namespace, name).is_some(),
         _ => world.config_maps.get(namespace, name).is_some(),
     };
-    let files = of(pod).into_iter().filter(|reference| all && !is_given(reference) || !is_known(reference));
-    let files = files.map(|(kind, name)| object(kind, namespace, name));
+    let config_objects = pod_references(pod)
+        .into_iter()
+        .filter(|reference| include_cached && !is_root_ca(reference) || !is_cached(reference));
+    let config_objects = config_objects.map(|(kind, name)| object(kind, namespace, name));
     let claims = claimed_volumes(pod).filter(|(_, claim)| {
-        let known = world.claims.get(namespace, claim);
-        known.is_none_or(|known| claim_phase(known) != Some("Bound"))
+        let cached = world.claims.get(namespace, claim);
+        cached.is_none_or(|cached| claim_phase(cached) != Some("Bound"))
     });
     let claims = claims.map(|(_, claim)| object("PersistentVolumeClaim", namespace, &claim));
     let class = pod.spec.as_ref().and_then(|spec| spec.runtime_class_name.as_deref());
@@ -32,25 +34,26 @@ pub(crate) fn unsure(world: &World, pod: &Pod, all: bool) -> Vec<ObjectRef> {
         api_version: "node.k8s.io/v1".to_owned(),
         ..object("RuntimeClass", "", class)
     });
-    files.chain(claims).chain(class).collect()
+    config_objects.chain(claims).chain(class).collect()
 }
 
 /// The volumes of the pod's claims that the node does not know, or does not know to be theirs.
-pub(crate) fn unsure_volumes(world: &World, pod: &Pod) -> Vec<ObjectRef> {
+pub(crate) fn volumes_to_refetch(world: &World, pod: &Pod) -> Vec<ObjectRef> {
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let claims = claimed_volumes(pod).filter_map(|(_, claim)| world.claims.get(namespace, &claim));
     let volumes = claims.filter_map(|claim| {
         let volume = claim.spec.as_ref()?.volume_name.as_deref().filter(|name| !name.is_empty())?;
-        let known = world.volumes.get("", volume).and_then(|volume| volume.spec.as_ref()?.claim_ref.as_ref());
-        let is_theirs = known.is_some_and(|reference| reference.uid == claim.metadata.uid);
-        (!is_theirs).then(|| object("PersistentVolume", "", volume))
+        let cached =
+            world.volumes.get("", volume).and_then(|volume| volume.spec.as_ref()?.claim_ref.as_ref());
+        let is_bound = cached.is_some_and(|reference| reference.uid == claim.metadata.uid);
+        (!is_bound).then(|| object("PersistentVolume", "", volume))
     });
     volumes.collect()
 }
 
 /// The ConfigMaps and Secrets that a pod names: what a node may read of them.
-pub fn named_files(pod: &Pod) -> Vec<client::PodReference> {
-    of(pod).into_iter().map(|(kind, name)| (kind, name.to_owned())).collect()
+pub fn referenced_config_objects(pod: &Pod) -> Vec<client::PodReference> {
+    pod_references(pod).into_iter().map(|(kind, name)| (kind, name.to_owned())).collect()
 }
 
 /// Returns whether the pod depends on the object of this kind and name in its namespace.
@@ -61,7 +64,7 @@ pub(crate) fn uses(pod: &Pod, kind: &'static str, name: &str) -> bool {
             pod.spec.as_ref().and_then(|spec| spec.service_account_name.as_deref()).unwrap_or("default")
                 == name
         }
-        _ => of(pod).contains(&(kind, name)),
+        _ => pod_references(pod).contains(&(kind, name)),
     }
 }
 
@@ -76,39 +79,44 @@ fn object(kind: &str, namespace: &str, name: &str) -> ObjectRef {
 }
 
 /// What every pod refers to without having asked for it: it is the same from the namespace's first day on.
-fn is_given(reference: &Reference<'_>) -> bool {
+fn is_root_ca(reference: &Reference<'_>) -> bool {
     *reference == ("ConfigMap", "kube-root-ca.crt")
 }
 
 /// The ConfigMaps and Secrets that the pod names, each once.
-fn of(pod: &Pod) -> BTreeSet<Reference<'_>> {
+fn pod_references(pod: &Pod) -> BTreeSet<Reference<'_>> {
     let spec = pod.spec.iter();
     let containers = spec.clone().flat_map(|spec| {
         let regular = spec.init_containers.iter().flatten().chain(&spec.containers);
         let ephemeral = spec.ephemeral_containers.iter().flatten().map(|c| (&c.env, &c.env_from));
         let all = regular.map(|c| (&c.env, &c.env_from)).chain(ephemeral);
         all.flat_map(|(env, from)| {
-            of_env(env.as_deref().unwrap_or_default(), from.as_deref().unwrap_or_default())
+            env_references(env.as_deref().unwrap_or_default(), from.as_deref().unwrap_or_default())
         })
     });
-    let volumes = spec.flat_map(|spec| spec.volumes.iter().flatten()).flat_map(of_volume);
+    let volumes = spec.flat_map(|spec| spec.volumes.iter().flatten()).flat_map(volume_references);
     let pulls = pull_secrets::names(pod).map(|name| ("Secret", name));
     containers.chain(volumes).chain(pulls).filter(|(_, name)| !name.is_empty()).collect()
 }
 
-fn of_env<'p>(env: &'p [EnvVar], env_from: &'p [EnvFromSource]) -> impl Iterator<Item = Reference<'p>> {
-    let single = env.iter().filter_map(|env| env.value_from.as_ref()).flat_map(|from| {
+fn env_references<'p>(
+    env: &'p [EnvVar],
+    env_from: &'p [EnvFromSource],
+) -> impl Iterator<Item = Reference<'p>> {
+    let key_refs = env.iter().filter_map(|env| env.value_from.as_ref()).flat_map(|from| {
         let secret = from.secret_key_ref.as_ref().map(|key| ("Secret", key.name.as_str()));
         secret.into_iter().chain(from.config_map_key_ref.as_ref().map(|key| ("ConfigMap", key.name.as_str())))
     });
-    let whole = env_from.iter().flat_map(|from| {
-        let secret = from.secret_ref.as_ref().map(|whole| ("Secret", whole.name.as_str()));
-        secret.into_iter().chain(from.config_map_ref.as_ref().map(|whole| ("ConfigMap", whole.name.as_str())))
+    let source_ref = env_from.iter().flat_map(|from| {
+        let secret = from.secret_ref.as_ref().map(|source_ref| ("Secret", source_ref.name.as_str()));
+        secret
+            .into_iter()
+            .chain(from.config_map_ref.as_ref().map(|source_ref| ("ConfigMap", source_ref.name.as_str())))
     });
-    single.chain(whole)
+    key_refs.chain(source_ref)
 }
 
-fn of_volume(volume: &Volume) -> impl Iterator<Item = Reference<'_>> {
+fn volume_references(volume: &Volume) -> impl Iterator<Item = Reference<'_>> {
     let secret = volume.secret.as_ref().and_then(|secret| secret.secret_name.as_deref());
     let map = volume.config_map.as_ref().map(|map| map.name.as_str());
     let sources = volume.projected.iter().flat_map(|projected| projected.sources.iter().flatten());
@@ -116,8 +124,8 @@ fn of_volume(volume: &Volume) -> impl Iterator<Item = Reference<'_>> {
         let secret = source.secret.as_ref().map(|secret| ("Secret", secret.name.as_str()));
         secret.into_iter().chain(source.config_map.as_ref().map(|map| ("ConfigMap", map.name.as_str())))
     });
-    let own = secret.map(|name| ("Secret", name)).into_iter().chain(map.map(|name| ("ConfigMap", name)));
-    own.chain(projected)
+    let direct = secret.map(|name| ("Secret", name)).into_iter().chain(map.map(|name| ("ConfigMap", name)));
+    direct.chain(projected)
 }
 
 #[cfg(test)]

@@ -29,15 +29,15 @@ use crate::host_network::{firewall_message, routing_message};
 use crate::{Error, fence};
 
 /// Where nodes renew their leases.
-const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
+const LEASES_PATH: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
 /// How often the lease is renewed (upstream: a quarter of its duration).
-const RENEW: Duration = Duration::from_secs(10);
+const LEASE_RENEW_INTERVAL: Duration = Duration::from_secs(10);
 /// How often the node says how it is when nothing has changed (upstream: `nodeStatusReportFrequency`).
-const REPORT: Duration = Duration::from_mins(5);
+const STATUS_REPORT_INTERVAL: Duration = Duration::from_mins(5);
 /// The pause before a node that could not be registered anew is tried again.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a node waits for a range of addresses. It takes milliseconds, if the server is well.
-const GIVEN_WITHIN: Duration = Duration::from_secs(20);
+const POD_CIDR_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a lease lasts, in seconds.
 const LEASE_SECONDS: u32 = 40;
 /// Of how many images the node tells (`nodeStatusMaxImages`).
@@ -46,7 +46,7 @@ const MAX_IMAGES: usize = 50;
 const MAX_IMAGE_NAMES: usize = 5;
 
 /// Bytes of memory of the machine; 0 when the kernel does not say.
-pub(crate) fn machine_memory() -> i64 {
+pub(crate) fn total_memory() -> i64 {
     let text = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:"));
     let kib = line.and_then(|l| l.trim().trim_end_matches(" kB").parse::<i64>().ok());
@@ -54,7 +54,7 @@ pub(crate) fn machine_memory() -> i64 {
 }
 
 /// The processors that this process may use.
-pub(crate) fn machine_cpus() -> i64 {
+pub(crate) fn cpu_count() -> i64 {
     let count = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     i64::try_from(count).unwrap_or(1)
 }
@@ -67,7 +67,7 @@ fn architecture() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",
         "aarch64" => "arm64",
-        other => other,
+        cidr_override => cidr_override,
     }
 }
 
@@ -85,8 +85,8 @@ fn images(host: &Host) -> Vec<Value> {
     let mut images =
         host.images.list().inspect_err(|error| tracing::warn!("images: {error}")).unwrap_or_default();
     images.sort_by(|a, b| b.size.cmp(&a.size).then_with(|| a.names.cmp(&b.names)));
-    let told = images.iter().take(MAX_IMAGES);
-    told.map(|image| json!({"names": image_names(image), "sizeBytes": image.size})).collect()
+    let reported = images.iter().take(MAX_IMAGES);
+    reported.map(|image| json!({"names": image_names(image), "sizeBytes": image.size})).collect()
 }
 
 /// What leads to an image: first by its digest, then as it is called.
@@ -104,37 +104,41 @@ fn image_names(image: &Image) -> Vec<String> {
 
 /// What pods may have of the node: all of its own, and all that somebody else has written down as its capacity, such as
 /// devices ("extended resources").
-fn allocatable(own: &Value, held: Option<&Value>) -> Value {
-    let mut all = own.clone();
-    let entries = |list: &str| held.and_then(|node| node["status"][list].as_object()).into_iter().flatten();
+fn allocatable(base: &Value, current: Option<&Value>) -> Value {
+    let mut all = base.clone();
+    let entries =
+        |list: &str| current.and_then(|node| node["status"][list].as_object()).into_iter().flatten();
     // What has no capacity any more is taken back.
     let others = entries("allocatable").map(|(name, _)| (name, &Value::Null)).chain(entries("capacity"));
-    for (name, amount) in others.filter(|(name, _)| own.get(name).is_none()) {
+    for (name, amount) in others.filter(|(name, _)| base.get(name).is_none()) {
         all[name] = amount.clone();
     }
     all
 }
 
-fn status(host: &Host, held: Option<&Value>) -> Value {
+fn status(host: &Host, current: Option<&Value>) -> Value {
     let resources = json!({
         "cpu": (host.cpu_millis / 1000).to_string(), "memory": format!("{}Ki", host.memory / 1024),
         "pods": host.config.max_pods.to_string(), "ephemeral-storage": disk_bytes(host).to_string(),
     });
     let (resources, available) = capacity::with_huge_pages(resources, &runtime::huge_page_pools());
-    let at = apimachinery::time::format_seconds(now());
+    let timestamp = apimachinery::time::format_seconds(now());
     // A condition's transition time is kept while the condition stays as it is.
-    let since = |kind: &str, status: &str| {
-        let all = held.and_then(|n| n["status"]["conditions"].as_array()).into_iter().flatten();
+    let transition_time = |kind: &str, status: &str| {
+        let all = current.and_then(|n| n["status"]["conditions"].as_array()).into_iter().flatten();
         let same = all.into_iter().find(|c| c["type"] == kind && c["status"] == status);
-        same.map_or_else(|| at.clone(), |c| c["lastTransitionTime"].as_str().unwrap_or_default().to_owned())
+        same.map_or_else(
+            || timestamp.clone(),
+            |c| c["lastTransitionTime"].as_str().unwrap_or_default().to_owned(),
+        )
     };
     let condition = |kind: &str, status: &str, reason: &str, message: &str| {
         json!({"type": kind, "status": status, "reason": reason, "message": message,
-            "lastHeartbeatTime": at, "lastTransitionTime": since(kind, status)})
+            "lastHeartbeatTime": timestamp, "lastTransitionTime": transition_time(kind, status)})
     };
-    let short = host.pressure.conditions(host);
+    let pressure_conditions = host.pressure.conditions(host);
     let pressure = |kind: Condition| {
-        let is_true = short.contains(&kind);
+        let is_true = pressure_conditions.contains(&kind);
         let [reason, message, _] = kind.words(is_true);
         condition(kind.name(), if is_true { "True" } else { "False" }, reason, message)
     };
@@ -144,12 +148,12 @@ fn status(host: &Host, held: Option<&Value>) -> Value {
         condition("PIDPressure", "False", "KubeletHasSufficientPID", "stead has sufficient PIDs"),
         condition("Ready", "True", "KubeletReady", "stead runs pods"),
     ];
-    conditions.extend(troubles(host, held, condition));
+    conditions.extend(network_conditions(host, current, condition));
     let os = read("/etc/os-release");
     let os = os.lines().find_map(|l| l.strip_prefix("PRETTY_NAME=")).unwrap_or("Linux").trim_matches('"');
     let version = format!("v1.36.0+stead{}", env!("CARGO_PKG_VERSION"));
     json!({
-        "capacity": resources, "allocatable": allocatable(&available, held),
+        "capacity": resources, "allocatable": allocatable(&available, current),
         "addresses": [
             {"type": "InternalIP", "address": host.host_ip()},
             {"type": "Hostname", "address": host.config.name},
@@ -170,15 +174,15 @@ fn status(host: &Host, held: Option<&Value>) -> Value {
 }
 
 /// What keeps pods from others. Who has had no such trouble does not hear of it.
-fn troubles(
+fn network_conditions(
     host: &Host,
-    held: Option<&Value>,
+    current: Option<&Value>,
     condition: impl Fn(&str, &str, &str, &str) -> Value,
 ) -> Vec<Value> {
     let policies = failures::message(&host.network.policy_errors().borrow());
-    let relief = "no firewall keeps pods from what they need";
+    let healthy_message = "no firewall keeps pods from what they need";
     let all = [
-        (FIREWALL_CONDITION, firewall_message(host), ["FirewallRejects", "FirewallAccepts"], relief),
+        (FIREWALL_CONDITION, firewall_message(host), ["FirewallRejects", "FirewallAccepts"], healthy_message),
         (
             ROUTING_CONDITION,
             routing_message(host),
@@ -193,32 +197,36 @@ fn troubles(
         ),
         (
             LINKS_CONDITION,
-            host.machines.trouble(),
+            host.overlay.problems(),
             ["NoWay", "AllReached"],
             "pods of all machines are reached",
         ),
     ];
-    let told = all.into_iter().filter_map(|(kind, trouble, [bad, good], relief)| match trouble {
-        Some(trouble) => Some(condition(kind, "True", bad, &trouble)),
-        None => has_condition(held, kind).then(|| condition(kind, "False", good, relief)),
-    });
-    told.collect()
+    let reported =
+        all.into_iter().filter_map(|(kind, problem, [failure_reason, success_reason], healthy_message)| {
+            match problem {
+                Some(problem) => Some(condition(kind, "True", failure_reason, &problem)),
+                None => has_condition(current, kind)
+                    .then(|| condition(kind, "False", success_reason, healthy_message)),
+            }
+        });
+    reported.collect()
 }
 
-fn has_condition(held: Option<&Value>, kind: &str) -> bool {
-    let conditions = held.and_then(|node| node["status"]["conditions"].as_array()).into_iter().flatten();
+fn has_condition(current: Option<&Value>, kind: &str) -> bool {
+    let conditions = current.and_then(|node| node["status"]["conditions"].as_array()).into_iter().flatten();
     conditions.into_iter().any(|condition| condition["type"] == kind)
 }
 
 pub(crate) fn disk_bytes(host: &Host) -> u64 {
-    rustix::fs::statvfs(host.data_dir()).map_or(0, |figures| figures.f_blocks * figures.f_frsize)
+    rustix::fs::statvfs(host.data_dir()).map_or(0, |stats| stats.f_blocks * stats.f_frsize)
 }
 
-fn missing(error: &kube::Error) -> bool {
+fn is_not_found(error: &kube::Error) -> bool {
     matches!(error, kube::Error::Api(status) if status.code == 404)
 }
 
-fn exists(error: &kube::Error) -> bool {
+fn is_conflict(error: &kube::Error) -> bool {
     matches!(error, kube::Error::Api(status) if status.code == 409)
 }
 
@@ -227,30 +235,30 @@ fn exists(error: &kube::Error) -> bool {
 ///
 /// # Errors
 /// When the API refuses, or there is no range after a while.
-pub async fn pod_range(client: &Client, name: &str) -> Result<Ipv4Cidr, Error> {
-    let refused = |source| Error::Register { name: name.to_owned(), source };
+pub async fn wait_for_pod_cidr(client: &Client, name: &str) -> Result<Ipv4Cidr, Error> {
+    let register_error = |source| Error::Register { name: name.to_owned(), source };
     let meta = json!({"name": name, "labels": labels(name)});
     let node = json!({"apiVersion": "v1", "kind": "Node", "metadata": meta, "spec": {}});
     match send_json(client, Method::POST, "/api/v1/nodes", &node).await {
-        Err(error) if !exists(&error) => return Err(refused(error)),
+        Err(error) if !is_conflict(&error) => return Err(register_error(error)),
         _ => {}
     }
-    let own = WatchParams::default().fields(&format!("metadata.name={name}"));
-    let events = Api::<Node>::all(client.clone()).watch(&own, "0").await.map_err(refused)?;
+    let params = WatchParams::default().fields(&format!("metadata.name={name}"));
+    let events = Api::<Node>::all(client.clone()).watch(&params, "0").await.map_err(register_error)?;
     let ranges = events.filter_map(|event| async move {
         let (WatchEvent::Added(node) | WatchEvent::Modified(node)) = event.ok()? else { return None };
         let range = range_of(&node)?;
         Ipv4Cidr::new(range.first, range.len).ok()
     });
-    let first = timeout(GIVEN_WITHIN, std::pin::pin!(ranges).next()).await;
-    first.ok().flatten().ok_or_else(|| Error::NoRange { name: name.to_owned() })
+    let first = timeout(POD_CIDR_TIMEOUT, std::pin::pin!(ranges).next()).await;
+    first.ok().flatten().ok_or_else(|| Error::NoPodCidr { name: name.to_owned() })
 }
 
 /// Makes the node's object, or brings it up to date; it is Ready when this returns.
 pub(crate) async fn register(host: &Host) -> Result<(), kube::Error> {
     let (name, labels) = (&host.config.name, labels(&host.config.name));
     let range = host.network.pod_cidr().to_string();
-    let transport = host.config.links.map(|transport| transport.to_string());
+    let transport = host.config.overlay_transport.map(|transport| transport.to_string());
     let mut node = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name, "labels": labels},
         "spec": {"podCIDR": range, "podCIDRs": [range]}});
     if let Some(transport) = &transport {
@@ -258,39 +266,40 @@ pub(crate) async fn register(host: &Host) -> Result<(), kube::Error> {
     }
     let registered = match send_json(&host.client, Method::POST, "/api/v1/nodes", &node).await {
         Ok(created) => created,
-        Err(error) if exists(&error) => {
+        Err(error) if is_conflict(&error) => {
             // The range of an earlier start stays in the node's `spec`, which nobody can change.
-            let held = host.informers.world().nodes.get("", name).cloned();
-            let former = held.and_then(|node| node.spec.as_ref()?.pod_cidr.clone());
-            let other = former.as_ref().filter(|former| **former != range).map(|_| &range);
-            let annotations = json!({TRANSPORT: transport, POD_CIDR: other});
+            let current = host.informers.world().nodes.get("", name).cloned();
+            let previous_cidr = current.and_then(|node| node.spec.as_ref()?.pod_cidr.clone());
+            let cidr_override =
+                previous_cidr.as_ref().filter(|previous_cidr| **previous_cidr != range).map(|_| &range);
+            let annotations = json!({TRANSPORT: transport, POD_CIDR: cidr_override});
             let mut patch = json!({"metadata": {"labels": labels, "annotations": annotations}});
-            if former.is_none() {
+            if previous_cidr.is_none() {
                 patch["spec"] = json!({"podCIDR": range, "podCIDRs": [range]});
             }
             send_json(&host.client, Method::PATCH, &format!("/api/v1/nodes/{name}"), &patch).await?
         }
         Err(error) => return Err(error),
     };
-    refresh(host).await?;
-    renew(host, registered["metadata"]["uid"].as_str().map(str::to_owned)).await
+    update_status(host).await?;
+    renew_lease(host, registered["metadata"]["uid"].as_str().map(str::to_owned)).await
 }
 
 /// Says how the node is; that it is Ready, when it was not, also to people.
-pub(crate) async fn refresh(host: &Host) -> Result<(), kube::Error> {
+pub(crate) async fn update_status(host: &Host) -> Result<(), kube::Error> {
     let path = format!("/api/v1/nodes/{}", host.config.name);
-    let held = send_json(&host.client, Method::GET, &path, &Value::Null).await?;
-    let patch = json!({"status": status(host, Some(&held))});
+    let current = send_json(&host.client, Method::GET, &path, &Value::Null).await?;
+    let patch = json!({"status": status(host, Some(&current))});
     send_json(&host.client, Method::PATCH, &format!("{path}/status"), &patch).await?;
-    let mut conditions = held["status"]["conditions"].as_array().into_iter().flatten();
-    if !conditions.any(|held| held["type"] == "Ready" && held["status"] == "True") {
+    let mut conditions = current["status"]["conditions"].as_array().into_iter().flatten();
+    if !conditions.any(|current| current["type"] == "Ready" && current["status"] == "True") {
         host.node_status_event("NodeReady");
     }
     Ok(())
 }
 
 /// Renews the Lease. `node_uid` is the uid of its owner, if the caller knows it better than the informer.
-async fn renew(host: &Host, node_uid: Option<String>) -> Result<(), kube::Error> {
+async fn renew_lease(host: &Host, node_uid: Option<String>) -> Result<(), kube::Error> {
     let name = &host.config.name;
     let sent = uptime().unwrap_or_default();
     let mut lease = json!({
@@ -299,24 +308,25 @@ async fn renew(host: &Host, node_uid: Option<String>) -> Result<(), kube::Error>
         "spec": {"holderIdentity": name, "leaseDurationSeconds": LEASE_SECONDS,
             "renewTime": apimachinery::time::format_micros(now())},
     });
-    lease["metadata"]["annotations"] = json!({FENCE_AFTER: host.fence.promise()});
+    lease["metadata"]["annotations"] = json!({FENCE_AFTER: host.fence.lease_annotation()});
     let node_uid = node_uid.or_else(|| host.informers.world().nodes.get("", name)?.metadata.uid.clone());
-    if !host.fence.promise().is_null() {
+    if !host.fence.lease_annotation().is_null() {
         // The Lease proves that a self-fencing node has stopped its pods, so it must outlive a deleted Node.
         lease["metadata"]["ownerReferences"] = Value::Null;
     } else if let Some(uid) = node_uid {
         lease["metadata"]["ownerReferences"] =
             json!([{"apiVersion": "v1", "kind": "Node", "name": name, "uid": uid}]);
     }
-    let renewed = match send_json(&host.client, Method::PATCH, &format!("{LEASES}/{name}"), &lease).await {
-        Err(error) if missing(&error) => {
+    let renewed = match send_json(&host.client, Method::PATCH, &format!("{LEASES_PATH}/{name}"), &lease).await
+    {
+        Err(error) if is_not_found(&error) => {
             // It is promised with the next one.
             lease["metadata"]["annotations"] = Value::Null;
-            send_json(&host.client, Method::POST, LEASES, &lease).await?
+            send_json(&host.client, Method::POST, LEASES_PATH, &lease).await?
         }
-        other => other?,
+        cidr_override => cidr_override?,
     };
-    fence::renewed(host, sent, &renewed).await;
+    fence::on_lease_renewed(host, sent, &renewed).await;
     Ok(())
 }
 
@@ -324,38 +334,41 @@ async fn renew(host: &Host, node_uid: Option<String>) -> Result<(), kube::Error>
 /// there is news: its object is gone, somebody doubts that it is well or says that it has more, or there are other
 /// images.
 pub(crate) async fn heartbeat(host: Arc<Host>) {
-    let (tell, name) = (Arc::clone(&host.news), host.config.name.clone());
+    let (status_changed, name) = (Arc::clone(&host.status_changed), host.config.name.clone());
     host.informers.on_change(move |_, change| {
-        let is_asked = match (&change.old, &change.new) {
+        let needs_update = match (&change.old, &change.new) {
             (Some(Object::Node(node)), None) => node.metadata.name.as_ref() == Some(&name),
             (_, Some(Object::Node(node))) => {
-                let has_news = node.status.as_ref().is_some_and(capacity::is_allocatable_stale);
-                node.metadata.name.as_ref() == Some(&name) && (planner::nodes::is_doubted(node) || has_news)
+                let is_stale = node.status.as_ref().is_some_and(capacity::is_allocatable_stale);
+                node.metadata.name.as_ref() == Some(&name) && (planner::nodes::is_doubted(node) || is_stale)
             }
             _ => false,
         };
-        if is_asked {
-            tell.notify_one();
+        if needs_update {
+            status_changed.notify_one();
         }
     });
     // What happened before anybody listened.
-    let is_known = |node: &Arc<_>| !planner::nodes::is_doubted(node);
-    let mut registered = host.informers.world().nodes.get("", &host.config.name).is_some_and(is_known);
+    let is_healthy = |node: &Arc<_>| !planner::nodes::is_doubted(node);
+    let mut registered = host.informers.world().nodes.get("", &host.config.name).is_some_and(is_healthy);
     let mut reported = Instant::now();
     let mut huge_pages = runtime::huge_page_pools();
     loop {
-        let pause = if registered { host.fence.renewal(RENEW) } else { AGAIN };
+        let interval =
+            if registered { host.fence.renewal_interval(LEASE_RENEW_INTERVAL) } else { RETRY_INTERVAL };
         tokio::select! {
-            () = host.news.notified() => registered = false,
-            () = tokio::time::sleep(pause) => {}
+            () = host.status_changed.notified() => registered = false,
+            () = tokio::time::sleep(interval) => {}
         }
         let before = std::mem::replace(&mut huge_pages, runtime::huge_page_pools());
         registered &= before == huge_pages;
         // A node whose pods were given up is not well before they have ended.
-        let is_due = (!registered || reported.elapsed() >= REPORT) && !host.fence.is_given_up();
+        let is_due = (!registered || reported.elapsed() >= STATUS_REPORT_INTERVAL) && !host.fence.is_fenced();
         let outcome = if is_due {
             register(&host).await
-        } else if let Ok(renewed) = timeout(host.fence.renewal(RENEW) * 2, renew(&host, None)).await {
+        } else if let Ok(renewed) =
+            timeout(host.fence.renewal_interval(LEASE_RENEW_INTERVAL) * 2, renew_lease(&host, None)).await
+        {
             renewed
         } else {
             // A connection that was cut may hang for minutes after the way is free again.
@@ -368,7 +381,7 @@ pub(crate) async fn heartbeat(host: Arc<Host>) {
             Err(error) => {
                 tracing::warn!("node {}: {error}", host.config.name);
                 // Somebody removed the node, or the namespace of its lease.
-                registered &= !missing(&error);
+                registered &= !is_not_found(&error);
             }
         }
     }

@@ -11,7 +11,7 @@ use crate::etc_files::is_on_host_network;
 const MAX_SEARCHES: usize = 32;
 const MAX_NAMESERVERS: usize = 3;
 /// Where systemd-resolved answers the machine's own processes, and nobody else.
-const RESOLVED: [&str; 2] = ["127.0.0.53", "127.0.0.54"];
+const RESOLVED_STUB_ADDRESSES: [&str; 2] = ["127.0.0.53", "127.0.0.54"];
 
 /// What a resolv.conf(5) says.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -24,76 +24,77 @@ pub(crate) struct Resolver {
 impl Resolver {
     /// As kubelet reads it (`parseResolvConf`): the last list of domains counts, and the root is none.
     fn parse(text: &str) -> Self {
-        let mut read = Self::default();
+        let mut parsed = Self::default();
         for line in text.lines() {
             let mut words = line.split_whitespace();
             match words.next() {
-                Some("nameserver") => read.nameservers.extend(words.next().map(str::to_owned)),
+                Some("nameserver") => parsed.nameservers.extend(words.next().map(str::to_owned)),
                 Some("search") => {
                     let domains = words.filter(|domain| *domain != ".");
-                    read.searches =
+                    parsed.searches =
                         domains.map(|domain| domain.strip_suffix('.').unwrap_or(domain).to_owned()).collect();
                 }
-                Some("options") => words.for_each(|option| read.set_option(option)),
+                Some("options") => words.for_each(|option| parsed.set_option(option)),
                 _ => {}
             }
         }
-        read
+        parsed
     }
 
     /// The host's, by its `/etc/resolv.conf`. Where that leads to systemd-resolved, it is the one that `resolved`
     /// itself keeps for others, as kubeadm has it (`componentconfigs/kubelet.go`).
-    pub(crate) fn of_host(own: &str, resolved: &str) -> Self {
-        let (own, resolved) = (Self::parse(own), Self::parse(resolved));
-        let is_stub = own.nameservers.iter().any(|server| RESOLVED.contains(&server.as_str()));
-        if is_stub && !resolved.nameservers.is_empty() { resolved } else { own }
+    pub(crate) fn for_host(resolv_conf: &str, resolved: &str) -> Self {
+        let (resolv_conf, resolved) = (Self::parse(resolv_conf), Self::parse(resolved));
+        let is_stub =
+            resolv_conf.nameservers.iter().any(|server| RESOLVED_STUB_ADDRESSES.contains(&server.as_str()));
+        if is_stub && !resolved.nameservers.is_empty() { resolved } else { resolv_conf }
     }
 
     /// The pod's, by its `dnsPolicy` and `dnsConfig`. `cluster_dns` answers for names in the cluster, and asks the
     /// host's resolvers for others.
-    pub(crate) fn of_pod(pod: &Pod, cluster_dns: &str, cluster_domain: &str, host: Self) -> Self {
+    pub(crate) fn for_pod(pod: &Pod, cluster_dns: &str, cluster_domain: &str, host: Self) -> Self {
         let spec = pod.spec.as_ref();
         let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
         let policy = spec.and_then(|spec| spec.dns_policy.as_deref()).unwrap_or("ClusterFirst");
-        let mut own = match policy {
+        let mut resolv_conf = match policy {
             "None" => Self::default(),
             "Default" | "ClusterFirst" if is_on_host_network(pod) => host,
-            "Default" => host.for_others(cluster_dns),
+            "Default" => host.replace_loopback(cluster_dns),
             _ => {
-                let of_cluster = [
+                let cluster_searches = [
                     format!("{namespace}.svc.{cluster_domain}"),
                     format!("svc.{cluster_domain}"),
                     cluster_domain.to_owned(),
                 ];
                 Self {
                     nameservers: vec![cluster_dns.to_owned()],
-                    searches: of_cluster.into_iter().chain(host.searches).collect(),
+                    searches: cluster_searches.into_iter().chain(host.searches).collect(),
                     options: vec!["ndots:5".to_owned()],
                 }
             }
         };
         if let Some(config) = spec.and_then(|spec| spec.dns_config.as_ref()) {
-            own.nameservers.extend(config.nameservers.iter().flatten().cloned());
-            own.searches.extend(config.searches.iter().flatten().cloned());
+            resolv_conf.nameservers.extend(config.nameservers.iter().flatten().cloned());
+            resolv_conf.searches.extend(config.searches.iter().flatten().cloned());
             for option in config.options.iter().flatten() {
                 let name = option.name.as_deref().unwrap_or_default();
-                own.set_option(&match &option.value {
+                resolv_conf.set_option(&match &option.value {
                     Some(value) => format!("{name}:{value}"),
                     None => name.to_owned(),
                 });
             }
         }
-        own
+        resolv_conf
     }
 
-    /// The same for who has a loopback of its own, where none of the host's servers listens: `instead` asks them. A
+    /// The same for who has a loopback of its own, where none of the host's servers listens: `forwarder` asks them. A
     /// host that names no server means its own loopback, too.
-    fn for_others(mut self, instead: &str) -> Self {
+    fn replace_loopback(mut self, forwarder: &str) -> Self {
         let is_loopback = |server: &String| server.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
         let before = self.nameservers.len();
         self.nameservers.retain(|server| !is_loopback(server));
         if self.nameservers.len() < before || before == 0 {
-            self.nameservers.insert(0, instead.to_owned());
+            self.nameservers.insert(0, forwarder.to_owned());
         }
         self
     }
@@ -101,7 +102,7 @@ impl Resolver {
     /// The last word on an option counts.
     fn set_option(&mut self, option: &str) {
         let name = |option: &str| option.split(':').next().unwrap_or_default().to_owned();
-        self.options.retain(|held| name(held) != name(option));
+        self.options.retain(|existing| name(existing) != name(option));
         self.options.push(option.to_owned());
     }
 }
@@ -134,10 +135,11 @@ mod tests {
 
     use super::*;
 
-    fn conf(spec: Value, own: &str, resolved: &str) -> String {
+    fn conf(spec: Value, resolv_conf: &str, resolved: &str) -> String {
         let pod = json!({"metadata": {"name": "db-0", "namespace": "d"}, "spec": spec});
         let pod: Pod = serde_json::from_value(pod).unwrap();
-        Resolver::of_pod(&pod, "10.42.0.1", "cluster.local", Resolver::of_host(own, resolved)).to_string()
+        Resolver::for_pod(&pod, "10.42.0.1", "cluster.local", Resolver::for_host(resolv_conf, resolved))
+            .to_string()
     }
 
     #[test]
@@ -165,38 +167,38 @@ mod tests {
     }
 
     #[test]
-    fn behind_systemd_resolved_pods_ask_whom_it_asks() {
+    fn systemd_resolved_stub_is_replaced_by_its_upstreams() {
         let stub = "# stub\nnameserver 127.0.0.53\noptions edns0 trust-ad\nsearch .\n";
         let upstream = "nameserver 192.0.2.53\nnameserver 192.0.2.54\nsearch lan.\n";
         let default = || json!({"containers": [], "dnsPolicy": "Default"});
-        let asked = "search lan\nnameserver 192.0.2.53\nnameserver 192.0.2.54\n";
-        assert_eq!(conf(default(), stub, upstream), asked);
+        let expected = "search lan\nnameserver 192.0.2.53\nnameserver 192.0.2.54\n";
+        assert_eq!(conf(default(), stub, upstream), expected);
         let on_host = json!({"containers": [], "dnsPolicy": "Default", "hostNetwork": true});
-        assert_eq!(conf(on_host, stub, upstream), asked);
+        assert_eq!(conf(on_host, stub, upstream), expected);
         // A file from before, of a resolver that is no longer asked.
         assert_eq!(conf(default(), "nameserver 9.9.9.9\n", upstream), "nameserver 9.9.9.9\n");
     }
 
     #[test]
-    fn what_listens_on_the_host_s_loopback_is_asked_by_way_of_the_cluster_s_server() {
-        let own = "nameserver 127.0.0.1\nnameserver 192.0.2.53\n";
-        let on = |host_network: bool| json!({"containers": [], "dnsPolicy": "Default", "hostNetwork": host_network});
-        assert_eq!(conf(on(false), own, ""), "nameserver 10.42.0.1\nnameserver 192.0.2.53\n");
-        assert_eq!(conf(on(true), own, ""), own);
-        assert_eq!(conf(on(false), "", ""), "nameserver 10.42.0.1\n");
+    fn loopback_nameserver_is_replaced_by_cluster_dns() {
+        let resolv_conf = "nameserver 127.0.0.1\nnameserver 192.0.2.53\n";
+        let pod_spec = |host_network: bool| json!({"containers": [], "dnsPolicy": "Default", "hostNetwork": host_network});
+        assert_eq!(conf(pod_spec(false), resolv_conf, ""), "nameserver 10.42.0.1\nnameserver 192.0.2.53\n");
+        assert_eq!(conf(pod_spec(true), resolv_conf, ""), resolv_conf);
+        assert_eq!(conf(pod_spec(false), "", ""), "nameserver 10.42.0.1\n");
     }
 
     #[test]
-    fn the_root_is_no_domain_to_search_and_the_last_list_counts() {
-        let own =
+    fn last_search_line_wins_and_root_is_ignored() {
+        let resolv_conf =
             "nameserver 9.9.9.9\n# search old.example\nsearch a.example b.example\nsearch . c.example.\n";
-        let found = conf(json!({"containers": []}), own, "");
+        let actual = conf(json!({"containers": []}), resolv_conf, "");
         assert!(
-            found.starts_with("search d.svc.cluster.local svc.cluster.local cluster.local c.example\n"),
-            "{found}"
+            actual.starts_with("search d.svc.cluster.local svc.cluster.local cluster.local c.example\n"),
+            "{actual}"
         );
-        let alone =
+        let root_only =
             conf(json!({"containers": [], "dnsPolicy": "Default"}), "nameserver 9.9.9.9\nsearch .\n", "");
-        assert_eq!(alone, "nameserver 9.9.9.9\n");
+        assert_eq!(root_only, "nameserver 9.9.9.9\n");
     }
 }

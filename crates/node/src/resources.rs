@@ -17,13 +17,13 @@ const MIN_SHARES: u64 = 2;
 /// Upstream's `MaxShares`.
 const MAX_SHARES: u64 = 262_144;
 /// Upstream's `QuotaPeriod`, in microseconds.
-const PERIOD: u64 = 100_000;
+const QUOTA_PERIOD: u64 = 100_000;
 /// The least quota the kernel takes, in microseconds.
 const MIN_QUOTA: i64 = 1000;
 /// The highest CPU limit whose quota the kernel accepts (`max_cfs_runtime`: 2^44 - 1 microseconds).
-const MAX_CPUS: i64 = ((1 << 44) - 1) / PERIOD.cast_signed();
+const MAX_CPUS: i64 = ((1 << 44) - 1) / QUOTA_PERIOD.cast_signed();
 /// Processes and threads that a pod may have: a quarter of what the machine can, and no more than this.
-const MOST_PIDS: i64 = 32_768;
+const MAX_PIDS: i64 = 32_768;
 
 /// How much a pod may count on (`core/v1.PodQOSClass`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,17 +54,17 @@ fn containers(pod: &Pod) -> impl Iterator<Item = &Container> {
 }
 
 /// What the pod's containers have together, where the pod says so itself (KEP-2837).
-fn shared(pod: &Pod) -> Option<&ResourceRequirements> {
+fn pod_level_resources(pod: &Pod) -> Option<&ResourceRequirements> {
     pod.spec.as_ref()?.resources.as_ref()
 }
 
-fn shared_request(pod: &Pod, name: &str) -> Option<Quantity> {
-    amount(shared(pod)?.requests.as_ref(), name)
+fn pod_level_request(pod: &Pod, name: &str) -> Option<Quantity> {
+    amount(pod_level_resources(pod)?.requests.as_ref(), name)
 }
 
 /// What the pod's containers may use together of a resource, where the pod says so itself.
-pub(crate) fn shared_limit(pod: &Pod, name: &str) -> Option<Quantity> {
-    amount(shared(pod)?.limits.as_ref(), name)
+pub(crate) fn pod_level_limit(pod: &Pod, name: &str) -> Option<Quantity> {
+    amount(pod_level_resources(pod)?.limits.as_ref(), name)
 }
 
 /// The pod's class (`ComputePodQOS`).
@@ -72,9 +72,10 @@ pub(crate) fn qos(pod: &Pod) -> Qos {
     let names = ["cpu", "memory"];
     let mut any = false;
     let mut guaranteed = true;
-    let is_shared = names.iter().any(|name| shared_request(pod, name).or(shared_limit(pod, name)).is_some());
-    let all: Vec<_> = match shared(pod).filter(|_| is_shared) {
-        Some(shared) => vec![(shared.limits.as_ref(), shared.requests.as_ref())],
+    let has_pod_level =
+        names.iter().any(|name| pod_level_request(pod, name).or(pod_level_limit(pod, name)).is_some());
+    let all: Vec<_> = match pod_level_resources(pod).filter(|_| has_pod_level) {
+        Some(pod_level) => vec![(pod_level.limits.as_ref(), pod_level.requests.as_ref())],
         None => containers(pod).map(|container| (limits(container), requests(container))).collect(),
     };
     for (limits, requests) in all {
@@ -109,7 +110,7 @@ pub(crate) fn cgroup_parent(pod: &Pod) -> String {
 /// What the cgroups above the pods' weigh while these `pods` are here. All Burstable pods together have what they ask
 /// for, and all BestEffort pods next to nothing (`setCPUCgroupConfig` of `pkg/kubelet/cm`); beside the rest of the
 /// machine they all have its processors (`getCgroupConfig` there).
-pub(crate) fn shared_cpu<'p>(
+pub(crate) fn qos_cpu_shares<'p>(
     pods: impl IntoIterator<Item = &'p Pod>,
     node_cpu_millis: i64,
 ) -> BTreeMap<String, u64> {
@@ -128,12 +129,12 @@ fn shares(millis: i64) -> u64 {
 
 fn quota(cpu: Option<Quantity>) -> Option<i64> {
     let millis = cpu?.milli_value().clamp(0, MAX_CPUS * 1000);
-    Some((millis * PERIOD.cast_signed() / 1000).max(MIN_QUOTA))
+    Some((millis * QUOTA_PERIOD.cast_signed() / 1000).max(MIN_QUOTA))
 }
 
 /// Fails if the kernel cannot represent the container's CPU limit.
 pub(crate) fn check_cpu_limit(pod: &Pod, container: &Container) -> Result<(), String> {
-    match amount(limits(container), "cpu").or_else(|| shared_limit(pod, "cpu")) {
+    match amount(limits(container), "cpu").or_else(|| pod_level_limit(pod, "cpu")) {
         Some(limit) if limit.value() > MAX_CPUS => Err(format!(
             "resources.limits.cpu {limit} of container {} exceeds the kernel's maximum of {MAX_CPUS}; lower or remove it",
             container.name
@@ -144,17 +145,17 @@ pub(crate) fn check_cpu_limit(pod: &Pod, container: &Container) -> Result<(), St
 
 /// A container's limits: its own, or else those that it shares with the others.
 pub(crate) fn container_resources(pod: &Pod, container: &Container, node_memory: i64) -> Resources {
-    let limit = |name| amount(limits(container), name).or_else(|| shared_limit(pod, name));
+    let limit = |name| amount(limits(container), name).or_else(|| pod_level_limit(pod, name));
     let (limit, memory) = (limit("cpu"), limit("memory").map(Quantity::value));
     let request = amount(requests(container), "cpu");
-    let asked = requested_memory(container).saturating_add(unclaimed_memory(pod));
+    let requested = requested_memory(container).saturating_add(unclaimed_memory(pod));
     Resources {
         cpu_shares: Some(shares(request.or(limit).map_or(0, Quantity::milli_value))),
         cpu_quota: quota(limit),
-        cpu_period: limit.map(|_| PERIOD),
+        cpu_period: limit.map(|_| QUOTA_PERIOD),
         memory_limit: memory,
         pids_limit: None,
-        oom_score_adj: Some(oom_score(qos(pod), asked, node_memory)),
+        oom_score_adj: Some(oom_score(qos(pod), requested, node_memory)),
         huge_page_limits: huge_pages::container_limits(pod, container),
     }
 }
@@ -166,19 +167,19 @@ fn requested_memory(container: &Container) -> i64 {
 /// A container's part of the memory that the pod asks for as a whole and no container for itself
 /// (`remainingPodMemReqPerContainer`).
 fn unclaimed_memory(pod: &Pod) -> i64 {
-    let Some(shared) = shared_request(pod, "memory") else { return 0 };
-    let claimed = most(pod, |container| Some(requested_memory(container))).unwrap_or(0);
+    let Some(pod_level) = pod_level_request(pod, "memory") else { return 0 };
+    let claimed = peak(pod, |container| Some(requested_memory(container))).unwrap_or(0);
     let count = i64::try_from(containers(pod).count()).unwrap_or(1).max(1);
-    (shared.value() - claimed).max(0) / count
+    (pod_level.value() - claimed).max(0) / count
 }
 
 /// Whom the kernel kills first when the machine is out of memory (`pkg/kubelet/qos/policy.go`).
-fn oom_score(qos: Qos, asked: i64, node_memory: i64) -> i32 {
+fn oom_score(qos: Qos, requested: i64, node_memory: i64) -> i32 {
     match qos {
         Qos::Guaranteed => -997,
         Qos::BestEffort => 1000,
         Qos::Burstable => {
-            let score = 1000 - 1000 * i128::from(asked) / i128::from(node_memory.max(1));
+            let score = 1000 - 1000 * i128::from(requested) / i128::from(node_memory.max(1));
             i32::try_from(score).unwrap_or(999).clamp(3, 999)
         }
     }
@@ -187,31 +188,34 @@ fn oom_score(qos: Qos, asked: i64, node_memory: i64) -> i32 {
 /// What the pod needs at most: its containers run side by side, its init containers one after another and
 /// beside the sidecars before them (`AggregateContainerRequests` of `k8s.io/component-helpers/resource`).
 /// `None` when one of them has no such number.
-fn most(pod: &Pod, pick: impl Fn(&Container) -> Option<i64>) -> Option<i64> {
+fn peak(pod: &Pod, query: impl Fn(&Container) -> Option<i64>) -> Option<i64> {
     let spec = pod.spec.as_ref()?;
     let (mut sidecars, mut highest) = (0_i64, 0_i64);
     for container in spec.init_containers.iter().flatten() {
-        let own = pick(container)?;
+        let value = query(container)?;
         if container.restart_policy.as_deref() == Some("Always") {
-            sidecars = sidecars.saturating_add(own);
+            sidecars = sidecars.saturating_add(value);
             highest = highest.max(sidecars);
         } else {
-            highest = highest.max(sidecars.saturating_add(own));
+            highest = highest.max(sidecars.saturating_add(value));
         }
     }
-    let together =
-        spec.containers.iter().map(pick).try_fold(sidecars, |sum, own| Some(sum.saturating_add(own?)))?;
-    Some(highest.max(together))
+    let total = spec
+        .containers
+        .iter()
+        .map(query)
+        .try_fold(sidecars, |sum, value| Some(sum.saturating_add(value?)))?;
+    Some(highest.max(total))
 }
 
 /// Thousandths of a processor that the pod asks for.
 fn requested_cpu(pod: &Pod) -> i64 {
-    if let Some(shared) = shared_request(pod, "cpu") {
-        return shared.milli_value();
+    if let Some(pod_level) = pod_level_request(pod, "cpu") {
+        return pod_level.milli_value();
     }
-    let asked = |c: &Container| amount(requests(c), "cpu").or(amount(limits(c), "cpu"));
-    let most = most(pod, |c| Some(asked(c).map_or(0, Quantity::milli_value))).unwrap_or(0);
-    most.saturating_add(overhead(pod, "cpu").map_or(0, Quantity::milli_value))
+    let requested = |c: &Container| amount(requests(c), "cpu").or(amount(limits(c), "cpu"));
+    let peak_request = peak(pod, |c| Some(requested(c).map_or(0, Quantity::milli_value))).unwrap_or(0);
+    peak_request.saturating_add(overhead(pod, "cpu").map_or(0, Quantity::milli_value))
 }
 
 /// What running the pod costs besides its containers, as its RuntimeClass has it.
@@ -221,9 +225,9 @@ fn overhead(pod: &Pod, resource: &str) -> Option<Quantity> {
 
 /// The pod's limits: its own, or else those of all its containers, where each of them has one.
 pub(crate) fn pod_resources(pod: &Pod) -> Resources {
-    let limit = |name, value: fn(Quantity) -> i64| match shared_limit(pod, name) {
-        Some(shared) => Some(value(shared)),
-        None => most(pod, |container| amount(limits(container), name).map(value)),
+    let limit = |name, value: fn(Quantity) -> i64| match pod_level_limit(pod, name) {
+        Some(pod_level) => Some(value(pod_level)),
+        None => peak(pod, |container| amount(limits(container), name).map(value)),
     };
     let with_overhead = |name, value: fn(Quantity) -> i64| {
         Some(limit(name, value)?.saturating_add(overhead(pod, name).map_or(0, value)))
@@ -233,25 +237,25 @@ pub(crate) fn pod_resources(pod: &Pod) -> Resources {
     Resources {
         cpu_shares: Some(shares(requested_cpu(pod))),
         cpu_quota: cpu.and_then(|millis| quota(Some(Quantity::from_millis(millis)))),
-        cpu_period: cpu.map(|_| PERIOD),
+        cpu_period: cpu.map(|_| QUOTA_PERIOD),
         memory_limit: memory,
-        pids_limit: Some(MOST_PIDS.min(runtime::machine_pids() / 4)),
+        pids_limit: Some(MAX_PIDS.min(runtime::machine_pids() / 4)),
         oom_score_adj: None,
         huge_page_limits: huge_pages::pod_limits(pod),
     }
 }
 
 /// Limits that are kept by whoever keeps one of the two. What one of them does not limit stays as it is.
-pub(crate) fn larger(a: &Resources, b: &Resources) -> Resources {
-    fn most<T: Ord + Copy>(a: Option<T>, b: Option<T>) -> Option<T> {
+pub(crate) fn max_limits(a: &Resources, b: &Resources) -> Resources {
+    fn peak<T: Ord + Copy>(a: Option<T>, b: Option<T>) -> Option<T> {
         a.zip(b).map(|(a, b)| a.max(b))
     }
     Resources {
-        cpu_shares: most(a.cpu_shares, b.cpu_shares),
-        cpu_quota: most(a.cpu_quota, b.cpu_quota),
-        cpu_period: most(a.cpu_period, b.cpu_period),
-        memory_limit: most(a.memory_limit, b.memory_limit),
-        pids_limit: most(a.pids_limit, b.pids_limit),
+        cpu_shares: peak(a.cpu_shares, b.cpu_shares),
+        cpu_quota: peak(a.cpu_quota, b.cpu_quota),
+        cpu_period: peak(a.cpu_period, b.cpu_period),
+        memory_limit: peak(a.memory_limit, b.memory_limit),
+        pids_limit: peak(a.pids_limit, b.pids_limit),
         oom_score_adj: None,
         huge_page_limits: a.huge_page_limits.clone(),
     }
@@ -291,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_s_limit_leaves_room_for_its_greatest_init_container() {
+    fn pod_limit_covers_largest_init_container() {
         let limited = |memory: &str| json!({"name": "c", "resources": {"limits": {"memory": memory}}});
         let memory = |init: Value, containers: Value| {
             let spec = json!({"initContainers": init, "containers": containers});
@@ -304,29 +308,29 @@ mod tests {
     }
 
     #[test]
-    fn what_the_pod_has_as_a_whole_is_for_all_of_its_containers() {
+    fn pod_level_resources_apply_to_all_containers() {
         let list = |cpu: &str, memory: &str| json!({"cpu": cpu, "memory": memory});
-        let made = |requests: Value| {
+        let pod_with_requests = |requests: Value| {
             let own = json!({"name": "own", "resources": {"requests": list("100m", "64Mi"), "limits": {"cpu": "1"}}});
             let spec = json!({"resources": {"limits": list("2", "1Gi"), "requests": requests},
                 "containers": [own, {"name": "free"}]});
             serde_json::from_value::<Pod>(json!({"spec": spec})).unwrap()
         };
-        assert_eq!(qos(&made(list("2", "1Gi"))), Qos::Guaranteed);
-        let pod = made(list("1", "576Mi"));
+        assert_eq!(qos(&pod_with_requests(list("2", "1Gi"))), Qos::Guaranteed);
+        let pod = pod_with_requests(list("1", "576Mi"));
         assert_eq!((qos(&pod), requested_cpu(&pod)), (Qos::Burstable, 1000));
-        let whole = pod_resources(&pod);
-        assert_eq!((whole.cpu_quota, whole.memory_limit), (Some(200_000), Some(1 << 30)));
-        let [own, free] = [0, 1]
+        let pod_wide = pod_resources(&pod);
+        assert_eq!((pod_wide.cpu_quota, pod_wide.memory_limit), (Some(200_000), Some(1 << 30)));
+        let [own, unconstrained] = [0, 1]
             .map(|index| container_resources(&pod, &pod.spec.as_ref().unwrap().containers[index], 1 << 30));
         assert_eq!((own.cpu_quota, own.memory_limit), (Some(100_000), Some(1 << 30)));
-        assert_eq!((free.cpu_quota, free.memory_limit), (Some(200_000), Some(1 << 30)));
+        assert_eq!((unconstrained.cpu_quota, unconstrained.memory_limit), (Some(200_000), Some(1 << 30)));
         // Half of the 512 MiB that nobody asks for, beside its own.
-        assert_eq!((own.oom_score_adj, free.oom_score_adj), (Some(688), Some(750)));
+        assert_eq!((own.oom_score_adj, unconstrained.oom_score_adj), (Some(688), Some(750)));
     }
 
     #[test]
-    fn burstable_pods_weigh_what_they_ask_for_and_best_effort_ones_nothing() {
+    fn qos_cgroup_shares_follow_cpu_requests() {
         let list = json!({"cpu": "1", "memory": "1Gi"});
         let pods = [
             json!({}),
@@ -336,7 +340,7 @@ mod tests {
             json!({"requests": {"memory": "1Gi"}}),
         ];
         let pods = pods.map(pod);
-        let all = |pods: &[Pod]| shared_cpu(pods, 4000).into_iter().collect::<Vec<_>>();
+        let all = |pods: &[Pod]| qos_cpu_shares(pods, 4000).into_iter().collect::<Vec<_>>();
         let groups = |burstable: u64| {
             [(String::new(), 4096), ("besteffort".into(), 2), ("burstable".into(), burstable)]
         };
@@ -347,10 +351,10 @@ mod tests {
     #[test]
     fn limits_become_quotas_and_requests_become_shares() {
         let pod = pod(json!({"limits": {"cpu": "1500m", "memory": "64Mi"}, "requests": {"cpu": "250m"}}));
-        let made = container_resources(&pod, &pod.spec.as_ref().unwrap().containers[0], 1 << 34);
-        assert_eq!(made.cpu_shares, Some(256));
-        assert_eq!((made.cpu_quota, made.cpu_period), (Some(150_000), Some(100_000)));
-        assert_eq!(made.memory_limit, Some(64 << 20));
+        let resources = container_resources(&pod, &pod.spec.as_ref().unwrap().containers[0], 1 << 34);
+        assert_eq!(resources.cpu_shares, Some(256));
+        assert_eq!((resources.cpu_quota, resources.cpu_period), (Some(150_000), Some(100_000)));
+        assert_eq!(resources.memory_limit, Some(64 << 20));
         assert_eq!(pod_resources(&pod).memory_limit, Some(64 << 20));
     }
 
@@ -360,9 +364,9 @@ mod tests {
         let plain = json!({"name": "c", "resources": {"limits": list, "requests": list}});
         let mut sidecar = plain.clone();
         sidecar["restartPolicy"] = "Always".into();
-        for whole in [&Value::Null, &plain["resources"]] {
+        for pod_wide in [&Value::Null, &plain["resources"]] {
             let spec = json!({"initContainers": [sidecar, sidecar, plain], "containers": [plain, plain],
-                "overhead": list, "resources": whole});
+                "overhead": list, "resources": pod_wide});
             let pod: Pod = serde_json::from_value(json!({"spec": spec})).unwrap();
             let (total, container) = (pod_resources(&pod), containers(&pod).next().unwrap());
             assert_eq!((total.cpu_shares, total.memory_limit), (Some(MAX_SHARES), Some(i64::MAX)));

@@ -102,8 +102,8 @@ pub(crate) fn security(pod: &Pod, container: &Container, user: ImageUser) -> Res
         .or_else(|| pod_context.and_then(|c| c.run_as_non_root))
         .unwrap_or(false);
     if non_root && user.uid == 0 {
-        let asked = context.and_then(|c| c.run_as_user).or(pod_context.and_then(|c| c.run_as_user));
-        return Err(runs_as_root(pod, container, asked == Some(0)));
+        let requested = context.and_then(|c| c.run_as_user).or(pod_context.and_then(|c| c.run_as_user));
+        return Err(non_root_error(pod, container, requested == Some(0)));
     }
     // To setresuid, 4294967295 means "unchanged": the process would stay root (CVE-2024-40635 is of the same kind).
     if let Some(id) = [user.uid, user.gid].into_iter().find(|id| i32::try_from(*id).is_err()) {
@@ -139,16 +139,16 @@ pub(crate) fn security(pod: &Pod, container: &Container, user: ImageUser) -> Res
 }
 
 /// Upstream's sentences (`verifyRunAsNonRoot`).
-fn runs_as_root(pod: &Pod, container: &Container, is_asked_for: bool) -> String {
+fn non_root_error(pod: &Pod, container: &Container, is_explicit: bool) -> String {
     let meta = &pod.metadata;
     let text = |field: &Option<String>| field.clone().unwrap_or_default();
-    let shown = format!("{}_{}({})", text(&meta.name), text(&meta.namespace), text(&meta.uid));
-    let what = if is_asked_for {
+    let pod_name = format!("{}_{}({})", text(&meta.name), text(&meta.namespace), text(&meta.uid));
+    let reason = if is_explicit {
         "container's runAsUser breaks non-root policy"
     } else {
         "container has runAsNonRoot and image will run as root"
     };
-    format!("{what} (pod: {shown:?}, container: {})", container.name)
+    format!("{reason} (pod: {pod_name:?}, container: {})", container.name)
 }
 
 /// The file of the container's seccomp profile, below the node's folder of them, when it names one.
@@ -159,8 +159,8 @@ pub(crate) fn localhost_profile<'a>(pod: &'a Pod, container: &'a Container) -> O
 
 fn seccomp_profile<'a>(pod: &'a Pod, container: &'a Container) -> Option<&'a SeccompProfile> {
     let pod_context = pod.spec.as_ref().and_then(|s| s.security_context.as_ref());
-    let own = container.security_context.as_ref().and_then(|c| c.seccomp_profile.as_ref());
-    own.or_else(|| pod_context.and_then(|c| c.seccomp_profile.as_ref()))
+    let container_profile = container.security_context.as_ref().and_then(|c| c.seccomp_profile.as_ref());
+    container_profile.or_else(|| pod_context.and_then(|c| c.seccomp_profile.as_ref()))
 }
 
 fn is_unconfined(profile: Option<&SeccompProfile>) -> bool {
@@ -173,16 +173,19 @@ fn owned(names: &[&str]) -> Vec<String> {
 
 /// Edits the default set in containerd's order (`WithCapabilities`): add `ALL`, drop `ALL`, add names, drop names.
 fn capabilities(container: &Container) -> Vec<String> {
-    let asked = container.security_context.as_ref().and_then(|c| c.capabilities.as_ref());
-    let (add, drop) = match asked {
-        Some(asked) => (asked.add.clone().unwrap_or_default(), asked.drop.clone().unwrap_or_default()),
+    let requested = container.security_context.as_ref().and_then(|c| c.capabilities.as_ref());
+    let (add, drop) = match requested {
+        Some(requested) => {
+            (requested.add.clone().unwrap_or_default(), requested.drop.clone().unwrap_or_default())
+        }
         None => Default::default(),
     };
-    let full = |name: &String| {
+    let with_prefix = |name: &String| {
         let name = name.to_uppercase();
         if name.starts_with("CAP_") { name } else { format!("CAP_{name}") }
     };
-    let (add, drop): (Vec<_>, Vec<_>) = (add.iter().map(full).collect(), drop.iter().map(full).collect());
+    let (add, drop): (Vec<_>, Vec<_>) =
+        (add.iter().map(with_prefix).collect(), drop.iter().map(with_prefix).collect());
     let all = "CAP_ALL".to_owned();
     let mut set = match (add.contains(&all), drop.contains(&all)) {
         (_, true) => Vec::new(),
@@ -203,7 +206,11 @@ mod tests {
 
     use super::*;
 
-    fn made(pod_context: Value, context: Value, image_user: &str) -> (String, Result<Security, String>) {
+    fn build_security(
+        pod_context: Value,
+        context: Value,
+        image_user: &str,
+    ) -> (String, Result<Security, String>) {
         let pod: Pod = serde_json::from_value(json!({"spec": {"securityContext": pod_context,
             "containers": [{"name": "c", "securityContext": context}]}}))
         .unwrap();
@@ -215,50 +222,57 @@ mod tests {
 
     #[test]
     fn the_container_wins_over_the_pod_and_both_over_the_image() {
-        assert_eq!(made(json!({}), json!({}), "postgres").0, "postgres");
-        assert_eq!(made(json!({"runAsUser": 1}), json!({}), "postgres").0, "1");
-        assert_eq!(made(json!({"runAsUser": 1, "runAsGroup": 2}), json!({"runAsUser": 3}), "x").0, "3:2");
-        assert_eq!(made(json!({"runAsGroup": 2}), json!({}), "postgres:root").0, "postgres:2");
+        assert_eq!(build_security(json!({}), json!({}), "postgres").0, "postgres");
+        assert_eq!(build_security(json!({"runAsUser": 1}), json!({}), "postgres").0, "1");
+        assert_eq!(
+            build_security(json!({"runAsUser": 1, "runAsGroup": 2}), json!({"runAsUser": 3}), "x").0,
+            "3:2"
+        );
+        assert_eq!(build_security(json!({"runAsGroup": 2}), json!({}), "postgres:root").0, "postgres:2");
     }
 
     #[test]
-    fn root_is_refused_where_the_pod_says_so() {
-        let why = |asked: Value| made(json!({"runAsNonRoot": true}), asked, "0").1.unwrap_err();
+    fn run_as_non_root_rejects_root() {
+        let error_for =
+            |requested: Value| build_security(json!({"runAsNonRoot": true}), requested, "0").1.unwrap_err();
         assert_eq!(
-            why(json!({})),
+            error_for(json!({})),
             "container has runAsNonRoot and image will run as root (pod: \"_()\", container: c)"
         );
         assert_eq!(
-            why(json!({"runAsUser": 0})),
+            error_for(json!({"runAsUser": 0})),
             "container's runAsUser breaks non-root policy (pod: \"_()\", container: c)"
         );
-        assert!(made(json!({"runAsNonRoot": true, "runAsUser": 5}), json!({}), "0").1.is_ok());
+        assert!(build_security(json!({"runAsNonRoot": true, "runAsUser": 5}), json!({}), "0").1.is_ok());
     }
 
     #[test]
     fn capabilities_are_the_default_less_dropped_plus_added() {
-        let of = |capabilities: Value| {
-            made(json!({}), json!({"capabilities": capabilities}), "0").1.unwrap().capabilities
+        let capabilities_for = |capabilities: Value| {
+            build_security(json!({}), json!({"capabilities": capabilities}), "0").1.unwrap().capabilities
         };
-        assert_eq!(of(json!({})).len(), DEFAULT_CAPABILITIES.len());
-        assert_eq!(of(json!({"drop": ["ALL"], "add": ["NET_ADMIN"]})), ["CAP_NET_ADMIN"]);
-        assert!(!of(json!({"drop": ["CHOWN"]})).contains(&"CAP_CHOWN".to_owned()));
+        assert_eq!(capabilities_for(json!({})).len(), DEFAULT_CAPABILITIES.len());
+        assert_eq!(capabilities_for(json!({"drop": ["ALL"], "add": ["NET_ADMIN"]})), ["CAP_NET_ADMIN"]);
+        assert!(!capabilities_for(json!({"drop": ["CHOWN"]})).contains(&"CAP_CHOWN".to_owned()));
     }
 
     #[test]
     fn dropping_a_capability_wins_over_adding_it() {
-        let of = |add: &[&str], drop: &[&str]| {
-            made(json!({}), json!({"capabilities": {"add": add, "drop": drop}}), "0").1.unwrap().capabilities
+        let capabilities_for = |add: &[&str], drop: &[&str]| {
+            build_security(json!({}), json!({"capabilities": {"add": add, "drop": drop}}), "0")
+                .1
+                .unwrap()
+                .capabilities
         };
-        assert!(of(&["ALL"], &["all"]).is_empty());
-        assert_eq!(of(&["ALL", "KILL", "SYS_ADMIN"], &["ALL", "SYS_ADMIN"]), ["CAP_KILL"]);
-        assert_eq!(of(&["NET_ADMIN"], &["NET_ADMIN"]), DEFAULT_CAPABILITIES);
-        assert_eq!(of(&["ALL"], &["CHOWN"]).len(), ALL_CAPABILITIES.len() - 1);
+        assert!(capabilities_for(&["ALL"], &["all"]).is_empty());
+        assert_eq!(capabilities_for(&["ALL", "KILL", "SYS_ADMIN"], &["ALL", "SYS_ADMIN"]), ["CAP_KILL"]);
+        assert_eq!(capabilities_for(&["NET_ADMIN"], &["NET_ADMIN"]), DEFAULT_CAPABILITIES);
+        assert_eq!(capabilities_for(&["ALL"], &["CHOWN"]).len(), ALL_CAPABILITIES.len() - 1);
     }
 
     #[test]
     fn an_image_user_that_would_stay_root_is_refused() {
-        let error = made(json!({"runAsNonRoot": true}), json!({}), "4294967295").1.unwrap_err();
+        let error = build_security(json!({"runAsNonRoot": true}), json!({}), "4294967295").1.unwrap_err();
         assert!(error.contains("invalid user or group ID 4294967295"), "{error}");
     }
 }

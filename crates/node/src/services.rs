@@ -23,37 +23,37 @@ use crate::async_fd;
 use crate::health_checks::HealthChecks;
 use crate::host::{Host, now};
 
-/// The pause after the kernel or the API refused; it doubles up to [`LONGEST_PAUSE`].
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
-const LONGEST_PAUSE: Duration = Duration::from_secs(10);
+/// The pause after the kernel or the API refused; it doubles up to [`MAX_BACKOFF`].
+const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_secs(10);
 /// How soon a port that somebody has is asked for again: nobody tells when it is free.
-const TAKEN_PAUSE: Duration = Duration::from_secs(1);
+const PORT_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a container's end waits until no new connection is led to its pod. It takes a millisecond; a node
 /// that cannot reach its kernel must still be able to end pods.
-const WITHDRAWN_WITHIN: Duration = Duration::from_secs(1);
+const ENDPOINT_REMOVAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How others learn what the kernel has been told, and say what it is to hear of.
-pub(crate) struct Told {
+pub(crate) struct ProxySyncState {
     wake: Arc<Notify>,
     changed: Arc<Mutex<Changed>>,
     are_addresses_stale: AtomicBool,
-    asked: AtomicU64,
-    done: watch::Sender<u64>,
+    requested_generation: AtomicU64,
+    synced_generation: watch::Sender<u64>,
 }
 
-impl Default for Told {
+impl Default for ProxySyncState {
     fn default() -> Self {
         Self {
             wake: Arc::default(),
             changed: Arc::default(),
             are_addresses_stale: AtomicBool::new(false),
-            asked: AtomicU64::new(0),
-            done: watch::Sender::new(0),
+            requested_generation: AtomicU64::new(0),
+            synced_generation: watch::Sender::new(0),
         }
     }
 }
 
-impl Told {
+impl ProxySyncState {
     /// Makes the loop read the host's addresses again.
     pub(crate) fn addresses_changed(&self) {
         self.are_addresses_stale.store(true, Ordering::Release);
@@ -62,13 +62,13 @@ impl Told {
 
     /// Waits until the kernel knows what the world is like now for this pod: one that is terminating by now gets no
     /// new connections when this returns.
-    pub(crate) async fn settled(&self, pod: Key) {
+    pub(crate) async fn wait_for_sync(&self, pod: Key) {
         // Whoever waits may have seen the change before the loop was told of it.
         lock(&self.changed).note_pod(pod);
-        let turn = self.asked.fetch_add(1, Ordering::AcqRel) + 1;
-        let mut done = self.done.subscribe();
+        let generation = self.requested_generation.fetch_add(1, Ordering::AcqRel) + 1;
+        let mut synced = self.synced_generation.subscribe();
         self.wake.notify_one();
-        if timeout(WITHDRAWN_WITHIN, done.wait_for(|done| *done >= turn)).await.is_err() {
+        if timeout(ENDPOINT_REMOVAL_TIMEOUT, synced.wait_for(|synced| *synced >= generation)).await.is_err() {
             tracing::warn!("the kernel's services are behind");
         }
     }
@@ -88,122 +88,129 @@ pub(crate) async fn run(host: Arc<Host>) {
     });
     let all = Changed::all(&host.informers.world());
     lock(&host.services.changed).extend(all);
-    let mut news = News::open(&host);
+    let mut firewall_changes = FirewallChanges::open(&host);
     let addresses = host_addresses(&host);
-    let mut tells = host.config.tells_of_services.clone();
-    let mut loop_ = Loop {
+    let mut is_status_writer = host.config.is_service_status_writer.clone();
+    let mut proxy_loop = ProxyLoop {
         proxy: Proxy::new(&host.config.name, addresses.clone()),
         host,
         addresses,
-        is_known: false,
+        is_synced: false,
         health_checks: HealthChecks::default(),
-        unanswered: BTreeSet::new(),
-        pause: FIRST_PAUSE,
+        unbound_ports: BTreeSet::new(),
+        backoff: INITIAL_BACKOFF,
     };
     loop {
-        let again = loop_.turn().await;
-        let again = async {
-            match again {
+        let retry = proxy_loop.sync().await;
+        let retry = async {
+            match retry {
                 Some(after) => sleep_until(Instant::now() + after).await,
                 None => std::future::pending().await,
             }
         };
         tokio::select! {
-            () = loop_.host.services.wake.notified() => {}
-            () = again => {}
-            () = news.next() => loop_.restore().await,
-            Ok(()) = tells.changed() => {
-                let all = Changed::all(&loop_.host.informers.world());
-                lock(&loop_.host.services.changed).extend(all);
+            () = proxy_loop.host.services.wake.notified() => {}
+            () = retry => {}
+            () = firewall_changes.next() => proxy_loop.restore().await,
+            Ok(()) = is_status_writer.changed() => {
+                let all = Changed::all(&proxy_loop.host.informers.world());
+                lock(&proxy_loop.host.services.changed).extend(all);
             }
         }
     }
 }
 
 /// What is so as far as the loop knows.
-struct Loop {
+struct ProxyLoop {
     host: Arc<Host>,
     proxy: Proxy,
     addresses: HostAddresses,
     /// Whether the kernel has what the proxy said so far.
-    is_known: bool,
+    is_synced: bool,
     health_checks: HealthChecks,
     /// Ports of health checks that somebody else had when they were tried last.
-    unanswered: BTreeSet<u16>,
+    unbound_ports: BTreeSet<u16>,
     /// Before the next try, should this one fail.
-    pause: Duration,
+    backoff: Duration,
 }
 
-impl Loop {
+impl ProxyLoop {
     /// Brings everything up to date once. Answers with when to try again, if nothing wakes the loop before.
-    async fn turn(&mut self) -> Option<Duration> {
-        let turn = self.host.services.asked.load(Ordering::Acquire);
+    async fn sync(&mut self) -> Option<Duration> {
+        let generation = self.host.services.requested_generation.load(Ordering::Acquire);
         let changed = std::mem::take(&mut *lock(&self.host.services.changed));
         if self.host.services.are_addresses_stale.swap(false, Ordering::AcqRel) {
             self.addresses = host_addresses(&self.host);
         }
         self.addresses.others = machines::balancers(&self.host.informers.world(), &self.host.config.name);
         self.proxy.update(&self.host.informers.world(), self.addresses.clone(), changed);
-        self.claim().await;
-        let (changes, refused) = self.proxy.decide();
-        let told = self.tell_kernel(changes).await;
-        if told.is_ok() {
-            self.host.services.done.send_replace(turn);
+        self.reserve_ports().await;
+        let (changes, failures) = self.proxy.decide();
+        let programmed = self.program_rules(changes).await;
+        if programmed.is_ok() {
+            self.host.services.synced_generation.send_replace(generation);
         }
-        self.answer_health_checks(told.is_ok()).await;
-        let written = self.tell_people(&refused).await;
-        match told.map_err(|error| error.to_string()).and(written) {
+        self.sync_health_checks(programmed.is_ok()).await;
+        let written = self.report_status(&failures).await;
+        match programmed.map_err(|error| error.to_string()).and(written) {
             Ok(()) => {
-                self.pause = FIRST_PAUSE;
-                let retries = self.proxy.is_missing_ports() || !self.unanswered.is_empty();
-                retries.then_some(TAKEN_PAUSE)
+                self.backoff = INITIAL_BACKOFF;
+                let retries = self.proxy.is_missing_ports() || !self.unbound_ports.is_empty();
+                retries.then_some(PORT_RETRY_INTERVAL)
             }
             Err(error) => {
                 tracing::warn!("service addresses: {error}");
-                let pause = self.pause;
-                self.pause = (pause * 2).min(LONGEST_PAUSE);
-                Some(pause)
+                let backoff = self.backoff;
+                self.backoff = (backoff * 2).min(MAX_BACKOFF);
+                Some(backoff)
             }
         }
     }
 
     /// Holds the host's ports, and finds out which ones somebody has.
-    async fn claim(&mut self) {
-        let claims = self.proxy.claims();
-        if claims.given_up.is_empty() && claims.wanted.is_empty() {
+    async fn reserve_ports(&mut self) {
+        let reservations = self.proxy.claims();
+        if reservations.given_up.is_empty() && reservations.wanted.is_empty() {
             return;
         }
-        let all = |places: &[Place]| places.iter().copied().map(frontend).collect();
-        let refused = self.host.network.reserve_ports(all(&claims.given_up), all(&claims.wanted)).await;
-        let taken: Vec<Place> =
-            claims.wanted.into_iter().filter(|at| refused.contains_key(&frontend(*at))).collect();
-        self.proxy.set_taken(&taken);
+        let to_frontends = |frontends: &[Place]| frontends.iter().copied().map(frontend).collect();
+        let failures = self
+            .host
+            .network
+            .reserve_ports(to_frontends(&reservations.given_up), to_frontends(&reservations.wanted))
+            .await;
+        let in_use: Vec<Place> = reservations
+            .wanted
+            .into_iter()
+            .filter(|target| failures.contains_key(&frontend(*target)))
+            .collect();
+        self.proxy.set_taken(&in_use);
     }
 
-    async fn tell_kernel(&mut self, changes: Vec<(Place, Option<Rule>)>) -> Result<(), NetworkError> {
+    async fn program_rules(&mut self, changes: Vec<(Place, Option<Rule>)>) -> Result<(), NetworkError> {
         let network = &self.host.network;
-        if !self.is_known {
+        if !self.is_synced {
             network
                 .set_services(self.proxy.rules().values().map(|rule| service_rule(network, rule)).collect())
                 .await?;
-            self.is_known = true;
+            self.is_synced = true;
         } else if !changes.is_empty() {
-            self.is_known = false;
-            let change = |(at, rule): (Place, Option<Rule>)| {
-                (frontend(at), rule.as_ref().map(|rule| service_rule(network, rule)))
+            self.is_synced = false;
+            let change = |(target, rule): (Place, Option<Rule>)| {
+                (frontend(target), rule.as_ref().map(|rule| service_rule(network, rule)))
             };
             network.change_services(changes.into_iter().map(change).collect()).await?;
-            self.is_known = true;
+            self.is_synced = true;
         }
         Ok(())
     }
 
     /// Opens and closes the ports of health checks. Of one that somebody has, an event tells, once.
-    async fn answer_health_checks(&mut self, is_healthy: bool) {
+    async fn sync_health_checks(&mut self, is_healthy: bool) {
         let checks = self.proxy.health_checks();
-        let closed = self.health_checks.set(checks, is_healthy).await;
-        for (port, error) in &closed {
-            if let Some(check) = checks.get(port).filter(|_| !self.unanswered.contains(port)) {
+        let bind_errors = self.health_checks.set(checks, is_healthy).await;
+        for (port, error) in &bind_errors {
+            if let Some(check) = checks.get(port).filter(|_| !self.unbound_ports.contains(port)) {
                 let reason = "FailedToStartServiceHealthcheck";
                 let node = &self.host.config.name;
                 let message = format!(
@@ -213,21 +220,21 @@ impl Loop {
                 self.host.recorder.record(&check.owner, EventType::Warning, reason, &message);
             }
         }
-        self.unanswered = closed.into_keys().collect();
+        self.unbound_ports = bind_errors.into_keys().collect();
     }
 
     /// Writes the services' statuses. Of a pod whose host port is taken, an event tells.
-    async fn tell_people(&mut self, refused: &[Refusal]) -> Result<(), String> {
-        for refusal in refused {
-            let (owner, message) = (&refusal.owner, &refusal.message);
-            self.host.recorder.record(owner, EventType::Warning, refusal.reason, message);
+    async fn report_status(&mut self, failures: &[Refusal]) -> Result<(), String> {
+        for failure in failures {
+            let (owner, message) = (&failure.owner, &failure.message);
+            self.host.recorder.record(owner, EventType::Warning, failure.reason, message);
         }
-        if !*self.host.config.tells_of_services.borrow() {
+        if !*self.host.config.is_service_status_writer.borrow() {
             self.proxy.told();
             return Ok(());
         }
         let plan = self.proxy.statuses(&self.host.informers.world(), now());
-        match self.host.balancer.executor.execute(&plan).await {
+        match self.host.service_controller.executor.execute(&plan).await {
             Ok(()) => self.proxy.told(),
             // The change that it is stale by wakes the loop, which then looks at the same services again.
             Err(error) if error.is_stale() => {}
@@ -242,27 +249,27 @@ impl Loop {
         let obstacles = self.host.network.obstacles();
         match self.host.network.restore_rules().await {
             // The node's status tells of firewalls that keep pods from something.
-            Ok(()) if self.host.network.obstacles() != obstacles => self.host.news.notify_one(),
+            Ok(()) if self.host.network.obstacles() != obstacles => self.host.status_changed.notify_one(),
             Ok(()) => {}
             Err(error) => {
                 tracing::warn!("rules of the network: {error}");
                 // The next turn sets everything, and begins with what is missing.
-                self.is_known = false;
+                self.is_synced = false;
             }
         }
     }
 }
 
 /// News of the firewall.
-struct News {
+struct FirewallChanges {
     watch: Option<(RuleWatch, AsyncFd<OwnedFd>)>,
     /// When the change that was read last is to be told.
     due: Option<Instant>,
     last: Option<Instant>,
-    pause: Duration,
+    backoff: Duration,
 }
 
-impl News {
+impl FirewallChanges {
     fn open(host: &Host) -> Self {
         let open = || {
             let watch = host.network.watch_rules().map_err(|error| error.to_string())?;
@@ -270,7 +277,7 @@ impl News {
             Ok::<_, String>((watch, fd.map_err(|error| error.to_string())?))
         };
         let watch = open().inspect_err(|error| tracing::warn!("changes of the firewall go unseen: {error}"));
-        Self { watch: watch.ok(), due: None, last: None, pause: Duration::ZERO }
+        Self { watch: watch.ok(), due: None, last: None, backoff: Duration::ZERO }
     }
 
     /// Waits until others have changed something that the rules depend on. Changes soon after each other are
@@ -281,10 +288,13 @@ impl News {
             None => {
                 self.read().await;
                 let now = Instant::now();
-                let soon = self.last.is_some_and(|last| now.duration_since(last) < LONGEST_PAUSE);
-                self.pause =
-                    if soon { (self.pause * 2).clamp(FIRST_PAUSE, LONGEST_PAUSE) } else { Duration::ZERO };
-                *self.due.insert(now + self.pause)
+                let is_recent = self.last.is_some_and(|last| now.duration_since(last) < MAX_BACKOFF);
+                self.backoff = if is_recent {
+                    (self.backoff * 2).clamp(INITIAL_BACKOFF, MAX_BACKOFF)
+                } else {
+                    Duration::ZERO
+                };
+                *self.due.insert(now + self.backoff)
             }
         };
         sleep_until(due).await;
@@ -309,13 +319,13 @@ impl News {
     }
 }
 
-fn frontend(at: Place) -> Frontend {
-    let protocol = match at.protocol {
+fn frontend(target: Place) -> Frontend {
+    let protocol = match target.protocol {
         "UDP" => Protocol::Udp,
         "SCTP" => Protocol::Sctp,
         _ => Protocol::Tcp,
     };
-    Frontend { address: at.address, protocol, port: at.port }
+    Frontend { address: target.address, protocol, port: target.port }
 }
 
 fn service_rule(network: &Network, rule: &Rule) -> ServiceRule {

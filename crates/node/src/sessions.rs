@@ -66,12 +66,12 @@ mod tests {
     #[test]
     fn sessions_are_limited_per_pod_and_per_node() {
         let sessions = Arc::new(Sessions { node_limit: SESSION_LIMIT + 1, open: Mutex::default() });
-        let refusal = |pod| sessions.acquire(pod, pod).err().unwrap().to_string();
-        let mut held: Vec<_> = (0..SESSION_LIMIT).map(|_| sessions.acquire("a", "a").unwrap()).collect();
-        assert!(refusal("a").starts_with("pod a has reached its limit of 200 "));
-        held.push(sessions.acquire("b", "b").unwrap());
-        assert!(refusal("c").starts_with("the node of pod c has reached its limit of 201 "));
-        drop(held);
+        let error_for = |pod| sessions.acquire(pod, pod).err().unwrap().to_string();
+        let mut permits: Vec<_> = (0..SESSION_LIMIT).map(|_| sessions.acquire("a", "a").unwrap()).collect();
+        assert!(error_for("a").starts_with("pod a has reached its limit of 200 "));
+        permits.push(sessions.acquire("b", "b").unwrap());
+        assert!(error_for("c").starts_with("the node of pod c has reached its limit of 201 "));
+        drop(permits);
         assert!(lock(&sessions.open).is_empty());
     }
 }

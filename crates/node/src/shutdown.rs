@@ -17,8 +17,8 @@ use runtime::{Runtime, SandboxConfig};
 use serde_json::json;
 
 use crate::Node;
-use crate::farewell::{end_containers, has_pre_stop_hook};
 use crate::host::{Host, now};
+use crate::offline_termination::{has_pre_stop_hook, stop_containers};
 
 /// How long an unreachable API server can delay the stop signal of a pod.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -42,7 +42,7 @@ impl Node {
     /// Fails if the sandboxes cannot be listed.
     pub fn stop_pods<'a>(&'a self, report: Report<'a>) -> BoxFuture<'a, Result<(), runtime::Error>> {
         Box::pin(async move {
-            self.host.work.end().await;
+            self.host.work.shut_down().await;
             stop_all(&self.host.runtime, Some(&self.host), Order::Graceful, report).await
         })
     }
@@ -129,14 +129,14 @@ async fn stop_pod(
     host: Option<&Host>,
     pod: &SandboxConfig,
 ) -> Result<(), runtime::Error> {
-    end_containers(runtime, pod, withdraw(host, pod)).await;
+    stop_containers(runtime, pod, mark_not_ready(host, pod)).await;
     // This also kills a shim that does not respond.
     runtime.stop_pod_sandbox(&pod.id).await?;
     runtime.remove_pod_sandbox(&pod.id).await
 }
 
 /// Marks the pod as not ready, so that Services route the hooks of the remaining pods elsewhere.
-async fn withdraw(host: Option<&Host>, sandbox: &SandboxConfig) {
+async fn mark_not_ready(host: Option<&Host>, sandbox: &SandboxConfig) {
     let Some(host) = host else { return };
     let Some(pod) = object_of(host, sandbox) else { return };
     let mut conditions = pod.status.as_ref().and_then(|status| status.conditions.clone()).unwrap_or_default();
@@ -149,7 +149,7 @@ async fn withdraw(host: Option<&Host>, sandbox: &SandboxConfig) {
     let patch = json!({"metadata": {"uid": sandbox.id}, "status": {"conditions": conditions}});
     let target = object_ref(&*pod);
     match tokio::time::timeout(STATUS_TIMEOUT, host.executor.patch_status(&target, &patch)).await {
-        Ok(Ok(())) => host.services.settled(Key::of(&pod.metadata)).await,
+        Ok(Ok(())) => host.services.wait_for_sync(Key::of(&pod.metadata)).await,
         Ok(Err(error)) => tracing::warn!(pod = %sandbox.name, "{error}"),
         Err(_) => tracing::warn!(pod = %sandbox.name, "the status update timed out"),
     }

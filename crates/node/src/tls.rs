@@ -21,7 +21,7 @@ static CONFIG: LazyLock<Result<Arc<ClientConfig>, String>> = LazyLock::new(|| {
         .with_safe_default_protocol_versions()
         .map_err(|error| error.to_string())?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Anybody(provider)))
+        .with_custom_certificate_verifier(Arc::new(SkipServerVerification(provider)))
         .with_no_client_auth();
     Ok(Arc::new(config))
 });
@@ -43,16 +43,16 @@ pub async fn connect_over<S: AsyncRead + AsyncWrite + Unpin>(
     stream: S,
     peer: IpAddr,
 ) -> io::Result<TlsStream<S>> {
-    let config = CONFIG.as_ref().map_err(|why| io::Error::other(why.as_str()))?;
+    let config = CONFIG.as_ref().map_err(|error| io::Error::other(error.as_str()))?;
     let name = ServerName::from(peer);
     TlsConnector::from(Arc::clone(config)).connect(name, stream).await
 }
 
 /// Takes any certificate; the signatures of the handshake must still be right.
 #[derive(Debug)]
-struct Anybody(Arc<CryptoProvider>);
+struct SkipServerVerification(Arc<CryptoProvider>);
 
-impl ServerCertVerifier for Anybody {
+impl ServerCertVerifier for SkipServerVerification {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,
@@ -70,8 +70,8 @@ impl ServerCertVerifier for Anybody {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let known = &self.0.signature_verification_algorithms;
-        rustls::crypto::verify_tls12_signature(message, certificate, signature, known)
+        let algorithms = &self.0.signature_verification_algorithms;
+        rustls::crypto::verify_tls12_signature(message, certificate, signature, algorithms)
     }
 
     fn verify_tls13_signature(
@@ -80,8 +80,8 @@ impl ServerCertVerifier for Anybody {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let known = &self.0.signature_verification_algorithms;
-        rustls::crypto::verify_tls13_signature(message, certificate, signature, known)
+        let algorithms = &self.0.signature_verification_algorithms;
+        rustls::crypto::verify_tls13_signature(message, certificate, signature, algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

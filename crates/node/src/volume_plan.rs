@@ -12,7 +12,7 @@ use planner::{World, claim_phase, ephemeral_volume};
 use volumes::ProjectedFile;
 
 use crate::downward;
-use crate::env::Surroundings;
+use crate::env::DownwardContext;
 use crate::records;
 use crate::resources;
 use crate::tokens::{self, PodTokens};
@@ -60,17 +60,17 @@ pub(crate) enum Source {
 
 /// Why a volume is not there yet; one sentence.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("MountVolume.SetUp failed for volume \"{volume}\": {why}")]
-pub(crate) struct Missing {
+#[error("MountVolume.SetUp failed for volume \"{volume}\": {reason}")]
+pub(crate) struct VolumeNotReady {
     pub(crate) volume: String,
-    pub(crate) why: String,
+    pub(crate) reason: String,
 }
 
 /// How much memory an emptyDir may take: no more than the pod may, and than there is (`calculateEmptyDirMemorySize`).
-fn memory_for(pod: &Pod, own: Option<u64>, around: Surroundings<'_>) -> Option<u64> {
-    let others = [resources::pod_resources(pod).memory_limit, Some(around.node_memory)];
-    let others = others.into_iter().flatten().filter_map(|bytes| u64::try_from(bytes).ok());
-    own.into_iter().chain(others.filter(|bytes| *bytes > 0)).min()
+fn memory_size_limit(pod: &Pod, requested_limit: Option<u64>, context: DownwardContext<'_>) -> Option<u64> {
+    let caps = [resources::pod_resources(pod).memory_limit, Some(context.node_memory)];
+    let caps = caps.into_iter().flatten().filter_map(|bytes| u64::try_from(bytes).ok());
+    requested_limit.into_iter().chain(caps.filter(|bytes| *bytes > 0)).min()
 }
 
 /// What `volume` of `pod` is made of. `in_use`: its containers have it already, and a claim that is going stays for
@@ -80,15 +80,16 @@ pub(crate) fn source(
     volume: &Volume,
     world: &World,
     tokens: &PodTokens,
-    around: Surroundings<'_>,
+    context: DownwardContext<'_>,
     in_use: bool,
-) -> Result<Source, Missing> {
+) -> Result<Source, VolumeNotReady> {
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
-    let missing = |why: String| Missing { volume: volume.name.clone(), why };
+    let not_ready = |reason: String| VolumeNotReady { volume: volume.name.clone(), reason };
     if let Some(empty) = &volume.empty_dir {
         let memory = empty.medium.as_deref() == Some("Memory");
-        let own = resources::bytes(empty.size_limit.as_ref());
-        let size_limit = if memory { memory_for(pod, own, around) } else { own };
+        let requested_limit = resources::bytes(empty.size_limit.as_ref());
+        let size_limit =
+            if memory { memory_size_limit(pod, requested_limit, context) } else { requested_limit };
         return Ok(Source::EmptyDir { memory, size_limit });
     }
     if let Some(host) = &volume.host_path {
@@ -96,50 +97,54 @@ pub(crate) fn source(
     }
     if let Some(claim) = &volume.persistent_volume_claim {
         let read_only = claim.read_only.unwrap_or(false);
-        return claimed(world, pod, &claim.claim_name, read_only, in_use).map_err(missing);
+        return pvc_source(world, pod, &claim.claim_name, read_only, in_use).map_err(not_ready);
     }
     if volume.ephemeral.is_some() {
         let claim = ephemeral_volume::claim_name(pod, volume);
-        if world.claims.get(namespace, &claim).is_some_and(|held| !ephemeral_volume::is_made_for(pod, held)) {
-            return Err(missing(ephemeral_volume::taken(pod, &claim)));
+        if world
+            .claims
+            .get(namespace, &claim)
+            .is_some_and(|existing| !ephemeral_volume::is_made_for(pod, existing))
+        {
+            return Err(not_ready(ephemeral_volume::taken(pod, &claim)));
         }
-        return claimed(world, pod, &claim, false, in_use).map_err(missing);
+        return pvc_source(world, pod, &claim, false, in_use).map_err(not_ready);
     }
     if let Some(image) = &volume.image {
         return Ok(Source::Image { image: image.reference.clone().unwrap_or_default() });
     }
     if let Some(secret) = &volume.secret {
-        let files = secret_files(world, namespace, secret).map_err(missing)?;
+        let files = secret_files(world, namespace, secret).map_err(not_ready)?;
         return Ok(Source::Files { files, secret: true });
     }
     if let Some(map) = &volume.config_map {
-        let files = config_map_files(world, namespace, map).map_err(missing)?;
+        let files = config_map_files(world, namespace, map).map_err(not_ready)?;
         return Ok(Source::Files { files, secret: false });
     }
     if let Some(api) = &volume.downward_api {
         let mode = api.default_mode.unwrap_or(0o644);
-        let files = downward_files(pod, api.items.as_deref(), mode, around).map_err(missing)?;
+        let files = downward_files(pod, api.items.as_deref(), mode, context).map_err(not_ready)?;
         return Ok(Source::Files { files, secret: false });
     }
     if let Some(projected) = &volume.projected {
         let mode = projected.default_mode.unwrap_or(0o644);
         let mut files = Vec::new();
         for source in projected.sources.iter().flatten() {
-            let made = match &source.service_account_token {
+            let source_files = match &source.service_account_token {
                 Some(token) => token_file(pod, tokens, token, mode),
-                None => projected_files(pod, world, namespace, source, mode, around),
+                None => projected_files(pod, world, namespace, source, mode, context),
             };
-            let made = made.map_err(missing)?;
+            let source_files = source_files.map_err(not_ready)?;
             // The later one wins (`collectData` in pkg/volume/projected).
-            files.retain(|file: &ProjectedFile| made.iter().all(|later| later.path != file.path));
-            files.extend(made);
+            files.retain(|file: &ProjectedFile| source_files.iter().all(|later| later.path != file.path));
+            files.extend(source_files);
         }
         return Ok(Source::Files { files, secret: true });
     }
     if *volume == (Volume { name: volume.name.clone(), ..Volume::default() }) {
         return Ok(Source::EmptyDir { memory: false, size_limit: None });
     }
-    Err(missing(
+    Err(not_ready(
         "stead serves persistentVolumeClaim, ephemeral, emptyDir, configMap, secret, downwardAPI, projected, image and \
          hostPath volumes; use one of these"
             .to_owned(),
@@ -151,7 +156,7 @@ fn host_path(host: &HostPathVolumeSource, read_only: bool) -> Source {
     Source::HostPath { path: PathBuf::from(&host.path), kind, read_only }
 }
 
-fn claimed(world: &World, pod: &Pod, name: &str, read_only: bool, in_use: bool) -> Result<Source, String> {
+fn pvc_source(world: &World, pod: &Pod, name: &str, read_only: bool, in_use: bool) -> Result<Source, String> {
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let claim = world
         .claims
@@ -165,11 +170,11 @@ fn claimed(world: &World, pod: &Pod, name: &str, read_only: bool, in_use: bool) 
     if phase != "Bound" || volume.is_empty() {
         return Err(format!("persistentvolumeclaim \"{name}\" is {phase}, not Bound"));
     }
-    let found = world
+    let pv = world
         .volumes
         .get("", volume)
         .ok_or_else(|| format!("persistentvolume \"{volume}\" of claim \"{name}\" not found"))?;
-    let bound_to = found.spec.as_ref().and_then(|s| s.claim_ref.as_ref()).and_then(|r| r.uid.as_deref());
+    let bound_to = pv.spec.as_ref().and_then(|s| s.claim_ref.as_ref()).and_then(|r| r.uid.as_deref());
     if bound_to != claim.metadata.uid.as_deref() {
         return Err(format!("persistentvolume \"{volume}\" is bound to another claim than \"{name}\""));
     }
@@ -178,20 +183,20 @@ fn claimed(world: &World, pod: &Pod, name: &str, read_only: bool, in_use: bool) 
             "volume uses the ReadWriteOncePod access mode and is already in use by another pod: {other}"
         ));
     }
-    if let Some(source) = unsupported_source(found) {
+    if let Some(source) = unsupported_source(pv) {
         return Err(format!(
             "persistentvolume \"{volume}\" is of type {source}, which stead cannot mount; mount the storage on the \
              node and use a local or hostPath PersistentVolume"
         ));
     }
-    let is_device = found.spec.as_ref().and_then(|spec| spec.volume_mode.as_deref()) == Some("Block");
-    if let Some(host) = found.spec.as_ref().and_then(|spec| spec.host_path.as_ref())
+    let is_device = pv.spec.as_ref().and_then(|spec| spec.volume_mode.as_deref()) == Some("Block");
+    if let Some(host) = pv.spec.as_ref().and_then(|spec| spec.host_path.as_ref())
         && !is_device
-        && !is_ours(found)
+        && !is_ours(pv)
     {
         return Ok(host_path(host, read_only));
     }
-    Ok(Source::Claim { volume: volume.to_owned(), path: foreign_path(found), read_only, is_device })
+    Ok(Source::Claim { volume: volume.to_owned(), path: static_volume_path(pv), read_only, is_device })
 }
 
 /// The pod that has a claim for one pod alone, when this one came after it: the scheduler sees to that, but pods may
@@ -209,7 +214,7 @@ fn earlier_user(world: &World, claim: &PersistentVolumeClaim, pod: &Pod) -> Opti
 
 /// Returns the type of a volume that this node has no driver for: `nfs`, or `csi (driver NAME)`.
 fn unsupported_source(volume: &PersistentVolume) -> Option<String> {
-    let spec = volume.spec.as_ref().filter(|_| !is_ours(volume) && foreign_path(volume).is_none())?;
+    let spec = volume.spec.as_ref().filter(|_| !is_ours(volume) && static_volume_path(volume).is_none())?;
     if let Some(csi) = &spec.csi {
         return Some(format!("csi (driver {})", csi.driver));
     }
@@ -223,7 +228,7 @@ fn unsupported_source(volume: &PersistentVolume) -> Option<String> {
 }
 
 /// The path of a volume that was written by hand (`local` or `hostPath`).
-fn foreign_path(volume: &PersistentVolume) -> Option<PathBuf> {
+fn static_volume_path(volume: &PersistentVolume) -> Option<PathBuf> {
     if is_ours(volume) {
         return None;
     }
@@ -232,22 +237,22 @@ fn foreign_path(volume: &PersistentVolume) -> Option<PathBuf> {
     Some(PathBuf::from(path))
 }
 
-fn bits(mode: i32) -> u32 {
+fn mode_bits(mode: i32) -> u32 {
     u32::try_from(mode).unwrap_or(0o644) & 0o7777
 }
 
 /// The entries of a map as files: all of them, or those that `items` names.
-fn pick(
+fn select_files(
     entries: Vec<(String, Vec<u8>)>,
     items: Option<&[KeyToPath]>,
     mode: i32,
     optional: bool,
-    what: &str,
+    object: &str,
 ) -> Result<Vec<ProjectedFile>, String> {
     let Some(items) = items.filter(|items| !items.is_empty()) else {
         let all = entries.into_iter();
         return Ok(all
-            .map(|(key, bytes)| ProjectedFile { path: key, bytes, mode: bits(mode), owner: 0 })
+            .map(|(key, bytes)| ProjectedFile { path: key, bytes, mode: mode_bits(mode), owner: 0 })
             .collect());
     };
     let mut files = Vec::new();
@@ -256,11 +261,11 @@ fn pick(
             Some((_, bytes)) => files.push(ProjectedFile {
                 path: item.path.clone(),
                 bytes: bytes.clone(),
-                mode: bits(item.mode.unwrap_or(mode)),
+                mode: mode_bits(item.mode.unwrap_or(mode)),
                 owner: 0,
             }),
             None if optional => {}
-            None => return Err(format!("{what} has no key {:?}", item.key)),
+            None => return Err(format!("{object} has no key {:?}", item.key)),
         }
     }
     Ok(files)
@@ -308,7 +313,7 @@ fn secret_files(
     let optional = source.optional.unwrap_or(false);
     let entries = secret_entries(world, namespace, name, optional)?;
     let mode = source.default_mode.unwrap_or(0o644);
-    pick(entries, source.items.as_deref(), mode, optional, &format!("secret \"{name}\""))
+    select_files(entries, source.items.as_deref(), mode, optional, &format!("secret \"{name}\""))
 }
 
 fn config_map_files(
@@ -319,24 +324,24 @@ fn config_map_files(
     let optional = source.optional.unwrap_or(false);
     let entries = map_entries(world, namespace, &source.name, optional)?;
     let mode = source.default_mode.unwrap_or(0o644);
-    pick(entries, source.items.as_deref(), mode, optional, &format!("configmap \"{}\"", source.name))
+    select_files(entries, source.items.as_deref(), mode, optional, &format!("configmap \"{}\"", source.name))
 }
 
 fn downward_files(
     pod: &Pod,
     items: Option<&[DownwardAPIVolumeFile]>,
     mode: i32,
-    around: Surroundings<'_>,
+    context: DownwardContext<'_>,
 ) -> Result<Vec<ProjectedFile>, String> {
     let mut files = Vec::new();
     for item in items.unwrap_or_default() {
         let value = match (&item.field_ref, &item.resource_field_ref) {
-            (Some(field), _) => downward::field(pod, &field.field_path, around)
+            (Some(field), _) => downward::field(pod, &field.field_path, context)
                 .ok_or_else(|| format!("{} is not a field that a pod can be told", field.field_path))?,
             (None, Some(resource)) => {
                 let first = pod.spec.as_ref().and_then(|s| s.containers.first());
                 first
-                    .and_then(|container| downward::resource(pod, container, resource, around))
+                    .and_then(|container| downward::resource(pod, container, resource, context))
                     .ok_or_else(|| format!("{} is not a resource", resource.resource))?
             }
             (None, None) => String::new(),
@@ -344,7 +349,7 @@ fn downward_files(
         files.push(ProjectedFile {
             path: item.path.clone(),
             bytes: value.into_bytes(),
-            mode: bits(item.mode.unwrap_or(mode)),
+            mode: mode_bits(item.mode.unwrap_or(mode)),
             owner: 0,
         });
     }
@@ -356,23 +361,23 @@ fn downward_files(
 fn token_file(
     pod: &Pod,
     tokens: &PodTokens,
-    wanted: &ServiceAccountTokenProjection,
+    projection: &ServiceAccountTokenProjection,
     mode: i32,
 ) -> Result<Vec<ProjectedFile>, String> {
-    let asked = tokens::what(wanted.audience.as_deref(), wanted.expiration_seconds);
-    let token = tokens.get(&asked).ok_or("the token was not asked for yet")?;
-    let (path, bytes, user) = (wanted.path.clone(), token.clone().into_bytes(), only_user(pod));
+    let token_key = tokens::token_spec(projection.audience.as_deref(), projection.expiration_seconds);
+    let token = tokens.get(&token_key).ok_or("the token was not asked for yet")?;
+    let (path, bytes, user) = (projection.path.clone(), token.clone().into_bytes(), common_user(pod));
     let context = pod.spec.as_ref().and_then(|spec| spec.security_context.as_ref());
-    let is_theirs = user.is_some() || context.is_some_and(|context| context.fs_group.is_some());
-    let mode = if is_theirs { 0o600 } else { bits(mode) };
+    let is_private = user.is_some() || context.is_some_and(|context| context.fs_group.is_some());
+    let mode = if is_private { 0o600 } else { mode_bits(mode) };
     Ok(vec![ProjectedFile { path, bytes, mode, owner: user.unwrap_or(0) }])
 }
 
 /// The user whom all containers name (`FsUserFrom`).
-fn only_user(pod: &Pod) -> Option<u32> {
-    let of_pod = pod.spec.as_ref()?.security_context.as_ref().and_then(|context| context.run_as_user);
+fn common_user(pod: &Pod) -> Option<u32> {
+    let pod_user = pod.spec.as_ref()?.security_context.as_ref().and_then(|context| context.run_as_user);
     let mut users = records::all_containers(pod).into_iter().map(|container| {
-        container.security_context.as_ref().and_then(|context| context.run_as_user).or(of_pod)
+        container.security_context.as_ref().and_then(|context| context.run_as_user).or(pod_user)
     });
     let first = users.next()??;
     users.all(|user| user == Some(first)).then_some(u32::try_from(first).ok()?)
@@ -384,12 +389,12 @@ fn projected_files(
     namespace: &str,
     source: &VolumeProjection,
     mode: i32,
-    around: Surroundings<'_>,
+    context: DownwardContext<'_>,
 ) -> Result<Vec<ProjectedFile>, String> {
     if let Some(secret) = &source.secret {
         let optional = secret.optional.unwrap_or(false);
         let entries = secret_entries(world, namespace, &secret.name, optional)?;
-        return pick(
+        return select_files(
             entries,
             secret.items.as_deref(),
             mode,
@@ -400,10 +405,16 @@ fn projected_files(
     if let Some(map) = &source.config_map {
         let optional = map.optional.unwrap_or(false);
         let entries = map_entries(world, namespace, &map.name, optional)?;
-        return pick(entries, map.items.as_deref(), mode, optional, &format!("configmap \"{}\"", map.name));
+        return select_files(
+            entries,
+            map.items.as_deref(),
+            mode,
+            optional,
+            &format!("configmap \"{}\"", map.name),
+        );
     }
     if let Some(api) = &source.downward_api {
-        return downward_files(pod, api.items.as_deref(), mode, around);
+        return downward_files(pod, api.items.as_deref(), mode, context);
     }
     Err("stead projects secret, configMap, downwardAPI and serviceAccountToken sources; use one of these"
         .to_owned())
@@ -417,16 +428,16 @@ mod tests {
 
     use super::*;
 
-    fn made(volume: Value, objects: impl FnOnce(&mut World)) -> Result<Source, String> {
+    fn resolve_source(volume: Value, objects: impl FnOnce(&mut World)) -> Result<Source, String> {
         let pod: Pod = serde_json::from_value(json!({"metadata": {"name": "p", "namespace": "d"},
             "spec": {"containers": [], "volumes": [volume]}}))
         .unwrap();
         let mut world = World::default();
         objects(&mut world);
-        let around =
-            Surroundings { pod_ip: "", host_ip: "", node_memory: 0, node_cpu_millis: 0, node_disk: 0 };
+        let context =
+            DownwardContext { pod_ip: "", host_ip: "", node_memory: 0, node_cpu_millis: 0, node_disk: 0 };
         let volume = &pod.spec.as_ref().unwrap().volumes.as_ref().unwrap()[0];
-        source(&pod, volume, &world, &PodTokens::new(), around, false).map_err(|e| e.to_string())
+        source(&pod, volume, &world, &PodTokens::new(), context, false).map_err(|e| e.to_string())
     }
 
     fn claim(phase: &str) -> Value {
@@ -437,10 +448,10 @@ mod tests {
     #[test]
     fn a_claim_must_be_bound_and_its_volume_bound_to_it() {
         let volume = json!({"name": "data", "persistentVolumeClaim": {"claimName": "data-db-0"}});
-        let error = made(volume.clone(), |_| {}).unwrap_err();
+        let error = resolve_source(volume.clone(), |_| {}).unwrap_err();
         assert!(error.ends_with("persistentvolumeclaim \"data-db-0\" not found"), "{error}");
         let pending = |w: &mut World| w.claims.insert(serde_json::from_value(claim("Pending")).unwrap());
-        let error = made(volume.clone(), pending).unwrap_err();
+        let error = resolve_source(volume.clone(), pending).unwrap_err();
         assert!(error.ends_with("\"data-db-0\" is Pending, not Bound"), "{error}");
         let with_volume = |uid: &'static str| {
             move |w: &mut World| {
@@ -450,15 +461,15 @@ mod tests {
                 w.volumes.insert(serde_json::from_value(pv).unwrap());
             }
         };
-        assert!(made(volume.clone(), with_volume("other")).unwrap_err().contains("another claim"));
+        assert!(resolve_source(volume.clone(), with_volume("other")).unwrap_err().contains("another claim"));
         assert_eq!(
-            made(volume, with_volume("c")).unwrap(),
+            resolve_source(volume, with_volume("c")).unwrap(),
             Source::Claim { volume: "pv".to_owned(), path: None, read_only: false, is_device: false }
         );
     }
 
     #[test]
-    fn a_projected_volume_has_all_of_its_sources_in_one_folder_and_the_later_one_wins() {
+    fn projected_sources_are_merged_and_last_wins() {
         let objects = |w: &mut World| {
             let secret = json!({"metadata": {"name": "s", "namespace": "d"}, "data": {"key": "MQ==", "other": "Mg=="}});
             w.secrets.insert(serde_json::from_value(secret).unwrap());
@@ -471,13 +482,13 @@ mod tests {
             {"downwardAPI": {"items": [{"path": "name", "fieldRef": {"fieldPath": "metadata.name"}}]}},
         ]);
         let volume = json!({"name": "all", "projected": {"defaultMode": 0o440, "sources": sources}});
-        let Source::Files { files, secret: true } = made(volume, objects).unwrap() else {
+        let Source::Files { files, secret: true } = resolve_source(volume, objects).unwrap() else {
             panic!("secret files")
         };
-        let told =
+        let actual =
             files.into_iter().map(|file| (file.path, String::from_utf8(file.bytes).unwrap(), file.mode));
         let expected = [("tls/key", "1", 0o400), ("a", "3", 0o440), ("name", "p", 0o440)];
-        assert!(told.eq(expected.map(|(path, text, mode)| (path.to_owned(), text.to_owned(), mode))));
+        assert!(actual.eq(expected.map(|(path, text, mode)| (path.to_owned(), text.to_owned(), mode))));
     }
 
     #[test]
@@ -488,8 +499,8 @@ mod tests {
         };
         let volume = json!({"name": "v", "configMap": {"name": "m", "items": [{"key": "b", "path": "x/b"}]}});
         let file = ProjectedFile { path: "x/b".into(), bytes: b"2".to_vec(), mode: 0o644, owner: 0 };
-        assert_eq!(made(volume, map).unwrap(), Source::Files { files: vec![file], secret: false });
+        assert_eq!(resolve_source(volume, map).unwrap(), Source::Files { files: vec![file], secret: false });
         let volume = json!({"name": "v", "configMap": {"name": "m", "items": [{"key": "c", "path": "c"}]}});
-        assert!(made(volume, map).unwrap_err().ends_with("configmap \"m\" has no key \"c\""));
+        assert!(resolve_source(volume, map).unwrap_err().ends_with("configmap \"m\" has no key \"c\""));
     }
 }

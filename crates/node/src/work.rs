@@ -7,17 +7,17 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 /// How long the steps that are under way may take when the node ends. What they do survives a crash, too.
-const PATIENCE: Duration = Duration::from_secs(10);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The tasks of all pods.
 #[derive(Default)]
-pub(crate) struct Work {
+pub(crate) struct PodTasks {
     tasks: TaskTracker,
     stop: CancellationToken,
 }
 
-impl Work {
-    /// Runs a task that ends soon once [`Work::stopped`] resolves.
+impl PodTasks {
+    /// Runs a task that ends soon once [`PodTasks::stopped`] resolves.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.tasks.spawn(task);
     }
@@ -35,16 +35,16 @@ impl Work {
         self.stop.cancelled().await;
     }
 
-    /// Returns whether [`Work::end`] has been called.
+    /// Returns whether [`PodTasks::shut_down`] has been called.
     pub(crate) fn is_stopped(&self) -> bool {
         self.stop.is_cancelled()
     }
 
     /// Tells all tasks to end, and waits until they have.
-    pub(crate) async fn end(&self) {
+    pub(crate) async fn shut_down(&self) {
         self.stop.cancel();
         self.tasks.close();
-        if tokio::time::timeout(PATIENCE, self.tasks.wait()).await.is_err() {
+        if tokio::time::timeout(SHUTDOWN_TIMEOUT, self.tasks.wait()).await.is_err() {
             tracing::warn!("{} tasks of pods are cut off", self.tasks.len());
         }
     }

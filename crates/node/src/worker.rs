@@ -2,19 +2,19 @@
 
 mod actions;
 mod admit;
-mod begin;
 mod clock;
 mod handle;
 mod kill;
 mod linger;
-mod look;
-mod obstacles;
+mod observe;
 mod post_start;
 mod progress;
 mod pull;
 mod references;
 mod resize;
+mod setup;
 mod start;
+mod waiting_events;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
@@ -36,25 +36,25 @@ use tokio::time::Instant;
 
 use crate::admission::Verdict;
 use crate::host::{Host, lock, now};
-use crate::image_needs::Taker;
 use crate::pod_volumes::{self, PodMounts};
 use crate::probes::Prober;
+use crate::required_images::ImageConsumer;
 
-use begin::begins;
-pub(crate) use handle::{Handle, Remains};
-pub(crate) use kill::{LEAST_GRACE, stop_signal, termination_grace_period};
-pub(crate) use obstacles::{statuses, waiting_of};
+pub(crate) use handle::{Footprint, Handle};
+pub(crate) use kill::{MIN_GRACE_PERIOD, stop_signal, termination_grace_period};
+use setup::is_initial_setup;
+pub(crate) use waiting_events::{statuses, waiting_state};
 
 /// The shortest wait for a token that is due.
-const FIRST_RENEWAL_RETRY: Duration = Duration::from_secs(1);
+const MIN_TOKEN_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The first pause after a failed step; it doubles with each failure in a row.
-const FIRST_RETRY: Duration = Duration::from_millis(100);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
 /// The longest pause after a failed step.
-const LONGEST_RETRY: Duration = Duration::from_secs(10);
+const MAX_BACKOFF: Duration = Duration::from_secs(10);
 
 /// The sandbox as the worker found or made it.
 #[derive(Clone, Debug)]
-enum Surround {
+enum SandboxPhase {
     Absent,
     Failed { error: String, retry_at: Timestamp, tries: u32 },
     Alive { ip: IpAddr },
@@ -63,57 +63,57 @@ enum Surround {
 
 /// Something that failed and is tried again then, or when something has changed.
 #[derive(Clone, Debug)]
-struct Refusal {
-    why: String,
+struct RetryableError {
+    message: String,
     retry_at: Timestamp,
 }
 
 /// What the worker knows besides the pod and the runtime's records. Background tasks write to it.
 struct State {
-    sandbox: Surround,
+    sandbox: SandboxPhase,
     volumes: Volumes,
     mounts: PodMounts,
     /// What was told of the volumes last, so that it is not told twice, and when to try again.
-    mount_failure: Option<Refusal>,
+    mount_failure: Option<RetryableError>,
     /// Runs that could not be started: the runtime has nothing to say of them.
     unstarted: BTreeMap<ContainerId, Record>,
     /// What the pod refers to was asked for once.
-    has_looked_up: bool,
+    has_fetched_references: bool,
     /// Containers whose spec cannot be turned into a run, by name.
-    refused: BTreeMap<String, Refusal>,
+    config_failures: BTreeMap<String, RetryableError>,
     /// Runs that are being stopped, and when they are killed.
     killing: HashMap<ContainerId, watch::Sender<Instant>>,
     /// Runs whose postStart hook has not ended yet: they are not ready.
     post_start: BTreeSet<ContainerId>,
-    images: BTreeMap<Taker, ImageState>,
+    images: BTreeMap<ImageConsumer, ImageState>,
     /// Which image that is said of.
-    image_names: BTreeMap<Taker, String>,
+    image_names: BTreeMap<ImageConsumer, String>,
     /// Whose image was pulled for the start to come.
-    pulled: BTreeSet<Taker>,
-    failed_pulls: BTreeMap<Taker, u32>,
+    pulled: BTreeSet<ImageConsumer>,
+    failed_pulls: BTreeMap<ImageConsumer, u32>,
     probers: HashMap<ContainerId, Prober>,
     /// Why the pod keeps the resources that it has, when its spec asks for others.
-    resize_refused: Option<ResizeRefusal>,
+    resize_rejection: Option<ResizeRefusal>,
     /// Containers whose resources could not be changed, by name.
-    resize_errors: BTreeMap<String, Refusal>,
+    resize_errors: BTreeMap<String, RetryableError>,
     /// What the node says to the pod, once it has decided.
-    verdict: Option<Verdict>,
+    admission: Option<Verdict>,
     /// People were told that it waits for others to end.
-    is_crowded: bool,
+    reported_waiting: bool,
     /// The `startTime` of the first plan.
-    began: Option<Option<Time>>,
+    start_time: Option<Option<Time>>,
 }
 
 impl Default for State {
     fn default() -> Self {
         Self {
-            sandbox: Surround::Absent,
+            sandbox: SandboxPhase::Absent,
             volumes: Volumes::Absent,
             mounts: PodMounts::default(),
             mount_failure: None,
             unstarted: BTreeMap::new(),
-            has_looked_up: false,
-            refused: BTreeMap::new(),
+            has_fetched_references: false,
+            config_failures: BTreeMap::new(),
             killing: HashMap::new(),
             post_start: BTreeSet::new(),
             images: BTreeMap::new(),
@@ -121,11 +121,11 @@ impl Default for State {
             pulled: BTreeSet::new(),
             failed_pulls: BTreeMap::new(),
             probers: HashMap::new(),
-            resize_refused: None,
+            resize_rejection: None,
             resize_errors: BTreeMap::new(),
-            verdict: None,
-            is_crowded: false,
-            began: None,
+            admission: None,
+            reported_waiting: false,
+            start_time: None,
         }
     }
 }
@@ -139,9 +139,9 @@ pub(crate) struct Worker {
 
 /// Why a worker has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ended {
+pub(crate) enum WorkerExit {
     /// The pod is gone for good.
-    Gone,
+    Removed,
     /// The pod has finished, and only its object and logs are left.
     Retired,
     /// The node ends; the pod runs on.
@@ -154,7 +154,7 @@ enum Step {
     Wait(Option<Duration>),
     /// The pod is gone for good.
     Finished,
-    /// See [`Ended::Retired`].
+    /// See [`WorkerExit::Retired`].
     Retired,
 }
 
@@ -167,17 +167,16 @@ enum StepError {
 }
 
 impl From<String> for StepError {
-    fn from(why: String) -> Self {
-        Self::Failed(why)
+    fn from(message: String) -> Self {
+        Self::Failed(message)
     }
 }
 
-/// Runs a pod from its first sight to its end. `found` is the pid that holds its sandbox when the sandbox
-/// was there already: `Some(None)` when the sandbox is dead. When the node ends, the step that is under way is
-/// the last one.
-pub(crate) async fn run(host: Arc<Host>, handle: Arc<Handle>, found: Option<Option<u32>>) -> Ended {
+/// Runs a pod from its first sight to its end. `recovered` is the pid that holds its sandbox when the sandbox was there
+/// already: `Some(None)` when the sandbox is dead. When the node ends, the step that is under way is the last one.
+pub(crate) async fn run(host: Arc<Host>, handle: Arc<Handle>, recovered: Option<Option<u32>>) -> WorkerExit {
     let worker = Arc::new(Worker { host, handle, state: Mutex::default() });
-    if let Some(pid) = found {
+    if let Some(pid) = recovered {
         worker.recover(pid).await;
         worker.resume_post_start().await;
     }
@@ -186,52 +185,52 @@ pub(crate) async fn run(host: Arc<Host>, handle: Arc<Handle>, found: Option<Opti
     loop {
         let outcome = worker.step().await;
         if !matches!(outcome, Err(StepError::Stale)) {
-            worker.handle.set_looked();
+            worker.handle.mark_synced();
         }
-        let pause = match outcome {
+        let delay = match outcome {
             Ok(Step::Finished) => {
-                worker.handle.set_remains(Remains::Nothing);
-                return Ended::Gone;
+                worker.handle.set_footprint(Footprint::Nothing);
+                return WorkerExit::Removed;
             }
-            Ok(Step::Retired) => return Ended::Retired,
-            Ok(Step::Wait(pause)) => {
+            Ok(Step::Retired) => return WorkerExit::Retired,
+            Ok(Step::Wait(delay)) => {
                 failures = 0;
-                pause
+                delay
             }
             Err(error) => {
                 failures += 1;
-                if let StepError::Failed(why) = error {
-                    tracing::warn!(pod = %worker.handle.key.name, "{why}");
+                if let StepError::Failed(message) = error {
+                    tracing::warn!(pod = %worker.handle.key.name, "{message}");
                 }
-                Some(FIRST_RETRY.saturating_mul(1 << (failures - 1).min(10)).min(LONGEST_RETRY))
+                Some(INITIAL_BACKOFF.saturating_mul(1 << (failures - 1).min(10)).min(MAX_BACKOFF))
             }
         };
         tokio::select! {
             biased;
-            () = worker.host.work.stopped() => return Ended::Stopped,
+            () = worker.host.work.stopped() => return WorkerExit::Stopped,
             Ok(()) = clock_steps.changed() => worker.reset_deadlines(),
-            () = worker.wait(pause) => {}
+            () = worker.wait(delay) => {}
         }
     }
 }
 
-fn remains(snapshot: &Snapshot<'_>) -> Remains {
+fn footprint(snapshot: &Snapshot<'_>) -> Footprint {
     if snapshot.volumes != Volumes::Absent || snapshot.records.iter().any(Record::is_alive) {
-        Remains::Alive
+        Footprint::Alive
     } else if snapshot.sandbox != Sandbox::Absent {
-        Remains::Files
+        Footprint::Files
     } else {
-        Remains::Nothing
+        Footprint::Nothing
     }
 }
 
 impl Worker {
-    async fn wait(&self, pause: Option<Duration>) {
+    async fn wait(&self, delay: Option<Duration>) {
         let woken = self.handle.woken();
-        match pause {
-            Some(pause) => {
+        match delay {
+            Some(delay) => {
                 // Waking early or late is the same: the loop looks at everything again.
-                let _ = tokio::time::timeout(pause, woken).await;
+                let _ = tokio::time::timeout(delay, woken).await;
             }
             None => woken.await,
         }
@@ -241,60 +240,62 @@ impl Worker {
     /// would be started a second time.
     async fn step(self: &Arc<Self>) -> Result<Step, StepError> {
         self.refresh_records().await?;
-        self.look_up_references().await;
+        self.fetch_references().await;
         self.refresh_volumes().await;
         let pod = self.handle.pod();
         self.shorten_kills(&pod);
         self.start_probers(&pod);
         let snapshot = self.snapshot(&pod);
-        self.handle.set_remains(remains(&snapshot));
+        self.handle.set_footprint(footprint(&snapshot));
         let mut plan = match self.admit(&pod) {
-            Verdict::Taken => plan(&snapshot, now()),
-            Verdict::Refused(rejection) => plan_rejection(&snapshot, &rejection, now()),
-            Verdict::Later(pause) => return Ok(Step::Wait(Some(pause.unsigned_abs()))),
-            Verdict::Crowded(_) => return Ok(Step::Wait(None)),
+            Verdict::Admitted => plan(&snapshot, now()),
+            Verdict::Rejected(rejection) => plan_rejection(&snapshot, &rejection, now()),
+            Verdict::RetryAfter(delay) => return Ok(Step::Wait(Some(delay.unsigned_abs()))),
+            Verdict::AwaitingTermination(_) => return Ok(Step::Wait(None)),
         };
-        self.tell_obstacles(&pod, &plan.status);
-        if begins(&pod, &snapshot.records, &plan) {
-            self.begin(&pod, &mut plan).await?;
+        self.record_waiting_events(&pod, &plan.status);
+        if is_initial_setup(&pod, &snapshot.records, &plan) {
+            self.run_initial_setup(&pod, &mut plan).await?;
             return Ok(Step::Wait(Some(Duration::ZERO)));
         }
-        self.keep_start(&mut plan.status);
+        self.preserve_start_time(&mut plan.status);
         let written = self.write_status(&pod, &plan.status).await;
         // The status is where a run's end is remembered: nothing is removed or begun that it does not tell
         // of. The end of a pod does not wait for that.
         match written {
-            Err(StepError::Failed(why)) if self.is_going(&pod) => {
-                tracing::warn!(pod = %self.handle.key.name, "{why}");
+            Err(StepError::Failed(message)) if self.is_terminating(&pod) => {
+                tracing::warn!(pod = %self.handle.key.name, "{message}");
             }
             other => other?,
         }
-        self.handle.set_looked();
-        if self.act(&plan.actions).await? {
+        self.handle.mark_synced();
+        if self.execute_actions(&plan.actions).await? {
             return Ok(Step::Finished);
         }
-        if is_terminal(&pod) && remains(&snapshot) == Remains::Nothing && self.handle.can_retire() {
+        if is_terminal(&pod) && footprint(&snapshot) == Footprint::Nothing && self.handle.can_retire() {
             pod_volumes::keep_only_logs(&self.host, &self.handle.uid).await.map_err(|e| e.to_string())?;
             self.host.admission.release(&self.handle.uid);
             return Ok(Step::Retired);
         }
         let planned = plan.requeue_after.map(SignedDuration::unsigned_abs);
         // What is due and was not replaced is tried again soon, and not at once.
-        let renewal = self.host.tokens.due_in(&self.handle.uid).map(|left| left.max(FIRST_RENEWAL_RETRY));
+        let renewal =
+            self.host.tokens.due_in(&self.handle.uid).map(|remaining| remaining.max(MIN_TOKEN_RETRY_DELAY));
         Ok(Step::Wait(planned.into_iter().chain(self.next_retry()).chain(renewal).min()))
     }
 
     /// The pod has begun when the node saw it first, whenever that is told.
-    fn keep_start(&self, status: &mut PodStatus) {
-        let began = lock(&self.state).began.get_or_insert_with(|| status.start_time.clone()).clone();
-        let is_new = self.handle.pod().status.as_ref().is_none_or(|told| told.start_time.is_none());
+    fn preserve_start_time(&self, status: &mut PodStatus) {
+        let start_time =
+            lock(&self.state).start_time.get_or_insert_with(|| status.start_time.clone()).clone();
+        let is_new = self.handle.pod().status.as_ref().is_none_or(|reported| reported.start_time.is_none());
         if is_new && status.start_time.is_some() {
-            status.start_time = began;
+            status.start_time = start_time;
         }
     }
 
     /// Whether the pod, as seen, is being deleted, or has gone from the API since.
-    fn is_going(&self, pod: &Pod) -> bool {
+    fn is_terminating(&self, pod: &Pod) -> bool {
         self.handle.is_removed() || pod.metadata.deletion_timestamp.is_some()
     }
 
@@ -302,14 +303,15 @@ impl Worker {
     fn next_retry(&self) -> Option<Duration> {
         let state = lock(&self.state);
         let sandbox = match &state.sandbox {
-            Surround::Failed { retry_at, .. } => Some(*retry_at),
+            SandboxPhase::Failed { retry_at, .. } => Some(*retry_at),
             _ => None,
         };
         let mounts = state.mount_failure.as_ref().map(|f| f.retry_at);
-        let refused = state.refused.values().chain(state.resize_errors.values()).map(|r| r.retry_at);
+        let container_retries =
+            state.config_failures.values().chain(state.resize_errors.values()).map(|r| r.retry_at);
         // What is due and was not tried waits for something else, which wakes us.
-        let left = |at: Timestamp| Duration::try_from(at.duration_since(now())).ok();
-        sandbox.into_iter().chain(mounts).chain(refused).filter_map(left).min()
+        let remaining = |at: Timestamp| Duration::try_from(at.duration_since(now())).ok();
+        sandbox.into_iter().chain(mounts).chain(container_retries).filter_map(remaining).min()
     }
 
     async fn write_status(&self, pod: &Pod, status: &PodStatus) -> Result<(), StepError> {
@@ -326,12 +328,12 @@ impl Worker {
     }
 
     /// Carries out actions in order; answers whether the pod is finished.
-    async fn act(self: &Arc<Self>, actions: &[PodAction]) -> Result<bool, String> {
+    async fn execute_actions(self: &Arc<Self>, actions: &[PodAction]) -> Result<bool, String> {
         for action in actions {
             if *action == PodAction::Finish {
                 return self.finish().await;
             }
-            self.carry_out(action).await?;
+            self.execute_action(action).await?;
         }
         if !actions.is_empty() {
             // What was done shows at once; nobody else may wake us for it.
@@ -342,12 +344,12 @@ impl Worker {
 
     /// Nothing of the pod runs or is mounted any more: forgets it here, then frees its name on the API.
     async fn finish(&self) -> Result<bool, String> {
-        if self.is_sandbox_there().await? {
+        if self.sandbox_exists().await? {
             // One of which the worker did not know (it could not be cleared away): it goes first.
-            lock(&self.state).sandbox = Surround::Dead;
+            lock(&self.state).sandbox = SandboxPhase::Dead;
             return Err("its sandbox is still there".to_owned());
         }
-        pod_volumes::forget(&self.host, &self.handle.uid).await.map_err(|e| e.to_string())?;
+        pod_volumes::remove_pod_dir(&self.host, &self.handle.uid).await.map_err(|e| e.to_string())?;
         // Before the API tells others that there is room.
         self.host.admission.release(&self.handle.uid);
         self.linger().await;

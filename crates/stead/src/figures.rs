@@ -66,7 +66,7 @@ impl FigureSource for OfNode {
     fn text(&self) -> BoxFuture<'_, String> {
         Box::pin(async move {
             match self.0.get() {
-                Some(node) => node.figures().await,
+                Some(node) => node.metrics().await,
                 None => String::new(),
             }
         })
@@ -96,8 +96,8 @@ impl FigureSource for OfNode {
     }
 }
 
-fn measured(figures: node::Measured) -> Measured {
-    let node::Measured { at, window, usage } = figures;
+fn measured(figures: node::UsageMetrics) -> Measured {
+    let node::UsageMetrics { timestamp: at, window, usage } = figures;
     let usage =
         usage.into_iter().map(|(name, (cpu_nanocores, memory))| (name, Usage { cpu_nanocores, memory }));
     Measured { at, window, usage: usage.collect() }

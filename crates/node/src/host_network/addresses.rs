@@ -25,22 +25,26 @@ impl Tracker {
 
     /// Returns the addresses to publish, given all addresses with their interfaces, and the source address of the
     /// default route.
-    pub(super) fn update(&mut self, all: &[(String, Ipv4Addr)], outward: Option<Ipv4Addr>) -> Published {
-        let find = |address: Ipv4Addr| all.iter().find(|(_, held)| *held == address);
+    pub(super) fn update(
+        &mut self,
+        all: &[(String, Ipv4Addr)],
+        default_source: Option<Ipv4Addr>,
+    ) -> Published {
+        let find = |address: Ipv4Addr| all.iter().find(|(_, candidate)| *candidate == address);
         let first_on = |interface: &Option<String>| {
             all.iter().find(|(name, address)| Some(name) == interface.as_ref() && !address.is_link_local())
         };
-        let outward = outward.and_then(find);
+        let default_source = default_source.and_then(find);
         // An address that was never local is a --node-ip behind NAT, and is kept.
         let replacement =
-            first_on(&self.node_interface).or(outward.filter(|_| self.node_interface.is_some()));
+            first_on(&self.node_interface).or(default_source.filter(|_| self.node_interface.is_some()));
         let current = find(self.node).filter(|(name, _)| Some(name) == self.node_interface.as_ref());
         if let Some((interface, address)) = find(self.initial).or(current).or(replacement) {
             self.node_interface.get_or_insert_with(|| interface.clone());
             self.node = *address;
         }
         // Deleting an address also deletes the default route, which an isolated network may not get back.
-        let uplink = outward.or(first_on(&self.uplink));
+        let uplink = default_source.or(first_on(&self.uplink));
         if let Some((interface, _)) = uplink {
             self.uplink = Some(interface.clone());
         }
@@ -53,9 +57,9 @@ mod tests {
     use super::*;
 
     /// Addresses are given by their last byte. Returns those of the node and of load balancers.
-    fn update(tracker: &mut Tracker, all: &[(&str, u8)], outward: Option<u8>) -> [u8; 2] {
+    fn update(tracker: &mut Tracker, all: &[(&str, u8)], default_source: Option<u8>) -> [u8; 2] {
         let all: Vec<_> = all.iter().map(|(name, last)| ((*name).to_owned(), ip(*last))).collect();
-        let published = tracker.update(&all, outward.map(ip));
+        let published = tracker.update(&all, default_source.map(ip));
         [published.node, published.load_balancer].map(|address| address.octets()[3])
     }
 

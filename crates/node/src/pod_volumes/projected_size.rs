@@ -7,8 +7,8 @@ use k8s_openapi::api::core::v1::{DownwardAPIVolumeFile, KeyToPath, Pod, Volume};
 use planner::World;
 
 use crate::downward;
-use crate::env::{Budget, Surroundings, TooLarge};
-use crate::volume_plan::Missing;
+use crate::env::{Budget, DownwardContext, TooLarge};
+use crate::volume_plan::VolumeNotReady;
 
 /// Bytes in all such volumes of one pod.
 const LIMIT: usize = 64 << 20;
@@ -16,13 +16,13 @@ const LIMIT: usize = 64 << 20;
 const FILE_OVERHEAD: usize = 512;
 
 /// Fails with the volume at which the pod exceeds the limit.
-pub(super) fn check(pod: &Pod, world: &World, around: Surroundings<'_>) -> Result<(), Missing> {
+pub(super) fn check(pod: &Pod, world: &World, context: DownwardContext<'_>) -> Result<(), VolumeNotReady> {
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
-    let mut counter = Counter { pod, namespace, world, around, budget: Budget::new(LIMIT) };
+    let mut counter = Counter { pod, namespace, world, context, budget: Budget::new(LIMIT) };
     super::pod_volumes(pod).try_for_each(|volume| {
-        counter.volume(volume).map_err(|_| Missing {
+        counter.volume(volume).map_err(|_| VolumeNotReady {
             volume: volume.name.clone(),
-            why: format!(
+            reason: format!(
                 "the pod's Secret, ConfigMap and downward API volumes exceed {}Mi in total; mount fewer keys",
                 LIMIT >> 20
             ),
@@ -34,7 +34,7 @@ struct Counter<'a> {
     pod: &'a Pod,
     namespace: &'a str,
     world: &'a World,
-    around: Surroundings<'a>,
+    context: DownwardContext<'a>,
     budget: Budget,
 }
 
@@ -85,7 +85,7 @@ impl Counter<'_> {
 
     fn fields(&mut self, items: Option<&[DownwardAPIVolumeFile]>) -> Result<(), TooLarge> {
         for field in items.into_iter().flatten().filter_map(|item| item.field_ref.as_ref()) {
-            let value = downward::field(self.pod, &field.field_path, self.around).unwrap_or_default();
+            let value = downward::field(self.pod, &field.field_path, self.context).unwrap_or_default();
             self.budget.charge(value.len() + FILE_OVERHEAD)?;
         }
         Ok(())

@@ -13,38 +13,38 @@ use tokio::time::Instant;
 
 use super::measure;
 use crate::host::{Host, now};
-use crate::image_needs;
+use crate::required_images;
 
 /// How often images are looked at (`ImageGCPeriod`).
-const PERIOD: Duration = Duration::from_secs(300);
+const GC_PERIOD: Duration = Duration::from_secs(300);
 
-pub(super) struct Collector {
+pub(super) struct ImageCollector {
     host: Arc<Host>,
     uses: ImageUses,
-    next: Instant,
+    next_run: Instant,
     has_failed: bool,
 }
 
-impl Collector {
+impl ImageCollector {
     pub(super) fn new(host: Arc<Host>) -> Self {
-        Self { host, uses: ImageUses::default(), next: Instant::now(), has_failed: false }
+        Self { host, uses: ImageUses::default(), next_run: Instant::now(), has_failed: false }
     }
 
     /// Notes now and then which images are used, and removes others when the disk is fuller than it should be.
-    pub(super) async fn keep_within(&mut self, disk: Room) {
-        if Instant::now() < self.next {
+    pub(super) async fn garbage_collect(&mut self, disk: Room) {
+        if Instant::now() < self.next_run {
             return;
         }
-        self.next = Instant::now() + PERIOD;
-        let band = self.host.config.pressure.images;
-        if !band.is_passed(disk) {
-            self.note().await;
+        self.next_run = Instant::now() + GC_PERIOD;
+        let policy = self.host.config.pressure.image_gc;
+        if !policy.is_passed(disk) {
+            self.detect_images().await;
             return;
         }
-        let target = band.target(disk);
+        let target = policy.target(disk);
         self.remove_until(|disk| disk.available >= target).await;
-        let left = measure::observe(&self.host).disk;
-        if left.available >= target {
+        let after_gc = measure::observe(&self.host).disk;
+        if after_gc.available >= target {
             self.has_failed = false;
             return;
         }
@@ -53,8 +53,8 @@ impl Collector {
              space by deleting unused images (freed {} bytes). Investigate disk usage, as it could be used by active \
              images, logs, volumes, or other data.",
             Band::used(disk),
-            spoken(disk.capacity),
-            left.available.saturating_sub(disk.available)
+            format_size(disk.capacity),
+            after_gc.available.saturating_sub(disk.available)
         );
         self.host.node_event(EventType::Warning, reasons::FREE_DISK_SPACE_FAILED, &message);
         if std::mem::replace(&mut self.has_failed, true) {
@@ -70,8 +70,9 @@ impl Collector {
     async fn remove_until(&mut self, is_enough: impl Fn(Room) -> bool) {
         let mut tried = HashSet::new();
         // Each time anew: while one was removed, a pod may have come that needs the next.
-        while let Some((in_use, at)) = self.note().await {
-            let Some(id) = self.uses.unused(at).into_iter().find(|id| tried.insert(id.clone())) else {
+        while let Some((in_use, observed_at)) = self.detect_images().await {
+            let Some(id) = self.uses.unused(observed_at).into_iter().find(|id| tried.insert(id.clone()))
+            else {
                 return;
             };
             let (images, name) = (Arc::clone(&self.host.images), id.clone());
@@ -90,31 +91,37 @@ impl Collector {
     /// Notes which images there are and whether they are used: by a container, also one that has ended, or by a pod
     /// that may be about to make one. Answers the layers of containers, and as of when that is; nothing when that
     /// cannot be seen: then no image is known to be free.
-    async fn note(&mut self) -> Option<(HashSet<PathBuf>, Timestamp)> {
+    async fn detect_images(&mut self) -> Option<(HashSet<PathBuf>, Timestamp)> {
         let layers =
-            self.layers().await.inspect_err(|error| tracing::warn!("images in use: {error}")).ok()?;
-        let named = self.named();
+            self.layers_in_use().await.inspect_err(|error| tracing::warn!("images in use: {error}")).ok()?;
+        let referenced = self.referenced_images();
         let images = self.host.images.list().inspect_err(|error| tracing::warn!("images: {error}")).ok()?;
-        let at = now();
-        let noted = images.into_iter().filter(|image| !image.imported).map(|image| {
+        let observed_at = now();
+        let observed = images.into_iter().filter(|image| !image.imported).map(|image| {
             let is_used =
-                named.contains(&image.id) || image.layers.iter().all(|layer| layers.contains(layer));
-            let came = self.host.images.added_at(&image.id).and_then(|came| Timestamp::try_from(came).ok());
-            (image.id, came.unwrap_or(at), is_used)
+                referenced.contains(&image.id) || image.layers.iter().all(|layer| layers.contains(layer));
+            let pulled_at = self
+                .host
+                .images
+                .added_at(&image.id)
+                .and_then(|pulled_at| Timestamp::try_from(pulled_at).ok());
+            (image.id, pulled_at.unwrap_or(observed_at), is_used)
         });
-        self.uses.note(noted, at);
-        Some((layers, at))
+        self.uses.note(observed, observed_at);
+        Some((layers, observed_at))
     }
 
     /// What containers are made from, and what is mounted into them.
-    async fn layers(&self) -> Result<HashSet<PathBuf>, runtime::Error> {
+    async fn layers_in_use(&self) -> Result<HashSet<PathBuf>, runtime::Error> {
         let mut layers = HashSet::new();
         for sandbox in self.host.runtime.list_pod_sandboxes().await? {
             match self.host.runtime.containers(&sandbox.config.id).await {
                 Err(runtime::Error::NotFound { .. }) => {}
                 containers => {
                     let containers = containers?;
-                    layers.extend(containers.iter().flat_map(|one| one.config.all_layers()).cloned());
+                    layers.extend(
+                        containers.iter().flat_map(|container| container.config.all_layers()).cloned(),
+                    );
                 }
             }
         }
@@ -122,21 +129,21 @@ impl Collector {
     }
 
     /// The ids of the images that the pods of this node name, as long as they have not ended.
-    fn named(&self) -> HashSet<String> {
+    fn referenced_images(&self) -> HashSet<String> {
         let world = self.host.informers.world();
-        let here = Some(self.host.config.name.as_str());
-        let ours = world.pods.iter().filter(|pod| {
-            pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref()) == here && !is_terminal(pod)
+        let node_name = Some(self.host.config.name.as_str());
+        let local_pods = world.pods.iter().filter(|pod| {
+            pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref()) == node_name && !is_terminal(pod)
         });
         let names: HashSet<String> =
-            ours.flat_map(|pod| image_needs::of_pod(pod)).map(|need| need.image).collect();
+            local_pods.flat_map(|pod| required_images::for_pod(pod)).map(|required| required.image).collect();
         drop(world);
         names.iter().filter_map(|name| self.host.images.resolve(name)).map(|image| image.id).collect()
     }
 }
 
 /// Bytes as people read them (`formatSize`).
-fn spoken(bytes: u64) -> String {
+fn format_size(bytes: u64) -> String {
     let units = ["KiB", "MiB", "GiB", "TiB"];
     let Some(power) = (1..=units.len()).rev().find(|power| bytes >> (10 * power) > 0) else {
         return format!("{bytes} B");
@@ -148,11 +155,11 @@ fn spoken(bytes: u64) -> String {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn sizes_are_told_with_one_digit_behind_the_point() {
+    fn sizes_have_one_decimal() {
         for (bytes, expected) in
             [(1023, "1023 B"), (1536, "1.5 KiB"), (252 << 30, "252.0 GiB"), ((1 << 40) - 1, "1024.0 GiB")]
         {
-            assert_eq!(super::spoken(bytes), expected);
+            assert_eq!(super::format_size(bytes), expected);
         }
     }
 }

@@ -7,14 +7,14 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{Pod, Volume};
 use planner::node_pressure::{ContainerUse, DiskUse, Observed, PodUse, Resource, Room};
 
-use crate::container_config::kept;
+use crate::container_config::annotation_keys;
 use crate::host::Host;
-use crate::{figures, pod_volumes};
+use crate::{metrics, pod_volumes};
 
 /// What the machine has left. Images, pods and volumes lie on one disk; what is allocated for volumes is no part of it.
 pub(super) fn observe(host: &Host) -> Observed {
     let capacity = u64::try_from(host.memory).unwrap_or_default();
-    let used = figures::machine_memory().memory_working_set;
+    let used = metrics::host_memory().memory_working_set;
     let memory = Room { available: capacity.saturating_sub(used), capacity };
     let Ok(disk) = rustix::fs::statvfs(host.data_dir()) else {
         return Observed { memory, ..Observed::default() };
@@ -33,7 +33,7 @@ pub(super) async fn pod_use(host: &Arc<Host>, pod: &Arc<Pod>, resource: Resource
     // One that has ended a moment ago uses nothing.
     let containers = host.runtime.containers(&uid).await.unwrap_or_default();
     let named = containers.into_iter().filter_map(|container| {
-        let name = container.config.annotations.get(kept::NAME).cloned()?;
+        let name = container.config.annotations.get(annotation_keys::NAME).cloned()?;
         Some((container.config.id, name))
     });
     let names: BTreeMap<String, String> = named.collect();
@@ -58,21 +58,23 @@ async fn memory(host: &Host, uid: &str, names: &BTreeMap<String, String>) -> Pod
 async fn disk(host: &Host, pod: &Pod, uid: &str, names: &BTreeMap<String, String>) -> PodUse {
     let layers = host.runtime.writable_layers(uid).await.unwrap_or_default();
     let layers = layers.into_iter().filter_map(|(id, layer)| Some((names.get(&id)?.clone(), layer)));
-    let mut written: Vec<(String, PathBuf)> = layers.collect();
-    let all: BTreeSet<&String> = names.values().collect();
-    written.extend(all.into_iter().map(|name| (name.clone(), pod_volumes::log_dir(host, uid, name))));
+    let mut container_dirs: Vec<(String, PathBuf)> = layers.collect();
+    let container_names: BTreeSet<&String> = names.values().collect();
+    container_dirs.extend(
+        container_names.into_iter().map(|name| (name.clone(), pod_volumes::log_dir(host, uid, name))),
+    );
     let volumes = pod.spec.as_ref().and_then(|spec| spec.volumes.as_deref()).unwrap_or_default();
     let folder = pod_volumes::volumes_dir(host, uid);
     let volumes = volumes.iter().filter(|volume| is_local(volume));
     let volumes: Vec<(String, PathBuf)> =
         volumes.map(|volume| (volume.name.clone(), folder.join(&volume.name))).collect();
     let managed = ["etc", "messages"].map(|name| host.pod_dir(uid).join(name));
-    let counted = tokio::task::spawn_blocking(move || {
+    let scan = tokio::task::spawn_blocking(move || {
         let mut used = PodUse::default();
-        for (container, folder) in written {
-            let (more, disk) = (size(&folder), &mut used.containers.entry(container).or_default().disk);
-            disk.bytes += more.bytes;
-            disk.inodes += more.inodes;
+        for (container, folder) in container_dirs {
+            let (dir_usage, disk) = (size(&folder), &mut used.containers.entry(container).or_default().disk);
+            disk.bytes += dir_usage.bytes;
+            disk.inodes += dir_usage.inodes;
         }
         for files in managed.iter().map(|dir| size(dir)) {
             used.managed_files.bytes += files.bytes;
@@ -81,11 +83,11 @@ async fn disk(host: &Host, pod: &Pod, uid: &str, names: &BTreeMap<String, String
         used.volumes = volumes.into_iter().map(|(name, folder)| (name, size(&folder))).collect();
         used
     });
-    counted.await.unwrap_or_default()
+    scan.await.unwrap_or_default()
 }
 
-fn size(folder: &Path) -> DiskUse {
-    let size = volumes::tree_size(folder);
+fn size(dir: &Path) -> DiskUse {
+    let size = volumes::tree_size(dir);
     DiskUse { bytes: size.bytes, inodes: size.files }
 }
 

@@ -19,9 +19,9 @@ pub(super) async fn attempt(
     target: &Target,
     timeout: Duration,
 ) -> Result<Option<String>, String> {
-    let late = || format!("no answer within {} s", timeout.as_secs());
+    let timeout_message = || format!("no answer within {} s", timeout.as_secs());
     let result = tokio::time::timeout(timeout, try_once(probe, ports, target)).await;
-    result.unwrap_or_else(|_| Err(late()))
+    result.unwrap_or_else(|_| Err(timeout_message()))
 }
 
 async fn try_once(
@@ -35,7 +35,7 @@ async fn try_once(
         let output = loop {
             match target.exec.exec(command.clone()).await {
                 Err(_) if tries < MAX_TRIES => tries += 1,
-                tried => break tried?,
+                result => break result?,
             }
         };
         return match output.exit_code {
@@ -71,11 +71,11 @@ pub(super) async fn connect(host: Option<&str>, port: u16, target: &Target) -> R
         Some(host) => TcpStream::connect((host, port)).await.map_err(|e| (host.to_owned(), e)),
         None => TcpStream::connect((target.ip, port)).await.map_err(|e| (target.ip.to_string(), e)),
     };
-    stream.map_err(|(host, error)| format!("tcp {host}:{port}: {}", words(&error)))
+    stream.map_err(|(host, error)| format!("tcp {host}:{port}: {}", error_text(&error)))
 }
 
 /// The kernel's words without the number behind them.
-fn words(error: &std::io::Error) -> String {
+fn error_text(error: &std::io::Error) -> String {
     let text = error.to_string();
     text.split(" (os error").next().unwrap_or(&text).to_lowercase()
 }
@@ -120,31 +120,31 @@ pub(super) mod tests {
         tokio::spawn(async move {
             let (stream, _) = listener.accept().await.unwrap();
             if tls {
-                answer(acceptor().accept(stream).await.unwrap(), status).await;
+                respond(acceptor().accept(stream).await.unwrap(), status).await;
             } else {
-                answer(stream, status).await;
+                respond(stream, status).await;
             }
         });
         port
     }
 
-    async fn answer(mut stream: impl AsyncRead + AsyncWrite + Unpin, status: u16) {
+    async fn respond(mut stream: impl AsyncRead + AsyncWrite + Unpin, status: u16) {
         let mut request = [0; 1024];
         let length = stream.read(&mut request).await.unwrap();
         assert!(request[..length].starts_with(b"GET /healthz HTTP/1.1"));
-        let said = format!("HTTP/1.1 {status} Word\r\ncontent-length: 0\r\n\r\n");
-        stream.write_all(said.as_bytes()).await.unwrap();
+        let response = format!("HTTP/1.1 {status} Word\r\ncontent-length: 0\r\n\r\n");
+        stream.write_all(response.as_bytes()).await.unwrap();
     }
 
     fn acceptor() -> tokio_rustls::TlsAcceptor {
-        let made = rcgen::generate_simple_self_signed(["nobody.test".to_owned()]).unwrap();
+        let generated = rcgen::generate_simple_self_signed(["nobody.test".to_owned()]).unwrap();
         let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let key = rustls::pki_types::PrivateKeyDer::try_from(made.signing_key.serialize_der()).unwrap();
+        let key = rustls::pki_types::PrivateKeyDer::try_from(generated.signing_key.serialize_der()).unwrap();
         let config = rustls::ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .unwrap()
             .with_no_client_auth()
-            .with_single_cert(vec![made.cert.der().clone()], key)
+            .with_single_cert(vec![generated.cert.der().clone()], key)
             .unwrap();
         Arc::new(config).into()
     }
@@ -165,13 +165,13 @@ pub(super) mod tests {
                 format!("Probe terminated redirects: GET /healthz on port {port} is sent elsewhere (302)");
             assert_eq!(get(port, scheme).await, Ok(Some(warning)), "{scheme}");
             let port = server(503, tls).await;
-            let why = format!("HTTP probe failed with statuscode: 503 (GET /healthz on port {port})");
-            assert_eq!(get(port, scheme).await, Err(why));
+            let expected = format!("HTTP probe failed with statuscode: 503 (GET /healthz on port {port})");
+            assert_eq!(get(port, scheme).await, Err(expected));
         }
     }
 
     #[tokio::test]
-    async fn a_port_where_nobody_listens_is_named() {
+    async fn connection_refused_names_the_port() {
         let port = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().port();
         assert_eq!(get(port, "HTTP").await, Err(format!("tcp 127.0.0.1:{port}: connection refused")));
     }

@@ -11,7 +11,7 @@ use super::Target;
 use super::attempt::{AbortOnDrop, connect};
 
 /// The longest answer, in bytes: a status is a handful.
-const ANSWER_LIMIT: usize = 4096;
+const MAX_RESPONSE_SIZE: usize = 4096;
 
 /// `HealthCheckResponse.ServingStatus`, by number.
 const STATUSES: [&str; 4] = ["UNKNOWN", "SERVING", "NOT_SERVING", "SERVICE_UNKNOWN"];
@@ -24,35 +24,35 @@ const UNIMPLEMENTED: &str = "12";
 pub(super) async fn check(action: &GRPCAction, target: &Target) -> Result<(), String> {
     let port = u16::try_from(action.port).map_err(|_| format!("port {} is no port", action.port))?;
     let stream = connect(None, port, target).await?;
-    let failed = |why: &dyn std::fmt::Display| format!("error: health rpc probe failed: {why}");
+    let probe_error = |error: &dyn std::fmt::Display| format!("error: health rpc probe failed: {error}");
     let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await;
-    let (mut sender, connection) = handshake.map_err(|e| failed(&e))?;
+    let (mut sender, connection) = handshake.map_err(|e| probe_error(&e))?;
     let _connection = AbortOnDrop(tokio::spawn(connection));
     let request = http::Request::post(format!("http://{}:{port}/grpc.health.v1.Health/Check", target.ip))
         .header(http::header::CONTENT_TYPE, "application/grpc")
         .header(http::header::TE, "trailers")
         .header(http::header::USER_AGENT, "kube-probe/1.36")
-        .body(Full::new(question(action.service.as_deref().unwrap_or_default())))
-        .map_err(|e| failed(&e))?;
-    let (head, body) = sender.send_request(request).await.map_err(|e| failed(&e))?.into_parts();
+        .body(Full::new(encode_request(action.service.as_deref().unwrap_or_default())))
+        .map_err(|e| probe_error(&e))?;
+    let (head, body) = sender.send_request(request).await.map_err(|e| probe_error(&e))?.into_parts();
     if !head.status.is_success() {
-        return Err(failed(&format!("the server answered {}", head.status.as_u16())));
+        return Err(probe_error(&format!("the server answered {}", head.status.as_u16())));
     }
-    let whole = Limited::new(body, ANSWER_LIMIT).collect().await.map_err(|e| failed(&e))?;
+    let collected = Limited::new(body, MAX_RESPONSE_SIZE).collect().await.map_err(|e| probe_error(&e))?;
     // An answer without a message has its trailers among the headers.
-    let trailers = whole.trailers().cloned().unwrap_or(head.headers);
-    ended_well(&trailers)?;
-    match serving_status(&whole.to_bytes()) {
+    let trailers = collected.trailers().cloned().unwrap_or(head.headers);
+    check_grpc_status(&trailers)?;
+    match serving_status(&collected.to_bytes()) {
         Some(SERVING) => Ok(()),
         Some(other) => {
             let name = STATUSES.get(usize::from(other)).copied().unwrap_or("UNKNOWN");
             Err(format!("service unhealthy (responded with {name:?})"))
         }
-        None => Err(failed(&"the answer is no HealthCheckResponse")),
+        None => Err(probe_error(&"the answer is no HealthCheckResponse")),
     }
 }
 
-fn ended_well(trailers: &HeaderMap) -> Result<(), String> {
+fn check_grpc_status(trailers: &HeaderMap) -> Result<(), String> {
     let text = |name: &str| trailers.get(name).and_then(|v| v.to_str().ok()).unwrap_or_default();
     match text("grpc-status") {
         "0" => Ok(()),
@@ -66,7 +66,7 @@ fn ended_well(trailers: &HeaderMap) -> Result<(), String> {
 }
 
 /// `HealthCheckRequest`, whose one field is the service's name, as a message of gRPC: not compressed, and its length.
-fn question(service: &str) -> Bytes {
+fn encode_request(service: &str) -> Bytes {
     let mut message = Vec::new();
     if !service.is_empty() {
         message.push(0x0a);
@@ -83,10 +83,10 @@ fn question(service: &str) -> Bytes {
 }
 
 /// The status in a `HealthCheckResponse`: its first field, an enumeration; not there means 0.
-fn serving_status(answer: &[u8]) -> Option<u8> {
-    let [0, length @ ..] = answer.first_chunk::<5>()? else { return None };
+fn serving_status(response: &[u8]) -> Option<u8> {
+    let [0, length @ ..] = response.first_chunk::<5>()? else { return None };
     let length = usize::try_from(u32::from_be_bytes(*length)).ok()?;
-    match answer.get(5..5 + length)? {
+    match response.get(5..5 + length)? {
         [] => Some(0),
         [0x08, status, ..] => Some(*status),
         _ => None,
@@ -113,10 +113,10 @@ mod tests {
     async fn server(status: u8) -> u16 {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
-        let answer = move |request: http::Request<hyper::body::Incoming>| async move {
+        let handler = move |request: http::Request<hyper::body::Incoming>| async move {
             assert_eq!(request.uri().path(), "/grpc.health.v1.Health/Check");
-            let asked = request.into_body().collect().await.unwrap().to_bytes();
-            let (body, code) = match &asked[5..] {
+            let request_body = request.into_body().collect().await.unwrap().to_bytes();
+            let (body, code) = match &request_body[5..] {
                 b"\x0a\x02db" => (vec![0, 0, 0, 0, 2, 8, status], "0"),
                 _ => (Vec::new(), "5"),
             };
@@ -130,12 +130,12 @@ mod tests {
         tokio::spawn(async move {
             let (stream, _) = listener.accept().await.unwrap();
             let serve = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
-            let _ = serve.serve_connection(TokioIo::new(stream), hyper::service::service_fn(answer)).await;
+            let _ = serve.serve_connection(TokioIo::new(stream), hyper::service::service_fn(handler)).await;
         });
         port
     }
 
-    async fn ask(port: u16, service: &str) -> Result<Option<String>, String> {
+    async fn run_probe(port: u16, service: &str) -> Result<Option<String>, String> {
         let target = Target { ip: [127, 0, 0, 1].into(), exec: Arc::new(NoExec) };
         let grpc = Some(GRPCAction { port: port.into(), service: Some(service.to_owned()) });
         let probe = Probe { grpc, ..Probe::default() };
@@ -143,20 +143,20 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_who_serves_is_healthy() {
-        assert_eq!(ask(server(1).await, "db").await, Ok(None));
-        let sick = ask(server(2).await, "db").await;
-        assert_eq!(sick, Err("service unhealthy (responded with \"NOT_SERVING\")".to_owned()));
-        let unknown = ask(server(1).await, "other").await;
+    async fn only_serving_status_is_healthy() {
+        assert_eq!(run_probe(server(1).await, "db").await, Ok(None));
+        let not_serving = run_probe(server(2).await, "db").await;
+        assert_eq!(not_serving, Err("service unhealthy (responded with \"NOT_SERVING\")".to_owned()));
+        let unknown = run_probe(server(1).await, "other").await;
         assert_eq!(unknown, Err("error: health rpc probe failed: code 5: unknown service".to_owned()));
     }
 
     #[tokio::test]
-    async fn who_does_not_speak_it_is_not_healthy() {
+    async fn non_grpc_server_is_unhealthy() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
         tokio::spawn(async move { drop(listener.accept().await.unwrap()) });
-        let why = ask(port, "").await.unwrap_err();
-        assert!(why.starts_with("error: health rpc probe failed: "), "{why}");
+        let error = run_probe(port, "").await.unwrap_err();
+        assert!(error.starts_with("error: health rpc probe failed: "), "{error}");
     }
 }

@@ -23,15 +23,15 @@ pub(super) async fn check(
     ports: &HashMap<String, u16>,
     target: &Target,
 ) -> Result<Option<String>, String> {
-    let (Page { path, port, .. }, status) = get(action, ports, target).await?;
-    let number = status.as_u16();
+    let (ProbeUrl { path, port, .. }, status) = get(action, ports, target).await?;
+    let code = status.as_u16();
     if status.is_success() {
         Ok(None)
     } else if status.is_redirection() {
-        let what = format!("GET {path} on port {port} is sent elsewhere ({number})");
-        Ok(Some(format!("Probe terminated redirects: {what}")))
+        let detail = format!("GET {path} on port {port} is sent elsewhere ({code})");
+        Ok(Some(format!("Probe terminated redirects: {detail}")))
     } else {
-        Err(format!("HTTP probe failed with statuscode: {number} (GET {path} on port {port})"))
+        Err(format!("HTTP probe failed with statuscode: {code} (GET {path} on port {port})"))
     }
 }
 
@@ -40,19 +40,19 @@ pub(crate) async fn get(
     action: &HTTPGetAction,
     ports: &HashMap<String, u16>,
     target: &Target,
-) -> Result<(Page, StatusCode), String> {
+) -> Result<(ProbeUrl, StatusCode), String> {
     let path = action.path.as_deref().unwrap_or_default();
     let slash = if path.starts_with('/') { "" } else { "/" };
-    let mut page = Page {
-        is_secured: action.scheme.as_deref() == Some("HTTPS"),
+    let mut url = ProbeUrl {
+        is_https: action.scheme.as_deref() == Some("HTTPS"),
         port: port(&action.port, ports)?,
         path: format!("{slash}{path}"),
     };
     for _ in 0..MAX_REDIRECTS {
-        let answer = page.get(action, target).await?;
-        match page.next(&answer, action, target) {
-            Some(next) => page = next,
-            None => return Ok((page, answer.status())),
+        let response = url.get(action, target).await?;
+        match url.redirect_target(&response, action, target) {
+            Some(next) => url = next,
+            None => return Ok((url, response.status())),
         }
     }
     Err(format!("stopped after {MAX_REDIRECTS} redirects"))
@@ -60,60 +60,65 @@ pub(crate) async fn get(
 
 /// Something that a container serves.
 #[derive(Debug, PartialEq)]
-pub(crate) struct Page {
-    is_secured: bool,
+pub(crate) struct ProbeUrl {
+    is_https: bool,
     port: u16,
     path: String,
 }
 
-impl Page {
+impl ProbeUrl {
     async fn get(&self, action: &HTTPGetAction, target: &Target) -> Result<Response<Incoming>, String> {
         let stream = connect(action.host.as_deref(), self.port, target).await?;
-        if !self.is_secured {
-            return self.ask(stream, action, target).await;
+        if !self.is_https {
+            return self.send(stream, action, target).await;
         }
-        let secured =
+        let tls_stream =
             crate::tls::connect(stream).await.map_err(|e| format!("tls to port {}: {e}", self.port))?;
-        self.ask(secured, action, target).await
+        self.send(tls_stream, action, target).await
     }
 
     /// Asks over a connection.
-    async fn ask(
+    async fn send(
         &self,
         stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
         action: &HTTPGetAction,
         target: &Target,
     ) -> Result<Response<Incoming>, String> {
         let Self { port, path, .. } = self;
-        let failed = |error: hyper::Error| format!("GET {path} on port {port}: {error}");
+        let probe_error = |error: hyper::Error| format!("GET {path} on port {port}: {error}");
         let (mut sender, connection) =
-            hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(failed)?;
+            hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(probe_error)?;
         let _connection = AbortOnDrop(tokio::spawn(connection));
         let mut request = Request::get(path).header(CONNECTION, "close");
         let host = format!("{}:{port}", host(action, target));
         let headers = action.http_headers.as_deref().unwrap_or_default();
         // Whoever writes a header down means theirs alone (`newProbeRequest` in pkg/probe/http).
-        for (name, usual) in [(HOST, &*host), (USER_AGENT, "kube-probe/1.36"), (ACCEPT, "*/*")] {
+        for (name, default_value) in [(HOST, &*host), (USER_AGENT, "kube-probe/1.36"), (ACCEPT, "*/*")] {
             if !headers.iter().any(|header| header.name.eq_ignore_ascii_case(name.as_str())) {
-                request = request.header(name, usual);
+                request = request.header(name, default_value);
             }
         }
         for header in headers {
             request = request.header(&header.name, &header.value);
         }
         let request = request.body(Empty::<Bytes>::new()).map_err(|e| format!("GET {path}: {e}"))?;
-        sender.send_request(request).await.map_err(failed)
+        sender.send_request(request).await.map_err(probe_error)
     }
 
     /// Where the answer sends the client, when that is on the same host.
-    fn next<B>(&self, answer: &Response<B>, action: &HTTPGetAction, target: &Target) -> Option<Self> {
-        let to = answer.headers().get(LOCATION).filter(|_| answer.status().is_redirection())?;
-        let to: Uri = to.to_str().ok()?.parse().ok()?;
-        let path = to.path_and_query().map_or("/", |path| path.as_str()).to_owned();
-        let Some(host) = to.host() else { return Some(Self { path, ..*self }) };
-        let is_secured = to.scheme_str() == Some("https");
-        let port = to.port_u16().unwrap_or(if is_secured { 443 } else { 80 });
-        (host == self::host(action, target)).then_some(Self { is_secured, port, path })
+    fn redirect_target<B>(
+        &self,
+        response: &Response<B>,
+        action: &HTTPGetAction,
+        target: &Target,
+    ) -> Option<Self> {
+        let location = response.headers().get(LOCATION).filter(|_| response.status().is_redirection())?;
+        let location: Uri = location.to_str().ok()?.parse().ok()?;
+        let path = location.path_and_query().map_or("/", |path| path.as_str()).to_owned();
+        let Some(host) = location.host() else { return Some(Self { path, ..*self }) };
+        let is_https = location.scheme_str() == Some("https");
+        let port = location.port_u16().unwrap_or(if is_https { 443 } else { 80 });
+        (host == self::host(action, target)).then_some(Self { is_https, port, path })
     }
 }
 
@@ -133,29 +138,29 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn headers_that_somebody_writes_down_take_the_place_of_the_usual_ones() {
+    async fn custom_headers_replace_defaults() {
         let target = Target { ip: [10, 42, 0, 7].into(), exec: Arc::new(NoExec) };
-        let asked = async |action: serde_json::Value| {
+        let sent_request = async |action: serde_json::Value| {
             let action: HTTPGetAction = serde_json::from_value(action).unwrap();
-            let (ours, mut theirs) = tokio::io::duplex(4096);
-            let page = Page { is_secured: false, port: 80, path: "/".to_owned() };
-            let answer = async {
+            let (client, mut server) = tokio::io::duplex(4096);
+            let url = ProbeUrl { is_https: false, port: 80, path: "/".to_owned() };
+            let response = async {
                 let mut text = Vec::new();
                 while !text.ends_with(b"\r\n\r\n") {
-                    text.push(theirs.read_u8().await.unwrap());
+                    text.push(server.read_u8().await.unwrap());
                 }
-                theirs.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n").await.unwrap();
+                server.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n").await.unwrap();
                 String::from_utf8(text).unwrap().replace("\r\n", "\n")
             };
-            tokio::join!(page.ask(ours, &action, &target), answer).1
+            tokio::join!(url.send(client, &action, &target), response).1
         };
         assert_eq!(
-            asked(json!({"port": 80, "host": "db.example"})).await,
+            sent_request(json!({"port": 80, "host": "db.example"})).await,
             "GET / HTTP/1.1\nconnection: close\nhost: db.example:80\nuser-agent: kube-probe/1.36\naccept: */*\n\n"
         );
         let headers = json!([{"name": "Host", "value": "a"}, {"name": "User-Agent", "value": "b"}]);
         assert_eq!(
-            asked(json!({"port": 80, "httpHeaders": headers})).await,
+            sent_request(json!({"port": 80, "httpHeaders": headers})).await,
             "GET / HTTP/1.1\nconnection: close\naccept: */*\nhost: a\nuser-agent: b\n\n"
         );
     }
@@ -164,14 +169,14 @@ mod tests {
     fn a_redirect_is_followed_on_the_same_host_alone() {
         let target = Target { ip: [10, 42, 0, 7].into(), exec: Arc::new(NoExec) };
         let action: HTTPGetAction = serde_json::from_value(json!({"port": 8080})).unwrap();
-        let page = |is_secured, port, path: &str| Page { is_secured, port, path: path.to_owned() };
-        let next = |status: u16, to: &str| {
-            let answer = Response::builder().status(status).header(LOCATION, to).body(()).unwrap();
-            page(false, 8080, "/").next(&answer, &action, &target)
+        let url = |is_https, port, path: &str| ProbeUrl { is_https, port, path: path.to_owned() };
+        let next = |status: u16, location: &str| {
+            let response = Response::builder().status(status).header(LOCATION, location).body(()).unwrap();
+            url(false, 8080, "/").redirect_target(&response, &action, &target)
         };
-        assert_eq!(next(302, "/login?to=x"), Some(page(false, 8080, "/login?to=x")));
-        assert_eq!(next(301, "https://10.42.0.7/up"), Some(page(true, 443, "/up")));
-        assert_eq!(next(301, "http://10.42.0.7:81/up"), Some(page(false, 81, "/up")));
+        assert_eq!(next(302, "/login?to=x"), Some(url(false, 8080, "/login?to=x")));
+        assert_eq!(next(301, "https://10.42.0.7/up"), Some(url(true, 443, "/up")));
+        assert_eq!(next(301, "http://10.42.0.7:81/up"), Some(url(false, 81, "/up")));
         assert_eq!(next(302, "http://elsewhere.example/"), None);
         assert_eq!(next(200, "/up"), None);
     }

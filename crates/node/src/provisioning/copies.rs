@@ -11,101 +11,102 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::{Failure, about};
+use super::{Failure, involved_object};
 use crate::host::Host;
 
 /// So many at a time: they share one disk.
-const AT_ONCE: usize = 2;
-/// The pause after a failure; it doubles up to [`LONGEST_PAUSE`]: a copy that fails may have taken long.
-const FIRST_PAUSE: Duration = Duration::from_secs(1);
-const LONGEST_PAUSE: Duration = Duration::from_secs(300);
+const MAX_CONCURRENT_COPIES: usize = 2;
+/// The pause after a failure; it doubles up to [`MAX_BACKOFF`]: a copy that fails may have taken long.
+const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_BACKOFF: Duration = Duration::from_secs(300);
 
 /// What became of a copy.
-pub(super) type Ended = (ObjectRef, Result<(), Failure>);
+pub(super) type CopyResult = (ObjectRef, Result<(), Failure>);
 
 /// The copies that are under way, by what they are for.
 pub(super) struct Copies {
     running: HashMap<ObjectRef, CancellationToken>,
     /// Those that failed: when they are tried again, and after which pause.
     failed: HashMap<ObjectRef, (Instant, Duration)>,
-    told: mpsc::Sender<Ended>,
-    ended: mpsc::Receiver<Ended>,
+    result_sender: mpsc::Sender<CopyResult>,
+    results: mpsc::Receiver<CopyResult>,
 }
 
 impl Copies {
     pub(super) fn new() -> Self {
-        let (told, ended) = mpsc::channel(AT_ONCE);
-        Self { running: HashMap::new(), failed: HashMap::new(), told, ended }
+        let (result_sender, results) = mpsc::channel(MAX_CONCURRENT_COPIES);
+        Self { running: HashMap::new(), failed: HashMap::new(), result_sender, results }
     }
 
     /// Gives up those that nobody wants any more.
-    pub(super) fn keep_wanted(&mut self, actions: &[VolumeAction]) {
-        let wanted =
-            |object: &ObjectRef| actions.iter().any(|a| super::copies_data(a) && about(a) == *object);
-        for (_, unwanted) in self.running.iter().filter(|(object, _)| !wanted(object)) {
-            unwanted.cancel();
+    pub(super) fn cancel_unplanned(&mut self, actions: &[VolumeAction]) {
+        let is_planned = |object: &ObjectRef| {
+            actions.iter().any(|a| super::copies_data(a) && involved_object(a) == *object)
+        };
+        for (_, cancellation) in self.running.iter().filter(|(object, _)| !is_planned(object)) {
+            cancellation.cancel();
         }
-        self.failed.retain(|object, _| wanted(object));
+        self.failed.retain(|object, _| is_planned(object));
     }
 
     /// Whether something is under way for this object: then nothing else is done about it.
-    pub(super) fn has(&self, object: &ObjectRef) -> bool {
+    pub(super) fn is_running(&self, object: &ObjectRef) -> bool {
         self.running.contains_key(object)
     }
 
     /// Begins a copy, unless there are enough of them or, as of `now`, it has failed a moment ago.
-    pub(super) fn begin(&mut self, host: &Arc<Host>, action: VolumeAction, now: Instant) {
-        let object = about(&action);
-        let is_early = self.failed.get(&object).is_some_and(|(again, _)| *again > now);
-        if is_early || self.running.len() >= AT_ONCE {
+    pub(super) fn start(&mut self, host: &Arc<Host>, action: VolumeAction, now: Instant) {
+        let object = involved_object(&action);
+        let is_in_backoff = self.failed.get(&object).is_some_and(|(retry_at, _)| *retry_at > now);
+        if is_in_backoff || self.running.len() >= MAX_CONCURRENT_COPIES {
             return;
         }
-        let unwanted = CancellationToken::new();
-        self.running.insert(object.clone(), unwanted.clone());
-        let (host, told) = (Arc::clone(host), self.told.clone());
+        let cancellation = CancellationToken::new();
+        self.running.insert(object.clone(), cancellation.clone());
+        let (host, result_sender) = (Arc::clone(host), self.result_sender.clone());
         let task = {
             let host = Arc::clone(&host);
             async move {
-                let copying = super::copy(&host, action, unwanted.clone());
+                let copying = super::execute(&host, action, cancellation.clone());
                 tokio::pin!(copying);
-                let ended = tokio::select! {
-                    ended = &mut copying => ended,
+                let result = tokio::select! {
+                    result = &mut copying => result,
                     () = host.work.stopped() => {
                         // It ends in good order, with the pods going on.
-                        unwanted.cancel();
+                        cancellation.cancel();
                         copying.await
                     }
                 };
-                let _ = told.send((object, ended)).await;
+                let _ = result_sender.send((object, result)).await;
             }
         };
         host.work.spawn(task);
     }
 
     /// The next that ends.
-    pub(super) async fn next(&mut self) -> Ended {
-        let Some((object, ended)) = self.ended.recv().await else { return std::future::pending().await };
+    pub(super) async fn next(&mut self) -> CopyResult {
+        let Some((object, result)) = self.results.recv().await else { return std::future::pending().await };
         self.running.remove(&object);
-        if ended.is_ok() {
+        if result.is_ok() {
             self.failed.remove(&object);
         } else {
-            let before = self.failed.get(&object).map(|(_, pause)| *pause);
-            let pause = before.map_or(FIRST_PAUSE, |pause| (pause * 2).min(LONGEST_PAUSE));
-            self.failed.insert(object.clone(), (Instant::now() + pause, pause));
+            let previous = self.failed.get(&object).map(|(_, backoff)| *backoff);
+            let backoff = previous.map_or(INITIAL_BACKOFF, |backoff| (backoff * 2).min(MAX_BACKOFF));
+            self.failed.insert(object.clone(), (Instant::now() + backoff, backoff));
         }
-        (object, ended)
+        (object, result)
     }
 
     /// When a copy is tried again that had failed a moment ago, as of `now`.
     pub(super) fn next_retry(&self, now: Instant) -> Option<Instant> {
-        self.failed.values().map(|(again, _)| *again).filter(|again| *again > now).min()
+        self.failed.values().map(|(retry_at, _)| *retry_at).filter(|retry_at| *retry_at > now).min()
     }
 }
 
 /// Resolves at this moment; never, when there is none.
-pub(super) async fn at(moment: Option<Instant>) {
-    match moment {
-        Some(moment) => tokio::time::sleep_until(moment).await,
+pub(super) async fn sleep_until_opt(deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => tokio::time::sleep_until(deadline).await,
         None => std::future::pending().await,
     }
 }

@@ -22,7 +22,7 @@ use crate::hooks::{ExecInContainer, RuntimeExec};
 use crate::host::Host;
 
 /// Pods may come while others are frozen; so often is looked again.
-const LOOKS: usize = 5;
+const MAX_FREEZE_ROUNDS: usize = 5;
 
 /// The pods that mount a claim.
 pub(super) struct PodWriters {
@@ -32,19 +32,19 @@ pub(super) struct PodWriters {
     /// The claim whose volume is copied; nobody writes to a snapshot.
     pub(super) claim: Option<(String, String)>,
     /// Whom to tell about commands that fail after the copy.
-    pub(super) about: ObjectRef,
+    pub(super) event_target: ObjectRef,
     /// Cancelled when nobody wants the copy any more.
-    pub(super) unwanted: CancellationToken,
-    pub(super) held: Mutex<Held>,
+    pub(super) cancellation: CancellationToken,
+    pub(super) state: Mutex<QuiesceState>,
 }
 
 /// What was done to the pods.
 #[derive(Default)]
-pub(super) struct Held {
+pub(super) struct QuiesceState {
     /// Those whose commands were begun.
-    told: Vec<Pod>,
+    hooked_pods: Vec<Pod>,
     /// Other copies whose pods have commands wait for this.
-    turn: Option<OwnedMutexGuard<()>>,
+    guard: Option<OwnedMutexGuard<()>>,
     /// By uid.
     frozen: Vec<(String, Frozen)>,
 }
@@ -55,59 +55,60 @@ impl PodWriters {
         let Some((namespace, claim)) = &self.claim else { return Vec::new() };
         let world = self.host.informers.world();
         let users = inventory::users(&world, namespace, claim);
-        let here = |pod: &&Pod| {
+        let is_local = |pod: &&Pod| {
             pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref()) == Some(&self.host.config.name)
         };
-        users.filter(here).cloned().collect()
+        users.filter(is_local).cloned().collect()
     }
 
     /// All that may write there, by uid: also what runs of pods of which the API knows nothing any more.
     async fn running(&self) -> Result<BTreeSet<String>, String> {
         let Some((namespace, claim)) = &self.claim else { return Ok(BTreeSet::new()) };
-        let left = claims::users(&*self.host.runtime, namespace, claim).await.map_err(|e| e.to_string())?;
-        Ok(self.pods().into_iter().filter_map(|pod| pod.metadata.uid).chain(left).collect())
+        let sandbox_users =
+            claims::users(&*self.host.runtime, namespace, claim).await.map_err(|e| e.to_string())?;
+        Ok(self.pods().into_iter().filter_map(|pod| pod.metadata.uid).chain(sandbox_users).collect())
     }
 
     /// Runs `before-snapshot` in all pods that have it.
-    async fn tell(&self) -> Result<(), String> {
+    async fn run_before_hooks(&self) -> Result<(), String> {
         if self.pods().iter().any(|pod| Commands::of(pod).is_ok_and(|commands| !commands.are_none())) {
-            let turn = Arc::clone(&self.host.telling).lock_owned().await;
-            self.lock().turn = Some(turn);
+            let guard = Arc::clone(&self.host.quiesce_lock).lock_owned().await;
+            self.lock().guard = Some(guard);
         }
         for pod in self.pods() {
-            self.lock().told.push(pod.clone());
+            self.lock().hooked_pods.push(pod.clone());
             if Commands::of(&pod).is_ok_and(|commands| !commands.after.is_empty()) {
-                let mark = mark(&self.host, &pod);
-                match std::fs::write(&mark, "") {
+                let marker = marker_path(&self.host, &pod);
+                match std::fs::write(&marker, "") {
                     // Nothing of the pod has begun.
                     Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
-                    written => written.map_err(|error| format!("{}: {error}", mark.display()))?,
+                    written => written.map_err(|error| format!("{}: {error}", marker.display()))?,
                 }
             }
-            run(&self.host, &pod, |commands| commands.before).await?;
+            run_hook(&self.host, &pod, |commands| commands.before).await?;
         }
         Ok(())
     }
 
     async fn freeze_all(&self) -> Result<(), String> {
-        for _ in 0..LOOKS {
+        for _ in 0..MAX_FREEZE_ROUNDS {
             let frozen: BTreeSet<String> = self.lock().frozen.iter().map(|(uid, _)| uid.clone()).collect();
-            let mut are_new = false;
+            let mut froze_any = false;
             for uid in self.running().await? {
                 if frozen.contains(&uid) {
                     continue;
                 }
                 match self.host.runtime.freeze_pod_sandbox(&uid).await {
-                    Ok(held) => {
-                        are_new = true;
-                        self.lock().frozen.push((uid, held));
+                    Ok(freeze_guard) => {
+                        froze_any = true;
+                        self.lock().frozen.push((uid, freeze_guard));
                     }
                     // It has not begun yet, or has ended.
                     Err(runtime::Error::NotFound { .. }) => {}
                     Err(error) => return Err(error.to_string()),
                 }
             }
-            if !are_new {
+            if !froze_any {
                 return Ok(());
             }
         }
@@ -115,25 +116,25 @@ impl PodWriters {
     }
 
     /// Whether all pods were held all the time, and no other has come.
-    async fn were_still(&self) -> bool {
-        let known: BTreeSet<String> = {
-            let mut held = self.lock();
-            if held.frozen.iter_mut().any(|(_, frozen)| (&mut frozen.thawed).now_or_never().is_some()) {
+    async fn stayed_frozen(&self) -> bool {
+        let frozen_uids: BTreeSet<String> = {
+            let mut state = self.lock();
+            if state.frozen.iter_mut().any(|(_, frozen)| (&mut frozen.thawed).now_or_never().is_some()) {
                 return false;
             }
-            held.frozen.iter().map(|(uid, _)| uid.clone()).collect()
+            state.frozen.iter().map(|(uid, _)| uid.clone()).collect()
         };
         let Ok(running) = self.running().await else { return false };
-        for uid in running.difference(&known) {
-            if self.host.runtime.containers(uid).await.is_ok_and(|all| !all.is_empty()) {
+        for uid in running.difference(&frozen_uids) {
+            if self.host.runtime.containers(uid).await.is_ok_and(|containers| !containers.is_empty()) {
                 return false;
             }
         }
         true
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Held> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> std::sync::MutexGuard<'_, QuiesceState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -144,47 +145,47 @@ impl Writers for PodWriters {
 
     fn hold(&self) -> Result<(), String> {
         self.handle.block_on(async {
-            let told = self.unwanted.run_until_cancelled(self.tell()).await;
-            told.unwrap_or_else(|| Err("the copy is not wanted any more".to_owned()))?;
+            let result = self.cancellation.run_until_cancelled(self.run_before_hooks()).await;
+            result.unwrap_or_else(|| Err("the copy is not wanted any more".to_owned()))?;
             self.freeze_all().await
         })
     }
 
     fn release(&self) -> Result<(), String> {
-        let were_still = self.handle.block_on(self.were_still());
+        let stayed_frozen = self.handle.block_on(self.stayed_frozen());
         // First of all they go on.
-        let Held { told, frozen, turn } = std::mem::take(&mut *self.lock());
+        let QuiesceState { hooked_pods, frozen, guard } = std::mem::take(&mut *self.lock());
         drop(frozen);
         self.handle.block_on(async {
-            for pod in told {
-                end(&self.host, &pod, &self.about).await;
+            for pod in hooked_pods {
+                run_after_hook(&self.host, &pod, &self.event_target).await;
             }
         });
-        drop(turn);
-        let why = || "a pod that mounts the volume has begun or ended while it was copied".to_owned();
-        were_still.then_some(()).ok_or_else(why)
+        drop(guard);
+        let reason = || "a pod that mounts the volume has begun or ended while it was copied".to_owned();
+        stayed_frozen.then_some(()).ok_or_else(reason)
     }
 
     fn want_copy(&self) -> bool {
-        !self.unwanted.is_cancelled()
+        !self.cancellation.is_cancelled()
     }
 }
 
 /// Lets the pods go on whose `before-snapshot` was begun by a stead that has been killed since.
-pub(super) async fn end_all(host: &Host) {
+pub(super) async fn resume_interrupted(host: &Host) {
     let pods: Vec<Pod> = {
         let world = host.informers.world();
-        world.pods.iter().filter(|pod| mark(host, pod).exists()).map(|pod| (**pod).clone()).collect()
+        world.pods.iter().filter(|pod| marker_path(host, pod).exists()).map(|pod| (**pod).clone()).collect()
     };
-    join_all(pods.iter().map(|pod| async move { end(host, pod, &object_ref(pod)).await })).await;
+    join_all(pods.iter().map(|pod| async move { run_after_hook(host, pod, &object_ref(pod)).await })).await;
 }
 
-/// Runs `after-snapshot`; that it has failed is told about the object `about`.
-async fn end(host: &Host, pod: &Pod, about: &ObjectRef) {
-    if let Err(why) = run(host, pod, |commands| commands.after).await {
-        host.provisioner.recorder.record(about, EventType::Warning, "AfterSnapshotFailed", &why);
+/// Runs `after-snapshot`; that it has failed is told about the object `event_target`.
+async fn run_after_hook(host: &Host, pod: &Pod, event_target: &ObjectRef) {
+    if let Err(reason) = run_hook(host, pod, |commands| commands.after).await {
+        host.provisioner.recorder.record(event_target, EventType::Warning, "AfterSnapshotFailed", &reason);
     }
-    match std::fs::remove_file(mark(host, pod)) {
+    match std::fs::remove_file(marker_path(host, pod)) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
             tracing::warn!("after a snapshot: {error}");
         }
@@ -193,25 +194,26 @@ async fn end(host: &Host, pod: &Pod, about: &ObjectRef) {
 }
 
 /// The file that is there from before `before-snapshot` until `after-snapshot` has run.
-fn mark(host: &Host, pod: &Pod) -> PathBuf {
+fn marker_path(host: &Host, pod: &Pod) -> PathBuf {
     host.pod_dir(pod.metadata.uid.as_deref().unwrap_or_default()).join("in-snapshot")
 }
 
 /// Runs one of the pod's commands, if it has that.
-async fn run(host: &Host, pod: &Pod, which: fn(Commands) -> Vec<String>) -> Result<(), String> {
-    let spoken = format!("pod/{}", pod.metadata.name.as_deref().unwrap_or_default());
-    let commands = Commands::of(pod).map_err(|why| format!("{spoken}: {why}"))?;
+async fn run_hook(host: &Host, pod: &Pod, select: fn(Commands) -> Vec<String>) -> Result<(), String> {
+    let pod_name = format!("pod/{}", pod.metadata.name.as_deref().unwrap_or_default());
+    let commands = Commands::of(pod).map_err(|reason| format!("{pod_name}: {reason}"))?;
     let (timeout, container) = (commands.timeout, commands.container.clone());
-    let argv = which(commands);
+    let argv = select(commands);
     if argv.is_empty() {
         return Ok(());
     }
-    let told = format!("command {argv:?} in container {container} of {spoken}");
+    let description = format!("command {argv:?} in container {container} of {pod_name}");
     let sandbox = pod.metadata.uid.clone().unwrap_or_default();
-    let all = host.runtime.containers(&sandbox).await.map_err(|e| format!("{told}: {e}"))?;
-    let runs = |state: &ContainerState| matches!(state, ContainerState::Running { .. });
-    let is_it = |id: &str| id.rsplit_once('.').is_some_and(|(name, _)| name == container);
-    let running = all.into_iter().find(|status| is_it(&status.config.id) && runs(&status.state));
+    let containers = host.runtime.containers(&sandbox).await.map_err(|e| format!("{description}: {e}"))?;
+    let is_running = |state: &ContainerState| matches!(state, ContainerState::Running { .. });
+    let is_target = |id: &str| id.rsplit_once('.').is_some_and(|(name, _)| name == container);
+    let running =
+        containers.into_iter().find(|status| is_target(&status.config.id) && is_running(&status.state));
     let Some(running) = running else {
         // Nothing of it is in memory that would be missing on the disk.
         return Ok(());
@@ -219,11 +221,13 @@ async fn run(host: &Host, pod: &Pod, which: fn(Commands) -> Vec<String>) -> Resu
     let runtime = Arc::clone(&host.runtime);
     let exec = RuntimeExec { runtime, sandbox, container: running.config.id };
     match tokio::time::timeout(timeout, exec.exec(argv)).await {
-        Err(_) => Err(format!("{told} has not ended within {} s", timeout.as_secs())),
-        Ok(Err(error)) => Err(format!("{told}: {error}")),
-        Ok(Ok(output)) if output.exit_code != 0 => {
-            Err(format!("{told} has ended with exit code {}: {}", output.exit_code, output.text.trim()))
-        }
+        Err(_) => Err(format!("{description} has not ended within {} s", timeout.as_secs())),
+        Ok(Err(error)) => Err(format!("{description}: {error}")),
+        Ok(Ok(output)) if output.exit_code != 0 => Err(format!(
+            "{description} has ended with exit code {}: {}",
+            output.exit_code,
+            output.text.trim()
+        )),
         Ok(Ok(_)) => Ok(()),
     }
 }

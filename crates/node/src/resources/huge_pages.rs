@@ -7,7 +7,7 @@ use apimachinery::resource_list::{add, huge_page_size, pod_total};
 use k8s_openapi::api::core::v1::{Container, Pod};
 use volumes::Medium;
 
-use super::{Text, limits, shared};
+use super::{Text, limits, pod_level_resources};
 
 fn amounts(list: Option<&BTreeMap<String, Text>>) -> BTreeMap<&str, i64> {
     let huge = list.into_iter().flatten().filter(|(name, _)| huge_page_size(name).is_some());
@@ -16,7 +16,7 @@ fn amounts(list: Option<&BTreeMap<String, Text>>) -> BTreeMap<&str, i64> {
 }
 
 fn pod_level(pod: &Pod) -> BTreeMap<&str, i64> {
-    amounts(shared(pod).and_then(|resources| resources.limits.as_ref()))
+    amounts(pod_level_resources(pod).and_then(|resources| resources.limits.as_ref()))
 }
 
 fn by_page_size<'a>(amounts: impl IntoIterator<Item = (&'a str, i64)>) -> BTreeMap<u64, u64> {
@@ -47,7 +47,7 @@ pub(crate) fn medium(pod: &Pod, medium: &str) -> Result<Medium, String> {
     let unknown = || {
         format!("unknown storage medium {medium:?}; use Memory, HugePages or HugePages-<size>, or omit it")
     };
-    let wanted = match (medium, medium.strip_prefix("HugePages-")) {
+    let requested_size = match (medium, medium.strip_prefix("HugePages-")) {
         ("", _) => return Ok(Medium::Disk),
         ("Memory", _) => return Ok(Medium::Memory),
         ("HugePages", _) => None,
@@ -56,7 +56,9 @@ pub(crate) fn medium(pod: &Pod, medium: &str) -> Result<Medium, String> {
         }
         (_, None) => return Err(unknown()),
     };
-    let mut sizes = pod_limits(pod).into_keys().filter(|size| wanted.is_none_or(|wanted| wanted == *size));
+    let mut sizes = pod_limits(pod)
+        .into_keys()
+        .filter(|size| requested_size.is_none_or(|requested_size| requested_size == *size));
     match (sizes.next(), sizes.next()) {
         (Some(size), None) => Ok(Medium::HugePages(size)),
         (Some(_), Some(_)) => Err(format!(
@@ -80,20 +82,20 @@ mod tests {
         let spec = json!({"initContainers": [limited("4Mi")],
             "containers": [limited("2Mi"), limited("4Mi"), {"name": "none"}]});
         let mut pod: Pod = serde_json::from_value(json!({"spec": spec})).unwrap();
-        let of =
+        let limits_of =
             |pod: &Pod, index: usize| container_limits(pod, &pod.spec.as_ref().unwrap().containers[index]);
         assert_eq!(pod_limits(&pod), [(2 << 20, 6 << 20)].into());
-        assert_eq!(of(&pod, 2), BTreeMap::new());
+        assert_eq!(limits_of(&pod, 2), BTreeMap::new());
         assert_eq!(medium(&pod, "HugePages"), Ok(Medium::HugePages(2 << 20)));
         assert!(medium(&pod, "HugePages-1Gi").unwrap_err().contains("no matching resource request"));
         for unknown in ["memory", "HugePages-0", "HugePagesX"] {
             assert!(medium(&pod, unknown).unwrap_err().starts_with("unknown storage medium"));
         }
 
-        let whole = json!({"limits": {"hugepages-2Mi": "8Mi", "hugepages-1Gi": "1Gi"}});
-        pod.spec.as_mut().unwrap().resources = serde_json::from_value(whole).unwrap();
+        let pod_resources = json!({"limits": {"hugepages-2Mi": "8Mi", "hugepages-1Gi": "1Gi"}});
+        pod.spec.as_mut().unwrap().resources = serde_json::from_value(pod_resources).unwrap();
         assert_eq!(pod_limits(&pod), [(2 << 20, 8 << 20), (1 << 30, 1 << 30)].into());
-        assert_eq!(of(&pod, 0), [(2 << 20, 2 << 20), (1 << 30, 1 << 30)].into());
+        assert_eq!(limits_of(&pod, 0), [(2 << 20, 2 << 20), (1 << 30, 1 << 30)].into());
         assert_eq!(medium(&pod, "HugePages-1Gi"), Ok(Medium::HugePages(1 << 30)));
         assert!(medium(&pod, "HugePages").unwrap_err().contains("ambiguous"));
     }

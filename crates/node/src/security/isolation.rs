@@ -45,21 +45,24 @@ fn check(pod: &Pod, container: &Container, host_enforces_selinux: impl Fn() -> b
 
 /// Returns the container's profile and the field that sets it, unless it is unconfined (`apparmor.GetProfile`).
 fn app_armor_profile<'a>(pod: &'a Pod, container: &'a Container) -> Option<(&'a str, String)> {
-    let own = container.security_context.as_ref().and_then(|context| context.app_armor_profile.as_ref());
+    let container_level =
+        container.security_context.as_ref().and_then(|context| context.app_armor_profile.as_ref());
     let key = format!("{APP_ARMOR_ANNOTATION}{}", container.name);
     let annotation = pod.metadata.annotations.as_ref().and_then(|all| all.get(&key));
-    if let Some(profile) = annotation.filter(|profile| own.is_none() && !profile.is_empty()) {
+    if let Some(profile) = annotation.filter(|profile| container_level.is_none() && !profile.is_empty()) {
         return (profile != "unconfined").then(|| (profile.as_str(), format!("the annotation {key}")));
     }
-    let profile = own.or_else(|| pod.spec.as_ref()?.security_context.as_ref()?.app_armor_profile.as_ref())?;
+    let profile = container_level
+        .or_else(|| pod.spec.as_ref()?.security_context.as_ref()?.app_armor_profile.as_ref())?;
     let name = profile.localhost_profile.as_deref().unwrap_or(&profile.type_);
     (profile.type_ != "Unconfined").then(|| (name, "securityContext.appArmorProfile".to_owned()))
 }
 
 fn requests_selinux(pod: &Pod, container: &Container) -> bool {
     let context = container.security_context.as_ref();
-    let own = context.and_then(|context| context.se_linux_options.as_ref());
-    let options = own.or_else(|| pod.spec.as_ref()?.security_context.as_ref()?.se_linux_options.as_ref());
+    let container_level = context.and_then(|context| context.se_linux_options.as_ref());
+    let options =
+        container_level.or_else(|| pod.spec.as_ref()?.security_context.as_ref()?.se_linux_options.as_ref());
     let confines = |options: &SELinuxOptions| {
         *options != SELinuxOptions::default()
             && !matches!(options.type_.as_deref(), Some("spc_t" | "unconfined_t"))
@@ -92,9 +95,9 @@ mod tests {
             (level, "", &json!({"seLinuxOptions": {"type": "spc_t"}}), true, ""),
             (none, "", &json!({"seLinuxOptions": {}}), true, ""),
         ];
-        for (of_pod, annotation, own, enforcing, expected) in cases {
+        for (pod_level, annotation, container_level, enforcing, expected) in cases {
             let value = json!({"metadata": {"annotations": {format!("{APP_ARMOR_ANNOTATION}c"): annotation}},
-                "spec": {"securityContext": of_pod, "containers": [{"name": "c", "securityContext": own}]}});
+                "spec": {"securityContext": pod_level, "containers": [{"name": "c", "securityContext": container_level}]}});
             let pod: Pod = serde_json::from_value(value.clone()).unwrap();
             let error = check(&pod, &pod.spec.as_ref().unwrap().containers[0], || enforcing)
                 .err()

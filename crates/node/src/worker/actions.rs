@@ -12,26 +12,26 @@ use planner::nodes::check_runtime_class;
 use planner::pod_actions::{ContainerId, PodAction, Volumes};
 use runtime::{Processes, SandboxConfig};
 
-use super::{Refusal, Surround, Worker, lock};
-use crate::container_config::{DEFAULT_GRACE_SECONDS, kept, runtime_id};
-use crate::host::{machine_name, now};
-use crate::image_needs::Taker;
+use super::{RetryableError, SandboxPhase, Worker, lock};
+use crate::container_config::{DEFAULT_GRACE_SECONDS, annotation_keys, runtime_id};
+use crate::host::{host_name, now};
 use crate::pod_volumes::{self, PodMounts, SetUpError};
+use crate::required_images::ImageConsumer;
 use crate::{claims, etc_files, policies, resources, security};
 
 /// How long to wait before a sandbox that could not be made is tried again, by tries: 1 s, 2 s, … 10 s.
-const LONGEST_SANDBOX_RETRY: i64 = 10;
+const MAX_SANDBOX_BACKOFF_SECONDS: i64 = 10;
 /// How long to wait before what failed for a reason that cannot be watched (a path of the host, a user of an
 /// image) is tried again.
-pub(super) const RETRY: SignedDuration = SignedDuration::from_secs(5);
+pub(super) const RETRY_INTERVAL: SignedDuration = SignedDuration::from_secs(5);
 
 impl Worker {
-    pub(super) async fn carry_out(self: &Arc<Self>, action: &PodAction) -> Result<(), String> {
+    pub(super) async fn execute_action(self: &Arc<Self>, action: &PodAction) -> Result<(), String> {
         match action {
             PodAction::PrepareVolumes => self.prepare_volumes().await,
             PodAction::RunSandbox => self.run_sandbox().await,
-            PodAction::PullImage { container } => self.pull(Taker::Container(container.clone())),
-            PodAction::PullVolumeImage { volume } => self.pull(Taker::Volume(volume.clone())),
+            PodAction::PullImage { container } => self.pull(ImageConsumer::Container(container.clone())),
+            PodAction::PullVolumeImage { volume } => self.pull(ImageConsumer::Volume(volume.clone())),
             PodAction::StartContainer { id, backoff_step } => self.start(id, *backoff_step).await?,
             PodAction::KillContainer { id, grace, message, after } => self.kill(id, *grace, message, after),
             PodAction::ResizeContainer { id } => self.resize(id).await,
@@ -48,8 +48,8 @@ impl Worker {
         let pod = self.handle.pod();
         // What containers do with the owners of their files is theirs, once one of them has run.
         let in_use = self.handle.has_run();
-        let free = if in_use { Ok(()) } else { claims::check(&self.host, &pod).await };
-        let outcome = match free {
+        let pvc_check = if in_use { Ok(()) } else { claims::check_not_in_use(&self.host, &pod).await };
+        let outcome = match pvc_check {
             Ok(()) => pod_volumes::prepare(&self.host, &pod, in_use).await,
             Err(missing) => Err(missing.into()),
         };
@@ -63,26 +63,26 @@ impl Worker {
             Err(error) => {
                 let (reason, message) = (error.reason().to_owned(), error.to_string());
                 state.volumes = Volumes::Waiting { reason, message };
-                state.mount_failure = Some(self.refused(&error, state.mount_failure.as_ref()));
+                state.mount_failure = Some(self.report_mount_failure(&error, state.mount_failure.as_ref()));
             }
         }
         drop(state);
         self.handle.wake();
     }
 
-    /// Tells of a failure, unless it is the one `before` it, and says when to try again.
-    fn refused(&self, error: &SetUpError, before: Option<&Refusal>) -> Refusal {
-        let why = error.to_string();
-        if before.is_none_or(|before| before.why != why) {
-            self.host.event(&self.handle.pod(), EventType::Warning, error.reason(), &why);
+    /// Tells of a failure, unless it is the one `previous` it, and says when to try again.
+    fn report_mount_failure(&self, error: &SetUpError, previous: Option<&RetryableError>) -> RetryableError {
+        let message = error.to_string();
+        if previous.is_none_or(|previous| previous.message != message) {
+            self.host.event(&self.handle.pod(), EventType::Warning, error.reason(), &message);
         }
-        Refusal { why, retry_at: after(RETRY) }
+        RetryableError { message, retry_at: time_after(RETRY_INTERVAL) }
     }
 
     /// Looks again at volumes whose objects have changed, or whose failure is some time ago: what they wait
     /// for may be there now. Files that show Secrets and ConfigMaps are kept current.
     pub(super) async fn refresh_volumes(&self) {
-        let due = self.host.tokens.due_in(&self.handle.uid).is_some_and(|left| left.is_zero());
+        let due = self.host.tokens.due_in(&self.handle.uid).is_some_and(|remaining| remaining.is_zero());
         let stale = self.handle.stale_volumes.swap(false, Ordering::AcqRel) || due;
         {
             let mut state = lock(&self.state);
@@ -101,36 +101,37 @@ impl Worker {
         let failure = pod_volumes::refresh_files(&self.host, &self.handle.pod(), &mut mounts).await.err();
         let mut state = lock(&self.state);
         state.mounts = mounts;
-        state.mount_failure = failure.map(|error| self.refused(&error, state.mount_failure.as_ref()));
+        state.mount_failure =
+            failure.map(|error| self.report_mount_failure(&error, state.mount_failure.as_ref()));
     }
 
     async fn run_sandbox(&self) {
-        let mut outcome = self.host.operations.time("run_podsandbox", self.make_sandbox()).await;
+        let mut outcome = self.host.operations.time("run_podsandbox", self.create_sandbox()).await;
         if outcome.is_err()
-            && let Err(also) = self.clear_sandbox().await
+            && let Err(cleanup_error) = self.clear_sandbox().await
         {
-            outcome = outcome.map_err(|error| format!("{error}; {also}"));
+            outcome = outcome.map_err(|error| format!("{error}; {cleanup_error}"));
         }
         let mut state = lock(&self.state);
         state.sandbox = match outcome {
-            Ok(ip) => Surround::Alive { ip },
+            Ok(ip) => SandboxPhase::Alive { ip },
             Err(error) => {
                 let tries = match &state.sandbox {
-                    Surround::Failed { tries, .. } => tries + 1,
+                    SandboxPhase::Failed { tries, .. } => tries + 1,
                     _ => 1,
                 };
                 let message = format!("Failed to create pod sandbox: {error}");
                 let pod = self.handle.pod();
                 self.host.event(&pod, EventType::Warning, "FailedCreatePodSandBox", &message);
-                let pause = SignedDuration::from_secs(i64::from(tries).min(LONGEST_SANDBOX_RETRY));
-                Surround::Failed { error: message, retry_at: after(pause), tries }
+                let delay = SignedDuration::from_secs(i64::from(tries).min(MAX_SANDBOX_BACKOFF_SECONDS));
+                SandboxPhase::Failed { error: message, retry_at: time_after(delay), tries }
             }
         };
         drop(state);
         self.handle.wake();
     }
 
-    async fn make_sandbox(&self) -> Result<IpAddr, String> {
+    async fn create_sandbox(&self) -> Result<IpAddr, String> {
         let pod = self.handle.pod();
         check_runtime_class(&self.host.informers.world(), &pod)?;
         security::isolation::check_pod(&pod)?;
@@ -145,16 +146,19 @@ impl Worker {
             id: self.handle.uid.clone(),
             namespace: self.handle.key.namespace.clone(),
             name: self.handle.key.name.clone(),
-            hostname: etc_files::hostname(&pod, &machine_name(), &self.host.config.cluster_domain)?,
+            hostname: etc_files::hostname(&pod, &host_name(), &self.host.config.cluster_domain)?,
             host_network: etc_files::is_on_host_network(&pod),
             host_ipc: spec.and_then(|s| s.host_ipc).unwrap_or(false),
-            processes: processes(spec),
+            processes: pid_namespace_mode(spec),
             sysctls,
             cgroup_parent: resources::cgroup_parent(&pod),
             resources: resources::pod_resources(&pod),
             annotations: [
-                (kept::GRACE_SECONDS, grace.unwrap_or(DEFAULT_GRACE_SECONDS.cast_signed()).to_string()),
-                (kept::CLAIMS, claims::names(&pod)),
+                (
+                    annotation_keys::GRACE_SECONDS,
+                    grace.unwrap_or(DEFAULT_GRACE_SECONDS.cast_signed()).to_string(),
+                ),
+                (annotation_keys::CLAIMS, claims::names(&pod)),
             ]
             .map(|(name, value)| (name.to_owned(), value))
             .into(),
@@ -185,7 +189,7 @@ impl Worker {
             name: self.handle.key.name.clone(),
         };
         // They must be there before the pod can send anything.
-        let policies = policies::settle(&self.host, Some(self.handle.key.clone())).await;
+        let policies = policies::sync(&self.host, Some(self.handle.key.clone())).await;
         policies.map_err(|e| format!("network: {e}"))?;
         let attached = self.host.network.attach(reference, pid).await;
         attached.map(|link| IpAddr::V4(link.ip)).map_err(|e| format!("network: {e}"))
@@ -198,23 +202,23 @@ impl Worker {
             Err(runtime::Error::NotFound { .. }) if was_unstarted => Ok(()),
             other => other.map_err(|e| e.to_string()),
         }?;
-        pod_volumes::forget_run(&self.host, &self.handle.uid, id).await.map_err(|e| e.to_string())
+        pod_volumes::remove_run_files(&self.host, &self.handle.uid, id).await.map_err(|e| e.to_string())
     }
 
     /// Takes away all of a sandbox, so that the next one begins anew.
     async fn clear_sandbox(&self) -> Result<(), String> {
-        self.end_sandbox().await?;
+        self.stop_and_detach_sandbox().await?;
         self.discard_sandbox().await
     }
 
     async fn discard_sandbox(&self) -> Result<(), String> {
         // They tell of an address that is no longer the pod's.
-        let forgotten = pod_volumes::forget_etc_files(&self.host, &self.handle.uid).await;
-        forgotten.map_err(|e| format!("files under /etc: {e}"))?;
+        let removed = pod_volumes::remove_etc_files(&self.host, &self.handle.uid).await;
+        removed.map_err(|e| format!("files under /etc: {e}"))?;
         ignore_missing(self.host.runtime.remove_pod_sandbox(&self.handle.uid).await)
     }
 
-    async fn end_sandbox(&self) -> Result<(), String> {
+    async fn stop_and_detach_sandbox(&self) -> Result<(), String> {
         ignore_missing(self.host.runtime.stop_pod_sandbox(&self.handle.uid).await)?;
         // The processes are gone: nobody uses the address any more.
         self.host.network.detach(&self.handle.uid).await;
@@ -222,9 +226,9 @@ impl Worker {
     }
 
     async fn stop_sandbox(&self) -> Result<(), String> {
-        self.end_sandbox().await?;
+        self.stop_and_detach_sandbox().await?;
         let mut state = lock(&self.state);
-        state.sandbox = Surround::Dead;
+        state.sandbox = SandboxPhase::Dead;
         state.probers.clear();
         Ok(())
     }
@@ -232,7 +236,7 @@ impl Worker {
     async fn remove_sandbox(&self) -> Result<(), String> {
         self.discard_sandbox().await?;
         let mut state = lock(&self.state);
-        state.sandbox = Surround::Absent;
+        state.sandbox = SandboxPhase::Absent;
         state.unstarted.clear();
         drop(state);
         self.handle.runtime_changed();
@@ -250,9 +254,9 @@ impl Worker {
 }
 
 /// Whose processes the pod's containers see.
-fn processes(spec: Option<&PodSpec>) -> Processes {
-    let says = |flag: fn(&PodSpec) -> Option<bool>| spec.and_then(flag).unwrap_or(false);
-    match (says(|s| s.host_pid), says(|s| s.share_process_namespace)) {
+fn pid_namespace_mode(spec: Option<&PodSpec>) -> Processes {
+    let is_set = |flag: fn(&PodSpec) -> Option<bool>| spec.and_then(flag).unwrap_or(false);
+    match (is_set(|s| s.host_pid), is_set(|s| s.share_process_namespace)) {
         (true, _) => Processes::Host,
         (false, true) => Processes::Pod,
         (false, false) => Processes::Container,
@@ -260,8 +264,8 @@ fn processes(spec: Option<&PodSpec>) -> Processes {
 }
 
 /// So long from now.
-pub(super) fn after(pause: SignedDuration) -> Timestamp {
-    now().saturating_add(pause).unwrap_or(Timestamp::MAX)
+pub(super) fn time_after(delay: SignedDuration) -> Timestamp {
+    now().saturating_add(delay).unwrap_or(Timestamp::MAX)
 }
 
 pub(super) fn ignore_missing(result: Result<(), runtime::Error>) -> Result<(), String> {

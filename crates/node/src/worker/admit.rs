@@ -11,31 +11,33 @@ impl Worker {
     /// What the node says to the pod. One that is going, has ended or has to wait for a former pod of its name
     /// is not asked about: nothing of it is begun.
     pub(super) fn admit(&self, pod: &Pod) -> Verdict {
-        let is_over = self.handle.is_over();
-        if is_over {
+        let has_terminated = self.handle.has_terminated();
+        if has_terminated {
             self.host.admission.release(&self.handle.uid);
         }
-        if self.is_going(pod) || is_over || self.handle.has_predecessor() {
-            return Verdict::Taken;
+        if self.is_terminating(pod) || has_terminated || self.handle.has_predecessor() {
+            return Verdict::Admitted;
         }
-        if let Some(verdict) = lock(&self.state).verdict.clone() {
+        if let Some(verdict) = lock(&self.state).admission.clone() {
             return verdict;
         }
         let node = self.host.informers.world().nodes.get("", &self.host.config.name).cloned();
         let verdict = self.host.admission.decide(&self.handle, node.as_deref(), now());
         match &verdict {
-            Verdict::Refused(rejection) => {
+            Verdict::Rejected(rejection) => {
                 self.host.event(pod, EventType::Warning, &rejection.reason, &rejection.message);
             }
-            Verdict::Crowded(rejection) if !std::mem::replace(&mut lock(&self.state).is_crowded, true) => {
-                let why =
+            Verdict::AwaitingTermination(rejection)
+                if !std::mem::replace(&mut lock(&self.state).reported_waiting, true) =>
+            {
+                let message =
                     format!("{}; it waits for pods that are gone and have not ended yet", rejection.message);
-                self.host.event(pod, EventType::Warning, &rejection.reason, &why);
+                self.host.event(pod, EventType::Warning, &rejection.reason, &message);
             }
             _ => {}
         }
-        if matches!(verdict, Verdict::Taken | Verdict::Refused(_)) {
-            lock(&self.state).verdict = Some(verdict.clone());
+        if matches!(verdict, Verdict::Admitted | Verdict::Rejected(_)) {
+            lock(&self.state).admission = Some(verdict.clone());
         }
         verdict
     }

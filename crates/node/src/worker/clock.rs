@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use planner::pod_actions::ImageState;
 
-use super::{Surround, Worker};
+use super::{SandboxPhase, Worker};
 use crate::host::{lock, now};
 
 impl Worker {
@@ -13,9 +13,9 @@ impl Worker {
         self.host.tokens.renew_now(&self.handle.uid);
         let state = &mut *lock(&self.state);
         let expire = |at: &mut Timestamp| *at = now().min(*at);
-        let refusals = state.refused.values_mut().chain(state.resize_errors.values_mut());
-        refusals.chain(&mut state.mount_failure).for_each(|refusal| expire(&mut refusal.retry_at));
-        if let Surround::Failed { retry_at, .. } = &mut state.sandbox {
+        let failures = state.config_failures.values_mut().chain(state.resize_errors.values_mut());
+        failures.chain(&mut state.mount_failure).for_each(|failure| expire(&mut failure.retry_at));
+        if let SandboxPhase::Failed { retry_at, .. } = &mut state.sandbox {
             expire(retry_at);
         }
         for image in state.images.values_mut() {

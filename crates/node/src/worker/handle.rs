@@ -13,7 +13,7 @@ use super::lock;
 
 /// What there is of a pod on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Remains {
+pub(crate) enum Footprint {
     /// Nothing but its logs.
     Nothing,
     /// What its containers wrote beside their volumes.
@@ -30,12 +30,12 @@ pub(crate) struct Handle {
     removed: AtomicBool,
     /// Why it has to leave.
     evicted: Mutex<Option<Eviction>>,
-    remains: watch::Sender<Remains>,
+    footprint: watch::Sender<Footprint>,
     predecessor: AtomicBool,
     pub(super) stale_records: AtomicBool,
     pub(super) stale_volumes: AtomicBool,
     pub(super) wake: Arc<Notify>,
-    looked: watch::Sender<bool>,
+    synced: watch::Sender<bool>,
     /// The runs as last seen; readers wait for changes of it.
     pub(super) records: watch::Sender<Vec<Record>>,
 }
@@ -48,12 +48,12 @@ impl Handle {
             pod: Mutex::new(pod),
             removed: AtomicBool::new(false),
             evicted: Mutex::default(),
-            remains: watch::channel(Remains::Alive).0,
+            footprint: watch::channel(Footprint::Alive).0,
             predecessor: AtomicBool::new(false),
             stale_records: AtomicBool::new(true),
             stale_volumes: AtomicBool::new(false),
             wake: Arc::new(Notify::new()),
-            looked: watch::channel(false).0,
+            synced: watch::channel(false).0,
             records: watch::channel(Vec::new()).0,
         })
     }
@@ -65,14 +65,14 @@ impl Handle {
 
     /// The API has a newer version.
     pub(crate) fn update(&self, pod: Arc<Pod>) {
-        let mut held = lock(&self.pod);
-        let (old, new) = (&held.metadata, &pod.metadata);
+        let mut current = lock(&self.pod);
+        let (old, new) = (&current.metadata, &pod.metadata);
         // The downward API shows these in files.
         if old.labels != new.labels || old.annotations != new.annotations {
             self.stale_volumes.store(true, Ordering::Release);
         }
-        *held = pod;
-        drop(held);
+        *current = pod;
+        drop(current);
         self.wake();
     }
 
@@ -88,8 +88,8 @@ impl Handle {
     }
 
     /// The node has decided that the pod has to leave.
-    pub(crate) fn evict(&self, why: Eviction) {
-        *lock(&self.evicted) = Some(why);
+    pub(crate) fn evict(&self, eviction: Eviction) {
+        *lock(&self.evicted) = Some(eviction);
         self.wake();
     }
 
@@ -100,26 +100,26 @@ impl Handle {
 
     /// Returns whether the pod has finished and is not being deleted.
     pub(crate) fn can_retire(&self) -> bool {
-        self.is_over() && !self.is_removed() && self.pod().metadata.deletion_timestamp.is_none()
+        self.has_terminated() && !self.is_removed() && self.pod().metadata.deletion_timestamp.is_none()
     }
 
-    pub(super) fn set_remains(&self, remains: Remains) {
-        self.remains.send_if_modified(|held| std::mem::replace(held, remains) != remains);
+    pub(super) fn set_footprint(&self, footprint: Footprint) {
+        self.footprint.send_if_modified(|current| std::mem::replace(current, footprint) != footprint);
     }
 
     /// Resolves when no more than this is left of the pod.
-    pub(crate) async fn left(&self, most: Remains) {
+    pub(crate) async fn wait_for_cleanup(&self, max_footprint: Footprint) {
         // The sender lives as long as self: this cannot fail while we are borrowed.
-        let _ = self.remains.subscribe().wait_for(|remains| *remains <= most).await;
+        let _ = self.footprint.subscribe().wait_for(|footprint| *footprint <= max_footprint).await;
     }
 
     /// Whether the pod has Succeeded or Failed, and nothing of it runs any more.
-    pub(crate) fn is_over(&self) -> bool {
+    pub(crate) fn has_terminated(&self) -> bool {
         is_terminal(&self.pod()) && !self.records.borrow().iter().any(Record::is_alive)
     }
 
     /// Whether the API counts nothing of the pod any more: it is gone there, or has ended.
-    pub(crate) fn is_given_up(&self) -> bool {
+    pub(crate) fn is_removed_or_terminal(&self) -> bool {
         self.is_removed() || is_terminal(&self.pod())
     }
 
@@ -156,14 +156,14 @@ impl Handle {
     }
 
     /// The worker has looked at the pod, and has told the API what it saw where it could.
-    pub(super) fn set_looked(&self) {
-        self.looked.send_replace(true);
+    pub(super) fn mark_synced(&self) {
+        self.synced.send_replace(true);
     }
 
     /// Resolves when the worker has looked at the pod once.
-    pub(crate) async fn looked(&self) {
+    pub(crate) async fn synced(&self) {
         // The sender lives as long as self: this cannot fail while we are borrowed.
-        let _ = self.looked.subscribe().wait_for(|looked| *looked).await;
+        let _ = self.synced.subscribe().wait_for(|synced| *synced).await;
     }
 
     /// Whether any container of the pod was begun.

@@ -13,17 +13,17 @@ use runtime::{ContainerConfig, ContainerState, ContainerStatus, SandboxConfig};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::{Surround, Worker, lock};
-use crate::container_config::{DEFAULT_GRACE_SECONDS, kept, runtime_id};
+use super::{SandboxPhase, Worker, lock};
+use crate::container_config::{DEFAULT_GRACE_SECONDS, annotation_keys, runtime_id};
 use crate::hooks::run_hook;
 use crate::host::now;
 use crate::records::find;
 
 /// What a container gets after its stop signal at the least, even when its preStop hook used the grace
 /// period up (`minimumGracePeriodInSeconds`).
-pub(crate) const LEAST_GRACE: Duration = Duration::from_secs(2);
+pub(crate) const MIN_GRACE_PERIOD: Duration = Duration::from_secs(2);
 /// How long the end of a killed container is waited for before it is killed again.
-const AFTER_KILL: Duration = Duration::from_secs(5);
+const KILL_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// Upstream's reason for it (`pkg/kubelet/events`).
 const FAILED_TO_KILL: &str = "FailedKillPod";
 
@@ -33,7 +33,7 @@ impl Worker {
         let (deadline, changes) = watch::channel(Instant::now() + seconds(grace));
         match lock(&self.state).killing.entry(id.clone()) {
             Entry::Occupied(_) => return,
-            Entry::Vacant(place) => place.insert(deadline),
+            Entry::Vacant(entry) => entry.insert(deadline),
         };
         if let Some(prober) = lock(&self.state).probers.get(id) {
             prober.stop_liveness();
@@ -59,13 +59,13 @@ impl Worker {
         if !removed && pod.metadata.deletion_timestamp.is_none() {
             return;
         }
-        let left = Instant::now() + seconds(grace(pod, removed, now()));
+        let new_deadline = Instant::now() + seconds(grace(pod, removed, now()));
         for deadline in lock(&self.state).killing.values() {
-            deadline.send_if_modified(|held| {
+            deadline.send_if_modified(|current| {
                 // Deletion timestamps have whole seconds: less than one is no news.
-                let sooner = left + Duration::from_secs(1) < *held;
+                let sooner = new_deadline + Duration::from_secs(1) < *current;
                 if sooner {
-                    *held = left;
+                    *current = new_deadline;
                 }
                 sooner
             });
@@ -76,56 +76,56 @@ impl Worker {
         if !wants_no_notice(pod) {
             self.pre_stop(pod, id, &mut deadline).await;
             tokio::select! {
-                () = self.all_ended(|run| after.contains(&run.name)) => {}
-                () = deadline.passed(Instant::now()) => {}
+                () = self.wait_for_all_exits(|run| after.contains(&run.name)) => {}
+                () = deadline.expired(Instant::now()) => {}
             }
         }
-        if self.is_going(&self.handle.pod()) {
+        if self.is_terminating(&self.handle.pod()) {
             // Who connects from now on finds another pod.
-            self.host.services.settled(self.handle.key.clone()).await;
+            self.host.services.wait_for_sync(self.handle.key.clone()).await;
         }
         if !wants_no_notice(pod) {
             let signal = self.stop_signal(id).await;
             self.signal(id, signal).await;
-            let least = Instant::now() + LEAST_GRACE;
+            let not_before = Instant::now() + MIN_GRACE_PERIOD;
             tokio::select! {
-                () = self.ended(id) => return,
-                () = deadline.passed(least) => {}
+                () = self.wait_for_exit(id) => return,
+                () = deadline.expired(not_before) => {}
             }
         }
-        let mut told = String::new();
+        let mut reported_uid = String::new();
         loop {
             self.signal(id, Signal::SIGKILL as i32).await;
-            if tokio::time::timeout(AFTER_KILL, self.ended(id)).await.is_ok() {
+            if tokio::time::timeout(KILL_RETRY_INTERVAL, self.wait_for_exit(id)).await.is_ok() {
                 return;
             }
-            self.tell_survival(id, &mut told).await;
+            self.report_unkillable(id, &mut reported_uid).await;
         }
     }
 
     /// Says that a container has survived SIGKILL, and why, on the pod that now has the name: often that is the next
-    /// one, which waits for this. `told` is the uid of the one that has heard of it.
-    async fn tell_survival(&self, id: &ContainerId, told: &mut String) {
+    /// one, which waits for this. `reported_uid` is the uid of the one that has heard of it.
+    async fn report_unkillable(&self, id: &ContainerId, reported_uid: &mut String) {
         let (key, container) = (&self.handle.key, &id.name);
         let Some(pod) = self.host.informers.world().pods.get(&key.namespace, &key.name).cloned() else {
             return;
         };
         let uid = pod.metadata.uid.clone().unwrap_or_default();
-        if *told == uid {
+        if *reported_uid == uid {
             return;
         }
         let pid = self.container(id).await.and_then(|status| match status.state {
             ContainerState::Running { pid, .. } => Some(pid),
             _ => None,
         });
-        let why = survival(pid.unwrap_or_default());
+        let reason = describe_stuck_process(pid.unwrap_or_default());
         let message = if uid == self.handle.uid {
-            format!("container {container} cannot be killed: {why}")
+            format!("container {container} cannot be killed: {reason}")
         } else {
-            format!("the last one cannot be killed: container {container}: {why}")
+            format!("the last one cannot be killed: container {container}: {reason}")
         };
         self.host.event(&pod, EventType::Warning, FAILED_TO_KILL, &message);
-        *told = uid;
+        *reported_uid = uid;
     }
 
     async fn pre_stop(&self, pod: &Pod, id: &ContainerId, deadline: &mut Deadline) {
@@ -142,8 +142,8 @@ impl Worker {
                 Err(error) => error,
             },
             // It has ended by itself meanwhile.
-            () = self.ended(id) => return,
-            () = deadline.passed(Instant::now()) => "it took longer than the grace period".to_owned(),
+            () = self.wait_for_exit(id) => return,
+            () = deadline.expired(Instant::now()) => "it took longer than the grace period".to_owned(),
         };
         let message = format!("PreStopHook failed: container {}: {failure}", id.name);
         self.host.container_event(pod, &id.name, EventType::Warning, "FailedPreStopHook", &message);
@@ -155,9 +155,9 @@ impl Worker {
 
     /// The run, as the runtime has it.
     async fn container(&self, id: &ContainerId) -> Option<ContainerStatus> {
-        let all = self.host.runtime.containers(&self.handle.uid).await.unwrap_or_default();
-        let wanted = runtime_id(id);
-        all.into_iter().find(|status| status.config.id == wanted)
+        let containers = self.host.runtime.containers(&self.handle.uid).await.unwrap_or_default();
+        let container_id = runtime_id(id);
+        containers.into_iter().find(|status| status.config.id == container_id)
     }
 
     async fn signal(&self, id: &ContainerId, signal: i32) {
@@ -171,21 +171,22 @@ impl Worker {
     }
 
     /// Resolves when the runtime says that the run has ended.
-    async fn ended(&self, id: &ContainerId) {
-        self.all_ended(|run| run == id).await;
+    async fn wait_for_exit(&self, id: &ContainerId) {
+        self.wait_for_all_exits(|run| run == id).await;
     }
 
     /// The same of all these runs.
-    async fn all_ended(&self, which: impl Fn(&ContainerId) -> bool) {
+    async fn wait_for_all_exits(&self, filter: impl Fn(&ContainerId) -> bool) {
         let mut records = self.handle.records();
-        let ended = |all: &Vec<Record>| !all.iter().any(|r| which(&r.id) && r.is_alive());
+        let have_exited =
+            |containers: &Vec<Record>| !containers.iter().any(|r| filter(&r.id) && r.is_alive());
         // The sender lives as long as the handle: this cannot fail while we are borrowed.
-        let _ = records.wait_for(ended).await;
+        let _ = records.wait_for(have_exited).await;
     }
 
     /// How to reach a container of this pod.
     pub(super) fn target(&self, id: &ContainerId) -> Option<crate::probes::Target> {
-        let Surround::Alive { ip } = lock(&self.state).sandbox else { return None };
+        let SandboxPhase::Alive { ip } = lock(&self.state).sandbox else { return None };
         let exec = crate::hooks::RuntimeExec {
             runtime: Arc::clone(&self.host.runtime),
             sandbox: self.handle.uid.clone(),
@@ -199,10 +200,10 @@ impl Worker {
 struct Deadline(watch::Receiver<Instant>);
 
 impl Deadline {
-    /// Resolves when it has passed, and `least` too.
-    async fn passed(&mut self, least: Instant) {
+    /// Resolves when it has passed, and `not_before` too.
+    async fn expired(&mut self, not_before: Instant) {
         loop {
-            let at = (*self.0.borrow_and_update()).max(least);
+            let at = (*self.0.borrow_and_update()).max(not_before);
             tokio::select! {
                 () = tokio::time::sleep_until(at) => return,
                 changed = self.0.changed() => if changed.is_err() {
@@ -214,7 +215,7 @@ impl Deadline {
 }
 
 /// What the kernel says of a process that should be dead (proc_pid_status(5)).
-fn survival(pid: u32) -> String {
+fn describe_stuck_process(pid: u32) -> String {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
     let field = |name| status.lines().find_map(|line| line.strip_prefix(name)).map(str::trim);
     match (field("Name:"), field("State:")) {
@@ -234,23 +235,24 @@ fn seconds(grace: i64) -> Duration {
 
 /// The number of the signal that asks a container to end: its own, or its image's, SIGTERM when neither names one.
 pub(crate) fn stop_signal(config: &ContainerConfig) -> i32 {
-    let named = config.annotations.get(kept::STOP_SIGNAL);
-    named.and_then(|name| parse_signal(name)).unwrap_or(Signal::SIGTERM as i32)
+    let signal_name = config.annotations.get(annotation_keys::STOP_SIGNAL);
+    signal_name.and_then(|name| parse_signal(name)).unwrap_or(Signal::SIGTERM as i32)
 }
 
 /// How long the containers of a sandbox may take to end when they are asked to, without a pod that says
 /// otherwise.
 pub(crate) fn termination_grace_period(config: &SandboxConfig) -> Duration {
-    let told = config.annotations.get(kept::GRACE_SECONDS).and_then(|seconds| seconds.parse().ok());
-    seconds(told.unwrap_or(DEFAULT_GRACE_SECONDS).try_into().unwrap_or(i64::MAX))
+    let stored =
+        config.annotations.get(annotation_keys::GRACE_SECONDS).and_then(|seconds| seconds.parse().ok());
+    seconds(stored.unwrap_or(DEFAULT_GRACE_SECONDS).try_into().unwrap_or(i64::MAX))
 }
 
 /// The first and the last of the signals without a meaning of their own, as the C library has them.
-const REAL_TIME: (i32, i32) = (34, 64);
+const REAL_TIME_SIGNALS: (i32, i32) = (34, 64);
 
 /// `SIGINT`, `INT`, `2` or `SIGRTMIN+3`.
 fn parse_signal(name: &str) -> Option<i32> {
-    let (first, last) = REAL_TIME;
+    let (first, last) = REAL_TIME_SIGNALS;
     if let Ok(number) = name.parse::<i32>() {
         return (1..=last).contains(&number).then_some(number);
     }

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use super::{Remains, Worker};
+use super::{Footprint, Worker};
 
-const LINGER: Duration = Duration::from_secs(1);
+const LINGER_DELAY: Duration = Duration::from_secs(1);
 
 /// Returns whether the pod's removal is delayed. A controller may be waiting to replace its pod, so that one never is.
 fn lingers(pod: &ObjectMeta) -> bool {
@@ -23,7 +23,7 @@ impl Worker {
         if !lingers(&self.handle.pod().metadata) {
             return;
         }
-        self.handle.set_remains(Remains::Nothing);
+        self.handle.set_footprint(Footprint::Nothing);
         let removed = async {
             while !self.handle.is_removed() {
                 self.handle.woken().await;
@@ -32,7 +32,7 @@ impl Worker {
         tokio::select! {
             biased;
             () = self.host.work.stopped() => {}
-            _ = tokio::time::timeout(LINGER, removed) => {}
+            _ = tokio::time::timeout(LINGER_DELAY, removed) => {}
         }
     }
 }

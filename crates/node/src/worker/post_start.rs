@@ -20,47 +20,47 @@ pub(super) fn hook(container: &Container) -> Option<&LifecycleHandler> {
 impl Worker {
     /// Notes that a run which is about to start waits for its hook.
     pub(super) fn expect_post_start(&self, id: &ContainerId) -> Result<(), String> {
-        let mark = self.post_start_mark(&id.name);
-        std::fs::write(&mark, id.attempt.to_string()).map_err(|e| format!("{}: {e}", mark.display()))?;
+        let marker = self.post_start_marker(&id.name);
+        std::fs::write(&marker, id.attempt.to_string()).map_err(|e| format!("{}: {e}", marker.display()))?;
         lock(&self.state).post_start.insert(id.clone());
         Ok(())
     }
 
     /// The run waits for nothing any more.
-    pub(super) fn forget_post_start(&self, id: &ContainerId) {
+    pub(super) fn clear_post_start(&self, id: &ContainerId) {
         lock(&self.state).post_start.remove(id);
         // A later run may wait for its own by now.
-        if self.is_marked(id)
-            && let Err(error) = std::fs::remove_file(self.post_start_mark(&id.name))
+        if self.has_post_start_marker(id)
+            && let Err(error) = std::fs::remove_file(self.post_start_marker(&id.name))
         {
             tracing::warn!("after a hook: {error}");
         }
     }
 
     /// Whether the run's hook has not succeeded yet, as far as an earlier stead knew.
-    fn is_marked(&self, id: &ContainerId) -> bool {
-        let attempt = std::fs::read_to_string(self.post_start_mark(&id.name));
+    fn has_post_start_marker(&self, id: &ContainerId) -> bool {
+        let attempt = std::fs::read_to_string(self.post_start_marker(&id.name));
         attempt.is_ok_and(|attempt| attempt == id.attempt.to_string())
     }
 
     /// Holds the number of the run whose hook has not succeeded yet.
-    fn post_start_mark(&self, container: &str) -> PathBuf {
+    fn post_start_marker(&self, container: &str) -> PathBuf {
         self.host.pod_dir(&self.handle.uid).join(format!("post-start-{container}"))
     }
 
     /// Sends the hooks again that an earlier stead did not see the end of.
     pub(super) async fn resume_post_start(self: &Arc<Self>) {
-        if let Err(why) = self.refresh_records().await {
-            tracing::warn!(pod = %self.handle.key.name, "hooks that were cut off stay so: {why}");
+        if let Err(error) = self.refresh_records().await {
+            tracing::warn!(pod = %self.handle.key.name, "hooks that were cut off stay so: {error}");
         }
         let (pod, records) = (self.handle.pod(), self.handle.records.borrow().clone());
-        if self.is_going(&pod) {
+        if self.is_terminating(&pod) {
             return;
         }
         for Record { id, .. } in records.iter().filter(|record| record.is_alive()) {
             if let Some(container) = find(&pod, &id.name)
                 && let Some(hook) = hook(&container)
-                && self.is_marked(id)
+                && self.has_post_start_marker(id)
             {
                 lock(&self.state).post_start.insert(id.clone());
                 self.post_start(&pod, &container, id, hook.clone());
@@ -81,7 +81,7 @@ impl Worker {
         self.host.work.spawn_until_stop(async move {
             match run_hook(&hook, &container, &target).await {
                 Ok(()) => {
-                    this.forget_post_start(&id);
+                    this.clear_post_start(&id);
                     this.handle.wake();
                 }
                 Err(error) => {
@@ -89,8 +89,13 @@ impl Worker {
                     let (kind, reason) = (EventType::Warning, "FailedPostStartHook");
                     this.host.container_event(&pod, &id.name, kind, reason, &message);
                     let grace = pod.spec.as_ref().and_then(|s| s.termination_grace_period_seconds);
-                    let then = after_failure(&pod, &container);
-                    this.kill(&id, grace.unwrap_or(30), &format!("failed its postStart hook{then}"), &[]);
+                    let consequence = after_failure(&pod, &container);
+                    this.kill(
+                        &id,
+                        grace.unwrap_or(30),
+                        &format!("failed its postStart hook{consequence}"),
+                        &[],
+                    );
                 }
             }
         });

@@ -9,50 +9,50 @@ use k8s_openapi::api::core::v1::{Container, Pod};
 use planner::EventType;
 use planner::pod_actions::{ImageState, Record};
 
-use super::actions::after;
-use super::progress::{LOOK, Told};
+use super::actions::time_after;
+use super::progress::{PROGRESS_INTERVAL, ProgressReporter};
 use super::{State, Worker, lock};
 use crate::host::now;
-use crate::image_needs::{self, ImageNeed, Taker};
 use crate::pull_secrets;
+use crate::required_images::{self, ImageConsumer, RequiredImage};
 
-/// The first pause after a failed pull; it doubles up to [`LONGEST_PAUSE`] (upstream's image back-off).
-const FIRST_PAUSE: SignedDuration = SignedDuration::from_secs(10);
-const LONGEST_PAUSE: SignedDuration = SignedDuration::from_mins(5);
+/// The first pause after a failed pull; it doubles up to [`MAX_BACKOFF`] (upstream's image back-off).
+const INITIAL_BACKOFF: SignedDuration = SignedDuration::from_secs(10);
+const MAX_BACKOFF: SignedDuration = SignedDuration::from_mins(5);
 
 impl Worker {
     /// Settles what the images of the pod's volumes and of each container to be started need, where that is not settled
     /// yet. Every start has its own answer; a volume has one for as long as the pod lives.
-    pub(super) fn choose_images(&self, pod: &Pod, records: &[Record], state: &mut State) {
-        for need in image_needs::of_pod(pod) {
-            let taker = &need.taker;
-            let runs = |name: &String| records.iter().any(|r| r.id.name == *name && r.is_alive());
-            if matches!(taker, Taker::Container(name) if runs(name)) {
-                state.images.remove(taker);
+    pub(super) fn update_image_states(&self, pod: &Pod, records: &[Record], state: &mut State) {
+        for required in required_images::for_pod(pod) {
+            let consumer = &required.consumer;
+            let is_running = |name: &String| records.iter().any(|r| r.id.name == *name && r.is_alive());
+            if matches!(consumer, ImageConsumer::Container(name) if is_running(name)) {
+                state.images.remove(consumer);
                 continue;
             }
             // Another name begins anew, and does not wait for what was wrong with the old one.
-            if state.image_names.get(taker) != Some(&need.image) {
-                state.image_names.insert(taker.clone(), need.image.clone());
-                state.images.remove(taker);
-                state.failed_pulls.remove(taker);
+            if state.image_names.get(consumer) != Some(&required.image) {
+                state.image_names.insert(consumer.clone(), required.image.clone());
+                state.images.remove(consumer);
+                state.failed_pulls.remove(consumer);
             }
-            let chosen = match state.images.get(taker) {
+            let new_state = match state.images.get(consumer) {
                 Some(ImageState::Present | ImageState::Needed) => continue,
-                None => self.choose(pod, &need),
+                None => self.initial_image_state(pod, &required),
                 // It may have been imported, or pulled for another pod, meanwhile.
-                Some(held @ (ImageState::Pulling | ImageState::Failed { .. }))
-                    if self.choose(pod, &need) == ImageState::Present =>
+                Some(current @ (ImageState::Pulling | ImageState::Failed { .. }))
+                    if self.initial_image_state(pod, &required) == ImageState::Present =>
                 {
-                    if *held == ImageState::Pulling {
-                        state.pulled.insert(taker.clone());
+                    if *current == ImageState::Pulling {
+                        state.pulled.insert(consumer.clone());
                     }
                     ImageState::Present
                 }
                 Some(ImageState::Failed { retry_at: Some(at), .. }) if now() >= *at => ImageState::Needed,
                 Some(_) => continue,
             };
-            state.images.insert(need.taker, chosen);
+            state.images.insert(required.consumer, new_state);
         }
     }
 
@@ -64,13 +64,13 @@ impl Worker {
 
     fn pull_secrets(&self, pod: &Pod, image: &Reference) -> Vec<PullSecret> {
         let world = self.host.informers.world();
-        let found =
+        let secrets =
             pull_secrets::names(pod).filter_map(|name| world.secrets.get(&self.handle.key.namespace, name));
-        pull_secrets::for_image(&found.map(|secret| &**secret).collect::<Vec<_>>(), image)
+        pull_secrets::for_image(&secrets.map(|secret| &**secret).collect::<Vec<_>>(), image)
     }
 
-    fn choose(&self, pod: &Pod, need: &ImageNeed) -> ImageState {
-        let ImageNeed { image: name, policy, .. } = need;
+    fn initial_image_state(&self, pod: &Pod, required: &RequiredImage) -> ImageState {
+        let RequiredImage { image: name, policy, .. } = required;
         match (self.accessible_image(pod, name), policy.as_str()) {
             // An image that was imported by hand has no registry that could have a newer one.
             (Some(image), "Always") if image.imported => ImageState::Present,
@@ -81,7 +81,7 @@ impl Worker {
                 message: format!(
                     "Container image \"{name}\" is not present with pull policy of Never: \
                      import it (stead image import) or change {}",
-                    need.policy_field()
+                    required.policy_field()
                 ),
                 retry_at: None,
             },
@@ -90,23 +90,23 @@ impl Worker {
     }
 
     /// Begins to fetch the image of a container or of a volume in the background.
-    pub(super) fn pull(self: &Arc<Self>, taker: Taker) {
+    pub(super) fn pull(self: &Arc<Self>, consumer: ImageConsumer) {
         let image = {
             let mut state = lock(&self.state);
-            state.images.insert(taker.clone(), ImageState::Pulling);
-            state.image_names.get(&taker).cloned().unwrap_or_default()
+            state.images.insert(consumer.clone(), ImageState::Pulling);
+            state.image_names.get(&consumer).cloned().unwrap_or_default()
         };
         let this = Arc::clone(self);
         self.host.work.spawn_until_stop(async move {
-            let outcome = this.fetch(&taker, &image).await;
+            let outcome = this.fetch(&consumer, &image).await;
             let mut state = lock(&this.state);
             // It may have been seen, or have come another way, or another one may be wanted, meanwhile.
-            let is_wanted = state.image_names.get(&taker) == Some(&image);
-            if is_wanted && state.images.get(&taker) == Some(&ImageState::Pulling) {
+            let is_wanted = state.image_names.get(&consumer) == Some(&image);
+            if is_wanted && state.images.get(&consumer) == Some(&ImageState::Pulling) {
                 if outcome == ImageState::Present {
-                    state.pulled.insert(taker.clone());
+                    state.pulled.insert(consumer.clone());
                 }
-                state.images.insert(taker, outcome);
+                state.images.insert(consumer, outcome);
             }
             drop(state);
             this.handle.wake();
@@ -114,49 +114,65 @@ impl Worker {
     }
 
     /// Tells people what becomes of an image. That of a volume is the whole pod's.
-    fn tell_of(&self, pod: &Pod, taker: &Taker, event_type: EventType, reason: &str, message: &str) {
-        match taker {
-            Taker::Container(name) => self.host.container_event(pod, name, event_type, reason, message),
-            Taker::Volume(_) => self.host.event(pod, event_type, reason, message),
+    fn record_image_event(
+        &self,
+        pod: &Pod,
+        consumer: &ImageConsumer,
+        event_type: EventType,
+        reason: &str,
+        message: &str,
+    ) {
+        match consumer {
+            ImageConsumer::Container(name) => {
+                self.host.container_event(pod, name, event_type, reason, message)
+            }
+            ImageConsumer::Volume(_) => self.host.event(pod, event_type, reason, message),
         }
     }
 
-    async fn fetch(&self, taker: &Taker, name: &str) -> ImageState {
+    async fn fetch(&self, consumer: &ImageConsumer, name: &str) -> ImageState {
         let pod = self.handle.pod();
-        let tell = |event_type, reason, message: &str| self.tell_of(&pod, taker, event_type, reason, message);
-        tell(EventType::Normal, "Pulling", &format!("Pulling image \"{name}\""));
-        let begun = Instant::now();
-        match self.fetch_and_tell(&pod, taker, name).await {
+        let record_event = |event_type, reason, message: &str| {
+            self.record_image_event(&pod, consumer, event_type, reason, message)
+        };
+        record_event(EventType::Normal, "Pulling", &format!("Pulling image \"{name}\""));
+        let started = Instant::now();
+        match self.fetch_with_progress(&pod, consumer, name).await {
             Ok(image) => {
-                let seconds = begun.elapsed().as_secs_f64();
+                let seconds = started.elapsed().as_secs_f64();
                 let message = format!(
                     "Successfully pulled image \"{name}\" in {seconds:.3}s. Image size: {} bytes.",
                     image.size
                 );
-                tell(EventType::Normal, "Pulled", &message);
-                lock(&self.state).failed_pulls.remove(taker);
+                record_event(EventType::Normal, "Pulled", &message);
+                lock(&self.state).failed_pulls.remove(consumer);
                 ImageState::Present
             }
             Err(error) => {
                 let message = format!("Failed to pull image \"{name}\": {error}");
-                tell(EventType::Warning, "Failed", &message);
-                self.failed_pull(taker, name, &error, message)
+                record_event(EventType::Warning, "Failed", &message);
+                self.failed_pull(consumer, name, &error, message)
             }
         }
     }
 
     /// Fetches an image, and tells now and then how much of it is here.
-    async fn fetch_and_tell(&self, pod: &Pod, taker: &Taker, name: &str) -> Result<Image, PullError> {
+    async fn fetch_with_progress(
+        &self,
+        pod: &Pod,
+        consumer: &ImageConsumer,
+        name: &str,
+    ) -> Result<Image, PullError> {
         let progress = Arc::default();
-        let fetching = self.fetch_by(name, self.credentials(pod, name), &progress);
+        let fetching = self.fetch_with_credentials(name, self.credentials(pod, name), &progress);
         tokio::pin!(fetching);
-        let mut told = Told::default();
+        let mut reporter = ProgressReporter::default();
         loop {
-            match tokio::time::timeout(LOOK, &mut fetching).await {
+            match tokio::time::timeout(PROGRESS_INTERVAL, &mut fetching).await {
                 Ok(outcome) => return outcome,
                 Err(_) => {
-                    if let Some(message) = told.next(name, *lock(&progress)) {
-                        self.tell_of(pod, taker, EventType::Normal, "Pulling", &message);
+                    if let Some(message) = reporter.next_message(name, *lock(&progress)) {
+                        self.record_image_event(pod, consumer, EventType::Normal, "Pulling", &message);
                     }
                 }
             }
@@ -164,7 +180,7 @@ impl Worker {
     }
 
     /// Asks with one of the credentials after the other, or as nobody when there are none.
-    async fn fetch_by(
+    async fn fetch_with_credentials(
         &self,
         name: &str,
         credentials: Vec<PullSecret>,
@@ -172,19 +188,19 @@ impl Worker {
     ) -> Result<Image, PullError> {
         let mirrors = self.host.config.mirrors.clone();
         let certs = Some(self.host.config.registry_certs.clone());
-        let (observed, _) = self.host.pressure.look(&self.host);
+        let (observed, _) = self.host.pressure.observe(&self.host);
         let eviction_threshold =
             Some(self.host.config.pressure.thresholds.disk_bytes(observed.disk.capacity));
         let mut options = PullOptions { mirrors, certs, eviction_threshold, ..PullOptions::default() };
-        let mut left = credentials.into_iter();
+        let mut remaining = credentials.into_iter();
         loop {
-            if let Some(PullSecret { uid, auth }) = left.next() {
+            if let Some(PullSecret { uid, auth }) = remaining.next() {
                 (options.secret_uid, options.auth) = (Some(uid), auth);
             }
-            let heard = Arc::clone(progress);
-            let pulling = self.host.images.pull(name, &options, move |now| *lock(&heard) = now);
+            let shared_progress = Arc::clone(progress);
+            let pulling = self.host.images.pull(name, &options, move |now| *lock(&shared_progress) = now);
             let outcome = pulling.await;
-            if outcome.is_ok() || left.len() == 0 {
+            if outcome.is_ok() || remaining.len() == 0 {
                 return outcome;
             }
         }
@@ -207,32 +223,38 @@ impl Worker {
         self.pull_secrets(pod, &image)
     }
 
-    fn failed_pull(&self, taker: &Taker, name: &str, error: &PullError, message: String) -> ImageState {
+    fn failed_pull(
+        &self,
+        consumer: &ImageConsumer,
+        name: &str,
+        error: &PullError,
+        message: String,
+    ) -> ImageState {
         let mut state = lock(&self.state);
-        let tries = state.failed_pulls.entry(taker.clone()).or_default();
-        let pause = FIRST_PAUSE.saturating_mul(1 << (*tries).min(10)).min(LONGEST_PAUSE);
+        let tries = state.failed_pulls.entry(consumer.clone()).or_default();
+        let backoff = INITIAL_BACKOFF.saturating_mul(1 << (*tries).min(10)).min(MAX_BACKOFF);
         *tries += 1;
         // The first failure is told as such; after that the back-off is the news.
         let (reason, message, retry_at) = match (error, *tries) {
             (PullError::InvalidName(_), _) => (error.reason(), message, None),
-            (_, 1) => (error.reason(), message, Some(after(pause))),
+            (_, 1) => (error.reason(), message, Some(time_after(backoff))),
             _ => (
                 "ImagePullBackOff",
                 format!("Back-off pulling image \"{name}\": {message}"),
-                Some(after(pause)),
+                Some(time_after(backoff)),
             ),
         };
         ImageState::Failed { reason: reason.to_owned(), message, retry_at }
     }
 
     /// Tells which of a container's images were there: all that were not pulled for this very start.
-    pub(super) fn tell_images(&self, pod: &Pod, container: &Container) {
-        for ImageNeed { taker, image, .. } in image_needs::of_container(pod, container) {
-            if !lock(&self.state).pulled.remove(&taker) {
+    pub(super) fn report_present_images(&self, pod: &Pod, container: &Container) {
+        for RequiredImage { consumer, image, .. } in required_images::for_container(pod, container) {
+            if !lock(&self.state).pulled.remove(&consumer) {
                 let message = format!(
                     "Container image \"{image}\" already present on machine and can be accessed by the pod"
                 );
-                self.tell_of(pod, &taker, EventType::Normal, "Pulled", &message);
+                self.record_image_event(pod, &consumer, EventType::Normal, "Pulled", &message);
             }
         }
     }
@@ -241,10 +263,10 @@ impl Worker {
     /// may not use. That image is then pulled again.
     pub(super) fn recheck_images(&self, pod: &Pod, container: &Container) -> Result<(), String> {
         let mut outcome = Ok(());
-        for need in image_needs::of_container(pod, container) {
-            if self.accessible_image(pod, &need.image).is_none() {
-                lock(&self.state).images.remove(&need.taker);
-                outcome = Err(format!("image {} is no longer here", need.image));
+        for required in required_images::for_container(pod, container) {
+            if self.accessible_image(pod, &required.image).is_none() {
+                lock(&self.state).images.remove(&required.consumer);
+                outcome = Err(format!("image {} is no longer here", required.image));
             }
         }
         outcome

@@ -10,25 +10,25 @@ use crate::references;
 impl Worker {
     /// Lets the node know what the pod refers to as the API has it: at first all of it, since containers keep the
     /// values that they begin with, and until they run what the node does not know.
-    pub(super) async fn look_up_references(&self) {
+    pub(super) async fn fetch_references(&self) {
         let pod = self.handle.pod();
         let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref()).unwrap_or("Pending");
-        if phase != "Pending" || self.is_going(&pod) {
+        if phase != "Pending" || self.is_terminating(&pod) {
             return;
         }
-        let has_asked = std::mem::replace(&mut lock(&self.state).has_looked_up, true);
-        let all = !has_asked && !self.handle.has_run();
-        let unsure = references::unsure(&self.host.informers.world(), &pod, all);
-        self.look_up(&unsure).await;
+        let has_fetched = std::mem::replace(&mut lock(&self.state).has_fetched_references, true);
+        let include_cached = !has_fetched && !self.handle.has_run();
+        let stale = references::objects_to_refetch(&self.host.informers.world(), &pod, include_cached);
+        self.refetch(&stale).await;
         // Only the claims say which these are.
-        let unsure = references::unsure_volumes(&self.host.informers.world(), &pod);
-        self.look_up(&unsure).await;
+        let stale = references::volumes_to_refetch(&self.host.informers.world(), &pod);
+        self.refetch(&stale).await;
     }
 
     /// What the API does not tell is as the node has heard.
-    async fn look_up(&self, objects: &[ObjectRef]) {
-        for answer in join_all(objects.iter().map(|object| self.host.executor.refresh(object))).await {
-            if let Err(error) = answer {
+    async fn refetch(&self, objects: &[ObjectRef]) {
+        for result in join_all(objects.iter().map(|object| self.host.executor.refresh(object))).await {
+            if let Err(error) = result {
                 tracing::debug!(pod = %self.handle.key.name, "{error}");
             }
         }

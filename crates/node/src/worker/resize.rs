@@ -10,9 +10,9 @@ use planner::scheduler::ResizeRefusal;
 use runtime::ContainerConfig;
 use serde_json::{Map, Value, json};
 
-use super::actions::{RETRY, after};
-use super::{Refusal, Worker, lock};
-use crate::container_config::{kept, runtime_id};
+use super::actions::{RETRY_INTERVAL, time_after};
+use super::{RetryableError, Worker, lock};
+use crate::container_config::{annotation_keys, runtime_id};
 use crate::records::find;
 use crate::resources;
 
@@ -24,26 +24,26 @@ const FAILED: &str = "ResizeError";
 impl Worker {
     /// Why the pod does not get now what its spec asks for, when it has something else. Tells people when that is
     /// news.
-    pub(super) fn judge_resize(&self, pod: &Pod, records: &[Record]) -> Option<ResizeRefusal> {
-        if !is_resizing(pod, records) || self.is_going(pod) {
-            lock(&self.state).resize_refused = None;
+    pub(super) fn check_resize(&self, pod: &Pod, records: &[Record]) -> Option<ResizeRefusal> {
+        if !is_resizing(pod, records) || self.is_terminating(pod) {
+            lock(&self.state).resize_rejection = None;
             return None;
         }
         let node = self.host.informers.world().nodes.get("", &self.host.config.name).cloned();
-        let refusal = self.host.admission.decide_on_resize(&self.handle, node.as_deref()).err();
-        let before = std::mem::replace(&mut lock(&self.state).resize_refused, refusal.clone());
-        if let Some(refusal) = refusal.as_ref().filter(|refusal| Some(*refusal) != before.as_ref()) {
-            let reason = format!("Resize{}", refusal.reason);
-            let said = sentence(refusal.reason, pod, Some(&refusal.message));
-            self.host.event(pod, EventType::Warning, &reason, &said);
+        let rejection = self.host.admission.decide_on_resize(&self.handle, node.as_deref()).err();
+        let before = std::mem::replace(&mut lock(&self.state).resize_rejection, rejection.clone());
+        if let Some(rejection) = rejection.as_ref().filter(|rejection| Some(*rejection) != before.as_ref()) {
+            let reason = format!("Resize{}", rejection.reason);
+            let message = resize_message(rejection.reason, pod, Some(&rejection.message));
+            self.host.event(pod, EventType::Warning, &reason, &message);
         }
-        refusal
+        rejection
     }
 
     /// The container as the next run of it is to be: with the resources that it had, while the node does not give it
     /// others.
     pub(super) fn as_allocated<'a>(&self, container: Cow<'a, Container>) -> Cow<'a, Container> {
-        if lock(&self.state).resize_refused.is_none() {
+        if lock(&self.state).resize_rejection.is_none() {
             return container;
         }
         let records = self.handle.records.borrow();
@@ -65,17 +65,18 @@ impl Worker {
         match outcome {
             Ok(()) => {
                 lock(&self.state).resize_errors.remove(&id.name);
-                self.host.event(&pod, EventType::Normal, COMPLETED, &sentence("completed", &pod, None));
+                self.host.event(&pod, EventType::Normal, COMPLETED, &resize_message("completed", &pod, None));
                 // Others may have what this one has let go of.
                 self.host.admission.wake();
             }
-            Err(why) => {
+            Err(message) => {
                 let mut state = lock(&self.state);
-                let refusal = Refusal { why: why.clone(), retry_at: after(RETRY) };
-                let before = state.resize_errors.insert(id.name.clone(), refusal);
+                let rejection =
+                    RetryableError { message: message.clone(), retry_at: time_after(RETRY_INTERVAL) };
+                let before = state.resize_errors.insert(id.name.clone(), rejection);
                 drop(state);
-                if before.is_none_or(|before| before.why != why) {
-                    self.host.event(&pod, EventType::Warning, FAILED, &why);
+                if before.is_none_or(|before| before.message != message) {
+                    self.host.event(&pod, EventType::Warning, FAILED, &message);
                 }
             }
         }
@@ -88,17 +89,18 @@ impl Worker {
         container: &Container,
         id: &ContainerId,
     ) -> Result<(), String> {
-        self.host.event(pod, EventType::Normal, STARTED, &sentence("started", pod, None));
+        self.host.event(pod, EventType::Normal, STARTED, &resize_message("started", pod, None));
         let (runtime, sandbox) = (&self.host.runtime, &self.handle.uid);
         // The pod's own limits hold for the sum of its containers: they grow first and shrink last.
         let (before, after) =
-            (resources::pod_resources(&self.as_held(pod, "")), resources::pod_resources(pod));
-        let between = resources::larger(&before, &after);
-        runtime.update_pod_sandbox_resources(sandbox, between).await.map_err(|e| e.to_string())?;
+            (resources::pod_resources(&self.with_current_resources(pod, "")), resources::pod_resources(pod));
+        let interim = resources::max_limits(&before, &after);
+        runtime.update_pod_sandbox_resources(sandbox, interim).await.map_err(|e| e.to_string())?;
         let limits = resources::container_resources(pod, container, self.host.memory);
-        let annotations = [(kept::RESOURCES.to_owned(), kept::resources(container))].into();
-        let done = runtime.update_container_resources(sandbox, &runtime_id(id), limits, annotations).await;
-        done.map_err(|e| e.to_string())?;
+        let annotations =
+            [(annotation_keys::RESOURCES.to_owned(), annotation_keys::resources(container))].into();
+        let result = runtime.update_container_resources(sandbox, &runtime_id(id), limits, annotations).await;
+        result.map_err(|e| e.to_string())?;
         runtime.update_pod_sandbox_resources(sandbox, after).await.map_err(|e| e.to_string())
     }
 
@@ -110,19 +112,21 @@ impl Worker {
         id: &ContainerId,
         config: ContainerConfig,
     ) -> Result<(), String> {
-        let limits = |new: &str| resources::pod_resources(&self.as_held(pod, new));
+        let limits = |resized: &str| resources::pod_resources(&self.with_current_resources(pod, resized));
         let (before, after) = (limits(""), limits(&id.name));
-        if before == after || lock(&self.state).resize_refused.is_some() {
+        if before == after || lock(&self.state).resize_rejection.is_some() {
             return self.launch(pod, id, config).await;
         }
-        let tell = |reason, what| self.host.event(pod, EventType::Normal, reason, &sentence(what, pod, None));
-        tell(STARTED, "started");
+        let record_event = |reason, stage| {
+            self.host.event(pod, EventType::Normal, reason, &resize_message(stage, pod, None))
+        };
+        record_event(STARTED, "started");
         let (runtime, sandbox) = (&self.host.runtime, &self.handle.uid);
-        let between = resources::larger(&before, &after);
-        runtime.update_pod_sandbox_resources(sandbox, between).await.map_err(|e| e.to_string())?;
+        let interim = resources::max_limits(&before, &after);
+        runtime.update_pod_sandbox_resources(sandbox, interim).await.map_err(|e| e.to_string())?;
         self.launch(pod, id, config).await?;
         match runtime.update_pod_sandbox_resources(sandbox, after).await {
-            Ok(()) => tell(COMPLETED, "completed"),
+            Ok(()) => record_event(COMPLETED, "completed"),
             // It runs, and the pod may use more than it should.
             Err(error) => self.host.event(pod, EventType::Warning, FAILED, &error.to_string()),
         }
@@ -130,18 +134,18 @@ impl Worker {
         Ok(())
     }
 
-    /// The pod with the resources that its containers have; the one called `new` has what its spec says.
-    fn as_held(&self, pod: &Pod, new: &str) -> Pod {
+    /// The pod with the resources that its containers have; the one called `resized` has what its spec says.
+    fn with_current_resources(&self, pod: &Pod, resized: &str) -> Pod {
         let records = self.handle.records.borrow();
-        let held = |name: &str| -> Option<ResourceRequirements> {
+        let current = |name: &str| -> Option<ResourceRequirements> {
             let runs = records.iter().filter(|record| record.id.name == name);
             runs.max_by_key(|record| record.id.attempt).map(|record| record.resources.clone())
         };
         let mut pod = pod.clone();
         let spec = pod.spec.iter_mut();
         for container in spec.flat_map(|s| s.init_containers.iter_mut().flatten().chain(&mut s.containers)) {
-            if container.name != new {
-                container.resources = held(&container.name).or(container.resources.take());
+            if container.name != resized {
+                container.resources = current(&container.name).or(container.resources.take());
             }
         }
         pod
@@ -149,18 +153,18 @@ impl Worker {
 }
 
 /// What upstream's events say (`podResizeMessage`).
-fn sentence(what: &str, pod: &Pod, error: Option<&str>) -> String {
-    let mut told = Map::new();
+fn resize_message(stage: &str, pod: &Pod, error: Option<&str>) -> String {
+    let mut details = Map::new();
     let spec = pod.spec.as_ref();
     let init = spec.and_then(|spec| spec.init_containers.as_deref()).unwrap_or_default();
     let main = spec.map(|spec| spec.containers.as_slice()).unwrap_or_default();
     for (list, containers) in [("initContainers", init), ("containers", main)] {
         if !containers.is_empty() {
-            let asked = containers.iter().map(|c| json!({"name": c.name, "resources": c.resources}));
-            told.insert(list.to_owned(), asked.collect());
+            let desired = containers.iter().map(|c| json!({"name": c.name, "resources": c.resources}));
+            details.insert(list.to_owned(), desired.collect());
         }
     }
-    told.insert("generation".to_owned(), json!(pod.metadata.generation));
-    told.extend(error.map(|error| ("error".to_owned(), error.into())));
-    format!("Pod resize {what}: {}", Value::Object(told))
+    details.insert("generation".to_owned(), json!(pod.metadata.generation));
+    details.extend(error.map(|error| ("error".to_owned(), error.into())));
+    format!("Pod resize {stage}: {}", Value::Object(details))
 }

@@ -8,11 +8,11 @@ use planner::EventType;
 use planner::pod_actions::{ContainerId, ProbeState, Record, RecordState, START_ERROR, target_container};
 use runtime::{ContainerConfig, Mount};
 
-use super::actions::{RETRY, after, ignore_missing};
-use super::{Refusal, Surround, Worker, lock, post_start};
-use crate::container_config::{ImageFacts, Parts, container_config, runtime_id};
+use super::actions::{RETRY_INTERVAL, ignore_missing, time_after};
+use super::{RetryableError, SandboxPhase, Worker, lock, post_start};
+use crate::container_config::{ContainerInputs, ImageInfo, container_config, runtime_id};
 use crate::env::environment;
-use crate::host::{machine_name, now};
+use crate::host::{host_name, now};
 use crate::probes::Prober;
 use crate::records::find;
 use crate::{env_file, etc_files, pod_volumes, resources, security};
@@ -27,28 +27,28 @@ impl Worker {
         let pod = self.handle.pod();
         let Some(container) = find(&pod, &id.name) else { return Ok(()) };
         let container = self.as_allocated(container);
-        let Ok(_turn) = self.host.starting.acquire().await else { return Ok(()) };
+        let Ok(_permit) = self.host.start_permits.acquire().await else { return Ok(()) };
         let config = self.configure(&pod, &container, id, backoff_step);
         let config = match self.recheck_images(&pod, &container).and(config) {
             Ok(config) => config,
-            Err(why) => {
-                let refusal = Refusal { why, retry_at: after(RETRY) };
-                lock(&self.state).refused.insert(id.name.clone(), refusal);
+            Err(error) => {
+                let failure = RetryableError { message: error, retry_at: time_after(RETRY_INTERVAL) };
+                lock(&self.state).config_failures.insert(id.name.clone(), failure);
                 return Ok(());
             }
         };
-        lock(&self.state).refused.remove(&id.name);
-        self.tell_images(&pod, &container);
-        for missing in self.missing_parts(&container) {
+        lock(&self.state).config_failures.remove(&id.name);
+        self.report_present_images(&pod, &container);
+        for missing in self.missing_sub_paths(&container) {
             self.host.container_event(&pod, &id.name, EventType::Warning, "FailedMount", &missing);
         }
-        pod_volumes::forget_older_logs(&self.host, &self.handle.uid, id).await.map_err(|e| e.to_string())?;
+        pod_volumes::remove_older_logs(&self.host, &self.handle.uid, id).await.map_err(|e| e.to_string())?;
         let hook = post_start::hook(&container);
         if hook.is_some() {
             self.expect_post_start(id)?;
         }
-        if let Err(why) = self.launch_as_resized(&pod, id, config).await {
-            return self.not_launched(&pod, id, backoff_step, why).await;
+        if let Err(error) = self.launch_as_resized(&pod, id, config).await {
+            return self.handle_launch_failure(&pod, id, backoff_step, error).await;
         }
         tracing::info!(pod = %self.handle.key.name, container = %id.name, attempt = id.attempt, "started");
         self.handle.runtime_changed();
@@ -58,29 +58,30 @@ impl Worker {
         Ok(())
     }
 
-    async fn not_launched(
+    async fn handle_launch_failure(
         &self,
         pod: &Pod,
         id: &ContainerId,
         backoff_step: u32,
-        why: String,
+        error: String,
     ) -> Result<(), String> {
-        self.forget_post_start(id);
+        self.clear_post_start(id);
         if !self.is_sandbox_alive().await? {
             // It is not the container that failed.
             self.handle.runtime_changed();
-            return Err(why);
+            return Err(error);
         }
         // What was made of it goes: the record stands for the run. One that cannot go may run after all.
         ignore_missing(self.host.runtime.remove_container(&self.handle.uid, &runtime_id(id)).await)?;
-        let missing = find(pod, &id.name).map(|container| self.missing_parts(&container)).unwrap_or_default();
-        let why = std::iter::once(why).chain(missing).collect::<Vec<_>>().join("; ");
-        self.cannot_run(pod, id, backoff_step, &why);
+        let missing =
+            find(pod, &id.name).map(|container| self.missing_sub_paths(&container)).unwrap_or_default();
+        let error = std::iter::once(error).chain(missing).collect::<Vec<_>>().join("; ");
+        self.record_start_error(pod, id, backoff_step, &error);
         Ok(())
     }
 
-    fn missing_parts(&self, container: &Container) -> Vec<String> {
-        pod_volumes::missing_parts(container, &lock(&self.state).mounts)
+    fn missing_sub_paths(&self, container: &Container) -> Vec<String> {
+        pod_volumes::missing_sub_paths(container, &lock(&self.state).mounts)
     }
 
     pub(super) async fn launch(
@@ -93,17 +94,17 @@ impl Worker {
         let (runtime, operations) = (&self.host.runtime, &self.host.operations);
         let create = operations.time("create_container", runtime.create_container(sandbox, config));
         create.await.map_err(|e| e.to_string())?;
-        let told =
+        let record_event =
             |reason, message| self.host.container_event(pod, &id.name, EventType::Normal, reason, message);
-        told("Created", "Container created");
+        record_event("Created", "Container created");
         let start = operations.time("start_container", runtime.start_container(sandbox, &name));
         start.await.map_err(|e| e.to_string())?;
-        told("Started", "Container started");
+        record_event("Started", "Container started");
         Ok(())
     }
 
-    fn cannot_run(&self, pod: &Pod, id: &ContainerId, backoff_step: u32, why: &str) {
-        self.host.container_event(pod, &id.name, EventType::Warning, "Failed", &format!("Error: {why}"));
+    fn record_start_error(&self, pod: &Pod, id: &ContainerId, backoff_step: u32, error: &str) {
+        self.host.container_event(pod, &id.name, EventType::Warning, "Failed", &format!("Error: {error}"));
         let container = find(pod, &id.name).map(|container| self.as_allocated(container).into_owned());
         let Container { image, resources, .. } = container.unwrap_or_default();
         let record = Record {
@@ -114,7 +115,7 @@ impl Worker {
                 exit_code: CANNOT_RUN,
                 signal: None,
                 reason: START_ERROR.to_owned(),
-                message: why.to_owned(),
+                message: error.to_owned(),
             },
             backoff_step,
             container_id: format!("stead://{}/{}", self.handle.uid, runtime_id(id)),
@@ -143,22 +144,25 @@ impl Worker {
         let user = security::ImageUser { uid: ids.uid, gid: ids.gid, additional_gids: ids.additional_gids };
         let (ip, mounts) = {
             let state = lock(&self.state);
-            let Surround::Alive { ip } = state.sandbox else { return Err("the sandbox is gone".to_owned()) };
+            let SandboxPhase::Alive { ip } = state.sandbox else {
+                return Err("the sandbox is gone".to_owned());
+            };
             (ip.to_string(), state.mounts.clone())
         };
-        let around = self.host.surroundings(&ip);
-        let files = |wanted: &FileKeySelector| env_file::value(&mounts, wanted);
-        let env = environment(pod, container, &self.host.informers.world(), &files, around);
+        let context = self.host.downward_context(&ip);
+        let files = |selector: &FileKeySelector| env_file::value(&mounts, selector);
+        let env = environment(pod, container, &self.host.informers.world(), &files, context);
         let env = env.map_err(|e| e.to_string())?;
         let message_file = pod_volumes::termination_message(&self.host, &self.handle.uid, id)
             .map_err(|e| format!("termination message: {e}"))?;
-        let mut all = pod_volumes::container_mounts(&self.host, &self.handle.uid, container, &mounts, &env)?;
+        let mut all_mounts =
+            pod_volumes::container_mounts(&self.host, &self.handle.uid, container, &mounts, &env)?;
         let devices = pod_volumes::container_devices(container, &mounts)?;
-        all.extend(pod_volumes::etc_mounts(&self.host, pod, container));
+        all_mounts.extend(pod_volumes::etc_mounts(&self.host, pod, container));
         let path = container.termination_message_path.as_deref().unwrap_or("/dev/termination-log");
         let (source, destination) = (message_file.clone(), PathBuf::from(path));
-        all.push(Mount { source, destination, ..Mount::default() });
-        let joined = target_container(pod, &id.name).and_then(|target| {
+        all_mounts.push(Mount { source, destination, ..Mount::default() });
+        let pid_target = target_container(pod, &id.name).and_then(|target| {
             let records = self.handle.records.borrow();
             let running = |r: &&Record| r.id.name == target && matches!(r.state, RecordState::Running { .. });
             records.iter().find(running).map(|r| runtime_id(&r.id))
@@ -167,16 +171,16 @@ impl Worker {
         if let Some(file) = security::localhost_profile(pod, container) {
             security.seccomp_profile = Some(self.host.seccomp_profile(file)?);
         }
-        container_config(Parts {
+        container_config(ContainerInputs {
             devices,
-            joins_processes_of: joined,
+            pid_namespace_target: pid_target,
             pod,
             container,
             id,
             backoff_step,
             ip: ip.parse().ok(),
-            hostname: etc_files::hostname(pod, &machine_name(), &self.host.config.cluster_domain)?,
-            image: ImageFacts {
+            hostname: etc_files::hostname(pod, &host_name(), &self.host.config.cluster_domain)?,
+            image: ImageInfo {
                 name: name.to_owned(),
                 id: image.id.clone(),
                 entrypoint: image.config.entrypoint.clone(),
@@ -188,7 +192,7 @@ impl Worker {
                 volumes: image.config.volumes.clone(),
             },
             env,
-            mounts: all,
+            mounts: all_mounts,
             security,
             resources: resources::container_resources(pod, container, self.host.memory),
             log_path: pod_volumes::log_path(&self.host, &self.handle.uid, id),
@@ -200,7 +204,7 @@ impl Worker {
     /// that end last, nobody asks whether it lives.
     pub(super) fn start_probers(&self, pod: &Arc<Pod>) {
         self.start_missing_probers(pod);
-        if self.is_going(pod) {
+        if self.is_terminating(pod) {
             lock(&self.state).probers.values().for_each(Prober::stop_liveness);
         }
     }
@@ -217,35 +221,35 @@ impl Worker {
             alive.collect()
         };
         for (id, started_at, container_id) in running {
-            let has_to_wait = {
+            let should_skip = {
                 let state = lock(&self.state);
                 state.probers.contains_key(&id) || state.post_start.contains(&id)
             };
-            if has_to_wait {
+            if should_skip {
                 continue;
             }
             let (Some(container), Some(target)) = (find(pod, &id.name), self.target(&id)) else { continue };
             let age = now().duration_since(started_at).unsigned_abs();
-            let (host, about, name) = (Arc::clone(&self.host), Arc::clone(pod), id.name.clone());
+            let (host, event_pod, name) = (Arc::clone(&self.host), Arc::clone(pod), id.name.clone());
             let warn = Arc::new(move |reason: &'static str, message: String| {
-                host.container_event(&about, &name, EventType::Warning, reason, &message);
+                host.container_event(&event_pod, &name, EventType::Warning, reason, &message);
             });
-            let known = known_before(pod, &container, &container_id);
+            let recovered = recovered_probe_state(pod, &container, &container_id);
             let changed = Arc::clone(&self.handle.wake);
-            let prober = Prober::start(&container, &target, age, known, &changed, &(warn as _));
+            let prober = Prober::start(&container, &target, age, recovered, &changed, &(warn as _));
             lock(&self.state).probers.insert(id, prober);
         }
     }
 }
 
 /// What the API was told of this very run before stead was restarted.
-fn known_before(pod: &Pod, container: &Container, container_id: &str) -> Option<ProbeState> {
+fn recovered_probe_state(pod: &Pod, container: &Container, container_id: &str) -> Option<ProbeState> {
     let status = pod.status.as_ref()?;
-    let told = status.container_statuses.iter().chain(&status.init_container_statuses).flatten();
-    let told = told.into_iter().find(|c| c.container_id.as_deref() == Some(container_id))?;
+    let reported = status.container_statuses.iter().chain(&status.init_container_statuses).flatten();
+    let reported = reported.into_iter().find(|c| c.container_id.as_deref() == Some(container_id))?;
     Some(ProbeState {
-        started: told.started.unwrap_or(false) || container.startup_probe.is_none(),
-        ready: told.ready || container.readiness_probe.is_none(),
+        started: reported.started.unwrap_or(false) || container.startup_probe.is_none(),
+        ready: reported.ready || container.readiness_probe.is_none(),
         ..ProbeState::default()
     })
 }

@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::Pod;
 use runtime::fake::Script;
 use serde_json::{Value, json};
 
-use crate::machine::Machine;
+use crate::fixture::TestNode;
 
 fn on_port(port: u16) -> Value {
     let ports = json!([{"containerPort": port, "hostPort": port}]);
@@ -17,121 +17,121 @@ fn has_failed(pod: &Pod) -> bool {
 
 #[test]
 fn a_pod_whose_host_port_is_taken_fails_and_its_successor_runs_when_the_port_is_free() {
-    let machine = Machine::start();
-    let first = machine.create("first", &on_port(8080));
-    machine.ready("first");
-    let second = machine.create("second", &on_port(8080));
-    let status = machine.pod_until("second", has_failed).status.unwrap();
-    let why = "Predicate NodePorts failed: node(s) didn't have free ports for the requested pod ports";
+    let fixture = TestNode::start();
+    let first = fixture.create("first", &on_port(8080));
+    fixture.wait_ready("first");
+    let second = fixture.create("second", &on_port(8080));
+    let status = fixture.pod_until("second", has_failed).status.unwrap();
+    let message = "Predicate NodePorts failed: node(s) didn't have free ports for the requested pod ports";
     assert_eq!(status.reason.as_deref(), Some("NodePorts"));
-    assert_eq!(status.message, Some(format!("Pod was rejected: {why}")));
-    assert_eq!(machine.event("second", "NodePorts"), why);
-    assert_eq!(machine.sandboxes(), [first.as_str()], "nothing of it was begun");
-    machine.create("third", &on_port(8081));
-    machine.ready("third");
-    machine.delete("second", 30);
-    machine.gone("second", &second);
-    machine.delete("first", 1);
-    machine.gone("first", &first);
-    machine.create("second", &on_port(8080));
-    machine.ready("second");
+    assert_eq!(status.message, Some(format!("Pod was rejected: {message}")));
+    assert_eq!(fixture.event("second", "NodePorts"), message);
+    assert_eq!(fixture.sandboxes(), [first.as_str()], "nothing of it was begun");
+    fixture.create("third", &on_port(8081));
+    fixture.wait_ready("third");
+    fixture.delete("second", 30);
+    fixture.wait_deleted("second", &second);
+    fixture.delete("first", 1);
+    fixture.wait_deleted("first", &first);
+    fixture.create("second", &on_port(8080));
+    fixture.wait_ready("second");
 }
 
 #[test]
-fn who_gets_the_room_of_pods_that_were_deleted_by_force_waits_until_they_have_ended() {
-    let machine = Machine::start();
-    machine.runtime.fake.script(|_| Script { ignores_sigkill: true, ..Script::default() });
-    let cpus = machine.node().status.unwrap().allocatable.unwrap()["cpu"].clone();
-    let all = json!({"containers": [{"name": "main", "image": "app", "command": ["run"],
+fn pod_waits_for_resources_of_force_deleted_pod() {
+    let fixture = TestNode::start();
+    fixture.runtime.fake.script(|_| Script { ignores_sigkill: true, ..Script::default() });
+    let cpus = fixture.node().status.unwrap().allocatable.unwrap()["cpu"].clone();
+    let all_cpus_spec = json!({"containers": [{"name": "main", "image": "app", "command": ["run"],
         "resources": {"requests": {"cpu": cpus}}}]});
-    let former = machine.create("former", &all);
-    machine.ready("former");
-    machine.delete("former", 0);
-    machine.create("next", &all);
+    let previous = fixture.create("former", &all_cpus_spec);
+    fixture.wait_ready("former");
+    fixture.delete("former", 0);
+    fixture.create("next", &all_cpus_spec);
     assert!(
-        machine
+        fixture
             .event("next", "OutOfcpu")
             .ends_with("; it waits for pods that are gone and have not ended yet")
     );
-    assert!(!has_failed(&machine.pod("next")));
-    machine.runtime.fake.exit(&former, "main.0", 0).unwrap();
-    machine.ready("next");
+    assert!(!has_failed(&fixture.pod("next")));
+    fixture.runtime.fake.exit(&previous, "main.0", 0).unwrap();
+    fixture.wait_ready("next");
 }
 
 #[test]
-fn all_burstable_pods_together_weigh_what_they_ask_for() {
-    let machine = Machine::start();
-    let asking = |cpu: &str| {
+fn burstable_cpu_shares_equal_total_requests() {
+    let fixture = TestNode::start();
+    let requesting = |cpu: &str| {
         json!({"containers": [{"name": "main", "image": "app", "command": ["run"],
         "resources": {"requests": {"cpu": cpu}}}]})
     };
-    let weigh =
-        |shares| machine.runtime_until(|runtime| runtime.fake.cpu_shares().get("burstable") == Some(&shares));
-    let first = machine.create("first", &asking("250m"));
-    machine.create("second", &asking("500m"));
-    machine.create("third", &json!({}));
-    weigh(768);
-    assert_eq!(machine.runtime.fake.cpu_shares()["besteffort"], 2);
-    machine.ready("first");
-    machine.delete("first", 1);
-    machine.gone("first", &first);
-    weigh(512);
+    let wait_for_shares =
+        |shares| fixture.runtime_until(|runtime| runtime.fake.cpu_shares().get("burstable") == Some(&shares));
+    let first = fixture.create("first", &requesting("250m"));
+    fixture.create("second", &requesting("500m"));
+    fixture.create("third", &json!({}));
+    wait_for_shares(768);
+    assert_eq!(fixture.runtime.fake.cpu_shares()["besteffort"], 2);
+    fixture.wait_ready("first");
+    fixture.delete("first", 1);
+    fixture.wait_deleted("first", &first);
+    wait_for_shares(512);
 }
 
 #[test]
-fn a_pod_that_runs_is_not_refused_by_the_next_stead() {
-    let mut machine = Machine::start();
-    machine.create("a-later", &on_port(8080));
-    machine.ready("a-later");
-    machine.crash();
-    machine.create("a-first-by-name", &on_port(8080));
-    machine.up();
-    machine.pod_until("a-first-by-name", has_failed);
-    machine.ready("a-later");
+fn running_pod_is_readmitted_after_restart() {
+    let mut fixture = TestNode::start();
+    fixture.create("a-later", &on_port(8080));
+    fixture.wait_ready("a-later");
+    fixture.crash();
+    fixture.create("a-first-by-name", &on_port(8080));
+    fixture.up();
+    fixture.pod_until("a-first-by-name", has_failed);
+    fixture.wait_ready("a-later");
 }
 
 #[test]
-fn a_node_that_somebody_deletes_registers_again() {
-    let machine = Machine::start();
-    machine.create("db-0", &json!({}));
-    machine.ready("db-0");
-    let [former, next] = machine.delete_node();
-    assert_ne!(former, next);
-    machine.create("db-1", &json!({}));
-    machine.ready("db-1");
+fn deleted_node_registers_again() {
+    let fixture = TestNode::start();
+    fixture.create("db-0", &json!({}));
+    fixture.wait_ready("db-0");
+    let [previous, next] = fixture.delete_node();
+    assert_ne!(previous, next);
+    fixture.create("db-1", &json!({}));
+    fixture.wait_ready("db-1");
 }
 
 #[test]
-fn a_node_says_nothing_of_what_only_clusters_ask_for() {
-    let machine = Machine::start();
-    machine.create("db-0", &json!({}));
-    let pod = machine.ready("db-0");
+fn status_omits_container_user_and_node_features() {
+    let fixture = TestNode::start();
+    fixture.create("db-0", &json!({}));
+    let pod = fixture.wait_ready("db-0");
     assert!(pod.status.unwrap().container_statuses.unwrap()[0].user.is_none());
-    let node = machine.node();
+    let node = fixture.node();
     assert!(node.status.unwrap().features.is_none());
 }
 
 #[test]
-fn a_node_that_somebody_doubts_says_at_once_that_it_is_well() {
-    let machine = Machine::start();
-    machine.doubt_node();
+fn node_marked_unknown_reports_ready_immediately() {
+    let fixture = TestNode::start();
+    fixture.mark_unknown_and_wait_ready();
 }
 
 #[test]
-fn a_node_that_is_well_renews_its_lease() {
-    let machine = Machine::start();
-    machine.renew_lease();
+fn healthy_node_renews_its_lease() {
+    let fixture = TestNode::start();
+    fixture.wait_for_lease_renewal();
 }
 
 #[test]
-fn a_pod_that_asks_for_other_labels_than_the_node_has_fails() {
-    let machine = Machine::start();
-    machine.create("db-0", &json!({"nodeSelector": {"disk": "ssd"}}));
-    let status = machine.pod_until("db-0", has_failed).status.unwrap();
+fn pod_with_unmatched_node_selector_or_requests_fails() {
+    let fixture = TestNode::start();
+    fixture.create("db-0", &json!({"nodeSelector": {"disk": "ssd"}}));
+    let status = fixture.pod_until("db-0", has_failed).status.unwrap();
     assert_eq!(status.reason.as_deref(), Some("NodeAffinity"));
     let greedy = json!({"containers": [{"name": "main", "image": "app", "command": ["run"],
         "resources": {"requests": {"cpu": "100k"}}}]});
-    machine.create("db-1", &greedy);
-    let status = machine.pod_until("db-1", has_failed).status.unwrap();
+    fixture.create("db-1", &greedy);
+    let status = fixture.pod_until("db-1", has_failed).status.unwrap();
     assert_eq!(status.reason.as_deref(), Some("OutOfcpu"));
 }

@@ -6,49 +6,49 @@ use k8s_openapi::api::core::v1::Pod;
 use planner::fencing::{FENCE_AFTER, GIVEN_UP};
 use serde_json::json;
 
-use crate::machine::Machine;
+use crate::fixture::TestNode;
 
 /// Longer than anything here takes on a busy machine: what ends pods is what the lease says.
-const AFTER: Duration = Duration::from_secs(100);
+const FENCE_TIMEOUT: Duration = Duration::from_secs(100);
 
 fn has_failed(pod: &Pod) -> bool {
     pod.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Failed"))
 }
 
 #[test]
-fn pods_that_were_given_up_end_before_the_node_takes_others() {
-    let mut machine = Machine::start();
-    machine.crash();
-    machine.fence_after = Some(AFTER);
-    machine.up();
-    machine.lease_says(FENCE_AFTER, Some("100"));
-    machine.create("db-0", &json!({}));
-    machine.ready("db-0");
-    machine.give_up();
-    let until = machine.runs_until().expect("a promise");
-    machine.pod_until("db-0", has_failed);
-    machine.lease_says(GIVEN_UP, None);
-    machine.create("db-1", &json!({}));
-    machine.ready("db-1");
-    machine.lease_says(FENCE_AFTER, Some("100"));
+fn fenced_pods_terminate_before_node_accepts_new_ones() {
+    let mut fixture = TestNode::start();
+    fixture.crash();
+    fixture.fence_after = Some(FENCE_TIMEOUT);
+    fixture.up();
+    fixture.wait_for_lease_annotation(FENCE_AFTER, Some("100"));
+    fixture.create("db-0", &json!({}));
+    fixture.wait_ready("db-0");
+    fixture.mark_fenced();
+    let deadline = fixture.fence_deadline().expect("a promise");
+    fixture.pod_until("db-0", has_failed);
+    fixture.wait_for_lease_annotation(GIVEN_UP, None);
+    fixture.create("db-1", &json!({}));
+    fixture.wait_ready("db-1");
+    fixture.wait_for_lease_annotation(FENCE_AFTER, Some("100"));
     // It is heard again, and shims are told a moment after the lease.
-    let told = Instant::now();
-    while machine.runs_until().expect("a promise") <= until {
-        assert!(told.elapsed() < AFTER, "pods may run on");
+    let started = Instant::now();
+    while fixture.fence_deadline().expect("a promise") <= deadline {
+        assert!(started.elapsed() < FENCE_TIMEOUT, "pods may run on");
         std::thread::yield_now();
     }
 
     // The same, heard of by a stead that has just been started.
-    machine.crash();
-    machine.give_up();
-    machine.up();
-    machine.pod_until("db-1", has_failed);
-    machine.lease_says(GIVEN_UP, None);
+    fixture.crash();
+    fixture.mark_fenced();
+    fixture.up();
+    fixture.pod_until("db-1", has_failed);
+    fixture.wait_for_lease_annotation(GIVEN_UP, None);
 
     // Nobody promises anything any more: the lease says so first.
-    machine.crash();
-    machine.fence_after = None;
-    machine.up();
-    machine.lease_says(FENCE_AFTER, None);
-    assert_eq!(machine.runs_until(), None);
+    fixture.crash();
+    fixture.fence_after = None;
+    fixture.up();
+    fixture.wait_for_lease_annotation(FENCE_AFTER, None);
+    assert_eq!(fixture.fence_deadline(), None);
 }

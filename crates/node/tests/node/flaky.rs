@@ -13,7 +13,7 @@ use tokio::sync::{broadcast, watch};
 
 /// The runtime's verbs that a test makes fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verb {
+pub(crate) enum FailPoint {
     RunPodSandbox,
     /// It takes until something else is asked for.
     SlowRunPodSandbox,
@@ -25,24 +25,24 @@ pub(crate) enum Verb {
 }
 
 /// The fake runtime, with failures that a test asks for.
-pub(crate) struct Flaky {
+pub(crate) struct FlakyRuntime {
     pub(crate) fake: Arc<Fake>,
-    failing: watch::Sender<Option<Verb>>,
+    failing: watch::Sender<Option<FailPoint>>,
     pub(crate) failed: watch::Sender<u32>,
     /// How often the processors were shared out.
-    pub(crate) shared: watch::Sender<u32>,
+    pub(crate) cpu_share_updates: watch::Sender<u32>,
 }
 
-impl Flaky {
+impl FlakyRuntime {
     pub(crate) fn new() -> Self {
-        let (failing, failed, shared) =
+        let (failing, failed, cpu_share_updates) =
             (watch::Sender::new(None), watch::Sender::new(0), watch::Sender::new(0));
-        Self { fake: Fake::new(), failing, failed, shared }
+        Self { fake: Fake::new(), failing, failed, cpu_share_updates }
     }
 
     /// Makes a verb fail until this is called again.
-    pub(crate) fn fail(&self, verb: Option<Verb>) {
-        self.failing.send_replace(verb);
+    pub(crate) fn fail(&self, fail_point: Option<FailPoint>) {
+        self.failing.send_replace(fail_point);
     }
 
     /// How often a verb was made to fail.
@@ -50,32 +50,32 @@ impl Flaky {
         *self.failed.borrow()
     }
 
-    async fn survive(&self, verb: Verb) {
-        if self.may(verb).is_err() {
+    async fn hang_if_failing(&self, fail_point: FailPoint) {
+        if self.check_fail_point(fail_point).is_err() {
             std::future::pending::<()>().await;
         }
     }
 
-    fn may(&self, verb: Verb) -> Result<(), Error> {
-        if *self.failing.borrow() != Some(verb) {
+    fn check_fail_point(&self, fail_point: FailPoint) -> Result<(), Error> {
+        if *self.failing.borrow() != Some(fail_point) {
             return Ok(());
         }
         self.failed.send_modify(|count| *count += 1);
-        Err(Error::System { doing: format!("{verb:?}"), why: "the test says so".to_owned() })
+        Err(Error::System { doing: format!("{fail_point:?}"), why: "the test says so".to_owned() })
     }
 }
 
 #[async_trait]
-impl Runtime for Flaky {
+impl Runtime for FlakyRuntime {
     async fn run_pod_sandbox(&self, config: SandboxConfig) -> Result<SandboxStatus, Error> {
-        self.may(Verb::RunPodSandbox)?;
-        if self.may(Verb::SlowRunPodSandbox).is_err() {
-            let slow = |verb: &Option<Verb>| *verb == Some(Verb::SlowRunPodSandbox);
-            self.failing.subscribe().wait_for(|verb| !slow(verb)).await.unwrap();
+        self.check_fail_point(FailPoint::RunPodSandbox)?;
+        if self.check_fail_point(FailPoint::SlowRunPodSandbox).is_err() {
+            let slow = |fail_point: &Option<FailPoint>| *fail_point == Some(FailPoint::SlowRunPodSandbox);
+            self.failing.subscribe().wait_for(|fail_point| !slow(fail_point)).await.unwrap();
         }
-        let made = self.fake.run_pod_sandbox(config).await;
-        self.survive(Verb::AfterRunPodSandbox).await;
-        made
+        let created = self.fake.run_pod_sandbox(config).await;
+        self.hang_if_failing(FailPoint::AfterRunPodSandbox).await;
+        created
     }
 
     async fn stop_pod_sandbox(&self, sandbox: &str) -> Result<(), Error> {
@@ -95,7 +95,7 @@ impl Runtime for Flaky {
     }
 
     async fn start_container(&self, sandbox: &str, container: &str) -> Result<(), Error> {
-        self.survive(Verb::StartContainer).await;
+        self.hang_if_failing(FailPoint::StartContainer).await;
         self.fake.start_container(sandbox, container).await
     }
 
@@ -108,7 +108,7 @@ impl Runtime for Flaky {
     }
 
     async fn containers(&self, sandbox: &str) -> Result<Vec<ContainerStatus>, Error> {
-        self.may(Verb::Containers)?;
+        self.check_fail_point(FailPoint::Containers)?;
         self.fake.containers(sandbox).await
     }
 
@@ -128,7 +128,7 @@ impl Runtime for Flaky {
 
     async fn set_cpu_shares(&self, groups: BTreeMap<String, u64>) -> Result<(), Error> {
         self.fake.set_cpu_shares(groups).await?;
-        self.shared.send_modify(|count| *count += 1);
+        self.cpu_share_updates.send_modify(|count| *count += 1);
         Ok(())
     }
 

@@ -5,10 +5,10 @@
 mod admission;
 mod fencing;
 mod files;
+mod fixture;
 mod flaky;
-mod machine;
 mod restarts;
+mod setup;
 mod stops;
-mod surroundings;
 mod tokens;
 mod volumes;

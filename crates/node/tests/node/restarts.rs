@@ -2,156 +2,156 @@
 
 use serde_json::json;
 
-use crate::flaky::Verb;
-use crate::machine::{Machine, is_ready, restarts};
+use crate::fixture::{TestNode, is_ready, restarts};
+use crate::flaky::FailPoint;
 
 #[test]
-fn what_runs_is_taken_over_and_not_touched() {
-    let mut machine = Machine::start();
-    let uid = machine.create("db-0", &json!({}));
-    let before = machine.ready("db-0");
-    machine.crash();
-    machine.up();
+fn running_pods_are_adopted_unchanged() {
+    let mut fixture = TestNode::start();
+    let uid = fixture.create("db-0", &json!({}));
+    let before = fixture.wait_ready("db-0");
+    fixture.crash();
+    fixture.up();
     // A pod that comes after it has been seen to.
-    machine.create("later", &json!({}));
-    machine.ready("later");
-    assert_eq!(machine.pod("db-0").status, before.status);
-    assert_eq!(machine.containers(&uid), ["main.0"]);
-    assert!(machine.runtime.fake.signals().is_empty());
+    fixture.create("later", &json!({}));
+    fixture.wait_ready("later");
+    assert_eq!(fixture.pod("db-0").status, before.status);
+    assert_eq!(fixture.containers(&uid), ["main.0"]);
+    assert!(fixture.runtime.fake.signals().is_empty());
 }
 
 #[test]
-fn what_cannot_be_seen_is_not_started_a_second_time() {
-    let mut machine = Machine::start();
-    let uid = machine.create("db-0", &json!({}));
-    machine.ready("db-0");
-    machine.crash();
-    machine.runtime.fail(Some(Verb::Containers));
-    machine.up();
-    let failures = machine.runtime.failures();
-    machine.runtime_until(|runtime| runtime.failures() > failures + 2);
-    assert_eq!(machine.containers(&uid), ["main.0"]);
-    machine.runtime.fail(None);
-    machine.create("later", &json!({}));
-    machine.ready("later");
-    machine.ready("db-0");
-    assert_eq!((machine.containers(&uid), restarts(&machine.pod("db-0"))), (vec!["main.0".to_owned()], 0));
+fn container_is_not_duplicated_when_listing_fails() {
+    let mut fixture = TestNode::start();
+    let uid = fixture.create("db-0", &json!({}));
+    fixture.wait_ready("db-0");
+    fixture.crash();
+    fixture.runtime.fail(Some(FailPoint::Containers));
+    fixture.up();
+    let failures = fixture.runtime.failures();
+    fixture.runtime_until(|runtime| runtime.failures() > failures + 2);
+    assert_eq!(fixture.containers(&uid), ["main.0"]);
+    fixture.runtime.fail(None);
+    fixture.create("later", &json!({}));
+    fixture.wait_ready("later");
+    fixture.wait_ready("db-0");
+    assert_eq!((fixture.containers(&uid), restarts(&fixture.pod("db-0"))), (vec!["main.0".to_owned()], 0));
 }
 
 #[test]
-fn a_sandbox_that_was_just_made_is_completed() {
-    let mut machine = Machine::start();
-    machine.runtime.fail(Some(Verb::AfterRunPodSandbox));
-    let uid = machine.create("db-0", &json!({}));
-    machine.runtime_until(|runtime| runtime.failures() > 0);
-    machine.crash();
-    machine.runtime.fail(None);
-    machine.up();
-    machine.ready("db-0");
-    assert!(machine.has_files(&uid, "etc/resolv.conf"), "what is mounted into every container");
+fn interrupted_sandbox_setup_is_completed() {
+    let mut fixture = TestNode::start();
+    fixture.runtime.fail(Some(FailPoint::AfterRunPodSandbox));
+    let uid = fixture.create("db-0", &json!({}));
+    fixture.runtime_until(|runtime| runtime.failures() > 0);
+    fixture.crash();
+    fixture.runtime.fail(None);
+    fixture.up();
+    fixture.wait_ready("db-0");
+    assert!(fixture.has_files(&uid, "etc/resolv.conf"), "what is mounted into every container");
 }
 
 #[test]
-fn a_container_that_was_made_and_never_started_is_made_anew_and_has_not_restarted() {
-    let mut machine = Machine::start();
-    machine.runtime.fail(Some(Verb::StartContainer));
-    let uid = machine.create("db-0", &json!({}));
-    machine.runtime_until(|runtime| runtime.failures() > 0);
-    assert_eq!(machine.containers(&uid), ["main.0"], "made, and waiting at the gate");
-    machine.crash();
-    machine.runtime.fail(None);
-    machine.up();
-    assert_eq!(restarts(&machine.ready("db-0")), 0);
-    assert_eq!(machine.containers(&uid), ["main.0"]);
+fn unstarted_container_is_recreated_without_counting_a_restart() {
+    let mut fixture = TestNode::start();
+    fixture.runtime.fail(Some(FailPoint::StartContainer));
+    let uid = fixture.create("db-0", &json!({}));
+    fixture.runtime_until(|runtime| runtime.failures() > 0);
+    assert_eq!(fixture.containers(&uid), ["main.0"], "made, and waiting at the gate");
+    fixture.crash();
+    fixture.runtime.fail(None);
+    fixture.up();
+    assert_eq!(restarts(&fixture.wait_ready("db-0")), 0);
+    assert_eq!(fixture.containers(&uid), ["main.0"]);
 }
 
 #[test]
-fn a_machine_that_was_down_starts_its_pods_again_under_the_same_names() {
-    let mut machine = Machine::start();
-    let uid = machine.create("db-0", &json!({}));
-    machine.ready("db-0");
-    machine.crash();
-    machine.runtime.fake.kill_sandbox(&uid);
-    machine.up();
-    let pod = machine.pod_until("db-0", |pod| restarts(pod) == 1);
+fn pods_restart_after_reboot() {
+    let mut fixture = TestNode::start();
+    let uid = fixture.create("db-0", &json!({}));
+    fixture.wait_ready("db-0");
+    fixture.crash();
+    fixture.runtime.fake.kill_sandbox(&uid);
+    fixture.up();
+    let pod = fixture.pod_until("db-0", |pod| restarts(pod) == 1);
     assert_eq!(pod.metadata.uid.as_deref(), Some(uid.as_str()));
     let status = pod.status.unwrap().container_statuses.unwrap().remove(0);
     assert_eq!(status.last_state.unwrap().terminated.unwrap().exit_code, 137);
-    assert_eq!(machine.containers(&uid), ["main.1"]);
+    assert_eq!(fixture.containers(&uid), ["main.1"]);
 }
 
 #[test]
-fn a_pod_that_runs_once_does_not_run_again_when_stead_took_its_sandbox_along() {
-    let mut machine = Machine::start();
+fn restart_policy_never_pod_fails_after_sandbox_loss() {
+    let mut fixture = TestNode::start();
     for (name, policy) in [("once", "Never"), ("again", "OnFailure")] {
-        let uid = machine.create(name, &json!({"restartPolicy": policy}));
-        machine.ready(name);
-        machine.crash();
-        machine.remove_sandbox(&uid);
-        machine.up();
+        let uid = fixture.create(name, &json!({"restartPolicy": policy}));
+        fixture.wait_ready(name);
+        fixture.crash();
+        fixture.remove_sandbox(&uid);
+        fixture.up();
     }
-    machine.pod_until("again", |pod| restarts(pod) == 1);
-    let status = machine.pod_until("once", planner::pod_actions::is_terminal).status.unwrap();
+    fixture.pod_until("again", |pod| restarts(pod) == 1);
+    let status = fixture.pod_until("once", planner::pod_actions::is_terminal).status.unwrap();
     assert_eq!(status.phase.as_deref(), Some("Failed"));
-    let ended = status.container_statuses.unwrap().remove(0).state.unwrap().terminated.unwrap();
-    assert_eq!((ended.reason.as_deref(), ended.exit_code), (Some("ContainerStatusUnknown"), 137));
-    assert_eq!(machine.sandboxes().len(), 1);
+    let terminated = status.container_statuses.unwrap().remove(0).state.unwrap().terminated.unwrap();
+    assert_eq!((terminated.reason.as_deref(), terminated.exit_code), (Some("ContainerStatusUnknown"), 137));
+    assert_eq!(fixture.sandboxes().len(), 1);
 }
 
 #[test]
 fn a_successor_waits_for_the_processes_of_a_pod_that_was_deleted_by_force() {
-    let mut machine = Machine::start();
-    machine.runtime.fake.script(|_| runtime::fake::Script { ignores_sigterm: true, ..Default::default() });
-    let former = machine.create("db-0", &json!({}));
-    machine.ready("db-0");
-    machine.crash();
-    machine.delete("db-0", 0);
-    let successor = machine.create("db-0", &json!({}));
-    machine.up();
-    machine.runtime_until(|runtime| !runtime.fake.signals().is_empty());
-    assert_eq!(machine.sandboxes(), [former.as_str()], "one of this name at a time");
-    let pod = machine.ready("db-0");
+    let mut fixture = TestNode::start();
+    fixture.runtime.fake.script(|_| runtime::fake::Script { ignores_sigterm: true, ..Default::default() });
+    let predecessor = fixture.create("db-0", &json!({}));
+    fixture.wait_ready("db-0");
+    fixture.crash();
+    fixture.delete("db-0", 0);
+    let successor = fixture.create("db-0", &json!({}));
+    fixture.up();
+    fixture.runtime_until(|runtime| !runtime.fake.signals().is_empty());
+    assert_eq!(fixture.sandboxes(), [predecessor.as_str()], "one of this name at a time");
+    let pod = fixture.wait_ready("db-0");
     assert_eq!(pod.metadata.uid, Some(successor.clone()));
-    assert_eq!(machine.sandboxes(), [successor]);
-    assert!(!machine.has_files(&former, ""));
+    assert_eq!(fixture.sandboxes(), [successor]);
+    assert!(!fixture.has_files(&predecessor, ""));
 }
 
 #[test]
-fn what_pods_left_that_nobody_knows_any_more_is_cleared_away() {
-    let mut machine = Machine::start();
-    let uid = machine.create("db-0", &json!({}));
-    machine.ready("db-0");
-    machine.crash();
-    machine.leave_files("0f9c4c5e-4a0e-4a39-8d7b-0d3f0b5d6a11");
-    machine.up();
-    assert!(!machine.has_files("0f9c4c5e-4a0e-4a39-8d7b-0d3f0b5d6a11", ""));
-    assert!(machine.has_files(&uid, ""));
+fn orphaned_pod_directories_are_removed() {
+    let mut fixture = TestNode::start();
+    let uid = fixture.create("db-0", &json!({}));
+    fixture.wait_ready("db-0");
+    fixture.crash();
+    fixture.create_orphaned_pod_dir("0f9c4c5e-4a0e-4a39-8d7b-0d3f0b5d6a11");
+    fixture.up();
+    assert!(!fixture.has_files("0f9c4c5e-4a0e-4a39-8d7b-0d3f0b5d6a11", ""));
+    assert!(fixture.has_files(&uid, ""));
 }
 
 #[test]
-fn a_pod_that_was_ended_with_stead_is_not_ready_when_stead_is_up_again() {
-    let mut machine = Machine::start();
-    let uid = machine.create("db-0", &json!({}));
-    machine.ready("db-0");
-    machine.crash();
-    machine.runtime.fake.kill_sandbox(&uid);
-    machine.runtime.fail(Some(Verb::SlowRunPodSandbox));
-    machine.up();
-    assert!(!is_ready(&machine.pod("db-0")), "what was told before is not so any more");
-    machine.runtime.fail(None);
-    machine.ready("db-0");
+fn pod_with_dead_sandbox_is_not_ready_after_restart() {
+    let mut fixture = TestNode::start();
+    let uid = fixture.create("db-0", &json!({}));
+    fixture.wait_ready("db-0");
+    fixture.crash();
+    fixture.runtime.fake.kill_sandbox(&uid);
+    fixture.runtime.fail(Some(FailPoint::SlowRunPodSandbox));
+    fixture.up();
+    assert!(!is_ready(&fixture.pod("db-0")), "what was told before is not so any more");
+    fixture.runtime.fail(None);
+    fixture.wait_ready("db-0");
 }
 
 #[test]
-fn a_stead_that_ends_waits_for_the_step_that_is_under_way() {
-    let mut machine = Machine::start();
-    machine.runtime.fail(Some(Verb::SlowRunPodSandbox));
-    let uid = machine.create("db-0", &json!({}));
-    machine.runtime_until(|runtime| runtime.failures() > 0);
-    let wait = machine.stop();
-    machine.runtime.fail(None);
-    wait(&machine);
-    assert!(machine.has_files(&uid, "etc/resolv.conf"), "the sandbox is complete");
-    machine.up();
-    machine.ready("db-0");
+fn shutdown_waits_for_the_current_step() {
+    let mut fixture = TestNode::start();
+    fixture.runtime.fail(Some(FailPoint::SlowRunPodSandbox));
+    let uid = fixture.create("db-0", &json!({}));
+    fixture.runtime_until(|runtime| runtime.failures() > 0);
+    let wait = fixture.stop();
+    fixture.runtime.fail(None);
+    wait(&fixture);
+    assert!(fixture.has_files(&uid, "etc/resolv.conf"), "the sandbox is complete");
+    fixture.up();
+    fixture.wait_ready("db-0");
 }

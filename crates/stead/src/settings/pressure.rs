@@ -41,7 +41,7 @@ impl Pressure {
         PressureConfig {
             thresholds: self.eviction_hard.clone(),
             transition_period: self.eviction_pressure_transition_period,
-            images: Band { high: self.image_gc_high_threshold, low: self.image_gc_low_threshold },
+            image_gc: Band { high: self.image_gc_high_threshold, low: self.image_gc_low_threshold },
         }
     }
 }

@@ -98,7 +98,8 @@ pub(super) async fn start(
     let client = membership.client.clone();
     // The server knows which ranges are free.
     let is_known = asked.is_pod_cidr_known();
-    let pods = if is_known { settings.pod_cidr } else { node::pod_range(&client, &membership.node).await? };
+    let pods =
+        if is_known { settings.pod_cidr } else { node::wait_for_pod_cidr(&client, &membership.node).await? };
     check_range(pods, services, &others)?;
     instance.remember_service_cidr(services)?;
     let towards_others = || match &own {

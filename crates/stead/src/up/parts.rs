@@ -159,7 +159,7 @@ pub(super) async fn start_member(
     let dns = prepare((asked, pods), instance, api_port, running).await?;
     let group = &running.clients;
     let clock = Clock::new(Timestamp::now);
-    let informers = Informers::for_node(client.clone(), clock, place.name, node::named_files);
+    let informers = Informers::for_node(client.clone(), clock, place.name, node::referenced_config_objects);
     group.spawn(Arc::clone(&informers).run(group.stop.clone().cancelled_owned()));
     let parts = (clients, Arc::clone(&informers));
     let node = start_node(&asked.settings, instance, parts, running, place).await?;
@@ -235,7 +235,7 @@ async fn start_node(
         pods_dir: instance.dir.join("pods"),
         volumes_dir: volumes_dir.clone(),
         host_ip: place.host_ip,
-        tells_of_services: place.tells_of_services,
+        is_service_status_writer: place.tells_of_services,
         cluster_dns: gateway,
         cluster_domain: CLUSTER_DOMAIN.to_owned(),
         mirrors: settings.registry_mirror.clone(),
@@ -243,13 +243,13 @@ async fn start_node(
         max_pods: MAX_PODS,
         pressure: settings.pressure.config(),
         allowed_unsafe_sysctls: settings.allowed_unsafe_sysctls.clone(),
-        links: settings.links,
+        overlay_transport: settings.links,
         fence_after: settings.fence_after,
         fence_file: instance.runtime().run_dir.join(runtime::fence::FILE),
     };
     let images = ImageStore::open(&instance.dir.join("images"))?;
     images.set_disk_reserve(store::make_room, instance.state());
-    let parts = node::Parts {
+    let parts = node::Dependencies {
         clients,
         informers,
         runtime: Oci::new(instance.runtime()),

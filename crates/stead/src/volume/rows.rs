@@ -252,7 +252,7 @@ pub(crate) fn human(bytes: u64) -> String {
 
 /// How long a deleted volume stays in the trash.
 pub(super) fn left(since: SystemTime, now: SystemTime) -> String {
-    let left = node::KEEP_TRASH.saturating_sub(now.duration_since(since).unwrap_or(Duration::ZERO));
+    let left = node::TRASH_TTL.saturating_sub(now.duration_since(since).unwrap_or(Duration::ZERO));
     let minutes = left.as_secs() / 60;
     if minutes >= 60 { format!("{} h", minutes / 60) } else { format!("{minutes} min") }
 }

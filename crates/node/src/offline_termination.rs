@@ -1,7 +1,7 @@
 //! Ends the containers of a pod while no node looks after it, as a node would: all `preStop` hooks begin at once, and
 //! sidecars get their signal last.
 //!
-//! What that takes is kept with each run ([`Farewell`]): nobody else can be asked then.
+//! What that takes is kept with each run ([`TerminationSpec`]): nobody else can be asked then.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -12,34 +12,35 @@ use k8s_openapi::api::core::v1::{Container, Lifecycle, Pod};
 use runtime::{ContainerState, ContainerStatus, Runtime, SandboxConfig};
 use serde::{Deserialize, Serialize};
 
-use crate::container_config::kept;
+use crate::container_config::annotation_keys;
 use crate::hooks::{RuntimeExec, run_hook};
 use crate::probes::Target;
-use crate::worker::{LEAST_GRACE, stop_signal, termination_grace_period};
+use crate::worker::{MIN_GRACE_PERIOD, stop_signal, termination_grace_period};
 
 /// How a run is to be ended.
 #[derive(Default, Serialize, Deserialize)]
-struct Farewell {
+struct TerminationSpec {
     /// The place among the init containers, of one that goes on beside the others: the last of them ends first.
-    sidecar: Option<usize>,
+    #[serde(rename = "sidecar")]
+    sidecar_index: Option<usize>,
     /// With its `preStop` hook, if it has one, and the ports that this may name.
     container: Container,
     ip: Option<IpAddr>,
 }
 
-impl Farewell {
+impl TerminationSpec {
     /// Whether the other one gets its signal when this has ended: sidecars come last, and of them the first.
-    fn ends_before(&self, other: &Farewell) -> bool {
-        other.sidecar.is_some_and(|other| self.sidecar.is_none_or(|own| own > other))
+    fn ends_before(&self, other: &TerminationSpec) -> bool {
+        other.sidecar_index.is_some_and(|other| self.sidecar_index.is_none_or(|index| index > other))
     }
 }
 
 /// What is kept of a container of the pod.
-pub(crate) fn note(pod: &Pod, container: &Container, ip: Option<IpAddr>) -> String {
+pub(crate) fn annotation(pod: &Pod, container: &Container, ip: Option<IpAddr>) -> String {
     let init = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten());
-    let is_it =
+    let is_this_sidecar =
         |other: &Container| other.name == container.name && other.restart_policy.as_deref() == Some("Always");
-    let sidecar = init.into_iter().position(is_it);
+    let sidecar_index = init.into_iter().position(is_this_sidecar);
     let pre_stop = container.lifecycle.as_ref().and_then(|lifecycle| lifecycle.pre_stop.clone());
     let container = Container {
         name: container.name.clone(),
@@ -48,85 +49,94 @@ pub(crate) fn note(pod: &Pod, container: &Container, ip: Option<IpAddr>) -> Stri
         ..Container::default()
     };
     // Names, numbers and text: this cannot fail.
-    serde_json::to_string(&Farewell { sidecar, container, ip }).unwrap_or_default()
+    serde_json::to_string(&TerminationSpec { sidecar_index, container, ip }).unwrap_or_default()
 }
 
-fn farewell(run: &ContainerStatus) -> Farewell {
-    let held = run.config.annotations.get(kept::FAREWELL);
-    held.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
+fn termination_spec(run: &ContainerStatus) -> TerminationSpec {
+    let stored = run.config.annotations.get(annotation_keys::OFFLINE_TERMINATION);
+    stored.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
 }
 
 /// Returns whether a running container of the pod has a `preStop` hook.
 pub(crate) async fn has_pre_stop_hook(runtime: &Arc<dyn Runtime>, sandbox: &str) -> bool {
-    let runs = running(runtime, sandbox).await;
-    runs.iter().any(|run| farewell(run).container.lifecycle.is_some_and(|hooks| hooks.pre_stop.is_some()))
+    let runs = running_containers(runtime, sandbox).await;
+    runs.iter()
+        .any(|run| termination_spec(run).container.lifecycle.is_some_and(|hooks| hooks.pre_stop.is_some()))
 }
 
 /// Asks the containers of a pod to end, and waits until they have, for the pod's grace period. Those that have not been
 /// asked by then are asked once more, and have a moment. `before_signal` runs once, before the first stop signal.
-pub(crate) async fn end_containers(
+pub(crate) async fn stop_containers(
     runtime: &Arc<dyn Runtime>,
     pod: &SandboxConfig,
     before_signal: impl Future<Output = ()>,
 ) {
     let before_signal = before_signal.shared();
-    let all = async {
-        let runs: Vec<(Farewell, ContainerStatus)> =
-            running(runtime, &pod.id).await.into_iter().map(|run| (farewell(&run), run)).collect();
+    let stop_all = async {
+        let runs: Vec<(TerminationSpec, ContainerStatus)> = running_containers(runtime, &pod.id)
+            .await
+            .into_iter()
+            .map(|run| (termination_spec(&run), run))
+            .collect();
         let (runs, before_signal) = (&runs, &before_signal);
-        join_all(runs.iter().map(|(farewell, run)| async move {
-            say_farewell(runtime, &pod.id, farewell, run).await;
-            let first = runs.iter().filter(|(other, _)| other.ends_before(farewell));
-            ended(runtime, &pod.id, first.map(|(_, other)| &*other.config.id).collect()).await;
+        join_all(runs.iter().map(|(spec, run)| async move {
+            run_pre_stop_hook(runtime, &pod.id, spec, run).await;
+            let predecessors = runs.iter().filter(|(other, _)| other.ends_before(spec));
+            wait_for_exit(runtime, &pod.id, predecessors.map(|(_, other)| &*other.config.id).collect()).await;
             before_signal.clone().await;
-            ask(runtime, &pod.id, run).await;
+            signal_and_wait(runtime, &pod.id, run).await;
         }))
         .await;
     };
     let grace = termination_grace_period(pod);
-    let timed_out = tokio::time::timeout(grace, all).await.is_err();
+    let timed_out = tokio::time::timeout(grace, stop_all).await.is_err();
     before_signal.await;
     if timed_out && !grace.is_zero() {
-        let left = running(runtime, &pod.id).await;
-        let asked = join_all(left.iter().map(|run| ask(runtime, &pod.id, run)));
-        let _ = tokio::time::timeout(LEAST_GRACE, asked).await;
+        let remaining = running_containers(runtime, &pod.id).await;
+        let stopping = join_all(remaining.iter().map(|run| signal_and_wait(runtime, &pod.id, run)));
+        let _ = tokio::time::timeout(MIN_GRACE_PERIOD, stopping).await;
     }
 }
 
-async fn running(runtime: &Arc<dyn Runtime>, sandbox: &str) -> Vec<ContainerStatus> {
+async fn running_containers(runtime: &Arc<dyn Runtime>, sandbox: &str) -> Vec<ContainerStatus> {
     let mut runs = runtime.containers(sandbox).await.unwrap_or_default();
     runs.retain(|run| matches!(run.state, ContainerState::Running { .. }));
     runs
 }
 
 /// Runs the hook of one run, if it has one.
-async fn say_farewell(runtime: &Arc<dyn Runtime>, sandbox: &str, farewell: &Farewell, run: &ContainerStatus) {
-    let hook = farewell.container.lifecycle.as_ref().and_then(|lifecycle| lifecycle.pre_stop.as_ref());
-    if let (Some(hook), Some(ip)) = (hook, farewell.ip) {
+async fn run_pre_stop_hook(
+    runtime: &Arc<dyn Runtime>,
+    sandbox: &str,
+    spec: &TerminationSpec,
+    run: &ContainerStatus,
+) {
+    let hook = spec.container.lifecycle.as_ref().and_then(|lifecycle| lifecycle.pre_stop.as_ref());
+    if let (Some(hook), Some(ip)) = (hook, spec.ip) {
         let exec = RuntimeExec {
             runtime: Arc::clone(runtime),
             sandbox: sandbox.to_owned(),
             container: run.config.id.clone(),
         };
         let target = Target { ip, exec: Arc::new(exec) };
-        if let Err(error) = run_hook(hook, &farewell.container, &target).await {
-            tracing::warn!(container = %farewell.container.name, "PreStopHook failed: {error}");
+        if let Err(error) = run_hook(hook, &spec.container, &target).await {
+            tracing::warn!(container = %spec.container.name, "PreStopHook failed: {error}");
         }
     }
 }
 
 /// Sends a run its stop signal, and waits until it is gone.
-async fn ask(runtime: &Arc<dyn Runtime>, sandbox: &str, run: &ContainerStatus) {
+async fn signal_and_wait(runtime: &Arc<dyn Runtime>, sandbox: &str, run: &ContainerStatus) {
     if let Err(error) = runtime.signal_container(sandbox, &run.config.id, stop_signal(&run.config)).await {
         tracing::debug!(container = %run.config.id, "{error}");
     }
-    ended(runtime, sandbox, vec![&run.config.id]).await;
+    wait_for_exit(runtime, sandbox, vec![&run.config.id]).await;
 }
 
 /// Waits until these runs are gone.
-async fn ended(runtime: &Arc<dyn Runtime>, sandbox: &str, runs: Vec<&str>) {
+async fn wait_for_exit(runtime: &Arc<dyn Runtime>, sandbox: &str, runs: Vec<&str>) {
     let mut events = runtime.events();
-    while running(runtime, sandbox).await.iter().any(|run| runs.contains(&&*run.config.id)) {
+    while running_containers(runtime, sandbox).await.iter().any(|run| runs.contains(&&*run.config.id)) {
         // A lagged receiver looks again as well.
         let _ = events.recv().await;
     }

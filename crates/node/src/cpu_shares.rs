@@ -9,7 +9,7 @@ use crate::resources;
 pub(crate) async fn run(host: Arc<Host>) {
     loop {
         let pods = host.admission.pods();
-        let shares = resources::shared_cpu(pods.iter().map(|pod| &**pod), host.cpu_millis);
+        let shares = resources::qos_cpu_shares(pods.iter().map(|pod| &**pod), host.cpu_millis);
         if let Err(error) = host.runtime.set_cpu_shares(shares).await {
             tracing::warn!("{error}");
         }

@@ -9,20 +9,20 @@ use k8s_openapi::api::core::v1::{FileKeySelector, Pod};
 use planner::pod_actions::{ContainerId, ProbeState, Record, Sandbox, Snapshot};
 use runtime::SandboxStatus;
 
-use super::{State, Surround, Worker, lock};
+use super::{SandboxPhase, State, Worker, lock};
 use crate::host::now;
-use crate::image_needs::Taker;
 use crate::records;
+use crate::required_images::ImageConsumer;
 
 impl Worker {
     /// Takes over a sandbox that was there before: after a restart of stead, or of the machine.
     pub(super) async fn recover(&self, pid: Option<u32>) {
         let sandbox = match pid {
-            None => Surround::Dead,
+            None => SandboxPhase::Dead,
             // stead may have been killed before it was complete.
             Some(pid) => match self.complete_sandbox(pid).await {
-                Ok(ip) => Surround::Alive { ip },
-                Err(error) => self.unattached(&error),
+                Ok(ip) => SandboxPhase::Alive { ip },
+                Err(error) => self.sandbox_after_attach_failure(&error),
             },
         };
         lock(&self.state).sandbox = sandbox;
@@ -30,11 +30,11 @@ impl Worker {
 
     /// A living sandbox whose link could not be looked at keeps the address that it was told to have: what
     /// runs in it is not ended for that. One that never had an address has no containers yet.
-    fn unattached(&self, error: &str) -> Surround {
+    fn sandbox_after_attach_failure(&self, error: &str) -> SandboxPhase {
         tracing::warn!(pod = %self.handle.key.name, "{error}");
         let pod = self.handle.pod();
-        let told = pod.status.as_ref().and_then(|s| s.pod_ip.as_ref()?.parse().ok());
-        told.map_or(Surround::Dead, |ip| Surround::Alive { ip })
+        let reported_ip = pod.status.as_ref().and_then(|s| s.pod_ip.as_ref()?.parse().ok());
+        reported_ip.map_or(SandboxPhase::Dead, |ip| SandboxPhase::Alive { ip })
     }
 
     /// Asks the runtime for the runs, where something has changed.
@@ -50,30 +50,31 @@ impl Worker {
     }
 
     async fn read_records(&self) -> Result<(), String> {
-        let alive = matches!(lock(&self.state).sandbox, Surround::Alive { .. });
+        let alive = matches!(lock(&self.state).sandbox, SandboxPhase::Alive { .. });
         if alive && !self.is_sandbox_alive().await? {
             // Its holder died under a pod that should live.
-            lock(&self.state).sandbox = Surround::Dead;
+            lock(&self.state).sandbox = SandboxPhase::Dead;
         }
         let pod = self.handle.pod();
-        let known = match self.host.runtime.containers(&self.handle.uid).await {
-            Ok(known) => known,
+        let statuses = match self.host.runtime.containers(&self.handle.uid).await {
+            Ok(statuses) => statuses,
             Err(runtime::Error::NotFound { .. }) => Vec::new(),
             Err(error) => return Err(format!("containers: {error}")),
         };
-        known.iter().for_each(|status| self.report_full_volumes(&pod, status));
-        let mut all: Vec<Record> = known.iter().filter_map(|status| records::record(&pod, status)).collect();
+        statuses.iter().for_each(|status| self.report_full_volumes(&pod, status));
+        let mut latest: Vec<Record> =
+            statuses.iter().filter_map(|status| records::record(&pod, status)).collect();
         let mut state = lock(&self.state);
-        all.extend(state.unstarted.values().cloned());
-        all.sort_by(|a, b| a.id.cmp(&b.id));
-        let alive: BTreeSet<&ContainerId> = all.iter().filter(|r| r.is_alive()).map(|r| &r.id).collect();
+        latest.extend(state.unstarted.values().cloned());
+        latest.sort_by(|a, b| a.id.cmp(&b.id));
+        let alive: BTreeSet<&ContainerId> = latest.iter().filter(|r| r.is_alive()).map(|r| &r.id).collect();
         state.killing.retain(|id, _| alive.contains(id));
         state.post_start.retain(|id| alive.contains(id));
         state.probers.retain(|id, _| alive.contains(id));
         drop(state);
-        self.handle.records.send_if_modified(|held| {
-            let changed = *held != all;
-            *held = all;
+        self.handle.records.send_if_modified(|current| {
+            let changed = *current != latest;
+            *current = latest;
             changed
         });
         Ok(())
@@ -85,48 +86,48 @@ impl Worker {
     }
 
     /// Whether the runtime knows of a sandbox, alive or dead.
-    pub(super) async fn is_sandbox_there(&self) -> Result<bool, String> {
+    pub(super) async fn sandbox_exists(&self) -> Result<bool, String> {
         Ok(self.sandbox().await?.is_some())
     }
 
     async fn sandbox(&self) -> Result<Option<SandboxStatus>, String> {
-        let found = self.host.runtime.pod_sandbox_status(&self.handle.uid).await;
-        found.map_err(|e| format!("the sandbox: {e}"))
+        let status = self.host.runtime.pod_sandbox_status(&self.handle.uid).await;
+        status.map_err(|e| format!("the sandbox: {e}"))
     }
 
     pub(super) fn snapshot<'a>(&'a self, pod: &'a Pod) -> Snapshot<'a> {
         let records = self.handle.records.borrow().clone();
-        let resize_refused = self.judge_resize(pod, &records);
+        let resize_rejection = self.check_resize(pod, &records);
         let mut state = lock(&self.state);
         let config_errors = self.config_errors(pod, &records, &state);
-        let is_due = |(name, why): &(&String, &String)| {
-            state.refused.get(*name).is_some_and(|r| r.why == **why && now() >= r.retry_at)
+        let is_due = |(name, message): &(&String, &String)| {
+            state.config_failures.get(*name).is_some_and(|r| r.message == **message && now() >= r.retry_at)
         };
         let config_retries = config_errors.iter().filter(is_due).map(|(name, _)| name.clone()).collect();
-        self.choose_images(pod, &records, &mut state);
+        self.update_image_states(pod, &records, &mut state);
         let probes: BTreeMap<String, ProbeState> =
             state.probers.iter().map(|(id, prober)| (id.name.clone(), prober.state())).collect();
         let removed = self.handle.is_removed();
-        let going = removed || pod.metadata.deletion_timestamp.is_some();
-        if let Surround::Alive { ip } = &mut state.sandbox
+        let is_terminating = removed || pod.metadata.deletion_timestamp.is_some();
+        if let SandboxPhase::Alive { ip } = &mut state.sandbox
             && crate::etc_files::is_on_host_network(pod)
         {
             *ip = self.host.host_network.node_address().into();
         }
         let sandbox = match &state.sandbox {
-            Surround::Absent => Sandbox::Absent,
+            SandboxPhase::Absent => Sandbox::Absent,
             // What there may be of it is cleared away.
-            Surround::Failed { .. } if going || self.handle.is_over() => Sandbox::Dead,
-            Surround::Failed { retry_at, .. } if now() >= *retry_at => Sandbox::Absent,
-            Surround::Failed { error, .. } => Sandbox::Starting { error: Some(error.clone()) },
-            Surround::Alive { ip } => Sandbox::Alive { ip: ip.to_string() },
-            Surround::Dead => Sandbox::Dead,
+            SandboxPhase::Failed { .. } if is_terminating || self.handle.has_terminated() => Sandbox::Dead,
+            SandboxPhase::Failed { retry_at, .. } if now() >= *retry_at => Sandbox::Absent,
+            SandboxPhase::Failed { error, .. } => Sandbox::Starting { error: Some(error.clone()) },
+            SandboxPhase::Alive { ip } => Sandbox::Alive { ip: ip.to_string() },
+            SandboxPhase::Dead => Sandbox::Dead,
         };
         let (mut images, mut volume_images) = (BTreeMap::new(), BTreeMap::new());
-        for (taker, image) in &state.images {
-            match taker {
-                Taker::Container(name) => images.insert(name.clone(), image.clone()),
-                Taker::Volume(name) => volume_images.insert(name.clone(), image.clone()),
+        for (consumer, image) in &state.images {
+            match consumer {
+                ImageConsumer::Container(name) => images.insert(name.clone(), image.clone()),
+                ImageConsumer::Volume(name) => volume_images.insert(name.clone(), image.clone()),
             };
         }
         Snapshot {
@@ -145,7 +146,7 @@ impl Worker {
             config_errors,
             config_retries,
             probes,
-            resize_refused,
+            resize_refused: resize_rejection,
             resize_errors: resize_errors(&state),
             resize_retries: resize_retries(&state),
         }
@@ -153,7 +154,7 @@ impl Worker {
 
     /// What is wrong with the configuration of containers that are yet to be started.
     fn config_errors(&self, pod: &Pod, records: &[Record], state: &State) -> BTreeMap<String, String> {
-        let around = self.host.surroundings("0.0.0.0");
+        let context = self.host.downward_context("0.0.0.0");
         // Other containers may be about to write them.
         let files = |_: &FileKeySelector| Ok(None);
         let world = self.host.informers.world();
@@ -162,19 +163,20 @@ impl Worker {
             .iter()
             .filter(|c| !records.iter().any(|r| r.id.name == c.name && r.is_alive()))
             .filter_map(|c| {
-                let refused = || state.refused.get(&c.name).map(|refusal| refusal.why.clone());
-                let error = crate::env::environment(pod, c, &world, &files, around).err();
-                Some((c.name.clone(), error.map(|e| e.to_string()).or_else(refused)?))
+                let last_failure =
+                    || state.config_failures.get(&c.name).map(|failure| failure.message.clone());
+                let error = crate::env::environment(pod, c, &world, &files, context).err();
+                Some((c.name.clone(), error.map(|e| e.to_string()).or_else(last_failure)?))
             })
             .collect()
     }
 }
 
 fn resize_errors(state: &State) -> BTreeMap<String, String> {
-    state.resize_errors.iter().map(|(name, refusal)| (name.clone(), refusal.why.clone())).collect()
+    state.resize_errors.iter().map(|(name, failure)| (name.clone(), failure.message.clone())).collect()
 }
 
 fn resize_retries(state: &State) -> BTreeSet<String> {
-    let due = state.resize_errors.iter().filter(|(_, refusal)| now() >= refusal.retry_at);
+    let due = state.resize_errors.iter().filter(|(_, failure)| now() >= failure.retry_at);
     due.map(|(name, _)| name.clone()).collect()
 }

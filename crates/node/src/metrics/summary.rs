@@ -14,7 +14,7 @@ use runtime::{PodUsage, Usage};
 use serde_json::{Value, json};
 use volumes::Room;
 
-use super::sizes::{Sizes, Written};
+use super::sizes::{DiskUsageCache, PodDiskUsage};
 use super::{Sample, Samples, rate};
 use crate::claims;
 use crate::host::Host;
@@ -23,23 +23,24 @@ use crate::manager::Manager;
 /// The summary; what is on disk only when that is asked for, too.
 pub(crate) async fn summary(
     samples: &Samples,
-    sizes: &Arc<Sizes>,
+    sizes: &Arc<DiskUsageCache>,
     host: &Arc<Host>,
     manager: &Manager,
     with_disk: bool,
 ) -> Value {
-    let (before, after) = samples.take(host, manager).await;
+    let (before, after) = samples.latest_pair(host, manager).await;
     let pods: Vec<Arc<Pod>> = manager.all().iter().map(|handle| handle.pod()).collect();
-    let written = if with_disk { sizes.of(host, &pods).await } else { BTreeMap::new() };
-    let window = Window { at: after.at, length: after.taken.duration_since(before.taken) };
+    let disk_usage = if with_disk { sizes.get(host, &pods).await } else { BTreeMap::new() };
+    let window =
+        Window { timestamp: after.timestamp, length: after.taken_at.duration_since(before.taken_at) };
     let disk = disk(host).filter(|_| with_disk);
-    let shown = pods.iter().map(|pod| {
+    let stats = pods.iter().map(|pod| {
         let uid = pod.metadata.uid.as_deref().unwrap_or_default();
-        let mut shown = of_pod(&window, pod, &usage(&before, uid), &usage(&after, uid));
+        let mut stats = pod_stats(&window, pod, &usage(&before, uid), &usage(&after, uid));
         if let Some(disk) = &disk {
-            add_disk(&mut shown, &window, host, pod, disk, written.get(uid));
+            add_disk(&mut stats, &window, host, pod, disk, disk_usage.get(uid));
         }
-        shown
+        stats
     });
     let capacity = u64::try_from(host.memory).unwrap_or_default();
     let mut memory = window.memory(&after.node);
@@ -47,40 +48,40 @@ pub(crate) async fn summary(
     let mut node = json!({"nodeName": host.config.name, "cpu": window.cpu(&before.node, &after.node),
         "memory": memory});
     if let Some(disk) = &disk {
-        node["fs"] = window.room(disk);
+        node["fs"] = window.fs_stats(disk);
     }
-    json!({"node": node, "pods": shown.collect::<Vec<_>>()})
+    json!({"node": node, "pods": stats.collect::<Vec<_>>()})
 }
 
 /// The time in which processor time was counted.
 struct Window {
-    at: Timestamp,
+    timestamp: Timestamp,
     length: Duration,
 }
 
 impl Window {
     fn cpu(&self, before: &Usage, after: &Usage) -> Value {
         let (cores, _) = rate(*before, *after, self.length);
-        json!({"time": format_seconds(self.at), "usageNanoCores": cores,
+        json!({"time": format_seconds(self.timestamp), "usageNanoCores": cores,
             "usageCoreNanoSeconds": after.cpu_nanoseconds})
     }
 
     fn memory(&self, used: &Usage) -> Value {
-        json!({"time": format_seconds(self.at), "usageBytes": used.memory,
+        json!({"time": format_seconds(self.timestamp), "usageBytes": used.memory,
             "workingSetBytes": used.memory_working_set})
     }
 
-    fn room(&self, room: &Room) -> Value {
-        json!({"time": format_seconds(self.at), "availableBytes": room.available, "capacityBytes": room.capacity,
-            "usedBytes": room.used, "inodes": room.inodes, "inodesFree": room.inodes_free,
-            "inodesUsed": room.inodes.saturating_sub(room.inodes_free)})
+    fn fs_stats(&self, filesystem: &Room) -> Value {
+        json!({"time": format_seconds(self.timestamp), "availableBytes": filesystem.available, "capacityBytes": filesystem.capacity,
+            "usedBytes": filesystem.used, "inodes": filesystem.inodes, "inodesFree": filesystem.inodes_free,
+            "inodesUsed": filesystem.inodes.saturating_sub(filesystem.inodes_free)})
     }
 
     /// What somebody has written to a file system that others write to as well.
-    fn share(&self, room: &Room, used: DiskUse) -> Value {
-        let mut shown = self.room(room);
-        (shown["usedBytes"], shown["inodesUsed"]) = (used.bytes.into(), used.inodes.into());
-        shown
+    fn shared_fs_stats(&self, filesystem: &Room, used: DiskUse) -> Value {
+        let mut stats = self.fs_stats(filesystem);
+        (stats["usedBytes"], stats["inodesUsed"]) = (used.bytes.into(), used.inodes.into());
+        stats
     }
 }
 
@@ -88,7 +89,7 @@ fn usage(sample: &Sample, uid: &str) -> PodUsage {
     sample.pods.get(uid).map(|(_, usage)| usage.clone()).unwrap_or_default()
 }
 
-fn of_pod(window: &Window, pod: &Pod, before: &PodUsage, after: &PodUsage) -> Value {
+fn pod_stats(window: &Window, pod: &Pod, before: &PodUsage, after: &PodUsage) -> Value {
     let key = Key::of(&pod.metadata);
     let started = pod.status.as_ref().and_then(|status| status.start_time.as_ref());
     let containers = after.containers.iter().map(|(name, used)| {
@@ -109,34 +110,35 @@ fn of_pod(window: &Window, pod: &Pod, before: &PodUsage, after: &PodUsage) -> Va
 
 /// Adds the volumes, and all that goes with the pod.
 fn add_disk(
-    shown: &mut Value,
+    stats: &mut Value,
     window: &Window,
     host: &Host,
     pod: &Pod,
     disk: &Room,
-    written: Option<&Written>,
+    disk_usage: Option<&PodDiskUsage>,
 ) {
-    let local = written.into_iter().flat_map(|written| &written.pod.volumes).map(|(name, used)| {
-        let mut volume = window.share(disk, *used);
+    let local = disk_usage.into_iter().flat_map(|disk_usage| &disk_usage.pod.volumes).map(|(name, used)| {
+        let mut volume = window.shared_fs_stats(disk, *used);
         volume["name"] = name.as_str().into();
         volume
     });
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let claims = claimed_volumes(pod).filter_map(|(mounted, claim)| {
-        let room = host.volumes.room(&claims::volume(host, namespace, &claim)?)?;
-        let mut volume = window.room(&room);
+        let filesystem = host.volumes.room(&claims::volume(host, namespace, &claim)?)?;
+        let mut volume = window.fs_stats(&filesystem);
         volume["name"] = mounted.name.as_str().into();
         volume["pvcRef"] = json!({"name": claim, "namespace": namespace});
         // A folder's room is the machine's: what is in the folder counts, once that is known.
-        volume["usedBytes"] = written.and_then(|written| written.claims.get(&mounted.name)).copied().into();
+        volume["usedBytes"] =
+            disk_usage.and_then(|disk_usage| disk_usage.claims.get(&mounted.name)).copied().into();
         Some(volume)
     });
     let volumes: Vec<Value> = local.chain(claims).collect();
     if !volumes.is_empty() {
-        shown["volume"] = volumes.into();
+        stats["volume"] = volumes.into();
     }
-    if let Some(written) = written {
-        shown["ephemeral-storage"] = window.share(disk, written.pod.disk());
+    if let Some(disk_usage) = disk_usage {
+        stats["ephemeral-storage"] = window.shared_fs_stats(disk, disk_usage.pod.disk());
     }
 }
 

@@ -10,25 +10,25 @@ use super::Worker;
 impl Worker {
     /// Compares what is about to be told with what the API was told before: the difference is news, also
     /// after a restart of stead.
-    pub(super) fn tell_obstacles(&self, pod: &Pod, status: &PodStatus) {
-        let told = pod.status.as_ref();
+    pub(super) fn record_waiting_events(&self, pod: &Pod, status: &PodStatus) {
+        let reported = pod.status.as_ref();
         if status.reason.as_deref() == Some(DEADLINE_EXCEEDED)
-            && told.is_none_or(|told| told.reason != status.reason)
+            && reported.is_none_or(|reported| reported.reason != status.reason)
         {
             let message = status.message.as_deref().unwrap_or_default();
             self.host.event(pod, Normal, DEADLINE_EXCEEDED, message);
         }
         for container in statuses(status) {
-            let Some(waiting) = waiting_of(container) else { continue };
-            let before = told.and_then(|t| statuses(t).find(|c| c.name == container.name));
-            let same_run = before.filter(|b| b.restart_count == container.restart_count);
-            if same_run.and_then(waiting_of) != Some(waiting) {
-                self.tell_obstacle(pod, container, waiting);
+            let Some(waiting) = waiting_state(container) else { continue };
+            let previous = reported.and_then(|t| statuses(t).find(|c| c.name == container.name));
+            let same_run = previous.filter(|b| b.restart_count == container.restart_count);
+            if same_run.and_then(waiting_state) != Some(waiting) {
+                self.record_waiting_event(pod, container, waiting);
             }
         }
     }
 
-    fn tell_obstacle(&self, pod: &Pod, container: &ContainerStatus, waiting: &ContainerStateWaiting) {
+    fn record_waiting_event(&self, pod: &Pod, container: &ContainerStatus, waiting: &ContainerStateWaiting) {
         let reason = waiting.reason.as_deref().unwrap_or_default();
         let message = waiting.message.as_deref().unwrap_or_default();
         let (name, key) = (&container.name, &self.handle.key);
@@ -62,6 +62,6 @@ pub(crate) fn statuses(status: &PodStatus) -> impl Iterator<Item = &ContainerSta
     [init, regular, &status.ephemeral_container_statuses].into_iter().flatten().flatten()
 }
 
-pub(crate) fn waiting_of(status: &ContainerStatus) -> Option<&ContainerStateWaiting> {
+pub(crate) fn waiting_state(status: &ContainerStatus) -> Option<&ContainerStateWaiting> {
     status.state.as_ref()?.waiting.as_ref()
 }

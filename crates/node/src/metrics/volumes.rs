@@ -14,46 +14,46 @@ use volumes::Room;
 use crate::host::Host;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct OfClaim {
+struct PvcLabels {
     namespace: String,
     persistentvolumeclaim: String,
 }
 
-type Figure = (&'static str, &'static str, fn(&Room) -> u64);
+type VolumeMetric = (&'static str, &'static str, fn(&Room) -> u64);
 
-const FIGURES: [Figure; 6] = [
-    ("kubelet_volume_stats_capacity_bytes", "Capacity in bytes of the volume", |room| room.capacity),
-    ("kubelet_volume_stats_available_bytes", "Number of available bytes in the volume", |room| {
-        room.available
+const METRICS: [VolumeMetric; 6] = [
+    ("kubelet_volume_stats_capacity_bytes", "Capacity in bytes of the volume", |stats| stats.capacity),
+    ("kubelet_volume_stats_available_bytes", "Number of available bytes in the volume", |stats| {
+        stats.available
     }),
-    ("kubelet_volume_stats_used_bytes", "Number of used bytes in the volume", |room| room.used),
-    ("kubelet_volume_stats_inodes", "Maximum number of inodes in the volume", |room| room.inodes),
-    ("kubelet_volume_stats_inodes_free", "Number of free inodes in the volume", |room| room.inodes_free),
-    ("kubelet_volume_stats_inodes_used", "Number of used inodes in the volume", |room| {
-        room.inodes.saturating_sub(room.inodes_free)
+    ("kubelet_volume_stats_used_bytes", "Number of used bytes in the volume", |stats| stats.used),
+    ("kubelet_volume_stats_inodes", "Maximum number of inodes in the volume", |stats| stats.inodes),
+    ("kubelet_volume_stats_inodes_free", "Number of free inodes in the volume", |stats| stats.inodes_free),
+    ("kubelet_volume_stats_inodes_used", "Number of used inodes in the volume", |stats| {
+        stats.inodes.saturating_sub(stats.inodes_free)
     }),
 ];
 
 /// Adds the figures of all claims whose volumes are here.
 pub(super) async fn register(registry: &mut Registry, host: &Arc<Host>) {
-    let claims: Vec<(OfClaim, String)> = {
+    let claims: Vec<(PvcLabels, String)> = {
         let world = host.informers.world();
         let bound = world.claims.iter().filter_map(|claim| {
             let volume = volume_of(&world, claim).filter(|volume| is_ours(volume))?;
             let (namespace, name) = (claim.metadata.namespace.clone()?, claim.metadata.name.clone()?);
-            Some((OfClaim { namespace, persistentvolumeclaim: name }, volume.metadata.name.clone()?))
+            Some((PvcLabels { namespace, persistentvolumeclaim: name }, volume.metadata.name.clone()?))
         });
         bound.collect()
     };
     let volumes = Arc::clone(&host.volumes);
-    let looking = tokio::task::spawn_blocking(move || {
+    let stats_task = tokio::task::spawn_blocking(move || {
         claims.into_iter().filter_map(|(claim, name)| Some((claim, volumes.room(&name)?))).collect::<Vec<_>>()
     });
-    let rooms = looking.await.unwrap_or_default();
-    for (name, help, figure) in FIGURES {
-        let family = Family::<OfClaim, Gauge>::default();
-        for (claim, room) in &rooms {
-            family.get_or_create(claim).set(i64::try_from(figure(room)).unwrap_or(i64::MAX));
+    let volume_stats = stats_task.await.unwrap_or_default();
+    for (name, help, value_of) in METRICS {
+        let family = Family::<PvcLabels, Gauge>::default();
+        for (claim, stats) in &volume_stats {
+            family.get_or_create(claim).set(i64::try_from(value_of(stats)).unwrap_or(i64::MAX));
         }
         registry.register(name, help, family);
     }

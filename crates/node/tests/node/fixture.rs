@@ -26,17 +26,17 @@ use serde_json::{Value, json};
 use tokio::sync::oneshot;
 use volumes::Volumes;
 
-use crate::flaky::Flaky;
-use crate::surroundings::{hearing, import_app, network_of_its_own};
+use crate::flaky::FlakyRuntime;
+use crate::setup::{client_with_stalled_watches, import_app, isolated_network};
 
 /// A machine: what outlives a stead, and one stead at a time.
-pub(crate) struct Machine {
-    pub(crate) runtime: Arc<Flaky>,
+pub(crate) struct TestNode {
+    pub(crate) runtime: Arc<FlakyRuntime>,
     api: ApiServer,
     network: Arc<Network>,
     dir: tempfile::TempDir,
     /// The kinds of which the next stead hears nothing new, by their plural names.
-    unheard: &'static [&'static str],
+    stalled_kinds: &'static [&'static str],
     /// What the next stead promises.
     pub(crate) fence_after: Option<Duration>,
     stead: Option<tokio::runtime::Runtime>,
@@ -44,7 +44,7 @@ pub(crate) struct Machine {
     test: tokio::runtime::Runtime,
 }
 
-impl Machine {
+impl TestNode {
     /// A machine with stead running, and an image named `app`.
     pub(crate) fn start() -> Self {
         Self::start_with(Clock::new(Timestamp::now))
@@ -52,11 +52,11 @@ impl Machine {
 
     /// The same with an API that has a clock of its own.
     pub(crate) fn start_with(clock: Clock) -> Self {
-        Self::start_hard_of_hearing(clock, &[])
+        Self::start_with_stalled_watches(clock, &[])
     }
 
     /// The same with a node whose watches of some kinds never tell anything, as those of a machine that is very busy.
-    pub(crate) fn start_hard_of_hearing(clock: Clock, unheard: &'static [&'static str]) -> Self {
+    pub(crate) fn start_with_stalled_watches(clock: Clock, stalled_kinds: &'static [&'static str]) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let test = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let api = ApiServer::new(apiserver::Config {
@@ -69,25 +69,34 @@ impl Machine {
         });
         test.block_on(api.bootstrap()).unwrap();
         import_app(dir.path());
-        let runtime = Flaky::new();
-        let network = network_of_its_own(dir.path());
+        let runtime = FlakyRuntime::new();
+        let network = isolated_network(dir.path());
         let runtime = Arc::new(runtime);
-        let mut this =
-            Self { runtime, api, network, dir, unheard, fence_after: None, stead: None, node: None, test };
-        this.furnish();
+        let mut this = Self {
+            runtime,
+            api,
+            network,
+            dir,
+            stalled_kinds,
+            fence_after: None,
+            stead: None,
+            node: None,
+            test,
+        };
+        this.populate_default_namespace();
         this.up();
         this
     }
 
     /// Makes what the namespace controller makes in `default`: what pods reach the API by.
-    fn furnish(&self) {
+    fn populate_default_namespace(&self) {
         let account = json!({"metadata": {"name": "default"}});
         let root_ca = json!({"metadata": {"name": "kube-root-ca.crt"}, "data": {"ca.crt": "a certificate"}});
         for (plural, object) in [("serviceaccounts", account), ("configmaps", root_ca)] {
             let path = format!("/api/v1/namespaces/default/{plural}");
-            let made =
+            let created =
                 async { client::send_json(&self.client("test"), http::Method::POST, &path, &object).await };
-            self.test.block_on(made).unwrap();
+            self.test.block_on(created).unwrap();
         }
     }
 
@@ -100,7 +109,7 @@ impl Machine {
             pods_dir: self.dir.path().join("pods"),
             volumes_dir: self.dir.path().join("volumes"),
             host_ip: self.network.gateway(),
-            tells_of_services: tokio::sync::watch::Sender::new(true).subscribe(),
+            is_service_status_writer: tokio::sync::watch::Sender::new(true).subscribe(),
             cluster_dns: self.network.gateway(),
             cluster_domain: "cluster.local".to_owned(),
             mirrors: Vec::new(),
@@ -109,7 +118,7 @@ impl Machine {
             max_pods: 110,
             registry_certs: self.dir.path().join("certs.d"),
             allowed_unsafe_sysctls: Vec::new(),
-            links: None,
+            overlay_transport: None,
             fence_after: self.fence_after,
             fence_file: self.dir.path().join("fence"),
         };
@@ -117,10 +126,10 @@ impl Machine {
             let api = self.api.clone();
             let clients =
                 Clients::new(move |user| Client::new(api.service(UserInfo::component(user)), "default"));
-            let looking = hearing(&self.api, self.unheard);
-            let informers = Informers::new(looking, Clock::new(Timestamp::now));
+            let watch_client = client_with_stalled_watches(&self.api, self.stalled_kinds);
+            let informers = Informers::new(watch_client, Clock::new(Timestamp::now));
             tokio::spawn(Arc::clone(&informers).run(std::future::pending()));
-            let parts = node::Parts {
+            let dependencies = node::Dependencies {
                 clients,
                 informers,
                 runtime: Arc::clone(&self.runtime) as Arc<dyn Runtime>,
@@ -128,21 +137,21 @@ impl Machine {
                 volumes: Arc::new(Volumes::open(&self.dir.path().join("volumes")).unwrap()),
                 images: ImageStore::open(&self.dir.path().join("images")).unwrap(),
             };
-            let node = Node::start(config, parts).await.unwrap();
-            let (end, ended) = oneshot::channel::<()>();
+            let node = Node::start(config, dependencies).await.unwrap();
+            let (stop_sender, stopped) = oneshot::channel::<()>();
             let running = tokio::spawn(node.run(async move {
                 // A crash drops the other side, and this with it.
-                let _ = ended.await;
+                let _ = stopped.await;
             }));
-            self.node = Some((end, running));
+            self.node = Some((stop_sender, running));
         });
         self.stead = Some(stead);
     }
 
     /// Tells the node to end; call what is answered to wait until it has.
     pub(crate) fn stop(&mut self) -> impl FnOnce(&Self) + use<> {
-        let (end, running) = self.node.take().expect("stead runs");
-        end.send(()).unwrap();
+        let (stop_sender, running) = self.node.take().expect("stead runs");
+        stop_sender.send(()).unwrap();
         move |this| this.test.block_on(running).unwrap()
     }
 
@@ -156,12 +165,12 @@ impl Machine {
         Client::new(self.api.service(UserInfo::internal(user)), "default")
     }
 
-    fn all<K>(&self) -> Api<K>
+    fn namespaced_api<K>(&self) -> Api<K>
     where
         K: Resource<DynamicType = (), Scope = kube::core::NamespaceResourceScope> + Clone + DeserializeOwned,
         K: std::fmt::Debug,
     {
-        let _inside = self.test.enter();
+        let _guard = self.test.enter();
         Api::default_namespaced(self.client("test"))
     }
 
@@ -176,13 +185,14 @@ impl Machine {
             pod["spec"][key] = value.clone();
         }
         let pod: Pod = serde_json::from_value(pod).unwrap();
-        let made = self.test.block_on(self.all::<Pod>().create(&PostParams::default(), &pod)).unwrap();
-        made.metadata.uid.unwrap()
+        let created =
+            self.test.block_on(self.namespaced_api::<Pod>().create(&PostParams::default(), &pod)).unwrap();
+        created.metadata.uid.unwrap()
     }
 
     pub(crate) fn delete(&self, name: &str, grace: u32) {
         let params = DeleteParams { grace_period_seconds: Some(grace), ..DeleteParams::default() };
-        self.test.block_on(self.all::<Pod>().delete(name, &params)).unwrap();
+        self.test.block_on(self.namespaced_api::<Pod>().delete(name, &params)).unwrap();
     }
 
     /// The node's object.
@@ -194,49 +204,54 @@ impl Machine {
     pub(crate) fn delete_node(&self) -> [Option<String>; 2] {
         self.test.block_on(async {
             let nodes: Api<NodeObject> = Api::all(self.client("test"));
-            let former = nodes.get("n").await.unwrap().metadata.uid;
+            let previous = nodes.get("n").await.unwrap().metadata.uid;
             nodes.delete("n", &DeleteParams::default()).await.unwrap();
-            let is_next =
-                |node: &NodeObject, gone: bool| !gone && node.metadata.uid != former && is_well(node);
-            let next = follow(&nodes, is_next).await.metadata.uid;
-            [former, next]
+            let is_next = |node: &NodeObject, is_deleted: bool| {
+                !is_deleted && node.metadata.uid != previous && is_node_ready(node)
+            };
+            let next = watch_until(&nodes, is_next).await.metadata.uid;
+            [previous, next]
         })
     }
 
     /// Somebody writes that the node is not heard of any more; waits until it is well again.
-    pub(crate) fn doubt_node(&self) {
+    pub(crate) fn mark_unknown_and_wait_ready(&self) {
         self.test.block_on(async {
             let nodes: Api<NodeObject> = Api::all(self.client("test"));
-            let doubt = json!({"status": {"conditions": [{"type": "Ready", "status": "Unknown"}]}});
+            let unknown_status = json!({"status": {"conditions": [{"type": "Ready", "status": "Unknown"}]}});
             let params = PatchParams::default();
-            let doubted = nodes.patch_status("n", &params, &Patch::Merge(&doubt)).await.unwrap();
-            assert!(!is_well(&doubted));
-            follow(&nodes, |node: &NodeObject, gone: bool| !gone && is_well(node)).await;
+            let patched = nodes.patch_status("n", &params, &Patch::Merge(&unknown_status)).await.unwrap();
+            assert!(!is_node_ready(&patched));
+            watch_until(&nodes, |node: &NodeObject, is_deleted: bool| !is_deleted && is_node_ready(node))
+                .await;
         });
     }
 
     /// Waits until the node has renewed its lease.
-    pub(crate) fn renew_lease(&self) {
+    pub(crate) fn wait_for_lease_renewal(&self) {
         self.test.block_on(async {
             let leases: Api<Lease> = Api::namespaced(self.client("test"), "kube-node-lease");
             let renewed_at = |lease: &Lease| lease.spec.as_ref().and_then(|spec| spec.renew_time.clone());
-            let first = follow(&leases, |_, gone| !gone).await;
+            let first = watch_until(&leases, |_, is_deleted| !is_deleted).await;
             assert_eq!(first.metadata.name.as_deref(), Some("n"));
-            follow(&leases, |lease, gone| !gone && renewed_at(lease) > renewed_at(&first)).await;
+            watch_until(&leases, |lease, is_deleted| !is_deleted && renewed_at(lease) > renewed_at(&first))
+                .await;
         });
     }
 
     /// Waits until an annotation of the node's lease is as it should be.
-    pub(crate) fn lease_says(&self, key: &str, value: Option<&str>) {
-        let said = |lease: &Lease| lease.metadata.annotations.as_ref().and_then(|all| all.get(key).cloned());
+    pub(crate) fn wait_for_lease_annotation(&self, key: &str, value: Option<&str>) {
+        let annotation =
+            |lease: &Lease| lease.metadata.annotations.as_ref().and_then(|all| all.get(key).cloned());
         self.test.block_on(async {
             let leases: Api<Lease> = Api::namespaced(self.client("test"), LEASE_NAMESPACE);
-            follow(&leases, |lease, gone| !gone && said(lease).as_deref() == value).await;
+            watch_until(&leases, |lease, is_deleted| !is_deleted && annotation(lease).as_deref() == value)
+                .await;
         });
     }
 
     /// Marks the node's lease, as the controllers do when nobody has heard the node for too long.
-    pub(crate) fn give_up(&self) {
+    pub(crate) fn mark_fenced(&self) {
         let mark = Patch::Merge(json!({"metadata": {"annotations": {GIVEN_UP: "2026-01-01T00:00:00Z"}}}));
         self.test.block_on(async {
             let leases: Api<Lease> = Api::namespaced(self.client("test"), LEASE_NAMESPACE);
@@ -245,76 +260,77 @@ impl Machine {
     }
 
     /// Until when the machine's shims would let pods run, in the time since its boot.
-    pub(crate) fn runs_until(&self) -> Option<Duration> {
+    pub(crate) fn fence_deadline(&self) -> Option<Duration> {
         runtime::fence::read(&self.dir.path().join("fence"))
     }
 
     pub(crate) fn pod(&self, name: &str) -> Pod {
-        self.test.block_on(self.all::<Pod>().get(name)).unwrap()
+        self.test.block_on(self.namespaced_api::<Pod>().get(name)).unwrap()
     }
 
     /// Waits until a pod is as it should be.
-    pub(crate) fn pod_until(&self, name: &str, is_so: impl Fn(&Pod) -> bool) -> Pod {
-        self.until(name, |pod: Option<&Pod>| pod.is_some_and(&is_so)).unwrap()
+    pub(crate) fn pod_until(&self, name: &str, predicate: impl Fn(&Pod) -> bool) -> Pod {
+        self.wait_until(name, |pod: Option<&Pod>| pod.is_some_and(&predicate)).unwrap()
     }
 
-    pub(crate) fn ready(&self, name: &str) -> Pod {
+    pub(crate) fn wait_ready(&self, name: &str) -> Pod {
         self.pod_until(name, is_ready)
     }
 
     /// Waits until the API has no such pod (or one with another uid).
-    pub(crate) fn gone(&self, name: &str, uid: &str) {
-        let gone = |pod: Option<&Pod>| pod.is_none_or(|p| p.metadata.uid.as_deref() != Some(uid));
-        self.until::<Pod>(name, gone);
+    pub(crate) fn wait_deleted(&self, name: &str, uid: &str) {
+        let is_deleted = |pod: Option<&Pod>| pod.is_none_or(|p| p.metadata.uid.as_deref() != Some(uid));
+        self.wait_until::<Pod>(name, is_deleted);
     }
 
     /// Waits for an event of a pod, and answers with what it says.
     pub(crate) fn event(&self, pod: &str, reason: &str) -> String {
-        let told = |event: &Event| {
+        let is_match = |event: &Event| {
             event.involved_object.name.as_deref() == Some(pod) && event.reason.as_deref() == Some(reason)
         };
-        let found = self.test.block_on(follow(&self.all::<Event>(), |event, _| told(event)));
+        let found =
+            self.test.block_on(watch_until(&self.namespaced_api::<Event>(), |event, _| is_match(event)));
         found.message.unwrap_or_default()
     }
 
     /// What the events of a pod with this reason say that there are now.
     pub(crate) fn events(&self, pod: &str, reason: &str) -> Vec<String> {
-        let all = self.test.block_on(self.all::<Event>().list(&ListParams::default())).unwrap();
-        let told = all.items.into_iter().filter(|event| {
+        let all = self.test.block_on(self.namespaced_api::<Event>().list(&ListParams::default())).unwrap();
+        let matching = all.items.into_iter().filter(|event| {
             event.involved_object.name.as_deref() == Some(pod) && event.reason.as_deref() == Some(reason)
         });
-        told.filter_map(|event| event.message).collect()
+        matching.filter_map(|event| event.message).collect()
     }
 
-    fn until<K>(&self, name: &str, is_so: impl Fn(Option<&K>) -> bool) -> Option<K>
+    fn wait_until<K>(&self, name: &str, predicate: impl Fn(Option<&K>) -> bool) -> Option<K>
     where
         K: Resource<DynamicType = (), Scope = kube::core::NamespaceResourceScope> + Clone + DeserializeOwned,
         K: std::fmt::Debug + Send + 'static,
     {
         self.test.block_on(async {
-            let api = self.all::<K>();
-            let held = api.get_opt(name).await.unwrap();
-            if is_so(held.as_ref()) {
-                return held;
+            let api = self.namespaced_api::<K>();
+            let current = api.get_opt(name).await.unwrap();
+            if predicate(current.as_ref()) {
+                return current;
             }
-            let of_it = |object: &K, gone: bool| {
-                object.meta().name.as_deref() == Some(name) && is_so((!gone).then_some(object))
+            let is_match = |object: &K, is_deleted: bool| {
+                object.meta().name.as_deref() == Some(name) && predicate((!is_deleted).then_some(object))
             };
-            let found = follow(&api, of_it).await;
-            is_so(Some(&found)).then_some(found)
+            let found = watch_until(&api, is_match).await;
+            predicate(Some(&found)).then_some(found)
         })
     }
 
     /// Waits until the runtime is as it should be.
-    pub(crate) fn runtime_until(&self, is_so: impl Fn(&Flaky) -> bool) {
+    pub(crate) fn runtime_until(&self, predicate: impl Fn(&FlakyRuntime) -> bool) {
         self.test.block_on(async {
             let (mut events, mut failures) = (self.runtime.events(), self.runtime.failed.subscribe());
-            let mut shared = self.runtime.shared.subscribe();
-            while !is_so(&self.runtime) {
+            let mut share_updates = self.runtime.cpu_share_updates.subscribe();
+            while !predicate(&self.runtime) {
                 tokio::select! {
                     event = events.recv() => drop(event.unwrap()),
                     failure = failures.changed() => failure.unwrap(),
-                    shared = shared.changed() => shared.unwrap(),
+                    share_updates = share_updates.changed() => share_updates.unwrap(),
                 }
             }
         });
@@ -373,14 +389,14 @@ impl Machine {
     /// Makes a volume with a claim that is bound to it; both have the same name.
     pub(crate) fn bind_volume(&self, name: &str, source: &Value) {
         let hosts = json!([{"key": "kubernetes.io/hostname", "operator": "In", "values": ["n"]}]);
-        let room = json!({"storage": "1"});
+        let capacity = json!({"storage": "1"});
         let claim = json!({"metadata": {"name": name}, "spec": {"volumeName": name, "storageClassName": "",
-            "accessModes": ["ReadWriteOnce"], "resources": {"requests": room}}});
+            "accessModes": ["ReadWriteOnce"], "resources": {"requests": capacity}}});
         let claim: PersistentVolumeClaim = serde_json::from_value(claim).unwrap();
         self.test.block_on(async {
-            let claims = self.all::<PersistentVolumeClaim>();
+            let claims = self.namespaced_api::<PersistentVolumeClaim>();
             let uid = claims.create(&PostParams::default(), &claim).await.unwrap().metadata.uid;
-            let mut volume = json!({"metadata": {"name": name}, "spec": {"capacity": room,
+            let mut volume = json!({"metadata": {"name": name}, "spec": {"capacity": capacity,
                 "accessModes": ["ReadWriteOnce"], "claimRef": {"namespace": "default", "name": name, "uid": uid},
                 "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": hosts}]}}}});
             for (key, value) in source.as_object().into_iter().flatten() {
@@ -396,14 +412,14 @@ impl Machine {
 
     /// Deletes a claim; while a pod has it, it stays and is being deleted.
     pub(crate) fn delete_claim(&self, name: &str) {
-        let claims = self.all::<PersistentVolumeClaim>();
+        let claims = self.namespaced_api::<PersistentVolumeClaim>();
         self.test.block_on(claims.delete(name, &DeleteParams::default())).unwrap();
     }
 
     /// Makes the ConfigMap of this name, or changes it: its `value`.
-    pub(crate) fn set_value(&self, name: &str, value: &str) {
+    pub(crate) fn set_config_map(&self, name: &str, value: &str) {
         let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": {"value": value}});
-        let (maps, params) = (self.all::<ConfigMap>(), PatchParams::apply("test"));
+        let (maps, params) = (self.namespaced_api::<ConfigMap>(), PatchParams::apply("test"));
         self.test.block_on(maps.patch(name, &params, &Patch::Apply(map))).unwrap();
     }
 
@@ -426,7 +442,7 @@ impl Machine {
             all.create(&PostParams::default(), &volume).await.unwrap();
             let released = json!({"status": {"phase": "Released"}});
             all.patch_status(&name, &PatchParams::default(), &Patch::Merge(&released)).await.unwrap();
-            follow(&all, |volume, _| {
+            watch_until(&all, |volume, _| {
                 volume.metadata.name.as_ref() == Some(&name) && volume.metadata.deletion_timestamp.is_some()
             })
             .await;
@@ -435,49 +451,49 @@ impl Machine {
     }
 
     /// Leaves a folder as a crash between the end of a pod and the end of its files would.
-    pub(crate) fn leave_files(&self, uid: &str) {
+    pub(crate) fn create_orphaned_pod_dir(&self, uid: &str) {
         std::fs::create_dir_all(self.dir.path().join("pods").join(uid).join("logs")).unwrap();
     }
 }
 
-impl Drop for Machine {
+impl Drop for TestNode {
     fn drop(&mut self) {
         if let Some(stead) = self.stead.take() {
             stead.shutdown_timeout(Duration::from_secs(5));
         }
         // In the namespace of its own nothing else is, but volumes may be mounted in ours.
-        let torn = volumes::tear_down(&self.dir.path().join("pods"));
-        assert!(torn.is_ok() || std::thread::panicking(), "{torn:?}");
+        let result = volumes::tear_down(&self.dir.path().join("pods"));
+        assert!(result.is_ok() || std::thread::panicking(), "{result:?}");
     }
 }
 
 /// Watches from the beginning until an object is as it should be; `true` stands for its deletion.
-async fn follow<K>(api: &Api<K>, is_so: impl Fn(&K, bool) -> bool) -> K
+async fn watch_until<K>(api: &Api<K>, predicate: impl Fn(&K, bool) -> bool) -> K
 where
     K: Resource<DynamicType = ()> + Clone + DeserializeOwned + std::fmt::Debug + Send + 'static,
 {
     loop {
         let list = api.list(&ListParams::default()).await.unwrap();
-        if let Some(found) = list.items.into_iter().find(|object| is_so(object, false)) {
+        if let Some(found) = list.items.into_iter().find(|object| predicate(object, false)) {
             return found;
         }
         let from = list.metadata.resource_version.unwrap_or_default();
         let events = api.watch(&WatchParams::default(), &from).await.unwrap();
         futures::pin_mut!(events);
         while let Some(event) = events.try_next().await.unwrap() {
-            let (object, gone) = match event {
+            let (object, is_deleted) = match event {
                 WatchEvent::Added(object) | WatchEvent::Modified(object) => (object, false),
                 WatchEvent::Deleted(object) => (object, true),
                 WatchEvent::Bookmark(_) | WatchEvent::Error(_) => continue,
             };
-            if is_so(&object, gone) {
+            if predicate(&object, is_deleted) {
                 return object;
             }
         }
     }
 }
 
-fn is_well(node: &NodeObject) -> bool {
+fn is_node_ready(node: &NodeObject) -> bool {
     let conditions = node.status.as_ref().and_then(|s| s.conditions.as_ref());
     conditions.is_some_and(|all| all.iter().any(|c| c.type_ == "Ready" && c.status == "True"))
 }

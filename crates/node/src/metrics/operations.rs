@@ -25,9 +25,9 @@ impl Operations {
     /// Does some work, and notes how long it takes, whatever comes of it.
     pub(crate) async fn time<T>(&self, operation_type: &'static str, work: impl Future<Output = T>) -> T {
         let start = Instant::now();
-        let done = work.await;
+        let result = work.await;
         self.0.get_or_create(&Operation { operation_type }).observe(start.elapsed().as_secs_f64());
-        done
+        result
     }
 
     pub(super) fn register(&self, registry: &mut Registry) {

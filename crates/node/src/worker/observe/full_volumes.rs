@@ -23,28 +23,28 @@ impl Worker {
     /// Measures, in the background, the volumes of a container whose failure is not in the worker's records yet.
     pub(super) fn report_full_volumes(&self, pod: &Arc<Pod>, status: &ContainerStatus) {
         if !matches!(status.state, ContainerState::Exited { exit_code, .. } if exit_code != 0)
-            || self.is_going(pod)
+            || self.is_terminating(pod)
         {
             return;
         }
         let Some(id) = records::id(status) else { return };
-        if self.handle.records.borrow().iter().any(|known| known.id == id && !known.is_alive()) {
+        if self.handle.records.borrow().iter().any(|record| record.id == id && !record.is_alive()) {
             return;
         }
         let Some(container) = records::find(pod, &id.name) else { return };
-        let volumes = container.volume_mounts.iter().flatten().filter_map(|wanted| {
+        let volumes = container.volume_mounts.iter().flatten().filter_map(|volume_mount| {
             let mut writable = status.config.mounts.iter().filter(|mount| !mount.read_only);
             writable
-                .find(|mount| mount.destination == Path::new(&wanted.mount_path))
-                .map(|mount| (wanted.name.clone(), mount.source.clone()))
+                .find(|mount| mount.destination == Path::new(&volume_mount.mount_path))
+                .map(|mount| (volume_mount.name.clone(), mount.source.clone()))
         });
         let volumes: Vec<(String, PathBuf)> = volumes.collect();
         let (host, pod, log) = (Arc::clone(&self.host), Arc::clone(pod), status.config.log_path.clone());
         tokio::task::spawn_blocking(move || {
             let device = |path: &Path| std::fs::metadata(path).ok().map(|meta| meta.dev());
-            let rooms: Vec<_> =
+            let volume_stats: Vec<_> =
                 volumes.iter().filter_map(|volume| Some((volume, Room::of(&volume.1)?))).collect();
-            for (name, path) in full(&rooms, reports_no_space(&records::end_of_log(&log))) {
+            for (name, path) in full(&volume_stats, reports_no_space(&records::log_tail(&log))) {
                 let message = volume_full_message(name, device(path) == device(&host.config.volumes_dir));
                 host.container_event(&pod, &id.name, EventType::Warning, VOLUME_FULL, &message);
             }
@@ -53,14 +53,15 @@ impl Worker {
 }
 
 /// Returns the full volumes; failing that, after an `ENOSPC`, the nearly full one with the least free space.
-fn full<T: Copy>(rooms: &[(T, Room)], saw_enospc: bool) -> Vec<T> {
-    let is_full = |room: &Room| {
-        room.available < FULL_BELOW.min(room.capacity / 20) || (room.inodes > 0 && room.inodes_free == 0)
+fn full<T: Copy>(volume_stats: &[(T, Room)], saw_enospc: bool) -> Vec<T> {
+    let is_full = |stats: &Room| {
+        stats.available < FULL_BELOW.min(stats.capacity / 20) || (stats.inodes > 0 && stats.inodes_free == 0)
     };
-    let mut full: Vec<_> = rooms.iter().filter(|(_, room)| is_full(room)).collect();
+    let mut full: Vec<_> = volume_stats.iter().filter(|(_, stats)| is_full(stats)).collect();
     if full.is_empty() && saw_enospc {
-        let nearly = rooms.iter().filter(|(_, room)| room.available < NEARLY_FULL_BELOW.min(room.used));
-        full.extend(nearly.min_by_key(|(_, room)| room.available));
+        let nearly =
+            volume_stats.iter().filter(|(_, stats)| stats.available < NEARLY_FULL_BELOW.min(stats.used));
+        full.extend(nearly.min_by_key(|(_, stats)| stats.available));
     }
     full.into_iter().map(|(volume, _)| *volume).collect()
 }
@@ -69,22 +70,26 @@ fn full<T: Copy>(rooms: &[(T, Room)], saw_enospc: bool) -> Vec<T> {
 mod tests {
     use super::*;
 
-    fn room(used_mib: u64, free_mib: u64) -> Room {
+    fn fs_stats(used_mib: u64, free_mib: u64) -> Room {
         let (used, available) = (used_mib << 20, free_mib << 20);
         Room { capacity: used + available, available, used, inodes: 100, inodes_free: 50 }
     }
 
     #[test]
     fn a_volume_without_free_blocks_or_inodes_is_full() {
-        let rooms =
-            [("data", room(90, 10)), ("wal", room(100, 0)), ("mail", Room { inodes_free: 0, ..room(1, 99) })];
-        assert_eq!(full(&rooms, false), ["wal", "mail"]);
+        let volume_stats = [
+            ("data", fs_stats(90, 10)),
+            ("wal", fs_stats(100, 0)),
+            ("mail", Room { inodes_free: 0, ..fs_stats(1, 99) }),
+        ];
+        assert_eq!(full(&volume_stats, false), ["wal", "mail"]);
     }
 
     #[test]
     fn a_nearly_full_volume_is_reported_only_after_enospc() {
-        let rooms = [("small", room(0, 4)), ("data", room(900, 50)), ("wal", room(80, 15))];
-        assert_eq!(full(&rooms, true), ["wal"]);
-        assert!(full(&rooms, false).is_empty());
+        let volume_stats =
+            [("small", fs_stats(0, 4)), ("data", fs_stats(900, 50)), ("wal", fs_stats(80, 15))];
+        assert_eq!(full(&volume_stats, true), ["wal"]);
+        assert!(full(&volume_stats, false).is_empty());
     }
 }

@@ -11,16 +11,17 @@ use network::Network;
 use serde_json::json;
 use tower::Service;
 
-/// The API as a node hears of changes. Watches of the kinds `unheard`, by their plural names, never tell anything, as
-/// those of a machine that is very busy.
-pub(crate) fn hearing(api: &ApiServer, unheard: &'static [&'static str]) -> Client {
+/// The API as a node hears of changes. Watches of the kinds `stalled_kinds`, by their plural names, never tell
+/// anything, as those of a machine that is very busy.
+pub(crate) fn client_with_stalled_watches(api: &ApiServer, stalled_kinds: &'static [&'static str]) -> Client {
     let api = api.service(UserInfo::component("system:kube-controller-manager"));
     let service = tower::service_fn(move |request: http::Request<Body>| {
         let is_watch = request.uri().query().is_some_and(|query| query.contains("watch=true"));
-        let is_unheard = is_watch && unheard.iter().any(|plural| request.uri().path().ends_with(plural));
+        let is_stalled =
+            is_watch && stalled_kinds.iter().any(|plural| request.uri().path().ends_with(plural));
         let mut api = api.clone();
         async move {
-            if is_unheard {
+            if is_stalled {
                 std::future::pending::<()>().await;
             }
             api.call(request).await
@@ -30,7 +31,7 @@ pub(crate) fn hearing(api: &ApiServer, unheard: &'static [&'static str]) -> Clie
 }
 
 /// A network in a namespace of its own: it ends with its sockets.
-pub(crate) fn network_of_its_own(dir: &Path) -> Arc<Network> {
+pub(crate) fn isolated_network(dir: &Path) -> Arc<Network> {
     let config = network::Config {
         dir: dir.join("network"),
         pod_cidr: "10.42.0.0/24".parse().unwrap(),

@@ -1,0 +1,90 @@
+//! What pods have written to disk. To know it, every file is looked at: so it is counted when somebody asks, the more
+//! seldom the longer it takes, and who asks gets what is known.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::Pod;
+use planner::claimed_volumes;
+use planner::node_pressure::PodUse;
+use tokio::time::{Instant, timeout};
+
+use super::CACHE_TTL;
+use crate::claims;
+use crate::host::Host;
+use crate::pressure::{disk_use, scan_interval};
+
+/// How long somebody who asks waits for what is being counted.
+const SCAN_WAIT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// What a pod has on disk.
+#[derive(Clone, Debug, Default)]
+pub(super) struct PodDiskUsage {
+    /// What goes with the pod.
+    pub(super) pod: PodUse,
+    /// Bytes in the volumes of its claims, by the volumes' names in the pod.
+    pub(super) claims: BTreeMap<String, u64>,
+}
+
+struct CachedUsage {
+    usage: PodDiskUsage,
+    expires_at: Instant,
+}
+
+/// What was counted last, by the pods' uids.
+#[derive(Default)]
+pub(crate) struct DiskUsageCache {
+    entries: Mutex<BTreeMap<String, CachedUsage>>,
+    /// Held by the one who counts.
+    scan_lock: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl DiskUsageCache {
+    /// What these pods have written, as far as that is known within [`SCAN_WAIT_TIMEOUT`].
+    pub(super) async fn get(
+        self: &Arc<Self>,
+        host: &Arc<Host>,
+        pods: &[Arc<Pod>],
+    ) -> BTreeMap<String, PodDiskUsage> {
+        match Arc::clone(&self.scan_lock).try_lock_owned() {
+            Ok(guard) => {
+                let (this, host, pods) = (Arc::clone(self), Arc::clone(host), pods.to_vec());
+                // It goes on when nobody waits any more: the next one who asks has it.
+                let scan_task = tokio::spawn(async move {
+                    this.scan(&host, &pods).await;
+                    drop(guard);
+                });
+                let _ = timeout(SCAN_WAIT_TIMEOUT, scan_task).await;
+            }
+            Err(_) => drop(timeout(SCAN_WAIT_TIMEOUT, self.scan_lock.lock()).await),
+        }
+        let entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
+        entries.iter().map(|(uid, cached)| (uid.clone(), cached.usage.clone())).collect()
+    }
+
+    async fn scan(&self, host: &Arc<Host>, pods: &[Arc<Pod>]) {
+        let entries = || self.entries.lock().unwrap_or_else(PoisonError::into_inner);
+        let uid = |pod: &Pod| pod.metadata.uid.clone().unwrap_or_default();
+        entries().retain(|cached_uid, _| pods.iter().any(|pod| uid(pod) == *cached_uid));
+        for pod in pods {
+            let started = Instant::now();
+            if entries().get(&uid(pod)).is_some_and(|cached| started < cached.expires_at) {
+                continue;
+            }
+            let usage = PodDiskUsage { pod: disk_use(host, pod).await, claims: pvc_usage(host, pod).await };
+            let expires_at = Instant::now() + scan_interval(started.elapsed()).max(CACHE_TTL);
+            entries().insert(uid(pod), CachedUsage { usage, expires_at });
+        }
+    }
+}
+
+async fn pvc_usage(host: &Arc<Host>, pod: &Pod) -> BTreeMap<String, u64> {
+    let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
+    let mounted = claimed_volumes(pod)
+        .filter_map(|(volume, claim)| Some((volume.name.clone(), claims::volume(host, namespace, &claim)?)));
+    let (volumes, mounted) = (Arc::clone(&host.volumes), mounted.collect::<Vec<_>>());
+    let used = move |(name, volume): (String, String)| Some((name, volumes.used(&volume).ok()??));
+    let scan_task = tokio::task::spawn_blocking(move || mounted.into_iter().filter_map(used).collect());
+    scan_task.await.unwrap_or_default()
+}
