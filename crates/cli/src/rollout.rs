@@ -153,7 +153,7 @@ pub(crate) fn is_paused(object: &Value) -> bool {
 /// Whether somebody should know at once what the set waits for.
 pub(crate) fn needs_attention(set: &Value) -> bool {
     let reason = condition(set, conditions::PROGRESSING).and_then(|progress| progress["reason"].as_str());
-    is_stalled(set) || reason.is_some_and(conditions::is_stuck_for)
+    is_stalled(set) || reason.is_some_and(conditions::is_stuck_reason)
 }
 
 /// Whether the set needs help.
@@ -182,7 +182,7 @@ pub(crate) fn cause(kind: &str, set: &Value) -> Option<String> {
         Some(rest) => format!("{resource_name}/{name} {rest}"),
         None => message.to_owned(),
     };
-    let flag = explain::flag(set.namespace());
+    let flag = explain::namespace_flag(set.namespace());
     let message = message.trim_end_matches('.');
     Some(format!("{prefix}{message}; see: stead why {short}/{name}{flag}"))
 }

@@ -19,7 +19,7 @@ pub(crate) async fn follow(informers: Arc<Informers>) {
             let is_served = served.contains(kind);
             if !is_served {
                 task.abort();
-                informers.change(|world| world.forget(kind.name));
+                informers.change(|world| world.unregister_kind(kind.name));
             }
             is_served
         });
@@ -37,7 +37,7 @@ pub(crate) async fn follow(informers: Arc<Informers>) {
 
 /// The kinds that are served, each in one version.
 fn served_kinds(world: &World) -> Vec<WatchedKind> {
-    let established = world.definitions.iter().filter(|definition| definition.is("Established"));
+    let established = world.definitions.iter().filter(|definition| definition.has_condition("Established"));
     let kinds = established.filter_map(|definition| {
         let spec = &definition.spec;
         let version = definition.served_version()?;
@@ -46,7 +46,7 @@ fn served_kinds(world: &World) -> Vec<WatchedKind> {
         (!is_built_in).then(|| WatchedKind {
             // Only their metadata is read: that needs no webhook that converts the rest.
             path: format!("/apis/{version}/{}?asStored=true", spec.names.plural),
-            name: (intern(&version), intern(&definition.world_kind())),
+            name: (intern(&version), intern(&definition.qualified_kind())),
             is_namespaced: spec.scope == "Namespaced",
             is_custom: true,
             is_awaited: false,

@@ -5,7 +5,7 @@ use http::Method;
 use k8s_openapi::api::autoscaling::v2::{MetricIdentifier, MetricSpec, ObjectMetricSource};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use planner::horizontal_pod_autoscaler::is_foreign;
+use planner::horizontal_pod_autoscaler::is_custom_or_external;
 use planner::{Key, ObjectRef};
 use registry::Kind;
 use serde_json::Value;
@@ -28,7 +28,7 @@ impl Executor {
             self.informers.world().horizontal_pod_autoscalers.get(&hpa_key.namespace, &hpa_key.name).cloned();
         let metrics = hpa.iter().flat_map(|hpa| hpa.spec.metrics.iter().flatten());
         let mut results = Vec::new();
-        for metric in metrics.filter(|metric| is_foreign(metric)) {
+        for metric in metrics.filter(|metric| is_custom_or_external(metric)) {
             results.push((metric.clone(), self.fetch_metric(target, pods, metric).await));
         }
         results

@@ -11,8 +11,8 @@ use kube::Client;
 use planner::explain::blocked_deletion_event;
 use planner::garbage_collector::{FOREGROUND, ORPHAN};
 use planner::plan::CREATED_NAME;
-use planner::scheduler::{SCHEDULED, assign, assignment};
-use planner::{Action, EventType, ObjectRef, Plan, Refusal};
+use planner::scheduler::{SCHEDULED, assign, scheduled_message};
+use planner::{Action, EventType, ObjectRef, Plan, RejectedWrite};
 use registry::{COLLECTED, GarbageCollectionPolicy};
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -74,10 +74,10 @@ impl ExecuteError {
     }
 
     /// What the API had against a write, where planning again will not help by itself.
-    pub fn refusal(&self) -> Option<Refusal> {
+    pub fn refusal(&self) -> Option<RejectedWrite> {
         match self {
             Self::Api { verb, source: source @ kube::Error::Api(_), .. } if !self.is_stale() => {
-                Some(Refusal { verb, message: error_message(source) })
+                Some(RejectedWrite { verb, message: error_message(source) })
             }
             _ => None,
         }
@@ -130,7 +130,7 @@ impl Executor {
         let mut first = Ok(());
         // Events follow the write they speak of: what became of it decides how they are told.
         let steps: Vec<&[Action]> =
-            plan.actions.chunk_by(|_, next| matches!(next, Action::Record { .. })).collect();
+            plan.actions.chunk_by(|_, next| matches!(next, Action::RecordEvent { .. })).collect();
         for wave in steps.chunk_by(|one, next| can_run_concurrently(plan, &one[0], &next[0])) {
             // Where a failure stops the rest, one goes ahead to see (upstream: `slowStartBatch`).
             let (ahead, rest) = wave.split_at(usize::from(!plan.independent));
@@ -169,14 +169,14 @@ impl Executor {
         };
         if let (Err(error), []) = (&outcome, events) {
             let event = blocked_deletion_event(&self.informers.world(), write, &error.reason());
-            if let Some(Action::Record { about: subject, event_type, reason, message, .. }) = event {
+            if let Some(Action::RecordEvent { subject, event_type, reason, message, .. }) = event {
                 self.recorder.record(&subject, event_type, &reason, &message);
             }
         }
         for event in events {
             match (&outcome, event) {
                 (Err(error), _) => self.record_failure(event, error).await?,
-                (Ok(()), Action::Record { about: subject, event_type, reason, message, .. }) => {
+                (Ok(()), Action::RecordEvent { subject, event_type, reason, message, .. }) => {
                     let message = message.replace(CREATED_NAME, &created);
                     self.recorder.record(subject, *event_type, reason, &message);
                 }
@@ -216,11 +216,11 @@ impl Executor {
             }
             Action::ExpectGone(target) => self.expect_gone(target).await,
             Action::Scale { target, replicas } => self.scale(target, *replicas).await,
-            Action::Measure { about: subject, target } => {
+            Action::FetchMetrics { subject, target } => {
                 self.measure(subject, target).await;
                 Ok(())
             }
-            Action::Remember { about: subject, memory: state } => {
+            Action::SaveAutoscalerState { subject, state } => {
                 self.informers.set_autoscaler_state(subject, state.as_ref());
                 Ok(())
             }
@@ -244,7 +244,7 @@ impl Executor {
                 let refreshed = self.refresh(pod).await;
                 bound.and(refreshed.map(drop))
             }
-            Action::Record { about: subject, event_type, reason, message, .. } => {
+            Action::RecordEvent { subject, event_type, reason, message, .. } => {
                 self.recorder.record(subject, *event_type, reason, message);
                 Ok(())
             }
@@ -283,7 +283,7 @@ impl Executor {
         let head = Head::parse(&response);
         if let Some((scheduler, room)) = &placed {
             let pod = ObjectRef { name: head.name().to_owned(), uid: head.uid().to_owned(), ..target };
-            scheduler.record(&pod, EventType::Normal, SCHEDULED, &assignment(&pod, &room.node));
+            scheduler.record(&pod, EventType::Normal, SCHEDULED, &scheduled_message(&pod, &room.node));
         }
         Ok(head.name().to_owned())
     }

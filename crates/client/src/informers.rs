@@ -17,7 +17,7 @@ use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Pod;
 use kube::Client;
 use kube::core::WatchEvent;
-use planner::horizontal_pod_autoscaler::{Measured, Memory, measured};
+use planner::horizontal_pod_autoscaler::{AutoscalerState, MetricsResponse, record_metrics};
 use planner::world::KindName;
 use planner::{Change, Key, Object, World, scheduler};
 use registry::{COLLECTED, Collected};
@@ -184,15 +184,15 @@ impl Informers {
         scheduler::reserve(&mut self.write(), pod)
     }
 
-    /// Takes in what was measured for an autoscaler ([`planner::horizontal_pod_autoscaler::measured`]).
-    pub(crate) fn record_measurement(&self, key: &Key, measurement: Measured) {
+    /// Takes in what was measured for an autoscaler ([`planner::horizontal_pod_autoscaler::record_metrics`]).
+    pub(crate) fn record_measurement(&self, key: &Key, measurement: MetricsResponse) {
         let now = self.clock.now();
-        self.change(|world| measured(world, key, measurement, now).into_iter().collect());
+        self.change(|world| record_metrics(world, key, measurement, now).into_iter().collect());
     }
 
     /// Takes in what an autoscaler is to remember.
-    pub(crate) fn set_autoscaler_state(&self, key: &Key, state: Option<&Arc<Memory>>) {
-        self.write().autoscaling.remember(key, state);
+    pub(crate) fn set_autoscaler_state(&self, key: &Key, state: Option<&Arc<AutoscalerState>>) {
+        self.write().autoscaling.set(key, state);
     }
 
     /// Lists and watches every kind until `shutdown` resolves.
@@ -279,7 +279,7 @@ impl Informers {
             return Ok(revision);
         }
         self.change(|world| {
-            world.know(kind.name, kind.is_namespaced);
+            world.register_kind(kind.name, kind.is_namespaced);
             let (mut changes, unreadable) = world.replace(kind.name, items, revision);
             if kind.is_custom {
                 changes.extend(world.owned_by_kind(kind.name));
@@ -351,7 +351,7 @@ impl Informers {
                     let revision = head.revision();
                     *last_revision = revision.unwrap_or(*last_revision);
                     // Most of it was an answer to a write of our own.
-                    if self.write().has_heard(kind, &head.key(), revision.unwrap_or(0)) {
+                    if self.write().skip_known_event(kind, &head.key(), revision.unwrap_or(0)) {
                         continue;
                     }
                     match read(kind, &head, object) {
@@ -383,8 +383,8 @@ impl Informers {
             let (mut world, now) = self.with_time(|| self.write());
             let changes = update(&mut world);
             for change in &changes {
-                world.heartbeats.hear(change, now);
-                world.count(change);
+                world.heartbeats.observe(change, now);
+                world.track_quota_usage(change);
             }
             changes
         };

@@ -3,7 +3,7 @@
 use http::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use planner::custom_resources::DefinitionSpec;
-use planner::horizontal_pod_autoscaler::{Measured, SCALE};
+use planner::horizontal_pod_autoscaler::{MetricsResponse, SCALE_VERB};
 use planner::{Key, ObjectRef};
 use registry::Kind;
 use serde_json::value::RawValue;
@@ -29,7 +29,7 @@ impl Executor {
         }
         self.informers.record_measurement(
             hpa_key,
-            Measured { target: target.clone(), scale, usage, others: custom_metrics },
+            MetricsResponse { target: target.clone(), scale, usage, custom_metrics },
         );
     }
 
@@ -58,7 +58,7 @@ impl Executor {
             "spec": {"replicas": replicas}});
         // The answer is no object of the target's kind: its informer tells of the change.
         let path = self.path(&target, Part::Scale);
-        self.request(SCALE, &target, Method::PUT, path, &scale).await.map(drop)
+        self.request(SCALE_VERB, &target, Method::PUT, path, &scale).await.map(drop)
     }
 
     /// The object in a version that is served: references outlive versions. Its kind may be one that a definition adds.

@@ -18,7 +18,7 @@ pub(crate) struct Reservation {
 impl Reservation {
     /// Room for an object that is about to be made, when it is one that needs some and can have it at once.
     pub(crate) fn acquire(object: &Value, informers: &Arc<Informers>) -> Option<Self> {
-        let (version, kind) = scheduler::PLACED;
+        let (version, kind) = scheduler::SCHEDULED_KIND;
         let kind = registry::by_gvk(version, kind).filter(|kind| object["kind"] == kind.kind)?;
         if !scheduler::can_reserve(&informers.world()) {
             return None;
@@ -26,7 +26,7 @@ impl Reservation {
         // As the API will complete it: what a container may use at most, it also asks for.
         let mut complete = object.clone();
         kind.strategy.set_defaults(&mut complete);
-        let pod = Object::read(scheduler::PLACED, complete).ok()?;
+        let pod = Object::read(scheduler::SCHEDULED_KIND, complete).ok()?;
         let node = informers.reserve(&pod)?;
         Some(Self { informers: Arc::clone(informers), pod, node })
     }

@@ -11,9 +11,9 @@ use client::{Clients, ExecuteError, Executor, Informers, Recorder};
 use futures::FutureExt;
 use jiff::SignedDuration;
 use planner::fencing::Fencing;
-use planner::resource_quota::may_have_room;
+use planner::resource_quota::namespace_to_retry;
 use planner::scheduler::SCHEDULER_NAME;
-use planner::{Key, Object, Planner, Refusal, World};
+use planner::{Key, Object, Planner, RejectedWrite, World};
 use tokio::sync::watch;
 
 use crate::fencing;
@@ -96,7 +96,9 @@ impl Controller {
         self.informers.on_change(move |world, change| {
             if let Some(controller) = listener.upgrade() {
                 controller.enqueue(world, change.old.iter().chain(&change.new));
-                may_have_room(change).into_iter().for_each(|namespace| controller.retry_namespace(namespace));
+                namespace_to_retry(change)
+                    .into_iter()
+                    .for_each(|namespace| controller.retry_namespace(namespace));
             }
         });
         let world = self.informers.world();
@@ -174,8 +176,8 @@ impl Controller {
     }
 
     /// Writes what the planner has to say of a refusal. Where that is refused as well, the next one says it again.
-    async fn report_rejection(&self, key: &Key, refusal: &Refusal) {
-        let plan = self.planner.plan_after(refusal, &self.informers.world(), key, self.clock.now());
+    async fn report_rejection(&self, key: &Key, refusal: &RejectedWrite) {
+        let plan = self.planner.plan_after_rejection(refusal, &self.informers.world(), key, self.clock.now());
         if let Err(error) = self.executor.execute(&plan).await {
             tracing::debug!(controller = self.planner.name(), ?key, "{error}");
         }

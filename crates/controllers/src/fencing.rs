@@ -7,14 +7,14 @@ use apimachinery::inject::Clock;
 use client::{Executor, Informers};
 use jiff::SignedDuration;
 use planner::Plan;
-use planner::fencing::Silences;
+use planner::fencing::LeaseObservations;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 /// The pause after a mark was refused: the renewal that is the reason for it is heard of soon.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-fn lock(silences: &Mutex<Silences>) -> MutexGuard<'_, Silences> {
+fn lock(silences: &Mutex<LeaseObservations>) -> MutexGuard<'_, LeaseObservations> {
     silences.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -23,16 +23,16 @@ pub(crate) async fn run(informers: Arc<Informers>, executor: Executor, clock: Cl
     let started = Instant::now();
     // A clock that nobody sets.
     let elapsed = move || SignedDuration::try_from(started.elapsed()).unwrap_or(SignedDuration::MAX);
-    let (silences, news) = (Arc::new(Mutex::new(Silences::default())), Arc::new(Notify::new()));
+    let (silences, news) = (Arc::new(Mutex::new(LeaseObservations::default())), Arc::new(Notify::new()));
     let (received, reported) = (Arc::clone(&silences), Arc::clone(&news));
     informers.on_change(move |_, change| {
-        if lock(&received).hear(change, elapsed()) {
+        if lock(&received).observe(change, elapsed()) {
             reported.notify_one();
         }
     });
     // What was heard before anybody listened is as good as heard now: nobody was late for us.
     for lease in informers.world().leases.iter() {
-        lock(&silences).hear_lease(lease, elapsed());
+        lock(&silences).observe_lease(lease, elapsed());
     }
     loop {
         let (actions, next) = lock(&silences).due(elapsed(), clock.now());

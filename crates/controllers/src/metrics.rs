@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use planner::{Key, Plan, World, figures};
+use planner::{Key, Plan, World, metrics};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::encoding::text::encode_registry;
 use prometheus_client::metrics::counter::Counter;
@@ -113,10 +113,10 @@ impl Metrics {
             let count = i64::try_from(count).unwrap_or(i64::MAX);
             objects.get_or_create(&Phase { kind, phase }).set(count);
         };
-        for (phase, count) in figures::pods_by_phase(world) {
+        for (phase, count) in metrics::pods_by_phase(world) {
             set("Pod", phase, count);
         }
-        for ((kind, phase), count) in figures::volumes_by_phase(world) {
+        for ((kind, phase), count) in metrics::volumes_by_phase(world) {
             set(kind, phase, count);
         }
         let mut text = String::new();

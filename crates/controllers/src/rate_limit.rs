@@ -30,7 +30,7 @@ impl<K: Clone + Eq + Hash> StatusLimiter<K> {
 
     /// Takes the status that a plan ends with out of it when there were too many; answers when to plan again for it.
     pub(crate) fn defer_status(&self, key: &K, plan: &mut Plan) -> Option<Duration> {
-        let last = plan.actions.iter().rposition(|action| !matches!(action, Action::Record { .. }))?;
+        let last = plan.actions.iter().rposition(|action| !matches!(action, Action::RecordEvent { .. }))?;
         if !matches!(plan.actions[last], Action::ReplaceStatus(_)) {
             return None;
         }

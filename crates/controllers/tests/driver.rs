@@ -75,7 +75,7 @@ impl<F: Fn(&Key) -> Plan + Send + Sync> Planner for Fake<F> {
 
     fn keys(&self, _: &World, object: &Object) -> Vec<Key> {
         match object {
-            Object::Pod(pod) => vec![Key::of(&pod.metadata)],
+            Object::Pod(pod) => vec![Key::from_meta(&pod.metadata)],
             _ => Vec::new(),
         }
     }

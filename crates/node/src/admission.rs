@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use planner::Key;
-use planner::scheduler::{Rejection, ResizeRefusal, SysctlPattern, admit, admit_resize, admit_sysctls};
+use planner::scheduler::{Rejection, ResizeRejection, SysctlPattern, admit, admit_resize, admit_sysctls};
 use tokio::sync::Notify;
 
 use crate::worker::Handle;
@@ -128,7 +128,7 @@ impl Admission {
         &self,
         handle: &Arc<Handle>,
         node: Option<&Node>,
-    ) -> Result<(), ResizeRefusal> {
+    ) -> Result<(), ResizeRejection> {
         let mut state = self.lock();
         let others = state.pods(|other| other.uid != handle.uid);
         let pod = handle.pod();
@@ -164,7 +164,7 @@ impl Admission {
 
 /// Returns the key that a pod shares with its replacements. Only a StatefulSet reuses the name.
 fn backoff_key(pod: &Pod) -> Key {
-    let mut key = Key::of(&pod.metadata);
+    let mut key = Key::from_meta(&pod.metadata);
     let mut owners = pod.metadata.owner_references.iter().flatten();
     if let Some(owner) = owners.find(|owner| owner.controller == Some(true) && owner.kind != "StatefulSet") {
         key.name = format!("{}/{}", owner.kind, owner.name);

@@ -10,7 +10,7 @@ use std::time::Duration;
 use client::send_json;
 use http::Method;
 use k8s_openapi::api::core::v1::Pod;
-use planner::fencing::{FENCE_AFTER, GIVEN_UP, LEASE_NAMESPACE};
+use planner::fencing::{FENCE_AFTER, FENCED_ANNOTATION, LEASE_NAMESPACE};
 use planner::node_pressure::Eviction;
 use runtime::fence;
 use serde_json::{Value, json};
@@ -86,7 +86,7 @@ pub(crate) fn eviction(host: &Host) -> Eviction {
 /// The lease was renewed, as `lease` has it, by a request that was sent so long after the machine's boot.
 pub(crate) async fn on_lease_renewed(host: &Host, sent: Duration, lease: &Value) {
     let fence = &host.fence;
-    if !lease["metadata"]["annotations"][GIVEN_UP].is_null() {
+    if !lease["metadata"]["annotations"][FENCED_ANNOTATION].is_null() {
         fence.is_fenced.store(true, Ordering::Release);
         fence.fenced.notify_one();
     }
@@ -174,7 +174,7 @@ async fn evict_and_wait(host: &Host, pods: Vec<Arc<Handle>>) {
 async fn clear_fenced_mark(host: &Host) -> Result<(), kube::Error> {
     let name = &host.config.name;
     let lease = format!("/apis/coordination.k8s.io/v1/namespaces/{LEASE_NAMESPACE}/leases/{name}");
-    let patch = json!({"metadata": {"annotations": {GIVEN_UP: null, FENCE_AFTER: null}}});
+    let patch = json!({"metadata": {"annotations": {FENCED_ANNOTATION: null, FENCE_AFTER: null}}});
     let patched = send_json(&host.client, Method::PATCH, &lease, &patch).await?;
     let resource_version = patched["metadata"]["resourceVersion"].as_str().unwrap_or_default();
     let current_url = format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{name}");

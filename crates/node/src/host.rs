@@ -14,7 +14,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use kube::Client;
 use network::{Network, Transport};
-use planner::nodes::{event_ref, status_is_now};
+use planner::nodes::{event_ref, status_change_message};
 use planner::scheduler::SysctlPattern;
 use planner::world::object_ref;
 use planner::{EventType, field_path};
@@ -61,7 +61,7 @@ pub struct Config {
     pub pressure: PressureConfig,
     /// Kernel parameters that pods may set besides the safe ones.
     pub allowed_unsafe_sysctls: Vec<SysctlPattern>,
-    /// How pods of several machines reach each other; `None`: as the others say. See [`planner::machines::TRANSPORT`].
+    /// How pods of several machines reach each other; `None`: as the others say. See [`planner::overlay::TRANSPORT`].
     pub overlay_transport: Option<Transport>,
     /// After which time without being heard the node ends its pods, so that they can run elsewhere. `None`: never.
     pub fence_after: Option<Duration>,
@@ -262,7 +262,7 @@ impl Host {
 
     /// Tells people what the node says of itself from now on: `NodeReady`.
     pub(crate) fn node_status_event(&self, reason: &str) {
-        self.node_event(EventType::Normal, reason, &status_is_now(&self.config.name, reason));
+        self.node_event(EventType::Normal, reason, &status_change_message(&self.config.name, reason));
     }
 }
 

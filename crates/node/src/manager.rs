@@ -168,7 +168,7 @@ impl Manager {
     fn on_change(self: &Arc<Self>, world: &World, change: &Change) {
         let Some(object) = change.new.as_ref().or(change.old.as_ref()) else { return };
         let Object::Pod(pod) = object else { return self.wake_dependents(object) };
-        let key = Key::of(&pod.metadata);
+        let key = Key::from_meta(&pod.metadata);
         let current = world.pods.get(&key.namespace, &key.name).filter(|pod| self.is_assigned(pod));
         let uid = current.map_or("", |pod| uid_of(pod));
         let mut workers = lock(&self.workers);
@@ -219,7 +219,7 @@ impl Manager {
             handle.update(pod);
             return Arc::clone(handle);
         }
-        let retired = lock(&self.retired).get(&Key::of(&pod.metadata)).cloned();
+        let retired = lock(&self.retired).get(&Key::from_meta(&pod.metadata)).cloned();
         if let Some(handle) = retired.filter(|handle| handle.uid == uid) {
             handle.update(pod);
             self.resume_if_needed(&mut workers, &handle);

@@ -1,4 +1,4 @@
-//! The way to pods of other machines: what `planner::machines` says of the nodes, as links of the pods' network.
+//! The way to pods of other machines: what `planner::overlay` says of the nodes, as links of the pods' network.
 //!
 //! One loop wakes when a Node changes. While there is no other machine, that is all. It also tells the others what they
 //! need to know of this one, as annotations of its own Node.
@@ -13,7 +13,7 @@ use http::Method;
 use jiff::Timestamp;
 use network::{Ipv4Cidr, NetworkError, OverlayStatus, RemoteNode};
 use planner::Object;
-use planner::machines::{self, ENDPOINT, Links, PUBLIC_KEY};
+use planner::overlay::{self, ENDPOINT, OverlayConfig, PUBLIC_KEY};
 use serde_json::{Value, json};
 use tokio::sync::Notify;
 use tokio::time::sleep;
@@ -39,7 +39,7 @@ pub(crate) struct OverlayHandle {
 }
 
 impl OverlayHandle {
-    /// The same, as [`planner::nodes::LINKS_CONDITION`] says it.
+    /// The same, as [`planner::nodes::OVERLAY_CONDITION`] says it.
     pub(crate) fn problems(&self) -> Option<String> {
         let problems = lock(&self.problems).join("\n");
         Some(problems).filter(|problems| !problems.is_empty())
@@ -84,7 +84,7 @@ pub(crate) async fn run(host: Arc<Host>) {
 struct Reconciler {
     host: Arc<Host>,
     /// What the network has been told.
-    applied: Option<Links>,
+    applied: Option<OverlayConfig>,
     /// And what came of it.
     status: OverlayStatus,
     /// When there were links for the first time, in seconds since 1970.
@@ -95,7 +95,7 @@ impl Reconciler {
     /// Waits until something may be different.
     async fn wait_for_change(&mut self) {
         let handle = &self.host.overlay;
-        let has_peers = self.applied.as_ref().is_some_and(|desired| !desired.others.is_empty());
+        let has_peers = self.applied.as_ref().is_some_and(|desired| !desired.peers.is_empty());
         tokio::select! {
             () = handle.wake.notified() => {}
             () = sleep(HANDSHAKE_POLL_INTERVAL), if self.status.wireguard.is_some() => {}
@@ -105,7 +105,7 @@ impl Reconciler {
 
     /// Makes the links what the nodes say now, and says what this one has to say.
     async fn reconcile(&mut self) -> Result<(), String> {
-        let desired = machines::links(&self.host.informers.world(), &self.host.config.name);
+        let desired = overlay::overlay_config(&self.host.informers.world(), &self.host.config.name);
         if self.applied.as_ref() != Some(&desired) {
             self.applied = None;
             self.status = self.apply(&desired).await.map_err(|error| error.to_string())?;
@@ -120,11 +120,11 @@ impl Reconciler {
     async fn problems(&self) -> Vec<String> {
         let Some(desired) = &self.applied else { return Vec::new() };
         let unreachable = self.status.problems.iter().map(|problems| format!("node {problems}"));
-        let mut problems: Vec<String> = desired.trouble.iter().cloned().chain(unreachable).collect();
+        let mut problems: Vec<String> = desired.problems.iter().cloned().chain(unreachable).collect();
         if let (Some((_, port)), Some(since)) = (self.status.wireguard, self.configured_at) {
             let handshakes = self.host.network.last_handshakes().await.unwrap_or_default();
             let now = now().as_second().unsigned_abs();
-            for node in desired.others.iter().filter_map(to_remote_node) {
+            for node in desired.peers.iter().filter_map(to_remote_node) {
                 let last = node.key.and_then(|key| handshakes.get(&key)).copied().unwrap_or_default();
                 let since = last.max(since);
                 if now.saturating_sub(since) > HANDSHAKE_TIMEOUT {
@@ -141,10 +141,10 @@ impl Reconciler {
         problems
     }
 
-    async fn apply(&self, desired: &Links) -> Result<OverlayStatus, NetworkError> {
+    async fn apply(&self, desired: &OverlayConfig) -> Result<OverlayStatus, NetworkError> {
         let cluster_transport = desired.transport.as_deref().and_then(|transport| transport.parse().ok());
         let transport = cluster_transport.or(self.host.config.overlay_transport).unwrap_or_default();
-        let nodes = desired.others.iter().filter_map(to_remote_node).collect();
+        let nodes = desired.peers.iter().filter_map(to_remote_node).collect();
         let status = self.host.network.sync_overlay(transport, nodes).await?;
         if status.mtu_changed {
             let sandboxes = self.host.runtime.list_pod_sandboxes().await.unwrap_or_default();
@@ -186,12 +186,12 @@ impl Reconciler {
 }
 
 /// What the network is to know of another machine.
-fn to_remote_node(node: &machines::Machine) -> Option<RemoteNode> {
+fn to_remote_node(node: &overlay::PeerNode) -> Option<RemoteNode> {
     Some(RemoteNode {
         name: node.name.clone(),
-        pod_cidr: Ipv4Cidr::new(node.pods.first, node.pods.len).ok()?,
+        pod_cidr: Ipv4Cidr::new(node.pod_cidr.network, node.pod_cidr.prefix_len).ok()?,
         address: node.address,
-        key: node.key.as_ref().and_then(|key| key.parse().ok()),
+        key: node.public_key.as_ref().and_then(|key| key.parse().ok()),
         endpoint: node.endpoint,
     })
 }

@@ -12,7 +12,7 @@ use network::{
     AllowRule, DirectionRules, NamedPort, NetworkError, Peer, PodRules, Policy, PolicyErrors, Port, Protocol,
 };
 use planner::network_policy::failures::{NOT_PROGRAMMED, PROGRAMMED};
-use planner::network_policy::{self as compiled, Changed, Direction, Enforcer};
+use planner::network_policy::{self as compiled, Direction, Enforcer, PendingChanges};
 use planner::world::object_ref;
 use planner::{EventType, Key};
 use tokio::sync::Notify;
@@ -27,7 +27,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(10);
 /// The policies of one node.
 pub(crate) struct Policies {
     wake: Arc<Notify>,
-    changed: Arc<Mutex<Changed>>,
+    changed: Arc<Mutex<PendingChanges>>,
     /// Held until the kernel knows what it said: changes arrive there in their order.
     rules: tokio::sync::Mutex<Rules>,
 }
@@ -41,7 +41,7 @@ struct Rules {
 impl Policies {
     /// For the node of this name.
     pub(crate) fn new(node: &str) -> Self {
-        let rules = Rules { enforcer: Enforcer::on(node), is_synced: false };
+        let rules = Rules { enforcer: Enforcer::for_node(node), is_synced: false };
         Self { wake: Arc::default(), changed: Arc::default(), rules: tokio::sync::Mutex::new(rules) }
     }
 }
@@ -51,11 +51,11 @@ pub(crate) async fn start(host: &Host) {
     let (waker, changed) = (Arc::clone(&host.policies.wake), Arc::clone(&host.policies.changed));
     let node = host.config.name.clone();
     host.informers.on_change(move |_, change| {
-        if lock(&changed).note(change, &node) {
+        if lock(&changed).record(change, &node) {
             waker.notify_one();
         }
     });
-    *lock(&host.policies.changed) = Changed::all();
+    *lock(&host.policies.changed) = PendingChanges::all();
     if let Err(error) = sync(host, None).await {
         tracing::error!("{error}");
     }
@@ -119,7 +119,7 @@ pub(crate) async fn sync(host: &Host, pod: Option<Key>) -> Result<(), NetworkErr
     let mut rules = host.policies.rules.lock().await;
     let mut changed = std::mem::take(&mut *lock(&host.policies.changed));
     if let Some(pod) = &pod {
-        changed.note_pod(pod.clone());
+        changed.record_pod(pod.clone());
     }
     let changes = rules.enforcer.update(&host.informers.world(), changed);
     if changes.is_empty() && rules.is_synced {
@@ -133,7 +133,7 @@ pub(crate) async fn sync(host: &Host, pod: Option<Key>) -> Result<(), NetworkErr
             if pod.is_some() {
                 host.policies.wake.notify_one();
             }
-            if pod.is_none_or(|pod| !rules.enforcer.is_free(&pod)) {
+            if pod.is_none_or(|pod| !rules.enforcer.is_unrestricted(&pod)) {
                 return Err(error);
             }
         }
@@ -152,12 +152,16 @@ fn convert_changes(changes: Changes<compiled::PodRules>) -> Changes<PodRules> {
 /// Compiles each gate and each policy once.
 #[derive(Default)]
 struct CompileCache {
-    direction_rules: HashMap<*const compiled::Gate, Arc<DirectionRules>>,
+    direction_rules: HashMap<*const compiled::DirectionRules, Arc<DirectionRules>>,
     policies: BTreeMap<(Direction, Arc<Key>), Arc<Policy>>,
 }
 
 impl CompileCache {
-    fn get(&mut self, direction: Direction, direction_rules: &Arc<compiled::Gate>) -> Arc<DirectionRules> {
+    fn get(
+        &mut self,
+        direction: Direction,
+        direction_rules: &Arc<compiled::DirectionRules>,
+    ) -> Arc<DirectionRules> {
         let policy = |key: &Arc<Key>| {
             let compile = || {
                 let allow_rules: Vec<AllowRule> =
@@ -182,13 +186,13 @@ fn pod_rules(rules: &compiled::PodRules, cache: &mut CompileCache) -> PodRules {
         egress: rules.egress.as_ref().map(|direction_rules| cache.get(Direction::Egress, direction_rules)),
         groups: rules.groups.clone(),
         ports: ports.collect(),
-        remote_ip: rules.elsewhere,
+        remote_ip: rules.remote_ip,
     }
 }
 
 fn allow_rule(rule: &compiled::Rule) -> AllowRule {
     let peer = |peer: &compiled::Peer| match peer {
-        compiled::Peer::Anybody => Peer::Any,
+        compiled::Peer::Any => Peer::Any,
         compiled::Peer::Group(group) => Peer::Group(Arc::clone(group)),
         compiled::Peer::Block { range, except } => Peer::Range { range: *range, except: except.clone() },
     };

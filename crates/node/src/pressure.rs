@@ -13,8 +13,8 @@ use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Pod;
 use planner::EventType;
 use planner::node_pressure::{
-    Band, Condition, Eviction, Lack, Observed, PodUse, Pressure, Resource, TRANSITION_PERIOD, Thresholds,
-    choose, has_limits, over_limit, reasons,
+    Condition, Eviction, ImageGcPolicy, Observations, PodUsage, Pressure, Resource, TRANSITION_PERIOD,
+    ThresholdMet, Thresholds, has_limits, over_limit, reasons, select_victim,
 };
 use planner::pod_actions::{Record, is_terminal};
 use planner::world::object_ref;
@@ -43,12 +43,12 @@ pub struct PressureConfig {
     /// How long the node says that something is short after it was last so.
     pub transition_period: SignedDuration,
     /// How full the disk may be before images go that nobody uses.
-    pub image_gc: Band,
+    pub image_gc: ImageGcPolicy,
 }
 
 impl Default for PressureConfig {
     fn default() -> Self {
-        let (thresholds, image_gc) = (Thresholds::default(), Band::default());
+        let (thresholds, image_gc) = (Thresholds::default(), ImageGcPolicy::default());
         Self { thresholds, transition_period: TRANSITION_PERIOD, image_gc }
     }
 }
@@ -59,10 +59,10 @@ pub(crate) struct PressureMonitor(Mutex<Pressure>);
 
 impl PressureMonitor {
     /// Looks at the machine; answers what is short.
-    pub(crate) fn observe(&self, host: &Host) -> (Observed, Vec<Lack>) {
+    pub(crate) fn observe(&self, host: &Host) -> (Observations, Vec<ThresholdMet>) {
         let observed = measure::observe(host);
         let thresholds_met = host.config.pressure.thresholds.met(&observed);
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).note(&thresholds_met, now());
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).observe(&thresholds_met, now());
         (observed, thresholds_met)
     }
 
@@ -74,7 +74,7 @@ impl PressureMonitor {
 }
 
 /// What a pod has on disk besides its claims, for which every file of it is looked at.
-pub(crate) async fn disk_use(host: &Arc<Host>, pod: &Arc<Pod>) -> PodUse {
+pub(crate) async fn disk_use(host: &Arc<Host>, pod: &Arc<Pod>) -> PodUsage {
     measure::pod_use(host, pod, Resource::EphemeralStorage).await
 }
 
@@ -137,7 +137,7 @@ impl EvictionManager {
             return tracing::warn!("node {}: {error}", self.host.config.name);
         }
         for condition in conditions.symmetric_difference(&self.reported) {
-            let [.., reason] = condition.words(conditions.contains(condition));
+            let [.., reason] = condition.reasons_and_message(conditions.contains(condition));
             self.host.node_status_event(reason);
         }
         self.reported = conditions;
@@ -162,7 +162,7 @@ impl EvictionManager {
     }
 
     /// Frees what nobody uses, and evicts a pod where that is not enough.
-    async fn reclaim(&mut self, threshold: &Lack) -> Option<Arc<Handle>> {
+    async fn reclaim(&mut self, threshold: &ThresholdMet) -> Option<Arc<Handle>> {
         let message = format!("Attempting to reclaim {}", threshold.resource.name());
         self.host.node_event(EventType::Warning, reasons::EVICTION_THRESHOLD_MET, &message);
         if threshold.resource != Resource::Memory {
@@ -177,7 +177,7 @@ impl EvictionManager {
         for (_, pod) in &active {
             candidates.push((&**pod, measure::pod_use(&self.host, pod, threshold.resource).await));
         }
-        let Some((index, eviction)) = choose(threshold, &candidates) else {
+        let Some((index, eviction)) = select_victim(threshold, &candidates) else {
             tracing::debug!(
                 "the node is short of {}, and there is no pod to evict",
                 threshold.resource.name()

@@ -260,7 +260,7 @@ impl Worker {
             ProbeType::Startup => state.started = true,
             ProbeType::Readiness => {
                 state.ready = true;
-                state.not_ready_because = None;
+                state.readiness_error = None;
             }
             ProbeType::Liveness => {}
         });
@@ -271,12 +271,12 @@ impl Worker {
 
     fn record_failure_reason(&self, reason: &str) {
         if self.probe_type == ProbeType::Readiness {
-            lock(&self.state).not_ready_because = Some(reason.to_owned());
+            lock(&self.state).readiness_error = Some(reason.to_owned());
         }
     }
 
     fn on_failed(&self, reason: &str) {
-        let failure = |probe| Some(ProbeFailure { probe, why: reason.to_owned() });
+        let failure = |probe| Some(ProbeFailure { probe, message: reason.to_owned() });
         self.update_state(|state| match self.probe_type {
             ProbeType::Readiness => state.ready = false,
             ProbeType::Startup => state.failed = failure("startup"),

@@ -12,8 +12,8 @@ use std::time::{Duration, SystemTime};
 use apimachinery::quantity::Quantity;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use planner::snapshot::types::VolumeSnapshotContent;
-use planner::snapshot::work::{self, SnapshotWork, Step};
-use planner::volume_binder::growth::{Growth, Work};
+use planner::snapshot::work::{self, SnapshotStep, SnapshotWork};
+use planner::volume_binder::expansion::{ExpansionStep, ResizeOperation};
 use planner::volume_binder::parameters::Backing;
 use planner::volume_binder::provisioner::{self, VolumeAction};
 use planner::world::to_value;
@@ -133,7 +133,7 @@ fn involved_object(action: &VolumeAction) -> ObjectRef {
     match action {
         VolumeAction::ProvisionVolume { claim, .. } => claim.clone(),
         VolumeAction::DeleteVolume { volume, .. } => volume.clone(),
-        VolumeAction::Grow(expansion) => expansion.claim.clone(),
+        VolumeAction::Expand(expansion) => expansion.claim.clone(),
         VolumeAction::Snapshot(work) => work.content.clone(),
     }
 }
@@ -142,8 +142,8 @@ fn involved_object(action: &VolumeAction) -> ObjectRef {
 fn copies_data(action: &VolumeAction) -> bool {
     match action {
         VolumeAction::ProvisionVolume { source, .. } => source.is_some(),
-        VolumeAction::Snapshot(work) => matches!(work.step, Step::Take { .. }),
-        VolumeAction::DeleteVolume { .. } | VolumeAction::Grow(_) => false,
+        VolumeAction::Snapshot(work) => matches!(work.step, SnapshotStep::Take { .. }),
+        VolumeAction::DeleteVolume { .. } | VolumeAction::Expand(_) => false,
     }
 }
 
@@ -201,7 +201,7 @@ async fn execute(
             }
         }
         VolumeAction::DeleteVolume { volume, .. } => delete(host, volume).await,
-        VolumeAction::Grow(expansion) => expand(host, expansion).await,
+        VolumeAction::Expand(expansion) => expand(host, expansion).await,
         VolumeAction::Snapshot(work) => snapshot(host, work, cancellation).await,
     }
 }
@@ -220,21 +220,24 @@ async fn discard(host: &Host, volume: &PersistentVolume) -> Result<(), String> {
 }
 
 /// One step of a claim's growth: the disk first, then what is said of it.
-async fn expand(host: &Arc<Host>, expansion: Growth) -> Result<(), Failure> {
-    let reason =
-        if expansion.work == Work::FileSystem { "FileSystemResizeFailed" } else { "VolumeResizeFailed" };
+async fn expand(host: &Arc<Host>, expansion: ExpansionStep) -> Result<(), Failure> {
+    let reason = if expansion.operation == ResizeOperation::FileSystem {
+        "FileSystemResizeFailed"
+    } else {
+        "VolumeResizeFailed"
+    };
     let failed = |message: String| Failure { reason, message };
-    let (volumes, name, work) = (Arc::clone(&host.volumes), expansion.volume.clone(), expansion.work);
+    let (volumes, name, work) = (Arc::clone(&host.volumes), expansion.volume.clone(), expansion.operation);
     let expanded = blocking(move || match work {
-        Work::Nothing => Ok(()),
-        Work::Volume { bytes } => volumes.grow(&name, bytes),
-        Work::FileSystem => volumes.grow_file_system(&name),
+        ResizeOperation::Nothing => Ok(()),
+        ResizeOperation::Volume { bytes } => volumes.grow(&name, bytes),
+        ResizeOperation::FileSystem => volumes.grow_file_system(&name),
     });
     expanded.await.map_err(|e| failed(format!("failed to grow volume {}: {e}", expansion.volume)))?;
-    if let Work::Volume { bytes } = work {
+    if let ResizeOperation::Volume { bytes } = work {
         warn_if_larger_than_disk(host, &expansion.claim, bytes);
     }
-    for action in &expansion.then {
+    for action in &expansion.on_success {
         match host.provisioner.executor.execute_action(action).await {
             // Somebody has changed it meanwhile: the step is planned anew.
             Err(error) if error.is_stale() => return Ok(()),
@@ -327,12 +330,14 @@ async fn snapshot(
     let Some(content) = content else { return Ok(()) };
     let (volumes, handle) = (Arc::clone(&host.volumes), work.handle.clone());
     let result = match work.step {
-        Step::Delete { then: on_success } => {
+        SnapshotStep::Delete { on_success } => {
             let deleted = blocking(move || volumes.delete(&handle, SystemTime::now())).await;
             deleted.map(|_| *on_success)
         }
-        Step::Find => blocking(move || volumes.describe(&handle)).await.map(|spec| ready(&content, &spec)),
-        Step::Take { volume } => {
+        SnapshotStep::Import => {
+            blocking(move || volumes.describe(&handle)).await.map(|spec| ready(&content, &spec))
+        }
+        SnapshotStep::Take { volume } => {
             let spec = snapshot_spec(host, &content, handle, &volume);
             let writers = writers_to(host, &volume, &snapshot_ref(&content), cancellation);
             let taken = blocking(move || {
@@ -346,7 +351,7 @@ async fn snapshot(
         Ok(write) => (Some(write), None),
         Err(volumes::VolumeError::Unwanted) => return Ok(()),
         Err(error) => {
-            let write = work::failed(&content, &now().to_string(), &error.to_string());
+            let write = work::mark_failed(&content, &now().to_string(), &error.to_string());
             // Events of cluster-scoped objects are stored in `default`, and the error may contain a command's output.
             let message = "the snapshot operation failed; see status.error".to_owned();
             (write, Some(Failure { reason: "SnapshotCreationFailed", message }))
@@ -368,7 +373,7 @@ async fn snapshot(
 
 fn ready(content: &VolumeSnapshotContent, spec: &VolumeSpec) -> Action {
     let taken_at = spec.snapshot.as_ref().map_or(0, |snapshot| snapshot.taken_at);
-    work::ready(content, taken_at, i64::try_from(spec.capacity_bytes).unwrap_or(i64::MAX))
+    work::mark_ready(content, taken_at, i64::try_from(spec.capacity_bytes).unwrap_or(i64::MAX))
 }
 
 /// The VolumeSnapshot of a content.

@@ -30,7 +30,7 @@ pub(crate) fn record(pod: &Pod, status: &ContainerStatus) -> Option<Record> {
         container_id: format!("stead://{uid}/{}", status.config.id),
         image: annotation(annotation_keys::IMAGE).unwrap_or_default(),
         image_id: annotation(annotation_keys::IMAGE_ID).unwrap_or_default(),
-        asked_image: annotation(annotation_keys::SPEC_IMAGE).unwrap_or_default(),
+        spec_image: annotation(annotation_keys::SPEC_IMAGE).unwrap_or_default(),
         resources: match annotation(annotation_keys::RESOURCES) {
             Some(text) => serde_json::from_str::<Option<_>>(&text).ok().flatten().unwrap_or_default(),
             // An older stead made it, which never changed any.

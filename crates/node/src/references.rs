@@ -59,7 +59,7 @@ pub fn referenced_config_objects(pod: &Pod) -> Vec<client::PodReference> {
 /// Returns whether the pod depends on the object of this kind and name in its namespace.
 pub(crate) fn uses(pod: &Pod, kind: &'static str, name: &str) -> bool {
     match kind {
-        "PersistentVolumeClaim" => planner::volume_binder::inventory::uses(pod, name),
+        "PersistentVolumeClaim" => planner::volume_binder::inventory::pod_uses_claim(pod, name),
         "ServiceAccount" => {
             pod.spec.as_ref().and_then(|spec| spec.service_account_name.as_deref()).unwrap_or("default")
                 == name

@@ -16,10 +16,10 @@ use kube::{Api, Client};
 use network::Ipv4Cidr;
 use planner::Object;
 use planner::fencing::FENCE_AFTER;
-use planner::machines::{POD_CIDR, TRANSPORT, range_of};
 use planner::network_policy::failures;
 use planner::node_pressure::Condition;
-use planner::nodes::{FIREWALL_CONDITION, LINKS_CONDITION, ROUTING_CONDITION, RUNTIME_HANDLER};
+use planner::nodes::{FIREWALL_CONDITION, OVERLAY_CONDITION, ROUTING_CONDITION, RUNTIME_HANDLER};
+use planner::overlay::{POD_CIDR, TRANSPORT, pod_cidr_of};
 use runtime::fence::uptime;
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
@@ -139,7 +139,7 @@ fn status(host: &Host, current: Option<&Value>) -> Value {
     let pressure_conditions = host.pressure.conditions(host);
     let pressure = |kind: Condition| {
         let is_true = pressure_conditions.contains(&kind);
-        let [reason, message, _] = kind.words(is_true);
+        let [reason, message, _] = kind.reasons_and_message(is_true);
         condition(kind.name(), if is_true { "True" } else { "False" }, reason, message)
     };
     let mut conditions = vec![
@@ -196,7 +196,7 @@ fn network_conditions(
             "all NetworkPolicies are programmed",
         ),
         (
-            LINKS_CONDITION,
+            OVERLAY_CONDITION,
             host.overlay.problems(),
             ["NoWay", "AllReached"],
             "pods of all machines are reached",
@@ -247,8 +247,8 @@ pub async fn wait_for_pod_cidr(client: &Client, name: &str) -> Result<Ipv4Cidr, 
     let events = Api::<Node>::all(client.clone()).watch(&params, "0").await.map_err(register_error)?;
     let ranges = events.filter_map(|event| async move {
         let (WatchEvent::Added(node) | WatchEvent::Modified(node)) = event.ok()? else { return None };
-        let range = range_of(&node)?;
-        Ipv4Cidr::new(range.first, range.len).ok()
+        let range = pod_cidr_of(&node)?;
+        Ipv4Cidr::new(range.network, range.prefix_len).ok()
     });
     let first = timeout(POD_CIDR_TIMEOUT, std::pin::pin!(ranges).next()).await;
     first.ok().flatten().ok_or_else(|| Error::NoPodCidr { name: name.to_owned() })
@@ -340,7 +340,8 @@ pub(crate) async fn heartbeat(host: Arc<Host>) {
             (Some(Object::Node(node)), None) => node.metadata.name.as_ref() == Some(&name),
             (_, Some(Object::Node(node))) => {
                 let is_stale = node.status.as_ref().is_some_and(capacity::is_allocatable_stale);
-                node.metadata.name.as_ref() == Some(&name) && (planner::nodes::is_doubted(node) || is_stale)
+                node.metadata.name.as_ref() == Some(&name)
+                    && (planner::nodes::is_marked_not_ready(node) || is_stale)
             }
             _ => false,
         };
@@ -349,7 +350,7 @@ pub(crate) async fn heartbeat(host: Arc<Host>) {
         }
     });
     // What happened before anybody listened.
-    let is_healthy = |node: &Arc<_>| !planner::nodes::is_doubted(node);
+    let is_healthy = |node: &Arc<_>| !planner::nodes::is_marked_not_ready(node);
     let mut registered = host.informers.world().nodes.get("", &host.config.name).is_some_and(is_healthy);
     let mut reported = Instant::now();
     let mut huge_pages = runtime::huge_page_pools();

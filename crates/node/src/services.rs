@@ -13,8 +13,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use network::{Frontend, Network, NetworkError, Protocol, RuleWatch, ServiceRule};
-use planner::service_proxy::{Changed, HostAddresses, Place, Proxy, Purpose, Refusal, Rule};
-use planner::{EventType, Key, machines};
+use planner::service_proxy::{
+    FrontendKey, FrontendKind, HostAddresses, PendingChanges, PortError, Proxy, Rule,
+};
+use planner::{EventType, Key, overlay};
 use tokio::io::unix::AsyncFd;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep_until, timeout};
@@ -35,7 +37,7 @@ const ENDPOINT_REMOVAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// How others learn what the kernel has been told, and say what it is to hear of.
 pub(crate) struct ProxySyncState {
     wake: Arc<Notify>,
-    changed: Arc<Mutex<Changed>>,
+    changed: Arc<Mutex<PendingChanges>>,
     are_addresses_stale: AtomicBool,
     requested_generation: AtomicU64,
     synced_generation: watch::Sender<u64>,
@@ -64,7 +66,7 @@ impl ProxySyncState {
     /// new connections when this returns.
     pub(crate) async fn wait_for_sync(&self, pod: Key) {
         // Whoever waits may have seen the change before the loop was told of it.
-        lock(&self.changed).note_pod(pod);
+        lock(&self.changed).record_pod(pod);
         let generation = self.requested_generation.fetch_add(1, Ordering::AcqRel) + 1;
         let mut synced = self.synced_generation.subscribe();
         self.wake.notify_one();
@@ -74,7 +76,7 @@ impl ProxySyncState {
     }
 }
 
-fn lock(changed: &Mutex<Changed>) -> MutexGuard<'_, Changed> {
+fn lock(changed: &Mutex<PendingChanges>) -> MutexGuard<'_, PendingChanges> {
     changed.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -82,11 +84,11 @@ fn lock(changed: &Mutex<Changed>) -> MutexGuard<'_, Changed> {
 pub(crate) async fn run(host: Arc<Host>) {
     let (waker, changed) = (Arc::clone(&host.services.wake), Arc::clone(&host.services.changed));
     host.informers.on_change(move |_, change| {
-        if lock(&changed).note(change) {
+        if lock(&changed).record(change) {
             waker.notify_one();
         }
     });
-    let all = Changed::all(&host.informers.world());
+    let all = PendingChanges::all(&host.informers.world());
     lock(&host.services.changed).extend(all);
     let mut firewall_changes = FirewallChanges::open(&host);
     let addresses = host_addresses(&host);
@@ -113,7 +115,7 @@ pub(crate) async fn run(host: Arc<Host>) {
             () = retry => {}
             () = firewall_changes.next() => proxy_loop.restore().await,
             Ok(()) = is_status_writer.changed() => {
-                let all = Changed::all(&proxy_loop.host.informers.world());
+                let all = PendingChanges::all(&proxy_loop.host.informers.world());
                 lock(&proxy_loop.host.services.changed).extend(all);
             }
         }
@@ -142,10 +144,11 @@ impl ProxyLoop {
         if self.host.services.are_addresses_stale.swap(false, Ordering::AcqRel) {
             self.addresses = host_addresses(&self.host);
         }
-        self.addresses.others = machines::balancers(&self.host.informers.world(), &self.host.config.name);
+        self.addresses.other_nodes =
+            overlay::load_balancer_nodes(&self.host.informers.world(), &self.host.config.name);
         self.proxy.update(&self.host.informers.world(), self.addresses.clone(), changed);
         self.reserve_ports().await;
-        let (changes, failures) = self.proxy.decide();
+        let (changes, failures) = self.proxy.sync_rules();
         let programmed = self.program_rules(changes).await;
         if programmed.is_ok() {
             self.host.services.synced_generation.send_replace(generation);
@@ -155,7 +158,7 @@ impl ProxyLoop {
         match programmed.map_err(|error| error.to_string()).and(written) {
             Ok(()) => {
                 self.backoff = INITIAL_BACKOFF;
-                let retries = self.proxy.is_missing_ports() || !self.unbound_ports.is_empty();
+                let retries = self.proxy.has_port_conflicts() || !self.unbound_ports.is_empty();
                 retries.then_some(PORT_RETRY_INTERVAL)
             }
             Err(error) => {
@@ -169,25 +172,25 @@ impl ProxyLoop {
 
     /// Holds the host's ports, and finds out which ones somebody has.
     async fn reserve_ports(&mut self) {
-        let reservations = self.proxy.claims();
-        if reservations.given_up.is_empty() && reservations.wanted.is_empty() {
+        let reservations = self.proxy.take_reservations();
+        if reservations.to_release.is_empty() && reservations.to_reserve.is_empty() {
             return;
         }
-        let to_frontends = |frontends: &[Place]| frontends.iter().copied().map(frontend).collect();
+        let to_frontends = |frontends: &[FrontendKey]| frontends.iter().copied().map(frontend).collect();
         let failures = self
             .host
             .network
-            .reserve_ports(to_frontends(&reservations.given_up), to_frontends(&reservations.wanted))
+            .reserve_ports(to_frontends(&reservations.to_release), to_frontends(&reservations.to_reserve))
             .await;
-        let in_use: Vec<Place> = reservations
-            .wanted
+        let in_use: Vec<FrontendKey> = reservations
+            .to_reserve
             .into_iter()
             .filter(|target| failures.contains_key(&frontend(*target)))
             .collect();
-        self.proxy.set_taken(&in_use);
+        self.proxy.set_in_use(&in_use);
     }
 
-    async fn program_rules(&mut self, changes: Vec<(Place, Option<Rule>)>) -> Result<(), NetworkError> {
+    async fn program_rules(&mut self, changes: Vec<(FrontendKey, Option<Rule>)>) -> Result<(), NetworkError> {
         let network = &self.host.network;
         if !self.is_synced {
             network
@@ -196,7 +199,7 @@ impl ProxyLoop {
             self.is_synced = true;
         } else if !changes.is_empty() {
             self.is_synced = false;
-            let change = |(target, rule): (Place, Option<Rule>)| {
+            let change = |(target, rule): (FrontendKey, Option<Rule>)| {
                 (frontend(target), rule.as_ref().map(|rule| service_rule(network, rule)))
             };
             network.change_services(changes.into_iter().map(change).collect()).await?;
@@ -224,18 +227,18 @@ impl ProxyLoop {
     }
 
     /// Writes the services' statuses. Of a pod whose host port is taken, an event tells.
-    async fn report_status(&mut self, failures: &[Refusal]) -> Result<(), String> {
+    async fn report_status(&mut self, failures: &[PortError]) -> Result<(), String> {
         for failure in failures {
             let (owner, message) = (&failure.owner, &failure.message);
             self.host.recorder.record(owner, EventType::Warning, failure.reason, message);
         }
         if !*self.host.config.is_service_status_writer.borrow() {
-            self.proxy.told();
+            self.proxy.mark_statuses_written();
             return Ok(());
         }
         let plan = self.proxy.statuses(&self.host.informers.world(), now());
         match self.host.service_controller.executor.execute(&plan).await {
-            Ok(()) => self.proxy.told(),
+            Ok(()) => self.proxy.mark_statuses_written(),
             // The change that it is stale by wakes the loop, which then looks at the same services again.
             Err(error) if error.is_stale() => {}
             Err(error) => return Err(error.to_string()),
@@ -319,7 +322,7 @@ impl FirewallChanges {
     }
 }
 
-fn frontend(target: Place) -> Frontend {
+fn frontend(target: FrontendKey) -> Frontend {
     let protocol = match target.protocol {
         "UDP" => Protocol::Udp,
         "SCTP" => Protocol::Sctp,
@@ -330,13 +333,13 @@ fn frontend(target: Place) -> Frontend {
 
 fn service_rule(network: &Network, rule: &Rule) -> ServiceRule {
     ServiceRule {
-        frontend: frontend(rule.at),
+        frontend: frontend(rule.frontend),
         endpoints: rule.endpoints.clone(),
         drops_when_empty: rule.drops_when_empty,
         affinity: rule.affinity,
-        sources: rule.sources.clone(),
-        pods_only: rule.purpose == Purpose::ClusterIp
-            && rule.at.address.is_some_and(|address| !network.is_own_service(address)),
+        sources: rule.source_ranges.clone(),
+        pods_only: rule.kind == FrontendKind::ClusterIp
+            && rule.frontend.address.is_some_and(|address| !network.is_own_service(address)),
     }
 }
 
@@ -344,5 +347,5 @@ fn service_rule(network: &Network, rule: &Rule) -> ServiceRule {
 fn host_addresses(host: &Host) -> HostAddresses {
     let v4 = |address| if let IpAddr::V4(address) = address { Some(address) } else { None };
     let all = network::own_addresses().into_iter().flatten().filter_map(v4).collect();
-    HostAddresses { main: host.host_network.load_balancer_address(), all, others: Vec::new() }
+    HostAddresses { primary: host.host_network.load_balancer_address(), all, other_nodes: Vec::new() }
 }

@@ -149,7 +149,7 @@ async fn mark_not_ready(host: Option<&Host>, sandbox: &SandboxConfig) {
     let patch = json!({"metadata": {"uid": sandbox.id}, "status": {"conditions": conditions}});
     let target = object_ref(&*pod);
     match tokio::time::timeout(STATUS_TIMEOUT, host.executor.patch_status(&target, &patch)).await {
-        Ok(Ok(())) => host.services.wait_for_sync(Key::of(&pod.metadata)).await,
+        Ok(Ok(())) => host.services.wait_for_sync(Key::from_meta(&pod.metadata)).await,
         Ok(Err(error)) => tracing::warn!(pod = %sandbox.name, "{error}"),
         Err(_) => tracing::warn!(pod = %sandbox.name, "the status update timed out"),
     }

@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{
     ConfigMapVolumeSource, DownwardAPIVolumeFile, HostPathVolumeSource, KeyToPath, PersistentVolume,
     PersistentVolumeClaim, Pod, SecretVolumeSource, ServiceAccountTokenProjection, Volume, VolumeProjection,
 };
-use planner::volume_binder::provisioner::is_ours;
+use planner::volume_binder::provisioner::is_provisioned_by_stead;
 use planner::{World, claim_phase, ephemeral_volume};
 use volumes::ProjectedFile;
 
@@ -104,9 +104,9 @@ pub(crate) fn source(
         if world
             .claims
             .get(namespace, &claim)
-            .is_some_and(|existing| !ephemeral_volume::is_made_for(pod, existing))
+            .is_some_and(|existing| !ephemeral_volume::is_owned_by(pod, existing))
         {
-            return Err(not_ready(ephemeral_volume::taken(pod, &claim)));
+            return Err(not_ready(ephemeral_volume::not_owner_message(pod, &claim)));
         }
         return pvc_source(world, pod, &claim, false, in_use).map_err(not_ready);
     }
@@ -192,7 +192,7 @@ fn pvc_source(world: &World, pod: &Pod, name: &str, read_only: bool, in_use: boo
     let is_device = pv.spec.as_ref().and_then(|spec| spec.volume_mode.as_deref()) == Some("Block");
     if let Some(host) = pv.spec.as_ref().and_then(|spec| spec.host_path.as_ref())
         && !is_device
-        && !is_ours(pv)
+        && !is_provisioned_by_stead(pv)
     {
         return Ok(host_path(host, read_only));
     }
@@ -202,19 +202,22 @@ fn pvc_source(world: &World, pod: &Pod, name: &str, read_only: bool, in_use: boo
 /// The pod that has a claim for one pod alone, when this one came after it: the scheduler sees to that, but pods may
 /// name their node themselves.
 fn earlier_user(world: &World, claim: &PersistentVolumeClaim, pod: &Pod) -> Option<String> {
-    if !planner::scheduler::is_for_one_pod(claim) {
+    if !planner::scheduler::is_read_write_once_pod(claim) {
         return None;
     }
     let (namespace, claim) = (claim.metadata.namespace.as_deref()?, claim.metadata.name.as_deref()?);
     let age = |pod: &Pod| (pod.metadata.creation_timestamp.clone(), pod.metadata.uid.clone());
-    let mut users = planner::volume_binder::inventory::users(world, namespace, claim);
+    let mut users = planner::volume_binder::inventory::pods_using_claim(world, namespace, claim);
     let other = users.find(|user| user.metadata.uid != pod.metadata.uid && age(user) < age(pod))?;
     other.metadata.name.clone()
 }
 
 /// Returns the type of a volume that this node has no driver for: `nfs`, or `csi (driver NAME)`.
 fn unsupported_source(volume: &PersistentVolume) -> Option<String> {
-    let spec = volume.spec.as_ref().filter(|_| !is_ours(volume) && static_volume_path(volume).is_none())?;
+    let spec = volume
+        .spec
+        .as_ref()
+        .filter(|_| !is_provisioned_by_stead(volume) && static_volume_path(volume).is_none())?;
     if let Some(csi) = &spec.csi {
         return Some(format!("csi (driver {})", csi.driver));
     }
@@ -229,7 +232,7 @@ fn unsupported_source(volume: &PersistentVolume) -> Option<String> {
 
 /// The path of a volume that was written by hand (`local` or `hostPath`).
 fn static_volume_path(volume: &PersistentVolume) -> Option<PathBuf> {
-    if is_ours(volume) {
+    if is_provisioned_by_stead(volume) {
         return None;
     }
     let spec = volume.spec.as_ref()?;

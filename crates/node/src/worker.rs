@@ -28,7 +28,7 @@ use planner::Action;
 use planner::pod_actions::{
     ContainerId, ImageState, PodAction, Record, Sandbox, Snapshot, Volumes, is_terminal, plan, plan_rejection,
 };
-use planner::scheduler::ResizeRefusal;
+use planner::scheduler::ResizeRejection;
 use planner::world::object_ref;
 use serde_json::json;
 use tokio::sync::watch;
@@ -93,7 +93,7 @@ struct State {
     failed_pulls: BTreeMap<ImageConsumer, u32>,
     probers: HashMap<ContainerId, Prober>,
     /// Why the pod keeps the resources that it has, when its spec asks for others.
-    resize_rejection: Option<ResizeRefusal>,
+    resize_rejection: Option<ResizeRejection>,
     /// Containers whose resources could not be changed, by name.
     resize_errors: BTreeMap<String, RetryableError>,
     /// What the node says to the pod, once it has decided.

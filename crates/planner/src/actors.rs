@@ -8,7 +8,7 @@ use crate::PLANNERS;
 use crate::world::KindName;
 
 /// What the node's agent runs, or hands to what runs.
-const NODE: &[KindName] = &[
+const NODE_KINDS: &[KindName] = &[
     ("v1", "ConfigMap"),
     ("v1", "Pod"),
     ("v1", "Secret"),
@@ -20,7 +20,7 @@ const NODE: &[KindName] = &[
 ];
 
 /// By what the API server decides about requests or completes other objects, and what it keeps for people.
-const API: &[KindName] = &[
+const API_SERVER_KINDS: &[KindName] = &[
     ("v1", "Event"),
     ("v1", "LimitRange"),
     ("v1", "ServiceAccount"),
@@ -41,7 +41,7 @@ const API: &[KindName] = &[
 
 /// Whether anybody acts on objects of this kind (`apps/v1`, `StatefulSet`); nobody does on those that are only stored.
 pub fn is_acted_on(api_version: &str, kind: &str) -> bool {
-    let mut acting = PLANNERS.iter().map(|planner| planner.acts_on()).chain([NODE, API]);
+    let mut acting = PLANNERS.iter().map(|planner| planner.acts_on()).chain([NODE_KINDS, API_SERVER_KINDS]);
     acting.any(|kinds| kinds.contains(&(api_version, kind)))
 }
 
@@ -51,7 +51,7 @@ mod tests {
     use crate::World;
 
     #[test]
-    fn of_what_controllers_act_on_a_world_holds_all_there_is() {
+    fn world_kinds_match_reconciled_kinds() {
         for planner in PLANNERS {
             for kind in planner.acts_on() {
                 assert!(World::KINDS.contains(kind), "{} acts on {kind:?}", planner.name());
@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn a_kind_goes_by_its_version_too() {
+    fn kind_lookup_includes_api_version() {
         assert!(is_acted_on("apps/v1", "StatefulSet"));
         assert!(!is_acted_on("apps/v1beta1", "StatefulSet"));
         assert!(!is_acted_on("networking.k8s.io/v1", "Ingress"));

@@ -25,7 +25,7 @@ use serde_json::{Value, json};
 
 use crate::objects::selector;
 use crate::plan::{Action, ObjectRef, Plan};
-use crate::pods::{is_available, is_running_and_ready, is_terminal, stuck};
+use crate::pods::{is_available, is_running_and_ready, is_terminal, stuck_reason};
 use crate::stateful_set::{
     REVISION_LABEL, claim_names, ordinal_of, parent_and_ordinal, pod_name, pod_revision, revision_label,
 };
@@ -40,19 +40,19 @@ pub fn violations(world: &World, key: &Key, plan: &Plan, now: Timestamp) -> Vec<
             vec!["acts for a set that is not there".into()]
         };
     };
-    let mut judge = Judge { world, set, now, found: Vec::new() };
-    judge.claims(plan);
-    judge.creations(plan);
-    judge.deletions(plan);
-    judge.idleness(plan);
-    judge.found
+    let mut checker = Checker { world, set, now, violations: Vec::new() };
+    checker.check_pvcs(plan);
+    checker.check_creations(plan);
+    checker.check_deletions(plan);
+    checker.check_idle(plan);
+    checker.violations
 }
 
-struct Judge<'w> {
+struct Checker<'w> {
     world: &'w World,
     set: &'w StatefulSet,
     now: Timestamp,
-    found: Vec<String>,
+    violations: Vec<String>,
 }
 
 fn creations<'p>(plan: &'p Plan, kind: &'p str) -> impl Iterator<Item = &'p str> {
@@ -70,19 +70,19 @@ fn deletions<'p>(plan: &'p Plan, kind: &'p str) -> impl Iterator<Item = &'p Obje
 }
 
 /// Whether the action changes whose the claim is.
-fn gives_away(action: &Action, claim: &str) -> bool {
+fn changes_owners(action: &Action, claim: &str) -> bool {
     matches!(action, Action::Patch { target, patch } if target.kind == "PersistentVolumeClaim" && target.name == claim
         && !patch["metadata"]["ownerReferences"].is_null())
 }
 
-impl<'w> Judge<'w> {
+impl<'w> Checker<'w> {
     fn namespace(&self) -> &'w str {
         self.set.metadata.namespace.as_deref().unwrap_or_default()
     }
 
     fn annotation(&self, key: &str) -> &'w str {
         let annotations = self.set.metadata.annotations.as_ref();
-        annotations.and_then(|held| held.get(key)).map_or("", String::as_str)
+        annotations.and_then(|existing| existing.get(key)).map_or("", String::as_str)
     }
 
     fn start(&self) -> i64 {
@@ -94,29 +94,30 @@ impl<'w> Judge<'w> {
         ReservedOrdinals::parse(self.annotation(RESERVE_ORDINALS)).unwrap_or_default()
     }
 
-    fn count(&self) -> i64 {
-        let wanted = self.set.spec.as_ref().and_then(|s| s.replicas).map_or(1, i64::from).max(0);
-        wanted.min(self.reserved().free_count(self.start()))
+    fn replica_count(&self) -> i64 {
+        let desired = self.set.spec.as_ref().and_then(|s| s.replicas).map_or(1, i64::from).max(0);
+        desired.min(self.reserved().free_count(self.start()))
     }
 
     /// How many wanted ordinals come before this one; `None` when nobody wants it.
     fn rank(&self, ordinal: i64) -> Option<i64> {
-        self.reserved().rank(self.start(), ordinal).filter(|rank| *rank < self.count())
+        self.reserved().rank(self.start(), ordinal).filter(|rank| *rank < self.replica_count())
     }
 
     /// The lowest wanted ordinal whose pod is not available.
     fn first_unavailable(&self) -> Option<i64> {
         let reserved = self.reserved();
-        let mut wanted = reserved.free_from(self.start()).take(usize::try_from(self.count()).unwrap_or(0));
-        wanted.find(|ordinal| !self.pod(*ordinal).is_some_and(|pod| self.available(pod)))
+        let mut desired =
+            reserved.free_from(self.start()).take(usize::try_from(self.replica_count()).unwrap_or(0));
+        desired.find(|ordinal| !self.pod(*ordinal).is_some_and(|pod| self.available(pod)))
     }
 
     /// The set's pods; one whose labels are no longer the set's is on its way out of it.
     fn owned(&self) -> impl Iterator<Item = (i64, &'w Pod)> {
         let selects = selector(self.set.spec.as_ref().map(|spec| &spec.selector));
         let pods = self.world.pods.in_namespace(self.namespace()).map(|pod| &**pod);
-        let own = pods.filter(move |pod| self.owns(pod) && selects.matches(&pod.metadata.labels));
-        own.filter_map(|pod| Some((ordinal_of(self.set, pod)?, pod)))
+        let owned_pods = pods.filter(move |pod| self.owns(pod) && selects.matches(&pod.metadata.labels));
+        owned_pods.filter_map(|pod| Some((ordinal_of(self.set, pod)?, pod)))
     }
 
     fn is_ordered(&self) -> bool {
@@ -138,22 +139,22 @@ impl<'w> Judge<'w> {
         pod.metadata.deletion_timestamp.is_none() && is_available(pod, min_ready, self.now)
     }
 
-    fn blame(&mut self, broken: bool, rule: impl FnOnce() -> String) {
-        if broken {
-            self.found.push(rule());
+    fn report_if(&mut self, is_violated: bool, rule: impl FnOnce() -> String) {
+        if is_violated {
+            self.violations.push(rule());
         }
     }
 
-    fn claims(&mut self, plan: &Plan) {
+    fn check_pvcs(&mut self, plan: &Plan) {
         for target in deletions(plan, "PersistentVolumeClaim").chain(deletions(plan, "PersistentVolume")) {
-            self.found.push(format!("deletes {} {}", target.kind, target.name));
+            self.violations.push(format!("deletes {} {}", target.kind, target.name));
         }
         for action in &plan.actions {
             if let Action::Create(claim) = action
                 && claim["kind"] == "PersistentVolumeClaim"
             {
                 let name = claim["metadata"]["name"].as_str().unwrap_or_default();
-                self.owners(name, &claim["metadata"]["ownerReferences"]);
+                self.check_pvc_owners(name, &claim["metadata"]["ownerReferences"]);
             }
             let Action::Patch { target, patch } = action else { continue };
             if target.kind != "PersistentVolumeClaim" {
@@ -163,7 +164,7 @@ impl<'w> Judge<'w> {
             if patch["spec"] == json!({"resources": {"requests": {"storage": storage}}})
                 && storage.is_string()
             {
-                self.growth(&target.name, storage.as_str());
+                self.check_expansion(&target.name, storage.as_str());
                 continue;
             }
             let touched =
@@ -171,21 +172,21 @@ impl<'w> Judge<'w> {
             let allowed = BTreeSet::from(["uid", "resourceVersion", "ownerReferences"].map(str::to_owned));
             let only_owners = touched(patch) == Some(BTreeSet::from(["metadata".to_owned()]))
                 && touched(&patch["metadata"]).is_some_and(|fields| fields.is_subset(&allowed));
-            self.blame(!only_owners, || format!("changes more of claim {} than its owners", target.name));
-            self.owners(&target.name, &patch["metadata"]["ownerReferences"]);
+            self.report_if(!only_owners, || format!("changes more of claim {} than its owners", target.name));
+            self.check_pvc_owners(&target.name, &patch["metadata"]["ownerReferences"]);
         }
     }
 
     /// A claim only grows, to what its template says, after every claim of a higher ordinal.
-    fn growth(&mut self, name: &str, storage: Option<&str>) {
+    fn check_expansion(&mut self, name: &str, storage: Option<&str>) {
         let amount = |text: Option<&str>| text.and_then(|text| Quantity::parse(text).ok());
         let size = |claim: &PersistentVolumeClaim| {
             let requests = claim.spec.as_ref().and_then(|spec| spec.resources.as_ref()?.requests.as_ref());
             amount(requests.and_then(|r| r.get("storage")).map(|storage| storage.0.as_str()))
         };
-        let held = self.world.claims.get(self.namespace(), name).and_then(|claim| size(claim));
-        self.blame(held >= amount(storage), || format!("lets claim {name} shrink"));
-        let own = parent_and_ordinal(name).map_or(-1, |(_, ordinal)| ordinal);
+        let existing = self.world.claims.get(self.namespace(), name).and_then(|claim| size(claim));
+        self.report_if(existing >= amount(storage), || format!("lets claim {name} shrink"));
+        let claim_ordinal = parent_and_ordinal(name).map_or(-1, |(_, ordinal)| ordinal);
         let templates = self.set.spec.iter().flat_map(|spec| spec.volume_claim_templates.iter().flatten());
         for template in templates {
             let prefix = template.metadata.name.as_deref().unwrap_or_default();
@@ -195,67 +196,73 @@ impl<'w> Judge<'w> {
                 let ordinal = pod
                     .and_then(parent_and_ordinal)
                     .filter(|(set, _)| Some(*set) == self.set.metadata.name.as_deref());
-                ordinal.is_some_and(|(_, ordinal)| ordinal > own && self.rank(ordinal).is_some())
+                ordinal.is_some_and(|(_, ordinal)| ordinal > claim_ordinal && self.rank(ordinal).is_some())
             });
-            let behind =
+            let unexpanded =
                 higher.filter(|c| c.metadata.deletion_timestamp.is_none() && size(c) < size(template));
-            let behind: Vec<String> = behind.filter_map(|claim| claim.metadata.name.clone()).collect();
-            self.blame(!behind.is_empty(), || format!("lets {name} grow before {behind:?}"));
+            let unexpanded: Vec<String> =
+                unexpanded.filter_map(|claim| claim.metadata.name.clone()).collect();
+            self.report_if(!unexpanded.is_empty(), || format!("lets {name} grow before {unexpanded:?}"));
         }
     }
 
     /// A claim goes with the set, or with a pod that is scaled away, only by the retention policy.
-    fn owners(&mut self, claim: &str, owners: &Value) {
+    fn check_pvc_owners(&mut self, claim: &str, owners: &Value) {
         let policy = self.set.spec.as_ref().and_then(|s| s.persistent_volume_claim_retention_policy.as_ref());
-        let goes_with_set = policy.and_then(|p| p.when_deleted.as_deref()) == Some("Delete");
-        let goes_when_scaled = policy.and_then(|p| p.when_scaled.as_deref()) == Some("Delete");
+        let delete_with_set = policy.and_then(|p| p.when_deleted.as_deref()) == Some("Delete");
+        let delete_when_scaled = policy.and_then(|p| p.when_scaled.as_deref()) == Some("Delete");
         let ordinal = parent_and_ordinal(claim).map_or(-1, |(_, ordinal)| ordinal);
         for owner in owners.as_array().into_iter().flatten() {
             let is_set = owner["uid"].as_str() == self.set.metadata.uid.as_deref();
             let is_pod = owner["kind"] == "Pod" && owner["name"] == pod_name(self.set, ordinal);
-            let goes_with_pod = goes_when_scaled && self.rank(ordinal).is_none();
-            let broken = (is_set && !goes_with_set) || (is_pod && !goes_with_pod);
-            self.blame(broken, || format!("lets claim {claim} go with {} against its policy", owner["name"]));
+            let delete_with_pod = delete_when_scaled && self.rank(ordinal).is_none();
+            let is_violated = (is_set && !delete_with_set) || (is_pod && !delete_with_pod);
+            self.report_if(is_violated, || {
+                format!("lets claim {claim} go with {} against its policy", owner["name"])
+            });
         }
     }
 
     /// Whether the claim goes, or is about to go, with the pod of this name.
-    fn goes_with_pod(&self, claim: &str, pod: &str) -> bool {
+    fn is_owned_by_pod(&self, claim: &str, pod: &str) -> bool {
         let claim = self.world.claims.get(self.namespace(), claim);
-        let stays = claim.filter(|claim| claim.metadata.deletion_timestamp.is_none());
-        let owners = stays.and_then(|claim| claim.metadata.owner_references.as_deref()).unwrap_or_default();
+        let live_claim = claim.filter(|claim| claim.metadata.deletion_timestamp.is_none());
+        let owners =
+            live_claim.and_then(|claim| claim.metadata.owner_references.as_deref()).unwrap_or_default();
         owners.iter().any(|owner| owner.kind == "Pod" && owner.name == pod)
     }
 
-    fn creations(&mut self, plan: &Plan) {
-        let made: Vec<&str> = creations(plan, "Pod").collect();
+    fn check_creations(&mut self, plan: &Plan) {
+        let created: Vec<&str> = creations(plan, "Pod").collect();
         let terminating = self.set.metadata.deletion_timestamp.is_some();
-        self.blame(terminating && !made.is_empty(), || "makes pods for a set that is being deleted".into());
-        self.blame(self.is_ordered() && made.len() > 1, || format!("makes {made:?} at a time"));
+        self.report_if(terminating && !created.is_empty(), || {
+            "makes pods for a set that is being deleted".into()
+        });
+        self.report_if(self.is_ordered() && created.len() > 1, || format!("makes {created:?} at a time"));
         let mut seen = BTreeSet::new();
         let new_claims: BTreeSet<&str> = creations(plan, "PersistentVolumeClaim").collect();
-        for name in made {
-            let held = self.world.pods.get(self.namespace(), name).is_some();
-            self.blame(held || !seen.insert(name), || format!("makes a second {name}"));
+        for name in created {
+            let existing = self.world.pods.get(self.namespace(), name).is_some();
+            self.report_if(existing || !seen.insert(name), || format!("makes a second {name}"));
             let ordinal = parent_and_ordinal(name).map_or(-1, |(_, ordinal)| ordinal);
-            self.blame(self.rank(ordinal).is_none(), || format!("makes {name}, which nobody wants"));
+            self.report_if(self.rank(ordinal).is_none(), || format!("makes {name}, which nobody wants"));
             for claim in claim_names(self.set, ordinal) {
-                let held = self.world.claims.get(self.namespace(), &claim);
-                let usable = held.map_or(new_claims.contains(claim.as_str()), |claim| {
+                let existing = self.world.claims.get(self.namespace(), &claim);
+                let usable = existing.map_or(new_claims.contains(claim.as_str()), |claim| {
                     claim.metadata.deletion_timestamp.is_none()
                 });
-                let usable = usable && !self.goes_with_pod(&claim, name);
-                self.blame(!usable, || format!("makes {name} without its claim {claim}"));
+                let usable = usable && !self.is_owned_by_pod(&claim, name);
+                self.report_if(!usable, || format!("makes {name} without its claim {claim}"));
             }
             let skipped = self.first_unavailable().filter(|before| *before < ordinal);
-            let broken = self.is_ordered() && skipped.is_some();
-            self.blame(broken, || format!("makes {name} before {skipped:?} is available"));
+            let is_violated = self.is_ordered() && skipped.is_some();
+            self.report_if(is_violated, || format!("makes {name} before {skipped:?} is available"));
         }
-        self.kept_revisions(plan);
+        self.check_partition_revisions(plan);
     }
 
     /// Below the partition pods are made again of what they were of.
-    fn kept_revisions(&mut self, plan: &Plan) {
+    fn check_partition_revisions(&mut self, plan: &Plan) {
         let Some(current) = self.set.status.as_ref().and_then(|status| status.current_revision.as_deref())
         else {
             return;
@@ -265,30 +272,32 @@ impl<'w> Judge<'w> {
             let Action::Create(pod) = action else { continue };
             let name = pod["metadata"]["name"].as_str().unwrap_or_default();
             let rank = parent_and_ordinal(name).and_then(|(_, ordinal)| self.rank(ordinal));
-            let is_kept = pod["kind"] == "Pod"
+            let is_below_partition = pod["kind"] == "Pod"
                 && self.partition().is_some_and(|partition| rank.is_some_and(|rank| rank < partition));
             let revision = &pod["metadata"]["labels"][REVISION_LABEL];
-            let broken = is_known && is_kept && revision != revision_label(current);
-            self.blame(broken, || format!("makes {name} of {revision} below the partition"));
+            let is_violated = is_known && is_below_partition && revision != revision_label(current);
+            self.report_if(is_violated, || format!("makes {name} of {revision} below the partition"));
         }
     }
 
-    fn deletions(&mut self, plan: &Plan) {
+    fn check_deletions(&mut self, plan: &Plan) {
         let mut condemned = Vec::new();
         let mut replaced = Vec::new();
         for target in deletions(plan, "Pod") {
             let Some(pod) = self.world.pods.get(self.namespace(), &target.name) else {
-                self.found.push(format!("deletes {}, which is not there", target.name));
+                self.violations.push(format!("deletes {}, which is not there", target.name));
                 continue;
             };
             let same = Some(&target.uid) == pod.metadata.uid.as_ref() && self.owns(pod);
-            self.blame(!same, || format!("deletes {}, which is not the set's", target.name));
+            self.report_if(!same, || format!("deletes {}, which is not the set's", target.name));
             let ordinal = ordinal_of(self.set, pod);
             if let Some(ordinal) = ordinal.filter(|ordinal| self.rank(*ordinal).is_some()) {
-                let claim = claim_names(self.set, ordinal).find(|c| self.goes_with_pod(c, &target.name));
-                let let_go =
-                    claim.filter(|claim| !plan.actions.iter().any(|action| gives_away(action, claim)));
-                self.blame(let_go.is_some(), || format!("deletes {} and with it {let_go:?}", target.name));
+                let claim = claim_names(self.set, ordinal).find(|c| self.is_owned_by_pod(c, &target.name));
+                let cascaded =
+                    claim.filter(|claim| !plan.actions.iter().any(|action| changes_owners(action, claim)));
+                self.report_if(cascaded.is_some(), || {
+                    format!("deletes {} and with it {cascaded:?}", target.name)
+                });
             }
             if is_terminal(pod) {
                 continue;
@@ -296,60 +305,67 @@ impl<'w> Judge<'w> {
             match ordinal {
                 Some(ordinal) if self.rank(ordinal).is_some() => replaced.push(ordinal),
                 Some(ordinal) => condemned.push(ordinal),
-                None => self.found.push(format!("deletes {}, which has no ordinal", target.name)),
+                None => self.violations.push(format!("deletes {}, which has no ordinal", target.name)),
             }
         }
         let terminating = self.set.metadata.deletion_timestamp.is_some();
         let acts = !condemned.is_empty() || !replaced.is_empty();
-        self.blame(terminating && acts, || "deletes pods of a set that is being deleted".into());
-        self.condemned(&condemned);
-        self.replaced(plan, &replaced);
+        self.report_if(terminating && acts, || "deletes pods of a set that is being deleted".into());
+        self.check_scale_down(&condemned);
+        self.check_rollout(plan, &replaced);
     }
 
-    fn condemned(&mut self, deleted: &[i64]) {
+    fn check_scale_down(&mut self, deleted: &[i64]) {
         let [last] = deleted else {
-            let broken = self.is_ordered() && deleted.len() > 1;
-            return self.blame(broken, || format!("scales {deleted:?} down at a time"));
+            let is_violated = self.is_ordered() && deleted.len() > 1;
+            return self.report_if(is_violated, || format!("scales {deleted:?} down at a time"));
         };
         if !self.is_ordered() {
             return;
         }
         let outside = self.owned().map(|(ordinal, _)| ordinal).filter(|o| self.rank(*o).is_none());
         let above = outside.max();
-        self.blame(above != Some(*last), || format!("scales {last} down before {above:?}"));
+        self.report_if(above != Some(*last), || format!("scales {last} down before {above:?}"));
         let missing = self.first_unavailable();
-        self.blame(missing.is_some(), || format!("scales {last} down while {missing:?} is not available"));
+        self.report_if(missing.is_some(), || {
+            format!("scales {last} down while {missing:?} is not available")
+        });
     }
 
-    fn replaced(&mut self, plan: &Plan, deleted: &[i64]) {
-        let spent = deleted.iter().filter(|o| self.pod(**o).is_some_and(serves)).count() as i64;
-        let wanted = self.owned().filter(|(ordinal, _)| self.rank(*ordinal).is_some());
-        let lost = self.count() - wanted.filter(|(_, pod)| self.available(pod)).count() as i64;
+    fn check_rollout(&mut self, plan: &Plan, deleted: &[i64]) {
+        let disrupted = deleted.iter().filter(|o| self.pod(**o).is_some_and(is_serving)).count() as i64;
+        let desired = self.owned().filter(|(ordinal, _)| self.rank(*ordinal).is_some());
+        let unavailable =
+            self.replica_count() - desired.filter(|(_, pod)| self.available(pod)).count() as i64;
         let allowed = self.max_unavailable();
-        self.blame(spent > 0 && spent + lost > allowed, || {
-            format!("replaces {deleted:?} with {lost} unavailable already; {allowed} may be")
+        self.report_if(disrupted > 0 && disrupted + unavailable > allowed, || {
+            format!("replaces {deleted:?} with {unavailable} unavailable already; {allowed} may be")
         });
         for ordinal in deleted {
             let Some(pod) = self.pod(*ordinal) else { continue };
             if !self.mounts_its_claims(*ordinal, pod) {
                 continue;
             }
-            let in_reach = self.reach().is_some_and(|reach| self.rank(*ordinal) >= Some(reach));
-            self.blame(!in_reach, || format!("replaces {ordinal}, which the update strategy keeps"));
+            let is_updatable = self
+                .first_updatable_rank()
+                .is_some_and(|first_updatable| self.rank(*ordinal) >= Some(first_updatable));
+            self.report_if(!is_updatable, || format!("replaces {ordinal}, which the update strategy keeps"));
             let update = self.update_revision(plan);
             let outdated = pod_revision(pod) != revision_label(&update);
-            self.blame(!outdated, || format!("replaces {ordinal}, which is of revision {update}"));
-            let stuck = serves(pod) || stuck(pod, self.now).is_some();
-            self.blame(self.is_ordered() && !stuck, || format!("replaces {ordinal}, which only starts"));
+            self.report_if(!outdated, || format!("replaces {ordinal}, which is of revision {update}"));
+            let stuck = is_serving(pod) || stuck_reason(pod, self.now).is_some();
+            self.report_if(self.is_ordered() && !stuck, || format!("replaces {ordinal}, which only starts"));
             let skipped = self.owned().filter(|(higher, pod)| {
                 higher > ordinal
                     && self.rank(*higher).is_some()
                     && !deleted.contains(higher)
                     && pod_revision(pod) != revision_label(&update)
-                    && serves(pod)
+                    && is_serving(pod)
             });
             let skipped = skipped.map(|(higher, _)| higher).max();
-            self.blame(serves(pod) && skipped.is_some(), || format!("replaces {ordinal} before {skipped:?}"));
+            self.report_if(is_serving(pod) && skipped.is_some(), || {
+                format!("replaces {ordinal} before {skipped:?}")
+            });
         }
     }
 
@@ -359,7 +375,7 @@ impl<'w> Judge<'w> {
     }
 
     /// How many replicas, from below, an update must not replace; `None` when it may not replace any.
-    fn reach(&self) -> Option<i64> {
+    fn first_updatable_rank(&self) -> Option<i64> {
         if self.annotation(PAUSED) == "true" {
             return None;
         }
@@ -382,7 +398,7 @@ impl<'w> Judge<'w> {
             Some(IntOrString::Int(count)) => (*count).into(),
             Some(IntOrString::String(text)) => {
                 let percent: i64 = text.trim_end_matches('%').parse().unwrap_or(0);
-                self.count() * percent / 100
+                self.replica_count() * percent / 100
             }
             None => 1,
         };
@@ -395,12 +411,12 @@ impl<'w> Judge<'w> {
             Action::ReplaceStatus(set) => set["status"]["updateRevision"].as_str().map(str::to_owned),
             _ => None,
         });
-        let held = || self.set.status.as_ref().and_then(|s| s.update_revision.clone());
-        written.or_else(held).unwrap_or_default()
+        let existing = || self.set.status.as_ref().and_then(|s| s.update_revision.clone());
+        written.or_else(existing).unwrap_or_default()
     }
 
-    fn idleness(&mut self, plan: &Plan) {
-        if !goal_reached(self) {
+    fn check_idle(&mut self, plan: &Plan) {
+        if !is_converged(self) {
             return;
         }
         let acts = plan.actions.iter().find(|action| match action {
@@ -408,26 +424,26 @@ impl<'w> Judge<'w> {
             Action::Delete { target, .. } => target.kind != "ControllerRevision",
             _ => false,
         });
-        self.blame(acts.is_some(), || format!("does {acts:?} though nothing is left to do"));
+        self.report_if(acts.is_some(), || format!("does {acts:?} though nothing is left to do"));
     }
 }
 
 /// Whether every replica is there, available and of the set's own revision, and nothing else is.
-fn goal_reached(judge: &Judge<'_>) -> bool {
-    let Some(status) = judge.set.status.as_ref() else { return false };
+fn is_converged(checker: &Checker<'_>) -> bool {
+    let Some(status) = checker.set.status.as_ref() else { return false };
     let update = status.update_revision.as_deref().unwrap_or_default();
-    let settled = |(ordinal, pod): (i64, &Pod)| {
-        pod_revision(pod) == revision_label(update) && judge.mounts_its_claims(ordinal, pod)
+    let is_up_to_date = |(ordinal, pod): (i64, &Pod)| {
+        pod_revision(pod) == revision_label(update) && checker.mounts_its_claims(ordinal, pod)
     };
     status.observed_generation.is_some()
-        && status.observed_generation == judge.set.metadata.generation
-        && judge.set.metadata.deletion_timestamp.is_none()
-        && judge.owned().count() as i64 == judge.count()
-        && judge.first_unavailable().is_none()
-        && judge.owned().all(settled)
+        && status.observed_generation == checker.set.metadata.generation
+        && checker.set.metadata.deletion_timestamp.is_none()
+        && checker.owned().count() as i64 == checker.replica_count()
+        && checker.first_unavailable().is_none()
+        && checker.owned().all(is_up_to_date)
 }
 
 /// Whether others may use the pod, be it available already or not.
-fn serves(pod: &Pod) -> bool {
+fn is_serving(pod: &Pod) -> bool {
     pod.metadata.deletion_timestamp.is_none() && is_running_and_ready(pod)
 }

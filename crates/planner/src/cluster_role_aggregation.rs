@@ -30,8 +30,8 @@ impl Planner for ClusterRoleAggregation {
         if !matches!(object, Object::ClusterRole(_)) {
             return Vec::new();
         }
-        let gathering = world.cluster_roles.iter().filter(|role| role.aggregation_rule.is_some());
-        gathering.map(|role| Key::of(&role.metadata)).collect()
+        let aggregated_roles = world.cluster_roles.iter().filter(|role| role.aggregation_rule.is_some());
+        aggregated_roles.map(|role| Key::from_meta(&role.metadata)).collect()
     }
 
     fn plan(&self, world: &World, key: &Key, _now: Timestamp) -> Plan {
@@ -40,7 +40,7 @@ impl Planner for ClusterRoleAggregation {
         if role.aggregation_rule.is_none() || is_terminating(&role.metadata) {
             return plan;
         }
-        let rules = gathered(world, role);
+        let rules = aggregated_rules(world, role);
         if rules != role.rules.as_deref().unwrap_or_default() {
             plan.actions.push(guarded_patch(&**role, json!({"rules": rules})));
         }
@@ -49,13 +49,14 @@ impl Planner for ClusterRoleAggregation {
 }
 
 /// The rules of all roles that the role's selectors choose, by selector and name, each once.
-fn gathered(world: &World, role: &ClusterRole) -> Vec<PolicyRule> {
+fn aggregated_rules(world: &World, role: &ClusterRole) -> Vec<PolicyRule> {
     let selectors =
         role.aggregation_rule.iter().flat_map(|rule| rule.cluster_role_selectors.iter().flatten());
     let mut rules: Vec<PolicyRule> = Vec::new();
-    for chosen in selectors.map(selector) {
+    for role_selector in selectors.map(selector) {
         for other in world.cluster_roles.iter() {
-            if name(&other.metadata) == name(&role.metadata) || !chosen.matches(&other.metadata.labels) {
+            if name(&other.metadata) == name(&role.metadata) || !role_selector.matches(&other.metadata.labels)
+            {
                 continue;
             }
             for rule in other.rules.iter().flatten() {

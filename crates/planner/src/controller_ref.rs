@@ -27,61 +27,61 @@ where
     O: Resource + Metadata<Ty = ObjectMeta>,
     K: Resource + Metadata<Ty = ObjectMeta>,
 {
-    let held = owners(object.metadata()).iter();
+    let existing = owners(object.metadata()).iter();
     let rest: Vec<OwnerReference> =
-        held.filter(|reference| reference.uid != uid(owner.metadata())).cloned().collect();
+        existing.filter(|reference| reference.uid != uid(owner.metadata())).cloned().collect();
     set_owners(object, &rest)
 }
 
 /// Objects of one kind, as one owner sees them.
-pub(crate) struct Claims<'w, K> {
+pub(crate) struct OwnedObjects<'w, K> {
     /// Those that the owner manages and selects.
-    pub(crate) kept: Vec<&'w K>,
+    pub(crate) owned: Vec<&'w K>,
     /// Those that nobody manages and the owner selects.
     orphans: Vec<&'w K>,
     /// Those that the owner manages and no longer selects.
-    strays: Vec<&'w K>,
+    to_release: Vec<&'w K>,
 }
 
-impl<'w, K: Resource + Metadata<Ty = ObjectMeta>> Claims<'w, K> {
-    /// Sorts `objects`. What `is_settled` says of an object decides whether its owners may still change: one
-    /// that is on its way out changes hands no more.
-    pub(crate) fn of(
+impl<'w, K: Resource + Metadata<Ty = ObjectMeta>> OwnedObjects<'w, K> {
+    /// Sorts `objects`. What `is_frozen` says of an object decides whether its owners may still change: one that is on
+    /// its way out changes hands no more.
+    pub(crate) fn classify(
         owner: &ObjectMeta,
-        selects: &Selector,
+        selector: &Selector,
         objects: impl Iterator<Item = &'w Arc<K>>,
-        is_settled: impl Fn(&K) -> bool,
+        is_frozen: impl Fn(&K) -> bool,
     ) -> Self {
-        let mut claims = Self { kept: Vec::new(), orphans: Vec::new(), strays: Vec::new() };
+        let mut classified = Self { owned: Vec::new(), orphans: Vec::new(), to_release: Vec::new() };
         for object in objects {
             let meta = object.metadata();
-            let fits = selects.matches(&meta.labels);
+            let matches = selector.matches(&meta.labels);
             match controller_of(meta) {
                 Some(controller) if controller.uid != uid(owner) => {}
-                Some(_) if fits => claims.kept.push(object),
-                Some(_) if !is_settled(object) => claims.strays.push(object),
-                None if fits && !is_settled(object) => claims.orphans.push(object),
+                Some(_) if matches => classified.owned.push(object),
+                Some(_) if !is_frozen(object) => classified.to_release.push(object),
+                None if matches && !is_frozen(object) => classified.orphans.push(object),
                 Some(_) | None => {}
             }
         }
-        claims
+        classified
     }
 
     /// The same for an owner whose objects have this finalizer: it comes and goes with the owner.
-    pub(crate) fn do_plan_tracked<O>(&self, owner: &O, finalizer: &str, plan: &mut Plan) -> bool
+    pub(crate) fn do_plan_with_finalizer<O>(&self, owner: &O, finalizer: &str, plan: &mut Plan) -> bool
     where
         O: Resource + Metadata<Ty = ObjectMeta>,
     {
-        let mut patch = |object: &K, mut action: Action, is_taken: bool| {
-            let held = object.metadata().finalizers.iter().flatten().map(String::as_str);
-            let rest = held.filter(|held| *held != finalizer);
-            let finalizers: Vec<&str> = rest.chain(is_taken.then_some(finalizer)).collect();
+        let mut patch = |object: &K, mut action: Action, is_adopted: bool| {
+            let existing = object.metadata().finalizers.iter().flatten().map(String::as_str);
+            let rest = existing.filter(|existing| *existing != finalizer);
+            let finalizers: Vec<&str> = rest.chain(is_adopted.then_some(finalizer)).collect();
             if let Action::Patch { patch, .. } = &mut action {
                 patch["metadata"]["finalizers"] = finalizers.into();
             }
             plan.actions.push(action);
         };
-        self.strays.iter().for_each(|stray| patch(stray, release(owner, *stray), false));
+        self.to_release.iter().for_each(|unmatched| patch(unmatched, release(owner, *unmatched), false));
         self.orphans.iter().for_each(|orphan| patch(orphan, adopt(owner, *orphan), true));
         plan.independent = !plan.actions.is_empty();
         plan.independent
@@ -93,7 +93,7 @@ impl<'w, K: Resource + Metadata<Ty = ObjectMeta>> Claims<'w, K> {
     where
         O: Resource + Metadata<Ty = ObjectMeta>,
     {
-        plan.actions.extend(self.strays.iter().map(|stray| release(owner, *stray)));
+        plan.actions.extend(self.to_release.iter().map(|unmatched| release(owner, *unmatched)));
         plan.actions.extend(self.orphans.iter().map(|orphan| adopt(owner, *orphan)));
         plan.independent = !plan.actions.is_empty();
         plan.independent

@@ -6,13 +6,13 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Volume};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::Planner;
-use crate::objects::{controller_of, controller_ref, is_going, name, namespace, uid};
-use crate::plan::{Action, EventType, Plan, Refusal};
+use crate::objects::{controller_of, controller_ref, is_self_or_namespace_terminating, name, namespace, uid};
+use crate::plan::{Action, EventType, Plan, RejectedWrite};
 use crate::pods::{claimed_volumes, is_terminal};
 use crate::world::{Key, KindName, Object, World, object_ref, to_value};
 
 /// The event's reason when the API refuses a claim.
-pub(crate) const FAILED: &str = "FailedBinding";
+pub(crate) const FAILED_BINDING: &str = "FailedBinding";
 
 /// The ephemeral volume controller.
 pub struct EphemeralVolumes;
@@ -32,16 +32,16 @@ impl Planner for EphemeralVolumes {
 
     fn keys(&self, world: &World, object: &Object) -> Vec<Key> {
         match object {
-            Object::Pod(pod) if volumes(pod).next().is_some() => vec![Key::of(&pod.metadata)],
+            Object::Pod(pod) if volumes(pod).next().is_some() => vec![Key::from_meta(&pod.metadata)],
             Object::PersistentVolumeClaim(claim) => {
-                let (home, own) = (namespace(&claim.metadata), name(&claim.metadata));
+                let (ns, pvc_name) = (namespace(&claim.metadata), name(&claim.metadata));
                 // Its pod may still need one, and so may another that wanted the name.
-                if world.claims.get(home, own).is_some() {
+                if world.claims.get(ns, pvc_name).is_some() {
                     return Vec::new();
                 }
-                let pods = world.pods.in_namespace(home);
-                let wants = |pod: &Pod| volumes(pod).any(|(_, claim)| claim == own);
-                pods.filter(|pod| wants(pod)).map(|pod| Key::of(&pod.metadata)).collect()
+                let pods = world.pods.in_namespace(ns);
+                let needs_claim = |pod: &Pod| volumes(pod).any(|(_, claim)| claim == pvc_name);
+                pods.filter(|pod| needs_claim(pod)).map(|pod| Key::from_meta(&pod.metadata)).collect()
             }
             _ => Vec::new(),
         }
@@ -50,21 +50,27 @@ impl Planner for EphemeralVolumes {
     fn plan(&self, world: &World, key: &Key, _now: Timestamp) -> Plan {
         let mut plan = Plan::default();
         if let Some(pod) = world.pods.get(&key.namespace, &key.name) {
-            let missing = missing(world, pod)
-                .map(|(volume, claim)| Action::Create(to_value(&made(pod, volume, claim))));
+            let missing = missing_claims(world, pod)
+                .map(|(volume, claim)| Action::Create(to_value(&new_claim(pod, volume, claim))));
             plan.actions.extend(missing);
         }
         plan
     }
 
-    fn plan_after(&self, refusal: &Refusal, world: &World, key: &Key, _now: Timestamp) -> Plan {
+    fn plan_after_rejection(
+        &self,
+        rejection: &RejectedWrite,
+        world: &World,
+        key: &Key,
+        _now: Timestamp,
+    ) -> Plan {
         let mut plan = Plan::default();
         let Some(pod) = world.pods.get(&key.namespace, &key.name) else { return plan };
         // Those before it were made.
-        if let Some((volume, claim)) = missing(world, pod).next() {
+        if let Some((volume, claim)) = missing_claims(world, pod).next() {
             let message =
-                format!("ephemeral volume {}: create PVC {claim}: {}", volume.name, refusal.message);
-            plan.record(&object_ref(&**pod), EventType::Warning, FAILED, message);
+                format!("ephemeral volume {}: create PVC {claim}: {}", volume.name, rejection.message);
+            plan.record(&object_ref(&**pod), EventType::Warning, FAILED_BINDING, message);
         }
         plan
     }
@@ -76,7 +82,7 @@ pub fn claim_name(pod: &Pod, volume: &Volume) -> String {
 }
 
 /// Whether the claim was made for this very pod.
-pub fn is_made_for(pod: &Pod, claim: &PersistentVolumeClaim) -> bool {
+pub fn is_owned_by(pod: &Pod, claim: &PersistentVolumeClaim) -> bool {
     controller_of(&claim.metadata).is_some_and(|owner| owner.uid == uid(&pod.metadata))
 }
 
@@ -87,9 +93,9 @@ pub(crate) fn is_left_over(pod: &Pod, claim: &PersistentVolumeClaim) -> bool {
 }
 
 /// What is said of a claim that has the name of an ephemeral volume's, and is another's (`VolumeIsForPod`).
-pub fn taken(pod: &Pod, claim: &str) -> String {
-    let (home, pod) = (namespace(&pod.metadata), name(&pod.metadata));
-    format!("PVC {home}/{claim} was not created for pod {home}/{pod} (pod is not owner)")
+pub fn not_owner_message(pod: &Pod, claim: &str) -> String {
+    let (ns, pod) = (namespace(&pod.metadata), name(&pod.metadata));
+    format!("PVC {ns}/{claim} was not created for pod {ns}/{pod} (pod is not owner)")
 }
 
 /// The pod's ephemeral volumes, with the names of their claims.
@@ -99,20 +105,21 @@ fn volumes(pod: &Pod) -> impl Iterator<Item = (&Volume, String)> {
 }
 
 /// Those of them that have no claim, unless the pod is on its way out.
-fn missing<'w>(world: &'w World, pod: &'w Pod) -> impl Iterator<Item = (&'w Volume, String)> {
-    let wanted = volumes(pod).filter(move |_| !is_terminal(pod) && !is_going(world, &pod.metadata));
+fn missing_claims<'w>(world: &'w World, pod: &'w Pod) -> impl Iterator<Item = (&'w Volume, String)> {
+    let wanted = volumes(pod)
+        .filter(move |_| !is_terminal(pod) && !is_self_or_namespace_terminating(world, &pod.metadata));
     wanted.filter(move |(_, claim)| world.claims.get(namespace(&pod.metadata), claim).is_none())
 }
 
-fn made(pod: &Pod, volume: &Volume, claim: String) -> PersistentVolumeClaim {
+fn new_claim(pod: &Pod, volume: &Volume, claim: String) -> PersistentVolumeClaim {
     let template = volume.ephemeral.as_ref().and_then(|source| source.volume_claim_template.clone());
     let template = template.unwrap_or_default();
-    let given = template.metadata.unwrap_or_default();
+    let template_meta = template.metadata.unwrap_or_default();
     let metadata = ObjectMeta {
         name: Some(claim),
         namespace: pod.metadata.namespace.clone(),
-        labels: given.labels,
-        annotations: given.annotations,
+        labels: template_meta.labels,
+        annotations: template_meta.annotations,
         owner_references: Some(vec![controller_ref(pod)]),
         ..ObjectMeta::default()
     };

@@ -33,7 +33,7 @@ impl Heartbeats {
 
     /// Takes note of a change that was heard of at `now`: a node that appears, a lease that is renewed, a node that
     /// says anew how it is.
-    pub fn hear(&mut self, change: &Change, now: Timestamp) {
+    pub fn observe(&mut self, change: &Change, now: Timestamp) {
         match (&change.old, &change.new) {
             (Some(Object::Node(node)), None) => {
                 self.0.remove(name(&node.metadata));
@@ -76,9 +76,9 @@ mod tests {
         Timestamp::from_second(second).unwrap()
     }
 
-    fn tell(world: &mut World, kind: (&'static str, &'static str), object: Value, second: i64) {
+    fn apply_at(world: &mut World, kind: (&'static str, &'static str), object: Value, second: i64) {
         let change = world.apply(kind, object).unwrap().expect("news");
-        world.heartbeats.hear(&change, at(second));
+        world.heartbeats.observe(&change, at(second));
     }
 
     fn node(version: &str, ready: &str, since: &str) -> Value {
@@ -96,36 +96,36 @@ mod tests {
     const OLD: &str = "2020-01-01T00:00:00.000000Z";
 
     #[test]
-    fn a_lease_that_was_renewed_long_ago_is_news_when_it_is_heard_of_first() {
+    fn first_observation_of_old_lease_counts_as_heartbeat() {
         let mut world = World::default();
-        tell(&mut world, NODE, node("1", "True", "2020-01-01T00:00:00Z"), 100);
-        tell(&mut world, LEASE, lease("2", LEASE_NAMESPACE, OLD), 101);
+        apply_at(&mut world, NODE, node("1", "True", "2020-01-01T00:00:00Z"), 100);
+        apply_at(&mut world, LEASE, lease("2", LEASE_NAMESPACE, OLD), 101);
         assert_eq!(world.heartbeats.last("a"), Some(at(101)));
     }
 
     #[test]
-    fn only_a_renewal_and_the_node_s_own_words_are_heartbeats() {
+    fn only_renewals_and_node_status_updates_are_heartbeats() {
         let mut world = World::default();
-        tell(&mut world, NODE, node("1", "True", "2020-01-01T00:00:00Z"), 1);
-        tell(&mut world, LEASE, lease("2", LEASE_NAMESPACE, OLD), 2);
+        apply_at(&mut world, NODE, node("1", "True", "2020-01-01T00:00:00Z"), 1);
+        apply_at(&mut world, LEASE, lease("2", LEASE_NAMESPACE, OLD), 2);
         // Somebody labels the lease, leads an election elsewhere, doubts the node.
-        tell(&mut world, LEASE, lease("3", LEASE_NAMESPACE, OLD), 3);
-        tell(&mut world, LEASE, lease("4", "default", OLD), 4);
-        tell(&mut world, NODE, node("5", "Unknown", "2020-01-01T00:00:00Z"), 5);
+        apply_at(&mut world, LEASE, lease("3", LEASE_NAMESPACE, OLD), 3);
+        apply_at(&mut world, LEASE, lease("4", "default", OLD), 4);
+        apply_at(&mut world, NODE, node("5", "Unknown", "2020-01-01T00:00:00Z"), 5);
         assert_eq!(world.heartbeats.last("a"), Some(at(2)));
-        tell(&mut world, NODE, node("6", "False", "2020-01-01T00:00:06Z"), 6);
+        apply_at(&mut world, NODE, node("6", "False", "2020-01-01T00:00:06Z"), 6);
         assert_eq!(world.heartbeats.last("a"), Some(at(6)));
-        tell(&mut world, LEASE, lease("7", LEASE_NAMESPACE, "2020-01-01T00:00:07.000000Z"), 7);
+        apply_at(&mut world, LEASE, lease("7", LEASE_NAMESPACE, "2020-01-01T00:00:07.000000Z"), 7);
         assert_eq!(world.heartbeats.last("a"), Some(at(7)));
     }
 
     #[test]
-    fn a_node_that_is_gone_is_forgotten() {
+    fn deleted_node_is_no_longer_tracked() {
         let mut world = World::default();
-        tell(&mut world, NODE, node("1", "True", "2020-01-01T00:00:00Z"), 1);
+        apply_at(&mut world, NODE, node("1", "True", "2020-01-01T00:00:00Z"), 1);
         let change = world.remove(NODE, &Key::new("", "a"), 2).expect("news");
-        world.heartbeats.hear(&change, at(2));
-        tell(&mut world, LEASE, lease("3", LEASE_NAMESPACE, OLD), 3);
+        world.heartbeats.observe(&change, at(2));
+        apply_at(&mut world, LEASE, lease("3", LEASE_NAMESPACE, OLD), 3);
         assert_eq!(world.heartbeats.last("a"), None);
     }
 }

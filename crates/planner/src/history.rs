@@ -17,9 +17,9 @@ use crate::template;
 use crate::world::Table;
 
 /// A revision's name is the set's, cut to this, and the hash.
-const NAME_PREFIX_MAX: usize = 223;
+const MAX_NAME_PREFIX_LEN: usize = 223;
 /// How many clashes of names are stepped over in one plan; each is one in four thousand million.
-const COLLISIONS_MAX: i32 = 64;
+const MAX_COLLISIONS: i32 = 64;
 
 /// Puts a set's revisions in their order, the newest last.
 pub(crate) fn sort(revisions: &mut [&ControllerRevision]) {
@@ -27,28 +27,28 @@ pub(crate) fn sort(revisions: &mut [&ControllerRevision]) {
 }
 
 /// The newest revision that means the same as the template.
-pub(crate) fn equal<'w>(
+pub(crate) fn find_equal<'w>(
     revisions: &[&'w ControllerRevision],
     template: &PodTemplateSpec,
 ) -> Option<&'w ControllerRevision> {
-    let written = written(template);
-    let wanted = OnceCell::new();
+    let serialized = template_patch(template);
+    let normalized = OnceCell::new();
     revisions.iter().rev().copied().find(|revision| {
         // Mostly the same in every letter: then nobody has to ask what it means.
-        raw_template(revision) == Some(&written)
-            || template::meaning(revision_template(revision))
-                == *wanted.get_or_init(|| template::meaning(template.clone()))
+        raw_template(revision) == Some(&serialized)
+            || template::normalize_template(revision_template(revision))
+                == *normalized.get_or_init(|| template::normalize_template(template.clone()))
     })
 }
 
 /// Makes a revision the newest, if it is not: a rollback took it up again.
-pub(crate) fn renumber(revisions: &[&ControllerRevision], found: &ControllerRevision) -> Option<Action> {
+pub(crate) fn renumber(revisions: &[&ControllerRevision], reused: &ControllerRevision) -> Option<Action> {
     let newest = revisions.last().map_or(0, |r| r.revision);
-    (found.revision < newest).then(|| guarded_patch(found, json!({"revision": newest.saturating_add(1)})))
+    (reused.revision < newest).then(|| guarded_patch(reused, json!({"revision": newest.saturating_add(1)})))
 }
 
 /// A template as revisions hold it.
-fn written(template: &PodTemplateSpec) -> Value {
+fn template_patch(template: &PodTemplateSpec) -> Value {
     let mut template = template.write().unwrap_or_default();
     template["$patch"] = "replace".into();
     template
@@ -78,10 +78,10 @@ where
     O: Resource + Metadata<Ty = ObjectMeta>,
 {
     let meta = owner.metadata();
-    let data = json!({"spec": {"template": written(template)}});
-    let prefix = name(meta).get(..NAME_PREFIX_MAX).unwrap_or(name(meta));
+    let data = json!({"spec": {"template": template_patch(template)}});
+    let prefix = name(meta).get(..MAX_NAME_PREFIX_LEN).unwrap_or(name(meta));
     let mut hash = hash_revision(&data, *collision_count);
-    for _ in 0..COLLISIONS_MAX {
+    for _ in 0..MAX_COLLISIONS {
         if all.get(namespace(meta), &format!("{prefix}-{hash}")).is_none() {
             break;
         }

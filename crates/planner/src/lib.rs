@@ -39,13 +39,12 @@ pub mod endpoint_slice;
 pub mod ephemeral_volume;
 pub mod explain;
 pub mod fencing;
-pub mod figures;
 pub mod garbage_collector;
 pub mod heartbeats;
 mod history;
 pub mod horizontal_pod_autoscaler;
 pub mod job;
-pub mod machines;
+pub mod metrics;
 mod names;
 pub mod namespace;
 pub mod network_policy;
@@ -55,6 +54,7 @@ pub mod node_restriction;
 pub mod nodes;
 mod numbers;
 mod objects;
+pub mod overlay;
 mod phases;
 pub mod plan;
 pub mod pod_actions;
@@ -82,7 +82,7 @@ use jiff::Timestamp;
 
 pub use actors::is_acted_on;
 pub use phases::claim_phase;
-pub use plan::{Action, EventType, ObjectRef, Plan, Refusal, Waiting};
+pub use plan::{Action, EventType, ObjectRef, Plan, RejectedWrite, Waiting};
 pub use pods::{claimed_volumes, container_of, field_path};
 pub use world::{Change, Key, KindName, Object, World};
 
@@ -108,13 +108,19 @@ pub trait Planner: Send + Sync {
     fn plan(&self, world: &World, key: &Key, now: Timestamp) -> Plan;
 
     /// How an object of its kinds is that waits for nothing, as `stead why` goes on after its name: `is complete`.
-    fn standing(&self, _world: &World, _object: &Object, _now: Timestamp) -> Option<String> {
+    fn status_summary(&self, _world: &World, _object: &Object, _now: Timestamp) -> Option<String> {
         None
     }
 
     /// What to write because the API refused a write of the plan for `key`: for kinds that tell of it in their status.
     /// The plan itself is made again in any case.
-    fn plan_after(&self, _refusal: &Refusal, _world: &World, _key: &Key, _now: Timestamp) -> Plan {
+    fn plan_after_rejection(
+        &self,
+        _rejection: &RejectedWrite,
+        _world: &World,
+        _key: &Key,
+        _now: Timestamp,
+    ) -> Plan {
         Plan::default()
     }
 
@@ -151,8 +157,8 @@ pub static PLANNERS: &[&dyn Planner] = &[
     &resource_quota::ResourceQuotaPlanner,
     &daemon_set::DaemonSetPlanner,
     &replication_controller::ReplicationControllerPlanner,
-    &custom_resources::Definitions,
+    &custom_resources::CrdPlanner,
     &ephemeral_volume::EphemeralVolumes,
-    &machines::NodeIpam,
+    &overlay::NodeIpam,
     &service_cidrs::ServiceCidrs,
 ];

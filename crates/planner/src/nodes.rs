@@ -20,7 +20,7 @@ pub const ROUTING_CONDITION: &str = "RoutingBlocksPods";
 
 /// The condition of a node from which pods of some machines cannot be reached. Its message has a line for each: `node`
 /// and its name, what is wrong, `: `, and what to do.
-pub const LINKS_CONDITION: &str = "MachinesUnreachable";
+pub const OVERLAY_CONDITION: &str = "MachinesUnreachable";
 
 /// What runs pods here, as RuntimeClasses call it in `handler`: OCI containers, by the name that such a runtime has on
 /// most clusters. A pod of a class with another handler is not started.
@@ -31,17 +31,17 @@ pub const RUNTIME_HANDLER: &str = "runc";
 /// # Errors
 /// One sentence.
 pub fn check_runtime_class(world: &World, pod: &Pod) -> Result<(), String> {
-    let named = pod.spec.as_ref().and_then(|spec| spec.runtime_class_name.as_deref());
-    let Some(named) = named.filter(|named| !named.is_empty()) else { return Ok(()) };
-    let Some(class) = world.runtime_classes.get("", named) else {
-        return Err(format!("RuntimeClass {named} does not exist any more"));
+    let class_name = pod.spec.as_ref().and_then(|spec| spec.runtime_class_name.as_deref());
+    let Some(class_name) = class_name.filter(|class_name| !class_name.is_empty()) else { return Ok(()) };
+    let Some(class) = world.runtime_classes.get("", class_name) else {
+        return Err(format!("RuntimeClass {class_name} does not exist any more"));
     };
     let handler = &class.handler;
     if handler == RUNTIME_HANDLER {
         return Ok(());
     }
     Err(format!(
-        "RuntimeClass {named} asks for the handler {handler}, and this node has only {RUNTIME_HANDLER}: leave \
+        "RuntimeClass {class_name} asks for the handler {handler}, and this node has only {RUNTIME_HANDLER}: leave \
          spec.runtimeClassName out, or name a RuntimeClass with that handler"
     ))
 }
@@ -63,7 +63,7 @@ pub const WITH_SERVERS: &str = "with-servers";
 pub const VOTER: &str = "stead.dev/etcd-voter";
 
 /// The annotation of a server whose member of that etcd has a vote, and does not keep up. The server itself writes it.
-pub const BEHIND: &str = "stead.dev/etcd-behind";
+pub const ETCD_LAGGING: &str = "stead.dev/etcd-behind";
 
 /// The label of a server's node, by which others know it, too.
 pub const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
@@ -84,12 +84,13 @@ pub(crate) const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 pub(crate) const NO_EXECUTE: &str = "NoExecute";
 
 /// Where the servers are of a state that several have, by name of their nodes.
-pub fn servers(world: &World) -> Vec<String> {
-    let said = |node: &Arc<Node>| {
-        annotation(&node.metadata, SERVER).map(|at| (name(&node.metadata).to_owned(), at.to_owned()))
+pub fn server_addresses(world: &World) -> Vec<String> {
+    let name_and_address = |node: &Arc<Node>| {
+        annotation(&node.metadata, SERVER)
+            .map(|address| (name(&node.metadata).to_owned(), address.to_owned()))
     };
-    let all: BTreeMap<String, String> = world.nodes.iter().filter_map(said).collect();
-    all.into_values().collect()
+    let by_name: BTreeMap<String, String> = world.nodes.iter().filter_map(name_and_address).collect();
+    by_name.into_values().collect()
 }
 
 /// What events about a node refer to: its name stands for its uid, too. Node agents know no other, and every
@@ -105,7 +106,7 @@ pub fn event_ref(name: &str) -> ObjectRef {
 }
 
 /// What an event says of a node that has become something: `NodeReady`.
-pub fn status_is_now(name: &str, reason: &str) -> String {
+pub fn status_change_message(name: &str, reason: &str) -> String {
     format!("Node {name} status is now: {reason}")
 }
 
@@ -125,7 +126,7 @@ pub(crate) fn is_ready(node: &Node) -> bool {
 }
 
 /// Whether it is written of the node that it is not well. Its agent, if it lives, should say how it is.
-pub fn is_doubted(node: &Node) -> bool {
+pub fn is_marked_not_ready(node: &Node) -> bool {
     condition(node, "Ready").is_some_and(|ready| ready.status != "True")
 }
 
@@ -135,7 +136,7 @@ pub(crate) fn taints(node: &Node) -> &[Taint] {
 }
 
 /// The taints that drive pods out.
-pub(crate) fn evicting(node: &Node) -> impl Iterator<Item = &Taint> {
+pub(crate) fn no_execute_taints(node: &Node) -> impl Iterator<Item = &Taint> {
     taints(node).iter().filter(|taint| taint.effect == NO_EXECUTE)
 }
 

@@ -16,7 +16,7 @@ pub(crate) fn unless_zero(count: i32) -> Option<i32> {
 
 /// What becomes of a part of a pod.
 #[derive(Clone, Copy)]
-pub(crate) enum Rounded {
+pub(crate) enum Rounding {
     /// It counts as a whole one.
     Up,
     /// It does not count.
@@ -25,15 +25,15 @@ pub(crate) enum Rounded {
 
 /// The number, or the share of `total` (`25%`); `None` when it is neither
 /// (`intstr.GetScaledValueFromIntOrPercent`).
-pub(crate) fn share(value: &IntOrString, total: i64, rounded: Rounded) -> Option<i64> {
+pub(crate) fn scaled_value(value: &IntOrString, total: i64, rounding: Rounding) -> Option<i64> {
     match value {
         IntOrString::Int(number) => Some((*number).into()),
-        IntOrString::String(share) => {
-            let percent: i64 = share.strip_suffix('%')?.parse().ok()?;
+        IntOrString::String(text) => {
+            let percent: i64 = text.strip_suffix('%')?.parse().ok()?;
             let hundredths = percent.saturating_mul(total);
-            Some(match rounded {
-                Rounded::Up => hundredths.saturating_add(99).div_euclid(100),
-                Rounded::Down => hundredths.div_euclid(100),
+            Some(match rounding {
+                Rounding::Up => hundredths.saturating_add(99).div_euclid(100),
+                Rounding::Down => hundredths.div_euclid(100),
             })
         }
     }
@@ -49,12 +49,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shares_are_rounded_as_they_are_asked_to_be() {
+    fn percentages_round_in_requested_direction() {
         let check = |value: &str, total: i64, expect: Option<(i64, i64)>| {
             let value = IntOrString::String(value.to_owned());
-            let found = [Rounded::Up, Rounded::Down].map(|rounded| share(&value, total, rounded));
+            let actual = [Rounding::Up, Rounding::Down].map(|rounding| scaled_value(&value, total, rounding));
             assert_eq!(
-                found,
+                actual,
                 [expect.map(|(up, _)| up), expect.map(|(_, down)| down)],
                 "{value:?} of {total}"
             );
@@ -70,6 +70,6 @@ mod tests {
         check("150%", 3, Some((5, 4)));
         check("many", 3, None);
         check("25", 4, None);
-        assert_eq!(share(&IntOrString::Int(2), 9, Rounded::Up), Some(2));
+        assert_eq!(scaled_value(&IntOrString::Int(2), 9, Rounding::Up), Some(2));
     }
 }

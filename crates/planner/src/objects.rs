@@ -14,13 +14,13 @@ pub(crate) fn is_terminating(meta: &ObjectMeta) -> bool {
 }
 
 /// Whether the object, or its whole namespace, is being deleted: then nothing is made for it any more.
-pub(crate) fn is_going(world: &World, meta: &ObjectMeta) -> bool {
-    is_terminating(meta) || is_namespace_going(world, namespace(meta))
+pub(crate) fn is_self_or_namespace_terminating(world: &World, meta: &ObjectMeta) -> bool {
+    is_terminating(meta) || is_namespace_terminating(world, namespace(meta))
 }
 
 /// Whether this namespace is being deleted.
-pub(crate) fn is_namespace_going(world: &World, namespace: &str) -> bool {
-    world.namespaces.get("", namespace).is_some_and(|home| is_terminating(&home.metadata))
+pub(crate) fn is_namespace_terminating(world: &World, namespace: &str) -> bool {
+    world.namespaces.get("", namespace).is_some_and(|object| is_terminating(&object.metadata))
 }
 
 /// The name; empty only for what never came from the API.
@@ -114,13 +114,13 @@ pub(crate) fn remove_finalizer<K: Resource + Metadata<Ty = ObjectMeta>>(
     finalizer: &str,
 ) -> Action {
     let rest: Vec<&String> =
-        object.metadata().finalizers.iter().flatten().filter(|held| *held != finalizer).collect();
+        object.metadata().finalizers.iter().flatten().filter(|existing| *existing != finalizer).collect();
     guarded_patch(object, json!({"metadata": {"finalizers": rest}}))
 }
 
 /// Whether the object has this finalizer.
 pub(crate) fn has_finalizer(meta: &ObjectMeta, finalizer: &str) -> bool {
-    meta.finalizers.iter().flatten().any(|held| held == finalizer)
+    meta.finalizers.iter().flatten().any(|existing| existing == finalizer)
 }
 
 /// Deletes this very object, whatever became of it meanwhile.
@@ -129,11 +129,11 @@ pub(crate) fn delete<K: Resource + Metadata<Ty = ObjectMeta>>(object: &K) -> Act
 }
 
 /// Deletes this very object at once: nobody is asked whether it can go.
-pub(crate) fn deleted_now<K: Resource + Metadata<Ty = ObjectMeta>>(object: &K) -> Action {
+pub(crate) fn force_delete<K: Resource + Metadata<Ty = ObjectMeta>>(object: &K) -> Action {
     Action::Delete { target: object_ref(object), resource_version: None, grace_period: Some(0) }
 }
 
 /// How people call an object: `pod/web-0`.
-pub(crate) fn spoken(object: &ObjectRef) -> String {
+pub(crate) fn display_name(object: &ObjectRef) -> String {
     format!("{}/{}", object.kind.to_lowercase(), object.name)
 }

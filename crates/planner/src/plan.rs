@@ -8,7 +8,7 @@ use k8s_openapi::{Metadata, Resource};
 use serde_json::Value;
 
 use crate::explain::Fix;
-use crate::horizontal_pod_autoscaler::Memory;
+use crate::horizontal_pod_autoscaler::AutoscalerState;
 use crate::world::{Key, object_ref};
 
 /// An object, named the way people name it.
@@ -89,19 +89,19 @@ pub enum Action {
         replicas: i32,
     },
     /// Ask how many pods an object has (`/scale`), and what they use (metrics.k8s.io). The answer, or why there is
-    /// none, comes into the world as news of the autoscaler: [`crate::horizontal_pod_autoscaler::measured`].
-    Measure {
+    /// none, comes into the world as news of the autoscaler: [`crate::horizontal_pod_autoscaler::record_metrics`].
+    FetchMetrics {
         /// The autoscaler.
-        about: Key,
+        subject: Key,
         /// What it scales.
         target: ObjectRef,
     },
     /// Keep in the world what an autoscaler is to remember, or forget it.
-    Remember {
+    SaveAutoscalerState {
         /// The autoscaler.
-        about: Key,
+        subject: Key,
         /// What it remembers.
-        memory: Option<Arc<Memory>>,
+        state: Option<Arc<AutoscalerState>>,
     },
     /// Ask the API itself whether this object, by uid, is really gone, and give the plan up as stale when it is not.
     /// Without a name: whether there is none of its kind. Stands before what cannot be undone, where the world may
@@ -109,9 +109,9 @@ pub enum Action {
     ExpectGone(ObjectRef),
     /// Tell people what happened. Equal events of one object are counted, not repeated. An event speaks of
     /// the write before it: when that was refused, [`failure_event`] is told in its place, or nothing.
-    Record {
+    RecordEvent {
         /// What it is about.
-        about: ObjectRef,
+        subject: ObjectRef,
         /// Normal or Warning.
         event_type: EventType,
         /// One word: `SuccessfulCreate`.
@@ -119,7 +119,7 @@ pub enum Action {
         /// One sentence.
         message: String,
         /// What to tell instead when the write before it was refused; why follows it.
-        failed: Option<String>,
+        failure_message: Option<String>,
     },
 }
 
@@ -130,9 +130,9 @@ const SUCCESSFUL: &str = "Successful";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Waiting {
     /// Who waits.
-    pub who: ObjectRef,
-    /// What it waits for; the same as `who` when it waits for something inside itself.
-    pub on: ObjectRef,
+    pub waiter: ObjectRef,
+    /// What it waits for; the same as `waiter` when it waits for something inside itself.
+    pub blocker: ObjectRef,
     /// One word, for instance `PredecessorNotReady`. The list of reasons is documented where the planner
     /// defines them.
     pub reason: &'static str,
@@ -146,7 +146,7 @@ pub struct Waiting {
 
 /// A write that the API does not take, though nothing has changed since it was planned.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusal {
+pub struct RejectedWrite {
     /// What was asked: `create`, `delete`.
     pub verb: &'static str,
     /// What the API said.
@@ -167,53 +167,65 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Notes that `who` waits for `on`: since its deletion was asked for, when it is being deleted.
-    pub(crate) fn wait<W, O>(&mut self, who: &W, on: &O, reason: &'static str, message: String)
+    /// Notes that `waiter` waits for `blocker`: since its deletion was asked for, when it is being deleted.
+    pub(crate) fn wait<W, O>(&mut self, waiter: &W, blocker: &O, reason: &'static str, message: String)
     where
         W: Resource + Metadata<Ty = ObjectMeta>,
         O: Resource + Metadata<Ty = ObjectMeta>,
     {
-        self.wait_since(deleted_since(on.metadata()), who, on, reason, message);
+        self.wait_since(deletion_requested_at(blocker.metadata()), waiter, blocker, reason, message);
     }
 
-    /// Notes that `who` waits for `on`, and since when.
+    /// Notes that `waiter` waits for `blocker`, and since when.
     pub(crate) fn wait_since<W, O>(
         &mut self,
         since: Option<Timestamp>,
-        who: &W,
-        on: &O,
+        waiter: &W,
+        blocker: &O,
         reason: &'static str,
         message: String,
     ) where
         W: Resource + Metadata<Ty = ObjectMeta>,
         O: Resource + Metadata<Ty = ObjectMeta>,
     {
-        let (who, on) = (object_ref(who), object_ref(on));
-        self.waiting_on.push(Waiting { who, on, reason, message, since, fix: None });
+        let (waiter, blocker) = (object_ref(waiter), object_ref(blocker));
+        self.waiting_on.push(Waiting { waiter, blocker, reason, message, since, fix: None });
     }
 
     /// Says what somebody can do about what was noted last.
-    pub(crate) fn advise(&mut self, fix: impl Into<Fix>) {
+    pub(crate) fn suggest_fix(&mut self, fix: impl Into<Fix>) {
         if let Some(waiting) = self.waiting_on.last_mut() {
             waiting.fix = Some(fix.into());
         }
     }
 
     /// Adds an event. When the write before it is refused, nothing is told.
-    pub fn record(&mut self, about: &ObjectRef, event_type: EventType, reason: &str, message: String) {
-        let (about, reason) = (about.clone(), reason.to_owned());
-        self.actions.push(Action::Record { about, event_type, reason, message, failed: None });
+    pub fn record(&mut self, subject: &ObjectRef, event_type: EventType, reason: &str, message: String) {
+        let (subject, reason) = (subject.clone(), reason.to_owned());
+        self.actions.push(Action::RecordEvent {
+            subject,
+            event_type,
+            reason,
+            message,
+            failure_message: None,
+        });
     }
 
-    /// Adds an event about the write before it: `SuccessfulCreate` with `done` for the verb `Create`, or, when it
-    /// is refused, `FailedCreate` with `failed` and why.
-    pub fn record_write(&mut self, about: &ObjectRef, verb: &str, done: String, failed: String) {
-        self.actions.push(Action::Record {
-            about: about.clone(),
+    /// Adds an event about the write before it: `SuccessfulCreate` with `success_message` for the verb `Create`, or,
+    /// when it is refused, `FailedCreate` with `failure_message` and why.
+    pub fn record_write(
+        &mut self,
+        subject: &ObjectRef,
+        verb: &str,
+        success_message: String,
+        failure_message: String,
+    ) {
+        self.actions.push(Action::RecordEvent {
+            subject: subject.clone(),
             event_type: EventType::Normal,
             reason: format!("{SUCCESSFUL}{verb}"),
-            message: done,
-            failed: Some(failed),
+            message: success_message,
+            failure_message: Some(failure_message),
         });
     }
 
@@ -231,7 +243,7 @@ impl Plan {
 }
 
 /// When the deletion of an object was asked for: its timestamp is when the grace period ends.
-pub(crate) fn deleted_since(meta: &ObjectMeta) -> Option<Timestamp> {
+pub(crate) fn deletion_requested_at(meta: &ObjectMeta) -> Option<Timestamp> {
     let grace = SignedDuration::from_secs(meta.deletion_grace_period_seconds.unwrap_or(0));
     meta.deletion_timestamp.as_ref().and_then(|end| end.0.checked_sub(grace).ok())
 }
@@ -244,14 +256,16 @@ pub const CREATED_NAME: &str = "{created}";
 /// `FailedCreate` and so on (`pkg/controller/statefulset/stateful_pod_control.go`,
 /// `pkg/controller/controller_utils.go`). `None` when the event does not speak of a write.
 pub fn failure_event(event: &Action, error: &str) -> Option<Action> {
-    let Action::Record { about, reason, failed: Some(failed), .. } = event else { return None };
+    let Action::RecordEvent { subject, reason, failure_message: Some(failure_message), .. } = event else {
+        return None;
+    };
     let verb = reason.strip_prefix(SUCCESSFUL).unwrap_or(reason);
-    Some(Action::Record {
-        about: about.clone(),
+    Some(Action::RecordEvent {
+        subject: subject.clone(),
         event_type: EventType::Warning,
         reason: format!("Failed{verb}"),
-        message: format!("{failed}: {error}"),
-        failed: None,
+        message: format!("{failure_message}: {error}"),
+        failure_message: None,
     })
 }
 
@@ -260,8 +274,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refused_write_is_told_as_a_failure() {
-        let about = ObjectRef {
+    fn rejected_write_records_failure_event() {
+        let subject = ObjectRef {
             api_version: "apps/v1".into(),
             kind: "StatefulSet".into(),
             namespace: "default".into(),
@@ -269,9 +283,9 @@ mod tests {
             uid: "1".into(),
         };
         let mut plan = Plan::default();
-        plan.record_write(&about, "Create", "Created pod: web-x4z2b".into(), "Error creating".into());
-        plan.record(&about, EventType::Normal, "Scheduled", "assigned".into());
-        let Some(Action::Record { event_type, reason, message, .. }) =
+        plan.record_write(&subject, "Create", "Created pod: web-x4z2b".into(), "Error creating".into());
+        plan.record(&subject, EventType::Normal, "Scheduled", "assigned".into());
+        let Some(Action::RecordEvent { event_type, reason, message, .. }) =
             failure_event(&plan.actions[0], "exceeded quota")
         else {
             panic!("a failure to tell");

@@ -10,8 +10,8 @@ use k8s_openapi::api::core::v1::Pod;
 use serde_json::json;
 
 use crate::nodes::{OUT_OF_SERVICE, is_out_of_service, is_ready, pods_on};
-use crate::objects::{deleted_now, is_terminating, name, spoken, uid};
-use crate::plan::{Action, ObjectRef, Plan, deleted_since};
+use crate::objects::{display_name, force_delete, is_terminating, name, uid};
+use crate::plan::{Action, ObjectRef, Plan, deletion_requested_at};
 use crate::pods::{is_terminal, node_name};
 use crate::world::{Key, KindName, Object, World, object_ref};
 use crate::{Planner, Waiting};
@@ -29,7 +29,7 @@ pub mod reasons {
 pub struct PodGarbageCollector;
 
 /// The key under which ended pods are counted. No pod has it.
-fn ended() -> Key {
+fn terminated_key() -> Key {
     Key::new("", "")
 }
 
@@ -49,13 +49,15 @@ impl Planner for PodGarbageCollector {
     fn keys(&self, world: &World, object: &Object) -> Vec<Key> {
         match object {
             Object::Pod(pod) => {
-                let is_one_too_many = is_terminal(pod) && world.pods.len() > TERMINATED_POD_THRESHOLD;
-                let goes = is_terminating(&pod.metadata).then(|| Key::of(&pod.metadata));
-                goes.into_iter().chain(is_one_too_many.then(ended)).collect()
+                let exceeds_threshold = is_terminal(pod) && world.pods.len() > TERMINATED_POD_THRESHOLD;
+                let terminating = is_terminating(&pod.metadata).then(|| Key::from_meta(&pod.metadata));
+                terminating.into_iter().chain(exceeds_threshold.then(terminated_key)).collect()
             }
             Object::Node(node) if is_out_of_service(node) => {
                 let pods = pods_on(world, name(&node.metadata));
-                pods.filter(|pod| is_terminating(&pod.metadata)).map(|pod| Key::of(&pod.metadata)).collect()
+                pods.filter(|pod| is_terminating(&pod.metadata))
+                    .map(|pod| Key::from_meta(&pod.metadata))
+                    .collect()
             }
             _ => Vec::new(),
         }
@@ -63,38 +65,45 @@ impl Planner for PodGarbageCollector {
 
     fn plan(&self, world: &World, key: &Key, _now: Timestamp) -> Plan {
         let mut plan = Plan::default();
-        if *key == ended() {
-            do_plan_ended(world, &mut plan);
+        if *key == terminated_key() {
+            do_plan_terminated(world, &mut plan);
             return plan;
         }
         let pod = world.pods.get(&key.namespace, &key.name).filter(|pod| is_terminating(&pod.metadata));
         let Some(pod) = pod else { return plan };
-        let Some(home) = node_name(pod) else {
-            force(pod, &mut plan);
+        let Some(bound_node) = node_name(pod) else {
+            fail_and_force_delete(pod, &mut plan);
             return plan;
         };
-        let node = world.nodes.get("", home);
+        let node = world.nodes.get("", bound_node);
         if node.is_some_and(|node| is_ready(node)) {
             return plan;
         }
         if node.is_some_and(|node| is_out_of_service(node)) {
-            force(pod, &mut plan);
+            fail_and_force_delete(pod, &mut plan);
             return plan;
         }
-        let who = object_ref(&**pod);
-        let on = node.map_or_else(|| unregistered(home), |node| object_ref(&**node));
+        let waiter = object_ref(&**pod);
+        let blocker = node.map_or_else(|| unregistered_node_ref(bound_node), |node| object_ref(&**node));
         let message = format!(
-            "{} goes once node {home} says that its processes are gone, or somebody that its machine is off \
+            "{} goes once node {bound_node} says that its processes are gone, or somebody that its machine is off \
              ({OUT_OF_SERVICE})",
-            spoken(&who)
+            display_name(&waiter)
         );
-        let since = deleted_since(&pod.metadata);
-        plan.waiting_on.push(Waiting { who, on, reason: reasons::NODE_LOST, message, since, fix: None });
+        let since = deletion_requested_at(&pod.metadata);
+        plan.waiting_on.push(Waiting {
+            waiter,
+            blocker,
+            reason: reasons::NODE_LOST,
+            message,
+            since,
+            fix: None,
+        });
         plan
     }
 }
 
-fn unregistered(node: &str) -> ObjectRef {
+fn unregistered_node_ref(node: &str) -> ObjectRef {
     ObjectRef {
         api_version: "v1".to_owned(),
         kind: "Node".to_owned(),
@@ -105,30 +114,30 @@ fn unregistered(node: &str) -> ObjectRef {
 }
 
 /// Says that the pod has failed, and takes it off the API without asking its node.
-pub(crate) fn force(pod: &Pod, plan: &mut Plan) {
+pub(crate) fn fail_and_force_delete(pod: &Pod, plan: &mut Plan) {
     let meta = &pod.metadata;
-    let is_asked = meta.deletion_grace_period_seconds == Some(0);
+    let is_force_deleted = meta.deletion_grace_period_seconds == Some(0);
     if !is_terminal(pod) {
-        let guard = json!({"uid": uid(meta), "resourceVersion": meta.resource_version});
-        let patch = json!({"metadata": guard, "status": {"phase": "Failed"}});
+        let preconditions = json!({"uid": uid(meta), "resourceVersion": meta.resource_version});
+        let patch = json!({"metadata": preconditions, "status": {"phase": "Failed"}});
         plan.actions.push(Action::PatchStatus { target: object_ref(pod), patch });
-    } else if is_asked {
+    } else if is_force_deleted {
         // Only finalizers hold it.
         return;
     }
-    plan.actions.push(deleted_now(pod));
+    plan.actions.push(force_delete(pod));
 }
 
 /// Deletes the eldest of those that have ended, evicted ones first, until no more are left than may be.
-fn do_plan_ended(world: &World, plan: &mut Plan) {
+fn do_plan_terminated(world: &World, plan: &mut Plan) {
     plan.independent = true;
-    let has_ended = |pod: &&Pod| is_terminal(pod) && !is_terminating(&pod.metadata);
-    let mut ended: Vec<&Pod> = world.pods.iter().map(|pod| &**pod).filter(has_ended).collect();
-    let surplus = ended.len().saturating_sub(TERMINATED_POD_THRESHOLD);
+    let is_terminated = |pod: &&Pod| is_terminal(pod) && !is_terminating(&pod.metadata);
+    let mut terminated: Vec<&Pod> = world.pods.iter().map(|pod| &**pod).filter(is_terminated).collect();
+    let surplus = terminated.len().saturating_sub(TERMINATED_POD_THRESHOLD);
     let is_evicted =
         |pod: &Pod| pod.status.as_ref().is_some_and(|status| status.reason.as_deref() == Some("Evicted"));
-    ended.sort_by_cached_key(|pod| {
-        (!is_evicted(pod), pod.metadata.creation_timestamp.clone(), Key::of(&pod.metadata))
+    terminated.sort_by_cached_key(|pod| {
+        (!is_evicted(pod), pod.metadata.creation_timestamp.clone(), Key::from_meta(&pod.metadata))
     });
-    plan.actions.extend(ended[..surplus].iter().map(|pod| deleted_now(*pod)));
+    plan.actions.extend(terminated[..surplus].iter().map(|pod| force_delete(*pod)));
 }

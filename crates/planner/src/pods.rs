@@ -1,6 +1,6 @@
 //! What a pod's status says (`pkg/api/v1/pod/util.go`, `pkg/controller/statefulset/stateful_set_utils.go`).
 
-mod facts;
+mod cached_fields;
 
 use std::borrow::Cow;
 
@@ -12,11 +12,11 @@ use crate::ephemeral_volume;
 use crate::objects::uid;
 use crate::plan::Action;
 use crate::world::object_ref;
-pub(crate) use facts::Kin;
-pub use facts::PodFacts;
+pub use cached_fields::CachedPodFields;
+pub(crate) use cached_fields::TemplateFields;
 
 /// Why a container waits when it will not go on by itself: somebody must change something first.
-const STUCK: &[&str] = &[
+const STUCK_REASONS: &[&str] = &[
     "CrashLoopBackOff",
     "CreateContainerConfigError",
     "CreateContainerError",
@@ -49,7 +49,7 @@ pub fn field_path(pod: &Pod, container: &str) -> String {
 
 /// The container that such a path names.
 pub fn container_of(field_path: &str) -> Option<&str> {
-    field_path.split_once('{').and_then(|(_, rest)| rest.strip_suffix('}'))
+    field_path.split_once('{').and_then(|(_, remaining)| remaining.strip_suffix('}'))
 }
 
 /// Whether all containers have ended for good, well or not.
@@ -69,7 +69,7 @@ pub(crate) fn is_sidecar(container: &Container) -> bool {
 }
 
 /// The containers that run as long as the pod does.
-pub(crate) fn lasting_containers(pod: &Pod) -> impl Iterator<Item = &Container> {
+pub(crate) fn long_running_containers(pod: &Pod) -> impl Iterator<Item = &Container> {
     let spec = spec(pod);
     let init = spec.into_iter().flat_map(|spec| spec.init_containers.iter().flatten());
     spec.into_iter().flat_map(|spec| &spec.containers).chain(init.filter(|container| is_sidecar(container)))
@@ -101,10 +101,10 @@ pub(crate) const RESIZE_IN_PROGRESS: &str = "PodResizeInProgress";
 /// Puts a condition in the place of the one of its type, or beside the others. The list is written as a whole: it must
 /// not have changed meanwhile.
 pub(crate) fn status_with_condition(pod: &Pod, condition: PodCondition) -> Action {
-    let told = pod.status.as_ref().and_then(|status| status.conditions.clone());
-    let mut conditions = told.unwrap_or_default();
-    match conditions.iter_mut().find(|held| held.type_ == condition.type_) {
-        Some(held) => *held = condition,
+    let current = pod.status.as_ref().and_then(|status| status.conditions.clone());
+    let mut conditions = current.unwrap_or_default();
+    match conditions.iter_mut().find(|existing| existing.type_ == condition.type_) {
+        Some(existing) => *existing = condition,
         None => conditions.push(condition),
     }
     let meta = json!({"uid": uid(&pod.metadata), "resourceVersion": pod.metadata.resource_version});
@@ -131,10 +131,10 @@ pub(crate) fn ready_since(pod: &Pod) -> Option<Timestamp> {
 /// How much longer a pod that is Ready must stay so to count as available; `None` when it is not Ready, zero
 /// when it is available now. A readiness without a date began just now.
 pub(crate) fn available_in(pod: &Pod, min_ready_seconds: i32, now: Timestamp) -> Option<SignedDuration> {
-    is_running_and_ready(pod).then(|| rest_to_available(ready_since(pod), min_ready_seconds, now))
+    is_running_and_ready(pod).then(|| time_until_available(ready_since(pod), min_ready_seconds, now))
 }
 
-fn rest_to_available(
+fn time_until_available(
     ready_since: Option<Timestamp>,
     min_ready_seconds: i32,
     now: Timestamp,
@@ -143,13 +143,13 @@ fn rest_to_available(
     if needed.is_zero() {
         return needed;
     }
-    let had = ready_since.map_or(SignedDuration::ZERO, |since| now.duration_since(since));
-    (needed - had).max(SignedDuration::ZERO)
+    let elapsed = ready_since.map_or(SignedDuration::ZERO, |since| now.duration_since(since));
+    (needed - elapsed).max(SignedDuration::ZERO)
 }
 
 /// Whether the pod has been Ready for long enough.
 pub(crate) fn is_available(pod: &Pod, min_ready_seconds: i32, now: Timestamp) -> bool {
-    available_in(pod, min_ready_seconds, now).is_some_and(|rest| rest.is_zero())
+    available_in(pod, min_ready_seconds, now).is_some_and(|remaining| remaining.is_zero())
 }
 
 /// The statuses of the init containers, then of the containers.
@@ -161,37 +161,37 @@ pub(crate) fn container_statuses(pod: &Pod) -> impl Iterator<Item = &ContainerSt
 }
 
 /// How long a pod may be without a node before it counts as stuck: claims and nodes may be on their way.
-pub(crate) const UNSCHEDULABLE_PATIENCE: SignedDuration = SignedDuration::from_secs(5);
+pub(crate) const UNSCHEDULABLE_GRACE_PERIOD: SignedDuration = SignedDuration::from_secs(5);
 
 /// Why a pod is stuck that no node will take.
 const UNSCHEDULABLE: &str = "Unschedulable";
 
 /// Whether this is a reason for which pods are stuck.
-pub fn is_stuck_for(reason: &str) -> bool {
-    reason == UNSCHEDULABLE || STUCK.contains(&reason)
+pub fn is_stuck_reason(reason: &str) -> bool {
+    reason == UNSCHEDULABLE || STUCK_REASONS.contains(&reason)
 }
 
 /// Why the pod cannot get further unless somebody changes it, and in what words: an image that cannot be
 /// pulled, a crash loop, a wrong reference, no node for it. A pod that merely is not Ready yet is not stuck.
-pub(crate) fn stuck(pod: &Pod, now: Timestamp) -> Option<(&str, &str)> {
-    if unschedulable_rest(pod, now).is_some_and(|rest| !rest.is_positive()) {
-        let words = condition(pod, "PodScheduled").and_then(|held| held.message.as_deref());
-        return Some((UNSCHEDULABLE, words.unwrap_or_default()));
+pub(crate) fn stuck_reason(pod: &Pod, now: Timestamp) -> Option<(&str, &str)> {
+    if unschedulable_grace_remaining(pod, now).is_some_and(|remaining| !remaining.is_positive()) {
+        let message = condition(pod, "PodScheduled").and_then(|existing| existing.message.as_deref());
+        return Some((UNSCHEDULABLE, message.unwrap_or_default()));
     }
     let waiting = container_statuses(pod).filter_map(|c| c.state.as_ref()?.waiting.as_ref());
     let mut stuck = waiting.filter_map(|waiting| {
-        let reason = waiting.reason.as_deref().filter(|reason| STUCK.contains(reason))?;
+        let reason = waiting.reason.as_deref().filter(|reason| STUCK_REASONS.contains(reason))?;
         Some((reason, waiting.message.as_deref().unwrap_or_default()))
     });
     stuck.next()
 }
 
 /// How much longer to be patient with a pod that no node will take; `None` when that is not its trouble.
-pub(crate) fn unschedulable_rest(pod: &Pod, now: Timestamp) -> Option<SignedDuration> {
-    let held = condition(pod, "PodScheduled")?;
-    let is_refused = held.status == "False" && held.reason.as_deref() == Some(UNSCHEDULABLE);
-    let since = held.last_transition_time.as_ref().map_or(now, |time| time.0);
-    is_refused.then(|| UNSCHEDULABLE_PATIENCE - now.duration_since(since))
+pub(crate) fn unschedulable_grace_remaining(pod: &Pod, now: Timestamp) -> Option<SignedDuration> {
+    let existing = condition(pod, "PodScheduled")?;
+    let is_unschedulable = existing.status == "False" && existing.reason.as_deref() == Some(UNSCHEDULABLE);
+    let since = existing.last_transition_time.as_ref().map_or(now, |time| time.0);
+    is_unschedulable.then(|| UNSCHEDULABLE_GRACE_PERIOD - now.duration_since(since))
 }
 
 /// Whether a container of the pod has ended and was started again, and is not ready.
@@ -201,17 +201,17 @@ pub(crate) fn has_failed_before(pod: &Pod) -> bool {
 
 /// Since when the pod is not Ready: since it was last, or since it was made.
 pub(crate) fn unready_since(pod: &Pod) -> Option<Timestamp> {
-    let unready = condition(pod, "Ready").filter(|held| held.status != "True");
-    let since = unready.and_then(|held| held.last_transition_time.as_ref());
+    let unready = condition(pod, "Ready").filter(|existing| existing.status != "True");
+    let since = unready.and_then(|existing| existing.last_transition_time.as_ref());
     since.or(pod.metadata.creation_timestamp.as_ref()).map(|time| time.0)
 }
 
 /// How many of the wanted pods of an owner that waits for nothing are available.
-pub(crate) fn available_in_words(wanted: i64, available: i64) -> String {
-    match wanted {
+pub(crate) fn availability_summary(desired: i64, available: i64) -> String {
+    match desired {
         0 => "spec.replicas is 0".to_owned(),
         1 if available == 1 => "its pod is available".to_owned(),
-        _ => format!("{available} of {wanted} pods are available"),
+        _ => format!("{available} of {desired} pods are available"),
     }
 }
 
@@ -220,8 +220,9 @@ pub fn claimed_volumes(pod: &Pod) -> impl Iterator<Item = (&Volume, Cow<'_, str>
     let volumes = spec(pod).into_iter().flat_map(|spec| spec.volumes.iter().flatten());
     volumes.filter_map(move |volume| {
         let named = volume.persistent_volume_claim.as_ref().map(|claim| Cow::from(&claim.claim_name));
-        let made = || volume.ephemeral.is_some().then(|| ephemeral_volume::claim_name(pod, volume).into());
-        named.or_else(made).map(|claim| (volume, claim))
+        let generated =
+            || volume.ephemeral.is_some().then(|| ephemeral_volume::claim_name(pod, volume).into());
+        named.or_else(generated).map(|claim| (volume, claim))
     })
 }
 

@@ -13,7 +13,7 @@ use crate::snapshot::MANAGED_BY;
 use crate::volume_binder::provisioner::{HOSTNAME_LABEL, PROVISIONED_BY, PROVISIONER};
 
 /// What a status says of pods, in numbers: of sets, Deployments, ReplicaSets and disruption budgets.
-const COUNTS: [&str; 8] = [
+const POD_COUNT_FIELDS: [&str; 8] = [
     "replicas",
     "readyReplicas",
     "availableReplicas",
@@ -55,28 +55,28 @@ impl Relocation<'_> {
     }
 
     fn relocate(&self, mut object: Value, lost: &BTreeSet<String>) -> Option<Value> {
-        let core = object["apiVersion"] == "v1";
+        let is_core = object["apiVersion"] == "v1";
         match text(&object["kind"]) {
-            "Node" if core && object["metadata"]["name"] == self.from => {
+            "Node" if is_core && object["metadata"]["name"] == self.from => {
                 object["metadata"]["name"] = self.to.into();
                 object["metadata"]["labels"][HOSTNAME_LABEL] = self.to.into();
                 object["status"] = json!({});
             }
-            "Pod" if core && object["spec"]["nodeName"] == self.from => return begun_anew(object),
-            "PersistentVolume" if core => {
+            "Pod" if is_core && object["spec"]["nodeName"] == self.from => return reset_bare_pod(object),
+            "PersistentVolume" if is_core => {
                 if lost.contains(text(&object["metadata"]["name"])) {
                     return None;
                 }
                 self.relocate_volume(&mut object);
             }
-            "PersistentVolumeClaim" if core => {
+            "PersistentVolumeClaim" if is_core => {
                 if lost.contains(text(&object["spec"]["volumeName"])) {
                     return None;
                 }
                 self.rename(object.pointer_mut("/metadata/annotations"), SELECTED_NODE);
             }
             "StatefulSet" | "Deployment" | "ReplicaSet" | "PodDisruptionBudget" => {
-                object.get_mut("status").into_iter().for_each(forget_pods);
+                object.get_mut("status").into_iter().for_each(reset_pod_counts);
             }
             "EndpointSlice" | "Endpoints" if endpoint_slice::is_derived(&object) => return None,
             "VolumeSnapshotContent" => self.rename(object.pointer_mut("/metadata/labels"), MANAGED_BY),
@@ -88,24 +88,24 @@ impl Relocation<'_> {
     /// Whether this is one of the node's own volumes, without its data.
     fn is_lost(&self, volume: &Value) -> bool {
         volume["metadata"]["annotations"][PROVISIONED_BY] == PROVISIONER
-            && terms(volume).any(|term| self.is_here(term))
+            && affinity_requirements(volume).any(|term| self.targets_old_node(term))
             && !self.volumes.contains_key(text(&volume["metadata"]["name"]))
     }
 
     /// Whether a requirement is to be on the old machine.
-    fn is_here(&self, requirement: &Value) -> bool {
+    fn targets_old_node(&self, requirement: &Value) -> bool {
         requirement["key"] == HOSTNAME_LABEL
             && requirement["values"].as_array().is_some_and(|all| all.iter().any(|name| *name == self.from))
     }
 
     fn relocate_volume(&self, volume: &mut Value) {
-        if let Some(place) = self.volumes.get(text(&volume["metadata"]["name"])) {
-            volume["spec"]["local"]["path"] = place.as_str().into();
+        if let Some(path) = self.volumes.get(text(&volume["metadata"]["name"])) {
+            volume["spec"]["local"]["path"] = path.as_str().into();
         }
         let terms = volume.pointer_mut("/spec/nodeAffinity/required/nodeSelectorTerms");
         for term in terms.and_then(Value::as_array_mut).into_iter().flatten() {
             for requirement in term["matchExpressions"].as_array_mut().into_iter().flatten() {
-                if self.is_here(requirement) {
+                if self.targets_old_node(requirement) {
                     let names = requirement["values"].as_array_mut().into_iter().flatten();
                     names.filter(|name| **name == self.from).for_each(|name| *name = self.to.into());
                 }
@@ -121,13 +121,13 @@ impl Relocation<'_> {
 }
 
 /// All requirements of a volume's affinity.
-fn terms(volume: &Value) -> impl Iterator<Item = &Value> {
+fn affinity_requirements(volume: &Value) -> impl Iterator<Item = &Value> {
     let terms = volume["spec"]["nodeAffinity"]["required"]["nodeSelectorTerms"].as_array();
     terms.into_iter().flatten().flat_map(|term| term["matchExpressions"].as_array().into_iter().flatten())
 }
 
 /// A pod that nobody would make again, as it was before it had a node.
-fn begun_anew(mut pod: Value) -> Option<Value> {
+fn reset_bare_pod(mut pod: Value) -> Option<Value> {
     let owners = pod["metadata"]["ownerReferences"].as_array();
     let is_owned = owners.is_some_and(|owners| owners.iter().any(|owner| owner["controller"] == true));
     let has_ended = matches!(text(&pod["status"]["phase"]), "Succeeded" | "Failed");
@@ -140,9 +140,9 @@ fn begun_anew(mut pod: Value) -> Option<Value> {
 }
 
 /// The status of an owner whose pods are all to be made.
-fn forget_pods(status: &mut Value) {
+fn reset_pod_counts(status: &mut Value) {
     let Some(status) = status.as_object_mut() else { return };
-    for (_, count) in status.iter_mut().filter(|(field, _)| COUNTS.contains(&field.as_str())) {
+    for (_, count) in status.iter_mut().filter(|(field, _)| POD_COUNT_FIELDS.contains(&field.as_str())) {
         *count = 0.into();
     }
     if let Some(conditions) = status.get_mut("conditions").and_then(Value::as_array_mut) {
@@ -171,29 +171,29 @@ mod tests {
         })
     }
 
-    fn pod(name: &str, more: &Value, phase: &str) -> Value {
+    fn pod(name: &str, extra_meta: &Value, phase: &str) -> Value {
         let mut metadata = json!({"name": name});
-        metadata.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+        metadata.as_object_mut().unwrap().extend(extra_meta.as_object().unwrap().clone());
         json!({
             "apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": {"nodeName": "old"},
             "status": {"phase": phase, "qosClass": "Burstable", "podIP": "10.42.0.2"},
         })
     }
 
-    fn moved(objects: Vec<Value>) -> Vec<Value> {
+    fn relocated(objects: Vec<Value>) -> Vec<Value> {
         let volumes = BTreeMap::from([("pvc-1".to_owned(), "/new/data".to_owned())]);
         Relocation { from: "old", to: "new", volumes: &volumes }.apply(objects)
     }
 
     #[test]
-    fn a_volume_is_where_its_data_is_and_its_claim_finds_it() {
+    fn volume_and_claim_point_to_new_node_and_path() {
         let claim = |volume: &str, node: &str| {
             json!({
                 "apiVersion": "v1", "kind": "PersistentVolumeClaim", "spec": {"volumeName": volume},
                 "metadata": {"name": "data", "uid": "1", "annotations": {SELECTED_NODE: node}},
             })
         };
-        let after = moved(vec![volume("pvc-1", PROVISIONER), claim("pvc-1", "old")]);
+        let after = relocated(vec![volume("pvc-1", PROVISIONER), claim("pvc-1", "old")]);
         assert_eq!(after[0]["spec"]["local"]["path"], "/new/data");
         let values = "/spec/nodeAffinity/required/nodeSelectorTerms/0/matchExpressions/0/values";
         assert_eq!(after[0].pointer(values), Some(&json!(["new"])));
@@ -201,46 +201,46 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_that_went_while_the_rest_was_read_stays_behind_with_its_claim() {
+    fn volume_without_data_is_dropped_with_its_claim() {
         let claim =
             json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "spec": {"volumeName": "pvc-2"}});
-        assert_eq!(moved(vec![claim, volume("pvc-2", PROVISIONER)]), Vec::<Value>::new());
+        assert_eq!(relocated(vec![claim, volume("pvc-2", PROVISIONER)]), Vec::<Value>::new());
         // Somebody else's is none of ours to judge.
-        assert_eq!(moved(vec![volume("disk", "example.com/disks")]).len(), 1);
+        assert_eq!(relocated(vec![volume("disk", "example.com/disks")]).len(), 1);
     }
 
     #[test]
-    fn pods_that_nobody_would_make_again_begin_anew() {
+    fn only_running_bare_pods_are_kept_and_reset() {
         let owned = json!({"ownerReferences": [{"kind": "StatefulSet", "controller": true}]});
-        let after = moved(vec![
+        let after = relocated(vec![
             pod("db-0", &owned, "Running"),
             pod("migration", &json!({}), "Succeeded"),
             pod("going", &json!({"deletionTimestamp": "2026-01-01T00:00:00Z"}), "Running"),
             pod("alone", &json!({"uid": "7"}), "Running"),
         ]);
-        let alone = json!({
+        let bare_pod = json!({
             "apiVersion": "v1", "kind": "Pod", "metadata": {"name": "alone", "uid": "7"}, "spec": {},
             "status": {"phase": "Pending", "qosClass": "Burstable"},
         });
-        assert_eq!(after, [alone]);
+        assert_eq!(after, [bare_pod]);
     }
 
     #[test]
-    fn nothing_says_that_pods_are_there_before_they_are() {
+    fn pod_counts_and_derived_endpoints_are_cleared() {
         let conditions = json!([{"type": "Available", "status": "True"}, {"type": "example.com/Mine"}]);
         let status =
             json!({"replicas": 3, "readyReplicas": 3, "currentRevision": "db-1", "conditions": conditions});
         let slice = |name: &str, labels: &Value| json!({"kind": "EndpointSlice", "metadata": {"name": name, "labels": labels}, "endpoints": [{}]});
-        let by_hand = slice("disk", &json!({}));
-        let after = moved(vec![
+        let manual = slice("disk", &json!({}));
+        let after = relocated(vec![
             json!({"kind": "StatefulSet", "status": status}),
             slice("db", &json!({endpoint_slice::MANAGED_BY_LABEL: endpoint_slice::MANAGED_BY})),
-            by_hand.clone(),
+            manual.clone(),
         ]);
         let conditions = json!([{"type": "example.com/Mine"}]);
         let status =
             json!({"replicas": 0, "readyReplicas": 0, "currentRevision": "db-1", "conditions": conditions});
-        assert_eq!(after, [json!({"kind": "StatefulSet", "status": status}), by_hand]);
+        assert_eq!(after, [json!({"kind": "StatefulSet", "status": status}), manual]);
     }
 
     #[test]
@@ -251,7 +251,7 @@ mod tests {
                 "metadata": {"name": name, "labels": {HOSTNAME_LABEL: name, "disk": "fast"}},
             })
         };
-        let after = moved(vec![node("old", &json!({"phase": "Running"})), node("other", &json!({}))]);
+        let after = relocated(vec![node("old", &json!({"phase": "Running"})), node("other", &json!({}))]);
         assert_eq!(after, [node("new", &json!({})), node("other", &json!({}))]);
     }
 }

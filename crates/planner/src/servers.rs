@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use k8s_openapi::api::core::v1::Node;
 use serde::Serialize;
 
-use crate::nodes::{BEHIND, LEADER, SERVER, VOTER, WITH_SERVERS, is_ready};
+use crate::nodes::{ETCD_LAGGING, LEADER, SERVER, VOTER, WITH_SERVERS, is_ready};
 use crate::objects::{annotation, name};
 
 /// The servers as their Nodes have them. A server that is alone says nothing, and then there is none of this.
@@ -19,62 +19,73 @@ pub struct Servers {
     pub ready: BTreeMap<String, bool>,
     /// Those of them that are heard, and whose etcd does not keep up.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    pub behind: BTreeSet<String>,
+    #[serde(rename = "behind")]
+    pub lagging: BTreeSet<String>,
     /// How many can be lost now, whichever those are.
-    pub spare: usize,
+    #[serde(rename = "spare")]
+    pub failure_tolerance: usize,
     /// Some copy the state still: more can be lost when they have.
     pub is_copying: bool,
 }
 
 impl Servers {
     /// Finds the servers among the nodes.
-    pub fn among<'n>(nodes: impl IntoIterator<Item = &'n Node>) -> Option<Self> {
-        let said = |node: &Node, key| annotation(&node.metadata, key).map(str::to_owned);
-        let servers: Vec<&Node> = nodes.into_iter().filter(|node| said(node, SERVER).is_some()).collect();
-        let leader = servers.iter().find_map(|node| Some((name(&node.metadata), said(node, LEADER)?)));
-        let voters: Vec<&&Node> = servers.iter().filter(|node| said(node, VOTER).is_some()).collect();
-        let (needed, able, is_copying) = match &leader {
+    pub fn from_nodes<'n>(nodes: impl IntoIterator<Item = &'n Node>) -> Option<Self> {
+        let get_annotation = |node: &Node, key| annotation(&node.metadata, key).map(str::to_owned);
+        let servers: Vec<&Node> =
+            nodes.into_iter().filter(|node| get_annotation(node, SERVER).is_some()).collect();
+        let leader =
+            servers.iter().find_map(|node| Some((name(&node.metadata), get_annotation(node, LEADER)?)));
+        let voters: Vec<&&Node> =
+            servers.iter().filter(|node| get_annotation(node, VOTER).is_some()).collect();
+        let (quorum, available, is_copying) = match &leader {
             // A leader of an older release does not say who votes.
-            Some((_, place)) if place == WITH_SERVERS && voters.is_empty() => {
-                (servers.len() / 2 + 1, well(&servers), false)
+            Some((_, store_location)) if store_location == WITH_SERVERS && voters.is_empty() => {
+                (servers.len() / 2 + 1, count_healthy(&servers), false)
             }
-            Some((_, place)) if place == WITH_SERVERS => {
-                let will_vote = servers.len().saturating_sub(1) | 1;
-                (voters.len() / 2 + 1, well(voters.iter().copied()), voters.len() < will_vote)
+            Some((_, store_location)) if store_location == WITH_SERVERS => {
+                let target_voters = servers.len().saturating_sub(1) | 1;
+                (voters.len() / 2 + 1, count_healthy(voters.iter().copied()), voters.len() < target_voters)
             }
-            _ => (1, well(&servers), false),
+            _ => (1, count_healthy(&servers), false),
         };
         let leader = leader.map(|(leader, _)| leader.to_owned());
         let ready = servers.iter().map(|node| (name(&node.metadata).to_owned(), is_ready(node))).collect();
-        let behind = servers.iter().filter(|node| is_behind(node));
-        let behind = behind.map(|node| name(&node.metadata).to_owned()).collect();
+        let lagging = servers.iter().filter(|node| is_lagging(node));
+        let lagging = lagging.map(|node| name(&node.metadata).to_owned()).collect();
         // One that was left alone keeps its address.
-        let are_several = servers.len() > 1 || leader.is_some();
-        are_several.then_some(Self { leader, ready, behind, spare: able.saturating_sub(needed), is_copying })
+        let is_multi_server = servers.len() > 1 || leader.is_some();
+        is_multi_server.then_some(Self {
+            leader,
+            ready,
+            lagging,
+            failure_tolerance: available.saturating_sub(quorum),
+            is_copying,
+        })
     }
 
     /// How many are well, and how many of them can be lost.
-    pub fn in_words(&self) -> String {
-        let heard = self.ready.values().filter(|is_ready| **is_ready).count();
-        let (all, well) = (self.ready.len(), heard - self.behind.len());
-        let spare = match (self.spare, self.is_copying) {
+    pub fn summary(&self) -> String {
+        let ready_count = self.ready.values().filter(|is_ready| **is_ready).count();
+        let (total, healthy) = (self.ready.len(), ready_count - self.lagging.len());
+        let tolerance = match (self.failure_tolerance, self.is_copying) {
             (0, true) => "none can be lost until the new ones have copied the state",
             (0, false) => "none can be lost",
             (1, _) => "one can be lost",
             _ => "more than one can be lost",
         };
-        let behind = self.behind.iter().map(|name| format!("; the etcd of {name} is behind"));
-        format!("{well} of {all} are well, and {spare}{}", behind.collect::<String>())
+        let lagging = self.lagging.iter().map(|name| format!("; the etcd of {name} is behind"));
+        format!("{healthy} of {total} are well, and {tolerance}{}", lagging.collect::<String>())
     }
 }
 
 /// What a silent one has said last may be long over.
-fn is_behind(node: &Node) -> bool {
-    is_ready(node) && annotation(&node.metadata, BEHIND).is_some()
+fn is_lagging(node: &Node) -> bool {
+    is_ready(node) && annotation(&node.metadata, ETCD_LAGGING).is_some()
 }
 
-fn well<'n>(nodes: impl IntoIterator<Item = &'n &'n Node>) -> usize {
-    nodes.into_iter().filter(|node| is_ready(node) && !is_behind(node)).count()
+fn count_healthy<'n>(nodes: impl IntoIterator<Item = &'n &'n Node>) -> usize {
+    nodes.into_iter().filter(|node| is_ready(node) && !is_lagging(node)).count()
 }
 
 #[cfg(test)]
@@ -85,16 +96,16 @@ mod tests {
 
     /// Servers in words: `a*` leads, one that votes is written large, one that is silent has a `!`, one whose etcd is
     /// behind a `<`.
-    fn told(place: &str, servers: &str) -> String {
-        let node = |word: &str| -> Node {
-            let name = word.trim_end_matches(['*', '!', '<']);
-            let ready = if word.contains('!') { "Unknown" } else { "True" };
+    fn summary_of(store_location: &str, servers: &str) -> String {
+        let node = |token: &str| -> Node {
+            let name = token.trim_end_matches(['*', '!', '<']);
+            let ready = if token.contains('!') { "Unknown" } else { "True" };
             let mut annotations = json!({SERVER: "10.0.0.1:6443"});
-            if word.contains('*') {
-                annotations[LEADER] = place.into();
+            if token.contains('*') {
+                annotations[LEADER] = store_location.into();
             }
-            if word.contains('<') {
-                annotations[BEHIND] = Value::from("true");
+            if token.contains('<') {
+                annotations[ETCD_LAGGING] = Value::from("true");
             }
             if name != name.to_lowercase() {
                 annotations[VOTER] = Value::from("true");
@@ -104,35 +115,35 @@ mod tests {
             serde_json::from_value(node).expect("a node")
         };
         let nodes: Vec<Node> = servers.split_whitespace().map(node).collect();
-        Servers::among(&nodes).map_or_else(String::new, |servers| servers.in_words())
+        Servers::from_nodes(&nodes).map_or_else(String::new, |servers| servers.summary())
     }
 
     #[test]
-    fn votes_decide_how_many_can_be_lost_where_the_servers_keep_the_state() {
-        let told = |servers| told(WITH_SERVERS, servers);
-        assert_eq!(told(""), "");
-        assert_eq!(told("A* b"), "2 of 2 are well, and none can be lost");
+    fn voters_determine_failure_tolerance_with_managed_etcd() {
+        let summary = |servers| summary_of(WITH_SERVERS, servers);
+        assert_eq!(summary(""), "");
+        assert_eq!(summary("A* b"), "2 of 2 are well, and none can be lost");
         let copying = "3 of 3 are well, and none can be lost until the new ones have copied the state";
-        assert_eq!([told("A* b c"), told("A* B c")], [copying, copying]);
-        assert_eq!(told("A* B C"), "3 of 3 are well, and one can be lost");
-        assert_eq!(told("A* B! C"), "2 of 3 are well, and none can be lost");
-        assert_eq!(told("A* B C d"), "4 of 4 are well, and one can be lost");
-        assert_eq!(told("A* B C D E"), "5 of 5 are well, and more than one can be lost");
+        assert_eq!([summary("A* b c"), summary("A* B c")], [copying, copying]);
+        assert_eq!(summary("A* B C"), "3 of 3 are well, and one can be lost");
+        assert_eq!(summary("A* B! C"), "2 of 3 are well, and none can be lost");
+        assert_eq!(summary("A* B C d"), "4 of 4 are well, and one can be lost");
+        assert_eq!(summary("A* B C D E"), "5 of 5 are well, and more than one can be lost");
         // An older release leads.
-        assert_eq!(told("a* b c"), "3 of 3 are well, and one can be lost");
+        assert_eq!(summary("a* b c"), "3 of 3 are well, and one can be lost");
     }
 
     #[test]
-    fn a_server_whose_etcd_is_behind_is_as_good_as_lost() {
-        let told = |servers| told(WITH_SERVERS, servers);
-        assert_eq!(told("A* B< C"), "2 of 3 are well, and none can be lost; the etcd of B is behind");
-        assert_eq!(told("A* B< C D E"), "4 of 5 are well, and one can be lost; the etcd of B is behind");
-        assert_eq!(told("A* B<! C"), "2 of 3 are well, and none can be lost");
+    fn lagging_etcd_member_counts_as_failed() {
+        let summary = |servers| summary_of(WITH_SERVERS, servers);
+        assert_eq!(summary("A* B< C"), "2 of 3 are well, and none can be lost; the etcd of B is behind");
+        assert_eq!(summary("A* B< C D E"), "4 of 5 are well, and one can be lost; the etcd of B is behind");
+        assert_eq!(summary("A* B<! C"), "2 of 3 are well, and none can be lost");
     }
 
     #[test]
-    fn one_server_is_enough_where_the_state_is_elsewhere() {
-        assert_eq!(told("elsewhere", "a* b"), "2 of 2 are well, and one can be lost");
-        assert_eq!(told("elsewhere", "a* b!"), "1 of 2 are well, and none can be lost");
+    fn one_server_suffices_with_external_store() {
+        assert_eq!(summary_of("elsewhere", "a* b"), "2 of 2 are well, and one can be lost");
+        assert_eq!(summary_of("elsewhere", "a* b!"), "1 of 2 are well, and none can be lost");
     }
 }

@@ -12,12 +12,12 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, ObjectMeta};
 use serde_json::json;
 
 use crate::Planner;
-use crate::machines::Range;
 use crate::numbers::time;
 use crate::objects::{
     delete, guarded_patch, has_finalizer, is_terminating, label, name, namespace, remove_finalizer,
     status_patch,
 };
+use crate::overlay::Ipv4Cidr;
 use crate::plan::{Action, Plan};
 use crate::world::{Key, KindName, Object, World, to_value};
 
@@ -51,19 +51,21 @@ impl Planner for ServiceCidrs {
 
     fn keys(&self, world: &World, object: &Object) -> Vec<Key> {
         let ranges = world.service_cidrs.iter().filter(|range| is_terminating(&range.metadata));
-        let going = ranges.map(|range| Key::of(&range.metadata));
+        let terminating = ranges.map(|range| Key::from_meta(&range.metadata));
         match object {
             // Its addresses, too: it may have given one up.
             Object::Service(service) => {
-                let addresses = addresses(service).map(|address| Key::new("", address));
-                [Key::of(&service.metadata)].into_iter().chain(addresses).collect()
+                let addresses = cluster_ips(service).map(|address| Key::new("", address));
+                [Key::from_meta(&service.metadata)].into_iter().chain(addresses).collect()
             }
             Object::IPAddress(address) => {
-                let service = service_of(address).map(|(home, name)| Key::new(home, name));
-                [Key::of(&address.metadata)].into_iter().chain(service).chain(going).collect()
+                let service = service_of(address).map(|(ns, name)| Key::new(ns, name));
+                [Key::from_meta(&address.metadata)].into_iter().chain(service).chain(terminating).collect()
             }
             // One that goes may wait for another, which has the same addresses.
-            Object::ServiceCIDR(range) => [Key::of(&range.metadata)].into_iter().chain(going).collect(),
+            Object::ServiceCIDR(range) => {
+                [Key::from_meta(&range.metadata)].into_iter().chain(terminating).collect()
+            }
             _ => Vec::new(),
         }
     }
@@ -72,30 +74,30 @@ impl Planner for ServiceCidrs {
         let mut plan = Plan::default();
         if !key.namespace.is_empty() {
             if let Some(service) = world.services.get(&key.namespace, &key.name) {
-                tell(world, service, &mut plan);
+                sync_ip_addresses(world, service, &mut plan);
             }
             return plan;
         }
         if let Some(address) = world.ip_addresses.get("", &key.name)
-            && is_left_over(world, address)
+            && is_stale(world, address)
         {
             plan.actions.push(delete(&**address));
         }
         if let Some(range) = world.service_cidrs.get("", &key.name) {
-            look_after(world, range, now, &mut plan);
+            sync_service_cidr(world, range, now, &mut plan);
         }
         plan
     }
 
-    fn standing(&self, _world: &World, object: &Object, _now: Timestamp) -> Option<String> {
+    fn status_summary(&self, _world: &World, object: &Object, _now: Timestamp) -> Option<String> {
         match object {
             Object::ServiceCIDR(range) => {
-                let ranges: Vec<String> = ranges(range).iter().map(Range::to_string).collect();
+                let ranges: Vec<String> = ranges(range).iter().map(Ipv4Cidr::to_string).collect();
                 Some(format!("is ready: services can have addresses of {}", ranges.join(", ")))
             }
             Object::IPAddress(address) => {
-                let (home, name) = service_of(address)?;
-                Some(format!("stands for the address of service/{name} in namespace {home}"))
+                let (ns, name) = service_of(address)?;
+                Some(format!("stands for the address of service/{name} in namespace {ns}"))
             }
             _ => None,
         }
@@ -103,19 +105,19 @@ impl Planner for ServiceCidrs {
 }
 
 /// Makes the IPAddresses that the service lacks.
-fn tell(world: &World, service: &Service, plan: &mut Plan) {
-    for address in addresses(service) {
+fn sync_ip_addresses(world: &World, service: &Service, plan: &mut Plan) {
+    for address in cluster_ips(service) {
         match world.ip_addresses.get("", address) {
-            Some(held) if !is_left_over(world, held) => continue,
-            Some(left_over) => plan.actions.push(delete(&**left_over)),
+            Some(existing) if !is_stale(world, existing) => continue,
+            Some(stale) => plan.actions.push(delete(&**stale)),
             None => {}
         }
-        plan.actions.push(Action::Create(to_value(&made(service, address))));
+        plan.actions.push(Action::Create(to_value(&new_ip_address(service, address))));
     }
 }
 
 /// Says that a range is ready, and lets it go when no service needs it.
-fn look_after(world: &World, range: &ServiceCIDR, now: Timestamp, plan: &mut Plan) {
+fn sync_service_cidr(world: &World, range: &ServiceCIDR, now: Timestamp, plan: &mut Plan) {
     let meta = &range.metadata;
     if !is_terminating(meta) {
         if !has_finalizer(meta, FINALIZER) {
@@ -123,28 +125,36 @@ fn look_after(world: &World, range: &ServiceCIDR, now: Timestamp, plan: &mut Pla
                 meta.finalizers.iter().flatten().map(String::as_str).chain([FINALIZER]).collect();
             plan.actions.push(guarded_patch(range, json!({"metadata": {"finalizers": finalizers}})));
         }
-        say(range, ("True", "", "Kubernetes Service CIDR is ready"), now, plan);
+        set_ready_condition(range, ("True", "", "Kubernetes Service CIDR is ready"), now, plan);
     } else if has_finalizer(meta, FINALIZER) {
-        let Some(address) = needed(world, range) else {
+        let Some(address) = blocking_address(world, range) else {
             plan.actions.push(remove_finalizer(range, FINALIZER));
             return;
         };
-        let words = "There are still IPAddresses referencing the ServiceCIDR, please remove them or create a new \
+        let message = "There are still IPAddresses referencing the ServiceCIDR, please remove them or create a new \
                      ServiceCIDR";
-        say(range, ("False", "Terminating", words), now, plan);
-        let why = format!("a service has its address {}", name(&address.metadata));
-        plan.wait(range, address, reasons::ADDRESSES_IN_USE, why);
+        set_ready_condition(range, ("False", "Terminating", message), now, plan);
+        let detail = format!("a service has its address {}", name(&address.metadata));
+        plan.wait(range, address, reasons::ADDRESSES_IN_USE, detail);
     }
 }
 
 /// Writes the condition `Ready`, unless it stands there.
-fn say(range: &ServiceCIDR, (status, reason, message): (&str, &str, &str), now: Timestamp, plan: &mut Plan) {
+fn set_ready_condition(
+    range: &ServiceCIDR,
+    (status, reason, message): (&str, &str, &str),
+    now: Timestamp,
+    plan: &mut Plan,
+) {
     let mut conditions =
         range.status.as_ref().and_then(|status| status.conditions.clone()).unwrap_or_default();
-    if conditions.iter().any(|held| held.type_ == "Ready" && held.status == status && held.reason == reason) {
+    if conditions
+        .iter()
+        .any(|existing| existing.type_ == "Ready" && existing.status == status && existing.reason == reason)
+    {
         return;
     }
-    conditions.retain(|held| held.type_ != "Ready");
+    conditions.retain(|existing| existing.type_ != "Ready");
     conditions.push(Condition {
         type_: "Ready".to_owned(),
         status: status.to_owned(),
@@ -157,34 +167,34 @@ fn say(range: &ServiceCIDR, (status, reason, message): (&str, &str, &str), now: 
 }
 
 /// An address of a service that no other range has.
-fn needed<'w>(world: &'w World, range: &ServiceCIDR) -> Option<&'w IPAddress> {
-    let others: Vec<Range> = world
+fn blocking_address<'w>(world: &'w World, range: &ServiceCIDR) -> Option<&'w IPAddress> {
+    let others: Vec<Ipv4Cidr> = world
         .service_cidrs
         .iter()
         .filter(|other| !is_terminating(&other.metadata))
         .flat_map(|o| ranges(o))
         .collect();
-    let own = ranges(range);
-    let mut held =
+    let own_ranges = ranges(range);
+    let mut existing =
         world.ip_addresses.iter().filter(|address| label(&address.metadata, MANAGED_BY) == Some(ALLOCATOR));
     let is_needed = |address: &IPAddress| {
         let ip: Option<Ipv4Addr> = name(&address.metadata).parse().ok();
-        let is_in = |ranges: &[Range]| ip.is_some_and(|ip| ranges.iter().any(|range| range.contains(ip)));
-        is_in(&own) && !is_in(&others)
+        let is_in = |ranges: &[Ipv4Cidr]| ip.is_some_and(|ip| ranges.iter().any(|range| range.contains(ip)));
+        is_in(&own_ranges) && !is_in(&others)
     };
-    held.find(|address| is_needed(address)).map(|address| &**address)
+    existing.find(|address| is_needed(address)).map(|address| &**address)
 }
 
 /// The ranges that a ServiceCIDR names, of IPv4.
-pub(crate) fn ranges(range: &ServiceCIDR) -> Vec<Range> {
+pub(crate) fn ranges(range: &ServiceCIDR) -> Vec<Ipv4Cidr> {
     let cidrs = range.spec.as_ref().and_then(|spec| spec.cidrs.as_deref()).unwrap_or_default();
-    cidrs.iter().filter_map(|cidr| Range::parse(cidr)).collect()
+    cidrs.iter().filter_map(|cidr| Ipv4Cidr::parse(cidr)).collect()
 }
 
 /// The addresses that the service has; none when it is headless.
-fn addresses(service: &Service) -> impl Iterator<Item = &str> {
-    let held = service.spec.as_ref().and_then(|spec| spec.cluster_ips.as_deref()).unwrap_or_default();
-    held.iter().map(String::as_str).filter(|address| !address.is_empty() && *address != "None")
+fn cluster_ips(service: &Service) -> impl Iterator<Item = &str> {
+    let existing = service.spec.as_ref().and_then(|spec| spec.cluster_ips.as_deref()).unwrap_or_default();
+    existing.iter().map(String::as_str).filter(|address| !address.is_empty() && *address != "None")
 }
 
 /// The namespace and name of the Service that the address is of.
@@ -195,14 +205,14 @@ fn service_of(address: &IPAddress) -> Option<(&str, &str)> {
 }
 
 /// Whether the address was made here, for a service that has not got it any more.
-fn is_left_over(world: &World, address: &IPAddress) -> bool {
-    let own = name(&address.metadata);
-    let service = service_of(address).and_then(|(home, name)| world.services.get(home, name));
+fn is_stale(world: &World, address: &IPAddress) -> bool {
+    let ip = name(&address.metadata);
+    let service = service_of(address).and_then(|(ns, name)| world.services.get(ns, name));
     label(&address.metadata, MANAGED_BY) == Some(ALLOCATOR)
-        && !service.is_some_and(|service| addresses(service).any(|held| held == own))
+        && !service.is_some_and(|service| cluster_ips(service).any(|existing| existing == ip))
 }
 
-fn made(service: &Service, address: &str) -> IPAddress {
+fn new_ip_address(service: &Service, address: &str) -> IPAddress {
     let labels = [(FAMILY, "IPv4"), (MANAGED_BY, ALLOCATOR)];
     let parent = ParentReference {
         group: Some(String::new()),
@@ -231,7 +241,7 @@ mod tests {
     /// What the plan for a key does, one word for each write and the object's name.
     fn planned(world: &World, namespace: &str, name: &str) -> Vec<String> {
         let plan = ServiceCidrs.plan(world, &Key::new(namespace, name), Timestamp::UNIX_EPOCH);
-        let said = plan.actions.iter().map(|action| match action {
+        let actions = plan.actions.iter().map(|action| match action {
             Action::Create(object) => {
                 format!("create {}", object["metadata"]["name"].as_str().unwrap_or("?"))
             }
@@ -242,30 +252,30 @@ mod tests {
             }
             other => format!("{other:?}"),
         });
-        said.chain(plan.waiting_on.iter().map(|waiting| waiting.reason.to_owned())).collect()
+        actions.chain(plan.waiting_on.iter().map(|waiting| waiting.reason.to_owned())).collect()
     }
 
     fn service(name: &str, address: &str) -> Value {
         json!({"metadata": {"name": name, "namespace": "default", "uid": name}, "spec": {"clusterIPs": [address]}})
     }
 
-    fn told(world: &mut World, service: &Value) {
+    fn add_ip_address(world: &mut World, service: &Value) {
         let service: Service = serde_json::from_value(service.clone()).expect("a service");
-        let address = addresses(&service).next().expect("an address");
-        let mut object = to_value(&made(&service, address));
+        let address = cluster_ips(&service).next().expect("an address");
+        let mut object = to_value(&new_ip_address(&service, address));
         object["metadata"]["uid"] = address.into();
         world.apply((V1, "IPAddress"), object).expect("an address");
     }
 
     #[test]
-    fn an_address_has_its_object_for_as_long_as_a_service_has_it() {
+    fn ip_address_exists_while_service_uses_it() {
         let mut world = World::default();
         world.apply(("v1", "Service"), service("db", "None")).expect("a service");
         assert!(planned(&world, "default", "db").is_empty(), "it is headless");
         let web = service("web", "10.43.0.9");
         world.apply(("v1", "Service"), web.clone()).expect("a service");
         assert_eq!(planned(&world, "default", "web"), ["create 10.43.0.9"]);
-        told(&mut world, &web);
+        add_ip_address(&mut world, &web);
         assert!(planned(&world, "default", "web").is_empty() && planned(&world, "", "10.43.0.9").is_empty());
         // Another service has it by now.
         world.remove(("v1", "Service"), &Key::new("default", "web"), 9);
@@ -273,14 +283,14 @@ mod tests {
         assert_eq!(planned(&world, "", "10.43.0.9"), ["delete 10.43.0.9"]);
         assert_eq!(planned(&world, "default", "new"), ["delete 10.43.0.9", "create 10.43.0.9"]);
         // What people make is theirs.
-        let by_hand = json!({"metadata": {"name": "10.43.0.7", "uid": "7"}, "spec": {"parentRef":
+        let manual = json!({"metadata": {"name": "10.43.0.7", "uid": "7"}, "spec": {"parentRef":
             {"resource": "services", "namespace": "default", "name": "gone"}}});
-        world.apply((V1, "IPAddress"), by_hand).expect("an address");
+        world.apply((V1, "IPAddress"), manual).expect("an address");
         assert!(planned(&world, "", "10.43.0.7").is_empty());
     }
 
     #[test]
-    fn a_range_is_ready_and_stays_as_long_as_a_service_needs_it() {
+    fn service_cidr_becomes_ready_and_is_kept_while_in_use() {
         let mut world = World::default();
         let mut range =
             json!({"metadata": {"name": "more", "uid": "1"}, "spec": {"cidrs": ["10.50.0.0/16"]}});
@@ -295,12 +305,12 @@ mod tests {
         world.apply((V1, "ServiceCIDR"), range.clone()).expect("a range");
         assert!(planned(&world, "", "more").is_empty());
         let object = world.find("ServiceCIDR", "", "more").expect("a range");
-        let standing = ServiceCidrs.standing(&world, &object, Timestamp::UNIX_EPOCH);
-        assert_eq!(standing.as_deref(), Some("is ready: services can have addresses of 10.50.0.0/16"));
+        let summary = ServiceCidrs.status_summary(&world, &object, Timestamp::UNIX_EPOCH);
+        assert_eq!(summary.as_deref(), Some("is ready: services can have addresses of 10.50.0.0/16"));
 
         let web = service("web", "10.50.0.9");
         world.apply(("v1", "Service"), web.clone()).expect("a service");
-        told(&mut world, &web);
+        add_ip_address(&mut world, &web);
         range["metadata"]["deletionTimestamp"] = "2026-01-01T00:00:00Z".into();
         world.apply((V1, "ServiceCIDR"), range.clone()).expect("a range");
         assert_eq!(planned(&world, "", "more"), ["ready \"False\"", reasons::ADDRESSES_IN_USE]);

@@ -22,7 +22,9 @@ impl Planner for TokenCleaner {
 
     fn keys(&self, _world: &World, object: &Object) -> Vec<Key> {
         match object {
-            Object::Secret(secret) if end(secret).is_some() => vec![Key::of(&secret.metadata)],
+            Object::Secret(secret) if token_expiration(secret).is_some() => {
+                vec![Key::from_meta(&secret.metadata)]
+            }
             _ => Vec::new(),
         }
     }
@@ -30,10 +32,10 @@ impl Planner for TokenCleaner {
     fn plan(&self, world: &World, key: &Key, now: Timestamp) -> Plan {
         let mut plan = Plan::default();
         let Some(secret) = world.secrets.get(&key.namespace, &key.name) else { return plan };
-        let Some(end) = end(secret) else { return plan };
-        let rest = end.duration_since(now);
-        if rest.is_positive() {
-            plan.requeue(rest);
+        let Some(expiration) = token_expiration(secret) else { return plan };
+        let remaining = expiration.duration_since(now);
+        if remaining.is_positive() {
+            plan.requeue(remaining);
         } else {
             plan.actions.push(Action::Delete {
                 target: object_ref(&**secret),
@@ -47,12 +49,12 @@ impl Planner for TokenCleaner {
 }
 
 /// When the token ends, if the Secret holds one and it does.
-fn end(secret: &Secret) -> Option<Timestamp> {
+fn token_expiration(secret: &Secret) -> Option<Timestamp> {
     let is_token = secret.type_.as_deref() == Some("bootstrap.kubernetes.io/token")
         && secret.metadata.namespace.as_deref() == Some("kube-system")
         && !is_terminating(&secret.metadata);
-    let end = secret.data.as_ref().filter(|_| is_token)?.get("expiration")?;
-    std::str::from_utf8(&end.0).ok()?.parse().ok()
+    let expiration = secret.data.as_ref().filter(|_| is_token)?.get("expiration")?;
+    std::str::from_utf8(&expiration.0).ok()?.parse().ok()
 }
 
 #[cfg(test)]
@@ -62,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_deleted_when_it_has_ended_and_not_before() {
+    fn token_is_deleted_only_after_expiry() {
         let mut world = World::default();
         // 2026-12-22T11:00:00Z
         let secret = json!({"metadata": {"name": "bootstrap-token-abcdef", "namespace": "kube-system", "uid": "1"},

@@ -26,7 +26,7 @@ impl Planner for TtlAfterFinished {
 
     fn keys(&self, _world: &World, object: &Object) -> Vec<Key> {
         match object {
-            Object::Job(job) if ends(job).is_some() => vec![Key::of(&job.metadata)],
+            Object::Job(job) if expiry_time(job).is_some() => vec![Key::from_meta(&job.metadata)],
             _ => Vec::new(),
         }
     }
@@ -34,10 +34,10 @@ impl Planner for TtlAfterFinished {
     fn plan(&self, world: &World, key: &Key, now: Timestamp) -> Plan {
         let mut plan = Plan::default();
         let Some(job) = world.jobs.get(&key.namespace, &key.name) else { return plan };
-        let Some(end) = ends(job) else { return plan };
-        let rest = end.duration_since(now);
-        if rest.is_positive() {
-            plan.requeue(rest);
+        let Some(expires_at) = expiry_time(job) else { return plan };
+        let remaining = expires_at.duration_since(now);
+        if remaining.is_positive() {
+            plan.requeue(remaining);
         } else {
             plan.actions.push(Action::Delete {
                 target: object_ref(&**job),
@@ -51,9 +51,9 @@ impl Planner for TtlAfterFinished {
 }
 
 /// When the job is to go, if it has ended and says so.
-fn ends(job: &Job) -> Option<Timestamp> {
+fn expiry_time(job: &Job) -> Option<Timestamp> {
     let seconds = job.spec.as_ref()?.ttl_seconds_after_finished?;
-    let end = crate::job::finished(job).filter(|_| !is_terminating(&job.metadata))?;
-    let since = crate::job::condition(job, end)?.last_transition_time.as_ref()?.0;
-    since.checked_add(SignedDuration::from_secs(seconds.into())).ok()
+    let condition_type = crate::job::finished(job).filter(|_| !is_terminating(&job.metadata))?;
+    let finished_at = crate::job::condition(job, condition_type)?.last_transition_time.as_ref()?.0;
+    finished_at.checked_add(SignedDuration::from_secs(seconds.into())).ok()
 }

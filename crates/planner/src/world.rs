@@ -5,7 +5,7 @@
 //! something older than the last write it caused. Tests build worlds by hand.
 
 mod index;
-mod others;
+mod partial;
 mod table;
 
 use std::collections::BTreeSet;
@@ -34,18 +34,18 @@ use crate::custom_resources::CustomResourceDefinition;
 use crate::endpoint_slice::{ServicesByLabel, SlicesByService};
 use crate::explain::Webhooks;
 use crate::heartbeats::Heartbeats;
-use crate::horizontal_pod_autoscaler::Memories;
+use crate::horizontal_pod_autoscaler::AutoscalerStates;
 use crate::plan::ObjectRef;
-pub use crate::pods::PodFacts;
-use crate::resource_quota::Accounts;
+pub use crate::pods::CachedPodFields;
+use crate::resource_quota::QuotaTrackers;
 pub use crate::scheduler::Placements;
 use crate::snapshot::types::{VolumeSnapshot, VolumeSnapshotClass, VolumeSnapshotContent};
 use index::{Slot, revision};
-pub use others::Partial;
-pub(crate) use others::plain;
-use others::{Other, Others};
+pub use partial::Partial;
+pub(crate) use partial::strip_group;
+use partial::{PartialTable, PartialTables};
 use table::AnyTable;
-pub use table::{Facts, Held, Sum, Table};
+pub use table::{Aggregate, CachedFields, HasMetadata, Table};
 
 /// An object's place within its kind. The namespace is empty for cluster-scoped kinds.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -63,16 +63,16 @@ impl Key {
     }
 
     /// The key of an object with this metadata.
-    pub fn of(meta: &ObjectMeta) -> Self {
+    pub fn from_meta(meta: &ObjectMeta) -> Self {
         Self {
             namespace: meta.namespace.clone().unwrap_or_default(),
             name: meta.name.clone().unwrap_or_default(),
         }
     }
 
-    fn of_value(object: &Value) -> Self {
-        let said = |field: &str| object["metadata"][field].as_str().unwrap_or_default();
-        Self::new(said("namespace"), said("name"))
+    fn from_value(object: &Value) -> Self {
+        let text_field = |field: &str| object["metadata"][field].as_str().unwrap_or_default();
+        Self::new(text_field("namespace"), text_field("name"))
     }
 }
 
@@ -124,7 +124,7 @@ macro_rules! world {
             Partial(Arc<Partial>),
         }
 
-        $(impl Held for $type {
+        $(impl HasMetadata for $type {
             fn meta(&self) -> &ObjectMeta {
                 &self.metadata
             }
@@ -185,12 +185,12 @@ macro_rules! world {
             /// When nodes were last heard of; whoever feeds the world says so, or nobody listens.
             pub heartbeats: Heartbeats,
             /// What autoscalers remember; whoever carries out plans feeds it.
-            pub autoscaling: Memories,
+            pub autoscaling: AutoscalerStates,
             /// What counts against quotas; whoever feeds the world says so ([`World::count`]), or it is counted anew.
-            pub(crate) accounts: Accounts,
+            pub(crate) accounts: QuotaTrackers,
             /// Where admission webhooks are configured, when somebody who explains things has looked.
             pub(crate) webhooks: Webhooks,
-            others: Others,
+            others: PartialTables,
             hidden: BTreeSet<&'static str>,
         }
 
@@ -291,15 +291,15 @@ impl World {
 
     /// Whether a watch that tells of this revision of an object tells nothing new, and reading the object can be
     /// spared.
-    pub fn has_heard(&mut self, kind: KindName, key: &Key, revision: u64) -> bool {
-        self.table_of_mut(kind).is_some_and(|table| table.index_mut().has_heard(key, revision))
+    pub fn skip_known_event(&mut self, kind: KindName, key: &Key, revision: u64) -> bool {
+        self.table_of_mut(kind).is_some_and(|table| table.index_mut().skip_known_event(key, revision))
     }
 
     /// Whether the answer to a write tells nothing new, and reading it can be spared: the watch has come as far, or
     /// this revision is known.
     pub fn has_observed(&self, kind: KindName, key: &Key, revision: u64) -> bool {
         let index = self.table_of(kind).map(AnyTable::index);
-        index.is_none_or(|index| index.has_seen(revision) || index.holds(key, revision))
+        index.is_none_or(|index| index.has_seen(revision) || index.contains_revision(key, revision))
     }
 
     /// A watch told of this object (added or modified). `None` when a newer one is known already.
@@ -312,17 +312,17 @@ impl World {
 
     /// See [`World::apply`].
     pub fn apply_object(&mut self, object: Object) -> Option<Change> {
-        let (key, revision) = (Key::of(object.metadata()), revision(object.metadata()));
+        let (key, revision) = (Key::from_meta(object.metadata()), revision(object.metadata()));
         let index = self.table_of_mut(object.kind())?.index_mut();
-        index.tell(revision);
-        if index.holds(&key, revision) { None } else { self.put(object) }
+        index.advance_revision(revision);
+        if index.contains_revision(&key, revision) { None } else { self.put(object) }
     }
 
     /// A watch told that the object of this kind and key is gone, as of this revision. `None` when a newer one has its
     /// place, or there was none.
     pub fn remove(&mut self, kind: KindName, key: &Key, revision: u64) -> Option<Change> {
         let table = self.table_of_mut(kind)?;
-        table.index_mut().tell(revision);
+        table.index_mut().advance_revision(revision);
         table.take_object(key, revision).map(|old| Change { old: Some(old), new: None })
     }
 
@@ -336,57 +336,60 @@ impl World {
 
     /// See [`World::observe`].
     pub fn observe_object(&mut self, object: Object) -> Option<Change> {
-        let (key, revision) = (Key::of(object.metadata()), revision(object.metadata()));
+        let (key, revision) = (Key::from_meta(object.metadata()), revision(object.metadata()));
         if self.has_observed(object.kind(), &key, revision) { None } else { self.put(object) }
     }
 
-    /// A list told that these objects, and no others, exist as of `at`. An object that is not what its kind says stays
-    /// as it was known before, if it was, and is told by its error.
+    /// A list told that these objects, and no others, exist as of `list_revision`. An object that is not what its kind
+    /// says stays as it was known before, if it was, and is told by its error.
     pub fn replace(
         &mut self,
         kind: KindName,
         objects: Vec<Value>,
-        at: u64,
+        list_revision: u64,
     ) -> (Vec<Change>, Vec<serde_json::Error>) {
         let (mut changes, mut unreadable) = (Vec::new(), Vec::new());
-        let mut gone = self.table_of(kind).map(|table| table.index().keys()).unwrap_or_default();
+        let mut removed = self.table_of(kind).map(|table| table.index().keys()).unwrap_or_default();
         for object in objects {
-            gone.remove(&Key::of_value(&object));
+            removed.remove(&Key::from_value(&object));
             match Object::read(kind, object) {
-                Ok(object) if self.is_rolled_back(&object, at) => changes.extend(self.put(object)),
+                Ok(object) if self.is_rolled_back(&object, list_revision) => changes.extend(self.put(object)),
                 Ok(object) => changes.extend(self.upsert(object)),
                 Err(error) => unreadable.push(error),
             }
         }
-        changes.extend(gone.iter().filter_map(|key| self.remove(kind, key, at)));
+        changes.extend(removed.iter().filter_map(|key| self.remove(kind, key, list_revision)));
         if let Some(table) = self.table_of_mut(kind) {
-            table.index_mut().tell(at);
+            table.index_mut().advance_revision(list_revision);
         }
         (changes, unreadable)
     }
 
     /// Whether the server lost the cached version in a crash: it is newer than the `listed` object, but older than the
-    /// list's revision `at`.
-    fn is_rolled_back(&self, listed: &Object, at: u64) -> bool {
-        let (key, next) = (Key::of(listed.metadata()), revision(listed.metadata()).saturating_add(1));
+    /// list's revision `list_revision`.
+    fn is_rolled_back(&self, listed: &Object, list_revision: u64) -> bool {
+        let (key, next) = (Key::from_meta(listed.metadata()), revision(listed.metadata()).saturating_add(1));
         let Some(table) = self.table_of(listed.kind()) else { return false };
-        next < at && table.index().holds(&key, next) && !table.index().holds(&key, at)
+        next < list_revision
+            && table.index().contains_revision(&key, next)
+            && !table.index().contains_revision(&key, list_revision)
     }
 
     /// Puts an object in place, unless it is known, or a newer one.
     fn upsert(&mut self, object: Object) -> Option<Change> {
-        let (key, revision) = (Key::of(object.metadata()), revision(object.metadata()));
-        let is_held = self.table_of(object.kind()).is_some_and(|table| table.index().holds(&key, revision));
-        if is_held { None } else { self.put(object) }
+        let (key, revision) = (Key::from_meta(object.metadata()), revision(object.metadata()));
+        let is_cached =
+            self.table_of(object.kind()).is_some_and(|table| table.index().contains_revision(&key, revision));
+        if is_cached { None } else { self.put(object) }
     }
 
     /// From here on the world holds objects of this kind too, though no planner acts on it: so much of them as the
     /// garbage collector needs. Owners of kinds that a world does not hold count as there.
-    pub fn know(&mut self, (api_version, kind): KindName, is_namespaced: bool) {
+    pub fn register_kind(&mut self, (api_version, kind): KindName, is_namespaced: bool) {
         if !Self::KINDS.contains(&(api_version, kind)) {
-            let definition = self.definitions.iter().find(|definition| definition.world_kind() == kind);
+            let definition = self.definitions.iter().find(|definition| definition.qualified_kind() == kind);
             let plural = definition.map(|definition| definition.spec.names.plural.clone());
-            let new = || Other { api_version, is_namespaced, plural, objects: Table::default() };
+            let new = || PartialTable { api_version, is_namespaced, plural, objects: Table::default() };
             self.others.entry(kind).or_insert_with(new);
         }
     }
@@ -403,14 +406,14 @@ impl World {
     }
 
     /// Whether the namespace has an object of this kind (`LimitRange`), on which no planner acts.
-    pub(crate) fn has_other(&self, kind: &str, namespace: &str) -> bool {
+    pub(crate) fn has_partial(&self, kind: &str, namespace: &str) -> bool {
         self.others.get(kind).is_some_and(|other| other.objects.in_namespace(namespace).next().is_some())
     }
 
     /// The world holds no objects of this kind any more: its definition is gone.
-    pub fn forget(&mut self, kind: KindName) -> Vec<Change> {
-        let gone = self.others.remove(kind.1).map(|other| other.objects).unwrap_or_default();
-        gone.iter().map(|old| Change { old: Some(Arc::clone(old).into()), new: None }).collect()
+    pub fn unregister_kind(&mut self, kind: KindName) -> Vec<Change> {
+        let removed = self.others.remove(kind.1).map(|other| other.objects).unwrap_or_default();
+        removed.iter().map(|old| Change { old: Some(Arc::clone(old).into()), new: None }).collect()
     }
 
     /// How the world calls the kind of an object ([`KindName`]).
@@ -421,7 +424,7 @@ impl World {
     }
 
     /// The objects of a kind of which the world holds only who owns whom.
-    pub(crate) fn objects_of(&self, kind: &str) -> Vec<Object> {
+    pub(crate) fn partial_objects(&self, kind: &str) -> Vec<Object> {
         let other = self.others.get(kind).into_iter();
         other.flat_map(|other| other.objects.iter()).cloned().map(Object::from).collect()
     }
@@ -430,10 +433,10 @@ impl World {
     /// the kind, nobody could say whether the owners are there.
     pub fn owned_by_kind(&self, (api_version, kind): KindName) -> Vec<Change> {
         let group = |version: &str| version.split('/').next().unwrap_or_default().to_owned();
-        let (kind, of) = (others::plain(kind), group(api_version));
+        let (kind, owner_group) = (partial::strip_group(kind), group(api_version));
         let is_owned = |object: &Object| {
             let owners = object.metadata().owner_references.iter().flatten();
-            owners.into_iter().any(|owner| owner.kind == kind && group(&owner.api_version) == of)
+            owners.into_iter().any(|owner| owner.kind == kind && group(&owner.api_version) == owner_group)
         };
         let owned = self.objects().into_iter().filter(is_owned);
         owned.map(|object| Change { old: Some(object.clone()), new: Some(object) }).collect()
@@ -456,7 +459,7 @@ world! {
     namespaces: Namespace;
     nodes: Node;
     leases: Lease;
-    pods: Pod => PodFacts, Placements;
+    pods: Pod => CachedPodFields, Placements;
     services: Service => (), ServicesByLabel;
     endpoints: Endpoints;
     endpoint_slices: EndpointSlice => (), SlicesByService;
@@ -489,7 +492,7 @@ world! {
 }
 
 /// The pods of a cluster.
-pub(crate) type Pods = Table<Pod, PodFacts, Placements>;
+pub(crate) type Pods = Table<Pod, CachedPodFields, Placements>;
 
 /// The reference of a typed object.
 pub fn object_ref<K: Resource + Metadata<Ty = ObjectMeta>>(object: &K) -> ObjectRef {

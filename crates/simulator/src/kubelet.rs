@@ -125,7 +125,7 @@ async fn live(sim: Arc<Sim>, process: &Arc<Process>, node: &str) {
     for (uid, key) in sandboxes.iter().filter(|(uid, key)| !kubelet.is_current(uid, key)) {
         kubelet.begin(uid, key, &mut tasks);
     }
-    let known: Vec<Key> = informers.world().pods.iter().map(|pod| Key::of(&pod.metadata)).collect();
+    let known: Vec<Key> = informers.world().pods.iter().map(|pod| Key::from_meta(&pod.metadata)).collect();
     for key in known {
         kubelet.look_at(&key, &mut tasks);
     }
@@ -142,7 +142,7 @@ async fn live(sim: Arc<Sim>, process: &Arc<Process>, node: &str) {
 
 fn tell(change: &Change) -> Option<News> {
     match change.new.as_ref().or(change.old.as_ref())? {
-        Object::Pod(pod) => Some(News::Pod(Key::of(&pod.metadata))),
+        Object::Pod(pod) => Some(News::Pod(Key::from_meta(&pod.metadata))),
         Object::PersistentVolumeClaim(_)
         | Object::PersistentVolume(_)
         | Object::StorageClass(_)
@@ -246,7 +246,11 @@ impl Kubelet {
 
     /// Whether it is written of the node that it is not well.
     fn is_doubted(&self) -> bool {
-        self.informers.world().nodes.get("", &self.node).is_some_and(|node| planner::nodes::is_doubted(node))
+        self.informers
+            .world()
+            .nodes
+            .get("", &self.node)
+            .is_some_and(|node| planner::nodes::is_marked_not_ready(node))
     }
 
     async fn beat(&self) {
@@ -297,7 +301,7 @@ impl Kubelet {
                 vec![Action::Delete { target: volume, resource_version: None, grace_period: None }]
             }
             // Directories have room for anything.
-            VolumeAction::Grow(growth) => growth.then,
+            VolumeAction::Expand(growth) => growth.on_success,
             // Nobody takes any here.
             VolumeAction::Snapshot(_) => Vec::new(),
         };

@@ -113,7 +113,7 @@ impl Machines {
                 container_id: format!("sim://{uid}/{}.{}", id.name, id.attempt),
                 image: String::new(),
                 image_id: String::new(),
-                asked_image: String::new(),
+                spec_image: String::new(),
                 resources: Default::default(),
             });
         }

@@ -8,7 +8,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Container, Pod, PodStatus};
 use planner::pod_actions::{
     ContainerId, ImageState, PodAction, PodPlan, ProbeState, Record, Sandbox, Snapshot, Volumes, plan,
-    resizable,
+    resizable_containers,
 };
 use planner::world::object_ref;
 use planner::{Action, Key};
@@ -202,7 +202,7 @@ impl Worker {
             post_start: std::collections::BTreeSet::new(),
             config_retries: std::collections::BTreeSet::new(),
             probes: probes.collect(),
-            resize_refused: None,
+            resize_rejection: None,
             resize_errors: BTreeMap::new(),
             resize_retries: std::collections::BTreeSet::new(),
         }
@@ -363,7 +363,7 @@ fn script(kubelet: &Kubelet, pod: &Pod, id: &ContainerId) -> Script {
 /// The runs, with the resources that the pod's spec asks for.
 fn with_resources(pod: &Pod, records: &[Record]) -> Vec<Record> {
     let asked = |name: &str| {
-        let container = resizable(pod).find(|container| container.name == name);
+        let container = resizable_containers(pod).find(|container| container.name == name);
         container.and_then(|container| container.resources.clone()).unwrap_or_default()
     };
     records.iter().map(|record| Record { resources: asked(&record.id.name), ..record.clone() }).collect()

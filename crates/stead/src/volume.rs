@@ -19,7 +19,7 @@ use std::time::SystemTime;
 
 use anyhow::{Context, Result, bail};
 use k8s_openapi::api::core::v1::PersistentVolume;
-use planner::volume_binder::adoption::Found;
+use planner::volume_binder::adoption::OrphanedVolume;
 use volumes::{Backing, VolumeSpec, Volumes};
 
 use crate::instance::Instance;
@@ -266,7 +266,7 @@ async fn adopt(instance: &Instance, volumes: &Volumes, objects: &Objects, spec: 
         format!("there is no node {node:?}: volumes belong to the node that runs in this data directory")
     })?;
     volumes.reassign(spec)?;
-    let found = Found {
+    let found = OrphanedVolume {
         name: name.clone(),
         path: volumes.place(name)?.display().to_string(),
         capacity_bytes: spec.capacity_bytes,

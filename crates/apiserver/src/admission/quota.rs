@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use apimachinery::meta::ObjectExt;
 use apimachinery::status::Status;
-use planner::resource_quota::Item;
+use planner::resource_quota::QuotaItem;
 use registry::Scope;
 use registry::nodes::{Operation, Write};
 use store::Error;
@@ -42,7 +42,7 @@ impl ApiServer {
         write: &Write<'_>,
         dry_run: bool,
     ) -> Result<Option<AdmissionGuard>, Status> {
-        let can_consume = write.operation == Operation::Create || Item::can_grow(&write.kind.resource());
+        let can_consume = write.operation == Operation::Create || QuotaItem::can_grow(&write.kind.resource());
         if !can_consume || write.kind.scope == Scope::Cluster {
             return Ok(guard);
         }
@@ -72,8 +72,9 @@ impl QuotaTracker {
     ) -> Result<Option<ReservationGuard>, Status> {
         let resource = write.kind.resource();
         let decode_error = |error: serde_json::Error| Status::internal(error.to_string());
-        let new = Item::read(&resource, write.new.clone()).map_err(decode_error)?;
-        let old = (write.operation == Operation::Update).then(|| Item::read(&resource, write.old.clone()));
+        let new = QuotaItem::read(&resource, write.new.clone()).map_err(decode_error)?;
+        let old =
+            (write.operation == Operation::Update).then(|| QuotaItem::read(&resource, write.old.clone()));
         let old = old.transpose().map_err(decode_error)?;
         let mut usage = self.usage.lock().await;
         // Before the store is asked: what ends in between is found by what it tells.

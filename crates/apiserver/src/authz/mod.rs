@@ -8,7 +8,7 @@ pub(crate) mod restriction;
 mod rules;
 
 use apimachinery::status::Status;
-use planner::snapshot::commands;
+use planner::snapshot::hooks;
 use registry::Subresource;
 use registry::nodes::{self, Graph, Opinion};
 use registry::rbac::{Attributes, Decision};
@@ -86,7 +86,7 @@ pub(crate) async fn authorize_snapshot_commands(
     if !target.kind.has(Subresource::Exec) {
         return Ok(());
     }
-    let Some(key) = commands::changed_annotation(new, old) else { return Ok(()) };
+    let Some(key) = hooks::changed_annotation(new, old) else { return Ok(()) };
     let exec =
         Attributes { subresource: route::path_segment(Subresource::Exec), ..create_attributes(target) };
     if decide(api, user, &exec).await?.allowed {

@@ -4,7 +4,7 @@ use std::sync::{PoisonError, RwLockReadGuard};
 
 use jiff::{SignedDuration, Timestamp};
 use planner::World;
-use planner::horizontal_pod_autoscaler::Memories;
+use planner::horizontal_pod_autoscaler::AutoscalerStates;
 use tokio::sync::watch;
 
 use super::Informers;
@@ -30,7 +30,7 @@ impl Informers {
             let mut world = self.write();
             world.heartbeats.shift(step);
             // Autoscalers start again as after a restart: their stabilization windows are meaningless now.
-            world.autoscaling = Memories::default();
+            world.autoscaling = AutoscalerStates::default();
             self.clock_offset.send_modify(|offset| *offset += step);
         }
         (lock(), now)

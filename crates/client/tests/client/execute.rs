@@ -27,12 +27,12 @@ fn set() -> ObjectRef {
 }
 
 fn create(name: &str) -> [Action; 2] {
-    let event = Action::Record {
-        about: set(),
+    let event = Action::RecordEvent {
+        subject: set(),
         event_type: EventType::Normal,
         reason: "SuccessfulCreate".into(),
         message: format!("create Pod {name} in StatefulSet db successful"),
-        failed: Some(format!("create Pod {name} in StatefulSet db failed error")),
+        failure_message: Some(format!("create Pod {name} in StatefulSet db failed error")),
     };
     [Action::Create(pod(name, 0)), event]
 }
@@ -71,7 +71,7 @@ async fn custom_resource_scale_uses_served_version() {
     let executor = Executor::new(api.client.clone(), informers, recorder);
     let target = ObjectRef { api_version: "db.example.com/v1alpha1".into(), kind: "PodSet".into(), ..set() };
     let subject = Key::new("default", "scaler");
-    let plan = Plan { actions: vec![Action::Measure { about: subject, target }], ..Plan::default() };
+    let plan = Plan { actions: vec![Action::FetchMetrics { subject, target }], ..Plan::default() };
     executor.execute(&plan).await.unwrap();
     assert_eq!(api.next().await.path, "/apis/db.example.com/v1/namespaces/default/podsets/db/scale");
     assert_eq!(api.next().await.path, "/apis/metrics.k8s.io/v1beta1/namespaces/default/pods");
@@ -101,7 +101,7 @@ async fn custom_and_external_metrics_are_fetched() {
     })));
     let recorder = Recorder::new(api.client.clone(), "test-controller", "here", clock());
     let executor = Executor::new(api.client.clone(), informers, recorder);
-    let measure = Action::Measure { about: Key::new("default", "scaler"), target: set() };
+    let measure = Action::FetchMetrics { subject: Key::new("default", "scaler"), target: set() };
     executor.execute(&Plan { actions: vec![measure], ..Plan::default() }).await.unwrap();
     assert_eq!(api.next().await.path, "/apis/metrics.k8s.io/v1beta1/namespaces/default/pods");
     let custom = "/apis/custom.metrics.k8s.io/v1beta2/namespaces/default";

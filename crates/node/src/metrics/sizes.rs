@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 use planner::claimed_volumes;
-use planner::node_pressure::PodUse;
+use planner::node_pressure::PodUsage;
 use tokio::time::{Instant, timeout};
 
 use super::CACHE_TTL;
@@ -22,7 +22,7 @@ const SCAN_WAIT_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug, Default)]
 pub(super) struct PodDiskUsage {
     /// What goes with the pod.
-    pub(super) pod: PodUse,
+    pub(super) pod: PodUsage,
     /// Bytes in the volumes of its claims, by the volumes' names in the pod.
     pub(super) claims: BTreeMap<String, u64>,
 }

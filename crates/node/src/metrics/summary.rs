@@ -8,7 +8,7 @@ use std::time::Duration;
 use apimachinery::time::format_seconds;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
-use planner::node_pressure::DiskUse;
+use planner::node_pressure::DiskUsage;
 use planner::{Key, claimed_volumes};
 use runtime::{PodUsage, Usage};
 use serde_json::{Value, json};
@@ -78,7 +78,7 @@ impl Window {
     }
 
     /// What somebody has written to a file system that others write to as well.
-    fn shared_fs_stats(&self, filesystem: &Room, used: DiskUse) -> Value {
+    fn shared_fs_stats(&self, filesystem: &Room, used: DiskUsage) -> Value {
         let mut stats = self.fs_stats(filesystem);
         (stats["usedBytes"], stats["inodesUsed"]) = (used.bytes.into(), used.inodes.into());
         stats
@@ -90,7 +90,7 @@ fn usage(sample: &Sample, uid: &str) -> PodUsage {
 }
 
 fn pod_stats(window: &Window, pod: &Pod, before: &PodUsage, after: &PodUsage) -> Value {
-    let key = Key::of(&pod.metadata);
+    let key = Key::from_meta(&pod.metadata);
     let started = pod.status.as_ref().and_then(|status| status.start_time.as_ref());
     let containers = after.containers.iter().map(|(name, used)| {
         // One that was started again counts from nothing.

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use planner::volume_binder::provisioner::is_ours;
+use planner::volume_binder::provisioner::is_provisioned_by_stead;
 use planner::volume_binder::volume_of;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
@@ -39,7 +39,7 @@ pub(super) async fn register(registry: &mut Registry, host: &Arc<Host>) {
     let claims: Vec<(PvcLabels, String)> = {
         let world = host.informers.world();
         let bound = world.claims.iter().filter_map(|claim| {
-            let volume = volume_of(&world, claim).filter(|volume| is_ours(volume))?;
+            let volume = volume_of(&world, claim).filter(|volume| is_provisioned_by_stead(volume))?;
             let (namespace, name) = (claim.metadata.namespace.clone()?, claim.metadata.name.clone()?);
             Some((PvcLabels { namespace, persistentvolumeclaim: name }, volume.metadata.name.clone()?))
         });

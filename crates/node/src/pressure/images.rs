@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use planner::EventType;
-use planner::node_pressure::{Band, ImageUses, Room, reasons};
+use planner::node_pressure::{Capacity, ImageGcPolicy, ImageRecords, reasons};
 use planner::pod_actions::is_terminal;
 use tokio::time::Instant;
 
@@ -20,28 +20,28 @@ const GC_PERIOD: Duration = Duration::from_secs(300);
 
 pub(super) struct ImageCollector {
     host: Arc<Host>,
-    uses: ImageUses,
+    uses: ImageRecords,
     next_run: Instant,
     has_failed: bool,
 }
 
 impl ImageCollector {
     pub(super) fn new(host: Arc<Host>) -> Self {
-        Self { host, uses: ImageUses::default(), next_run: Instant::now(), has_failed: false }
+        Self { host, uses: ImageRecords::default(), next_run: Instant::now(), has_failed: false }
     }
 
     /// Notes now and then which images are used, and removes others when the disk is fuller than it should be.
-    pub(super) async fn garbage_collect(&mut self, disk: Room) {
+    pub(super) async fn garbage_collect(&mut self, disk: Capacity) {
         if Instant::now() < self.next_run {
             return;
         }
         self.next_run = Instant::now() + GC_PERIOD;
         let policy = self.host.config.pressure.image_gc;
-        if !policy.is_passed(disk) {
+        if !policy.is_exceeded(disk) {
             self.detect_images().await;
             return;
         }
-        let target = policy.target(disk);
+        let target = policy.target_available(disk);
         self.remove_until(|disk| disk.available >= target).await;
         let after_gc = measure::observe(&self.host).disk;
         if after_gc.available >= target {
@@ -52,7 +52,7 @@ impl ImageCollector {
             "Insufficient free disk space on the node's image filesystem ({}% of {} used). Failed to free sufficient \
              space by deleting unused images (freed {} bytes). Investigate disk usage, as it could be used by active \
              images, logs, volumes, or other data.",
-            Band::used(disk),
+            ImageGcPolicy::used_percent(disk),
             format_size(disk.capacity),
             after_gc.available.saturating_sub(disk.available)
         );
@@ -67,7 +67,7 @@ impl ImageCollector {
         self.remove_until(|_| false).await;
     }
 
-    async fn remove_until(&mut self, is_enough: impl Fn(Room) -> bool) {
+    async fn remove_until(&mut self, is_enough: impl Fn(Capacity) -> bool) {
         let mut tried = HashSet::new();
         // Each time anew: while one was removed, a pod may have come that needs the next.
         while let Some((in_use, observed_at)) = self.detect_images().await {
@@ -107,7 +107,7 @@ impl ImageCollector {
                 .and_then(|pulled_at| Timestamp::try_from(pulled_at).ok());
             (image.id, pulled_at.unwrap_or(observed_at), is_used)
         });
-        self.uses.note(observed, observed_at);
+        self.uses.observe(observed, observed_at);
         Some((layers, observed_at))
     }
 

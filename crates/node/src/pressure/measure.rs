@@ -5,30 +5,30 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Pod, Volume};
-use planner::node_pressure::{ContainerUse, DiskUse, Observed, PodUse, Resource, Room};
+use planner::node_pressure::{Capacity, ContainerUsage, DiskUsage, Observations, PodUsage, Resource};
 
 use crate::container_config::annotation_keys;
 use crate::host::Host;
 use crate::{metrics, pod_volumes};
 
 /// What the machine has left. Images, pods and volumes lie on one disk; what is allocated for volumes is no part of it.
-pub(super) fn observe(host: &Host) -> Observed {
+pub(super) fn observe(host: &Host) -> Observations {
     let capacity = u64::try_from(host.memory).unwrap_or_default();
     let used = metrics::host_memory().memory_working_set;
-    let memory = Room { available: capacity.saturating_sub(used), capacity };
+    let memory = Capacity { available: capacity.saturating_sub(used), capacity };
     let Ok(disk) = rustix::fs::statvfs(host.data_dir()) else {
-        return Observed { memory, ..Observed::default() };
+        return Observations { memory, ..Observations::default() };
     };
     let capacity = (disk.f_blocks * disk.f_frsize).saturating_sub(host.volumes.allocated());
-    Observed {
+    Observations {
         memory,
-        disk: Room { available: disk.f_bavail * disk.f_frsize, capacity },
-        inodes: Room { available: disk.f_favail, capacity: disk.f_files },
+        disk: Capacity { available: disk.f_bavail * disk.f_frsize, capacity },
+        inodes: Capacity { available: disk.f_favail, capacity: disk.f_files },
     }
 }
 
 /// What a pod uses of this: of memory, or of the disk, for which every file of it is looked at.
-pub(super) async fn pod_use(host: &Arc<Host>, pod: &Arc<Pod>, resource: Resource) -> PodUse {
+pub(super) async fn pod_use(host: &Arc<Host>, pod: &Arc<Pod>, resource: Resource) -> PodUsage {
     let uid = pod.metadata.uid.clone().unwrap_or_default();
     // One that has ended a moment ago uses nothing.
     let containers = host.runtime.containers(&uid).await.unwrap_or_default();
@@ -45,17 +45,17 @@ pub(super) async fn pod_use(host: &Arc<Host>, pod: &Arc<Pod>, resource: Resource
 }
 
 /// `names` are those of the containers, by the runtime's ids.
-async fn memory(host: &Host, uid: &str, names: &BTreeMap<String, String>) -> PodUse {
+async fn memory(host: &Host, uid: &str, names: &BTreeMap<String, String>) -> PodUsage {
     let stats = host.runtime.pod_sandbox_stats(uid).await.unwrap_or_default();
     let containers = stats.containers.iter().filter_map(|(id, used)| {
         let memory = used.memory_working_set;
-        Some((names.get(id)?.clone(), ContainerUse { memory, ..ContainerUse::default() }))
+        Some((names.get(id)?.clone(), ContainerUsage { memory, ..ContainerUsage::default() }))
     });
     let containers = containers.collect();
-    PodUse { memory: stats.pod.memory_working_set, containers, ..PodUse::default() }
+    PodUsage { memory: stats.pod.memory_working_set, containers, ..PodUsage::default() }
 }
 
-async fn disk(host: &Host, pod: &Pod, uid: &str, names: &BTreeMap<String, String>) -> PodUse {
+async fn disk(host: &Host, pod: &Pod, uid: &str, names: &BTreeMap<String, String>) -> PodUsage {
     let layers = host.runtime.writable_layers(uid).await.unwrap_or_default();
     let layers = layers.into_iter().filter_map(|(id, layer)| Some((names.get(&id)?.clone(), layer)));
     let mut container_dirs: Vec<(String, PathBuf)> = layers.collect();
@@ -70,7 +70,7 @@ async fn disk(host: &Host, pod: &Pod, uid: &str, names: &BTreeMap<String, String
         volumes.map(|volume| (volume.name.clone(), folder.join(&volume.name))).collect();
     let managed = ["etc", "messages"].map(|name| host.pod_dir(uid).join(name));
     let scan = tokio::task::spawn_blocking(move || {
-        let mut used = PodUse::default();
+        let mut used = PodUsage::default();
         for (container, folder) in container_dirs {
             let (dir_usage, disk) = (size(&folder), &mut used.containers.entry(container).or_default().disk);
             disk.bytes += dir_usage.bytes;
@@ -86,9 +86,9 @@ async fn disk(host: &Host, pod: &Pod, uid: &str, names: &BTreeMap<String, String
     scan.await.unwrap_or_default()
 }
 
-fn size(dir: &Path) -> DiskUse {
+fn size(dir: &Path) -> DiskUsage {
     let size = volumes::tree_size(dir);
-    DiskUse { bytes: size.bytes, inodes: size.files }
+    DiskUsage { bytes: size.bytes, inodes: size.files }
 }
 
 /// Whether the volume is on the node's disk and goes with the pod (`IsLocalEphemeralVolume`).

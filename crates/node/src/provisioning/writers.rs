@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use futures::FutureExt;
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Pod;
-use planner::snapshot::commands::Commands;
+use planner::snapshot::hooks::SnapshotHooks;
 use planner::volume_binder::inventory;
 use planner::world::object_ref;
 use planner::{EventType, ObjectRef};
@@ -54,7 +54,7 @@ impl PodWriters {
     fn pods(&self) -> Vec<Pod> {
         let Some((namespace, claim)) = &self.claim else { return Vec::new() };
         let world = self.host.informers.world();
-        let users = inventory::users(&world, namespace, claim);
+        let users = inventory::pods_using_claim(&world, namespace, claim);
         let is_local = |pod: &&Pod| {
             pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref()) == Some(&self.host.config.name)
         };
@@ -71,13 +71,14 @@ impl PodWriters {
 
     /// Runs `before-snapshot` in all pods that have it.
     async fn run_before_hooks(&self) -> Result<(), String> {
-        if self.pods().iter().any(|pod| Commands::of(pod).is_ok_and(|commands| !commands.are_none())) {
+        if self.pods().iter().any(|pod| SnapshotHooks::parse(pod).is_ok_and(|commands| !commands.is_empty()))
+        {
             let guard = Arc::clone(&self.host.quiesce_lock).lock_owned().await;
             self.lock().guard = Some(guard);
         }
         for pod in self.pods() {
             self.lock().hooked_pods.push(pod.clone());
-            if Commands::of(&pod).is_ok_and(|commands| !commands.after.is_empty()) {
+            if SnapshotHooks::parse(&pod).is_ok_and(|commands| !commands.after.is_empty()) {
                 let marker = marker_path(&self.host, &pod);
                 match std::fs::write(&marker, "") {
                     // Nothing of the pod has begun.
@@ -199,9 +200,9 @@ fn marker_path(host: &Host, pod: &Pod) -> PathBuf {
 }
 
 /// Runs one of the pod's commands, if it has that.
-async fn run_hook(host: &Host, pod: &Pod, select: fn(Commands) -> Vec<String>) -> Result<(), String> {
+async fn run_hook(host: &Host, pod: &Pod, select: fn(SnapshotHooks) -> Vec<String>) -> Result<(), String> {
     let pod_name = format!("pod/{}", pod.metadata.name.as_deref().unwrap_or_default());
-    let commands = Commands::of(pod).map_err(|reason| format!("{pod_name}: {reason}"))?;
+    let commands = SnapshotHooks::parse(pod).map_err(|reason| format!("{pod_name}: {reason}"))?;
     let (timeout, container) = (commands.timeout, commands.container.clone());
     let argv = select(commands);
     if argv.is_empty() {

@@ -44,7 +44,7 @@ impl Handle {
     pub(crate) fn new(pod: Arc<Pod>) -> Arc<Self> {
         Arc::new(Self {
             uid: pod.metadata.uid.clone().unwrap_or_default(),
-            key: Key::of(&pod.metadata),
+            key: Key::from_meta(&pod.metadata),
             pod: Mutex::new(pod),
             removed: AtomicBool::new(false),
             evicted: Mutex::default(),

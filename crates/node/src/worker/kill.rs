@@ -8,7 +8,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::Pod;
 use nix::sys::signal::Signal;
 use planner::EventType;
-use planner::pod_actions::{ContainerId, Record, grace, wants_no_notice};
+use planner::pod_actions::{ContainerId, Record, has_zero_grace_period, remaining_grace_period};
 use runtime::{ContainerConfig, ContainerState, ContainerStatus, SandboxConfig};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -59,7 +59,7 @@ impl Worker {
         if !removed && pod.metadata.deletion_timestamp.is_none() {
             return;
         }
-        let new_deadline = Instant::now() + seconds(grace(pod, removed, now()));
+        let new_deadline = Instant::now() + seconds(remaining_grace_period(pod, removed, now()));
         for deadline in lock(&self.state).killing.values() {
             deadline.send_if_modified(|current| {
                 // Deletion timestamps have whole seconds: less than one is no news.
@@ -73,7 +73,7 @@ impl Worker {
     }
 
     async fn stop(&self, pod: &Pod, id: &ContainerId, after: &[String], mut deadline: Deadline) {
-        if !wants_no_notice(pod) {
+        if !has_zero_grace_period(pod) {
             self.pre_stop(pod, id, &mut deadline).await;
             tokio::select! {
                 () = self.wait_for_all_exits(|run| after.contains(&run.name)) => {}
@@ -84,7 +84,7 @@ impl Worker {
             // Who connects from now on finds another pod.
             self.host.services.wait_for_sync(self.handle.key.clone()).await;
         }
-        if !wants_no_notice(pod) {
+        if !has_zero_grace_period(pod) {
             let signal = self.stop_signal(id).await;
             self.signal(id, signal).await;
             let not_before = Instant::now() + MIN_GRACE_PERIOD;

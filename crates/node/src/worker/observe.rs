@@ -146,7 +146,7 @@ impl Worker {
             config_errors,
             config_retries,
             probes,
-            resize_refused: resize_rejection,
+            resize_rejection,
             resize_errors: resize_errors(&state),
             resize_retries: resize_retries(&state),
         }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Container, LifecycleHandler, Pod};
 use planner::EventType;
-use planner::pod_actions::{ContainerId, Record, after_failure};
+use planner::pod_actions::{ContainerId, Record, restart_message_suffix};
 
 use super::{Worker, lock};
 use crate::hooks::run_hook;
@@ -89,7 +89,7 @@ impl Worker {
                     let (kind, reason) = (EventType::Warning, "FailedPostStartHook");
                     this.host.container_event(&pod, &id.name, kind, reason, &message);
                     let grace = pod.spec.as_ref().and_then(|s| s.termination_grace_period_seconds);
-                    let consequence = after_failure(&pod, &container);
+                    let consequence = restart_message_suffix(&pod, &container);
                     this.kill(
                         &id,
                         grace.unwrap_or(30),

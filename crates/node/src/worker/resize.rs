@@ -6,7 +6,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
 use planner::EventType;
 use planner::pod_actions::{ContainerId, Record, is_resizing};
-use planner::scheduler::ResizeRefusal;
+use planner::scheduler::ResizeRejection;
 use runtime::ContainerConfig;
 use serde_json::{Map, Value, json};
 
@@ -24,7 +24,7 @@ const FAILED: &str = "ResizeError";
 impl Worker {
     /// Why the pod does not get now what its spec asks for, when it has something else. Tells people when that is
     /// news.
-    pub(super) fn check_resize(&self, pod: &Pod, records: &[Record]) -> Option<ResizeRefusal> {
+    pub(super) fn check_resize(&self, pod: &Pod, records: &[Record]) -> Option<ResizeRejection> {
         if !is_resizing(pod, records) || self.is_terminating(pod) {
             lock(&self.state).resize_rejection = None;
             return None;

@@ -121,7 +121,7 @@ impl Worker {
             container_id: format!("stead://{}/{}", self.handle.uid, runtime_id(id)),
             image: image.clone().unwrap_or_default(),
             image_id: String::new(),
-            asked_image: image.unwrap_or_default(),
+            spec_image: image.unwrap_or_default(),
             resources: resources.unwrap_or_default(),
         };
         lock(&self.state).unstarted.insert(id.clone(), record);

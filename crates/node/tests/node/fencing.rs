@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use k8s_openapi::api::core::v1::Pod;
-use planner::fencing::{FENCE_AFTER, GIVEN_UP};
+use planner::fencing::{FENCE_AFTER, FENCED_ANNOTATION};
 use serde_json::json;
 
 use crate::fixture::TestNode;
@@ -27,7 +27,7 @@ fn fenced_pods_terminate_before_node_accepts_new_ones() {
     fixture.mark_fenced();
     let deadline = fixture.fence_deadline().expect("a promise");
     fixture.pod_until("db-0", has_failed);
-    fixture.wait_for_lease_annotation(GIVEN_UP, None);
+    fixture.wait_for_lease_annotation(FENCED_ANNOTATION, None);
     fixture.create("db-1", &json!({}));
     fixture.wait_ready("db-1");
     fixture.wait_for_lease_annotation(FENCE_AFTER, Some("100"));
@@ -43,7 +43,7 @@ fn fenced_pods_terminate_before_node_accepts_new_ones() {
     fixture.mark_fenced();
     fixture.up();
     fixture.pod_until("db-1", has_failed);
-    fixture.wait_for_lease_annotation(GIVEN_UP, None);
+    fixture.wait_for_lease_annotation(FENCED_ANNOTATION, None);
 
     // Nobody promises anything any more: the lease says so first.
     fixture.crash();

@@ -19,7 +19,7 @@ use kube::api::{Api, DeleteParams, ListParams, Patch, PatchParams, PostParams, W
 use kube::{Client, Resource};
 use network::Network;
 use node::Node;
-use planner::fencing::{GIVEN_UP, LEASE_NAMESPACE};
+use planner::fencing::{FENCED_ANNOTATION, LEASE_NAMESPACE};
 use runtime::{Mount, Runtime};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -252,7 +252,8 @@ impl TestNode {
 
     /// Marks the node's lease, as the controllers do when nobody has heard the node for too long.
     pub(crate) fn mark_fenced(&self) {
-        let mark = Patch::Merge(json!({"metadata": {"annotations": {GIVEN_UP: "2026-01-01T00:00:00Z"}}}));
+        let mark =
+            Patch::Merge(json!({"metadata": {"annotations": {FENCED_ANNOTATION: "2026-01-01T00:00:00Z"}}}));
         self.test.block_on(async {
             let leases: Api<Lease> = Api::namespaced(self.client("test"), LEASE_NAMESPACE);
             leases.patch("n", &PatchParams::default(), &mark).await.unwrap();

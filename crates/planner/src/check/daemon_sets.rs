@@ -14,66 +14,66 @@ use crate::pods::{is_available, is_terminal};
 use crate::scheduler::{selects, tolerates};
 use crate::world::{Key, World};
 
-const HASH: &str = "controller-revision-hash";
+const HASH_LABEL: &str = "controller-revision-hash";
 const GENERATION: (&str, &str) = ("deprecated.daemonset.template.generation", "pod-template-generation");
 
 /// What the plan for the set `key` would break, in plain words; empty when it may be carried out.
 pub fn violations(world: &World, key: &Key, plan: &Plan, now: Timestamp) -> Vec<String> {
-    let made = plan.actions.iter().filter_map(|action| match action {
+    let created = plan.actions.iter().filter_map(|action| match action {
         Action::Create(object) if object["kind"] == "Pod" => {
             Some(Pod::read(object.clone().into()).unwrap_or_default())
         }
         _ => None,
     });
-    let made: Vec<Pod> = made.collect();
+    let created: Vec<Pod> = created.collect();
     let set = world.daemon_sets.get(&key.namespace, &key.name);
     let Some((set, spec)) = set.and_then(|set| Some((&**set, set.spec.as_ref()?))) else {
-        return made.iter().map(|_| "makes a pod for a set that is not there".to_owned()).collect();
+        return created.iter().map(|_| "makes a pod for a set that is not there".to_owned()).collect();
     };
     let hash = current_hash(world, set, plan);
-    let mut judge = Judge { world, set, spec, now, hash, found: Vec::new() };
-    judge.creations(&made);
-    judge.deletions(plan);
-    judge.found
+    let mut checker = Checker { world, set, spec, now, hash, violations: Vec::new() };
+    checker.check_creations(&created);
+    checker.check_deletions(plan);
+    checker.violations
 }
 
 /// The hash of the revision that is the newest when the plan is carried out.
 fn current_hash(world: &World, set: &DaemonSet, plan: &Plan) -> String {
-    let hash = |labels: &Value| labels[HASH].as_str().unwrap_or_default().to_owned();
-    let own = world.controller_revisions.owned_by(&set.metadata);
-    let mut all: Vec<(i64, String, String)> = own.map(|revision| told(revision)).collect();
+    let hash = |labels: &Value| labels[HASH_LABEL].as_str().unwrap_or_default().to_owned();
+    let owned = world.controller_revisions.owned_by(&set.metadata);
+    let mut revisions: Vec<(i64, String, String)> = owned.map(|revision| revision_entry(revision)).collect();
     for action in &plan.actions {
         match action {
             Action::Create(object) if object["kind"] == "ControllerRevision" => {
                 let number = object["revision"].as_i64().unwrap_or(0);
-                all.push((number, String::new(), hash(&object["metadata"]["labels"])));
+                revisions.push((number, String::new(), hash(&object["metadata"]["labels"])));
             }
             Action::Patch { target, patch } if target.kind == "ControllerRevision" => {
-                let held = all.iter_mut().find(|(_, name, _)| *name == target.name);
-                if let (Some(held), Some(number)) = (held, patch["revision"].as_i64()) {
-                    held.0 = number;
+                let existing = revisions.iter_mut().find(|(_, name, _)| *name == target.name);
+                if let (Some(existing), Some(number)) = (existing, patch["revision"].as_i64()) {
+                    existing.0 = number;
                 }
             }
             _ => {}
         }
     }
-    all.into_iter().max().map(|(_, _, hash)| hash).unwrap_or_default()
+    revisions.into_iter().max().map(|(_, _, hash)| hash).unwrap_or_default()
 }
 
-fn told(revision: &ControllerRevision) -> (i64, String, String) {
+fn revision_entry(revision: &ControllerRevision) -> (i64, String, String) {
     let labels = revision.metadata.labels.as_ref();
-    let hash = labels.and_then(|labels| labels.get(HASH)).cloned().unwrap_or_default();
+    let hash = labels.and_then(|labels| labels.get(HASH_LABEL)).cloned().unwrap_or_default();
     (revision.revision, revision.metadata.name.clone().unwrap_or_default(), hash)
 }
 
-struct Judge<'w> {
+struct Checker<'w> {
     world: &'w World,
     set: &'w DaemonSet,
     spec: &'w DaemonSetSpec,
     now: Timestamp,
     /// Of the template as it is now.
     hash: String,
-    found: Vec<String>,
+    violations: Vec<String>,
 }
 
 /// The node that a pod is on, or that its affinity leaves it.
@@ -88,40 +88,44 @@ fn node_of(pod: &Pod) -> &str {
     bound.or_else(|| names.next().map(String::as_str)).unwrap_or_default()
 }
 
-impl<'w> Judge<'w> {
-    fn blame(&mut self, broken: bool, rule: impl FnOnce() -> String) {
-        if broken {
-            self.found.push(rule());
+impl<'w> Checker<'w> {
+    fn report_if(&mut self, is_violated: bool, rule: impl FnOnce() -> String) {
+        if is_violated {
+            self.violations.push(rule());
         }
     }
 
     /// The set's pods that count.
-    fn live(&self) -> impl Iterator<Item = &'w Pod> {
+    fn active_pods(&self) -> impl Iterator<Item = &'w Pod> {
         let uid = self.set.metadata.uid.clone();
-        let home = self.set.metadata.namespace.as_deref().unwrap_or_default();
-        self.world.pods.in_namespace(home).map(|pod| &**pod).filter(move |pod| {
+        let namespace = self.set.metadata.namespace.as_deref().unwrap_or_default();
+        self.world.pods.in_namespace(namespace).map(|pod| &**pod).filter(move |pod| {
             let mut owners = pod.metadata.owner_references.iter().flatten();
-            let is_own =
+            let is_owned =
                 owners.any(|owner| owner.controller == Some(true) && Some(&owner.uid) == uid.as_ref());
-            is_own && pod.metadata.deletion_timestamp.is_none() && !is_terminal(pod)
+            is_owned && pod.metadata.deletion_timestamp.is_none() && !is_terminal(pod)
         })
     }
 
     fn is_updated(&self, pod: &Pod) -> bool {
         let labels = pod.metadata.labels.as_ref();
         let label = |key: &str| labels.and_then(|labels| labels.get(key));
-        let generation = self.set.metadata.annotations.as_ref().and_then(|held| held.get(GENERATION.0));
-        label(HASH) == Some(&self.hash) || (generation.is_some() && label(GENERATION.1) == generation)
+        let generation =
+            self.set.metadata.annotations.as_ref().and_then(|existing| existing.get(GENERATION.0));
+        label(HASH_LABEL) == Some(&self.hash) || (generation.is_some() && label(GENERATION.1) == generation)
     }
 
-    fn rolling(&self, field: impl Fn(&Value) -> Value) -> i64 {
+    fn rolling_update_count(&self, field: impl Fn(&Value) -> Value) -> i64 {
         let strategy = serde_json::to_value(&self.spec.update_strategy).unwrap_or_default();
         if strategy["type"] == "OnDelete" {
             return 0;
         }
-        let nodes =
-            self.world.nodes.iter().filter(|node| self.wants(node, &["NoSchedule", "NoExecute"])).count()
-                as i64;
+        let nodes = self
+            .world
+            .nodes
+            .iter()
+            .filter(|node| self.should_run_on(node, &["NoSchedule", "NoExecute"]))
+            .count() as i64;
         match serde_json::from_value(field(&strategy["rollingUpdate"])) {
             Ok(IntOrString::Int(count)) => count.into(),
             Ok(IntOrString::String(share)) => {
@@ -133,11 +137,11 @@ impl<'w> Judge<'w> {
     }
 
     fn surges(&self) -> bool {
-        self.rolling(|rolling| rolling["maxSurge"].clone()) > 0
+        self.rolling_update_count(|rolling| rolling["maxSurge"].clone()) > 0
     }
 
     /// Whether the template means the node, taints of other effects aside.
-    fn wants(&self, node: &Node, effects: &[&str]) -> bool {
+    fn should_run_on(&self, node: &Node, effects: &[&str]) -> bool {
         let spec = self.spec.template.spec.clone().unwrap_or_default();
         let labels = node.metadata.labels.clone().unwrap_or_default();
         let has_labels =
@@ -146,71 +150,83 @@ impl<'w> Judge<'w> {
         let required = affinity.and_then(|a| a.required_during_scheduling_ignored_during_execution.as_ref());
         let is_named = spec.node_name.is_none_or(|name| Some(name) == node.metadata.name);
         // What says how a node is keeps no daemon away, apart from one without network.
-        let is_state = |key: &str| {
+        let is_condition_taint = |key: &str| {
             let state = key.strip_prefix("node.kubernetes.io/").unwrap_or_default();
             matches!(state, "disk-pressure" | "memory-pressure" | "pid-pressure" | "unschedulable")
                 || (state == "network-unavailable" && spec.host_network == Some(true))
         };
         let taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
-        let mut in_the_way =
-            taints.filter(|taint| effects.contains(&taint.effect.as_str())).filter(|taint| {
-                let is_unwell =
-                    matches!(&*taint.key, "node.kubernetes.io/not-ready" | "node.kubernetes.io/unreachable");
-                let is_minded = if taint.effect == "NoExecute" { !is_unwell } else { !is_state(&taint.key) };
-                is_minded && !spec.tolerations.iter().flatten().any(|held| tolerates(held, taint))
-            });
-        is_named && has_labels && required.is_none_or(|s| selects(s, node)) && in_the_way.next().is_none()
+        let mut blocking = taints.filter(|taint| effects.contains(&taint.effect.as_str())).filter(|taint| {
+            let is_not_ready =
+                matches!(&*taint.key, "node.kubernetes.io/not-ready" | "node.kubernetes.io/unreachable");
+            let applies =
+                if taint.effect == "NoExecute" { !is_not_ready } else { !is_condition_taint(&taint.key) };
+            applies && !spec.tolerations.iter().flatten().any(|existing| tolerates(existing, taint))
+        });
+        is_named && has_labels && required.is_none_or(|s| selects(s, node)) && blocking.next().is_none()
     }
 
-    fn creations(&mut self, made: &[Pod]) {
-        let is_going = self.set.metadata.deletion_timestamp.is_some();
-        self.blame(is_going && !made.is_empty(), || "makes pods for a set that is being deleted".to_owned());
-        for (number, pod) in made.iter().enumerate() {
+    fn check_creations(&mut self, created: &[Pod]) {
+        let is_terminating = self.set.metadata.deletion_timestamp.is_some();
+        self.report_if(is_terminating && !created.is_empty(), || {
+            "makes pods for a set that is being deleted".to_owned()
+        });
+        for (number, pod) in created.iter().enumerate() {
             let node_name = node_of(pod);
             let node = self.world.nodes.get("", node_name);
-            let is_wanted = node.is_some_and(|node| self.wants(node, &["NoSchedule", "NoExecute"]));
-            self.blame(!is_wanted, || format!("makes a pod for node {node_name:?}, which is to have none"));
-            let is_second = made[..number].iter().any(|other| node_of(other) == node_name);
-            let there: Vec<&Pod> = self.live().filter(|held| node_of(held) == node_name).collect();
-            let replaces = self.surges() && there.iter().all(|held| !self.is_updated(held));
-            self.blame(is_second || (!there.is_empty() && !replaces), || {
+            let is_wanted = node.is_some_and(|node| self.should_run_on(node, &["NoSchedule", "NoExecute"]));
+            self.report_if(!is_wanted, || {
+                format!("makes a pod for node {node_name:?}, which is to have none")
+            });
+            let is_second = created[..number].iter().any(|other| node_of(other) == node_name);
+            let node_pods: Vec<&Pod> =
+                self.active_pods().filter(|existing| node_of(existing) == node_name).collect();
+            let replaces = self.surges() && node_pods.iter().all(|existing| !self.is_updated(existing));
+            self.report_if(is_second || (!node_pods.is_empty() && !replaces), || {
                 format!("makes a second pod for {node_name}")
             });
-            self.blame(!self.is_updated(pod), || format!("makes a pod of an older template for {node_name}"));
+            self.report_if(!self.is_updated(pod), || {
+                format!("makes a pod of an older template for {node_name}")
+            });
         }
     }
 
     /// Judges what is taken away from nodes that are to have a pod, and where no other is left.
-    fn deletions(&mut self, plan: &Plan) {
+    fn check_deletions(&mut self, plan: &Plan) {
         let deleted = plan.actions.iter().filter_map(|action| match action {
             Action::Delete { target, .. } if target.kind == "Pod" => Some(target.uid.as_str()),
             _ => None,
         });
         let deleted: Vec<&str> = deleted.collect();
-        let goes = |pod: &Pod| deleted.contains(&pod.metadata.uid.as_deref().unwrap_or_default());
-        let serves = |pod: &Pod| is_available(pod, self.spec.min_ready_seconds.unwrap_or(0), self.now);
-        let (mut without, mut taken, mut current) = (0, 0, Vec::new());
-        for node in self.world.nodes.iter().filter(|node| self.wants(node, &["NoSchedule", "NoExecute"])) {
-            let there: Vec<&Pod> =
-                self.live().filter(|pod| Some(node_of(pod)) == node.metadata.name.as_deref()).collect();
-            let had = there.iter().any(|pod| serves(pod));
-            let has = there.iter().any(|pod| serves(pod) && !goes(pod));
+        let is_deleted = |pod: &Pod| deleted.contains(&pod.metadata.uid.as_deref().unwrap_or_default());
+        let is_serving = |pod: &Pod| is_available(pod, self.spec.min_ready_seconds.unwrap_or(0), self.now);
+        let (mut unavailable, mut disrupted, mut current) = (0, 0, Vec::new());
+        for node in
+            self.world.nodes.iter().filter(|node| self.should_run_on(node, &["NoSchedule", "NoExecute"]))
+        {
+            let node_pods: Vec<&Pod> = self
+                .active_pods()
+                .filter(|pod| Some(node_of(pod)) == node.metadata.name.as_deref())
+                .collect();
+            let was_available = node_pods.iter().any(|pod| is_serving(pod));
+            let stays_available = node_pods.iter().any(|pod| is_serving(pod) && !is_deleted(pod));
             // Of two that should not be there, the one that is kept may not be available yet.
-            taken += i64::from(had && !has && there.len() == 1);
-            without += i64::from(!has);
-            if there.iter().all(|pod| goes(pod)) {
-                current.extend(there.into_iter().filter(|pod| self.is_updated(pod)));
+            disrupted += i64::from(was_available && !stays_available && node_pods.len() == 1);
+            unavailable += i64::from(!stays_available);
+            if node_pods.iter().all(|pod| is_deleted(pod)) {
+                current.extend(node_pods.into_iter().filter(|pod| self.is_updated(pod)));
             }
         }
-        let most = self.rolling(|rolling| rolling["maxUnavailable"].clone());
+        let max_unavailable = self.rolling_update_count(|rolling| rolling["maxUnavailable"].clone());
         let is_on_delete =
             self.spec.update_strategy.as_ref().and_then(|s| s.type_.as_deref()) == Some("OnDelete");
-        let most = if most == 0 && !self.surges() && !is_on_delete { 1 } else { most };
-        self.blame(taken > 0 && without > most, || {
-            format!("leaves {without} nodes without a pod that is available; {most} may be")
+        let max_unavailable =
+            if max_unavailable == 0 && !self.surges() && !is_on_delete { 1 } else { max_unavailable };
+        self.report_if(disrupted > 0 && unavailable > max_unavailable, || {
+            format!("leaves {unavailable} nodes without a pod that is available; {max_unavailable} may be")
         });
         for pod in current {
-            self.blame(true, || format!("deletes {:?}, which is as it is to be", pod.metadata.name));
+            self.report_if(true, || format!("deletes {:?}, which is as it is to be", pod.metadata.name));
         }
     }
 }

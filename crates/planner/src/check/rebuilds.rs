@@ -14,14 +14,14 @@ use crate::world::{Key, World};
 
 /// What the plan for the set `key` would break, in plain words; empty when it may be carried out.
 pub fn violations(world: &World, key: &Key, plan: &Plan, _now: Timestamp) -> Vec<String> {
-    let mut found = Vec::new();
-    let mut kept = Vec::new();
+    let mut problems = Vec::new();
+    let mut retained = Vec::new();
     let mut deleted = false;
     for action in &plan.actions {
         match action {
             Action::Patch { target, patch } if target.kind == "PersistentVolume" => {
                 if patch["spec"]["persistentVolumeReclaimPolicy"] == "Retain" {
-                    kept.push(target.name.as_str());
+                    retained.push(target.name.as_str());
                 }
             }
             Action::Patch { patch, .. } if patch.as_object().is_some_and(|fields| fields.len() == 1) => {
@@ -29,7 +29,7 @@ pub fn violations(world: &World, key: &Key, plan: &Plan, _now: Timestamp) -> Vec
                 if fields
                     .is_none_or(|fields| fields.keys().any(|key| key != "uid" && key != "resourceVersion"))
                 {
-                    found.push(format!("changes {patch}"));
+                    problems.push(format!("changes {patch}"));
                 }
             }
             Action::Delete { target, .. } if target.kind == "PersistentVolumeClaim" => {
@@ -37,64 +37,64 @@ pub fn violations(world: &World, key: &Key, plan: &Plan, _now: Timestamp) -> Vec
                 let claim = world.claims.get(&target.namespace, &target.name);
                 let claim = claim.filter(|claim| claim.metadata.uid.as_deref() == Some(&target.uid));
                 match claim {
-                    Some(claim) => found.extend(broken(world, claim, &kept)),
-                    None => found.push(format!("deletes {}, which is not there", target.name)),
+                    Some(claim) => problems.extend(pvc_deletion_violations(world, claim, &retained)),
+                    None => problems.push(format!("deletes {}, which is not there", target.name)),
                 }
             }
-            Action::Record { .. } => {}
-            other => found.push(format!("does {other:?}")),
+            Action::RecordEvent { .. } => {}
+            other => problems.push(format!("does {other:?}")),
         }
     }
     let set = world.stateful_sets.get(&key.namespace, &key.name);
     if let Some(set) = set.filter(|_| deleted) {
         let annotations = set.metadata.annotations.as_ref();
-        if annotations.and_then(|all| all.get(WHEN_NODE_LOST)).is_none_or(|held| held != REBUILD) {
-            found.push("rebuilds a set that did not ask for it".to_owned());
+        if annotations.and_then(|all| all.get(WHEN_NODE_LOST)).is_none_or(|existing| existing != REBUILD) {
+            problems.push("rebuilds a set that did not ask for it".to_owned());
         }
-        let (copies, wanted) = copies(world, set);
-        if copies * 2 <= wanted {
-            found.push(format!("rebuilds with {copies} of {wanted} to copy from"));
+        let (ready_count, desired) = ready_and_desired(world, set);
+        if ready_count * 2 <= desired {
+            problems.push(format!("rebuilds with {ready_count} of {desired} to copy from"));
         }
     }
-    found
+    problems
 }
 
 /// What is wrong with the deletion of a claim, when these volumes are kept already.
-fn broken(world: &World, claim: &PersistentVolumeClaim, kept: &[&str]) -> Vec<String> {
+fn pvc_deletion_violations(world: &World, claim: &PersistentVolumeClaim, retained: &[&str]) -> Vec<String> {
     let name = claim.metadata.name.as_deref().unwrap_or_default();
     let ns = claim.metadata.namespace.as_deref().unwrap_or_default();
-    let mut found = Vec::new();
+    let mut problems = Vec::new();
     let uses = |pod: &&Pod| {
         let has_node = pod.spec.as_ref().is_some_and(|spec| spec.node_name.is_some());
         has_node && !is_terminal(pod) && claim_names(pod).any(|used| used == name)
     };
     if let Some(pod) = world.pods.in_namespace(ns).map(|pod| &**pod).find(uses) {
-        found.push(format!(
+        problems.push(format!(
             "deletes {name}, which {} may still use",
             pod.metadata.name.as_deref().unwrap_or_default()
         ));
     }
     let volume = claim.spec.as_ref().and_then(|spec| spec.volume_name.as_deref()).unwrap_or_default();
-    let held = world.volumes.get("", volume);
-    let stays = |volume: &PersistentVolume| {
+    let existing = world.volumes.get("", volume);
+    let is_retained = |volume: &PersistentVolume| {
         let policy = volume.spec.as_ref().and_then(|spec| spec.persistent_volume_reclaim_policy.as_deref());
         policy == Some("Retain")
     };
-    if !kept.contains(&volume) && !held.is_some_and(|volume| stays(volume)) {
-        found.push(format!("deletes {name} and with it the data of {volume}"));
+    if !retained.contains(&volume) && !existing.is_some_and(|volume| is_retained(volume)) {
+        problems.push(format!("deletes {name} and with it the data of {volume}"));
     }
-    found
+    problems
 }
 
 /// How many pods of the set are Ready, and how many replicas it has.
-fn copies(world: &World, set: &StatefulSet) -> (i64, i64) {
+fn ready_and_desired(world: &World, set: &StatefulSet) -> (i64, i64) {
     let pods = world.pods.in_namespace(set.metadata.namespace.as_deref().unwrap_or_default());
-    let own = pods.filter(|pod| {
+    let owned = pods.filter(|pod| {
         let owners = pod.metadata.owner_references.as_deref().unwrap_or_default();
         owners.iter().any(|owner| Some(&owner.uid) == set.metadata.uid.as_ref())
     });
     let ready =
-        own.filter(|pod| pod.metadata.deletion_timestamp.is_none() && is_running_and_ready(pod)).count();
-    let wanted = set.spec.as_ref().and_then(|spec| spec.replicas).map_or(1, i64::from);
-    (i64::try_from(ready).unwrap_or(i64::MAX), wanted)
+        owned.filter(|pod| pod.metadata.deletion_timestamp.is_none() && is_running_and_ready(pod)).count();
+    let desired = set.spec.as_ref().and_then(|spec| spec.replicas).map_or(1, i64::from);
+    (i64::try_from(ready).unwrap_or(i64::MAX), desired)
 }

@@ -12,7 +12,7 @@ use crate::world::{Key, World};
 
 /// What the plan for the object `key` would break, in plain words; empty when it may be carried out.
 pub(crate) fn violations<K: Replicated>(world: &World, key: &Key, plan: &Plan) -> Vec<String> {
-    let made = plan.actions.iter().filter(|action| matches!(action, Action::Create(_))).count();
+    let created = plan.actions.iter().filter(|action| matches!(action, Action::Create(_))).count();
     let deleted: Vec<&str> = plan
         .actions
         .iter()
@@ -21,15 +21,15 @@ pub(crate) fn violations<K: Replicated>(world: &World, key: &Key, plan: &Plan) -
             _ => None,
         })
         .collect();
-    let mut found = Vec::new();
-    let Some(set) = K::all(world).get(&key.namespace, &key.name) else {
+    let mut problems = Vec::new();
+    let Some(set) = K::table(world).get(&key.namespace, &key.name) else {
         if !plan.actions.is_empty() {
-            found.push("acts for what is not there".to_owned());
+            problems.push("acts for what is not there".to_owned());
         }
-        return found;
+        return problems;
     };
     let (kind, meta) = (K::KIND, Metadata::metadata(&**set));
-    let wanted = usize::try_from(set.spec_replicas().unwrap_or(1)).unwrap_or(0);
+    let desired = usize::try_from(set.spec_replicas().unwrap_or(1)).unwrap_or(0);
     let active: Vec<&Pod> = world
         .pods
         .in_namespace(&key.namespace)
@@ -37,28 +37,35 @@ pub(crate) fn violations<K: Replicated>(world: &World, key: &Key, plan: &Plan) -
         .filter(|pod| is_owned(meta, &pod.metadata))
         .filter(|pod| pod.metadata.deletion_timestamp.is_none() && !is_terminal(pod))
         .collect();
-    let (going, staying): (Vec<&Pod>, Vec<&Pod>) = active
+    let (removed, remaining): (Vec<&Pod>, Vec<&Pod>) = active
         .iter()
         .copied()
         .partition(|pod| deleted.contains(&pod.metadata.uid.as_deref().unwrap_or_default()));
-    let mut blame = |broken: bool, rule: String| {
-        if broken {
-            found.push(rule);
+    let mut report_if = |is_violated: bool, rule: String| {
+        if is_violated {
+            problems.push(rule);
         }
     };
-    blame(
-        meta.deletion_timestamp.is_some() && made > 0,
+    report_if(
+        meta.deletion_timestamp.is_some() && created > 0,
         format!("makes pods for a {kind} that is being deleted"),
     );
-    blame(made > 0 && active.len() + made > wanted, format!("makes {made} pods beside {}", active.len()));
-    blame(going.len() < deleted.len(), format!("deletes pods that do not count for the {kind}"));
-    blame(!going.is_empty() && staying.len() < wanted, format!("leaves {} of {wanted} pods", staying.len()));
-    let is_unfair = going.iter().any(|pod| is_ready(pod)) && staying.iter().any(|pod| !is_ready(pod));
-    blame(is_unfair, "deletes a pod that is Ready and keeps one that is not".to_owned());
-    found
+    report_if(
+        created > 0 && active.len() + created > desired,
+        format!("makes {created} pods beside {}", active.len()),
+    );
+    report_if(removed.len() < deleted.len(), format!("deletes pods that do not count for the {kind}"));
+    report_if(
+        !removed.is_empty() && remaining.len() < desired,
+        format!("leaves {} of {desired} pods", remaining.len()),
+    );
+    let is_wrong_order =
+        removed.iter().any(|pod| is_ready(pod)) && remaining.iter().any(|pod| !is_ready(pod));
+    report_if(is_wrong_order, "deletes a pod that is Ready and keeps one that is not".to_owned());
+    problems
 }
 
 fn is_owned(owner: &ObjectMeta, meta: &ObjectMeta) -> bool {
     let mut owners = meta.owner_references.iter().flatten();
-    owners.any(|held| held.controller == Some(true) && Some(&held.uid) == owner.uid.as_ref())
+    owners.any(|reference| reference.controller == Some(true) && Some(&reference.uid) == owner.uid.as_ref())
 }

@@ -8,48 +8,48 @@ use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use super::due::{Due, in_words};
-use super::{View, reasons};
+use super::due::{ScheduledRun, format_missed};
+use super::{CronJobView, reasons};
 use crate::job::finished;
 use crate::objects::{annotation, controller_ref, is_terminating, name};
 use crate::plan::{Action, EventType, Plan};
 use crate::world::{object_ref, to_value};
 
 /// The annotation of a job that says when it was due; those that somebody made by hand have none.
-const SCHEDULED: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
+const SCHEDULED_ANNOTATION: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
 
 /// The jobs that were made by the clock and have not ended, the oldest first.
-pub(super) fn active<'v>(view: &'v View<'_>) -> Vec<&'v Arc<Job>> {
-    let runs = |job: &&Arc<Job>| {
+pub(super) fn active<'v>(view: &'v CronJobView<'_>) -> Vec<&'v Arc<Job>> {
+    let is_running = |job: &&Arc<Job>| {
         finished(job).is_none()
             && !is_terminating(&job.metadata)
-            && annotation(&job.metadata, SCHEDULED).is_some()
+            && annotation(&job.metadata, SCHEDULED_ANNOTATION).is_some()
     };
-    let mut jobs: Vec<&Arc<Job>> = view.jobs.iter().copied().filter(runs).collect();
-    jobs.sort_by_key(|job| begun(job));
+    let mut jobs: Vec<&Arc<Job>> = view.jobs.iter().copied().filter(is_running).collect();
+    jobs.sort_by_key(|job| start_order(job));
     jobs
 }
 
 /// When a job began, and its name where that is the same; one that has not begun comes last.
-pub(super) fn begun(job: &Job) -> (bool, Option<Timestamp>, String) {
+pub(super) fn start_order(job: &Job) -> (bool, Option<Timestamp>, String) {
     let since = job.status.as_ref().and_then(|status| status.start_time.as_ref()).map(|time| time.0);
     (since.is_none(), since, name(&job.metadata).to_owned())
 }
 
 /// Makes the job of this time, unless there is one of its name.
-pub(super) fn make(view: &View<'_>, schedule: &Schedule, due: &Due, plan: &mut Plan) {
+pub(super) fn create(view: &CronJobView<'_>, schedule: &Schedule, due: &ScheduledRun, plan: &mut Plan) {
     let cron = view.cron;
-    let own = format!("{}-{}", name(&cron.metadata), due.at.as_second().div_euclid(60));
-    if view.world.jobs.get(cron.metadata.namespace.as_deref().unwrap_or_default(), &own).is_some() {
+    let job_name = format!("{}-{}", name(&cron.metadata), due.at.as_second().div_euclid(60));
+    if view.world.jobs.get(cron.metadata.namespace.as_deref().unwrap_or_default(), &job_name).is_some() {
         return;
     }
     let template = view.spec.job_template.clone();
     let meta = template.metadata.unwrap_or_default();
     let mut annotations = meta.annotations.unwrap_or_default();
-    annotations.insert(SCHEDULED.to_owned(), schedule.format_local(due.at));
+    annotations.insert(SCHEDULED_ANNOTATION.to_owned(), schedule.format_local(due.at));
     let job = Job {
         metadata: ObjectMeta {
-            name: Some(own.clone()),
+            name: Some(job_name.clone()),
             namespace: cron.metadata.namespace.clone(),
             labels: meta.labels,
             annotations: Some(annotations),
@@ -59,36 +59,46 @@ pub(super) fn make(view: &View<'_>, schedule: &Schedule, due: &Due, plan: &mut P
         spec: template.spec,
         status: None,
     };
-    let about = object_ref(cron);
+    let involved_object = object_ref(cron);
     plan.actions.push(Action::Create(to_value(&job)));
-    plan.record_write(&about, "Create", format!("Created job {own}"), "Error creating job".to_owned());
+    plan.record_write(
+        &involved_object,
+        "Create",
+        format!("Created job {job_name}"),
+        "Error creating job".to_owned(),
+    );
     if due.missed > 0 {
         let message = format!(
-            "Missed {} before {}: nobody made jobs then, and {own} is the only one that is made up for",
-            in_words(due.missed),
+            "Missed {} before {}: nobody made jobs then, and {job_name} is the only one that is made up for",
+            format_missed(due.missed),
             schedule.format_local(due.at)
         );
-        plan.record(&about, EventType::Warning, reasons::MISSED_SCHEDULE, message);
+        plan.record(&involved_object, EventType::Warning, reasons::MISSED_SCHEDULE, message);
     }
 }
 
-pub(super) fn delete(view: &View<'_>, job: &Job, plan: &mut Plan) {
+pub(super) fn delete(view: &CronJobView<'_>, job: &Job, plan: &mut Plan) {
     plan.actions.push(crate::objects::delete(job));
-    let (about, job) = (object_ref(view.cron), name(&job.metadata));
-    plan.record_write(&about, "Delete", format!("Deleted job {job}"), format!("Deleted job: {job}"));
+    let (involved_object, job) = (object_ref(view.cron), name(&job.metadata));
+    plan.record_write(
+        &involved_object,
+        "Delete",
+        format!("Deleted job {job}"),
+        format!("Deleted job: {job}"),
+    );
 }
 
 /// Deletes the oldest jobs that have ended, beyond those that shall stay.
-pub(super) fn do_plan_history(view: &View<'_>, plan: &mut Plan) {
+pub(super) fn do_plan_history(view: &CronJobView<'_>, plan: &mut Plan) {
     let limits = [
         ("Complete", view.spec.successful_jobs_history_limit),
         ("Failed", view.spec.failed_jobs_history_limit),
     ];
-    for (end, limit) in limits {
+    for (outcome, limit) in limits {
         let Some(limit) = limit.and_then(|limit| usize::try_from(limit).ok()) else { continue };
-        let ended = view.jobs.iter().filter(|job| finished(job) == Some(end));
+        let ended = view.jobs.iter().filter(|job| finished(job) == Some(outcome));
         let mut ended: Vec<&&Arc<Job>> = ended.filter(|job| !is_terminating(&job.metadata)).collect();
-        ended.sort_by_key(|job| Reverse(begun(job)));
+        ended.sort_by_key(|job| Reverse(start_order(job)));
         ended.iter().skip(limit).for_each(|job| delete(view, job, plan));
     }
 }

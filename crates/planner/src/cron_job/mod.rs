@@ -15,10 +15,10 @@ use k8s_openapi::api::batch::v1::{CronJob, CronJobSpec, Job};
 
 use crate::Planner;
 use crate::explain::{Fix, Remedy};
-use crate::objects::{controller_of, is_going, name, namespace, spoken};
+use crate::objects::{controller_of, display_name, is_self_or_namespace_terminating, name, namespace};
 use crate::plan::Plan;
 use crate::world::{Key, KindName, Object, World, object_ref};
-use due::Due;
+use due::ScheduledRun;
 
 /// Why a CronJob waits: the reasons in its plan's `waiting_on`.
 pub mod reasons {
@@ -54,14 +54,14 @@ impl Planner for CronJobPlanner {
 
     fn keys(&self, world: &World, object: &Object) -> Vec<Key> {
         match object {
-            Object::CronJob(cron) => vec![Key::of(&cron.metadata)],
+            Object::CronJob(cron) => vec![Key::from_meta(&cron.metadata)],
             Object::Job(job) => {
                 let owner = controller_of(&job.metadata).filter(|owner| owner.kind == "CronJob");
                 owner.map(|owner| Key::new(namespace(&job.metadata), &owner.name)).into_iter().collect()
             }
-            Object::Namespace(home) => {
-                let crons = world.cron_jobs.in_namespace(name(&home.metadata));
-                crons.map(|cron| Key::of(&cron.metadata)).collect()
+            Object::Namespace(ns) => {
+                let crons = world.cron_jobs.in_namespace(name(&ns.metadata));
+                crons.map(|cron| Key::from_meta(&cron.metadata)).collect()
             }
             _ => Vec::new(),
         }
@@ -71,14 +71,14 @@ impl Planner for CronJobPlanner {
         let mut plan = Plan::default();
         let Some(cron) = world.cron_jobs.get(&key.namespace, &key.name) else { return plan };
         let jobs = world.jobs.controlled_by(&cron.metadata).map(|(job, _)| job).collect();
-        let view = View { world, cron, spec: cron.spec.clone(), jobs, now };
-        let start = view.start(&mut plan);
+        let view = CronJobView { world, cron, spec: cron.spec.clone(), jobs, now };
+        let start = view.start_due_job(&mut plan);
         status::do_plan_status(&view, start.as_ref(), &mut plan);
         jobs::do_plan_history(&view, &mut plan);
         plan
     }
 
-    fn standing(&self, _world: &World, object: &Object, now: Timestamp) -> Option<String> {
+    fn status_summary(&self, _world: &World, object: &Object, now: Timestamp) -> Option<String> {
         let Object::CronJob(cron) = object else { return None };
         let spec = &cron.spec;
         let schedule = due::schedule(spec).ok()?;
@@ -90,7 +90,7 @@ impl Planner for CronJobPlanner {
 }
 
 /// A CronJob and its jobs.
-struct View<'w> {
+struct CronJobView<'w> {
     world: &'w World,
     cron: &'w CronJob,
     spec: CronJobSpec,
@@ -98,32 +98,33 @@ struct View<'w> {
     now: Timestamp,
 }
 
-impl View<'_> {
+impl CronJobView<'_> {
     /// Makes the job that is due, if one is and may be; answers which.
-    fn start(&self, plan: &mut Plan) -> Option<Due> {
+    fn start_due_job(&self, plan: &mut Plan) -> Option<ScheduledRun> {
         let cron = self.cron;
-        if is_going(self.world, &cron.metadata) {
+        if is_self_or_namespace_terminating(self.world, &cron.metadata) {
             plan.wait(cron, cron, reasons::BEING_DELETED, "it is being deleted".to_owned());
             return None;
         }
         if self.spec.suspend == Some(true) {
             plan.wait(cron, cron, reasons::SUSPENDED, "it is suspended (spec.suspend)".to_owned());
-            let (own, flag) = (name(&cron.metadata), crate::explain::flag(namespace(&cron.metadata)));
-            plan.advise(Fix::run(
+            let (cron_name, flag) =
+                (name(&cron.metadata), crate::explain::namespace_flag(namespace(&cron.metadata)));
+            plan.suggest_fix(Fix::run(
                 Remedy::Unsuspend,
                 "let it go on",
-                format!(r#"stead patch cronjob {own}{flag} -p '{{"spec":{{"suspend":false}}}}'"#),
+                format!(r#"stead patch cronjob {cron_name}{flag} -p '{{"spec":{{"suspend":false}}}}'"#),
             ));
             return None;
         }
         let schedule = match due::schedule(&self.spec) {
             Ok(schedule) => schedule,
-            Err(why) => {
+            Err(error) => {
                 plan.wait(
                     cron,
                     cron,
                     reasons::INVALID_SCHEDULE,
-                    format!("its schedule cannot be read: {why}"),
+                    format!("its schedule cannot be read: {error}"),
                 );
                 return None;
             }
@@ -132,13 +133,13 @@ impl View<'_> {
             // Never too early, whatever the clock's fractions are.
             plan.requeue(next.duration_since(self.now).max(SignedDuration::from_millis(1)));
         }
-        self.explain_last(plan);
+        self.report_last_failure(plan);
         let due = due::due(self, &schedule)?;
         let running = jobs::active(self);
         if self.spec.concurrency_policy.as_deref() == Some("Forbid")
             && let Some(first) = running.first()
         {
-            let (due, job) = (schedule.format_local(due.at), spoken(&object_ref(&***first)));
+            let (due, job) = (schedule.format_local(due.at), display_name(&object_ref(&***first)));
             let message =
                 format!("the job of {due} waits for {job} to end, as spec.concurrencyPolicy is Forbid");
             plan.wait(cron, &***first, reasons::JOB_ALREADY_ACTIVE, message);
@@ -147,14 +148,14 @@ impl View<'_> {
         if self.spec.concurrency_policy.as_deref() == Some("Replace") {
             running.iter().for_each(|job| jobs::delete(self, job, plan));
         }
-        jobs::make(self, &schedule, &due, plan);
+        jobs::create(self, &schedule, &due, plan);
         Some(due)
     }
 
     /// Leads from a CronJob to the job that went wrong.
-    fn explain_last(&self, plan: &mut Plan) {
+    fn report_last_failure(&self, plan: &mut Plan) {
         let ended = self.jobs.iter().filter(|job| crate::job::finished(job).is_some());
-        let last = ended.max_by_key(|job| jobs::begun(job));
+        let last = ended.max_by_key(|job| jobs::start_order(job));
         if let Some(job) = last.filter(|job| crate::job::finished(job) == Some("Failed")) {
             let message = format!("its last job, {}, has failed", name(&job.metadata));
             plan.wait_since(None, self.cron, &***job, reasons::LAST_JOB_FAILED, message);

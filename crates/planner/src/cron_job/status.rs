@@ -3,8 +3,8 @@
 use k8s_openapi::api::batch::v1::{CronJob, CronJobStatus, Job};
 use k8s_openapi::api::core::v1::ObjectReference;
 
-use super::due::Due;
-use super::{View, jobs};
+use super::due::ScheduledRun;
+use super::{CronJobView, jobs};
 use crate::job::finished;
 use crate::numbers::time;
 use crate::objects::{name, uid};
@@ -12,12 +12,12 @@ use crate::plan::{Action, EventType, Plan};
 use crate::world::{object_ref, to_value};
 
 /// Writes the status when it says something else than before. `start` is the job that the plan makes before that.
-pub(super) fn do_plan_status(view: &View<'_>, start: Option<&Due>, plan: &mut Plan) {
-    let held = view.cron.status.clone().unwrap_or_default();
+pub(super) fn do_plan_status(view: &CronJobView<'_>, start: Option<&ScheduledRun>, plan: &mut Plan) {
+    let old_status = view.cron.status.clone().unwrap_or_default();
     let mut status = CronJobStatus {
         active: Some(jobs::active(view).into_iter().map(|job| reference(job)).collect())
             .filter(|active: &Vec<_>| !active.is_empty()),
-        ..held.clone()
+        ..old_status.clone()
     };
     if let Some(due) = start {
         status.last_schedule_time = Some(time(due.at));
@@ -25,29 +25,31 @@ pub(super) fn do_plan_status(view: &View<'_>, start: Option<&Due>, plan: &mut Pl
     let successes = view.jobs.iter().filter(|job| finished(job) == Some("Complete"));
     let last =
         successes.filter_map(|job| job.status.as_ref()?.completion_time.clone()).max_by_key(|time| time.0);
-    if last.as_ref().map(|time| time.0) > held.last_successful_time.as_ref().map(|time| time.0) {
+    if last.as_ref().map(|time| time.0) > old_status.last_successful_time.as_ref().map(|time| time.0) {
         status.last_successful_time = last;
     }
-    if status == held {
+    if status == old_status {
         return;
     }
     let cron = CronJob { status: Some(status), ..view.cron.clone() };
     plan.actions.push(Action::ReplaceStatus(to_value(&cron)));
-    tell_of_ends(view, &held, plan);
+    record_finished_jobs(view, &old_status, plan);
 }
 
 /// Says of jobs that the status does not name any more what became of them.
-fn tell_of_ends(view: &View<'_>, held: &CronJobStatus, plan: &mut Plan) {
-    let about = object_ref(view.cron);
-    for told in held.active.iter().flatten() {
-        let job = view.jobs.iter().find(|job| Some(uid(&job.metadata)) == told.uid.as_deref());
-        let name = told.name.as_deref().unwrap_or_default();
+fn record_finished_jobs(view: &CronJobView<'_>, old_status: &CronJobStatus, plan: &mut Plan) {
+    let involved_object = object_ref(view.cron);
+    for active_ref in old_status.active.iter().flatten() {
+        let job = view.jobs.iter().find(|job| Some(uid(&job.metadata)) == active_ref.uid.as_deref());
+        let name = active_ref.name.as_deref().unwrap_or_default();
         let (reason, message) = match job.map(|job| finished(job)) {
-            Some(Some(end)) => ("SawCompletedJob", format!("Saw completed job: {name}, condition: {end}")),
+            Some(Some(outcome)) => {
+                ("SawCompletedJob", format!("Saw completed job: {name}, condition: {outcome}"))
+            }
             Some(None) => continue,
             None => ("MissingJob", format!("Active job went missing: {name}")),
         };
-        plan.record(&about, EventType::Normal, reason, message);
+        plan.record(&involved_object, EventType::Normal, reason, message);
     }
 }
 

@@ -13,8 +13,8 @@ use k8s_openapi::Resource;
 use serde_json::json;
 
 use crate::Planner;
-use crate::objects::{guarded_patch, has_finalizer, is_terminating, name, remove_finalizer, spoken};
-use crate::plan::{Action, ObjectRef, Plan, Waiting, deleted_since};
+use crate::objects::{display_name, guarded_patch, has_finalizer, is_terminating, name, remove_finalizer};
+use crate::plan::{Action, ObjectRef, Plan, Waiting, deletion_requested_at};
 use crate::world::{Key, KindName, Object, World, object_ref};
 pub use types::{
     CustomResourceDefinition, DefinitionCondition, DefinitionNames, DefinitionSpec, DefinitionStatus,
@@ -22,7 +22,7 @@ pub use types::{
 };
 
 /// The finalizer of a definition that stands for its objects.
-pub const CLEANUP: &str = "customresourcecleanup.apiextensions.k8s.io";
+pub const CLEANUP_FINALIZER: &str = "customresourcecleanup.apiextensions.k8s.io";
 
 /// Why a definition waits: the reasons in `waiting_on`.
 pub mod reasons {
@@ -33,9 +33,9 @@ pub mod reasons {
 }
 
 /// The controller of definitions.
-pub struct Definitions;
+pub struct CrdPlanner;
 
-impl Planner for Definitions {
+impl Planner for CrdPlanner {
     fn name(&self) -> &'static str {
         "crd-finalizer"
     }
@@ -50,12 +50,14 @@ impl Planner for Definitions {
     }
 
     fn keys(&self, world: &World, object: &Object) -> Vec<Key> {
-        let concerns = |other: &CustomResourceDefinition| match object {
+        let is_affected = |other: &CustomResourceDefinition| match object {
             Object::CustomResourceDefinition(changed) => {
                 changed.spec.group == other.spec.group
-                    && (!other.is("NamesAccepted") || changed.metadata.name == other.metadata.name)
+                    && (!other.has_condition("NamesAccepted") || changed.metadata.name == other.metadata.name)
             }
-            Object::Partial(_) => is_terminating(&other.metadata) && other.world_kind() == object.kind().1,
+            Object::Partial(_) => {
+                is_terminating(&other.metadata) && other.qualified_kind() == object.kind().1
+            }
             _ => false,
         };
         // Few objects are custom ones.
@@ -67,12 +69,12 @@ impl Planner for Definitions {
         world
             .definitions
             .iter()
-            .filter(|other| concerns(other))
-            .map(|other| Key::of(&other.metadata))
+            .filter(|other| is_affected(other))
+            .map(|other| Key::from_meta(&other.metadata))
             .collect()
     }
 
-    fn standing(&self, _world: &World, object: &Object, _now: Timestamp) -> Option<String> {
+    fn status_summary(&self, _world: &World, object: &Object, _now: Timestamp) -> Option<String> {
         let Object::CustomResourceDefinition(definition) = object else { return None };
         let served = definition.spec.versions.iter().filter(|version| version.served);
         let versions: Vec<&str> = served.map(|version| version.name.as_str()).collect();
@@ -83,10 +85,10 @@ impl Planner for Definitions {
         let mut plan = Plan::default();
         let Some(definition) = world.definitions.get("", &key.name) else { return plan };
         if is_terminating(&definition.metadata) {
-            if has_finalizer(&definition.metadata, CLEANUP) {
+            if has_finalizer(&definition.metadata, CLEANUP_FINALIZER) {
                 do_plan_cleanup(world, definition, &mut plan);
             }
-        } else if !definition.is("NamesAccepted") {
+        } else if !definition.has_condition("NamesAccepted") {
             do_plan_names(world, definition, &mut plan);
         }
         plan
@@ -95,8 +97,8 @@ impl Planner for Definitions {
 
 /// Deletes the objects, then lets the definition go.
 fn do_plan_cleanup(world: &World, definition: &CustomResourceDefinition, plan: &mut Plan) {
-    let kind = definition.world_kind();
-    let objects = world.objects_of(&kind);
+    let kind = definition.qualified_kind();
+    let objects = world.partial_objects(&kind);
     for object in objects.iter().filter(|object| !is_terminating(object.metadata())) {
         plan.actions.push(Action::Delete {
             target: object.reference(),
@@ -105,7 +107,9 @@ fn do_plan_cleanup(world: &World, definition: &CustomResourceDefinition, plan: &
         });
     }
     let Some(first) = objects.first() else {
-        if let Some(api_version) = definition.served_version().filter(|_| definition.is("Established")) {
+        if let Some(api_version) =
+            definition.served_version().filter(|_| definition.has_condition("Established"))
+        {
             // The last ones may not have been heard of yet.
             let kind = definition.spec.names.kind.clone();
             let any = ObjectRef {
@@ -117,20 +121,22 @@ fn do_plan_cleanup(world: &World, definition: &CustomResourceDefinition, plan: &
             };
             plan.actions.push(Action::ExpectGone(any));
         }
-        plan.actions.push(remove_finalizer(definition, CLEANUP));
+        plan.actions.push(remove_finalizer(definition, CLEANUP_FINALIZER));
         return;
     };
-    let (who, on) = (spoken(&object_ref(definition)), spoken(&first.reference()));
+    let (crd_name, instance_name) = (display_name(&object_ref(definition)), display_name(&first.reference()));
     let message = match objects.len() {
-        1 => format!("{who} goes once {on}, which is of its kind, is gone"),
-        count => format!("{who} goes once the {count} objects of its kind are gone, {on} among them"),
+        1 => format!("{crd_name} goes once {instance_name}, which is of its kind, is gone"),
+        count => format!(
+            "{crd_name} goes once the {count} objects of its kind are gone, {instance_name} among them"
+        ),
     };
     plan.waiting_on.push(Waiting {
-        who: object_ref(definition),
-        on: first.reference(),
+        waiter: object_ref(definition),
+        blocker: first.reference(),
         reason: reasons::INSTANCES_REMAIN,
         message,
-        since: deleted_since(&definition.metadata),
+        since: deletion_requested_at(&definition.metadata),
         fix: None,
     });
 }
@@ -140,31 +146,31 @@ fn do_plan_names(world: &World, definition: &CustomResourceDefinition, plan: &mu
     let mut others = world.definitions.iter().filter(|other| {
         other.spec.group == definition.spec.group && other.metadata.name != definition.metadata.name
     });
-    let asked = &definition.spec.names;
+    let requested = &definition.spec.names;
     let resources = |names: &DefinitionNames| {
         let mut all = names.short_names.clone();
         all.extend([names.plural.clone(), names.singular.clone()]);
         all
     };
-    let clash = |other: &&Arc<CustomResourceDefinition>| {
-        let taken = &other.status.accepted_names;
-        let (ours, theirs) = (resources(asked), resources(taken));
-        ours.iter().any(|word| theirs.contains(word))
-            || [&asked.kind, &asked.list_kind]
+    let conflicts = |other: &&Arc<CustomResourceDefinition>| {
+        let accepted = &other.status.accepted_names;
+        let (ours, theirs) = (resources(requested), resources(accepted));
+        ours.iter().any(|resource| theirs.contains(resource))
+            || [&requested.kind, &requested.list_kind]
                 .iter()
-                .any(|kind| **kind == taken.kind || **kind == taken.list_kind)
+                .any(|kind| **kind == accepted.kind || **kind == accepted.list_kind)
     };
-    let Some(other) = others.find(clash) else {
+    let Some(other) = others.find(conflicts) else {
         plan.actions.push(guarded_patch(definition, json!({})));
         return;
     };
-    let said = definition.status.conditions.iter().find(|known| known.type_ == "NamesAccepted");
-    let said = said.map_or("a name is already in use", |known| known.message.as_str());
+    let conflict = definition.status.conditions.iter().find(|condition| condition.type_ == "NamesAccepted");
+    let conflict = conflict.map_or("a name is already in use", |condition| condition.message.as_str());
     plan.waiting_on.push(Waiting {
-        who: object_ref(definition),
-        on: object_ref(&**other),
+        waiter: object_ref(definition),
+        blocker: object_ref(&**other),
         reason: reasons::NAMES_TAKEN,
-        message: format!("its kind is not served: {said} by {}", name(&other.metadata)),
+        message: format!("its kind is not served: {conflict} by {}", name(&other.metadata)),
         since: None,
         fix: Some(
             "give it other names, or delete the other definition (this deletes all its objects)".into(),

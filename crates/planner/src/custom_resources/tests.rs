@@ -20,47 +20,47 @@ fn definition(plural: &str, kind: &str, is_accepted: bool) -> Value {
 }
 
 fn plan(world: &World, name: &str) -> Plan {
-    Definitions.plan(world, &Key::new("", name), Timestamp::UNIX_EPOCH)
+    CrdPlanner.plan(world, &Key::new("", name), Timestamp::UNIX_EPOCH)
 }
 
 #[test]
-fn a_definition_goes_after_the_objects_of_its_kind() {
+fn crd_is_deleted_after_its_custom_resources() {
     let mut world = World::default();
     let mut pets = definition("pets", "Pet", true);
     pets["metadata"]["deletionTimestamp"] = "2026-01-01T00:00:00Z".into();
-    pets["metadata"]["finalizers"] = json!([CLEANUP]);
+    pets["metadata"]["finalizers"] = json!([CLEANUP_FINALIZER]);
     world.apply(DEFINITION, pets).expect("a definition");
-    world.know(PET, true);
+    world.register_kind(PET, true);
     let rex = json!({"metadata": {"name": "rex", "namespace": "a", "uid": "1", "resourceVersion": "2"}});
     let change = world.apply(PET, rex).expect("an object").expect("news");
-    let keys = Definitions.keys(&world, &change.new.expect("it"));
+    let keys = CrdPlanner.keys(&world, &change.new.expect("it"));
     assert_eq!(keys, [Key::new("", "pets.zoo.example.com")]);
 
-    let held = plan(&world, "pets.zoo.example.com");
-    let [Action::Delete { target, .. }] = held.actions.as_slice() else { panic!("{held:?}") };
+    let blocked = plan(&world, "pets.zoo.example.com");
+    let [Action::Delete { target, .. }] = blocked.actions.as_slice() else { panic!("{blocked:?}") };
     assert_eq!((&*target.api_version, &*target.kind, &*target.name), ("zoo.example.com/v1", "Pet", "rex"));
-    assert_eq!(held.waiting_on[0].reason, reasons::INSTANCES_REMAIN);
+    assert_eq!(blocked.waiting_on[0].reason, reasons::INSTANCES_REMAIN);
 
     world.remove(PET, &Key::new("a", "rex"), 3).expect("it was there");
-    let free = plan(&world, "pets.zoo.example.com");
-    let [Action::ExpectGone(any), Action::Patch { patch, .. }] = free.actions.as_slice() else {
-        panic!("{free:?}")
+    let unblocked = plan(&world, "pets.zoo.example.com");
+    let [Action::ExpectGone(any), Action::Patch { patch, .. }] = unblocked.actions.as_slice() else {
+        panic!("{unblocked:?}")
     };
     assert_eq!((&*any.kind, &*any.name), ("Pet", ""));
     assert_eq!(patch["metadata"]["finalizers"], json!([]));
 }
 
 #[test]
-fn names_are_asked_for_again_when_they_are_free() {
+fn conflicting_names_are_retried_when_free() {
     let mut world = World::default();
     world.apply(DEFINITION, definition("pets", "Pet", true)).expect("a definition");
     world.apply(DEFINITION, definition("animals", "Pet", false)).expect("a definition");
-    let taken = plan(&world, "animals.zoo.example.com");
-    assert_eq!((taken.actions.len(), taken.waiting_on[0].reason), (0, reasons::NAMES_TAKEN));
+    let conflicting = plan(&world, "animals.zoo.example.com");
+    assert_eq!((conflicting.actions.len(), conflicting.waiting_on[0].reason), (0, reasons::NAMES_TAKEN));
     world.remove(DEFINITION, &Key::new("", "pets.zoo.example.com"), 5).expect("it was there");
-    let free = plan(&world, "animals.zoo.example.com");
-    assert!(matches!(free.actions.as_slice(), [Action::Patch { .. }]), "{free:?}");
-    assert!(free.waiting_on.is_empty());
+    let unblocked = plan(&world, "animals.zoo.example.com");
+    assert!(matches!(unblocked.actions.as_slice(), [Action::Patch { .. }]), "{unblocked:?}");
+    assert!(unblocked.waiting_on.is_empty());
 }
 
 #[test]
@@ -68,7 +68,7 @@ fn quotas_count_objects_by_the_plural_of_their_definition() {
     const SHEEP: KindName = ("zoo.example.com/v1", "Sheep.zoo.example.com");
     let mut world = World::default();
     world.apply(DEFINITION, definition("sheep", "Sheep", true)).expect("a definition");
-    world.know(SHEEP, true);
+    world.register_kind(SHEEP, true);
     let quota = json!({"metadata": {"name": "small", "namespace": "a", "uid": "1", "resourceVersion": "2"},
         "spec": {"hard": {"count/sheep.zoo.example.com": "9"}}});
     world.apply(("v1", "ResourceQuota"), quota).expect("a quota");

@@ -86,8 +86,8 @@ pub struct DefinitionCondition {
 
 impl CustomResourceDefinition {
     /// Whether the condition is `True`.
-    pub fn is(&self, condition: &str) -> bool {
-        self.status.conditions.iter().any(|known| known.type_ == condition && known.status == "True")
+    pub fn has_condition(&self, condition: &str) -> bool {
+        self.status.conditions.iter().any(|existing| existing.type_ == condition && existing.status == "True")
     }
 
     /// The `apiVersion` by which its objects are asked for: any that is served, the stored one first.
@@ -98,7 +98,7 @@ impl CustomResourceDefinition {
     }
 
     /// The name of its kind in a world: `CronTab.stable.example.com`.
-    pub fn world_kind(&self) -> String {
+    pub fn qualified_kind(&self) -> String {
         format!("{}.{}", self.spec.names.kind, self.spec.group)
     }
 }

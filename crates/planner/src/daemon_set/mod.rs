@@ -6,7 +6,7 @@
 
 mod backoff;
 mod conditions;
-mod place;
+mod node_state;
 mod pods;
 mod revisions;
 mod rolling_update;
@@ -21,14 +21,16 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use crate::conditions::requeue_for_deadline;
-use crate::controller_ref::Claims;
-use crate::numbers::{Rounded, share};
-use crate::objects::{controller_of, is_going, is_terminating, name, namespace, selector};
-use crate::plan::{Plan, Refusal};
-use crate::pods::{available_in, is_available, is_ready, is_terminal, unschedulable_rest};
+use crate::controller_ref::OwnedObjects;
+use crate::numbers::{Rounding, scaled_value};
+use crate::objects::{
+    controller_of, is_self_or_namespace_terminating, is_terminating, name, namespace, selector,
+};
+use crate::plan::{Plan, RejectedWrite};
+use crate::pods::{available_in, is_available, is_ready, is_terminal, unschedulable_grace_remaining};
 use crate::world::{Key, KindName, Object, World};
 use crate::{Planner, check};
-use place::{Fit, Place};
+use node_state::{Eligibility, NodeState};
 use revisions::Revision;
 
 /// Why a DaemonSet waits: the reasons in its plan's `waiting_on`.
@@ -69,19 +71,19 @@ impl Planner for DaemonSetPlanner {
     fn keys(&self, world: &World, object: &Object) -> Vec<Key> {
         let meta = object.metadata();
         match object {
-            Object::DaemonSet(set) => vec![Key::of(&set.metadata)],
+            Object::DaemonSet(set) => vec![Key::from_meta(&set.metadata)],
             Object::Pod(_) | Object::ControllerRevision(_) => match controller_of(meta) {
                 Some(owner) if owner.kind == "DaemonSet" => vec![Key::new(namespace(meta), &owner.name)],
                 Some(_) => Vec::new(),
                 None => {
                     let sets = world.daemon_sets.in_namespace(namespace(meta));
-                    let takers = sets.filter(|set| selects(set).matches(&meta.labels));
-                    takers.map(|set| Key::of(&set.metadata)).collect()
+                    let adopters = sets.filter(|set| pod_selector(set).matches(&meta.labels));
+                    adopters.map(|set| Key::from_meta(&set.metadata)).collect()
                 }
             },
-            Object::Node(_) => world.daemon_sets.iter().map(|set| Key::of(&set.metadata)).collect(),
+            Object::Node(_) => world.daemon_sets.iter().map(|set| Key::from_meta(&set.metadata)).collect(),
             Object::Namespace(_) => {
-                world.daemon_sets.in_namespace(name(meta)).map(|set| Key::of(&set.metadata)).collect()
+                world.daemon_sets.in_namespace(name(meta)).map(|set| Key::from_meta(&set.metadata)).collect()
             }
             _ => Vec::new(),
         }
@@ -94,15 +96,21 @@ impl Planner for DaemonSetPlanner {
     }
 
     /// The status, which the failure may have kept from being written, with what the API said.
-    fn plan_after(&self, refusal: &Refusal, world: &World, key: &Key, now: Timestamp) -> Plan {
-        plan_set(world, key, Some(refusal), now).into_status()
+    fn plan_after_rejection(
+        &self,
+        rejection: &RejectedWrite,
+        world: &World,
+        key: &Key,
+        now: Timestamp,
+    ) -> Plan {
+        plan_set(world, key, Some(rejection), now).into_status()
     }
 
-    fn standing(&self, world: &World, object: &Object, now: Timestamp) -> Option<String> {
+    fn status_summary(&self, world: &World, object: &Object, now: Timestamp) -> Option<String> {
         let Object::DaemonSet(set) = object else { return None };
-        let view = View::new(world, set, set.spec.as_ref()?, Vec::new(), now);
-        Some(match view.wanted().count() {
-            0 => format!("runs on no node: {}", place::why_nowhere(&view)),
+        let view = DaemonSetView::new(world, set, set.spec.as_ref()?, Vec::new(), now);
+        Some(match view.desired_nodes().count() {
+            0 => format!("runs on no node: {}", node_state::explain_no_eligible_node(&view)),
             1 => "waits for nothing: its pod is available on the one node that it is for".to_owned(),
             count => {
                 format!("waits for nothing: a pod is available on each of the {count} nodes that it is for")
@@ -115,21 +123,21 @@ impl Planner for DaemonSetPlanner {
     }
 }
 
-fn selects(set: &DaemonSet) -> apimachinery::labels::Selector {
+fn pod_selector(set: &DaemonSet) -> apimachinery::labels::Selector {
     selector(set.spec.as_ref().map(|spec| &spec.selector))
 }
 
 /// A DaemonSet and the nodes, with its pods on them.
-struct View<'w> {
+struct DaemonSetView<'w> {
     world: &'w World,
     set: &'w DaemonSet,
     spec: &'w DaemonSetSpec,
     /// Each node, and each name of one that is gone and that pods are still for; by name.
-    places: BTreeMap<&'w str, Place<'w>>,
+    nodes: BTreeMap<&'w str, NodeState<'w>>,
     now: Timestamp,
 }
 
-impl<'w> View<'w> {
+impl<'w> DaemonSetView<'w> {
     fn new(
         world: &'w World,
         set: &'w DaemonSet,
@@ -137,21 +145,24 @@ impl<'w> View<'w> {
         pods: Vec<&'w Pod>,
         now: Timestamp,
     ) -> Self {
-        let probe = pods::template_pod(set, spec);
-        let nodes = world.nodes.iter().map(|node| (name(&node.metadata), Place::new(node, &probe)));
-        let mut places: BTreeMap<&str, Place<'_>> = nodes.collect();
+        let sample_pod = pods::template_pod(set, spec);
+        let nodes = world.nodes.iter().map(|node| (name(&node.metadata), NodeState::new(node, &sample_pod)));
+        let mut states: BTreeMap<&str, NodeState<'_>> = nodes.collect();
         for pod in pods.into_iter().filter(|pod| !(is_terminal(pod) && is_terminating(&pod.metadata))) {
             if let Some(node) = pods::target_node(pod) {
-                places.entry(node).or_default().pods.push(pod);
+                states.entry(node).or_default().pods.push(pod);
             }
         }
-        places.values_mut().for_each(Place::sort);
-        Self { world, set, spec, places, now }
+        states.values_mut().for_each(NodeState::sort);
+        Self { world, set, spec, nodes: states, now }
     }
 
     /// The nodes that shall have a pod.
-    fn wanted(&self) -> impl Iterator<Item = (&'w str, &Place<'w>)> {
-        self.places.iter().filter(|(_, place)| place.fit == Fit::Runs).map(|(name, place)| (*name, place))
+    fn desired_nodes(&self) -> impl Iterator<Item = (&'w str, &NodeState<'w>)> {
+        self.nodes
+            .iter()
+            .filter(|(_, state)| state.eligibility == Eligibility::ShouldRun)
+            .map(|(name, state)| (*name, state))
     }
 
     fn is_available(&self, pod: &Pod) -> bool {
@@ -165,17 +176,17 @@ impl<'w> View<'w> {
 
     /// How many more pods than nodes an update may make, of so many nodes (`SurgeCount`).
     fn max_surge(&self, nodes: i64) -> i64 {
-        self.bound(nodes, |rolling| rolling.max_surge.as_ref())
+        self.resolve_limit(nodes, |rolling| rolling.max_surge.as_ref())
     }
 
     /// How many nodes may be without an available pod because of an update, of so many (`UnavailableCount`).
     fn max_unavailable(&self, nodes: i64) -> i64 {
-        let most = self.bound(nodes, |rolling| rolling.max_unavailable.as_ref());
+        let limit = self.resolve_limit(nodes, |rolling| rolling.max_unavailable.as_ref());
         // Without either nothing would ever be updated.
-        if most == 0 && self.max_surge(nodes) == 0 { 1 } else { most }
+        if limit == 0 && self.max_surge(nodes) == 0 { 1 } else { limit }
     }
 
-    fn bound(
+    fn resolve_limit(
         &self,
         nodes: i64,
         field: impl Fn(&k8s_openapi::api::apps::v1::RollingUpdateDaemonSet) -> Option<&IntOrString>,
@@ -183,28 +194,29 @@ impl<'w> View<'w> {
         let rolling =
             self.spec.update_strategy.as_ref().and_then(|strategy| strategy.rolling_update.as_ref());
         let bound = rolling.filter(|_| self.is_rolling_update()).and_then(field);
-        bound.and_then(|bound| share(bound, nodes, Rounded::Up)).unwrap_or(0)
+        bound.and_then(|bound| scaled_value(bound, nodes, Rounding::Up)).unwrap_or(0)
     }
 
     /// Pods become available, and count as stuck, by the clock alone.
     fn requeue_for_pods(&self, plan: &mut Plan) {
         let seconds = self.spec.min_ready_seconds.unwrap_or(0);
-        let pods = self.places.values().flat_map(|place| &place.pods);
-        let rests = pods.flat_map(|pod| {
+        let pods = self.nodes.values().flat_map(|state| &state.pods);
+        let delays = pods.flat_map(|pod| {
             // One that no node takes is told of after a while.
-            let refused = if is_ready(pod) { None } else { unschedulable_rest(pod, self.now) };
-            available_in(pod, seconds, self.now).into_iter().chain(refused)
+            let unschedulable_delay =
+                if is_ready(pod) { None } else { unschedulable_grace_remaining(pod, self.now) };
+            available_in(pod, seconds, self.now).into_iter().chain(unschedulable_delay)
         });
-        rests.filter(SignedDuration::is_positive).for_each(|rest| plan.requeue(rest));
+        delays.filter(SignedDuration::is_positive).for_each(|delay| plan.requeue(delay));
     }
 }
 
-/// What to do about a set; `refusal`: what the API had against the last plan.
-fn plan_set(world: &World, key: &Key, refusal: Option<&Refusal>, now: Timestamp) -> Plan {
+/// What to do about a set; `rejection`: what the API had against the last plan.
+fn plan_set(world: &World, key: &Key, rejection: Option<&RejectedWrite>, now: Timestamp) -> Plan {
     let mut plan = Plan::default();
     let Some(set) = world.daemon_sets.get(&key.namespace, &key.name) else { return plan };
     let Some(spec) = set.spec.as_ref() else { return plan };
-    if is_going(world, &set.metadata) {
+    if is_self_or_namespace_terminating(world, &set.metadata) {
         // Its revisions may be gone already: of what is left nothing can be said (upstream does not either).
         let message = "it is being deleted, and its pods go with it".to_owned();
         plan.wait(&**set, &**set, reasons::BEING_DELETED, message);
@@ -212,22 +224,23 @@ fn plan_set(world: &World, key: &Key, refusal: Option<&Refusal>, now: Timestamp)
     }
     let pods = world.pods.controlled_by(&set.metadata).map(|(pod, _)| pod);
     let pods = pods.chain(world.pods.uncontrolled(&key.namespace));
-    let pods = Claims::of(&set.metadata, &selects(set), pods, |pod| is_terminating(&pod.metadata));
-    let revisions = revisions::claims(world, set);
+    let pods =
+        OwnedObjects::classify(&set.metadata, &pod_selector(set), pods, |pod| is_terminating(&pod.metadata));
+    let revisions = revisions::owned_revisions(world, set);
     // Both, one after the other: each tells of all that the plan does by then.
-    let (_, is_taking) = (pods.do_plan(&**set, &mut plan), revisions.do_plan(&**set, &mut plan));
-    if is_taking {
+    let (_, is_adopting) = (pods.do_plan(&**set, &mut plan), revisions.do_plan(&**set, &mut plan));
+    if is_adopting {
         return plan;
     }
-    let view = View::new(world, set, spec, pods.kept, now);
-    let revision = Revision::do_plan(&view, revisions.kept, &mut plan);
+    let view = DaemonSetView::new(world, set, spec, pods.owned, now);
+    let revision = Revision::do_plan(&view, revisions.owned, &mut plan);
     let is_settled = steps::do_plan_nodes(&view, &revision, &mut plan);
     if is_settled && view.is_rolling_update() {
         rolling_update::do_plan_update(&view, &revision, &mut plan);
     }
     revision.do_plan_history(&view, &mut plan);
-    status::wait(&view, &revision, &mut plan);
-    status::do_plan_status(&view, &revision, refusal, &mut plan);
+    status::report_waits(&view, &revision, &mut plan);
+    status::do_plan_status(&view, &revision, rejection, &mut plan);
     view.requeue_for_pods(&mut plan);
     requeue_for_deadline(now, &mut plan);
     plan

@@ -7,8 +7,8 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::revisions::Revision;
-use super::{GENERATION_LABEL, View, backoff};
-use crate::names::Names;
+use super::{DaemonSetView, GENERATION_LABEL, backoff};
+use crate::names::NameSequence;
 use crate::objects::{controller_ref, namespace};
 use crate::pods::{node_name, spec};
 use crate::stateful_set::REVISION_LABEL;
@@ -18,7 +18,7 @@ const NODE_NAME: &str = "metadata.name";
 
 /// Taints that no daemon pod minds, with their effects: most of them say how a node is, and its daemons may be what
 /// mends it (`AddOrUpdateDaemonPodTolerations`).
-const TOLERATED: [(&str, &str); 6] = [
+const DEFAULT_TOLERATIONS: [(&str, &str); 6] = [
     ("node.kubernetes.io/not-ready", "NoExecute"),
     ("node.kubernetes.io/unreachable", "NoExecute"),
     ("node.kubernetes.io/disk-pressure", "NoSchedule"),
@@ -27,13 +27,13 @@ const TOLERATED: [(&str, &str); 6] = [
     ("node.kubernetes.io/unschedulable", "NoSchedule"),
 ];
 /// Besides, for pods that need no network of their own.
-const TOLERATED_ON_HOST_NETWORK: (&str, &str) = ("node.kubernetes.io/network-unavailable", "NoSchedule");
+const HOST_NETWORK_TOLERATION: (&str, &str) = ("node.kubernetes.io/network-unavailable", "NoSchedule");
 
 /// A pod as the set makes it, for no node yet.
 pub(super) fn template_pod(set: &DaemonSet, spec: &DaemonSetSpec) -> Pod {
     let meta = spec.template.metadata.clone().unwrap_or_default();
     let mut pod_spec = spec.template.spec.clone().unwrap_or_default();
-    tolerate(&mut pod_spec);
+    add_tolerations(&mut pod_spec);
     Pod {
         metadata: ObjectMeta {
             namespace: set.metadata.namespace.clone(),
@@ -47,10 +47,10 @@ pub(super) fn template_pod(set: &DaemonSet, spec: &DaemonSetSpec) -> Pod {
     }
 }
 
-fn tolerate(spec: &mut PodSpec) {
+fn add_tolerations(spec: &mut PodSpec) {
     let on_host = spec.host_network == Some(true);
     let tolerations = spec.tolerations.get_or_insert_default();
-    for (key, effect) in TOLERATED.into_iter().chain(on_host.then_some(TOLERATED_ON_HOST_NETWORK)) {
+    for (key, effect) in DEFAULT_TOLERATIONS.into_iter().chain(on_host.then_some(HOST_NETWORK_TOLERATION)) {
         let wanted = Toleration {
             key: Some(key.to_owned()),
             operator: Some("Exists".to_owned()),
@@ -58,25 +58,26 @@ fn tolerate(spec: &mut PodSpec) {
             ..Toleration::default()
         };
         // The template's own may end after a while: this one does not.
-        let is_same =
-            |held: &&mut Toleration| Toleration { toleration_seconds: None, ..(**held).clone() } == wanted;
+        let is_same = |existing: &&mut Toleration| {
+            Toleration { toleration_seconds: None, ..(**existing).clone() } == wanted
+        };
         match tolerations.iter_mut().find(is_same) {
-            Some(held) => *held = wanted,
+            Some(existing) => *existing = wanted,
             None => tolerations.push(wanted),
         }
     }
 }
 
 /// The pod that a node is to have. `failures`: how many before it have failed there in a row.
-pub(super) fn new_pod(view: &View<'_>, revision: &Revision<'_>, node: &str, failures: u32) -> Pod {
+pub(super) fn new_pod(view: &DaemonSetView<'_>, revision: &Revision<'_>, node: &str, failures: u32) -> Pod {
     let set = view.set;
     let mut pod = template_pod(set, view.spec);
-    let purpose = format!("/{node}/{}", revision.hash());
-    let names = Names::of(&set.metadata, "-", &purpose);
-    let home = namespace(&set.metadata);
-    let mut free =
-        (0..).map(|number| names.name(number)).skip_while(|name| view.world.pods.get(home, name).is_some());
-    pod.metadata.name = free.next();
+    let name_salt = format!("/{node}/{}", revision.hash());
+    let names = NameSequence::for_owner(&set.metadata, "-", &name_salt);
+    let ns = namespace(&set.metadata);
+    let mut unused_names =
+        (0..).map(|number| names.name(number)).skip_while(|name| view.world.pods.get(ns, name).is_some());
+    pod.metadata.name = unused_names.next();
     pod.metadata.generate_name = Some(names.prefix);
     pod.metadata.owner_references = Some(vec![controller_ref(set)]);
     let labels = pod.metadata.labels.get_or_insert_default();
@@ -89,14 +90,14 @@ pub(super) fn new_pod(view: &View<'_>, revision: &Revision<'_>, node: &str, fail
         annotations.insert(backoff::FAILED_BEFORE.to_owned(), failures.to_string());
     }
     if let Some(spec) = pod.spec.as_mut() {
-        spec.affinity = Some(bound_to(node, spec.affinity.take()));
+        spec.affinity = Some(pin_to_node(node, spec.affinity.take()));
     }
     pod
 }
 
 /// The affinity with no other node to choose than this one, which the template's own has let through
 /// (`ReplaceDaemonSetPodNodeNameNodeAffinity`).
-fn bound_to(node: &str, affinity: Option<Affinity>) -> Affinity {
+fn pin_to_node(node: &str, affinity: Option<Affinity>) -> Affinity {
     let mut affinity = affinity.unwrap_or_default();
     let by_name = NodeSelectorRequirement {
         key: NODE_NAME.to_owned(),
@@ -131,17 +132,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn daemon_pods_mind_no_state_of_their_node_for_however_long() {
+    fn daemon_pods_tolerate_node_condition_taints_indefinitely() {
         let spec = |tolerations| -> PodSpec {
             let spec = json!({"containers": [], "hostNetwork": true, "tolerations": tolerations});
             let mut spec = serde_json::from_value(spec).expect("a spec");
-            tolerate(&mut spec);
+            add_tolerations(&mut spec);
             spec
         };
-        let own = json!([{"key": "gpu", "operator": "Exists"},
+        let template_tolerations = json!([{"key": "gpu", "operator": "Exists"},
             {"key": "node.kubernetes.io/not-ready", "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 300}]);
-        let tolerations = spec(own).tolerations.expect("some");
-        let keys: Vec<&str> = tolerations.iter().filter_map(|held| held.key.as_deref()).collect();
+        let tolerations = spec(template_tolerations).tolerations.expect("some");
+        let keys: Vec<&str> = tolerations.iter().filter_map(|existing| existing.key.as_deref()).collect();
         let state = |name| format!("node.kubernetes.io/{name}");
         let states =
             ["not-ready", "unreachable", "disk-pressure", "memory-pressure", "pid-pressure", "unschedulable"];
@@ -149,16 +150,16 @@ mod tests {
         expected.extend(states.map(state));
         expected.push(state("network-unavailable"));
         assert_eq!(keys, expected);
-        assert!(tolerations.iter().all(|held| held.toleration_seconds.is_none()));
+        assert!(tolerations.iter().all(|existing| existing.toleration_seconds.is_none()));
         let again = spec(serde_json::to_value(&tolerations).expect("JSON"));
         assert_eq!(again.tolerations, Some(tolerations), "each stands there once");
     }
 
     #[test]
-    fn a_pod_that_waits_says_which_node_it_is_for() {
+    fn target_node_of_pending_pod_comes_from_affinity() {
         let pod = |node: Option<&str>| Pod {
             spec: Some(PodSpec {
-                affinity: Some(bound_to("a", None)),
+                affinity: Some(pin_to_node("a", None)),
                 node_name: node.map(str::to_owned),
                 ..PodSpec::default()
             }),

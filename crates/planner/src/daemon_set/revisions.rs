@@ -6,8 +6,8 @@ use std::sync::Arc;
 use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet};
 use k8s_openapi::api::core::v1::Pod;
 
-use super::{GENERATION_LABEL, TEMPLATE_GENERATION, View, selects};
-use crate::controller_ref::Claims;
+use super::{DaemonSetView, GENERATION_LABEL, TEMPLATE_GENERATION, pod_selector};
+use crate::controller_ref::OwnedObjects;
 use crate::history;
 use crate::numbers;
 use crate::objects::{annotation, is_terminating, label, name, namespace};
@@ -16,13 +16,18 @@ use crate::stateful_set::REVISION_LABEL;
 use crate::world::{World, to_value};
 
 /// The set's revisions, and those that it may take: they are called as it is.
-pub(super) fn claims<'w>(world: &'w World, set: &'w DaemonSet) -> Claims<'w, ControllerRevision> {
+pub(super) fn owned_revisions<'w>(
+    world: &'w World,
+    set: &'w DaemonSet,
+) -> OwnedObjects<'w, ControllerRevision> {
     let all = &world.controller_revisions;
     let prefix = format!("{}-", name(&set.metadata));
-    let free = all.uncontrolled(namespace(&set.metadata));
-    let free = free.filter(move |revision: &&Arc<_>| name(&revision.metadata).starts_with(&prefix));
-    let own = all.controlled_by(&set.metadata).map(|(revision, _)| revision);
-    Claims::of(&set.metadata, &selects(set), own.chain(free), |revision| is_terminating(&revision.metadata))
+    let orphans = all.uncontrolled(namespace(&set.metadata));
+    let orphans = orphans.filter(move |revision: &&Arc<_>| name(&revision.metadata).starts_with(&prefix));
+    let owned = all.controlled_by(&set.metadata).map(|(revision, _)| revision);
+    OwnedObjects::classify(&set.metadata, &pod_selector(set), owned.chain(orphans), |revision| {
+        is_terminating(&revision.metadata)
+    })
 }
 
 /// The revision of the template as it is now.
@@ -38,26 +43,30 @@ pub(super) struct Revision<'w> {
 
 impl<'w> Revision<'w> {
     /// Finds or makes it.
-    pub(super) fn do_plan(view: &View<'w>, mut own: Vec<&'w ControllerRevision>, plan: &mut Plan) -> Self {
-        history::sort(&mut own);
+    pub(super) fn do_plan(
+        view: &DaemonSetView<'w>,
+        mut owned: Vec<&'w ControllerRevision>,
+        plan: &mut Plan,
+    ) -> Self {
+        history::sort(&mut owned);
         let (set, template) = (view.set, &view.spec.template);
         let mut collision_count = set.status.as_ref().and_then(|status| status.collision_count).unwrap_or(0);
-        let current = match history::equal(&own, template) {
-            Some(found) => {
-                plan.actions.extend(history::renumber(&own, found));
-                Cow::Borrowed(found)
+        let current = match history::find_equal(&owned, template) {
+            Some(existing) => {
+                plan.actions.extend(history::renumber(&owned, existing));
+                Cow::Borrowed(existing)
             }
             None => {
                 let all = &view.world.controller_revisions;
-                let made =
-                    history::new_revision(set, template, &own, all, REVISION_LABEL, &mut collision_count);
-                plan.actions.push(Action::Create(to_value(&made)));
-                Cow::Owned(made)
+                let created =
+                    history::new_revision(set, template, &owned, all, REVISION_LABEL, &mut collision_count);
+                plan.actions.push(Action::Create(to_value(&created)));
+                Cow::Owned(created)
             }
         };
-        own.retain(|revision| name(&revision.metadata) != name(&current.metadata));
+        owned.retain(|revision| name(&revision.metadata) != name(&current.metadata));
         let generation = annotation(&set.metadata, TEMPLATE_GENERATION).and_then(|count| count.parse().ok());
-        Self { current, old: own, collision_count, generation }
+        Self { current, old: owned, collision_count, generation }
     }
 
     /// What its pods have in their label.
@@ -67,14 +76,14 @@ impl<'w> Revision<'w> {
 
     /// Whether the pod was made from it (`IsPodUpdated`). What it says of the template's generation counts as well, so
     /// that a default that only a newer release writes into templates replaces no pod.
-    pub(super) fn is_of(&self, pod: &Pod) -> bool {
-        let made_at = label(&pod.metadata, GENERATION_LABEL).and_then(|count| count.parse().ok());
+    pub(super) fn is_pod_updated(&self, pod: &Pod) -> bool {
+        let pod_generation = label(&pod.metadata, GENERATION_LABEL).and_then(|count| count.parse().ok());
         label(&pod.metadata, REVISION_LABEL) == Some(self.hash())
-            || (made_at.is_some() && made_at == self.generation)
+            || (pod_generation.is_some() && pod_generation == self.generation)
     }
 
     /// Cuts the history to its limit. What a pod is of stays, and counts (`cleanupHistory`).
-    pub(super) fn do_plan_history(&self, view: &View<'_>, plan: &mut Plan) {
+    pub(super) fn do_plan_history(&self, view: &DaemonSetView<'_>, plan: &mut Plan) {
         let all = view.world.pods.controlled_by(&view.set.metadata);
         let live: Vec<&str> = all.filter_map(|(pod, _)| label(&pod.metadata, REVISION_LABEL)).collect();
         let is_live = |revision: &ControllerRevision| live.contains(&hash(revision));

@@ -21,8 +21,10 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::Planner;
-use crate::controller_ref::Claims;
-use crate::objects::{controller_of, is_going, is_terminating, name, namespace, selector, uid};
+use crate::controller_ref::OwnedObjects;
+use crate::objects::{
+    controller_of, is_self_or_namespace_terminating, is_terminating, name, namespace, selector, uid,
+};
 use crate::plan::Plan;
 use crate::world::{Key, KindName, Object, World};
 use rollout::Rollout;
@@ -83,15 +85,15 @@ impl Planner for DeploymentPlanner {
 
     fn keys(&self, world: &World, object: &Object) -> Vec<Key> {
         match object {
-            Object::Deployment(deployment) => vec![Key::of(&deployment.metadata)],
+            Object::Deployment(deployment) => vec![Key::from_meta(&deployment.metadata)],
             Object::ReplicaSet(set) => match controller_of(&set.metadata) {
                 Some(_) => deployment_of(&set.metadata).into_iter().collect(),
                 None => deployments_that_select(world, set),
             },
             Object::Pod(pod) => recreated_deployment(world, pod).into_iter().collect(),
-            Object::Namespace(home) => {
-                let deployments = world.deployments.in_namespace(name(&home.metadata));
-                deployments.map(|deployment| Key::of(&deployment.metadata)).collect()
+            Object::Namespace(ns) => {
+                let deployments = world.deployments.in_namespace(name(&ns.metadata));
+                deployments.map(|deployment| Key::from_meta(&deployment.metadata)).collect()
             }
             _ => Vec::new(),
         }
@@ -105,24 +107,26 @@ impl Planner for DeploymentPlanner {
 
 fn plan_deployment(world: &World, deployment: &Deployment, now: Timestamp) -> Plan {
     let mut plan = Plan::default();
-    let is_going = is_going(world, &deployment.metadata);
-    let selects = selector(deployment.spec.as_ref().map(|spec| &spec.selector));
+    let is_deleting = is_self_or_namespace_terminating(world, &deployment.metadata);
+    let set_selector = selector(deployment.spec.as_ref().map(|spec| &spec.selector));
     let sets = world.replica_sets.in_namespace(namespace(&deployment.metadata));
-    let claims = Claims::of(&deployment.metadata, &selects, sets, |set| is_terminating(&set.metadata));
-    if !is_going && claims.do_plan(deployment, &mut plan) {
+    let owned = OwnedObjects::classify(&deployment.metadata, &set_selector, sets, |set| {
+        is_terminating(&set.metadata)
+    });
+    if !is_deleting && owned.do_plan(deployment, &mut plan) {
         return plan;
     }
-    let mut rollout = Rollout::new(world, deployment, claims.kept, now);
-    if is_going {
+    let mut rollout = Rollout::new(world, deployment, owned.owned, now);
+    if is_deleting {
         let message = "it is being deleted, and its pods go with it".to_owned();
         plan.wait(deployment, deployment, waits::BEING_DELETED, message);
         status::do_plan_status(&rollout, &mut plan);
         return plan;
     }
     revisions::sync_new(&mut rollout);
-    conditions::note_pause(&mut rollout);
+    conditions::sync_paused(&mut rollout);
     let is_paused = rollout.is_paused();
-    if is_paused || scale::is_due(&rollout) {
+    if is_paused || scale::is_scaling_event(&rollout) {
         scale::scale(&mut rollout);
     } else {
         if rollout.is_recreate() {
@@ -130,15 +134,15 @@ fn plan_deployment(world: &World, deployment: &Deployment, now: Timestamp) -> Pl
         } else {
             rolling_update::step(&mut rollout);
         }
-        conditions::note_progress(&mut rollout);
-        conditions::note_failure(&mut rollout);
+        conditions::sync_progress(&mut rollout);
+        conditions::sync_replica_failure(&mut rollout);
     }
     rollout.do_plan_writes(&mut plan);
     if is_paused || rollout.is_complete() {
         history::do_plan_history(&rollout, &mut plan);
     }
     status::do_plan_status(&rollout, &mut plan);
-    status::wait(&rollout, &mut plan);
+    status::report_waits(&rollout, &mut plan);
     conditions::requeue_for_deadline(&rollout, &mut plan);
     plan
 }
@@ -156,7 +160,7 @@ fn deployments_that_select(world: &World, set: &ReplicaSet) -> Vec<Key> {
         spec.is_some_and(|spec| selector(&spec.selector).matches(&set.metadata.labels))
     };
     let deployments = world.deployments.in_namespace(namespace(&set.metadata));
-    deployments.filter(|deployment| selects(deployment)).map(|d| Key::of(&d.metadata)).collect()
+    deployments.filter(|deployment| selects(deployment)).map(|d| Key::from_meta(&d.metadata)).collect()
 }
 
 /// The Deployment that waits for this pod to be gone before it makes new ones.

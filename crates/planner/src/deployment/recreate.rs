@@ -1,6 +1,6 @@
 //! All old pods away, and only then new ones (`rolloutRecreate`).
 
-use super::rollout::{Rollout, Which};
+use super::rollout::{ReplicaSetId, Rollout};
 use super::{revisions, rolling_update, waits};
 use crate::objects::{controller_of, name, namespace, uid};
 use crate::plan::Plan;
@@ -11,9 +11,9 @@ pub(super) fn step(rollout: &mut Rollout<'_>, plan: &mut Plan) {
     let active: Vec<usize> =
         (0..rollout.old.len()).filter(|index| rollout.old[*index].replicas() > 0).collect();
     for index in &active {
-        rollout.scale_to(Which::Old(*index), 0);
+        rollout.scale_to(ReplicaSetId::Old(*index), 0);
     }
-    if !active.is_empty() || old_pods_run(rollout, plan) {
+    if !active.is_empty() || old_pods_running(rollout, plan) {
         return;
     }
     revisions::ensure_new(rollout);
@@ -21,9 +21,9 @@ pub(super) fn step(rollout: &mut Rollout<'_>, plan: &mut Plan) {
 }
 
 /// Whether processes of old pods may still run (`oldPodsRunning`): of every pod that has not ended.
-fn old_pods_run(rollout: &Rollout<'_>, plan: &mut Plan) -> bool {
+fn old_pods_running(rollout: &Rollout<'_>, plan: &mut Plan) -> bool {
     let mut pods = rollout.world.pods.in_namespace(namespace(&rollout.deployment.metadata));
-    let is_old = |owner: &str| rollout.old.iter().any(|set| uid(&set.wanted.metadata) == owner);
+    let is_old = |owner: &str| rollout.old.iter().any(|set| uid(&set.desired.metadata) == owner);
     let running = pods.find(|pod| {
         !is_terminal(pod) && controller_of(&pod.metadata).is_some_and(|owner| is_old(&owner.uid))
     });
@@ -31,5 +31,5 @@ fn old_pods_run(rollout: &Rollout<'_>, plan: &mut Plan) -> bool {
         let message = format!("new pods are made once {} is gone", name(&pod.metadata));
         plan.wait(rollout.deployment, &**pod, waits::OLD_PODS_RUNNING, message);
     }
-    running.is_some() || rollout.old.iter().any(|set| set.counts(|status| Some(status.replicas)) > 0)
+    running.is_some() || rollout.old.iter().any(|set| set.status_count(|status| Some(status.replicas)) > 0)
 }

@@ -2,7 +2,7 @@
 //! (`rolloutRolling`).
 
 use super::revisions;
-use super::rollout::{Member, Rollout, Which};
+use super::rollout::{ReplicaSetId, ReplicaSetState, Rollout};
 
 /// Plans the next step: up or down, never both at a time.
 pub(super) fn step(rollout: &mut Rollout<'_>) {
@@ -15,53 +15,53 @@ pub(super) fn step(rollout: &mut Rollout<'_>) {
 /// Sizes the new ReplicaSet. Says whether that changed anything.
 pub(super) fn reconcile_new(rollout: &mut Rollout<'_>) -> bool {
     let Some(new) = &rollout.new else { return false };
-    let (before, wanted) = (new.replicas(), rollout.replicas());
-    if before == wanted {
+    let (before, desired) = (new.replicas(), rollout.replicas());
+    if before == desired {
         return false;
     }
-    let size = if before > wanted { wanted } else { new_size(rollout) };
+    let size = if before > desired { desired } else { new_size(rollout) };
     if size != before {
-        rollout.scale_to(Which::New, size);
+        rollout.scale_to(ReplicaSetId::New, size);
     }
     size != before
 }
 
 /// How large the new ReplicaSet may be now (`NewRSNewReplicas`).
 pub(super) fn new_size(rollout: &Rollout<'_>) -> i32 {
-    let held = rollout.new.as_ref().map_or(0, Member::replicas);
+    let current = rollout.new.as_ref().map_or(0, ReplicaSetState::replicas);
     if rollout.is_recreate() {
         return rollout.replicas();
     }
-    let room = rollout.most().saturating_sub(rollout.total());
-    if room <= 0 { held } else { held + room.min(rollout.replicas() - held) }
+    let headroom = rollout.max_replicas().saturating_sub(rollout.total_replicas());
+    if headroom <= 0 { current } else { current + headroom.min(rollout.replicas() - current) }
 }
 
 /// Takes old pods down: first those that are of no use, then as many as are available beyond what must be
 /// (`reconcileOldReplicaSets`).
 fn reconcile_old(rollout: &mut Rollout<'_>) {
     let unavailable_new = rollout.new.as_ref().map_or(0, |new| new.replicas() - new.available());
-    let most_down = (rollout.total() - rollout.least()).saturating_sub(unavailable_new);
-    if most_down <= 0 {
+    let max_scale_down = (rollout.total_replicas() - rollout.min_available()).saturating_sub(unavailable_new);
+    if max_scale_down <= 0 {
         return;
     }
-    take_down(rollout, most_down, |rollout, index| {
+    scale_down_old(rollout, max_scale_down, |rollout, index| {
         rollout.old[index].replicas() - rollout.old[index].available()
     });
-    let available = rollout.all().map(Member::available).fold(0, i32::saturating_add);
-    let most_down = available - rollout.least();
-    take_down(rollout, most_down, |rollout, index| rollout.old[index].replicas());
+    let available = rollout.replica_sets().map(ReplicaSetState::available).fold(0, i32::saturating_add);
+    let max_scale_down = available - rollout.min_available();
+    scale_down_old(rollout, max_scale_down, |rollout, index| rollout.old[index].replicas());
 }
 
-/// Takes up to `most` pods from old ReplicaSets, the oldest first, and from each no more than `spare` says.
-fn take_down(rollout: &mut Rollout<'_>, most: i32, spare: impl Fn(&Rollout<'_>, usize) -> i32) {
-    let mut left = most;
+/// Takes up to `limit` pods from old ReplicaSets, the oldest first, and from each no more than `removable` says.
+fn scale_down_old(rollout: &mut Rollout<'_>, limit: i32, removable: impl Fn(&Rollout<'_>, usize) -> i32) {
+    let mut remaining = limit;
     for index in 0..rollout.old.len() {
-        let count = spare(rollout, index).min(left);
+        let count = removable(rollout, index).min(remaining);
         if count <= 0 {
             continue;
         }
-        left -= count;
+        remaining -= count;
         let size = rollout.old[index].replicas() - count;
-        rollout.scale_to(Which::Old(index), size);
+        rollout.scale_to(ReplicaSetId::Old(index), size);
     }
 }

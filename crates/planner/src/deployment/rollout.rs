@@ -8,45 +8,45 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use serde_json::{Map, Value, json};
 
 use super::{reasons, revisions};
-use crate::numbers::{Rounded, share};
+use crate::numbers::{Rounding, scaled_value};
 use crate::objects::{guarded_patch, name};
 use crate::plan::{Action, EventType, Plan};
 use crate::replica_set::replicas;
 use crate::world::{World, object_ref, to_value};
 
 /// A ReplicaSet as it is, and as it is to be.
-pub(super) struct Member<'w> {
+pub(super) struct ReplicaSetState<'w> {
     /// `None`: this plan makes it.
-    pub(super) held: Option<&'w ReplicaSet>,
-    pub(super) wanted: ReplicaSet,
+    pub(super) current: Option<&'w ReplicaSet>,
+    pub(super) desired: ReplicaSet,
 }
 
-impl Member<'_> {
+impl ReplicaSetState<'_> {
     /// How many pods it is to have.
     pub(super) fn replicas(&self) -> i32 {
-        replicas(&self.wanted)
+        replicas(&self.desired)
     }
 
     pub(super) fn name(&self) -> &str {
-        name(&self.wanted.metadata)
+        name(&self.desired.metadata)
     }
 
     /// How many of the pods that it is to have are available, as far as it has told.
     pub(super) fn available(&self) -> i32 {
-        self.counts(|status| status.available_replicas).min(self.replicas())
+        self.status_count(|status| status.available_replicas).min(self.replicas())
     }
 
     /// A count of its status.
-    pub(super) fn counts(&self, count: impl Fn(&ReplicaSetStatus) -> Option<i32>) -> i32 {
-        self.wanted.status.as_ref().and_then(count).unwrap_or(0)
+    pub(super) fn status_count(&self, count: impl Fn(&ReplicaSetStatus) -> Option<i32>) -> i32 {
+        self.desired.status.as_ref().and_then(count).unwrap_or(0)
     }
 
     pub(super) fn annotation(&self, key: &str) -> Option<&str> {
-        crate::objects::annotation(&self.wanted.metadata, key)
+        crate::objects::annotation(&self.desired.metadata, key)
     }
 
     pub(super) fn annotate(&mut self, key: &str, value: String) {
-        self.wanted.metadata.annotations.get_or_insert_default().insert(key.to_owned(), value);
+        self.desired.metadata.annotations.get_or_insert_default().insert(key.to_owned(), value);
     }
 }
 
@@ -56,9 +56,9 @@ pub(super) struct Rollout<'w> {
     pub(super) deployment: &'w Deployment,
     pub(super) spec: DeploymentSpec,
     /// The one of the present template.
-    pub(super) new: Option<Member<'w>>,
+    pub(super) new: Option<ReplicaSetState<'w>>,
     /// The others, the oldest first.
-    pub(super) old: Vec<Member<'w>>,
+    pub(super) old: Vec<ReplicaSetState<'w>>,
     /// The status's conditions as they are to be.
     pub(super) conditions: Vec<DeploymentCondition>,
     /// `status.collisionCount` as it is to be.
@@ -75,10 +75,10 @@ impl<'w> Rollout<'w> {
     ) -> Self {
         sets.sort_by_key(|set| (set.metadata.creation_timestamp.clone(), set.metadata.name.clone()));
         let spec = deployment.spec.clone().unwrap_or_default();
-        let member = |set: &'w ReplicaSet| Member { held: Some(set), wanted: set.clone() };
-        let mut old: Vec<Member<'_>> = sets.into_iter().map(member).collect();
+        let member = |set: &'w ReplicaSet| ReplicaSetState { current: Some(set), desired: set.clone() };
+        let mut old: Vec<ReplicaSetState<'_>> = sets.into_iter().map(member).collect();
         // The oldest where there are several, as upstream: all clients choose the same one.
-        let new = old.iter().position(|set| revisions::is_of_template(&set.wanted, &spec.template));
+        let new = old.iter().position(|set| revisions::matches_template(&set.desired, &spec.template));
         let new = new.map(|index| old.remove(index));
         let status = deployment.status.clone().unwrap_or_default();
         Self {
@@ -107,13 +107,13 @@ impl<'w> Rollout<'w> {
     }
 
     /// All ReplicaSets, the old ones first.
-    pub(super) fn all(&self) -> impl Iterator<Item = &Member<'w>> {
+    pub(super) fn replica_sets(&self) -> impl Iterator<Item = &ReplicaSetState<'w>> {
         self.old.iter().chain(&self.new)
     }
 
     /// How many pods all ReplicaSets are to have.
-    pub(super) fn total(&self) -> i32 {
-        self.all().map(Member::replicas).fold(0, i32::saturating_add)
+    pub(super) fn total_replicas(&self) -> i32 {
+        self.replica_sets().map(ReplicaSetState::replicas).fold(0, i32::saturating_add)
     }
 
     /// How many pods more than wanted there may be, and how many fewer available ones (`ResolveFenceposts`). Of
@@ -123,45 +123,46 @@ impl<'w> Rollout<'w> {
             return (0, 0);
         }
         let rolling = self.spec.strategy.as_ref().and_then(|strategy| strategy.rolling_update.as_ref());
-        let of_all = |value: &Option<IntOrString>, rounded: Rounded| -> i32 {
-            let number = value.as_ref().and_then(|value| share(value, self.replicas().into(), rounded));
+        let resolve = |value: &Option<IntOrString>, rounded: Rounding| -> i32 {
+            let number =
+                value.as_ref().and_then(|value| scaled_value(value, self.replicas().into(), rounded));
             i32::try_from(number.unwrap_or(0).max(0)).unwrap_or(i32::MAX)
         };
-        let surge = rolling.map_or(0, |rolling| of_all(&rolling.max_surge, Rounded::Up));
-        let unavailable = rolling.map_or(0, |rolling| of_all(&rolling.max_unavailable, Rounded::Down));
+        let surge = rolling.map_or(0, |rolling| resolve(&rolling.max_surge, Rounding::Up));
+        let unavailable = rolling.map_or(0, |rolling| resolve(&rolling.max_unavailable, Rounding::Down));
         if surge == 0 && unavailable == 0 { (0, 1) } else { (surge, unavailable) }
     }
 
     /// How many pods there may be in all while an update goes on.
-    pub(super) fn most(&self) -> i32 {
+    pub(super) fn max_replicas(&self) -> i32 {
         self.replicas().saturating_add(self.fenceposts().0)
     }
 
     /// How many pods must be available while an update goes on.
-    pub(super) fn least(&self) -> i32 {
+    pub(super) fn min_available(&self) -> i32 {
         (self.replicas() - self.fenceposts().1).max(0)
     }
 
     /// Wants the ReplicaSet to have so many pods, and it to know of how many that is a part (`scaleReplicaSet`).
-    pub(super) fn scale_to(&mut self, which: Which, replicas: i32) {
-        let (desired, most) = (self.replicas(), self.most());
-        let member = match which {
-            Which::New => self.new.as_mut(),
-            Which::Old(index) => self.old.get_mut(index),
+    pub(super) fn scale_to(&mut self, id: ReplicaSetId, replicas: i32) {
+        let (desired, max_replicas) = (self.replicas(), self.max_replicas());
+        let member = match id {
+            ReplicaSetId::New => self.new.as_mut(),
+            ReplicaSetId::Old(index) => self.old.get_mut(index),
         };
         let Some(member) = member else { return };
-        member.wanted.spec.get_or_insert_default().replicas = Some(replicas);
-        revisions::tell_size(member, desired, most);
+        member.desired.spec.get_or_insert_default().replicas = Some(replicas);
+        revisions::set_replica_annotations(member, desired, max_replicas);
     }
 
     /// Whether all pods are of the present template and available, as the status that stands says it
     /// (`DeploymentComplete`).
     pub(super) fn is_complete(&self) -> bool {
         self.deployment.status.as_ref().is_some_and(|status| {
-            let all = |count: Option<i32>| count.unwrap_or(0) == self.replicas();
-            all(status.updated_replicas)
-                && all(status.replicas)
-                && all(status.available_replicas)
+            let is_desired = |count: Option<i32>| count.unwrap_or(0) == self.replicas();
+            is_desired(status.updated_replicas)
+                && is_desired(status.replicas)
+                && is_desired(status.available_replicas)
                 && status.observed_generation == self.deployment.metadata.generation
         })
     }
@@ -169,11 +170,13 @@ impl<'w> Rollout<'w> {
     /// Writes what differs.
     pub(super) fn do_plan_writes(&self, plan: &mut Plan) {
         for member in self.new.iter().chain(&self.old) {
-            let before = member.held.map_or(0, replicas);
-            match member.held {
-                None => plan.actions.push(Action::Create(to_value(&member.wanted))),
-                Some(held) if *held == member.wanted => continue,
-                Some(held) => plan.actions.push(guarded_patch(held, difference(held, &member.wanted))),
+            let before = member.current.map_or(0, replicas);
+            match member.current {
+                None => plan.actions.push(Action::Create(to_value(&member.desired))),
+                Some(current) if *current == member.desired => continue,
+                Some(current) => {
+                    plan.actions.push(guarded_patch(current, merge_patch(current, &member.desired)))
+                }
             }
             let after = member.replicas();
             if before == after {
@@ -182,15 +185,15 @@ impl<'w> Rollout<'w> {
             let direction = if before < after { "up" } else { "down" };
             let message =
                 format!("Scaled {direction} replica set {} from {before} to {after}", member.name());
-            let about = object_ref(self.deployment);
-            plan.record(&about, EventType::Normal, reasons::SCALING_REPLICA_SET, message);
+            let involved_object = object_ref(self.deployment);
+            plan.record(&involved_object, EventType::Normal, reasons::SCALING_REPLICA_SET, message);
         }
     }
 }
 
 /// One ReplicaSet of a rollout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Which {
+pub(super) enum ReplicaSetId {
     /// That of the present template.
     New,
     /// An old one, by its index.
@@ -204,18 +207,19 @@ pub(super) fn is_recreate(deployment: &Deployment) -> bool {
 }
 
 /// What a rollout changes of a ReplicaSet, as a merge patch.
-fn difference(held: &ReplicaSet, wanted: &ReplicaSet) -> Value {
+fn merge_patch(current: &ReplicaSet, desired: &ReplicaSet) -> Value {
     let mut patch = json!({"metadata": {}});
-    let known = |key: &str| crate::objects::annotation(&held.metadata, key);
-    let told = wanted.metadata.annotations.iter().flatten();
-    let changed: Map<String, Value> = told
-        .filter(|(key, value)| known(key) != Some(value.as_str()))
+    let current_value = |key: &str| crate::objects::annotation(&current.metadata, key);
+    let annotations = desired.metadata.annotations.iter().flatten();
+    let changed: Map<String, Value> = annotations
+        .filter(|(key, value)| current_value(key) != Some(value.as_str()))
         .map(|(key, value)| (key.clone(), value.as_str().into()))
         .collect();
     if !changed.is_empty() {
         patch["metadata"]["annotations"] = changed.into();
     }
-    let (before, after) = (held.spec.clone().unwrap_or_default(), wanted.spec.clone().unwrap_or_default());
+    let (before, after) =
+        (current.spec.clone().unwrap_or_default(), desired.spec.clone().unwrap_or_default());
     if before.replicas != after.replicas {
         patch["spec"]["replicas"] = json!(after.replicas);
     }

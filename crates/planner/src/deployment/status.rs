@@ -15,7 +15,7 @@ pub(super) fn do_plan_status(rollout: &Rollout<'_>, plan: &mut Plan) {
     let status =
         DeploymentStatus { conditions: Some(conditions::with_availability(rollout, available)), ..counts };
     let deployment = rollout.deployment;
-    let revision = revisions::untold_revision(rollout);
+    let revision = revisions::unrecorded_revision(rollout);
     if deployment.status.as_ref() == Some(&status) && revision.is_none() {
         return;
     }
@@ -31,10 +31,10 @@ pub(super) fn do_plan_status(rollout: &Rollout<'_>, plan: &mut Plan) {
 /// The status without its conditions.
 pub(super) fn counts(rollout: &Rollout<'_>) -> DeploymentStatus {
     let sum = |count: fn(&ReplicaSetStatus) -> Option<i32>| -> i32 {
-        rollout.all().map(|set| set.counts(count)).fold(0, i32::saturating_add)
+        rollout.replica_sets().map(|set| set.status_count(count)).fold(0, i32::saturating_add)
     };
     let available = sum(|status| status.available_replicas);
-    let updated = rollout.new.as_ref().map_or(0, |new| new.counts(|status| Some(status.replicas)));
+    let updated = rollout.new.as_ref().map_or(0, |new| new.status_count(|status| Some(status.replicas)));
     DeploymentStatus {
         available_replicas: unless_zero(available),
         collision_count: rollout.collision_count,
@@ -43,13 +43,13 @@ pub(super) fn counts(rollout: &Rollout<'_>) -> DeploymentStatus {
         ready_replicas: unless_zero(sum(|status| status.ready_replicas)),
         replicas: unless_zero(sum(|status| Some(status.replicas))),
         terminating_replicas: Some(sum(|status| status.terminating_replicas)),
-        unavailable_replicas: unless_zero((rollout.total() - available).max(0)),
+        unavailable_replicas: unless_zero((rollout.total_replicas() - available).max(0)),
         updated_replicas: unless_zero(updated),
     }
 }
 
 /// Says what the rollout waits for.
-pub(super) fn wait(rollout: &Rollout<'_>, plan: &mut Plan) {
+pub(super) fn report_waits(rollout: &Rollout<'_>, plan: &mut Plan) {
     let deployment = rollout.deployment;
     let has_old = rollout.old.iter().any(|set| set.replicas() > 0);
     if rollout.is_paused() {
@@ -59,7 +59,7 @@ pub(super) fn wait(rollout: &Rollout<'_>, plan: &mut Plan) {
         }
         return;
     }
-    let Some((new, held)) = rollout.new.as_ref().and_then(|new| Some((new, new.held?))) else { return };
+    let Some((new, current)) = rollout.new.as_ref().and_then(|new| Some((new, new.current?))) else { return };
     if new.available() < new.replicas() {
         let message = format!(
             "{} of {} pods of replicaset/{} are available",
@@ -67,6 +67,6 @@ pub(super) fn wait(rollout: &Rollout<'_>, plan: &mut Plan) {
             new.replicas(),
             new.name()
         );
-        plan.wait(deployment, held, waits::NEW_PODS_UNAVAILABLE, message);
+        plan.wait(deployment, current, waits::NEW_PODS_UNAVAILABLE, message);
     }
 }

@@ -65,9 +65,9 @@ impl Planner for DisruptionController {
                 keys
             }
             other => {
-                let Some(labelled) = template_of(other) else { return Vec::new() };
+                let Some(pod_meta) = template_of(other) else { return Vec::new() };
                 let budgets = world.pod_disruption_budgets.in_namespace(namespace(other.metadata()));
-                budgets.filter(|budget| covers(budget, labelled)).map(budget_key).collect()
+                budgets.filter(|budget| covers(budget, pod_meta)).map(budget_key).collect()
             }
         }
     }
@@ -101,7 +101,7 @@ fn template_of(object: &Object) -> Option<&ObjectMeta> {
         Object::StatefulSet(set) => Some(&set.spec.as_ref()?.template),
         Object::Deployment(deployment) => Some(&deployment.spec.as_ref()?.template),
         Object::ReplicaSet(set) => set.spec.as_ref()?.template.as_ref(),
-        Object::ReplicationController(elder) => elder.spec.as_ref()?.template.as_ref(),
+        Object::ReplicationController(rc) => rc.spec.as_ref()?.template.as_ref(),
         _ => None,
     };
     template?.metadata.as_ref()
@@ -114,12 +114,12 @@ pub fn budgets_of<'w>(world: &'w World, pod: &'w Pod) -> impl Iterator<Item = &'
 }
 
 /// Whether the budget covers pods with these labels.
-pub(crate) fn covers(budget: &PodDisruptionBudget, labelled: &ObjectMeta) -> bool {
-    selected(budget).matches(&labelled.labels)
+pub(crate) fn covers(budget: &PodDisruptionBudget, pod_meta: &ObjectMeta) -> bool {
+    budget_selector(budget).matches(&pod_meta.labels)
 }
 
 /// What a budget covers: nothing when it has no selector, everything when that is empty.
-fn selected(budget: &PodDisruptionBudget) -> Selector {
-    let typed = budget.spec.as_ref().and_then(|spec| spec.selector.as_ref());
-    typed.map_or_else(Selector::nothing, selector)
+fn budget_selector(budget: &PodDisruptionBudget) -> Selector {
+    let label_selector = budget.spec.as_ref().and_then(|spec| spec.selector.as_ref());
+    label_selector.map_or_else(Selector::nothing, selector)
 }

@@ -9,7 +9,7 @@ use crate::plan::Plan;
 use crate::pods::{DISRUPTION_TARGET, condition, is_terminal, status_with_condition};
 
 /// How long a pod may stay marked without being deleted (`stalePodDisruptionTimeout`).
-const STALE_AFTER: SignedDuration = SignedDuration::from_secs(2 * 60);
+const STALE_TIMEOUT: SignedDuration = SignedDuration::from_secs(2 * 60);
 
 /// The kubelet marks pods long before it ends them.
 const TERMINATION_BY_KUBELET: &str = "TerminationByKubelet";
@@ -28,9 +28,9 @@ pub(super) fn marked_since(pod: &Pod) -> Option<Timestamp> {
 /// Takes the mark back once it is old.
 pub(super) fn do_plan_stale_mark(pod: &Pod, now: Timestamp, plan: &mut Plan) {
     let Some(since) = marked_since(pod) else { return };
-    let left = STALE_AFTER - now.duration_since(since);
-    if left.is_positive() {
-        plan.requeue(left);
+    let remaining = STALE_TIMEOUT - now.duration_since(since);
+    if remaining.is_positive() {
+        plan.requeue(remaining);
         return;
     }
     let unmarked = PodCondition {

@@ -8,8 +8,8 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 
-use super::counts::{self, Expected};
-use super::{reasons, selected};
+use super::counts::{self, ExpectedCounts};
+use super::{budget_selector, reasons};
 use crate::numbers::{count, time};
 use crate::objects::{is_terminating, name, namespace};
 use crate::plan::{Action, EventType, Plan};
@@ -24,17 +24,17 @@ const DISRUPTION_ALLOWED: &str = "DisruptionAllowed";
 
 /// Writes the budget's status when it says something else than before.
 pub(super) fn do_plan_status(world: &World, budget: &PodDisruptionBudget, now: Timestamp, plan: &mut Plan) {
-    let covered = selected(budget);
+    let selector = budget_selector(budget);
     let pods: Vec<&Arc<Pod>> = world
         .pods
         .in_namespace(namespace(&budget.metadata))
-        .filter(|pod| covered.matches(&pod.metadata.labels))
+        .filter(|pod| selector.matches(&pod.metadata.labels))
         .collect();
     let expected = counts::expected(world, budget, &pods);
-    let evicted = Evicted::of(budget, &pods, now);
+    let evicted = DisruptedPods::collect(budget, &pods, now);
     let status = match &expected {
-        Ok(expected) => synced(budget, expected, &pods, &evicted, now),
-        Err(why) => failed(budget, why, now),
+        Ok(expected) => synced_status(budget, expected, &pods, &evicted, now),
+        Err(error) => fail_safe_status(budget, error, now),
     };
     if let (Ok(_), Some(after)) = (&expected, evicted.recheck_after) {
         plan.requeue(after);
@@ -52,18 +52,28 @@ pub(super) fn do_plan_status(world: &World, budget: &PodDisruptionBudget, now: T
 fn do_plan_events(
     budget: &PodDisruptionBudget,
     pods: &[&Arc<Pod>],
-    expected: &Result<Expected, String>,
-    evicted: &Evicted,
+    expected: &Result<ExpectedCounts, String>,
+    evicted: &DisruptedPods,
     plan: &mut Plan,
 ) {
-    let about = object_ref(budget);
+    let involved_object = object_ref(budget);
     if pods.is_empty() {
-        plan.record(&about, EventType::Normal, reasons::NO_PODS, "No matching pods found".to_owned());
+        plan.record(
+            &involved_object,
+            EventType::Normal,
+            reasons::NO_PODS,
+            "No matching pods found".to_owned(),
+        );
     }
     match expected {
-        Err(why) => {
-            let message = format!("Failed to calculate the number of expected pods: {why}");
-            plan.record(&about, EventType::Warning, reasons::CALCULATE_EXPECTED_POD_COUNT_FAILED, message);
+        Err(error) => {
+            let message = format!("Failed to calculate the number of expected pods: {error}");
+            plan.record(
+                &involved_object,
+                EventType::Warning,
+                reasons::CALCULATE_EXPECTED_POD_COUNT_FAILED,
+                message,
+            );
         }
         Ok(expected) if expected.unmanaged => {
             let message = format!(
@@ -71,58 +81,59 @@ fn do_plan_events(
                  result, the status of the PDB cannot be calculated correctly, which may result in undefined \
                  behavior. To account for these pods please set \".spec.minAvailable\" field of the PDB to an \
                  integer value.",
-                selected(budget)
+                budget_selector(budget)
             );
-            plan.record(&about, EventType::Warning, reasons::UNMANAGED_PODS, message);
+            plan.record(&involved_object, EventType::Warning, reasons::UNMANAGED_PODS, message);
         }
         Ok(_) => {}
     }
-    let (place, called) = (namespace(&budget.metadata), name(&budget.metadata));
-    for pod in pods.iter().filter(|pod| evicted.still_here.contains(&name(&pod.metadata).to_owned())) {
-        let message = format!("Pod was expected by PDB {place}/{called} to be deleted but it wasn't");
+    let (ns, pdb_name) = (namespace(&budget.metadata), name(&budget.metadata));
+    for pod in pods.iter().filter(|pod| evicted.not_deleted.contains(&name(&pod.metadata).to_owned())) {
+        let message = format!("Pod was expected by PDB {ns}/{pdb_name} to be deleted but it wasn't");
         plan.record(&object_ref(&***pod), EventType::Warning, reasons::NOT_DELETED, message);
     }
 }
 
 /// The pods whose eviction the API has told of (`buildDisruptedPodMap`).
-struct Evicted {
+struct DisruptedPods {
     /// Those that are about to be deleted, and since when.
-    expected: BTreeMap<String, Time>,
+    pending: BTreeMap<String, Time>,
     /// Those that should have been deleted long ago.
-    still_here: Vec<String>,
+    not_deleted: Vec<String>,
     /// When the first of the former becomes one of the latter.
     recheck_after: Option<SignedDuration>,
 }
 
-impl Evicted {
-    fn of(budget: &PodDisruptionBudget, pods: &[&Arc<Pod>], now: Timestamp) -> Self {
-        let mut evicted = Self { expected: BTreeMap::new(), still_here: Vec::new(), recheck_after: None };
-        let told = budget.status.as_ref().and_then(|status| status.disrupted_pods.as_ref());
-        for (pod, since) in told.into_iter().flatten() {
+impl DisruptedPods {
+    fn collect(budget: &PodDisruptionBudget, pods: &[&Arc<Pod>], now: Timestamp) -> Self {
+        let mut evicted = Self { pending: BTreeMap::new(), not_deleted: Vec::new(), recheck_after: None };
+        let disrupted = budget.status.as_ref().and_then(|status| status.disrupted_pods.as_ref());
+        for (pod, since) in disrupted.into_iter().flatten() {
             if !pods.iter().any(|p| name(&p.metadata) == pod && !is_terminating(&p.metadata)) {
                 continue;
             }
-            let left = DELETION_TIMEOUT - now.duration_since(since.0);
-            if left.is_positive() {
-                evicted.expected.insert(pod.clone(), since.clone());
-                evicted.recheck_after = Some(evicted.recheck_after.map_or(left, |first| first.min(left)));
+            let remaining = DELETION_TIMEOUT - now.duration_since(since.0);
+            if remaining.is_positive() {
+                evicted.pending.insert(pod.clone(), since.clone());
+                evicted.recheck_after =
+                    Some(evicted.recheck_after.map_or(remaining, |first| first.min(remaining)));
             } else {
-                evicted.still_here.push(pod.clone());
+                evicted.not_deleted.push(pod.clone());
             }
         }
         evicted
     }
 }
 
-fn synced(
+fn synced_status(
     budget: &PodDisruptionBudget,
-    expected: &Expected,
+    expected: &ExpectedCounts,
     pods: &[&Arc<Pod>],
-    evicted: &Evicted,
+    evicted: &DisruptedPods,
     now: Timestamp,
 ) -> PodDisruptionBudgetStatus {
     let is_healthy = |pod: &&&Arc<Pod>| {
-        !is_terminating(&pod.metadata) && !evicted.expected.contains_key(name(&pod.metadata)) && is_ready(pod)
+        !is_terminating(&pod.metadata) && !evicted.pending.contains_key(name(&pod.metadata)) && is_ready(pod)
     };
     let healthy = count(pods.iter().filter(is_healthy).count());
     // Without any pod nothing is allowed, for the first ones may come before this is looked at again.
@@ -137,17 +148,17 @@ fn synced(
         desired_healthy: Some(expected.healthy),
         expected_pods: Some(expected.pods),
         disruptions_allowed: Some(allowed),
-        disrupted_pods: (!evicted.expected.is_empty()).then(|| evicted.expected.clone()),
+        disrupted_pods: (!evicted.pending.is_empty()).then(|| evicted.pending.clone()),
         observed_generation: generation,
         conditions: Some(conditions(budget, status, reason, "", generation, now)),
     }
 }
 
 /// What could not be computed allows nothing.
-fn failed(budget: &PodDisruptionBudget, why: &str, now: Timestamp) -> PodDisruptionBudgetStatus {
+fn fail_safe_status(budget: &PodDisruptionBudget, error: &str, now: Timestamp) -> PodDisruptionBudgetStatus {
     let before = budget.status.clone().unwrap_or_default();
     let observed = before.observed_generation;
-    let conditions = conditions(budget, "False", reasons::SYNC_FAILED, why, observed, now);
+    let conditions = conditions(budget, "False", reasons::SYNC_FAILED, error, observed, now);
     PodDisruptionBudgetStatus { disruptions_allowed: Some(0), conditions: Some(conditions), ..before }
 }
 
@@ -161,8 +172,8 @@ fn conditions(
     now: Timestamp,
 ) -> Vec<Condition> {
     let mut all = budget.status.as_ref().and_then(|s| s.conditions.clone()).unwrap_or_default();
-    let held = all.iter_mut().find(|condition| condition.type_ == DISRUPTION_ALLOWED);
-    let since = held.as_ref().filter(|c| c.status == status).map(|c| c.last_transition_time.clone());
+    let existing = all.iter_mut().find(|condition| condition.type_ == DISRUPTION_ALLOWED);
+    let since = existing.as_ref().filter(|c| c.status == status).map(|c| c.last_transition_time.clone());
     let condition = Condition {
         type_: DISRUPTION_ALLOWED.to_owned(),
         status: status.to_owned(),
@@ -171,8 +182,8 @@ fn conditions(
         observed_generation,
         last_transition_time: since.unwrap_or_else(|| time(now)),
     };
-    match held {
-        Some(held) => *held = condition,
+    match existing {
+        Some(existing) => *existing = condition,
         None => all.push(condition),
     }
     all

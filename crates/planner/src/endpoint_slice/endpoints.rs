@@ -9,22 +9,22 @@ use k8s_openapi::api::discovery::v1::{
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use crate::objects::{is_terminating, name, namespace};
-use crate::pods::{address, is_ready, is_terminal, lasting_containers, node_name, spec};
+use crate::pods::{address, is_ready, is_terminal, long_running_containers, node_name, spec};
 use crate::world::World;
 
 /// One port, in the order that groups sort by: name, protocol, number, application protocol.
 pub(super) type Port = (String, String, i32, Option<String>);
 
 /// Endpoints by the ports that they all have.
-pub(super) type Groups = BTreeMap<Vec<Port>, Vec<Endpoint>>;
+pub(super) type EndpointsByPorts = BTreeMap<Vec<Port>, Vec<Endpoint>>;
 
 /// Whether the service's selector has the pod's labels. One that asks for nothing selects nobody.
 pub(super) fn selects(service: &Service, pod: &Pod) -> bool {
-    let wanted = service.spec.as_ref().and_then(|spec| spec.selector.as_ref());
+    let selector = service.spec.as_ref().and_then(|spec| spec.selector.as_ref());
     let labels = pod.metadata.labels.as_ref();
-    wanted.is_some_and(|wanted| {
-        !wanted.is_empty()
-            && wanted.iter().all(|(key, value)| labels.and_then(|labels| labels.get(key)) == Some(value))
+    selector.is_some_and(|selector| {
+        !selector.is_empty()
+            && selector.iter().all(|(key, value)| labels.and_then(|labels| labels.get(key)) == Some(value))
     })
 }
 
@@ -37,8 +37,8 @@ pub(super) fn pods_of<'w>(world: &'w World, service: &'w Service) -> impl Iterat
 /// The name that the pod has under the service, when its `subdomain` says so.
 pub(super) fn hostname(pod: &Pod, service: &Service) -> Option<String> {
     let spec = spec(pod)?;
-    let under = spec.subdomain.as_deref() == service.metadata.name.as_deref();
-    spec.hostname.clone().filter(|hostname| under && !hostname.is_empty())
+    let in_subdomain = spec.subdomain.as_deref() == service.metadata.name.as_deref();
+    spec.hostname.clone().filter(|hostname| in_subdomain && !hostname.is_empty())
 }
 
 /// The reference to a pod that endpoints carry.
@@ -58,15 +58,15 @@ pub(crate) fn find_port(pod: &Pod, port: &ServicePort) -> Option<i32> {
     match port.target_port.as_ref() {
         Some(IntOrString::Int(0)) | None => Some(port.port),
         Some(IntOrString::Int(number)) => Some(*number),
-        Some(IntOrString::String(wanted)) => {
+        Some(IntOrString::String(port_name)) => {
             let protocol = port.protocol.as_deref().unwrap_or("TCP");
-            lasting_containers(pod)
+            long_running_containers(pod)
                 .flat_map(|container| container.ports.iter().flatten())
-                .find(|held| {
-                    held.name.as_deref() == Some(wanted)
-                        && held.protocol.as_deref().unwrap_or("TCP") == protocol
+                .find(|candidate| {
+                    candidate.name.as_deref() == Some(port_name)
+                        && candidate.protocol.as_deref().unwrap_or("TCP") == protocol
                 })
-                .map(|held| held.container_port)
+                .map(|candidate| candidate.container_port)
         }
     }
 }
@@ -74,7 +74,7 @@ pub(crate) fn find_port(pod: &Pod, port: &ServicePort) -> Option<i32> {
 /// The ports that a pod has of those that the service names; a named port that it lacks is left out.
 pub(super) fn ports_of(pod: &Pod, service: &Service) -> Vec<Port> {
     let ports = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
-    let mut found: Vec<Port> = ports
+    let mut resolved: Vec<Port> = ports
         .filter_map(|port| {
             Some((
                 port.name.clone().unwrap_or_default(),
@@ -84,8 +84,8 @@ pub(super) fn ports_of(pod: &Pod, service: &Service) -> Vec<Port> {
             ))
         })
         .collect();
-    found.sort();
-    found
+    resolved.sort();
+    resolved
 }
 
 /// A port as slices and Endpoints carry it.
@@ -105,8 +105,8 @@ pub(crate) fn publishes_not_ready(service: &Service) -> bool {
 }
 
 /// All endpoints of a service (`podToEndpoint`).
-pub(super) fn groups(world: &World, service: &Service) -> Groups {
-    let mut groups = Groups::new();
+pub(super) fn group_by_ports(world: &World, service: &Service) -> EndpointsByPorts {
+    let mut groups = EndpointsByPorts::new();
     for pod in pods_of(world, service) {
         groups.entry(ports_of(pod, service)).or_default().push(endpoint(world, service, pod));
     }

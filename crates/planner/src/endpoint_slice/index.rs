@@ -10,14 +10,14 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 
 use super::SERVICE_NAME_LABEL;
 use crate::objects::{label, namespace};
-use crate::world::{Key, Sum, World};
+use crate::world::{Aggregate, Key, World};
 
 /// The slices of each service, by the label that says so.
 #[derive(Clone, Debug, Default)]
 pub struct SlicesByService(HashMap<Key, BTreeSet<Arc<Key>>>);
 
-impl Sum<EndpointSlice> for SlicesByService {
-    fn change(&mut self, key: &Arc<Key>, old: Option<&EndpointSlice>, new: Option<&EndpointSlice>) {
+impl Aggregate<EndpointSlice> for SlicesByService {
+    fn update(&mut self, key: &Arc<Key>, old: Option<&EndpointSlice>, new: Option<&EndpointSlice>) {
         change(&mut self.0, key, old.and_then(service_of), new.and_then(service_of));
     }
 }
@@ -33,31 +33,31 @@ pub(crate) fn slices_of<'w>(
     world: &'w World,
     service: &Key,
 ) -> impl Iterator<Item = &'w EndpointSlice> + use<'w> {
-    let keys = world.endpoint_slices.sum().0.get(service).into_iter().flatten();
+    let keys = world.endpoint_slices.aggregate().0.get(service).into_iter().flatten();
     keys.filter_map(|key| world.endpoint_slices.get(&key.namespace, &key.name).map(|slice| &**slice))
 }
 
 /// The services that select by one label, the first of those that they name.
 #[derive(Clone, Debug, Default)]
-pub struct ServicesByLabel(HashMap<Wanted, BTreeSet<Arc<Key>>>);
+pub struct ServicesByLabel(HashMap<LabelKey, BTreeSet<Arc<Key>>>);
 
 /// A namespace, and a label of pods in it with its value.
-type Wanted = (String, String, String);
+type LabelKey = (String, String, String);
 
-impl Sum<Service> for ServicesByLabel {
-    fn change(&mut self, key: &Arc<Key>, old: Option<&Service>, new: Option<&Service>) {
-        let wanted = |service: &Service| {
+impl Aggregate<Service> for ServicesByLabel {
+    fn update(&mut self, key: &Arc<Key>, old: Option<&Service>, new: Option<&Service>) {
+        let label_key = |service: &Service| {
             let (label, value) = service.spec.as_ref()?.selector.as_ref()?.first_key_value()?;
             Some((key.namespace.clone(), label.clone(), value.clone()))
         };
-        change(&mut self.0, key, old.and_then(wanted), new.and_then(wanted));
+        change(&mut self.0, key, old.and_then(label_key), new.and_then(label_key));
     }
 }
 
 /// The services that select the pod.
 pub(crate) fn services_of(world: &World, pod: &Pod) -> Vec<Key> {
     let labels = pod.metadata.labels.iter().flatten();
-    let by_label = &world.services.sum().0;
+    let by_label = &world.services.aggregate().0;
     let candidates = labels.filter_map(|(label, value)| {
         by_label.get(&(namespace(&pod.metadata).to_owned(), label.clone(), value.clone()))
     });

@@ -26,40 +26,40 @@ const OVER_CAPACITY: &str = "endpoints.kubernetes.io/over-capacity";
 
 /// Makes the Endpoints object of a service say what its pods say.
 pub(super) fn do_plan_endpoints(world: &World, service: &Service, plan: &mut Plan) {
-    let wanted = endpoints(world, service);
-    let held = world.endpoints.get(namespace(&service.metadata), name(&service.metadata));
-    let Some(held) = held else {
-        plan.actions.push(Action::Create(to_value(&wanted)));
+    let desired = endpoints(world, service);
+    let existing = world.endpoints.get(namespace(&service.metadata), name(&service.metadata));
+    let Some(existing) = existing else {
+        plan.actions.push(Action::Create(to_value(&desired)));
         return;
     };
     let truncated =
         |e: &Endpoints| e.metadata.annotations.iter().flatten().any(|(key, _)| key == OVER_CAPACITY);
-    let same = held.metadata.labels == wanted.metadata.labels
-        && held.subsets.as_deref().unwrap_or_default() == wanted.subsets.as_deref().unwrap_or_default()
-        && truncated(held) == truncated(&wanted);
+    let same = existing.metadata.labels == desired.metadata.labels
+        && existing.subsets.as_deref().unwrap_or_default() == desired.subsets.as_deref().unwrap_or_default()
+        && truncated(existing) == truncated(&desired);
     if same {
         return;
     }
-    let mut labels = json!(wanted.metadata.labels);
-    for key in held.metadata.labels.iter().flat_map(BTreeMap::keys) {
+    let mut labels = json!(desired.metadata.labels);
+    for key in existing.metadata.labels.iter().flat_map(BTreeMap::keys) {
         if labels.get(key).is_none() {
             labels[key] = serde_json::Value::Null;
         }
     }
-    let over = truncated(&wanted).then_some("truncated");
-    let metadata = json!({"labels": labels, "annotations": {OVER_CAPACITY: over}});
-    let subsets = wanted.subsets.unwrap_or_default();
-    plan.actions.push(guarded_patch(&**held, json!({"metadata": metadata, "subsets": subsets})));
+    let over_capacity = truncated(&desired).then_some("truncated");
+    let metadata = json!({"labels": labels, "annotations": {OVER_CAPACITY: over_capacity}});
+    let subsets = desired.subsets.unwrap_or_default();
+    plan.actions.push(guarded_patch(&**existing, json!({"metadata": metadata, "subsets": subsets})));
 }
 
 fn endpoints(world: &World, service: &Service) -> Endpoints {
     let mut groups: BTreeMap<Vec<Port>, (Vec<EndpointAddress>, Vec<EndpointAddress>)> = BTreeMap::new();
-    let mut left_out = 0_usize;
-    let not_ready_too = publishes_not_ready(service);
-    let pods = pods_of(world, service).filter(|pod| not_ready_too || !is_terminating(&pod.metadata));
+    let mut omitted = 0_usize;
+    let publish_not_ready = publishes_not_ready(service);
+    let pods = pods_of(world, service).filter(|pod| publish_not_ready || !is_terminating(&pod.metadata));
     for (count, pod) in pods.enumerate() {
         if count >= MAX_CAPACITY {
-            left_out += 1;
+            omitted += 1;
             continue;
         }
         let ports = ports_of(pod, service);
@@ -68,13 +68,13 @@ fn endpoints(world: &World, service: &Service) -> Endpoints {
             continue;
         }
         let (ready, not_ready) = groups.entry(ports).or_default();
-        let list = if not_ready_too || is_ready(pod) { ready } else { not_ready };
+        let list = if publish_not_ready || is_ready(pod) { ready } else { not_ready };
         list.push(endpoint_address(pod, service));
     }
     let mut labels = copied_labels(service);
     labels.insert(MANAGED_BY_LABEL.to_owned(), MANAGED_BY.to_owned());
     let annotations =
-        (left_out > 0).then(|| BTreeMap::from([(OVER_CAPACITY.to_owned(), "truncated".to_owned())]));
+        (omitted > 0).then(|| BTreeMap::from([(OVER_CAPACITY.to_owned(), "truncated".to_owned())]));
     Endpoints {
         metadata: ObjectMeta {
             name: Some(service_name(service)),
@@ -101,13 +101,13 @@ fn subset(
         app_protocol,
     });
     // Addresses are sorted as text (`SortSubsets`).
-    let some = |mut list: Vec<EndpointAddress>| {
+    let sorted_or_none = |mut list: Vec<EndpointAddress>| {
         list.sort_by(|one, other| one.ip.cmp(&other.ip));
         (!list.is_empty()).then_some(list)
     };
     EndpointSubset {
-        addresses: some(ready),
-        not_ready_addresses: some(not_ready),
+        addresses: sorted_or_none(ready),
+        not_ready_addresses: sorted_or_none(not_ready),
         ports: Some(ports.collect::<Vec<_>>()).filter(|ports| !ports.is_empty()),
     }
 }

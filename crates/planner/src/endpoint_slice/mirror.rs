@@ -6,8 +6,8 @@ use std::net::Ipv4Addr;
 use k8s_openapi::api::core::v1::{EndpointAddress, EndpointPort, Endpoints};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions};
 
-use super::endpoints::{Groups, Port};
-use super::slices::{Source, do_plan_slices, kept_slices};
+use super::endpoints::{EndpointsByPorts, Port};
+use super::slices::{SliceSource, do_plan_slices, managed_slices};
 use super::{MANAGED_BY_LABEL, SERVICE_NAME_LABEL};
 use crate::objects::{annotation, controller_ref, delete, label, uid};
 use crate::plan::Plan;
@@ -25,16 +25,16 @@ const MAX_PER_SUBSET: usize = 1000;
 
 /// Makes the mirroring slices of a service say what its Endpoints object says, or removes them.
 pub(super) fn do_plan_mirror(world: &World, key: &Key, has_selector: bool, plan: &mut Plan) {
-    let held = world.endpoints.get(&key.namespace, &key.name);
-    let Some(endpoints) = held.filter(|endpoints| !has_selector && is_mirrored(endpoints)) else {
-        for slice in kept_slices(world, key, MANAGED_BY) {
+    let existing = world.endpoints.get(&key.namespace, &key.name);
+    let Some(endpoints) = existing.filter(|endpoints| !has_selector && is_mirrored(endpoints)) else {
+        for slice in managed_slices(world, key, MANAGED_BY) {
             plan.actions.push(delete(slice));
         }
         return;
     };
     let mut labels = endpoints.metadata.labels.clone().unwrap_or_default();
     labels.retain(|key, _| key != SERVICE_NAME_LABEL && key != MANAGED_BY_LABEL);
-    let source = Source {
+    let source = SliceSource {
         namespace: key.namespace.clone(),
         name: key.name.clone(),
         uid: uid(&endpoints.metadata).to_owned(),
@@ -53,8 +53,8 @@ fn is_mirrored(endpoints: &Endpoints) -> bool {
         && annotation(meta, LEADER_ANNOTATION).is_none()
 }
 
-fn groups(endpoints: &Endpoints) -> Groups {
-    let mut groups = Groups::new();
+fn groups(endpoints: &Endpoints) -> EndpointsByPorts {
+    let mut groups = EndpointsByPorts::new();
     for subset in endpoints.subsets.iter().flatten() {
         let ready = subset.addresses.iter().flatten().map(|address| (address, true));
         let not_ready = subset.not_ready_addresses.iter().flatten().map(|address| (address, false));

@@ -57,11 +57,11 @@ impl Planner for EndpointSlicePlanner {
 
     fn keys(&self, world: &World, object: &Object) -> Vec<Key> {
         match object {
-            Object::Service(service) => vec![Key::of(&service.metadata)],
+            Object::Service(service) => vec![Key::from_meta(&service.metadata)],
             // One that no longer selects the pod is found by the pod as it was before.
             Object::Pod(pod) => index::services_of(world, pod),
             Object::EndpointSlice(slice) => service_of(slice).into_iter().collect(),
-            Object::Endpoints(endpoints) => vec![Key::of(&endpoints.metadata)],
+            Object::Endpoints(endpoints) => vec![Key::from_meta(&endpoints.metadata)],
             _ => Vec::new(),
         }
     }
@@ -69,26 +69,26 @@ impl Planner for EndpointSlicePlanner {
     fn plan(&self, world: &World, key: &Key, _now: Timestamp) -> Plan {
         let mut plan = Plan { independent: true, ..Plan::default() };
         let Some(service) = world.services.get(&key.namespace, &key.name) else {
-            do_plan_leftovers(world, key, &mut plan);
+            do_plan_cleanup(world, key, &mut plan);
             return plan;
         };
         let has_selector =
             service.spec.as_ref().is_some_and(|s| s.selector.as_ref().is_some_and(|s| !s.is_empty()));
-        let goes = service.metadata.deletion_timestamp.is_some()
+        let is_deleting = service.metadata.deletion_timestamp.is_some()
             || world
                 .namespaces
                 .get("", &key.namespace)
                 .is_some_and(|n| n.metadata.deletion_timestamp.is_some());
-        if has_selector && !goes && !is_external(service) {
-            let mut groups = endpoints::groups(world, service);
+        if has_selector && !is_deleting && !is_external(service) {
+            let mut groups = endpoints::group_by_ports(world, service);
             if groups.is_empty() {
                 // A slice without endpoints says: known, and there are none.
                 groups.insert(Vec::new(), Vec::new());
             }
-            slices::do_plan_slices(world, &slices::Source::of_service(service), groups, &mut plan);
+            slices::do_plan_slices(world, &slices::SliceSource::from_service(service), groups, &mut plan);
             legacy::do_plan_endpoints(world, service, &mut plan);
         }
-        if !goes {
+        if !is_deleting {
             mirror::do_plan_mirror(world, key, has_selector, &mut plan);
         }
         plan
@@ -102,18 +102,18 @@ fn is_external(service: &Service) -> bool {
 /// A service that is gone leaves nothing behind. Its slices have it as their owner; the Endpoints object has none, as
 /// upstream, and goes also where somebody made it by hand (upstream: `afterDelete` of the service's storage). That
 /// there was a service is known by what mirrors it: Endpoints that never had one are left alone.
-fn do_plan_leftovers(world: &World, key: &Key, plan: &mut Plan) {
+fn do_plan_cleanup(world: &World, key: &Key, plan: &mut Plan) {
     let slices = slices_of(world, key).filter(|slice| {
         matches!(label(&slice.metadata, MANAGED_BY_LABEL), Some(MANAGED_BY | mirror::MANAGED_BY))
     });
     let slices: Vec<_> = slices.collect();
     // First: while its mirror is there, whoever plans again knows that it is to go.
     if let Some(endpoints) = world.endpoints.get(&key.namespace, &key.name) {
-        let is_ours = label(&endpoints.metadata, legacy::MANAGED_BY_LABEL) == Some(legacy::MANAGED_BY);
+        let is_managed = label(&endpoints.metadata, legacy::MANAGED_BY_LABEL) == Some(legacy::MANAGED_BY);
         let mirrors = |slice: &&EndpointSlice| {
             controller_of(&slice.metadata).is_some_and(|owner| owner.uid == uid(&endpoints.metadata))
         };
-        if is_ours || slices.iter().any(mirrors) {
+        if is_managed || slices.iter().any(mirrors) {
             plan.actions.push(delete(&**endpoints));
         }
     }

@@ -8,7 +8,7 @@ use k8s_openapi::api::discovery::v1::{Endpoint, EndpointPort, EndpointSlice};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use serde_json::json;
 
-use super::endpoints::{self, Groups, endpoint_port};
+use super::endpoints::{self, EndpointsByPorts, endpoint_port};
 use super::{MANAGED_BY, MANAGED_BY_LABEL, SERVICE_NAME_LABEL};
 use crate::objects::{controller_ref, delete, guarded_patch, label, name, namespace, uid};
 use crate::plan::{Action, Plan};
@@ -19,7 +19,7 @@ use crate::world::{Key, World, to_value};
 const MAX_ENDPOINTS: usize = 100;
 
 /// What slices are made from: a Service, or an Endpoints object that somebody made by hand.
-pub(super) struct Source {
+pub(super) struct SliceSource {
     pub(super) namespace: String,
     /// The Service's name, and the one object's.
     pub(super) name: String,
@@ -31,10 +31,10 @@ pub(super) struct Source {
     pub(super) labels: BTreeMap<String, String>,
 }
 
-impl Source {
+impl SliceSource {
     /// A service with a selector.
-    pub(super) fn of_service(service: &Service) -> Source {
-        Source {
+    pub(super) fn from_service(service: &Service) -> SliceSource {
+        SliceSource {
             namespace: namespace(&service.metadata).to_owned(),
             name: endpoints::service_name(service),
             uid: uid(&service.metadata).to_owned(),
@@ -48,29 +48,31 @@ impl Source {
 
 /// Makes the slices of a service say what `groups` says, with as few writes as that takes. Without groups
 /// there are none.
-pub(super) fn do_plan_slices(world: &World, source: &Source, groups: Groups, plan: &mut Plan) {
+pub(super) fn do_plan_slices(world: &World, source: &SliceSource, groups: EndpointsByPorts, plan: &mut Plan) {
     let service = Key::new(&source.namespace, &source.name);
-    let held: Vec<&EndpointSlice> = kept_slices(world, &service, source.managed_by).collect();
+    let existing: Vec<&EndpointSlice> = managed_slices(world, &service, source.managed_by).collect();
     let mut names = BTreeSet::new();
-    let groups: Vec<(Vec<EndpointPort>, Vec<Endpoint>)> =
-        groups.into_iter().map(|(ports, found)| (ports.iter().map(endpoint_port).collect(), found)).collect();
+    let groups: Vec<(Vec<EndpointPort>, Vec<Endpoint>)> = groups
+        .into_iter()
+        .map(|(ports, members)| (ports.iter().map(endpoint_port).collect(), members))
+        .collect();
     let (matched, mut spare): (Vec<&EndpointSlice>, Vec<&EndpointSlice>) =
-        held.iter().copied().partition(|slice| groups.iter().any(|(ports, _)| has_ports(slice, ports)));
+        existing.iter().copied().partition(|slice| groups.iter().any(|(ports, _)| has_ports(slice, ports)));
     let mut used = BTreeSet::new();
     for (ports, endpoints) in groups {
-        let mut alike: Vec<&EndpointSlice> =
+        let mut candidates: Vec<&EndpointSlice> =
             matched.iter().copied().filter(|slice| has_ports(slice, &ports)).collect();
-        if alike.is_empty() {
-            alike.extend(spare.pop());
+        if candidates.is_empty() {
+            candidates.extend(spare.pop());
         }
-        for (slot, content) in distribute(&alike, endpoints) {
-            let base = slot.and_then(|index| alike.get(index)).copied();
+        for (slot, content) in distribute(&candidates, endpoints) {
+            let base = slot.and_then(|index| candidates.get(index)).copied();
             let slice = base.cloned().unwrap_or_else(|| new_slice(world, source, &mut names));
             used.insert(name(&slice.metadata).to_owned());
             write_slice(source, base, slice, &ports, content, plan);
         }
     }
-    for slice in held.into_iter().filter(|slice| !used.contains(name(&slice.metadata))) {
+    for slice in existing.into_iter().filter(|slice| !used.contains(name(&slice.metadata))) {
         plan.actions.push(delete(slice));
     }
 }
@@ -80,7 +82,7 @@ fn has_ports(slice: &EndpointSlice, ports: &[EndpointPort]) -> bool {
 }
 
 /// The slices that are kept for a service by whom `managed_by` names.
-pub(super) fn kept_slices<'w>(
+pub(super) fn managed_slices<'w>(
     world: &'w World,
     service: &Key,
     managed_by: &'static str,
@@ -93,31 +95,34 @@ pub(super) fn kept_slices<'w>(
 
 /// Gives each endpoint to the slice that has it already, new ones to slices with room, the rest to new slices
 /// (`None`). Slices that end up empty are left out, but the last one stays.
-fn distribute(alike: &[&EndpointSlice], endpoints: Vec<Endpoint>) -> Vec<(Option<usize>, Vec<Endpoint>)> {
+fn distribute(
+    candidates: &[&EndpointSlice],
+    endpoints: Vec<Endpoint>,
+) -> Vec<(Option<usize>, Vec<Endpoint>)> {
     let key = |endpoint: &Endpoint| {
         let target = endpoint.target_ref.as_ref().and_then(|target| target.uid.clone());
         // By hand several names can be given to one address.
         let hostname = endpoint.hostname.clone().filter(|_| target.is_none());
         (target.or_else(|| endpoint.addresses.first().cloned()), hostname)
     };
-    let mut wanted: BTreeMap<_, Endpoint> =
+    let mut desired: BTreeMap<_, Endpoint> =
         endpoints.into_iter().map(|endpoint| (key(&endpoint), endpoint)).collect();
-    let mut filled: Vec<(Option<usize>, Vec<Endpoint>)> = alike
+    let mut filled: Vec<(Option<usize>, Vec<Endpoint>)> = candidates
         .iter()
         .enumerate()
         .map(|(index, slice)| {
-            let held = slice.endpoints.iter().flatten();
-            (Some(index), held.filter_map(|endpoint| wanted.remove(&key(endpoint))).collect())
+            let existing = slice.endpoints.iter().flatten();
+            (Some(index), existing.filter_map(|endpoint| desired.remove(&key(endpoint))).collect())
         })
         .collect();
-    let mut new: VecDeque<Endpoint> = wanted.into_values().collect();
+    let mut new: VecDeque<Endpoint> = desired.into_values().collect();
     for (_, content) in &mut filled {
-        let room = MAX_ENDPOINTS.saturating_sub(content.len()).min(new.len());
-        content.extend(new.drain(..room));
+        let capacity = MAX_ENDPOINTS.saturating_sub(content.len()).min(new.len());
+        content.extend(new.drain(..capacity));
     }
     while !new.is_empty() {
-        let room = MAX_ENDPOINTS.min(new.len());
-        filled.push((None, new.drain(..room).collect()));
+        let capacity = MAX_ENDPOINTS.min(new.len());
+        filled.push((None, new.drain(..capacity).collect()));
     }
     if filled.iter().any(|(_, content)| !content.is_empty()) {
         filled.retain(|(_, content)| !content.is_empty());
@@ -132,12 +137,12 @@ fn distribute(alike: &[&EndpointSlice], endpoints: Vec<Endpoint>) -> Vec<(Option
 
 /// An empty slice under a name that is free, and not among `names`. Names follow from the service's uid and a count,
 /// so that the same plan made twice makes the same slice.
-fn new_slice(world: &World, source: &Source, names: &mut BTreeSet<String>) -> EndpointSlice {
+fn new_slice(world: &World, source: &SliceSource, names: &mut BTreeSet<String>) -> EndpointSlice {
     let service_name = &source.name;
     let mut count = 0_u32;
-    let free = loop {
-        let sum = fnv1a_32(format!("{}{count}", source.uid).bytes());
-        let suffix = safe_encode(&format!("{:05}", sum % 100_000));
+    let unused_name = loop {
+        let hash = fnv1a_32(format!("{}{count}", source.uid).bytes());
+        let suffix = safe_encode(&format!("{:05}", hash % 100_000));
         let candidate = format!("{service_name}-{suffix}");
         // A slice of that name may be somebody else's, or on its way out.
         let is_taken = world.endpoint_slices.get(&source.namespace, &candidate).is_some();
@@ -149,7 +154,7 @@ fn new_slice(world: &World, source: &Source, names: &mut BTreeSet<String>) -> En
     EndpointSlice {
         address_type: source.address_type.clone(),
         metadata: ObjectMeta {
-            name: Some(free),
+            name: Some(unused_name),
             generate_name: Some(format!("{service_name}-")),
             namespace: Some(source.namespace.clone()),
             owner_references: Some(vec![source.owner.clone()]),
@@ -165,7 +170,7 @@ fn address_type(service: &Service) -> &str {
 }
 
 fn write_slice(
-    source: &Source,
+    source: &SliceSource,
     base: Option<&EndpointSlice>,
     mut slice: EndpointSlice,
     ports: &[EndpointPort],
@@ -196,9 +201,9 @@ fn write_slice(
     }
 }
 
-fn is_same(held: &EndpointSlice, wanted: &EndpointSlice) -> bool {
+fn is_same(existing: &EndpointSlice, desired: &EndpointSlice) -> bool {
     let list = |endpoints: &Option<Vec<Endpoint>>| endpoints.clone().unwrap_or_default();
-    held.metadata.labels == wanted.metadata.labels
-        && held.ports.as_deref().unwrap_or_default() == wanted.ports.as_deref().unwrap_or_default()
-        && list(&held.endpoints) == list(&wanted.endpoints)
+    existing.metadata.labels == desired.metadata.labels
+        && existing.ports.as_deref().unwrap_or_default() == desired.ports.as_deref().unwrap_or_default()
+        && list(&existing.endpoints) == list(&desired.endpoints)
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 
-use super::{CHECK_NAME, Cause, Walk, edit, show_pod_labels};
+use super::{CHECK_NAME, Cause, Explainer, edit_fix, show_pod_labels};
 use crate::disruption::{budgets_of, covers, reasons};
 use crate::objects::{is_terminating, name};
 use crate::pods::{is_ready, is_terminal, phase};
@@ -19,7 +19,7 @@ struct Counts {
 }
 
 impl Counts {
-    fn of(budget: &PodDisruptionBudget) -> Self {
+    fn from_budget(budget: &PodDisruptionBudget) -> Self {
         let status = budget.status.clone().unwrap_or_default();
         Self {
             healthy: status.current_healthy.unwrap_or(0),
@@ -30,42 +30,42 @@ impl Counts {
     }
 }
 
-impl Walk<'_> {
+impl Explainer<'_> {
     pub(super) fn budget(&mut self, ns: &str, budget_name: &str) -> Cause {
         let world = self.world;
-        let spoken = format!("poddisruptionbudget/{budget_name}");
+        let display_name = format!("poddisruptionbudget/{budget_name}");
         let Some(budget) = world.pod_disruption_budgets.get(ns, budget_name) else {
-            return Cause::new(format!("{spoken} does not exist in namespace {ns}")).fix(CHECK_NAME);
+            return Cause::new(format!("{display_name} does not exist in namespace {ns}")).fix(CHECK_NAME);
         };
-        if let Some(said) = unknown(budget) {
+        if let Some(error) = sync_error(budget) {
             return Cause::new(format!(
-                "{spoken} lets no pod be evicted: the expected number of pods is unknown"
+                "{display_name} lets no pod be evicted: the expected number of pods is unknown"
             ))
-            .words(&said)
+            .output(&error)
             .fix("give spec.minAvailable as a number, which needs no controller to be known");
         }
-        let Counts { healthy, needed, expected, allowed } = Counts::of(budget);
+        let Counts { healthy, needed, expected, allowed } = Counts::from_budget(budget);
         let pods: Vec<&Arc<Pod>> =
             world.pods.in_namespace(ns).filter(|pod| covers(budget, &pod.metadata)).collect();
         let unready: Vec<&str> =
             pods.iter().filter(|pod| !is_ready(pod)).map(|pod| name(&pod.metadata)).collect();
         if pods.is_empty() {
-            return Cause::new(format!("{spoken} selects no pod"))
+            return Cause::new(format!("{display_name} selects no pod"))
                 .fix(show_pod_labels("compare spec.selector with the labels", ns));
         }
         let counts = format!("{healthy} of {expected} are healthy, and {needed} must be");
         if allowed > 0 {
             let pods = if allowed == 1 { "one pod".to_owned() } else { format!("{allowed} pods") };
-            return Cause::well(format!("{spoken} lets {pods} be evicted now: {counts}"));
+            return Cause::healthy(format!("{display_name} lets {pods} be evicted now: {counts}"));
         }
-        let text = format!("{spoken} lets no pod be evicted: {counts}");
-        let cause = if unready.is_empty() { Cause::well(text) } else { Cause::new(text) };
-        let cause = cause.because(unready.iter().map(|pod| self.object("Pod", ns, pod)));
+        let text = format!("{display_name} lets no pod be evicted: {counts}");
+        let cause = if unready.is_empty() { Cause::healthy(text) } else { Cause::new(text) };
+        let cause = cause.because(unready.iter().map(|pod| self.explain_object("Pod", ns, pod)));
         if needed < expected || !unready.is_empty() {
             return cause;
         }
         let text = "it requires all existing pods: add replicas, lower spec.minAvailable or raise spec.maxUnavailable";
-        cause.fix(edit(text, &format!("pdb {budget_name}"), ns))
+        cause.fix(edit_fix(text, &format!("pdb {budget_name}"), ns))
     }
 
     /// Why the API would refuse to evict the pod now, if it would.
@@ -80,10 +80,10 @@ impl Walk<'_> {
         let names = || budgets.iter().map(|budget| name(&budget.metadata)).collect::<Vec<_>>().join(" and ");
         match budgets.as_slice() {
             [] => Vec::new(),
-            [budget] if !refuses(budget, pod) => Vec::new(),
+            [budget] if !blocks_eviction(budget, pod) => Vec::new(),
             [budget] => {
-                let behind = self.object("PodDisruptionBudget", ns, name(&budget.metadata));
-                vec![Cause::well(format!("pod/{pod_name} cannot be evicted now")).because([behind])]
+                let underlying = self.explain_object("PodDisruptionBudget", ns, name(&budget.metadata));
+                vec![Cause::healthy(format!("pod/{pod_name} cannot be evicted now")).because([underlying])]
             }
             _ => vec![
                 Cause::new(format!(
@@ -97,19 +97,19 @@ impl Walk<'_> {
 }
 
 /// Why the budget could not be computed, where that is so.
-fn unknown(budget: &PodDisruptionBudget) -> Option<String> {
+fn sync_error(budget: &PodDisruptionBudget) -> Option<String> {
     let conditions = budget.status.as_ref()?.conditions.as_ref()?;
     let failed = conditions.iter().find(|condition| condition.reason == reasons::SYNC_FAILED)?;
     Some(failed.message.clone())
 }
 
 /// Whether the budget keeps this pod (`canIgnorePDB`, `checkAndDecrement`).
-fn refuses(budget: &PodDisruptionBudget, pod: &Pod) -> bool {
-    let Counts { healthy, needed, allowed, .. } = Counts::of(budget);
+fn blocks_eviction(budget: &PodDisruptionBudget, pod: &Pod) -> bool {
+    let Counts { healthy, needed, allowed, .. } = Counts::from_budget(budget);
     if is_ready(pod) {
         return allowed <= 0;
     }
     let policy = budget.spec.as_ref().and_then(|spec| spec.unhealthy_pod_eviction_policy.as_deref());
-    let is_let_go = policy == Some("AlwaysAllow") || (healthy >= needed && needed > 0);
-    !is_let_go && allowed <= 0
+    let ignores_budget = policy == Some("AlwaysAllow") || (healthy >= needed && needed > 0);
+    !ignores_budget && allowed <= 0
 }

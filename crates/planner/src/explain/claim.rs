@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use serde_json::json;
 
-use super::{Cause, Fix, Remedy, Walk, create, flag, held_by_others};
+use super::{Cause, Explainer, Fix, Remedy, create_fix, external_finalizers, namespace_flag};
 use crate::Planner;
 use crate::ephemeral_volume;
 use crate::objects::{annotation, controller_of, has_finalizer, is_terminating, name, namespace};
@@ -22,7 +22,7 @@ use crate::world::Key;
 /// The provisioner of classes whose volumes are made by hand.
 const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
 
-impl Walk<'_> {
+impl Explainer<'_> {
     pub(super) fn claim(&mut self, ns: &str, claim_name: &str) -> Cause {
         let world = self.world;
         let Some(claim) = world.claims.get(ns, claim_name) else {
@@ -31,19 +31,19 @@ impl Walk<'_> {
         let plan = VolumeBinder.plan(self.world, &Key::new(ns, claim_name), self.now);
         let waiting = plan.waiting_on.into_iter().next();
         if let Some(waiting) = &waiting
-            && self.is_beyond_sight(waiting)
+            && self.depends_on_hidden_kinds(waiting)
         {
-            return self.claim_by_its_events(claim, ns, claim_name);
+            return self.claim_from_events(claim, ns, claim_name);
         }
         let Some(waiting) = waiting else {
-            if let Some(held) = held_by_others("pvc", &claim.metadata) {
-                return Cause::new(format!("pvc/{claim_name} is being deleted")).because([held]);
+            if let Some(blocked) = external_finalizers("pvc", &claim.metadata) {
+                return Cause::new(format!("pvc/{claim_name} is being deleted")).because([blocked]);
             }
             if is_terminating(&claim.metadata) && has_finalizer(&claim.metadata, CLAIM_CLONED) {
-                return self.copied(claim);
+                return self.clone_source(claim);
             }
             return match volume_name(claim) {
-                Some(volume) => Cause::well(format!("pvc/{claim_name} is bound to volume {volume}")),
+                Some(volume) => Cause::healthy(format!("pvc/{claim_name} is bound to volume {volume}")),
                 None => Cause::new(format!("pvc/{claim_name} is about to be bound")),
             };
         };
@@ -61,34 +61,34 @@ impl Walk<'_> {
             // Volumes made by hand need no object of their class.
             reasons::STORAGE_CLASS_MISSING if self.volumes_of_class(class).next().is_some() => {
                 let text = format!("pvc/{claim_name} has no volume: none of class \"{class}\" fits");
-                Cause::new(text).because(self.misfits(claim, None)).fix(self.give_volume())
+                Cause::new(text).because(self.volume_mismatches(claim, None)).fix(self.provide_volume_advice())
             }
             reasons::STORAGE_CLASS_MISSING => {
                 let missing = json!({"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass",
                     "metadata": {"name": class}, "provisioner": PROVISIONER});
-                cause.fix(create(Remedy::CreateStorageClass, &missing, "").then(self.other_classes()))
+                cause.fix(create_fix(Remedy::CreateStorageClass, &missing, "").then(self.other_classes()))
             }
-            reasons::NO_MATCHING_VOLUME => cause.because(self.misfits(claim, None)).fix(self.give_volume()),
+            reasons::NO_MATCHING_VOLUME => cause.because(self.volume_mismatches(claim, None)).fix(self.provide_volume_advice()),
             reasons::WAIT_FOR_FIRST_CONSUMER => {
                 let text = format!(
                     "pvc/{claim_name} has no volume yet: class {class} creates one when a pod that mounts it has a \
                      node (WaitForFirstConsumer)"
                 );
-                let users = self.users(ns, claim_name);
-                Cause::new(text).because(users)
+                let consumers = self.claim_consumers(ns, claim_name);
+                Cause::new(text).because(consumers)
             }
             reasons::PROVISIONING => self.provisioning(claim, class),
-            reasons::SOURCE_NOT_READY => self.unfilled(claim, claim_name, message),
+            reasons::SOURCE_NOT_READY => self.unpopulated_claim(claim, claim_name, message),
             reasons::PROVISIONING_FAILED => {
                 cause.fix("neither the spec of a PVC nor the parameters of a class can be changed: delete the wrong one and create it anew")
             }
-            reasons::CLAIM_IN_USE => self.in_use(claim, waiting),
-            reasons::GROWING => {
+            reasons::CLAIM_IN_USE => self.claim_in_use(claim, waiting),
+            reasons::EXPANDING => {
                 let failed = ["VolumeResizeFailed", "FileSystemResizeFailed"];
-                let failed = self.event("PersistentVolumeClaim", ns, claim_name, &failed);
+                let failed = self.latest_event("PersistentVolumeClaim", ns, claim_name, &failed);
                 let failed = failed.map(|event| {
-                    let said = event.message.as_deref().unwrap_or_default();
-                    Cause::new("it has failed so far").words(said)
+                    let detail = event.message.as_deref().unwrap_or_default();
+                    Cause::new("it has failed so far").output(detail)
                 });
                 Cause::new(message).because(failed)
             }
@@ -106,23 +106,23 @@ impl Walk<'_> {
     }
 
     /// Whether the wait rests on volumes or classes that may be there, and cannot be read.
-    fn is_beyond_sight(&self, waiting: &Waiting) -> bool {
-        let rests_on: &[&str] = match waiting.reason {
+    fn depends_on_hidden_kinds(&self, waiting: &Waiting) -> bool {
+        let required_kinds: &[&str] = match waiting.reason {
             reasons::CLAIM_IN_USE | reasons::SOURCE_NOT_READY => return false,
             reasons::VOLUME_MISSING | reasons::VOLUME_TAKEN | reasons::CLAIM_LOST => &["PersistentVolume"],
             _ => &["PersistentVolume", "StorageClass"],
         };
-        rests_on.iter().any(|kind| self.world.is_hidden(kind))
+        required_kinds.iter().any(|kind| self.world.is_hidden(kind))
     }
 
     /// What those have said of a claim who can see its volume and class.
-    fn claim_by_its_events(&self, claim: &PersistentVolumeClaim, ns: &str, claim_name: &str) -> Cause {
+    fn claim_from_events(&self, claim: &PersistentVolumeClaim, ns: &str, claim_name: &str) -> Cause {
         let phase = claim_phase(claim);
         if phase == Some("Bound") {
             let volume = volume_name(claim).unwrap_or_default();
-            return Cause::well(format!("pvc/{claim_name} is bound to volume {volume}"));
+            return Cause::healthy(format!("pvc/{claim_name} is bound to volume {volume}"));
         }
-        let told = [
+        let event_reasons = [
             "ProvisioningFailed",
             "FailedBinding",
             "WaitForFirstConsumer",
@@ -131,54 +131,55 @@ impl Walk<'_> {
             "ClaimLost",
             "VolumeMismatch",
         ];
-        let said = self.event("PersistentVolumeClaim", ns, claim_name, &told);
-        let said = said.and_then(|event| event.message.as_deref()).unwrap_or_default();
-        Cause::new(format!("pvc/{claim_name} has no volume yet")).words(said)
+        let detail = self.latest_event("PersistentVolumeClaim", ns, claim_name, &event_reasons);
+        let detail = detail.and_then(|event| event.message.as_deref()).unwrap_or_default();
+        Cause::new(format!("pvc/{claim_name} has no volume yet")).output(detail)
     }
 
     /// A claim that is kept for a pod.
-    fn in_use(&mut self, claim: &PersistentVolumeClaim, waiting: Waiting) -> Cause {
+    fn claim_in_use(&mut self, claim: &PersistentVolumeClaim, waiting: Waiting) -> Cause {
         let ns = namespace(&claim.metadata);
-        let (pod, flag) = (waiting.on.name, flag(ns));
-        let held = self.world.pods.get(ns, &pod);
-        let is_going = held.is_some_and(|pod| is_terminating(&pod.metadata));
-        let is_of_set = held
+        let (pod, flag) = (waiting.blocker.name, namespace_flag(ns));
+        let existing = self.world.pods.get(ns, &pod);
+        let is_deleting = existing.is_some_and(|pod| is_terminating(&pod.metadata));
+        let is_stateful = existing
             .and_then(|pod| controller_of(&pod.metadata))
             .is_some_and(|owner| owner.kind == "StatefulSet");
         // Whose explanation may be what led here.
-        let behind = (!self.has_seen("Pod", ns, &pod)).then(|| self.object("Pod", ns, &pod));
-        let cause = Cause::new(waiting.message).because(behind);
-        let cause = cause.because(held_by_others("pvc", &claim.metadata));
-        if is_going {
+        let underlying = (!self.has_visited("Pod", ns, &pod)).then(|| self.explain_object("Pod", ns, &pod));
+        let cause = Cause::new(waiting.message).because(underlying);
+        let cause = cause.because(external_finalizers("pvc", &claim.metadata));
+        if is_deleting {
             return cause;
         }
-        let next = if is_of_set { " and give the next pod an empty volume" } else { "" };
-        let way_back = self.way_back_to_data(claim);
+        let next = if is_stateful { " and give the next pod an empty volume" } else { "" };
+        let undelete = self.undelete_fix(claim);
         let command = format!("stead delete pod {pod}{flag}");
-        cause.fix(Fix::run(Remedy::ReleaseClaim, format!("to release it{next}"), command).then(way_back))
+        cause.fix(Fix::run(Remedy::ReleaseClaim, format!("to release it{next}"), command).then(undelete))
     }
 
     /// What a pod loses when it ends: claims of it that are being deleted.
-    pub(super) fn leaving_claims(&mut self, pod: &Pod) -> Vec<Cause> {
+    pub(super) fn terminating_claims(&mut self, pod: &Pod) -> Vec<Cause> {
         let (ns, world) = (namespace(&pod.metadata), self.world);
-        let leaving = claim_names(pod).filter(|claim| {
-            let held = world.claims.get(ns, claim);
-            held.is_some_and(|held| is_terminating(&held.metadata))
+        let terminating = claim_names(pod).filter(|claim| {
+            let existing = world.claims.get(ns, claim);
+            existing.is_some_and(|existing| is_terminating(&existing.metadata))
         });
-        let news =
-            leaving.filter(|claim| !self.has_seen("PersistentVolumeClaim", ns, claim)).collect::<Vec<_>>();
-        news.iter().map(|claim| self.object("PersistentVolumeClaim", ns, claim)).collect()
+        let unvisited = terminating
+            .filter(|claim| !self.has_visited("PersistentVolumeClaim", ns, claim))
+            .collect::<Vec<_>>();
+        unvisited.iter().map(|claim| self.explain_object("PersistentVolumeClaim", ns, claim)).collect()
     }
 
     /// How the data of a claim is had back once the claim is gone: what stead has made goes to the trash first.
-    fn way_back_to_data(&self, claim: &PersistentVolumeClaim) -> Fix {
+    fn undelete_fix(&self, claim: &PersistentVolumeClaim) -> Fix {
         let volume = volume_of(self.world, claim);
-        let goes_to_trash = |volume: &&PersistentVolume| {
+        let is_recoverable = |volume: &&PersistentVolume| {
             let policy =
                 volume.spec.as_ref().and_then(|spec| spec.persistent_volume_reclaim_policy.as_deref());
             annotation(&volume.metadata, PROVISIONED_BY) == Some(PROVISIONER) && policy == Some("Delete")
         };
-        volume.filter(goes_to_trash).map_or_else(Fix::default, |volume| {
+        volume.filter(is_recoverable).map_or_else(Fix::default, |volume| {
             let command = format!("stead volume undelete {}", name(&volume.metadata));
             Fix::run(
                 Remedy::UndeleteVolume,
@@ -189,21 +190,23 @@ impl Walk<'_> {
     }
 
     /// A claim that is kept for those that are filled from it.
-    fn copied(&mut self, claim: &PersistentVolumeClaim) -> Cause {
-        let (world, own) = (self.world, name(&claim.metadata));
-        let text = format!("pvc/{own} is being deleted: it goes once the PVCs that copy it are filled");
-        let copies = source::copies(world, claim).map(|copy| name(&copy.metadata));
+    fn clone_source(&mut self, claim: &PersistentVolumeClaim) -> Cause {
+        let (world, pvc_name) = (self.world, name(&claim.metadata));
+        let text = format!("pvc/{pvc_name} is being deleted: it goes once the PVCs that copy it are filled");
+        let clones = source::pending_clones(world, claim).map(|copy| name(&copy.metadata));
         let causes =
-            copies.map(|copy| self.object("PersistentVolumeClaim", namespace(&claim.metadata), copy));
+            clones.map(|copy| self.explain_object("PersistentVolumeClaim", namespace(&claim.metadata), copy));
         Cause::new(text).because(causes.collect::<Vec<_>>())
     }
 
     /// How a claim gets a volume that none of those that exist is.
-    pub(super) fn give_volume(&self) -> String {
+    pub(super) fn provide_volume_advice(&self) -> String {
         let classes = self.world.storage_classes.iter().filter(|class| class.provisioner != NO_PROVISIONER);
         let names: Vec<&str> = classes.map(|class| name(&class.metadata)).collect();
-        let which = if names.is_empty() { String::new() } else { format!(" ({})", names.join(", ")) };
-        format!("create a PersistentVolume that fits, or name a storageClassName that makes volumes{which}")
+        let class_list = if names.is_empty() { String::new() } else { format!(" ({})", names.join(", ")) };
+        format!(
+            "create a PersistentVolume that fits, or name a storageClassName that makes volumes{class_list}"
+        )
     }
 
     fn other_classes(&self) -> Fix {
@@ -215,23 +218,23 @@ impl Walk<'_> {
     }
 
     /// The pods that mount the claim, and why they are not placed.
-    fn users(&mut self, ns: &str, claim: &str) -> Vec<Cause> {
+    fn claim_consumers(&mut self, ns: &str, claim: &str) -> Vec<Cause> {
         let pods = self.world.pods.in_namespace(ns);
-        let users: Vec<String> = pods
+        let consumers: Vec<String> = pods
             .filter(|pod| namespace(&pod.metadata) == ns && claim_names(pod).any(|used| used == claim))
             .map(|pod| name(&pod.metadata).to_owned())
             .collect();
-        if users.is_empty() {
+        if consumers.is_empty() {
             return vec![Cause::new("no pod mounts it yet: it gets its volume when one does")];
         }
-        users.iter().map(|pod| self.object("Pod", ns, pod)).collect()
+        consumers.iter().map(|pod| self.explain_object("Pod", ns, pod)).collect()
     }
 
     /// A claim whose data is not there yet.
-    fn unfilled(&mut self, claim: &PersistentVolumeClaim, claim_name: &str, message: &str) -> Cause {
+    fn unpopulated_claim(&mut self, claim: &PersistentVolumeClaim, claim_name: &str, message: &str) -> Cause {
         let cause = Cause::new(format!("pvc/{claim_name} is not filled yet: {message}"));
         let ns = namespace(&claim.metadata);
-        let (kind, source) = match source::of(claim) {
+        let (kind, source) = match source::data_source(claim) {
             Some(Source::Snapshot(name)) => ("VolumeSnapshot", name),
             Some(Source::Claim(name)) => ("PersistentVolumeClaim", name),
             _ => return cause,
@@ -239,22 +242,22 @@ impl Walk<'_> {
         if self.world.find(kind, ns, source).is_none() {
             return cause.fix("create it, or delete the PVC and create it anew with another spec.dataSource");
         }
-        let behind = self.object(kind, ns, source);
-        cause.because([behind])
+        let underlying = self.explain_object(kind, ns, source);
+        cause.because([underlying])
     }
 
     fn provisioning(&self, claim: &PersistentVolumeClaim, class: &str) -> Cause {
         let (ns, claim_name) = (namespace(&claim.metadata), name(&claim.metadata));
         let provisioner = self.world.storage_classes.get("", class).map_or("", |class| &class.provisioner);
-        let on = match annotation(&claim.metadata, SELECTED_NODE) {
+        let node_suffix = match annotation(&claim.metadata, SELECTED_NODE) {
             Some(node) => format!(" on node {node}"),
             None => String::new(),
         };
-        let text = format!("pvc/{claim_name} waits until {provisioner} has made its volume{on}");
-        let failed = self.event("PersistentVolumeClaim", ns, claim_name, &["ProvisioningFailed"]);
+        let text = format!("pvc/{claim_name} waits until {provisioner} has made its volume{node_suffix}");
+        let failed = self.latest_event("PersistentVolumeClaim", ns, claim_name, &["ProvisioningFailed"]);
         if let Some(event) = failed {
-            let said = event.message.as_deref().unwrap_or_default();
-            return Cause::new(text).because([Cause::new("it has failed so far").words(said)]);
+            let detail = event.message.as_deref().unwrap_or_default();
+            return Cause::new(text).because([Cause::new("it has failed so far").output(detail)]);
         }
         if provisioner == PROVISIONER {
             return Cause::new(text);
@@ -268,8 +271,8 @@ impl Walk<'_> {
         let pods = self.world.pods.in_namespace(ns);
         let volumes =
             pods.flat_map(|pod| claimed_volumes(pod).map(move |(volume, claim)| (pod, volume, claim)));
-        let mut made = volumes.filter(|(_, volume, name)| volume.ephemeral.is_some() && name == claim);
-        made.next().map(|(pod, volume, _)| (name(&pod.metadata).to_owned(), volume.name.clone()))
+        let mut matching = volumes.filter(|(_, volume, name)| volume.ephemeral.is_some() && name == claim);
+        matching.next().map(|(pod, volume, _)| (name(&pod.metadata).to_owned(), volume.name.clone()))
     }
 
     /// A claim that is not there: one that its set makes together with a pod leads to the set.
@@ -279,10 +282,10 @@ impl Walk<'_> {
             let text = format!(
                 "pvc/{claim_name} does not exist yet: it is created for the ephemeral volume {volume} of pod/{pod}"
             );
-            let refused = self.event("Pod", ns, &pod, &[ephemeral_volume::FAILED]);
-            return Cause::new(text).because(refused.map(|event| {
+            let rejection = self.latest_event("Pod", ns, &pod, &[ephemeral_volume::FAILED_BINDING]);
+            return Cause::new(text).because(rejection.map(|event| {
                 Cause::new("the API has refused it so far")
-                    .words(event.message.as_deref().unwrap_or_default())
+                    .output(event.message.as_deref().unwrap_or_default())
                     .fix("correct the volumeClaimTemplate of the pod's volume, or what the API names")
             }));
         }
@@ -290,14 +293,14 @@ impl Walk<'_> {
             let templates = set.spec.iter().flat_map(|spec| spec.volume_claim_templates.iter().flatten());
             let prefixes = templates.map(|template| format!("{}-", name(&template.metadata)));
             let pods = prefixes.filter_map(|prefix| claim_name.strip_prefix(&prefix));
-            let mut mine = pods.filter(|pod| {
+            let mut owned = pods.filter(|pod| {
                 parent_and_ordinal(pod).is_some_and(|(parent, _)| parent == name(&set.metadata))
             });
-            mine.next().map(str::to_owned)
+            owned.next().map(str::to_owned)
         });
         match pod {
             Some(pod) if self.world.pods.get(ns, &pod).is_none() => {
-                let because = self.object("Pod", ns, &pod);
+                let because = self.explain_object("Pod", ns, &pod);
                 cause.because([because])
             }
             _ => cause.fix("create it, or check the name that the pod mounts"),

@@ -5,108 +5,112 @@ use k8s_openapi::api::core::v1::{
     Container, ContainerStateTerminated, ContainerStateWaiting, ContainerStatus, Pod,
 };
 
-use super::{Cause, Fix, Remedy, Walk, flag, image, moment, probe};
+use super::{Cause, Explainer, Fix, Remedy, image, last_observed, namespace_flag, probe};
 use crate::objects::{name, namespace};
 use crate::pod_actions::START_ERROR;
 use crate::pods::{self, spec};
 
 /// What a node reports of a pod that it cannot start.
-const NOT_STARTED: &[&str] = &["FailedMount", "FailedCreatePodSandBox"];
+const START_FAILURE_REASONS: &[&str] = &["FailedMount", "FailedCreatePodSandBox"];
 
 /// Whether the container runs, has run, or was to: then what it refers to was there once.
 pub(super) fn has_run(status: &ContainerStatus) -> bool {
     let state = status.state.clone().unwrap_or_default();
     let reason = state.waiting.and_then(|waiting| waiting.reason).unwrap_or_default();
     let before = status.last_state.as_ref().is_some_and(|last| last.terminated.is_some());
-    let is_made = state.running.is_some() || state.terminated.is_some() || before;
-    is_made || matches!(reason.as_str(), "CreateContainerError" | "RunContainerError")
+    let was_created = state.running.is_some() || state.terminated.is_some() || before;
+    was_created || matches!(reason.as_str(), "CreateContainerError" | "RunContainerError")
 }
 
 /// Whether the container is still to be started, for the first time or again.
 pub(super) fn needs_start(pod: &Pod, status: &ContainerStatus) -> bool {
     let state = status.state.clone().unwrap_or_default();
-    let has_done_its_part =
-        state.terminated.is_some_and(|end| end.exit_code == 0) && is_init(pod, &status.name);
-    state.running.is_none() && !has_done_its_part
+    let init_succeeded =
+        state.terminated.is_some_and(|termination| termination.exit_code == 0) && is_init(pod, &status.name);
+    state.running.is_none() && !init_succeeded
 }
 
 /// What keeps this container from being Ready, if anything does.
-pub(super) fn problem(walk: &Walk<'_>, pod: &Pod, status: &ContainerStatus) -> Option<Cause> {
+pub(super) fn problem(explainer: &Explainer<'_>, pod: &Pod, status: &ContainerStatus) -> Option<Cause> {
     let state = status.state.as_ref()?;
     if let Some(waiting) = &state.waiting {
-        return waiting_problem(walk, pod, status, waiting);
+        return waiting_problem(explainer, pod, status, waiting);
     }
-    if let Some(end) = &state.terminated {
-        let has_done_its_part = is_init(pod, &status.name) && end.exit_code == 0;
-        return if has_done_its_part { None } else { ended(walk, pod, status, end) };
+    if let Some(termination) = &state.terminated {
+        let init_succeeded = is_init(pod, &status.name) && termination.exit_code == 0;
+        return if init_succeeded { None } else { terminated_problem(explainer, pod, status, termination) };
     }
     let running = state.running.as_ref().filter(|_| !status.ready)?;
     if is_init(pod, &status.name) && !is_sidecar(pod, &status.name) {
         let since = running.started_at.as_ref();
-        let since = since.map_or(String::new(), |at| format!("; it has run for {}", walk.age(at.0)));
-        let fix = logs("see what it does", pod, &status.name, "");
+        let since = since.map_or(String::new(), |at| format!("; it has run for {}", explainer.age(at.0)));
+        let fix = logs_fix("see what it does", pod, &status.name, "");
         let text = format!("init container {} has not finished yet{since}", status.name);
         return Some(Cause::new(text).fix(fix));
     }
-    Some(probe::problem(walk, pod, status))
+    Some(probe::problem(explainer, pod, status))
 }
 
 /// A container that has ended, and what its node complains of since: that keeps it from starting again.
-fn ended(
-    walk: &Walk<'_>,
+fn terminated_problem(
+    explainer: &Explainer<'_>,
     pod: &Pod,
     status: &ContainerStatus,
-    end: &ContainerStateTerminated,
+    termination: &ContainerStateTerminated,
 ) -> Option<Cause> {
-    let last_run = last_run(walk, pod, status);
-    let complaint = walk.event("Pod", namespace(&pod.metadata), name(&pod.metadata), NOT_STARTED);
-    let complaint = complaint.filter(|event| moment(event) > end.finished_at.as_ref().map(|at| at.0));
-    let Some(complaint) = complaint else { return last_run };
-    let reason = complaint.reason.as_deref().unwrap_or_default();
+    let last_run = last_run(explainer, pod, status);
+    let warning =
+        explainer.latest_event("Pod", namespace(&pod.metadata), name(&pod.metadata), START_FAILURE_REASONS);
+    let warning =
+        warning.filter(|event| last_observed(event) > termination.finished_at.as_ref().map(|at| at.0));
+    let Some(warning) = warning else { return last_run };
+    let reason = warning.reason.as_deref().unwrap_or_default();
     let text = format!("container {} cannot start again; its node reports {reason}", status.name);
-    Some(Cause::new(text).words(complaint.message.as_deref().unwrap_or_default()).because(last_run))
+    Some(Cause::new(text).output(warning.message.as_deref().unwrap_or_default()).because(last_run))
 }
 
 fn waiting_problem(
-    walk: &Walk<'_>,
+    explainer: &Explainer<'_>,
     pod: &Pod,
     status: &ContainerStatus,
     waiting: &ContainerStateWaiting,
 ) -> Option<Cause> {
     let container = &status.name;
-    let said = waiting.message.as_deref().unwrap_or_default();
+    let detail = waiting.message.as_deref().unwrap_or_default();
     let reason = waiting.reason.as_deref().unwrap_or_default();
     let cause = match reason {
-        "CrashLoopBackOff" => crash_loop(walk, pod, status, said),
+        "CrashLoopBackOff" => crash_loop(explainer, pod, status, detail),
         "ImagePullBackOff" | "ErrImagePull" | "ErrImageNeverPull" | "InvalidImageName"
-        | "ImageInspectError" => image::problem(walk, pod, container, reason, said),
+        | "ImageInspectError" => image::problem(explainer, pod, container, reason, detail),
         "CreateContainerConfigError" | "CreateContainerError" | "RunContainerError" => {
-            let cause = node_error(format!("container {container} cannot be created ({reason})"), said);
-            if said.contains("runAsNonRoot") {
+            let cause = node_error(format!("container {container} cannot be created ({reason})"), detail);
+            if detail.contains("runAsNonRoot") {
                 return Some(cause.fix(
                     "name a user that is not root (securityContext.runAsUser), or take runAsNonRoot off",
                 ));
             }
             cause
         }
-        "ContainerCreating" | "PodInitializing" | "" if is_behind(pod, container) => return None,
+        "ContainerCreating" | "PodInitializing" | "" if is_blocked_by_init(pod, container) => return None,
         // It is on its way: only what somebody complained about is worth a line.
         "ContainerCreating" | "PodInitializing" | "" => {
-            let event = |reasons| walk.event("Pod", namespace(&pod.metadata), name(&pod.metadata), reasons);
+            let event = |reasons| {
+                explainer.latest_event("Pod", namespace(&pod.metadata), name(&pod.metadata), reasons)
+            };
             let pull =
                 event(&["Pulling", "Pulled"]).filter(|event| event.reason.as_deref() == Some("Pulling"));
             if let Some(pull) = pull {
                 let text = format!("container {container} is being created; its node fetches an image");
-                return Some(Cause::new(text).words(pull.message.as_deref().unwrap_or_default()));
+                return Some(Cause::new(text).output(pull.message.as_deref().unwrap_or_default()));
             }
             let event = event(&[])?;
-            let complaint = event.reason.as_deref().unwrap_or_default();
+            let warning = event.reason.as_deref().unwrap_or_default();
             node_error(
-                format!("container {container} is being created; its node reports {complaint}"),
+                format!("container {container} is being created; its node reports {warning}"),
                 super::message(event),
             )
         }
-        other => Cause::new(format!("container {container} waits ({other})")).words(said),
+        other => Cause::new(format!("container {container} waits ({other})")).output(detail),
     };
     Some(cause)
 }
@@ -116,71 +120,72 @@ fn node_error(text: String, error: &str) -> Cause {
     let is_unsupported =
         ["cannot enforce ", "which stead cannot mount"].iter().any(|part| error.contains(part));
     match error.rsplit_once("; ").filter(|_| is_unsupported) {
-        Some((error, advice)) => Cause::new(text).words(error).fix(advice),
-        None => Cause::new(text).words(error),
+        Some((error, advice)) => Cause::new(text).output(error).fix(advice),
+        None => Cause::new(text).output(error),
     }
 }
 
 /// A container that is started again and again, and why it ends.
-fn crash_loop(walk: &Walk<'_>, pod: &Pod, status: &ContainerStatus, said: &str) -> Cause {
+fn crash_loop(explainer: &Explainer<'_>, pod: &Pod, status: &ContainerStatus, detail: &str) -> Cause {
     let container = &status.name;
     let restarts = match status.restart_count {
         1 => "1 restart".to_owned(),
         count => format!("{count} restarts"),
     };
-    let next = next_start(walk, status, said).map_or(String::new(), |next| format!(", next {next}"));
-    let killed = probe::killed(walk, pod, status);
-    let end = last_run(walk, pod, status).map(|end| end.because(killed));
-    let has_fix =
-        end.as_ref().is_some_and(|end| end.because.iter().chain([end]).any(|cause| cause.fix.is_some()));
+    let next = next_start(explainer, status, detail).map_or(String::new(), |next| format!(", next {next}"));
+    let killed = probe::kill_cause(explainer, pod, status);
+    let termination = last_run(explainer, pod, status).map(|termination| termination.because(killed));
+    let has_fix = termination.as_ref().is_some_and(|termination| {
+        termination.because.iter().chain([termination]).any(|cause| cause.fix.is_some())
+    });
     let text = format!("container {container} is in CrashLoopBackOff ({restarts}{next})");
-    let cause = Cause::new(text).because(end);
+    let cause = Cause::new(text).because(termination);
     // What was never started has no log.
-    if has_fix || self::end(status).is_some_and(is_start_error) {
+    if has_fix || self::last_termination(status).is_some_and(is_start_error) {
         return cause;
     }
-    cause.fix(logs("read its log", pod, container, " --previous"))
+    cause.fix(logs_fix("read its log", pod, container, " --previous"))
 }
 
 /// Advises reading a container's log; `flags` is appended to the command.
-pub(super) fn logs(text: &str, pod: &Pod, container: &str, flags: &str) -> Fix {
-    let (pod, flag) = (name(&pod.metadata), flag(namespace(&pod.metadata)));
+pub(super) fn logs_fix(text: &str, pod: &Pod, container: &str, flags: &str) -> Fix {
+    let (pod, flag) = (name(&pod.metadata), namespace_flag(namespace(&pod.metadata)));
     Fix::run(Remedy::Logs, text, format!("stead logs {pod}{flag} -c {container}{flags}"))
 }
 
 /// When the container is started again, by the pause that its node told (`back-off 40s restarting failed …`).
-fn next_start(walk: &Walk<'_>, status: &ContainerStatus, said: &str) -> Option<String> {
-    let pause = said.strip_prefix("back-off ")?.split(' ').next()?;
-    let pause: SignedDuration = pause.parse().ok()?;
+fn next_start(explainer: &Explainer<'_>, status: &ContainerStatus, detail: &str) -> Option<String> {
+    let backoff = detail.strip_prefix("back-off ")?.split(' ').next()?;
+    let backoff: SignedDuration = backoff.parse().ok()?;
     let ended = status.last_state.as_ref()?.terminated.as_ref()?.finished_at.as_ref()?.0;
-    let rest = ended.checked_add(pause).ok()?.duration_since(walk.now).as_secs();
-    Some(if rest > 0 { format!("in {rest} s") } else { "now".to_owned() })
+    let remaining = ended.checked_add(backoff).ok()?.duration_since(explainer.now).as_secs();
+    Some(if remaining > 0 { format!("in {remaining} s") } else { "now".to_owned() })
 }
 
 /// The end of the container's last run.
-pub(super) fn end(status: &ContainerStatus) -> Option<&ContainerStateTerminated> {
-    let now = status.state.as_ref().and_then(|state| state.terminated.as_ref());
-    now.or_else(|| status.last_state.as_ref()?.terminated.as_ref())
+pub(super) fn last_termination(status: &ContainerStatus) -> Option<&ContainerStateTerminated> {
+    let current = status.state.as_ref().and_then(|state| state.terminated.as_ref());
+    current.or_else(|| status.last_state.as_ref()?.terminated.as_ref())
 }
 
 /// How the container's last run ended, with its last words.
-pub(super) fn last_run(walk: &Walk<'_>, pod: &Pod, status: &ContainerStatus) -> Option<Cause> {
-    let end = end(status)?;
-    let ago = end.finished_at.as_ref().map_or(String::new(), |at| format!(" {} ago", walk.age(at.0)));
-    let output = end.message.as_deref().unwrap_or_default();
+pub(super) fn last_run(explainer: &Explainer<'_>, pod: &Pod, status: &ContainerStatus) -> Option<Cause> {
+    let termination = last_termination(status)?;
+    let ago =
+        termination.finished_at.as_ref().map_or(String::new(), |at| format!(" {} ago", explainer.age(at.0)));
+    let output = termination.message.as_deref().unwrap_or_default();
     let mut cause =
-        Cause::new(exit_summary(&status.name, end.exit_code, end.reason.as_deref()) + &ago).words(output);
-    if end.exit_code != 0 {
-        cause = cause.because(walk.full_volumes(pod, &status.name, end)).because(walk.version_mismatch(
-            pod,
-            &status.name,
-            output,
-        ));
-    } else if probe::killed(walk, pod, status).is_some() {
+        Cause::new(exit_summary(&status.name, termination.exit_code, termination.reason.as_deref()) + &ago)
+            .output(output);
+    if termination.exit_code != 0 {
+        cause = cause
+            .because(explainer.full_volumes(pod, &status.name, termination))
+            .because(explainer.version_mismatch(pod, &status.name, output));
+    } else if probe::kill_cause(explainer, pod, status).is_some() {
         // It exited cleanly because it was asked to.
         return Some(cause);
     }
-    Some(match exit_fix(pod, status, end) {
+    Some(match exit_fix(pod, status, termination) {
         Some(fix) => cause.fix(fix),
         None => cause,
     })
@@ -197,9 +202,9 @@ pub(super) fn exit_summary(container: &str, exit_code: i32, reason: Option<&str>
 }
 
 /// Returns whether the restart policy restarts a regular container after this exit code.
-pub(super) fn restarts(pod: &Pod, container: &str, exit_code: i32) -> bool {
-    let own = of(pod, container).and_then(|container| container.restart_policy.as_deref());
-    match own.or_else(|| spec(pod)?.restart_policy.as_deref()) {
+pub(super) fn should_restart(pod: &Pod, container: &str, exit_code: i32) -> bool {
+    let container_policy = find(pod, container).and_then(|container| container.restart_policy.as_deref());
+    match container_policy.or_else(|| spec(pod)?.restart_policy.as_deref()) {
         Some("Never") => false,
         Some("OnFailure") => exit_code != 0,
         _ => true,
@@ -221,22 +226,22 @@ fn signal(exit_code: i32) -> Option<&'static str> {
     })
 }
 
-fn exit_fix(pod: &Pod, status: &ContainerStatus, end: &ContainerStateTerminated) -> Option<String> {
-    let said = end.message.as_deref().unwrap_or_default();
-    match (end.reason.as_deref(), end.exit_code) {
+fn exit_fix(pod: &Pod, status: &ContainerStatus, termination: &ContainerStateTerminated) -> Option<String> {
+    let detail = termination.message.as_deref().unwrap_or_default();
+    match (termination.reason.as_deref(), termination.exit_code) {
         (Some("OOMKilled"), _) => {
-            let held = of(pod, &status.name).and_then(|container| container.resources.as_ref());
-            let limits = status.resources.as_ref().or(held).and_then(|r| r.limits.as_ref());
+            let declared = find(pod, &status.name).and_then(|container| container.resources.as_ref());
+            let limits = status.resources.as_ref().or(declared).and_then(|r| r.limits.as_ref());
             let limit = limits.and_then(|limits| limits.get("memory"));
-            let now = limit.map_or(String::new(), |limit| format!(" (now {})", limit.0));
-            Some(format!("it needs more memory: raise resources.limits.memory{now}"))
+            let current = limit.map_or(String::new(), |limit| format!(" (now {})", limit.0));
+            Some(format!("it needs more memory: raise resources.limits.memory{current}"))
         }
-        _ if is_start_error(end) => start_fix(said).map(str::to_owned),
+        _ if is_start_error(termination) => start_fix(detail).map(str::to_owned),
         // Shells end so, and mostly say which command it was.
-        (_, 126 | 127) if said.is_empty() => Some(
+        (_, 126 | 127) if detail.is_empty() => Some(
             "a command was not found, or may not be run: correct the container's command or args".to_owned(),
         ),
-        (_, 0) if !is_init(pod, &status.name) && restarts(pod, &status.name, 0) => {
+        (_, 0) if !is_init(pod, &status.name) && should_restart(pod, &status.name, 0) => {
             Some("it has not failed, but come to its end: give it a command that goes on running".to_owned())
         }
         _ => None,
@@ -244,16 +249,16 @@ fn exit_fix(pod: &Pod, status: &ContainerStatus, end: &ContainerStateTerminated)
 }
 
 /// Whether the program never ran (`ContainerCannotRun` is dockershim's and containerd's word for it).
-fn is_start_error(end: &ContainerStateTerminated) -> bool {
-    matches!(end.reason.as_deref(), Some(START_ERROR | "ContainerCannotRun"))
+fn is_start_error(termination: &ContainerStateTerminated) -> bool {
+    matches!(termination.reason.as_deref(), Some(START_ERROR | "ContainerCannotRun"))
 }
 
 /// What helps a program that could not be started, where its node does not say that itself.
-fn start_fix(said: &str) -> Option<&'static str> {
-    let is = |words: &str| said.contains(words);
-    if is("executable file not found") || is(": stat /") {
+fn start_fix(detail: &str) -> Option<&'static str> {
+    let contains = |needle: &str| detail.contains(needle);
+    if contains("executable file not found") || contains(": stat /") {
         Some("name a program that the image has, in the container's command, or use another image")
-    } else if said.starts_with("exec: ") && said.ends_with(": permission denied") {
+    } else if detail.starts_with("exec: ") && detail.ends_with(": permission denied") {
         Some(
             "make the file executable (of a ConfigMap or Secret: defaultMode: 0755 of its volume), or run it by its \
              interpreter: command: [sh, FILE]",
@@ -269,28 +274,28 @@ pub(super) fn is_init(pod: &Pod, container: &str) -> bool {
 }
 
 /// Whether an init container that comes before this one has not done its part.
-fn is_behind(pod: &Pod, container: &str) -> bool {
+fn is_blocked_by_init(pod: &Pod, container: &str) -> bool {
     let statuses = pod.status.iter().flat_map(|status| status.init_container_statuses.iter().flatten());
     let mut before = statuses.take_while(|status| status.name != container);
     before.any(|status| {
-        let end = status.state.as_ref().and_then(|state| state.terminated.as_ref());
+        let termination = status.state.as_ref().and_then(|state| state.terminated.as_ref());
         let is_up = is_sidecar(pod, &status.name) && status.started == Some(true);
-        !is_up && end.is_none_or(|end| end.exit_code != 0)
+        !is_up && termination.is_none_or(|termination| termination.exit_code != 0)
     })
 }
 
 /// Whether the init container goes on beside the others.
 fn is_sidecar(pod: &Pod, container: &str) -> bool {
-    of(pod, container).is_some_and(pods::is_sidecar)
+    find(pod, container).is_some_and(pods::is_sidecar)
 }
 
 /// The container of this name.
-pub(super) fn of<'p>(pod: &'p Pod, container: &str) -> Option<&'p Container> {
+pub(super) fn find<'p>(pod: &'p Pod, container: &str) -> Option<&'p Container> {
     let spec = spec(pod)?;
     spec.containers.iter().chain(spec.init_containers.iter().flatten()).find(|c| c.name == container)
 }
 
 /// The image that the container asks for.
 pub(super) fn image(pod: &Pod, container: &str) -> String {
-    of(pod, container).and_then(|c| c.image.clone()).unwrap_or_default()
+    find(pod, container).and_then(|c| c.image.clone()).unwrap_or_default()
 }

@@ -5,25 +5,25 @@ use std::cmp::Reverse;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 
-use super::{Cause, Walk, container, probe};
+use super::{Cause, Explainer, container, probe};
 use crate::objects::{controller_of, label, name, namespace};
 use crate::pods::container_statuses;
-use crate::world::plain;
+use crate::world::strip_group;
 
 /// How long a crash is reported. Events, which explain many crashes, are kept for as long.
-pub const RECENT_CRASH: SignedDuration = SignedDuration::from_hours(1);
+pub const RECENT_CRASH_PERIOD: SignedDuration = SignedDuration::from_hours(1);
 /// The number of crashes that are reported in full. Older ones are counted.
 const MAX_CRASHES: usize = 3;
 /// Bounds the search for an owner, because owner references can form a cycle.
 const MAX_OWNER_DEPTH: usize = 4;
 
-impl Walk<'_> {
+impl Explainer<'_> {
     /// Returns the recent crashes in the selected pods, newest first.
     pub(super) fn recent_crashes(&self, is_selected: impl Fn(&Pod) -> bool) -> Vec<Cause> {
         let mut crashes = Vec::new();
         for pod in self.world.pods.iter() {
-            let own = container_statuses(pod).filter_map(|status| self.crash(pod, status));
-            crashes.extend(own.filter(|_| is_selected(pod)));
+            let pod_crashes = container_statuses(pod).filter_map(|status| self.crash(pod, status));
+            crashes.extend(pod_crashes.filter(|_| is_selected(pod)));
         }
         crashes.sort_by_key(|(time, _)| Reverse(*time));
         let omitted = crashes.len().saturating_sub(MAX_CRASHES);
@@ -48,19 +48,19 @@ impl Walk<'_> {
                 controller_of(owner.metadata()).cloned()
             })
             .take(MAX_OWNER_DEPTH)
-            .any(|owner| owner.kind == plain(kind) && owner.name == object),
+            .any(|owner| owner.kind == strip_group(kind) && owner.name == object),
         }
     }
 
     fn crash(&self, pod: &Pod, status: &ContainerStatus) -> Option<(Timestamp, Cause)> {
-        let end = container::end(status)?;
-        let time = end.finished_at.as_ref()?.0;
+        let termination = container::last_termination(status)?;
+        let time = termination.finished_at.as_ref()?.0;
         let has_recovered = status.ready && status.state.as_ref()?.running.is_some();
-        if !has_recovered || self.now.duration_since(time) > RECENT_CRASH {
+        if !has_recovered || self.now.duration_since(time) > RECENT_CRASH_PERIOD {
             return None;
         }
-        let killed = probe::killed(self, pod, status);
-        if end.exit_code == 0 && killed.is_none() {
+        let killed = probe::kill_cause(self, pod, status);
+        if termination.exit_code == 0 && killed.is_none() {
             return None;
         }
         let (pod_name, age, count) = (name(&pod.metadata), self.age(time), status.restart_count);
@@ -68,7 +68,7 @@ impl Walk<'_> {
         let cause =
             Cause::new(format!("pod/{pod_name} crashed {age} ago ({count} restart{plural} in total)"))
                 .because([container::last_run(self, pod, status)?.because(killed)])
-                .fix(container::logs("read its log", pod, &status.name, " --previous"));
+                .fix(container::logs_fix("read its log", pod, &status.name, " --previous"));
         Some((time, cause))
     }
 }

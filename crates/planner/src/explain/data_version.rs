@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
 
 use super::fix::shell_quote;
-use super::{Cause, Fix, Remedy, Walk, container, flag, image};
+use super::{Cause, Explainer, Fix, Remedy, container, image, namespace_flag};
 use crate::history::revision_template;
 use crate::objects::{controller_of, namespace};
 use crate::pods::spec;
@@ -37,7 +37,7 @@ pub fn reports_version_mismatch(output: &str) -> bool {
     MESSAGES.iter().any(|(message, _)| output.contains(message))
 }
 
-impl Walk<'_> {
+impl Explainer<'_> {
     /// Returns the version mismatch that a container's last output reports, if any.
     pub(super) fn version_mismatch(&self, pod: &Pod, container: &str, output: &str) -> Option<Cause> {
         let (_, product) = MESSAGES.iter().find(|(message, _)| output.contains(message))?;
@@ -53,7 +53,7 @@ impl Walk<'_> {
             .flat_map(|spec| spec.init_containers.iter().flatten().chain(&spec.containers));
         let same = all.filter(|other| other.image.as_ref() == Some(&current));
         let images: Vec<String> = same.map(|other| format!("{}={previous}", other.name)).collect();
-        let (target, flag) = (image::workload(self, pod), flag(namespace(&pod.metadata)));
+        let (target, flag) = (image::workload(self, pod), namespace_flag(namespace(&pod.metadata)));
         let command = format!("stead set image {target}{flag} {}", images.join(" "));
         let tools =
             if *product == "PostgreSQL" { "pg_upgrade, or a dump and restore" } else { "a dump and restore" };
@@ -94,7 +94,7 @@ impl Walk<'_> {
     /// Returns the pod specs of the revisions of the pod's workload, oldest first.
     fn past_specs(&self, pod: &Pod) -> Vec<PodSpec> {
         let (world, ns) = (self.world, namespace(&pod.metadata));
-        let Some((kind, _, name)) = self.maker(pod) else { return Vec::new() };
+        let Some((kind, _, name)) = self.top_level_owner(pod) else { return Vec::new() };
         let is_owned =
             |meta| controller_of(meta).is_some_and(|owner| owner.kind == kind && owner.name == name);
         let revisions = world.controller_revisions.in_namespace(ns).filter(|old| is_owned(&old.metadata));

@@ -4,12 +4,12 @@ use apimachinery::quantity::Quantity;
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, Event, PersistentVolumeClaim, Pod, VolumeMount};
 use serde_json::json;
 
-use super::{Cause, Fix, Remedy, Walk, container, flag, message, probe};
+use super::{Cause, Explainer, Fix, Remedy, container, message, namespace_flag, probe};
 use crate::objects::{name, namespace};
 use crate::pods::{claimed_volumes, spec};
-use crate::volume_binder::matching::{class_name, requested, volume_of};
+use crate::volume_binder::matching::{class_name, requested_storage, volume_of};
 use crate::volume_binder::parameters::Backing;
-use crate::volume_binder::provisioner::{backing, is_ours};
+use crate::volume_binder::provisioner::{backing, is_provisioned_by_stead};
 
 /// The reason of the event in which a node reports a full volume of a failed container.
 pub const VOLUME_FULL: &str = "VolumeFull";
@@ -25,7 +25,7 @@ pub fn reports_no_space(output: &str) -> bool {
     output.to_ascii_lowercase().contains("no space left on device")
 }
 
-impl Walk<'_> {
+impl Explainer<'_> {
     /// Returns a cause for each volume that was full when the run ended. The node's measurement takes precedence over
     /// paths in the container's output.
     pub(super) fn full_volumes(
@@ -35,7 +35,7 @@ impl Walk<'_> {
         end: &ContainerStateTerminated,
     ) -> Vec<Cause> {
         let mounts =
-            container::of(pod, container).and_then(|c| c.volume_mounts.as_deref()).unwrap_or_default();
+            container::find(pod, container).and_then(|c| c.volume_mounts.as_deref()).unwrap_or_default();
         let mut mounts: Vec<&VolumeMount> = mounts.iter().filter(|m| m.read_only != Some(true)).collect();
         let output = end.message.as_deref().unwrap_or_default();
         let named = named_mount(&mounts, output);
@@ -62,8 +62,14 @@ impl Walk<'_> {
         let expected = volume_full_message(&mount.name, shared);
         let started = end.started_at.as_ref().map(|time| time.0);
         let matches = |event: &Event| message(event) == expected && !probe::is_before(event, started);
-        self.event_that("Pod", namespace(&pod.metadata), name(&pod.metadata), &[VOLUME_FULL], matches)
-            .is_some()
+        self.latest_event_matching(
+            "Pod",
+            namespace(&pod.metadata),
+            name(&pod.metadata),
+            &[VOLUME_FULL],
+            matches,
+        )
+        .is_some()
     }
 
     fn full_volume(&self, pod: &Pod, mount: &VolumeMount, shares_node_disk: bool) -> Cause {
@@ -86,12 +92,13 @@ impl Walk<'_> {
                 _ => free_disk,
             });
         };
-        let is_directory = volume_of(self.world, claim).is_some_and(|volume| match is_ours(volume) {
-            true => backing(volume) == Backing::Directory,
-            false => {
-                volume.spec.as_ref().is_some_and(|spec| spec.local.is_some() || spec.host_path.is_some())
-            }
-        });
+        let is_directory =
+            volume_of(self.world, claim).is_some_and(|volume| match is_provisioned_by_stead(volume) {
+                true => backing(volume) == Backing::Directory,
+                false => {
+                    volume.spec.as_ref().is_some_and(|spec| spec.local.is_some() || spec.host_path.is_some())
+                }
+            });
         if shares_node_disk || is_directory { cause.fix(free_disk) } else { cause.fix(self.expand(claim)) }
     }
 
@@ -103,9 +110,9 @@ impl Walk<'_> {
             let command = format!(r#"stead patch storageclass {class} -p '{{"allowVolumeExpansion":true}}'"#);
             Fix::run(Remedy::AllowExpansion, "first allow expansion in its StorageClass", command)
         });
-        let size = Quantity::from_bytes(requested(claim).value().saturating_mul(2)).to_string();
+        let size = Quantity::from_bytes(requested_storage(claim).value().saturating_mul(2)).to_string();
         let patch = json!({"spec": {"resources": {"requests": {"storage": size}}}});
-        let (claim, flag) = (name(&claim.metadata), flag(namespace(&claim.metadata)));
+        let (claim, flag) = (name(&claim.metadata), namespace_flag(namespace(&claim.metadata)));
         let command = format!("stead patch pvc {claim}{flag} -p '{patch}'");
         allow.unwrap_or_default().then(Fix::run(
             Remedy::ExpandClaim,

@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1::Pod;
 
-use super::{Fix, Remedy, flag};
+use super::{Fix, Remedy, namespace_flag};
 use crate::objects::{name, namespace};
 use crate::plan::Waiting;
 use crate::pods::spec;
@@ -10,9 +10,10 @@ use crate::world::World;
 use crate::{deployment, stateful_set};
 
 /// Takes the way out off what is said of such an update, as conditions have it, and gives it as a command.
-pub(super) fn way_on(world: &World, waiting: &mut Waiting) -> Option<Fix> {
-    let (kind, name, flag) = (waiting.who.kind.as_str(), &waiting.who.name, flag(&waiting.who.namespace));
-    let (end, fix) = match (kind, waiting.reason) {
+pub(super) fn take_resume_fix(world: &World, waiting: &mut Waiting) -> Option<Fix> {
+    let (kind, name, flag) =
+        (waiting.waiter.kind.as_str(), &waiting.waiter.name, namespace_flag(&waiting.waiter.namespace));
+    let (separator, fix) = match (kind, waiting.reason) {
         ("StatefulSet", stateful_set::reasons::PAUSED) => (
             "; ",
             Fix::run(Remedy::ResumeRollout, "to go on", format!("stead rollout resume sts/{name}{flag}")),
@@ -22,24 +23,24 @@ pub(super) fn way_on(world: &World, waiting: &mut Waiting) -> Option<Fix> {
             Fix::run(Remedy::ResumeRollout, "to go on", format!("stead rollout resume deploy/{name}{flag}")),
         ),
         ("StatefulSet", stateful_set::reasons::PARTITION_HOLDS) => {
-            let all = r#"{"spec":{"updateStrategy":{"rollingUpdate":{"partition":0}}}}"#;
+            let patch = r#"{"spec":{"updateStrategy":{"rollingUpdate":{"partition":0}}}}"#;
             (
                 "; ",
                 Fix::run(
                     Remedy::LowerPartition,
                     "to update them, too",
-                    format!("stead patch sts {name}{flag} -p '{all}'"),
+                    format!("stead patch sts {name}{flag} -p '{patch}'"),
                 ),
             )
         }
         (_, stateful_set::reasons::ON_DELETE) => {
             let (_, command) = waiting.message.split_once(FOR_INSTANCE)?;
-            let pod = world.pods.get(&waiting.who.namespace, command.rsplit(' ').next()?)?;
+            let pod = world.pods.get(&waiting.waiter.namespace, command.rsplit(' ').next()?)?;
             (FOR_INSTANCE, replace_pod("to update the next one", pod))
         }
         _ => return None,
     };
-    let cause = waiting.message.split(end).next()?.to_owned();
+    let cause = waiting.message.split(separator).next()?.to_owned();
     waiting.message = cause;
     Some(fix)
 }
@@ -56,6 +57,7 @@ pub(super) fn replace_pod(text: &str, pod: &Pod) -> Fix {
         [] => text.to_owned(),
         names => format!("{text} (this deletes the data in its temporary volumes {})", names.join(", ")),
     };
-    let command = format!("stead delete pod {}{}", name(&pod.metadata), flag(namespace(&pod.metadata)));
+    let command =
+        format!("stead delete pod {}{}", name(&pod.metadata), namespace_flag(namespace(&pod.metadata)));
     Fix::run(Remedy::ReplacePod, text, command)
 }

@@ -2,25 +2,25 @@
 
 use k8s_openapi::api::core::v1::Pod;
 
-use super::{Cause, Fix, Remedy, Walk, container, flag};
+use super::{Cause, Explainer, Fix, Remedy, container, namespace_flag};
 use crate::objects::{controller_of, name, namespace};
 use crate::pods::spec;
 
 /// What is wrong, as far as the node's words tell.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Trouble {
+enum PullFailure {
     /// The name cannot be read.
-    BadName,
+    InvalidName,
     /// The registry does not have it.
     NotFound,
     /// The registry wants (other) credentials, or does not say whether it has it.
-    NoAccess,
+    Unauthorized,
     /// The registry wants fewer requests, or is down for now.
     Busy,
     /// The registry was not reached.
-    NoNetwork,
+    Unreachable,
     /// It is not here, and the pod forbids to fetch it.
-    NeverPulled,
+    NeverPull,
     /// The proxy failed.
     Proxy,
     /// The layers do not fit on the disk.
@@ -30,38 +30,44 @@ enum Trouble {
 }
 
 /// Words of ours and of containerd's by which troubles are told apart, the more telling ones first.
-const WORDS: &[(&str, Trouble)] = &[
-    ("through proxy ", Trouble::Proxy),
-    ("not enough disk space", Trouble::DiskFull),
-    ("asks for credentials", Trouble::NoAccess),
-    ("refuses these credentials", Trouble::NoAccess),
-    ("unauthorized", Trouble::NoAccess),
-    ("authorization failed", Trouble::NoAccess),
-    ("pull access denied", Trouble::NoAccess),
-    ("forbidden", Trouble::NoAccess),
-    ("is busy: ", Trouble::Busy),
-    ("toomanyrequests", Trouble::Busy),
-    ("has no such image", Trouble::NotFound),
-    ("manifest unknown", Trouble::NotFound),
-    ("not found", Trouble::NotFound),
-    ("cannot be reached", Trouble::NoNetwork),
-    ("no such host", Trouble::NoNetwork),
-    ("connection refused", Trouble::NoNetwork),
-    ("i/o timeout", Trouble::NoNetwork),
-    ("network is unreachable", Trouble::NoNetwork),
+const ERROR_PATTERNS: &[(&str, PullFailure)] = &[
+    ("through proxy ", PullFailure::Proxy),
+    ("not enough disk space", PullFailure::DiskFull),
+    ("asks for credentials", PullFailure::Unauthorized),
+    ("refuses these credentials", PullFailure::Unauthorized),
+    ("unauthorized", PullFailure::Unauthorized),
+    ("authorization failed", PullFailure::Unauthorized),
+    ("pull access denied", PullFailure::Unauthorized),
+    ("forbidden", PullFailure::Unauthorized),
+    ("is busy: ", PullFailure::Busy),
+    ("toomanyrequests", PullFailure::Busy),
+    ("has no such image", PullFailure::NotFound),
+    ("manifest unknown", PullFailure::NotFound),
+    ("not found", PullFailure::NotFound),
+    ("cannot be reached", PullFailure::Unreachable),
+    ("no such host", PullFailure::Unreachable),
+    ("connection refused", PullFailure::Unreachable),
+    ("i/o timeout", PullFailure::Unreachable),
+    ("network is unreachable", PullFailure::Unreachable),
 ];
 
 /// Why the container has no image, with what its node said last of it.
-pub(super) fn problem(walk: &Walk<'_>, pod: &Pod, container: &str, reason: &str, said: &str) -> Cause {
-    let own = container::image(pod, container);
-    let volume = volume(pod, &own, said);
-    let image = volume.map_or(own, |(_, reference)| reference.to_owned());
-    let said = without_preamble(said, &image);
-    let trouble = trouble(reason, said);
+pub(super) fn problem(
+    explainer: &Explainer<'_>,
+    pod: &Pod,
+    container: &str,
+    reason: &str,
+    error: &str,
+) -> Cause {
+    let container_image = container::image(pod, container);
+    let volume = failed_image_volume(pod, &container_image, error);
+    let image = volume.map_or(container_image, |(_, reference)| reference.to_owned());
+    let error = without_preamble(error, &image);
+    let failure = classify(reason, error);
     // Our own node gives advice behind what it found; what is below is more to the point.
-    let found =
-        if trouble == Trouble::Unknown { said } else { said.split("; check ").next().unwrap_or(said) };
-    let (what, other, policy) = match volume {
+    let detail =
+        if failure == PullFailure::Unknown { error } else { error.split("; check ").next().unwrap_or(error) };
+    let (summary, change_image, policy) = match volume {
         Some((volume, _)) => (
             format!("volume {volume}, which container {container} mounts, has no image ({reason})"),
             Fix::from("name another as the volume's image.reference"),
@@ -69,97 +75,101 @@ pub(super) fn problem(walk: &Walk<'_>, pod: &Pod, container: &str, reason: &str,
         ),
         None => (
             format!("container {container} has no image ({reason})"),
-            set_image(walk, pod, container),
+            set_image(explainer, pod, container),
             "imagePullPolicy",
         ),
     };
-    let cause = Cause::new(what).words(found);
+    let cause = Cause::new(summary).output(detail);
     let import = |text: &str| Fix::run(Remedy::ImportImage, text, "stead image import FILE");
     let or_import = import("or import it on the node");
-    match trouble {
-        Trouble::BadName => cause.fix(Fix::from(format!("{image} is not a valid image name")).then(other)),
-        Trouble::NotFound => cause.fix(Fix::from(format!("check the name and the tag {image}")).then(other).then(or_import)),
-        Trouble::NoAccess => {
-            let missing = missing_secrets(walk, pod);
+    match failure {
+        PullFailure::InvalidName => cause.fix(Fix::from(format!("{image} is not a valid image name")).then(change_image)),
+        PullFailure::NotFound => cause.fix(Fix::from(format!("check the name and the tag {image}")).then(change_image).then(or_import)),
+        PullFailure::Unauthorized => {
+            let missing = missing_secrets(explainer, pod);
             if missing.is_empty() {
-                let has = if pull_secrets(pod).next().is_some() { "other credentials" } else { "credentials" };
+                let credentials = if pull_secrets(pod).next().is_some() { "other credentials" } else { "credentials" };
                 return cause.fix(format!(
-                    "check the name {image}, or give {has}: a Secret of type kubernetes.io/dockerconfigjson, named in \
+                    "check the name {image}, or give {credentials}: a Secret of type kubernetes.io/dockerconfigjson, named in \
                      the pod's spec.imagePullSecrets"
                 ));
             }
             cause.because(missing)
         }
-        Trouble::Busy => cause.fix(
+        PullFailure::Busy => cause.fix(
             "wait: the pull is retried; if this happens often, give credentials (spec.imagePullSecrets), with which many \
              registries allow more pulls, or start stead with a mirror (--registry-mirror HOST=URL)",
         ),
-        Trouble::NoNetwork => cause.fix(
+        PullFailure::Unreachable => cause.fix(
             Fix::from(
                 "see whether this machine reaches the registry, or start stead with a mirror of it \
                  (--registry-mirror HOST=URL)",
             )
             .then(or_import),
         ),
-        Trouble::Proxy => cause.fix(
+        PullFailure::Proxy => cause.fix(
             "check that proxy, or add the registry to NO_PROXY in the environment of the node's service and restart it",
         ),
-        Trouble::DiskFull => cause.fix("free up disk space on the node, or use a smaller image"),
-        Trouble::NeverPulled => cause.fix(
+        PullFailure::DiskFull => cause.fix("free up disk space on the node, or use a smaller image"),
+        PullFailure::NeverPull => cause.fix(
             import("import it on the node").then(format!("or set {policy} to IfNotPresent")),
         ),
-        Trouble::Unknown => cause.fix(Fix::from(format!("check the name {image}")).then(or_import)),
+        PullFailure::Unknown => cause.fix(Fix::from(format!("check the name {image}")).then(or_import)),
     }
 }
 
 /// The volume whose image the node spoke of, and that image, where it is not the container's own.
-fn volume<'p>(pod: &'p Pod, own: &str, said: &str) -> Option<(&'p str, &'p str)> {
+fn failed_image_volume<'p>(pod: &'p Pod, container_image: &str, error: &str) -> Option<(&'p str, &'p str)> {
     let volumes = spec(pod).into_iter().flat_map(|spec| spec.volumes.iter().flatten());
     let mut images = volumes
         .filter_map(|volume| Some((volume.name.as_str(), volume.image.as_ref()?.reference.as_deref()?)));
-    images.find(|(_, reference)| *reference != own && said.contains(&format!("\"{reference}\"")))
+    images.find(|(_, reference)| *reference != container_image && error.contains(&format!("\"{reference}\"")))
 }
 
-fn trouble(reason: &str, said: &str) -> Trouble {
+fn classify(reason: &str, error: &str) -> PullFailure {
     match reason {
-        "InvalidImageName" => return Trouble::BadName,
-        "ErrImageNeverPull" => return Trouble::NeverPulled,
+        "InvalidImageName" => return PullFailure::InvalidName,
+        "ErrImageNeverPull" => return PullFailure::NeverPull,
         _ => {}
     }
-    let said = said.to_lowercase();
-    WORDS.iter().find(|(word, _)| said.contains(word)).map_or(Trouble::Unknown, |(_, trouble)| *trouble)
+    let error = error.to_lowercase();
+    ERROR_PATTERNS
+        .iter()
+        .find(|(pattern, _)| error.contains(pattern))
+        .map_or(PullFailure::Unknown, |(_, failure)| *failure)
 }
 
 /// What went wrong, without that a pull did.
-fn without_preamble<'s>(said: &'s str, image: &str) -> &'s str {
-    let mut said = said.trim();
+fn without_preamble<'s>(error: &'s str, image: &str) -> &'s str {
+    let mut error = error.trim();
     for preamble in ["Back-off pulling image", "Failed to pull image"] {
-        let rest = said.strip_prefix(&format!("{preamble} \"{image}\""));
-        said = rest.map_or(said, |rest| rest.trim_start_matches([':', ' ']));
+        let rest = error.strip_prefix(&format!("{preamble} \"{image}\""));
+        error = rest.map_or(error, |rest| rest.trim_start_matches([':', ' ']));
     }
-    said
+    error
 }
 
 /// The command that gives the container another image: where the pod is made from a template, in that.
-fn set_image(walk: &Walk<'_>, pod: &Pod, container: &str) -> Fix {
-    let (target, flag) = (workload(walk, pod), flag(namespace(&pod.metadata)));
+fn set_image(explainer: &Explainer<'_>, pod: &Pod, container: &str) -> Fix {
+    let (target, flag) = (workload(explainer, pod), namespace_flag(namespace(&pod.metadata)));
     Fix::run(Remedy::SetImage, "name another", format!("stead set image {target}{flag} {container}=IMAGE"))
 }
 
 /// Returns the object, such as `sts/db`, whose images must change for the pod to get new ones.
-pub(super) fn workload(walk: &Walk<'_>, pod: &Pod) -> String {
+pub(super) fn workload(explainer: &Explainer<'_>, pod: &Pod) -> String {
     let ns = namespace(&pod.metadata);
     let owner = controller_of(&pod.metadata);
     match owner.map(|owner| (owner.kind.as_str(), owner.name.as_str())) {
         Some(("StatefulSet", set)) => format!("sts/{set}"),
         Some(("DaemonSet", set)) => format!("ds/{set}"),
         Some(("ReplicaSet", set)) => {
-            let held = walk.world.replica_sets.get(ns, set);
-            let above = held.and_then(|set| controller_of(&set.metadata)).filter(|o| o.kind == "Deployment");
+            let replica_set = explainer.world.replica_sets.get(ns, set);
+            let deployment =
+                replica_set.and_then(|set| controller_of(&set.metadata)).filter(|o| o.kind == "Deployment");
             // A ReplicaSet does not replace its pods when its template changes.
-            above.map_or_else(
+            deployment.map_or_else(
                 || format!("rs/{set} pod/{}", name(&pod.metadata)),
-                |above| format!("deploy/{}", above.name),
+                |deployment| format!("deploy/{}", deployment.name),
             )
         }
         _ => format!("pod/{}", name(&pod.metadata)),
@@ -172,19 +182,19 @@ fn pull_secrets(pod: &Pod) -> impl Iterator<Item = &str> {
 }
 
 /// Credentials that the pod names and that are not there.
-fn missing_secrets(walk: &Walk<'_>, pod: &Pod) -> Vec<Cause> {
-    if walk.world.is_hidden("Secret") {
+fn missing_secrets(explainer: &Explainer<'_>, pod: &Pod) -> Vec<Cause> {
+    if explainer.world.is_hidden("Secret") {
         return Vec::new();
     }
     let ns = namespace(&pod.metadata);
-    let missing = pull_secrets(pod).filter(|secret| walk.world.secrets.get(ns, secret).is_none());
+    let missing = pull_secrets(pod).filter(|secret| explainer.world.secrets.get(ns, secret).is_none());
     missing
         .map(|secret| {
             let command = format!(
                 "stead create secret generic {}{} --type=kubernetes.io/dockerconfigjson \
                  --from-file=.dockerconfigjson=\"$HOME/.docker/config.json\"",
                 super::fix::shell_quote(secret),
-                flag(ns)
+                namespace_flag(ns)
             );
             Cause::new(format!("secret/{secret}, which spec.imagePullSecrets names, does not exist")).fix(
                 Fix::run(Remedy::CreatePullSecret, "create it from what docker login has stored", command),

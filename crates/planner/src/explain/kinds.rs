@@ -3,14 +3,14 @@
 use crate::world::World;
 
 /// The kind that a word means, as kubectl takes it; of those that have nothing to say, only the kind's own name.
-pub(super) fn canonical(world: &World, word: &str) -> Option<&'static str> {
+pub(super) fn canonical_kind(world: &World, alias: &str) -> Option<&'static str> {
     let mut kinds = world.kinds().map(|(_, kind)| kind);
-    if let Some(custom) = kinds.find(|kind| kind.contains('.') && kind.eq_ignore_ascii_case(word)) {
+    if let Some(custom) = kinds.find(|kind| kind.contains('.') && kind.eq_ignore_ascii_case(alias)) {
         return Some(custom);
     }
-    let word = word.to_lowercase();
-    let word = word.split('.').next().unwrap_or_default();
-    Some(match word {
+    let alias = alias.to_lowercase();
+    let alias = alias.split('.').next().unwrap_or_default();
+    Some(match alias {
         "statefulset" | "statefulsets" | "sts" => "StatefulSet",
         "deployment" | "deployments" | "deploy" => "Deployment",
         "replicaset" | "replicasets" | "rs" => "ReplicaSet",
@@ -25,8 +25,8 @@ pub(super) fn canonical(world: &World, word: &str) -> Option<&'static str> {
         "horizontalpodautoscaler" | "horizontalpodautoscalers" | "hpa" => "HorizontalPodAutoscaler",
         "volumesnapshot" | "volumesnapshots" | "vs" | "snapshot" => "VolumeSnapshot",
         "volumesnapshotcontent" | "volumesnapshotcontents" | "vsc" => "VolumeSnapshotContent",
-        word => {
-            return world.kinds().map(|(_, kind)| kind).find(|kind| kind.eq_ignore_ascii_case(word));
+        alias => {
+            return world.kinds().map(|(_, kind)| kind).find(|kind| kind.eq_ignore_ascii_case(alias));
         }
     })
 }

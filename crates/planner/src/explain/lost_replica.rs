@@ -1,48 +1,49 @@
 //! Replicas whose machine is lost: what keeps them from beginning anew elsewhere, and where their old data is.
 
-use super::{Cause, Fix, Remedy, Walk};
+use super::{Cause, Explainer, Fix, Remedy};
 use crate::Planner;
 use crate::nodes::is_ready;
 use crate::objects::{controller_of, name};
 use crate::rebuild::{Rebuild, left_behind};
-use crate::scheduler::home_of_volume;
+use crate::scheduler::node_of_volume;
 use crate::world::Key;
 
-impl Walk<'_> {
+impl Explainer<'_> {
     /// Why replicas of a set do not begin anew: all of them, or the one of a pod.
-    pub(super) fn not_rebuilt(&mut self, ns: &str, set: &str, pod: Option<&str>) -> Vec<Cause> {
+    pub(super) fn rebuild_blockers(&mut self, ns: &str, set: &str, pod: Option<&str>) -> Vec<Cause> {
         let mut plan = Rebuild.plan(self.world, &Key::new(ns, set), self.now);
-        let is_of_pod = |said: &str| pod.is_none_or(|pod| said.split(',').next() == Some(pod));
+        let is_of_pod = |message: &str| pod.is_none_or(|pod| message.split(',').next() == Some(pod));
         plan.waiting_on.retain(|waiting| is_of_pod(&waiting.message));
-        self.waits(plan.waiting_on)
+        self.explain_waits(plan.waiting_on)
     }
 
     /// The same of a pod, by its set.
-    pub(super) fn pod_not_rebuilt(&mut self, ns: &str, pod: &str) -> Vec<Cause> {
-        let held = self.world.pods.get(ns, pod);
-        let set =
-            held.and_then(|held| controller_of(&held.metadata)).filter(|owner| owner.kind == "StatefulSet");
-        set.map_or_else(Vec::new, |set| self.not_rebuilt(ns, &set.name, Some(pod)))
+    pub(super) fn pod_rebuild_blockers(&mut self, ns: &str, pod: &str) -> Vec<Cause> {
+        let existing = self.world.pods.get(ns, pod);
+        let set = existing
+            .and_then(|existing| controller_of(&existing.metadata))
+            .filter(|owner| owner.kind == "StatefulSet");
+        set.map_or_else(Vec::new, |set| self.rebuild_blockers(ns, &set.name, Some(pod)))
     }
 
     /// The volumes that replicas had before they began anew; `pod_of` says which pod a claim is for, of those that are
     /// asked about.
-    pub(super) fn left_behind(&self, ns: &str, pod_of: impl Fn(&str) -> Option<String>) -> Vec<Cause> {
+    pub(super) fn retained_volumes(&self, ns: &str, pod_of: impl Fn(&str) -> Option<String>) -> Vec<Cause> {
         let volumes =
             left_behind(self.world, ns).filter_map(|(volume, claim)| Some((volume, claim, pod_of(claim)?)));
-        let told = volumes.map(|(volume, claim, pod)| {
-            let (volume_name, flag) = (name(&volume.metadata), super::flag(ns));
-            let node = home_of_volume(volume).unwrap_or_default();
-            let kept =
+        let causes = volumes.map(|(volume, claim, pod)| {
+            let (volume_name, flag) = (name(&volume.metadata), super::namespace_flag(ns));
+            let node = node_of_volume(volume).unwrap_or_default();
+            let summary =
                 format!("volume {volume_name} on node {node} keeps what {claim} had when that machine was lost");
             if !self.world.nodes.get("", node).is_some_and(|node| is_ready(node)) {
                 let text = "if the machine never comes back, forget the volume";
                 let command = format!("stead delete pv {volume_name}");
-                return Cause::well(kept).fix(Fix::run(Remedy::ForgetVolume, text, command));
+                return Cause::healthy(summary).fix(Fix::run(Remedy::ForgetVolume, text, command));
             }
             // Its commands are for another machine, whose flags are others.
-            Cause::well(format!(
-                "{kept}; there, `stead volume rm {volume_name}` deletes it, and `stead volume adopt {volume_name}` \
+            Cause::healthy(format!(
+                "{summary}; there, `stead volume rm {volume_name}` deletes it, and `stead volume adopt {volume_name}` \
                  reserves it for {claim}"
             ))
             .fix(Fix::run(
@@ -51,6 +52,6 @@ impl Walk<'_> {
                 format!("stead delete pvc {claim}{flag} --wait=false && stead delete pod {pod}{flag}"),
             ))
         });
-        told.collect()
+        causes.collect()
     }
 }

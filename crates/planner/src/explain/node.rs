@@ -2,28 +2,28 @@
 
 use k8s_openapi::api::core::v1::{Node, NodeCondition};
 
-use super::{Cause, Fix, Remedy, Walk};
+use super::{Cause, Explainer, Fix, Remedy};
 use crate::fencing::{self, LEASE_NAMESPACE};
-use crate::node_lifecycle::is_condition;
-use crate::nodes::{self, FIREWALL_CONDITION, LINKS_CONDITION, OUT_OF_SERVICE, ROUTING_CONDITION, pods_on};
+use crate::node_lifecycle::is_condition_taint;
+use crate::nodes::{self, FIREWALL_CONDITION, OUT_OF_SERVICE, OVERLAY_CONDITION, ROUTING_CONDITION, pods_on};
 use crate::objects::{self, is_terminating};
 use crate::servers::Servers;
 
 /// Conditions that are bad when they are True.
-const PRESSURES: &[&str] = &[
+const NEGATIVE_CONDITIONS: &[&str] = &[
     "MemoryPressure",
     "DiskPressure",
     "PIDPressure",
     "NetworkUnavailable",
     FIREWALL_CONDITION,
     ROUTING_CONDITION,
-    LINKS_CONDITION,
+    OVERLAY_CONDITION,
 ];
 
 /// Starts stead, which runs as it answers, with a node of its own. Pods run on meanwhile.
-pub(super) const START_AGAIN: &str = "stead stop && stead up --detach --no-node=false";
+pub(super) const RESTART_COMMAND: &str = "stead stop && stead up --detach --no-node=false";
 
-impl Walk<'_> {
+impl Explainer<'_> {
     pub(super) fn node(&self, name: &str) -> Cause {
         let Some(node) = self.world.nodes.get("", name) else {
             if self.world.is_hidden("Node") {
@@ -32,7 +32,7 @@ impl Walk<'_> {
             return Cause::new(format!("node/{name} is not registered")).fix(Fix::run(
                 Remedy::StartNode,
                 "if that is this machine, give it its name back",
-                format!("{START_AGAIN} --node-name {name}"),
+                format!("{RESTART_COMMAND} --node-name {name}"),
             ));
         };
         let conditions = node.status.as_ref().and_then(|s| s.conditions.as_deref()).unwrap_or_default();
@@ -44,26 +44,29 @@ impl Walk<'_> {
                 let since = ready.last_transition_time.as_ref();
                 let since = since.map_or(String::new(), |since| format!(" for {}", self.age(since.0)));
                 let cause = Cause::new(format!("it has not been Ready{since} ({reason})"))
-                    .words(ready.message.as_deref().unwrap_or_default());
+                    .output(ready.message.as_deref().unwrap_or_default());
                 causes.push(cause.fix(if has_joined(node) {
-                    Fix::from("start stead again on that machine").then(self.retire(node))
+                    Fix::from("start stead again on that machine").then(self.remove_node_fix(node))
                 } else if is_stead(node) {
-                    Fix::run(Remedy::StartNode, "start its stead again, with a node", START_AGAIN)
+                    Fix::run(Remedy::StartNode, "start its stead again, with a node", RESTART_COMMAND)
                 } else {
                     "see whether its kubelet runs".into()
                 }));
-                causes.extend(self.fenced(name, ready));
+                causes.extend(self.fencing_status(name, ready));
             }
             Some(_) => {}
         }
-        for bad in conditions.iter().filter(|c| PRESSURES.contains(&c.type_.as_str()) && c.status == "True") {
-            let words = bad.message.as_deref().unwrap_or_default();
-            if [FIREWALL_CONDITION, ROUTING_CONDITION, LINKS_CONDITION].contains(&bad.type_.as_str()) {
-                causes.extend(words.lines().map(unreached));
+        for active in conditions
+            .iter()
+            .filter(|c| NEGATIVE_CONDITIONS.contains(&c.type_.as_str()) && c.status == "True")
+        {
+            let detail = active.message.as_deref().unwrap_or_default();
+            if [FIREWALL_CONDITION, ROUTING_CONDITION, OVERLAY_CONDITION].contains(&active.type_.as_str()) {
+                causes.extend(detail.lines().map(connectivity_cause));
                 continue;
             }
-            let cause = Cause::new(format!("it has the condition {}", bad.type_)).words(words);
-            causes.push(match relief(&bad.type_) {
+            let cause = Cause::new(format!("it has the condition {}", active.type_)).output(detail);
+            causes.push(match pressure_fix(&active.type_) {
                 Some(fix) => cause.fix(fix),
                 None => cause,
             });
@@ -73,20 +76,20 @@ impl Walk<'_> {
                 Cause::new("it is cordoned: it takes no new pods (spec.unschedulable)").fix(uncordon(name)),
             );
         }
-        causes.extend(super::closed::unprogrammed_on(node));
-        causes.extend(self.behind(name));
-        causes.extend(self.seen_from_others(name));
-        causes.extend(evictions(node, name));
-        let pods = counted(pods_on(self.world, name).count());
+        causes.extend(super::network_policy::unprogrammed_on(node));
+        causes.extend(self.lagging_server(name));
+        causes.extend(self.peer_connectivity_problems(name));
+        causes.extend(eviction_taints(node, name));
+        let pods = format_pod_count(pods_on(self.world, name).count());
         if causes.is_empty() {
-            let server = self.server(node).map_or_else(String::new, |words| format!("; {words}"));
-            return Cause::well(format!("node/{name} is Ready and has {pods}{server}"));
+            let server = self.server_role(node).map_or_else(String::new, |detail| format!("; {detail}"));
+            return Cause::healthy(format!("node/{name} is Ready and has {pods}{server}"));
         }
         Cause::new(format!("node/{name} has {pods} and needs attention")).because(causes)
     }
 
     /// Returns the next step towards removing a silent node. `node remove` refuses while the node has pods.
-    fn retire(&self, node: &Node) -> Fix {
+    fn remove_node_fix(&self, node: &Node) -> Fix {
         let name = objects::name(&node.metadata);
         if pods_on(self.world, name).next().is_none() {
             let command = format!("stead node remove {name} --leave-volumes");
@@ -98,20 +101,20 @@ impl Walk<'_> {
     }
 
     fn servers(&self) -> Option<Servers> {
-        Servers::among(self.world.nodes.iter().map(|node| &**node))
+        Servers::from_nodes(self.world.nodes.iter().map(|node| &**node))
     }
 
     /// A server that seems well because the others answer in the place of its etcd.
-    fn behind(&self, name: &str) -> Option<Cause> {
-        let servers = self.servers().filter(|servers| servers.behind.contains(name))?;
-        let cause = Cause::new(format!("as a server it does not count now ({})", servers.in_words()));
+    fn lagging_server(&self, name: &str) -> Option<Cause> {
+        let servers = self.servers().filter(|servers| servers.lagging.contains(name))?;
+        let cause = Cause::new(format!("as a server it does not count now ({})", servers.summary()));
         Some(cause.fix(
             "wait before you stop another server; if it lasts, stead's log on that machine has etcd's words",
         ))
     }
 
     /// What a server is among others, and whether one of them can be lost.
-    fn server(&self, node: &Node) -> Option<String> {
+    fn server_role(&self, node: &Node) -> Option<String> {
         let servers = self.servers()?;
         let name = objects::name(&node.metadata);
         servers.ready.get(name)?;
@@ -120,35 +123,41 @@ impl Walk<'_> {
             Some(leader) => format!("as a server it stands by for {leader}"),
             None => "it is a server".to_owned(),
         };
-        Some(format!("{role} ({})", servers.in_words()))
+        Some(format!("{role} ({})", servers.summary()))
     }
 
     /// What becomes of the pods of a silent node that ends them by itself.
-    fn fenced(&self, name: &str, ready: &NodeCondition) -> Option<Cause> {
+    fn fencing_status(&self, name: &str, ready: &NodeCondition) -> Option<Cause> {
         let lease = self.world.leases.get(LEASE_NAMESPACE, name)?;
-        let after = fencing::promise(lease)?;
-        let promise =
-            format!("it ends them itself when it is not heard for {} s (--fence-after)", after.as_secs());
-        if fencing::is_given_up(lease) {
-            return Some(Cause::new(format!("its pods are given up, and may run elsewhere: {promise}")));
+        let fence_after = fencing::fence_timeout(lease)?;
+        let explanation = format!(
+            "it ends them itself when it is not heard for {} s (--fence-after)",
+            fence_after.as_secs()
+        );
+        if fencing::is_fenced(lease) {
+            return Some(Cause::new(format!("its pods are given up, and may run elsewhere: {explanation}")));
         }
         // It has been silent for so long when it ceased to be Ready.
-        let silent =
-            ready.last_transition_time.as_ref().map(|since| after + self.now.duration_since(since.0));
-        let left = silent.map_or(0, |silent| (fencing::patience(after) - silent).as_secs().max(0) + 1);
-        Some(Cause::new(format!("its pods are given up in {left} s, unless it is heard: {promise}")))
+        let silent_for =
+            ready.last_transition_time.as_ref().map(|since| fence_after + self.now.duration_since(since.0));
+        let remaining = silent_for.map_or(0, |silent_for| {
+            (fencing::failover_timeout(fence_after) - silent_for).as_secs().max(0) + 1
+        });
+        Some(Cause::new(format!("its pods are given up in {remaining} s, unless it is heard: {explanation}")))
     }
 
     /// What other nodes say that keeps them from this one's pods.
-    fn seen_from_others(&self, name: &str) -> Vec<Cause> {
-        let about = format!("node {name} ");
+    fn peer_connectivity_problems(&self, name: &str) -> Vec<Cause> {
+        let prefix = format!("node {name} ");
         let mut causes = Vec::new();
         for other in self.world.nodes.iter().filter(|node| node.metadata.name.as_deref() != Some(name)) {
-            let told = nodes::condition(other, LINKS_CONDITION).filter(|told| told.status == "True");
-            let lines = told.and_then(|told| told.message.as_deref()).unwrap_or_default().lines();
-            let lines = lines.filter(|line| line.starts_with(&about)).map(unreached);
-            let from = format!("pods of node/{} do not reach those here", objects::name(&other.metadata));
-            causes.extend(lines.map(|line| Cause::new(&*from).because(vec![line])));
+            let condition =
+                nodes::condition(other, OVERLAY_CONDITION).filter(|condition| condition.status == "True");
+            let lines =
+                condition.and_then(|condition| condition.message.as_deref()).unwrap_or_default().lines();
+            let lines = lines.filter(|line| line.starts_with(&prefix)).map(connectivity_cause);
+            let summary = format!("pods of node/{} do not reach those here", objects::name(&other.metadata));
+            causes.extend(lines.map(|line| Cause::new(&*summary).because(vec![line])));
         }
         causes
     }
@@ -161,8 +170,10 @@ impl Walk<'_> {
         }
         let stranded = pods_on(self.world, name).filter(|pod| is_terminating(&pod.metadata)).count();
         (stranded > 0).then(|| {
-            let text =
-                format!("node/{name} does not say whether processes are gone: {} to go", counted(stranded));
+            let text = format!(
+                "node/{name} does not say whether processes are gone: {} to go",
+                format_pod_count(stranded)
+            );
             Cause::new(text).fix(out_of_service(name))
         })
     }
@@ -174,9 +185,9 @@ fn has_joined(node: &Node) -> bool {
 }
 
 /// A line of what a node says of the pods that cannot be reached from there.
-fn unreached(line: &str) -> Cause {
+fn connectivity_cause(line: &str) -> Cause {
     match line.split_once(": ") {
-        Some((words, fix)) => Cause::new(words).fix(fix),
+        Some((detail, fix)) => Cause::new(detail).fix(fix),
         None => Cause::new(line),
     }
 }
@@ -188,7 +199,7 @@ fn is_stead(node: &Node) -> bool {
 }
 
 /// What helps a node that is short of something. It takes pods again some minutes after that.
-fn relief(condition: &str) -> Option<Fix> {
+fn pressure_fix(condition: &str) -> Option<Fix> {
     let fix = match condition {
         "MemoryPressure" => {
             Fix::run(Remedy::Inspect, "stop or limit the pods that use the most memory", "stead top pods -A")
@@ -203,40 +214,42 @@ fn relief(condition: &str) -> Option<Fix> {
 }
 
 /// Pods in words.
-fn counted(pods: usize) -> String {
+fn format_pod_count(pods: usize) -> String {
     if pods == 1 { "1 pod".to_owned() } else { format!("{pods} pods") }
 }
 
 /// Taints that somebody has put on to drive pods out.
-fn evictions(node: &Node, name: &str) -> impl Iterator<Item = Cause> {
+fn eviction_taints(node: &Node, name: &str) -> impl Iterator<Item = Cause> {
     // Last first, so that removing one taint does not shift the index in the next command.
     let all = nodes::taints(node).iter().enumerate().rev();
-    all.filter(|(_, taint)| taint.effect == "NoExecute" && !is_condition(taint)).map(move |(index, taint)| {
-        let key = &taint.key;
-        let path = format!("/spec/taints/{index}");
-        let patch = format!(
-            r#"[{{"op":"test","path":"{path}/key","value":"{key}"}},{{"op":"remove","path":"{path}"}}]"#
-        );
-        let command = format!("stead patch node {name} --type=json -p '{patch}'");
-        if key == OUT_OF_SERVICE {
-            let text = if nodes::is_ready(node) {
-                format!("its machine was declared off ({key}), but it reports that it runs")
-            } else {
-                format!("its machine was declared off ({key}): its pods are given up")
-            };
-            let fix = match nodes::is_declared_off(taint) {
-                true => "start the machine and its stead: the node then takes pods again".into(),
-                false => Fix::run(
-                    Remedy::RemoveTaint,
-                    "remove the taint before the machine runs pods again",
-                    command,
-                ),
-            };
-            return Cause::new(text).fix(fix);
-        }
-        Cause::new(format!("it has the taint {key}:NoExecute: pods that do not tolerate it are deleted"))
-            .fix(Fix::run(Remedy::RemoveTaint, "remove the taint", command))
-    })
+    all.filter(|(_, taint)| taint.effect == "NoExecute" && !is_condition_taint(taint)).map(
+        move |(index, taint)| {
+            let key = &taint.key;
+            let path = format!("/spec/taints/{index}");
+            let patch = format!(
+                r#"[{{"op":"test","path":"{path}/key","value":"{key}"}},{{"op":"remove","path":"{path}"}}]"#
+            );
+            let command = format!("stead patch node {name} --type=json -p '{patch}'");
+            if key == OUT_OF_SERVICE {
+                let text = if nodes::is_ready(node) {
+                    format!("its machine was declared off ({key}), but it reports that it runs")
+                } else {
+                    format!("its machine was declared off ({key}): its pods are given up")
+                };
+                let fix = match nodes::is_declared_off(taint) {
+                    true => "start the machine and its stead: the node then takes pods again".into(),
+                    false => Fix::run(
+                        Remedy::RemoveTaint,
+                        "remove the taint before the machine runs pods again",
+                        command,
+                    ),
+                };
+                return Cause::new(text).fix(fix);
+            }
+            Cause::new(format!("it has the taint {key}:NoExecute: pods that do not tolerate it are deleted"))
+                .fix(Fix::run(Remedy::RemoveTaint, "remove the taint", command))
+        },
+    )
 }
 
 /// How somebody says that a node's machine is off, so that its pods can be given up.

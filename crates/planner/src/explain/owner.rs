@@ -2,25 +2,25 @@
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 
-use super::{Cause, Fix, Remedy, Walk, flag};
+use super::{Cause, Explainer, Fix, Remedy, namespace_flag};
 use crate::objects::{annotation, controller_of, is_terminating, label, uid};
 use crate::pods::node_name;
 
 /// The annotation of pods that a node runs from a file of its own.
-const MIRROR: &str = "kubernetes.io/config.mirror";
+const MIRROR_ANNOTATION: &str = "kubernetes.io/config.mirror";
 
-impl Walk<'_> {
+impl Explainer<'_> {
     /// Whose pod it is, and what to do about it.
     pub(super) fn foreign_pod(&mut self, set: &StatefulSet, namespace: &str, name: &str) -> Cause {
         let world = self.world;
         let Some(pod) = world.pods.get(namespace, name).filter(|pod| !is_terminating(&pod.metadata)) else {
-            return self.object("Pod", namespace, name);
+            return self.explain_object("Pod", namespace, name);
         };
-        self.seen.insert(("Pod".to_owned(), namespace.to_owned(), name.to_owned()));
-        let flag = flag(namespace);
+        self.visited.insert(("Pod".to_owned(), namespace.to_owned(), name.to_owned()));
+        let flag = namespace_flag(namespace);
         let delete =
             |text: &str| Fix::run(Remedy::DeleteForeignPod, text, format!("stead delete pod {name}{flag}"));
-        if annotation(&pod.metadata, MIRROR).is_some() {
+        if annotation(&pod.metadata, MIRROR_ANNOTATION).is_some() {
             let node = node_name(pod).unwrap_or_default();
             return Cause::new(format!("pod/{name} is a static pod: node {node} makes it from a file"))
                 .fix("take its manifest away there, or give it another name");
@@ -39,19 +39,19 @@ impl Walk<'_> {
             return Cause::new(format!("pod/{name} belongs to {kind}/{}", owner.name))
                 .fix(delete("delete that, or the pod"));
         }
-        let wanted =
+        let selector_labels =
             set.spec.as_ref().and_then(|spec| spec.selector.match_labels.clone()).unwrap_or_default();
         let lacks = |key: &str, value: &str| label(&pod.metadata, key) != Some(value);
-        let lacking: Vec<String> = wanted
+        let missing: Vec<String> = selector_labels
             .iter()
             .filter(|(key, value)| lacks(key, value))
             .map(|(key, value)| format!("{key}={value}"))
             .collect();
         let cause = Cause::new(format!("pod/{name} has no owner: it was created by hand"));
-        if lacking.is_empty() {
+        if missing.is_empty() {
             return cause.fix(delete("delete it"));
         }
-        let label = format!("stead label pod {name}{flag} --overwrite {}", lacking.join(" "));
+        let label = format!("stead label pod {name}{flag} --overwrite {}", missing.join(" "));
         cause.fix(delete("delete it").then(Fix::run(Remedy::AdoptPod, "or let the set take it over", label)))
     }
 }

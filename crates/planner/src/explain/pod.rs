@@ -6,8 +6,11 @@ use std::collections::BTreeSet;
 use apimachinery::annotations::RESERVE_ORDINALS;
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 
-use super::node::START_AGAIN;
-use super::{CHECK_NAME, Cause, Fix, Remedy, Walk, container, flag, held_by_others, references, service};
+use super::node::RESTART_COMMAND;
+use super::{
+    CHECK_NAME, Cause, Explainer, Fix, Remedy, container, external_finalizers, namespace_flag, references,
+    service,
+};
 use crate::Planner;
 use crate::node_pressure::reasons::EVICTED;
 use crate::nodes;
@@ -25,7 +28,7 @@ use crate::taint_eviction::TaintEviction;
 use crate::volume_binder::matching::is_bound;
 use crate::world::Key;
 
-impl Walk<'_> {
+impl Explainer<'_> {
     pub(super) fn pod(&mut self, namespace: &str, name: &str) -> Cause {
         let world = self.world;
         let Some(pod) = world.pods.get(namespace, name) else {
@@ -36,46 +39,53 @@ impl Walk<'_> {
         }
         let missing = references::missing(self.world, pod);
         if !missing.is_empty() {
-            return self.pod_without(missing, pod, namespace, name);
+            return self.pod_with_missing_references(missing, pod, namespace, name);
         }
-        if let Some(first) = self.before_start(pod, namespace, name) {
-            return first;
+        if let Some(blocker) = self.startup_blocker(pod, namespace, name) {
+            return blocker;
         }
         if is_running_and_ready(pod) {
             return self.ready_pod(pod, namespace, name);
         }
         if is_terminal(pod) {
-            return self.ended_pod(pod, name);
+            return self.finished_pod(pod, name);
         }
         self.kept_alive(pod).unwrap_or_else(|| self.unready_pod(pod, namespace, name))
     }
 
     /// A pod that refers to what is missing: that is named at once, whatever comes first. Of the rest only that is
     /// told which does not go on by itself.
-    fn pod_without(&mut self, missing: Vec<Cause>, pod: &Pod, namespace: &str, name: &str) -> Cause {
-        let seen = self.seen.clone();
-        let first = self.before_start(pod, namespace, name).filter(Cause::asks_for_help);
-        if first.is_none() {
-            self.seen = seen;
+    fn pod_with_missing_references(
+        &mut self,
+        missing: Vec<Cause>,
+        pod: &Pod,
+        namespace: &str,
+        name: &str,
+    ) -> Cause {
+        let visited = self.visited.clone();
+        let blocker = self.startup_blocker(pod, namespace, name).filter(Cause::needs_attention);
+        if blocker.is_none() {
+            self.visited = visited;
         }
-        let ran: Vec<&ContainerStatus> = container_statuses(pod).filter(|c| container::has_run(c)).collect();
-        let has_begun = ran.iter().any(|status| !container::is_init(pod, &status.name));
-        let state = if has_begun { "is not Ready" } else { "cannot start" };
+        let started: Vec<&ContainerStatus> =
+            container_statuses(pod).filter(|c| container::has_run(c)).collect();
+        let has_started = started.iter().any(|status| !container::is_init(pod, &status.name));
+        let state = if has_started { "is not Ready" } else { "cannot start" };
         let text = format!("pod/{name} {state}: what it refers to is missing");
-        let problems = ran.into_iter().filter_map(|status| container::problem(self, pod, status));
-        Cause::new(text).because(missing).because(first).because(problems)
+        let problems = started.into_iter().filter_map(|status| container::problem(self, pod, status));
+        Cause::new(text).because(missing).because(blocker).because(problems)
     }
 
     /// What is in the way before the pod's containers can run or stay: a node, and volumes.
-    fn before_start(&mut self, pod: &Pod, namespace: &str, name: &str) -> Option<Cause> {
+    fn startup_blocker(&mut self, pod: &Pod, namespace: &str, name: &str) -> Option<Cause> {
         let Some(node) = node_name(pod) else {
             return Some(self.unscheduled_pod(pod, namespace, name));
         };
         if !is_terminal(pod)
-            && let Some(behind) = self.silent_node(pod)
+            && let Some(underlying) = self.unreachable_node(pod)
         {
             let cause = Cause::new(format!("pod/{name} is on node {node}, which does not report on it"));
-            return Some(cause.because([behind]).because(self.eviction(pod)));
+            return Some(cause.because([underlying]).because(self.eviction(pod)));
         }
         if let Some(eviction) = self.eviction(pod) {
             return Some(Cause::new(format!("pod/{name} may not stay on node {node}")).because([eviction]));
@@ -88,42 +98,43 @@ impl Walk<'_> {
 
     /// A pod that is well, and what may become of it.
     fn ready_pod(&mut self, pod: &Pod, namespace: &str, name: &str) -> Cause {
-        if let Some(cause) = resize(pod, name).or_else(|| self.taken_port(namespace, name)) {
+        if let Some(cause) = pending_resize(pod, name).or_else(|| self.host_port_conflict(namespace, name)) {
             return cause;
         }
-        let leaving = self.leaving_claims(pod);
-        if !leaving.is_empty() {
+        let terminating = self.terminating_claims(pod);
+        if !terminating.is_empty() {
             let text = format!("pod/{name} is Running and Ready, and loses a volume when it ends");
-            return Cause::new(text).because(leaving);
+            return Cause::new(text).because(terminating);
         }
         let since = ready_since(pod).map_or(String::new(), |since| format!(" for {}", self.age(since)));
-        Cause::well(format!("pod/{name} is Running and Ready{since}"))
+        Cause::healthy(format!("pod/{name} is Running and Ready{since}"))
     }
 
     /// That the node could not give the pod a port of the host. It tells so once, and nobody tells when it can.
-    fn taken_port(&self, namespace: &str, name: &str) -> Option<Cause> {
-        let event = self.event("Pod", namespace, name, &[PORT_TAKEN])?;
-        let ago = super::moment(event).map_or(String::new(), |then| format!(" {} ago", self.age(then)));
+    fn host_port_conflict(&self, namespace: &str, name: &str) -> Option<Cause> {
+        let event = self.latest_event("Pod", namespace, name, &[PORT_TAKEN])?;
+        let ago =
+            super::last_observed(event).map_or(String::new(), |then| format!(" {} ago", self.age(then)));
         let text = format!("pod/{name} is Running and Ready, but{ago} one of its hostPorts was taken");
-        let said = event.message.as_deref().unwrap_or_default();
-        let fix = service::free_port(said, "choose another hostPort".into());
-        Some(Cause::new(text).words(said).fix(fix))
+        let detail = event.message.as_deref().unwrap_or_default();
+        let fix = service::port_conflict_fix(detail, "choose another hostPort".into());
+        Some(Cause::new(text).output(detail).fix(fix))
     }
 
     fn missing_pod(&mut self, namespace: &str, name: &str) -> Cause {
         let set = parent_and_ordinal(name)
             .filter(|(set, _)| self.world.stateful_sets.get(namespace, set).is_some());
-        let seen = set.is_some_and(|(set, _)| self.has_seen("StatefulSet", namespace, set));
+        let visited = set.is_some_and(|(set, _)| self.has_visited("StatefulSet", namespace, set));
         let cause = Cause::new(format!("pod/{name} does not exist"));
         let Some((set, ordinal)) = set else { return cause.fix(CHECK_NAME) };
-        if seen {
+        if visited {
             return cause;
         }
-        if let Some(unwanted) = self.unwanted(namespace, set, ordinal) {
-            return cause.because([unwanted]);
+        if let Some(excluded) = self.excluded_ordinal(namespace, set, ordinal) {
+            return cause.because([excluded]);
         }
-        let because = self.stateful_set(namespace, set);
-        cause.because(because)
+        let causes = self.stateful_set(namespace, set);
+        cause.because(causes)
     }
 
     fn terminating_pod(&mut self, pod: &Pod, name: &str) -> Cause {
@@ -132,8 +143,8 @@ impl Walk<'_> {
         let text = match since {
             // The timestamp is when the grace period ends.
             Some(end) if end > self.now => {
-                let left = end.duration_since(self.now).as_secs() + 1;
-                format!("pod/{name} is terminating; it has {left} of {grace} s left to stop by itself")
+                let remaining = end.duration_since(self.now).as_secs() + 1;
+                format!("pod/{name} is terminating; it has {remaining} of {grace} s left to stop by itself")
             }
             Some(end) if grace > 0 => {
                 format!(
@@ -145,23 +156,26 @@ impl Walk<'_> {
             None => format!("pod/{name} is terminating"),
         };
         let failed =
-            self.event("Pod", namespace(&pod.metadata), name, &["FailedKillPod", "FailedPreStopHook"]);
+            self.latest_event("Pod", namespace(&pod.metadata), name, &["FailedKillPod", "FailedPreStopHook"]);
         let failed = failed.map(|event| {
             let reason = event.reason.as_deref().unwrap_or_default();
             Cause::new(format!("its node reports {reason}"))
-                .words(event.message.as_deref().unwrap_or_default())
+                .output(event.message.as_deref().unwrap_or_default())
         });
-        let silent = self.silent_node(pod).map(|behind| {
+        let unreachable = self.unreachable_node(pod).map(|underlying| {
             Cause::new("only its node can say that its processes are gone")
-                .because([behind])
-                .fix(self.give_up(pod, name))
+                .because([underlying])
+                .fix(self.force_delete_fix(pod, name))
         });
-        Cause::new(text).because(failed).because(silent).because(held_by_others("pod", &pod.metadata))
+        Cause::new(text)
+            .because(failed)
+            .because(unreachable)
+            .because(external_finalizers("pod", &pod.metadata))
     }
 
     /// How somebody says that a pod's processes are gone, whose node cannot.
-    fn give_up(&self, pod: &Pod, name: &str) -> Fix {
-        let (node, flag) = (node_name(pod).unwrap_or_default(), flag(namespace(&pod.metadata)));
+    fn force_delete_fix(&self, pod: &Pod, name: &str) -> Fix {
+        let (node, flag) = (node_name(pod).unwrap_or_default(), namespace_flag(namespace(&pod.metadata)));
         if self.world.nodes.get("", node).is_none() {
             return Fix::run(
                 Remedy::ForceDeletePod,
@@ -174,16 +188,16 @@ impl Walk<'_> {
 
     /// That the pod may stay on its node only for a while.
     fn eviction(&self, pod: &Pod) -> Option<Cause> {
-        let plan = TaintEviction.plan(self.world, &Key::of(&pod.metadata), self.now);
+        let plan = TaintEviction.plan(self.world, &Key::from_meta(&pod.metadata), self.now);
         let waiting = plan.waiting_on.into_iter().next()?;
         let fix = "to let it stay longer, add a toleration to its template (spec.tolerations)";
         Some(Cause::new(waiting.message).fix(fix))
     }
 
     /// Why a set makes no pod of this ordinal, if it does not want one.
-    fn unwanted(&self, namespace: &str, set_name: &str, ordinal: i64) -> Option<Cause> {
+    fn excluded_ordinal(&self, namespace: &str, set_name: &str, ordinal: i64) -> Option<Cause> {
         let set = self.world.stateful_sets.get(namespace, set_name)?;
-        let (ordinals, flag) = (Ordinals::of(set), flag(namespace));
+        let (ordinals, flag) = (Ordinals::for_set(set), namespace_flag(namespace));
         if ordinals.contains(ordinal) {
             return None;
         }
@@ -192,12 +206,12 @@ impl Walk<'_> {
             let text = format!(
                 "statefulset/{set_name} leaves ordinal {ordinal} out: its annotation {RESERVE_ORDINALS} is \"{reserved}\""
             );
-            return Some(match super::set::restore_ordinal(set, ordinal) {
+            return Some(match super::stateful_set::restore_ordinal(set, ordinal) {
                 Some(fix) => Cause::new(text).fix(fix),
                 None => Cause::new(text),
             });
         }
-        let has = match ordinals.bounds() {
+        let replica_range = match ordinals.bounds() {
             Some((first, last)) if first == last => format!("has one replica, {set_name}-{first}"),
             Some((first, last)) => {
                 format!("has {} replicas, {set_name}-{first} to {set_name}-{last}", ordinals.count())
@@ -205,77 +219,89 @@ impl Walk<'_> {
             None => "has no replicas".to_owned(),
         };
         let reserved = ordinals.reserved();
-        let without = if reserved.is_empty() { String::new() } else { format!(", without {reserved}") };
-        let cause = Cause::new(format!("statefulset/{set_name} {has}{without}"));
+        let exclusions = if reserved.is_empty() { String::new() } else { format!(", without {reserved}") };
+        let cause = Cause::new(format!("statefulset/{set_name} {replica_range}{exclusions}"));
         Some(match ordinals.replicas_for(ordinal) {
-            Some(more) => cause.fix(Fix::run(
+            Some(needed) => cause.fix(Fix::run(
                 Remedy::Scale,
                 "to create it",
-                format!("stead scale sts/{set_name}{flag} --replicas={more}"),
+                format!("stead scale sts/{set_name}{flag} --replicas={needed}"),
             )),
             None => cause,
         })
     }
 
     /// The pod's node, where that is not there or has not spoken lately.
-    fn silent_node(&mut self, pod: &Pod) -> Option<Cause> {
+    fn unreachable_node(&mut self, pod: &Pod) -> Option<Cause> {
         let node = node_name(pod).filter(|_| !self.world.is_hidden("Node"))?;
-        let speaks = self.world.nodes.get("", node).is_some_and(|node| nodes::is_ready(node));
-        (!speaks).then(|| self.object("Node", "", node))
+        let is_node_ready = self.world.nodes.get("", node).is_some_and(|node| nodes::is_ready(node));
+        (!is_node_ready).then(|| self.explain_object("Node", "", node))
     }
 
     fn unscheduled_pod(&mut self, pod: &Pod, namespace: &str, name: &str) -> Cause {
-        let asked = spec(pod).and_then(|spec| spec.scheduler_name.as_deref()).unwrap_or(SCHEDULER_NAME);
-        if asked != SCHEDULER_NAME {
-            return Cause::new(format!("pod/{name} waits for the scheduler {asked}, which is not this one"))
-                .fix(format!("remove spec.schedulerName, or run {asked}"));
+        let scheduler_name =
+            spec(pod).and_then(|spec| spec.scheduler_name.as_deref()).unwrap_or(SCHEDULER_NAME);
+        if scheduler_name != SCHEDULER_NAME {
+            return Cause::new(format!(
+                "pod/{name} waits for the scheduler {scheduler_name}, which is not this one"
+            ))
+            .fix(format!("remove spec.schedulerName, or run {scheduler_name}"));
         }
         if self.world.is_hidden("Node") {
             // Where it fits only the scheduler knows, which has said so.
-            let said = condition(pod, "PodScheduled").and_then(|condition| condition.message.as_deref());
-            return Cause::new(format!("pod/{name} has no node")).words(said.unwrap_or_default());
+            let detail = condition(pod, "PodScheduled").and_then(|condition| condition.message.as_deref());
+            return Cause::new(format!("pod/{name} has no node")).output(detail.unwrap_or_default());
         }
-        let mine = |waiting: &&Waiting| waiting.who.name == name && waiting.who.namespace == namespace;
-        let Some(waiting) = self.scheduling().waiting_on.iter().find(mine).cloned() else {
+        let is_for_pod =
+            |waiting: &&Waiting| waiting.waiter.name == name && waiting.waiter.namespace == namespace;
+        let Some(waiting) = self.scheduler_plan().waiting_on.iter().find(is_for_pod).cloned() else {
             return Cause::new(format!("pod/{name} is about to be scheduled"));
         };
         let cause = Cause::new(format!("pod/{name} has no node: {}", waiting.message));
         match waiting.reason {
             reasons::UNSCHEDULABLE => {
-                let behind = self.refusals(pod);
+                let underlying = self.explain_filter_failures(pod);
                 if self.world.nodes.is_empty() {
-                    return cause.fix(Fix::run(Remedy::StartNode, "start stead with a node", START_AGAIN));
+                    return cause.fix(Fix::run(
+                        Remedy::StartNode,
+                        "start stead with a node",
+                        RESTART_COMMAND,
+                    ));
                 }
-                if behind.is_empty() {
+                if underlying.is_empty() {
                     return cause;
                 }
                 let summary = waiting.message.split(": ").next().unwrap_or_default();
-                Cause::new(format!("pod/{name} has no node: {summary}")).because(behind)
+                Cause::new(format!("pod/{name} has no node: {summary}")).because(underlying)
             }
             reasons::SCHEDULING_GATED => cause.fix("whoever set the gates must remove them"),
             _ => match waiting.fix {
                 Some(fix) => cause.fix(fix),
                 None => {
-                    let behind = self.object(&waiting.on.kind, &waiting.on.namespace, &waiting.on.name);
-                    cause.because([behind])
+                    let underlying = self.explain_object(
+                        &waiting.blocker.kind,
+                        &waiting.blocker.namespace,
+                        &waiting.blocker.name,
+                    );
+                    cause.because([underlying])
                 }
             },
         }
     }
 
-    fn ended_pod(&self, pod: &Pod, name: &str) -> Cause {
+    fn finished_pod(&self, pod: &Pod, name: &str) -> Cause {
         let status = pod.status.as_ref();
         let reason = status.and_then(|s| s.reason.as_deref()).map_or(String::new(), |r| format!(" ({r})"));
         let message = status.and_then(|s| s.message.as_deref()).unwrap_or_default();
         let runs = container_statuses(pod).filter_map(|c| container::last_run(self, pod, c));
         let text = format!("pod/{name} has {}{reason}", phase(pod).to_lowercase());
         if phase(pod) == "Succeeded" {
-            return Cause::well(text).words(message);
+            return Cause::healthy(text).output(message);
         }
-        let cause = Cause::new(text).words(message).because(runs);
+        let cause = Cause::new(text).output(message).because(runs);
         match status.and_then(|s| s.reason.as_deref()) {
             Some(SYSCTL_FORBIDDEN) => cause.fix(self.allow_sysctls(pod)),
-            Some(EVICTED) => cause.fix(stay(pod)),
+            Some(EVICTED) => cause.fix(eviction_advice(pod)),
             _ => cause,
         }
     }
@@ -283,14 +309,14 @@ impl Walk<'_> {
     /// How a pod gets kernel parameters that its node does not allow. The flag takes the place of what it said before,
     /// so it names those of all pods.
     fn allow_sysctls(&self, pod: &Pod) -> Fix {
-        let take_out = "take it out of spec.securityContext.sysctls";
+        let remove_advice = "take it out of spec.securityContext.sysctls";
         if allowable_sysctls(pod).next().is_none() {
-            return take_out.into();
+            return remove_advice.into();
         }
         let all: BTreeSet<String> = self.world.pods.iter().flat_map(|pod| allowable_sysctls(pod)).collect();
         let all = all.into_iter().collect::<Vec<_>>().join(",");
         let command = format!("stead stop && stead up --detach --allowed-unsafe-sysctls {all}");
-        Fix::run(Remedy::AllowSysctls, format!("{take_out}, or allow it"), command)
+        Fix::run(Remedy::AllowSysctls, format!("{remove_advice}, or allow it"), command)
     }
 
     fn unbound_claims(&mut self, pod: &Pod, namespace: &str, name: &str) -> Option<Cause> {
@@ -302,9 +328,9 @@ impl Walk<'_> {
             return None;
         }
         let cause = Cause::new(format!("pod/{name} waits for its volumes"));
-        Some(
-            cause.because(unbound.iter().map(|claim| self.object("PersistentVolumeClaim", namespace, claim))),
-        )
+        Some(cause.because(
+            unbound.iter().map(|claim| self.explain_object("PersistentVolumeClaim", namespace, claim)),
+        ))
     }
 
     fn unready_pod(&self, pod: &Pod, namespace: &str, name: &str) -> Cause {
@@ -312,18 +338,18 @@ impl Walk<'_> {
             container_statuses(pod).filter_map(|status| container::problem(self, pod, status)).collect();
         let node = node_name(pod).unwrap_or_default();
         if problems.is_empty()
-            && let Some(event) = self.event("Pod", namespace, name, &[])
+            && let Some(event) = self.latest_event("Pod", namespace, name, &[])
         {
             let reason = event.reason.as_deref().unwrap_or_default();
-            let said = event.message.as_deref().unwrap_or_default();
-            problems.push(Cause::new(format!("node {node} reports {reason}")).words(said));
+            let detail = event.message.as_deref().unwrap_or_default();
+            problems.push(Cause::new(format!("node {node} reports {reason}")).output(detail));
         }
         let gates = spec(pod).and_then(|spec| spec.readiness_gates.as_deref()).unwrap_or_default();
-        let closed = gates.iter().filter(|gate| {
+        let unmet = gates.iter().filter(|gate| {
             crate::pods::condition(pod, &gate.condition_type)
                 .is_none_or(|condition| condition.status != "True")
         });
-        problems.extend(closed.map(|gate| {
+        problems.extend(unmet.map(|gate| {
             Cause::new(format!("its readiness gate {} is not True", gate.condition_type))
                 .fix("whoever looks after that condition must set it")
         }));
@@ -335,7 +361,7 @@ impl Walk<'_> {
 }
 
 /// How an evicted pod's successor is spared the same.
-fn stay(pod: &Pod) -> &'static str {
+fn eviction_advice(pod: &Pod) -> &'static str {
     if condition(pod, DISRUPTION_TARGET).is_some() {
         "request as much as it needs (resources.requests): pods within their requests are evicted last"
     } else {
@@ -344,9 +370,9 @@ fn stay(pod: &Pod) -> &'static str {
 }
 
 /// That a pod which is well is not given the resources that its spec asks for.
-fn resize(pod: &Pod, name: &str) -> Option<Cause> {
-    let told = |kind| condition(pod, kind).filter(|c| c.status == "True");
-    let pending = told(RESIZE_PENDING).or_else(|| told(RESIZE_IN_PROGRESS))?;
+fn pending_resize(pod: &Pod, name: &str) -> Option<Cause> {
+    let true_condition = |kind| condition(pod, kind).filter(|c| c.status == "True");
+    let pending = true_condition(RESIZE_PENDING).or_else(|| true_condition(RESIZE_IN_PROGRESS))?;
     let fix = match pending.reason.as_deref()? {
         resizing::INFEASIBLE => "lower the containers' resources.requests; the node has no more than that",
         resizing::DEFERRED => {
@@ -358,5 +384,5 @@ fn resize(pod: &Pod, name: &str) -> Option<Cause> {
     };
     let text =
         format!("pod/{name} is Running and Ready, with the resources that it had before it was resized");
-    Some(Cause::new(text).words(pending.message.as_deref().unwrap_or_default()).fix(fix))
+    Some(Cause::new(text).output(pending.message.as_deref().unwrap_or_default()).fix(fix))
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use k8s_openapi::api::core::v1::{Container, KeyToPath, Pod, Volume, VolumeMount};
 
 use super::fix::shell_quote;
-use super::{Cause, Fix, Remedy, container, edit, flag};
+use super::{Cause, Fix, Remedy, container, edit_fix, namespace_flag};
 use crate::objects::namespace;
 use crate::pods::{container_statuses, is_running_and_ready, is_terminal, spec};
 use crate::world::World;
@@ -20,28 +20,30 @@ pub(super) fn missing(world: &World, pod: &Pod) -> Vec<Cause> {
         return Vec::new();
     };
     let containers = || spec.init_containers.iter().flatten().chain(&spec.containers);
-    let needs = |container: &&Container| {
+    let is_pending = |container: &&Container| {
         let status = container_statuses(pod).find(|status| status.name == container.name);
         status.is_none_or(|status| container::needs_start(pod, status))
     };
-    let mut references: BTreeSet<Reference<'_>> = containers().filter(needs).flat_map(of_container).collect();
+    let mut references: BTreeSet<Reference<'_>> =
+        containers().filter(is_pending).flat_map(container_references).collect();
     // They are mounted before the first container runs.
     if !container_statuses(pod).any(container::has_run) {
-        references.extend(spec.volumes.iter().flatten().flat_map(of_volume));
+        references.extend(spec.volumes.iter().flatten().flat_map(volume_references));
     }
     let ns = namespace(&pod.metadata);
     let references: Vec<Reference<'_>> = references.into_iter().collect();
     let by_object = references.chunk_by(|a, b| (a.0, a.1) == (b.0, b.1));
-    let mut causes: Vec<Cause> = by_object.flat_map(|references| causes(world, ns, references)).collect();
+    let mut causes: Vec<Cause> =
+        by_object.flat_map(|references| check_object(world, ns, references)).collect();
     let mounts = containers().flat_map(|c| c.volume_mounts.iter().flatten().map(move |mount| (c, mount)));
-    causes.extend(mounts.filter_map(|(container, mount)| absent_file(world, pod, container, mount)));
+    causes.extend(mounts.filter_map(|(container, mount)| missing_sub_path(world, pod, container, mount)));
     causes
 }
 
 /// A file that a container mounts by `subPath`, and that its ConfigMap or Secret does not have. An empty folder is
 /// made in its place, as on any node, and the program finds that.
-fn absent_file(world: &World, pod: &Pod, container: &Container, mount: &VolumeMount) -> Option<Cause> {
-    let wanted = mount.sub_path.as_deref()?.trim_matches('/');
+fn missing_sub_path(world: &World, pod: &Pod, container: &Container, mount: &VolumeMount) -> Option<Cause> {
+    let sub_path = mount.sub_path.as_deref()?.trim_matches('/');
     let volume = spec(pod)?.volumes.iter().flatten().find(|volume| volume.name == mount.name)?;
     let (kind, name, items) = match (&volume.config_map, &volume.secret) {
         (Some(map), _) => ("ConfigMap", map.name.as_str(), &map.items),
@@ -53,55 +55,59 @@ fn absent_file(world: &World, pod: &Pod, container: &Container, mount: &VolumeMo
         [] => keys.into_iter().collect(),
         items => items.iter().map(|item| item.path.clone()).collect(),
     };
-    let is_there = |file: &String| file == wanted || file.starts_with(&format!("{wanted}/"));
-    if wanted.is_empty() || files.iter().any(is_there) {
+    let matches_path = |file: &String| file == sub_path || file.starts_with(&format!("{sub_path}/"));
+    if sub_path.is_empty() || files.iter().any(matches_path) {
         return None;
     }
-    let word = kind.to_lowercase();
+    let resource = kind.to_lowercase();
     let text = format!(
-        "{word}/{name} has no file \"{wanted}\", which container {} mounts at {} by its subPath; {}",
+        "{resource}/{name} has no file \"{sub_path}\", which container {} mounts at {} by its subPath; {}",
         container.name,
         mount.mount_path,
-        held(&files)
+        describe_keys(&files)
     );
     let advice = "correct the subPath, or add the key and then recreate the pod";
-    Some(Cause::new(text).fix(edit(advice, &format!("{word} {name}"), namespace(&pod.metadata))))
+    Some(Cause::new(text).fix(edit_fix(advice, &format!("{resource} {name}"), namespace(&pod.metadata))))
 }
 
 /// `it has a, b`
-fn held(names: &[String]) -> String {
+fn describe_keys(names: &[String]) -> String {
     if names.is_empty() { "it has none".to_owned() } else { format!("it has {}", names.join(", ")) }
 }
 
 /// What a volume's files are made from.
-fn of_volume(volume: &Volume) -> Vec<Reference<'_>> {
+fn volume_references(volume: &Volume) -> Vec<Reference<'_>> {
     let mut references = Vec::new();
     if let Some(secret) = volume.secret.as_ref().filter(|secret| secret.optional != Some(true)) {
         let name = secret.secret_name.as_deref();
-        references.extend(name.into_iter().flat_map(|name| files("Secret", name, &secret.items)));
+        references.extend(name.into_iter().flat_map(|name| item_references("Secret", name, &secret.items)));
     }
     if let Some(map) = volume.config_map.as_ref().filter(|map| map.optional != Some(true)) {
-        references.extend(files("ConfigMap", &map.name, &map.items));
+        references.extend(item_references("ConfigMap", &map.name, &map.items));
     }
     for source in volume.projected.iter().flat_map(|projected| projected.sources.iter().flatten()) {
         if let Some(secret) = source.secret.as_ref().filter(|secret| secret.optional != Some(true)) {
-            references.extend(files("Secret", &secret.name, &secret.items));
+            references.extend(item_references("Secret", &secret.name, &secret.items));
         }
         if let Some(map) = source.config_map.as_ref().filter(|map| map.optional != Some(true)) {
-            references.extend(files("ConfigMap", &map.name, &map.items));
+            references.extend(item_references("ConfigMap", &map.name, &map.items));
         }
     }
     references
 }
 
 /// The keys that become files, or the whole thing where none are named.
-fn files<'p>(kind: &'static str, name: &'p str, items: &'p Option<Vec<KeyToPath>>) -> Vec<Reference<'p>> {
+fn item_references<'p>(
+    kind: &'static str,
+    name: &'p str,
+    items: &'p Option<Vec<KeyToPath>>,
+) -> Vec<Reference<'p>> {
     let keys: Vec<Reference<'p>> =
         items.iter().flatten().map(|item| (kind, name, Some(item.key.as_str()))).collect();
     if keys.is_empty() { vec![(kind, name, None)] } else { keys }
 }
 
-fn of_container(container: &Container) -> Vec<Reference<'_>> {
+fn container_references(container: &Container) -> Vec<Reference<'_>> {
     let mut references = Vec::new();
     for source in container.env.iter().flatten().filter_map(|env| env.value_from.as_ref()) {
         if let Some(key) = source.secret_key_ref.as_ref().filter(|key| key.optional != Some(true)) {
@@ -124,32 +130,32 @@ fn of_container(container: &Container) -> Vec<Reference<'_>> {
 
 /// Checks all references to one object. A missing object gets one command with every key, since it can be created only
 /// once.
-fn causes(world: &World, namespace: &str, references: &[Reference<'_>]) -> Vec<Cause> {
+fn check_object(world: &World, namespace: &str, references: &[Reference<'_>]) -> Vec<Cause> {
     let Some(&(kind, name, _)) = references.first().filter(|(kind, ..)| !world.is_hidden(kind)) else {
         return Vec::new();
     };
-    let (word, subcommand, field) = match kind {
+    let (resource, subcommand, field) = match kind {
         "Secret" => ("secret", "secret generic", "stringData"),
         _ => ("configmap", "configmap", "data"),
     };
-    let object = format!("{}{}", shell_quote(name), flag(namespace));
-    let wanted = references.iter().filter_map(|(.., key)| *key);
+    let object = format!("{}{}", shell_quote(name), namespace_flag(namespace));
+    let required = references.iter().filter_map(|(.., key)| *key);
     let Some(keys) = keys(world, namespace, kind, name) else {
-        let mut wanted: Vec<&str> = wanted.collect();
-        if wanted.is_empty() {
-            wanted.push("KEY");
+        let mut required: Vec<&str> = required.collect();
+        if required.is_empty() {
+            required.push("KEY");
         }
         let literals: Vec<String> =
-            wanted.iter().map(|key| shell_quote(&format!("--from-literal={key}=VALUE"))).collect();
+            required.iter().map(|key| shell_quote(&format!("--from-literal={key}=VALUE"))).collect();
         let command = format!("stead create {subcommand} {object} {}", literals.join(" "));
-        let cause = Cause::new(format!("{word}/{name} does not exist"));
+        let cause = Cause::new(format!("{resource}/{name} does not exist"));
         return vec![cause.fix(Fix::run(Remedy::CreateReference, "create it", command))];
     };
-    let has = held(&keys.iter().cloned().collect::<Vec<_>>());
-    let missing = wanted.filter(|key| !keys.contains(*key)).map(|key| {
+    let existing_keys = describe_keys(&keys.iter().cloned().collect::<Vec<_>>());
+    let missing = required.filter(|key| !keys.contains(*key)).map(|key| {
         let patch = shell_quote(&serde_json::json!({field: {key: "VALUE"}}).to_string());
-        let command = format!("stead patch {word} {object} -p {patch}");
-        Cause::new(format!("{word}/{name} has no key \"{key}\"; {has}")).fix(Fix::run(
+        let command = format!("stead patch {resource} {object} -p {patch}");
+        Cause::new(format!("{resource}/{name} has no key \"{key}\"; {existing_keys}")).fix(Fix::run(
             Remedy::AddKey,
             "name an existing key, or add it",
             command,

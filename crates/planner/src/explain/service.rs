@@ -5,32 +5,32 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{Pod, Service};
 
-use super::{CHECK_NAME, Cause, Fix, Remedy, Walk, edit, show_pod_labels};
+use super::{CHECK_NAME, Cause, Explainer, Fix, Remedy, edit_fix, show_pod_labels};
 use crate::objects::{is_terminating, name, namespace};
 use crate::pods::{is_ready, is_terminal};
 use crate::service_proxy::{self, reasons};
 use crate::stateful_set::replicas;
 
-impl Walk<'_> {
+impl Explainer<'_> {
     pub(super) fn service(&mut self, ns: &str, service_name: &str) -> Cause {
-        let behind = self.behind_service(ns, service_name);
+        let backends = self.service_backends(ns, service_name);
         let service = self.world.services.get(ns, service_name);
-        match service.and_then(|service| ports_of_host(service)) {
-            Some(trouble) if behind.is_well() => trouble,
-            Some(trouble) => trouble.because([behind]),
-            None => behind,
+        match service.and_then(|service| proxy_problem(service)) {
+            Some(problem) if backends.is_healthy() => problem,
+            Some(problem) => problem.because([backends]),
+            None => backends,
         }
     }
 
     /// Who is behind a service, and whether they are Ready.
-    fn behind_service(&mut self, ns: &str, service_name: &str) -> Cause {
+    fn service_backends(&mut self, ns: &str, service_name: &str) -> Cause {
         let Some(service) = self.world.services.get(ns, service_name) else {
             return Cause::new(format!("service/{service_name} does not exist in namespace {ns}"))
                 .fix(CHECK_NAME);
         };
         let selector = service.spec.as_ref().and_then(|spec| spec.selector.clone()).unwrap_or_default();
         if selector.is_empty() {
-            return Cause::well(format!(
+            return Cause::healthy(format!(
                 "service/{service_name} has no selector: its endpoints are made by hand"
             ));
         }
@@ -46,60 +46,63 @@ impl Walk<'_> {
             })
             .collect();
         if pods.is_empty()
-            && let Some(set) = self.set_behind(ns, &selector)
+            && let Some(set) = self.selected_stateful_set(ns, &selector)
         {
-            return self.no_pods_of(ns, service_name, &set);
+            return self.service_without_pods(ns, service_name, &set);
         }
         if pods.is_empty() {
-            let wanted: Vec<String> = selector.iter().map(|(key, value)| format!("{key}={value}")).collect();
-            return Cause::new(format!("service/{service_name} selects no pod ({})", wanted.join(",")))
+            let terms: Vec<String> = selector.iter().map(|(key, value)| format!("{key}={value}")).collect();
+            return Cause::new(format!("service/{service_name} selects no pod ({})", terms.join(",")))
                 .fix(show_pod_labels("compare spec.selector with the labels", ns));
         }
-        let counts = |pod: &&&Pod| is_ready(pod) && !is_terminating(&pod.metadata);
-        let ready = pods.iter().filter(counts).count();
+        let is_serving = |pod: &&&Pod| is_ready(pod) && !is_terminating(&pod.metadata);
+        let ready = pods.iter().filter(is_serving).count();
         let text = format!("service/{service_name} has {ready} of {} pods ready", pods.len());
-        let lacking = unresolved(service, &pods);
+        let port_problems = unresolved_ports(service, &pods);
         let unready: Vec<String> =
-            pods.iter().filter(|pod| !counts(pod)).map(|pod| name(&pod.metadata).to_owned()).collect();
-        let behind: Vec<Cause> = unready.iter().map(|pod| self.object("Pod", ns, pod)).collect();
-        let cause =
-            if lacking.is_empty() && behind.is_empty() { Cause::well(text) } else { Cause::new(text) };
-        cause.because(lacking).because(behind)
+            pods.iter().filter(|pod| !is_serving(pod)).map(|pod| name(&pod.metadata).to_owned()).collect();
+        let backends: Vec<Cause> = unready.iter().map(|pod| self.explain_object("Pod", ns, pod)).collect();
+        let cause = if port_problems.is_empty() && backends.is_empty() {
+            Cause::healthy(text)
+        } else {
+            Cause::new(text)
+        };
+        cause.because(port_problems).because(backends)
     }
 
     /// The set whose pods have the labels that a service selects.
-    fn set_behind(&self, ns: &str, selector: &BTreeMap<String, String>) -> Option<String> {
-        let fits = |set: &StatefulSet| {
+    fn selected_stateful_set(&self, ns: &str, selector: &BTreeMap<String, String>) -> Option<String> {
+        let matches = |set: &StatefulSet| {
             let meta = set.spec.as_ref().and_then(|spec| spec.template.metadata.as_ref());
             let labels = meta.and_then(|meta| meta.labels.as_ref());
             selector.iter().all(|(key, value)| labels.and_then(|labels| labels.get(key)) == Some(value))
         };
         let mut sets = self.world.stateful_sets.in_namespace(ns);
-        sets.find(|set| fits(set)).map(|set| name(&set.metadata).to_owned())
+        sets.find(|set| matches(set)).map(|set| name(&set.metadata).to_owned())
     }
 
     /// A service whose set has no pods, wanted or not yet.
-    fn no_pods_of(&mut self, ns: &str, service_name: &str, set: &str) -> Cause {
+    fn service_without_pods(&mut self, ns: &str, service_name: &str, set: &str) -> Cause {
         let text = format!("service/{service_name} has no pods: statefulset/{set}, whose pods it selects, ");
-        let wanted = self.world.stateful_sets.get(ns, set).map_or(0, |set| replicas(set));
-        if wanted == 0 {
-            return Cause::well(text + "has spec.replicas: 0");
+        let desired = self.world.stateful_sets.get(ns, set).map_or(0, |set| replicas(set));
+        if desired == 0 {
+            return Cause::healthy(text + "has spec.replicas: 0");
         }
-        let behind = self.object("StatefulSet", ns, set);
-        Cause::new(text + "has none yet").because([behind])
+        let backends = self.explain_object("StatefulSet", ns, set);
+        Cause::new(text + "has none yet").because([backends])
     }
 }
 
 /// What keeps the host's ports from a service, if something does.
-fn ports_of_host(service: &Service) -> Option<Cause> {
-    let trouble = service_proxy::trouble(service)?;
+fn proxy_problem(service: &Service) -> Option<Cause> {
+    let problem = service_proxy::ports_error(service)?;
     let name = name(&service.metadata);
-    if trouble.reason == reasons::TOO_LARGE {
-        let text = format!("service/{name} is not programmed: {}", service_proxy::cause(trouble));
+    if problem.reason == reasons::TOO_LARGE {
+        let text = format!("service/{name} is not programmed: {}", service_proxy::error_cause(problem));
         return Some(Cause::new(text).fix("split spec.ports or spec.externalIPs across several Services"));
     }
     let spec = service.spec.as_ref();
-    let what = match spec.and_then(|spec| spec.type_.as_deref()) {
+    let symptom = match spec.and_then(|spec| spec.type_.as_deref()) {
         Some("LoadBalancer") => "has no load balancer address",
         _ => "cannot be reached at all of its node ports",
     };
@@ -107,48 +110,48 @@ fn ports_of_host(service: &Service) -> Option<Cause> {
         Some("LoadBalancer") => "port",
         _ => "nodePort",
     };
-    let fix = match trouble.reason.as_str() {
+    let fix = match problem.reason.as_str() {
         reasons::ADDRESS_NOT_HERE => Fix::run(
             Remedy::Inspect,
             "leave spec.loadBalancerIP out, or name one of the host's addresses",
             "ip -4 addr",
         ),
-        _ => free_port(
-            &trouble.message,
-            edit(
+        _ => port_conflict_fix(
+            &problem.message,
+            edit_fix(
                 format!("choose another spec.ports[].{field} for the service"),
                 &format!("svc {name}"),
                 namespace(&service.metadata),
             ),
         ),
     };
-    Some(Cause::new(format!("service/{name} {what}: {}", service_proxy::cause(trouble))).fix(fix))
+    Some(Cause::new(format!("service/{name} {symptom}: {}", service_proxy::error_cause(problem))).fix(fix))
 }
 
 /// How to get a port of the host, by what was said of who has it: no tool of the host shows what Services and pods
 /// have.
-pub(super) fn free_port(said: &str, otherwise: Fix) -> Fix {
-    if said.contains("by a process") {
-        otherwise.then(Fix::run(Remedy::Inspect, "or find and stop the process that has it", "ss -ltnup"))
+pub(super) fn port_conflict_fix(error: &str, base_fix: Fix) -> Fix {
+    if error.contains("by a process") {
+        base_fix.then(Fix::run(Remedy::Inspect, "or find and stop the process that has it", "ss -ltnup"))
     } else {
-        otherwise
+        base_fix
     }
 }
 
 /// Named target ports that no container of any pod has.
-fn unresolved(service: &Service, pods: &[&Pod]) -> Vec<Cause> {
+fn unresolved_ports(service: &Service, pods: &[&Pod]) -> Vec<Cause> {
     let ports = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
-    let nowhere =
+    let missing =
         ports.filter(|port| pods.iter().all(|pod| crate::endpoint_slice::find_port(pod, port).is_none()));
-    nowhere
+    missing
         .map(|port| {
-            let wanted = match port.target_port.as_ref() {
-                Some(k8s_openapi::apimachinery::pkg::util::intstr::IntOrString::String(wanted)) => {
-                    wanted.as_str()
+            let port_name = match port.target_port.as_ref() {
+                Some(k8s_openapi::apimachinery::pkg::util::intstr::IntOrString::String(port_name)) => {
+                    port_name.as_str()
                 }
                 _ => "",
             };
-            Cause::new(format!("no container has a port named {wanted}"))
+            Cause::new(format!("no container has a port named {port_name}"))
                 .fix("name one of the containers' ports in the service's targetPort, or give its number")
         })
         .collect()

@@ -5,75 +5,78 @@ use std::cmp::Reverse;
 use apimachinery::quantity::Quantity;
 use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim, Pod};
 
-use super::{Cause, Fix, Remedy, Walk, edit, flag, node};
+use super::{Cause, Explainer, Fix, Remedy, edit_fix, namespace_flag, node};
 use crate::Planner;
-use crate::node_lifecycle::is_condition;
+use crate::node_lifecycle::is_condition_taint;
 use crate::nodes::pods_on;
 use crate::objects::{annotation, controller_of, label, name, namespace};
 use crate::plan::{Action, ObjectRef, Plan};
 use crate::pods::{is_terminal, spec};
 use crate::scheduler::{
-    Refusal, SCHEDULER_NAME, SELECTED_NODE, Scheduler, Shortage, home_of, port_holder, reasons, refusals,
-    requested as asked,
+    FilterFailure, SCHEDULER_NAME, SELECTED_NODE, Scheduler, Shortage, failures_by_node, node_of_claim,
+    port_holder, reasons, requested as asked,
 };
 use crate::volume_binder::matching::volume_name;
 use crate::world::Key;
 
 /// The causes of at most so many nodes are told; the others are counted.
-const MOST_NODES: usize = 5;
+const MAX_NODES: usize = 5;
 /// At most so many pods are named that have what another one lacks.
-const MOST_PODS: usize = 3;
+const MAX_PODS: usize = 3;
 
-impl<'w> Walk<'w> {
+impl<'w> Explainer<'w> {
     /// Why each node will not do for the pod.
-    pub(super) fn refusals(&mut self, pod: &Pod) -> Vec<Cause> {
+    pub(super) fn explain_filter_failures(&mut self, pod: &Pod) -> Vec<Cause> {
         let world = self.world;
-        let all = refusals(world, pod, &self.coming());
+        let by_node = failures_by_node(world, pod, &self.assumed_pods());
         let mut causes = Vec::new();
-        for (node, refusals) in all.iter().take(MOST_NODES) {
-            causes.extend(refusals.iter().map(|refusal| self.refusal(pod, node, refusal)));
+        for (node, failures) in by_node.iter().take(MAX_NODES) {
+            causes.extend(failures.iter().map(|failure| self.explain_filter_failure(pod, node, failure)));
         }
-        if all.len() > MOST_NODES {
-            causes.push(Cause::new(format!("{} other nodes do not fit either", all.len() - MOST_NODES)));
+        if by_node.len() > MAX_NODES {
+            causes.push(Cause::new(format!("{} other nodes do not fit either", by_node.len() - MAX_NODES)));
         }
         causes
     }
 
     /// What the scheduler is about to do, and what waits for it.
-    pub(super) fn scheduling(&self) -> &Plan {
+    pub(super) fn scheduler_plan(&self) -> &Plan {
         self.scheduling.get_or_init(|| Scheduler.plan(self.world, &Key::new("", SCHEDULER_NAME), self.now))
     }
 
     /// Pods that the scheduler has found a node for and that are not there yet: their room is taken all the same.
-    fn coming(&self) -> Vec<(&'w Pod, String)> {
-        let plan = self.scheduling();
+    fn assumed_pods(&self) -> Vec<(&'w Pod, String)> {
+        let plan = self.scheduler_plan();
         let bound = plan.actions.iter().filter_map(|action| match action {
             Action::Bind { pod, node } => Some((pod, node.clone())),
             _ => None,
         });
         let waiting = plan.waiting_on.iter().filter(|waiting| waiting.reason == reasons::VOLUME_BINDING);
         let with_volumes = waiting.filter_map(|waiting| {
-            let claim = self.world.claims.get(&waiting.on.namespace, &waiting.on.name)?;
-            let chosen = annotation(&claim.metadata, SELECTED_NODE).map(str::to_owned);
-            Some((&waiting.who, chosen.or_else(|| newly_chosen(plan, &waiting.on))?))
+            let claim = self.world.claims.get(&waiting.blocker.namespace, &waiting.blocker.name)?;
+            let selected = annotation(&claim.metadata, SELECTED_NODE).map(str::to_owned);
+            Some((&waiting.waiter, selected.or_else(|| planned_selected_node(plan, &waiting.blocker))?))
         });
         let world = self.world;
-        let held =
+        let resolve =
             |(pod, node): (&ObjectRef, String)| Some((&**world.pods.get(&pod.namespace, &pod.name)?, node));
-        bound.chain(with_volumes).filter_map(held).collect()
+        bound.chain(with_volumes).filter_map(resolve).collect()
     }
 
     /// Too little of something on a node, and which pods have it.
-    fn short(&self, node: &Node, shortage: &Shortage) -> Cause {
+    fn insufficient_resource(&self, node: &Node, shortage: &Shortage) -> Cause {
         let Shortage { resource, requested, used, capacity } = shortage;
         let node = name(&node.metadata);
         if resource == "pods" {
             return Cause::new(format!("node/{node} has no room for another pod: it takes {capacity}"))
                 .fix("delete pods that are not needed, or add a node");
         }
-        let [asks, taken, has] = [requested, used, capacity].map(|amount| spoken(resource, *amount));
+        let [request, allocated, allocatable] =
+            [requested, used, capacity].map(|amount| format_amount(resource, *amount));
         if requested > capacity {
-            let text = format!("it requests {resource} {asks}, and node/{node} has only {has} for all pods");
+            let text = format!(
+                "it requests {resource} {request}, and node/{node} has only {allocatable} for all pods"
+            );
             if resource.starts_with("hugepages-") {
                 return Cause::new(text).fix(
                     "reserve more huge pages on the node (the sysctl vm.nr_hugepages, or nr_hugepages below \
@@ -82,79 +85,86 @@ impl<'w> Walk<'w> {
             }
             return Cause::new(text).fix("lower the containers' resources.requests, or add a larger node");
         }
-        let who = self.holders(node, resource);
+        let consumers = self.top_consumers(node, resource);
         Cause::new(format!(
-            "it requests {resource} {asks}; of the {has} of node/{node} other pods have requested {taken}: {who}"
+            "it requests {resource} {request}; of the {allocatable} of node/{node} other pods have requested {allocated}: {consumers}"
         ))
         .fix("lower resources.requests of this pod or of others, or remove pods that are not needed")
     }
 
     /// The pods that ask for most of a node's resource, with how much.
-    fn holders(&self, node: &str, resource: &str) -> String {
-        let coming = self.coming();
-        let there = pods_on(self.world, node).map(|pod| &**pod).filter(|pod| !is_terminal(pod));
-        let coming = coming.iter().filter(|(_, on)| on == node).map(|(pod, _)| *pod);
-        let mut pods: Vec<(i64, &Pod)> = there.chain(coming).map(|pod| (asked(pod, resource), pod)).collect();
+    fn top_consumers(&self, node: &str, resource: &str) -> String {
+        let assumed = self.assumed_pods();
+        let bound = pods_on(self.world, node).map(|pod| &**pod).filter(|pod| !is_terminal(pod));
+        let assumed = assumed.iter().filter(|(_, target)| target == node).map(|(pod, _)| *pod);
+        let mut pods: Vec<(i64, &Pod)> =
+            bound.chain(assumed).map(|pod| (asked(pod, resource), pod)).collect();
         pods.retain(|(amount, _)| *amount > 0);
         pods.sort_by_key(|(amount, _)| Reverse(*amount));
-        let most = pods.iter().take(MOST_PODS).map(|(amount, pod)| {
-            let (pod, flag) = (name(&pod.metadata), flag(namespace(&pod.metadata)));
-            format!("pod/{pod}{flag} {}", spoken(resource, *amount))
+        let largest = pods.iter().take(MAX_PODS).map(|(amount, pod)| {
+            let (pod, flag) = (name(&pod.metadata), namespace_flag(namespace(&pod.metadata)));
+            format!("pod/{pod}{flag} {}", format_amount(resource, *amount))
         });
-        let mut told: Vec<String> = most.collect();
-        if pods.len() > MOST_PODS {
-            told.push(format!("{} more", pods.len() - MOST_PODS));
+        let mut entries: Vec<String> = largest.collect();
+        if pods.len() > MAX_PODS {
+            entries.push(format!("{} more", pods.len() - MAX_PODS));
         }
-        told.join(", ")
+        entries.join(", ")
     }
 
-    fn refusal(&mut self, pod: &Pod, node: &Node, refusal: &Refusal<'_>) -> Cause {
+    fn explain_filter_failure(&mut self, pod: &Pod, node: &Node, failure: &FilterFailure<'_>) -> Cause {
         let node_name = name(&node.metadata);
-        if let Some(cause) = self.company(pod, node, refusal) {
+        if let Some(cause) = self.affinity_failure(pod, node, failure) {
             return cause;
         }
-        match refusal {
-            Refusal::Cordoned => {
+        match failure {
+            FilterFailure::Cordoned => {
                 Cause::new(format!("node/{node_name} is cordoned: it takes no new pods (spec.unschedulable)"))
                     .fix(node::uncordon(node_name))
             }
-            Refusal::NotReady => self.object("Node", "", node_name),
-            Refusal::Affinity => unwanted(pod, node),
-            Refusal::Taint(taint) if is_condition(taint) => self.object("Node", "", node_name),
-            Refusal::Taint(taint) => {
+            FilterFailure::NotReady => self.explain_object("Node", "", node_name),
+            FilterFailure::NodeAffinity => node_affinity_mismatch(pod, node),
+            FilterFailure::Taint(taint) if is_condition_taint(taint) => {
+                self.explain_object("Node", "", node_name)
+            }
+            FilterFailure::Taint(taint) => {
                 let value = taint.value.as_deref().map_or(String::new(), |value| format!("={value}"));
-                let spoken = format!("{}{value}:{}", taint.key, taint.effect);
+                let taint_text = format!("{}{value}:{}", taint.key, taint.effect);
                 Cause::new(format!(
-                    "node/{node_name} has the taint {spoken}, which the pod does not tolerate"
+                    "node/{node_name} has the taint {taint_text}, which the pod does not tolerate"
                 ))
-                .fix(edit(
+                .fix(edit_fix(
                     "give the pod a toleration of it (spec.tolerations), or take it off",
                     &format!("node {node_name}"),
                     "",
                 ))
             }
-            Refusal::HostPort(port) => {
+            FilterFailure::HostPort(port) => {
                 let holder = port_holder(self.world, node, pod);
-                let is_of_same = |held: &Pod| {
+                let has_same_owner = |other_pod: &Pod| {
                     let owner = controller_of(&pod.metadata).map(|owner| &owner.uid);
-                    owner.is_some() && owner == controller_of(&held.metadata).map(|owner| &owner.uid)
+                    owner.is_some() && owner == controller_of(&other_pod.metadata).map(|owner| &owner.uid)
                 };
-                let fix = if holder.is_some_and(is_of_same) {
+                let fix = if holder.is_some_and(has_same_owner) {
                     "a node has each port once: leave containers[].ports[].hostPort out, or have no more replicas than nodes"
                 } else {
                     "change containers[].ports[].hostPort, or leave it out"
                 };
                 let holder = match holder {
-                    Some(held) => {
-                        format!("by pod/{}{}", name(&held.metadata), flag(namespace(&held.metadata)))
+                    Some(other_pod) => {
+                        format!(
+                            "by pod/{}{}",
+                            name(&other_pod.metadata),
+                            namespace_flag(namespace(&other_pod.metadata))
+                        )
                     }
                     None => "by another pod".to_owned(),
                 };
                 Cause::new(format!("host port {port} of node/{node_name} is taken {holder}")).fix(fix)
             }
-            Refusal::Short(shortage) => self.short(node, shortage),
-            Refusal::VolumeElsewhere(claim) => self.volume_elsewhere(claim, node_name),
-            Refusal::ClaimTaken(claim, holder) => Cause::new(format!(
+            FilterFailure::InsufficientResource(shortage) => self.insufficient_resource(node, shortage),
+            FilterFailure::VolumeNodeConflict(claim) => self.volume_node_conflict(claim, node_name),
+            FilterFailure::ClaimInUse(claim, holder) => Cause::new(format!(
                 "pvc/{} is ReadWriteOncePod, and pod/{} uses it",
                 name(&claim.metadata),
                 name(&holder.metadata)
@@ -162,9 +172,11 @@ impl<'w> Walk<'w> {
             .fix(
                 "wait until that pod is gone, or let several pods use the volume: access mode ReadWriteOnce",
             ),
-            Refusal::NoVolume(claim) => {
+            FilterFailure::NoVolume(claim) => {
                 let text = format!("pvc/{} finds no volume on node/{node_name}", name(&claim.metadata));
-                Cause::new(text).because(self.misfits(claim, Some(node))).fix(self.give_volume())
+                Cause::new(text)
+                    .because(self.volume_mismatches(claim, Some(node)))
+                    .fix(self.provide_volume_advice())
             }
             // Told above.
             other => Cause::new(format!("node/{node_name}: {other}")),
@@ -172,10 +184,10 @@ impl<'w> Walk<'w> {
     }
 
     /// A claim whose volume is tied to another node.
-    fn volume_elsewhere(&mut self, claim: &PersistentVolumeClaim, node_name: &str) -> Cause {
+    fn volume_node_conflict(&mut self, claim: &PersistentVolumeClaim, node_name: &str) -> Cause {
         let volume = volume_name(claim).unwrap_or_default();
         let claim_name = name(&claim.metadata);
-        let Some(home) = home_of(self.world, claim) else {
+        let Some(volume_node) = node_of_claim(self.world, claim) else {
             let text = format!("pvc/{claim_name} has volume {volume}, which node/{node_name} cannot reach");
             return Cause::new(text).fix(Fix::run(
                 Remedy::Inspect,
@@ -183,24 +195,26 @@ impl<'w> Walk<'w> {
                 format!("stead get pv {volume} -o yaml"),
             ));
         };
-        let home = home.to_owned();
-        let text = format!("pvc/{claim_name} has its volume {volume} on node {home}, and not on {node_name}");
+        let volume_node = volume_node.to_owned();
+        let text =
+            format!("pvc/{claim_name} has its volume {volume} on node {volume_node}, and not on {node_name}");
         let cause = Cause::new(text);
-        if self.world.nodes.get("", &home).is_some() {
+        if self.world.nodes.get("", &volume_node).is_some() {
             // Why that one does not take the pod stands beside this.
-            return cause.fix(format!("the pod can only run where its data is: let node {home} take it"));
+            return cause
+                .fix(format!("the pod can only run where its data is: let node {volume_node} take it"));
         }
-        let behind = self.object("Node", "", &home);
-        cause.because([behind])
+        let underlying = self.explain_object("Node", "", &volume_node);
+        cause.because([underlying])
     }
 }
 
 /// A node that the pod's `nodeSelector` does not mean, with the labels that it lacks, or else its node affinity.
-fn unwanted(pod: &Pod, node: &Node) -> Cause {
+fn node_affinity_mismatch(pod: &Pod, node: &Node) -> Cause {
     let node_name = name(&node.metadata);
-    let wanted = spec(pod).into_iter().flat_map(|spec| spec.node_selector.iter().flatten());
-    let lacking = wanted.filter(|(key, value)| label(&node.metadata, key) != Some(value));
-    let labels = lacking.map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(" ");
+    let selector = spec(pod).into_iter().flat_map(|spec| spec.node_selector.iter().flatten());
+    let missing = selector.filter(|(key, value)| label(&node.metadata, key) != Some(value));
+    let labels = missing.map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(" ");
     if labels.is_empty() {
         return Cause::new(format!("node/{node_name} does not match spec.affinity.nodeAffinity")).fix(
             Fix::run(
@@ -224,7 +238,7 @@ fn unwanted(pod: &Pod, node: &Node) -> Cause {
 }
 
 /// The node that a plan chooses for a claim.
-fn newly_chosen(plan: &Plan, claim: &ObjectRef) -> Option<String> {
+fn planned_selected_node(plan: &Plan, claim: &ObjectRef) -> Option<String> {
     plan.actions.iter().find_map(|action| match action {
         Action::Patch { target, patch } if target == claim => {
             patch["metadata"]["annotations"][SELECTED_NODE].as_str().map(str::to_owned)
@@ -234,15 +248,15 @@ fn newly_chosen(plan: &Plan, claim: &ObjectRef) -> Option<String> {
 }
 
 /// An amount as people write it: `500m`, `8Gi`.
-fn spoken(resource: &str, amount: i64) -> String {
+fn format_amount(resource: &str, amount: i64) -> String {
     match resource {
         "cpu" if amount % 1000 != 0 => format!("{amount}m"),
         "cpu" => (amount / 1000).to_string(),
         _ if matches!(resource, "memory" | "ephemeral-storage") || resource.starts_with("hugepages-") => {
             const UNITS: &[(&str, i64)] = &[("Gi", 1 << 30), ("Mi", 1 << 20), ("Ki", 1 << 10)];
             let unit = UNITS.iter().find(|(_, size)| amount >= *size && amount % size == 0);
-            let rough = UNITS.iter().find(|(_, size)| amount >= 10 * size);
-            match (unit, rough) {
+            let approximate = UNITS.iter().find(|(_, size)| amount >= 10 * size);
+            match (unit, approximate) {
                 (Some((unit, size)), _) => format!("{}{unit}", amount / size),
                 (None, Some((unit, size))) => format!("{}{unit}", amount / size),
                 (None, None) => amount.to_string(),

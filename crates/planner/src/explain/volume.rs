@@ -2,17 +2,19 @@
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 
-use super::{Cause, Fix, Remedy, Walk, edit};
+use super::{Cause, Explainer, Fix, Remedy, edit_fix};
 use crate::objects::{is_terminating, name};
 use crate::phases::volume_phase;
-use crate::volume_binder::matching::{Mismatch, capacity, claimant, class_name, mismatch, requested};
+use crate::volume_binder::matching::{
+    Mismatch, capacity, class_name, describe_claim_ref, mismatch, requested_storage,
+};
 
 /// At most so many volumes are told of; the others are counted.
-const MOST_VOLUMES: usize = 5;
+const MAX_VOLUMES: usize = 5;
 
-impl Walk<'_> {
+impl Explainer<'_> {
     /// The volumes of the claim's class, and why none of them will do.
-    pub(super) fn misfits(&self, claim: &PersistentVolumeClaim, node: Option<&Node>) -> Vec<Cause> {
+    pub(super) fn volume_mismatches(&self, claim: &PersistentVolumeClaim, node: Option<&Node>) -> Vec<Cause> {
         let class = class_name(claim).unwrap_or_default();
         let volumes: Vec<&PersistentVolume> = self.volumes_of_class(class).collect();
         if volumes.is_empty() {
@@ -20,13 +22,12 @@ impl Walk<'_> {
                 if class.is_empty() { "without a class".to_owned() } else { format!("of class {class}") };
             return vec![Cause::new(format!("there is no volume {kind}"))];
         }
-        let told = volumes.iter().take(MOST_VOLUMES).filter_map(|volume| misfit(volume, claim, node));
-        let mut causes: Vec<Cause> = told.collect();
-        if volumes.len() > MOST_VOLUMES {
-            causes.push(Cause::new(format!(
-                "{} other volumes do not fit either",
-                volumes.len() - MOST_VOLUMES
-            )));
+        let mismatches =
+            volumes.iter().take(MAX_VOLUMES).filter_map(|volume| explain_mismatch(volume, claim, node));
+        let mut causes: Vec<Cause> = mismatches.collect();
+        if volumes.len() > MAX_VOLUMES {
+            causes
+                .push(Cause::new(format!("{} other volumes do not fit either", volumes.len() - MAX_VOLUMES)));
         }
         causes
     }
@@ -42,18 +43,22 @@ impl Walk<'_> {
     /// Whose volume this is.
     pub(super) fn volume_owner(&self, volume_name: &str) -> Option<Cause> {
         let volume = self.world.volumes.get("", volume_name)?;
-        Some(Cause::new(format!("volume {volume_name} belongs to {}", claimant(volume)?)))
+        Some(Cause::new(format!("volume {volume_name} belongs to {}", describe_claim_ref(volume)?)))
     }
 }
 
 /// Why the claim cannot have the volume.
-fn misfit(volume: &PersistentVolume, claim: &PersistentVolumeClaim, node: Option<&Node>) -> Option<Cause> {
+fn explain_mismatch(
+    volume: &PersistentVolume,
+    claim: &PersistentVolumeClaim,
+    node: Option<&Node>,
+) -> Option<Cause> {
     let volume_name = name(&volume.metadata);
     let phase = volume_phase(volume);
     if is_terminating(&volume.metadata) {
         return Some(Cause::new(format!("volume {volume_name} is being deleted")));
     }
-    if let Some(claimant) = claimant(volume) {
+    if let Some(claimant) = describe_claim_ref(volume) {
         if phase != Some("Released") {
             return Some(Cause::new(format!("volume {volume_name} belongs to {claimant}")));
         }
@@ -63,29 +68,29 @@ fn misfit(volume: &PersistentVolume, claim: &PersistentVolumeClaim, node: Option
         return Some(Cause::new(text).fix(fix));
     }
     let spec = volume.spec.clone().unwrap_or_default();
-    let wants = claim.spec.clone().unwrap_or_default();
+    let request = claim.spec.clone().unwrap_or_default();
     let modes = |modes: Option<Vec<String>>| modes.unwrap_or_default().join(" and ");
     let mode = |mode: Option<String>| mode.unwrap_or_else(|| "Filesystem".to_owned());
-    let why = match mismatch(volume, claim, node)? {
+    let reason = match mismatch(volume, claim, node)? {
         Mismatch::TooSmall => {
-            let (has, wants) = (capacity(volume), requested(claim));
-            let text = format!("volume {volume_name} holds {has}, and the PVC wants {wants}");
-            let fix = edit(
+            let (size, request) = (capacity(volume), requested_storage(claim));
+            let text = format!("volume {volume_name} holds {size}, and the PVC wants {request}");
+            let fix = edit_fix(
                 "if it has that much room, raise its spec.capacity.storage",
                 &format!("pv {volume_name}"),
                 "",
             );
             return Some(
-                Cause::new(text).fix(fix.then(format!("if not, recreate the PVC with at most {has}"))),
+                Cause::new(text).fix(fix.then(format!("if not, recreate the PVC with at most {size}"))),
             );
         }
         Mismatch::AccessModes => {
-            format!("offers {}, and the PVC wants {}", modes(spec.access_modes), modes(wants.access_modes))
+            format!("offers {}, and the PVC wants {}", modes(spec.access_modes), modes(request.access_modes))
         }
         Mismatch::VolumeMode => format!(
             "has volumeMode {}, and the PVC wants {}",
             mode(spec.volume_mode),
-            mode(wants.volume_mode)
+            mode(request.volume_mode)
         ),
         Mismatch::Selector => "lacks the labels that the PVC's spec.selector wants".to_owned(),
         Mismatch::Node => {
@@ -94,5 +99,5 @@ fn misfit(volume: &PersistentVolume, claim: &PersistentVolumeClaim, node: Option
         }
         Mismatch::Class => return None,
     };
-    Some(Cause::new(format!("volume {volume_name} {why}")))
+    Some(Cause::new(format!("volume {volume_name} {reason}")))
 }

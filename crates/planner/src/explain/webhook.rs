@@ -5,34 +5,34 @@ use std::collections::BTreeMap;
 use jiff::SignedDuration;
 use serde_json::Value;
 
-use super::{Cause, Fix, Remedy, Walk, message, moment};
+use super::{Cause, Explainer, Fix, Remedy, last_observed, message};
 use crate::World;
 use crate::namespace::{deletion_failure, reasons};
-use crate::objects::{is_terminating, spoken};
+use crate::objects::{display_name, is_terminating};
 use crate::plan::{Action, EventType, Waiting};
 use crate::world::object_ref;
 
 /// How the API names a webhook that did not answer.
-const FAILED: &str = "failed calling webhook \"";
+const CALL_FAILED_PREFIX: &str = "failed calling webhook \"";
 
 /// The reason of a [`blocked_deletion_event`].
 const DELETION_BLOCKED: &str = "DeletionBlocked";
 /// How long such an event counts. A controller retries after 10 s at the latest, and a call takes up to 30 s.
-const BLOCKED_FOR: SignedDuration = SignedDuration::from_secs(45);
+const BLOCKED_EVENT_TTL: SignedDuration = SignedDuration::from_secs(45);
 
 /// Where webhooks are configured, by their names: the kind and the name of the configuration, and their place in it.
 pub(crate) type Webhooks = BTreeMap<String, (&'static str, String, usize)>;
 
 /// Whether the API has refused something because a webhook did not answer. Who explains that needs to
 /// [know](World::know_webhooks) the configurations.
-pub fn is_held_by_webhook(message: &str) -> bool {
-    message.contains(FAILED)
+pub fn is_webhook_failure(message: &str) -> bool {
+    message.contains(CALL_FAILED_PREFIX)
 }
 
 /// Returns the event to record when a failing webhook keeps a controller from deleting an object or from removing its
 /// finalizer. A terminating namespace accepts no events, so the event is then about the namespace.
 pub fn blocked_deletion_event(world: &World, action: &Action, error: &str) -> Option<Action> {
-    if !is_held_by_webhook(error) {
+    if !is_webhook_failure(error) {
         return None;
     }
     let (Action::Delete { target, .. } | Action::Patch { target, .. }) = action else { return None };
@@ -42,33 +42,33 @@ pub fn blocked_deletion_event(world: &World, action: &Action, error: &str) -> Op
         Action::Delete { .. } => namespace.is_none(),
         _ => is_terminating(world.find(&world.kind_of(target), &target.namespace, &target.name)?.metadata()),
     };
-    is_reported.then(|| Action::Record {
-        about: namespace.map_or_else(|| target.clone(), |namespace| object_ref(&**namespace)),
+    is_reported.then(|| Action::RecordEvent {
+        subject: namespace.map_or_else(|| target.clone(), |namespace| object_ref(&**namespace)),
         event_type: EventType::Warning,
         reason: DELETION_BLOCKED.to_owned(),
         message: error.to_owned(),
-        failed: None,
+        failure_message: None,
     })
 }
 
 impl World {
     /// Takes over where webhooks are configured: objects of the kind `ValidatingWebhookConfiguration` or its twin.
-    pub fn know_webhooks(&mut self, kind: &'static str, configurations: &[Value]) {
+    pub fn register_webhooks(&mut self, kind: &'static str, configurations: &[Value]) {
         for configuration in configurations {
             let name = configuration["metadata"]["name"].as_str().unwrap_or_default();
-            for (place, webhook) in configuration["webhooks"].as_array().into_iter().flatten().enumerate() {
+            for (index, webhook) in configuration["webhooks"].as_array().into_iter().flatten().enumerate() {
                 let webhook = webhook["name"].as_str().unwrap_or_default().to_owned();
-                self.webhooks.insert(webhook, (kind, name.to_owned(), place));
+                self.webhooks.insert(webhook, (kind, name.to_owned(), index));
             }
         }
     }
 }
 
-impl Walk<'_> {
+impl Explainer<'_> {
     /// How to get past a webhook that does not answer, by the API's words on a write that it holds back.
-    pub(super) fn past_webhook(&self, message: &str) -> Option<Fix> {
-        let name = message.split_once(FAILED)?.1.split('"').next()?;
-        let Some((kind, configuration, place)) = self.world.webhooks.get(name) else {
+    pub(super) fn webhook_fix(&self, message: &str) -> Option<Fix> {
+        let name = message.split_once(CALL_FAILED_PREFIX)?.1.split('"').next()?;
+        let Some((kind, configuration, index)) = self.world.webhooks.get(name) else {
             return Some(Fix::run(
                 Remedy::Inspect,
                 format!("see why its server does not answer; {name} stands in one of these"),
@@ -76,7 +76,7 @@ impl Walk<'_> {
             ));
         };
         let patch =
-            format!(r#"[{{"op":"replace","path":"/webhooks/{place}/failurePolicy","value":"Ignore"}}]"#);
+            format!(r#"[{{"op":"replace","path":"/webhooks/{index}/failurePolicy","value":"Ignore"}}]"#);
         let command = format!("stead patch {} {configuration} --type=json -p '{patch}'", kind.to_lowercase());
         let text = "see why its server does not answer; to go on without it until then";
         Some(Fix::run(Remedy::IgnoreWebhook, text, command))
@@ -87,26 +87,26 @@ impl Walk<'_> {
         let namespace = self
             .world
             .namespaces
-            .get("", &waiting.who.name)
+            .get("", &waiting.waiter.name)
             .filter(|_| waiting.reason == reasons::CONTENT_REMAINS)?;
         Some(self.rejected_deletion("its content", deletion_failure(namespace)?))
     }
 
     /// Explains why controllers cannot delete or finalize an object, from a recent [`blocked_deletion_event`].
     pub(super) fn blocked_deletion(&self, kind: &str, namespace: &str, name: &str) -> Option<Cause> {
-        let event = self.event(kind, namespace, name, &[DELETION_BLOCKED])?;
+        let event = self.latest_event(kind, namespace, name, &[DELETION_BLOCKED])?;
         let object = self.world.find(kind, namespace, name)?;
-        let is_current = self.now.duration_since(moment(event)?) < BLOCKED_FOR;
-        is_current.then(|| self.rejected_deletion(&spoken(&object.reference()), message(event)))
+        let is_current = self.now.duration_since(last_observed(event)?) < BLOCKED_EVENT_TTL;
+        is_current.then(|| self.rejected_deletion(&display_name(&object.reference()), message(event)))
     }
 
     fn rejected_deletion(&self, subject: &str, error: &str) -> Cause {
-        let reason = match error.split_once(FAILED).and_then(|(_, rest)| rest.split('"').next()) {
+        let reason = match error.split_once(CALL_FAILED_PREFIX).and_then(|(_, rest)| rest.split('"').next()) {
             Some(webhook) => format!("calls to webhook {webhook} fail"),
             None => "the API rejects the request".to_owned(),
         };
-        let cause = Cause::new(format!("{subject} cannot be deleted: {reason}")).words(error);
-        match self.past_webhook(error) {
+        let cause = Cause::new(format!("{subject} cannot be deleted: {reason}")).output(error);
+        match self.webhook_fix(error) {
             Some(fix) => cause.fix(fix),
             None => cause,
         }

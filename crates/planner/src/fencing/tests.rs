@@ -6,25 +6,25 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::coordination::v1::Lease;
 use serde_json::json;
 
-use super::{FENCE_AFTER, GIVEN_UP, LEASE_NAMESPACE, Silences};
+use super::{FENCE_AFTER, FENCED_ANNOTATION, LEASE_NAMESPACE, LeaseObservations};
 use crate::plan::Action;
 
 /// What the node has promised.
-const AFTER: f64 = 30.0;
+const FENCE_TIMEOUT: f64 = 30.0;
 /// Killed processes are gone so many seconds after they had to end.
-const KILLING: f64 = 4.0;
+const KILL_DELAY: f64 = 4.0;
 /// By how much a clock may go wrong while it is corrected.
 const DRIFT: f64 = 0.1;
 
-fn lease(revision: u64, renewed: u64, is_given_up: bool) -> Arc<Lease> {
+fn lease(revision: u64, renewed: u64, fenced: bool) -> Arc<Lease> {
     let mut lease = json!({
         "metadata": {"name": "b", "namespace": LEASE_NAMESPACE, "resourceVersion": revision.to_string(),
             "annotations": {FENCE_AFTER: "30"}},
         "spec": {"renewTime": Timestamp::from_second(i64::try_from(renewed).unwrap()).unwrap()
             .strftime("%Y-%m-%dT%H:%M:%S.000000Z").to_string()},
     });
-    if is_given_up {
-        lease["metadata"]["annotations"][GIVEN_UP] = "2026-01-01T00:00:00Z".into();
+    if fenced {
+        lease["metadata"]["annotations"][FENCED_ANNOTATION] = "2026-01-01T00:00:00Z".into();
     }
     Arc::new(serde_json::from_value(lease).unwrap())
 }
@@ -32,22 +32,22 @@ fn lease(revision: u64, renewed: u64, is_given_up: bool) -> Arc<Lease> {
 /// What happens at a time, in seconds.
 enum Event {
     /// The node asks for a renewal.
-    Ask,
+    RequestRenewal,
     /// The API grants what was asked at a time.
     Grant(f64),
     /// The node hears that it was granted.
     Granted(f64),
     /// Whoever waits hears of the lease.
-    Hear(Arc<Lease>),
+    Observe(Arc<Lease>),
     /// Whoever waits looks at the time.
-    Look,
+    CheckDeadlines,
     /// Somebody labels the lease.
     Touch,
 }
 
 /// A node, the API and somebody who waits, with everything late or lost as chance has it. Answers until when the node
 /// was allowed to run pods when it was given up, and when that was.
-struct World {
+struct Simulation {
     random: Random,
     /// By time, and in order.
     events: BTreeMap<(SignedDuration, u64), Event>,
@@ -56,67 +56,74 @@ struct World {
     rates: [f64; 2],
     revision: u64,
     renewed: u64,
-    silences: Silences,
+    observations: LeaseObservations,
     /// In real time.
-    until: f64,
-    given_up: Option<f64>,
+    run_deadline: f64,
+    fenced_at: Option<f64>,
 }
 
-impl World {
-    fn chance(&self) -> f64 {
+impl Simulation {
+    fn random_fraction(&self) -> f64 {
         self.random.below(1_000_000) as f64 / 1e6
     }
 
-    fn at(&mut self, time: f64, event: Event) {
+    fn schedule(&mut self, time: f64, event: Event) {
         self.count += 1;
         self.events.insert((SignedDuration::from_secs_f64(time), self.count), event);
     }
 
-    fn tell(&mut self, now: f64) {
+    fn send_watch_event(&mut self, now: f64) {
         // Now and then a watch hangs.
-        let late = if self.chance() < 0.1 { self.chance() * 100.0 } else { self.chance() };
-        let heard = lease(self.revision, self.renewed, self.given_up.is_some());
-        self.at(now + late, Event::Hear(heard));
+        let delay = if self.random_fraction() < 0.1 {
+            self.random_fraction() * 100.0
+        } else {
+            self.random_fraction()
+        };
+        let observed = lease(self.revision, self.renewed, self.fenced_at.is_some());
+        self.schedule(now + delay, Event::Observe(observed));
     }
 
-    fn happen(&mut self, now: f64, event: Event) {
+    fn handle(&mut self, now: f64, event: Event) {
         match event {
-            Event::Ask => {
-                let (lost, slow) = (self.chance() < 0.5, if self.chance() < 0.2 { 60.0 } else { 1.0 });
+            Event::RequestRenewal => {
+                let (lost, max_delay) =
+                    (self.random_fraction() < 0.5, if self.random_fraction() < 0.2 { 60.0 } else { 1.0 });
                 if !lost {
-                    let late = self.chance() * slow;
-                    self.at(now + late, Event::Grant(now));
+                    let delay = self.random_fraction() * max_delay;
+                    self.schedule(now + delay, Event::Grant(now));
                 }
-                self.at(now + 7.0, Event::Ask);
+                self.schedule(now + 7.0, Event::RequestRenewal);
             }
-            Event::Grant(asked) => {
+            Event::Grant(requested_at) => {
                 (self.revision, self.renewed) = (self.revision + 1, self.renewed + 1);
-                self.tell(now);
-                if self.given_up.is_none() && self.chance() < 0.8 {
-                    let late = self.chance() * 20.0;
-                    self.at(now + late, Event::Granted(asked));
+                self.send_watch_event(now);
+                if self.fenced_at.is_none() && self.random_fraction() < 0.8 {
+                    let delay = self.random_fraction() * 20.0;
+                    self.schedule(now + delay, Event::Granted(requested_at));
                 }
             }
             // The node counts from when it asked, on its own clock.
-            Event::Granted(asked) => self.until = self.until.max(asked + AFTER / self.rates[0]),
-            Event::Hear(lease) => {
-                self.silences.hear_lease(&lease, self.elapsed(now));
+            Event::Granted(requested_at) => {
+                self.run_deadline = self.run_deadline.max(requested_at + FENCE_TIMEOUT / self.rates[0])
+            }
+            Event::Observe(lease) => {
+                self.observations.observe_lease(&lease, self.elapsed(now));
             }
             Event::Touch => {
                 self.revision += 1;
-                self.tell(now);
-                let next = now + 5.0 + self.chance() * 40.0;
-                self.at(next, Event::Touch);
+                self.send_watch_event(now);
+                let next = now + 5.0 + self.random_fraction() * 40.0;
+                self.schedule(next, Event::Touch);
             }
-            Event::Look => {
-                let (marks, _) = self.silences.due(self.elapsed(now), Timestamp::UNIX_EPOCH);
+            Event::CheckDeadlines => {
+                let (marks, _) = self.observations.due(self.elapsed(now), Timestamp::UNIX_EPOCH);
                 for mark in marks {
                     let Action::Patch { patch, .. } = mark else { panic!("{mark:?}") };
                     if patch["metadata"]["resourceVersion"] == *self.revision.to_string() {
-                        self.given_up.get_or_insert(now);
+                        self.fenced_at.get_or_insert(now);
                     }
                 }
-                self.at(now + 0.5, Event::Look);
+                self.schedule(now + 0.5, Event::CheckDeadlines);
             }
         }
     }
@@ -130,47 +137,50 @@ fn run(seed: u64) -> (f64, Option<f64>) {
     let random = Random::seeded(seed);
     let rate = || 1.0 - DRIFT + random.below(1001) as f64 / 1000.0 * 2.0 * DRIFT;
     let rates = [rate(), rate()];
-    let mut world = World {
+    let mut simulation = Simulation {
         random,
         events: BTreeMap::new(),
         count: 0,
         rates,
         revision: 1,
         renewed: 1,
-        silences: Silences::default(),
-        until: 0.0,
-        given_up: None,
+        observations: LeaseObservations::default(),
+        run_deadline: 0.0,
+        fenced_at: None,
     };
-    world.at(0.0, Event::Ask);
-    world.at(0.0, Event::Look);
-    world.at(0.0, Event::Touch);
-    while let Some(((at, _), event)) = world.events.pop_first() {
+    simulation.schedule(0.0, Event::RequestRenewal);
+    simulation.schedule(0.0, Event::CheckDeadlines);
+    simulation.schedule(0.0, Event::Touch);
+    while let Some(((at, _), event)) = simulation.events.pop_first() {
         let now = at.as_secs_f64();
         if now > 1000.0 {
             break;
         }
-        world.happen(now, event);
+        simulation.handle(now, event);
     }
-    (world.until, world.given_up)
+    (simulation.run_deadline, simulation.fenced_at)
 }
 
 #[test]
-fn a_node_is_given_up_only_when_its_pods_have_ended_whatever_is_late_or_lost() {
-    let mut given_up = 0;
+fn node_is_marked_fenced_only_after_pods_stop_despite_delays_and_loss() {
+    let mut fenced_runs = 0;
     for seed in 0..500 {
-        let (until, when) = run(seed);
-        let Some(when) = when else { continue };
-        given_up += 1;
-        assert!(until + KILLING <= when, "seed {seed}: pods ran until {until}, and were given up at {when}");
+        let (until, fenced_at) = run(seed);
+        let Some(fenced_at) = fenced_at else { continue };
+        fenced_runs += 1;
+        assert!(
+            until + KILL_DELAY <= fenced_at,
+            "seed {seed}: pods ran until {until}, and were given up at {fenced_at}"
+        );
     }
-    assert!(given_up > 100, "only {given_up} runs say anything");
+    assert!(fenced_runs > 100, "only {fenced_runs} runs say anything");
 }
 
 #[test]
-fn a_node_that_has_promised_nothing_is_waited_for() {
-    let mut silences = Silences::default();
+fn node_without_fence_timeout_is_never_marked_fenced() {
+    let mut observations = LeaseObservations::default();
     let mut lease = Lease::clone(&lease(1, 1, false));
     lease.metadata.annotations = None;
-    assert!(!silences.hear_lease(&Arc::new(lease), SignedDuration::ZERO));
-    assert_eq!(silences.due(SignedDuration::from_hours(1), Timestamp::UNIX_EPOCH), (Vec::new(), None));
+    assert!(!observations.observe_lease(&Arc::new(lease), SignedDuration::ZERO));
+    assert_eq!(observations.due(SignedDuration::from_hours(1), Timestamp::UNIX_EPOCH), (Vec::new(), None));
 }

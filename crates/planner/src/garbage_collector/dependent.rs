@@ -4,12 +4,12 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference}
 use serde_json::{Map, json};
 
 use super::{FOREGROUND, ORPHAN, find_owner, known_kind, patch_meta, reasons};
-use crate::objects::{has_finalizer, is_terminating, namespace, owners, spoken};
+use crate::objects::{display_name, has_finalizer, is_terminating, namespace, owners};
 use crate::plan::{Action, EventType, ObjectRef, Plan, Waiting};
 use crate::world::{Object, World};
 
 /// What an owner reference is worth.
-enum Standing {
+enum OwnerState {
     /// The owner is there, or is of a kind that nobody here can judge.
     Solid,
     /// The owner is gone.
@@ -20,21 +20,21 @@ enum Standing {
     Unresolvable,
 }
 
-fn standing(world: &World, dependent: &ObjectMeta, owner: &OwnerReference) -> Standing {
-    let Some(kind) = known_kind(world, owner) else { return Standing::Solid };
+fn classify_owner(world: &World, dependent: &ObjectMeta, owner: &OwnerReference) -> OwnerState {
+    let Some(kind) = known_kind(world, owner) else { return OwnerState::Solid };
     let is_cluster_scoped = world.is_cluster_scoped(kind);
     if !is_cluster_scoped && namespace(dependent).is_empty() {
-        return Standing::Unresolvable;
+        return OwnerState::Unresolvable;
     }
     match find_owner(world, dependent, owner) {
         None => {
-            let place = if is_cluster_scoped { "" } else { namespace(dependent) };
-            Standing::Dangling(reference(owner, place))
+            let ns = if is_cluster_scoped { "" } else { namespace(dependent) };
+            OwnerState::Dangling(reference(owner, ns))
         }
         Some(found) if is_terminating(found.metadata()) && has_finalizer(found.metadata(), FOREGROUND) => {
-            Standing::Waiting
+            OwnerState::Waiting
         }
-        Some(_) => Standing::Solid,
+        Some(_) => OwnerState::Solid,
     }
 }
 
@@ -53,13 +53,13 @@ fn reference(owner: &OwnerReference, namespace: &str) -> ObjectRef {
 pub(super) fn do_plan_dependent(world: &World, object: &Object, plan: &mut Plan) {
     let meta = object.metadata();
     let mut solid = Vec::new();
-    let mut gone = Vec::new();
+    let mut dangling = Vec::new();
     for owner in owners(meta) {
-        match standing(world, meta, owner) {
-            Standing::Solid => solid.push(owner),
-            Standing::Dangling(reference) => gone.push(reference),
-            Standing::Waiting => {}
-            Standing::Unresolvable => {
+        match classify_owner(world, meta, owner) {
+            OwnerState::Solid => solid.push(owner),
+            OwnerState::Dangling(reference) => dangling.push(reference),
+            OwnerState::Waiting => {}
+            OwnerState::Unresolvable => {
                 solid.push(owner);
                 plan.waiting_on.push(unresolvable(object, owner));
             }
@@ -68,15 +68,15 @@ pub(super) fn do_plan_dependent(world: &World, object: &Object, plan: &mut Plan)
     if solid.len() == owners(meta).len() {
         return;
     }
-    let all_gone = gone.len() == owners(meta).len();
-    let misplaced = events_about_namespaces(world, object, &gone);
-    plan.actions.extend(gone.into_iter().map(Action::ExpectGone));
+    let all_dangling = dangling.len() == owners(meta).len();
+    let events = invalid_namespace_events(world, object, &dangling);
+    plan.actions.extend(dangling.into_iter().map(Action::ExpectGone));
     if solid.is_empty() {
-        if !all_gone {
+        if !all_dangling {
             do_plan_cascade(world, object, plan);
         }
         // Data may hang on it: not even a change of the object may come in between.
-        let resource_version = meta.resource_version.clone().filter(|_| all_gone);
+        let resource_version = meta.resource_version.clone().filter(|_| all_dangling);
         plan.actions.push(Action::Delete {
             target: object.reference(),
             resource_version,
@@ -85,7 +85,7 @@ pub(super) fn do_plan_dependent(world: &World, object: &Object, plan: &mut Plan)
     } else {
         plan.actions.push(patch_meta(object, json!({"ownerReferences": solid})));
     }
-    plan.actions.extend(misplaced);
+    plan.actions.extend(events);
 }
 
 /// An owner waits for this object: then this one waits for its own dependents in turn, down to the last. Where they
@@ -97,13 +97,13 @@ fn do_plan_cascade(world: &World, object: &Object, plan: &mut Plan) {
         return;
     }
     let mut patch = Map::new();
-    let is_going =
+    let is_deleting_dependents =
         |object: &Object| is_terminating(object.metadata()) && has_finalizer(object.metadata(), FOREGROUND);
     let blocks = owners(meta).iter().any(|owner| owner.block_owner_deletion == Some(true));
-    if blocks && dependents.iter().any(is_going) {
-        let freed =
+    if blocks && dependents.iter().any(is_deleting_dependents) {
+        let unblocked =
             owners(meta).iter().map(|o| OwnerReference { block_owner_deletion: Some(false), ..o.clone() });
-        patch.insert("ownerReferences".into(), json!(freed.collect::<Vec<_>>()));
+        patch.insert("ownerReferences".into(), json!(unblocked.collect::<Vec<_>>()));
     }
     if !has_finalizer(meta, FOREGROUND) && !has_finalizer(meta, ORPHAN) {
         let mut finalizers: Vec<&str> = meta.finalizers.iter().flatten().map(String::as_str).collect();
@@ -117,27 +117,27 @@ fn do_plan_cascade(world: &World, object: &Object, plan: &mut Plan) {
 
 /// Tells of owners that are there, but in another namespace: they count as gone
 /// (`reportInvalidNamespaceOwnerRef`).
-fn events_about_namespaces(world: &World, object: &Object, gone: &[ObjectRef]) -> Vec<Action> {
-    let elsewhere = gone.iter().filter(|owner| world.find_uid(&owner.kind, &owner.uid).is_some());
-    let event = |owner: &ObjectRef| Action::Record {
-        about: object.reference(),
+fn invalid_namespace_events(world: &World, object: &Object, dangling: &[ObjectRef]) -> Vec<Action> {
+    let cross_namespace = dangling.iter().filter(|owner| world.find_uid(&owner.kind, &owner.uid).is_some());
+    let event = |owner: &ObjectRef| Action::RecordEvent {
+        subject: object.reference(),
         event_type: EventType::Warning,
         reason: reasons::OWNER_REF_INVALID_NAMESPACE.to_owned(),
         message: format!(
             "ownerRef [{}/{}, namespace: {}, name: {}, uid: {}] does not exist in namespace {:?}",
             owner.api_version, owner.kind, owner.namespace, owner.name, owner.uid, owner.namespace
         ),
-        failed: None,
+        failure_message: None,
     };
-    elsewhere.map(event).collect()
+    cross_namespace.map(event).collect()
 }
 
 fn unresolvable(object: &Object, owner: &OwnerReference) -> Waiting {
-    let (who, on) = (object.reference(), reference(owner, ""));
+    let (waiter, blocker) = (object.reference(), reference(owner, ""));
     let message = format!(
         "{} has no namespace and cannot be owned by {}, which lives in one: it will never be collected",
-        spoken(&who),
-        spoken(&on)
+        display_name(&waiter),
+        display_name(&blocker)
     );
-    Waiting { who, on, reason: reasons::OWNER_REF_INVALID_NAMESPACE, message, since: None, fix: None }
+    Waiting { waiter, blocker, reason: reasons::OWNER_REF_INVALID_NAMESPACE, message, since: None, fix: None }
 }

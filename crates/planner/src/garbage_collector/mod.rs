@@ -12,9 +12,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference}
 use serde_json::{Value, json};
 
 use crate::Planner;
-use crate::objects::{has_finalizer, is_terminating, name, namespace, owners, spoken, uid};
-use crate::plan::{Action, Plan, Waiting, deleted_since};
-use crate::world::{Key, Object, World, plain};
+use crate::objects::{display_name, has_finalizer, is_terminating, name, namespace, owners, uid};
+use crate::plan::{Action, Plan, Waiting, deletion_requested_at};
+use crate::world::{Key, Object, World, strip_group};
 
 /// The finalizer of an owner that goes after its dependents.
 pub const FOREGROUND: &str = "foregroundDeletion";
@@ -43,10 +43,10 @@ impl Planner for GarbageCollector {
 
     fn keys(&self, world: &World, object: &Object) -> Vec<Key> {
         let meta = object.metadata();
-        let held = world.find(object.kind().1, namespace(meta), name(meta));
-        let gone = held.is_none_or(|held| uid(held.metadata()) != uid(meta));
+        let existing = world.find(object.kind().1, namespace(meta), name(meta));
+        let is_deleted = existing.is_none_or(|existing| uid(existing.metadata()) != uid(meta));
         let mut keys = Vec::new();
-        if !gone && (!owners(meta).is_empty() || is_terminating(meta)) {
+        if !is_deleted && (!owners(meta).is_empty() || is_terminating(meta)) {
             keys.push(key_of(object));
         }
         // An owner that waits for its dependents looks again when one of them changes or goes.
@@ -54,7 +54,7 @@ impl Planner for GarbageCollector {
             let found = find_owner(world, meta, owner);
             keys.extend(found.filter(|o| has_finalizer(o.metadata(), FOREGROUND)).map(|o| key_of(&o)));
         }
-        if gone || has_finalizer(meta, FOREGROUND) {
+        if is_deleted || has_finalizer(meta, FOREGROUND) {
             keys.extend(world.owned_by(meta).iter().map(key_of));
         }
         keys
@@ -87,8 +87,9 @@ fn known_kind(world: &World, owner: &OwnerReference) -> Option<&'static str> {
         api_version.split_once('/').map_or("", |(group, _)| group)
     }
     let mut kinds = world.kinds();
-    let known = kinds
-        .find(|(version, kind)| plain(kind) == owner.kind && group(version) == group(&owner.api_version));
+    let known = kinds.find(|(version, kind)| {
+        strip_group(kind) == owner.kind && group(version) == group(&owner.api_version)
+    });
     known.map(|(_, kind)| kind)
 }
 
@@ -102,8 +103,8 @@ fn find_owner(world: &World, dependent: &ObjectMeta, owner: &OwnerReference) -> 
 fn do_plan_orphaning(world: &World, object: &Object, plan: &mut Plan) {
     let meta = object.metadata();
     for dependent in world.owned_by(meta) {
-        let held = owners(dependent.metadata());
-        let rest: Vec<&OwnerReference> = held.iter().filter(|owner| owner.uid != uid(meta)).collect();
+        let existing = owners(dependent.metadata());
+        let rest: Vec<&OwnerReference> = existing.iter().filter(|owner| owner.uid != uid(meta)).collect();
         plan.actions.push(patch_meta(&dependent, json!({"ownerReferences": rest})));
     }
     plan.actions.push(without_finalizer(object, ORPHAN));
@@ -117,13 +118,13 @@ fn do_plan_foreground(world: &World, object: &Object, plan: &mut Plan) {
             .iter()
             .any(|o| o.uid == uid(meta) && o.block_owner_deletion == Some(true))
     };
-    let left: Vec<Object> = world.owned_by(meta).into_iter().filter(blocks).collect();
-    let Some(first) = left.first() else {
+    let blocking: Vec<Object> = world.owned_by(meta).into_iter().filter(blocks).collect();
+    let Some(first) = blocking.first() else {
         plan.actions.push(without_finalizer(object, FOREGROUND));
         return;
     };
-    let (owner, dependent) = (spoken(&object.reference()), spoken(&first.reference()));
-    let message = match left.len() {
+    let (owner, dependent) = (display_name(&object.reference()), display_name(&first.reference()));
+    let message = match blocking.len() {
         1 => format!("{owner} goes once {dependent}, which it owns, is gone"),
         count => {
             format!("{owner} goes once the {count} objects that it owns are gone, {dependent} among them")
@@ -131,11 +132,11 @@ fn do_plan_foreground(world: &World, object: &Object, plan: &mut Plan) {
     };
     let reason = reasons::DEPENDENT_REMAINS;
     plan.waiting_on.push(Waiting {
-        who: object.reference(),
-        on: first.reference(),
+        waiter: object.reference(),
+        blocker: first.reference(),
         reason,
         message,
-        since: deleted_since(meta),
+        since: deletion_requested_at(meta),
         fix: None,
     });
 }
@@ -147,7 +148,7 @@ fn patch_meta(object: &Object, mut metadata: Value) -> Action {
 }
 
 fn without_finalizer(object: &Object, finalizer: &str) -> Action {
-    let held = object.metadata().finalizers.iter().flatten();
-    let rest: Vec<&String> = held.filter(|held| *held != finalizer).collect();
+    let existing = object.metadata().finalizers.iter().flatten();
+    let rest: Vec<&String> = existing.filter(|existing| *existing != finalizer).collect();
     patch_meta(object, json!({"finalizers": rest}))
 }

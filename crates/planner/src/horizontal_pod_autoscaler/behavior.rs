@@ -7,9 +7,9 @@ use k8s_openapi::api::autoscaling::v2::{
     HPAScalingPolicy, HPAScalingRules, HorizontalPodAutoscalerBehavior, HorizontalPodAutoscalerSpec,
 };
 
-use super::memory::Memory;
 use super::reasons;
-use super::usage::Tolerances;
+use super::replica_calculator::Tolerances;
+use super::state::AutoscalerState;
 
 /// For how long a target stays as large as it was recommended to be, unless the behaviour says otherwise
 /// (`--horizontal-pod-autoscaler-downscale-stabilization`).
@@ -18,67 +18,70 @@ const DOWNSCALE_STABILIZATION: SignedDuration = SignedDuration::from_mins(5);
 const TOLERANCE: f64 = 0.1;
 
 /// What a limit or a window has made of a recommendation, and why.
-pub(super) struct Limited {
+pub(super) struct AdjustedReplicas {
     pub(super) replicas: i32,
     pub(super) reason: &'static str,
     pub(super) message: &'static str,
 }
 
 /// Between which numbers of pods, and from which one.
-pub(super) struct Range {
-    pub(super) least: i32,
-    pub(super) most: i32,
+pub(super) struct ReplicaBounds {
+    pub(super) min: i32,
+    pub(super) max: i32,
     pub(super) current: i32,
 }
 
 /// How far the use may be from the target.
 pub(super) fn tolerances(spec: &HorizontalPodAutoscalerSpec) -> Tolerances {
-    let of = |rules: Option<&HPAScalingRules>| {
+    let tolerance_of = |rules: Option<&HPAScalingRules>| {
         let tolerance = rules.and_then(|rules| Quantity::parse(&rules.tolerance.as_ref()?.0).ok());
         // Finer than a thousandth is more than anybody measures.
         tolerance.map_or(TOLERANCE, |tolerance| tolerance.milli_value() as f64 / 1000.0)
     };
     let behavior = spec.behavior.as_ref();
     Tolerances {
-        up: of(behavior.and_then(|behavior| behavior.scale_up.as_ref())),
-        down: of(behavior.and_then(|behavior| behavior.scale_down.as_ref())),
+        up: tolerance_of(behavior.and_then(|behavior| behavior.scale_up.as_ref())),
+        down: tolerance_of(behavior.and_then(|behavior| behavior.scale_down.as_ref())),
     }
 }
 
 /// The calmest of the recommendations within the windows: nobody grows who was to be smaller a moment ago, and nobody
 /// shrinks who was to be larger.
-pub(super) fn stabilized(
+pub(super) fn stabilize(
     behavior: Option<&HorizontalPodAutoscalerBehavior>,
-    memory: &Memory,
-    (current, wanted): (i32, i32),
+    state: &AutoscalerState,
+    (current, desired): (i32, i32),
     now: Timestamp,
-) -> Limited {
+) -> AdjustedReplicas {
     let within = |window: SignedDuration| {
-        let recommendations = memory.recommendations.iter();
+        let recommendations = state.recommendations.iter();
         // A window's first moment belongs to it only where there is no behaviour.
         let recent = recommendations.filter(move |(at, _)| {
             let age = now.duration_since(*at);
             age < window || (behavior.is_none() && age == window)
         });
-        recent.map(|(_, replicas)| *replicas).chain([wanted])
+        recent.map(|(_, replicas)| *replicas).chain([desired])
     };
     let window = |rules: Option<&HPAScalingRules>| {
         let seconds = rules.and_then(|rules| rules.stabilization_window_seconds);
         seconds.map(|seconds| SignedDuration::from_secs(seconds.into()))
     };
     let down = window(behavior.and_then(|behavior| behavior.scale_down.as_ref()));
-    let highest = within(down.unwrap_or(DOWNSCALE_STABILIZATION)).max().unwrap_or(wanted);
+    let highest = within(down.unwrap_or(DOWNSCALE_STABILIZATION)).max().unwrap_or(desired);
     let Some(behavior) = behavior else {
-        return Limited { replicas: highest, ..Limited::calmed(false) };
+        return AdjustedReplicas { replicas: highest, ..AdjustedReplicas::stabilized(false) };
     };
     let up = window(behavior.scale_up.as_ref()).unwrap_or(SignedDuration::ZERO);
-    let lowest = within(up).min().unwrap_or(wanted);
-    Limited { replicas: current.max(lowest).min(highest), ..Limited::calmed(wanted >= current) }
+    let lowest = within(up).min().unwrap_or(desired);
+    AdjustedReplicas {
+        replicas: current.max(lowest).min(highest),
+        ..AdjustedReplicas::stabilized(desired >= current)
+    }
 }
 
-impl Limited {
-    fn calmed(grows: bool) -> Self {
-        let (reason, message) = if grows {
+impl AdjustedReplicas {
+    fn stabilized(scales_up: bool) -> Self {
+        let (reason, message) = if scales_up {
             (
                 reasons::SCALE_UP_STABILIZED,
                 "recent recommendations were lower than current one, applying the lowest recent recommendation",
@@ -102,8 +105,8 @@ impl Limited {
         Self { replicas, reason: reasons::TOO_FEW_REPLICAS, message }
     }
 
-    fn too_fast(replicas: i32, grows: bool) -> Self {
-        let (reason, message) = if grows {
+    fn rate_limited(replicas: i32, scales_up: bool) -> Self {
+        let (reason, message) = if scales_up {
             (
                 reasons::SCALE_UP_LIMIT,
                 "the desired replica count is increasing faster than the maximum scale rate",
@@ -117,69 +120,85 @@ impl Limited {
         Self { replicas, reason, message }
     }
 
-    fn as_wanted(replicas: i32) -> Self {
+    fn within_range(replicas: i32) -> Self {
         let message = "the desired count is within the acceptable range";
         Self { replicas, reason: reasons::DESIRED_WITHIN_RANGE, message }
     }
 }
 
 /// What may be done now of what is wanted.
-pub(super) fn limited(
+pub(super) fn apply_limits(
     behavior: Option<&HorizontalPodAutoscalerBehavior>,
-    memory: &Memory,
-    range: &Range,
-    wanted: i32,
+    state: &AutoscalerState,
+    range: &ReplicaBounds,
+    desired: i32,
     now: Timestamp,
-) -> Limited {
-    let Range { least, most, current } = *range;
+) -> AdjustedReplicas {
+    let ReplicaBounds { min, max, current } = *range;
     let Some(behavior) = behavior else {
         // Not to be led astray by one wrong figure (kubernetes 32304).
-        let fastest = current.saturating_mul(2).max(4);
+        let rate_limit = current.saturating_mul(2).max(4);
         return match () {
-            () if wanted < least => Limited::too_few(least),
-            () if wanted > fastest && most > fastest => Limited::too_fast(fastest, true),
-            () if wanted > most => Limited::too_many(most),
-            () => Limited::as_wanted(wanted),
+            () if desired < min => AdjustedReplicas::too_few(min),
+            () if desired > rate_limit && max > rate_limit => {
+                AdjustedReplicas::rate_limited(rate_limit, true)
+            }
+            () if desired > max => AdjustedReplicas::too_many(max),
+            () => AdjustedReplicas::within_range(desired),
         };
     };
-    let fastest = |rules: Option<&HPAScalingRules>, grows| {
-        rules.map_or(current, |rules| fastest(rules, memory, current, grows, now))
+    let rate_limit = |rules: Option<&HPAScalingRules>, scales_up| {
+        rules.map_or(current, |rules| policy_limit(rules, state, current, scales_up, now))
     };
-    if wanted > current {
-        let fastest = fastest(behavior.scale_up.as_ref(), true).max(current);
-        if wanted > most.min(fastest) {
-            return if most > fastest { Limited::too_fast(fastest, true) } else { Limited::too_many(most) };
+    if desired > current {
+        let rate_limit = rate_limit(behavior.scale_up.as_ref(), true).max(current);
+        if desired > max.min(rate_limit) {
+            return if max > rate_limit {
+                AdjustedReplicas::rate_limited(rate_limit, true)
+            } else {
+                AdjustedReplicas::too_many(max)
+            };
         }
-    } else if wanted < current {
-        let fastest = fastest(behavior.scale_down.as_ref(), false).min(current);
-        if wanted < least.max(fastest) {
-            return if least < fastest { Limited::too_fast(fastest, false) } else { Limited::too_few(least) };
+    } else if desired < current {
+        let rate_limit = rate_limit(behavior.scale_down.as_ref(), false).min(current);
+        if desired < min.max(rate_limit) {
+            return if min < rate_limit {
+                AdjustedReplicas::rate_limited(rate_limit, false)
+            } else {
+                AdjustedReplicas::too_few(min)
+            };
         }
     }
-    Limited::as_wanted(wanted)
+    AdjustedReplicas::within_range(desired)
 }
 
 /// How many pods the policies allow, given what was changed in their periods
 /// (`calculateScaleUpLimitWithScalingRules`, `calculateScaleDownLimitWithBehaviors`).
-fn fastest(rules: &HPAScalingRules, memory: &Memory, current: i32, grows: bool, now: Timestamp) -> i32 {
+fn policy_limit(
+    rules: &HPAScalingRules,
+    state: &AutoscalerState,
+    current: i32,
+    scales_up: bool,
+    now: Timestamp,
+) -> i32 {
     let allowed = |policy: &HPAScalingPolicy| {
         let period = SignedDuration::from_secs(policy.period_seconds.into());
-        let recent = memory.changes.iter().filter(|(at, _)| now.duration_since(*at) < period);
-        let begun = recent.fold(current, |replicas, (_, change)| replicas.saturating_sub(*change));
-        let share = f64::from(policy.value) / 100.0;
-        match (policy.type_.as_str(), grows) {
-            ("Percent", true) => (f64::from(begun) * (1.0 + share)).ceil() as i32,
-            ("Percent", false) => (f64::from(begun) * (1.0 - share)) as i32,
-            (_, true) => begun.saturating_add(policy.value),
-            (_, false) => begun.saturating_sub(policy.value),
+        let recent = state.changes.iter().filter(|(at, _)| now.duration_since(*at) < period);
+        let period_start = recent.fold(current, |replicas, (_, change)| replicas.saturating_sub(*change));
+        let fraction = f64::from(policy.value) / 100.0;
+        match (policy.type_.as_str(), scales_up) {
+            ("Percent", true) => (f64::from(period_start) * (1.0 + fraction)).ceil() as i32,
+            ("Percent", false) => (f64::from(period_start) * (1.0 - fraction)) as i32,
+            (_, true) => period_start.saturating_add(policy.value),
+            (_, false) => period_start.saturating_sub(policy.value),
         }
     };
-    let all = rules.policies.iter().flatten().map(allowed);
+    let limits = rules.policies.iter().flatten().map(allowed);
     // The policy that changes the most counts, or with `Min` the one that changes the least.
-    let fastest = match rules.select_policy.as_deref() {
+    let rate_limit = match rules.select_policy.as_deref() {
         Some("Disabled") => None,
-        policy if grows != (policy == Some("Min")) => all.max(),
-        _ => all.min(),
+        policy if scales_up != (policy == Some("Min")) => limits.max(),
+        _ => limits.min(),
     };
-    fastest.unwrap_or(current)
+    rate_limit.unwrap_or(current)
 }

@@ -7,12 +7,12 @@ use k8s_openapi::api::autoscaling::v2::{
 };
 use k8s_openapi::apimachinery::pkg::api::resource;
 
-use super::memory::Reading;
-use super::usage::{Proposal, Use};
-use super::{foreign, reasons};
+use super::replica_calculator::{Proposal, ReplicaCalculator};
+use super::state::MetricsReading;
+use super::{custom_metrics, reasons};
 
 /// A metric that can be gone by.
-pub(super) struct Found {
+pub(super) struct MetricResult {
     pub(super) replicas: i32,
     /// What upstream calls it in conditions and events.
     pub(super) name: String,
@@ -20,86 +20,89 @@ pub(super) struct Found {
 }
 
 /// A metric that cannot.
-pub(super) struct Failed {
+pub(super) struct MetricError {
     /// Of the condition and the event.
     pub(super) reason: &'static str,
     pub(super) message: String,
     /// The same, as part of what is said of all metrics.
-    pub(super) among_all: String,
+    pub(super) wrapped_message: String,
 }
 
 /// Says what the metric asks for. `usage` has everything but the resource and the container.
-pub(super) fn judge(
+pub(super) fn evaluate(
     metric: &MetricSpec,
     namespace: &str,
-    usage: &Use<'_>,
-    reading: &Reading,
-) -> Result<Found, Failed> {
-    let answer = || reading.answer(metric);
+    usage: &ReplicaCalculator<'_>,
+    reading: &MetricsReading,
+) -> Result<MetricResult, MetricError> {
+    let response = || reading.custom_metric(metric);
     match metric.type_.as_str() {
         "Resource" => resource(metric, usage),
         "ContainerResource" => container_resource(metric, usage),
-        "Pods" => foreign::pods(metric, usage, answer()),
-        "Object" => foreign::object(metric, namespace, usage, answer()),
-        "External" => foreign::external(metric, namespace, usage, answer()),
+        "Pods" => custom_metrics::pods(metric, usage, response()),
+        "Object" => custom_metrics::object(metric, namespace, usage, response()),
+        "External" => custom_metrics::external(metric, namespace, usage, response()),
         other => {
             let message = format!("unknown metric source type {other:?}");
-            let among_all = message.clone();
-            Err(Failed { reason: reasons::INVALID_METRIC_SOURCE_TYPE, message, among_all })
+            let wrapped_message = message.clone();
+            Err(MetricError { reason: reasons::INVALID_METRIC_SOURCE_TYPE, message, wrapped_message })
         }
     }
 }
 
-impl Failed {
-    pub(super) fn new(reason: &'static str, message: String, all: &str) -> Self {
-        let among_all = format!("{all}: {message}");
-        Self { reason, message, among_all }
+impl MetricError {
+    pub(super) fn new(reason: &'static str, message: String, context: &str) -> Self {
+        let wrapped_message = format!("{context}: {message}");
+        Self { reason, message, wrapped_message }
     }
 }
 
-fn resource(metric: &MetricSpec, usage: &Use<'_>) -> Result<Found, Failed> {
+fn resource(metric: &MetricSpec, usage: &ReplicaCalculator<'_>) -> Result<MetricResult, MetricError> {
     let source = metric.resource.clone().unwrap_or_default();
-    let usage = Use { resource: &source.name, container: None, ..*usage };
-    let (proposal, name) = propose(&usage, &source.target).map_err(|why| {
-        let all = format!("failed to get {} resource metric value", source.name);
-        Failed::new(reasons::FAILED_GET_RESOURCE_METRIC, why, &all)
+    let usage = ReplicaCalculator { resource: &source.name, container: None, ..*usage };
+    let (proposal, name) = propose(&usage, &source.target).map_err(|error| {
+        let context = format!("failed to get {} resource metric value", source.name);
+        MetricError::new(reasons::FAILED_GET_RESOURCE_METRIC, error, &context)
     })?;
     let status = MetricStatus {
         type_: metric.type_.clone(),
         resource: Some(ResourceMetricStatus {
-            current: shown(&source.name, proposal),
+            current: value_status(&source.name, proposal),
             name: source.name.clone(),
         }),
         ..MetricStatus::default()
     };
-    Ok(Found { replicas: proposal.replicas, name, status })
+    Ok(MetricResult { replicas: proposal.replicas, name, status })
 }
 
-fn container_resource(metric: &MetricSpec, usage: &Use<'_>) -> Result<Found, Failed> {
+fn container_resource(
+    metric: &MetricSpec,
+    usage: &ReplicaCalculator<'_>,
+) -> Result<MetricResult, MetricError> {
     let source = metric.container_resource.clone().unwrap_or_default();
-    let usage = Use { resource: &source.name, container: Some(&source.container), ..*usage };
-    let (proposal, name) = propose(&usage, &source.target).map_err(|why| {
-        let all = format!("failed to get {} container metric value", source.container);
-        Failed::new(reasons::FAILED_GET_CONTAINER_RESOURCE_METRIC, why, &all)
+    let usage = ReplicaCalculator { resource: &source.name, container: Some(&source.container), ..*usage };
+    let (proposal, name) = propose(&usage, &source.target).map_err(|error| {
+        let context = format!("failed to get {} container metric value", source.container);
+        MetricError::new(reasons::FAILED_GET_CONTAINER_RESOURCE_METRIC, error, &context)
     })?;
     let status = MetricStatus {
         type_: metric.type_.clone(),
         container_resource: Some(ContainerResourceMetricStatus {
-            current: shown(&source.name, proposal),
+            current: value_status(&source.name, proposal),
             container: source.container.clone(),
             name: source.name.clone(),
         }),
         ..MetricStatus::default()
     };
-    Ok(Found { replicas: proposal.replicas, name, status })
+    Ok(MetricResult { replicas: proposal.replicas, name, status })
 }
 
-fn propose(usage: &Use<'_>, target: &MetricTarget) -> Result<(Proposal, String), String> {
+fn propose(usage: &ReplicaCalculator<'_>, target: &MetricTarget) -> Result<(Proposal, String), String> {
     let resource = usage.resource;
     if let Some(value) = &target.average_value {
         let value = Quantity::parse(&value.0).map_or(0, Quantity::milli_value);
         let proposal =
-            usage.by_value(value).map_err(|why| format!("failed to get {resource} usage: {why}"))?;
+            usage.by_value(value).map_err(|error| format!("failed to get {resource} usage: {error}"))?;
         return Ok((proposal, format!("{resource} resource")));
     }
     let Some(percent) = target.average_utilization else {
@@ -111,13 +114,13 @@ fn propose(usage: &Use<'_>, target: &MetricTarget) -> Result<(Proposal, String),
     };
     let proposal = usage
         .by_utilization(percent)
-        .map_err(|why| format!("failed to get {resource} utilization: {why}"))?;
-    let of = if usage.container.is_some() { "container resource" } else { "resource" };
-    Ok((proposal, format!("{resource} {of} utilization (percentage of request)")))
+        .map_err(|error| format!("failed to get {resource} utilization: {error}"))?;
+    let source_kind = if usage.container.is_some() { "container resource" } else { "resource" };
+    Ok((proposal, format!("{resource} {source_kind} utilization (percentage of request)")))
 }
 
 /// Memory reads as it does elsewhere, in powers of 1024 (`buildQuantity`).
-fn shown(resource: &str, proposal: Proposal) -> MetricValueStatus {
+fn value_status(resource: &str, proposal: Proposal) -> MetricValueStatus {
     let average = Quantity::from_millis(proposal.average);
     let average = if resource == "memory" { average.with_format(Format::BinarySi) } else { average };
     MetricValueStatus {

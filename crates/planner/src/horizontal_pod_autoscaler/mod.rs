@@ -1,19 +1,19 @@
 //! HorizontalPodAutoscalers: as many pods as their processors and memory ask for, or metrics that other API servers
 //! have (`pkg/controller/podautoscaler`).
 //!
-//! Plans go in two steps. The first asks what the target's pods use ([`Action::Measure`]): it is measured only then, so
-//! that nothing is while there is no autoscaler. The answer comes into the world as news of the autoscaler, and the
-//! second step judges it: each reading once, and a new one every [`PERIOD`]. What an autoscaler must remember lies in
-//! the world, too ([`Memories`]).
+//! Plans go in two steps. The first asks what the target's pods use ([`Action::FetchMetrics`]): it is measured only
+//! then, so that nothing is while there is no autoscaler. The answer comes into the world as news of the autoscaler,
+//! and the second step judges it: each reading once, and a new one every [`SYNC_PERIOD`]. What an autoscaler must
+//! remember lies in the world, too ([`AutoscalerStates`]).
 
 mod behavior;
-mod foreign;
-mod judge;
-mod memory;
+mod custom_metrics;
 mod metrics;
+mod reconcile;
+mod replica_calculator;
+mod state;
 #[cfg(test)]
 mod tests;
-mod usage;
 mod waits;
 
 use std::sync::Arc;
@@ -23,20 +23,20 @@ use k8s_openapi::api::autoscaling::v2::{HorizontalPodAutoscaler, HorizontalPodAu
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::Planner;
-use crate::objects::{is_going, namespace};
-use crate::plan::{Action, EventType, ObjectRef, Plan, Refusal};
+use crate::objects::{is_self_or_namespace_terminating, namespace};
+use crate::plan::{Action, EventType, ObjectRef, Plan, RejectedWrite};
 use crate::world::{Key, KindName, Object, World, object_ref, to_value};
-use judge::View;
-use memory::{Judged, Reading};
-pub use memory::{Measured, Memories, Memory, is_foreign, measured};
+use reconcile::Reconciler;
+pub use state::{AutoscalerState, AutoscalerStates, MetricsResponse, is_custom_or_external, record_metrics};
+use state::{Evaluation, MetricsReading};
 pub(crate) use waits::scaled_by;
 
 /// How often an autoscaler looks (`--horizontal-pod-autoscaler-sync-period`).
-pub const PERIOD: SignedDuration = SignedDuration::from_secs(15);
+pub const SYNC_PERIOD: SignedDuration = SignedDuration::from_secs(15);
 /// How often while there is nothing to go by and something is [new](NEW): its figures come soon.
-const SHORT_PERIOD: SignedDuration = SignedDuration::from_secs(5);
+const STARTUP_SYNC_PERIOD: SignedDuration = SignedDuration::from_secs(5);
 /// How long autoscalers and pods count as new.
-const NEW: SignedDuration = SignedDuration::from_mins(2);
+const STARTUP_PERIOD: SignedDuration = SignedDuration::from_mins(2);
 
 /// A condition: whether the target's scale can be read and set.
 pub const ABLE_TO_SCALE: &str = "AbleToScale";
@@ -115,117 +115,131 @@ impl Planner for HorizontalPodAutoscalerPlanner {
 
     fn keys(&self, _world: &World, object: &Object) -> Vec<Key> {
         match object {
-            Object::HorizontalPodAutoscaler(scaler) => vec![Key::of(&scaler.metadata)],
+            Object::HorizontalPodAutoscaler(hpa) => vec![Key::from_meta(&hpa.metadata)],
             _ => Vec::new(),
         }
     }
 
     fn plan(&self, world: &World, key: &Key, now: Timestamp) -> Plan {
         let mut plan = Plan::default();
-        let Some(scaler) = world.horizontal_pod_autoscalers.get(&key.namespace, &key.name) else {
-            if world.autoscaling.holds(key) {
-                plan.actions.push(Action::Remember { about: key.clone(), memory: None });
+        let Some(hpa) = world.horizontal_pod_autoscalers.get(&key.namespace, &key.name) else {
+            if world.autoscaling.contains(key) {
+                plan.actions.push(Action::SaveAutoscalerState { subject: key.clone(), state: None });
             }
             return plan;
         };
-        if is_going(world, &scaler.metadata) {
+        if is_self_or_namespace_terminating(world, &hpa.metadata) {
             return plan;
         }
-        waits::explain(world, scaler, &mut plan);
-        let memory = world.autoscaling.of(scaler);
-        match next(world, scaler, memory.map(|memory| &**memory), now) {
-            Next::Rest(rest) => plan.requeue(rest),
-            Next::Judge(memory, reading) => {
-                do_plan_judgement(world, scaler, (memory, reading), now, &mut plan);
+        waits::explain(world, hpa, &mut plan);
+        let state = world.autoscaling.get(hpa);
+        match next_step(world, hpa, state.map(|state| &**state), now) {
+            NextStep::Wait(remaining) => plan.requeue(remaining),
+            NextStep::Reconcile(state, reading) => {
+                do_plan_reconcile(world, hpa, (state, reading), now, &mut plan);
             }
-            Next::Measure => {
-                plan.actions.push(Action::Measure { about: key.clone(), target: target(scaler) });
+            NextStep::Measure => {
+                plan.actions.push(Action::FetchMetrics { subject: key.clone(), target: target(hpa) });
                 // Where the answer is lost.
-                plan.requeue(PERIOD);
+                plan.requeue(SYNC_PERIOD);
             }
         }
         plan
     }
 
-    fn standing(&self, _world: &World, object: &Object, _now: Timestamp) -> Option<String> {
-        let Object::HorizontalPodAutoscaler(scaler) = object else { return None };
-        Some(waits::standing(scaler))
+    fn status_summary(&self, _world: &World, object: &Object, _now: Timestamp) -> Option<String> {
+        let Object::HorizontalPodAutoscaler(hpa) = object else { return None };
+        Some(waits::status_summary(hpa))
     }
 
-    fn plan_after(&self, refusal: &Refusal, world: &World, key: &Key, now: Timestamp) -> Plan {
+    fn plan_after_rejection(
+        &self,
+        rejection: &RejectedWrite,
+        world: &World,
+        key: &Key,
+        now: Timestamp,
+    ) -> Plan {
         let mut plan = Plan::default();
-        let scaler = world.horizontal_pod_autoscalers.get(&key.namespace, &key.name);
-        let Some(scaler) = scaler.filter(|_| refusal.verb == SCALE) else { return plan };
-        let Some(memory) = world.autoscaling.of(scaler) else { return plan };
-        let Some(reading) = &memory.reading else { return plan };
-        let mut status = View { world, scaler, memory, reading, now }.judge().status;
+        let hpa = world.horizontal_pod_autoscalers.get(&key.namespace, &key.name);
+        let Some(hpa) = hpa.filter(|_| rejection.verb == SCALE_VERB) else { return plan };
+        let Some(state) = world.autoscaling.get(hpa) else { return plan };
+        let Some(reading) = &state.reading else { return plan };
+        let mut status = Reconciler { world, hpa, state, reading, now }.reconcile().status;
         // The last time and the number are those of the last success.
-        let held = scaler.status.clone().unwrap_or_default();
-        (status.last_scale_time, status.desired_replicas) = (held.last_scale_time, held.desired_replicas);
+        let old_status = hpa.status.clone().unwrap_or_default();
+        (status.last_scale_time, status.desired_replicas) =
+            (old_status.last_scale_time, old_status.desired_replicas);
         let message =
-            format!("the HPA controller was unable to update the target scale: {}", refusal.message);
-        judge::set_condition(&mut status, (ABLE_TO_SCALE, false), reasons::FAILED_UPDATE_SCALE, message, now);
-        do_plan_status(scaler, status, &mut plan);
+            format!("the HPA controller was unable to update the target scale: {}", rejection.message);
+        reconcile::set_condition(
+            &mut status,
+            (ABLE_TO_SCALE, false),
+            reasons::FAILED_UPDATE_SCALE,
+            message,
+            now,
+        );
+        do_plan_status(hpa, status, &mut plan);
         plan
     }
 }
 
 /// What a refusal calls the write of a scale.
-pub const SCALE: &str = "scale";
+pub const SCALE_VERB: &str = "scale";
 
 /// What an autoscaler does next.
-enum Next<'w> {
+enum NextStep<'w> {
     /// Nothing, for so long.
-    Rest(SignedDuration),
+    Wait(SignedDuration),
     /// Ask what the pods use.
     Measure,
     /// Decide by what was measured.
-    Judge(&'w Memory, &'w Reading),
+    Reconcile(&'w AutoscalerState, &'w MetricsReading),
 }
 
-fn next<'w>(
+fn next_step<'w>(
     world: &World,
-    scaler: &HorizontalPodAutoscaler,
-    memory: Option<&'w Memory>,
+    hpa: &HorizontalPodAutoscaler,
+    state: Option<&'w AutoscalerState>,
     now: Timestamp,
-) -> Next<'w> {
-    let held = memory.and_then(|memory| Some((memory, memory.reading.as_deref()?)));
+) -> NextStep<'w> {
+    let stored = state.and_then(|state| Some((state, state.reading.as_deref()?)));
     // Somebody may have named another target meanwhile.
-    let Some((memory, reading)) = held.filter(|(_, reading)| reading.target == target(scaler)) else {
-        return Next::Measure;
+    let Some((state, reading)) = stored.filter(|(_, reading)| reading.target == target(hpa)) else {
+        return NextStep::Measure;
     };
-    let Some(judged) = &memory.judged else {
+    let Some(evaluation) = &state.evaluation else {
         // What is older than its successor would be says nothing of now.
-        return if now.duration_since(reading.at) < PERIOD {
-            Next::Judge(memory, reading)
+        return if now.duration_since(reading.at) < SYNC_PERIOD {
+            NextStep::Reconcile(state, reading)
         } else {
-            Next::Measure
+            NextStep::Measure
         };
     };
-    if judged.by != scaler.spec {
-        return Next::Measure;
+    if evaluation.spec != hpa.spec {
+        return NextStep::Measure;
     }
-    let is_short = judged.lacks_metrics && is_new(world, scaler, reading, now);
-    let rest = (if is_short { SHORT_PERIOD } else { PERIOD }) - now.duration_since(judged.at);
-    if rest.is_positive() { Next::Rest(rest) } else { Next::Measure }
+    let is_starting = evaluation.lacks_metrics && is_new(world, hpa, reading, now);
+    let remaining =
+        (if is_starting { STARTUP_SYNC_PERIOD } else { SYNC_PERIOD }) - now.duration_since(evaluation.at);
+    if remaining.is_positive() { NextStep::Wait(remaining) } else { NextStep::Measure }
 }
 
 /// Whether the autoscaler, or a pod that it looks at, has not been there for long.
-fn is_new(world: &World, scaler: &HorizontalPodAutoscaler, reading: &Reading, now: Timestamp) -> bool {
+fn is_new(world: &World, hpa: &HorizontalPodAutoscaler, reading: &MetricsReading, now: Timestamp) -> bool {
     let is_new = |meta: &ObjectMeta| {
         let created = meta.creation_timestamp.as_ref();
-        created.is_some_and(|created| now.duration_since(created.0) < NEW)
+        created.is_some_and(|created| now.duration_since(created.0) < STARTUP_PERIOD)
     };
-    is_new(&scaler.metadata) || judge::selected(world, scaler, reading).any(|pod| is_new(&pod.metadata))
+    is_new(&hpa.metadata) || reconcile::selected_pods(world, hpa, reading).any(|pod| is_new(&pod.metadata))
 }
 
 /// What is scaled, as the API names it.
-fn target(scaler: &HorizontalPodAutoscaler) -> ObjectRef {
-    let target = &scaler.spec.scale_target_ref;
+fn target(hpa: &HorizontalPodAutoscaler) -> ObjectRef {
+    let target = &hpa.spec.scale_target_ref;
     ObjectRef {
         api_version: target.api_version.clone().unwrap_or_default(),
         kind: target.kind.clone(),
-        namespace: namespace(&scaler.metadata).to_owned(),
+        namespace: namespace(&hpa.metadata).to_owned(),
         name: target.name.clone(),
         uid: String::new(),
     }
@@ -233,47 +247,47 @@ fn target(scaler: &HorizontalPodAutoscaler) -> ObjectRef {
 
 /// Decides by a reading, and does it. What is remembered comes first: whatever becomes of the rest, a reading is judged
 /// once.
-fn do_plan_judgement(
+fn do_plan_reconcile(
     world: &World,
-    scaler: &HorizontalPodAutoscaler,
-    (memory, reading): (&Memory, &Reading),
+    hpa: &HorizontalPodAutoscaler,
+    (state, reading): (&AutoscalerState, &MetricsReading),
     now: Timestamp,
     plan: &mut Plan,
 ) {
-    let mut memory = memory.clone().pruned(now);
-    if let Some(scale) = reading.scale.as_ref().ok().filter(|_| memory.recommendations.is_empty()) {
-        memory.recommendations.push((now, scale.replicas));
+    let mut state = state.clone().pruned(now);
+    if let Some(scale) = reading.scale.as_ref().ok().filter(|_| state.recommendations.is_empty()) {
+        state.recommendations.push((now, scale.replicas));
     }
-    let verdict = View { world, scaler, memory: &memory, reading, now }.judge();
-    let (about, key) = (object_ref(scaler), Key::of(&scaler.metadata));
-    memory.recommendations.extend(verdict.recommendation.map(|replicas| (now, replicas)));
-    let lacks_metrics = verdict.lacks_metrics;
-    memory.judged = Some(Judged { at: now, by: scaler.spec.clone(), lacks_metrics });
-    let remember = |memory: &Memory| {
-        let memory = Some(Arc::new(memory.clone()));
-        Action::Remember { about: key.clone(), memory }
+    let decision = Reconciler { world, hpa, state: &state, reading, now }.reconcile();
+    let (involved_object, key) = (object_ref(hpa), Key::from_meta(&hpa.metadata));
+    state.recommendations.extend(decision.recommendation.map(|replicas| (now, replicas)));
+    let lacks_metrics = decision.lacks_metrics;
+    state.evaluation = Some(Evaluation { at: now, spec: hpa.spec.clone(), lacks_metrics });
+    let save_state = |state: &AutoscalerState| {
+        let state = Some(Arc::new(state.clone()));
+        Action::SaveAutoscalerState { subject: key.clone(), state }
     };
-    plan.actions.push(remember(&memory));
-    for (reason, message) in verdict.warnings {
-        plan.record(&about, EventType::Warning, reason, message);
+    plan.actions.push(save_state(&state));
+    for (reason, message) in decision.warnings {
+        plan.record(&involved_object, EventType::Warning, reason, message);
     }
-    if let (Some((replicas, reason)), Ok(scale)) = (verdict.rescale, &reading.scale) {
-        let target = ObjectRef { uid: scale.uid.clone(), ..target(scaler) };
+    if let (Some((replicas, reason)), Ok(scale)) = (decision.rescale, &reading.scale) {
+        let target = ObjectRef { uid: scale.uid.clone(), ..target(hpa) };
         plan.actions.push(Action::Scale { target, replicas });
         let done = format!("New size: {replicas}; reason: {reason}");
         let failed = format!("{done}; error");
-        plan.record_write(&about, "Rescale", done, failed);
-        memory.changes.push((now, replicas - scale.replicas));
-        plan.actions.push(remember(&memory));
+        plan.record_write(&involved_object, "Rescale", done, failed);
+        state.changes.push((now, replicas - scale.replicas));
+        plan.actions.push(save_state(&state));
     }
-    do_plan_status(scaler, verdict.status, plan);
-    plan.requeue(if lacks_metrics { SHORT_PERIOD } else { PERIOD });
+    do_plan_status(hpa, decision.status, plan);
+    plan.requeue(if lacks_metrics { STARTUP_SYNC_PERIOD } else { SYNC_PERIOD });
 }
 
 /// Writes the status when it says something else than before.
-fn do_plan_status(scaler: &HorizontalPodAutoscaler, status: HorizontalPodAutoscalerStatus, plan: &mut Plan) {
-    if scaler.status.as_ref() != Some(&status) {
-        let scaler = HorizontalPodAutoscaler { status: Some(status), ..scaler.clone() };
-        plan.actions.push(Action::ReplaceStatus(to_value(&scaler)));
+fn do_plan_status(hpa: &HorizontalPodAutoscaler, status: HorizontalPodAutoscalerStatus, plan: &mut Plan) {
+    if hpa.status.as_ref() != Some(&status) {
+        let hpa = HorizontalPodAutoscaler { status: Some(status), ..hpa.clone() };
+        plan.actions.push(Action::ReplaceStatus(to_value(&hpa)));
     }
 }

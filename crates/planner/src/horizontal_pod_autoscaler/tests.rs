@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed};
 use serde_json::{Value, json};
 
-use super::{HorizontalPodAutoscalerPlanner, Measured, Memories, PERIOD, measured};
+use super::{AutoscalerStates, HorizontalPodAutoscalerPlanner, MetricsResponse, SYNC_PERIOD, record_metrics};
 use crate::{Action, Key, Planner, World};
 use model::Model;
 
@@ -16,9 +16,9 @@ const REQUEST: i64 = 100;
 
 /// What is known of a pod.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Known {
+enum PodSample {
     /// It has long been Ready, and uses so many thousandths of a processor.
-    Use(i64),
+    Ready(i64),
     /// It has not started yet.
     Pending,
     /// It is Ready for less than the window in which it was measured.
@@ -31,7 +31,7 @@ enum Known {
 #[derive(Clone, Copy, Debug)]
 enum Target {
     Percent(i32),
-    Thousandths(i64),
+    Millicores(i64),
 }
 
 /// How fast a target may change in one direction.
@@ -50,17 +50,17 @@ struct Case {
     /// Up and down.
     behavior: Option<(Rules, Rules)>,
     /// How many pods there are at first.
-    first: i32,
+    initial_replicas: i32,
     /// What is known of the pods, look by look.
-    looks: Vec<Vec<Known>>,
+    rounds: Vec<Vec<PodSample>>,
 }
 
-fn known() -> impl Strategy<Value = Known> {
+fn pod_sample() -> impl Strategy<Value = PodSample> {
     prop_oneof![
-        8 => (0_i64..300).prop_map(Known::Use),
-        1 => Just(Known::Pending),
-        1 => (0_i64..300).prop_map(Known::Starting),
-        1 => Just(Known::Unmeasured),
+        8 => (0_i64..300).prop_map(PodSample::Ready),
+        1 => Just(PodSample::Pending),
+        1 => (0_i64..300).prop_map(PodSample::Starting),
+        1 => Just(PodSample::Unmeasured),
     ]
 }
 
@@ -72,24 +72,24 @@ fn rules() -> impl Strategy<Value = Rules> {
 
 fn case() -> impl Strategy<Value = Case> {
     let target =
-        prop_oneof![(1_i32..150).prop_map(Target::Percent), (1_i64..150).prop_map(Target::Thousandths)];
-    let looks = prop::collection::vec(prop::collection::vec(known(), 10), 1..8);
+        prop_oneof![(1_i32..150).prop_map(Target::Percent), (1_i64..150).prop_map(Target::Millicores)];
+    let rounds = prop::collection::vec(prop::collection::vec(pod_sample(), 10), 1..8);
     let behavior = prop::option::of((rules(), rules()));
-    ((1_i32..4, 0_i32..7), target, behavior, 1_i32..10, looks).prop_map(
-        |((least, more), target, behavior, first, looks)| Case {
-            range: (least, least + more),
+    ((1_i32..4, 0_i32..7), target, behavior, 1_i32..10, rounds).prop_map(
+        |((min, extra), target, behavior, initial_replicas, rounds)| Case {
+            range: (min, min + extra),
             target,
             behavior,
-            first,
-            looks,
+            initial_replicas,
+            rounds,
         },
     )
 }
 
-fn scaler(case: &Case) -> Value {
+fn hpa(case: &Case) -> Value {
     let rules = |rules: &Rules| {
-        let policies = rules.policies.iter().map(|(is_share, value, period)| {
-            json!({"type": if *is_share { "Percent" } else { "Pods" }, "value": value, "periodSeconds": period})
+        let policies = rules.policies.iter().map(|(is_percent, value, period)| {
+            json!({"type": if *is_percent { "Percent" } else { "Pods" }, "value": value, "periodSeconds": period})
         });
         json!({"stabilizationWindowSeconds": rules.window, "selectPolicy": rules.select,
             "policies": policies.collect::<Vec<_>>()})
@@ -97,7 +97,7 @@ fn scaler(case: &Case) -> Value {
     let behavior = case.behavior.as_ref();
     let target = match case.target {
         Target::Percent(percent) => json!({"type": "Utilization", "averageUtilization": percent}),
-        Target::Thousandths(amount) => json!({"type": "AverageValue", "averageValue": format!("{amount}m")}),
+        Target::Millicores(amount) => json!({"type": "AverageValue", "averageValue": format!("{amount}m")}),
     };
     json!({"metadata": {"name": "web", "namespace": "default", "uid": "1"},
         "spec": {"minReplicas": case.range.0, "maxReplicas": case.range.1,
@@ -106,10 +106,10 @@ fn scaler(case: &Case) -> Value {
             "behavior": behavior.map(|(up, down)| json!({"scaleUp": rules(up), "scaleDown": rules(down)}))}})
 }
 
-fn pod(name: &str, known: Known, now: Timestamp) -> Value {
+fn pod(name: &str, sample: PodSample, now: Timestamp) -> Value {
     let ago = |seconds| (now - SignedDuration::from_secs(seconds)).to_string();
-    let phase = if known == Known::Pending { "Pending" } else { "Running" };
-    let (started, ready) = if let Known::Starting(_) = known { (60, 5) } else { (3600, 3600) };
+    let phase = if sample == PodSample::Pending { "Pending" } else { "Running" };
+    let (started, ready) = if let PodSample::Starting(_) = sample { (60, 5) } else { (3600, 3600) };
     json!({"metadata": {"name": name, "namespace": "default", "labels": {"app": "web"}},
         "spec": {"containers": [{"name": "web", "resources": {"requests": {"cpu": format!("{REQUEST}m")}}}]},
         "status": {"phase": phase, "startTime": ago(started),
@@ -117,41 +117,54 @@ fn pod(name: &str, known: Known, now: Timestamp) -> Value {
 }
 
 /// What metrics.k8s.io says of it.
-fn figures(name: &str, known: Known, now: Timestamp) -> Option<Value> {
-    let (Known::Use(used) | Known::Starting(used)) = known else { return None };
+fn pod_metrics(name: &str, sample: PodSample, now: Timestamp) -> Option<Value> {
+    let (PodSample::Ready(used) | PodSample::Starting(used)) = sample else { return None };
     Some(json!({"metadata": {"name": name}, "timestamp": now.to_string(), "window": "15s",
         "containers": [{"name": "web", "usage": {"cpu": format!("{used}m")}}]}))
 }
 
 /// Lets the planner look once, and answers how many pods there are then. It remembers what it did before.
-fn look(case: &Case, memories: &mut Memories, current: i32, pods: &[Known], now: Timestamp) -> i32 {
-    let named = pods.iter().enumerate().map(|(index, known)| (format!("web-{index}"), *known));
+fn reconcile_once(
+    case: &Case,
+    states: &mut AutoscalerStates,
+    current: i32,
+    pods: &[PodSample],
+    now: Timestamp,
+) -> i32 {
+    let named = pods.iter().enumerate().map(|(index, sample)| (format!("web-{index}"), *sample));
     let mut world = World::default();
-    world.autoscaling = std::mem::take(memories);
-    world.horizontal_pod_autoscalers.insert(serde_json::from_value(scaler(case)).expect("an autoscaler"));
-    for (name, known) in named.clone() {
-        world.pods.insert(serde_json::from_value(pod(&name, known, now)).expect("a pod"));
+    world.autoscaling = std::mem::take(states);
+    world.horizontal_pod_autoscalers.insert(serde_json::from_value(hpa(case)).expect("an autoscaler"));
+    for (name, sample) in named.clone() {
+        world.pods.insert(serde_json::from_value(pod(&name, sample, now)).expect("a pod"));
     }
     let scale =
         json!({"metadata": {"uid": "2"}, "spec": {"replicas": current}, "status": {"selector": "app=web"}});
-    let usage: Vec<_> = named.filter_map(|(name, known)| figures(&name, known, now)).collect();
-    let (mut replicas, mut looks) = (current, true);
-    while looks {
-        looks = false;
+    let usage: Vec<_> = named.filter_map(|(name, sample)| pod_metrics(&name, sample, now)).collect();
+    let (mut replicas, mut replan) = (current, true);
+    while replan {
+        replan = false;
         for action in HorizontalPodAutoscalerPlanner.plan(&world, &Key::new("default", "web"), now).actions {
             match action {
-                Action::Measure { about, target } => {
+                Action::FetchMetrics { subject, target } => {
                     let (scale, usage) = (Ok(scale.clone()), Ok(json!({"items": usage})));
-                    measured(&mut world, &about, Measured { target, scale, usage, others: Vec::new() }, now);
-                    looks = true;
+                    record_metrics(
+                        &mut world,
+                        &subject,
+                        MetricsResponse { target, scale, usage, custom_metrics: Vec::new() },
+                        now,
+                    );
+                    replan = true;
                 }
-                Action::Remember { about, memory } => world.autoscaling.remember(&about, memory.as_ref()),
-                Action::Scale { replicas: wanted, .. } => replicas = wanted,
+                Action::SaveAutoscalerState { subject, state } => {
+                    world.autoscaling.set(&subject, state.as_ref())
+                }
+                Action::Scale { replicas: desired, .. } => replicas = desired,
                 _ => {}
             }
         }
     }
-    *memories = world.autoscaling;
+    *states = world.autoscaling;
     replicas
 }
 
@@ -159,16 +172,16 @@ proptest! {
     #![proptest_config(Config { cases: 200, rng_seed: RngSeed::Fixed(36), failure_persistence: None, ..Config::default() })]
 
     #[test]
-    fn there_are_as_many_pods_as_upstreams_rules_ask_for(case in case()) {
-        let (mut memories, mut model) = (Memories::default(), Model::new(&case));
-        let (mut now, mut replicas) = (Timestamp::from_second(1_000_000).expect("a time"), case.first);
-        for pods in &case.looks {
+    fn replica_count_matches_upstream_model(case in case()) {
+        let (mut states, mut model) = (AutoscalerStates::default(), Model::new(&case));
+        let (mut now, mut replicas) = (Timestamp::from_second(1_000_000).expect("a time"), case.initial_replicas);
+        for pods in &case.rounds {
             let pods = &pods[..usize::try_from(replicas).expect("some pods")];
-            let expected = model.look(now.as_second(), replicas, pods);
-            replicas = look(&case, &mut memories, replicas, pods, now);
+            let expected = model.reconcile(now.as_second(), replicas, pods);
+            replicas = reconcile_once(&case, &mut states, replicas, pods, now);
             prop_assert_eq!(replicas, expected);
             prop_assert!((case.range.0..=case.range.1).contains(&replicas));
-            now += PERIOD;
+            now += SYNC_PERIOD;
         }
     }
 }

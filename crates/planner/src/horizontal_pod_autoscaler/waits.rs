@@ -6,15 +6,15 @@ use k8s_openapi::api::autoscaling::v2::{
     HorizontalPodAutoscaler, HorizontalPodAutoscalerCondition, MetricTarget, MetricValueStatus,
 };
 
-use super::judge::least;
+use super::reconcile::min_replicas;
 use super::{ABLE_TO_SCALE, SCALING_ACTIVE, reasons, target};
-use crate::explain::{Fix, Remedy, edit, flag};
-use crate::objects::{name, namespace, spoken};
+use crate::explain::{Fix, Remedy, edit_fix, namespace_flag};
+use crate::objects::{display_name, name, namespace};
 use crate::plan::{ObjectRef, Plan};
 use crate::world::World;
 
 /// Why it cannot do its work.
-const TROUBLES: &[&str] = &[
+const FAILURE_REASONS: &[&str] = &[
     reasons::FAILED_GET_SCALE,
     reasons::FAILED_UPDATE_SCALE,
     reasons::SCALING_DISABLED,
@@ -29,52 +29,53 @@ const TROUBLES: &[&str] = &[
 ];
 
 /// What its messages begin with, which the reader knows by then.
-const KNOWN: [&str; 3] = [
+const REDUNDANT_PREFIXES: [&str; 3] = [
     "the HPA was unable to compute the replica count: ",
     "the HPA controller was unable to get the target's current scale: ",
     "the HPA controller was unable to update the target scale: ",
 ];
 
 /// Says what keeps it from scaling its target, as its conditions have it.
-pub(super) fn explain(world: &World, scaler: &HorizontalPodAutoscaler, plan: &mut Plan) {
-    let conditions = scaler.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    let fails = |held: &&HorizontalPodAutoscalerCondition| {
-        held.status == "False" && [ABLE_TO_SCALE, SCALING_ACTIVE].contains(&held.type_.as_str())
+pub(super) fn explain(world: &World, hpa: &HorizontalPodAutoscaler, plan: &mut Plan) {
+    let conditions = hpa.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    let is_failing = |condition: &&HorizontalPodAutoscalerCondition| {
+        condition.status == "False" && [ABLE_TO_SCALE, SCALING_ACTIVE].contains(&condition.type_.as_str())
     };
-    for held in conditions.filter(fails) {
-        let reason = TROUBLES.iter().find(|reason| Some(**reason) == held.reason.as_deref());
+    for condition in conditions.filter(is_failing) {
+        let reason = FAILURE_REASONS.iter().find(|reason| Some(**reason) == condition.reason.as_deref());
         let Some(reason) = reason else { continue };
-        let target = target(scaler);
-        let said = held.message.as_deref().unwrap_or_default();
-        let said = KNOWN.iter().find_map(|known| said.strip_prefix(known)).unwrap_or(said);
-        let scaled = spoken(&target);
+        let target = target(hpa);
+        let detail = condition.message.as_deref().unwrap_or_default();
+        let detail =
+            REDUNDANT_PREFIXES.iter().find_map(|prefix| detail.strip_prefix(prefix)).unwrap_or(detail);
+        let target_name = display_name(&target);
         let message = match *reason {
-            reasons::SCALING_DISABLED => format!("it leaves {scaled} alone, which has 0 replicas"),
+            reasons::SCALING_DISABLED => format!("it leaves {target_name} alone, which has 0 replicas"),
             reasons::FAILED_GET_SCALE | reasons::FAILED_UPDATE_SCALE => {
-                format!("it cannot scale {scaled}: {said}")
+                format!("it cannot scale {target_name}: {detail}")
             }
-            _ => format!("it cannot tell how many pods {scaled} needs: {said}"),
+            _ => format!("it cannot tell how many pods {target_name} needs: {detail}"),
         };
-        let since = held.last_transition_time.as_ref().map(|time| time.0);
-        plan.wait_since(since, scaler, scaler, reason, message);
-        let is_known = || world.find(&target.kind, &target.namespace, &target.name).is_some();
+        let since = condition.last_transition_time.as_ref().map(|time| time.0);
+        plan.wait_since(since, hpa, hpa, reason, message);
+        let target_exists = || world.find(&target.kind, &target.namespace, &target.name).is_some();
         if let Some(waiting) = plan.waiting_on.last_mut()
-            && said.contains("pods might be unready")
-            && is_known()
+            && detail.contains("pods might be unready")
+            && target_exists()
         {
             // What keeps the pods from being Ready is the target's to say.
-            waiting.on = target.clone();
+            waiting.blocker = target.clone();
         }
-        if let Some(fix) = way_out(scaler, &target, reason, said) {
-            plan.advise(fix);
+        if let Some(fix) = suggest_fix(hpa, &target, reason, detail) {
+            plan.suggest_fix(fix);
         }
     }
 }
 
 /// What somebody can do about it.
-fn way_out(scaler: &HorizontalPodAutoscaler, target: &ObjectRef, reason: &str, said: &str) -> Option<Fix> {
-    let (own, flag) = (name(&scaler.metadata), flag(namespace(&scaler.metadata)));
-    let edit = |text: &str| edit(text, &format!("hpa {own}"), namespace(&scaler.metadata));
+fn suggest_fix(hpa: &HorizontalPodAutoscaler, target: &ObjectRef, reason: &str, detail: &str) -> Option<Fix> {
+    let (hpa_name, flag) = (name(&hpa.metadata), namespace_flag(namespace(&hpa.metadata)));
+    let edit = |text: &str| edit_fix(text, &format!("hpa {hpa_name}"), namespace(&hpa.metadata));
     Some(match reason {
         reasons::SCALING_DISABLED => {
             let (kind, name) = (target.kind.to_lowercase(), &target.name);
@@ -88,7 +89,7 @@ fn way_out(scaler: &HorizontalPodAutoscaler, target: &ObjectRef, reason: &str, s
         reasons::AMBIGUOUS_SELECTOR => Fix::run(
             Remedy::DeleteAutoscaler,
             "delete one of the two",
-            format!("stead delete hpa {own}{flag}"),
+            format!("stead delete hpa {hpa_name}{flag}"),
         ),
         reasons::FAILED_GET_PODS_METRIC
         | reasons::FAILED_GET_OBJECT_METRIC
@@ -97,7 +98,7 @@ fn way_out(scaler: &HorizontalPodAutoscaler, target: &ObjectRef, reason: &str, s
              or use one of type Resource",
         ),
         _ => {
-            let (resource, _) = said.split_once("missing request for ")?.1.split_once(' ')?;
+            let (resource, _) = detail.split_once("missing request for ")?.1.split_once(' ')?;
             format!(
                 "set resources.requests.{resource} for each container in the pod template, or give the metric a \
                  target of type AverageValue"
@@ -107,52 +108,59 @@ fn way_out(scaler: &HorizontalPodAutoscaler, target: &ObjectRef, reason: &str, s
 }
 
 /// How it is when nothing keeps it from its work.
-pub(super) fn standing(scaler: &HorizontalPodAutoscaler) -> String {
-    let target = spoken(&target(scaler));
-    let Some(status) = &scaler.status else { return format!("is about to look at {target}") };
-    let metrics = scaler.spec.metrics.iter().flatten();
+pub(super) fn status_summary(hpa: &HorizontalPodAutoscaler) -> String {
+    let target = display_name(&target(hpa));
+    let Some(status) = &hpa.status else { return format!("is about to look at {target}") };
+    let metrics = hpa.spec.metrics.iter().flatten();
     let current = status.current_metrics.iter().flatten();
-    let told = metrics.zip(current).filter_map(|(wanted, current)| {
-        let (resource, target, current) = match (&wanted.resource, &wanted.container_resource) {
-            (Some(wanted), _) => (&wanted.name, &wanted.target, &current.resource.as_ref()?.current),
-            (_, Some(wanted)) => {
-                (&wanted.name, &wanted.target, &current.container_resource.as_ref()?.current)
+    let summaries = metrics.zip(current).filter_map(|(desired, current)| {
+        let (resource, target, current) = match (&desired.resource, &desired.container_resource) {
+            (Some(desired), _) => (&desired.name, &desired.target, &current.resource.as_ref()?.current),
+            (_, Some(desired)) => {
+                (&desired.name, &desired.target, &current.container_resource.as_ref()?.current)
             }
             _ => return None,
         };
-        Some(format!("; {resource} is at {}", compared(resource, target, current)?))
+        Some(format!("; {resource} is at {}", format_against_target(resource, target, current)?))
     });
-    let (replicas, range) = (status.desired_replicas, range(scaler));
+    let (replicas, range) = (status.desired_replicas, format_range(hpa));
     let pods = if replicas == 1 { "pod" } else { "pods" };
-    format!("keeps {target} at {replicas} {pods} ({range}){}", told.collect::<String>())
+    format!("keeps {target} at {replicas} {pods} ({range}){}", summaries.collect::<String>())
 }
 
-fn compared(resource: &str, target: &MetricTarget, current: &MetricValueStatus) -> Option<String> {
-    if let (Some(wanted), Some(current)) = (target.average_utilization, current.average_utilization) {
-        return Some(format!("{current}% of what the pods request, with {wanted}% as the target"));
+fn format_against_target(
+    resource: &str,
+    target: &MetricTarget,
+    current: &MetricValueStatus,
+) -> Option<String> {
+    if let (Some(desired), Some(current)) = (target.average_utilization, current.average_utilization) {
+        return Some(format!("{current}% of what the pods request, with {desired}% as the target"));
     }
-    let wanted = Quantity::parse(&target.average_value.as_ref()?.0).ok()?;
+    let desired = Quantity::parse(&target.average_value.as_ref()?.0).ok()?;
     let current = &current.average_value.as_ref()?.0;
     let current = match Quantity::parse(current).ok()?.value() {
         // An average has more digits than anybody wants to read.
         bytes if resource == "memory" => format!("{}Mi", bytes / (1 << 20)),
         _ => current.clone(),
     };
-    Some(format!("{current} for each pod, with {wanted} as the target"))
+    Some(format!("{current} for each pod, with {desired} as the target"))
 }
 
-fn range(scaler: &HorizontalPodAutoscaler) -> String {
-    format!("{} to {} allowed", least(&scaler.spec), scaler.spec.max_replicas)
+fn format_range(hpa: &HorizontalPodAutoscaler) -> String {
+    format!("{} to {} allowed", min_replicas(&hpa.spec), hpa.spec.max_replicas)
 }
 
 /// The autoscaler that has set the replicas of this object, in a sentence.
-pub(crate) fn scaled_by(world: &World, kind: &str, home: &str, scaled: &str) -> Option<String> {
-    let mut scalers = world.horizontal_pod_autoscalers.in_namespace(home).filter(|scaler| {
-        let target = &scaler.spec.scale_target_ref;
-        target.kind == kind && target.name == scaled
+pub(crate) fn scaled_by(world: &World, kind: &str, ns: &str, target_name: &str) -> Option<String> {
+    let mut hpas = world.horizontal_pod_autoscalers.in_namespace(ns).filter(|hpa| {
+        let target = &hpa.spec.scale_target_ref;
+        target.kind == kind && target.name == target_name
     });
-    let scaler = scalers.next()?;
-    let status = scaler.status.as_ref().filter(|status| status.last_scale_time.is_some())?;
-    let (own, replicas) = (name(&scaler.metadata), status.desired_replicas);
-    Some(format!("horizontalpodautoscaler/{own} has set its replicas to {replicas} ({})", range(scaler)))
+    let hpa = hpas.next()?;
+    let status = hpa.status.as_ref().filter(|status| status.last_scale_time.is_some())?;
+    let (hpa_name, replicas) = (name(&hpa.metadata), status.desired_replicas);
+    Some(format!(
+        "horizontalpodautoscaler/{hpa_name} has set its replicas to {replicas} ({})",
+        format_range(hpa)
+    ))
 }

@@ -7,17 +7,17 @@
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 
-use super::failure_policy::{Meaning, meaning};
-use super::{View, is_tracked};
+use super::failure_policy::{FailureAction, failure_action};
+use super::{JobView, is_tracked};
 use crate::objects::{annotation, is_terminating};
 use crate::pods::{condition, phase};
 
-const FIRST: SignedDuration = SignedDuration::from_secs(10);
-const LONGEST: SignedDuration = SignedDuration::from_secs(600);
+const INITIAL_BACKOFF: SignedDuration = SignedDuration::from_secs(10);
+const MAX_BACKOFF: SignedDuration = SignedDuration::from_secs(600);
 
 /// The annotations of an indexed job's pod that say how many before it failed.
-const COUNTED: &str = "batch.kubernetes.io/job-index-failure-count";
-const IGNORED: &str = "batch.kubernetes.io/job-index-ignored-failure-count";
+const FAILURE_COUNT_ANNOTATION: &str = "batch.kubernetes.io/job-index-failure-count";
+const IGNORED_FAILURE_COUNT_ANNOTATION: &str = "batch.kubernetes.io/job-index-ignored-failure-count";
 
 /// How many pods of an index failed before one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -31,8 +31,9 @@ pub(super) struct Failures {
 impl Failures {
     /// As a pod's annotations tell it.
     pub(super) fn annotations(self) -> Vec<(&'static str, String)> {
-        let counted = (COUNTED, self.counted.to_string());
-        let ignored = (self.ignored > 0).then(|| (IGNORED, self.ignored.to_string()));
+        let counted = (FAILURE_COUNT_ANNOTATION, self.counted.to_string());
+        let ignored =
+            (self.ignored > 0).then(|| (IGNORED_FAILURE_COUNT_ANNOTATION, self.ignored.to_string()));
         [Some(counted), ignored].into_iter().flatten().collect()
     }
 }
@@ -41,66 +42,76 @@ pub(super) fn failures_before(pod: &Pod) -> Failures {
     let number = |key: &str| {
         annotation(&pod.metadata, key).and_then(|text| text.parse::<i32>().ok()).filter(|count| *count >= 0)
     };
-    Failures { counted: number(COUNTED).unwrap_or(0), ignored: number(IGNORED).unwrap_or(0) }
+    Failures {
+        counted: number(FAILURE_COUNT_ANNOTATION).unwrap_or(0),
+        ignored: number(IGNORED_FAILURE_COUNT_ANNOTATION).unwrap_or(0),
+    }
 }
 
 /// The same for the pod that replaces this one.
-pub(super) fn failures_with(view: &View<'_>, pod: &Pod) -> Failures {
+pub(super) fn failures_including(view: &JobView<'_>, pod: &Pod) -> Failures {
     let before = failures_before(pod);
-    match meaning(view, pod) {
-        Meaning::Ignored => Failures { ignored: before.ignored.saturating_add(1), ..before },
+    match failure_action(view, pod) {
+        FailureAction::Ignore => Failures { ignored: before.ignored.saturating_add(1), ..before },
         _ => Failures { counted: before.counted.saturating_add(1), ..before },
     }
 }
 
-/// How much longer to wait before any pod is made; where each index has a limit of its own, see [`rest_of`].
-pub(super) fn rest(view: &View<'_>) -> SignedDuration {
-    let ended = |in_phase: &'static str| view.pods.iter().copied().filter(move |pod| phase(pod) == in_phase);
-    let last_success = ended("Succeeded").map(ended_at).max();
-    let crashes = ended("Failed").filter(|pod| !is_terminating(&pod.metadata)).map(ended_at);
-    let since: Vec<Timestamp> = crashes.filter(|at| last_success.is_none_or(|last| *at > last)).collect();
-    since.iter().max().map_or(SignedDuration::ZERO, |last| pause(view, since.len(), *last))
+/// How much longer to wait before any pod is made; where each index has a limit of its own, see
+/// [`remaining_for_index`].
+pub(super) fn remaining(view: &JobView<'_>) -> SignedDuration {
+    let pods_in =
+        |in_phase: &'static str| view.pods.iter().copied().filter(move |pod| phase(pod) == in_phase);
+    let last_success = pods_in("Succeeded").map(finished_at).max();
+    let crashes = pods_in("Failed").filter(|pod| !is_terminating(&pod.metadata)).map(finished_at);
+    let recent_failures: Vec<Timestamp> =
+        crashes.filter(|at| last_success.is_none_or(|last| *at > last)).collect();
+    recent_failures
+        .iter()
+        .max()
+        .map_or(SignedDuration::ZERO, |last| remaining_after(view, recent_failures.len(), *last))
 }
 
 /// How much longer to wait before the pod that failed last of an index is replaced.
-pub(super) fn rest_of(view: &View<'_>, failed: &Pod) -> SignedDuration {
+pub(super) fn remaining_for_index(view: &JobView<'_>, failed: &Pod) -> SignedDuration {
     if is_terminating(&failed.metadata) {
         return SignedDuration::ZERO;
     }
     let before = failures_before(failed);
     let count = before.counted.saturating_add(before.ignored).saturating_add(1);
-    pause(view, usize::try_from(count).unwrap_or(1), ended_at(failed))
+    remaining_after(view, usize::try_from(count).unwrap_or(1), finished_at(failed))
 }
 
-fn pause(view: &View<'_>, failures: usize, last: Timestamp) -> SignedDuration {
-    let doubled = u32::try_from(failures.saturating_sub(1)).unwrap_or(u32::MAX).min(10);
-    let whole = (FIRST * (1 << doubled)).min(LONGEST);
-    (whole - view.now.duration_since(last)).max(SignedDuration::ZERO)
+fn remaining_after(view: &JobView<'_>, failures: usize, last: Timestamp) -> SignedDuration {
+    let exponent = u32::try_from(failures.saturating_sub(1)).unwrap_or(u32::MAX).min(10);
+    let backoff = (INITIAL_BACKOFF * (1 << exponent)).min(MAX_BACKOFF);
+    (backoff - view.now.duration_since(last)).max(SignedDuration::ZERO)
 }
 
 /// Of each index that has neither a pod that runs nor an end: the pod that failed last. It keeps its finalizer until it
 /// is replaced, since its successor goes on counting where it ended.
-pub(super) fn last_failed<'w>(view: &View<'w>, index: i32) -> Option<&'w Pod> {
+pub(super) fn last_failed<'w>(view: &JobView<'w>, index: i32) -> Option<&'w Pod> {
     let failed = |pod: &&Pod| is_tracked(pod) && view.has_failed(pod) && view.index(pod) == Some(index);
-    let by = |pod: &&Pod| {
+    let sort_key = |pod: &&Pod| {
         let before = failures_before(pod);
-        (before.counted.saturating_add(before.ignored), ended_at(pod))
+        (before.counted.saturating_add(before.ignored), finished_at(pod))
     };
-    view.pods.iter().copied().filter(failed).max_by_key(by)
+    view.pods.iter().copied().filter(failed).max_by_key(sort_key)
 }
 
 /// When a pod ended, as far as that is known (`getFinishedTime`).
-pub(super) fn ended_at(pod: &Pod) -> Timestamp {
+pub(super) fn finished_at(pod: &Pod) -> Timestamp {
     let statuses = pod.status.as_ref().and_then(|status| status.container_statuses.as_deref());
-    let ends = statuses.unwrap_or_default().iter();
-    let ends: Option<Vec<Timestamp>> =
-        ends.map(|held| Some(held.state.as_ref()?.terminated.as_ref()?.finished_at.as_ref()?.0)).collect();
-    let last = ends.and_then(|ends| ends.into_iter().max());
+    let finish_times = statuses.unwrap_or_default().iter();
+    let finish_times: Option<Vec<Timestamp>> = finish_times
+        .map(|entry| Some(entry.state.as_ref()?.terminated.as_ref()?.finished_at.as_ref()?.0))
+        .collect();
+    let last = finish_times.and_then(|finish_times| finish_times.into_iter().max());
     let unready = || {
-        let held = condition(pod, "Ready").filter(|held| held.status == "False")?;
-        held.last_transition_time.as_ref().map(|time| time.0)
+        let entry = condition(pod, "Ready").filter(|entry| entry.status == "False")?;
+        entry.last_transition_time.as_ref().map(|time| time.0)
     };
-    let made = || pod.metadata.creation_timestamp.as_ref().map(|time| time.0);
-    let deleted = || crate::plan::deleted_since(&pod.metadata);
-    last.or_else(unready).or_else(deleted).or_else(made).unwrap_or_default()
+    let created = || pod.metadata.creation_timestamp.as_ref().map(|time| time.0);
+    let deleted = || crate::plan::deletion_requested_at(&pod.metadata);
+    last.or_else(unready).or_else(deleted).or_else(created).unwrap_or_default()
 }

@@ -6,73 +6,84 @@ use k8s_openapi::api::batch::v1::{
 };
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodCondition};
 
-use super::View;
+use super::JobView;
 use crate::objects::{name, namespace};
 
 /// What is to be done about a failed pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Meaning {
+pub(super) enum FailureAction {
     /// It counts towards the limits.
-    Counts,
+    Count,
     /// It does not, and is replaced.
-    Ignored,
+    Ignore,
     /// Its index has failed, and is not tried again.
-    FailsIndex,
+    FailIndex,
     /// The whole job has failed, for this reason.
-    FailsJob(String),
+    FailJob(String),
 }
 
 /// The first rule that fits decides.
-pub(super) fn meaning(view: &View<'_>, pod: &Pod) -> Meaning {
+pub(super) fn failure_action(view: &JobView<'_>, pod: &Pod) -> FailureAction {
     let rules = view.spec.pod_failure_policy.iter().flat_map(|policy| &policy.rules);
-    let fitting = rules.enumerate().find_map(|(number, rule)| Some((number, rule, why(rule, pod)?)));
-    let Some((number, rule, why)) = fitting else { return Meaning::Counts };
+    let first_match = rules.enumerate().find_map(|(index, rule)| Some((index, rule, match_rule(rule, pod)?)));
+    let Some((index, rule, matched)) = first_match else { return FailureAction::Count };
     match rule.action.as_str() {
-        "Ignore" => Meaning::Ignored,
-        "FailIndex" => Meaning::FailsIndex,
+        "Ignore" => FailureAction::Ignore,
+        "FailIndex" => FailureAction::FailIndex,
         "FailJob" => {
-            let (home, own) = (namespace(&pod.metadata), name(&pod.metadata));
-            let rule = format!("matching FailJob rule at index {number}");
-            Meaning::FailsJob(match why {
-                Fit::ExitCode(container, code) => {
-                    format!("Container {container} for pod {home}/{own} failed with exit code {code} {rule}")
+            let (ns, pod_name) = (namespace(&pod.metadata), name(&pod.metadata));
+            let rule = format!("matching FailJob rule at index {index}");
+            FailureAction::FailJob(match matched {
+                RuleMatch::ExitCode(container, code) => {
+                    format!(
+                        "Container {container} for pod {ns}/{pod_name} failed with exit code {code} {rule}"
+                    )
                 }
-                Fit::Condition(condition) => format!("Pod {home}/{own} has condition {condition} {rule}"),
+                RuleMatch::Condition(condition) => {
+                    format!("Pod {ns}/{pod_name} has condition {condition} {rule}")
+                }
             })
         }
-        _ => Meaning::Counts,
+        _ => FailureAction::Count,
     }
 }
 
 /// What of a pod a rule speaks of.
-enum Fit<'p> {
+enum RuleMatch<'p> {
     ExitCode(&'p str, i32),
     Condition(&'p str),
 }
 
-fn why<'p>(rule: &PodFailurePolicyRule, pod: &'p Pod) -> Option<Fit<'p>> {
+fn match_rule<'p>(rule: &PodFailurePolicyRule, pod: &'p Pod) -> Option<RuleMatch<'p>> {
     let status = pod.status.as_ref()?;
     if let Some(codes) = &rule.on_exit_codes {
         let containers = status.container_statuses.iter().flatten();
         let mut all = containers.chain(status.init_container_statuses.iter().flatten());
         return all.find_map(|container| {
-            let code = exit_code(container).filter(|code| speaks_of(codes, &container.name, *code))?;
-            Some(Fit::ExitCode(&container.name, code))
+            let code =
+                exit_code(container).filter(|code| matches_exit_code(codes, &container.name, *code))?;
+            Some(RuleMatch::ExitCode(&container.name, code))
         });
     }
     let patterns = rule.on_pod_conditions.as_deref().unwrap_or_default();
-    let is_meant = |held: &&PodCondition| {
-        let status = |pattern: &Pattern| pattern.status.as_deref().unwrap_or("True") == held.status;
-        patterns.iter().any(|pattern| pattern.type_ == held.type_ && status(pattern))
+    let matches = |condition: &&PodCondition| {
+        let status = |pattern: &Pattern| pattern.status.as_deref().unwrap_or("True") == condition.status;
+        patterns.iter().any(|pattern| pattern.type_ == condition.type_ && status(pattern))
     };
-    status.conditions.iter().flatten().find(is_meant).map(|held| Fit::Condition(&held.type_))
+    status.conditions.iter().flatten().find(matches).map(|condition| RuleMatch::Condition(&condition.type_))
 }
 
 fn exit_code(container: &ContainerStatus) -> Option<i32> {
-    container.state.as_ref()?.terminated.as_ref().map(|ended| ended.exit_code).filter(|code| *code != 0)
+    container
+        .state
+        .as_ref()?
+        .terminated
+        .as_ref()
+        .map(|terminated| terminated.exit_code)
+        .filter(|code| *code != 0)
 }
 
-fn speaks_of(codes: &PodFailurePolicyOnExitCodesRequirement, container: &str, code: i32) -> bool {
+fn matches_exit_code(codes: &PodFailurePolicyOnExitCodesRequirement, container: &str, code: i32) -> bool {
     let is_listed = codes.values.contains(&code);
     codes.container_name.as_deref().is_none_or(|named| named == container)
         && match codes.operator.as_str() {

@@ -15,26 +15,26 @@ impl Indexes {
             Some((first.parse::<i32>().ok()?, last.parse::<i32>().ok()?.min(completions - 1)))
         };
         let ranges = text.split(',').filter_map(range).filter(|(first, last)| 0 <= *first && first <= last);
-        Self(ranges.collect()).in_order()
+        Self(ranges.collect()).normalized()
     }
 
     /// The same with these besides.
-    pub(super) fn with(&self, more: impl IntoIterator<Item = i32>) -> Self {
-        let more = more.into_iter().map(|index| (index, index));
-        Self(self.0.iter().copied().chain(more).collect()).in_order()
+    pub(super) fn with(&self, extra: impl IntoIterator<Item = i32>) -> Self {
+        let extra = extra.into_iter().map(|index| (index, index));
+        Self(self.0.iter().copied().chain(extra).collect()).normalized()
     }
 
     /// All that is in one of the two.
-    pub(super) fn and(&self, others: &Self) -> Self {
-        Self([&self.0[..], &others.0[..]].concat()).in_order()
+    pub(super) fn union(&self, others: &Self) -> Self {
+        Self([&self.0[..], &others.0[..]].concat()).normalized()
     }
 
-    fn in_order(mut self) -> Self {
+    fn normalized(mut self) -> Self {
         self.0.sort_unstable();
-        self.0.dedup_by(|next, held| {
-            let touches = next.0 <= held.1.saturating_add(1);
+        self.0.dedup_by(|next, previous| {
+            let touches = next.0 <= previous.1.saturating_add(1);
             if touches {
-                held.1 = held.1.max(next.1);
+                previous.1 = previous.1.max(next.1);
             }
             touches
         });
@@ -47,15 +47,15 @@ impl Indexes {
     }
 
     /// Whether this one is among them.
-    pub(super) fn has(&self, index: i32) -> bool {
+    pub(super) fn contains(&self, index: i32) -> bool {
         let after = self.0.partition_point(|(first, _)| *first <= index);
         after.checked_sub(1).is_some_and(|at| index <= self.0[at].1)
     }
 
     /// How many are in both.
-    pub(super) fn common(&self, others: &Self) -> i32 {
+    pub(super) fn intersection_count(&self, others: &Self) -> i32 {
         // What is in both is counted twice, and once in all together.
-        self.count() + others.count() - self.and(others).count()
+        self.count() + others.count() - self.union(others).count()
     }
 
     /// Those below `completions` that are missing, the lowest first.
@@ -68,8 +68,8 @@ impl Indexes {
 
 impl fmt::Display for Indexes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (place, (first, last)) in self.0.iter().enumerate() {
-            let comma = if place == 0 { "" } else { "," };
+        for (position, (first, last)) in self.0.iter().enumerate() {
+            let comma = if position == 0 { "" } else { "," };
             match last - first {
                 0 => write!(f, "{comma}{first}")?,
                 1 => write!(f, "{comma}{first},{last}")?,
@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn indexes_are_written_as_short_as_upstream_writes_them() {
+    fn indexes_are_formatted_like_upstream() {
         let check = |text: &str, completions: i32, expect: &str| {
             assert_eq!(Indexes::parse(text, completions).to_string(), expect, "{text:?} of {completions}");
         };
@@ -108,15 +108,15 @@ mod tests {
         fn indexes_are_a_set(
             one in prop::collection::btree_set(0_i32..20, 0..12), other in prop::collection::btree_set(0_i32..20, 0..12)
         ) {
-            let of = |set: &BTreeSet<i32>| Indexes::default().with(set.iter().copied());
-            let (left, right) = (of(&one), of(&other));
+            let build = |set: &BTreeSet<i32>| Indexes::default().with(set.iter().copied());
+            let (left, right) = (build(&one), build(&other));
             let count = |count: usize| i32::try_from(count).unwrap();
             prop_assert_eq!(left.count(), count(one.len()));
-            prop_assert_eq!(left.common(&right), count(one.intersection(&other).count()));
-            prop_assert_eq!(left.and(&right), of(&one.union(&other).copied().collect()));
+            prop_assert_eq!(left.intersection_count(&right), count(one.intersection(&other).count()));
+            prop_assert_eq!(left.union(&right), build(&one.union(&other).copied().collect()));
             prop_assert_eq!(&Indexes::parse(&left.to_string(), 20), &left);
             for index in -1..21 {
-                prop_assert_eq!(left.has(index), one.contains(&index));
+                prop_assert_eq!(left.contains(index), one.contains(&index));
             }
             let missing: Vec<i32> = (0..15).filter(|index| !one.contains(index)).collect();
             prop_assert_eq!(left.missing(15).collect::<Vec<_>>(), missing);

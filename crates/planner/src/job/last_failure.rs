@@ -11,8 +11,8 @@ use k8s_openapi::api::core::v1::{ContainerStateTerminated, Pod};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::verdict::Verdict;
-use super::{TRACKING, View};
+use super::outcome::JobOutcome;
+use super::{JobView, TRACKING_FINALIZER};
 use crate::objects::{annotation, guarded_patch, is_terminating, name, remove_finalizer, uid};
 use crate::plan::Plan;
 use crate::pods::{container_statuses, is_terminal};
@@ -47,7 +47,7 @@ pub(crate) struct Exit {
 
 impl LastFailure {
     /// Returns the failure that was recorded for this Job.
-    pub(crate) fn of(job: &Job) -> Option<Self> {
+    pub(crate) fn from_job(job: &Job) -> Option<Self> {
         let failure: Self = serde_json::from_str(annotation(&job.metadata, ANNOTATION)?).ok()?;
         (failure.job_uid == uid(&job.metadata)).then_some(failure)
     }
@@ -55,11 +55,11 @@ impl LastFailure {
 
 /// Removes the pod to record from those that are about to lose their finalizer: the one with the most restarts.
 pub(super) fn take_pod<'w>(
-    view: &View<'_>,
-    verdict: Option<&Verdict>,
+    view: &JobView<'_>,
+    outcome: Option<&JobOutcome>,
     counted: &mut Vec<&'w Pod>,
 ) -> Option<&'w Pod> {
-    if verdict?.is_success || view.is_going || LastFailure::of(view.job).is_some() {
+    if outcome?.is_success || view.is_deleting || LastFailure::from_job(view.job).is_some() {
         return None;
     }
     let restarts =
@@ -70,7 +70,7 @@ pub(super) fn take_pod<'w>(
 }
 
 /// Releases and records the pod once it has terminated or its node has failed to report in time.
-pub(super) fn do_plan_record(view: &View<'_>, pod: &Pod, plan: &mut Plan) {
+pub(super) fn do_plan_record(view: &JobView<'_>, pod: &Pod, plan: &mut Plan) {
     let overdue =
         pod.metadata.deletion_timestamp.as_ref().map_or(STATUS_TIMEOUT, |end| view.now.duration_since(end.0));
     if !is_terminal(pod) && overdue < STATUS_TIMEOUT {
@@ -81,7 +81,7 @@ pub(super) fn do_plan_record(view: &View<'_>, pod: &Pod, plan: &mut Plan) {
         LastFailure { job_uid: job_uid.to_owned(), pod: name(&pod.metadata).to_owned(), exits: exits(pod) };
     let patch = json!({"metadata": {"annotations": {ANNOTATION: json!(failure).to_string()}}});
     // In this order, an admission rule that rejects the annotation cannot keep the Job from finishing.
-    plan.actions.push(remove_finalizer(pod, TRACKING));
+    plan.actions.push(remove_finalizer(pod, TRACKING_FINALIZER));
     plan.actions.push(guarded_patch(view.job, patch));
 }
 

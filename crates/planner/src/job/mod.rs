@@ -6,14 +6,14 @@
 //! succeeded.
 
 mod backoff;
+mod counts;
 mod failure_policy;
 mod indexes;
 mod last_failure;
+mod orphan_pods;
+mod outcome;
 mod pods;
 mod status;
-mod strays;
-mod tally;
-mod verdict;
 
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{Job, JobCondition, JobSpec, JobStatus};
@@ -21,9 +21,10 @@ use k8s_openapi::api::core::v1::Pod;
 
 use crate::Planner;
 use crate::check;
-use crate::controller_ref::Claims;
+use crate::controller_ref::OwnedObjects;
 use crate::objects::{
-    annotation, controller_of, has_finalizer, is_going, is_terminating, name, namespace, selector,
+    annotation, controller_of, has_finalizer, is_self_or_namespace_terminating, is_terminating, name,
+    namespace, selector,
 };
 use crate::plan::Plan;
 use crate::pods::{is_terminal, phase};
@@ -49,11 +50,11 @@ pub mod reasons {
 }
 
 /// The finalizer of a pod that its job has not counted yet.
-pub(crate) const TRACKING: &str = "batch.kubernetes.io/job-tracking";
+pub(crate) const TRACKING_FINALIZER: &str = "batch.kubernetes.io/job-tracking";
 /// The annotation and the label of a pod that say which index it is for.
 pub(crate) const COMPLETION_INDEX: &str = "batch.kubernetes.io/job-completion-index";
 /// What `spec.managedBy` says where it is us.
-const MANAGER: &str = "kubernetes.io/job-controller";
+const CONTROLLER_NAME: &str = "kubernetes.io/job-controller";
 
 /// The Job controller.
 pub struct JobPlanner;
@@ -74,21 +75,23 @@ impl Planner for JobPlanner {
     fn keys(&self, world: &World, object: &Object) -> Vec<Key> {
         match object {
             Object::Job(job) => {
-                let mut keys = vec![Key::of(&job.metadata)];
-                keys.extend(strays::of(world, job));
+                let mut keys = vec![Key::from_meta(&job.metadata)];
+                keys.extend(orphan_pods::keys_for_job(world, job));
                 keys
             }
             Object::Pod(pod) => match controller_of(&pod.metadata) {
                 Some(owner) if owner.kind == "Job" => {
                     let key = Key::new(namespace(&pod.metadata), &owner.name);
-                    strays::key(world, pod).into_iter().chain([key]).collect()
+                    orphan_pods::key(world, pod).into_iter().chain([key]).collect()
                 }
                 Some(_) => Vec::new(),
-                None => strays::key(world, pod).into_iter().chain(jobs_that_select(world, pod)).collect(),
+                None => {
+                    orphan_pods::key(world, pod).into_iter().chain(jobs_that_select(world, pod)).collect()
+                }
             },
-            Object::Namespace(home) => {
-                let jobs = world.jobs.in_namespace(name(&home.metadata));
-                jobs.map(|job| Key::of(&job.metadata)).collect()
+            Object::Namespace(ns) => {
+                let jobs = world.jobs.in_namespace(name(&ns.metadata));
+                jobs.map(|job| Key::from_meta(&job.metadata)).collect()
             }
             _ => Vec::new(),
         }
@@ -96,13 +99,13 @@ impl Planner for JobPlanner {
 
     fn plan(&self, world: &World, key: &Key, now: Timestamp) -> Plan {
         let mut plan = Plan::default();
-        if let Some(pod) = strays::pod(world, key) {
-            plan.actions.extend(strays::let_go(world, pod));
+        if let Some(pod) = orphan_pods::pod(world, key) {
+            plan.actions.extend(orphan_pods::release(world, pod));
             return plan;
         }
         let Some(job) = world.jobs.get(&key.namespace, &key.name) else { return plan };
         let Some(spec) = job.spec.clone() else { return plan };
-        if let Some(manager) = managed_by_others(&spec) {
+        if let Some(manager) = external_manager(&spec) {
             plan.wait(&**job, &**job, reasons::MANAGED_BY_OTHERS, format!("it is left to {manager}"));
             return plan;
         }
@@ -112,14 +115,19 @@ impl Planner for JobPlanner {
         }
         let pods = world.pods.controlled_by(&job.metadata).map(|(pod, _)| pod);
         let pods = pods.chain(world.pods.uncontrolled(&key.namespace));
-        let claims = Claims::of(&job.metadata, &selector(&spec.selector), pods, is_terminal_or_going);
-        let is_going = is_going(world, &job.metadata);
-        if !is_going && claims.do_plan_tracked(&**job, TRACKING, &mut plan) {
+        let owned = OwnedObjects::classify(
+            &job.metadata,
+            &selector(&spec.selector),
+            pods,
+            is_terminal_or_terminating,
+        );
+        let is_deleting = is_self_or_namespace_terminating(world, &job.metadata);
+        if !is_deleting && owned.do_plan_with_finalizer(&**job, TRACKING_FINALIZER, &mut plan) {
             return plan;
         }
         let status = job.status.clone().unwrap_or_default();
-        let view = View { job, spec, status, pods: claims.kept, is_going, now };
-        plan_view(&view, &mut plan);
+        let view = JobView { job, spec, status, pods: owned.owned, is_deleting, now };
+        plan_job(&view, &mut plan);
         debug_assert_eq!(check::jobs::violations(world, key, &plan), Vec::<String>::new());
         plan
     }
@@ -128,7 +136,7 @@ impl Planner for JobPlanner {
         check::jobs::violations(world, key, plan)
     }
 
-    fn standing(&self, _world: &World, object: &Object, _now: Timestamp) -> Option<String> {
+    fn status_summary(&self, _world: &World, object: &Object, _now: Timestamp) -> Option<String> {
         let Object::Job(job) = object else { return None };
         let succeeded = job.status.as_ref().and_then(|status| status.succeeded).unwrap_or(0);
         let pods = if succeeded == 1 { "pod has" } else { "pods have" };
@@ -137,7 +145,7 @@ impl Planner for JobPlanner {
 }
 
 /// A job and what belongs to it.
-struct View<'w> {
+struct JobView<'w> {
     job: &'w Job,
     spec: JobSpec,
     /// As it was written last.
@@ -145,11 +153,11 @@ struct View<'w> {
     /// All its pods, also those that have ended or are on their way out.
     pods: Vec<&'w Pod>,
     /// Whether the job, or its namespace, is being deleted.
-    is_going: bool,
+    is_deleting: bool,
     now: Timestamp,
 }
 
-impl<'w> View<'w> {
+impl<'w> JobView<'w> {
     /// The pods that run or will (`FilterActivePods`).
     fn active(&self) -> impl Iterator<Item = &'w Pod> {
         self.pods.iter().copied().filter(|pod| is_active(pod))
@@ -165,31 +173,32 @@ impl<'w> View<'w> {
     }
 
     /// How many indexes there are; `None` when pods have none.
-    fn indexes(&self) -> Option<i32> {
+    fn index_count(&self) -> Option<i32> {
         let is_indexed = self.spec.completion_mode.as_deref() == Some("Indexed");
         self.spec.completions.filter(|_| is_indexed)
     }
 
     /// The pod's index, if it is one that the job has.
     fn index(&self, pod: &Pod) -> Option<i32> {
-        index(pod).filter(|index| self.indexes().is_some_and(|completions| *index < completions))
+        index(pod).filter(|index| self.index_count().is_some_and(|completions| *index < completions))
     }
 
     /// How often a pod of an index may fail, where each index has a limit of its own.
     fn limit_per_index(&self) -> Option<i32> {
-        self.spec.backoff_limit_per_index.filter(|_| self.indexes().is_some())
+        self.spec.backoff_limit_per_index.filter(|_| self.index_count().is_some())
     }
 
     /// Whether a pod that is being deleted is replaced only when it has ended (`onlyReplaceFailedPods`).
-    fn waits_for_ends(&self) -> bool {
+    fn replaces_only_failed(&self) -> bool {
         self.spec.pod_replacement_policy.as_deref() == Some("Failed")
             || self.spec.pod_failure_policy.is_some()
     }
 
     /// Whether the pod has failed. One that is being deleted may never get to say so.
     fn has_failed(&self, pod: &Pod) -> bool {
-        let is_lost = is_terminating(&pod.metadata) && !self.waits_for_ends() && phase(pod) != "Succeeded";
-        phase(pod) == "Failed" || is_lost
+        let is_deleted =
+            is_terminating(&pod.metadata) && !self.replaces_only_failed() && phase(pod) != "Succeeded";
+        phase(pod) == "Failed" || is_deleted
     }
 
     /// The job's condition of this type, if it is True.
@@ -198,33 +207,33 @@ impl<'w> View<'w> {
     }
 }
 
-fn plan_view(view: &View<'_>, plan: &mut Plan) {
-    let tally = tally::Tally::of(view);
-    let verdict = verdict::verdict(view, &tally);
+fn plan_job(view: &JobView<'_>, plan: &mut Plan) {
+    let counts = counts::PodCounts::compute(view);
+    let outcome = outcome::decide(view, &counts);
     // First: what is to be known of a pod is written down before it is let go.
-    status::do_plan_status(view, &tally, verdict.as_ref(), plan);
-    if view.is_going {
+    status::do_plan_status(view, &counts, outcome.as_ref(), plan);
+    if view.is_deleting {
         plan.wait(view.job, view.job, reasons::BEING_DELETED, "it is being deleted".to_owned());
         return;
     }
-    match &verdict {
-        Some(verdict) => pods::end_all(view, verdict, plan),
-        None => pods::do_plan_pods(view, &tally, plan),
+    match &outcome {
+        Some(outcome) => pods::delete_active(view, outcome, plan),
+        None => pods::do_plan_pods(view, &counts, plan),
     }
-    status::wait(view, plan);
+    status::report_waits(view, plan);
 }
 
 /// Whether the pod counts: it has not ended, and nobody asked it to.
 fn is_active(pod: &Pod) -> bool {
-    !is_terminal_or_going(pod)
+    !is_terminal_or_terminating(pod)
 }
 
-fn is_terminal_or_going(pod: &Pod) -> bool {
+fn is_terminal_or_terminating(pod: &Pod) -> bool {
     is_terminal(pod) || is_terminating(&pod.metadata)
 }
 
 fn is_tracked(pod: &Pod) -> bool {
-    has_finalizer(&pod.metadata, TRACKING)
+    has_finalizer(&pod.metadata, TRACKING_FINALIZER)
 }
 
 /// The index that a pod says it is for.
@@ -235,24 +244,24 @@ fn index(pod: &Pod) -> Option<i32> {
 /// The condition of this type, if it is True.
 pub(crate) fn condition<'j>(job: &'j Job, kind: &str) -> Option<&'j JobCondition> {
     let mut conditions = job.status.as_ref()?.conditions.iter().flatten();
-    conditions.find(|held| held.type_ == kind && held.status == "True")
+    conditions.find(|existing| existing.type_ == kind && existing.status == "True")
 }
 
 /// `Complete` or `Failed`, once a job is one of these for good.
 pub(crate) fn finished(job: &Job) -> Option<&'static str> {
-    ["Complete", "Failed"].into_iter().find(|end| condition(job, end).is_some())
+    ["Complete", "Failed"].into_iter().find(|kind| condition(job, kind).is_some())
 }
 
-fn managed_by_others(spec: &JobSpec) -> Option<&str> {
-    spec.managed_by.as_deref().filter(|manager| *manager != MANAGER)
+fn external_manager(spec: &JobSpec) -> Option<&str> {
+    spec.managed_by.as_deref().filter(|manager| *manager != CONTROLLER_NAME)
 }
 
 /// The jobs that may take a pod that nobody manages.
 fn jobs_that_select(world: &World, pod: &Pod) -> Vec<Key> {
-    let takes = |job: &Job| {
+    let can_adopt = |job: &Job| {
         let selects = |spec: &JobSpec| selector(&spec.selector).matches(&pod.metadata.labels);
         finished(job).is_none() && !is_terminating(&job.metadata) && job.spec.as_ref().is_some_and(selects)
     };
     let jobs = world.jobs.in_namespace(namespace(&pod.metadata));
-    jobs.filter(|job| takes(job)).map(|job| Key::of(&job.metadata)).collect()
+    jobs.filter(|job| can_adopt(job)).map(|job| Key::from_meta(&job.metadata)).collect()
 }

@@ -6,135 +6,143 @@ use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{Container, EnvVar, EnvVarSource, ObjectFieldSelector, Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use super::tally::{Tally, uncounted};
-use super::verdict::Verdict;
-use super::{COMPLETION_INDEX, TRACKING, View, backoff, is_tracked, reasons};
-use crate::names::Names;
+use super::counts::{PodCounts, uncounted};
+use super::outcome::JobOutcome;
+use super::{COMPLETION_INDEX, JobView, TRACKING_FINALIZER, backoff, is_tracked, reasons};
+use crate::names::NameSequence;
 use crate::numbers;
 use crate::objects::{controller_ref, delete, name, remove_finalizer, uid};
 use crate::plan::{Action, Plan};
-use crate::replica_set::least_missed_first;
+use crate::replica_set::sort_for_deletion;
 use crate::world::{object_ref, to_value};
 
 /// How many pods one plan makes or deletes at most; the next plan goes on from there (`MaxPodCreateDeletePerSync`).
-const BURST: usize = 500;
+const MAX_PODS_PER_SYNC: usize = 500;
 /// The variable that tells containers the index of their pod.
 const INDEX_VARIABLE: &str = "JOB_COMPLETION_INDEX";
 
 /// Ends all pods of a job that has come to its end. They fail with it; where it has succeeded nobody counts them.
-pub(super) fn end_all(view: &View<'_>, verdict: &Verdict, plan: &mut Plan) {
-    if verdict.is_success {
-        return dismiss(view, view.active().collect(), plan);
+pub(super) fn delete_active(view: &JobView<'_>, outcome: &JobOutcome, plan: &mut Plan) {
+    if outcome.is_success {
+        return delete_uncounted(view, view.active().collect(), plan);
     }
-    view.active().take(BURST).for_each(|pod| end(view, pod, plan));
+    view.active().take(MAX_PODS_PER_SYNC).for_each(|pod| delete_pod(view, pod, plan));
 }
 
-fn end(view: &View<'_>, pod: &Pod, plan: &mut Plan) {
+fn delete_pod(view: &JobView<'_>, pod: &Pod, plan: &mut Plan) {
     plan.actions.push(delete(pod));
-    let (about, pod) = (object_ref(view.job), name(&pod.metadata));
-    plan.record_write(&about, "Delete", format!("Deleted pod: {pod}"), format!("Error deleting: {pod}"));
+    let (involved_object, pod) = (object_ref(view.job), name(&pod.metadata));
+    plan.record_write(
+        &involved_object,
+        "Delete",
+        format!("Deleted pod: {pod}"),
+        format!("Error deleting: {pod}"),
+    );
 }
 
 /// Deletes pods that the job does not want, and that have not failed by that.
-fn dismiss(view: &View<'_>, pods: Vec<&Pod>, plan: &mut Plan) {
-    for pod in pods.into_iter().take(BURST) {
+fn delete_uncounted(view: &JobView<'_>, pods: Vec<&Pod>, plan: &mut Plan) {
+    for pod in pods.into_iter().take(MAX_PODS_PER_SYNC) {
         if is_tracked(pod) {
-            plan.actions.push(remove_finalizer(pod, TRACKING));
+            plan.actions.push(remove_finalizer(pod, TRACKING_FINALIZER));
         }
-        end(view, pod, plan);
+        delete_pod(view, pod, plan);
     }
 }
 
 /// Deletes what is too much, or makes what is missing.
-pub(super) fn do_plan_pods(view: &View<'_>, tally: &Tally, plan: &mut Plan) {
+pub(super) fn do_plan_pods(view: &JobView<'_>, counts: &PodCounts, plan: &mut Plan) {
     let active: Vec<&Pod> = view.active().collect();
     if view.is_suspended() {
-        return dismiss(view, active, plan);
+        return delete_uncounted(view, active, plan);
     }
-    let wanted = wanted(view, tally, active.len());
-    let surplus = surplus(view, active.clone(), wanted);
+    let desired = desired_active(view, counts, active.len());
+    let surplus = excess_pods(view, active.clone(), desired);
     if !surplus.is_empty() {
-        return dismiss(view, surplus, plan);
+        return delete_uncounted(view, surplus, plan);
     }
-    let leaving = if view.waits_for_ends() { view.terminating().count() } else { 0 };
-    let missing = wanted.saturating_sub(active.len() + leaving).min(BURST);
+    let terminating = if view.replaces_only_failed() { view.terminating().count() } else { 0 };
+    let missing = desired.saturating_sub(active.len() + terminating).min(MAX_PODS_PER_SYNC);
     if missing == 0 {
         return;
     }
-    let (numbers, rest) = match (view.indexes(), view.limit_per_index()) {
-        (_, None) if backoff::rest(view).is_positive() => (Vec::new(), backoff::rest(view)),
+    let (indexes, delay) = match (view.index_count(), view.limit_per_index()) {
+        (_, None) if backoff::remaining(view).is_positive() => (Vec::new(), backoff::remaining(view)),
         (None, _) => (vec![None; missing], SignedDuration::ZERO),
-        (Some(all), None) => {
-            (due(view, tally, all, missing).into_iter().map(Some).collect(), SignedDuration::ZERO)
+        (Some(completions), None) => (
+            pending_indexes(view, counts, completions, missing).into_iter().map(Some).collect(),
+            SignedDuration::ZERO,
+        ),
+        (Some(completions), Some(_)) => {
+            indexes_past_backoff(view, pending_indexes(view, counts, completions, missing))
         }
-        (Some(all), Some(_)) => due_now(view, due(view, tally, all, missing)),
     };
-    make(view, &numbers, plan);
-    if rest.is_positive() {
-        plan.requeue(rest);
-        let message = format!("it makes the next pod in {} s, since one has failed", rest.as_secs().max(1));
+    create_pods(view, &indexes, plan);
+    if delay.is_positive() {
+        plan.requeue(delay);
+        let message = format!("it makes the next pod in {} s, since one has failed", delay.as_secs().max(1));
         plan.wait_since(None, view.job, view.job, reasons::BACKING_OFF, message);
     }
 }
 
 /// How many pods are to run now.
-fn wanted(view: &View<'_>, tally: &Tally, active: usize) -> usize {
+fn desired_active(view: &JobView<'_>, counts: &PodCounts, active: usize) -> usize {
     let parallelism = view.spec.parallelism.unwrap_or(1);
-    let wanted = match view.spec.completions {
+    let desired = match view.spec.completions {
         // Once one has succeeded, the others run on, and none is made any more.
-        None if tally.succeeded > 0 => return active,
+        None if counts.succeeded > 0 => return active,
         None => parallelism,
-        Some(completions) => parallelism.min(completions.saturating_sub(tally.succeeded)),
+        Some(completions) => parallelism.min(completions.saturating_sub(counts.succeeded)),
     };
-    usize::try_from(wanted).unwrap_or(0)
+    usize::try_from(desired).unwrap_or(0)
 }
 
 /// The pods that are too many. Those are among them that nobody would count, as their deletion was begun and not
 /// finished, and of an indexed job those without an index of their own.
-fn surplus<'w>(view: &View<'w>, active: Vec<&'w Pod>, wanted: usize) -> Vec<&'w Pod> {
-    let mut ranked = least_missed_first(active, view.now);
+fn excess_pods<'w>(view: &JobView<'w>, active: Vec<&'w Pod>, desired: usize) -> Vec<&'w Pod> {
+    let mut ranked = sort_for_deletion(active, view.now);
     // Of two for one index the one that would be missed more stays.
     ranked.reverse();
     let mut seen = BTreeSet::new();
-    let is_own = |pod: &&Pod| {
+    let should_keep = |pod: &&Pod| {
         let index = view.index(pod);
-        is_tracked(pod) && (view.indexes().is_none() || index.is_some_and(|index| seen.insert(index)))
+        is_tracked(pod) && (view.index_count().is_none() || index.is_some_and(|index| seen.insert(index)))
     };
-    let (mut own, mut surplus): (Vec<&Pod>, Vec<&Pod>) = ranked.into_iter().partition(is_own);
-    surplus.extend(own.drain(wanted.min(own.len())..));
+    let (mut kept, mut surplus): (Vec<&Pod>, Vec<&Pod>) = ranked.into_iter().partition(should_keep);
+    surplus.extend(kept.drain(desired.min(kept.len())..));
     surplus
 }
 
-/// The first `most` indexes that have neither an end nor a pod.
-fn due(view: &View<'_>, tally: &Tally, completions: i32, most: usize) -> Vec<i32> {
-    let leaving = view.terminating().filter(|_| view.waits_for_ends());
-    let taken = view.active().chain(leaving).filter_map(|pod| view.index(pod));
-    let mut taken = tally.succeeded_indexes.with(taken);
-    if let Some(failed) = &tally.failed_indexes {
-        taken = taken.and(failed);
+/// The first `limit` indexes that have neither an end nor a pod.
+fn pending_indexes(view: &JobView<'_>, counts: &PodCounts, completions: i32, limit: usize) -> Vec<i32> {
+    let terminating = view.terminating().filter(|_| view.replaces_only_failed());
+    let taken = view.active().chain(terminating).filter_map(|pod| view.index(pod));
+    let mut taken = counts.succeeded_indexes.with(taken);
+    if let Some(failed) = &counts.failed_indexes {
+        taken = taken.union(failed);
     }
-    taken.missing(completions).take(most).collect()
+    taken.missing(completions).take(limit).collect()
 }
 
 /// Those of them whose last pod did not fail just now, and how long the first of the others waits.
-fn due_now(view: &View<'_>, due: Vec<i32>) -> (Vec<Option<i32>>, SignedDuration) {
-    let (mut now, mut rest) = (Vec::new(), None);
-    for index in due {
-        match backoff::last_failed(view, index).map(|pod| backoff::rest_of(view, pod)) {
-            Some(wait) if wait.is_positive() => rest = Some(rest.map_or(wait, |rest| wait.min(rest))),
-            _ => now.push(Some(index)),
+fn indexes_past_backoff(view: &JobView<'_>, pending: Vec<i32>) -> (Vec<Option<i32>>, SignedDuration) {
+    let (mut ready, mut delay) = (Vec::new(), None);
+    for index in pending {
+        match backoff::last_failed(view, index).map(|pod| backoff::remaining_for_index(view, pod)) {
+            Some(wait) if wait.is_positive() => delay = Some(delay.map_or(wait, |delay| wait.min(delay))),
+            _ => ready.push(Some(index)),
         }
     }
-    (now, rest.unwrap_or_default())
+    (ready, delay.unwrap_or_default())
 }
 
 /// Makes pods for these indexes, or without one.
-fn make(view: &View<'_>, indexes: &[Option<i32>], plan: &mut Plan) {
-    let mut families: BTreeMap<Option<i32>, (Names, u64)> = BTreeMap::new();
+fn create_pods(view: &JobView<'_>, indexes: &[Option<i32>], plan: &mut Plan) {
+    let mut name_sequences: BTreeMap<Option<i32>, (NameSequence, u64)> = BTreeMap::new();
     for index in indexes {
-        let (names, next) = families.entry(*index).or_insert_with(|| {
-            let end = index.map_or_else(|| "-".to_owned(), |index| format!("-{index}-"));
-            let names = Names::of(&view.job.metadata, &end, "");
+        let (names, next) = name_sequences.entry(*index).or_insert_with(|| {
+            let separator = index.map_or_else(|| "-".to_owned(), |index| format!("-{index}-"));
+            let names = NameSequence::for_owner(&view.job.metadata, &separator, "");
             let next = next_number(view, &names, *index);
             (names, next)
         });
@@ -142,47 +150,48 @@ fn make(view: &View<'_>, indexes: &[Option<i32>], plan: &mut Plan) {
         *next += 1;
         let name = name(&pod.metadata).to_owned();
         plan.actions.push(Action::Create(to_value(&pod)));
-        let done = format!("Created pod: {name}");
-        plan.record_write(&object_ref(view.job), "Create", done, "Error creating".to_owned());
+        let message = format!("Created pod: {name}");
+        plan.record_write(&object_ref(view.job), "Create", message, "Error creating".to_owned());
     }
 }
 
 /// The number that no pod of this family ever had: more than those that are known have, and no fewer than there ever
 /// were, as pods that are gone are in the status.
-fn next_number(view: &View<'_>, names: &Names, index: Option<i32>) -> u64 {
-    let known = view.pods.iter().filter_map(|pod| names.number(name(&pod.metadata))).max();
-    let told = uncounted(view);
+fn next_number(view: &JobView<'_>, names: &NameSequence, index: Option<i32>) -> u64 {
+    let highest = view.pods.iter().filter_map(|pod| names.number(name(&pod.metadata))).max();
+    let uncounted_uids = uncounted(view);
     let counted = view.status.failed.unwrap_or(0).saturating_add(match index {
         Some(_) => 0,
         None => view.status.succeeded.unwrap_or(0),
     });
-    let is_new = |pod: &&&Pod| is_tracked(pod) && !told.contains(uid(&pod.metadata));
-    let others = if index.is_none() { view.pods.iter().filter(is_new).count() } else { 0 };
-    let ever = u64::try_from(counted).unwrap_or(0) + u64::try_from(told.len() + others).unwrap_or(0);
-    known.map_or(0, |known| known + 1).max(ever)
+    let is_new = |pod: &&&Pod| is_tracked(pod) && !uncounted_uids.contains(uid(&pod.metadata));
+    let unrecorded = if index.is_none() { view.pods.iter().filter(is_new).count() } else { 0 };
+    let total_created =
+        u64::try_from(counted).unwrap_or(0) + u64::try_from(uncounted_uids.len() + unrecorded).unwrap_or(0);
+    highest.map_or(0, |highest| highest + 1).max(total_created)
 }
 
-fn new_pod(view: &View<'_>, names: &Names, number: u64, index: Option<i32>) -> Pod {
+fn new_pod(view: &JobView<'_>, names: &NameSequence, number: u64, index: Option<i32>) -> Pod {
     let template = view.spec.template.clone();
     let mut meta = template.metadata.unwrap_or_default();
     let mut spec = template.spec.unwrap_or_default();
     if let Some(index) = index {
-        let told = (COMPLETION_INDEX.to_owned(), index.to_string());
-        meta.labels.get_or_insert_default().extend([told.clone()]);
+        let index_entry = (COMPLETION_INDEX.to_owned(), index.to_string());
+        meta.labels.get_or_insert_default().extend([index_entry.clone()]);
         let annotations = meta.annotations.get_or_insert_default();
-        annotations.extend([told]);
+        annotations.extend([index_entry]);
         if view.limit_per_index().is_some() {
             let last = backoff::last_failed(view, index);
-            let failures = last.map(|pod| backoff::failures_with(view, pod)).unwrap_or_default();
+            let failures = last.map(|pod| backoff::failures_including(view, pod)).unwrap_or_default();
             annotations
                 .extend(failures.annotations().into_iter().map(|(key, count)| (key.to_owned(), count)));
         }
         spec.hostname = Some(format!("{}-{index}", name(&view.job.metadata)));
-        tell_index(&mut spec);
+        add_index_env(&mut spec);
     }
     let mut finalizers = meta.finalizers.unwrap_or_default();
-    if !finalizers.iter().any(|held| held == TRACKING) {
-        finalizers.push(TRACKING.to_owned());
+    if !finalizers.iter().any(|finalizer| finalizer == TRACKING_FINALIZER) {
+        finalizers.push(TRACKING_FINALIZER.to_owned());
     }
     Pod {
         metadata: ObjectMeta {
@@ -201,8 +210,8 @@ fn new_pod(view: &View<'_>, names: &Names, number: u64, index: Option<i32>) -> P
 }
 
 /// Gives all containers the variable with the index that do not have one of that name.
-fn tell_index(spec: &mut PodSpec) {
-    let tell = |container: &mut Container| {
+fn add_index_env(spec: &mut PodSpec) {
+    let add_variable = |container: &mut Container| {
         let variables = container.env.get_or_insert_default();
         if variables.iter().any(|variable| variable.name == INDEX_VARIABLE) {
             return;
@@ -217,10 +226,10 @@ fn tell_index(spec: &mut PodSpec) {
             ..EnvVar::default()
         });
     };
-    spec.init_containers.iter_mut().flatten().chain(&mut spec.containers).for_each(tell);
+    spec.init_containers.iter_mut().flatten().chain(&mut spec.containers).for_each(add_variable);
 }
 
 /// How many pods are Ready.
-pub(super) fn ready(view: &View<'_>) -> i32 {
+pub(super) fn ready_count(view: &JobView<'_>) -> i32 {
     numbers::count(view.active().filter(|pod| crate::pods::is_ready(pod)).count())
 }

@@ -6,10 +6,10 @@
 use k8s_openapi::api::batch::v1::{Job, JobCondition, JobStatus, UncountedTerminatedPods};
 use k8s_openapi::api::core::v1::Pod;
 
-use super::failure_policy::{Meaning, meaning};
-use super::tally::{Tally, uncounted};
-use super::verdict::{Verdict, rest_of_deadline};
-use super::{TRACKING, View, backoff, is_tracked, last_failure, pods, reasons};
+use super::counts::{PodCounts, uncounted};
+use super::failure_policy::{FailureAction, failure_action};
+use super::outcome::{JobOutcome, deadline_remaining};
+use super::{JobView, TRACKING_FINALIZER, backoff, is_tracked, last_failure, pods, reasons};
 use crate::explain::{Fix, Remedy};
 use crate::numbers::{self, time, unless_zero};
 use crate::objects::{name, remove_finalizer, uid};
@@ -18,107 +18,123 @@ use crate::pods::phase;
 use crate::world::{World, object_ref, to_value};
 
 /// How many pods are written down by their uids at a time (`MaxUncountedPods`).
-const MOST_UNCOUNTED: usize = 500;
+const MAX_UNCOUNTED_PODS: usize = 500;
 
 /// What somebody is told of a change of the status.
-type News = (EventType, String, String);
+type PendingEvent = (EventType, String, String);
 
 /// Writes the status when it says something else than before, and then takes the finalizers off what it tells of.
-pub(super) fn do_plan_status(view: &View<'_>, tally: &Tally, verdict: Option<&Verdict>, plan: &mut Plan) {
+pub(super) fn do_plan_status(
+    view: &JobView<'_>,
+    counts: &PodCounts,
+    outcome: Option<&JobOutcome>,
+    plan: &mut Plan,
+) {
     let mut status = view.status.clone();
-    let mut news = Vec::new();
+    let mut events = Vec::new();
     count_pods(view, &mut status);
-    let mut let_go = note_ends(view, tally, verdict, &mut status);
-    let recorded = last_failure::take_pod(view, verdict, &mut let_go);
-    match verdict {
-        Some(verdict) => conclude(view, verdict, &mut status, &mut news),
-        None if !view.is_going => note_suspension(view, &mut status, &mut news),
+    let mut to_release = track_finished_pods(view, counts, outcome, &mut status);
+    let recorded = last_failure::take_pod(view, outcome, &mut to_release);
+    match outcome {
+        Some(outcome) => set_outcome_conditions(view, outcome, &mut status, &mut events),
+        None if !view.is_deleting => sync_suspended(view, &mut status, &mut events),
         None => {}
     }
-    if status.start_time.is_none() && (!view.is_suspended() || verdict.is_some()) {
+    if status.start_time.is_none() && (!view.is_suspended() || outcome.is_some()) {
         status.start_time = Some(time(view.now));
     }
     let writes_status = status != view.status;
     if writes_status {
         let job = Job { status: Some(status), ..view.job.clone() };
         plan.actions.push(Action::ReplaceStatus(to_value(&job)));
-        let about = object_ref(view.job);
-        news.into_iter().for_each(|(kind, reason, message)| plan.record(&about, kind, &reason, message));
+        let involved_object = object_ref(view.job);
+        events
+            .into_iter()
+            .for_each(|(kind, reason, message)| plan.record(&involved_object, kind, &reason, message));
     }
-    plan.actions.extend(let_go.into_iter().map(|pod| remove_finalizer(pod, TRACKING)));
+    plan.actions.extend(to_release.into_iter().map(|pod| remove_finalizer(pod, TRACKING_FINALIZER)));
     // A status write changes the Job's resourceVersion, so the record then waits for the next plan.
     if let Some(pod) = recorded.filter(|_| !writes_status) {
         last_failure::do_plan_record(view, pod, plan);
     }
-    if let Some(rest) = rest_of_deadline(view).filter(|rest| rest.is_positive() && verdict.is_none()) {
-        plan.requeue(rest);
+    if let Some(remaining) =
+        deadline_remaining(view).filter(|remaining| remaining.is_positive() && outcome.is_none())
+    {
+        plan.requeue(remaining);
     }
 }
 
-fn count_pods(view: &View<'_>, status: &mut JobStatus) {
+fn count_pods(view: &JobView<'_>, status: &mut JobStatus) {
     status.active = unless_zero(numbers::count(view.active().count()));
-    status.ready = Some(pods::ready(view));
+    status.ready = Some(pods::ready_count(view));
     status.terminating = Some(numbers::count(view.terminating().count()));
 }
 
 /// Makes numbers of the uids whose pods are let go, and writes down who has ended since; answers whose finalizers can
 /// go now.
-fn note_ends<'w>(
-    view: &View<'w>,
-    tally: &Tally,
-    verdict: Option<&Verdict>,
+fn track_finished_pods<'w>(
+    view: &JobView<'w>,
+    counts: &PodCounts,
+    outcome: Option<&JobOutcome>,
     status: &mut JobStatus,
 ) -> Vec<&'w Pod> {
-    let told = status.uncounted_terminated_pods.take().unwrap_or_default();
-    let held: Vec<&str> =
+    let pending = status.uncounted_terminated_pods.take().unwrap_or_default();
+    let tracked_uids: Vec<&str> =
         view.pods.iter().filter(|pod| is_tracked(pod)).map(|pod| uid(&pod.metadata)).collect();
-    let count = |told: Option<Vec<String>>, number: &mut Option<i32>| {
-        let (still, gone): (Vec<String>, Vec<String>) =
-            told.unwrap_or_default().into_iter().partition(|uid| held.contains(&uid.as_str()));
-        *number = unless_zero(number.unwrap_or(0).saturating_add(numbers::count(gone.len())));
-        still
+    let count = |pending: Option<Vec<String>>, number: &mut Option<i32>| {
+        let (still_tracked, released): (Vec<String>, Vec<String>) =
+            pending.unwrap_or_default().into_iter().partition(|uid| tracked_uids.contains(&uid.as_str()));
+        *number = unless_zero(number.unwrap_or(0).saturating_add(numbers::count(released.len())));
+        still_tracked
     };
-    let mut succeeded = count(told.succeeded, &mut status.succeeded);
-    let mut failed = count(told.failed, &mut status.failed);
-    let known = uncounted(view);
-    let mut let_go = Vec::new();
-    for pod in view.pods.iter().copied().filter(|pod| can_go(view, tally, verdict, pod)) {
-        if let_go.len() + succeeded.len() + failed.len() >= MOST_UNCOUNTED {
+    let mut succeeded = count(pending.succeeded, &mut status.succeeded);
+    let mut failed = count(pending.failed, &mut status.failed);
+    let recorded_uids = uncounted(view);
+    let mut to_release = Vec::new();
+    for pod in view.pods.iter().copied().filter(|pod| can_remove_finalizer(view, counts, outcome, pod)) {
+        if to_release.len() + succeeded.len() + failed.len() >= MAX_UNCOUNTED_PODS {
             break;
         }
-        let_go.push(pod);
-        let is_one = view.indexes().is_none() || view.index(pod).is_some();
-        if known.contains(uid(&pod.metadata)) || !is_one {
+        to_release.push(pod);
+        let is_countable = view.index_count().is_none() || view.index(pod).is_some();
+        if recorded_uids.contains(uid(&pod.metadata)) || !is_countable {
             continue;
         }
-        let fails_with_the_job = verdict.is_some_and(|verdict| !verdict.is_success);
+        let fails_with_the_job = outcome.is_some_and(|outcome| !outcome.is_success);
         if phase(pod) == "Succeeded" {
             // Of an indexed job the index says it.
-            succeeded.extend(view.indexes().is_none().then(|| uid(&pod.metadata).to_owned()));
-        } else if (view.has_failed(pod) || fails_with_the_job) && meaning(view, pod) != Meaning::Ignored {
+            succeeded.extend(view.index_count().is_none().then(|| uid(&pod.metadata).to_owned()));
+        } else if (view.has_failed(pod) || fails_with_the_job)
+            && failure_action(view, pod) != FailureAction::Ignore
+        {
             failed.push(uid(&pod.metadata).to_owned());
         }
     }
-    if view.indexes().is_some() {
-        status.succeeded = unless_zero(tally.succeeded);
-        status.completed_indexes = Some(tally.succeeded_indexes.to_string()).filter(|text| !text.is_empty());
-        status.failed_indexes = tally.failed_indexes.as_ref().map(ToString::to_string);
+    if view.index_count().is_some() {
+        status.succeeded = unless_zero(counts.succeeded);
+        status.completed_indexes = Some(counts.succeeded_indexes.to_string()).filter(|text| !text.is_empty());
+        status.failed_indexes = counts.failed_indexes.as_ref().map(ToString::to_string);
     }
     let list = |uids: Vec<String>| Some(uids).filter(|uids| !uids.is_empty());
     status.uncounted_terminated_pods =
         Some(UncountedTerminatedPods { failed: list(failed), succeeded: list(succeeded) });
-    let_go
+    to_release
 }
 
 /// Whether a pod need not wait for the job any more (`canRemoveFinalizer`).
-fn can_go(view: &View<'_>, tally: &Tally, verdict: Option<&Verdict>, pod: &Pod) -> bool {
+fn can_remove_finalizer(
+    view: &JobView<'_>,
+    counts: &PodCounts,
+    outcome: Option<&JobOutcome>,
+    pod: &Pod,
+) -> bool {
     if !is_tracked(pod) {
         return false;
     }
-    if view.is_going || phase(pod) == "Succeeded" {
+    if view.is_deleting || phase(pod) == "Succeeded" {
         return true;
     }
-    if verdict.is_some() {
+    if outcome.is_some() {
         // Those that still run are ended first.
         return !super::is_active(pod);
     }
@@ -127,81 +143,93 @@ fn can_go(view: &View<'_>, tally: &Tally, verdict: Option<&Verdict>, pod: &Pod) 
     }
     // The successor of the last one goes on counting where it ended.
     let is_needed = |index: i32| {
-        let is_over = tally.succeeded_indexes.has(index)
-            || tally.failed_indexes.as_ref().is_some_and(|failed| failed.has(index));
+        let is_finished = counts.succeeded_indexes.contains(index)
+            || counts.failed_indexes.as_ref().is_some_and(|failed| failed.contains(index));
         let is_replaced = view.active().any(|other| view.index(other) == Some(index));
         let last = backoff::last_failed(view, index);
-        !is_over && !is_replaced && last.is_some_and(|last| uid(&last.metadata) == uid(&pod.metadata))
+        !is_finished && !is_replaced && last.is_some_and(|last| uid(&last.metadata) == uid(&pod.metadata))
     };
     view.limit_per_index().is_none() || !view.index(pod).is_some_and(is_needed)
 }
 
 /// Tells how the job ends; for good once all its pods have ended and are counted.
-fn conclude(view: &View<'_>, verdict: &Verdict, status: &mut JobStatus, news: &mut Vec<News>) {
-    let [first, last] = verdict.conditions();
-    set(view, status, first, "True", &verdict.reason, &verdict.message);
-    let told = status.uncounted_terminated_pods.as_ref();
-    let is_counted = told.is_none_or(|told| told.failed.is_none() && told.succeeded.is_none());
-    let is_over = view.pods.iter().all(|pod| !is_tracked(pod) && crate::pods::is_terminal(pod));
-    if !is_counted || !is_over {
+fn set_outcome_conditions(
+    view: &JobView<'_>,
+    outcome: &JobOutcome,
+    status: &mut JobStatus,
+    events: &mut Vec<PendingEvent>,
+) {
+    let [interim, terminal] = outcome.conditions();
+    set_condition(view, status, interim, "True", &outcome.reason, &outcome.message);
+    let pending = status.uncounted_terminated_pods.as_ref();
+    let is_counted = pending.is_none_or(|pending| pending.failed.is_none() && pending.succeeded.is_none());
+    let is_finished = view.pods.iter().all(|pod| !is_tracked(pod) && crate::pods::is_terminal(pod));
+    if !is_counted || !is_finished {
         return;
     }
-    set(view, status, last, "True", &verdict.reason, &verdict.message);
-    if verdict.is_success {
+    set_condition(view, status, terminal, "True", &outcome.reason, &outcome.message);
+    if outcome.is_success {
         status.completion_time = Some(time(view.now));
-        news.push((EventType::Normal, "Completed".to_owned(), "Job completed".to_owned()));
+        events.push((EventType::Normal, "Completed".to_owned(), "Job completed".to_owned()));
     } else {
-        news.push((EventType::Warning, verdict.reason.clone(), verdict.message.clone()));
+        events.push((EventType::Warning, outcome.reason.clone(), outcome.message.clone()));
     }
 }
 
 /// The clock of a job stands still while it is suspended.
-fn note_suspension(view: &View<'_>, status: &mut JobStatus, news: &mut Vec<News>) {
-    let mut tell = |reason: &str, message: &str| {
-        news.push((EventType::Normal, reason.to_owned(), message.to_owned()));
+fn sync_suspended(view: &JobView<'_>, status: &mut JobStatus, events: &mut Vec<PendingEvent>) {
+    let mut record = |reason: &str, message: &str| {
+        events.push((EventType::Normal, reason.to_owned(), message.to_owned()));
     };
     let was_suspended = view.condition("Suspended").is_some();
     match (was_suspended, view.is_suspended()) {
         (false, true) => {
-            set(view, status, "Suspended", "True", "JobSuspended", "Job suspended");
-            tell("Suspended", "Job suspended");
+            set_condition(view, status, "Suspended", "True", "JobSuspended", "Job suspended");
+            record("Suspended", "Job suspended");
         }
         (true, false) => {
-            set(view, status, "Suspended", "False", "JobResumed", "Job resumed");
+            set_condition(view, status, "Suspended", "False", "JobResumed", "Job resumed");
             status.start_time = Some(time(view.now));
-            tell("Resumed", "Job resumed");
+            record("Resumed", "Job resumed");
         }
         _ => {}
     }
 }
 
 /// Puts a condition in the place of the one of its type, unless that says the same.
-fn set(view: &View<'_>, status: &mut JobStatus, kind: &str, holds: &str, reason: &str, message: &str) {
+fn set_condition(
+    view: &JobView<'_>,
+    status: &mut JobStatus,
+    kind: &str,
+    value: &str,
+    reason: &str,
+    message: &str,
+) {
     let text = |text: &str| Some(text.to_owned()).filter(|text| !text.is_empty());
     let condition = JobCondition {
         last_probe_time: Some(time(view.now)),
         last_transition_time: Some(time(view.now)),
         message: text(message),
         reason: text(reason),
-        status: holds.to_owned(),
+        status: value.to_owned(),
         type_: kind.to_owned(),
     };
     let conditions = status.conditions.get_or_insert_default();
-    match conditions.iter_mut().find(|held| held.type_ == kind) {
-        Some(held) if held.status == holds => {}
-        Some(held) => *held = condition,
+    match conditions.iter_mut().find(|existing| existing.type_ == kind) {
+        Some(existing) if existing.status == value => {}
+        Some(existing) => *existing = condition,
         None => conditions.push(condition),
     }
 }
 
 /// Says what the job waits for.
-pub(super) fn wait(view: &View<'_>, plan: &mut Plan) {
+pub(super) fn report_waits(view: &JobView<'_>, plan: &mut Plan) {
     let job = view.job;
     if view.is_suspended() {
         plan.wait(job, job, reasons::SUSPENDED, "it is suspended (spec.suspend) and runs no pods".to_owned());
         let (flag, name) =
-            (crate::explain::flag(crate::objects::namespace(&job.metadata)), name(&job.metadata));
-        plan.advise(Fix::run(
+            (crate::explain::namespace_flag(crate::objects::namespace(&job.metadata)), name(&job.metadata));
+        plan.suggest_fix(Fix::run(
             Remedy::Unsuspend,
             "let it run",
             format!(r#"stead patch job {name}{flag} -p '{{"spec":{{"suspend":false}}}}'"#),
@@ -226,13 +254,13 @@ pub(super) fn explain_failure(world: &World, job: &Job, plan: &mut Plan) {
     let Some(failed) = super::condition(job, "Failed") else { return };
     let text = |text: &Option<String>| text.clone().unwrap_or_default();
     let message = format!("it has failed for good: {} ({})", text(&failed.message), text(&failed.reason));
-    let own = world.pods.controlled_by(&job.metadata).map(|(pod, _)| pod);
-    let ended = own.filter(|pod| phase(pod) == "Failed");
-    match ended.max_by_key(|pod| backoff::ended_at(pod)) {
+    let owned = world.pods.controlled_by(&job.metadata).map(|(pod, _)| pod);
+    let failed_pods = owned.filter(|pod| phase(pod) == "Failed");
+    match failed_pods.max_by_key(|pod| backoff::finished_at(pod)) {
         Some(pod) => plan.wait_since(None, job, &**pod, reasons::FAILED, message),
         None => plan.wait_since(None, job, job, reasons::FAILED, message),
     }
-    plan.advise(
+    plan.suggest_fix(
         "mend the cause, delete the job and make it anew: a job that has ended runs no more".to_owned(),
     );
 }

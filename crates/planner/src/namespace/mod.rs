@@ -11,23 +11,23 @@ use serde_json::{Map, Value, json};
 
 use crate::Planner;
 use crate::explain::{Fix, Remedy};
-use crate::objects::{guarded_patch, is_terminating, name, namespace, spoken};
-use crate::plan::{Action, Plan, Refusal, Waiting, deleted_since};
+use crate::objects::{display_name, guarded_patch, is_terminating, name, namespace};
+use crate::plan::{Action, Plan, RejectedWrite, Waiting, deletion_requested_at};
 use crate::world::{Key, KindName, Object, World, object_ref, to_value};
-pub(crate) use conditions::{deletion_failure, resource};
+pub(crate) use conditions::{deletion_failure, group_resource};
 
 /// The finalizer in a namespace's spec that stands for its content.
 pub const FINALIZER: &str = "kubernetes";
 /// The ServiceAccount that every namespace has.
 pub const DEFAULT_SERVICE_ACCOUNT: &str = "default";
-/// The ConfigMap by which pods know the API. What it holds is published in [`SYSTEM`], and copied from there.
+/// The ConfigMap by which pods know the API. What it holds is published in [`SYSTEM_NAMESPACE`], and copied from there.
 pub const ROOT_CA: &str = "kube-root-ca.crt";
 /// The namespace of the system's own objects.
-pub const SYSTEM: &str = "kube-system";
+pub const SYSTEM_NAMESPACE: &str = "kube-system";
 
 /// How long whoever deletes a namespace may go on to delete what is in it, as `kubectl delete -f` does with a manifest
 /// that begins with its namespace (upstream: `namespaceDeletionGracePeriod`).
-const GRACE: SignedDuration = SignedDuration::from_secs(5);
+const DELETION_GRACE_PERIOD: SignedDuration = SignedDuration::from_secs(5);
 
 /// Why a namespace waits: the reasons in `waiting_on`, and those of its conditions, upstream's.
 pub mod reasons {
@@ -68,84 +68,94 @@ impl Planner for NamespacePlanner {
     fn keys(&self, world: &World, object: &Object) -> Vec<Key> {
         let meta = object.metadata();
         match object {
-            Object::Namespace(_) => vec![Key::of(meta)],
+            Object::Namespace(_) => vec![Key::from_meta(meta)],
             Object::ServiceAccount(_) => vec![Key::new("", namespace(meta))],
-            Object::ConfigMap(_) if name(meta) == ROOT_CA && namespace(meta) == SYSTEM => {
-                world.namespaces.iter().map(|held| Key::of(&held.metadata)).collect()
+            Object::ConfigMap(_) if name(meta) == ROOT_CA && namespace(meta) == SYSTEM_NAMESPACE => {
+                world.namespaces.iter().map(|ns| Key::from_meta(&ns.metadata)).collect()
             }
             Object::ConfigMap(_) if name(meta) == ROOT_CA => vec![Key::new("", namespace(meta))],
             _ => {
-                let held = world.namespaces.get("", namespace(meta));
-                held.filter(|n| is_terminating(&n.metadata))
-                    .map(|n| Key::of(&n.metadata))
+                let ns = world.namespaces.get("", namespace(meta));
+                ns.filter(|n| is_terminating(&n.metadata))
+                    .map(|n| Key::from_meta(&n.metadata))
                     .into_iter()
                     .collect()
             }
         }
     }
 
-    fn standing(&self, _world: &World, object: &Object, _now: Timestamp) -> Option<String> {
+    fn status_summary(&self, _world: &World, object: &Object, _now: Timestamp) -> Option<String> {
         let Object::Namespace(namespace) = object else { return None };
         let phase = namespace.status.as_ref()?.phase.as_deref()?;
         let modes = [("enforce", "refuses"), ("warn", "warns of"), ("audit", "logs")];
-        let standards = modes.into_iter().filter_map(|(mode, does)| {
+        let standards = modes.into_iter().filter_map(|(mode, verb)| {
             let level = namespace.metadata.labels.as_ref()?.get(&format!("{POD_SECURITY_PREFIX}{mode}"))?;
             (level != "privileged")
-                .then(|| format!("; it {does} pods that violate the Pod Security Standard {level}"))
+                .then(|| format!("; it {verb} pods that violate the Pod Security Standard {level}"))
         });
         Some(format!("is {phase} and waits for nothing{}", standards.collect::<String>()))
     }
 
-    fn plan_after(&self, refusal: &Refusal, world: &World, key: &Key, now: Timestamp) -> Plan {
+    fn plan_after_rejection(
+        &self,
+        rejection: &RejectedWrite,
+        world: &World,
+        key: &Key,
+        now: Timestamp,
+    ) -> Plan {
         let mut plan = Plan::default();
-        if let Some(held) = world.namespaces.get("", &key.name).filter(|_| refusal.verb == "delete") {
-            conditions::do_plan_failure(world, held, &refusal.message, now, &mut plan);
+        if let Some(ns) = world.namespaces.get("", &key.name).filter(|_| rejection.verb == "delete") {
+            conditions::do_plan_failure(world, ns, &rejection.message, now, &mut plan);
         }
         plan
     }
 
     fn plan(&self, world: &World, key: &Key, now: Timestamp) -> Plan {
         let mut plan = Plan { independent: true, ..Plan::default() };
-        let Some(held) = world.namespaces.get("", &key.name) else { return plan };
-        if is_terminating(&held.metadata) {
-            do_plan_emptying(world, held, now, &mut plan);
+        let Some(ns) = world.namespaces.get("", &key.name) else { return plan };
+        if is_terminating(&ns.metadata) {
+            do_plan_deletion(world, ns, now, &mut plan);
         } else {
-            do_plan_furnishing(world, &key.name, &mut plan);
+            do_plan_default_objects(world, &key.name, &mut plan);
         }
         plan
     }
 }
 
 /// Makes what every namespace has, and puts it right.
-fn do_plan_furnishing(world: &World, place: &str, plan: &mut Plan) {
-    if world.service_accounts.get(place, DEFAULT_SERVICE_ACCOUNT).is_none() {
+fn do_plan_default_objects(world: &World, ns_name: &str, plan: &mut Plan) {
+    if world.service_accounts.get(ns_name, DEFAULT_SERVICE_ACCOUNT).is_none() {
         plan.actions.push(Action::Create(json!({
             "apiVersion": "v1", "kind": "ServiceAccount",
-            "metadata": {"name": DEFAULT_SERVICE_ACCOUNT, "namespace": place},
+            "metadata": {"name": DEFAULT_SERVICE_ACCOUNT, "namespace": ns_name},
         })));
     }
-    let Some(published) = world.config_maps.get(SYSTEM, ROOT_CA).filter(|_| place != SYSTEM) else { return };
-    match world.config_maps.get(place, ROOT_CA) {
+    let Some(published) =
+        world.config_maps.get(SYSTEM_NAMESPACE, ROOT_CA).filter(|_| ns_name != SYSTEM_NAMESPACE)
+    else {
+        return;
+    };
+    match world.config_maps.get(ns_name, ROOT_CA) {
         None => plan.actions.push(Action::Create(json!({
             "apiVersion": "v1", "kind": "ConfigMap",
-            "metadata": {"name": ROOT_CA, "namespace": place, "annotations": published.metadata.annotations},
+            "metadata": {"name": ROOT_CA, "namespace": ns_name, "annotations": published.metadata.annotations},
             "data": published.data,
         }))),
-        Some(held) if held.data != published.data && !is_terminating(&held.metadata) => {
+        Some(existing) if existing.data != published.data && !is_terminating(&existing.metadata) => {
             // A merge patch: what has been added goes as well.
             let mut data: Map<String, Value> =
-                held.data.iter().flatten().map(|(key, _)| (key.clone(), Value::Null)).collect();
+                existing.data.iter().flatten().map(|(key, _)| (key.clone(), Value::Null)).collect();
             data.extend(
                 published.data.iter().flatten().map(|(key, text)| (key.clone(), text.as_str().into())),
             );
-            plan.actions.push(guarded_patch(&**held, json!({"data": data})));
+            plan.actions.push(guarded_patch(&**existing, json!({"data": data})));
         }
         Some(_) => {}
     }
 }
 
 /// Whether the object is one that every namespace has.
-fn is_furniture(object: &Object) -> bool {
+fn is_default_object(object: &Object) -> bool {
     match object {
         Object::ServiceAccount(account) => name(&account.metadata) == DEFAULT_SERVICE_ACCOUNT,
         Object::ConfigMap(map) => name(&map.metadata) == ROOT_CA,
@@ -155,38 +165,39 @@ fn is_furniture(object: &Object) -> bool {
 
 /// What of the namespace's content is deleted now: pods, and the rest once the last of them is gone. What a pod needs
 /// to end in order, or is guarded by, is there as long as it is (KEP-5080).
-fn next_to_go(content: Vec<Object>) -> Vec<Object> {
+fn next_to_delete(content: Vec<Object>) -> Vec<Object> {
     let (pods, others): (Vec<Object>, Vec<Object>) =
         content.into_iter().partition(|object| matches!(object, Object::Pod(_)));
     if pods.is_empty() { others } else { pods }
 }
 
 /// Deletes what is in the namespace, and lets the namespace go when nothing is left.
-fn do_plan_emptying(world: &World, held: &Namespace, now: Timestamp, plan: &mut Plan) {
-    let content = world.objects_in(name(&held.metadata));
-    let deleted = deleted_since(&held.metadata);
+fn do_plan_deletion(world: &World, ns: &Namespace, now: Timestamp, plan: &mut Plan) {
+    let content = world.objects_in(name(&ns.metadata));
+    let deleted = deletion_requested_at(&ns.metadata);
     // A clock that was set back since gives nobody more.
     let since = deleted.map(|since| now.duration_since(since)).filter(|since| !since.is_negative());
-    let rest = since.map_or(SignedDuration::ZERO, |since| GRACE - since);
-    let left = content.iter().find(|object| !is_terminating(object.metadata()) && !is_furniture(object));
-    if let Some(first) = left.filter(|_| rest.is_positive()) {
-        plan.requeue(rest);
+    let remaining = since.map_or(SignedDuration::ZERO, |since| DELETION_GRACE_PERIOD - since);
+    let undeleted =
+        content.iter().find(|object| !is_terminating(object.metadata()) && !is_default_object(object));
+    if let Some(first) = undeleted.filter(|_| remaining.is_positive()) {
+        plan.requeue(remaining);
         plan.waiting_on.push(Waiting {
-            who: object_ref(held),
-            on: first.reference(),
+            waiter: object_ref(ns),
+            blocker: first.reference(),
             reason: reasons::CONTENT_HAS_GRACE,
             message: format!(
                 "namespace/{} has just been deleted: what is in it, {} for one, is deleted in {} s",
-                name(&held.metadata),
-                spoken(&first.reference()),
-                rest.as_secs().max(1)
+                name(&ns.metadata),
+                display_name(&first.reference()),
+                remaining.as_secs().max(1)
             ),
             since: deleted,
             fix: None,
         });
         return;
     }
-    let content = next_to_go(content);
+    let content = next_to_delete(content);
     for object in content.iter().filter(|object| !is_terminating(object.metadata())) {
         plan.actions.push(Action::Delete {
             target: object.reference(),
@@ -194,42 +205,44 @@ fn do_plan_emptying(world: &World, held: &Namespace, now: Timestamp, plan: &mut 
             grace_period: None,
         });
     }
-    let is_all_told_to_go = plan.actions.is_empty();
+    let all_terminating = plan.actions.is_empty();
     if let Some(first) = content.first() {
-        let (who, on) = (name(&held.metadata), spoken(&first.reference()));
+        let (ns_name, object_name) = (name(&ns.metadata), display_name(&first.reference()));
         let message = match content.len() {
-            1 => format!("namespace/{who} goes once {on} in it is gone"),
-            count => format!("namespace/{who} goes once the {count} objects in it are gone, {on} among them"),
+            1 => format!("namespace/{ns_name} goes once {object_name} in it is gone"),
+            count => format!(
+                "namespace/{ns_name} goes once the {count} objects in it are gone, {object_name} among them"
+            ),
         };
         plan.waiting_on.push(Waiting {
-            who: object_ref(held),
-            on: first.reference(),
+            waiter: object_ref(ns),
+            blocker: first.reference(),
             reason: reasons::CONTENT_REMAINS,
             message,
             since: deleted,
             fix: None,
         });
         // Most of it is gone at once: only of what stays people want to know.
-        if is_all_told_to_go {
-            conditions::do_plan_conditions(world, held, &content, now, plan);
+        if all_terminating {
+            conditions::do_plan_conditions(world, ns, &content, now, plan);
         }
         return;
     }
-    let mut finalized = held.clone();
+    let mut finalized = ns.clone();
     let finalizers = finalized.spec.get_or_insert_default().finalizers.get_or_insert_default();
     if let Some(index) = finalizers.iter().position(|finalizer| finalizer == FINALIZER) {
         finalizers.remove(index);
         let advice = "see why it does not answer, or delete its APIService";
-        plan.waiting_on.extend(conditions::held_by_servers(held).map(|told| Waiting {
-            who: object_ref(held),
-            on: object_ref(held),
+        plan.waiting_on.extend(conditions::aggregated_server_failure(ns).map(|detail| Waiting {
+            waiter: object_ref(ns),
+            blocker: object_ref(ns),
             reason: reasons::OTHER_SERVERS,
-            message: format!("namespace/{} waits for another API server: {told}", name(&held.metadata)),
+            message: format!("namespace/{} waits for another API server: {detail}", name(&ns.metadata)),
             since: deleted,
             fix: Some(Fix::run(Remedy::Inspect, advice, "stead get apiservices")),
         }));
         plan.actions.push(Action::Finalize(to_value(&finalized)));
     } else {
-        conditions::do_plan_conditions(world, held, &content, now, plan);
+        conditions::do_plan_conditions(world, ns, &content, now, plan);
     }
 }

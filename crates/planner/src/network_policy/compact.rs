@@ -6,14 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use super::policy::Group;
+use super::policy::PeerGroup;
 use super::{Peer, Policy, Port, Rule};
 
 /// The groups and port names that compacted rules refer to.
 #[derive(Debug, Default)]
 pub(super) struct Aliases {
     /// A pod is a member of a group if any of its selectors matches.
-    pub(super) groups: BTreeMap<Arc<str>, Vec<Arc<Group>>>,
+    pub(super) groups: BTreeMap<Arc<str>, Vec<Arc<PeerGroup>>>,
     /// For the name of a container port, the names that rules use for it.
     pub(super) ports: BTreeMap<String, BTreeSet<String>>,
 }
@@ -22,7 +22,7 @@ impl Aliases {
     /// Compacts the rules of `policy` without changing what they allow. `id` identifies this version of the policy.
     pub(super) fn compact(&mut self, policy: &mut Policy, id: &str) {
         let selectors = policy.groups.iter().map(|group| (Arc::clone(&group.name), Arc::clone(group)));
-        let selectors: HashMap<Arc<str>, Arc<Group>> = selectors.collect();
+        let selectors: HashMap<Arc<str>, Arc<PeerGroup>> = selectors.collect();
         for (direction, rules) in [("ingress", &mut policy.ingress), ("egress", &mut policy.egress)] {
             let Some(rules) = rules else { continue };
             *rules = merge_by_ports(std::mem::take(rules));
@@ -34,7 +34,7 @@ impl Aliases {
         }
     }
 
-    fn merge_groups(&mut self, rule: &mut Rule, selectors: &HashMap<Arc<str>, Arc<Group>>, id: &str) {
+    fn merge_groups(&mut self, rule: &mut Rule, selectors: &HashMap<Arc<str>, Arc<PeerGroup>>, id: &str) {
         let mut members = Vec::new();
         rule.peers.retain(|peer| {
             let Peer::Group(name) = peer else { return true };

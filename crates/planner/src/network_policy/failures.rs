@@ -25,7 +25,7 @@ pub fn message(errors: &BTreeMap<String, String>) -> Option<String> {
 }
 
 /// Returns `NAMESPACE/NAME` and the error of each policy that the node's condition lists.
-pub(crate) fn of_node(node: &Node) -> impl Iterator<Item = (&str, &str)> {
+pub(crate) fn listed_on_node(node: &Node) -> impl Iterator<Item = (&str, &str)> {
     let failed = condition(node, CONDITION).filter(|condition| condition.status == "True");
     let lines = failed.and_then(|condition| condition.message.as_deref()).unwrap_or_default().lines();
     lines.filter_map(|line| line.split_once(": "))

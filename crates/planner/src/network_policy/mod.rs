@@ -1,28 +1,28 @@
 //! What pods may receive and send: NetworkPolicies, as rules for a kernel that knows pods by their addresses.
 //!
-//! A node keeps an [`Enforcer`] and tells it what changed ([`Changed`]); it answers with the pods whose rules changed.
-//! Policies only ever allow: a pod that one is about accepts, or sends, what any of its policies allows in that
-//! direction, and nothing else. Pods that no policy is about are free.
+//! A node keeps an [`Enforcer`] and tells it what changed ([`PendingChanges`]); it answers with the pods whose rules
+//! changed. Policies only ever allow: a pod that one is about accepts, or sends, what any of its policies allows in
+//! that direction, and nothing else. Pods that no policy is about are free.
 //!
 //! Rules speak of groups of pods, not of addresses: which pods are in a group is said of each pod, so that one that
 //! comes, or gets another address, changes nothing but what is said of itself. Pods in the host's network are in no
 //! group and no policy is about them, as most of upstream's implementations have it: they are their node.
 
 mod compact;
+mod describe;
 mod enforcer;
 pub mod failures;
 mod policy;
 #[cfg(test)]
 mod tests;
-mod words;
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-pub use enforcer::{Changed, Enforcer};
+pub(crate) use describe::{describe_rule, join_list};
+pub use enforcer::{Enforcer, PendingChanges};
 pub(crate) use policy::{Policy, is_selectable};
-pub(crate) use words::{list, rule_in_words};
 
 use crate::world::Key;
 
@@ -39,20 +39,20 @@ pub enum Direction {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PodRules {
     /// What may connect to it; `None`: everybody.
-    pub ingress: Option<Arc<Gate>>,
+    pub ingress: Option<Arc<DirectionRules>>,
     /// To what it may connect; `None`: to everybody.
-    pub egress: Option<Arc<Gate>>,
+    pub egress: Option<Arc<DirectionRules>>,
     /// The groups that it is in, of those that any policy speaks of.
     pub groups: BTreeSet<Arc<str>>,
     /// Its ports with names that any policy speaks of: name, protocol, number.
     pub ports: BTreeSet<(String, &'static str, u16)>,
     /// Its address, if it is a pod of another node. There its own rules are kept; here others' speak of it.
-    pub elsewhere: Option<Ipv4Addr>,
+    pub remote_ip: Option<Ipv4Addr>,
 }
 
 /// What the policies for a pod allow in one direction, together.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Gate {
+pub struct DirectionRules {
     /// The policies that select the pod, including those without rules.
     pub policies: Vec<Arc<Key>>,
     /// A connection that any of them allows may pass.
@@ -74,7 +74,7 @@ pub struct Rule {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Peer {
     /// Whoever it is.
-    Anybody,
+    Any,
     /// The pods of a group, by its name.
     Group(Arc<str>),
     /// Addresses, pods' or not.
@@ -111,7 +111,7 @@ pub enum Port {
 
 impl Rule {
     /// Whether it lets everything pass.
-    pub(crate) fn is_open(&self) -> bool {
-        self.peers.contains(&Peer::Anybody) && self.ports.contains(&Port::Any)
+    pub(crate) fn allows_all(&self) -> bool {
+        self.peers.contains(&Peer::Any) && self.ports.contains(&Port::Any)
     }
 }

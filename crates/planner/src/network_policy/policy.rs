@@ -22,33 +22,35 @@ pub(crate) struct Policy {
     pub(super) ingress: Option<Vec<Rule>>,
     pub(super) egress: Option<Vec<Rule>>,
     /// The groups that its rules speak of.
-    pub(super) groups: Vec<Arc<Group>>,
+    pub(super) groups: Vec<Arc<PeerGroup>>,
 }
 
 /// Pods that a rule speaks of.
 #[derive(Clone, Debug)]
-pub(crate) struct Group {
+pub(crate) struct PeerGroup {
     /// Says all that there is to know of it: groups of the same name are the same.
     pub(super) name: Arc<str>,
     /// Only pods of this namespace; `None`: of those that the selector selects.
-    home: Option<String>,
+    namespace: Option<String>,
     namespaces: Selector,
     pods: Selector,
 }
 
 impl Policy {
-    pub(crate) fn of(policy: &NetworkPolicy) -> Self {
-        let key = Arc::new(Key::of(&policy.metadata));
+    pub(crate) fn parse(policy: &NetworkPolicy) -> Self {
+        let key = Arc::new(Key::from_meta(&policy.metadata));
         let spec = policy.spec.clone().unwrap_or_default();
         let mut groups = Vec::new();
         let mut rule = |peers: Option<Vec<NetworkPolicyPeer>>, ports: Option<Vec<NetworkPolicyPort>>| {
             let peers = match peers.unwrap_or_default() {
-                none if none.is_empty() => vec![Peer::Anybody],
-                some => some.iter().filter_map(|peer| read_peer(peer, &key.namespace, &mut groups)).collect(),
+                empty if empty.is_empty() => vec![Peer::Any],
+                listed => {
+                    listed.iter().filter_map(|peer| parse_peer(peer, &key.namespace, &mut groups)).collect()
+                }
             };
             let ports = match ports.unwrap_or_default() {
-                none if none.is_empty() => vec![Port::Any],
-                some => some.iter().filter_map(read_port).collect(),
+                empty if empty.is_empty() => vec![Port::Any],
+                listed => listed.iter().filter_map(parse_port).collect(),
             };
             Rule { policy: Arc::clone(&key), peers, ports }
         };
@@ -57,14 +59,14 @@ impl Policy {
         let egress: Vec<Rule> =
             spec.egress.into_iter().flatten().map(|entry| rule(entry.to, entry.ports)).collect();
         let types = spec.policy_types.unwrap_or_default();
-        let speaks_of = |kind: &str, otherwise| match types.is_empty() {
-            true => otherwise,
+        let has_type = |kind: &str, implied| match types.is_empty() {
+            true => implied,
             false => types.iter().any(|named| named == kind),
         };
         Self {
             pods: selector(&spec.pod_selector.unwrap_or_default()),
-            ingress: speaks_of("Ingress", true).then_some(ingress),
-            egress: speaks_of("Egress", !egress.is_empty()).then_some(egress),
+            ingress: has_type("Ingress", true).then_some(ingress),
+            egress: has_type("Egress", !egress.is_empty()).then_some(egress),
             groups,
         }
     }
@@ -90,7 +92,7 @@ impl Policy {
     /// Whether a rule speaks of a group in which there is nobody.
     pub(crate) fn is_empty_group(&self, world: &World, name: &str) -> bool {
         let group = self.groups.iter().find(|group| &*group.name == name);
-        group.is_some_and(|group| !world.pods.iter().any(|pod| group.has(world, pod)))
+        group.is_some_and(|group| !world.pods.iter().any(|pod| group.contains(world, pod)))
     }
 }
 
@@ -99,55 +101,55 @@ pub(crate) fn is_selectable(pod: &Pod) -> bool {
     !spec(pod).and_then(|spec| spec.host_network).unwrap_or(false)
 }
 
-impl Group {
-    fn new(home: &str, namespaces: Option<&LabelSelector>, pods: Option<&LabelSelector>) -> Option<Self> {
+impl PeerGroup {
+    fn new(ns: &str, namespaces: Option<&LabelSelector>, pods: Option<&LabelSelector>) -> Option<Self> {
         let everything = LabelSelector::default();
         let pods = selector(pods.unwrap_or(&everything));
-        let home = namespaces.is_none().then(|| home.to_owned());
+        let ns = namespaces.is_none().then(|| ns.to_owned());
         let namespaces = selector(namespaces.unwrap_or(&everything));
         let selects_something =
             |selector: &Selector| selector.is_everything() || !selector.requirements().is_empty();
         if !selects_something(&pods) || !selects_something(&namespaces) {
             return None;
         }
-        let name = super::words::group(home.as_deref(), &namespaces, &pods).into();
-        Some(Self { name, home, namespaces, pods })
+        let name = super::describe::describe_group(ns.as_deref(), &namespaces, &pods).into();
+        Some(Self { name, namespace: ns, namespaces, pods })
     }
 
-    pub(super) fn has(&self, world: &World, pod: &Pod) -> bool {
-        let home = namespace(&pod.metadata);
-        let is_there = match &self.home {
-            Some(own) => own == home,
+    pub(super) fn contains(&self, world: &World, pod: &Pod) -> bool {
+        let ns = namespace(&pod.metadata);
+        let in_namespace = match &self.namespace {
+            Some(required) => required == ns,
             None => {
-                let labels = world.namespaces.get("", home).map(|namespace| &namespace.metadata.labels);
+                let labels = world.namespaces.get("", ns).map(|namespace| &namespace.metadata.labels);
                 labels.is_some_and(|labels| self.namespaces.matches(labels))
             }
         };
-        is_there && is_selectable(pod) && self.pods.matches(&pod.metadata.labels)
+        in_namespace && is_selectable(pod) && self.pods.matches(&pod.metadata.labels)
     }
 }
 
 /// `None` for what nobody can be here, such as an address of IPv6.
-fn read_peer(peer: &NetworkPolicyPeer, home: &str, groups: &mut Vec<Arc<Group>>) -> Option<Peer> {
+fn parse_peer(peer: &NetworkPolicyPeer, ns: &str, groups: &mut Vec<Arc<PeerGroup>>) -> Option<Peer> {
     if let Some(IPBlock { cidr, except }) = &peer.ip_block {
         // What is to be left out and cannot be read leaves out everything.
-        let except = except.iter().flatten().map(|range| read_range(range)).collect::<Option<_>>()?;
-        return Some(Peer::Block { range: read_range(cidr)?, except });
+        let except = except.iter().flatten().map(|range| parse_cidr(range)).collect::<Option<_>>()?;
+        return Some(Peer::Block { range: parse_cidr(cidr)?, except });
     }
-    let group = Group::new(home, peer.namespace_selector.as_ref(), peer.pod_selector.as_ref())?;
+    let group = PeerGroup::new(ns, peer.namespace_selector.as_ref(), peer.pod_selector.as_ref())?;
     let name = Arc::clone(&group.name);
     groups.push(Arc::new(group));
     Some(Peer::Group(name))
 }
 
-fn read_range(text: &str) -> Option<(Ipv4Addr, u8)> {
+fn parse_cidr(text: &str) -> Option<(Ipv4Addr, u8)> {
     let (network, len) = text.split_once('/')?;
     let (network, len): (Ipv4Addr, u8) = (network.parse().ok()?, len.parse().ok().filter(|len| *len <= 32)?);
     let mask = u32::MAX.checked_shl(32 - u32::from(len)).unwrap_or(0);
     Some((Ipv4Addr::from_bits(network.to_bits() & mask), len))
 }
 
-fn read_port(port: &NetworkPolicyPort) -> Option<Port> {
+fn parse_port(port: &NetworkPolicyPort) -> Option<Port> {
     let protocol = protocol(port.protocol.as_deref())?;
     let number = |number: i32| u16::try_from(number).ok();
     Some(match &port.port {

@@ -7,7 +7,7 @@ use std::net::Ipv4Addr;
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
-use reference::{End, may_connect};
+use reference::{Endpoint, may_connect};
 use serde_json::{Value, json};
 
 use super::*;
@@ -17,7 +17,7 @@ const SEED: u64 = 24;
 const NAMESPACES: [&str; 3] = ["a", "b", "c"];
 const PODS: u8 = 6;
 /// Somebody who is no pod.
-const OUTSIDE: [Ipv4Addr; 2] = [Ipv4Addr::new(192, 0, 2, 7), Ipv4Addr::new(198, 51, 100, 7)];
+const EXTERNAL_IPS: [Ipv4Addr; 2] = [Ipv4Addr::new(192, 0, 2, 7), Ipv4Addr::new(198, 51, 100, 7)];
 
 const POLICY: KindName = ("networking.k8s.io/v1", "NetworkPolicy");
 const POD: KindName = ("v1", "Pod");
@@ -25,10 +25,10 @@ const NAMESPACE: KindName = ("v1", "Namespace");
 
 /// What a node does with the rules: all that it knows, by uid.
 #[derive(Default)]
-struct Kernel(BTreeMap<String, PodRules>);
+struct FakeKernel(BTreeMap<String, PodRules>);
 
-impl Kernel {
-    fn learn(&mut self, changes: BTreeMap<String, Option<PodRules>>) {
+impl FakeKernel {
+    fn apply(&mut self, changes: BTreeMap<String, Option<PodRules>>) {
         for (uid, rules) in changes {
             match rules {
                 Some(rules) => {
@@ -41,33 +41,36 @@ impl Kernel {
         }
     }
 
-    fn passes(&self, from: &End, to: &End, protocol: &str, port: u16) -> bool {
-        let rules = |end: &End| end.uid.as_ref().and_then(|uid| self.0.get(uid)).cloned().unwrap_or_default();
+    fn allows(&self, from: &Endpoint, to: &Endpoint, protocol: &str, port: u16) -> bool {
+        let rules =
+            |end: &Endpoint| end.uid.as_ref().and_then(|uid| self.0.get(uid)).cloned().unwrap_or_default();
         let (source, target) = (rules(from), rules(to));
         if from.ip == to.ip {
             return true;
         }
         let is_port = |allowed: &Port| match allowed {
             Port::Any => true,
-            Port::Range { protocol: of, first, last } => *of == protocol && (*first..=*last).contains(&port),
-            Port::Named { protocol: of, name } => {
-                *of == protocol && target.ports.contains(&(name.clone(), of, port))
+            Port::Range { protocol: rule_protocol, first, last } => {
+                *rule_protocol == protocol && (*first..=*last).contains(&port)
+            }
+            Port::Named { protocol: rule_protocol, name } => {
+                *rule_protocol == protocol && target.ports.contains(&(name.clone(), rule_protocol, port))
             }
         };
-        let lets = |gate: &Option<Arc<Gate>>, other: &PodRules, ip: Ipv4Addr| {
+        let permits = |direction_rules: &Option<Arc<DirectionRules>>, other: &PodRules, ip: Ipv4Addr| {
             let is_in = |(first, len): &(Ipv4Addr, u8)| {
                 let mask = u32::MAX.checked_shl(32 - u32::from(*len)).unwrap_or(0);
                 ip.to_bits() & mask == first.to_bits()
             };
             let is_peer = |peer: &Peer| match peer {
-                Peer::Anybody => true,
+                Peer::Any => true,
                 Peer::Group(group) => other.groups.contains(group),
                 Peer::Block { range, except } => is_in(range) && !except.iter().any(is_in),
             };
-            let lets = |rule: &Rule| rule.peers.iter().any(is_peer) && rule.ports.iter().any(is_port);
-            gate.as_ref().is_none_or(|gate| gate.rules.iter().any(lets))
+            let permits = |rule: &Rule| rule.peers.iter().any(is_peer) && rule.ports.iter().any(is_port);
+            direction_rules.as_ref().is_none_or(|direction_rules| direction_rules.rules.iter().any(permits))
         };
-        lets(&source.egress, &target, to.ip) && lets(&target.ingress, &source, from.ip)
+        permits(&source.egress, &target, to.ip) && permits(&target.ingress, &source, from.ip)
     }
 }
 
@@ -140,64 +143,66 @@ enum Step {
     Namespace(usize, Value),
     /// Its labels, the number of the port that it calls `web`, and whether it is in the host's network.
     Pod(u8, Value, u16, bool),
-    NoPod(u8),
+    DeletePod(u8),
     Policy(usize, u8, Option<Value>),
 }
 
 fn step() -> impl Strategy<Value = Step> {
     let namespace = || 0..NAMESPACES.len();
     prop_oneof![
-        1 => (namespace(), labels()).prop_map(|(at, labels)| Step::Namespace(at, labels)),
-        3 => (0..PODS, labels(), 80_u16..82, prop::bool::weighted(0.1)).prop_map(|(at, l, p, h)| Step::Pod(at, l, p, h)),
-        1 => (0..PODS).prop_map(Step::NoPod),
-        4 => (namespace(), 0_u8..2, prop::option::weighted(0.8, policy())).prop_map(|(at, n, p)| Step::Policy(at, n, p)),
+        1 => (namespace(), labels()).prop_map(|(index, labels)| Step::Namespace(index, labels)),
+        3 => (0..PODS, labels(), 80_u16..82, prop::bool::weighted(0.1)).prop_map(|(index, l, p, h)| Step::Pod(index, l, p, h)),
+        1 => (0..PODS).prop_map(Step::DeletePod),
+        4 => (namespace(), 0_u8..2, prop::option::weighted(0.8, policy())).prop_map(|(index, n, p)| Step::Policy(index, n, p)),
     ]
 }
 
 /// Two pods to a namespace.
-fn home(pod: u8) -> &'static str {
+fn namespace_of(pod: u8) -> &'static str {
     NAMESPACES[usize::from(pod / 2)]
 }
 
 impl Step {
-    fn take(&self, turn: usize, world: &mut World) -> Option<crate::Change> {
-        let made = |world: &mut World, kind, object| world.apply(kind, object).expect("an object");
+    fn apply(&self, step_number: usize, world: &mut World) -> Option<crate::Change> {
+        let upsert = |world: &mut World, kind, object| world.apply(kind, object).expect("an object");
         match self {
-            Self::Namespace(at, labels) => {
-                made(world, NAMESPACE, json!({"metadata": {"name": NAMESPACES[*at], "labels": labels}}))
+            Self::Namespace(index, labels) => {
+                upsert(world, NAMESPACE, json!({"metadata": {"name": NAMESPACES[*index], "labels": labels}}))
             }
-            Self::Pod(at, labels, port, on_host) => {
-                let key = Key::new(home(*at), &format!("pod-{at}"));
-                let known = world
+            Self::Pod(index, labels, port, on_host) => {
+                let key = Key::new(namespace_of(*index), &format!("pod-{index}"));
+                let existing_uid = world
                     .pods
                     .get(&key.namespace, &key.name)
                     .map(|pod| crate::objects::uid(&pod.metadata).to_owned());
-                let uid = known.unwrap_or_else(|| format!("{turn}"));
+                let uid = existing_uid.unwrap_or_else(|| format!("{step_number}"));
                 // Ports never change: another number is another pod.
                 let named = json!({"name": "web", "containerPort": port});
-                let is_other = world.pods.get(&key.namespace, &key.name).is_some_and(|pod| {
+                let is_replaced = world.pods.get(&key.namespace, &key.name).is_some_and(|pod| {
                     let spec = pod.spec.as_ref().expect("a spec");
                     spec.host_network != Some(*on_host) || json!(spec.containers[0].ports) != json!([named])
                 });
-                let uid = if is_other { format!("{turn}") } else { uid };
-                made(
+                let uid = if is_replaced { format!("{step_number}") } else { uid };
+                upsert(
                     world,
                     POD,
                     json!({
                     "metadata": {"name": key.name, "namespace": key.namespace, "uid": uid, "labels": labels},
                     "spec": {"hostNetwork": on_host, "containers": [{"name": "main", "ports": [named]}]},
-                    "status": {"podIP": format!("10.42.0.{}", at + 2)}}),
+                    "status": {"podIP": format!("10.42.0.{}", index + 2)}}),
                 )
             }
-            Self::NoPod(at) => world.remove(POD, &Key::new(home(*at), &format!("pod-{at}")), 0),
-            Self::Policy(at, number, Some(spec)) => made(
+            Self::DeletePod(index) => {
+                world.remove(POD, &Key::new(namespace_of(*index), &format!("pod-{index}")), 0)
+            }
+            Self::Policy(index, number, Some(spec)) => upsert(
                 world,
                 POLICY,
                 json!({
-                "metadata": {"name": format!("p{number}"), "namespace": NAMESPACES[*at]}, "spec": spec}),
+                "metadata": {"name": format!("p{number}"), "namespace": NAMESPACES[*index]}, "spec": spec}),
             ),
-            Self::Policy(at, number, None) => {
-                world.remove(POLICY, &Key::new(NAMESPACES[*at], &format!("p{number}")), 0)
+            Self::Policy(index, number, None) => {
+                world.remove(POLICY, &Key::new(NAMESPACES[*index], &format!("p{number}")), 0)
             }
         }
     }
@@ -214,26 +219,26 @@ proptest! {
     /// Whatever came and went: who may connect to whom is what the documentation says, for whoever was told of changes
     /// alone.
     #[test]
-    fn pods_reach_whom_the_documentation_lets_them_reach(steps in prop::collection::vec(step(), 1..24)) {
-        let (mut world, mut enforcer, mut kernel) = (World::default(), Enforcer::default(), Kernel::default());
+    fn connectivity_matches_reference_model(steps in prop::collection::vec(step(), 1..24)) {
+        let (mut world, mut enforcer, mut kernel) = (World::default(), Enforcer::default(), FakeKernel::default());
         for namespace in NAMESPACES {
             world.apply(NAMESPACE, json!({"metadata": {"name": namespace}})).expect("a namespace");
         }
-        for (turn, step) in steps.iter().enumerate() {
-            let mut changed = Changed::default();
-            if let Some(change) = step.take(turn, &mut world) {
-                changed.note(&change, "");
+        for (step_number, step) in steps.iter().enumerate() {
+            let mut changed = PendingChanges::default();
+            if let Some(change) = step.apply(step_number, &mut world) {
+                changed.record(&change, "");
             }
-            kernel.learn(enforcer.update(&world, changed));
+            kernel.apply(enforcer.update(&world, changed));
         }
         let pods = world.pods.iter().filter(|pod| is_selectable(pod));
-        let ends: Vec<End> = pods.map(|pod| End::of(pod)).chain(OUTSIDE.map(End::outside)).collect();
-        for from in &ends {
-            for to in &ends {
+        let endpoints: Vec<Endpoint> = pods.map(|pod| Endpoint::from_pod(pod)).chain(EXTERNAL_IPS.map(Endpoint::external)).collect();
+        for from in &endpoints {
+            for to in &endpoints {
                 for (protocol, port) in [("TCP", 80), ("TCP", 81), ("TCP", 82), ("UDP", 80), ("SCTP", 80)] {
                     let expected = may_connect(&world, from, to, protocol, port);
-                    let found = kernel.passes(from, to, protocol, port);
-                    prop_assert_eq!(found, expected, "{:?} to {:?}, {} {}", from, to, protocol, port);
+                    let actual = kernel.allows(from, to, protocol, port);
+                    prop_assert_eq!(actual, expected, "{:?} to {:?}, {} {}", from, to, protocol, port);
                 }
             }
         }
@@ -241,28 +246,28 @@ proptest! {
 }
 
 #[test]
-fn without_policies_nothing_is_said() {
+fn no_policies_produce_no_rules() {
     let mut world = World::default();
     let pod = json!({"metadata": {"name": "a", "namespace": "a", "uid": "1"}, "spec": {"containers": []}});
     let change = world.apply(POD, pod).unwrap().unwrap();
-    let mut changed = Changed::default();
-    assert!(changed.note(&change, ""));
+    let mut changed = PendingChanges::default();
+    assert!(changed.record(&change, ""));
     assert_eq!(Enforcer::default().update(&world, changed), BTreeMap::new());
 }
 
 #[test]
-fn a_status_of_a_pod_is_no_news() {
+fn pod_status_change_is_ignored() {
     let mut world = World::default();
     let pod = json!({"metadata": {"name": "a", "namespace": "a", "uid": "1"}, "spec": {"containers": []}});
     world.apply(POD, pod.clone()).unwrap();
     let mut ready = pod;
     ready["status"] = json!({"phase": "Running"});
     let change = world.apply(POD, ready).unwrap().unwrap();
-    assert!(!Changed::default().note(&change, ""));
+    assert!(!PendingChanges::default().record(&change, ""));
 }
 
 #[test]
-fn one_pod_more_among_a_thousand_is_the_only_one_that_is_told() {
+fn adding_pod_updates_only_that_pod() {
     let mut world = World::default();
     world.apply(NAMESPACE, json!({"metadata": {"name": "a"}})).unwrap();
     let pod = |number: u32| {
@@ -281,9 +286,9 @@ fn one_pod_more_among_a_thousand_is_the_only_one_that_is_told() {
         world.apply(POLICY, json!({"metadata": meta, "spec": spec})).unwrap();
     }
     let mut enforcer = Enforcer::default();
-    assert_eq!(enforcer.update(&world, Changed::all()).len(), 1000);
-    let mut changed = Changed::default();
-    changed.note(&world.apply(POD, pod(1000)).unwrap().unwrap(), "");
+    assert_eq!(enforcer.update(&world, PendingChanges::all()).len(), 1000);
+    let mut changed = PendingChanges::default();
+    changed.record(&world.apply(POD, pod(1000)).unwrap().unwrap(), "");
     let changes = enforcer.update(&world, changed);
     let rules = changes["1000"].as_ref().unwrap();
     assert_eq!((changes.len(), rules.groups.len()), (1, 1));
@@ -291,7 +296,7 @@ fn one_pod_more_among_a_thousand_is_the_only_one_that_is_told() {
 }
 
 #[test]
-fn a_pod_of_another_node_is_known_by_its_address_as_long_as_it_has_it() {
+fn remote_pod_ip_is_tracked_until_pod_finishes() {
     let mut world = World::default();
     world.apply(NAMESPACE, json!({"metadata": {"name": "a"}})).unwrap();
     let peers = json!([{"from": [{"podSelector": {"matchLabels": {"app": "x"}}}]}]);
@@ -302,19 +307,19 @@ fn a_pod_of_another_node_is_known_by_its_address_as_long_as_it_has_it() {
             "spec": {"containers": [], "nodeName": "b"}, "status": {"podIP": ip, "phase": phase}})
     };
     world.apply(POD, pod(None, "Pending")).unwrap();
-    let mut enforcer = Enforcer::on("a");
-    assert_eq!(enforcer.update(&world, Changed::all()), BTreeMap::new(), "nobody there yet");
-    let mut turn = |ip, phase| {
-        let mut changed = Changed::default();
-        let is_news = changed.note(&world.apply(POD, pod(ip, phase)).unwrap().unwrap(), "a");
-        (is_news, enforcer.update(&world, changed).remove("1").flatten())
+    let mut enforcer = Enforcer::for_node("a");
+    assert_eq!(enforcer.update(&world, PendingChanges::all()), BTreeMap::new(), "nobody there yet");
+    let mut update = |ip, phase| {
+        let mut changed = PendingChanges::default();
+        let is_relevant = changed.record(&world.apply(POD, pod(ip, phase)).unwrap().unwrap(), "a");
+        (is_relevant, enforcer.update(&world, changed).remove("1").flatten())
     };
-    let (is_news, rules) = turn(Some("10.44.0.2"), "Running");
+    let (is_relevant, rules) = update(Some("10.44.0.2"), "Running");
     let rules = rules.unwrap();
-    assert!(is_news && rules.ingress.is_none(), "its own node keeps others away from it");
-    assert_eq!((rules.groups.len(), rules.elsewhere), (1, Some(Ipv4Addr::new(10, 44, 0, 2))));
-    assert!(!turn(Some("10.44.0.2"), "Running").0);
-    assert_eq!(turn(Some("10.44.0.2"), "Succeeded"), (true, Some(PodRules::default())), "it has ended");
+    assert!(is_relevant && rules.ingress.is_none(), "its own node keeps others away from it");
+    assert_eq!((rules.groups.len(), rules.remote_ip), (1, Some(Ipv4Addr::new(10, 44, 0, 2))));
+    assert!(!update(Some("10.44.0.2"), "Running").0);
+    assert_eq!(update(Some("10.44.0.2"), "Succeeded"), (true, Some(PodRules::default())), "it has ended");
 }
 
 #[test]
@@ -331,7 +336,7 @@ fn many_selectors_and_port_names_compile_to_one_group_and_one_alias() {
             "spec": {"containers": [{"name": "c", "ports": [{"name": port, "containerPort": 80}]}]}});
         world.pods.insert(serde_json::from_value(pod).unwrap());
     }
-    let changes = Enforcer::default().update(&world, Changed::all());
+    let changes = Enforcer::default().update(&world, PendingChanges::all());
     let [listed, unlisted] = ["a99", "a100"].map(|uid| changes[uid].clone().unwrap());
     let [rule] = &listed.ingress.as_ref().unwrap().rules[..] else { panic!("{listed:?}") };
     let ([Peer::Group(group)], [Port::Named { name, .. }]) = (&rule.peers[..], &rule.ports[..]) else {

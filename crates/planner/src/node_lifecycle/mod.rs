@@ -12,13 +12,13 @@ use serde_json::json;
 
 use crate::Planner;
 use crate::fencing;
-use crate::nodes::{condition, conditions, event_ref, is_doubted, pods_on, status_is_now};
+use crate::nodes::{condition, conditions, event_ref, is_marked_not_ready, pods_on, status_change_message};
 use crate::numbers::time;
 use crate::objects::{is_terminating, name, uid};
 use crate::plan::{Action, EventType, Plan};
 use crate::pods::{self, status_with_condition};
 use crate::world::{Key, KindName, Object, World, object_ref};
-pub(crate) use taints::is_condition;
+pub(crate) use taints::is_condition_taint;
 
 /// How long a node may be silent (`--node-monitor-grace-period`).
 pub const NODE_MONITOR_GRACE_PERIOD: SignedDuration = SignedDuration::from_secs(50);
@@ -26,7 +26,7 @@ pub const NODE_MONITOR_GRACE_PERIOD: SignedDuration = SignedDuration::from_secs(
 pub const NODE_STARTUP_GRACE_PERIOD: SignedDuration = SignedDuration::from_secs(60);
 
 /// Of what nobody knows anything when the node is silent.
-const OWN_CONDITIONS: &[&str] = &["Ready", "MemoryPressure", "DiskPressure", "PIDPressure"];
+const KUBELET_CONDITIONS: &[&str] = &["Ready", "MemoryPressure", "DiskPressure", "PIDPressure"];
 
 /// What events say.
 pub mod reasons {
@@ -58,8 +58,8 @@ impl Planner for NodeLifecycle {
 
     fn keys(&self, world: &World, object: &Object) -> Vec<Key> {
         match object {
-            Object::Node(_) => world.nodes.iter().map(|node| Key::of(&node.metadata)).collect(),
-            Object::Lease(lease) if fencing::promise(lease).is_some() => {
+            Object::Node(_) => world.nodes.iter().map(|node| Key::from_meta(&node.metadata)).collect(),
+            Object::Lease(lease) if fencing::fence_timeout(lease).is_some() => {
                 vec![Key::new("", name(&lease.metadata))]
             }
             _ => Vec::new(),
@@ -71,7 +71,7 @@ impl Planner for NodeLifecycle {
         let Some(node) = world.nodes.get("", &key.name).filter(|node| !is_terminating(&node.metadata)) else {
             return plan;
         };
-        if do_plan_silence(world, node, now, &mut plan) {
+        if do_plan_unknown_conditions(world, node, now, &mut plan) {
             return plan;
         }
         taints::do_plan_taints(world, node, now, &mut plan);
@@ -81,67 +81,68 @@ impl Planner for NodeLifecycle {
 }
 
 /// Writes down that a node is silent, once it has been for too long; answers whether it does.
-fn do_plan_silence(world: &World, node: &Node, now: Timestamp, plan: &mut Plan) -> bool {
-    let is_unknown = |kind: &&str| condition(node, kind).is_some_and(|held| held.status == "Unknown");
-    let Some(heard) = world.heartbeats.last(name(&node.metadata)) else { return false };
-    if OWN_CONDITIONS.iter().all(is_unknown) {
+fn do_plan_unknown_conditions(world: &World, node: &Node, now: Timestamp, plan: &mut Plan) -> bool {
+    let is_unknown = |kind: &&str| condition(node, kind).is_some_and(|entry| entry.status == "Unknown");
+    let Some(last_heartbeat) = world.heartbeats.last(name(&node.metadata)) else { return false };
+    if KUBELET_CONDITIONS.iter().all(is_unknown) {
         return false;
     }
     let ready = condition(node, "Ready");
     let grace = if ready.is_some() { NODE_MONITOR_GRACE_PERIOD } else { NODE_STARTUP_GRACE_PERIOD };
     // Its pods have ended by then, if it has promised that.
-    let grace = fencing::promise_of(world, name(&node.metadata)).map_or(grace, |after| grace.min(after));
-    let is_given_up = fencing::given_up(world, name(&node.metadata)).is_some();
+    let grace =
+        fencing::fence_timeout_of(world, name(&node.metadata)).map_or(grace, |after| grace.min(after));
+    let is_given_up = fencing::fenced_lease(world, name(&node.metadata)).is_some();
     let grace = if is_given_up { SignedDuration::ZERO } else { grace };
-    let left = grace - now.duration_since(heard);
-    if left.is_positive() {
-        plan.requeue(left);
+    let remaining = grace - now.duration_since(last_heartbeat);
+    if remaining.is_positive() {
+        plan.requeue(remaining);
         return false;
     }
-    let mut told: Vec<NodeCondition> = conditions(node).to_vec();
-    for kind in OWN_CONDITIONS {
-        match told.iter_mut().find(|held| held.type_ == *kind) {
-            Some(held) if held.status == "Unknown" => {}
-            Some(held) => {
+    let mut updated: Vec<NodeCondition> = conditions(node).to_vec();
+    for kind in KUBELET_CONDITIONS {
+        match updated.iter_mut().find(|entry| entry.type_ == *kind) {
+            Some(entry) if entry.status == "Unknown" => {}
+            Some(entry) => {
                 let message = "Kubelet stopped posting node status.";
-                doubt(held, "NodeStatusUnknown", message, now);
+                set_unknown(entry, "NodeStatusUnknown", message, now);
             }
             None => {
-                let mut held = NodeCondition { type_: (*kind).to_owned(), ..NodeCondition::default() };
-                held.last_heartbeat_time.clone_from(&node.metadata.creation_timestamp);
-                doubt(&mut held, "NodeStatusNeverUpdated", "Kubelet never posted node status.", now);
-                told.push(held);
+                let mut entry = NodeCondition { type_: (*kind).to_owned(), ..NodeCondition::default() };
+                entry.last_heartbeat_time.clone_from(&node.metadata.creation_timestamp);
+                set_unknown(&mut entry, "NodeStatusNeverUpdated", "Kubelet never posted node status.", now);
+                updated.push(entry);
             }
         }
     }
     let meta = json!({"uid": uid(&node.metadata), "resourceVersion": node.metadata.resource_version});
-    let patch = json!({"metadata": meta, "status": {"conditions": told}});
+    let patch = json!({"metadata": meta, "status": {"conditions": updated}});
     plan.independent = false;
     plan.actions.push(Action::PatchStatus { target: object_ref(node), patch });
     if ready.is_some_and(|ready| ready.status == "True") {
-        record(node, reasons::NODE_NOT_READY, plan);
+        record_status_change(node, reasons::NODE_NOT_READY, plan);
     }
     true
 }
 
 /// Tells people what a node is from now on.
-fn record(node: &Node, reason: &'static str, plan: &mut Plan) {
+fn record_status_change(node: &Node, reason: &'static str, plan: &mut Plan) {
     let name = name(&node.metadata);
-    plan.record(&event_ref(name), EventType::Normal, reason, status_is_now(name, reason));
+    plan.record(&event_ref(name), EventType::Normal, reason, status_change_message(name, reason));
 }
 
-fn doubt(held: &mut NodeCondition, reason: &str, message: &str, now: Timestamp) {
-    held.status = "Unknown".to_owned();
-    held.reason = Some(reason.to_owned());
-    held.message = Some(message.to_owned());
-    held.last_transition_time = Some(time(now));
+fn set_unknown(entry: &mut NodeCondition, reason: &str, message: &str, now: Timestamp) {
+    entry.status = "Unknown".to_owned();
+    entry.reason = Some(reason.to_owned());
+    entry.message = Some(message.to_owned());
+    entry.last_transition_time = Some(time(now));
 }
 
 /// Pods that were Ready when their node ceased to be are not any more (`MarkPodsNotReady`). What an agent says of its
 /// pods after that stands.
 fn do_plan_unready_pods(world: &World, node: &Node, now: Timestamp, plan: &mut Plan) {
-    let Some(doubted) = condition(node, "Ready").filter(|_| is_doubted(node)) else { return };
-    let since = doubted.last_transition_time.as_ref().map_or(now, |time| time.0);
+    let Some(not_ready) = condition(node, "Ready").filter(|_| is_marked_not_ready(node)) else { return };
+    let since = not_ready.last_transition_time.as_ref().map_or(now, |time| time.0);
     let is_stale = |pod: &&Pod| pods::ready_since(pod).is_some_and(|ready| ready <= since);
     for pod in pods_on(world, name(&node.metadata)).map(|pod| &**pod).filter(is_stale) {
         let unready = pods::condition(pod, "Ready").cloned().map(|mut ready| {

@@ -5,7 +5,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Taint};
 use serde_json::json;
 
-use super::{reasons, record};
+use super::{reasons, record_status_change};
 use crate::nodes::{NO_EXECUTE, UNREACHABLE, condition, is_declared_off, is_ready, taints};
 use crate::numbers::time;
 use crate::objects::{guarded_patch, name};
@@ -17,7 +17,7 @@ const NOT_READY: &str = "node.kubernetes.io/not-ready";
 const UNSCHEDULABLE: &str = "node.kubernetes.io/unschedulable";
 
 /// Conditions that are bad when they are True, and their taints.
-const PRESSURES: &[(&str, &str)] = &[
+const CONDITION_TAINTS: &[(&str, &str)] = &[
     ("MemoryPressure", "node.kubernetes.io/memory-pressure"),
     ("DiskPressure", "node.kubernetes.io/disk-pressure"),
     ("NetworkUnavailable", "node.kubernetes.io/network-unavailable"),
@@ -26,17 +26,18 @@ const PRESSURES: &[(&str, &str)] = &[
 
 /// Puts the taints on that the node should have, and takes off what is ours and not needed any more.
 pub(super) fn do_plan_taints(world: &World, node: &Node, now: Timestamp, plan: &mut Plan) {
-    let wanted = wanted(world, node);
-    let held = taints(node);
-    let is_wanted = |taint: &&Taint| {
+    let desired = desired_taints(world, node);
+    let current = taints(node);
+    let should_keep = |taint: &&Taint| {
         // The machine was off, and runs again.
-        let is_over = is_declared_off(taint) && is_ready(node);
-        let is_ours = is_condition(taint);
-        !is_over
-            && (!is_ours || wanted.iter().any(|(key, effect)| taint.key == *key && taint.effect == *effect))
+        let has_recovered = is_declared_off(taint) && is_ready(node);
+        let is_managed = is_condition_taint(taint);
+        !has_recovered
+            && (!is_managed
+                || desired.iter().any(|(key, effect)| taint.key == *key && taint.effect == *effect))
     };
-    let mut new: Vec<Taint> = held.iter().filter(is_wanted).cloned().collect();
-    for (key, effect) in wanted {
+    let mut new: Vec<Taint> = current.iter().filter(should_keep).cloned().collect();
+    for (key, effect) in desired {
         if !new.iter().any(|taint| taint.key == key && taint.effect == effect) {
             let (key, effect) = (key.to_owned(), effect.to_owned());
             new.push(Taint { key, effect, value: None, time_added: None });
@@ -44,25 +45,26 @@ pub(super) fn do_plan_taints(world: &World, node: &Node, now: Timestamp, plan: &
     }
     for taint in &mut new {
         // How long a pod tolerates a taint counts from here, also where somebody put it on by hand.
-        if taint.time_added.is_none() && (taint.effect == NO_EXECUTE || is_condition(taint)) {
+        if taint.time_added.is_none() && (taint.effect == NO_EXECUTE || is_condition_taint(taint)) {
             taint.time_added = Some(time(now));
         }
     }
-    if new == held {
+    if new == current {
         return;
     }
     let is_cordoned = |taints: &[Taint]| taints.iter().any(|taint| taint.key == UNSCHEDULABLE);
-    match (is_cordoned(held), is_cordoned(&new)) {
-        (false, true) => record(node, reasons::NODE_NOT_SCHEDULABLE, plan),
-        (true, false) => record(node, reasons::NODE_SCHEDULABLE, plan),
+    match (is_cordoned(current), is_cordoned(&new)) {
+        (false, true) => record_status_change(node, reasons::NODE_NOT_SCHEDULABLE, plan),
+        (true, false) => record_status_change(node, reasons::NODE_SCHEDULABLE, plan),
         _ => {}
     }
     plan.actions.push(guarded_patch(node, json!({"spec": {"taints": new}})));
 }
 
 /// Whether the taint says what a condition of the node says, or its cordon: nobody else puts it on or takes it off.
-pub(crate) fn is_condition(taint: &Taint) -> bool {
-    let no_schedule = PRESSURES.iter().map(|(_, key)| *key).chain([NOT_READY, UNREACHABLE, UNSCHEDULABLE]);
+pub(crate) fn is_condition_taint(taint: &Taint) -> bool {
+    let no_schedule =
+        CONDITION_TAINTS.iter().map(|(_, key)| *key).chain([NOT_READY, UNREACHABLE, UNSCHEDULABLE]);
     match taint.effect.as_str() {
         NO_SCHEDULE => no_schedule.into_iter().any(|key| taint.key == key),
         NO_EXECUTE => [NOT_READY, UNREACHABLE].contains(&taint.key.as_str()),
@@ -70,24 +72,24 @@ pub(crate) fn is_condition(taint: &Taint) -> bool {
     }
 }
 
-fn wanted(world: &World, node: &Node) -> Vec<(&'static str, &'static str)> {
-    let mut wanted = Vec::new();
-    let trouble = condition(node, "Ready").and_then(|ready| match ready.status.as_str() {
+fn desired_taints(world: &World, node: &Node) -> Vec<(&'static str, &'static str)> {
+    let mut desired = Vec::new();
+    let readiness_taint = condition(node, "Ready").and_then(|ready| match ready.status.as_str() {
         "False" => Some(NOT_READY),
         "Unknown" => Some(UNREACHABLE),
         _ => None,
     });
-    wanted.extend(trouble.map(|key| (key, NO_SCHEDULE)));
+    desired.extend(readiness_taint.map(|key| (key, NO_SCHEDULE)));
     // Where no node is well, it is the network or we that are not: nobody is driven out, and there is no place to go
     // (upstream: master disruption mode).
     let others = world.nodes.iter().filter(|other| name(&other.metadata) != name(&node.metadata));
     let is_disrupted = !others.into_iter().any(|other| is_ready(other));
-    wanted.extend(trouble.filter(|_| !is_disrupted).map(|key| (key, NO_EXECUTE)));
+    desired.extend(readiness_taint.filter(|_| !is_disrupted).map(|key| (key, NO_EXECUTE)));
     let pressures =
-        PRESSURES.iter().filter(|(kind, _)| condition(node, kind).is_some_and(|c| c.status == "True"));
-    wanted.extend(pressures.map(|(_, key)| (*key, NO_SCHEDULE)));
+        CONDITION_TAINTS.iter().filter(|(kind, _)| condition(node, kind).is_some_and(|c| c.status == "True"));
+    desired.extend(pressures.map(|(_, key)| (*key, NO_SCHEDULE)));
     if node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true) {
-        wanted.push((UNSCHEDULABLE, NO_SCHEDULE));
+        desired.push((UNSCHEDULABLE, NO_SCHEDULE));
     }
-    wanted
+    desired
 }

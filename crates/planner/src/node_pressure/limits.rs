@@ -7,7 +7,7 @@ use apimachinery::quantity::Quantity;
 use apimachinery::resource_list::pod_total;
 use k8s_openapi::api::core::v1::{Container, Pod, Volume};
 
-use super::rank::PodUse;
+use super::rank::PodUsage;
 use super::signals::Resource;
 use super::{Eviction, is_critical};
 use crate::pods::{is_sidecar, spec};
@@ -21,31 +21,33 @@ pub fn has_limits(pod: &Pod) -> bool {
 
 /// Why the pod has to go for what it has written, if it has to: an emptyDir is over its `sizeLimit`, or the pod, or one
 /// container, over its limits of `ephemeral-storage`. Critical pods stay.
-pub fn over_limit(pod: &Pod, used: &PodUse) -> Option<Eviction> {
-    let message =
-        volume_message(pod, used).or_else(|| pod_message(pod, used)).or_else(|| container_message(pod, used));
+pub fn over_limit(pod: &Pod, usage: &PodUsage) -> Option<Eviction> {
+    let message = volume_message(pod, usage)
+        .or_else(|| pod_message(pod, usage))
+        .or_else(|| container_message(pod, usage));
     message.filter(|_| !is_critical(pod)).map(|message| Eviction { message, is_disruption: false })
 }
 
-fn volume_message(pod: &Pod, used: &PodUse) -> Option<String> {
-    let over = |(volume, limit): &(&Volume, Quantity)| {
-        used.volumes.get(&volume.name).is_some_and(|used| bytes(used.bytes) > *limit)
+fn volume_message(pod: &Pod, usage: &PodUsage) -> Option<String> {
+    let exceeds_limit = |(volume, limit): &(&Volume, Quantity)| {
+        usage.volumes.get(&volume.name).is_some_and(|usage| bytes(usage.bytes) > *limit)
     };
-    let (volume, limit) = volume_limits(pod).find(over)?;
+    let (volume, limit) = volume_limits(pod).find(exceeds_limit)?;
     Some(format!("Usage of EmptyDir volume {:?} exceeds the limit \"{limit}\". ", volume.name))
 }
 
-fn pod_message(pod: &Pod, used: &PodUse) -> Option<String> {
-    let limit = total_limit(pod).filter(|limit| bytes(used.disk().bytes) > *limit)?;
+fn pod_message(pod: &Pod, usage: &PodUsage) -> Option<String> {
+    let limit = total_limit(pod).filter(|limit| bytes(usage.disk().bytes) > *limit)?;
     Some(format!("Pod ephemeral local storage usage exceeds the total limit of containers {limit}. "))
 }
 
-fn container_message(pod: &Pod, used: &PodUse) -> Option<String> {
-    let mut limited = spec(pod)?.containers.iter().filter_map(|one| Some((one, limit(one)?)));
-    let over = |(container, limit): &(&Container, Quantity)| {
-        used.containers.get(&container.name).is_some_and(|used| bytes(used.disk.bytes) > *limit)
+fn container_message(pod: &Pod, usage: &PodUsage) -> Option<String> {
+    let mut limited =
+        spec(pod)?.containers.iter().filter_map(|container| Some((container, limit(container)?)));
+    let exceeds_limit = |(container, limit): &(&Container, Quantity)| {
+        usage.containers.get(&container.name).is_some_and(|usage| bytes(usage.disk.bytes) > *limit)
     };
-    let (container, limit) = limited.find(over)?;
+    let (container, limit) = limited.find(exceeds_limit)?;
     Some(format!("Container {} exceeded its local ephemeral storage limit \"{limit}\". ", container.name))
 }
 
@@ -57,9 +59,11 @@ fn bytes(amount: u64) -> Quantity {
 fn volume_limits(pod: &Pod) -> impl Iterator<Item = (&Volume, Quantity)> {
     let volumes = spec(pod).into_iter().flat_map(|spec| spec.volumes.iter().flatten());
     volumes.filter_map(|volume| {
-        let empty =
-            volume.empty_dir.as_ref().filter(|empty| empty.medium.as_deref().is_none_or(str::is_empty))?;
-        let limit = Quantity::parse(&empty.size_limit.as_ref()?.0).ok()?;
+        let empty_dir = volume
+            .empty_dir
+            .as_ref()
+            .filter(|empty_dir| empty_dir.medium.as_deref().is_none_or(str::is_empty))?;
+        let limit = Quantity::parse(&empty_dir.size_limit.as_ref()?.0).ok()?;
         (limit > Quantity::ZERO).then_some((volume, limit))
     })
 }
@@ -72,8 +76,8 @@ fn limit(container: &Container) -> Option<Quantity> {
 /// The limit of the pod as a whole; containers without one add nothing to it, and count all the same.
 fn total_limit(pod: &Pod) -> Option<Quantity> {
     let spec = spec(pod)?;
-    let of = |container| BTreeMap::from_iter(limit(container).map(|limit| (RESOURCE, limit)));
+    let limits_of = |container| BTreeMap::from_iter(limit(container).map(|limit| (RESOURCE, limit)));
     let init = spec.init_containers.iter().flatten();
-    let init = init.map(|container| (is_sidecar(container), of(container)));
-    pod_total(spec.containers.iter().map(of), init, BTreeMap::new()).get(RESOURCE).copied()
+    let init = init.map(|container| (is_sidecar(container), limits_of(container)));
+    pod_total(spec.containers.iter().map(limits_of), init, BTreeMap::new()).get(RESOURCE).copied()
 }

@@ -1,9 +1,9 @@
 //! What a node does when its memory or its disk run short (`pkg/kubelet/eviction`, "Node-pressure Eviction").
 //!
 //! The node measures, and does what is answered here: whether something is [short](Thresholds), what the node says of
-//! itself then ([`Pressure`]), which images it can do without ([`ImageUses`]), and which pod has to go ([`choose`]).
-//! Pods also go for [limits of their own](over_limit). One that is evicted has failed: who made it makes it again, and
-//! what lies on its claims stays.
+//! itself then ([`Pressure`]), which images it can do without ([`ImageRecords`]), and which pod has to go
+//! ([`select_victim`]). Pods also go for [limits of their own](over_limit). One that is evicted has failed: who made it
+//! makes it again, and what lies on its claims stays.
 
 mod images;
 mod limits;
@@ -15,10 +15,12 @@ use std::collections::BTreeMap;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, Pod, Taint};
 
-pub use images::{Band, ImageUses};
+pub use images::{ImageGcPolicy, ImageRecords};
 pub use limits::{has_limits, over_limit};
-pub use rank::{ContainerUse, DiskUse, PodUse, choose};
-pub use signals::{DEFAULT_THRESHOLDS, Lack, Observed, Resource, Room, ThresholdError, Thresholds};
+pub use rank::{ContainerUsage, DiskUsage, PodUsage, select_victim};
+pub use signals::{
+    Capacity, DEFAULT_THRESHOLDS, Observations, Resource, ThresholdError, ThresholdMet, Thresholds,
+};
 
 use crate::nodes::condition;
 use crate::pods::spec;
@@ -75,7 +77,7 @@ impl Condition {
 
     /// Its reason and its message, and the reason of the event when it begins to be so
     /// (`pkg/kubelet/nodestatus/setters.go`).
-    pub fn words(self, is_true: bool) -> [&'static str; 3] {
+    pub fn reasons_and_message(self, is_true: bool) -> [&'static str; 3] {
         match (self, is_true) {
             (Self::MemoryPressure, true) => [
                 "KubeletHasInsufficientMemory",
@@ -103,31 +105,38 @@ pub struct Pressure(BTreeMap<Condition, Timestamp>);
 
 impl Pressure {
     /// Notes what is short now.
-    pub fn note(&mut self, lacks: &[Lack], now: Timestamp) {
-        self.0.extend(lacks.iter().map(|lack| (lack.resource.condition(), now)));
+    pub fn observe(&mut self, thresholds: &[ThresholdMet], now: Timestamp) {
+        self.0.extend(thresholds.iter().map(|threshold| (threshold.resource.condition(), now)));
     }
 
     /// What the node says of itself: a shortage that comes and goes is told once.
     pub fn conditions(&self, transition_period: SignedDuration, now: Timestamp) -> Vec<Condition> {
-        let lately = self.0.iter().filter(|(_, seen)| now.duration_since(**seen).abs() < transition_period);
-        lately.map(|(condition, _)| *condition).collect()
+        let recent = self
+            .0
+            .iter()
+            .filter(|(_, observed_at)| now.duration_since(**observed_at).abs() < transition_period);
+        recent.map(|(condition, _)| *condition).collect()
     }
 }
 
 /// Whether a node that says what is short takes the pod all the same: when the pod is critical, and, where only memory
 /// is short, when it asks for some or bears the taint.
 pub(crate) fn admit(node: &Node, pod: &Pod) -> Result<(), Rejection> {
-    let is_true = |kind: &Condition| condition(node, kind.name()).is_some_and(|held| held.status == "True");
-    let held: Vec<&str> =
+    let is_true =
+        |kind: &Condition| condition(node, kind.name()).is_some_and(|current| current.status == "True");
+    let current: Vec<&str> =
         Condition::ALL.iter().filter(|kind| is_true(kind)).map(|kind| kind.name()).collect();
-    if held.is_empty() || is_critical(pod) || (held == ["MemoryPressure"] && bears_memory_pressure(pod)) {
+    if current.is_empty()
+        || is_critical(pod)
+        || (current == ["MemoryPressure"] && tolerates_memory_pressure(pod))
+    {
         return Ok(());
     }
-    let message = format!("The node had condition: [{}]. ", held.join(" "));
+    let message = format!("The node had condition: [{}]. ", current.join(" "));
     Err(Rejection { reason: reasons::EVICTED.to_owned(), message })
 }
 
-fn bears_memory_pressure(pod: &Pod) -> bool {
+fn tolerates_memory_pressure(pod: &Pod) -> bool {
     let class = pod.status.as_ref().and_then(|status| status.qos_class.as_deref());
     let taint = Taint {
         key: "node.kubernetes.io/memory-pressure".to_owned(),
@@ -135,7 +144,8 @@ fn bears_memory_pressure(pod: &Pod) -> bool {
         ..Taint::default()
     };
     let tolerations = spec(pod).and_then(|spec| spec.tolerations.as_deref()).unwrap_or_default();
-    class.is_some_and(|class| class != "BestEffort") || tolerations.iter().any(|one| tolerates(one, &taint))
+    class.is_some_and(|class| class != "BestEffort")
+        || tolerations.iter().any(|toleration| tolerates(toleration, &taint))
 }
 
 /// Whether the machine needs the pod more than it needs room (`IsCriticalPod`). There are no static pods here: whoever

@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 use apimachinery::quantity::Quantity;
 use k8s_openapi::api::core::v1::{Container, Pod};
 
-use super::signals::{Lack, Resource};
+use super::signals::{Resource, ThresholdMet};
 use super::{Eviction, is_critical};
 use crate::pods::spec;
 use crate::scheduler::requested;
 
 /// What something takes of the disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct DiskUse {
+pub struct DiskUsage {
     /// Bytes.
     pub bytes: u64,
     /// Files and folders.
@@ -23,38 +23,38 @@ pub struct DiskUse {
 
 /// What a container uses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ContainerUse {
+pub struct ContainerUsage {
     /// Bytes of memory that the kernel could not take back at once.
     pub memory: u64,
     /// What it has written beside its volumes, and its log.
-    pub disk: DiskUse,
+    pub disk: DiskUsage,
 }
 
 /// What a pod uses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct PodUse {
+pub struct PodUsage {
     /// Bytes of memory that the kernel could not take back at once.
     pub memory: u64,
     /// Its containers, by name.
-    pub containers: BTreeMap<String, ContainerUse>,
+    pub containers: BTreeMap<String, ContainerUsage>,
     /// Its volumes that go with it, by name. What claims hold is not the pod's.
-    pub volumes: BTreeMap<String, DiskUse>,
+    pub volumes: BTreeMap<String, DiskUsage>,
     /// Files that the node creates and containers can write: `/etc/hosts` and the like, and termination messages.
-    pub managed_files: DiskUse,
+    pub managed_files: DiskUsage,
 }
 
-impl PodUse {
+impl PodUsage {
     /// All that it has on disk.
-    pub fn disk(&self) -> DiskUse {
+    pub fn disk(&self) -> DiskUsage {
         let containers = self.containers.values().map(|container| container.disk);
-        let all = containers.chain(self.volumes.values().copied());
-        all.fold(self.managed_files, |sum, one| DiskUse {
-            bytes: sum.bytes.saturating_add(one.bytes),
-            inodes: sum.inodes.saturating_add(one.inodes),
+        let usages = containers.chain(self.volumes.values().copied());
+        usages.fold(self.managed_files, |sum, usage| DiskUsage {
+            bytes: sum.bytes.saturating_add(usage.bytes),
+            inodes: sum.inodes.saturating_add(usage.inodes),
         })
     }
 
-    fn of(&self, resource: Resource) -> u64 {
+    fn amount(&self, resource: Resource) -> u64 {
         match resource {
             Resource::Memory => self.memory,
             Resource::EphemeralStorage => self.disk().bytes,
@@ -66,38 +66,42 @@ impl PodUse {
 /// The pod that has to go for what the node lacks, by its place among `pods`, and what is said to it: first those that
 /// use more than they asked for, of these the least important, of these the one that uses most beyond that. Critical
 /// pods stay, and so do all when the disk is full of something else: nobody goes in vain.
-pub fn choose(lack: &Lack, pods: &[(&Pod, PodUse)]) -> Option<(usize, Eviction)> {
-    let rank = |(pod, used): &(&Pod, PodUse)| {
-        let beyond = i128::from(used.of(lack.resource)) - i128::from(requested(pod, lack.resource.name()));
+pub fn select_victim(threshold: &ThresholdMet, pods: &[(&Pod, PodUsage)]) -> Option<(usize, Eviction)> {
+    let rank = |(pod, used): &(&Pod, PodUsage)| {
+        let excess = i128::from(used.amount(threshold.resource))
+            - i128::from(requested(pod, threshold.resource.name()));
         let priority = spec(pod).and_then(|spec| spec.priority).unwrap_or_default();
-        (Reverse(beyond > 0), priority, Reverse(beyond))
+        (Reverse(excess > 0), priority, Reverse(excess))
     };
     let candidates = || pods.iter().enumerate().filter(|(_, (pod, _))| !is_critical(pod));
-    let all = candidates().map(|(_, (_, used))| used.of(lack.resource)).fold(0, u64::saturating_add);
-    if lack.resource != Resource::Memory && lack.resource.amount(all) < lack.least.minus(lack.available) {
+    let reclaimable =
+        candidates().map(|(_, (_, used))| used.amount(threshold.resource)).fold(0, u64::saturating_add);
+    if threshold.resource != Resource::Memory
+        && threshold.resource.amount(reclaimable) < threshold.threshold.minus(threshold.available)
+    {
         return None;
     }
-    let (place, (pod, used)) = candidates().min_by_key(|(_, candidate)| rank(candidate))?;
-    Some((place, Eviction { message: message(lack, pod, used), is_disruption: true }))
+    let (index, (pod, used)) = candidates().min_by_key(|(_, candidate)| rank(candidate))?;
+    Some((index, Eviction { message: eviction_message(threshold, pod, used), is_disruption: true }))
 }
 
-fn message(lack: &Lack, pod: &Pod, used: &PodUse) -> String {
-    let name = lack.resource.name();
+fn eviction_message(threshold: &ThresholdMet, pod: &Pod, used: &PodUsage) -> String {
+    let name = threshold.resource.name();
     let mut message = format!(
         "The node was low on resource: {name}. Threshold quantity: {}, available: {}. ",
-        lack.least, lack.available
+        threshold.threshold, threshold.available
     );
     for (container, used) in &used.containers {
-        let used = match lack.resource {
+        let used = match threshold.resource {
             Resource::Memory => used.memory,
             Resource::EphemeralStorage => used.disk.bytes,
             // Nobody can ask for files.
             Resource::Inodes => continue,
         };
-        let (used, asked) = (lack.resource.amount(used), request(pod, container, name));
-        if used > asked {
+        let (used, requested_amount) = (threshold.resource.amount(used), request(pod, container, name));
+        if used > requested_amount {
             message += &format!(
-                "Container {container} was using {used}, request is {asked}, has larger consumption of {name}. "
+                "Container {container} was using {used}, request is {requested_amount}, has larger consumption of {name}. "
             );
         }
     }
@@ -107,9 +111,13 @@ fn message(lack: &Lack, pod: &Pod, used: &PodUse) -> String {
 fn request(pod: &Pod, container: &str, resource: &str) -> Quantity {
     let containers =
         spec(pod).into_iter().flat_map(|s| s.containers.iter().chain(s.init_containers.iter().flatten()));
-    let asked = |container: &Container| {
+    let parse_request = |container: &Container| {
         let requests = container.resources.as_ref()?.requests.as_ref()?;
         Quantity::parse(&requests.get(resource)?.0).ok()
     };
-    containers.into_iter().find(|one| one.name == container).and_then(asked).unwrap_or(Quantity::ZERO)
+    containers
+        .into_iter()
+        .find(|candidate| candidate.name == container)
+        .and_then(parse_request)
+        .unwrap_or(Quantity::ZERO)
 }

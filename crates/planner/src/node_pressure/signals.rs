@@ -21,7 +21,7 @@ const SIGNALS: &[(&str, Resource)] = &[
     ("imagefs.inodesFree", Resource::Inodes),
 ];
 /// A share is counted in thousandths of a percent.
-const WHOLE: u128 = 100_000;
+const HUNDRED_PERCENT: u128 = 100_000;
 
 /// What can run short.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -57,7 +57,7 @@ impl Resource {
 
 /// How much there is of something, and how much of that nobody uses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Room {
+pub struct Capacity {
     /// What is left.
     pub available: u64,
     /// All of it; 0 when the machine does not say.
@@ -66,17 +66,17 @@ pub struct Room {
 
 /// What a node sees when it looks at itself.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Observed {
+pub struct Observations {
     /// Bytes of memory.
-    pub memory: Room,
+    pub memory: Capacity,
     /// Bytes of the disk.
-    pub disk: Room,
+    pub disk: Capacity,
     /// Files of the disk.
-    pub inodes: Room,
+    pub inodes: Capacity,
 }
 
-impl Observed {
-    fn room(&self, resource: Resource) -> Room {
+impl Observations {
+    fn capacity(&self, resource: Resource) -> Capacity {
         match resource {
             Resource::Memory => self.memory,
             Resource::EphemeralStorage => self.disk,
@@ -87,19 +87,19 @@ impl Observed {
 
 /// There is less of something than there should be.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Lack {
+pub struct ThresholdMet {
     /// Of what.
     pub resource: Resource,
-    pub(super) least: Quantity,
+    pub(super) threshold: Quantity,
     pub(super) available: Quantity,
 }
 
 /// How much must be left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Least {
+enum ThresholdValue {
     Amount(Quantity),
     /// In thousandths of a percent.
-    Share(u32),
+    Percentage(u32),
 }
 
 /// From when on what is short, in the syntax of kubelet's `--eviction-hard`.
@@ -114,33 +114,37 @@ enum Least {
 /// # Ok::<(), planner::node_pressure::ThresholdError>(())
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Thresholds(Vec<(Resource, Least)>);
+pub struct Thresholds(Vec<(Resource, ThresholdValue)>);
 
 impl Thresholds {
     /// Returns the free bytes below which a disk of this capacity is under pressure.
     pub fn disk_bytes(&self, capacity: u64) -> u64 {
-        let full = Observed { disk: Room { available: 0, capacity }, ..Observed::default() };
-        self.met(&full).iter().filter_map(|lack| u64::try_from(lack.least.value()).ok()).max().unwrap_or(0)
+        let full = Observations { disk: Capacity { available: 0, capacity }, ..Observations::default() };
+        self.met(&full)
+            .iter()
+            .filter_map(|breach| u64::try_from(breach.threshold.value()).ok())
+            .max()
+            .unwrap_or(0)
     }
 
     /// What is short, memory before all else.
-    pub fn met(&self, observed: &Observed) -> Vec<Lack> {
-        let lack = |(resource, least): &(Resource, Least)| {
-            let room = observed.room(*resource);
-            let available = resource.amount(room.available);
-            let least = match least {
-                Least::Amount(amount) => *amount,
-                Least::Share(share) => {
-                    let part = u128::from(room.capacity) * u128::from(*share) / WHOLE;
+    pub fn met(&self, observed: &Observations) -> Vec<ThresholdMet> {
+        let breach = |(resource, threshold): &(Resource, ThresholdValue)| {
+            let stats = observed.capacity(*resource);
+            let available = resource.amount(stats.available);
+            let threshold = match threshold {
+                ThresholdValue::Amount(amount) => *amount,
+                ThresholdValue::Percentage(percentage) => {
+                    let part = u128::from(stats.capacity) * u128::from(*percentage) / HUNDRED_PERCENT;
                     Quantity::from_bytes(i64::try_from(part).unwrap_or(i64::MAX))
                 }
             };
-            let is_short = room.capacity > 0 && available < least;
-            is_short.then_some(Lack { resource: *resource, least, available })
+            let is_met = stats.capacity > 0 && available < threshold;
+            is_met.then_some(ThresholdMet { resource: *resource, threshold, available })
         };
-        let mut lacks: Vec<Lack> = self.0.iter().filter_map(lack).collect();
-        lacks.sort_by_key(|lack| lack.resource != Resource::Memory);
-        lacks
+        let mut breaches: Vec<ThresholdMet> = self.0.iter().filter_map(breach).collect();
+        breaches.sort_by_key(|breach| breach.resource != Resource::Memory);
+        breaches
     }
 }
 
@@ -154,7 +158,7 @@ impl Default for Thresholds {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ThresholdError {
     /// It is not `signal<amount`.
-    Shape(String),
+    Syntax(String),
     /// There is no such signal, or stead does not watch it.
     Signal(String),
     /// The amount is none, or not one that can be left.
@@ -169,7 +173,7 @@ pub enum ThresholdError {
 impl fmt::Display for ThresholdError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Shape(part) => write!(f, "{part:?} is not like memory.available<100Mi"),
+            Self::Syntax(part) => write!(f, "{part:?} is not like memory.available<100Mi"),
             Self::Signal(signal) => {
                 let known: Vec<&str> = SIGNALS.iter().map(|(name, _)| *name).collect();
                 write!(f, "there is no signal {signal:?}: use one of {}", known.join(", "))
@@ -188,32 +192,34 @@ impl FromStr for Thresholds {
 
     /// `ParseThresholdConfig`: of a signal that stands there twice the last counts, and 0% and 100% are no thresholds.
     fn from_str(text: &str) -> Result<Self, ThresholdError> {
-        let mut found: Vec<(&'static str, Resource, Option<Least>)> = Vec::new();
+        let mut parsed: Vec<(&'static str, Resource, Option<ThresholdValue>)> = Vec::new();
         for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
             let (name, amount) =
-                part.split_once('<').ok_or_else(|| ThresholdError::Shape(part.to_owned()))?;
+                part.split_once('<').ok_or_else(|| ThresholdError::Syntax(part.to_owned()))?;
             let (name, amount) = (name.trim(), amount.trim());
             let known = SIGNALS.iter().find(|(known, _)| *known == name);
             let (signal, resource) = *known.ok_or_else(|| ThresholdError::Signal(name.to_owned()))?;
-            let wrong = || ThresholdError::Amount { signal, amount: amount.to_owned() };
-            let least = least(amount).ok_or_else(wrong)?;
-            found.retain(|(other, ..)| *other != signal);
-            found.push((signal, resource, least));
+            let invalid_amount = || ThresholdError::Amount { signal, amount: amount.to_owned() };
+            let threshold = parse_threshold(amount).ok_or_else(invalid_amount)?;
+            parsed.retain(|(other, ..)| *other != signal);
+            parsed.push((signal, resource, threshold));
         }
-        Ok(Self(found.into_iter().filter_map(|(_, resource, least)| Some((resource, least?))).collect()))
+        Ok(Self(
+            parsed.into_iter().filter_map(|(_, resource, threshold)| Some((resource, threshold?))).collect(),
+        ))
     }
 }
 
 /// What must be left; `Some(None)` when that is nothing in particular.
-fn least(amount: &str) -> Option<Option<Least>> {
+fn parse_threshold(amount: &str) -> Option<Option<ThresholdValue>> {
     let Some(percent) = amount.strip_suffix('%') else {
         let amount = Quantity::parse(amount).ok().filter(|amount| amount.value() > 0)?;
-        return Some(Some(Least::Amount(amount)));
+        return Some(Some(ThresholdValue::Amount(amount)));
     };
-    let share = u32::try_from(Quantity::parse(percent).ok()?.milli_value()).ok()?;
-    match u128::from(share) {
-        0 | WHOLE => Some(None),
-        1..WHOLE => Some(Some(Least::Share(share))),
+    let percentage = u32::try_from(Quantity::parse(percent).ok()?.milli_value()).ok()?;
+    match u128::from(percentage) {
+        0 | HUNDRED_PERCENT => Some(None),
+        1..HUNDRED_PERCENT => Some(Some(ThresholdValue::Percentage(percentage))),
         _ => None,
     }
 }

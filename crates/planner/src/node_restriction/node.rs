@@ -5,9 +5,9 @@ use apimachinery::meta::ObjectExt;
 use serde_json::Value;
 
 use super::{Denial, Lookup, NodeWrite, check_changes, is_worker, require};
-use crate::machines::{ENDPOINT, POD_CIDR, PUBLIC_KEY, Range, TRANSPORT, address_of, range_of};
 use crate::nodes::SERVER;
 use crate::objects::{annotation, name};
+use crate::overlay::{ENDPOINT, Ipv4Cidr, POD_CIDR, PUBLIC_KEY, TRANSPORT, internal_ip, pod_cidr_of};
 use crate::volume_binder::provisioner::HOSTNAME_LABEL;
 use crate::world::World;
 
@@ -42,12 +42,12 @@ pub(super) fn admit(write: &NodeWrite<'_>, world: &World) -> Result<(), Denial> 
     for other in others() {
         let owner = name(&other.metadata);
         if let Some(range) = new_range(write) {
-            let overlaps = range_of(other).is_some_and(|taken| taken.overlaps(range))
-                || address_of(other).is_some_and(|address| range.contains(address));
-            let why = format!(
+            let overlaps = pod_cidr_of(other).is_some_and(|taken| taken.overlaps(range))
+                || internal_ip(other).is_some_and(|address| range.contains(address));
+            let message = format!(
                 "cannot use pod range {range}, which overlaps node {owner}: choose another --pod-cidr"
             );
-            require(!overlaps, why)?;
+            require(!overlaps, message)?;
         }
         if let Some(key) = new_annotation(write, PUBLIC_KEY) {
             let is_taken = annotation(&other.metadata, PUBLIC_KEY) == Some(key);
@@ -59,7 +59,7 @@ pub(super) fn admit(write: &NodeWrite<'_>, world: &World) -> Result<(), Denial> 
     let follows_server =
         others().any(|other| !is_worker(other) && annotation(&other.metadata, TRANSPORT) == Some(transport));
     // Servers with `--no-node` have no Node on which to publish a transport.
-    let has_server_node = others().any(|other| !is_worker(other) && range_of(other).is_some());
+    let has_server_node = others().any(|other| !is_worker(other) && pod_cidr_of(other).is_some());
     require(
         write.old.annotation(SERVER).is_some()
             || transport == "wireguard"
@@ -75,8 +75,9 @@ fn new_annotation<'a>(write: &NodeWrite<'a>, key: &str) -> Option<&'a str> {
 }
 
 /// Returns the node's effective pod range if the write changes it.
-fn new_range(write: &NodeWrite<'_>) -> Option<Range> {
-    let range =
-        |node: &Value| node.annotation(POD_CIDR).or(node["spec"]["podCIDR"].as_str()).and_then(Range::parse);
+fn new_range(write: &NodeWrite<'_>) -> Option<Ipv4Cidr> {
+    let range = |node: &Value| {
+        node.annotation(POD_CIDR).or(node["spec"]["podCIDR"].as_str()).and_then(Ipv4Cidr::parse)
+    };
     range(write.new).filter(|new| range(write.old) != Some(*new))
 }

@@ -10,10 +10,10 @@ use serde_json::{Value, json};
 
 use super::{Denial, FieldPath, Lookup, NodeWrite, only_changes, require, text};
 use crate::objects::{annotation, name, namespace, uid};
-use crate::scheduler::{SELECTED_NODE, home_of_volume};
+use crate::scheduler::{SELECTED_NODE, node_of_volume};
 use crate::snapshot::{self, CONTENT_BOUND, work};
 use crate::volume_binder::adoption::ADOPTED;
-use crate::volume_binder::matching::{class_name, requested, volume_name, volume_of};
+use crate::volume_binder::matching::{class_name, requested_storage, volume_name, volume_of};
 use crate::volume_binder::protection::VOLUME_FINALIZER;
 use crate::volume_binder::provisioner::{self, BACKING, HOSTNAME_LABEL, PROVISIONED_BY, PROVISIONER};
 use crate::volume_binder::source::{self, Source};
@@ -54,22 +54,23 @@ fn referenced_claim<'w>(world: &'w World, volume: &Value) -> Option<&'w Persiste
 
 pub(super) fn volume_lookups(write: &NodeWrite<'_>, world: &World) -> Vec<Lookup> {
     let reference = &write.new["spec"]["claimRef"];
-    let home = text(&reference["namespace"]);
-    let mut lookups = vec![Lookup::one("PersistentVolumeClaim", home, text(&reference["name"]))];
+    let claim_namespace = text(&reference["namespace"]);
+    let mut lookups = vec![Lookup::one("PersistentVolumeClaim", claim_namespace, text(&reference["name"]))];
     let Some(claim) = referenced_claim(world, write.new).filter(|_| write.old.is_null()) else {
         return lookups;
     };
     lookups.push(Lookup::NODES);
     lookups.extend(class_name(claim).map(|class| Lookup::one("StorageClass", "", class)));
-    match source::of(claim) {
+    match source::data_source(claim) {
         Some(Source::Claim(source)) => {
-            lookups.push(Lookup::one("PersistentVolumeClaim", home, source));
-            let volume = world.claims.get(home, source).and_then(|source| volume_name(source));
+            lookups.push(Lookup::one("PersistentVolumeClaim", claim_namespace, source));
+            let volume = world.claims.get(claim_namespace, source).and_then(|source| volume_name(source));
             lookups.extend(volume.map(|volume| Lookup::one("PersistentVolume", "", volume)));
         }
         Some(Source::Snapshot(source)) => {
-            lookups.push(Lookup::one("VolumeSnapshot", home, source));
-            let content = world.snapshots.get(home, source).map(|source| snapshot::content_name(source));
+            lookups.push(Lookup::one("VolumeSnapshot", claim_namespace, source));
+            let content =
+                world.snapshots.get(claim_namespace, source).map(|source| snapshot::content_name(source));
             lookups.extend(content.map(|content| Lookup::one("VolumeSnapshotContent", "", &content)));
         }
         Some(Source::Other(_)) | None => {}
@@ -124,7 +125,7 @@ fn admit_new_volume(write: &NodeWrite<'_>, world: &World) -> Result<(), Denial> 
     let matches = spec["storageClassName"].as_str() == class_name(claim)
         && spec[RECLAIM_POLICY]
             == class.and_then(|class| class.reclaim_policy.as_deref()).unwrap_or("Delete")
-        && capacity(new) == Some(requested(claim));
+        && capacity(new) == Some(requested_storage(claim));
     require(matches, format!("must use the StorageClass, reclaim policy and size of {pvc}"))
 }
 
@@ -137,7 +138,7 @@ fn admit_volume_update(write: &NodeWrite<'_>, world: &World) -> Result<(), Denia
     only_changes(write, &[&["spec", "capacity", "storage"]])?;
     let claim =
         referenced_claim(world, old).filter(|claim| old["spec"]["claimRef"]["uid"] == uid(&claim.metadata));
-    let limit = claim.map(requested);
+    let limit = claim.map(requested_storage);
     require(
         capacity(new) == capacity(old) || (capacity(old) < capacity(new) && capacity(new) <= limit),
         "can only expand a volume up to the size that its PVC requests",
@@ -158,8 +159,11 @@ pub(super) fn claim_lookups(write: &NodeWrite<'_>) -> Vec<Lookup> {
 /// Upstream's rules have already limited the write to the status fields of an expansion.
 pub(super) fn admit_claim(write: &NodeWrite<'_>, world: &World) -> Result<(), Denial> {
     let claim = world.claims.get(write.old.namespace(), write.old.name());
-    let home = claim.and_then(|claim| home_of_volume(volume_of(world, claim)?));
-    require(home == Some(write.node), "can only update the status of PVCs that are bound to its own volumes")
+    let volume_node = claim.and_then(|claim| node_of_volume(volume_of(world, claim)?));
+    require(
+        volume_node == Some(write.node),
+        "can only update the status of PVCs that are bound to its own volumes",
+    )
 }
 
 pub(super) fn content_lookups(write: &NodeWrite<'_>) -> Vec<Lookup> {
@@ -169,12 +173,12 @@ pub(super) fn content_lookups(write: &NodeWrite<'_>) -> Vec<Lookup> {
 pub(super) fn admit_content(write: &NodeWrite<'_>, world: &World) -> Result<(), Denial> {
     let NodeWrite { node, new, old, .. } = *write;
     let content = world.snapshot_contents.get("", old.name());
-    let Some(content) = content.filter(|content| work::is_here(world, content, node)) else {
-        let why = format!(
+    let Some(content) = content.filter(|content| work::is_managed_by_node(world, content, node)) else {
+        let message = format!(
             "can only update contents of {PROVISIONER} with the label {}={node}",
             snapshot::MANAGED_BY
         );
-        return Err(Denial::Forbidden(why));
+        return Err(Denial::Forbidden(message));
     };
     only_changes(write, &[&["status"], &["metadata", "finalizers"]])?;
     let finalizers =

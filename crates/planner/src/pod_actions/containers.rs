@@ -4,20 +4,20 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, ContainerStatus};
 
 use super::resize::is_resized;
-use super::restart::{after_failure, next_restart, policy, restarts};
+use super::restart::{next_restart, restart_message_suffix, restart_policy, should_restart};
 use super::snapshot::{ContainerId, ImageState, ProbeFailure, Record, RecordState, Snapshot};
 use super::{PodAction, PodPlan};
 use crate::pods::is_sidecar;
 
 /// How many ended runs of a container are kept: the last one, for its log and exit code.
-const KEPT_RUNS: usize = 1;
+const MAX_DEAD_CONTAINERS: usize = 1;
 
 /// Asks for every image that is needed for a start to come, all at once.
 pub(super) fn plan_images(snapshot: &Snapshot<'_>, plan: &mut PodPlan) {
     for container in snapshot.init_containers().iter().chain(&snapshot.spec().containers) {
         let starts = match snapshot.latest(&container.name) {
             Some(record) => will_restart(snapshot, container, record),
-            None => !snapshot.is_over(container),
+            None => !snapshot.finished_in_lost_sandbox(container),
         };
         if starts {
             plan_pulls(snapshot, container, plan);
@@ -44,7 +44,7 @@ pub(super) fn plan_containers(snapshot: &Snapshot<'_>, now: Timestamp, plan: &mu
     if !is_initialized(snapshot) {
         for container in snapshot.init_containers() {
             if !plan_init_container(snapshot, container, now, plan) {
-                plan_clearing(snapshot, plan);
+                plan_container_gc(snapshot, plan);
                 return;
             }
         }
@@ -53,15 +53,15 @@ pub(super) fn plan_containers(snapshot: &Snapshot<'_>, now: Timestamp, plan: &mu
             plan_container(snapshot, container, now, plan);
         }
     }
-    let mut is_held_up = false;
+    let mut is_blocked = false;
     for container in &snapshot.spec().containers {
         // One after the other, each with its hook: what comes first may be what the others need.
-        if !is_held_up || snapshot.latest(&container.name).is_some() {
+        if !is_blocked || snapshot.latest(&container.name).is_some() {
             plan_container(snapshot, container, now, plan);
         }
-        is_held_up |= is_in_post_start(snapshot, container, plan);
+        is_blocked |= is_in_post_start(snapshot, container, plan);
     }
-    plan_clearing(snapshot, plan);
+    plan_container_gc(snapshot, plan);
 }
 
 /// Whether the container's `postStart` hook runs, or is about to as soon as its image is there.
@@ -70,15 +70,15 @@ fn is_in_post_start(snapshot: &Snapshot<'_>, container: &Container, plan: &PodPl
         return false;
     }
     let name = &container.name;
-    let begins =
+    let is_start =
         |action: &PodAction| matches!(action, PodAction::StartContainer { id, .. } if id.name == *name);
-    let is_yet_to_come = match snapshot.latest(name) {
+    let is_pending = match snapshot.latest(name) {
         Some(run) => snapshot.post_start.contains(&run.id),
         None => {
-            matches!(snapshot.image_of(container), Some((_, ImageState::Needed | ImageState::Pulling)))
+            matches!(snapshot.image_state(container), Some((_, ImageState::Needed | ImageState::Pulling)))
         }
     };
-    is_yet_to_come || plan.actions.iter().any(begins)
+    is_pending || plan.actions.iter().any(is_start)
 }
 
 /// Whether the init containers are through: once a container has run they are never run again.
@@ -87,16 +87,16 @@ pub(super) fn is_initialized(snapshot: &Snapshot<'_>) -> bool {
         || snapshot
             .init_containers()
             .iter()
-            .all(|c| init_is_through(snapshot, c) || (is_sidecar(c) && is_passed(snapshot, c)))
+            .all(|c| is_init_complete(snapshot, c) || (is_sidecar(c) && has_later_init_run(snapshot, c)))
 }
 
 /// Whether an init container after this one has run. A sidecar that is started again then holds nobody up.
-fn is_passed(snapshot: &Snapshot<'_>, container: &Container) -> bool {
+fn has_later_init_run(snapshot: &Snapshot<'_>, container: &Container) -> bool {
     let later = snapshot.init_containers().iter().skip_while(|c| c.name != container.name).skip(1);
     later.map(|c| snapshot.latest(&c.name)).any(|run| run.is_some())
 }
 
-fn init_is_through(snapshot: &Snapshot<'_>, container: &Container) -> bool {
+fn is_init_complete(snapshot: &Snapshot<'_>, container: &Container) -> bool {
     match snapshot.latest(&container.name).map(|r| &r.state) {
         Some(RecordState::Running { .. }) if is_sidecar(container) => {
             let is_in_hook = snapshot.post_start.iter().any(|run| run.name == container.name);
@@ -114,12 +114,12 @@ fn plan_init_container(
     now: Timestamp,
     plan: &mut PodPlan,
 ) -> bool {
-    if init_is_through(snapshot, container) {
+    if is_init_complete(snapshot, container) {
         return true;
     }
     if is_sidecar(container) {
         plan_container(snapshot, container, now, plan);
-        return is_passed(snapshot, container);
+        return has_later_init_run(snapshot, container);
     }
     match snapshot.latest(&container.name) {
         Some(record) if record.state == RecordState::Created => plan_discard(record, plan),
@@ -158,21 +158,21 @@ pub(super) fn plan_once(
 
 fn plan_container(snapshot: &Snapshot<'_>, container: &Container, now: Timestamp, plan: &mut PodPlan) {
     let Some(record) = snapshot.latest(&container.name) else {
-        if !snapshot.is_over(container) {
+        if !snapshot.finished_in_lost_sandbox(container) {
             plan_start(snapshot, container, next_attempt(snapshot, &container.name), 0, now, plan);
         }
         return;
     };
     match &record.state {
         RecordState::Created => plan_discard(record, plan),
-        RecordState::Running { .. } if is_outdated(snapshot, container, record) => {
+        RecordState::Running { .. } if has_image_changed(snapshot, container, record) => {
             if !snapshot.is_killing(record) {
                 let message = "definition changed, will be restarted".to_owned();
                 let grace = snapshot.spec().termination_grace_period_seconds.unwrap_or(30);
                 plan.actions.push(kill(record, grace, message));
             }
         }
-        RecordState::Running { .. } => plan_probed(snapshot, container, record, plan),
+        RecordState::Running { .. } => plan_probe_failure(snapshot, container, record, plan),
         RecordState::Exited { .. } => {
             if will_restart(snapshot, container, record) {
                 plan_restart(snapshot, container, record, now, plan);
@@ -183,10 +183,10 @@ fn plan_container(snapshot: &Snapshot<'_>, container: &Container, now: Timestamp
 
 /// Whether the container's last run has another image than the next one will have. One that may never be started again
 /// keeps what it has.
-pub(super) fn is_outdated(snapshot: &Snapshot<'_>, container: &Container, run: &Record) -> bool {
-    !run.asked_image.is_empty()
-        && container.image.as_ref() != Some(&run.asked_image)
-        && policy(snapshot.spec(), container) == "Always"
+pub(super) fn has_image_changed(snapshot: &Snapshot<'_>, container: &Container, run: &Record) -> bool {
+    !run.spec_image.is_empty()
+        && container.image.as_ref() != Some(&run.spec_image)
+        && restart_policy(snapshot.spec(), container) == "Always"
 }
 
 /// A run that was made and never started: who made it died in between. It goes, and is made anew.
@@ -195,16 +195,16 @@ fn plan_discard(record: &Record, plan: &mut PodPlan) {
 }
 
 /// Ends a running container whose liveness or startup probe has failed for good.
-fn plan_probed(snapshot: &Snapshot<'_>, container: &Container, record: &Record, plan: &mut PodPlan) {
+fn plan_probe_failure(snapshot: &Snapshot<'_>, container: &Container, record: &Record, plan: &mut PodPlan) {
     let Some(probes) = snapshot.probes.get(&container.name) else { return };
     let Some(failure) = probes.failed.as_ref().filter(|_| !snapshot.is_killing(record)) else { return };
     // A probe may have a grace period of its own (KEP-2238).
     let probe = if probes.started { &container.liveness_probe } else { &container.startup_probe };
-    let own = probe.as_ref().and_then(|p| p.termination_grace_period_seconds);
-    let grace = own.or(snapshot.spec().termination_grace_period_seconds).unwrap_or(30);
-    let ProbeFailure { probe, why } = failure;
-    let then = after_failure(snapshot.pod, container);
-    plan.actions.push(kill(record, grace, format!("failed {probe} probe{then}: {why}")));
+    let probe_grace = probe.as_ref().and_then(|p| p.termination_grace_period_seconds);
+    let grace = probe_grace.or(snapshot.spec().termination_grace_period_seconds).unwrap_or(30);
+    let ProbeFailure { probe, message: error } = failure;
+    let restart_suffix = restart_message_suffix(snapshot.pod, container);
+    plan.actions.push(kill(record, grace, format!("failed {probe} probe{restart_suffix}: {error}")));
 }
 
 /// Ends a run by itself, while the others go on.
@@ -215,38 +215,38 @@ pub(super) fn kill(record: &Record, grace: i64, message: String) -> PodAction {
 /// Whether an ended container is started again, now or after its back-off.
 pub(super) fn will_restart(snapshot: &Snapshot<'_>, container: &Container, record: &Record) -> bool {
     let RecordState::Exited { exit_code, .. } = record.state else { return false };
-    if snapshot.is_going() || snapshot.has_ended() || snapshot.is_ephemeral(&container.name) {
+    if snapshot.is_terminating() || snapshot.is_terminal() || snapshot.is_ephemeral(&container.name) {
         return false;
     }
     let is_init = snapshot.init_containers().iter().any(|c| c.name == container.name);
-    let is_through = is_init && exit_code == 0 && !is_sidecar(container);
-    !is_through && restarts(snapshot.spec(), container, exit_code)
+    let is_complete = is_init && exit_code == 0 && !is_sidecar(container);
+    !is_complete && should_restart(snapshot.spec(), container, exit_code)
 }
 
 /// The number of the first run that this sandbox sees: after a lost sandbox the count goes on where the API
 /// has it.
 fn next_attempt(snapshot: &Snapshot<'_>, name: &str) -> u32 {
     let status = snapshot.pod.status.as_ref();
-    let told = status
+    let reported = status
         .into_iter()
         .flat_map(|s| s.container_statuses.iter().flatten().chain(s.init_container_statuses.iter().flatten()))
         .find(|c| c.name == name);
     // A run without an id was never started: its number is free.
     let ran = |c: &ContainerStatus| c.container_id.as_deref().is_some_and(|id| !id.is_empty());
-    told.map_or(0, |c| u32::try_from(c.restart_count).unwrap_or(0) + u32::from(ran(c)))
+    reported.map_or(0, |c| u32::try_from(c.restart_count).unwrap_or(0) + u32::from(ran(c)))
 }
 
 fn plan_restart(
     snapshot: &Snapshot<'_>,
     container: &Container,
-    ended: &Record,
+    exited: &Record,
     now: Timestamp,
     plan: &mut PodPlan,
 ) {
-    let Some(restart) = next_restart(ended) else { return };
+    let Some(restart) = next_restart(exited) else { return };
     // One that was ended to be given other resources or another image, or that may do better with them, does not wait.
-    if is_resized(snapshot, container, ended) || is_outdated(snapshot, container, ended) {
-        return plan_start(snapshot, container, ended.id.attempt + 1, ended.backoff_step, now, plan);
+    if is_resized(snapshot, container, exited) || has_image_changed(snapshot, container, exited) {
+        return plan_start(snapshot, container, exited.id.attempt + 1, exited.backoff_step, now, plan);
     }
     if restart.is_pending(now) {
         plan.requeue(restart.at.duration_since(now));
@@ -258,7 +258,7 @@ fn plan_restart(
         );
         return;
     }
-    plan_start(snapshot, container, ended.id.attempt + 1, restart.step, now, plan);
+    plan_start(snapshot, container, exited.id.attempt + 1, restart.step, now, plan);
 }
 
 fn plan_start(
@@ -269,7 +269,7 @@ fn plan_start(
     now: Timestamp,
     plan: &mut PodPlan,
 ) {
-    match snapshot.image_of(container) {
+    match snapshot.image_state(container) {
         Some((_, ImageState::Present)) => {}
         Some((_, ImageState::Failed { message, retry_at, .. })) => {
             if let Some(at) = retry_at {
@@ -283,26 +283,26 @@ fn plan_start(
             return plan.wait(snapshot, "ImageNotPresent", message);
         }
     }
-    if let Some(why) = snapshot.config_errors.get(&container.name)
+    if let Some(error) = snapshot.config_errors.get(&container.name)
         && !snapshot.config_retries.contains(&container.name)
     {
-        return plan.wait(snapshot, "ConfigError", why.clone());
+        return plan.wait(snapshot, "ConfigError", error.clone());
     }
     let id = ContainerId { name: container.name.clone(), attempt };
     plan.actions.push(PodAction::StartContainer { id, backoff_step });
 }
 
 /// Clears away ended runs that nobody asks for any more.
-fn plan_clearing(snapshot: &Snapshot<'_>, plan: &mut PodPlan) {
+fn plan_container_gc(snapshot: &Snapshot<'_>, plan: &mut PodPlan) {
     for container in snapshot.init_containers().iter().chain(&snapshot.spec().containers) {
         let Some(latest) = snapshot.latest(&container.name) else { continue };
-        let mut ended: Vec<&Record> = snapshot
+        let mut exited: Vec<&Record> = snapshot
             .records
             .iter()
             .filter(|r| r.id.name == container.name && r.id != latest.id && !r.is_alive())
             .collect();
-        ended.sort_by_key(|r| std::cmp::Reverse(r.id.attempt));
-        for record in ended.into_iter().skip(KEPT_RUNS) {
+        exited.sort_by_key(|r| std::cmp::Reverse(r.id.attempt));
+        for record in exited.into_iter().skip(MAX_DEAD_CONTAINERS) {
             plan.actions.push(PodAction::RemoveContainer { id: record.id.clone() });
         }
     }

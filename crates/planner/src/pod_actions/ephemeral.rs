@@ -10,16 +10,16 @@ use super::snapshot::Snapshot;
 
 /// A pod's ephemeral containers, as the containers that they are.
 pub fn ephemeral_containers(pod: &Pod) -> Vec<Container> {
-    declared(pod).iter().filter_map(as_container).collect()
+    ephemeral_specs(pod).iter().filter_map(as_container).collect()
 }
 
 /// The container whose processes an ephemeral one is to see.
 pub fn target_container<'a>(pod: &'a Pod, name: &str) -> Option<&'a str> {
-    let found = declared(pod).iter().find(|container| container.name == name)?;
-    found.target_container_name.as_deref().filter(|target| !target.is_empty())
+    let ephemeral = ephemeral_specs(pod).iter().find(|container| container.name == name)?;
+    ephemeral.target_container_name.as_deref().filter(|target| !target.is_empty())
 }
 
-fn declared(pod: &Pod) -> &[EphemeralContainer] {
+fn ephemeral_specs(pod: &Pod) -> &[EphemeralContainer] {
     pod.spec.as_ref().and_then(|spec| spec.ephemeral_containers.as_deref()).unwrap_or_default()
 }
 
@@ -31,14 +31,14 @@ fn as_container(ephemeral: &EphemeralContainer) -> Option<Container> {
 }
 
 /// Whether it is still to run: once is all it gets, also after its sandbox was lost.
-fn is_due(snapshot: &Snapshot<'_>, name: &str) -> bool {
-    let ran = |told: &ContainerStatus| told.container_id.as_deref().is_some_and(|id| !id.is_empty());
-    snapshot.latest(name).is_none() && !snapshot.told(name).is_some_and(ran)
+fn should_start(snapshot: &Snapshot<'_>, name: &str) -> bool {
+    let ran = |reported: &ContainerStatus| reported.container_id.as_deref().is_some_and(|id| !id.is_empty());
+    snapshot.latest(name).is_none() && !snapshot.reported_status(name).is_some_and(ran)
 }
 
 pub(super) fn plan_images(snapshot: &Snapshot<'_>, plan: &mut PodPlan) {
     for container in ephemeral_containers(snapshot.pod) {
-        if is_due(snapshot, &container.name) {
+        if should_start(snapshot, &container.name) {
             plan_pulls(snapshot, &container, plan);
         }
     }
@@ -47,12 +47,12 @@ pub(super) fn plan_images(snapshot: &Snapshot<'_>, plan: &mut PodPlan) {
 /// Starts those that are due, whatever the others do.
 pub(super) fn plan_starts(snapshot: &Snapshot<'_>, now: Timestamp, plan: &mut PodPlan) {
     for container in ephemeral_containers(snapshot.pod) {
-        plan_once(snapshot, &container, is_due(snapshot, &container.name), now, plan);
+        plan_once(snapshot, &container, should_start(snapshot, &container.name), now, plan);
     }
 }
 
 /// What to tell of one that ran in a sandbox that is lost: the last word on it stays.
-pub(super) fn last_word(snapshot: &Snapshot<'_>, name: &str) -> Option<ContainerStatus> {
-    let told = snapshot.told(name).filter(|_| snapshot.latest(name).is_none())?;
-    (!is_due(snapshot, name)).then(|| told.clone())
+pub(super) fn last_reported_status(snapshot: &Snapshot<'_>, name: &str) -> Option<ContainerStatus> {
+    let reported = snapshot.reported_status(name).filter(|_| snapshot.latest(name).is_none())?;
+    (!should_start(snapshot, name)).then(|| reported.clone())
 }

@@ -25,14 +25,14 @@ use crate::world::object_ref;
 
 pub use crate::pods::is_terminal;
 pub use ephemeral::{ephemeral_containers, target_container};
-pub use resize::{is_resizing, reasons, resizable};
-pub use restart::{after_failure, backoff_delay};
+pub use resize::{is_resizing, reasons, resizable_containers};
+pub use restart::{backoff_delay, restart_message_suffix};
 pub use snapshot::{
     ContainerId, ImageState, ProbeFailure, ProbeState, Record, RecordState, START_ERROR, Sandbox, Snapshot,
     Volumes,
 };
 pub use status::{DEADLINE_EXCEEDED, ready_since};
-pub use terminate::{grace, wants_no_notice};
+pub use terminate::{has_zero_grace_period, remaining_grace_period};
 
 /// Something for the node to do. Actions are carried out in order; one that fails stops the rest.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -105,12 +105,19 @@ pub struct PodPlan {
 impl PodPlan {
     fn requeue(&mut self, delay: SignedDuration) {
         let delay = delay.max(SignedDuration::from_millis(1));
-        self.requeue_after = Some(self.requeue_after.map_or(delay, |held| held.min(delay)));
+        self.requeue_after = Some(self.requeue_after.map_or(delay, |earlier| earlier.min(delay)));
     }
 
     fn wait(&mut self, snapshot: &Snapshot<'_>, reason: &'static str, message: String) {
-        let who = object_ref(snapshot.pod);
-        self.waiting_on.push(Waiting { on: who.clone(), who, reason, message, since: None, fix: None });
+        let waiter = object_ref(snapshot.pod);
+        self.waiting_on.push(Waiting {
+            blocker: waiter.clone(),
+            waiter,
+            reason,
+            message,
+            since: None,
+            fix: None,
+        });
     }
 }
 
@@ -129,15 +136,15 @@ pub fn plan(snapshot: &Snapshot<'_>, now: Timestamp) -> PodPlan {
 
 fn plan_pod(snapshot: &Snapshot<'_>, now: Timestamp) -> PodPlan {
     let mut plan = PodPlan { status: status::pod_status(snapshot, now), ..PodPlan::default() };
-    if snapshot.is_going() {
+    if snapshot.is_terminating() {
         terminate::plan_removal(snapshot, now, &mut plan);
-    } else if snapshot.has_ended() {
-        terminate::plan_end(snapshot, &mut plan);
+    } else if snapshot.is_terminal() {
+        terminate::plan_terminal_cleanup(snapshot, &mut plan);
     } else if matches!(plan.status.phase.as_deref(), Some("Succeeded" | "Failed")) {
         // It ends once its status says so, and that says so once nothing of it runs: who sees that it has ended may
         // make another one in its place.
         if !terminate::plan_stop(snapshot, &mut plan) {
-            status::postpone_end(snapshot, &mut plan.status);
+            status::defer_terminal_phase(snapshot, &mut plan.status);
         }
     } else if snapshot.predecessor_running {
         let name = snapshot.pod.metadata.name.as_deref().unwrap_or_default();
@@ -161,8 +168,8 @@ fn plan_running(snapshot: &Snapshot<'_>, now: Timestamp, plan: &mut PodPlan) {
     if let Some(deadline) = status::deadline(snapshot) {
         plan.requeue(deadline.duration_since(now));
     }
-    if let Some(rest) = status::untold_rest(snapshot, now) {
-        plan.requeue(rest);
+    if let Some(remaining) = status::min_report_delay(snapshot, now) {
+        plan.requeue(remaining);
     }
     if restart_all::is_stopping(snapshot) {
         return restart_all::plan_stop(snapshot, now, plan);
@@ -173,15 +180,15 @@ fn plan_running(snapshot: &Snapshot<'_>, now: Timestamp, plan: &mut PodPlan) {
     match &snapshot.volumes {
         Volumes::Absent => plan.actions.push(PodAction::PrepareVolumes),
         Volumes::Waiting { message, .. } => plan.wait(snapshot, "VolumesNotReady", message.clone()),
-        Volumes::Working | Volumes::Ready => {}
+        Volumes::Preparing | Volumes::Ready => {}
     }
     match &snapshot.sandbox {
         Sandbox::Absent => plan.actions.push(PodAction::RunSandbox),
         // Its processes are gone, and their records go too: the API was told of them. All begins anew.
         Sandbox::Dead => plan.actions.extend([PodAction::StopSandbox, PodAction::RemoveSandbox]),
         Sandbox::Starting { error } => {
-            let why = error.clone().unwrap_or_else(|| "the sandbox is being made".to_owned());
-            plan.wait(snapshot, "SandboxNotReady", why);
+            let message = error.clone().unwrap_or_else(|| "the sandbox is being made".to_owned());
+            plan.wait(snapshot, "SandboxNotReady", message);
         }
         Sandbox::Alive { .. } if snapshot.volumes == Volumes::Ready => {
             ephemeral::plan_starts(snapshot, now, plan);

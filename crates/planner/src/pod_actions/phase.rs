@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus};
 
 use super::containers::is_initialized;
-use super::restart::restarts;
+use super::restart::should_restart;
 use super::restart_all;
 use super::snapshot::Snapshot;
 
@@ -17,15 +17,15 @@ pub(super) fn phase(
         return if is_initialized(snapshot) { "Running" } else { "Pending" };
     }
     let spec = snapshot.spec();
-    let restarts = |status: &ContainerStatus, end: &ContainerStateTerminated| {
+    let restarts = |status: &ContainerStatus, terminated: &ContainerStateTerminated| {
         let mut all = snapshot.init_containers().iter().chain(&spec.containers);
         let container = all.find(|container| container.name == status.name);
-        container.is_some_and(|container| restarts(spec, container, end.exit_code))
+        container.is_some_and(|container| should_restart(spec, container, terminated.exit_code))
     };
     if !is_initialized(snapshot) {
         let has_failed = |status: &ContainerStatus| {
-            let end = status.state.as_ref().and_then(|state| state.terminated.as_ref());
-            end.is_some_and(|end| end.exit_code != 0 && !restarts(status, end))
+            let terminated = status.state.as_ref().and_then(|state| state.terminated.as_ref());
+            terminated.is_some_and(|terminated| terminated.exit_code != 0 && !restarts(status, terminated))
         };
         return if init.iter().any(has_failed) { "Failed" } else { "Pending" };
     }
@@ -36,9 +36,9 @@ pub(super) fn phase(
         is_running |= state.running.is_some();
         match (&state.running, &state.terminated, last) {
             (Some(_), ..) => {}
-            (_, Some(end), _) => {
-                is_restarted |= restarts(status, end);
-                has_succeeded &= end.exit_code == 0;
+            (_, Some(terminated), _) => {
+                is_restarted |= restarts(status, terminated);
+                has_succeeded &= terminated.exit_code == 0;
             }
             (.., Some(last)) => {
                 is_restarted |=
@@ -50,7 +50,7 @@ pub(super) fn phase(
     }
     if containers.is_empty() {
         "Pending"
-    } else if is_running || is_restarted && !snapshot.is_going() {
+    } else if is_running || is_restarted && !snapshot.is_terminating() {
         "Running"
     } else if has_succeeded {
         "Succeeded"

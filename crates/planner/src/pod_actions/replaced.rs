@@ -2,27 +2,30 @@
 
 use k8s_openapi::api::core::v1::{Container, ContainerStatus};
 
-use super::containers::{is_outdated, will_restart};
+use super::containers::{has_image_changed, will_restart};
 use super::resize::is_resized;
 use super::snapshot::{ImageState, RecordState, Snapshot};
 
 /// What the API goes on to say of such a container from the end of the old run to the start of the new one: that it
 /// runs. Upstream's node does both in one step, and tells how the pod is before and after it (`SyncPod` of
 /// `pkg/kubelet/kuberuntime`); so a pod is not unready for that. Where the next run is held up, that is told.
-pub(super) fn between_runs<'a>(
+pub(super) fn status_during_replacement<'a>(
     snapshot: &Snapshot<'a>,
     container: &Container,
 ) -> Option<&'a ContainerStatus> {
     let name = &container.name;
-    let told = snapshot.told(name).filter(|told| told.state.as_ref().is_some_and(|s| s.running.is_some()))?;
+    let reported = snapshot
+        .reported_status(name)
+        .filter(|reported| reported.state.as_ref().is_some_and(|s| s.running.is_some()))?;
     let latest = snapshot.latest(name)?;
-    let former = match latest.state {
+    let previous = match latest.state {
         RecordState::Running { .. } => return None,
         RecordState::Created => snapshot.previous(name)?,
         RecordState::Exited { .. } => latest,
     };
-    let is_held_up = matches!(snapshot.image_of(container), Some((_, ImageState::Failed { .. })))
+    let is_blocked = matches!(snapshot.image_state(container), Some((_, ImageState::Failed { .. })))
         || snapshot.config_errors.contains_key(name);
-    let is_replaced = is_outdated(snapshot, container, former) || is_resized(snapshot, container, former);
-    (is_replaced && !is_held_up && will_restart(snapshot, container, former)).then_some(told)
+    let is_replaced =
+        has_image_changed(snapshot, container, previous) || is_resized(snapshot, container, previous);
+    (is_replaced && !is_blocked && will_restart(snapshot, container, previous)).then_some(reported)
 }

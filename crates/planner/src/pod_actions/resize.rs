@@ -28,40 +28,42 @@ pub mod reasons {
 const RESOURCES: [&str; 2] = ["cpu", "memory"];
 
 /// Whether two containers' resources differ in what can be resized.
-fn differ(wanted: &ResourceRequirements, held: &ResourceRequirements) -> bool {
-    changed(wanted, held).next().is_some()
+fn differ(desired: &ResourceRequirements, actual: &ResourceRequirements) -> bool {
+    changed_resources(desired, actual).next().is_some()
 }
 
-fn changed<'a>(
-    wanted: &'a ResourceRequirements,
-    held: &'a ResourceRequirements,
+fn changed_resources<'a>(
+    desired: &'a ResourceRequirements,
+    actual: &'a ResourceRequirements,
 ) -> impl Iterator<Item = &'static str> + 'a {
     type List = fn(&ResourceRequirements, &str) -> Option<Quantity>;
     let lists: [List; 2] = [
-        |of, name| Quantity::parse(&of.requests.as_ref()?.get(name)?.0).ok(),
-        |of, name| Quantity::parse(&of.limits.as_ref()?.get(name)?.0).ok(),
+        |resources, name| Quantity::parse(&resources.requests.as_ref()?.get(name)?.0).ok(),
+        |resources, name| Quantity::parse(&resources.limits.as_ref()?.get(name)?.0).ok(),
     ];
-    RESOURCES.into_iter().filter(move |name| lists.iter().any(|list| list(wanted, name) != list(held, name)))
+    RESOURCES
+        .into_iter()
+        .filter(move |name| lists.iter().any(|list| list(desired, name) != list(actual, name)))
 }
 
 /// The containers of a pod whose resources can be changed while it runs.
-pub fn resizable(pod: &Pod) -> impl Iterator<Item = &Container> {
+pub fn resizable_containers(pod: &Pod) -> impl Iterator<Item = &Container> {
     let spec = pod.spec.iter();
     spec.flat_map(|s| s.init_containers.iter().flatten().chain(&s.containers))
 }
 
 /// The resources of a container's spec.
-fn wanted(container: &Container) -> ResourceRequirements {
+fn desired_resources(container: &Container) -> ResourceRequirements {
     container.resources.clone().unwrap_or_default()
 }
 
 /// Whether a container of the pod has other resources than its spec asks for.
 pub fn is_resizing(pod: &Pod, records: &[Record]) -> bool {
-    resizable(pod).any(|container| {
+    resizable_containers(pod).any(|container| {
         let runs = records.iter().filter(|record| record.id.name == container.name);
         let latest = runs.max_by_key(|record| record.id.attempt);
         latest.is_some_and(|record| {
-            !is_completed_init(pod, record) && differ(&wanted(container), &record.resources)
+            !is_completed_init(pod, record) && differ(&desired_resources(container), &record.resources)
         })
     })
 }
@@ -75,19 +77,19 @@ fn is_completed_init(pod: &Pod, record: &Record) -> bool {
 
 /// Whether this run of a container has other resources than the next one will have.
 pub(super) fn is_resized(snapshot: &Snapshot<'_>, container: &Container, record: &Record) -> bool {
-    snapshot.resize_refused.is_none()
-        && resizable(snapshot.pod).any(|c| c.name == container.name)
-        && differ(&wanted(container), &record.resources)
+    snapshot.resize_rejection.is_none()
+        && resizable_containers(snapshot.pod).any(|c| c.name == container.name)
+        && differ(&desired_resources(container), &record.resources)
 }
 
 /// Gives running containers what their specs ask for, or says why not.
 pub(super) fn plan_resize(snapshot: &Snapshot<'_>, plan: &mut PodPlan) {
-    if let Some(refusal) =
-        snapshot.resize_refused.as_ref().filter(|_| is_resizing(snapshot.pod, &snapshot.records))
+    if let Some(rejection) =
+        snapshot.resize_rejection.as_ref().filter(|_| is_resizing(snapshot.pod, &snapshot.records))
     {
-        return plan.wait(snapshot, refusal.reason, refusal.message.clone());
+        return plan.wait(snapshot, rejection.reason, rejection.message.clone());
     }
-    for container in resizable(snapshot.pod) {
+    for container in resizable_containers(snapshot.pod) {
         let Some(record) = snapshot.latest(&container.name) else { continue };
         let runs = matches!(record.state, RecordState::Running { .. }) && !snapshot.is_killing(record);
         if !runs || !is_resized(snapshot, container, record) {
@@ -95,19 +97,19 @@ pub(super) fn plan_resize(snapshot: &Snapshot<'_>, plan: &mut PodPlan) {
         }
         let error = snapshot.resize_errors.get(&container.name);
         match error.filter(|_| !snapshot.resize_retries.contains(&container.name)) {
-            Some(why) => plan.wait(snapshot, reasons::ERROR, why.clone()),
+            Some(message) => plan.wait(snapshot, reasons::ERROR, message.clone()),
             None => plan.actions.push(resize(snapshot, container, record)),
         }
     }
 }
 
 fn resize(snapshot: &Snapshot<'_>, container: &Container, record: &Record) -> PodAction {
-    let wanted = wanted(container);
+    let desired = desired_resources(container);
     let restarts = |resource: &str| {
         let mut policies = container.resize_policy.iter().flatten();
         policies.any(|p| p.resource_name == resource && p.restart_policy == "RestartContainer")
     };
-    if !changed(&wanted, &record.resources).any(restarts) {
+    if !changed_resources(&desired, &record.resources).any(restarts) {
         return PodAction::ResizeContainer { id: record.id.clone() };
     }
     let grace = snapshot.spec().termination_grace_period_seconds.unwrap_or(30);
@@ -118,37 +120,38 @@ fn resize(snapshot: &Snapshot<'_>, container: &Container, record: &Record) -> Po
 pub(super) fn set_conditions(
     snapshot: &Snapshot<'_>,
     status: &PodStatus,
-    all: &mut Vec<PodCondition>,
+    conditions: &mut Vec<PodCondition>,
     now: Timestamp,
 ) {
-    let is_over = matches!(status.phase.as_deref(), Some("Succeeded" | "Failed")) || snapshot.is_going();
-    let resizes = !is_over && is_resizing(snapshot.pod, &snapshot.records);
-    let refusal = snapshot.resize_refused.as_ref().filter(|_| resizes);
-    let told = refusal.map(|refusal| (refusal.reason.to_owned(), refusal.message.clone()));
-    put(snapshot, all, RESIZE_PENDING, told, now);
+    let is_finished =
+        matches!(status.phase.as_deref(), Some("Succeeded" | "Failed")) || snapshot.is_terminating();
+    let resizes = !is_finished && is_resizing(snapshot.pod, &snapshot.records);
+    let rejection = snapshot.resize_rejection.as_ref().filter(|_| resizes);
+    let details = rejection.map(|rejection| (rejection.reason.to_owned(), rejection.message.clone()));
+    set_or_remove_condition(snapshot, conditions, RESIZE_PENDING, details, now);
     let errors: Vec<&str> = snapshot.resize_errors.values().map(String::as_str).collect();
     let failed = (!errors.is_empty()).then(|| (reasons::ERROR.to_owned(), errors.join("; ")));
-    let told = (resizes && refusal.is_none()).then(|| failed.unwrap_or_default());
-    put(snapshot, all, RESIZE_IN_PROGRESS, told, now);
+    let details = (resizes && rejection.is_none()).then(|| failed.unwrap_or_default());
+    set_or_remove_condition(snapshot, conditions, RESIZE_IN_PROGRESS, details, now);
 }
 
 /// A condition that is True, with reason and message, or not there.
-fn put(
+fn set_or_remove_condition(
     snapshot: &Snapshot<'_>,
-    all: &mut Vec<PodCondition>,
+    conditions: &mut Vec<PodCondition>,
     type_: &str,
-    told: Option<(String, String)>,
+    details: Option<(String, String)>,
     now: Timestamp,
 ) {
-    let before = all.iter().position(|c| c.type_ == type_).map(|at| all.remove(at));
-    let Some((reason, message)) = told else { return };
+    let before = conditions.iter().position(|c| c.type_ == type_).map(|index| conditions.remove(index));
+    let Some((reason, message)) = details else { return };
     let since = before.and_then(|c| c.last_transition_time).unwrap_or_else(|| time(now));
-    let said = |text: String| Some(text).filter(|text| !text.is_empty());
-    all.push(PodCondition {
+    let non_empty = |text: String| Some(text).filter(|text| !text.is_empty());
+    conditions.push(PodCondition {
         type_: type_.to_owned(),
         status: "True".to_owned(),
-        reason: said(reason),
-        message: said(message),
+        reason: non_empty(reason),
+        message: non_empty(message),
         observed_generation: snapshot.pod.metadata.generation,
         last_transition_time: Some(since),
         ..PodCondition::default()

@@ -10,16 +10,16 @@ use k8s_openapi::api::core::v1::{Container, ContainerRestartRule, Pod, PodSpec};
 use super::snapshot::{Record, RecordState};
 
 /// What a container's end is answered with, unless a rule says otherwise.
-pub(super) fn policy<'a>(spec: &'a PodSpec, container: &'a Container) -> &'a str {
+pub(super) fn restart_policy<'a>(spec: &'a PodSpec, container: &'a Container) -> &'a str {
     container.restart_policy.as_deref().or(spec.restart_policy.as_deref()).unwrap_or("Always")
 }
 
 /// Whether a container that ended with this code is started again (`ContainerShouldRestart`).
-pub(super) fn restarts(spec: &PodSpec, container: &Container, exit_code: i32) -> bool {
+pub(super) fn should_restart(spec: &PodSpec, container: &Container, exit_code: i32) -> bool {
     if rule_action(container, exit_code).is_some() {
         return true;
     }
-    match policy(spec, container) {
+    match restart_policy(spec, container) {
         "Never" => false,
         "OnFailure" => exit_code != 0,
         _ => true,
@@ -34,28 +34,28 @@ pub(super) fn rule_action(container: &Container, exit_code: i32) -> Option<&str>
 
 fn matches(rule: &ContainerRestartRule, exit_code: i32) -> bool {
     rule.exit_codes.as_ref().is_some_and(|codes| {
-        let is_named = codes.values.iter().flatten().any(|code| *code == exit_code);
-        is_named == (codes.operator == "In")
+        let is_listed = codes.values.iter().flatten().any(|code| *code == exit_code);
+        is_listed == (codes.operator == "In")
     })
 }
 
 /// How the word that a container has failed goes on: it is started again, unless it runs once whatever its end is.
-pub fn after_failure(pod: &Pod, container: &Container) -> &'static str {
-    let runs_once = pod.spec.as_ref().is_some_and(|spec| policy(spec, container) == "Never");
+pub fn restart_message_suffix(pod: &Pod, container: &Container) -> &'static str {
+    let runs_once = pod.spec.as_ref().is_some_and(|spec| restart_policy(spec, container) == "Never");
     let mut rules = container.restart_policy_rules.iter().flatten();
     if runs_once && rules.next().is_none() { "" } else { ", will be restarted" }
 }
 
-const FIRST: SignedDuration = SignedDuration::from_secs(10);
-const LONGEST: SignedDuration = SignedDuration::from_mins(5);
-const FORGIVEN_AFTER: SignedDuration = SignedDuration::from_mins(10);
+const INITIAL_BACKOFF: SignedDuration = SignedDuration::from_secs(10);
+const MAX_BACKOFF: SignedDuration = SignedDuration::from_mins(5);
+const BACKOFF_RESET_PERIOD: SignedDuration = SignedDuration::from_mins(10);
 
 /// How long to wait before the restart number `step` in a row: none for the first, then 10 s, 20 s, 40 s, …,
 /// 5 min.
 pub fn backoff_delay(step: u32) -> SignedDuration {
     match step {
         0 => SignedDuration::ZERO,
-        n => FIRST.saturating_mul(1 << (n - 1).min(10)).min(LONGEST),
+        n => INITIAL_BACKOFF.saturating_mul(1 << (n - 1).min(10)).min(MAX_BACKOFF),
     }
 }
 
@@ -79,8 +79,8 @@ impl Restart {
 /// The restart that follows an ended run; `None` while it has not ended.
 pub(super) fn next_restart(record: &Record) -> Option<Restart> {
     let RecordState::Exited { started_at, finished_at, .. } = &record.state else { return None };
-    let ran = finished_at.duration_since(*started_at);
-    let step = if ran >= FORGIVEN_AFTER { 0 } else { record.backoff_step };
+    let uptime = finished_at.duration_since(*started_at);
+    let step = if uptime >= BACKOFF_RESET_PERIOD { 0 } else { record.backoff_step };
     let delay = backoff_delay(step);
     Some(Restart { at: finished_at.saturating_add(delay).ok()?, delay, step: step + 1 })
 }

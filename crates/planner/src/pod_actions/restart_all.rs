@@ -10,9 +10,9 @@ use k8s_openapi::api::core::v1::{
 };
 
 use super::containers::kill;
-use super::restart::{Restart, next_restart, restarts, rule_action};
+use super::restart::{Restart, next_restart, rule_action, should_restart};
 use super::snapshot::{Record, RecordState, Snapshot};
-use super::status::{Conditions, before, terminated};
+use super::status::{Conditions, last_termination_state, terminated};
 use super::{PodAction, PodPlan, plan_pod};
 use crate::pods::{condition, is_sidecar};
 
@@ -31,13 +31,13 @@ pub(super) fn is_possible(snapshot: &Snapshot<'_>) -> bool {
 /// Returns whether the containers are being stopped, or are stopped and in their backoff.
 pub(super) fn is_stopping(snapshot: &Snapshot<'_>) -> bool {
     is_possible(snapshot)
-        && !snapshot.is_going()
+        && !snapshot.is_terminating()
         && (is_true(snapshot.pod, CONDITION) || trigger(snapshot).is_some())
 }
 
 /// Plans a pod for which the action [`is_possible`].
 pub(super) fn plan(snapshot: &Snapshot<'_>, now: Timestamp) -> PodPlan {
-    if snapshot.is_going() || snapshot.has_ended() {
+    if snapshot.is_terminating() || snapshot.is_terminal() {
         return with_conditions(snapshot, plan_pod(snapshot, now), false, now);
     }
     // The condition is written before anything is stopped, so the restart continues after a crash.
@@ -119,7 +119,7 @@ fn trigger<'s>(snapshot: &'s Snapshot<'_>) -> Option<&'s Record> {
     let (triggered_at, _) = exit(first)?;
     let final_code = |container: &Container| {
         let (at, code) = exit(snapshot.latest(&container.name)?)?;
-        (at <= triggered_at && !restarts(snapshot.spec(), container, code)).then_some(code)
+        (at <= triggered_at && !should_restart(snapshot.spec(), container, code)).then_some(code)
     };
     let init_failed = snapshot
         .init_containers()
@@ -143,7 +143,8 @@ fn superseded<'a>(snapshot: &Snapshot<'a>) -> Vec<&'a str> {
     let is_superseded = |name: &&str| {
         let Some(run) = last_run(snapshot, name) else { return false };
         let RecordState::Exited { started_at, .. } = run.state else { return false };
-        let last = snapshot.told(name).and_then(|status| status.last_state.as_ref()?.terminated.as_ref());
+        let last =
+            snapshot.reported_status(name).and_then(|status| status.last_state.as_ref()?.terminated.as_ref());
         let mark = last.filter(|last| last.reason.as_deref() == Some(SUPERSEDED));
         mark.is_some_and(|mark| mark.container_id.as_ref() == Some(&run.container_id))
             || restarted_at.is_some_and(|at| started_at < at)
@@ -173,7 +174,7 @@ fn marked(snapshot: &Snapshot<'_>, names: &[&str], starts_over: bool) -> Pod {
 }
 
 fn mark(status: &mut ContainerStatus, run: Option<&Record>) {
-    status.last_state = run.map(terminated).or_else(|| before(status));
+    status.last_state = run.map(terminated).or_else(|| last_termination_state(status));
     if let Some(last) = status.last_state.as_mut().and_then(|last| last.terminated.as_mut()) {
         last.reason = Some(SUPERSEDED.to_owned());
     }
@@ -194,7 +195,7 @@ fn with_conditions(snapshot: &Snapshot<'_>, mut plan: PodPlan, stopping: bool, n
     {
         *new = PodCondition { observed_generation: generation, ..old.clone() };
     }
-    let (status, why) = match plan.status.phase.as_deref() {
+    let (status, details) = match plan.status.phase.as_deref() {
         Some("Succeeded") => (false, Some(("PodCompleted", None))),
         Some("Failed") => (false, Some(("PodFailed", None))),
         _ if stopping => {
@@ -206,7 +207,7 @@ fn with_conditions(snapshot: &Snapshot<'_>, mut plan: PodPlan, stopping: bool, n
     conditions.set(
         CONDITION,
         status,
-        why.map(|(reason, message)| (reason.to_owned(), message.map(str::to_owned))),
+        details.map(|(reason, message)| (reason.to_owned(), message.map(str::to_owned))),
     );
     plan.status.conditions = Some(conditions.all);
     plan

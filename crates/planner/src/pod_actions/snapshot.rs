@@ -7,9 +7,9 @@ use crate::pods::is_sidecar;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod, PodSpec, ResourceRequirements};
 
-use super::restart::restarts;
+use super::restart::should_restart;
 use crate::node_pressure::Eviction;
-use crate::scheduler::ResizeRefusal;
+use crate::scheduler::ResizeRejection;
 
 /// One run of one container of the pod.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -48,7 +48,7 @@ pub enum RecordState {
 }
 
 /// The exit code of a run whose end nobody saw.
-pub(super) const LOST: i32 = 137;
+pub(super) const UNKNOWN_EXIT_CODE: i32 = 137;
 
 /// Why a run has ended that never began: its program was not found, or cannot run.
 pub const START_ERROR: &str = "StartError";
@@ -69,7 +69,7 @@ pub struct Record {
     /// The image's digest.
     pub image_id: String,
     /// The image as the spec named it when the run was made; empty when nobody has noted that.
-    pub asked_image: String,
+    pub spec_image: String,
     /// The resources that it has been given.
     pub resources: ResourceRequirements,
 }
@@ -106,7 +106,7 @@ pub enum Volumes {
     /// Nothing was done yet.
     Absent,
     /// They are being made ready.
-    Working,
+    Preparing,
     /// Something is missing; the node tries again when it changes.
     Waiting {
         /// `FailedMount` and so on.
@@ -148,7 +148,7 @@ pub struct ProbeState {
     /// A liveness or startup probe has failed for good.
     pub failed: Option<ProbeFailure>,
     /// What the readiness probe said last, when it failed.
-    pub not_ready_because: Option<String>,
+    pub readiness_error: Option<String>,
 }
 
 /// What ends a container.
@@ -157,7 +157,7 @@ pub struct ProbeFailure {
     /// `liveness` or `startup`.
     pub probe: &'static str,
     /// What it found, in one sentence.
-    pub why: String,
+    pub message: String,
 }
 
 /// Everything that the plan for a pod depends on.
@@ -195,7 +195,7 @@ pub struct Snapshot<'a> {
     pub probes: BTreeMap<String, ProbeState>,
     /// Why the node does not give the pod the resources that its spec asks for now, when it has others and the node
     /// does not.
-    pub resize_refused: Option<ResizeRefusal>,
+    pub resize_rejection: Option<ResizeRejection>,
     /// Containers whose resources could not be changed, and why.
     pub resize_errors: BTreeMap<String, String>,
     /// Those of them that are to be tried again now.
@@ -218,59 +218,66 @@ impl<'a> Snapshot<'a> {
     }
 
     /// Being deleted, or gone from the API already.
-    pub(super) fn is_going(&self) -> bool {
+    pub(super) fn is_terminating(&self) -> bool {
         self.removed || self.pod.metadata.deletion_timestamp.is_some()
     }
 
     /// The API says that it has Succeeded or Failed; it never runs again.
-    pub(super) fn has_ended(&self) -> bool {
+    pub(super) fn is_terminal(&self) -> bool {
         crate::pods::is_terminal(self.pod)
     }
 
     /// The image that a container still waits for, its own or that of a volume that it mounts; its own when all are
     /// here.
-    pub(super) fn image_of<'s>(&'s self, container: &'s Container) -> Option<(&'s str, &'s ImageState)> {
-        let own = (container.image.as_deref().unwrap_or_default(), self.images.get(&container.name)?);
+    pub(super) fn image_state<'s>(&'s self, container: &'s Container) -> Option<(&'s str, &'s ImageState)> {
+        let container_image =
+            (container.image.as_deref().unwrap_or_default(), self.images.get(&container.name)?);
         let mounted = container.volume_mounts.iter().flatten().filter_map(|mount| {
             let volume = self.spec().volumes.iter().flatten().find(|volume| volume.name == mount.name)?;
             let reference = volume.image.as_ref()?.reference.as_deref()?;
             Some((reference, self.volume_images.get(&volume.name)?))
         });
-        let mut missing = iter::once(own).chain(mounted).filter(|(_, image)| **image != ImageState::Present);
-        Some(missing.next().unwrap_or(own))
+        let mut missing =
+            iter::once(container_image).chain(mounted).filter(|(_, image)| **image != ImageState::Present);
+        Some(missing.next().unwrap_or(container_image))
     }
 
     /// What the API was told of a container last.
-    pub(super) fn told(&self, name: &str) -> Option<&'a ContainerStatus> {
+    pub(super) fn reported_status(&self, name: &str) -> Option<&'a ContainerStatus> {
         let status = self.pod.status.as_ref()?;
-        let all = status.container_statuses.iter().chain(&status.init_container_statuses);
-        let all = all.chain(&status.ephemeral_container_statuses).flatten();
-        all.into_iter().find(|c| c.name == name)
+        let statuses = status.container_statuses.iter().chain(&status.init_container_statuses);
+        let statuses = statuses.chain(&status.ephemeral_container_statuses).flatten();
+        statuses.into_iter().find(|c| c.name == name)
     }
 
     /// A container of a lost sandbox that is not to run again: with OnFailure, success is for good (upstream's
     /// `containerSucceeded`), and one that runs once has had its run. Init containers run again with each sandbox.
-    pub(super) fn is_over(&self, container: &Container) -> bool {
+    pub(super) fn finished_in_lost_sandbox(&self, container: &Container) -> bool {
         let name = &container.name;
-        let exit_code = self.told(name).and_then(|told| told.state.as_ref()).and_then(|state| {
-            let ended = state.terminated.as_ref().map(|ended| ended.exit_code);
-            ended.or(state.running.as_ref().map(|_| LOST))
-        });
+        let exit_code =
+            self.reported_status(name).and_then(|reported| reported.state.as_ref()).and_then(|state| {
+                let terminated = state.terminated.as_ref().map(|terminated| terminated.exit_code);
+                terminated.or(state.running.as_ref().map(|_| UNKNOWN_EXIT_CODE))
+            });
         !self.init_containers().iter().any(|init| init.name == *name)
             && self.latest(name).is_none()
-            && exit_code.is_some_and(|exit_code| !restarts(self.spec(), container, exit_code))
+            && exit_code.is_some_and(|exit_code| !should_restart(self.spec(), container, exit_code))
     }
 
     /// A pod that runs once, and ran in a sandbox that left no record: nobody knows how it ended. Where only init
     /// containers have run, and to their end, it begins anew.
     pub(super) fn is_lost(&self) -> bool {
-        let state = |container: &Container| self.told(&container.name)?.state.as_ref();
+        let state = |container: &Container| self.reported_status(&container.name)?.state.as_ref();
         let runs = |container: &Container| state(container).is_some_and(|s| s.running.is_some());
-        let ended = |container: &Container| state(container).is_some_and(|s| s.terminated.is_some());
+        let terminated = |container: &Container| state(container).is_some_and(|s| s.terminated.is_some());
         self.spec().restart_policy.as_deref() == Some("Never")
-            && !self.spec().containers.iter().any(|container| restarts(self.spec(), container, LOST))
+            && !self
+                .spec()
+                .containers
+                .iter()
+                .any(|container| should_restart(self.spec(), container, UNKNOWN_EXIT_CODE))
             && self.records.is_empty()
-            && (self.spec().containers.iter().any(|c| runs(c) || ended(c))
+            && (self.spec().containers.iter().any(|c| runs(c) || terminated(c))
                 || self.init_containers().iter().any(|c| runs(c) && !is_sidecar(c)))
     }
 

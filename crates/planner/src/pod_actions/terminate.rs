@@ -10,12 +10,12 @@ use crate::node_pressure::reasons;
 use crate::pods::is_sidecar;
 
 /// No container is killed without having been asked to end before, in seconds.
-const LEAST_GRACE: i64 = 1;
+const MIN_GRACE_PERIOD: i64 = 1;
 
 /// A pod that is being deleted, or is gone from the API: stop everything, give everything back, and only
 /// then let the name go. Nothing of it runs when [`PodAction::Finish`] is reached.
 pub(super) fn plan_removal(snapshot: &Snapshot<'_>, now: Timestamp, plan: &mut PodPlan) {
-    if !plan_kills(snapshot, grace(snapshot.pod, snapshot.removed, now), plan) {
+    if !plan_kills(snapshot, remaining_grace_period(snapshot.pod, snapshot.removed, now), plan) {
         return;
     }
     match snapshot.sandbox {
@@ -26,7 +26,7 @@ pub(super) fn plan_removal(snapshot: &Snapshot<'_>, now: Timestamp, plan: &mut P
         }
     }
     match snapshot.volumes {
-        Volumes::Working => return,
+        Volumes::Preparing => return,
         Volumes::Absent => {}
         Volumes::Waiting { .. } | Volumes::Ready => plan.actions.push(PodAction::TeardownVolumes),
     }
@@ -35,7 +35,7 @@ pub(super) fn plan_removal(snapshot: &Snapshot<'_>, now: Timestamp, plan: &mut P
 
 /// A pod that has Succeeded or Failed: nothing runs on, its sandbox and volumes are given back. Its logs stay until it
 /// is deleted, or until the node needs their room; its exit codes stay in its status.
-pub(super) fn plan_end(snapshot: &Snapshot<'_>, plan: &mut PodPlan) {
+pub(super) fn plan_terminal_cleanup(snapshot: &Snapshot<'_>, plan: &mut PodPlan) {
     if !plan_stop(snapshot, plan) {
         return;
     }
@@ -53,10 +53,10 @@ pub(super) fn plan_end(snapshot: &Snapshot<'_>, plan: &mut PodPlan) {
 
 /// Stops what runs of a pod that is not to run any more; answers whether nothing does.
 pub(super) fn plan_stop(snapshot: &Snapshot<'_>, plan: &mut PodPlan) -> bool {
-    let own = snapshot.spec().termination_grace_period_seconds.unwrap_or(30);
+    let spec_grace = snapshot.spec().termination_grace_period_seconds.unwrap_or(30);
     // Others need at once what an evicted pod has (`immediateEvictionGracePeriodSeconds`).
     let is_evicted = plan.status.reason.as_deref() == Some(reasons::EVICTED);
-    plan_kills(snapshot, if is_evicted { own.min(LEAST_GRACE) } else { own }, plan)
+    plan_kills(snapshot, if is_evicted { spec_grace.min(MIN_GRACE_PERIOD) } else { spec_grace }, plan)
 }
 
 /// Asks for every living container to be stopped; answers whether none is left.
@@ -78,12 +78,14 @@ fn plan_kills(snapshot: &Snapshot<'_>, grace: i64, plan: &mut PodPlan) -> bool {
 /// Who has ended when a container is told to: nobody, unless it is a sidecar. Those end after the containers, and the
 /// last one first (KEP-753).
 fn predecessors(snapshot: &Snapshot<'_>, record: &Record, alive: &[&Record]) -> Vec<String> {
-    let place = |record: &Record| {
+    let sidecar_index = |record: &Record| {
         let sidecar = |c: &Container| c.name == record.id.name && is_sidecar(c);
         snapshot.init_containers().iter().position(sidecar)
     };
-    let Some(own) = place(record) else { return Vec::new() };
-    let first = alive.iter().filter(|other| place(other).is_none_or(|place| place > own));
+    let Some(own_index) = sidecar_index(record) else { return Vec::new() };
+    let first = alive
+        .iter()
+        .filter(|other| sidecar_index(other).is_none_or(|sidecar_index| sidecar_index > own_index));
     first.map(|other| other.id.name.clone()).collect()
 }
 
@@ -92,21 +94,23 @@ fn predecessors(snapshot: &Snapshot<'_>, record: &Record, alive: &[&Record]) -> 
 /// (`calculateEffectiveGracePeriod` of `pkg/kubelet/pod_workers.go`). A pod that [wants no notice] gets none.
 ///
 /// [wants no notice]: wants_no_notice
-pub fn grace(pod: &Pod, removed: bool, now: Timestamp) -> i64 {
-    if wants_no_notice(pod) {
+pub fn remaining_grace_period(pod: &Pod, removed: bool, now: Timestamp) -> i64 {
+    if has_zero_grace_period(pod) {
         return 0;
     }
     let meta = &pod.metadata;
-    let Some(deadline) = meta.deletion_timestamp.as_ref().filter(|_| !removed) else { return LEAST_GRACE };
-    let asked = meta.deletion_grace_period_seconds.unwrap_or(30);
+    let Some(deadline) = meta.deletion_timestamp.as_ref().filter(|_| !removed) else {
+        return MIN_GRACE_PERIOD;
+    };
+    let requested = meta.deletion_grace_period_seconds.unwrap_or(30);
     // The timestamp has whole seconds: round up, so that a period is never cut short.
-    let left = deadline.0.duration_since(now) + SignedDuration::from_millis(999);
-    left.as_secs().min(asked).max(LEAST_GRACE)
+    let remaining = deadline.0.duration_since(now) + SignedDuration::from_millis(999);
+    remaining.as_secs().min(requested).max(MIN_GRACE_PERIOD)
 }
 
 /// A pod whose own grace period is 0: "stop immediately via the kill signal (no opportunity to shut down)", as
 /// the API says of `terminationGracePeriodSeconds`. Upstream's kubelet waits a second or two all the same, and
 /// may: there the successor does not wait for its predecessor's end.
-pub fn wants_no_notice(pod: &Pod) -> bool {
+pub fn has_zero_grace_period(pod: &Pod) -> bool {
     pod.spec.as_ref().and_then(|spec| spec.termination_grace_period_seconds) == Some(0)
 }

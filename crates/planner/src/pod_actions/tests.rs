@@ -6,15 +6,15 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::node_pressure::Eviction;
-use crate::scheduler::ResizeRefusal;
+use crate::scheduler::ResizeRejection;
 
-mod endings;
 mod ephemeral;
 mod eviction;
 mod replaced;
 mod resize;
 mod restart_all;
 mod restarts;
+mod terminal_phases;
 mod volume_images;
 
 /// A pod on a node, by hand: tests say what happened and read what is planned.
@@ -31,7 +31,7 @@ struct Pod {
     config_retry: bool,
     predecessor: bool,
     evicted: Option<Eviction>,
-    resize_refused: Option<ResizeRefusal>,
+    resize_rejection: Option<ResizeRejection>,
     resize_error: Option<&'static str>,
     resize_retry: bool,
     /// The container whose hook runs.
@@ -54,7 +54,7 @@ impl Pod {
             config_retry: false,
             predecessor: false,
             evicted: None,
-            resize_refused: None,
+            resize_rejection: None,
             resize_error: None,
             resize_retry: false,
             post_start: None,
@@ -62,7 +62,7 @@ impl Pod {
         }
     }
 
-    fn one() -> Self {
+    fn single_container() -> Self {
         Self::new(&json!({"containers": [{"name": "db"}], "terminationGracePeriodSeconds": 30}))
     }
 
@@ -71,13 +71,13 @@ impl Pod {
             "containers": [{"name": "db"}]}))
     }
 
-    fn runs(mut self, name: &str, attempt: u32) -> Self {
+    fn with_running(mut self, name: &str, attempt: u32) -> Self {
         let state = RecordState::Running { started_at: self.now };
         self.records.push(record(name, attempt, state));
         self
     }
 
-    fn ended(mut self, name: &str, attempt: u32, exit_code: i32) -> Self {
+    fn with_exited(mut self, name: &str, attempt: u32, exit_code: i32) -> Self {
         let reason = if exit_code == 0 { "Completed" } else { "Error" }.to_owned();
         let state = RecordState::Exited {
             started_at: self.now,
@@ -100,14 +100,14 @@ impl Pod {
     }
 
     fn plan(&self) -> PodPlan {
-        self.planned(plan)
+        self.plan_with(plan)
     }
 
-    fn planned(&self, plan: impl FnOnce(&Snapshot<'_>, Timestamp) -> PodPlan) -> PodPlan {
+    fn plan_with(&self, plan: impl FnOnce(&Snapshot<'_>, Timestamp) -> PodPlan) -> PodPlan {
         let spec = self.pod.spec.as_ref().unwrap();
-        let lasting = spec.init_containers.iter().flatten().chain(&spec.containers).map(|c| &c.name);
+        let regular = spec.init_containers.iter().flatten().chain(&spec.containers).map(|c| &c.name);
         let ephemeral = spec.ephemeral_containers.iter().flatten().map(|c| &c.name);
-        let names: Vec<String> = lasting.chain(ephemeral).cloned().collect();
+        let names: Vec<String> = regular.chain(ephemeral).cloned().collect();
         let snapshot = Snapshot {
             pod: &self.pod,
             removed: false,
@@ -128,7 +128,7 @@ impl Pod {
                 .collect(),
             config_retries: self.config_retry.then(|| "db".to_owned()).into_iter().collect(),
             probes: names.iter().map(|n| (n.clone(), self.probes.clone())).collect(),
-            resize_refused: self.resize_refused.clone(),
+            resize_rejection: self.resize_rejection.clone(),
             resize_errors: self.resize_error.map(|e| ("db".to_owned(), e.to_owned())).into_iter().collect(),
             resize_retries: self.resize_retry.then(|| "db".to_owned()).into_iter().collect(),
         };
@@ -136,7 +136,7 @@ impl Pod {
     }
 
     /// What is planned, the phase, and how each container looks, one line each.
-    fn told(&self) -> String {
+    fn summary(&self) -> String {
         let plan = self.plan();
         let mut out = String::new();
         for action in &plan.actions {
@@ -151,14 +151,14 @@ impl Pod {
         let all = status.init_container_statuses.iter().chain(&status.container_statuses);
         for container in all.chain(&status.ephemeral_container_statuses).flatten() {
             let state = container.state.clone().unwrap();
-            let words = match (state.waiting, state.running, state.terminated) {
+            let state_text = match (state.waiting, state.running, state.terminated) {
                 (Some(w), _, _) => format!("waiting {}", w.reason.unwrap()),
                 (_, Some(_), _) => "running".to_owned(),
                 (_, _, Some(t)) => format!("terminated {}", t.reason.unwrap()),
                 _ => "unknown".to_owned(),
             };
             let restarts = container.restart_count;
-            writeln!(out, "{}: {words} ready={} restarts={restarts}", container.name, container.ready)
+            writeln!(out, "{}: {state_text} ready={} restarts={restarts}", container.name, container.ready)
                 .unwrap();
         }
         out
@@ -173,18 +173,18 @@ fn record(name: &str, attempt: u32, state: RecordState) -> Record {
         container_id: format!("stead://u/{name}.{attempt}"),
         image: "i".to_owned(),
         image_id: "sha256:1".to_owned(),
-        asked_image: String::new(),
+        spec_image: String::new(),
         resources: Default::default(),
     }
 }
 
 #[test]
-fn a_new_pod_gets_volumes_and_a_sandbox_while_its_image_comes() {
-    let mut pod = Pod::one();
+fn volumes_and_sandbox_are_prepared_during_image_pull() {
+    let mut pod = Pod::single_container();
     pod.sandbox = Sandbox::Absent;
     pod.volumes = Volumes::Absent;
     pod.images = ImageState::Needed;
-    insta::assert_snapshot!(pod.told(), @r#"
+    insta::assert_snapshot!(pod.summary(), @r#"
     do PullImage { container: "db" }
     do PrepareVolumes
     do RunSandbox
@@ -195,10 +195,10 @@ fn a_new_pod_gets_volumes_and_a_sandbox_while_its_image_comes() {
 
 #[test]
 fn a_successor_does_nothing_while_its_predecessor_has_processes() {
-    let mut pod = Pod::one();
+    let mut pod = Pod::single_container();
     pod.sandbox = Sandbox::Absent;
     pod.predecessor = true;
-    insta::assert_snapshot!(pod.told(), @r"
+    insta::assert_snapshot!(pod.summary(), @r"
     wait PredecessorRunning: processes of the former pod db-0 still run here
     Pending ready=false
     db: waiting ContainerCreating ready=false restarts=0
@@ -206,44 +206,44 @@ fn a_successor_does_nothing_while_its_predecessor_has_processes() {
 }
 
 #[test]
-fn a_container_is_started_once_all_is_there_and_is_ready_when_its_probe_says_so() {
-    let pod = Pod::one();
-    insta::assert_snapshot!(pod.told(), @r#"
+fn container_starts_and_readiness_follows_probe() {
+    let pod = Pod::single_container();
+    insta::assert_snapshot!(pod.summary(), @r#"
     do StartContainer { id: ContainerId { name: "db", attempt: 0 }, backoff_step: 0 }
     Pending ready=false
     db: waiting ContainerCreating ready=false restarts=0
     "#);
-    let mut pod = pod.runs("db", 0);
-    insta::assert_snapshot!(pod.told(), @r"
+    let mut pod = pod.with_running("db", 0);
+    insta::assert_snapshot!(pod.summary(), @r"
     Running ready=true
     db: running ready=true restarts=0
     ");
     pod.probes.ready = false;
-    insta::assert_snapshot!(pod.told(), @r"
+    insta::assert_snapshot!(pod.summary(), @r"
     Running ready=false
     db: running ready=false restarts=0
     ");
 }
 
 #[test]
-fn who_waits_to_talk_to_a_container_hears_that_it_runs_when_it_has_not_ended_within_a_second() {
+fn interactive_container_is_reported_running_after_one_second() {
     let spec =
         json!({"containers": [{"name": "db", "stdin": true, "stdinOnce": true}], "restartPolicy": "Never"});
-    let mut pod = Pod::new(&spec).runs("db", 0);
-    assert_eq!(pod.told(), "Pending ready=false\ndb: waiting ContainerCreating ready=false restarts=0\n");
+    let mut pod = Pod::new(&spec).with_running("db", 0);
+    assert_eq!(pod.summary(), "Pending ready=false\ndb: waiting ContainerCreating ready=false restarts=0\n");
     assert_eq!(pod.plan().requeue_after, Some(SignedDuration::from_secs(1)));
     pod.now += SignedDuration::from_secs(1);
-    assert_eq!(pod.told(), "Running ready=true\ndb: running ready=true restarts=0\n");
-    let ended = Pod::new(&spec).ended("db", 0, 0);
-    assert!(ended.told().starts_with("Succeeded"), "{}", ended.told());
+    assert_eq!(pod.summary(), "Running ready=true\ndb: running ready=true restarts=0\n");
+    let ended = Pod::new(&spec).with_exited("db", 0, 0);
+    assert!(ended.summary().starts_with("Succeeded"), "{}", ended.summary());
     let first = |container: Value| {
         let spec = json!({"initContainers": [container], "containers": [{"name": "db"}]});
-        Pod::new(&spec).runs("setup", 0).plan().requeue_after
+        Pod::new(&spec).with_running("setup", 0).plan().requeue_after
     };
-    let looks_again = first(json!({"name": "setup", "stdin": true, "stdinOnce": true}));
-    assert_eq!(looks_again, Some(SignedDuration::from_secs(1)));
+    let requeue = first(json!({"name": "setup", "stdin": true, "stdinOnce": true}));
+    assert_eq!(requeue, Some(SignedDuration::from_secs(1)));
     assert_eq!(first(json!({"name": "setup", "stdin": true})), Some(SignedDuration::from_secs(1)));
-    let mut replica = Pod::new(&json!({"containers": [{"name": "db", "stdin": true}]})).runs("db", 0);
+    let mut replica = Pod::new(&json!({"containers": [{"name": "db", "stdin": true}]})).with_running("db", 0);
     replica.pod.metadata.owner_references = Some(vec![OwnerReference {
         controller: Some(true),
         kind: "StatefulSet".to_owned(),
@@ -253,20 +253,20 @@ fn who_waits_to_talk_to_a_container_hears_that_it_runs_when_it_has_not_ended_wit
 }
 
 #[test]
-fn init_containers_run_to_their_end_one_after_another_before_the_rest() {
-    insta::assert_snapshot!(Pod::with_init("Always").runs("setup", 0).told(), @r"
+fn init_containers_complete_before_regular_containers() {
+    insta::assert_snapshot!(Pod::with_init("Always").with_running("setup", 0).summary(), @r"
     wait InitContainerRunning: init container setup has not finished yet
     Pending ready=false
     setup: running ready=false restarts=0
     db: waiting PodInitializing ready=false restarts=0
     ");
-    insta::assert_snapshot!(Pod::with_init("Always").ended("setup", 0, 0).told(), @r#"
+    insta::assert_snapshot!(Pod::with_init("Always").with_exited("setup", 0, 0).summary(), @r#"
     do StartContainer { id: ContainerId { name: "db", attempt: 0 }, backoff_step: 0 }
     Pending ready=false
     setup: terminated Completed ready=true restarts=0
     db: waiting ContainerCreating ready=false restarts=0
     "#);
-    insta::assert_snapshot!(Pod::with_init("Never").ended("setup", 0, 1).told(), @r"
+    insta::assert_snapshot!(Pod::with_init("Never").with_exited("setup", 0, 1).summary(), @r"
     Failed ready=false
     setup: terminated Error ready=false restarts=0
     db: waiting PodInitializing ready=false restarts=0
@@ -274,14 +274,14 @@ fn init_containers_run_to_their_end_one_after_another_before_the_rest() {
 }
 
 #[test]
-fn a_crash_is_answered_at_once_the_first_time_and_after_a_back_off_then() {
-    insta::assert_snapshot!(Pod::one().ended("db", 0, 1).told(), @r#"
+fn first_restart_is_immediate_and_later_ones_back_off() {
+    insta::assert_snapshot!(Pod::single_container().with_exited("db", 0, 1).summary(), @r#"
     do StartContainer { id: ContainerId { name: "db", attempt: 1 }, backoff_step: 1 }
     Running ready=false
     db: terminated Error ready=false restarts=0
     "#);
-    let mut pod = Pod::one().ended("db", 0, 1).ended("db", 1, 1);
-    insta::assert_snapshot!(pod.told(), @r"
+    let mut pod = Pod::single_container().with_exited("db", 0, 1).with_exited("db", 1, 1);
+    insta::assert_snapshot!(pod.summary(), @r"
     wait CrashLoopBackOff: container db ended and is started again after a pause of 10 s
     Running ready=false
     db: waiting CrashLoopBackOff ready=false restarts=1
@@ -293,7 +293,7 @@ fn a_crash_is_answered_at_once_the_first_time_and_after_a_back_off_then() {
 
 #[test]
 fn backward_clock_step_does_not_extend_the_backoff() {
-    let mut pod = Pod::one().ended("db", 0, 1).ended("db", 1, 1);
+    let mut pod = Pod::single_container().with_exited("db", 0, 1).with_exited("db", 1, 1);
     pod.now -= SignedDuration::from_hours(1);
     assert!(matches!(&pod.plan().actions[..], [PodAction::StartContainer { backoff_step: 2, .. }]));
 }
@@ -305,8 +305,8 @@ fn back_off_doubles_up_to_five_minutes() {
 }
 
 #[test]
-fn a_run_of_ten_minutes_makes_up_for_all_crashes_before_it() {
-    let ran = |pod: &mut Pod, minutes: i64| {
+fn backoff_resets_after_ten_minutes_of_running() {
+    let plan_after = |pod: &mut Pod, minutes: i64| {
         let finished_at = pod.now.checked_add(minutes.minutes()).unwrap();
         let RecordState::Exited { finished_at: end, .. } = &mut pod.records[0].state else {
             panic!("it ended")
@@ -316,9 +316,9 @@ fn a_run_of_ten_minutes_makes_up_for_all_crashes_before_it() {
         pod.now = finished_at;
         pod.plan()
     };
-    let short = ran(&mut Pod::one().ended("db", 6, 1), 9);
+    let short = plan_after(&mut Pod::single_container().with_exited("db", 6, 1), 9);
     assert_eq!((short.actions, short.requeue_after), (vec![], Some(SignedDuration::from_mins(5))));
-    let long = ran(&mut Pod::one().ended("db", 6, 1), 10);
+    let long = plan_after(&mut Pod::single_container().with_exited("db", 6, 1), 10);
     assert!(
         matches!(&long.actions[..], [PodAction::StartContainer { backoff_step: 1, .. }]),
         "{:?}",
@@ -327,10 +327,10 @@ fn a_run_of_ten_minutes_makes_up_for_all_crashes_before_it() {
 }
 
 #[test]
-fn a_failed_liveness_probe_ends_the_container() {
-    let mut pod = Pod::one().runs("db", 0);
-    pod.probes.failed = Some(ProbeFailure { probe: "liveness", why: "it hangs".to_owned() });
-    insta::assert_snapshot!(pod.told(), @r#"
+fn failed_liveness_probe_kills_container() {
+    let mut pod = Pod::single_container().with_running("db", 0);
+    pod.probes.failed = Some(ProbeFailure { probe: "liveness", message: "it hangs".to_owned() });
+    insta::assert_snapshot!(pod.summary(), @r#"
     do KillContainer { id: ContainerId { name: "db", attempt: 0 }, grace: 30, message: "failed liveness probe, will be restarted: it hangs", after: [] }
     Running ready=true
     db: running ready=true restarts=0
@@ -342,10 +342,10 @@ fn a_failed_liveness_probe_ends_the_container() {
 }
 
 #[test]
-fn a_missing_key_is_told_and_nothing_is_started() {
-    let mut pod = Pod::one();
+fn config_error_is_reported_and_blocks_start() {
+    let mut pod = Pod::single_container();
     pod.config_error = Some("secret \"s\" not found");
-    insta::assert_snapshot!(pod.told(), @r#"
+    insta::assert_snapshot!(pod.summary(), @r#"
     wait ConfigError: secret "s" not found
     Pending ready=false
     db: waiting CreateContainerConfigError ready=false restarts=0
@@ -353,11 +353,11 @@ fn a_missing_key_is_told_and_nothing_is_started() {
 }
 
 #[test]
-fn a_wrong_configuration_is_told_also_while_it_is_tried_again() {
-    let mut pod = Pod::one();
+fn config_error_is_reported_during_retry() {
+    let mut pod = Pod::single_container();
     pod.config_error = Some("no such user");
     pod.config_retry = true;
-    insta::assert_snapshot!(pod.told(), @r#"
+    insta::assert_snapshot!(pod.summary(), @r#"
     do StartContainer { id: ContainerId { name: "db", attempt: 0 }, backoff_step: 0 }
     Pending ready=false
     db: waiting CreateContainerConfigError ready=false restarts=0
@@ -365,14 +365,14 @@ fn a_wrong_configuration_is_told_also_while_it_is_tried_again() {
 }
 
 #[test]
-fn a_deleted_pod_stops_before_it_gives_anything_back() {
-    insta::assert_snapshot!(Pod::one().runs("db", 0).deleted().told(), @r#"
+fn deleted_pod_stops_before_releasing_resources() {
+    insta::assert_snapshot!(Pod::single_container().with_running("db", 0).deleted().summary(), @r#"
     do KillContainer { id: ContainerId { name: "db", attempt: 0 }, grace: 30, message: "Stopping container db", after: [] }
     wait ContainersTerminating: stopping db (at most 30 s)
     Running ready=true
     db: running ready=true restarts=0
     "#);
-    insta::assert_snapshot!(Pod::one().ended("db", 0, 0).deleted().told(), @r"
+    insta::assert_snapshot!(Pod::single_container().with_exited("db", 0, 0).deleted().summary(), @r"
     do StopSandbox
     do RemoveSandbox
     do TeardownVolumes
@@ -383,8 +383,8 @@ fn a_deleted_pod_stops_before_it_gives_anything_back() {
 }
 
 #[test]
-fn after_a_lost_sandbox_the_containers_begin_anew_and_the_count_goes_on() {
-    let mut pod = Pod::one().runs("db", 0);
+fn restart_count_continues_after_lost_sandbox() {
+    let mut pod = Pod::single_container().with_running("db", 0);
     pod.pod.status = Some(pod.plan().status);
     pod.sandbox = Sandbox::Dead;
     assert_eq!(pod.plan().actions, [PodAction::StopSandbox, PodAction::RemoveSandbox]);
@@ -402,8 +402,8 @@ fn after_a_lost_sandbox_the_containers_begin_anew_and_the_count_goes_on() {
 }
 
 #[test]
-fn planning_again_on_the_status_that_was_written_changes_nothing() {
-    let mut pod = Pod::one().runs("db", 0);
+fn replanning_is_idempotent() {
+    let mut pod = Pod::single_container().with_running("db", 0);
     let first = pod.plan().status;
     pod.pod.status = Some(first.clone());
     pod.now = pod.now.checked_add(5.seconds()).unwrap();
@@ -412,10 +412,10 @@ fn planning_again_on_the_status_that_was_written_changes_nothing() {
 }
 
 #[test]
-fn a_run_that_was_made_and_never_started_goes_and_keeps_its_number() {
-    let mut pod = Pod::one();
+fn unstarted_container_is_recreated_with_same_attempt() {
+    let mut pod = Pod::single_container();
     pod.records.push(record("db", 0, RecordState::Created));
-    insta::assert_snapshot!(pod.told(), @r#"
+    insta::assert_snapshot!(pod.summary(), @r#"
     do RemoveContainer { id: ContainerId { name: "db", attempt: 0 } }
     Pending ready=false
     db: waiting ContainerCreating ready=false restarts=0
@@ -426,8 +426,8 @@ fn a_run_that_was_made_and_never_started_goes_and_keeps_its_number() {
 }
 
 #[test]
-fn an_image_is_fetched_for_a_start_to_come_and_not_for_a_container_that_runs() {
-    let mut pod = Pod::one().runs("db", 0);
+fn image_is_not_pulled_for_running_container() {
+    let mut pod = Pod::single_container().with_running("db", 0);
     pod.images = ImageState::Needed;
     assert!(pod.plan().actions.is_empty());
 }
@@ -435,15 +435,16 @@ fn an_image_is_fetched_for_a_start_to_come_and_not_for_a_container_that_runs() {
 #[test]
 fn a_probe_may_have_a_grace_period_of_its_own() {
     let liveness = json!({"tcpSocket": {"port": 1}, "terminationGracePeriodSeconds": 3});
-    let mut pod = Pod::new(&json!({"containers": [{"name": "db", "livenessProbe": liveness}]})).runs("db", 0);
-    pod.probes.failed = Some(ProbeFailure { probe: "liveness", why: "it hangs".to_owned() });
+    let mut pod =
+        Pod::new(&json!({"containers": [{"name": "db", "livenessProbe": liveness}]})).with_running("db", 0);
+    pod.probes.failed = Some(ProbeFailure { probe: "liveness", message: "it hangs".to_owned() });
     assert!(matches!(&pod.plan().actions[..], [PodAction::KillContainer { grace: 3, .. }]));
 }
 
 #[test]
 fn sidecars_stop_after_the_containers_and_the_last_one_first() {
     let spec = json!({"initContainers": [sidecar("log"), sidecar("proxy")], "containers": [{"name": "db"}]});
-    let pod = Pod::new(&spec).runs("log", 0).runs("proxy", 0).runs("db", 0).deleted();
+    let pod = Pod::new(&spec).with_running("log", 0).with_running("proxy", 0).with_running("db", 0).deleted();
     let kill = |action: &PodAction| match action {
         PodAction::KillContainer { id, after, .. } => Some(format!("{} after {}", id.name, after.join(", "))),
         _ => None,
@@ -455,8 +456,10 @@ fn sidecars_stop_after_the_containers_and_the_last_one_first() {
 #[test]
 fn a_pod_is_ready_when_its_sidecars_are() {
     let spec = json!({"initContainers": [sidecar("proxy")], "containers": [{"name": "db"}]});
-    assert!(ready_since(&Pod::new(&spec).runs("proxy", 0).runs("db", 0).plan().status).is_some());
-    let crashed = Pod::new(&spec).ended("proxy", 0, 1).runs("db", 0).plan().status;
+    assert!(
+        ready_since(&Pod::new(&spec).with_running("proxy", 0).with_running("db", 0).plan().status).is_some()
+    );
+    let crashed = Pod::new(&spec).with_exited("proxy", 0, 1).with_running("db", 0).plan().status;
     let ready = crashed.conditions.iter().flatten().find(|condition| condition.type_ == "Ready").unwrap();
     assert_eq!(ready.status, "False");
     assert_eq!(ready.message.as_deref(), Some("containers with unready status: [proxy]"));
@@ -468,61 +471,62 @@ fn sidecar(name: &str) -> serde_json::Value {
 }
 
 #[test]
-fn a_sidecar_that_is_started_again_holds_nobody_up_who_comes_after_the_next() {
+fn restarting_sidecar_blocks_only_next_init_container() {
     let spec = json!({"initContainers": [sidecar("log"), {"name": "setup"}], "containers": [{"name": "db"}]});
     let starts = |pod: &Pod, name: &str| {
-        let is_it =
+        let is_start =
             |action: &PodAction| matches!(action, PodAction::StartContainer { id, .. } if id.name == name);
-        pod.plan().actions.iter().any(is_it)
+        pod.plan().actions.iter().any(is_start)
     };
-    let pod = Pod::new(&spec).ended("log", 0, 1);
+    let pod = Pod::new(&spec).with_exited("log", 0, 1);
     assert!(!starts(&pod, "setup"), "it may need the sidecar");
-    let pod = pod.ended("setup", 0, 0);
+    let pod = pod.with_exited("setup", 0, 0);
     assert!(starts(&pod, "db"));
 }
 
 #[test]
-fn nothing_is_killed_without_having_been_asked_to_end() {
-    let mut pod = Pod::one().runs("db", 0).deleted();
+fn grace_period_is_at_least_one_second() {
+    let mut pod = Pod::single_container().with_running("db", 0).deleted();
     pod.now = pod.now.checked_add(60.seconds()).unwrap();
-    assert_eq!(grace(&pod.pod, false, pod.now), 1, "the period is over");
-    assert_eq!(grace(&pod.pod, true, pod.now), 1, "deleted by force");
+    assert_eq!(remaining_grace_period(&pod.pod, false, pod.now), 1, "the period is over");
+    assert_eq!(remaining_grace_period(&pod.pod, true, pod.now), 1, "deleted by force");
     pod.now = pod.now.checked_sub(55.seconds()).unwrap();
-    assert_eq!(grace(&pod.pod, false, pod.now), 25, "what is left of it");
+    assert_eq!(remaining_grace_period(&pod.pod, false, pod.now), 25, "what is left of it");
 }
 
 #[test]
-fn a_pod_that_asks_for_no_grace_gets_none() {
+fn zero_grace_period_is_honored() {
     let spec = json!({"terminationGracePeriodSeconds": 0, "containers": [{"name": "db"}]});
-    let pod = Pod::new(&spec).runs("db", 0);
-    assert_eq!(grace(&pod.pod, true, pod.now), 0);
-    assert!(wants_no_notice(&pod.pod) && !wants_no_notice(&Pod::one().pod));
+    let pod = Pod::new(&spec).with_running("db", 0);
+    assert_eq!(remaining_grace_period(&pod.pod, true, pod.now), 0);
+    assert!(has_zero_grace_period(&pod.pod) && !has_zero_grace_period(&Pod::single_container().pod));
 }
 
 #[test]
-fn containers_start_one_after_the_other_where_one_has_a_hook() {
+fn post_start_hook_blocks_later_containers() {
     let hook = json!({"postStart": {"exec": {"command": ["register"]}}});
     let spec = json!({"containers": [{"name": "proxy", "lifecycle": hook}, {"name": "db"}]});
     let mut pod = Pod::new(&spec);
     pod.images = ImageState::Pulling;
-    let of_db = |pod: &Pod| pod.plan().actions.iter().any(|action| format!("{action:?}").contains("db"));
-    assert!(!of_db(&pod), "its image may be there first");
+    let has_db_action =
+        |pod: &Pod| pod.plan().actions.iter().any(|action| format!("{action:?}").contains("db"));
+    assert!(!has_db_action(&pod), "its image may be there first");
     pod.images = ImageState::Present;
-    insta::assert_snapshot!(pod.told(), @r#"
+    insta::assert_snapshot!(pod.summary(), @r#"
     do StartContainer { id: ContainerId { name: "proxy", attempt: 0 }, backoff_step: 0 }
     Pending ready=false
     db: waiting ContainerCreating ready=false restarts=0
     proxy: waiting ContainerCreating ready=false restarts=0
     "#);
-    pod = pod.runs("proxy", 0);
+    pod = pod.with_running("proxy", 0);
     pod.post_start = Some("proxy");
-    insta::assert_snapshot!(pod.told(), @r#"
+    insta::assert_snapshot!(pod.summary(), @r#"
     Pending ready=false
     db: waiting ContainerCreating ready=false restarts=0
     proxy: running ready=true restarts=0
     "#);
     pod.post_start = None;
-    insta::assert_snapshot!(pod.told(), @r#"
+    insta::assert_snapshot!(pod.summary(), @r#"
     do StartContainer { id: ContainerId { name: "db", attempt: 0 }, backoff_step: 0 }
     Pending ready=false
     db: waiting ContainerCreating ready=false restarts=0
@@ -531,10 +535,10 @@ fn containers_start_one_after_the_other_where_one_has_a_hook() {
 }
 
 #[test]
-fn a_sidecar_that_fails_is_no_failure_of_a_pod_that_runs_once() {
+fn sidecar_failure_does_not_fail_restart_never_pod() {
     let spec = json!({"restartPolicy": "Never", "containers": [{"name": "db"}],
         "initContainers": [{"name": "proxy", "restartPolicy": "Always"}]});
-    insta::assert_snapshot!(Pod::new(&spec).ended("proxy", 0, 1).told(), @r#"
+    insta::assert_snapshot!(Pod::new(&spec).with_exited("proxy", 0, 1).summary(), @r#"
     do StartContainer { id: ContainerId { name: "proxy", attempt: 1 }, backoff_step: 1 }
     Pending ready=false
     proxy: terminated Error ready=false restarts=0

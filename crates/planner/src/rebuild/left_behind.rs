@@ -13,10 +13,11 @@ pub(crate) fn left_behind<'w>(
     ns: &'w str,
 ) -> impl Iterator<Item = (&'w PersistentVolume, &'w str)> {
     world.volumes.iter().filter_map(move |volume| {
-        let marked = annotation(&volume.metadata, LEFT_BEHIND)?;
+        let marked_uid = annotation(&volume.metadata, LEFT_BEHIND)?;
         let claim = volume.spec.as_ref()?.claim_ref.as_ref()?;
-        let of = claim.name.as_deref().filter(|_| claim.namespace.as_deref() == Some(ns))?;
-        let is_theirs = world.claims.get(ns, of).is_some_and(|held| uid(&held.metadata) == marked);
-        (claim.uid.as_deref() == Some(marked) && !is_theirs).then_some((&**volume, of))
+        let claim_name = claim.name.as_deref().filter(|_| claim.namespace.as_deref() == Some(ns))?;
+        let claim_exists =
+            world.claims.get(ns, claim_name).is_some_and(|existing| uid(&existing.metadata) == marked_uid);
+        (claim.uid.as_deref() == Some(marked_uid) && !claim_exists).then_some((&**volume, claim_name))
     })
 }

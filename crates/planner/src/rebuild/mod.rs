@@ -22,12 +22,14 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use serde_json::json;
 
 use crate::explain::{Fix, Remedy};
-use crate::fencing::{self, given_up};
+use crate::fencing::{self, fenced_lease};
 use crate::nodes::{is_out_of_service, is_ready, is_unreachable, taints};
-use crate::objects::{annotation, guarded_patch, is_going, is_terminating, name, namespace, uid};
+use crate::objects::{
+    annotation, guarded_patch, is_self_or_namespace_terminating, is_terminating, name, namespace, uid,
+};
 use crate::plan::{Action, EventType, Plan};
 use crate::pods::{claim_names, node_name};
-use crate::stateful_set::{Ordinals, ordinal_of_claim, pod_name, sets_of_claim};
+use crate::stateful_set::{Ordinals, ordinal_of_claim, pod_name, stateful_sets_for_claim};
 use crate::volume_binder::matching::{is_bound, volume_of};
 use crate::volume_binder::{protection, provisioner};
 use crate::world::{Key, KindName, Object, World, object_ref};
@@ -66,42 +68,44 @@ impl Planner for Rebuild {
             return Vec::new();
         }
         let mut keys = match object {
-            Object::StatefulSet(set) => vec![Key::of(&set.metadata)],
-            Object::Node(_) => all(world),
-            Object::Lease(lease) if fencing::is_given_up(lease) => all(world),
+            Object::StatefulSet(set) => vec![Key::from_meta(&set.metadata)],
+            Object::Node(_) => all_set_keys(world),
+            Object::Lease(lease) if fencing::is_fenced(lease) => all_set_keys(world),
             Object::PersistentVolumeClaim(claim) => {
-                sets_of_claim(world, namespace(&claim.metadata), name(&claim.metadata))
+                stateful_sets_for_claim(world, namespace(&claim.metadata), name(&claim.metadata))
             }
             Object::PersistentVolume(volume) => {
                 let claim = volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref());
                 let claim =
                     claim.and_then(|claim| Some((claim.namespace.as_deref()?, claim.name.as_deref()?)));
-                claim.map_or_else(Vec::new, |(ns, claim)| sets_of_claim(world, ns, claim))
+                claim.map_or_else(Vec::new, |(ns, claim)| stateful_sets_for_claim(world, ns, claim))
             }
             // It may be another's that uses the claim.
             Object::Pod(pod) => {
                 let ns = namespace(&pod.metadata);
-                claim_names(pod).flat_map(|claim| sets_of_claim(world, ns, &claim)).collect()
+                claim_names(pod).flat_map(|claim| stateful_sets_for_claim(world, ns, &claim)).collect()
             }
             _ => Vec::new(),
         };
-        keys.retain(|key| asking(world, key).is_some());
+        keys.retain(|key| opted_in_set(world, key).is_some());
         keys
     }
 
     fn plan(&self, world: &World, key: &Key, now: Timestamp) -> Plan {
         let mut plan = Plan::default();
-        let Some(set) = asking(world, key) else { return plan };
-        let stranded = stranded(world, set);
+        let Some(set) = opted_in_set(world, key) else { return plan };
+        let stranded = stranded_claims(world, set);
         if stranded.is_empty() {
             return plan;
         }
-        let copies = Copies::of(world, set, now);
-        if copies.are_enough() {
+        let availability = ReplicaAvailability::compute(world, set, now);
+        if availability.has_quorum() {
             do_plan_rebuild(world, set, &stranded, &mut plan);
         } else {
-            stranded.iter().for_each(|(ordinal, left)| wait(set, *ordinal, left, &copies, &mut plan));
-            copies.next.into_iter().for_each(|rest| plan.requeue(rest));
+            stranded.iter().for_each(|(ordinal, affected)| {
+                wait_for_quorum(set, *ordinal, affected, &availability, &mut plan)
+            });
+            availability.next_available_in.into_iter().for_each(|remaining| plan.requeue(remaining));
         }
         debug_assert_eq!(check::rebuilds::violations(world, key, &plan, now), Vec::<String>::new());
         plan
@@ -113,38 +117,39 @@ impl Planner for Rebuild {
 }
 
 /// The set, if its replicas are to begin anew.
-fn asking<'w>(world: &'w World, key: &Key) -> Option<&'w StatefulSet> {
+fn opted_in_set<'w>(world: &'w World, key: &Key) -> Option<&'w StatefulSet> {
     let set = world.stateful_sets.get(&key.namespace, &key.name)?;
-    let is_asked = annotation(&set.metadata, WHEN_NODE_LOST) == Some(REBUILD);
-    (is_asked && !is_going(world, &set.metadata)).then_some(&**set)
+    let is_enabled = annotation(&set.metadata, WHEN_NODE_LOST) == Some(REBUILD);
+    (is_enabled && !is_self_or_namespace_terminating(world, &set.metadata)).then_some(&**set)
 }
 
-fn all(world: &World) -> Vec<Key> {
-    world.stateful_sets.iter().map(|set| Key::of(&set.metadata)).collect()
+fn all_set_keys(world: &World) -> Vec<Key> {
+    world.stateful_sets.iter().map(|set| Key::from_meta(&set.metadata)).collect()
 }
 
 /// The nodes on whose machines no pod runs any more that was given up there.
 fn lost_nodes(world: &World) -> impl Iterator<Item = &Node> {
     // Most nodes have no taint at all.
-    let silent = world.nodes.iter().filter(|node| !taints(node).is_empty() && !is_ready(node));
-    let lost = silent.filter(|node| {
-        is_out_of_service(node) || (is_unreachable(node) && given_up(world, name(&node.metadata)).is_some())
+    let not_ready = world.nodes.iter().filter(|node| !taints(node).is_empty() && !is_ready(node));
+    let lost = not_ready.filter(|node| {
+        is_out_of_service(node)
+            || (is_unreachable(node) && fenced_lease(world, name(&node.metadata)).is_some())
     });
     lost.map(|node| &**node)
 }
 
 /// A claim whose volume was on a machine that is lost.
-struct Left<'w> {
+struct StrandedClaim<'w> {
     claim: &'w PersistentVolumeClaim,
     volume: &'w PersistentVolume,
     node: &'w Node,
 }
 
 /// What the wanted replicas have left on lost machines, where nothing can use it any more: by ordinal.
-fn stranded<'w>(world: &'w World, set: &'w StatefulSet) -> BTreeMap<i64, Vec<Left<'w>>> {
-    let (ns, ordinals) = (namespace(&set.metadata), Ordinals::of(set));
+fn stranded_claims<'w>(world: &'w World, set: &'w StatefulSet) -> BTreeMap<i64, Vec<StrandedClaim<'w>>> {
+    let (ns, ordinals) = (namespace(&set.metadata), Ordinals::for_set(set));
     let lost: Vec<&Node> = lost_nodes(world).collect();
-    let mut stranded = BTreeMap::<i64, Vec<Left<'w>>>::new();
+    let mut stranded = BTreeMap::<i64, Vec<StrandedClaim<'w>>>::new();
     for claim in
         world.claims.in_namespace(ns).filter(|claim| is_bound(claim) && !is_terminating(&claim.metadata))
     {
@@ -152,55 +157,61 @@ fn stranded<'w>(world: &'w World, set: &'w StatefulSet) -> BTreeMap<i64, Vec<Lef
             ordinal_of_claim(set, name(&claim.metadata)).filter(|ordinal| ordinals.contains(*ordinal));
         let (Some(ordinal), Some(volume)) = (ordinal, volume_of(world, claim)) else { continue };
         // One that somebody made by hand is not made again.
-        let home = lost.iter().find(|node| provisioner::is_ours(volume) && provisioner::is_on(volume, node));
-        if let Some(node) = home {
-            stranded.entry(ordinal).or_default().push(Left { claim, volume, node });
+        let lost_node = lost.iter().find(|node| {
+            provisioner::is_provisioned_by_stead(volume) && provisioner::is_on_node(volume, node)
+        });
+        if let Some(node) = lost_node {
+            stranded.entry(ordinal).or_default().push(StrandedClaim { claim, volume, node });
         }
     }
-    stranded.retain(|ordinal, left| {
+    stranded.retain(|ordinal, affected| {
         let pod = world.pods.get(ns, &pod_name(set, *ordinal));
-        let in_use =
-            |left: &Left<'_>| protection::users(world, ns, name(&left.claim.metadata)).next().is_some();
-        pod.is_none_or(|pod| node_name(pod).is_none()) && !left.iter().any(in_use)
+        let in_use = |affected: &StrandedClaim<'_>| {
+            protection::consumers(world, ns, name(&affected.claim.metadata)).next().is_some()
+        };
+        pod.is_none_or(|pod| node_name(pod).is_none()) && !affected.iter().any(in_use)
     });
     stranded
 }
 
 /// How many replicas there are to copy from.
-struct Copies {
-    wanted: i64,
+struct ReplicaAvailability {
+    desired: i64,
     available: i64,
     /// When the next one will be available, if only time is lacking.
-    next: Option<SignedDuration>,
+    next_available_in: Option<SignedDuration>,
 }
 
-impl Copies {
-    fn of(world: &World, set: &StatefulSet, now: Timestamp) -> Self {
-        let ordinals = Ordinals::of(set);
+impl ReplicaAvailability {
+    fn compute(world: &World, set: &StatefulSet, now: Timestamp) -> Self {
+        let ordinals = Ordinals::for_set(set);
         let min_ready_seconds = set.spec.as_ref().and_then(|spec| spec.min_ready_seconds).unwrap_or(0);
-        let mut copies = Self { wanted: ordinals.count(), available: 0, next: None };
+        let mut availability = Self { desired: ordinals.count(), available: 0, next_available_in: None };
         for (pod, facts) in world.pods.controlled_by(&set.metadata) {
-            let is_wanted = facts.ordinal.is_some_and(|ordinal| ordinals.contains(ordinal));
+            let is_desired = facts.ordinal.is_some_and(|ordinal| ordinals.contains(ordinal));
             let node = node_name(pod).and_then(|node| world.nodes.get("", node));
-            if !is_wanted || facts.is_terminating || !node.is_some_and(|node| is_ready(node)) {
+            if !is_desired || facts.is_terminating || !node.is_some_and(|node| is_ready(node)) {
                 continue;
             }
             match facts.available_in(min_ready_seconds, now) {
-                Some(rest) if rest.is_zero() => copies.available += 1,
-                Some(rest) => copies.next = Some(copies.next.map_or(rest, |next| next.min(rest))),
+                Some(remaining) if remaining.is_zero() => availability.available += 1,
+                Some(remaining) => {
+                    availability.next_available_in =
+                        Some(availability.next_available_in.map_or(remaining, |next| next.min(remaining)))
+                }
                 None => {}
             }
         }
-        copies
+        availability
     }
 
     /// The fewest that are more than half.
-    fn needed(&self) -> i64 {
-        self.wanted / 2 + 1
+    fn quorum(&self) -> i64 {
+        self.desired / 2 + 1
     }
 
-    fn are_enough(&self) -> bool {
-        self.available >= self.needed()
+    fn has_quorum(&self) -> bool {
+        self.available >= self.quorum()
     }
 }
 
@@ -208,28 +219,28 @@ impl Copies {
 fn do_plan_rebuild(
     world: &World,
     set: &StatefulSet,
-    stranded: &BTreeMap<i64, Vec<Left<'_>>>,
+    stranded: &BTreeMap<i64, Vec<StrandedClaim<'_>>>,
     plan: &mut Plan,
 ) {
-    let mut asked = BTreeSet::new();
-    for Left { node, .. } in stranded.values().flatten() {
-        if asked.insert(name(&node.metadata)) {
+    let mut checked = BTreeSet::new();
+    for StrandedClaim { node, .. } in stranded.values().flatten() {
+        if checked.insert(name(&node.metadata)) {
             // Changes nothing, and fails when the machine has spoken up.
-            plan.actions.push(match given_up(world, name(&node.metadata)) {
+            plan.actions.push(match fenced_lease(world, name(&node.metadata)) {
                 Some(lease) if !is_out_of_service(node) => guarded_patch(lease, json!({})),
                 _ => guarded_patch(*node, json!({})),
             });
         }
     }
-    for (ordinal, left) in stranded {
-        plan.actions.extend(left.iter().filter_map(|left| keep(left)));
-        plan.actions.extend(left.iter().map(|Left { claim, .. }| Action::Delete {
+    for (ordinal, affected) in stranded {
+        plan.actions.extend(affected.iter().filter_map(|affected| retain_volume(affected)));
+        plan.actions.extend(affected.iter().map(|StrandedClaim { claim, .. }| Action::Delete {
             target: object_ref(*claim),
             resource_version: claim.metadata.resource_version.clone(),
             grace_period: None,
         }));
-        let Some(Left { node, .. }) = left.first() else { continue };
-        let volumes: Vec<&str> = left.iter().map(|left| name(&left.volume.metadata)).collect();
+        let Some(StrandedClaim { node, .. }) = affected.first() else { continue };
+        let volumes: Vec<&str> = affected.iter().map(|affected| name(&affected.volume.metadata)).collect();
         let message = format!(
             "{} begins anew on another machine: node {} is lost, and keeps the old data in {}",
             pod_name(set, *ordinal),
@@ -241,7 +252,7 @@ fn do_plan_rebuild(
 }
 
 /// Keeps a volume without its claim, unless that is written down already.
-fn keep(Left { claim, volume, .. }: &Left<'_>) -> Option<Action> {
+fn retain_volume(StrandedClaim { claim, volume, .. }: &StrandedClaim<'_>) -> Option<Action> {
     let policy = volume.spec.as_ref().and_then(|spec| spec.persistent_volume_reclaim_policy.as_deref());
     let (uid, marked) = (uid(&claim.metadata), annotation(&volume.metadata, LEFT_BEHIND));
     let patch = json!({"metadata": {"annotations": {LEFT_BEHIND: uid}},
@@ -250,25 +261,35 @@ fn keep(Left { claim, volume, .. }: &Left<'_>) -> Option<Action> {
 }
 
 /// Says what a replica waits for, and how somebody decides otherwise.
-fn wait(set: &StatefulSet, ordinal: i64, left: &[Left<'_>], copies: &Copies, plan: &mut Plan) {
-    let Some(Left { node, .. }) = left.first() else { return };
+fn wait_for_quorum(
+    set: &StatefulSet,
+    ordinal: i64,
+    affected: &[StrandedClaim<'_>],
+    availability: &ReplicaAvailability,
+    plan: &mut Plan,
+) {
+    let Some(StrandedClaim { node, .. }) = affected.first() else { return };
     let (pod, node_name) = (pod_name(set, ordinal), name(&node.metadata));
     let message = format!(
         "{pod}, whose data is on the lost node {node_name}, begins anew on another machine once {} of {} replicas are \
          available to copy from; {} now",
-        copies.needed(),
-        copies.wanted,
-        if copies.available == 1 { "1 is".to_owned() } else { format!("{} are", copies.available) },
+        availability.quorum(),
+        availability.desired,
+        if availability.available == 1 {
+            "1 is".to_owned()
+        } else {
+            format!("{} are", availability.available)
+        },
     );
     plan.wait(set, *node, reasons::TOO_FEW_COPIES, message);
-    let flag = crate::explain::flag(namespace(&set.metadata));
-    let keep = left.iter().map(|Left { volume, .. }| {
+    let flag = crate::explain::namespace_flag(namespace(&set.metadata));
+    let retain = affected.iter().map(|StrandedClaim { volume, .. }| {
         let patch = r#"{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}"#;
         format!("stead patch pv {} -p '{patch}'", name(&volume.metadata))
     });
-    let claims: Vec<&str> = left.iter().map(|left| name(&left.claim.metadata)).collect();
+    let claims: Vec<&str> = affected.iter().map(|affected| name(&affected.claim.metadata)).collect();
     let delete = format!("stead delete pvc {}{flag}", claims.join(" "));
-    let commands: Vec<String> = keep.chain([delete]).collect();
+    let commands: Vec<String> = retain.chain([delete]).collect();
     let text = format!("start that machine again; or let {pod} begin without data, and keep the old");
-    plan.advise(Fix::run(Remedy::StartEmpty, text, commands.join(" && ")));
+    plan.suggest_fix(Fix::run(Remedy::StartEmpty, text, commands.join(" && ")));
 }

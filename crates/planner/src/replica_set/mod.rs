@@ -15,14 +15,14 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::Pod;
 
-use crate::controller_ref::Claims;
-use crate::objects::{controller_of, is_going, is_terminating, name, namespace};
-use crate::plan::{Plan, Refusal};
-use crate::pods::{available_in, available_in_words, is_available, is_terminal, unready_since};
+use crate::controller_ref::OwnedObjects;
+use crate::objects::{controller_of, is_self_or_namespace_terminating, is_terminating, name, namespace};
+use crate::plan::{Plan, RejectedWrite};
+use crate::pods::{availability_summary, available_in, is_available, is_terminal, unready_since};
 use crate::world::{Key, KindName, Object, World};
 use crate::{Planner, check, numbers};
 
-pub(crate) use ranking::least_missed_first;
+pub(crate) use ranking::sort_for_deletion;
 pub(crate) use replicated::Replicated;
 
 /// Why a ReplicaSet or a ReplicationController waits: the reasons in its plan's `waiting_on`.
@@ -63,12 +63,18 @@ impl Planner for ReplicaSetPlanner {
         plan::<ReplicaSet>(world, key, now)
     }
 
-    fn plan_after(&self, refusal: &Refusal, world: &World, key: &Key, now: Timestamp) -> Plan {
-        plan_after::<ReplicaSet>(refusal, world, key, now)
+    fn plan_after_rejection(
+        &self,
+        rejection: &RejectedWrite,
+        world: &World,
+        key: &Key,
+        now: Timestamp,
+    ) -> Plan {
+        plan_after::<ReplicaSet>(rejection, world, key, now)
     }
 
-    fn standing(&self, _world: &World, object: &Object, _now: Timestamp) -> Option<String> {
-        if let Object::ReplicaSet(set) = object { Some(standing(&**set)) } else { None }
+    fn status_summary(&self, _world: &World, object: &Object, _now: Timestamp) -> Option<String> {
+        if let Object::ReplicaSet(set) = object { Some(status_summary(&**set)) } else { None }
     }
 
     fn violations(&self, world: &World, key: &Key, plan: &Plan, _now: Timestamp) -> Vec<String> {
@@ -80,18 +86,18 @@ impl Planner for ReplicaSetPlanner {
 pub(crate) fn keys<K: Replicated>(world: &World, object: &Object) -> Vec<Key> {
     let meta = object.metadata();
     match object {
-        object if object.kind() == (K::API_VERSION, K::KIND) => vec![Key::of(meta)],
+        object if object.kind() == (K::API_VERSION, K::KIND) => vec![Key::from_meta(meta)],
         Object::Pod(_) => match controller_of(meta) {
             Some(owner) if owner.kind == K::KIND => vec![Key::new(namespace(meta), &owner.name)],
             Some(_) => Vec::new(),
             None => {
-                let all = K::all(world).in_namespace(namespace(meta));
-                let takers = all.filter(|set| set.selects().matches(&meta.labels));
-                takers.map(|set| Key::of(set.metadata())).collect()
+                let all = K::table(world).in_namespace(namespace(meta));
+                let adopters = all.filter(|set| set.pod_selector().matches(&meta.labels));
+                adopters.map(|set| Key::from_meta(set.metadata())).collect()
             }
         },
         Object::Namespace(_) => {
-            K::all(world).in_namespace(name(meta)).map(|set| Key::of(set.metadata())).collect()
+            K::table(world).in_namespace(name(meta)).map(|set| Key::from_meta(set.metadata())).collect()
         }
         _ => Vec::new(),
     }
@@ -100,17 +106,17 @@ pub(crate) fn keys<K: Replicated>(world: &World, object: &Object) -> Vec<Key> {
 /// See [`Planner::plan`].
 pub(crate) fn plan<K: Replicated>(world: &World, key: &Key, now: Timestamp) -> Plan {
     let mut plan = Plan::default();
-    let Some(set) = K::all(world).get(&key.namespace, &key.name) else { return plan };
+    let Some(set) = K::table(world).get(&key.namespace, &key.name) else { return plan };
     let pods = world.pods.in_namespace(&key.namespace);
-    let claims = Claims::of(set.metadata(), &set.selects(), pods, |pod| !is_active(pod));
-    let is_going = is_going(world, set.metadata());
-    if !is_going && claims.do_plan(&**set, &mut plan) {
+    let owned = OwnedObjects::classify(set.metadata(), &set.pod_selector(), pods, |pod| !is_active(pod));
+    let is_deleting = is_self_or_namespace_terminating(world, set.metadata());
+    if !is_deleting && owned.do_plan(&**set, &mut plan) {
         return plan;
     }
-    let view = View { world, set, pods: claims.kept, now };
+    let view = ReplicaSetView { world, set, pods: owned.owned, now };
     // First: it tells what was seen, and must be told even where no pod can be made.
     status::do_plan_status(&view, &mut plan);
-    if is_going {
+    if is_deleting {
         let message = "it is being deleted, and its pods go with it".to_owned();
         plan.wait(&**set, &**set, reasons::BEING_DELETED, message);
     } else {
@@ -122,23 +128,28 @@ pub(crate) fn plan<K: Replicated>(world: &World, key: &Key, now: Timestamp) -> P
     plan
 }
 
-/// See [`Planner::plan_after`].
-pub(crate) fn plan_after<K: Replicated>(refusal: &Refusal, world: &World, key: &Key, now: Timestamp) -> Plan {
+/// See [`Planner::plan_after_rejection`].
+pub(crate) fn plan_after<K: Replicated>(
+    rejection: &RejectedWrite,
+    world: &World,
+    key: &Key,
+    now: Timestamp,
+) -> Plan {
     let mut plan = Plan::default();
-    if let Some(set) = K::all(world).get(&key.namespace, &key.name) {
-        status::do_plan_failure(&**set, refusal, now, &mut plan);
+    if let Some(set) = K::table(world).get(&key.namespace, &key.name) {
+        status::do_plan_failure(&**set, rejection, now, &mut plan);
     }
     plan
 }
 
-/// See [`Planner::standing`].
-pub(crate) fn standing(set: &impl Replicated) -> String {
+/// See [`Planner::status_summary`].
+pub(crate) fn status_summary(set: &impl Replicated) -> String {
     let available = set.status().and_then(|status| status.available_replicas).unwrap_or(0);
-    format!("waits for nothing: {}", available_in_words(replicas(set).into(), available.into()))
+    format!("waits for nothing: {}", availability_summary(replicas(set).into(), available.into()))
 }
 
 /// A ReplicaSet, or its elder, and what belongs to it.
-struct View<'w, K> {
+struct ReplicaSetView<'w, K> {
     world: &'w World,
     set: &'w Arc<K>,
     /// All its pods, also those on their way out.
@@ -146,7 +157,7 @@ struct View<'w, K> {
     now: Timestamp,
 }
 
-impl<'w, K: Replicated> View<'w, K> {
+impl<'w, K: Replicated> ReplicaSetView<'w, K> {
     /// The pods that count (`FilterActivePods`).
     fn active(&self) -> impl Iterator<Item = &'w Pod> {
         self.pods.iter().copied().filter(|pod| is_active(pod))
@@ -173,8 +184,9 @@ impl<'w, K: Replicated> View<'w, K> {
 
     /// Pods become available by the clock alone.
     fn requeue_for_pods(&self, plan: &mut Plan) {
-        let rests = self.active().filter_map(|pod| available_in(pod, self.set.min_ready_seconds(), self.now));
-        rests.filter(SignedDuration::is_positive).for_each(|rest| plan.requeue(rest));
+        let delays =
+            self.active().filter_map(|pod| available_in(pod, self.set.min_ready_seconds(), self.now));
+        delays.filter(SignedDuration::is_positive).for_each(|delay| plan.requeue(delay));
     }
 }
 

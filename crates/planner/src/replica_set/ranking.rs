@@ -6,74 +6,77 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 
-use super::{POD_DELETION_COST, Replicated, View, is_active};
+use super::{POD_DELETION_COST, ReplicaSetView, Replicated, is_active};
 use crate::objects::{annotation, controller_of, namespace, uid};
 use crate::pods::{container_statuses, is_ready, node_name, phase, ready_since};
 
 /// The pods, those that are missed least first.
-pub(super) fn in_order_of_deletion<'w>(view: &View<'_, impl Replicated>, pods: Vec<&'w Pod>) -> Vec<&'w Pod> {
-    let crowds = crowds(view);
-    let mut ranked: Vec<(Rank, &Pod)> =
-        pods.into_iter().map(|pod| (Rank::of(pod, &crowds, view.now), pod)).collect();
+pub(super) fn in_order_of_deletion<'w>(
+    view: &ReplicaSetView<'_, impl Replicated>,
+    pods: Vec<&'w Pod>,
+) -> Vec<&'w Pod> {
+    let per_node = related_pods_per_node(view);
+    let mut ranked: Vec<(DeletionRank, &Pod)> =
+        pods.into_iter().map(|pod| (DeletionRank::for_pod(pod, &per_node, view.now), pod)).collect();
     ranked.sort_by(|(a, _), (b, _)| a.cmp(b));
     ranked.into_iter().map(|(_, pod)| pod).collect()
 }
 
 /// Pods of one owner, those that are missed least first, whatever else their nodes run.
-pub(crate) fn least_missed_first(pods: Vec<&Pod>, now: Timestamp) -> Vec<&Pod> {
-    let mut ranked: Vec<(Rank, &Pod)> =
-        pods.into_iter().map(|pod| (Rank::of(pod, &BTreeMap::new(), now), pod)).collect();
+pub(crate) fn sort_for_deletion(pods: Vec<&Pod>, now: Timestamp) -> Vec<&Pod> {
+    let mut ranked: Vec<(DeletionRank, &Pod)> =
+        pods.into_iter().map(|pod| (DeletionRank::for_pod(pod, &BTreeMap::new(), now), pod)).collect();
     ranked.sort_by(|(a, _), (b, _)| a.cmp(b));
     ranked.into_iter().map(|(_, pod)| pod).collect()
 }
 
 /// How many pods each node runs of all the sets that have the same owner (`getIndirectlyRelatedPods`).
-fn crowds<'w, K: Replicated>(view: &View<'w, K>) -> BTreeMap<&'w str, usize> {
-    let own = view.set.metadata();
-    let owner = controller_of(own).map(|owner| owner.uid.as_str());
-    let sets = K::all(view.world).in_namespace(namespace(own));
+fn related_pods_per_node<'w, K: Replicated>(view: &ReplicaSetView<'w, K>) -> BTreeMap<&'w str, usize> {
+    let set_meta = view.set.metadata();
+    let owner = controller_of(set_meta).map(|owner| owner.uid.as_str());
+    let sets = K::table(view.world).in_namespace(namespace(set_meta));
     let related: Vec<&str> = sets
         .map(|set| set.metadata())
         .filter(|meta| {
             let same_owner = owner.is_some() && controller_of(meta).map(|c| c.uid.as_str()) == owner;
-            same_owner || uid(meta) == uid(own)
+            same_owner || uid(meta) == uid(set_meta)
         })
         .map(uid)
         .collect();
-    let mut crowds = BTreeMap::new();
-    for pod in view.world.pods.in_namespace(namespace(own)) {
+    let mut per_node = BTreeMap::new();
+    for pod in view.world.pods.in_namespace(namespace(set_meta)) {
         let is_related = controller_of(&pod.metadata).is_some_and(|c| related.contains(&c.uid.as_str()));
         if let Some(node) = node_name(pod).filter(|_| is_related && is_active(pod)) {
-            *crowds.entry(node).or_default() += 1;
+            *per_node.entry(node).or_default() += 1;
         }
     }
-    crowds
+    per_node
 }
 
 /// What speaks for a pod: the lowest goes first. The order of the fields is the order of the questions.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Rank {
+struct DeletionRank {
     has_node: bool,
     /// Pending, then unknown, then running.
     phase: u8,
     is_ready: bool,
     deletion_cost: i32,
     /// Those on crowded nodes first.
-    crowd: Reverse<usize>,
+    colocated: Reverse<usize>,
     /// Only of pods that are ready: those that became so last.
-    ready_for: Age,
+    ready_for: LogAge,
     restarts: Reverse<i32>,
-    age: Age,
+    age: LogAge,
     /// Nothing else tells them apart.
     uid: String,
 }
 
-impl Rank {
-    fn of(pod: &Pod, crowds: &BTreeMap<&str, usize>, now: Timestamp) -> Self {
+impl DeletionRank {
+    fn for_pod(pod: &Pod, per_node: &BTreeMap<&str, usize>, now: Timestamp) -> Self {
         let node = node_name(pod);
         let is_ready = is_ready(pod);
         let ready_since = ready_since(pod).filter(|_| is_ready);
-        let made = pod.metadata.creation_timestamp.as_ref().map(|time| time.0);
+        let created = pod.metadata.creation_timestamp.as_ref().map(|time| time.0);
         Self {
             has_node: node.is_some(),
             phase: match phase(pod) {
@@ -83,10 +86,10 @@ impl Rank {
             },
             is_ready,
             deletion_cost: deletion_cost(pod),
-            crowd: Reverse(node.and_then(|node| crowds.get(node)).copied().unwrap_or(0)),
-            ready_for: Age::since(ready_since, now),
+            colocated: Reverse(node.and_then(|node| per_node.get(node)).copied().unwrap_or(0)),
+            ready_for: LogAge::since(ready_since, now),
             restarts: Reverse(container_statuses(pod).map(|c| c.restart_count).max().unwrap_or(0)),
-            age: Age::since(made, now),
+            age: LogAge::since(created, now),
             uid: uid(&pod.metadata).to_owned(),
         }
     }
@@ -99,9 +102,9 @@ fn deletion_cost(pod: &Pod) -> i32 {
 /// How long something has been so, by its order of magnitude: which of two pods of about the same age goes is left
 /// to chance, or else a spread of pods over nodes would suffer (KEP-2185). What has no date is the youngest.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Age(Option<u32>);
+struct LogAge(Option<u32>);
 
-impl Age {
+impl LogAge {
     fn since(then: Option<Timestamp>, now: Timestamp) -> Self {
         let nanoseconds = then.map(|then| now.duration_since(then).as_nanos().max(0));
         Self(nanoseconds.map(|age| u128::try_from(age).unwrap_or(0).checked_ilog2().unwrap_or(0)))

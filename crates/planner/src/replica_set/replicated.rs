@@ -9,12 +9,14 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::{Metadata, Resource};
 
 use crate::objects::selector;
-use crate::world::{Held, Table, World};
+use crate::world::{HasMetadata, Table, World};
 
 /// See the module.
-pub(crate) trait Replicated: Resource + Metadata<Ty = ObjectMeta> + Held + Codec + Sized {
+pub(crate) trait Replicated:
+    Resource + Metadata<Ty = ObjectMeta> + HasMetadata + Codec + Sized
+{
     /// All of the kind.
-    fn all(world: &World) -> &Table<Self>;
+    fn table(world: &World) -> &Table<Self>;
 
     /// How many pods are wanted, as the spec says it.
     fn spec_replicas(&self) -> Option<i32>;
@@ -23,7 +25,7 @@ pub(crate) trait Replicated: Resource + Metadata<Ty = ObjectMeta> + Held + Codec
     fn min_ready_seconds(&self) -> i32;
 
     /// The pods that belong to it.
-    fn selects(&self) -> Selector;
+    fn pod_selector(&self) -> Selector;
 
     /// What pods are made from.
     fn template(&self) -> Option<&PodTemplateSpec>;
@@ -36,7 +38,7 @@ pub(crate) trait Replicated: Resource + Metadata<Ty = ObjectMeta> + Held + Codec
 }
 
 impl Replicated for ReplicaSet {
-    fn all(world: &World) -> &Table<Self> {
+    fn table(world: &World) -> &Table<Self> {
         &world.replica_sets
     }
 
@@ -48,7 +50,7 @@ impl Replicated for ReplicaSet {
         self.spec.as_ref().and_then(|spec| spec.min_ready_seconds).unwrap_or(0)
     }
 
-    fn selects(&self) -> Selector {
+    fn pod_selector(&self) -> Selector {
         selector(self.spec.as_ref().map(|spec| &spec.selector))
     }
 

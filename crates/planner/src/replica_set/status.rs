@@ -4,36 +4,41 @@ use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{ReplicaSetCondition, ReplicaSetStatus};
 use k8s_openapi::api::core::v1::Pod;
 
-use super::{REPLICA_FAILURE, Replicated, View};
+use super::{REPLICA_FAILURE, ReplicaSetView, Replicated};
 use crate::numbers::{self, time, unless_zero};
 use crate::objects::{is_terminating, label};
-use crate::plan::{Action, Plan, Refusal};
+use crate::plan::{Action, Plan, RejectedWrite};
 use crate::pods::{is_ready, is_terminal};
 use crate::world::to_value;
 
 /// Writes the status when it says something else than before.
-pub(super) fn do_plan_status(view: &View<'_, impl Replicated>, plan: &mut Plan) {
+pub(super) fn do_plan_status(view: &ReplicaSetView<'_, impl Replicated>, plan: &mut Plan) {
     let status = status(view);
     replace(&**view.set, status, plan);
 }
 
 /// Says in the status that a pod could not be made or deleted. What it says already stays: the name of the pod in the
 /// API's words is another one each time.
-pub(super) fn do_plan_failure(set: &impl Replicated, refusal: &Refusal, now: Timestamp, plan: &mut Plan) {
-    let reason = match refusal.verb {
+pub(super) fn do_plan_failure(
+    set: &impl Replicated,
+    rejection: &RejectedWrite,
+    now: Timestamp,
+    plan: &mut Plan,
+) {
+    let reason = match rejection.verb {
         "create" => "FailedCreate",
         "delete" => "FailedDelete",
         _ => return,
     };
     let mut status = set.status().unwrap_or_default();
     let conditions = status.conditions.get_or_insert_default();
-    if conditions.iter().any(|held| is_failure(held) && held.reason.as_deref() == Some(reason)) {
+    if conditions.iter().any(|existing| is_failure(existing) && existing.reason.as_deref() == Some(reason)) {
         return;
     }
-    conditions.retain(|held| !is_failure(held));
+    conditions.retain(|existing| !is_failure(existing));
     conditions.push(ReplicaSetCondition {
         last_transition_time: Some(time(now)),
-        message: Some(refusal.message.clone()),
+        message: Some(rejection.message.clone()),
         reason: Some(reason.to_owned()),
         status: "True".to_owned(),
         type_: REPLICA_FAILURE.to_owned(),
@@ -53,20 +58,21 @@ fn replace(set: &impl Replicated, status: ReplicaSetStatus, plan: &mut Plan) {
     }
 }
 
-fn status(view: &View<'_, impl Replicated>) -> ReplicaSetStatus {
+fn status(view: &ReplicaSetView<'_, impl Replicated>) -> ReplicaSetStatus {
     let count =
-        |counts: &dyn Fn(&Pod) -> bool| numbers::count(view.active().filter(|pod| counts(pod)).count());
+        |predicate: &dyn Fn(&Pod) -> bool| numbers::count(view.active().filter(|pod| predicate(pod)).count());
     let labels = view.set.template().and_then(|template| template.metadata.as_ref()?.labels.as_ref());
     let is_fully_labeled =
         |pod: &Pod| labels.into_iter().flatten().all(|(key, value)| label(&pod.metadata, key) == Some(value));
     let mut conditions = view.set.status().and_then(|status| status.conditions);
     if view.is_complete() {
-        conditions = conditions.map(|held| held.into_iter().filter(|held| !is_failure(held)).collect());
+        conditions = conditions
+            .map(|existing| existing.into_iter().filter(|existing| !is_failure(existing)).collect());
     }
     let terminating = view.pods.iter().filter(|pod| is_terminating(&pod.metadata) && !is_terminal(pod));
     ReplicaSetStatus {
         available_replicas: unless_zero(count(&|pod| view.is_available(pod))),
-        conditions: conditions.filter(|held: &Vec<_>| !held.is_empty()),
+        conditions: conditions.filter(|existing: &Vec<_>| !existing.is_empty()),
         fully_labeled_replicas: unless_zero(count(&is_fully_labeled)),
         observed_generation: view.set.metadata().generation,
         ready_replicas: unless_zero(count(&is_ready)),

@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{
     PodTemplateSpec, ReplicationController, ReplicationControllerCondition, ReplicationControllerStatus,
 };
 
-use crate::plan::{Plan, Refusal};
+use crate::plan::{Plan, RejectedWrite};
 use crate::replica_set::{self, Replicated};
 use crate::world::{Key, KindName, Object, Table, World};
 use crate::{Planner, check};
@@ -37,13 +37,19 @@ impl Planner for ReplicationControllerPlanner {
         replica_set::plan::<ReplicationController>(world, key, now)
     }
 
-    fn plan_after(&self, refusal: &Refusal, world: &World, key: &Key, now: Timestamp) -> Plan {
-        replica_set::plan_after::<ReplicationController>(refusal, world, key, now)
+    fn plan_after_rejection(
+        &self,
+        rejection: &RejectedWrite,
+        world: &World,
+        key: &Key,
+        now: Timestamp,
+    ) -> Plan {
+        replica_set::plan_after::<ReplicationController>(rejection, world, key, now)
     }
 
-    fn standing(&self, _world: &World, object: &Object, _now: Timestamp) -> Option<String> {
-        if let Object::ReplicationController(elder) = object {
-            Some(replica_set::standing(&**elder))
+    fn status_summary(&self, _world: &World, object: &Object, _now: Timestamp) -> Option<String> {
+        if let Object::ReplicationController(rc) = object {
+            Some(replica_set::status_summary(&**rc))
         } else {
             None
         }
@@ -55,7 +61,7 @@ impl Planner for ReplicationControllerPlanner {
 }
 
 impl Replicated for ReplicationController {
-    fn all(world: &World) -> &Table<Self> {
+    fn table(world: &World) -> &Table<Self> {
         &world.replication_controllers
     }
 
@@ -67,7 +73,7 @@ impl Replicated for ReplicationController {
         self.spec.as_ref().and_then(|spec| spec.min_ready_seconds).unwrap_or(0)
     }
 
-    fn selects(&self) -> Selector {
+    fn pod_selector(&self) -> Selector {
         let labels = self.spec.as_ref().and_then(|spec| spec.selector.as_ref());
         // The API lets in none without; one that came in another way takes nothing.
         let Some(labels) = labels.filter(|labels| !labels.is_empty()) else { return Selector::nothing() };
@@ -80,16 +86,16 @@ impl Replicated for ReplicationController {
 
     fn status(&self) -> Option<ReplicaSetStatus> {
         let status = self.status.clone()?;
-        let condition = |held: ReplicationControllerCondition| ReplicaSetCondition {
-            last_transition_time: held.last_transition_time,
-            message: held.message,
-            reason: held.reason,
-            status: held.status,
-            type_: held.type_,
+        let condition = |source: ReplicationControllerCondition| ReplicaSetCondition {
+            last_transition_time: source.last_transition_time,
+            message: source.message,
+            reason: source.reason,
+            status: source.status,
+            type_: source.type_,
         };
         Some(ReplicaSetStatus {
             available_replicas: status.available_replicas,
-            conditions: status.conditions.map(|held| held.into_iter().map(condition).collect()),
+            conditions: status.conditions.map(|source| source.into_iter().map(condition).collect()),
             fully_labeled_replicas: status.fully_labeled_replicas,
             observed_generation: status.observed_generation,
             ready_replicas: status.ready_replicas,
@@ -99,16 +105,16 @@ impl Replicated for ReplicationController {
     }
 
     fn with_status(&self, status: ReplicaSetStatus) -> Self {
-        let condition = |held: ReplicaSetCondition| ReplicationControllerCondition {
-            last_transition_time: held.last_transition_time,
-            message: held.message,
-            reason: held.reason,
-            status: held.status,
-            type_: held.type_,
+        let condition = |source: ReplicaSetCondition| ReplicationControllerCondition {
+            last_transition_time: source.last_transition_time,
+            message: source.message,
+            reason: source.reason,
+            status: source.status,
+            type_: source.type_,
         };
         let status = ReplicationControllerStatus {
             available_replicas: status.available_replicas,
-            conditions: status.conditions.map(|held| held.into_iter().map(condition).collect()),
+            conditions: status.conditions.map(|source| source.into_iter().map(condition).collect()),
             fully_labeled_replicas: status.fully_labeled_replicas,
             observed_generation: status.observed_generation,
             ready_replicas: status.ready_replicas,

@@ -1,13 +1,13 @@
 //! Quotas: how much of them is used, whether there is room, and their status (`pkg/controller/resourcequota`).
 //!
-//! The API server asks an [`Account`] before it takes a write; the controller writes down what the same accounts come
-//! to when objects go and quotas change.
+//! The API server asks an [`QuotaTracker`] before it takes a write; the controller writes down what the same accounts
+//! come to when objects go and quotas change.
 
-mod account;
+mod cache;
 mod pods;
-mod room;
+mod retry;
 mod scopes;
-mod tracked;
+mod tracker;
 mod usage;
 
 use std::sync::Arc;
@@ -22,10 +22,10 @@ use crate::objects::namespace;
 use crate::plan::{Action, Plan};
 use crate::world::{Key, KindName, Object, World, to_value};
 
-pub use account::Account;
-pub use room::may_have_room;
-pub use tracked::Accounts;
-pub use usage::{Amounts, Item, sum};
+pub use cache::QuotaTrackers;
+pub use retry::namespace_to_retry;
+pub use tracker::QuotaTracker;
+pub use usage::{QuotaAmounts, QuotaItem, sum};
 
 /// The controller of quotas' statuses.
 pub struct ResourceQuotaPlanner;
@@ -45,7 +45,7 @@ impl Planner for ResourceQuotaPlanner {
 
     fn keys(&self, world: &World, object: &Object) -> Vec<Key> {
         let quotas = world.resource_quotas.in_namespace(namespace(object.metadata()));
-        quotas.map(|quota| Key::of(&quota.metadata)).collect()
+        quotas.map(|quota| Key::from_meta(&quota.metadata)).collect()
     }
 
     fn plan(&self, world: &World, key: &Key, now: Timestamp) -> Plan {
@@ -55,7 +55,7 @@ impl Planner for ResourceQuotaPlanner {
         if let Some(next) = next {
             plan.requeue(next.duration_since(now));
         }
-        if !says(quota, &status) {
+        if !status_matches(quota, &status) {
             let mut object = ResourceQuota::clone(quota);
             object.status = Some(status);
             plan.actions.push(Action::ReplaceStatus(to_value(&object)));
@@ -63,15 +63,15 @@ impl Planner for ResourceQuotaPlanner {
         plan
     }
 
-    fn standing(&self, _world: &World, object: &Object, _now: Timestamp) -> Option<String> {
+    fn status_summary(&self, _world: &World, object: &Object, _now: Timestamp) -> Option<String> {
         let Object::ResourceQuota(quota) = object else { return None };
         // As it was counted last: whoever asks does not hold everything that counts.
         let status = quota.status.as_ref();
         let [hard, used] =
             [status.and_then(|status| status.hard.as_ref()), status.and_then(|status| status.used.as_ref())];
         let parts = used.into_iter().flatten().map(|(name, used)| {
-            let bound = hard.and_then(|hard| hard.get(name)).map_or("", |hard| &hard.0);
-            format!("{name} {} of {bound}", used.0)
+            let limit = hard.and_then(|hard| hard.get(name)).map_or("", |hard| &hard.0);
+            format!("{name} {} of {limit}", used.0)
         });
         let parts: Vec<String> = parts.collect();
         Some(if parts.is_empty() {
@@ -86,7 +86,7 @@ impl Planner for ResourceQuotaPlanner {
 ///
 /// # Errors
 /// When it is none.
-pub fn read_quota(text: &str) -> Result<ResourceQuota, serde_json::Error> {
+pub fn parse_quota(text: &str) -> Result<ResourceQuota, serde_json::Error> {
     ResourceQuota::read(text.into())
 }
 
@@ -96,24 +96,26 @@ fn status(
     quota: &Arc<ResourceQuota>,
     now: Timestamp,
 ) -> (ResourceQuotaStatus, Option<Timestamp>) {
-    let counted;
-    let account = match world.accounts.of(quota) {
-        Some(account) => account,
+    let recomputed;
+    let tracker = match world.accounts.get(quota) {
+        Some(tracker) => tracker,
         None => {
-            counted = Account::open(quota, &tracked::items(world, namespace(&quota.metadata)));
-            &counted
+            recomputed = QuotaTracker::compute(quota, &cache::items(world, namespace(&quota.metadata)));
+            &recomputed
         }
     };
     let hard = quota.spec.as_ref().and_then(|spec| spec.hard.clone());
-    let used = Some(account::told(&account.used(now)));
-    (ResourceQuotaStatus { hard, used }, account.next_change(now))
+    let used = Some(tracker::to_resource_list(&tracker.used(now)));
+    (ResourceQuotaStatus { hard, used }, tracker.next_change(now))
 }
 
 /// Whether the quota's status says the same amounts, however they are written.
-fn says(quota: &ResourceQuota, wanted: &ResourceQuotaStatus) -> bool {
-    let same = |held: &Option<_>, wanted: &Option<_>| usage::same(held.as_ref(), wanted.as_ref());
-    let held = quota.status.as_ref();
-    held.is_some_and(|held| same(&held.hard, &wanted.hard) && same(&held.used, &wanted.used))
+fn status_matches(quota: &ResourceQuota, desired: &ResourceQuotaStatus) -> bool {
+    let same = |current: &Option<_>, desired: &Option<_>| {
+        usage::quantities_equal(current.as_ref(), desired.as_ref())
+    };
+    let current = quota.status.as_ref();
+    current.is_some_and(|current| same(&current.hard, &desired.hard) && same(&current.used, &desired.used))
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{
     ScopedResourceSelectorRequirement as Scope, WeightedPodAffinityTerm,
 };
 
-use super::usage::Item;
+use super::usage::QuotaItem;
 
 /// All scopes of a quota, in the longer form.
 pub(super) fn scopes(spec: &ResourceQuotaSpec) -> Vec<Scope> {
@@ -20,27 +20,28 @@ pub(super) fn scopes(spec: &ResourceQuotaSpec) -> Vec<Scope> {
 }
 
 /// Whether the object is in the scope. Of most kinds none is in any.
-pub(super) fn covers(scope: &Scope, item: &Item) -> bool {
+pub(super) fn covers(scope: &Scope, item: &QuotaItem) -> bool {
     match item {
-        Item::Pod(pod) => covers_pod(scope, pod),
-        Item::Claim(claim) => covers_claim(scope, claim),
-        Item::Service(_) | Item::Other(_) => false,
+        QuotaItem::Pod(pod) => covers_pod(scope, pod),
+        QuotaItem::Claim(claim) => covers_claim(scope, claim),
+        QuotaItem::Service(_) | QuotaItem::Other(_) => false,
     }
 }
 
 fn covers_pod(scope: &Scope, pod: &Pod) -> bool {
     let spec = pod.spec.as_ref();
-    let ends = || spec.and_then(|spec| spec.active_deadline_seconds).is_some_and(|seconds| seconds >= 0);
+    let has_deadline =
+        || spec.and_then(|spec| spec.active_deadline_seconds).is_some_and(|seconds| seconds >= 0);
     match scope.scope_name.as_str() {
-        "Terminating" => ends(),
-        "NotTerminating" => !ends(),
+        "Terminating" => has_deadline(),
+        "NotTerminating" => !has_deadline(),
         "BestEffort" => is_best_effort(pod),
         "NotBestEffort" => !is_best_effort(pod),
         "PriorityClass" => {
             let class = spec.and_then(|spec| spec.priority_class_name.as_deref());
-            selects(scope, class.filter(|class| !class.is_empty()))
+            matches_class(scope, class.filter(|class| !class.is_empty()))
         }
-        "CrossNamespacePodAffinity" => looks_elsewhere(pod),
+        "CrossNamespacePodAffinity" => has_cross_namespace_affinity(pod),
         _ => false,
     }
 }
@@ -55,17 +56,17 @@ fn covers_claim(scope: &Scope, claim: &PersistentVolumeClaim) -> bool {
         return false;
     }
     let status = claim.status.as_ref();
-    let wanted = claim.spec.as_ref().and_then(|spec| spec.volume_attributes_class_name.as_deref());
-    let held = status.and_then(|status| status.current_volume_attributes_class_name.as_deref());
-    let next = status.and_then(|status| {
+    let desired = claim.spec.as_ref().and_then(|spec| spec.volume_attributes_class_name.as_deref());
+    let current = status.and_then(|status| status.current_volume_attributes_class_name.as_deref());
+    let target = status.and_then(|status| {
         status.modify_volume_status.as_ref()?.target_volume_attributes_class_name.as_deref()
     });
-    let classes = [wanted, held, next].into_iter().flatten().filter(|class| !class.is_empty());
-    classes.into_iter().any(|class| selects(scope, Some(class)))
+    let classes = [desired, current, target].into_iter().flatten().filter(|class| !class.is_empty());
+    classes.into_iter().any(|class| matches_class(scope, Some(class)))
 }
 
 /// Whether the scope's operator takes an object with this class, or with none.
-fn selects(scope: &Scope, class: Option<&str>) -> bool {
+fn matches_class(scope: &Scope, class: Option<&str>) -> bool {
     let is_named = || class.is_some_and(|class| scope.values.iter().flatten().any(|value| value == class));
     match scope.operator.as_str() {
         "In" => is_named(),
@@ -77,18 +78,35 @@ fn selects(scope: &Scope, class: Option<&str>) -> bool {
 }
 
 /// Whether the pod wants to be near, or far from, pods of other namespaces.
-fn looks_elsewhere(pod: &Pod) -> bool {
-    let elsewhere = |term: &PodAffinityTerm| {
+fn has_cross_namespace_affinity(pod: &Pod) -> bool {
+    let is_cross_namespace = |term: &PodAffinityTerm| {
         term.namespaces.as_ref().is_some_and(|names| !names.is_empty()) || term.namespace_selector.is_some()
     };
-    let weighted = |term: &WeightedPodAffinityTerm| elsewhere(&term.pod_affinity_term);
+    let weighted = |term: &WeightedPodAffinityTerm| is_cross_namespace(&term.pod_affinity_term);
     let Some(affinity) = pod.spec.as_ref().and_then(|spec| spec.affinity.as_ref()) else { return false };
-    let near = affinity.pod_affinity.as_ref().is_some_and(|near| {
-        near.required_during_scheduling_ignored_during_execution.iter().flatten().any(elsewhere)
-            || near.preferred_during_scheduling_ignored_during_execution.iter().flatten().any(weighted)
+    let pod_affinity = affinity.pod_affinity.as_ref().is_some_and(|pod_affinity| {
+        pod_affinity
+            .required_during_scheduling_ignored_during_execution
+            .iter()
+            .flatten()
+            .any(is_cross_namespace)
+            || pod_affinity
+                .preferred_during_scheduling_ignored_during_execution
+                .iter()
+                .flatten()
+                .any(weighted)
     });
-    near || affinity.pod_anti_affinity.as_ref().is_some_and(|far| {
-        far.required_during_scheduling_ignored_during_execution.iter().flatten().any(elsewhere)
-            || far.preferred_during_scheduling_ignored_during_execution.iter().flatten().any(weighted)
-    })
+    pod_affinity
+        || affinity.pod_anti_affinity.as_ref().is_some_and(|anti_affinity| {
+            anti_affinity
+                .required_during_scheduling_ignored_during_execution
+                .iter()
+                .flatten()
+                .any(is_cross_namespace)
+                || anti_affinity
+                    .preferred_during_scheduling_ignored_during_execution
+                    .iter()
+                    .flatten()
+                    .any(weighted)
+        })
 }

@@ -13,9 +13,11 @@ fn world(quota: Value, others: &[Value]) -> World {
     let mut object = json!({"apiVersion": "v1", "kind": "ResourceQuota", "metadata": meta});
     object["spec"] = quota;
     for object in others.iter().chain([&object]) {
-        let said = |field: &str| object[field].as_str().unwrap_or_default();
-        let kind =
-            World::KINDS.iter().find(|kind| **kind == (said("apiVersion"), said("kind"))).expect("a kind");
+        let field_of = |field: &str| object[field].as_str().unwrap_or_default();
+        let kind = World::KINDS
+            .iter()
+            .find(|kind| **kind == (field_of("apiVersion"), field_of("kind")))
+            .expect("a kind");
         world.apply(*kind, object.clone()).expect("an object");
     }
     world
@@ -39,7 +41,7 @@ fn used(quota: Value, others: &[Value]) -> String {
 }
 
 #[test]
-fn pods_take_what_their_containers_ask_for() {
+fn pod_usage_sums_container_resources() {
     let container = |name: &str, requests: Value, limits: Value| json!({"name": name, "resources": {"requests": requests, "limits": limits}});
     let spec = json!({
         "containers": [
@@ -63,7 +65,7 @@ fn pods_take_what_their_containers_ask_for() {
 }
 
 #[test]
-fn services_and_claims_take_ports_and_storage() {
+fn services_and_claims_count_ports_and_storage() {
     let service = |name: &str, spec: Value| json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": name, "namespace": "shop"}, "spec": spec});
     let ports = json!([{"port": 80, "nodePort": 30080}, {"port": 443}]);
     let claim = json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim",
@@ -93,15 +95,15 @@ fn services_and_claims_take_ports_and_storage() {
 }
 
 #[test]
-fn scopes_choose_pods() {
+fn scopes_filter_pods() {
     let plain = pod("plain", json!({"containers": []}), json!({"qosClass": "BestEffort"}));
-    let short = json!({"containers": [], "activeDeadlineSeconds": 5, "priorityClassName": "high"});
-    let short = pod("short", short, json!({"qosClass": "Burstable"}));
+    let with_deadline = json!({"containers": [], "activeDeadlineSeconds": 5, "priorityClassName": "high"});
+    let with_deadline = pod("short", with_deadline, json!({"qosClass": "Burstable"}));
     let term = json!({"topologyKey": "zone", "namespaces": ["other"]});
-    let far = json!({"containers": [], "affinity": {"podAntiAffinity": {
+    let cross_namespace = json!({"containers": [], "affinity": {"podAntiAffinity": {
         "preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 1, "podAffinityTerm": term}]}}});
-    let far = pod("far", far, json!({"qosClass": "Burstable"}));
-    let pods = [plain, short, far];
+    let cross_namespace = pod("far", cross_namespace, json!({"qosClass": "Burstable"}));
+    let pods = [plain, with_deadline, cross_namespace];
     let check = |spec: Value, expect: &str| {
         let mut spec = spec;
         spec["hard"] = json!({"pods": "9"});
@@ -124,11 +126,11 @@ fn scopes_choose_pods() {
 }
 
 #[test]
-fn a_pod_that_its_node_does_not_let_go_gives_up_its_place() {
-    let mut lost = pod("db-0", json!({"containers": []}), json!({"phase": "Running"}));
-    lost["metadata"]["deletionTimestamp"] = "1970-01-01T00:00:30Z".into();
-    lost["metadata"]["deletionGracePeriodSeconds"] = 30.into();
-    let world = world(json!({"hard": {"pods": "1", "count/pods": "9"}}), &[lost]);
+fn stuck_terminating_pod_releases_quota() {
+    let mut stuck = pod("db-0", json!({"containers": []}), json!({"phase": "Running"}));
+    stuck["metadata"]["deletionTimestamp"] = "1970-01-01T00:00:30Z".into();
+    stuck["metadata"]["deletionGracePeriodSeconds"] = 30.into();
+    let world = world(json!({"hard": {"pods": "1", "count/pods": "9"}}), &[stuck]);
     let key = Key::new("shop", "small");
     let plan = |now| ResourceQuotaPlanner.plan(&world, &key, now);
     let used = |plan: &Plan| match &plan.actions[..] {
@@ -145,7 +147,7 @@ fn a_pod_that_its_node_does_not_let_go_gives_up_its_place() {
 }
 
 #[test]
-fn a_status_that_says_it_is_left_alone_however_it_is_written() {
+fn equivalent_status_is_not_rewritten() {
     let mut world = world(json!({"hard": {"memory": "1Gi"}}), &[]);
     let quota = world.resource_quotas.get("shop", "small").expect("a quota");
     let mut quota = to_value(&**quota);
@@ -156,47 +158,47 @@ fn a_status_that_says_it_is_left_alone_however_it_is_written() {
 }
 
 /// What a write is refused for, with `promised` pods under way.
-fn refusal(hard: Value, there: &[Value], new: Value, old: Option<Value>) -> Result<String, String> {
+fn try_charge(hard: Value, existing: &[Value], new: Value, old: Option<Value>) -> Result<String, String> {
     let mut spec = json!({});
     spec["hard"] = hard;
-    let world = world(spec, there);
+    let world = world(spec, existing);
     let quota = world.resource_quotas.get("shop", "small").expect("a quota");
-    let account = Account::open(quota, &tracked::items(&world, "shop"));
-    let item = |object: Value| Item::read("pods", object).expect("a pod");
-    let taken = account.charge(&Amounts::new(), &item(new), old.map(item).as_ref(), NOW)?;
-    Ok(taken.iter().map(|(name, amount)| format!("{name}={amount}")).collect::<Vec<_>>().join(","))
+    let tracker = QuotaTracker::compute(quota, &cache::items(&world, "shop"));
+    let item = |object: Value| QuotaItem::read("pods", object).expect("a pod");
+    let charged = tracker.charge(&QuotaAmounts::new(), &item(new), old.map(item).as_ref(), NOW)?;
+    Ok(charged.iter().map(|(name, amount)| format!("{name}={amount}")).collect::<Vec<_>>().join(","))
 }
 
 #[test]
-fn who_is_refused_hears_what_there_is() {
-    let asks = |name: &str, cpu: &str| {
+fn rejection_reports_requested_used_and_limit() {
+    let pod_requesting = |name: &str, cpu: &str| {
         let containers = json!([{"name": "c", "resources": {"requests": {"cpu": cpu}}}]);
         pod(name, json!({ "containers": containers }), json!({"phase": "Pending"}))
     };
-    let there = [asks("a", "600m")];
+    let existing = [pod_requesting("a", "600m")];
     let hard = || json!({"cpu": "1", "pods": "2", "requests.cpu": "1500m"});
     assert_eq!(
-        refusal(hard(), &there, asks("b", "400m"), None),
+        try_charge(hard(), &existing, pod_requesting("b", "400m"), None),
         Ok("cpu=400m,pods=1,requests.cpu=400m".into())
     );
     assert_eq!(
-        refusal(hard(), &there, asks("b", "1"), None),
+        try_charge(hard(), &existing, pod_requesting("b", "1"), None),
         Err("exceeded quota: small, requested: cpu=1,requests.cpu=1, used: cpu=600m,requests.cpu=600m, limited: \
             cpu=1,requests.cpu=1500m"
             .into())
     );
-    let silent =
+    let unspecified =
         json!({"containers": [{"name": "web"}, {"name": "db"}], "initContainers": [{"name": "first"}]});
     assert_eq!(
-        refusal(json!({"limits.memory": "1", "cpu": "1"}), &[], pod("b", silent, json!({})), None),
+        try_charge(json!({"limits.memory": "1", "cpu": "1"}), &[], pod("b", unspecified, json!({})), None),
         Err("failed quota: small: must specify cpu for: db,first,web; limits.memory for: db,first,web".into())
     );
     // A resize asks for the difference.
-    let (old, new) = (asks("a", "600m"), asks("a", "900m"));
-    assert_eq!(refusal(hard(), &there, new, Some(old)), Ok("cpu=300m,requests.cpu=300m".into()));
+    let (old, new) = (pod_requesting("a", "600m"), pod_requesting("a", "900m"));
+    assert_eq!(try_charge(hard(), &existing, new, Some(old)), Ok("cpu=300m,requests.cpu=300m".into()));
     // Whoever has too much already may have less, and what takes nothing is let in.
-    let (old, new) = (asks("a", "600m"), asks("a", "500m"));
-    assert_eq!(refusal(json!({"cpu": "100m"}), &there, new, Some(old)), Ok(String::new()));
+    let (old, new) = (pod_requesting("a", "600m"), pod_requesting("a", "500m"));
+    assert_eq!(try_charge(json!({"cpu": "100m"}), &existing, new, Some(old)), Ok(String::new()));
 }
 
 fn any_object() -> impl Strategy<Value = Option<(usize, Value)>> {
@@ -221,7 +223,7 @@ proptest! {
 
     /// Whatever came, changed and went: what is kept up with each change is what counting all objects comes to.
     #[test]
-    fn what_is_kept_is_what_is_there(steps in prop::collection::vec((any_object(), 0_usize..4), 0..40)) {
+    fn incremental_usage_matches_full_recount(steps in prop::collection::vec((any_object(), 0_usize..4), 0..40)) {
         let mut world = World::default();
         for (revision, (step, other)) in (1..).zip(steps) {
             let change = match step {
@@ -237,11 +239,11 @@ proptest! {
                     world.remove(kind, &Key::new("shop", &format!("o-{other}")), revision)
                 }
             };
-            change.iter().for_each(|change| world.count(change));
+            change.iter().for_each(|change| world.track_quota_usage(change));
             for quota in world.resource_quotas.iter() {
-                let kept = world.accounts.of(quota).expect("an account").used(NOW);
-                let counted = Account::open(quota, &tracked::items(&world, "shop")).used(NOW);
-                prop_assert_eq!(kept, counted);
+                let incremental = world.accounts.get(quota).expect("an account").used(NOW);
+                let recounted = QuotaTracker::compute(quota, &cache::items(&world, "shop")).used(NOW);
+                prop_assert_eq!(incremental, recounted);
             }
         }
     }

@@ -15,11 +15,11 @@ use crate::objects::annotation;
 use crate::world::{Object, World};
 
 /// Amounts by the names that quotas have for them: `pods`, `requests.cpu`, `count/secrets`.
-pub type Amounts = BTreeMap<Cow<'static, str>, Quantity>;
+pub type QuotaAmounts = BTreeMap<Cow<'static, str>, Quantity>;
 
 /// What quotas look at of an object.
 #[derive(Clone, Debug)]
-pub enum Item {
+pub enum QuotaItem {
     /// It asks for cpu and memory.
     Pod(Arc<Pod>),
     /// It asks for storage.
@@ -31,22 +31,22 @@ pub enum Item {
 }
 
 /// Where `CLASS.storageclass.storage.k8s.io/requests.storage` has the class's end.
-pub(super) const BY_CLASS: &str = ".storageclass.storage.k8s.io/";
+pub(super) const STORAGE_CLASS_INFIX: &str = ".storageclass.storage.k8s.io/";
 /// The number of pods that are stored, whatever became of them.
-pub(super) const STORED_PODS: &str = "count/pods";
+pub(super) const POD_OBJECT_COUNT: &str = "count/pods";
 /// Kinds of which quotas bound the number under a name of their own, too.
-const COUNTED: [&str; 4] = ["configmaps", "replicationcontrollers", "resourcequotas", "secrets"];
+const LEGACY_COUNT_NAMES: [&str; 4] = ["configmaps", "replicationcontrollers", "resourcequotas", "secrets"];
 /// The older way to name a claim's class.
 const CLASS_ANNOTATION: &str = "volume.beta.kubernetes.io/storage-class";
 
-impl Item {
+impl QuotaItem {
     /// What quotas look at of this object.
-    pub(crate) fn of(world: &World, object: &Object) -> Self {
+    pub(crate) fn from_object(world: &World, object: &Object) -> Self {
         match object {
             Object::Pod(pod) => Self::Pod(Arc::clone(pod)),
             Object::PersistentVolumeClaim(claim) => Self::Claim(Arc::clone(claim)),
             Object::Service(service) => Self::Service(Arc::clone(service)),
-            other => Self::Other(namespace::resource(world, other).trim_end_matches('.').to_owned()),
+            other => Self::Other(namespace::group_resource(world, other).trim_end_matches('.').to_owned()),
         }
     }
 
@@ -70,15 +70,18 @@ impl Item {
     }
 
     /// All that it takes.
-    pub(super) fn usage(&self) -> Amounts {
+    pub(super) fn usage(&self) -> QuotaAmounts {
         match self {
             Self::Pod(pod) => pods::usage(pod),
-            Self::Claim(claim) => of_claim(claim),
-            Self::Service(service) => of_service(service),
+            Self::Claim(claim) => claim_usage(claim),
+            Self::Service(service) => service_usage(service),
             Self::Other(resource) => {
-                let mut usage = Amounts::from([(format!("count/{resource}").into(), one())]);
+                let mut usage = QuotaAmounts::from([(format!("count/{resource}").into(), one())]);
                 usage.extend(
-                    COUNTED.into_iter().find(|name| name == resource).map(|name| (name.into(), one())),
+                    LEGACY_COUNT_NAMES
+                        .into_iter()
+                        .find(|name| name == resource)
+                        .map(|name| (name.into(), one())),
                 );
                 usage
             }
@@ -95,14 +98,17 @@ pub(super) fn parse(text: &Text) -> Quantity {
     Quantity::parse(&text.0).unwrap_or(Quantity::ZERO)
 }
 
-fn of_claim(claim: &PersistentVolumeClaim) -> Amounts {
+fn claim_usage(claim: &PersistentVolumeClaim) -> QuotaAmounts {
     let spec = claim.spec.as_ref();
-    let asked = spec.and_then(|spec| spec.resources.as_ref()?.requests.as_ref()?.get("storage"));
-    let given = claim.status.as_ref().and_then(|status| status.allocated_resources.as_ref()?.get("storage"));
+    let requested = spec.and_then(|spec| spec.resources.as_ref()?.requests.as_ref()?.get("storage"));
+    let allocated =
+        claim.status.as_ref().and_then(|status| status.allocated_resources.as_ref()?.get("storage"));
     // A claim that grows, or failed to, has the larger of the two; in whole bytes.
-    let storage = asked.map(|asked| given.map_or(parse(asked), |given| parse(given).max(parse(asked))));
+    let storage = requested.map(|requested| {
+        allocated.map_or(parse(requested), |allocated| parse(allocated).max(parse(requested)))
+    });
     let storage = storage.map(Quantity::round_up_to_units);
-    let mut usage = Amounts::from([
+    let mut usage = QuotaAmounts::from([
         ("persistentvolumeclaims".into(), one()),
         ("count/persistentvolumeclaims".into(), one()),
     ]);
@@ -110,18 +116,19 @@ fn of_claim(claim: &PersistentVolumeClaim) -> Amounts {
     let class = annotation(&claim.metadata, CLASS_ANNOTATION);
     let class = class.or_else(|| spec?.storage_class_name.as_deref()).filter(|class| !class.is_empty());
     if let Some(class) = class {
-        usage.insert(format!("{class}{BY_CLASS}persistentvolumeclaims").into(), one());
-        let storage = storage.map(|storage| (format!("{class}{BY_CLASS}requests.storage").into(), storage));
+        usage.insert(format!("{class}{STORAGE_CLASS_INFIX}persistentvolumeclaims").into(), one());
+        let storage =
+            storage.map(|storage| (format!("{class}{STORAGE_CLASS_INFIX}requests.storage").into(), storage));
         usage.extend(storage);
     }
     usage
 }
 
-fn of_service(service: &Service) -> Amounts {
-    let mut usage = Amounts::from([("services".into(), one()), ("count/services".into(), one())]);
+fn service_usage(service: &Service) -> QuotaAmounts {
+    let mut usage = QuotaAmounts::from([("services".into(), one()), ("count/services".into(), one())]);
     let Some(spec) = &service.spec else { return usage };
     let ports = || spec.ports.iter().flatten();
-    let balanced = spec.type_.as_deref() == Some("LoadBalancer");
+    let is_load_balancer = spec.type_.as_deref() == Some("LoadBalancer");
     let node_ports = match spec.type_.as_deref() {
         Some("LoadBalancer") if spec.allocate_load_balancer_node_ports == Some(false) => {
             ports().filter(|port| port.node_port.is_some_and(|number| number != 0)).count()
@@ -131,19 +138,19 @@ fn of_service(service: &Service) -> Amounts {
     };
     let units = |count: usize| Quantity::from_units(i64::try_from(count).unwrap_or(i64::MAX));
     usage.insert("services.nodeports".into(), units(node_ports));
-    usage.insert("services.loadbalancers".into(), units(balanced.into()));
+    usage.insert("services.loadbalancers".into(), units(is_load_balancer.into()));
     usage
 }
 
 /// All of them together.
-pub fn sum<'a>(all: impl IntoIterator<Item = &'a Amounts>) -> Amounts {
-    let mut sum = Amounts::new();
+pub fn sum<'a>(all: impl IntoIterator<Item = &'a QuotaAmounts>) -> QuotaAmounts {
+    let mut sum = QuotaAmounts::new();
     all.into_iter().for_each(|one| add(&mut sum, one));
     sum
 }
 
 /// Adds up.
-pub(super) fn add(to: &mut Amounts, more: &Amounts) {
+pub(super) fn add(to: &mut QuotaAmounts, more: &QuotaAmounts) {
     for (name, amount) in more {
         let sum = to.entry(name.clone()).or_insert(Quantity::ZERO);
         *sum = sum.plus(*amount);
@@ -151,7 +158,7 @@ pub(super) fn add(to: &mut Amounts, more: &Amounts) {
 }
 
 /// Takes away; nothing falls below zero.
-pub(super) fn subtract(from: &mut Amounts, less: &Amounts) {
+pub(super) fn subtract(from: &mut QuotaAmounts, less: &QuotaAmounts) {
     for (name, amount) in less {
         if let Some(sum) = from.get_mut(name) {
             let rest = sum.minus(*amount);
@@ -161,7 +168,10 @@ pub(super) fn subtract(from: &mut Amounts, less: &Amounts) {
 }
 
 /// Whether both lists say the same amounts, however they are written.
-pub(super) fn same(a: Option<&BTreeMap<String, Text>>, b: Option<&BTreeMap<String, Text>>) -> bool {
+pub(super) fn quantities_equal(
+    a: Option<&BTreeMap<String, Text>>,
+    b: Option<&BTreeMap<String, Text>>,
+) -> bool {
     let amounts = |list: Option<&BTreeMap<String, Text>>| -> BTreeMap<String, Quantity> {
         list.into_iter().flatten().map(|(name, amount)| (name.clone(), parse(amount))).collect()
     };

@@ -6,7 +6,7 @@ use std::fmt;
 use k8s_openapi::api::core::v1::{Node, Pod};
 
 use super::affinity;
-use super::refusals::Refusal;
+use super::filter_failures::FilterFailure;
 use super::resources::{NodeInfo, Shortage, requests};
 use crate::node_pressure;
 
@@ -20,14 +20,14 @@ pub struct Rejection {
 }
 
 impl Rejection {
-    fn predicate(name: &str, why: impl fmt::Display) -> Self {
-        Self { reason: name.to_owned(), message: format!("Predicate {name} failed: {why}") }
+    fn predicate(name: &str, detail: impl fmt::Display) -> Self {
+        Self { reason: name.to_owned(), message: format!("Predicate {name} failed: {detail}") }
     }
 }
 
 impl From<Shortage> for Rejection {
-    fn from(short: Shortage) -> Self {
-        let Shortage { resource, requested, used, capacity } = short;
+    fn from(shortage: Shortage) -> Self {
+        let Shortage { resource, requested, used, capacity } = shortage;
         let message = format!(
             "Node didn't have enough resource: {resource}, requested: {requested}, used: {used}, \
              capacity: {capacity}"
@@ -51,26 +51,29 @@ pub fn admit<'p>(node: &Node, others: impl IntoIterator<Item = &'p Pod>, pod: &P
     for other in others {
         info.add(other);
     }
-    if let Some(short) = info.shortages(&requests(pod)).into_iter().find(|short| !is_elsewhere(&info, short))
+    if let Some(shortage) = info
+        .shortages(&requests(pod))
+        .into_iter()
+        .find(|shortage| !is_missing_extended_resource(&info, shortage))
     {
-        return Err(short.into());
+        return Err(shortage.into());
     }
-    if !affinity::wants_node(pod, node) {
-        return Err(Rejection::predicate("NodeAffinity", Refusal::Affinity));
+    if !affinity::matches_node_affinity(pod, node) {
+        return Err(Rejection::predicate("NodeAffinity", FilterFailure::NodeAffinity));
     }
     if let Some(port) = info.port_conflict(pod) {
-        return Err(Rejection::predicate("NodePorts", Refusal::HostPort(port)));
+        return Err(Rejection::predicate("NodePorts", FilterFailure::HostPort(port)));
     }
     if affinity::untolerated(pod, node, &["NoExecute"]).is_some() {
-        let why = "node(s) had taints that the pod didn't tolerate";
-        return Err(Rejection::predicate("TaintToleration", why));
+        let detail = "node(s) had taints that the pod didn't tolerate";
+        return Err(Rejection::predicate("TaintToleration", detail));
     }
     Ok(())
 }
 
 /// Why a node does not give a pod that it runs the resources that it asks for now.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ResizeRefusal {
+pub struct ResizeRejection {
     /// `Deferred`: others have them, and may let go. `Infeasible`: the node does not have as much.
     pub reason: &'static str,
     /// One sentence, in upstream's words.
@@ -86,31 +89,31 @@ pub fn admit_resize<'p>(
     node: &Node,
     others: impl IntoIterator<Item = &'p Pod>,
     pod: &Pod,
-) -> Result<(), ResizeRefusal> {
+) -> Result<(), ResizeRejection> {
     // What it has and what it was told count for others, not for the question whether it may have more.
-    let wanted = Pod { status: None, ..pod.clone() };
-    let asked = requests(&wanted);
+    let desired = Pod { status: None, ..pod.clone() };
+    let desired_requests = requests(&desired);
     let mut info = NodeInfo::new(node);
-    let is_meant = |short: &Shortage| matches!(short.resource.as_str(), "cpu" | "memory");
+    let is_resizable = |shortage: &Shortage| matches!(shortage.resource.as_str(), "cpu" | "memory");
     if let Some(Shortage { resource, requested, capacity, .. }) =
-        info.shortages(&asked).into_iter().find(is_meant)
+        info.shortages(&desired_requests).into_iter().find(is_resizable)
     {
         let message = format!(
             "Node didn't have enough capacity: {resource}, requested: {requested}, capacity: {capacity}"
         );
-        return Err(ResizeRefusal { reason: "Infeasible", message });
+        return Err(ResizeRejection { reason: "Infeasible", message });
     }
     for other in others {
         info.add(other);
     }
-    let short = info.shortages(&asked).into_iter().find(is_meant);
-    short.map_or(Ok(()), |short| {
-        Err(ResizeRefusal { reason: "Deferred", message: Rejection::from(short).message })
+    let shortage = info.shortages(&desired_requests).into_iter().find(is_resizable);
+    shortage.map_or(Ok(()), |shortage| {
+        Err(ResizeRejection { reason: "Deferred", message: Rejection::from(shortage).message })
     })
 }
 
 /// Whether it is a resource of somebody else's making of which the node knows nothing: it may be the
 /// cluster's (`removeMissingExtendedResources`).
-fn is_elsewhere(info: &NodeInfo<'_>, short: &Shortage) -> bool {
-    short.resource.contains('/') && !info.allocatable.contains_key(short.resource.as_str())
+fn is_missing_extended_resource(info: &NodeInfo<'_>, shortage: &Shortage) -> bool {
+    shortage.resource.contains('/') && !info.allocatable.contains_key(shortage.resource.as_str())
 }

@@ -10,7 +10,7 @@ use crate::objects::{label, name};
 use crate::pods::spec;
 
 /// Whether the pod's `nodeSelector` and its required node affinity mean this node.
-pub(crate) fn wants_node(pod: &Pod, node: &Node) -> bool {
+pub(crate) fn matches_node_affinity(pod: &Pod, node: &Node) -> bool {
     let Some(spec) = spec(pod) else { return true };
     let selected = spec
         .node_selector
@@ -24,32 +24,32 @@ pub(crate) fn wants_node(pod: &Pod, node: &Node) -> bool {
 
 /// Whether any term of the selector holds for the node. No term holds for none.
 pub(crate) fn selects(selector: &NodeSelector, node: &Node) -> bool {
-    selector.node_selector_terms.iter().any(|term| term_holds(term, node))
+    selector.node_selector_terms.iter().any(|term| term_matches(term, node))
 }
 
-pub(super) fn term_holds(term: &NodeSelectorTerm, node: &Node) -> bool {
+pub(super) fn term_matches(term: &NodeSelectorTerm, node: &Node) -> bool {
     let expressions = term.match_expressions.as_deref().unwrap_or_default();
     let fields = term.match_fields.as_deref().unwrap_or_default();
     let is_empty = expressions.is_empty() && fields.is_empty();
     !is_empty
-        && expressions.iter().all(|r| requirement_holds(r, label(&node.metadata, &r.key)))
+        && expressions.iter().all(|r| requirement_matches(r, label(&node.metadata, &r.key)))
         && fields.iter().all(|r| {
             let value = (r.key == "metadata.name").then(|| name(&node.metadata));
-            requirement_holds(r, value)
+            requirement_matches(r, value)
         })
 }
 
-fn requirement_holds(requirement: &NodeSelectorRequirement, value: Option<&str>) -> bool {
+fn requirement_matches(requirement: &NodeSelectorRequirement, value: Option<&str>) -> bool {
     let values = requirement.values.as_deref().unwrap_or_default();
-    let among = || value.is_some_and(|value| values.iter().any(|v| v == value));
-    let compare = |holds: fn(i64, i64) -> bool| {
+    let is_listed = || value.is_some_and(|value| values.iter().any(|v| v == value));
+    let compare = |op: fn(i64, i64) -> bool| {
         let value = value.and_then(|v| v.parse().ok());
         let bound = values.first().and_then(|v| v.parse().ok());
-        matches!((value, bound), (Some(value), Some(bound)) if holds(value, bound))
+        matches!((value, bound), (Some(value), Some(bound)) if op(value, bound))
     };
     match requirement.operator.as_str() {
-        "In" => among(),
-        "NotIn" => !among(),
+        "In" => is_listed(),
+        "NotIn" => !is_listed(),
         "Exists" => value.is_some(),
         "DoesNotExist" => value.is_none(),
         "Gt" => compare(|value, bound| value > bound),
@@ -79,15 +79,17 @@ pub(super) fn tolerates_cordon(pod: &Pod) -> bool {
 
 /// `Toleration.ToleratesTaint`.
 pub(crate) fn tolerates(toleration: &Toleration, taint: &Taint) -> bool {
-    let given = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
-    if given(&toleration.effect).is_some_and(|effect| effect != taint.effect) {
+    let non_empty = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
+    if non_empty(&toleration.effect).is_some_and(|effect| effect != taint.effect) {
         return false;
     }
-    if given(&toleration.key).is_some_and(|key| key != taint.key) {
+    if non_empty(&toleration.key).is_some_and(|key| key != taint.key) {
         return false;
     }
     match toleration.operator.as_deref().unwrap_or_default() {
-        "" | "Equal" => given(&toleration.key).is_some() && given(&toleration.value) == given(&taint.value),
+        "" | "Equal" => {
+            non_empty(&toleration.key).is_some() && non_empty(&toleration.value) == non_empty(&taint.value)
+        }
         "Exists" => true,
         _ => false,
     }

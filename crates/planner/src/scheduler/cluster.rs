@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::{Node, Pod};
 
-use super::company::Company;
-use super::neighbours::Neighbours;
-use super::refusals::{self, Refusal};
-use super::resources::{Amounts, NodeInfo, requests};
-use super::spread::Spread;
+use super::filter_failures::{self, FilterFailure};
+use super::inter_pod_affinity::InterPodAffinity;
+use super::pod_index::PodIndex;
+use super::resources::{NodeInfo, ResourceAmounts, requests};
+use super::spread::TopologySpread;
 use super::volumes::PodClaims;
 use super::{nominated_node, priority, score};
 use crate::objects::{is_terminating, name, uid};
@@ -16,7 +16,7 @@ use crate::pods::{is_terminal, node_name};
 use crate::world::World;
 
 /// Why each node will not do, in the order of [`Cluster::nodes`].
-pub(super) type Refusals<'w> = Vec<Vec<Refusal<'w>>>;
+pub(super) type FailuresByNode<'w> = Vec<Vec<FilterFailure<'w>>>;
 
 /// See the module.
 pub(super) struct Cluster<'w> {
@@ -25,68 +25,68 @@ pub(super) struct Cluster<'w> {
     pub(super) nodes: Vec<NodeInfo<'w>>,
     /// Pods that the plan has placed, with the place of their node in [`Self::nodes`].
     placed: Vec<(usize, &'w Pod)>,
-    neighbours: Neighbours,
+    pod_index: PodIndex,
     /// Pods that wait while their room is being made, and where.
-    expected: Vec<(usize, &'w Pod)>,
+    nominated: Vec<(usize, &'w Pod)>,
     /// The claims for one pod alone that a pod of this plan has.
-    pub(super) given: BTreeSet<(String, String)>,
+    pub(super) assigned_claims: BTreeSet<(String, String)>,
     /// The uids of pods that the plan sends away.
     pub(super) evicted: BTreeSet<&'w str>,
     /// Pods by their nodes: read once, and only where somebody is to make room.
-    residents: Option<BTreeMap<&'w str, Vec<&'w Pod>>>,
+    pods_by_node: Option<BTreeMap<&'w str, Vec<&'w Pod>>>,
 }
 
 /// Pods that are thought away: what would be without them.
 #[derive(Default)]
-pub(super) struct Without<'w> {
+pub(super) struct RemovedPods<'w> {
     pub(super) uids: BTreeSet<&'w str>,
-    neighbours: Neighbours,
+    pod_index: PodIndex,
 }
 
-impl<'w> Without<'w> {
+impl<'w> RemovedPods<'w> {
     /// Thinks a pod away from the node of this name.
-    pub(super) fn leave_out(&mut self, pod: &'w Pod, node: &str) {
+    pub(super) fn remove(&mut self, pod: &'w Pod, node: &str) {
         self.uids.insert(uid(&pod.metadata));
-        self.neighbours.remove(pod, node);
+        self.pod_index.remove(pod, node);
     }
 
     /// Takes that back.
-    pub(super) fn take_in(&mut self, pod: &'w Pod, node: &str) {
+    pub(super) fn restore(&mut self, pod: &'w Pod, node: &str) {
         self.uids.remove(uid(&pod.metadata));
-        self.neighbours.add(pod, node);
+        self.pod_index.add(pod, node);
     }
 }
 
 /// A pod that wants a node, with what all the others mean for it (upstream: PreFilter).
-pub(super) struct Newcomer<'p, 'w> {
+pub(super) struct PreFilterState<'p, 'w> {
     pub(super) world: &'w World,
     pub(super) pod: &'p Pod,
     /// What it asks for.
-    pub(super) asked: Amounts<'p>,
+    pub(super) requests: ResourceAmounts<'p>,
     pub(super) claims: &'p PodClaims<'w>,
-    pub(super) company: Company<'w>,
-    pub(super) spread: Spread<'w>,
+    pub(super) pod_affinity: InterPodAffinity<'w>,
+    pub(super) spread: TopologySpread<'w>,
     /// The uids of pods that are thought away.
-    pub(super) without: &'p BTreeSet<&'w str>,
+    pub(super) removed: &'p BTreeSet<&'w str>,
 }
 
 impl<'w> Cluster<'w> {
     /// The cluster before the plan; these pods `wait` for a node.
-    pub(super) fn new(world: &'w World, waiting: &[&'w Pod]) -> Self {
-        let sum = world.pods.sum();
+    pub(super) fn new(world: &'w World, pending: &[&'w Pod]) -> Self {
+        let placements = world.pods.aggregate();
         let mut cluster = Self {
             world,
-            nodes: world.nodes.iter().map(|node| sum.on(node)).collect(),
+            nodes: world.nodes.iter().map(|node| placements.node_info(node)).collect(),
             placed: Vec::new(),
-            neighbours: Neighbours::default(),
-            expected: Vec::new(),
-            given: BTreeSet::new(),
+            pod_index: PodIndex::default(),
+            nominated: Vec::new(),
+            assigned_claims: BTreeSet::new(),
             evicted: BTreeSet::new(),
-            residents: None,
+            pods_by_node: None,
         };
-        for pod in waiting {
+        for pod in pending {
             if let Some(index) = nominated_node(pod).and_then(|node| cluster.index_of(node)) {
-                cluster.expected.push((index, pod));
+                cluster.nominated.push((index, pod));
             }
         }
         cluster
@@ -98,97 +98,98 @@ impl<'w> Cluster<'w> {
     }
 
     /// Counts a pod on a node from now on.
-    pub(super) fn put(&mut self, pod: &'w Pod, index: usize) {
+    pub(super) fn assume(&mut self, pod: &'w Pod, index: usize) {
         self.nodes[index].add(pod);
-        self.neighbours.add(pod, name(&self.nodes[index].node.metadata));
+        self.pod_index.add(pod, name(&self.nodes[index].node.metadata));
         self.placed.push((index, pod));
-        self.forget(pod);
+        self.clear_nomination(pod);
     }
 
     /// Keeps room for a pod on a node. Less important ones that counted on room there look for another place.
-    pub(super) fn expect(&mut self, pod: &'w Pod, index: usize) {
-        self.forget(pod);
-        self.expected.retain(|(there, other)| *there != index || priority(other) >= priority(pod));
-        self.expected.push((index, pod));
+    pub(super) fn nominate(&mut self, pod: &'w Pod, index: usize) {
+        self.clear_nomination(pod);
+        self.nominated.retain(|(node_index, other)| *node_index != index || priority(other) >= priority(pod));
+        self.nominated.push((index, pod));
     }
 
     /// No room is kept for the pod any more.
-    pub(super) fn forget(&mut self, pod: &Pod) {
-        self.expected.retain(|(_, other)| !std::ptr::eq(*other, pod));
+    pub(super) fn clear_nomination(&mut self, pod: &Pod) {
+        self.nominated.retain(|(_, other)| !std::ptr::eq(*other, pod));
     }
 
     /// The node that suits the pod best.
     ///
     /// # Errors
     /// Why none does.
-    pub(super) fn find(&self, pod: &Pod, claims: &PodClaims<'w>) -> Result<usize, Refusals<'w>> {
-        let without = Without::default();
-        let newcomer = self.newcomer(pod, claims, &without, None);
-        let refusals: Refusals<'w> = (0..self.nodes.len())
-            .map(|index| self.refusals(&newcomer, &self.nodes[index], index, &without))
+    pub(super) fn select_node(&self, pod: &Pod, claims: &PodClaims<'w>) -> Result<usize, FailuresByNode<'w>> {
+        let removed = RemovedPods::default();
+        let state = self.pre_filter(pod, claims, &removed, None);
+        let failures: FailuresByNode<'w> = (0..self.nodes.len())
+            .map(|index| self.filter_node(&state, &self.nodes[index], index, &removed))
             .collect();
-        let fitting: Vec<usize> =
-            refusals.iter().enumerate().filter(|(_, all)| all.is_empty()).map(|(index, _)| index).collect();
+        let feasible: Vec<usize> =
+            failures.iter().enumerate().filter(|(_, all)| all.is_empty()).map(|(index, _)| index).collect();
         // A node that was chosen stays chosen: a volume may be in the making there, or pods have gone for this one.
         let chosen = claims.selected_node().or_else(|| nominated_node(pod));
-        let chosen = chosen.and_then(|node| self.index_of(node)).filter(|index| fitting.contains(index));
-        match (chosen, &fitting[..]) {
+        let chosen = chosen.and_then(|node| self.index_of(node)).filter(|index| feasible.contains(index));
+        match (chosen, &feasible[..]) {
             (Some(index), _) => Ok(index),
-            (None, []) => Err(refusals),
+            (None, []) => Err(failures),
             (None, [only]) => Ok(*only),
             (None, several) => {
                 let infos: Vec<&NodeInfo<'w>> = several.iter().map(|index| &self.nodes[*index]).collect();
-                let there = [self.world.pods.sum().neighbours(), &self.neighbours];
-                Ok(several[score::best(self.world, &there, pod, &infos)])
+                let indexes = [self.world.pods.aggregate().pod_index(), &self.pod_index];
+                Ok(several[score::best_node(self.world, &indexes, pod, &infos)])
             }
         }
     }
 
-    fn newcomer<'p>(
+    fn pre_filter<'p>(
         &self,
         pod: &'p Pod,
         claims: &'p PodClaims<'w>,
-        without: &'p Without<'w>,
-        more: Option<&Neighbours>,
-    ) -> Newcomer<'p, 'w> {
-        let kept = self.world.pods.sum().neighbours();
-        let layers = [Some(kept), Some(&self.neighbours), Some(&without.neighbours), more];
-        let there: Vec<&Neighbours> = layers.into_iter().flatten().collect();
-        Newcomer {
+        removed: &'p RemovedPods<'w>,
+        extra: Option<&PodIndex>,
+    ) -> PreFilterState<'p, 'w> {
+        let cached = self.world.pods.aggregate().pod_index();
+        let layers = [Some(cached), Some(&self.pod_index), Some(&removed.pod_index), extra];
+        let indexes: Vec<&PodIndex> = layers.into_iter().flatten().collect();
+        PreFilterState {
             world: self.world,
             pod,
-            asked: requests(pod),
+            requests: requests(pod),
             claims,
-            company: Company::of(self.world, &there, pod),
-            spread: Spread::of(&there, &self.nodes, pod),
-            without: &without.uids,
+            pod_affinity: InterPodAffinity::compute(self.world, &indexes, pod),
+            spread: TopologySpread::compute(&indexes, &self.nodes, pod),
+            removed: &removed.uids,
         }
     }
 
     /// Why the node, as `info` has it, will not do: as it is now, and with the pods that are expected there.
-    fn refusals(
+    fn filter_node(
         &self,
-        newcomer: &Newcomer<'_, 'w>,
+        state: &PreFilterState<'_, 'w>,
         info: &NodeInfo<'w>,
         index: usize,
-        without: &Without<'w>,
-    ) -> Vec<Refusal<'w>> {
-        let refusals = refusals::filter(newcomer, info);
-        let comes_first = |(there, other): &&(usize, &'w Pod)| {
-            *there == index
-                && priority(other) >= priority(newcomer.pod)
-                && !std::ptr::eq(*other, newcomer.pod)
+        removed: &RemovedPods<'w>,
+    ) -> Vec<FilterFailure<'w>> {
+        let failures = filter_failures::filter(state, info);
+        let has_precedence = |(node_index, other): &&(usize, &'w Pod)| {
+            *node_index == index && priority(other) >= priority(state.pod) && !std::ptr::eq(*other, state.pod)
         };
-        let mut expected = self.expected.iter().filter(comes_first).peekable();
-        if !refusals.is_empty() || expected.peek().is_none() {
-            return refusals;
+        let mut nominated = self.nominated.iter().filter(has_precedence).peekable();
+        if !failures.is_empty() || nominated.peek().is_none() {
+            return failures;
         }
-        let (mut info, mut coming) = (info.clone(), Neighbours::default());
-        for (_, other) in expected {
+        let (mut info, mut nominated_index) = (info.clone(), PodIndex::default());
+        for (_, other) in nominated {
             info.add(other);
-            coming.add(other, name(&info.node.metadata));
+            nominated_index.add(other, name(&info.node.metadata));
         }
-        refusals::filter(&self.newcomer(newcomer.pod, newcomer.claims, without, Some(&coming)), &info)
+        filter_failures::filter(
+            &self.pre_filter(state.pod, state.claims, removed, Some(&nominated_index)),
+            &info,
+        )
     }
 
     /// Whether the node, as `info` has it, would do for the pod if others were not there.
@@ -197,36 +198,36 @@ impl<'w> Cluster<'w> {
         pod: &Pod,
         claims: &PodClaims<'w>,
         (info, index): (&NodeInfo<'w>, usize),
-        without: &Without<'w>,
+        removed: &RemovedPods<'w>,
     ) -> bool {
-        let newcomer = self.newcomer(pod, claims, without, None);
-        self.refusals(&newcomer, info, index, without).is_empty()
+        let state = self.pre_filter(pod, claims, removed, None);
+        self.filter_node(&state, info, index, removed).is_empty()
     }
 
     /// Whether a pod ends anyway.
-    pub(super) fn is_going(&self, pod: &Pod) -> bool {
+    pub(super) fn is_being_deleted(&self, pod: &Pod) -> bool {
         is_terminating(&pod.metadata) || self.evicted.contains(uid(&pod.metadata))
     }
 
     /// The pods of a node that the world knows and that have not ended, by namespace and name.
-    pub(super) fn residents(&mut self, index: usize) -> &[&'w Pod] {
+    pub(super) fn pods_by_node(&mut self, index: usize) -> &[&'w Pod] {
         let (world, node) = (self.world, self.node(index));
-        let residents = self.residents.get_or_insert_with(|| {
-            let mut residents: BTreeMap<&str, Vec<&Pod>> = BTreeMap::new();
+        let by_node = self.pods_by_node.get_or_insert_with(|| {
+            let mut by_node: BTreeMap<&str, Vec<&Pod>> = BTreeMap::new();
             for pod in world.pods.iter().filter(|pod| !is_terminal(pod)) {
                 if let Some(node) = node_name(pod) {
-                    residents.entry(node).or_default().push(pod);
+                    by_node.entry(node).or_default().push(pod);
                 }
             }
-            residents
+            by_node
         });
-        residents.get(name(&node.metadata)).map(Vec::as_slice).unwrap_or_default()
+        by_node.get(name(&node.metadata)).map(Vec::as_slice).unwrap_or_default()
     }
 
     /// The node with what the plan itself has put there, and nothing else.
     pub(super) fn with_placed(&self, index: usize) -> NodeInfo<'w> {
         let mut info = NodeInfo::new(self.node(index));
-        self.placed.iter().filter(|(there, _)| *there == index).for_each(|(_, pod)| info.add(pod));
+        self.placed.iter().filter(|(node_index, _)| *node_index == index).for_each(|(_, pod)| info.add(pod));
         info
     }
 

@@ -6,11 +6,11 @@
 mod admission;
 mod affinity;
 mod cluster;
-mod company;
-mod neighbours;
+mod filter_failures;
+mod inter_pod_affinity;
 mod placements;
+mod pod_index;
 mod preemption;
-mod refusals;
 mod reservation;
 mod resources;
 mod schedule;
@@ -25,19 +25,21 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodSchedulingGate};
 
-pub use admission::{Rejection, ResizeRefusal, admit, admit_resize};
-pub(crate) use affinity::{selects, tolerates, untolerated, wants_node};
-pub(crate) use company::kept_away_by;
+pub use admission::{Rejection, ResizeRejection, admit, admit_resize};
+pub(crate) use affinity::{matches_node_affinity, selects, tolerates, untolerated};
+pub(crate) use filter_failures::{
+    FilterFailure, failures_by_node, node_of_claim, node_of_volume, port_holder,
+};
+pub(crate) use inter_pod_affinity::conflicting_pod;
 pub use placements::Placements;
-pub(crate) use refusals::{Refusal, home_of, home_of_volume, port_holder, refusals};
-pub use reservation::{PLACED, assign, can_reserve, reserve, unreserve};
+pub use reservation::{SCHEDULED_KIND, assign, can_reserve, reserve, unreserve};
 pub(crate) use resources::{Shortage, ports_on_host, requested};
-pub use schedule::{SCHEDULED, assignment};
+pub use schedule::{SCHEDULED, scheduled_message};
 pub(crate) use sysctls::allowable_sysctls;
 pub use sysctls::{SYSCTL_FORBIDDEN, SysctlPattern, admit_sysctls};
-pub(crate) use terms::Wishes;
+pub(crate) use terms::AffinityTerms;
 pub(crate) use volumes::waits_for_consumer;
-pub use volumes::{SELECTED_NODE, is_for_one_pod};
+pub use volumes::{SELECTED_NODE, is_read_write_once_pod};
 
 use crate::Planner;
 use crate::objects::{is_terminating, name, namespace};
@@ -84,38 +86,38 @@ impl Planner for Scheduler {
     }
 
     fn keys(&self, world: &World, object: &Object) -> Vec<Key> {
-        let concerns = match object {
+        let is_relevant = match object {
             Object::Pod(pod) => {
-                let held = world.pods.get(namespace(&pod.metadata), name(&pod.metadata));
-                let gone = held.is_none_or(|held| held.metadata.uid != pod.metadata.uid);
+                let current = world.pods.get(namespace(&pod.metadata), name(&pod.metadata));
+                let is_deleted = current.is_none_or(|current| current.metadata.uid != pod.metadata.uid);
                 node_name(pod).is_none()
                     || is_terminal(pod)
-                    || gone
-                    || held.is_some_and(|held| makes_a_difference(world, pod, held))
+                    || is_deleted
+                    || current.is_some_and(|current| affects_pending_pods(world, pod, current))
             }
             // Pods can want to be near others of namespaces with certain labels.
-            Object::Namespace(_) => world.pods.sum().waiting(&world.pods).next().is_some(),
+            Object::Namespace(_) => world.pods.aggregate().pending(&world.pods).next().is_some(),
             Object::Node(_)
             | Object::PersistentVolume(_)
             | Object::PersistentVolumeClaim(_)
             | Object::StorageClass(_) => true,
             _ => false,
         };
-        if concerns { vec![Key::new("", SCHEDULER_NAME)] } else { Vec::new() }
+        if is_relevant { vec![Key::new("", SCHEDULER_NAME)] } else { Vec::new() }
     }
 
     fn plan(&self, world: &World, _key: &Key, now: Timestamp) -> Plan {
         let mut plan = Plan { independent: true, ..Plan::default() };
-        let mut waiting: Vec<&Pod> = world.pods.sum().waiting(&world.pods).map(|pod| &**pod).collect();
+        let mut pending: Vec<&Pod> = world.pods.aggregate().pending(&world.pods).map(|pod| &**pod).collect();
         volumes::do_plan_placed_pods(world, &mut plan);
-        if waiting.is_empty() {
+        if pending.is_empty() {
             return plan;
         }
-        waiting.sort_by_key(|pod| {
-            (-i64::from(priority(pod)), pod.metadata.creation_timestamp.clone(), ordinal(pod))
+        pending.sort_by_key(|pod| {
+            (-i64::from(priority(pod)), pod.metadata.creation_timestamp.clone(), name_order(pod))
         });
-        let mut cluster = Cluster::new(world, &waiting);
-        for pod in waiting {
+        let mut cluster = Cluster::new(world, &pending);
+        for pod in pending {
             schedule::schedule(&mut cluster, pod, now, &mut plan);
         }
         // A pod is sent away only once it says why.
@@ -126,32 +128,35 @@ impl Planner for Scheduler {
 
 /// Whether somebody waits for whom it may matter what has become of a pod that was as `before`: it has let go of
 /// something, counts for others by other labels, or has just come to a node without having waited for one.
-fn makes_a_difference(world: &World, before: &Arc<Pod>, now: &Arc<Pod>) -> bool {
-    if world.pods.sum().waiting(&world.pods).next().is_none() {
+fn affects_pending_pods(world: &World, before: &Arc<Pod>, now: &Arc<Pod>) -> bool {
+    if world.pods.aggregate().pending(&world.pods).next().is_none() {
         return false;
     }
     if Arc::ptr_eq(before, now) {
         return now.status.as_ref().is_none_or(|status| status.start_time.is_none());
     }
-    if !neighbours::count_alike(before, now) {
+    if !pod_index::is_indexed_identically(before, now) {
         return true;
     }
-    let left = resources::requests(now);
-    resources::requests(before)
-        .into_iter()
-        .any(|(resource, had)| left.get(resource).is_none_or(|has| *has < had))
+    let new_requests = resources::requests(now);
+    resources::requests(before).into_iter().any(|(resource, old_amount)| {
+        new_requests.get(resource).is_none_or(|new_amount| *new_amount < old_amount)
+    })
 }
 
 /// Pods of one moment go by name, and by number where their names end in one.
-fn ordinal(pod: &Pod) -> (String, i64) {
+fn name_order(pod: &Pod) -> (String, i64) {
     let name = name(&pod.metadata);
     crate::stateful_set::parent_and_ordinal(name)
         .map_or((name.to_owned(), 0), |(parent, ordinal)| (parent.to_owned(), ordinal))
 }
 
-fn is_mine(pod: &Pod) -> bool {
-    let asked = spec(pod).and_then(|spec| spec.scheduler_name.as_deref()).unwrap_or(SCHEDULER_NAME);
-    node_name(pod).is_none() && asked == SCHEDULER_NAME && !is_terminating(&pod.metadata) && !is_terminal(pod)
+fn needs_scheduling(pod: &Pod) -> bool {
+    let scheduler_name = spec(pod).and_then(|spec| spec.scheduler_name.as_deref()).unwrap_or(SCHEDULER_NAME);
+    node_name(pod).is_none()
+        && scheduler_name == SCHEDULER_NAME
+        && !is_terminating(&pod.metadata)
+        && !is_terminal(pod)
 }
 
 /// How important the pod is (`PodPriority`).

@@ -8,68 +8,71 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Node, Pod};
 
-use super::neighbours::{Neighbours, count_alike};
-use super::resources::{HostPort, NodeInfo, add_unasked, host_ports, requests_with_itself, unasked};
-use super::{is_mine, priority};
+use super::pod_index::{PodIndex, is_indexed_identically};
+use super::resources::{
+    HostPort, NodeInfo, add_default_requests, default_requests, host_ports, requests_with_pod_slot,
+};
+use super::{needs_scheduling, priority};
 use crate::objects::name;
 use crate::pods::{is_terminal, node_name};
-use crate::world::{Key, Pods, Sum};
+use crate::world::{Aggregate, Key, Pods};
 
 /// See the module.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Placements {
     /// By the node's name, whether there is such a node or not.
-    given: HashMap<Box<str>, Given>,
+    usage: HashMap<Box<str>, NodeUsage>,
     /// The same pods by their labels, and by what they ask of others.
-    neighbours: Neighbours,
+    pod_index: PodIndex,
     /// How many of them have each priority.
     priorities: BTreeMap<i32, usize>,
     /// The pods that want a node from this scheduler.
-    waiting: BTreeSet<Arc<Key>>,
+    pending: BTreeSet<Arc<Key>>,
     /// How many pods have room that are being made.
     reservations: usize,
 }
 
 /// What the pods of one node have.
 #[derive(Clone, Debug, Default, PartialEq)]
-struct Given {
+struct NodeUsage {
     pods: usize,
     /// By resource. Wide enough for any number of pods that each ask for as much as can be written.
     requested: BTreeMap<Box<str>, i128>,
-    /// See [`unasked`].
-    unasked: [i64; 2],
+    /// See [`default_requests`].
+    default_requests: [i64; 2],
     /// With how many pods have each: two that came there by force may share one.
     host_ports: BTreeMap<HostPort, usize>,
 }
 
-impl Sum<Pod> for Placements {
-    fn change(&mut self, key: &Arc<Key>, old: Option<&Pod>, new: Option<&Pod>) {
-        let (old, placed_now) = (old.and_then(placed), new.and_then(placed));
+impl Aggregate<Pod> for Placements {
+    fn update(&mut self, key: &Arc<Key>, old: Option<&Pod>, new: Option<&Pod>) {
+        let (old, new_bound) = (old.and_then(bound_pod), new.and_then(bound_pod));
         if let Some((pod, node)) = old {
-            self.take_back(pod, node);
+            self.remove_usage(pod, node);
         }
-        if let Some((pod, node)) = placed_now {
-            self.give(pod, node);
+        if let Some((pod, node)) = new_bound {
+            self.add_usage(pod, node);
         }
-        let is_same =
-            |((old, from), (new, to)): (Placed<'_>, Placed<'_>)| from == to && count_alike(old, new);
+        let is_same = |((old, from), (new, to)): (BoundPod<'_>, BoundPod<'_>)| {
+            from == to && is_indexed_identically(old, new)
+        };
         // Most changes are of what a pod says of itself.
-        if !old.zip(placed_now).is_some_and(is_same) {
-            old.into_iter().for_each(|(pod, node)| self.neighbours.remove(pod, node));
-            placed_now.into_iter().for_each(|(pod, node)| self.neighbours.add(pod, node));
+        if !old.zip(new_bound).is_some_and(is_same) {
+            old.into_iter().for_each(|(pod, node)| self.pod_index.remove(pod, node));
+            new_bound.into_iter().for_each(|(pod, node)| self.pod_index.add(pod, node));
         }
-        if new.is_some_and(is_mine) {
-            self.waiting.insert(Arc::clone(key));
+        if new.is_some_and(needs_scheduling) {
+            self.pending.insert(Arc::clone(key));
         } else {
-            self.waiting.remove(key);
+            self.pending.remove(key);
         }
     }
 }
 
 /// A pod that takes something of a node, with the node's name.
-type Placed<'p> = (&'p Pod, &'p str);
+type BoundPod<'p> = (&'p Pod, &'p str);
 
-fn placed(pod: &Pod) -> Option<Placed<'_>> {
+fn bound_pod(pod: &Pod) -> Option<BoundPod<'_>> {
     node_name(pod).filter(|_| !is_terminal(pod)).map(|node| (pod, node))
 }
 
@@ -77,15 +80,15 @@ impl Placements {
     /// Gives room to a pod that is being made.
     pub(super) fn reserve(&mut self, pod: &Pod, node: &str) {
         self.reservations += 1;
-        self.give(pod, node);
-        self.neighbours.add(pod, node);
+        self.add_usage(pod, node);
+        self.pod_index.add(pod, node);
     }
 
     /// Takes back what [`Self::reserve`] gave.
     pub(super) fn unreserve(&mut self, pod: &Pod, node: &str) {
         self.reservations -= 1;
-        self.take_back(pod, node);
-        self.neighbours.remove(pod, node);
+        self.remove_usage(pod, node);
+        self.pod_index.remove(pod, node);
     }
 
     /// Whether pods that are being made have room. For a moment such a pod counts twice: until its creator knows that
@@ -95,32 +98,32 @@ impl Placements {
     }
 
     /// The pods that have a node, by their labels and what they ask of others.
-    pub(super) fn neighbours(&self) -> &Neighbours {
-        &self.neighbours
+    pub(super) fn pod_index(&self) -> &PodIndex {
+        &self.pod_index
     }
 
     /// Whether a pod has a node that is less important than this priority says.
-    pub(super) fn has_below(&self, priority: i32) -> bool {
+    pub(super) fn has_lower_priority(&self, priority: i32) -> bool {
         self.priorities.first_key_value().is_some_and(|(lowest, _)| *lowest < priority)
     }
 
-    fn give(&mut self, pod: &Pod, node: &str) {
+    fn add_usage(&mut self, pod: &Pod, node: &str) {
         *self.priorities.entry(priority(pod)).or_default() += 1;
-        let given = self.given.entry(node.into()).or_default();
-        given.pods += 1;
-        add_unasked(&mut given.unasked, unasked(pod), 1);
-        for (resource, amount) in requests_with_itself(pod) {
-            match given.requested.get_mut(resource) {
+        let usage = self.usage.entry(node.into()).or_default();
+        usage.pods += 1;
+        add_default_requests(&mut usage.default_requests, default_requests(pod), 1);
+        for (resource, amount) in requests_with_pod_slot(pod) {
+            match usage.requested.get_mut(resource) {
                 Some(sum) => *sum += i128::from(amount),
-                None => drop(given.requested.insert(resource.into(), amount.into())),
+                None => drop(usage.requested.insert(resource.into(), amount.into())),
             }
         }
         for port in host_ports(pod) {
-            *given.host_ports.entry(port).or_default() += 1;
+            *usage.host_ports.entry(port).or_default() += 1;
         }
     }
 
-    fn take_back(&mut self, pod: &Pod, node: &str) {
+    fn remove_usage(&mut self, pod: &Pod, node: &str) {
         let priority = priority(pod);
         if let Some(pods) = self.priorities.get_mut(&priority) {
             *pods -= 1;
@@ -128,41 +131,42 @@ impl Placements {
                 self.priorities.remove(&priority);
             }
         }
-        let Some(given) = self.given.get_mut(node) else { return };
-        given.pods -= 1;
-        if given.pods == 0 {
-            self.given.remove(node);
+        let Some(usage) = self.usage.get_mut(node) else { return };
+        usage.pods -= 1;
+        if usage.pods == 0 {
+            self.usage.remove(node);
             return;
         }
-        add_unasked(&mut given.unasked, unasked(pod), -1);
-        for (resource, amount) in requests_with_itself(pod) {
-            if let Some(sum) = given.requested.get_mut(resource) {
+        add_default_requests(&mut usage.default_requests, default_requests(pod), -1);
+        for (resource, amount) in requests_with_pod_slot(pod) {
+            if let Some(sum) = usage.requested.get_mut(resource) {
                 *sum -= i128::from(amount);
             }
         }
         for port in host_ports(pod) {
-            if let Some(pods) = given.host_ports.get_mut(&port) {
+            if let Some(pods) = usage.host_ports.get_mut(&port) {
                 *pods -= 1;
             }
         }
-        given.host_ports.retain(|_, pods| *pods > 0);
+        usage.host_ports.retain(|_, pods| *pods > 0);
     }
 
     /// The node with what is taken of it.
-    pub(super) fn on<'w>(&'w self, node: &'w Node) -> NodeInfo<'w> {
+    pub(super) fn node_info<'w>(&'w self, node: &'w Node) -> NodeInfo<'w> {
         let mut info = NodeInfo::new(node);
-        if let Some(given) = self.given.get(name(&node.metadata)) {
+        if let Some(usage) = self.usage.get(name(&node.metadata)) {
             let amount = |sum: i128| i64::try_from(sum).unwrap_or(i64::MAX);
-            info.requested = given.requested.iter().map(|(what, sum)| (&**what, amount(*sum))).collect();
-            info.host_ports = given.host_ports.keys().cloned().collect();
-            info.unasked = given.unasked;
+            info.requested =
+                usage.requested.iter().map(|(resource, sum)| (&**resource, amount(*sum))).collect();
+            info.host_ports = usage.host_ports.keys().cloned().collect();
+            info.default_requests = usage.default_requests;
         }
         info
     }
 
     /// The pods that want a node from this scheduler, by namespace and name.
-    pub(super) fn waiting<'w>(&'w self, pods: &'w Pods) -> impl Iterator<Item = &'w Arc<Pod>> {
-        self.waiting.iter().filter_map(|key| pods.get(&key.namespace, &key.name))
+    pub(super) fn pending<'w>(&'w self, pods: &'w Pods) -> impl Iterator<Item = &'w Arc<Pod>> {
+        self.pending.iter().filter_map(|key| pods.get(&key.namespace, &key.name))
     }
 }
 
@@ -178,26 +182,29 @@ mod tests {
         let node = prop::option::of(prop::sample::select(vec!["a", "b"]));
         let phase = prop::sample::select(vec!["Pending", "Running", "Failed"]);
         let port = prop::option::of(80_u16..82);
-        let kin = (prop::option::of("[ab]"), any::<bool>(), prop::option::of(0_i32..3));
-        (node, phase, prop::option::of(0_u32..4), port, kin).prop_map(|(node, phase, cpu, port, kin)| {
-            let requests = cpu.map(|cpu| json!({"cpu": cpu.to_string(), "memory": i64::MAX.to_string()}));
-            let ports: Vec<Value> = port.iter().map(|p| json!({"containerPort": p, "hostPort": p})).collect();
-            let (app, goes, priority) = kin;
-            let term = json!({"topologyKey": "zone", "labelSelector": {"matchLabels": {"app": app}}});
-            let apart =
-                json!({"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}});
-            json!({"metadata": {"labels": app.as_ref().map(|app| json!({"app": app})),
-                    "deletionTimestamp": goes.then_some("2026-01-01T00:00:00Z")},
-                "spec": {"nodeName": node, "priority": priority, "affinity": app.map(|_| apart),
+        let attributes = (prop::option::of("[ab]"), any::<bool>(), prop::option::of(0_i32..3));
+        (node, phase, prop::option::of(0_u32..4), port, attributes).prop_map(
+            |(node, phase, cpu, port, attributes)| {
+                let requests = cpu.map(|cpu| json!({"cpu": cpu.to_string(), "memory": i64::MAX.to_string()}));
+                let ports: Vec<Value> =
+                    port.iter().map(|p| json!({"containerPort": p, "hostPort": p})).collect();
+                let (app, terminating, priority) = attributes;
+                let term = json!({"topologyKey": "zone", "labelSelector": {"matchLabels": {"app": app}}});
+                let anti_affinity =
+                    json!({"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}});
+                json!({"metadata": {"labels": app.as_ref().map(|app| json!({"app": app})),
+                    "deletionTimestamp": terminating.then_some("2026-01-01T00:00:00Z")},
+                "spec": {"nodeName": node, "priority": priority, "affinity": app.map(|_| anti_affinity),
                     "containers": [{"name": "c", "ports": ports, "resources": {"requests": requests}}]},
                 "status": {"phase": phase}})
-        })
+            },
+        )
     }
 
     proptest! {
         /// Whatever came and went: it is what adding up the pods that are there comes to.
         #[test]
-        fn what_is_kept_is_what_is_there(steps in prop::collection::vec((0_usize..5, prop::option::of(pod())), 0..40)) {
+        fn incremental_state_matches_full_rebuild(steps in prop::collection::vec((0_usize..5, prop::option::of(pod())), 0..40)) {
             let mut world = crate::World::default();
             for (revision, (number, object)) in (1..).zip(steps) {
                 let (kind, name) = (("v1", "Pod"), format!("db-{number}"));
@@ -213,16 +220,16 @@ mod tests {
                     }
                 };
             }
-            let mut anew = Placements::default();
+            let mut rebuilt = Placements::default();
             for pod in world.pods.iter() {
-                anew.change(&Arc::new(Key::of(&pod.metadata)), None, Some(pod));
+                rebuilt.update(&Arc::new(Key::from_meta(&pod.metadata)), None, Some(pod));
             }
-            let mut kept = world.pods.sum().clone();
+            let mut incremental = world.pods.aggregate().clone();
             // Nobody misses what nobody asks for any more.
-            for given in kept.given.values_mut().chain(anew.given.values_mut()) {
-                given.requested.retain(|_, sum| *sum != 0);
+            for usage in incremental.usage.values_mut().chain(rebuilt.usage.values_mut()) {
+                usage.requested.retain(|_, sum| *sum != 0);
             }
-            prop_assert_eq!(kept, anew);
+            prop_assert_eq!(incremental, rebuilt);
         }
     }
 }

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodCondition};
 
-use super::cluster::{Cluster, Refusals, Without};
-use super::refusals::Refusal;
+use super::cluster::{Cluster, FailuresByNode, RemovedPods};
+use super::filter_failures::FilterFailure;
 use super::volumes::PodClaims;
 use super::{SCHEDULER_NAME, nominated_node, priority, reasons};
 use crate::disruption::budgets_of;
@@ -19,17 +19,17 @@ use crate::pods::{DISRUPTION_TARGET, condition, spec, status_with_condition};
 use crate::world::{Key, World, object_ref};
 
 /// What can be done for a pod that no node takes as it is.
-pub(super) enum Way<'w> {
+pub(super) enum PreemptionResult<'w> {
     /// These pods have to go from a node, and perhaps some go already.
-    Evict(Eviction<'w>),
+    Evict(Victims<'w>),
     /// Pods have been sent away for it, and one of them has not ended yet.
-    Begun(&'w Pod),
+    InProgress(&'w Pod),
     /// Nothing.
     None,
 }
 
 /// Pods that have to go from one node.
-pub(super) struct Eviction<'w> {
+pub(super) struct Victims<'w> {
     /// The node's place in the cluster's list.
     pub(super) node: usize,
     /// The most important one first; those that are going already come last.
@@ -38,145 +38,147 @@ pub(super) struct Eviction<'w> {
     violations: usize,
 }
 
-/// Looks for room that less important pods have. `refusals` say why the nodes do not take the pod as they are.
-pub(super) fn way<'w>(
+/// Looks for room that less important pods have. `failures` say why the nodes do not take the pod as they are.
+pub(super) fn preempt<'w>(
     cluster: &mut Cluster<'w>,
     pod: &'w Pod,
     claims: &PodClaims<'w>,
-    refusals: &Refusals<'w>,
-) -> Way<'w> {
+    failures: &FailuresByNode<'w>,
+) -> PreemptionResult<'w> {
     let policy = spec(pod).and_then(|spec| spec.preemption_policy.as_deref());
-    if policy == Some("Never") || !cluster.world.pods.sum().has_below(priority(pod)) {
-        return Way::None;
+    if policy == Some("Never") || !cluster.world.pods.aggregate().has_lower_priority(priority(pod)) {
+        return PreemptionResult::None;
     }
-    let can_help = |index: usize| refusals[index].iter().all(Refusal::depends_on_pods);
+    let can_help = |index: usize| failures[index].iter().all(FilterFailure::is_resolvable_by_preemption);
     if let Some(index) = nominated_node(pod).and_then(|node| cluster.index_of(node))
         && can_help(index)
     {
-        let made_way = |other: &&Pod| priority(other) < priority(pod) && is_preempted(other);
-        if let Some(going) = cluster.residents(index).iter().copied().find(made_way) {
-            return Way::Begun(going);
+        let is_victim = |other: &&Pod| priority(other) < priority(pod) && is_preempted(other);
+        if let Some(victim) = cluster.pods_by_node(index).iter().copied().find(is_victim) {
+            return PreemptionResult::InProgress(victim);
         }
     }
     let nodes = 0..cluster.nodes.len();
-    let evictions = nodes.filter(|index| can_help(*index));
-    let evictions: Vec<_> = evictions.filter_map(|index| eviction(cluster, index, pod, claims)).collect();
-    let best = evictions.into_iter().min_by_key(|eviction| cost(cluster, eviction));
-    best.map_or(Way::None, Way::Evict)
+    let candidates = nodes.filter(|index| can_help(*index));
+    let candidates: Vec<_> =
+        candidates.filter_map(|index| select_victims(cluster, index, pod, claims)).collect();
+    let best = candidates.into_iter().min_by_key(|candidate| cost(cluster, candidate));
+    best.map_or(PreemptionResult::None, PreemptionResult::Evict)
 }
 
 /// Whether the pod ends because the scheduler has sent it away.
 fn is_preempted(pod: &Pod) -> bool {
-    is_terminating(&pod.metadata) && condition(pod, DISRUPTION_TARGET).is_some_and(is_told)
+    is_terminating(&pod.metadata) && condition(pod, DISRUPTION_TARGET).is_some_and(is_preemption_condition)
 }
 
-fn is_told(held: &PodCondition) -> bool {
-    held.status == "True" && held.reason.as_deref() == Some(reasons::PREEMPTION_BY_SCHEDULER)
+fn is_preemption_condition(existing: &PodCondition) -> bool {
+    existing.status == "True" && existing.reason.as_deref() == Some(reasons::PREEMPTION_BY_SCHEDULER)
 }
 
 /// The fewest pods that have to go from a node, the least important ones: all that are less important than the new one
 /// are thought away, and then taken in again as long as it still fits (`SelectVictimsOnNode`).
-fn eviction<'w>(
+fn select_victims<'w>(
     cluster: &mut Cluster<'w>,
     index: usize,
     pod: &'w Pod,
     claims: &PodClaims<'w>,
-) -> Option<Eviction<'w>> {
-    let residents = cluster.residents(index).iter().copied();
-    let (mut lesser, others): (Vec<&Pod>, Vec<&Pod>) =
-        residents.partition(|other| priority(other) < priority(pod));
-    if lesser.is_empty() {
+) -> Option<Victims<'w>> {
+    let node_pods = cluster.pods_by_node(index).iter().copied();
+    let (mut lower_priority, others): (Vec<&Pod>, Vec<&Pod>) =
+        node_pods.partition(|other| priority(other) < priority(pod));
+    if lower_priority.is_empty() {
         return None;
     }
     let (node, mut info) = (name(&cluster.node(index).metadata), cluster.with_placed(index));
     others.into_iter().for_each(|other| info.add(other));
-    let mut without = Without::default();
-    lesser.iter().for_each(|other| without.leave_out(other, node));
-    if !cluster.would_fit(pod, claims, (&info, index), &without) {
+    let mut removed = RemovedPods::default();
+    lower_priority.iter().for_each(|other| removed.remove(other, node));
+    if !cluster.would_fit(pod, claims, (&info, index), &removed) {
         return None;
     }
-    lesser.sort_by_key(|other| {
-        (cluster.is_going(other), Reverse(priority(other)), start(other), name(&other.metadata))
+    lower_priority.sort_by_key(|other| {
+        (cluster.is_being_deleted(other), Reverse(priority(other)), start_time(other), name(&other.metadata))
     });
-    let kept = kept_by_budgets(cluster, &lesser);
+    let violating = pdb_violating_pods(cluster, &lower_priority);
     // Those that a budget keeps are taken in first.
-    lesser.sort_by_key(|other| !kept.contains(uid(&other.metadata)));
+    lower_priority.sort_by_key(|other| !violating.contains(uid(&other.metadata)));
     let (mut pods, mut violations) = (Vec::new(), 0);
-    for other in lesser {
-        let mut with = info.clone();
-        with.add(other);
-        without.take_in(other, node);
-        if cluster.would_fit(pod, claims, (&with, index), &without) {
-            info = with;
+    for other in lower_priority {
+        let mut trial = info.clone();
+        trial.add(other);
+        removed.restore(other, node);
+        if cluster.would_fit(pod, claims, (&trial, index), &removed) {
+            info = trial;
         } else {
-            without.leave_out(other, node);
-            violations += usize::from(kept.contains(uid(&other.metadata)));
+            removed.remove(other, node);
+            violations += usize::from(violating.contains(uid(&other.metadata)));
             pods.push(other);
         }
     }
-    pods.sort_by_key(|other| (cluster.is_going(other), Reverse(priority(other))));
-    Some(Eviction { node: index, pods, violations })
+    pods.sort_by_key(|other| (cluster.is_being_deleted(other), Reverse(priority(other))));
+    Some(Victims { node: index, pods, violations })
 }
 
 /// When the pod began; one that has not is the youngest.
-fn start(pod: &Pod) -> Timestamp {
-    let began = pod.status.as_ref().and_then(|status| status.start_time.as_ref());
-    began.map_or(Timestamp::MAX, |time| time.0)
+fn start_time(pod: &Pod) -> Timestamp {
+    let started = pod.status.as_ref().and_then(|status| status.start_time.as_ref());
+    started.map_or(Timestamp::MAX, |time| time.0)
 }
 
 /// The uids of pods that may not go as their PodDisruptionBudgets have it, the most important ones being asked first
 /// (`filterPodsWithPDBViolation`).
-fn kept_by_budgets<'w>(cluster: &Cluster<'w>, pods: &[&'w Pod]) -> BTreeSet<&'w str> {
+fn pdb_violating_pods<'w>(cluster: &Cluster<'w>, pods: &[&'w Pod]) -> BTreeSet<&'w str> {
     let world: &'w World = cluster.world;
     let mut allowed: BTreeMap<Key, i32> = BTreeMap::new();
-    let mut is_kept = |pod: &'w Pod| {
-        let mut kept = false;
+    let mut violates = |pod: &'w Pod| {
+        let mut violating = false;
         for budget in budgets_of(world, pod) {
             let Some(status) = &budget.status else { continue };
             let disrupted = status.disrupted_pods.as_ref();
             if disrupted.is_some_and(|pods| pods.contains_key(name(&pod.metadata))) {
                 continue;
             }
-            let left =
-                allowed.entry(Key::of(&budget.metadata)).or_insert(status.disruptions_allowed.unwrap_or(0));
-            *left -= 1;
-            kept |= *left < 0;
+            let remaining = allowed
+                .entry(Key::from_meta(&budget.metadata))
+                .or_insert(status.disruptions_allowed.unwrap_or(0));
+            *remaining -= 1;
+            violating |= *remaining < 0;
         }
-        kept
+        violating
     };
-    let staying = pods.iter().copied().filter(|pod| !cluster.is_going(pod));
-    staying.filter(|pod| is_kept(pod)).map(|pod| uid(&pod.metadata)).collect()
+    let active = pods.iter().copied().filter(|pod| !cluster.is_being_deleted(pod));
+    active.filter(|pod| violates(pod)).map(|pod| uid(&pod.metadata)).collect()
 }
 
 /// What upstream compares, in its order: the least is chosen, and the first node of equals.
 type Cost = (usize, Option<i32>, i64, usize, Reverse<Timestamp>);
 
-fn cost(cluster: &Cluster<'_>, eviction: &Eviction<'_>) -> Cost {
-    let ended: Vec<&&Pod> = eviction.pods.iter().filter(|pod| !cluster.is_going(pod)).collect();
-    let highest = ended.iter().map(|pod| priority(pod)).max();
+fn cost(cluster: &Cluster<'_>, candidate: &Victims<'_>) -> Cost {
+    let victims: Vec<&&Pod> = candidate.pods.iter().filter(|pod| !cluster.is_being_deleted(pod)).collect();
+    let highest = victims.iter().map(|pod| priority(pod)).max();
     // So that more pods cost more, also where priorities are below zero.
-    let sum = ended.iter().map(|pod| i64::from(priority(pod)) - i64::from(i32::MIN)).sum();
-    let most_important = ended.iter().filter(|pod| Some(priority(pod)) == highest);
-    let earliest = most_important.map(|pod| start(pod)).min().unwrap_or(Timestamp::MAX);
-    (eviction.violations, highest, sum, ended.len(), Reverse(earliest))
+    let sum = victims.iter().map(|pod| i64::from(priority(pod)) - i64::from(i32::MIN)).sum();
+    let most_important = victims.iter().filter(|pod| Some(priority(pod)) == highest);
+    let earliest = most_important.map(|pod| start_time(pod)).min().unwrap_or(Timestamp::MAX);
+    (candidate.violations, highest, sum, victims.len(), Reverse(earliest))
 }
 
 /// Sends the pods away that have not gone yet.
 pub(super) fn do_plan_eviction<'w>(
     cluster: &mut Cluster<'w>,
-    eviction: &Eviction<'w>,
+    candidate: &Victims<'w>,
     pod: &Pod,
     now: Timestamp,
     plan: &mut Plan,
 ) {
-    let node = name(&cluster.node(eviction.node).metadata);
-    for victim in &eviction.pods {
-        if cluster.is_going(victim) {
+    let node = name(&cluster.node(candidate.node).metadata);
+    for victim in &candidate.pods {
+        if cluster.is_being_deleted(victim) {
             continue;
         }
         cluster.evicted.insert(uid(&victim.metadata));
-        if !condition(victim, DISRUPTION_TARGET).is_some_and(is_told) {
-            plan.actions.push(status_with_condition(victim, told(victim, now)));
+        if !condition(victim, DISRUPTION_TARGET).is_some_and(is_preemption_condition) {
+            plan.actions.push(status_with_condition(victim, preemption_condition(victim, now)));
         }
         plan.actions.push(delete(*victim));
         let message = format!("Preempted by pod {} on node {node}", uid(&pod.metadata));
@@ -184,7 +186,7 @@ pub(super) fn do_plan_eviction<'w>(
     }
 }
 
-fn told(victim: &Pod, now: Timestamp) -> PodCondition {
+fn preemption_condition(victim: &Pod, now: Timestamp) -> PodCondition {
     PodCondition {
         type_: DISRUPTION_TARGET.to_owned(),
         status: "True".to_owned(),

@@ -8,10 +8,10 @@ use apimachinery::resource_list::{add, merge_max, pod_total};
 use k8s_openapi::api::core::v1::{Container, ContainerPort, Node, Pod};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
 
-use crate::pods::{RESIZE_PENDING, condition, container_statuses, is_sidecar, lasting_containers, spec};
+use crate::pods::{RESIZE_PENDING, condition, container_statuses, is_sidecar, long_running_containers, spec};
 
 /// Amounts by resource name: millicores for `cpu`, bytes or units for all else.
-pub(super) type Amounts<'w> = BTreeMap<&'w str, i64>;
+pub(super) type ResourceAmounts<'w> = BTreeMap<&'w str, i64>;
 
 /// A host port that a pod takes: address, protocol, number.
 pub(super) type HostPort = (String, String, i32);
@@ -47,13 +47,13 @@ pub(super) struct NodeInfo<'w> {
     /// The node.
     pub(super) node: &'w Node,
     /// What its pods ask for, all together; `pods` counts them.
-    pub(super) requested: Amounts<'w>,
+    pub(super) requested: ResourceAmounts<'w>,
     /// What it has for pods.
-    pub(super) allocatable: Amounts<'w>,
+    pub(super) allocatable: ResourceAmounts<'w>,
     /// Host ports that are taken.
     pub(super) host_ports: BTreeSet<HostPort>,
-    /// What its pods count for besides where nodes are compared: see [`unasked`].
-    pub(super) unasked: [i64; 2],
+    /// What its pods count for besides where nodes are compared: see [`default_requests`].
+    pub(super) default_requests: [i64; 2],
 }
 
 impl<'w> NodeInfo<'w> {
@@ -66,40 +66,49 @@ impl<'w> NodeInfo<'w> {
             .flatten()
             .map(|(resource, amount)| (resource.as_str(), parse(resource, &amount.0)))
             .collect();
-        Self { node, requested: Amounts::new(), allocatable, host_ports: BTreeSet::new(), unasked: [0; 2] }
+        Self {
+            node,
+            requested: ResourceAmounts::new(),
+            allocatable,
+            host_ports: BTreeSet::new(),
+            default_requests: [0; 2],
+        }
     }
 
     /// Counts a pod in.
     pub(super) fn add(&mut self, pod: &'w Pod) {
-        add(&mut self.requested, requests_with_itself(pod));
+        add(&mut self.requested, requests_with_pod_slot(pod));
         self.host_ports.extend(host_ports(pod));
-        add_unasked(&mut self.unasked, unasked(pod), 1);
+        add_default_requests(&mut self.default_requests, default_requests(pod), 1);
     }
 
     /// What there is too little of for a pod that asks for this ([`requests`]).
-    pub(super) fn shortages(&self, asked: &Amounts<'_>) -> Vec<Shortage> {
-        let of = |amounts: &Amounts<'_>, resource: &str| amounts.get(resource).copied().unwrap_or(0);
-        let mut wanted = vec![];
+    pub(super) fn shortages(&self, desired: &ResourceAmounts<'_>) -> Vec<Shortage> {
+        let amount_of =
+            |amounts: &ResourceAmounts<'_>, resource: &str| amounts.get(resource).copied().unwrap_or(0);
+        let mut needed = vec![];
         if self.allocatable.contains_key(PODS) {
-            wanted.push((PODS, 1));
+            needed.push((PODS, 1));
         }
-        wanted.extend(
-            asked.iter().map(|(resource, amount)| (*resource, *amount)).filter(|(_, amount)| *amount > 0),
+        needed.extend(
+            desired.iter().map(|(resource, amount)| (*resource, *amount)).filter(|(_, amount)| *amount > 0),
         );
-        let short = |(resource, requested): (&str, i64)| {
-            let (used, capacity) = (of(&self.requested, resource), of(&self.allocatable, resource));
+        let to_shortage = |(resource, requested): (&str, i64)| {
+            let (used, capacity) =
+                (amount_of(&self.requested, resource), amount_of(&self.allocatable, resource));
             let is_short = requested > capacity.saturating_sub(used);
             is_short.then(|| Shortage { resource: resource.to_owned(), requested, used, capacity })
         };
-        wanted.into_iter().filter_map(short).collect()
+        needed.into_iter().filter_map(to_shortage).collect()
     }
 
     /// The first host port that the pod wants and that is taken.
     pub(super) fn port_conflict(&self, pod: &Pod) -> Option<i32> {
         let is_taken = |(address, protocol, port): &HostPort| {
-            self.host_ports.iter().any(|(held_address, held_protocol, held_port)| {
-                let overlap = address == held_address || address == ANY || held_address == ANY;
-                overlap && protocol == held_protocol && port == held_port
+            self.host_ports.iter().any(|(used_address, used_protocol, used_port)| {
+                let overlap =
+                    address == used_address || address == ANY_ADDRESS || used_address == ANY_ADDRESS;
+                overlap && protocol == used_protocol && port == used_port
             })
         };
         host_ports(pod).find(is_taken).map(|(_, _, port)| port)
@@ -107,29 +116,30 @@ impl<'w> NodeInfo<'w> {
 }
 
 /// All addresses of a host.
-const ANY: &str = "0.0.0.0";
+const ANY_ADDRESS: &str = "0.0.0.0";
 
 /// Those of the containers and the sidecars (`schedutil.GetHostPorts`).
 pub(super) fn host_ports(pod: &Pod) -> impl Iterator<Item = HostPort> {
     ports_on_host(pod).filter_map(|port| {
-        let address = port.host_ip.clone().filter(|ip| !ip.is_empty()).unwrap_or_else(|| ANY.to_owned());
+        let address =
+            port.host_ip.clone().filter(|ip| !ip.is_empty()).unwrap_or_else(|| ANY_ADDRESS.to_owned());
         Some((address, port.protocol.clone().unwrap_or_else(|| "TCP".to_owned()), port.host_port?))
     })
 }
 
 /// The ports of containers and sidecars that are to be the host's too.
 pub(crate) fn ports_on_host(pod: &Pod) -> impl Iterator<Item = &ContainerPort> {
-    let ports = lasting_containers(pod).flat_map(|container| container.ports.iter().flatten());
+    let ports = long_running_containers(pod).flat_map(|container| container.ports.iter().flatten());
     ports.filter(|port| port.host_port.is_some_and(|number| number > 0))
 }
 
 /// What a pod asks for, with its overhead.
-pub(super) fn requests(pod: &Pod) -> Amounts<'_> {
-    let Some(spec) = spec(pod) else { return Amounts::new() };
+pub(super) fn requests(pod: &Pod) -> ResourceAmounts<'_> {
+    let Some(spec) = spec(pod) else { return ResourceAmounts::new() };
     let init = spec.init_containers.iter().flatten();
     let mut requests = pod_total(
-        spec.containers.iter().map(|container| held_requests(pod, container)),
-        init.map(|container| (is_sidecar(container), held_requests(pod, container))),
+        spec.containers.iter().map(|container| effective_requests(pod, container)),
+        init.map(|container| (is_sidecar(container), effective_requests(pod, container))),
         amounts(spec.resources.as_ref().and_then(|resources| resources.requests.as_ref())),
     );
     add(&mut requests, amounts(spec.overhead.as_ref()));
@@ -143,27 +153,27 @@ pub(crate) fn requested(pod: &Pod, resource: &str) -> i64 {
 
 /// The resources by which nodes are compared, with what a container counts for that asks for none of them: whoever asks
 /// for nothing is spread, too (`DefaultMilliCPURequest`, `DefaultMemoryRequest`).
-pub(super) const COMPARED: [(&str, i64); 2] = [("cpu", 100), ("memory", 200 << 20)];
+pub(super) const SCORED_RESOURCES: [(&str, i64); 2] = [("cpu", 100), ("memory", 200 << 20)];
 
-/// What the containers of a pod count for by [`COMPARED`], as they do not say it themselves.
-pub(super) fn unasked(pod: &Pod) -> [i64; 2] {
+/// What the containers of a pod count for by [`SCORED_RESOURCES`], as they do not say it themselves.
+pub(super) fn default_requests(pod: &Pod) -> [i64; 2] {
     let containers = spec(pod).map(|spec| spec.containers.as_slice()).unwrap_or_default();
-    COMPARED.map(|(resource, least)| {
-        let asks = |container: &&Container| {
+    SCORED_RESOURCES.map(|(resource, fallback)| {
+        let has_request = |container: &&Container| {
             let resources = container.resources.as_ref().and_then(|resources| resources.requests.as_ref());
             resources.is_some_and(|requests| requests.contains_key(resource))
         };
-        containers.iter().filter(|container| !asks(container)).map(|_| least).sum()
+        containers.iter().filter(|container| !has_request(container)).map(|_| fallback).sum()
     })
 }
 
 /// Counts so many pods in, or out.
-pub(super) fn add_unasked(sum: &mut [i64; 2], of_pod: [i64; 2], pods: i64) {
-    sum.iter_mut().zip(of_pod).for_each(|(sum, amount)| *sum += pods * amount);
+pub(super) fn add_default_requests(sum: &mut [i64; 2], per_pod: [i64; 2], pods: i64) {
+    sum.iter_mut().zip(per_pod).for_each(|(sum, amount)| *sum += pods * amount);
 }
 
 /// What a pod takes of its node: what it asks for, and the place of one pod.
-pub(super) fn requests_with_itself(pod: &Pod) -> Amounts<'_> {
+pub(super) fn requests_with_pod_slot(pod: &Pod) -> ResourceAmounts<'_> {
     let mut all = requests(pod);
     all.insert(PODS, 1);
     all
@@ -171,20 +181,24 @@ pub(super) fn requests_with_itself(pod: &Pod) -> Amounts<'_> {
 
 /// What a container asks for, or still has where a resize is under way, whichever is more; what cannot be had counts
 /// for nothing (`determineContainerReqs` of `resourcehelper`).
-fn held_requests<'p>(pod: &'p Pod, container: &'p Container) -> Amounts<'p> {
+fn effective_requests<'p>(pod: &'p Pod, container: &'p Container) -> ResourceAmounts<'p> {
     let status = container_statuses(pod).find(|status| status.name == container.name);
-    let held = status.and_then(|status| status.resources.as_ref()?.requests.as_ref());
+    let actual = status.and_then(|status| status.resources.as_ref()?.requests.as_ref());
     let allocated = status.and_then(|status| status.allocated_resources.as_ref());
-    let asked = container.resources.as_ref().and_then(|resources| resources.requests.as_ref());
-    let refused = condition(pod, RESIZE_PENDING).and_then(|pending| pending.reason.as_deref());
-    let has_any = held.is_some() || allocated.is_some();
-    let mut most = if refused == Some("Infeasible") && has_any { Amounts::new() } else { amounts(asked) };
-    merge_max(&mut most, &amounts(allocated));
-    merge_max(&mut most, &amounts(held));
-    most
+    let desired = container.resources.as_ref().and_then(|resources| resources.requests.as_ref());
+    let resize_reason = condition(pod, RESIZE_PENDING).and_then(|pending| pending.reason.as_deref());
+    let has_any = actual.is_some() || allocated.is_some();
+    let mut effective = if resize_reason == Some("Infeasible") && has_any {
+        ResourceAmounts::new()
+    } else {
+        amounts(desired)
+    };
+    merge_max(&mut effective, &amounts(allocated));
+    merge_max(&mut effective, &amounts(actual));
+    effective
 }
 
-fn amounts(list: Option<&BTreeMap<String, Text>>) -> Amounts<'_> {
+fn amounts(list: Option<&BTreeMap<String, Text>>) -> ResourceAmounts<'_> {
     let entries = list.into_iter().flatten();
     entries.map(|(resource, amount)| (resource.as_str(), parse(resource, &amount.0))).collect()
 }

@@ -12,7 +12,7 @@ use super::Rejection;
 pub const SYSCTL_FORBIDDEN: &str = "SysctlForbidden";
 
 /// What a pod has for itself and cannot use against others (`safe_sysctls.go`).
-const SAFE: [&str; 12] = [
+const SAFE_SYSCTLS: [&str; 12] = [
     "kernel.shm_rmid_forced",
     "net.ipv4.ip_local_port_range",
     "net.ipv4.ip_local_reserved_ports",
@@ -37,14 +37,11 @@ impl FromStr for SysctlPattern {
     /// Takes only what is known to belong to a pod and not to the machine; the error is a sentence.
     fn from_str(text: &str) -> Result<Self, String> {
         let pattern = sysctl::normalized(text);
-        let beginning = pattern.strip_suffix('*').unwrap_or(&pattern);
-        let word = if beginning == pattern {
-            beginning
-        } else {
-            beginning.strip_suffix(['.', '-', '_']).unwrap_or(beginning)
-        };
-        sysctl::validate_name(word).map_err(|why| format!("{text:?} {why}, and may end with *"))?;
-        if sysctl::namespace(beginning).is_none() {
+        let prefix = pattern.strip_suffix('*').unwrap_or(&pattern);
+        let stem =
+            if prefix == pattern { prefix } else { prefix.strip_suffix(['.', '-', '_']).unwrap_or(prefix) };
+        sysctl::validate_name(stem).map_err(|error| format!("{text:?} {error}, and may end with *"))?;
+        if sysctl::namespace(prefix).is_none() {
             return Err(format!("{text:?} is not known to be namespaced: a pod would change the machine"));
         }
         Ok(Self(pattern))
@@ -52,9 +49,9 @@ impl FromStr for SysctlPattern {
 }
 
 impl SysctlPattern {
-    fn holds(&self, name: &str) -> bool {
+    fn matches(&self, name: &str) -> bool {
         match self.0.strip_suffix('*') {
-            Some(beginning) => name.starts_with(beginning),
+            Some(prefix) => name.starts_with(prefix),
             None => name == self.0,
         }
     }
@@ -63,9 +60,9 @@ impl SysctlPattern {
 /// The kernel parameters of a pod that are not safe, and that a node can allow.
 pub(crate) fn allowable_sysctls(pod: &Pod) -> impl Iterator<Item = String> {
     let context = pod.spec.as_ref().and_then(|spec| spec.security_context.as_ref());
-    let asked = context.into_iter().flat_map(|context| context.sysctls.iter().flatten());
-    let names = asked.map(|sysctl| sysctl::normalized(&sysctl.name));
-    names.filter(|name| !SAFE.contains(&name.as_str()) && name.parse::<SysctlPattern>().is_ok())
+    let requested = context.into_iter().flat_map(|context| context.sysctls.iter().flatten());
+    let names = requested.map(|sysctl| sysctl::normalized(&sysctl.name));
+    names.filter(|name| !SAFE_SYSCTLS.contains(&name.as_str()) && name.parse::<SysctlPattern>().is_ok())
 }
 
 /// Whether a node that allows these besides the safe ones takes a pod with its kernel parameters.
@@ -74,21 +71,23 @@ pub(crate) fn allowable_sysctls(pod: &Pod) -> impl Iterator<Item = String> {
 /// The first parameter that the pod may not set.
 pub fn admit_sysctls(allowed: &[SysctlPattern], pod: &Pod) -> Result<(), Rejection> {
     let Some(spec) = &pod.spec else { return Ok(()) };
-    let asked = spec.security_context.iter().flat_map(|context| context.sysctls.iter().flatten());
-    for name in asked.map(|sysctl| sysctl::normalized(&sysctl.name)) {
+    let requested = spec.security_context.iter().flat_map(|context| context.sysctls.iter().flatten());
+    for name in requested.map(|sysctl| sysctl::normalized(&sysctl.name)) {
         let shared = match sysctl::namespace(&name) {
             Some(Namespace::Network) if spec.host_network == Some(true) => Some("net"),
             Some(Namespace::Ipc) if spec.host_ipc == Some(true) => Some("ipc"),
             _ => None,
         };
-        let why = match shared {
-            _ if !SAFE.contains(&name.as_str()) && !allowed.iter().any(|pattern| pattern.holds(&name)) => {
+        let error = match shared {
+            _ if !SAFE_SYSCTLS.contains(&name.as_str())
+                && !allowed.iter().any(|pattern| pattern.matches(&name)) =>
+            {
                 "not allowlisted".to_owned()
             }
             Some(namespace) => format!("not allowed with host {namespace} enabled"),
             None => continue,
         };
-        let message = format!("forbidden sysctl: {name:?} {why}");
+        let message = format!("forbidden sysctl: {name:?} {error}");
         return Err(Rejection { reason: SYSCTL_FORBIDDEN.to_owned(), message });
     }
     Ok(())
@@ -100,41 +99,41 @@ mod tests {
 
     use super::*;
 
-    fn asked(name: &str, allowed: &[&str]) -> String {
+    fn rejection_for(name: &str, allowed: &[&str]) -> String {
         let pod = json!({"spec": {"containers": [], "hostIPC": true,
             "securityContext": {"sysctls": [{"name": name, "value": "1"}]}}});
         let allowed: Vec<SysctlPattern> = allowed.iter().map(|text| text.parse().unwrap()).collect();
-        let answer = admit_sysctls(&allowed, &serde_json::from_value(pod).unwrap());
-        answer.map_or_else(
+        let result = admit_sysctls(&allowed, &serde_json::from_value(pod).unwrap());
+        result.map_or_else(
             |rejection| format!("{}: {}", rejection.reason, rejection.message),
             |()| String::new(),
         )
     }
 
     #[test]
-    fn safe_parameters_are_allowed_and_others_when_the_node_s_owner_says_so() {
-        assert_eq!(asked("net.ipv4.ip_unprivileged_port_start", &[]), "");
-        assert_eq!(asked("net/ipv4/tcp_syncookies", &[]), "");
-        let refused = "SysctlForbidden: forbidden sysctl: \"net.core.somaxconn\" not allowlisted";
-        assert_eq!(asked("net.core.somaxconn", &["kernel.msg*", "net.core.somaxcon"]), refused);
+    fn only_safe_and_allowlisted_sysctls_are_admitted() {
+        assert_eq!(rejection_for("net.ipv4.ip_unprivileged_port_start", &[]), "");
+        assert_eq!(rejection_for("net/ipv4/tcp_syncookies", &[]), "");
+        let rejected = "SysctlForbidden: forbidden sysctl: \"net.core.somaxconn\" not allowlisted";
+        assert_eq!(rejection_for("net.core.somaxconn", &["kernel.msg*", "net.core.somaxcon"]), rejected);
         for allowed in ["net.core.somaxconn", "net/core/somaxconn", "net.core.*", "net.*"] {
-            assert_eq!(asked("net.core.somaxconn", &[allowed]), "", "{allowed}");
+            assert_eq!(rejection_for("net.core.somaxconn", &[allowed]), "", "{allowed}");
         }
         assert_eq!(
-            asked("kernel.shm_rmid_forced", &[]),
+            rejection_for("kernel.shm_rmid_forced", &[]),
             "SysctlForbidden: forbidden sysctl: \"kernel.shm_rmid_forced\" not allowed with host ipc enabled"
         );
     }
 
     #[test]
-    fn the_machine_s_own_parameters_cannot_be_allowed() {
+    fn non_namespaced_sysctls_cannot_be_allowed() {
         for pattern in ["vm.swappiness", "kernel.*", "*", "kernel.core_pattern"] {
-            let why = pattern.parse::<SysctlPattern>().unwrap_err();
-            assert!(why.contains("namespaced") || pattern == "*", "{why}");
+            let error = pattern.parse::<SysctlPattern>().unwrap_err();
+            assert!(error.contains("namespaced") || pattern == "*", "{error}");
         }
         for pattern in ["net/../kernel/core_pattern", "net..*", "net.*.x", ""] {
-            let why = pattern.parse::<SysctlPattern>().unwrap_err();
-            assert!(why.contains("match regex"), "{pattern}: {why}");
+            let error = pattern.parse::<SysctlPattern>().unwrap_err();
+            assert!(error.contains("match regex"), "{pattern}: {error}");
         }
     }
 }

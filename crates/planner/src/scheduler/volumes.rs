@@ -7,14 +7,14 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim, Pod};
 use serde_json::json;
 
 use super::affinity::selects;
-use super::refusals::Refusal;
-use crate::ephemeral_volume::{self, is_left_over, is_made_for};
+use super::filter_failures::FilterFailure;
+use crate::ephemeral_volume::{self, is_left_over, is_owned_by};
 use crate::objects::{annotation, guarded_patch, is_terminating, name, namespace, uid};
 use crate::phases::claim_phase;
 use crate::plan::Plan;
 use crate::pods::{claim_names, claimed_volumes, is_terminal, node_name};
 use crate::volume_binder::matching::{best_volume, class_name, is_bound, named_volume, volume_name};
-use crate::volume_binder::protection::users;
+use crate::volume_binder::protection::consumers;
 use crate::world::World;
 
 /// The annotation by which a claim learns on which node its first pod will run.
@@ -37,25 +37,25 @@ impl PodClaims<'_> {
 
     /// A claim that the pod has to wait for once its node is chosen: one that gets its volume there, or has it and does
     /// not say so yet. A node mounts none that is Pending, and would warn of it.
-    pub(super) fn awaited(&self) -> Option<&PersistentVolumeClaim> {
+    pub(super) fn pending_claim(&self) -> Option<&PersistentVolumeClaim> {
         let is_pending = |claim: &&&PersistentVolumeClaim| claim_phase(claim) == Some("Pending");
         self.delayed.first().or_else(|| self.bound.iter().find(is_pending)).copied()
     }
 
     /// Whether all have their volumes, and none of them is for one pod alone.
-    pub(super) fn are_ready_for_many(&self) -> bool {
-        self.awaited().is_none() && !self.bound.iter().any(|claim| is_for_one_pod(claim))
+    pub(super) fn are_bound_and_shareable(&self) -> bool {
+        self.pending_claim().is_none() && !self.bound.iter().any(|claim| is_read_write_once_pod(claim))
     }
 }
 
 /// Why no node will do for the pod at all.
-pub(super) enum Obstacle {
+pub(super) enum ClaimProblem {
     /// The claim does not exist.
     Missing(String),
     /// The claim is to be made for the pod.
-    Unmade(String),
+    NotCreated(String),
     /// The claim has the name of one that is to be made for the pod, and is another's.
-    Taken(String, String),
+    NotOwned(String, String),
     /// The claim is being deleted.
     Terminating(String),
     /// The claim's volume is gone.
@@ -64,15 +64,15 @@ pub(super) enum Obstacle {
     Unbound(String),
 }
 
-impl Obstacle {
+impl ClaimProblem {
     /// Upstream's words.
     pub(super) fn message(&self) -> String {
         match self {
             Self::Missing(claim) => format!("persistentvolumeclaim \"{claim}\" not found"),
-            Self::Unmade(claim) => format!(
+            Self::NotCreated(claim) => format!(
                 "waiting for ephemeral volume controller to create the persistentvolumeclaim \"{claim}\""
             ),
-            Self::Taken(_, why) => why.clone(),
+            Self::NotOwned(_, message) => message.clone(),
             Self::Terminating(claim) => format!("persistentvolumeclaim \"{claim}\" is being deleted"),
             Self::Lost(claim) => {
                 format!("persistentvolumeclaim \"{claim}\" bound to non-existent persistentvolume")
@@ -85,8 +85,8 @@ impl Obstacle {
     pub(super) fn claim(&self) -> &str {
         match self {
             Self::Missing(claim)
-            | Self::Unmade(claim)
-            | Self::Taken(claim, _)
+            | Self::NotCreated(claim)
+            | Self::NotOwned(claim, _)
             | Self::Terminating(claim)
             | Self::Lost(claim)
             | Self::Unbound(claim) => claim,
@@ -95,32 +95,32 @@ impl Obstacle {
 }
 
 /// Sorts the pod's claims.
-pub(super) fn pod_claims<'w>(world: &'w World, pod: &Pod) -> Result<PodClaims<'w>, Obstacle> {
+pub(super) fn pod_claims<'w>(world: &'w World, pod: &Pod) -> Result<PodClaims<'w>, ClaimProblem> {
     let mut claims = PodClaims::default();
     for (volume, claim_name) in claimed_volumes(pod) {
         let is_ephemeral = volume.ephemeral.is_some();
         let claim_name = claim_name.into_owned();
         let claim = match world.claims.get(namespace(&pod.metadata), &claim_name) {
             Some(claim) if !is_ephemeral || !is_left_over(pod, claim) => claim,
-            _ if is_ephemeral => return Err(Obstacle::Unmade(claim_name)),
-            _ => return Err(Obstacle::Missing(claim_name)),
+            _ if is_ephemeral => return Err(ClaimProblem::NotCreated(claim_name)),
+            _ => return Err(ClaimProblem::Missing(claim_name)),
         };
         if is_terminating(&claim.metadata) {
-            return Err(Obstacle::Terminating(claim_name));
+            return Err(ClaimProblem::Terminating(claim_name));
         }
-        if is_ephemeral && !is_made_for(pod, claim) {
-            let why = ephemeral_volume::taken(pod, &claim_name);
-            return Err(Obstacle::Taken(claim_name, why));
+        if is_ephemeral && !is_owned_by(pod, claim) {
+            let message = ephemeral_volume::not_owner_message(pod, &claim_name);
+            return Err(ClaimProblem::NotOwned(claim_name, message));
         }
         if is_bound(claim) {
             if named_volume(world, claim).is_none() || claim_phase(claim) == Some("Lost") {
-                return Err(Obstacle::Lost(claim_name));
+                return Err(ClaimProblem::Lost(claim_name));
             }
             claims.bound.push(claim);
         } else if waits_for_consumer(world, claim) && volume_name(claim).is_none() {
             claims.delayed.push(claim);
         } else {
-            return Err(Obstacle::Unbound(claim_name));
+            return Err(ClaimProblem::Unbound(claim_name));
         }
     }
     Ok(claims)
@@ -133,56 +133,56 @@ pub(crate) fn waits_for_consumer(world: &World, claim: &PersistentVolumeClaim) -
 }
 
 /// The claim that is for one pod alone while another pod uses it, and that pod (`volumerestrictions`). The pods of the
-/// uids `without` are thought away.
-pub(super) fn taken<'w>(
+/// uids `removed` are thought away.
+pub(super) fn exclusive_claim_conflict<'w>(
     world: &'w World,
     claims: &PodClaims<'w>,
     pod: &Pod,
-    without: &BTreeSet<&str>,
+    removed: &BTreeSet<&str>,
 ) -> Option<(&'w PersistentVolumeClaim, &'w Pod)> {
-    let exclusive = claims.bound.iter().copied().filter(|claim| is_for_one_pod(claim));
+    let exclusive = claims.bound.iter().copied().filter(|claim| is_read_write_once_pod(claim));
     exclusive
         .flat_map(|claim| {
-            let users = users(world, namespace(&claim.metadata), name(&claim.metadata));
+            let users = consumers(world, namespace(&claim.metadata), name(&claim.metadata));
             users.map(move |user| (claim, user))
         })
-        .find(|(_, user)| user.metadata.uid != pod.metadata.uid && !without.contains(uid(&user.metadata)))
+        .find(|(_, user)| user.metadata.uid != pod.metadata.uid && !removed.contains(uid(&user.metadata)))
 }
 
 /// Whether the plan gives the pod a claim for one pod alone that it has given to another one already.
-pub(super) fn is_given(claims: &PodClaims<'_>, given: &mut BTreeSet<(String, String)>) -> bool {
-    let exclusive = claims.bound.iter().filter(|claim| is_for_one_pod(claim));
+pub(super) fn is_already_assigned(claims: &PodClaims<'_>, assigned: &mut BTreeSet<(String, String)>) -> bool {
+    let exclusive = claims.bound.iter().filter(|claim| is_read_write_once_pod(claim));
     let mut keys = exclusive
         .map(|claim| (namespace(&claim.metadata).to_owned(), name(&claim.metadata).to_owned()))
         .peekable();
-    keys.peek().is_some() && keys.any(|key| !given.insert(key))
+    keys.peek().is_some() && keys.any(|key| !assigned.insert(key))
 }
 
 /// Whether the claim has the access mode ReadWriteOncePod.
-pub fn is_for_one_pod(claim: &PersistentVolumeClaim) -> bool {
+pub fn is_read_write_once_pod(claim: &PersistentVolumeClaim) -> bool {
     let modes = claim.spec.iter().flat_map(|spec| spec.access_modes.iter().flatten());
     modes.into_iter().any(|mode| mode == "ReadWriteOncePod")
 }
 
 /// Why the node will not do for the pod's volumes: those that there are elsewhere, or else those that are lacking.
-pub(super) fn refusals<'w>(world: &World, claims: &PodClaims<'w>, node: &Node) -> Vec<Refusal<'w>> {
-    let is_elsewhere = |claim: &&PersistentVolumeClaim| {
+pub(super) fn filter<'w>(world: &World, claims: &PodClaims<'w>, node: &Node) -> Vec<FilterFailure<'w>> {
+    let has_node_conflict = |claim: &&PersistentVolumeClaim| {
         let affinity = named_volume(world, claim).and_then(|v| v.spec.as_ref()?.node_affinity.as_ref());
         let required = affinity.and_then(|affinity| affinity.required.as_ref());
         required.is_some_and(|required| !selects(required, node))
     };
     let bound = claims.bound.iter().copied();
-    let elsewhere: Vec<_> = bound.filter(is_elsewhere).map(Refusal::VolumeElsewhere).collect();
-    if !elsewhere.is_empty() {
-        return elsewhere;
+    let conflicts: Vec<_> = bound.filter(has_node_conflict).map(FilterFailure::VolumeNodeConflict).collect();
+    if !conflicts.is_empty() {
+        return conflicts;
     }
-    let gets_nothing = |claim: &&PersistentVolumeClaim| {
+    let has_no_volume = |claim: &&PersistentVolumeClaim| {
         let provisioned = class_name(claim)
             .and_then(|class| world.storage_classes.get("", class))
             .is_some_and(|class| class.provisioner != "kubernetes.io/no-provisioner");
         !provisioned && best_volume(world, claim, Some(node)).is_none()
     };
-    claims.delayed.iter().copied().filter(gets_nothing).map(Refusal::NoVolume).collect()
+    claims.delayed.iter().copied().filter(has_no_volume).map(FilterFailure::NoVolume).collect()
 }
 
 /// Delayed claims that do not know of this node yet.
@@ -200,15 +200,15 @@ pub(super) fn unselected<'c, 'w>(
 /// Tells claims about pods that somebody put on a node by hand, or that were there before the claim was: nobody
 /// else would ever choose a node for those claims.
 pub(super) fn do_plan_placed_pods(world: &World, plan: &mut Plan) {
-    let unknowing = world.claims.iter().filter(|claim| {
+    let without_node = world.claims.iter().filter(|claim| {
         !is_bound(claim)
             && !is_terminating(&claim.metadata)
             && volume_name(claim).is_none()
             && annotation(&claim.metadata, SELECTED_NODE).is_none()
             && waits_for_consumer(world, claim)
     });
-    let mut unknowing = unknowing.peekable();
-    if unknowing.peek().is_none() {
+    let mut without_node = without_node.peekable();
+    if without_node.peek().is_none() {
         return;
     }
     let mut nodes: BTreeMap<(&str, Cow<'_, str>), &str> = BTreeMap::new();
@@ -218,7 +218,7 @@ pub(super) fn do_plan_placed_pods(world: &World, plan: &mut Plan) {
             nodes.entry((namespace(&pod.metadata), mounted)).or_insert(node);
         }
     }
-    for claim in unknowing {
+    for claim in without_node {
         if let Some(node) = nodes.get(&(namespace(&claim.metadata), name(&claim.metadata).into())) {
             let patch = json!({"metadata": {"annotations": {SELECTED_NODE: node}}});
             plan.actions.push(guarded_patch(&**claim, patch));

@@ -6,75 +6,77 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{Pod, ServicePort};
 use k8s_openapi::api::discovery::v1::Endpoint;
 
+use super::desired::ServiceView;
 use super::port_number;
-use super::wanted::View;
 use crate::endpoint_slice::publishes_not_ready;
 use crate::objects::{is_terminating, label, uid};
 use crate::pods::{is_ready, is_terminal};
 
 /// How an endpoint is.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Standing {
+enum EndpointState {
     Ready,
     /// It is going, and still answers.
     ServingTerminating,
-    Neither,
+    NotServing,
 }
 
 /// The label of a node's zone.
 const ZONE: &str = "topology.kubernetes.io/zone";
 
 /// Whose clients are led to endpoints that are meant for them.
-enum Near<'n> {
+enum TopologyMode<'n> {
     Node(&'n str),
     Zone(&'n str),
 }
 
-impl Near<'_> {
+impl TopologyMode<'_> {
     /// The nodes or the zones that an endpoint is meant for.
-    fn meant_for<'e>(&self, endpoint: &'e Endpoint) -> Box<dyn Iterator<Item = &'e str> + 'e> {
+    fn hints<'e>(&self, endpoint: &'e Endpoint) -> Box<dyn Iterator<Item = &'e str> + 'e> {
         let hints = endpoint.hints.iter();
         match self {
-            Near::Node(_) => {
+            TopologyMode::Node(_) => {
                 Box::new(hints.flat_map(|hints| hints.for_nodes.iter().flatten()).map(|node| &*node.name))
             }
-            Near::Zone(_) => {
+            TopologyMode::Zone(_) => {
                 Box::new(hints.flat_map(|hints| hints.for_zones.iter().flatten()).map(|zone| &*zone.name))
             }
         }
     }
 
-    fn has(&self, endpoint: &Endpoint) -> bool {
-        let (Near::Node(own) | Near::Zone(own)) = self;
-        self.meant_for(endpoint).any(|name| name == *own)
+    fn matches(&self, endpoint: &Endpoint) -> bool {
+        let (TopologyMode::Node(local) | TopologyMode::Zone(local)) = self;
+        self.hints(endpoint).any(|name| name == *local)
     }
 }
 
-impl View<'_> {
+impl ServiceView<'_> {
     /// The ready ones; when there are none, those that are going and still answer. With `local`, only those on
     /// this node.
     pub(super) fn endpoints(&self, port: &ServicePort, local: bool) -> Vec<(Ipv4Addr, u16)> {
         let name = port.name.as_deref().unwrap_or_default();
-        let near = if local { None } else { self.near() };
-        let (mut ready, mut going) = (Vec::new(), Vec::new());
+        let mode = if local { None } else { self.topology_mode() };
+        let (mut ready, mut terminating) = (Vec::new(), Vec::new());
         for slice in &self.slices {
-            let of_port =
+            let slice_port =
                 slice.ports.iter().flatten().find(|p| p.name.as_deref().unwrap_or_default() == name);
-            let Some(target) = of_port.and_then(|p| port_number(p.port)) else { continue };
+            let Some(target) = slice_port.and_then(|p| port_number(p.port)) else { continue };
             for endpoint in slice.endpoints.iter().flatten() {
                 if local && endpoint.node_name.as_deref() != Some(self.node) {
                     continue;
                 }
-                let list = match self.standing(endpoint) {
-                    Standing::Ready if near.as_ref().is_some_and(|near| !near.has(endpoint)) => continue,
-                    Standing::Ready => &mut ready,
-                    Standing::ServingTerminating => &mut going,
-                    Standing::Neither => continue,
+                let list = match self.endpoint_state(endpoint) {
+                    EndpointState::Ready if mode.as_ref().is_some_and(|mode| !mode.matches(endpoint)) => {
+                        continue;
+                    }
+                    EndpointState::Ready => &mut ready,
+                    EndpointState::ServingTerminating => &mut terminating,
+                    EndpointState::NotServing => continue,
                 };
                 list.extend(endpoint.addresses.iter().filter_map(|ip| Some((ip.parse().ok()?, target))));
             }
         }
-        let mut chosen: Vec<(Ipv4Addr, u16)> = if ready.is_empty() { going } else { ready };
+        let mut chosen: Vec<(Ipv4Addr, u16)> = if ready.is_empty() { terminating } else { ready };
         // An endpoint may be in two slices while it moves between them.
         chosen.sort_unstable();
         chosen.dedup();
@@ -83,42 +85,43 @@ impl View<'_> {
 
     /// For whom the ready ones say that they are meant, where all say it and some are meant for this node
     /// (`topologyModeFromHints`): the others are left alone then.
-    fn near(&self) -> Option<Near<'_>> {
+    fn topology_mode(&self) -> Option<TopologyMode<'_>> {
         let labels = self.world.nodes.get("", self.node).map(|node| &node.metadata);
         let zone = labels.and_then(|meta| label(meta, ZONE));
         let all = || self.slices.iter().flat_map(|slice| slice.endpoints.iter().flatten());
-        let is_ready = |endpoint: &Endpoint| self.standing(endpoint) == Standing::Ready;
-        let kinds = [Some(Near::Node(self.node)), zone.map(Near::Zone)];
-        kinds.into_iter().flatten().find(|near| {
-            !all().any(|endpoint| near.meant_for(endpoint).next().is_none() && is_ready(endpoint))
-                && all().any(|endpoint| near.has(endpoint) && is_ready(endpoint))
+        let is_ready = |endpoint: &Endpoint| self.endpoint_state(endpoint) == EndpointState::Ready;
+        let modes = [Some(TopologyMode::Node(self.node)), zone.map(TopologyMode::Zone)];
+        modes.into_iter().flatten().find(|mode| {
+            !all().any(|endpoint| mode.hints(endpoint).next().is_none() && is_ready(endpoint))
+                && all().any(|endpoint| mode.matches(endpoint) && is_ready(endpoint))
         })
     }
 
     /// The addresses of the ready ones on this node. One may come twice.
-    pub(super) fn ready_here(&self) -> impl Iterator<Item = &str> {
+    pub(super) fn local_ready_addresses(&self) -> impl Iterator<Item = &str> {
         let all = self.slices.iter().flat_map(|slice| slice.endpoints.iter().flatten());
-        let here = all.filter(|endpoint| {
-            endpoint.node_name.as_deref() == Some(self.node) && self.standing(endpoint) == Standing::Ready
+        let local = all.filter(|endpoint| {
+            endpoint.node_name.as_deref() == Some(self.node)
+                && self.endpoint_state(endpoint) == EndpointState::Ready
         });
-        here.flat_map(|endpoint| endpoint.addresses.iter().map(String::as_str))
+        local.flat_map(|endpoint| endpoint.addresses.iter().map(String::as_str))
     }
 
     /// What the slice says, and what is known of the pod by now.
-    fn standing(&self, endpoint: &Endpoint) -> Standing {
-        let said = endpoint.conditions.as_ref();
-        let mut ready = said.and_then(|c| c.ready).unwrap_or(true);
-        let mut serving = said.and_then(|c| c.serving).unwrap_or(ready);
-        let mut terminating = said.and_then(|c| c.terminating).unwrap_or(false);
+    fn endpoint_state(&self, endpoint: &Endpoint) -> EndpointState {
+        let conditions = endpoint.conditions.as_ref();
+        let mut ready = conditions.and_then(|c| c.ready).unwrap_or(true);
+        let mut serving = conditions.and_then(|c| c.serving).unwrap_or(ready);
+        let mut terminating = conditions.and_then(|c| c.terminating).unwrap_or(false);
         let target = endpoint.target_ref.as_ref().filter(|target| target.kind.as_deref() == Some("Pod"));
         if let Some(target) = target
-            && let (Some(place), Some(name)) = (&target.namespace, &target.name)
+            && let (Some(ns), Some(name)) = (&target.namespace, &target.name)
         {
             // Who writes endpoints by hand need not know it.
-            let is_meant =
-                |pod: &&Arc<Pod>| target.uid.as_deref().is_none_or(|meant| meant == uid(&pod.metadata));
-            let pod = self.world.pods.get(place, name).filter(is_meant);
-            let Some(pod) = pod.filter(|pod| !is_terminal(pod)) else { return Standing::Neither };
+            let uid_matches =
+                |pod: &&Arc<Pod>| target.uid.as_deref().is_none_or(|expected| expected == uid(&pod.metadata));
+            let pod = self.world.pods.get(ns, name).filter(uid_matches);
+            let Some(pod) = pod.filter(|pod| !is_terminal(pod)) else { return EndpointState::NotServing };
             if !publishes_not_ready(self.service) {
                 serving &= is_ready(pod);
                 terminating |= is_terminating(&pod.metadata);
@@ -126,9 +129,9 @@ impl View<'_> {
             }
         }
         match (ready, serving && terminating) {
-            (true, _) => Standing::Ready,
-            (false, true) => Standing::ServingTerminating,
-            (false, false) => Standing::Neither,
+            (true, _) => EndpointState::Ready,
+            (false, true) => EndpointState::ServingTerminating,
+            (false, false) => EndpointState::NotServing,
         }
     }
 }

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::ServiceSpec;
 
+use super::desired::ServiceView;
 use super::port_number;
-use super::wanted::View;
 use crate::plan::ObjectRef;
 use crate::world::object_ref;
 
@@ -21,11 +21,11 @@ pub struct HealthCheck {
     pub local_endpoints: usize,
 }
 
-impl View<'_> {
+impl ServiceView<'_> {
     /// The service's port for this, and its answer.
     pub(super) fn health_check(&self, spec: &ServiceSpec) -> Option<(u16, HealthCheck)> {
         let port = port_number(spec.health_check_node_port)?;
-        let addresses: BTreeSet<&str> = self.ready_here().collect();
+        let addresses: BTreeSet<&str> = self.local_ready_addresses().collect();
         Some((port, HealthCheck { owner: object_ref(self.service), local_endpoints: addresses.len() }))
     }
 }

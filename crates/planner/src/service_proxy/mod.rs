@@ -1,29 +1,29 @@
 //! What the kernel is to do for services on one node: which address, protocol and port leads to which endpoints
 //! (`pkg/proxy`), and which load balancers the node's own address stands for.
 //!
-//! A node keeps a [`Proxy`] and tells it what changed ([`Changed`]): of a thousand services, only those that a change
-//! concerns are looked at. It also tells it of the host's addresses, and of ports that somebody else has. Endpoints
-//! come from EndpointSlices, but a pod that is known to be gone, terminating or not ready is left out before its
-//! slice says so: new connections never go to one.
+//! A node keeps a [`Proxy`] and tells it what changed ([`PendingChanges`]): of a thousand services, only those that a
+//! change concerns are looked at. It also tells it of the host's addresses, and of ports that somebody else has.
+//! Endpoints come from EndpointSlices, but a pod that is known to be gone, terminating or not ready is left out before
+//! its slice says so: new connections never go to one.
 
-mod balancers;
-mod changed;
+mod allocation;
+mod changes;
+mod desired;
 mod endpoints;
 mod health_check;
-mod places;
+mod load_balancers;
 mod proxy;
 #[cfg(test)]
 mod tests;
-mod wanted;
 
 use std::fmt;
 use std::net::Ipv4Addr;
 
-pub use balancers::PORTS_ERROR_CONDITION;
-pub(crate) use balancers::{cause, trouble};
-pub use changed::Changed;
+pub use changes::PendingChanges;
 pub use health_check::HealthCheck;
-pub use proxy::{Claims, Proxy};
+pub use load_balancers::PORTS_ERROR_CONDITION;
+pub(crate) use load_balancers::{error_cause, ports_error};
+pub use proxy::{PortReservations, Proxy};
 
 use crate::plan::ObjectRef;
 
@@ -41,16 +41,16 @@ pub mod reasons {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HostAddresses {
     /// The one that others know it by: load balancers get it.
-    pub main: Ipv4Addr,
+    pub primary: Ipv4Addr,
     /// All of them.
     pub all: Vec<Ipv4Addr>,
     /// Other nodes that load balancers lead to, each by its name and the address that others know it by.
-    pub others: Vec<(String, Ipv4Addr)>,
+    pub other_nodes: Vec<(String, Ipv4Addr)>,
 }
 
 /// Where a port is reached; `None`: on every address of the host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Place {
+pub struct FrontendKey {
     /// The address.
     pub address: Option<Ipv4Addr>,
     /// `TCP`, `UDP` or `SCTP`.
@@ -61,7 +61,7 @@ pub struct Place {
 
 /// What a place is there for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Purpose {
+pub enum FrontendKind {
     /// `spec.clusterIP`.
     ClusterIp,
     /// `spec.ports[].nodePort`.
@@ -78,9 +78,9 @@ pub enum Purpose {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rule {
     /// Where it is reached.
-    pub at: Place,
+    pub frontend: FrontendKey,
     /// Why it is there.
-    pub purpose: Purpose,
+    pub kind: FrontendKind,
     /// The service or the pod that it is for.
     pub owner: ObjectRef,
     /// Addresses and ports; none: connections are refused.
@@ -90,16 +90,16 @@ pub struct Rule {
     /// For how many seconds a client stays with its endpoint.
     pub affinity: Option<u32>,
     /// Who may connect; none: everybody.
-    pub sources: Vec<(Ipv4Addr, u8)>,
+    pub source_ranges: Vec<(Ipv4Addr, u8)>,
 }
 
 /// Why an owner does not get a place.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusal {
+pub struct PortError {
     /// The place.
-    pub at: Place,
+    pub frontend: FrontendKey,
     /// What for.
-    pub purpose: Purpose,
+    pub kind: FrontendKind,
     /// Whose it would be.
     pub owner: ObjectRef,
     /// One of [`reasons`].
@@ -111,51 +111,51 @@ pub struct Refusal {
 }
 
 /// What to do about refusals, for conditions and events: what is in the way, then the ways out.
-pub(crate) fn sentence(refusals: &[Refusal]) -> String {
+pub(crate) fn format_errors(errors: &[PortError]) -> String {
     // The message must fit into a condition, however many ports are refused.
     const MAX_LISTED: usize = 20;
-    let refusals = &refusals[..refusals.len().min(MAX_LISTED)];
-    let list = |words: &mut dyn Iterator<Item = &str>| {
+    let errors = &errors[..errors.len().min(MAX_LISTED)];
+    let list = |parts: &mut dyn Iterator<Item = &str>| {
         let mut list: Vec<&str> = Vec::new();
-        for word in words {
-            if !list.contains(&word) {
-                list.push(word);
+        for part in parts {
+            if !list.contains(&part) {
+                list.push(part);
             }
         }
         list.join("; ")
     };
-    let causes = list(&mut refusals.iter().map(|refusal| refusal.message.as_str()));
-    let fixes = list(&mut refusals.iter().map(|refusal| refusal.fix));
-    if causes.is_empty() { causes } else { format!("{causes}{FIX}{fixes}") }
+    let causes = list(&mut errors.iter().map(|error| error.message.as_str()));
+    let fixes = list(&mut errors.iter().map(|error| error.fix));
+    if causes.is_empty() { causes } else { format!("{causes}{FIX_SEPARATOR}{fixes}") }
 }
 
 /// Stands in a [sentence] before the ways out.
-const FIX: &str = ": ";
+const FIX_SEPARATOR: &str = ": ";
 
 /// How to end that two want one place.
-fn way_out(purpose: Purpose, has_process: bool) -> &'static str {
-    match (purpose, has_process) {
-        (Purpose::Balancer, false) => {
+fn conflict_advice(kind: FrontendKind, has_process: bool) -> &'static str {
+    match (kind, has_process) {
+        (FrontendKind::Balancer, false) => {
             "change spec.ports[].port of one of them, or make one of them a ClusterIP Service"
         }
-        (Purpose::Balancer, true) => {
+        (FrontendKind::Balancer, true) => {
             "end that process (ss -ltnup shows it), or change spec.ports[].port of the Service"
         }
-        (Purpose::NodePort, false) => "change spec.ports[].nodePort of the Service",
-        (Purpose::NodePort, true) => {
+        (FrontendKind::NodePort, false) => "change spec.ports[].nodePort of the Service",
+        (FrontendKind::NodePort, true) => {
             "end that process (ss -ltnup shows it), or change spec.ports[].nodePort of the Service"
         }
-        (Purpose::ClusterIp | Purpose::External, _) => {
+        (FrontendKind::ClusterIp | FrontendKind::External, _) => {
             "change spec.ports[].port or spec.externalIPs of the Service"
         }
-        (Purpose::HostPort, false) => "change the hostPort of the pod",
-        (Purpose::HostPort, true) => {
+        (FrontendKind::HostPort, false) => "change the hostPort of the pod",
+        (FrontendKind::HostPort, true) => {
             "end that process (ss -ltnup shows it), or change the hostPort of the pod"
         }
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for FrontendKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.port, self.protocol)?;
         self.address.map_or(Ok(()), |address| write!(f, " of {address}"))

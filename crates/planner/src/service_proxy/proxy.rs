@@ -4,55 +4,56 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 
-use super::places::{Queue, Slot};
-use super::wanted::{Owner, Wanted, wanted};
+use super::allocation::{Allocation, ConflictKey};
+use super::desired::{DesiredRules, Owner, desired_rules};
 use super::{
-    Changed, HealthCheck, HostAddresses, Place, Purpose, Refusal, Rule, balancers, reasons, way_out,
+    FrontendKey, FrontendKind, HealthCheck, HostAddresses, PendingChanges, PortError, Rule, conflict_advice,
+    load_balancers, reasons,
 };
-use crate::objects::spoken;
+use crate::objects::display_name;
 use crate::plan::Plan;
 use crate::world::{Key, World};
 
 /// All that the kernel of one node is to do, and what cannot be.
 ///
-/// A turn goes so: [`Proxy::update`] with what changed, [`Proxy::claims`], [`Proxy::set_taken`] with what somebody
-/// else has of them, then [`Proxy::decide`] for the kernel and [`Proxy::statuses`] for people.
+/// A turn goes so: [`Proxy::update`] with what changed, [`Proxy::take_reservations`], [`Proxy::set_in_use`] with what
+/// somebody else has of them, then [`Proxy::sync_rules`] for the kernel and [`Proxy::statuses`] for people.
 #[derive(Debug)]
 pub struct Proxy {
     node: String,
     host: HostAddresses,
-    owners: BTreeMap<Owner, Wanted>,
+    owners: BTreeMap<Owner, DesiredRules>,
     /// The services that have an endpoint in each pod.
     by_pod: BTreeMap<Key, BTreeSet<Key>>,
-    slots: BTreeMap<Slot, Queue>,
+    allocations: BTreeMap<ConflictKey, Allocation>,
     /// Places of the host that are given to somebody here.
-    claimed: BTreeSet<Place>,
+    reserved: BTreeSet<FrontendKey>,
     /// Those among them that nobody has asked the kernel for yet, or that are to be given up.
-    unclaimed: BTreeSet<Place>,
+    changed_reservations: BTreeSet<FrontendKey>,
     /// Those that a process of the machine has.
-    taken: BTreeSet<Place>,
-    verdicts: BTreeMap<Owner, Verdict>,
-    undecided: BTreeSet<Owner>,
+    in_use: BTreeSet<FrontendKey>,
+    assignments: BTreeMap<Owner, Assignment>,
+    dirty_owners: BTreeSet<Owner>,
     /// Services whose status may have to say something else.
-    untold: BTreeSet<Key>,
-    rules: BTreeMap<Place, Rule>,
+    dirty_statuses: BTreeSet<Key>,
+    rules: BTreeMap<FrontendKey, Rule>,
     health_checks: BTreeMap<u16, HealthCheck>,
 }
 
 /// What an owner got, and why not the rest.
 #[derive(Debug, Default)]
-struct Verdict {
-    places: Vec<Place>,
-    refusals: Vec<Refusal>,
+struct Assignment {
+    frontends: Vec<FrontendKey>,
+    errors: Vec<PortError>,
 }
 
 /// Ports of the host that are to be held so that nobody else can listen there.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Claims {
+pub struct PortReservations {
     /// Those that are needed no more.
-    pub given_up: Vec<Place>,
+    pub to_release: Vec<FrontendKey>,
     /// New ones, and those that somebody had the last time.
-    pub wanted: Vec<Place>,
+    pub to_reserve: Vec<FrontendKey>,
 }
 
 impl Proxy {
@@ -63,25 +64,25 @@ impl Proxy {
             host,
             owners: BTreeMap::new(),
             by_pod: BTreeMap::new(),
-            slots: BTreeMap::new(),
-            claimed: BTreeSet::new(),
-            unclaimed: BTreeSet::new(),
-            taken: BTreeSet::new(),
-            verdicts: BTreeMap::new(),
-            undecided: BTreeSet::new(),
-            untold: BTreeSet::new(),
+            allocations: BTreeMap::new(),
+            reserved: BTreeSet::new(),
+            changed_reservations: BTreeSet::new(),
+            in_use: BTreeSet::new(),
+            assignments: BTreeMap::new(),
+            dirty_owners: BTreeSet::new(),
+            dirty_statuses: BTreeSet::new(),
             rules: BTreeMap::new(),
             health_checks: BTreeMap::new(),
         }
     }
 
     /// Looks at what changed, or at everything when the host has other addresses than before.
-    pub fn update(&mut self, world: &World, host: HostAddresses, changed: Changed) {
-        let mut slots = BTreeSet::new();
+    pub fn update(&mut self, world: &World, host: HostAddresses, changed: PendingChanges) {
+        let mut keys = BTreeSet::new();
         let mut changed = changed;
         if host != self.host {
             self.host = host;
-            changed = Changed::all(world);
+            changed = PendingChanges::all(world);
             for owner in std::mem::take(&mut self.owners).into_keys() {
                 match owner {
                     Owner::Service(key) => changed.services.insert(key),
@@ -90,41 +91,41 @@ impl Proxy {
             }
             self.by_pod.clear();
             self.health_checks.clear();
-            self.slots.values_mut().for_each(|queue| queue.waiting.clear());
-            slots.extend(self.slots.keys().copied());
+            self.allocations.values_mut().for_each(|allocation| allocation.requesters.clear());
+            keys.extend(self.allocations.keys().copied());
         }
-        let Changed { mut services, pods } = changed;
+        let PendingChanges { mut services, pods } = changed;
         services.extend(pods.iter().filter_map(|pod| self.by_pod.get(pod)).flatten().cloned());
-        self.untold.extend(services.iter().cloned());
+        self.dirty_statuses.extend(services.iter().cloned());
         for owner in services.into_iter().map(Owner::Service).chain(pods.into_iter().map(Owner::Pod)) {
-            self.renew(world, owner, &mut slots);
+            self.refresh_owner(world, owner, &mut keys);
         }
-        slots.into_iter().for_each(|slot| self.settle(slot));
+        keys.into_iter().for_each(|key| self.reallocate(key));
     }
 
     /// Finds out what an owner wants now, and notes the slots that this concerns.
-    fn renew(&mut self, world: &World, owner: Owner, slots: &mut BTreeSet<Slot>) {
-        let new = wanted(world, &self.node, &self.host, &owner);
+    fn refresh_owner(&mut self, world: &World, owner: Owner, keys: &mut BTreeSet<ConflictKey>) {
+        let new = desired_rules(world, &self.node, &self.host, &owner);
         let old = self.owners.remove(&owner);
-        if new.is_none() && old.is_none() && !self.verdicts.contains_key(&owner) {
+        if new.is_none() && old.is_none() && !self.assignments.contains_key(&owner) {
             return;
         }
         if let Some(old) = &old {
-            self.forget(old, slots);
+            self.unindex(old, keys);
         }
         if let Some(new) = new {
-            self.note(&new, slots);
+            self.index(&new, keys);
             self.owners.insert(owner.clone(), new);
         }
-        self.undecided.insert(owner);
+        self.dirty_owners.insert(owner);
     }
 
-    fn forget(&mut self, old: &Wanted, slots: &mut BTreeSet<Slot>) {
-        for slot in old.rules.iter().map(|rule| Slot::of(rule, &self.host)) {
-            self.slots.entry(slot).or_default().waiting.remove(&old.turn);
-            slots.insert(slot);
+    fn unindex(&mut self, old: &DesiredRules, keys: &mut BTreeSet<ConflictKey>) {
+        for key in old.rules.iter().map(|rule| ConflictKey::for_rule(rule, &self.host)) {
+            self.allocations.entry(key).or_default().requesters.remove(&old.precedence);
+            keys.insert(key);
         }
-        if let Owner::Service(service) = &old.turn.owner {
+        if let Owner::Service(service) = &old.precedence.owner {
             for pod in &old.pods {
                 let services = self.by_pod.entry(pod.clone()).or_default();
                 services.remove(service);
@@ -140,12 +141,12 @@ impl Proxy {
         }
     }
 
-    fn note(&mut self, new: &Wanted, slots: &mut BTreeSet<Slot>) {
-        for slot in new.rules.iter().map(|rule| Slot::of(rule, &self.host)) {
-            self.slots.entry(slot).or_default().waiting.insert(new.turn.clone());
-            slots.insert(slot);
+    fn index(&mut self, new: &DesiredRules, keys: &mut BTreeSet<ConflictKey>) {
+        for key in new.rules.iter().map(|rule| ConflictKey::for_rule(rule, &self.host)) {
+            self.allocations.entry(key).or_default().requesters.insert(new.precedence.clone());
+            keys.insert(key);
         }
-        if let Owner::Service(service) = &new.turn.owner {
+        if let Owner::Service(service) = &new.precedence.owner {
             for pod in &new.pods {
                 self.by_pod.entry(pod.clone()).or_default().insert(service.clone());
             }
@@ -154,125 +155,133 @@ impl Proxy {
     }
 
     /// Gives the places of a slot anew.
-    fn settle(&mut self, slot: Slot) {
-        let Some(queue) = self.slots.get_mut(&slot) else { return };
-        let before: Vec<Place> = queue.places().collect();
-        if queue.settle(slot, &self.owners) {
-            self.undecided.extend(queue.waiting.iter().map(|turn| turn.owner.clone()));
+    fn reallocate(&mut self, key: ConflictKey) {
+        let Some(allocation) = self.allocations.get_mut(&key) else { return };
+        let before: Vec<FrontendKey> = allocation.frontends().collect();
+        if allocation.reassign(key, &self.owners) {
+            self.dirty_owners.extend(allocation.requesters.iter().map(|requester| requester.owner.clone()));
         }
-        if let Slot::OfHost(..) = slot {
-            let after: Vec<Place> = queue.places().collect();
-            for at in &before {
-                self.claimed.remove(at);
+        if let ConflictKey::HostPort(..) = key {
+            let after: Vec<FrontendKey> = allocation.frontends().collect();
+            for frontend in &before {
+                self.reserved.remove(frontend);
             }
-            self.claimed.extend(&after);
-            self.unclaimed.extend(before.iter().filter(|at| !after.contains(at)));
-            self.unclaimed.extend(after.iter().filter(|at| !before.contains(at)));
+            self.reserved.extend(&after);
+            self.changed_reservations.extend(before.iter().filter(|frontend| !after.contains(frontend)));
+            self.changed_reservations.extend(after.iter().filter(|frontend| !before.contains(frontend)));
         }
-        if queue.waiting.is_empty() {
-            self.slots.remove(&slot);
+        if allocation.requesters.is_empty() {
+            self.allocations.remove(&key);
         }
     }
 
     /// What changed of the host's ports that nobody else may have.
-    pub fn claims(&mut self) -> Claims {
-        let changed = std::mem::take(&mut self.unclaimed);
-        let (wanted, given_up): (Vec<Place>, Vec<Place>) =
-            changed.union(&self.taken).copied().partition(|at| self.claimed.contains(at));
-        Claims { given_up, wanted }
+    pub fn take_reservations(&mut self) -> PortReservations {
+        let changed = std::mem::take(&mut self.changed_reservations);
+        let (to_reserve, to_release): (Vec<FrontendKey>, Vec<FrontendKey>) =
+            changed.union(&self.in_use).copied().partition(|frontend| self.reserved.contains(frontend));
+        PortReservations { to_release, to_reserve }
     }
 
     /// Says which of the [claims](Self::claims) that were wanted last are a process's of this machine.
-    pub fn set_taken(&mut self, taken: &[Place]) {
-        let taken: BTreeSet<Place> = taken.iter().copied().collect();
-        for at in taken.symmetric_difference(&self.taken) {
-            let holder =
-                self.slots.get(&Slot::OfHost(at.protocol, at.port)).and_then(|queue| queue.holder(*at));
-            self.undecided.extend(holder.map(|(_, owner)| owner.clone()));
+    pub fn set_in_use(&mut self, in_use: &[FrontendKey]) {
+        let in_use: BTreeSet<FrontendKey> = in_use.iter().copied().collect();
+        for frontend in in_use.symmetric_difference(&self.in_use) {
+            let holder = self
+                .allocations
+                .get(&ConflictKey::HostPort(frontend.protocol, frontend.port))
+                .and_then(|allocation| allocation.holder(*frontend));
+            self.dirty_owners.extend(holder.map(|(_, owner)| owner.clone()));
         }
-        self.taken = taken;
+        self.in_use = in_use;
     }
 
     /// Whether somebody else has a port that is wanted here.
-    pub fn is_missing_ports(&self) -> bool {
-        !self.taken.is_empty()
+    pub fn has_port_conflicts(&self) -> bool {
+        !self.in_use.is_empty()
     }
 
     /// Decides what is open, and answers with the places that lead elsewhere than before; `None`: nowhere. Host ports
     /// that pods do not get since then are told as well.
-    pub fn decide(&mut self) -> (Vec<(Place, Option<Rule>)>, Vec<Refusal>) {
-        let mut before: BTreeMap<Place, Option<Rule>> = BTreeMap::new();
-        let (mut after, mut refused) = (Vec::new(), Vec::new());
-        for owner in std::mem::take(&mut self.undecided) {
-            let (rules, refusals) = self.judge(&owner);
-            let verdict = Verdict { places: rules.iter().map(|rule| rule.at).collect(), refusals };
-            let old = self.verdicts.remove(&owner).unwrap_or_default();
-            for at in old.places {
-                before.insert(at, self.rules.remove(&at));
+    pub fn sync_rules(&mut self) -> (Vec<(FrontendKey, Option<Rule>)>, Vec<PortError>) {
+        let mut before: BTreeMap<FrontendKey, Option<Rule>> = BTreeMap::new();
+        let (mut after, mut port_errors) = (Vec::new(), Vec::new());
+        for owner in std::mem::take(&mut self.dirty_owners) {
+            let (rules, errors) = self.assign(&owner);
+            let assignment =
+                Assignment { frontends: rules.iter().map(|rule| rule.frontend).collect(), errors };
+            let old = self.assignments.remove(&owner).unwrap_or_default();
+            for frontend in old.frontends {
+                before.insert(frontend, self.rules.remove(&frontend));
             }
             after.extend(rules);
             match &owner {
-                Owner::Service(service) => drop(self.untold.insert(service.clone())),
+                Owner::Service(service) => drop(self.dirty_statuses.insert(service.clone())),
                 Owner::Pod(_) => {
-                    let new = verdict.refusals.iter().filter(|refusal| !old.refusals.contains(refusal));
-                    refused.extend(new.cloned());
+                    let new = assignment.errors.iter().filter(|error| !old.errors.contains(error));
+                    port_errors.extend(new.cloned());
                 }
             }
-            if !verdict.places.is_empty() || !verdict.refusals.is_empty() {
-                self.verdicts.insert(owner, verdict);
+            if !assignment.frontends.is_empty() || !assignment.errors.is_empty() {
+                self.assignments.insert(owner, assignment);
             }
         }
         for rule in after {
-            before.entry(rule.at).or_default();
-            self.rules.insert(rule.at, rule);
+            before.entry(rule.frontend).or_default();
+            self.rules.insert(rule.frontend, rule);
         }
-        let changes = before.into_iter().filter(|(at, old)| self.rules.get(at) != old.as_ref());
-        (changes.map(|(at, _)| (at, self.rules.get(&at).cloned())).collect(), refused)
+        let changes = before.into_iter().filter(|(frontend, old)| self.rules.get(frontend) != old.as_ref());
+        (changes.map(|(frontend, _)| (frontend, self.rules.get(&frontend).cloned())).collect(), port_errors)
     }
 
     /// What an owner gets of what it wants, and why not the rest. A load balancer has all of its ports or none.
-    fn judge(&self, owner: &Owner) -> (Vec<Rule>, Vec<Refusal>) {
-        let Some(wanted) = self.owners.get(owner) else { return Default::default() };
-        let (mut rules, mut refusals): (Vec<Rule>, Vec<Refusal>) = (Vec::new(), wanted.refusals.clone());
-        let mut given = BTreeSet::new();
-        for rule in &wanted.rules {
-            let queue = self.slots.get(&Slot::of(rule, &self.host));
-            let Some((at, holder)) = queue.and_then(|queue| queue.holder(rule.at)) else { continue };
-            let has_process = holder == owner && self.taken.contains(at);
-            let by = if has_process {
+    fn assign(&self, owner: &Owner) -> (Vec<Rule>, Vec<PortError>) {
+        let Some(desired) = self.owners.get(owner) else { return Default::default() };
+        let (mut rules, mut errors): (Vec<Rule>, Vec<PortError>) = (Vec::new(), desired.rejections.clone());
+        let mut assigned = BTreeSet::new();
+        for rule in &desired.rules {
+            let allocation = self.allocations.get(&ConflictKey::for_rule(rule, &self.host));
+            let Some((frontend, holder)) = allocation.and_then(|allocation| allocation.holder(rule.frontend))
+            else {
+                continue;
+            };
+            let has_process = holder == owner && self.in_use.contains(frontend);
+            let holder_name = if has_process {
                 "a process of this machine".to_owned()
             } else if holder != owner {
-                self.name(holder)
+                self.describe_owner(holder)
             } else {
                 // A service may name the host's address once more among its external ones.
-                if *at == rule.at && given.insert(rule.at) {
+                if *frontend == rule.frontend && assigned.insert(rule.frontend) {
                     rules.push(rule.clone());
                 }
                 continue;
             };
-            refusals.push(Refusal {
-                at: rule.at,
-                purpose: rule.purpose,
+            errors.push(PortError {
+                frontend: rule.frontend,
+                kind: rule.kind,
                 owner: rule.owner.clone(),
                 reason: reasons::PORT_TAKEN,
-                message: format!("port {} is taken by {by}", rule.at),
-                fix: way_out(rule.purpose, has_process),
+                message: format!("port {} is taken by {holder_name}", rule.frontend),
+                fix: conflict_advice(rule.kind, has_process),
             });
         }
-        if refusals.iter().any(|refusal| refusal.purpose == Purpose::Balancer) {
-            rules.retain(|rule| rule.purpose != Purpose::Balancer);
+        if errors.iter().any(|error| error.kind == FrontendKind::Balancer) {
+            rules.retain(|rule| rule.kind != FrontendKind::Balancer);
         }
-        (rules, refusals)
+        (rules, errors)
     }
 
-    fn name(&self, owner: &Owner) -> String {
-        let first = self.owners.get(owner).and_then(|wanted| wanted.rules.first());
-        let about = first.map(|rule| &rule.owner);
-        about.map_or_else(String::new, |about| format!("{} of namespace {}", spoken(about), about.namespace))
+    fn describe_owner(&self, owner: &Owner) -> String {
+        let first = self.owners.get(owner).and_then(|desired| desired.rules.first());
+        let reference = first.map(|rule| &rule.owner);
+        reference.map_or_else(String::new, |reference| {
+            format!("{} of namespace {}", display_name(reference), reference.namespace)
+        })
     }
 
     /// Where each place leads.
-    pub fn rules(&self) -> &BTreeMap<Place, Rule> {
+    pub fn rules(&self) -> &BTreeMap<FrontendKey, Rule> {
         &self.rules
     }
 
@@ -282,32 +291,39 @@ impl Proxy {
     }
 
     /// The statuses that services should have by now, as writes, and events for those whose ports are taken. Only
-    /// services that something changed for are looked at, until [`Self::told`] says that this was written.
+    /// services that something changed for are looked at, until [`Self::mark_statuses_written`] says that this was
+    /// written.
     pub fn statuses(&self, world: &World, now: Timestamp) -> Plan {
         let mut plan = Plan { independent: true, ..Plan::default() };
-        for key in &self.untold {
+        for key in &self.dirty_statuses {
             let Some(service) = world.services.get(&key.namespace, &key.name) else { continue };
-            let verdict = self.verdicts.get(&Owner::Service(key.clone()));
-            let places = verdict.into_iter().flat_map(|verdict| &verdict.places);
-            let rules = places.filter_map(|at| self.rules.get(at));
-            let given =
-                rules.filter(|rule| rule.purpose == Purpose::Balancer).filter_map(|rule| rule.at.address);
-            let mut given = given.collect();
-            balancers::spread(world, service, (&self.node, &self.host.others), &mut given);
-            let refused = verdict.map_or(&[][..], |verdict| &verdict.refusals);
-            balancers::do_plan_status(service, &given, refused, now, &mut plan);
+            let assignment = self.assignments.get(&Owner::Service(key.clone()));
+            let frontends = assignment.into_iter().flat_map(|assignment| &assignment.frontends);
+            let rules = frontends.filter_map(|frontend| self.rules.get(frontend));
+            let assigned = rules
+                .filter(|rule| rule.kind == FrontendKind::Balancer)
+                .filter_map(|rule| rule.frontend.address);
+            let mut assigned = assigned.collect();
+            load_balancers::add_other_nodes(
+                world,
+                service,
+                (&self.node, &self.host.other_nodes),
+                &mut assigned,
+            );
+            let port_errors = assignment.map_or(&[][..], |assignment| &assignment.errors);
+            load_balancers::do_plan_status(service, &assigned, port_errors, now, &mut plan);
         }
         plan
     }
 
     /// How many services [`Self::statuses`] looks at.
     #[cfg(test)]
-    pub(super) fn untold(&self) -> usize {
-        self.untold.len()
+    pub(super) fn dirty_statuses(&self) -> usize {
+        self.dirty_statuses.len()
     }
 
     /// The plan of [`Self::statuses`] has been carried out.
-    pub fn told(&mut self) {
-        self.untold.clear();
+    pub fn mark_statuses_written(&mut self) {
+        self.dirty_statuses.clear();
     }
 }

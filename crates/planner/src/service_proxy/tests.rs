@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::wanted::OTHER_PROXY;
+use super::desired::PROXY_NAME_LABEL;
 use super::*;
 use crate::Action;
 use crate::endpoint_slice::{HEADLESS_LABEL, SERVICE_NAME_LABEL};
@@ -15,7 +15,7 @@ const HOST: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 2);
 
 fn host() -> HostAddresses {
     let all = vec![Ipv4Addr::LOCALHOST, HOST, Ipv4Addr::new(10, 42, 0, 1)];
-    HostAddresses { main: HOST, all, others: Vec::new() }
+    HostAddresses { primary: HOST, all, other_nodes: Vec::new() }
 }
 
 /// A world with these objects, in the API's words.
@@ -50,9 +50,9 @@ fn service(name: &str, change: Value) -> Value {
 }
 
 /// A slice of endpoints by pod name and `ready/serving/terminating`, each with its pod in that state.
-fn behind(service: &str, endpoints: &[(&str, [bool; 3])]) -> Vec<Value> {
+fn backends(service: &str, endpoints: &[(&str, [bool; 3])]) -> Vec<Value> {
     let address = |pod: &str| format!("10.42.0.{}", pod.bytes().last().unwrap_or_default());
-    let listed = |(name, [ready, serving, terminating]): &(&str, [bool; 3])| {
+    let endpoint = |(name, [ready, serving, terminating]): &(&str, [bool; 3])| {
         json!({"addresses": [address(name)], "nodeName": "node-a",
             "conditions": {"ready": ready, "serving": serving, "terminating": terminating},
             "targetRef": {"kind": "Pod", "namespace": "d", "name": name, "uid": name}})
@@ -61,7 +61,7 @@ fn behind(service: &str, endpoints: &[(&str, [bool; 3])]) -> Vec<Value> {
         "kind": "EndpointSlice", "addressType": "IPv4",
         "metadata": {"name": format!("{service}-1"), "namespace": "d", "labels": {SERVICE_NAME_LABEL: service}},
         "ports": [{"name": "", "port": 8080}],
-        "endpoints": endpoints.iter().map(listed).collect::<Vec<_>>(),
+        "endpoints": endpoints.iter().map(endpoint).collect::<Vec<_>>(),
     });
     let pods = endpoints.iter().map(|(name, [_, serving, terminating])| {
         let mut pod = json!({"kind": "Pod", "metadata": {"name": name, "namespace": "d", "uid": name},
@@ -78,50 +78,59 @@ fn behind(service: &str, endpoints: &[(&str, [bool; 3])]) -> Vec<Value> {
 
 const READY: [bool; 3] = [true, true, false];
 const UNREADY: [bool; 3] = [false, false, false];
-const GOING: [bool; 3] = [false, true, true];
-const GONE: [bool; 3] = [false, false, true];
+const TERMINATING: [bool; 3] = [false, true, true];
+const STOPPED: [bool; 3] = [false, false, true];
 
 /// The proxy of a node that looks at this world for the first time, when these ports are a process's.
-fn plan(world: &World, taken: &[u16]) -> Proxy {
+fn synced_proxy(world: &World, in_use: &[u16]) -> Proxy {
     let mut proxy = Proxy::new("node-a", host());
-    proxy.update(world, host(), Changed::all(world));
-    let taken: Vec<Place> = proxy.claims().wanted.into_iter().filter(|at| taken.contains(&at.port)).collect();
-    proxy.set_taken(&taken);
-    proxy.decide();
+    proxy.update(world, host(), PendingChanges::all(world));
+    let in_use: Vec<FrontendKey> = proxy
+        .take_reservations()
+        .to_reserve
+        .into_iter()
+        .filter(|frontend| in_use.contains(&frontend.port))
+        .collect();
+    proxy.set_in_use(&in_use);
+    proxy.sync_rules();
     proxy
 }
 
 fn rules(world: &World) -> Vec<String> {
-    let proxy = plan(world, &[]);
+    let proxy = synced_proxy(world, &[]);
     let line = |rule: &Rule| {
         let to: Vec<String> = rule.endpoints.iter().map(|(ip, port)| format!("{ip}:{port}")).collect();
-        let what = if rule.drops_when_empty { "nobody here".to_owned() } else { to.join(" ") };
-        format!("{:?} {} -> {what}", rule.purpose, rule.at)
+        let target = if rule.drops_when_empty { "nobody here".to_owned() } else { to.join(" ") };
+        format!("{:?} {} -> {target}", rule.kind, rule.frontend)
     };
     proxy.rules().values().map(line).collect()
 }
 
 /// Where new connections to the service's address go.
 fn endpoints_of(objects: Vec<Value>) -> Vec<String> {
-    let proxy = plan(&world(objects), &[]);
-    let rule = proxy.rules().values().find(|rule| rule.purpose == Purpose::ClusterIp).expect("a rule");
+    let proxy = synced_proxy(&world(objects), &[]);
+    let rule = proxy.rules().values().find(|rule| rule.kind == FrontendKind::ClusterIp).expect("a rule");
     rule.endpoints.iter().map(|(ip, port)| format!("{ip}:{port}")).collect()
 }
 
 fn web(endpoints: &[(&str, [bool; 3])]) -> Vec<Value> {
-    behind("web", endpoints).into_iter().chain([service("web", json!({}))]).collect()
+    backends("web", endpoints).into_iter().chain([service("web", json!({}))]).collect()
 }
 
 #[test]
-fn ready_endpoints_get_connections_and_others_only_when_there_is_none() {
+fn terminating_endpoints_are_used_only_without_ready_ones() {
     let one = "10.42.0.49:8080";
-    assert_eq!(endpoints_of(web(&[("p1", READY), ("p2", UNREADY), ("p3", GOING)])), [one]);
-    assert_eq!(endpoints_of(web(&[("p1", GOING), ("p2", UNREADY), ("p3", GONE)])), [one], "KEP-1669");
-    assert_eq!(endpoints_of(web(&[("p1", GONE), ("p2", UNREADY)])), [""; 0]);
+    assert_eq!(endpoints_of(web(&[("p1", READY), ("p2", UNREADY), ("p3", TERMINATING)])), [one]);
+    assert_eq!(
+        endpoints_of(web(&[("p1", TERMINATING), ("p2", UNREADY), ("p3", STOPPED)])),
+        [one],
+        "KEP-1669"
+    );
+    assert_eq!(endpoints_of(web(&[("p1", STOPPED), ("p2", UNREADY)])), [""; 0]);
 }
 
 #[test]
-fn a_pod_that_is_gone_or_going_or_unready_counts_before_its_slice_says_so() {
+fn pod_state_overrides_stale_slice() {
     let stale = |change: fn(&mut Value)| {
         let mut objects = web(&[("p1", READY), ("p2", READY)]);
         change(&mut objects[1]);
@@ -137,14 +146,14 @@ fn a_pod_that_is_gone_or_going_or_unready_counts_before_its_slice_says_so() {
 }
 
 #[test]
-fn who_publishes_unready_addresses_wants_them() {
-    let mut objects = behind("web", &[("p1", [true, false, false])]);
+fn publish_not_ready_addresses_includes_unready_pods() {
+    let mut objects = backends("web", &[("p1", [true, false, false])]);
     objects.push(service("web", json!({"publishNotReadyAddresses": true})));
     assert_eq!(endpoints_of(objects), ["10.42.0.49:8080"]);
 }
 
 #[test]
-fn endpoints_made_by_hand_are_taken_at_their_word() {
+fn manual_endpoints_are_used_as_is() {
     let slice = json!({"kind": "EndpointSlice", "addressType": "IPv4",
         "metadata": {"name": "x", "namespace": "d", "labels": {SERVICE_NAME_LABEL: "web"}},
         "ports": [{"port": 5432}], "endpoints": [{"addresses": ["192.0.2.99"]}]});
@@ -152,10 +161,10 @@ fn endpoints_made_by_hand_are_taken_at_their_word() {
 }
 
 #[test]
-fn every_way_to_a_service_leads_to_its_endpoints() {
+fn every_frontend_kind_forwards_to_endpoints() {
     let spec = json!({"type": "LoadBalancer", "externalIPs": ["203.0.113.9"],
         "ports": [{"port": 80, "nodePort": 30080}, {"port": 53, "protocol": "UDP", "name": "dns", "nodePort": 30053}]});
-    let mut objects = behind("web", &[("p1", READY)]);
+    let mut objects = backends("web", &[("p1", READY)]);
     objects.push(service("web", spec));
     let mut pod = objects[0].clone();
     pod["spec"]["containers"] = json!([{"ports": [
@@ -178,8 +187,8 @@ fn every_way_to_a_service_leads_to_its_endpoints() {
 }
 
 #[test]
-fn local_policies_keep_to_this_node() {
-    let mut objects = behind("web", &[("p1", READY), ("p2", READY)]);
+fn local_traffic_policy_uses_local_endpoints() {
+    let mut objects = backends("web", &[("p1", READY), ("p2", READY)]);
     objects[2]["endpoints"][0]["nodeName"] = "node-b".into();
     let spec = json!({"type": "NodePort", "internalTrafficPolicy": "Cluster", "externalTrafficPolicy": "Local",
         "ports": [{"port": 80, "nodePort": 30080}]});
@@ -196,20 +205,20 @@ fn local_policies_keep_to_this_node() {
 }
 
 #[test]
-fn balancers_elsewhere_hear_of_ready_endpoints_of_this_node() {
-    let answer = |objects: Vec<Value>| {
-        let checks = plan(&world(objects), &[]).health_checks().clone();
+fn health_check_counts_local_ready_endpoints() {
+    let health_checks = |objects: Vec<Value>| {
+        let checks = synced_proxy(&world(objects), &[]).health_checks().clone();
         checks.into_iter().map(|(port, check)| (port, check.local_endpoints)).collect::<Vec<_>>()
     };
-    let mut objects = behind("web", &[("p1", READY), ("p2", READY), ("p3", UNREADY), ("p4", GOING)]);
+    let mut objects = backends("web", &[("p1", READY), ("p2", READY), ("p3", UNREADY), ("p4", TERMINATING)]);
     objects[4]["endpoints"][0]["nodeName"] = "node-b".into();
     let spec =
         json!({"type": "LoadBalancer", "externalTrafficPolicy": "Local", "healthCheckNodePort": 30081});
     objects.push(service("web", spec));
-    assert_eq!(answer(objects.clone()), [(30081, 1)]);
+    assert_eq!(health_checks(objects.clone()), [(30081, 1)]);
     objects[4]["endpoints"][1]["nodeName"] = "node-b".into();
-    assert_eq!(answer(objects), [(30081, 0)], "one that is going does not count");
-    assert_eq!(answer(web(&[("p1", READY)])), []);
+    assert_eq!(health_checks(objects), [(30081, 0)], "one that is going does not count");
+    assert_eq!(health_checks(web(&[("p1", READY)])), []);
 }
 
 fn balancer(name: &str, port: i32) -> Value {
@@ -217,46 +226,48 @@ fn balancer(name: &str, port: i32) -> Value {
 }
 
 /// What is written into the services' statuses, when these ports are a process's.
-fn written(objects: Vec<Value>, taken: &[u16]) -> String {
+fn status_writes(objects: Vec<Value>, in_use: &[u16]) -> String {
     let world = world(objects);
-    let plan = plan(&world, taken).statuses(&world, Timestamp::UNIX_EPOCH);
+    let plan = synced_proxy(&world, in_use).statuses(&world, Timestamp::UNIX_EPOCH);
     let line = |action: &Action| match action {
         Action::PatchStatus { target, patch } => format!("{}: {}", target.name, patch["status"]),
-        Action::Record { about, reason, message, .. } => format!("{} {reason}: {message}", about.name),
+        Action::RecordEvent { subject, reason, message, .. } => {
+            format!("{} {reason}: {message}", subject.name)
+        }
         other => panic!("{other:?}"),
     };
     plan.actions.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
 #[test]
-fn a_load_balancer_is_the_host_s_address() {
-    let told = written(vec![balancer("web-1", 80)], &[]);
-    insta::assert_snapshot!(told, @r#"
+fn load_balancer_gets_host_address() {
+    let updated = status_writes(vec![balancer("web-1", 80)], &[]);
+    insta::assert_snapshot!(updated, @r#"
     web-1: {"conditions":null,"loadBalancer":{"ingress":[{"ip":"192.0.2.2","ipMode":"VIP"}]}}
     "#);
-    let mut told = balancer("web-1", 80);
-    told["status"] = json!({"loadBalancer": {"ingress": [{"ip": "192.0.2.2", "ipMode": "VIP"}]}});
-    assert_eq!(written(vec![told.clone()], &[]), "", "it has it");
-    told["spec"]["type"] = "ClusterIP".into();
-    insta::assert_snapshot!(written(vec![told], &[]), @r#"
+    let mut updated = balancer("web-1", 80);
+    updated["status"] = json!({"loadBalancer": {"ingress": [{"ip": "192.0.2.2", "ipMode": "VIP"}]}});
+    assert_eq!(status_writes(vec![updated.clone()], &[]), "", "it has it");
+    updated["spec"]["type"] = "ClusterIP".into();
+    insta::assert_snapshot!(status_writes(vec![updated], &[]), @r#"
     web-1: {"conditions":null,"loadBalancer":{"ingress":null}}
     "#);
 }
 
 #[test]
-fn a_load_balancer_is_the_address_of_every_node_or_of_those_with_endpoints() {
+fn load_balancer_addresses_follow_traffic_policy() {
     let ingress = |policy: &str| {
-        let mut objects = behind("web", &[("p1", READY)]);
+        let mut objects = backends("web", &[("p1", READY)]);
         objects[1]["endpoints"][0]["nodeName"] = "node-b".into();
         objects.push(service("web", json!({"type": "LoadBalancer", "externalTrafficPolicy": policy})));
         let world = world(objects);
-        let others = vec![
+        let other_nodes = vec![
             ("node-b".to_owned(), Ipv4Addr::new(192, 0, 2, 3)),
             ("node-c".to_owned(), Ipv4Addr::new(192, 0, 2, 4)),
         ];
         let mut proxy = Proxy::new("node-a", host());
-        proxy.update(&world, HostAddresses { others, ..host() }, Changed::default());
-        proxy.decide();
+        proxy.update(&world, HostAddresses { other_nodes, ..host() }, PendingChanges::default());
+        proxy.sync_rules();
         let plan = proxy.statuses(&world, Timestamp::UNIX_EPOCH);
         let Some(Action::PatchStatus { patch, .. }) = plan.actions.first() else { panic!("{plan:?}") };
         let all = patch["status"]["loadBalancer"]["ingress"].as_array().expect("addresses").clone();
@@ -267,57 +278,57 @@ fn a_load_balancer_is_the_address_of_every_node_or_of_those_with_endpoints() {
 }
 
 #[test]
-fn clients_are_led_to_endpoints_that_are_meant_for_their_node() {
-    let led_to = |nodes: [&str; 2]| {
-        let mut objects = behind("web", &[("p1", READY), ("p2", READY)]);
+fn node_hints_select_endpoints() {
+    let endpoint_count = |nodes: [&str; 2]| {
+        let mut objects = backends("web", &[("p1", READY), ("p2", READY)]);
         let slice = objects.iter_mut().find(|object| object["kind"] == "EndpointSlice").expect("a slice");
         for (at, node) in nodes.iter().enumerate() {
             slice["endpoints"][at]["hints"] = json!({"forNodes": [{"name": node}]});
         }
         objects.push(service("web", json!({})));
-        let rules = plan(&world(objects), &[]).rules().clone();
+        let rules = synced_proxy(&world(objects), &[]).rules().clone();
         rules.into_values().next().expect("a rule").endpoints.len()
     };
-    assert_eq!(led_to(["node-a", "node-b"]), 1);
-    assert_eq!(led_to(["node-b", "node-b"]), 2, "none is meant for this one");
+    assert_eq!(endpoint_count(["node-a", "node-b"]), 1);
+    assert_eq!(endpoint_count(["node-b", "node-b"]), 2, "none is meant for this one");
 }
 
 #[test]
-fn a_port_is_whose_it_was_first_and_the_others_are_told_by_whom_it_is_taken() {
-    let told = written(vec![balancer("web-1", 80), balancer("web-2", 80)], &[]);
-    insta::assert_snapshot!(told, @r#"
+fn first_service_keeps_port_and_others_report_conflict() {
+    let updated = status_writes(vec![balancer("web-1", 80), balancer("web-2", 80)], &[]);
+    insta::assert_snapshot!(updated, @r#"
     web-1: {"conditions":null,"loadBalancer":{"ingress":[{"ip":"192.0.2.2","ipMode":"VIP"}]}}
     web-2: {"conditions":[{"lastTransitionTime":"1970-01-01T00:00:00Z","message":"port 80/TCP of 192.0.2.2 is taken by service/web-1 of namespace d: change spec.ports[].port of one of them, or make one of them a ClusterIP Service","reason":"PortTaken","status":"True","type":"LoadBalancerPortsError"}],"loadBalancer":{"ingress":null}}
     web-2 PortTaken: port 80/TCP of 192.0.2.2 is taken by service/web-1 of namespace d: change spec.ports[].port of one of them, or make one of them a ClusterIP Service
     "#);
-    let mut has_it = balancer("web-2", 80);
-    has_it["status"] = json!({"loadBalancer": {"ingress": [{"ip": "192.0.2.2", "ipMode": "VIP"}]}});
-    insta::assert_snapshot!(written(vec![balancer("web-1", 80), has_it], &[]), @r#"
+    let mut incumbent = balancer("web-2", 80);
+    incumbent["status"] = json!({"loadBalancer": {"ingress": [{"ip": "192.0.2.2", "ipMode": "VIP"}]}});
+    insta::assert_snapshot!(status_writes(vec![balancer("web-1", 80), incumbent], &[]), @r#"
     web-1: {"conditions":[{"lastTransitionTime":"1970-01-01T00:00:00Z","message":"port 80/TCP of 192.0.2.2 is taken by service/web-2 of namespace d: change spec.ports[].port of one of them, or make one of them a ClusterIP Service","reason":"PortTaken","status":"True","type":"LoadBalancerPortsError"}],"loadBalancer":{"ingress":null}}
     web-1 PortTaken: port 80/TCP of 192.0.2.2 is taken by service/web-2 of namespace d: change spec.ports[].port of one of them, or make one of them a ClusterIP Service
     "#);
 }
 
 #[test]
-fn a_port_that_a_process_has_keeps_the_whole_load_balancer_back() {
+fn port_used_by_process_blocks_whole_load_balancer() {
     let mut web = balancer("web-1", 80);
     web["spec"]["ports"] = json!([{"name": "a", "port": 80}, {"name": "b", "port": 443}]);
-    let proxy = plan(&world([web.clone()]), &[443]);
-    let left: Vec<Purpose> = proxy.rules().values().map(|rule| rule.purpose).collect();
-    assert_eq!(left, [Purpose::ClusterIp, Purpose::ClusterIp]);
-    insta::assert_snapshot!(written(vec![web], &[443]), @r#"
+    let proxy = synced_proxy(&world([web.clone()]), &[443]);
+    let remaining: Vec<FrontendKind> = proxy.rules().values().map(|rule| rule.kind).collect();
+    assert_eq!(remaining, [FrontendKind::ClusterIp, FrontendKind::ClusterIp]);
+    insta::assert_snapshot!(status_writes(vec![web], &[443]), @r#"
     web-1: {"conditions":[{"lastTransitionTime":"1970-01-01T00:00:00Z","message":"port 443/TCP of 192.0.2.2 is taken by a process of this machine: end that process (ss -ltnup shows it), or change spec.ports[].port of the Service","reason":"PortTaken","status":"True","type":"LoadBalancerPortsError"}],"loadBalancer":{"ingress":null}}
     web-1 PortTaken: port 443/TCP of 192.0.2.2 is taken by a process of this machine: end that process (ss -ltnup shows it), or change spec.ports[].port of the Service
     "#);
 }
 
 #[test]
-fn another_class_s_load_balancer_is_left_alone_and_led_to_its_endpoints() {
+fn other_load_balancer_class_is_proxied_without_status_writes() {
     let mut web = balancer("web-1", 80);
     web["spec"]["loadBalancerClass"] = "example.com/theirs".into();
-    assert_eq!(written(vec![web.clone()], &[80]), "");
+    assert_eq!(status_writes(vec![web.clone()], &[80]), "");
     web["status"] = json!({"loadBalancer": {"ingress": [{"ip": "203.0.113.7"}]}});
-    assert_eq!(written(vec![web.clone()], &[80]), "");
+    assert_eq!(status_writes(vec![web.clone()], &[80]), "");
     insta::assert_snapshot!(rules(&world([web])).join("\n"), @r#"
     ClusterIp 80/TCP of 10.43.0.49 -> 
     External 80/TCP of 203.0.113.7 ->
@@ -325,42 +336,43 @@ fn another_class_s_load_balancer_is_left_alone_and_led_to_its_endpoints() {
 }
 
 #[test]
-fn an_address_that_is_asked_for_is_given_if_it_is_the_host_s() {
+fn load_balancer_ip_must_be_host_address() {
     let mut web = balancer("web-1", 80);
     web["spec"]["loadBalancerIP"] = "10.42.0.1".into();
-    insta::assert_snapshot!(written(vec![web.clone()], &[]), @r#"
+    insta::assert_snapshot!(status_writes(vec![web.clone()], &[]), @r#"
     web-1: {"conditions":null,"loadBalancer":{"ingress":[{"ip":"10.42.0.1","ipMode":"VIP"}]}}
     "#);
     web["spec"]["loadBalancerIP"] = "203.0.113.7".into();
-    insta::assert_snapshot!(written(vec![web], &[]), @r#"
+    insta::assert_snapshot!(status_writes(vec![web], &[]), @r#"
     web-1: {"conditions":[{"lastTransitionTime":"1970-01-01T00:00:00Z","message":"spec.loadBalancerIP 203.0.113.7 is no address of this host: leave spec.loadBalancerIP out, or name one of the host's addresses (ip -4 addr)","reason":"AddressNotHere","status":"True","type":"LoadBalancerPortsError"}],"loadBalancer":{"ingress":null}}
     web-1 AddressNotHere: spec.loadBalancerIP 203.0.113.7 is no address of this host: leave spec.loadBalancerIP out, or name one of the host's addresses (ip -4 addr)
     "#);
 }
 
 #[test]
-fn only_places_on_the_host_are_claimed() {
+fn only_host_frontends_are_reserved() {
     let spec = json!({"type": "LoadBalancer", "externalIPs": ["203.0.113.9", "192.0.2.2"],
         "ports": [{"port": 80, "nodePort": 30080}]});
     let world = world([service("web", spec)]);
     let mut proxy = Proxy::new("node-a", host());
-    proxy.update(&world, host(), Changed::all(&world));
-    let claims: Vec<String> = proxy.claims().wanted.iter().map(ToString::to_string).collect();
-    assert_eq!(claims, ["30080/TCP", "80/TCP of 192.0.2.2"]);
-    assert_eq!(proxy.claims(), Claims::default(), "once");
+    proxy.update(&world, host(), PendingChanges::all(&world));
+    let reservations: Vec<String> =
+        proxy.take_reservations().to_reserve.iter().map(ToString::to_string).collect();
+    assert_eq!(reservations, ["30080/TCP", "80/TCP of 192.0.2.2"]);
+    assert_eq!(proxy.take_reservations(), PortReservations::default(), "once");
 }
 
 #[test]
-fn what_another_proxy_serves_is_left_to_it() {
+fn service_of_other_proxy_is_ignored() {
     let mut objects = web(&[("a", [true, true, false])]);
     assert!(!rules(&world(objects.clone())).is_empty());
     let service = objects.last_mut().expect("the service");
-    service["metadata"]["labels"] = json!({OTHER_PROXY: "other"});
+    service["metadata"]["labels"] = json!({PROXY_NAME_LABEL: "other"});
     assert_eq!(rules(&world(objects)), Vec::<String>::new());
 }
 
 #[test]
-fn slices_that_say_that_they_are_a_headless_service_s_are_not_proxied() {
+fn headless_slices_are_not_proxied() {
     let mut objects = web(&[("p1", READY)]);
     objects[1]["metadata"]["labels"][HEADLESS_LABEL] = "".into();
     assert_eq!(endpoints_of(objects), [""; 0]);
@@ -376,7 +388,7 @@ fn an_oversized_service_is_reported_and_does_not_affect_a_large_one() {
         service("web-1", json!({"ports": ports(20_000), "externalIPs": addresses})),
         service("web-2", json!({"ports": ports(20_000)})),
     ]);
-    let proxy = plan(&world, &[]);
+    let proxy = synced_proxy(&world, &[]);
     assert_eq!(proxy.rules().len(), 20_000);
     assert!(proxy.rules().values().all(|rule| rule.owner.name == "web-2"));
     let statuses = format!("{:?}", proxy.statuses(&world, Timestamp::UNIX_EPOCH).actions);

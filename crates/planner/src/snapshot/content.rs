@@ -22,7 +22,7 @@ pub(super) fn do_plan_content(world: &World, content: &VolumeSnapshotContent, pl
     if !has_finalizer(&content.metadata, CONTENT_BOUND) {
         return;
     }
-    if let Some(snapshot) = snapshot_that_stays(world, content) {
+    if let Some(snapshot) = live_snapshot(world, content) {
         let message = format!(
             "it is being deleted and goes once volumesnapshot {}/{} is deleted",
             namespace(&snapshot.metadata),
@@ -39,12 +39,13 @@ pub(super) fn do_plan_content(world: &World, content: &VolumeSnapshotContent, pl
 }
 
 /// The content's snapshot, unless that is going too.
-pub(super) fn snapshot_that_stays<'w>(
+pub(super) fn live_snapshot<'w>(
     world: &'w World,
     content: &VolumeSnapshotContent,
 ) -> Option<&'w VolumeSnapshot> {
-    let of = &content.spec.volume_snapshot_ref;
-    let snapshot = world.snapshots.get(of.namespace.as_deref()?, of.name.as_deref()?)?;
-    let is_its = of.uid.as_deref().is_none_or(|uid| Some(uid) == snapshot.metadata.uid.as_deref());
-    (is_its && !is_terminating(&snapshot.metadata)).then_some(&**snapshot)
+    let snapshot_ref = &content.spec.volume_snapshot_ref;
+    let snapshot = world.snapshots.get(snapshot_ref.namespace.as_deref()?, snapshot_ref.name.as_deref()?)?;
+    let uid_matches =
+        snapshot_ref.uid.as_deref().is_none_or(|uid| Some(uid) == snapshot.metadata.uid.as_deref());
+    (uid_matches && !is_terminating(&snapshot.metadata)).then_some(&**snapshot)
 }

@@ -8,23 +8,23 @@ use super::types::VolumeSnapshot;
 use super::{content_of, reasons};
 use crate::objects::{delete, guarded_patch, has_finalizer, is_terminating, name, namespace};
 use crate::plan::Plan;
-use crate::volume_binder::source::{self, Source, is_filled};
+use crate::volume_binder::source::{self, Source, is_populated};
 use crate::world::World;
 
 /// Plans for a snapshot that is being deleted.
 pub(super) fn do_plan_deletion(world: &World, snapshot: &VolumeSnapshot, plan: &mut Plan) {
-    let ours = [SNAPSHOT_AS_SOURCE, SNAPSHOT_BOUND];
-    if !ours.iter().any(|finalizer| has_finalizer(&snapshot.metadata, finalizer)) {
+    let managed_finalizers = [SNAPSHOT_AS_SOURCE, SNAPSHOT_BOUND];
+    if !managed_finalizers.iter().any(|finalizer| has_finalizer(&snapshot.metadata, finalizer)) {
         return;
     }
-    let own = name(&snapshot.metadata);
+    let snapshot_name = name(&snapshot.metadata);
     let content = content_of(world, snapshot);
-    let filled = world.claims.in_namespace(namespace(&snapshot.metadata)).find(|claim| {
-        !is_filled(claim)
+    let restoring_claim = world.claims.in_namespace(namespace(&snapshot.metadata)).find(|claim| {
+        !is_populated(claim)
             && !is_terminating(&claim.metadata)
-            && matches!(source::of(claim), Some(Source::Snapshot(name)) if name == own)
+            && matches!(source::data_source(claim), Some(Source::Snapshot(name)) if name == snapshot_name)
     });
-    if let Some(claim) = filled.filter(|_| content.is_some()) {
+    if let Some(claim) = restoring_claim.filter(|_| content.is_some()) {
         let message = format!("it is being deleted and goes once pvc/{} is filled", name(&claim.metadata));
         return plan.wait(snapshot, &**claim, reasons::IN_USE, message);
     }
@@ -35,7 +35,8 @@ pub(super) fn do_plan_deletion(world: &World, snapshot: &VolumeSnapshot, plan: &
         let message = "it is being deleted and goes once its data is gone".to_owned();
         return plan.wait(snapshot, content, reasons::DELETING, message);
     }
-    let held = snapshot.metadata.finalizers.iter().flatten();
-    let rest: Vec<&String> = held.filter(|held| !ours.contains(&held.as_str())).collect();
-    plan.actions.push(guarded_patch(snapshot, json!({"metadata": {"finalizers": rest}})));
+    let existing = snapshot.metadata.finalizers.iter().flatten();
+    let remaining: Vec<&String> =
+        existing.filter(|existing| !managed_finalizers.contains(&existing.as_str())).collect();
+    plan.actions.push(guarded_patch(snapshot, json!({"metadata": {"finalizers": remaining}})));
 }

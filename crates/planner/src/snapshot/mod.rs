@@ -5,11 +5,11 @@
 //! Keys with a namespace are snapshots, and claims of the same name: those are protected while something is made from
 //! them. Keys without are contents.
 
-pub mod commands;
 mod content;
+mod creation;
 mod deletion;
+pub mod hooks;
 mod protection;
-mod taking;
 pub mod types;
 pub mod work;
 
@@ -73,31 +73,35 @@ impl Planner for SnapshotController {
     fn keys(&self, world: &World, object: &Object) -> Vec<Key> {
         match object {
             Object::VolumeSnapshot(snapshot) => {
-                let home = namespace(&snapshot.metadata);
+                let ns = namespace(&snapshot.metadata);
                 let claim = snapshot.spec.source.persistent_volume_claim_name.as_deref();
-                let mut keys = vec![Key::of(&snapshot.metadata), Key::new("", &content_name(snapshot))];
-                keys.extend(claim.map(|claim| Key::new(home, claim)));
+                let mut keys =
+                    vec![Key::from_meta(&snapshot.metadata), Key::new("", &content_name(snapshot))];
+                keys.extend(claim.map(|claim| Key::new(ns, claim)));
                 keys
             }
             Object::VolumeSnapshotContent(content) => {
                 let snapshot = &content.spec.volume_snapshot_ref;
-                let of = |field: &Option<String>| field.clone().unwrap_or_default();
-                vec![Key::of(&content.metadata), Key::new(&of(&snapshot.namespace), &of(&snapshot.name))]
+                let or_empty = |field: &Option<String>| field.clone().unwrap_or_default();
+                vec![
+                    Key::from_meta(&content.metadata),
+                    Key::new(&or_empty(&snapshot.namespace), &or_empty(&snapshot.name)),
+                ]
             }
             Object::VolumeSnapshotClass(_) | Object::PersistentVolume(_) => {
                 let unready = world.snapshots.iter().filter(|snapshot| !is_ready(snapshot));
-                unready.map(|snapshot| Key::of(&snapshot.metadata)).collect()
+                unready.map(|snapshot| Key::from_meta(&snapshot.metadata)).collect()
             }
             Object::PersistentVolumeClaim(claim) => {
-                let (home, claim_name) = (namespace(&claim.metadata), name(&claim.metadata));
-                let waiting = world.snapshots.in_namespace(home).filter(|snapshot| {
+                let (ns, claim_name) = (namespace(&claim.metadata), name(&claim.metadata));
+                let waiting = world.snapshots.in_namespace(ns).filter(|snapshot| {
                     let source = &snapshot.spec.source;
                     source.persistent_volume_claim_name.as_deref() == Some(claim_name) && !is_ready(snapshot)
                 });
-                let mut keys = vec![Key::of(&claim.metadata)];
-                keys.extend(waiting.map(|snapshot| Key::of(&snapshot.metadata)));
-                if let Some(Source::Snapshot(name) | Source::Claim(name)) = source::of(claim) {
-                    keys.push(Key::new(home, name));
+                let mut keys = vec![Key::from_meta(&claim.metadata)];
+                keys.extend(waiting.map(|snapshot| Key::from_meta(&snapshot.metadata)));
+                if let Some(Source::Snapshot(name) | Source::Claim(name)) = source::data_source(claim) {
+                    keys.push(Key::new(ns, name));
                 }
                 keys
             }
@@ -108,20 +112,20 @@ impl Planner for SnapshotController {
     fn plan(&self, world: &World, key: &Key, _now: Timestamp) -> Plan {
         let mut plan = Plan::default();
         if key.namespace.is_empty() {
-            if let Some(held) = world.snapshot_contents.get("", &key.name) {
-                content::do_plan_content(world, held, &mut plan);
+            if let Some(object) = world.snapshot_contents.get("", &key.name) {
+                content::do_plan_content(world, object, &mut plan);
             }
             return plan;
         }
-        if let Some(held) = world.snapshots.get(&key.namespace, &key.name) {
-            if crate::objects::is_terminating(&held.metadata) {
-                deletion::do_plan_deletion(world, held, &mut plan);
+        if let Some(object) = world.snapshots.get(&key.namespace, &key.name) {
+            if crate::objects::is_terminating(&object.metadata) {
+                deletion::do_plan_deletion(world, object, &mut plan);
             } else {
-                taking::do_plan_snapshot(world, held, &mut plan);
+                creation::do_plan_snapshot(world, object, &mut plan);
             }
         }
-        if let Some(held) = world.claims.get(&key.namespace, &key.name) {
-            protection::do_plan_source(world, held, &mut plan);
+        if let Some(object) = world.claims.get(&key.namespace, &key.name) {
+            protection::do_plan_source(world, object, &mut plan);
         }
         plan
     }
@@ -134,8 +138,8 @@ pub(crate) fn is_ready(snapshot: &VolumeSnapshot) -> bool {
 
 /// The name of a snapshot's content: the one that it was made for, or the one that is made for it.
 pub(crate) fn content_name(snapshot: &VolumeSnapshot) -> String {
-    let given = snapshot.spec.source.volume_snapshot_content_name.clone();
-    given.unwrap_or_else(|| format!("snapcontent-{}", uid(&snapshot.metadata)))
+    let pre_provisioned = snapshot.spec.source.volume_snapshot_content_name.clone();
+    pre_provisioned.unwrap_or_else(|| format!("snapcontent-{}", uid(&snapshot.metadata)))
 }
 
 /// The content of a snapshot, if it is there and says the same. One that somebody made may not know the uid yet.
@@ -144,12 +148,15 @@ pub(crate) fn content_of<'w>(
     snapshot: &VolumeSnapshot,
 ) -> Option<&'w VolumeSnapshotContent> {
     let content = world.snapshot_contents.get("", &content_name(snapshot))?;
-    let of = &content.spec.volume_snapshot_ref;
-    let same = |told: &Option<String>, own: &str| told.as_deref() == Some(own);
-    let is_its = same(&of.name, name(&snapshot.metadata))
-        && same(&of.namespace, namespace(&snapshot.metadata))
-        && of.uid.as_deref().is_none_or(|told| told.is_empty() || told == uid(&snapshot.metadata));
-    is_its.then_some(&**content)
+    let snapshot_ref = &content.spec.volume_snapshot_ref;
+    let same = |referenced: &Option<String>, expected: &str| referenced.as_deref() == Some(expected);
+    let refers_to_snapshot = same(&snapshot_ref.name, name(&snapshot.metadata))
+        && same(&snapshot_ref.namespace, namespace(&snapshot.metadata))
+        && snapshot_ref
+            .uid
+            .as_deref()
+            .is_none_or(|referenced| referenced.is_empty() || referenced == uid(&snapshot.metadata));
+    refers_to_snapshot.then_some(&**content)
 }
 
 /// Returns the content that a PVC may be restored from: both objects are ready and bound to each other by uid.

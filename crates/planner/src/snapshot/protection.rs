@@ -30,34 +30,34 @@ pub(crate) const FINALIZERS: [&str; 5] =
     [CLAIM_AS_SOURCE, CLAIM_CLONED, SNAPSHOT_AS_SOURCE, SNAPSHOT_BOUND, CONTENT_BOUND];
 
 /// The object's finalizers with these, if one of them is missing.
-pub(super) fn with_finalizers(meta: &ObjectMeta, wanted: &[&str]) -> Option<Value> {
+pub(super) fn with_finalizers(meta: &ObjectMeta, required: &[&str]) -> Option<Value> {
     let missing: Vec<&str> =
-        wanted.iter().copied().filter(|finalizer| !has_finalizer(meta, finalizer)).collect();
-    let held = meta.finalizers.iter().flatten().map(String::as_str);
-    (!missing.is_empty()).then(|| json!(held.chain(missing).collect::<Vec<_>>()))
+        required.iter().copied().filter(|finalizer| !has_finalizer(meta, finalizer)).collect();
+    let existing = meta.finalizers.iter().flatten().map(String::as_str);
+    (!missing.is_empty()).then(|| json!(existing.chain(missing).collect::<Vec<_>>()))
 }
 
 /// Protects a claim while a snapshot or another claim is made from it, and no longer.
 pub(super) fn do_plan_source(world: &World, claim: &PersistentVolumeClaim, plan: &mut Plan) {
-    let (home, own) = (namespace(&claim.metadata), name(&claim.metadata));
-    let is_going = is_terminating(&claim.metadata);
-    let is_snapshotted = world.snapshots.in_namespace(home).any(|snapshot| {
+    let (ns, claim_name) = (namespace(&claim.metadata), name(&claim.metadata));
+    let is_being_deleted = is_terminating(&claim.metadata);
+    let is_snapshotted = world.snapshots.in_namespace(ns).any(|snapshot| {
         // One that has begun may still be copied, even when it is being deleted. One that has not does not begin any
         // more when the claim is going.
-        let goes_on = !is_going && !is_terminating(&snapshot.metadata);
-        snapshot.spec.source.persistent_volume_claim_name.as_deref() == Some(own)
+        let can_start = !is_being_deleted && !is_terminating(&snapshot.metadata);
+        snapshot.spec.source.persistent_volume_claim_name.as_deref() == Some(claim_name)
             && !is_ready(snapshot)
-            && (goes_on || super::content_of(world, snapshot).is_some())
+            && (can_start || super::content_of(world, snapshot).is_some())
     });
-    let is_cloned = source::copies(world, claim).next().is_some();
+    let is_cloned = source::pending_clones(world, claim).next().is_some();
     for (finalizer, is_needed) in [(CLAIM_AS_SOURCE, is_snapshotted), (CLAIM_CLONED, is_cloned)] {
-        let is_there = has_finalizer(claim.metadata(), finalizer);
-        if is_there && !is_needed {
+        let is_present = has_finalizer(claim.metadata(), finalizer);
+        if is_present && !is_needed {
             // One at a time: each is guarded by the version before it.
             plan.actions.push(remove_finalizer(claim, finalizer));
             return;
         }
-        if !is_there && is_needed && !is_going && matching::is_bound(claim) {
+        if !is_present && is_needed && !is_being_deleted && matching::is_bound(claim) {
             let finalizers = with_finalizers(&claim.metadata, &[finalizer]);
             plan.actions.push(guarded_patch(claim, json!({"metadata": {"finalizers": finalizers}})));
             return;

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::MANAGED_BY;
-use super::content::snapshot_that_stays;
+use super::content::live_snapshot;
 use super::protection::CONTENT_BOUND;
 use super::types::VolumeSnapshotContent;
 use crate::node_restriction::is_worker;
@@ -20,34 +20,36 @@ pub struct SnapshotWork {
     /// The name of the snapshot on the disk.
     pub handle: String,
     /// What to do.
-    pub step: Step,
+    pub step: SnapshotStep,
 }
 
 /// What to do about a snapshot's data. All can be carried out again without harm.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Step {
+pub enum SnapshotStep {
     /// Copy this volume.
     Take {
         /// Its name.
         volume: String,
     },
     /// Somebody says that it is there: look.
-    Find,
+    Import,
     /// Delete it, and then write this.
     Delete {
         /// Lets the content go.
-        then: Box<Action>,
+        on_success: Box<Action>,
     },
 }
 
 /// What the node has to do now.
 pub fn plan<'w>(world: &'w World, node: &'w str) -> impl Iterator<Item = SnapshotWork> + 'w {
     let contents = world.snapshot_contents.iter().map(|content| &**content);
-    contents.filter(move |content| is_here(world, content, node)).filter_map(|content| next(world, content))
+    contents
+        .filter(move |content| is_managed_by_node(world, content, node))
+        .filter_map(|content| next_work(world, content))
 }
 
 /// Returns whether this node manages the content. A content without a node label is left to the servers.
-pub(crate) fn is_here(world: &World, content: &VolumeSnapshotContent, node: &str) -> bool {
+pub(crate) fn is_managed_by_node(world: &World, content: &VolumeSnapshotContent, node: &str) -> bool {
     content.spec.driver == PROVISIONER
         && match label(&content.metadata, MANAGED_BY) {
             Some(manager) => manager == node,
@@ -57,31 +59,33 @@ pub(crate) fn is_here(world: &World, content: &VolumeSnapshotContent, node: &str
 
 /// The name on the disk: the one that it has or was said to have, or the one that it gets.
 pub(crate) fn handle(content: &VolumeSnapshotContent) -> String {
-    let told = content.status.as_ref().and_then(|status| status.snapshot_handle.clone());
+    let recorded = content.status.as_ref().and_then(|status| status.snapshot_handle.clone());
     let uid = content.spec.volume_snapshot_ref.uid.as_deref().unwrap_or_default();
-    told.or_else(|| content.spec.source.snapshot_handle.clone()).unwrap_or_else(|| format!("snapshot-{uid}"))
+    recorded
+        .or_else(|| content.spec.source.snapshot_handle.clone())
+        .unwrap_or_else(|| format!("snapshot-{uid}"))
 }
 
-fn next(world: &World, content: &VolumeSnapshotContent) -> Option<SnapshotWork> {
+fn next_work(world: &World, content: &VolumeSnapshotContent) -> Option<SnapshotWork> {
     let work = |step| Some(SnapshotWork { content: object_ref(content), handle: handle(content), step });
     if is_terminating(&content.metadata) {
-        let is_last = content.spec.deletion_policy == "Delete"
+        let should_delete = content.spec.deletion_policy == "Delete"
             && has_finalizer(&content.metadata, CONTENT_BOUND)
-            && snapshot_that_stays(world, content).is_none();
-        let then = Box::new(remove_finalizer(content, CONTENT_BOUND));
-        return is_last.then(|| work(Step::Delete { then })).flatten();
+            && live_snapshot(world, content).is_none();
+        let on_success = Box::new(remove_finalizer(content, CONTENT_BOUND));
+        return should_delete.then(|| work(SnapshotStep::Delete { on_success })).flatten();
     }
     if super::is_content_ready(content) || super::unbound_source(world, content).is_some() {
         return None;
     }
     match &content.spec.source.volume_handle {
-        Some(volume) => work(Step::Take { volume: volume.clone() }),
-        None => work(Step::Find),
+        Some(volume) => work(SnapshotStep::Take { volume: volume.clone() }),
+        None => work(SnapshotStep::Import),
     }
 }
 
 /// Says that the data is there and whole.
-pub fn ready(content: &VolumeSnapshotContent, taken_at: i64, restore_size: i64) -> Action {
+pub fn mark_ready(content: &VolumeSnapshotContent, taken_at: i64, restore_size: i64) -> Action {
     status_patch(
         content,
         &json!({
@@ -92,10 +96,10 @@ pub fn ready(content: &VolumeSnapshotContent, taken_at: i64, restore_size: i64) 
 }
 
 /// Says why it is not; nothing when it says so already.
-pub fn failed(content: &VolumeSnapshotContent, time: &str, message: &str) -> Option<Action> {
+pub fn mark_failed(content: &VolumeSnapshotContent, time: &str, message: &str) -> Option<Action> {
     let status = content.status.clone().unwrap_or_default();
-    let told = status.error.and_then(|error| error.message);
+    let recorded = status.error.and_then(|error| error.message);
     let error: Value = json!({"time": time, "message": message});
-    (told.as_deref() != Some(message))
+    (recorded.as_deref() != Some(message))
         .then(|| status_patch(content, &json!({"readyToUse": false, "error": error})))
 }

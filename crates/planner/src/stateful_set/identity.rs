@@ -17,7 +17,7 @@ pub const POD_INDEX_LABEL: &str = "apps.kubernetes.io/pod-index";
 pub const REVISION_LABEL: &str = "controller-revision-hash";
 
 /// What a label's value can hold, in bytes.
-const LABEL_VALUE_MAX: usize = 63;
+const MAX_LABEL_VALUE_LEN: usize = 63;
 
 /// The name of the pod with this ordinal.
 pub fn pod_name(set: &StatefulSet, ordinal: i64) -> String {
@@ -27,14 +27,14 @@ pub fn pod_name(set: &StatefulSet, ordinal: i64) -> String {
 /// The set's name and the ordinal that a pod's name tells of. `None` for names that no set gives (`web-01`).
 pub fn parent_and_ordinal(pod_name: &str) -> Option<(&str, i64)> {
     let (parent, digits) = pod_name.rsplit_once('-')?;
-    let ordinal = as_ordinal(digits)?;
+    let ordinal = parse_ordinal(digits)?;
     (!parent.is_empty()).then_some((parent, ordinal))
 }
 
 /// The number that is written like this, without a sign or leading zeros.
-fn as_ordinal(digits: &str) -> Option<i64> {
-    let is_plain = digits == "0" || !digits.starts_with('0');
-    if is_plain && digits.bytes().all(|byte| byte.is_ascii_digit()) { digits.parse().ok() } else { None }
+fn parse_ordinal(digits: &str) -> Option<i64> {
+    let is_canonical = digits == "0" || !digits.starts_with('0');
+    if is_canonical && digits.bytes().all(|byte| byte.is_ascii_digit()) { digits.parse().ok() } else { None }
 }
 
 /// The ordinal of a pod that the set could have made, by its name.
@@ -50,7 +50,7 @@ pub(super) fn is_owned(set: &StatefulSet, meta: &ObjectMeta) -> bool {
 
 /// The value of the revision label: the revision's name, or its hash alone where the name does not fit.
 pub fn revision_label(revision: &str) -> &str {
-    if revision.len() <= LABEL_VALUE_MAX {
+    if revision.len() <= MAX_LABEL_VALUE_LEN {
         return revision;
     }
     revision.rsplit_once('-').map_or(revision, |(_, hash)| hash)
@@ -93,7 +93,7 @@ pub(super) fn new_pod(set: &StatefulSet, template: &PodTemplateSpec, revision: &
 pub(crate) fn identity_matches(pod: &Pod, ordinal: i64) -> bool {
     let meta = &pod.metadata;
     label(meta, POD_NAME_LABEL) == meta.name.as_deref()
-        && label(meta, POD_INDEX_LABEL).and_then(as_ordinal) == Some(ordinal)
+        && label(meta, POD_INDEX_LABEL).and_then(parse_ordinal) == Some(ordinal)
 }
 
 /// Puts the labels right that name the pod.
@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_names_that_a_set_gives_tell_an_ordinal() {
+    fn ordinal_is_parsed_only_from_canonical_pod_names() {
         let check =
             |name: &str, expect: Option<(&str, i64)>| assert_eq!(parent_and_ordinal(name), expect, "{name}");
         check("web-0", Some(("web", 0)));

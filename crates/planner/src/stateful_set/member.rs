@@ -1,13 +1,13 @@
 //! A pod of a set, and what a plan asks of it.
 //!
-//! What a pod says by itself is read when it changes (`pods::facts`); here is what it means now, for this set.
+//! What a pod says by itself is read when it changes (`pods::cached_fields`); here is what it means now, for this set.
 
 use std::ops::Deref;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 
-use super::snapshot::Claimed;
+use super::snapshot::ClaimedPod;
 
 /// A pod that the set manages and may keep.
 #[derive(Clone, Copy)]
@@ -33,25 +33,30 @@ pub(super) struct Member<'w> {
 }
 
 impl<'w> Member<'w> {
-    /// The pod as it is `now`, where `newest` is the label of the set's newest revision.
-    pub(super) fn new(claimed: &Claimed<'w>, newest: &str, min_ready_seconds: i32, now: Timestamp) -> Self {
-        let facts = claimed.facts;
+    /// The pod as it is `now`, where `update_revision` is the label of the set's newest revision.
+    pub(super) fn new(
+        claimed: &ClaimedPod<'w>,
+        update_revision: &str,
+        min_ready_seconds: i32,
+        now: Timestamp,
+    ) -> Self {
+        let cached_fields = claimed.cached_fields;
         Self {
             pod: claimed.pod,
             ordinal: claimed.ordinal,
             revision: claimed.revision,
-            is_outdated: claimed.revision != newest,
-            identity_matches: facts.identity_matches,
-            is_terminal: facts.is_terminal,
-            is_terminating: facts.is_terminating,
-            is_running_and_ready: facts.is_running_and_ready(),
-            available_in: facts.available_in(min_ready_seconds, now),
+            is_outdated: claimed.revision != update_revision,
+            identity_matches: cached_fields.identity_matches,
+            is_terminal: cached_fields.is_terminal,
+            is_terminating: cached_fields.is_terminating,
+            is_running_and_ready: cached_fields.is_running_and_ready(),
+            available_in: cached_fields.available_in(min_ready_seconds, now),
         }
     }
 
     /// Whether it has been Ready for long enough, be it to stay or not.
     pub(super) fn has_become_available(&self) -> bool {
-        self.available_in.is_some_and(|rest| rest.is_zero())
+        self.available_in.is_some_and(|remaining| remaining.is_zero())
     }
 
     /// Whether it counts as available and is there to stay.

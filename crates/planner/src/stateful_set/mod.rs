@@ -5,7 +5,7 @@
 //! for; whatever must come after an answer from the API is left to the next plan.
 
 mod conditions;
-mod growth;
+mod expansion;
 mod identity;
 mod member;
 mod ordinals;
@@ -33,8 +33,8 @@ pub use storage::{claim_name, claim_names, claim_templates};
 use crate::conditions::requeue_for_deadline;
 use crate::controller_ref::{adopt, release};
 use crate::objects::{annotation, controller_of, is_terminating, name};
-use crate::plan::{Plan, Refusal, deleted_since};
-use crate::pods::{stuck, unready_since, unschedulable_rest};
+use crate::plan::{Plan, RejectedWrite, deletion_requested_at};
+use crate::pods::{stuck_reason, unready_since, unschedulable_grace_remaining};
 use crate::world::{Key, KindName, Object, World};
 use crate::{Planner, check};
 use member::Member;
@@ -53,9 +53,9 @@ pub mod reasons {
     /// A claim is being deleted: a pod that mounts it is made once it is gone.
     pub const CLAIM_TERMINATING: &str = "ClaimTerminating";
     /// A claim grows to what its template says; the next one does after it.
-    pub const CLAIM_GROWING: &str = "ClaimGrowing";
+    pub const CLAIM_EXPANDING: &str = "ClaimGrowing";
     /// A claim is smaller than its template says, and its class lets no claim grow.
-    pub const CLAIM_CANNOT_GROW: &str = "ClaimCannotGrow";
+    pub const CLAIM_CANNOT_EXPAND: &str = "ClaimCannotGrow";
     /// A pod that the set does not manage has the name that the set's pod needs.
     pub const NAME_HELD_BY_FOREIGN_POD: &str = "NameHeldByForeignPod";
     /// A scale-down waits for a pod that stays and is not available.
@@ -97,38 +97,44 @@ impl Planner for StatefulSetPlanner {
         let ns = crate::objects::namespace(meta);
         let owner = controller_of(meta).filter(|o| o.kind == "StatefulSet").map(|o| Key::new(ns, &o.name));
         match object {
-            Object::StatefulSet(set) => vec![Key::of(&set.metadata)],
+            Object::StatefulSet(set) => vec![Key::from_meta(&set.metadata)],
             Object::Pod(_) => {
                 let mut keys: Vec<Key> = owner.into_iter().collect();
                 keys.extend(snapshot::set_of_pod_name(ns, name(meta)).filter(|key| !keys.contains(key)));
                 keys.retain(|key| world.stateful_sets.get(&key.namespace, &key.name).is_some());
                 keys
             }
-            Object::PersistentVolumeClaim(_) => sets_of_claim(world, ns, name(meta)),
+            Object::PersistentVolumeClaim(_) => stateful_sets_for_claim(world, ns, name(meta)),
             Object::StorageClass(_) => {
-                let growable =
+                let with_claims =
                     world.stateful_sets.iter().filter(|set| !storage::claim_templates(set).is_empty());
-                growable.map(|set| Key::of(&set.metadata)).collect()
+                with_claims.map(|set| Key::from_meta(&set.metadata)).collect()
             }
             Object::ControllerRevision(_) => owner.into_iter().collect(),
             Object::Namespace(_) => {
-                world.stateful_sets.in_namespace(name(meta)).map(|s| Key::of(&s.metadata)).collect()
+                world.stateful_sets.in_namespace(name(meta)).map(|s| Key::from_meta(&s.metadata)).collect()
             }
             _ => Vec::new(),
         }
     }
 
     fn plan(&self, world: &World, key: &Key, now: Timestamp) -> Plan {
-        let Some(snapshot) = Snapshot::of(world, key) else { return Plan::default() };
+        let Some(snapshot) = Snapshot::for_key(world, key) else { return Plan::default() };
         let plan = plan_set(world, &snapshot, None, now);
         debug_assert_eq!(check::violations(world, key, &plan, now), Vec::<String>::new());
         plan
     }
 
     /// The status, which the failure may have kept from being written, with what the API said.
-    fn plan_after(&self, refusal: &Refusal, world: &World, key: &Key, now: Timestamp) -> Plan {
-        let Some(snapshot) = Snapshot::of(world, key) else { return Plan::default() };
-        plan_set(world, &snapshot, Some(refusal), now).into_status()
+    fn plan_after_rejection(
+        &self,
+        rejection: &RejectedWrite,
+        world: &World,
+        key: &Key,
+        now: Timestamp,
+    ) -> Plan {
+        let Some(snapshot) = Snapshot::for_key(world, key) else { return Plan::default() };
+        plan_set(world, &snapshot, Some(rejection), now).into_status()
     }
 
     fn violations(&self, world: &World, key: &Key, plan: &Plan, now: Timestamp) -> Vec<String> {
@@ -137,9 +143,11 @@ impl Planner for StatefulSetPlanner {
 }
 
 /// The sets whose claims have names like this one.
-pub(crate) fn sets_of_claim(world: &World, ns: &str, claim: &str) -> Vec<Key> {
+pub(crate) fn stateful_sets_for_claim(world: &World, ns: &str, claim: &str) -> Vec<Key> {
     let sets = world.stateful_sets.in_namespace(ns);
-    sets.filter(|set| ordinal_of_claim(set, claim).is_some()).map(|set| Key::of(&set.metadata)).collect()
+    sets.filter(|set| ordinal_of_claim(set, claim).is_some())
+        .map(|set| Key::from_meta(&set.metadata))
+        .collect()
 }
 
 /// One identity and the pod that has it now.
@@ -157,7 +165,7 @@ impl Replica<'_> {
 }
 
 /// A snapshot, sorted.
-struct View<'s, 'w> {
+struct SetView<'s, 'w> {
     snapshot: &'s Snapshot<'w>,
     revisions: &'s Revisions<'w>,
     now: Timestamp,
@@ -166,21 +174,25 @@ struct View<'s, 'w> {
     members: Vec<Member<'w>>,
     /// The wanted ordinals.
     ordinals: Ordinals,
-    /// The wanted replicas, upward: those that have a pod, and of those that have none the first
-    /// [`scale::BURST`].
+    /// The wanted replicas, upward: those that have a pod, and of those that have none the first [`scale::MAX_BURST`].
     replicas: Vec<Replica<'w>>,
     /// Owned pods outside the wanted ordinals, downward.
     condemned: Vec<Replica<'w>>,
 }
 
-/// What to do about a set; `refusal`: what the API had against the last plan.
-fn plan_set(world: &World, snapshot: &Snapshot<'_>, refusal: Option<&Refusal>, now: Timestamp) -> Plan {
+/// What to do about a set; `rejection`: what the API had against the last plan.
+fn plan_set(
+    world: &World,
+    snapshot: &Snapshot<'_>,
+    rejection: Option<&RejectedWrite>,
+    now: Timestamp,
+) -> Plan {
     let mut plan = Plan::default();
     if !snapshot.is_terminating && do_plan_adoption(snapshot, &mut plan) {
         return plan;
     }
     let revisions = revisions::do_plan_revisions(snapshot, &mut plan);
-    let view = View::new(snapshot, &revisions, now);
+    let view = SetView::new(snapshot, &revisions, now);
     if snapshot.is_terminating {
         let message =
             "it is being deleted: its pods go with it, and its PVCs only where the retention policy says so"
@@ -195,10 +207,10 @@ fn plan_set(world: &World, snapshot: &Snapshot<'_>, refusal: Option<&Refusal>, n
             view.wait_for_survivors(&mut plan);
         }
         rolling_update::do_plan_update(&view, &mut plan);
-        growth::do_plan_growth(&view, world, &mut plan);
+        expansion::do_plan_expansion(&view, world, &mut plan);
         revisions::do_plan_history(snapshot, &revisions, &mut plan);
     }
-    status::do_plan_status(&view, refusal, &mut plan);
+    status::do_plan_status(&view, rejection, &mut plan);
     view.requeue_for_pods(&mut plan);
     requeue_for_deadline(now, &mut plan);
     // A pod needs its revision, and in order it needs its claims; otherwise one failure need not stop the rest.
@@ -209,39 +221,43 @@ fn plan_set(world: &World, snapshot: &Snapshot<'_>, refusal: Option<&Refusal>, n
 
 /// Notes that the set waits for a pod: since it is not Ready, or is being deleted.
 fn wait_for_pod(set: &StatefulSet, pod: &Pod, reason: &'static str, message: String, plan: &mut Plan) {
-    let since = deleted_since(&pod.metadata).or_else(|| unready_since(pod));
+    let since = deletion_requested_at(&pod.metadata).or_else(|| unready_since(pod));
     plan.wait_since(since, set, pod, reason, message);
 }
 
 /// Takes orphans and lets strays go (`PodControllerRefManager`). `true`: plan again when that is done.
 fn do_plan_adoption(snapshot: &Snapshot<'_>, plan: &mut Plan) -> bool {
     let set = snapshot.set;
-    let strays = snapshot.strays.iter().filter(|pod| !is_terminating(&pod.metadata));
-    plan.actions.extend(strays.map(|stray| release(set, *stray)));
+    let to_release = snapshot.pods_to_release.iter().filter(|pod| !is_terminating(&pod.metadata));
+    plan.actions.extend(to_release.map(|pod| release(set, *pod)));
     plan.actions.extend(snapshot.orphans.iter().map(|orphan| adopt(set, *orphan)));
     plan.actions.extend(snapshot.orphan_revisions.iter().map(|orphan| adopt(set, *orphan)));
     plan.independent = true;
     !plan.actions.is_empty()
 }
 
-impl<'s, 'w> View<'s, 'w> {
+impl<'s, 'w> SetView<'s, 'w> {
     fn new(snapshot: &'s Snapshot<'w>, revisions: &'s Revisions<'w>, now: Timestamp) -> Self {
         let set: &'w StatefulSet = snapshot.set;
-        let ordinals = Ordinals::of(set);
+        let ordinals = Ordinals::for_set(set);
         let min_ready_seconds = set.spec.as_ref().and_then(|spec| spec.min_ready_seconds).unwrap_or(0);
-        let newest = revision_label(revisions.update_name());
-        let members: Vec<Member<'w>> =
-            snapshot.pods.iter().map(|pod| Member::new(pod, newest, min_ready_seconds, now)).collect();
+        let update_revision = revision_label(revisions.update_name());
+        let members: Vec<Member<'w>> = snapshot
+            .pods
+            .iter()
+            .map(|pod| Member::new(pod, update_revision, min_ready_seconds, now))
+            .collect();
         let (mut replicas, mut condemned) = (Vec::with_capacity(members.len()), Vec::new());
         for member in &members {
-            let place = if ordinals.contains(member.ordinal) { &mut replicas } else { &mut condemned };
-            place.push(Replica { set, ordinal: member.ordinal, pod: Some(*member) });
+            let bucket = if ordinals.contains(member.ordinal) { &mut replicas } else { &mut condemned };
+            bucket.push(Replica { set, ordinal: member.ordinal, pod: Some(*member) });
         }
-        let is_there = |ordinal: &i64| replicas.binary_search_by_key(ordinal, |held| held.ordinal).is_ok();
+        let has_pod =
+            |ordinal: &i64| replicas.binary_search_by_key(ordinal, |replica| replica.ordinal).is_ok();
         // All that are there are wanted: with as many as that, none is missing.
         let missing = usize::try_from(ordinals.count()).unwrap_or(usize::MAX) - replicas.len();
         let missing: Vec<i64> =
-            ordinals.iter().filter(|o| !is_there(o)).take(missing.min(scale::BURST)).collect();
+            ordinals.iter().filter(|o| !has_pod(o)).take(missing.min(scale::MAX_BURST)).collect();
         replicas.extend(missing.into_iter().map(|ordinal| Replica { set, ordinal, pod: None }));
         // Two stretches that are in order by themselves: the stable sort sees that.
         replicas.sort_by_key(|replica| replica.ordinal);
@@ -284,8 +300,8 @@ impl<'s, 'w> View<'s, 'w> {
     /// Whether a condemned pod may be deleted now: a healthy one always, and one that will never be healthy again
     /// by itself; another unhealthy one only when it is the lowest of all (upstream lets two that have failed wait
     /// for each other for ever).
-    fn may_go(&self, pod: &Member<'_>) -> bool {
-        if pod.is_terminal || stuck(pod, self.now).is_some() {
+    fn can_delete_condemned(&self, pod: &Member<'_>) -> bool {
+        if pod.is_terminal || stuck_reason(pod, self.now).is_some() {
             return true;
         }
         let all = self.replicas.iter().chain(self.condemned.iter().rev());
@@ -294,7 +310,7 @@ impl<'s, 'w> View<'s, 'w> {
     }
 
     /// Who waits for the replica at `index`: the next pod to be made, or else the set.
-    fn what_waits(&self, index: usize) -> String {
+    fn waiter_name(&self, index: usize) -> String {
         let mut after = self.replicas.iter().skip(index + 1);
         let next = if self.is_ordered() { after.find(|replica| replica.pod.is_none()) } else { None };
         next.map_or_else(|| format!("statefulset/{}", name(&self.snapshot.set.metadata)), Replica::name)
@@ -315,9 +331,10 @@ impl<'s, 'w> View<'s, 'w> {
     fn requeue_for_pods(&self, plan: &mut Plan) {
         for pod in &self.members {
             // One that is Ready has a node.
-            let refused = if pod.is_running_and_ready { None } else { unschedulable_rest(pod, self.now) };
-            let rests = pod.available_in.into_iter().chain(refused);
-            rests.filter(SignedDuration::is_positive).for_each(|rest| plan.requeue(rest));
+            let until_stuck =
+                if pod.is_running_and_ready { None } else { unschedulable_grace_remaining(pod, self.now) };
+            let delays = pod.available_in.into_iter().chain(until_stuck);
+            delays.filter(SignedDuration::is_positive).for_each(|delay| plan.requeue(delay));
         }
     }
 }

@@ -17,7 +17,7 @@ pub struct Ordinals {
 impl Ordinals {
     /// What the set's spec and annotations ask for. A reservation that cannot be read reserves nothing: the
     /// API lets none in.
-    pub fn of(set: &StatefulSet) -> Self {
+    pub fn for_set(set: &StatefulSet) -> Self {
         let start = start_ordinal(set);
         let reserved = annotation(&set.metadata, RESERVE_ORDINALS).map(ReservedOrdinals::parse);
         let reserved = reserved.and_then(Result::ok).unwrap_or_default();

@@ -44,46 +44,47 @@ pub(super) fn do_plan_revisions<'w>(snapshot: &Snapshot<'w>, plan: &mut Plan) ->
     let status = snapshot.set.status.as_ref();
     let mut collision_count = status.and_then(|s| s.collision_count).unwrap_or(0);
     let mut is_new = false;
-    let update = match unchanged(snapshot)
-        .or_else(|| history::equal(&snapshot.revisions, &set_template(snapshot.set)))
+    let update = match revision_if_spec_unchanged(snapshot)
+        .or_else(|| history::find_equal(&snapshot.revisions, &set_template(snapshot.set)))
     {
-        Some(found) => reuse(snapshot, found, plan),
+        Some(existing) => reuse_revision(snapshot, existing, plan),
         None => {
-            let made = new_revision(snapshot, &mut collision_count);
+            let created = new_revision(snapshot, &mut collision_count);
             // Nothing new for what is being deleted: the garbage collector would take it at once.
             is_new = !snapshot.is_terminating;
-            plan.actions.extend(is_new.then(|| Action::Create(to_value(&made))));
-            Cow::Owned(made)
+            plan.actions.extend(is_new.then(|| Action::Create(to_value(&created))));
+            Cow::Owned(created)
         }
     };
     let current = status
         .and_then(|s| s.current_revision.as_deref())
-        .and_then(|wanted| snapshot.revisions.iter().find(|r| name(&r.metadata) == wanted))
-        .map_or_else(|| update.clone(), |found| Cow::Borrowed(found));
+        .and_then(|current_name| snapshot.revisions.iter().find(|r| name(&r.metadata) == current_name))
+        .map_or_else(|| update.clone(), |existing| Cow::Borrowed(existing));
     Revisions { current, update, collision_count, is_new }
 }
 
 /// The update revision of old, when nobody has touched the spec since: then the template means what it meant,
 /// even if a newer release wrote defaults into it.
-fn unchanged<'w>(snapshot: &Snapshot<'w>) -> Option<&'w ControllerRevision> {
+fn revision_if_spec_unchanged<'w>(snapshot: &Snapshot<'w>) -> Option<&'w ControllerRevision> {
     let status = snapshot.set.status.as_ref()?;
     if snapshot.set.metadata.generation.is_none()
         || status.observed_generation != snapshot.set.metadata.generation
     {
         return None;
     }
-    let known = status.update_revision.as_deref()?;
-    snapshot.revisions.iter().copied().find(|r| name(&r.metadata) == known)
+    let update_name = status.update_revision.as_deref()?;
+    snapshot.revisions.iter().copied().find(|r| name(&r.metadata) == update_name)
 }
 
 /// Takes a revision up again; one that is not the newest becomes it (a rollback).
-fn reuse<'w>(
+fn reuse_revision<'w>(
     snapshot: &Snapshot<'w>,
-    found: &'w ControllerRevision,
+    existing: &'w ControllerRevision,
     plan: &mut Plan,
 ) -> Cow<'w, ControllerRevision> {
-    plan.actions.extend(history::renumber(&snapshot.revisions, found).filter(|_| !snapshot.is_terminating));
-    Cow::Borrowed(found)
+    plan.actions
+        .extend(history::renumber(&snapshot.revisions, existing).filter(|_| !snapshot.is_terminating));
+    Cow::Borrowed(existing)
 }
 
 fn set_template(set: &StatefulSet) -> PodTemplateSpec {
@@ -93,8 +94,8 @@ fn set_template(set: &StatefulSet) -> PodTemplateSpec {
 /// A revision of the set's template.
 fn new_revision(snapshot: &Snapshot<'_>, collision_count: &mut i32) -> ControllerRevision {
     let (set, template) = (snapshot.set, set_template(snapshot.set));
-    let (own, all) = (&snapshot.revisions, snapshot.all_revisions);
-    history::new_revision(set, &template, own, all, HASH_LABEL, collision_count)
+    let (owned, all) = (&snapshot.revisions, snapshot.all_revisions);
+    history::new_revision(set, &template, owned, all, HASH_LABEL, collision_count)
 }
 
 /// Cuts the history to its limit. What is current, wanted or carried by a pod stays.

@@ -7,84 +7,85 @@ use k8s_openapi::api::core::v1::Pod;
 use super::member::Member;
 use super::scale::do_plan_deletion;
 use super::storage::{claim_templates, storage_matches};
-use super::{Replica, View, reasons, wait_for_pod};
-use crate::numbers::{Rounded, share};
+use super::{Replica, SetView, reasons, wait_for_pod};
+use crate::numbers::{Rounding, scaled_value};
 use crate::plan::Plan;
-use crate::pods::stuck;
+use crate::pods::stuck_reason;
 
 /// Plans the next step of an update.
-pub(super) fn do_plan_update(view: &View<'_, '_>, plan: &mut Plan) {
+pub(super) fn do_plan_update(view: &SetView<'_, '_>, plan: &mut Plan) {
     let scaled = view.has_scaled();
     let unavailable = view.ordinals.count() - view.available_count();
     let mut budget = max_unavailable(view) - unavailable;
-    let (needs_replacement, mut first_held) = (needs_replacement(view), None);
+    let (needs_replacement, mut first_blocked) = (needs_replacement(view), None);
     for replica in view.replicas.iter().rev() {
         let Some(pod) = &replica.pod else { continue };
         if pod.is_terminating || pod.is_terminal || !needs_replacement(pod) {
             continue;
         }
         if !pod.is_healthy() {
-            if goes_first(view, pod) {
+            if can_replace_unhealthy(view, pod) {
                 do_plan_deletion(view, pod, plan);
             }
         } else if scaled && budget > 0 {
             budget -= 1;
             do_plan_deletion(view, pod, plan);
         } else {
-            first_held = first_held.or(Some(replica));
+            first_blocked = first_blocked.or(Some(replica));
         }
     }
-    if let Some(replica) = first_held {
-        wait_for_others(view, replica, plan);
+    if let Some(replica) = first_blocked {
+        wait_for_unavailable_pod(view, replica, plan);
     }
-    wait_for_somebody(view, plan);
+    wait_for_user_action(view, plan);
 }
 
 /// An outdated pod that is of no use now costs nothing. One that is Ready is of use, though it may not count as
 /// available yet. In order only one that is stuck may go: others may depend on one that merely is not Ready yet.
-fn goes_first(view: &View<'_, '_>, pod: &Pod) -> bool {
-    !view.is_ordered() || stuck(pod, view.now).is_some()
+fn can_replace_unhealthy(view: &SetView<'_, '_>, pod: &Pod) -> bool {
+    !view.is_ordered() || stuck_reason(pod, view.now).is_some()
 }
 
 /// Tells pods that are to be replaced. What the set says is read once, for however many there are.
-fn needs_replacement(view: &View<'_, '_>) -> impl Fn(&Member<'_>) -> bool {
+fn needs_replacement(view: &SetView<'_, '_>) -> impl Fn(&Member<'_>) -> bool {
     let set = view.snapshot.set;
-    let is_updated = view.is_rolling_update() && !view.is_paused();
+    let is_update_enabled = view.is_rolling_update() && !view.is_paused();
     let (partition, has_claims) = (view.partition().unwrap_or(0), !claim_templates(set).is_empty());
     move |pod| {
-        (pod.is_outdated && is_updated && view.rank(pod.ordinal) >= partition)
+        (pod.is_outdated && is_update_enabled && view.rank(pod.ordinal) >= partition)
             || (has_claims && !storage_matches(set, pod.ordinal, pod))
     }
 }
 
 /// How many replicas may be unavailable: a percentage is rounded down, and never below 1.
-fn max_unavailable(view: &View<'_, '_>) -> i64 {
+fn max_unavailable(view: &SetView<'_, '_>) -> i64 {
     let strategy = view.snapshot.set.spec.as_ref().and_then(|spec| spec.update_strategy.as_ref());
-    let wanted = strategy.and_then(|s| s.rolling_update.as_ref()?.max_unavailable.as_ref());
-    let share = wanted.and_then(|wanted| share(wanted, view.ordinals.count(), Rounded::Down));
-    share.unwrap_or(1).max(1)
+    let configured = strategy.and_then(|s| s.rolling_update.as_ref()?.max_unavailable.as_ref());
+    let limit =
+        configured.and_then(|configured| scaled_value(configured, view.ordinals.count(), Rounding::Down));
+    limit.unwrap_or(1).max(1)
 }
 
 /// Says for which pod an update waits.
-fn wait_for_others(view: &View<'_, '_>, held: &Replica<'_>, plan: &mut Plan) {
+fn wait_for_unavailable_pod(view: &SetView<'_, '_>, blocked: &Replica<'_>, plan: &mut Plan) {
     let set = view.snapshot.set;
-    let obstacle = view
+    let blocker = view
         .replicas
         .iter()
         .rev()
         .filter_map(|replica| replica.pod)
         .find(|pod| !pod.is_available())
         .or_else(|| view.condemned.iter().find_map(|replica| replica.pod));
-    if let Some(pod) = obstacle {
+    if let Some(pod) = blocker {
         let name = crate::objects::name(&pod.metadata);
-        let whose = if pod.ordinal == held.ordinal { "it" } else { name };
-        let message = format!("{} is updated once {whose} is available", held.name());
+        let blocker_name = if pod.ordinal == blocked.ordinal { "it" } else { name };
+        let message = format!("{} is updated once {blocker_name} is available", blocked.name());
         wait_for_pod(set, &pod, reasons::UPDATE_WAITS_FOR_READY, message, plan);
     }
 }
 
 /// Says what is left for somebody to do: lower the partition, or delete pods.
-fn wait_for_somebody(view: &View<'_, '_>, plan: &mut Plan) {
+fn wait_for_user_action(view: &SetView<'_, '_>, plan: &mut Plan) {
     let set = view.snapshot.set;
     let outdated =
         view.replicas.iter().filter(|r| r.pod.is_some_and(|pod| !pod.is_terminating && pod.is_outdated));
@@ -111,17 +112,17 @@ fn wait_for_somebody(view: &View<'_, '_>, plan: &mut Plan) {
     }
     let partition = view.partition().unwrap_or(0);
     // From the lowest upward: the first that is not held ends it.
-    let held = outdated.take_while(|r| view.rank(r.ordinal) < partition).count();
-    if held > 0 {
+    let blocked = outdated.take_while(|r| view.rank(r.ordinal) < partition).count();
+    if blocked > 0 {
         let message = format!(
-            "the partition ({partition}) keeps {held} of {count} pods at their revision; lower \
+            "the partition ({partition}) keeps {blocked} of {count} pods at their revision; lower \
              spec.updateStrategy.rollingUpdate.partition to update them"
         );
         plan.wait(set, set, reasons::PARTITION_HOLDS, message);
     }
 }
 
-impl View<'_, '_> {
+impl SetView<'_, '_> {
     /// How many of the wanted replicas are available.
     pub(super) fn available_count(&self) -> i64 {
         let pods = self.replicas.iter().filter_map(|replica| replica.pod);

@@ -4,25 +4,25 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, PodTemplateSpec};
 
 use super::identity::{new_pod, repair_identity, revision_label};
 use super::member::Member;
-use super::storage::{self, Blocked, Retention};
-use super::{Replica, View, reasons, wait_for_pod};
+use super::storage::{self, BlockingClaim, Retention};
+use super::{Replica, SetView, reasons, wait_for_pod};
 use crate::objects::{delete, is_terminating, name, namespace};
 use crate::plan::{Action, EventType, Plan};
 use crate::pods::phase;
 use crate::world::{object_ref, to_value};
 
 /// How many pods one plan makes or deletes at most; the next plan goes on from there.
-pub(super) const BURST: usize = 500;
+pub(super) const MAX_BURST: usize = 500;
 
 /// Walks the wanted ordinals upward. Says whether the way is free for what comes after: every replica is
 /// available, or nobody asked for order.
-pub(super) fn do_plan_replicas(view: &View<'_, '_>, plan: &mut Plan) -> bool {
+pub(super) fn do_plan_replicas(view: &SetView<'_, '_>, plan: &mut Plan) -> bool {
     for (index, replica) in view.replicas.iter().enumerate() {
-        let goes_on = match &replica.pod {
+        let can_continue = match &replica.pod {
             None => do_plan_creation(view, replica, plan),
             Some(pod) => do_plan_pod(view, index, replica, pod, plan),
         };
-        if !goes_on && view.is_ordered() {
+        if !can_continue && view.is_ordered() {
             return false;
         }
     }
@@ -30,53 +30,58 @@ pub(super) fn do_plan_replicas(view: &View<'_, '_>, plan: &mut Plan) -> bool {
 }
 
 /// Makes a missing pod, claims first. `false`: others wait for it.
-fn do_plan_creation(view: &View<'_, '_>, replica: &Replica<'_>, plan: &mut Plan) -> bool {
+fn do_plan_creation(view: &SetView<'_, '_>, replica: &Replica<'_>, plan: &mut Plan) -> bool {
     let set = view.snapshot.set;
     let pod_name = replica.name();
-    if let Some(holder) = view.snapshot.foreign_holder(&pod_name) {
-        let message = if is_terminating(&holder.metadata) {
+    if let Some(conflicting_pod) = view.snapshot.conflicting_pod(&pod_name) {
+        let message = if is_terminating(&conflicting_pod.metadata) {
             format!("{pod_name} is made once the pod of that name is gone, which is terminating")
         } else {
             format!("{pod_name} cannot be made: a pod of that name exists and is not the set's; delete it")
         };
-        plan.wait(set, holder, reasons::NAME_HELD_BY_FOREIGN_POD, message);
+        plan.wait(set, conflicting_pod, reasons::NAME_HELD_BY_FOREIGN_POD, message);
         return false;
     }
     if let Some(blocked) = storage::blocking_claim(set, replica.ordinal, view.snapshot.claims) {
-        let (claim, why) = match blocked {
-            Blocked::Terminating(claim) => (claim, "is being deleted"),
-            Blocked::Stale(claim) => (claim, "goes with its last pod"),
+        let (claim, cause) = match blocked {
+            BlockingClaim::Terminating(claim) => (claim, "is being deleted"),
+            BlockingClaim::Stale(claim) => (claim, "goes with its last pod"),
         };
         let message =
-            format!("{pod_name} is made once its old PVC {} is gone, which {why}", name(&claim.metadata));
+            format!("{pod_name} is made once its old PVC {} is gone, which {cause}", name(&claim.metadata));
         plan.wait(set, claim, reasons::CLAIM_TERMINATING, message);
         return false;
     }
     create_missing_claims(view, replica, plan);
     let (template, revision) = view.template_for(replica.ordinal);
     plan.actions.push(Action::Create(to_value(&new_pod(set, &template, revision, replica.ordinal))));
-    tell(view, "Create", &format!("Pod {pod_name}"), "successful", plan);
+    record_write_event(view, "Create", &format!("Pod {pod_name}"), "successful", plan);
     false
 }
 
-fn create_missing_claims(view: &View<'_, '_>, replica: &Replica<'_>, plan: &mut Plan) {
+fn create_missing_claims(view: &SetView<'_, '_>, replica: &Replica<'_>, plan: &mut Plan) {
     let set = view.snapshot.set;
     for claim in storage::new_claims(set, replica.ordinal) {
         let claim_name = name(&claim.metadata);
         match view.snapshot.claims.get(namespace(&set.metadata), claim_name) {
             None => {
                 plan.actions.push(Action::Create(to_value(&claim)));
-                let what = format!("Claim {claim_name} Pod {}", replica.name());
-                tell(view, "Create", &what, "success", plan);
+                let subject = format!("Claim {claim_name} Pod {}", replica.name());
+                record_write_event(view, "Create", &subject, "success", plan);
             }
             // Told when the pod is made, and not again at every look.
-            Some(held) if replica.pod.is_none() => tell_conflict(view, replica, held, plan),
+            Some(existing) if replica.pod.is_none() => record_owner_conflict(view, replica, existing, plan),
             Some(_) => {}
         }
     }
 }
 
-fn tell_conflict(view: &View<'_, '_>, replica: &Replica<'_>, claim: &PersistentVolumeClaim, plan: &mut Plan) {
+fn record_owner_conflict(
+    view: &SetView<'_, '_>,
+    replica: &Replica<'_>,
+    claim: &PersistentVolumeClaim,
+    plan: &mut Plan,
+) {
     let set = view.snapshot.set;
     if matches!(storage::retention(set, replica.ordinal, claim, None), Retention::Conflict) {
         let message = format!(
@@ -90,7 +95,7 @@ fn tell_conflict(view: &View<'_, '_>, replica: &Replica<'_>, claim: &PersistentV
 
 /// Looks after a pod that exists. `false`: others wait for it.
 fn do_plan_pod(
-    view: &View<'_, '_>,
+    view: &SetView<'_, '_>,
     index: usize,
     replica: &Replica<'_>,
     pod: &Member<'_>,
@@ -98,8 +103,8 @@ fn do_plan_pod(
 ) -> bool {
     let set = view.snapshot.set;
     if pod.is_terminating {
-        let others = view.what_waits(index);
-        let message = format!("{others} waits until {} is gone, which is terminating", replica.name());
+        let waiter = view.waiter_name(index);
+        let message = format!("{waiter} waits until {} is gone, which is terminating", replica.name());
         plan.wait(set, pod.pod, reasons::PREDECESSOR_TERMINATING, message);
         return false;
     }
@@ -109,7 +114,7 @@ fn do_plan_pod(
     }
     if !pod.identity_matches {
         plan.actions.push(repair_identity(pod, replica.ordinal));
-        tell(view, "Update", &format!("Pod {}", replica.name()), "successful", plan);
+        record_write_event(view, "Update", &format!("Pod {}", replica.name()), "successful", plan);
     }
     // Of most pods the member knows this already.
     if !pod.is_running_and_ready
@@ -120,15 +125,15 @@ fn do_plan_pod(
     }
     match pod.available_in {
         None => {
-            let message = format!("{} waits until {} is Ready", view.what_waits(index), replica.name());
+            let message = format!("{} waits until {} is Ready", view.waiter_name(index), replica.name());
             wait_for_pod(set, pod, reasons::PREDECESSOR_NOT_READY, message, plan);
             false
         }
-        Some(rest) if !rest.is_zero() => {
-            plan.requeue(rest);
+        Some(remaining) if !remaining.is_zero() => {
+            plan.requeue(remaining);
             let message = format!(
                 "{} waits until {} has been Ready for {} s (minReadySeconds)",
-                view.what_waits(index),
+                view.waiter_name(index),
                 replica.name(),
                 view.min_ready_seconds
             );
@@ -140,49 +145,49 @@ fn do_plan_pod(
 }
 
 /// A pod that has ended for good is deleted; the next plan makes it again.
-fn do_plan_recreation(view: &View<'_, '_>, pod: &Pod, plan: &mut Plan) {
+fn do_plan_recreation(view: &SetView<'_, '_>, pod: &Pod, plan: &mut Plan) {
     let set = view.snapshot.set;
     let (pod_name, set_name, ns) = (name(&pod.metadata), name(&set.metadata), namespace(&set.metadata));
-    let (event_type, reason, how) = match phase(pod) {
+    let (event_type, reason, state) = match phase(pod) {
         "Failed" => (EventType::Warning, "RecreatingFailedPod", "failed"),
         _ => (EventType::Normal, "RecreatingTerminatedPod", "terminated"),
     };
-    let message = format!("StatefulSet {ns}/{set_name} is recreating {how} Pod {pod_name}");
+    let message = format!("StatefulSet {ns}/{set_name} is recreating {state} Pod {pod_name}");
     plan.record(&object_ref(set), event_type, reason, message);
     do_plan_deletion(view, pod, plan);
 }
 
 /// Deletes a pod and says so.
-pub(super) fn do_plan_deletion(view: &View<'_, '_>, pod: &Pod, plan: &mut Plan) {
+pub(super) fn do_plan_deletion(view: &SetView<'_, '_>, pod: &Pod, plan: &mut Plan) {
     plan.actions.push(delete(pod));
-    tell(view, "Delete", &format!("Pod {}", name(&pod.metadata)), "successful", plan);
+    record_write_event(view, "Delete", &format!("Pod {}", name(&pod.metadata)), "successful", plan);
 }
 
 /// Tells of the write before, in upstream's words (`recordPodEvent`, `recordClaimEvent`).
-fn tell(view: &View<'_, '_>, verb: &str, what: &str, outcome: &str, plan: &mut Plan) {
+fn record_write_event(view: &SetView<'_, '_>, verb: &str, subject: &str, outcome: &str, plan: &mut Plan) {
     let set = view.snapshot.set;
-    let told = format!("{} {what} in StatefulSet {}", verb.to_lowercase(), name(&set.metadata));
-    let failed = format!("{told} failed error");
-    plan.record_write(&object_ref(set), verb, format!("{told} {outcome}"), failed);
+    let prefix = format!("{} {subject} in StatefulSet {}", verb.to_lowercase(), name(&set.metadata));
+    let failure_message = format!("{prefix} failed error");
+    plan.record_write(&object_ref(set), verb, format!("{prefix} {outcome}"), failure_message);
 }
 
 /// Walks the condemned downward.
-pub(super) fn do_plan_condemned(view: &View<'_, '_>, plan: &mut Plan) {
+pub(super) fn do_plan_condemned(view: &SetView<'_, '_>, plan: &mut Plan) {
     let set = view.snapshot.set;
-    for (index, replica) in view.condemned.iter().enumerate().take(BURST) {
+    for (index, replica) in view.condemned.iter().enumerate().take(MAX_BURST) {
         let Some(pod) = &replica.pod else { continue };
         if pod.is_terminating {
             let next = view.condemned.get(index + 1).filter(|_| view.is_ordered());
-            let who = next.map_or_else(|| format!("statefulset/{}", name(&set.metadata)), Replica::name);
-            let message = format!("{who} waits until {} is gone, which is terminating", replica.name());
+            let waiter = next.map_or_else(|| format!("statefulset/{}", name(&set.metadata)), Replica::name);
+            let message = format!("{waiter} waits until {} is gone, which is terminating", replica.name());
             plan.wait(set, pod.pod, reasons::CONDEMNED_TERMINATING, message);
-        } else if view.is_ordered() && !view.may_go(pod) {
+        } else if view.is_ordered() && !view.can_delete_condemned(pod) {
             let message = format!(
                 "{} is not Ready, and not the only one: it goes once it is Ready, or when you delete it",
                 replica.name()
             );
             wait_for_pod(set, pod, reasons::CONDEMNED_UNHEALTHY, message, plan);
-        } else if storage::when_scaled(set) != "Delete" || claims_settled(view, replica, pod) {
+        } else if storage::when_scaled(set) != "Delete" || claim_owners_up_to_date(view, replica, pod) {
             // Claims that go with the pod must have it as their owner first: `do_plan_retention` sees to that,
             // and the pod is for the next plan.
             do_plan_deletion(view, pod, plan);
@@ -193,7 +198,7 @@ pub(super) fn do_plan_condemned(view: &View<'_, '_>, plan: &mut Plan) {
     }
 }
 
-fn claims_settled(view: &View<'_, '_>, replica: &Replica<'_>, pod: &Pod) -> bool {
+fn claim_owners_up_to_date(view: &SetView<'_, '_>, replica: &Replica<'_>, pod: &Pod) -> bool {
     let set = view.snapshot.set;
     storage::claim_names(set, replica.ordinal).all(|claim| {
         view.snapshot.claims.get(namespace(&set.metadata), &claim).is_none_or(|claim| {
@@ -203,16 +208,16 @@ fn claims_settled(view: &View<'_, '_>, replica: &Replica<'_>, pod: &Pod) -> bool
 }
 
 /// Gives every claim the owners that the retention policy wants.
-pub(super) fn do_plan_retention(view: &View<'_, '_>, plan: &mut Plan) {
+pub(super) fn do_plan_retention(view: &SetView<'_, '_>, plan: &mut Plan) {
     let set = view.snapshot.set;
-    let wanted = view.replicas.iter().map(|replica| (replica, None));
+    let desired = view.replicas.iter().map(|replica| (replica, None));
     let removed = view.condemned.iter().map(|replica| (replica, replica.pod.map(|pod| pod.pod)));
-    for (replica, removed) in wanted.chain(removed) {
+    for (replica, removed) in desired.chain(removed) {
         for claim in storage::claim_names(set, replica.ordinal) {
             let Some(claim) = view.snapshot.claims.get(namespace(&set.metadata), &claim) else { continue };
-            let goes_with_a_pod_that_is_gone = replica.pod.is_none()
+            let has_stale_claim = replica.pod.is_none()
                 && storage::blocking_claim(set, replica.ordinal, view.snapshot.claims).is_some();
-            if goes_with_a_pod_that_is_gone {
+            if has_stale_claim {
                 continue;
             }
             if let Retention::Change(action) = storage::retention(set, replica.ordinal, claim, removed) {
@@ -222,7 +227,7 @@ pub(super) fn do_plan_retention(view: &View<'_, '_>, plan: &mut Plan) {
     }
 }
 
-impl View<'_, '_> {
+impl SetView<'_, '_> {
     /// What a new pod of this ordinal is made from, and the revision's name (`newVersionedStatefulSetPod`).
     pub(super) fn template_for(&self, ordinal: i64) -> (PodTemplateSpec, &str) {
         if self.needs_current_revision(ordinal)
@@ -249,8 +254,8 @@ impl View<'_, '_> {
             None if !self.is_ordered() => false,
             // Without a `rollingUpdate` section upstream goes by how many are left at the current revision.
             None => {
-                let left = self.pods_of_revision(self.revisions.current_name()).count();
-                self.rank(ordinal) < i64::try_from(left).unwrap_or(i64::MAX)
+                let current_count = self.pods_of_revision(self.revisions.current_name()).count();
+                self.rank(ordinal) < i64::try_from(current_count).unwrap_or(i64::MAX)
             }
         }
     }

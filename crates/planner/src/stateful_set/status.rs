@@ -4,48 +4,49 @@ use k8s_openapi::api::apps::v1::{StatefulSet, StatefulSetStatus};
 
 use super::identity::revision_label;
 use super::member::Member;
-use super::{View, conditions};
-use crate::conditions::tell_of_stall;
+use super::{SetView, conditions};
+use crate::conditions::record_stall_event;
 use crate::numbers::{self, unless_zero};
-use crate::plan::{Action, Plan, Refusal};
+use crate::plan::{Action, Plan, RejectedWrite};
 use crate::world::{object_ref, to_value};
 
 /// Writes the status when it says something else than before. Comes last: conditions tell of the whole plan, and of
 /// what the API had against the one before it.
-pub(super) fn do_plan_status(view: &View<'_, '_>, refusal: Option<&Refusal>, plan: &mut Plan) {
+pub(super) fn do_plan_status(view: &SetView<'_, '_>, rejection: Option<&RejectedWrite>, plan: &mut Plan) {
     let set = view.snapshot.set;
-    let conditions = conditions::conditions(view, refusal, plan);
-    let status = StatefulSetStatus { conditions: Some(conditions.clone()), ..counts(view) };
+    let conditions = conditions::conditions(view, rejection, plan);
+    let status = StatefulSetStatus { conditions: Some(conditions.clone()), ..status_counts(view) };
     if set.status.as_ref() == Some(&status) {
         return;
     }
     // The spec has no say here, and is most of the object.
     let object = StatefulSet { metadata: set.metadata.clone(), spec: None, status: Some(status) };
     plan.actions.push(Action::ReplaceStatus(to_value(&object)));
-    let before = set.status.as_ref().and_then(|status| status.conditions.as_deref()).unwrap_or_default();
-    tell_of_stall(&object_ref(set), before, &conditions, plan);
+    let old_conditions =
+        set.status.as_ref().and_then(|status| status.conditions.as_deref()).unwrap_or_default();
+    record_stall_event(&object_ref(set), old_conditions, &conditions, plan);
 }
 
 /// The status of the set as it is now, without its conditions.
-fn counts(view: &View<'_, '_>) -> StatefulSetStatus {
+fn status_counts(view: &SetView<'_, '_>) -> StatefulSetStatus {
     let set = view.snapshot.set;
-    let count = |counts: &dyn Fn(&Member<'_>) -> bool| {
-        numbers::count(view.members.iter().filter(|pod| counts(pod)).count())
+    let count = |predicate: &dyn Fn(&Member<'_>) -> bool| {
+        numbers::count(view.members.iter().filter(|pod| predicate(pod)).count())
     };
     let update = view.revisions.update_name();
     let mut current = view.revisions.current_name();
     let updated = count(&|pod| !pod.is_terminating && !pod.is_outdated);
     let ready = count(&|pod| pod.is_running_and_ready);
-    let all = count(&|_| true);
-    let wanted = i32::try_from(view.ordinals.count()).unwrap_or(i32::MAX);
+    let total = count(&|_| true);
+    let desired = i32::try_from(view.ordinals.count()).unwrap_or(i32::MAX);
     // `completeRollingUpdate`; upstream forgets it under OnDelete.
-    if updated == wanted && ready == wanted && all == wanted {
+    if updated == desired && ready == desired && total == desired {
         current = update;
     }
     let label = revision_label(current);
     StatefulSetStatus {
         observed_generation: set.metadata.generation,
-        replicas: all,
+        replicas: total,
         ready_replicas: unless_zero(ready),
         available_replicas: Some(count(&|pod| pod.has_become_available())),
         current_replicas: unless_zero(count(&|pod| !pod.is_terminating && pod.revision == label)),

@@ -76,10 +76,11 @@ pub(super) fn storage_matches(set: &StatefulSet, ordinal: i64, pod: &Pod) -> boo
 
 /// The claims of a replica as they should be made.
 pub(super) fn new_claims(set: &StatefulSet, ordinal: i64) -> impl Iterator<Item = PersistentVolumeClaim> {
-    let selected = set.spec.as_ref().and_then(|spec| spec.selector.match_labels.clone()).unwrap_or_default();
+    let selector_labels =
+        set.spec.as_ref().and_then(|spec| spec.selector.match_labels.clone()).unwrap_or_default();
     claim_templates(set).iter().map(move |template| {
         let mut labels = template.metadata.labels.clone().unwrap_or_default();
-        labels.extend(selected.clone());
+        labels.extend(selector_labels.clone());
         let mut claim = PersistentVolumeClaim {
             metadata: ObjectMeta {
                 name: Some(claim_name(set, template, ordinal)),
@@ -98,7 +99,7 @@ pub(super) fn new_claims(set: &StatefulSet, ordinal: i64) -> impl Iterator<Item 
 }
 
 /// Why a claim keeps its pod from being made.
-pub(super) enum Blocked<'w> {
+pub(super) enum BlockingClaim<'w> {
     /// It is being deleted.
     Terminating(&'w PersistentVolumeClaim),
     /// It belongs to a pod that is gone, and goes with it.
@@ -110,22 +111,22 @@ pub(super) fn blocking_claim<'w>(
     set: &StatefulSet,
     ordinal: i64,
     claims: &'w Table<PersistentVolumeClaim>,
-) -> Option<Blocked<'w>> {
+) -> Option<BlockingClaim<'w>> {
     let pod = pod_name(set, ordinal);
     claim_names(set, ordinal).find_map(|claim| {
         let claim = claims.get(namespace(&set.metadata), &claim)?;
         if is_terminating(&claim.metadata) {
-            return Some(Blocked::Terminating(claim));
+            return Some(BlockingClaim::Terminating(claim));
         }
         let stale = owners(&claim.metadata).iter().any(|owner| owner.kind == "Pod" && owner.name == pod);
-        stale.then_some(Blocked::Stale(claim))
+        stale.then_some(BlockingClaim::Stale(claim))
     })
 }
 
 /// What the retention policy wants of a claim.
 pub(super) enum Retention {
     /// It is as the policy says.
-    Settled,
+    UpToDate,
     /// Its owners must be put right.
     Change(Action),
     /// Somebody else manages it: left alone.
@@ -141,29 +142,30 @@ pub(super) fn retention(
 ) -> Retention {
     if is_terminating(&claim.metadata) {
         // It goes already: nobody needs to own it for that.
-        return Retention::Settled;
+        return Retention::UpToDate;
     }
     let pod = pod_name(set, ordinal);
-    let ours = |owner: &OwnerReference| {
+    let is_set_or_pod = |owner: &OwnerReference| {
         owner.uid == uid(&set.metadata) || (owner.kind == "Pod" && owner.name == pod)
     };
-    if controller_of(&claim.metadata).is_some_and(|owner| !ours(owner)) {
+    if controller_of(&claim.metadata).is_some_and(|owner| !is_set_or_pod(owner)) {
         return Retention::Conflict;
     }
-    let wanted = match removed {
+    let desired_owner = match removed {
         Some(pod) if when_scaled(set) == "Delete" => Some(controller_ref(pod)),
         removed => owned_by_set(set, removed.is_some()).then(|| controller_ref(set)),
     };
-    let held = owners(&claim.metadata);
-    let mut owners: Vec<OwnerReference> = held.iter().filter(|owner| !ours(owner)).cloned().collect();
-    let settled = match &wanted {
-        Some(wanted) => held.iter().filter(|o| ours(o)).eq([wanted]),
-        None => owners.len() == held.len(),
+    let current_owners = owners(&claim.metadata);
+    let mut owners: Vec<OwnerReference> =
+        current_owners.iter().filter(|owner| !is_set_or_pod(owner)).cloned().collect();
+    let is_up_to_date = match &desired_owner {
+        Some(desired_owner) => current_owners.iter().filter(|o| is_set_or_pod(o)).eq([desired_owner]),
+        None => owners.len() == current_owners.len(),
     };
-    if settled {
-        return Retention::Settled;
+    if is_up_to_date {
+        return Retention::UpToDate;
     }
-    owners.extend(wanted);
+    owners.extend(desired_owner);
     Retention::Change(set_owners(claim, &owners))
 }
 

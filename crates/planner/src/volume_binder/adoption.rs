@@ -10,14 +10,14 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use super::provisioner::{self, Making};
+use super::provisioner::{self, LocalVolumeParams};
 
 /// The annotation of a volume that was adopted: its name is not that of its claim's uid.
 pub const ADOPTED: &str = "stead.dev/adopted";
 
 /// What is known of a volume on disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Found {
+pub struct OrphanedVolume {
     /// Its name.
     pub name: String,
     /// Where its data is.
@@ -40,7 +40,7 @@ pub struct Found {
     pub mount_options: Vec<String>,
 }
 
-impl Found {
+impl OrphanedVolume {
     fn capacity(&self) -> BTreeMap<String, Quantity> {
         let bytes = i64::try_from(self.capacity_bytes).unwrap_or(i64::MAX);
         BTreeMap::from([("storage".to_owned(), Quantity(Amount::from_bytes(bytes).to_string()))])
@@ -56,7 +56,7 @@ impl Found {
     /// The volume's object. It is kept for the claim by name, so that no other gets it, and its data stays when
     /// that claim goes again: it was nearly lost once.
     pub fn volume(&self, node: &Node) -> PersistentVolume {
-        let mut volume = provisioner::local_volume(Making {
+        let mut volume = provisioner::local_volume(LocalVolumeParams {
             name: &self.name,
             path: self.path.clone(),
             node,
@@ -73,7 +73,7 @@ impl Found {
             storage_class: Some(self.storage_class.clone()).filter(|class| !class.is_empty()),
         });
         let options = Some(self.mount_options.clone());
-        provisioner::describe(&mut volume, self.is_image, self.fs_type.clone(), options);
+        provisioner::set_image_backing(&mut volume, self.is_image, self.fs_type.clone(), options);
         let annotations = volume.metadata.annotations.get_or_insert_default();
         annotations.insert(ADOPTED.to_owned(), "true".to_owned());
         volume

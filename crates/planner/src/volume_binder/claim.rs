@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{
 use serde_json::{Value, json};
 
 use super::matching::{best_volume, class_name, is_reserved_for, named_volume, reserved_volume, volume_name};
-use super::source::{self, Lack};
+use super::source::{self, SourceError};
 use super::{BIND_COMPLETED, BOUND_BY_CONTROLLER, parameters, provisioner, reasons};
 use crate::objects::{annotation, guarded_patch, is_terminating, name, namespace, status_patch};
 use crate::phases::{claim_phase, volume_phase};
@@ -28,41 +28,49 @@ pub(super) fn do_plan_claim(world: &World, claim: &PersistentVolumeClaim, plan: 
 }
 
 /// Why a claim has no volume, for its condition and its events.
-struct Refusal {
+struct BindFailure {
     reason: &'static str,
-    event: &'static str,
+    event_reason: &'static str,
     event_type: EventType,
     message: String,
 }
 
-impl Refusal {
-    fn warning(reason: &'static str, event: &'static str, message: String) -> Self {
-        Self { reason, event, event_type: EventType::Warning, message }
+impl BindFailure {
+    fn warning(reason: &'static str, event_reason: &'static str, message: String) -> Self {
+        Self { reason, event_reason, event_type: EventType::Warning, message }
     }
 
-    fn normal(reason: &'static str, event: &'static str, message: String) -> Self {
-        Self { reason, event, event_type: EventType::Normal, message }
+    fn normal(reason: &'static str, event_reason: &'static str, message: String) -> Self {
+        Self { reason, event_reason, event_type: EventType::Normal, message }
     }
 }
 
 /// `syncUnboundClaim`.
 fn do_plan_unbound(world: &World, claim: &PersistentVolumeClaim, plan: &mut Plan) {
-    if let Some(wanted) = volume_name(claim) {
+    if let Some(pv_name) = volume_name(claim) {
         return match named_volume(world, claim) {
             Some(volume) if is_reserved_for(volume, claim) || is_unclaimed(volume) => {
                 bind(volume, claim, plan);
             }
             Some(_) => {
-                let message = format!("volume \"{wanted}\" already bound to a different claim.");
-                refuse(claim, Refusal::warning(reasons::VOLUME_TAKEN, "FailedBinding", message), plan);
+                let message = format!("volume \"{pv_name}\" already bound to a different claim.");
+                report_unbound(
+                    claim,
+                    BindFailure::warning(reasons::VOLUME_TAKEN, "FailedBinding", message),
+                    plan,
+                );
             }
             None => {
-                let message = format!("volume \"{wanted}\" not found");
-                refuse(claim, Refusal::warning(reasons::VOLUME_MISSING, "FailedBinding", message), plan);
+                let message = format!("volume \"{pv_name}\" not found");
+                report_unbound(
+                    claim,
+                    BindFailure::warning(reasons::VOLUME_MISSING, "FailedBinding", message),
+                    plan,
+                );
             }
         };
     }
-    if class_is_open(claim)
+    if uses_default_class(claim)
         && let Some(default) = default_class(world)
     {
         plan.actions.push(guarded_patch(claim, json!({"spec": {"storageClassName": default}})));
@@ -71,10 +79,10 @@ fn do_plan_unbound(world: &World, claim: &PersistentVolumeClaim, plan: &mut Plan
     let selected = annotation(&claim.metadata, SELECTED_NODE);
     let delayed = waits_for_consumer(world, claim) && selected.is_none();
     let node = selected.and_then(|node| world.nodes.get("", node)).map(|node| &**node);
-    let found = if delayed { reserved_volume(world, claim) } else { best_volume(world, claim, node) };
-    match found {
+    let matched = if delayed { reserved_volume(world, claim) } else { best_volume(world, claim, node) };
+    match matched {
         Some(volume) => bind(volume, claim, plan),
-        None => refuse(claim, why_unbound(world, claim, delayed), plan),
+        None => report_unbound(claim, unbound_reason(world, claim, delayed), plan),
     }
 }
 
@@ -83,7 +91,7 @@ fn is_unclaimed(volume: &PersistentVolume) -> bool {
 }
 
 /// Whether the claim leaves the class to the default one. An empty name asks for none.
-fn class_is_open(claim: &PersistentVolumeClaim) -> bool {
+fn uses_default_class(claim: &PersistentVolumeClaim) -> bool {
     claim.spec.as_ref().is_some_and(|spec| spec.storage_class_name.is_none())
 }
 
@@ -97,71 +105,75 @@ fn default_class(world: &World) -> Option<&str> {
     newest.map(|class| name(&class.metadata))
 }
 
-fn why_unbound(world: &World, claim: &PersistentVolumeClaim, delayed: bool) -> Refusal {
+fn unbound_reason(world: &World, claim: &PersistentVolumeClaim, delayed: bool) -> BindFailure {
     let Some(class) = class_name(claim) else {
         let message = "no persistent volumes available for this claim and no storage class is set".to_owned();
-        return Refusal::normal(reasons::NO_MATCHING_VOLUME, "FailedBinding", message);
+        return BindFailure::normal(reasons::NO_MATCHING_VOLUME, "FailedBinding", message);
     };
-    let Some(held) = world.storage_classes.get("", class) else {
+    let Some(storage_class) = world.storage_classes.get("", class) else {
         let message = format!("storageclass.storage.k8s.io \"{class}\" not found");
-        return Refusal::warning(reasons::STORAGE_CLASS_MISSING, "ProvisioningFailed", message);
+        return BindFailure::warning(reasons::STORAGE_CLASS_MISSING, "ProvisioningFailed", message);
     };
     if delayed {
         let message = "waiting for first consumer to be created before binding".to_owned();
-        return Refusal::normal(reasons::WAIT_FOR_FIRST_CONSUMER, "WaitForFirstConsumer", message);
+        return BindFailure::normal(reasons::WAIT_FOR_FIRST_CONSUMER, "WaitForFirstConsumer", message);
     }
-    match held.provisioner.as_str() {
-        provisioner::PROVISIONER => match parameters::unsupported(claim, held) {
-            Some(why) => Refusal::warning(reasons::PROVISIONING_FAILED, "ProvisioningFailed", why),
-            None => why_not_made(world, claim),
+    match storage_class.provisioner.as_str() {
+        provisioner::PROVISIONER => match parameters::unsupported_reason(claim, storage_class) {
+            Some(cause) => BindFailure::warning(reasons::PROVISIONING_FAILED, "ProvisioningFailed", cause),
+            None => unprovisioned_reason(world, claim),
         },
         "kubernetes.io/no-provisioner" => {
             let message = format!("no volume of class \"{class}\" fits, and the class makes none");
-            Refusal::normal(reasons::NO_MATCHING_VOLUME, "FailedBinding", message)
+            BindFailure::normal(reasons::NO_MATCHING_VOLUME, "FailedBinding", message)
         }
         other => {
             let message = format!(
                 "Waiting for a volume to be created either by the external provisioner '{other}' or manually by the \
                  system administrator."
             );
-            Refusal::normal(reasons::PROVISIONING, "ExternalProvisioning", message)
+            BindFailure::normal(reasons::PROVISIONING, "ExternalProvisioning", message)
         }
     }
 }
 
 /// Why a claim has no volume that its class can make.
-fn why_not_made(world: &World, claim: &PersistentVolumeClaim) -> Refusal {
-    match source::filling(world, claim) {
-        Err(Lack::Ever(why)) => Refusal::warning(reasons::PROVISIONING_FAILED, "ProvisioningFailed", why),
-        Err(Lack::Yet(message)) => Refusal::normal(reasons::SOURCE_NOT_READY, "ProvisioningFailed", message),
+fn unprovisioned_reason(world: &World, claim: &PersistentVolumeClaim) -> BindFailure {
+    match source::resolve(world, claim) {
+        Err(SourceError::Invalid(cause)) => {
+            BindFailure::warning(reasons::PROVISIONING_FAILED, "ProvisioningFailed", cause)
+        }
+        Err(SourceError::NotReady(message)) => {
+            BindFailure::normal(reasons::SOURCE_NOT_READY, "ProvisioningFailed", message)
+        }
         Ok(_) => {
             let message = format!(
                 "Waiting for a volume to be created either by the external provisioner '{}' or manually by the \
                  system administrator.",
                 provisioner::PROVISIONER
             );
-            Refusal::normal(reasons::PROVISIONING, "ExternalProvisioning", message)
+            BindFailure::normal(reasons::PROVISIONING, "ExternalProvisioning", message)
         }
     }
 }
 
 /// Says why the claim has no volume: always in `waiting_on`, and as a condition and an event when it is news.
-fn refuse(claim: &PersistentVolumeClaim, refusal: Refusal, plan: &mut Plan) {
-    let Refusal { reason, event, event_type, message } = refusal;
+fn report_unbound(claim: &PersistentVolumeClaim, failure: BindFailure, plan: &mut Plan) {
+    let BindFailure { reason, event_reason, event_type, message } = failure;
     plan.wait(claim, claim, reason, message.clone());
     let status = claim.status.clone().unwrap_or_default();
-    let told = status.conditions.iter().flatten().any(|condition| {
+    let already_reported = status.conditions.iter().flatten().any(|condition| {
         condition.type_ == VOLUME_BOUND
             && condition.reason.as_deref() == Some(reason)
             && condition.message.as_deref() == Some(message.as_str())
     });
-    if told && status.phase.as_deref() == Some("Pending") {
+    if already_reported && status.phase.as_deref() == Some("Pending") {
         return;
     }
     let mut conditions: Vec<Value> = other_conditions(&status).map(|condition| json!(condition)).collect();
     conditions.push(json!({"type": VOLUME_BOUND, "status": "False", "reason": reason, "message": message}));
     plan.actions.push(status_patch(claim, &json!({"phase": "Pending", "conditions": conditions})));
-    plan.record(&object_ref(claim), event_type, event, message);
+    plan.record(&object_ref(claim), event_type, event_reason, message);
 }
 
 fn other_conditions(
@@ -187,13 +199,13 @@ fn bind(volume: &PersistentVolume, claim: &PersistentVolumeClaim, plan: &mut Pla
     if volume_phase(volume) != Some("Bound") {
         plan.actions.push(status_patch(volume, &json!({"phase": "Bound"})));
     }
-    let wanted = name(&volume.metadata);
-    if volume_name(claim) != Some(wanted) || annotation(&claim.metadata, BIND_COMPLETED).is_none() {
+    let pv_name = name(&volume.metadata);
+    if volume_name(claim) != Some(pv_name) || annotation(&claim.metadata, BIND_COMPLETED).is_none() {
         let mut annotations = json!({BIND_COMPLETED: "yes"});
         if volume_name(claim).is_none() {
             annotations[BOUND_BY_CONTROLLER] = "yes".into();
         }
-        let patch = json!({"metadata": {"annotations": annotations}, "spec": {"volumeName": wanted}});
+        let patch = json!({"metadata": {"annotations": annotations}, "spec": {"volumeName": pv_name}});
         plan.actions.push(guarded_patch(claim, patch));
     }
     do_plan_bound_status(volume, claim, plan);
@@ -203,17 +215,18 @@ fn bind(volume: &PersistentVolume, claim: &PersistentVolumeClaim, plan: &mut Pla
 /// the volume has really grown.
 fn do_plan_bound_status(volume: &PersistentVolume, claim: &PersistentVolumeClaim, plan: &mut Plan) {
     let status = claim.status.clone().unwrap_or_default();
-    let has = volume.spec.as_ref();
-    let modes = has.and_then(|spec| spec.access_modes.clone()).unwrap_or_default();
-    let capacity = has.and_then(|spec| spec.capacity.clone()).unwrap_or_default();
-    let refused = status.conditions.iter().flatten().any(|condition| condition.type_ == VOLUME_BOUND);
-    let settled = status.phase.as_deref() == Some("Bound")
+    let volume_spec = volume.spec.as_ref();
+    let modes = volume_spec.and_then(|spec| spec.access_modes.clone()).unwrap_or_default();
+    let capacity = volume_spec.and_then(|spec| spec.capacity.clone()).unwrap_or_default();
+    let has_unbound_condition =
+        status.conditions.iter().flatten().any(|condition| condition.type_ == VOLUME_BOUND);
+    let is_up_to_date = status.phase.as_deref() == Some("Bound")
         && status.access_modes.as_ref() == Some(&modes)
         && status.capacity.is_some()
-        && !refused;
-    if !settled {
+        && !has_unbound_condition;
+    if !is_up_to_date {
         let mut patch = json!({"phase": "Bound", "accessModes": modes, "capacity": capacity});
-        if refused {
+        if has_unbound_condition {
             patch["conditions"] = json!(other_conditions(&status).collect::<Vec<_>>());
         }
         plan.actions.push(status_patch(claim, &patch));
@@ -226,23 +239,23 @@ fn do_plan_bound(world: &World, claim: &PersistentVolumeClaim, plan: &mut Plan) 
         Some(volume) if is_reserved_for(volume, claim) || is_unclaimed(volume) => bind(volume, claim, plan),
         Some(_) => {
             let message = "Two claims are bound to the same volume, this one is bound incorrectly";
-            lose(claim, "ClaimMisbound", message, plan);
+            mark_lost(claim, "ClaimMisbound", message, plan);
         }
         None if volume_name(claim).is_some() => {
             let message = "Bound claim has lost its PersistentVolume. Data on the volume is lost!";
-            lose(claim, "ClaimLost", message, plan);
+            mark_lost(claim, "ClaimLost", message, plan);
         }
         None => {
             let message = "Bound claim has lost reference to PersistentVolume. Data on the volume is lost!";
-            lose(claim, "ClaimLost", message, plan);
+            mark_lost(claim, "ClaimLost", message, plan);
         }
     }
 }
 
-fn lose(claim: &PersistentVolumeClaim, event: &str, message: &str, plan: &mut Plan) {
+fn mark_lost(claim: &PersistentVolumeClaim, event_reason: &str, message: &str, plan: &mut Plan) {
     plan.wait(claim, claim, reasons::CLAIM_LOST, message.to_owned());
     if claim_phase(claim) != Some("Lost") {
         plan.actions.push(status_patch(claim, &json!({"phase": "Lost"})));
-        plan.record(&object_ref(claim), EventType::Warning, event, message.to_owned());
+        plan.record(&object_ref(claim), EventType::Warning, event_reason, message.to_owned());
     }
 }

@@ -4,99 +4,103 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 
 use super::matching::{is_reserved_for, volume_name};
 use super::protection;
-use super::provisioner::is_ours;
+use super::provisioner::is_provisioned_by_stead;
 use crate::objects::{name, namespace};
 use crate::pods::claim_names;
-use crate::scheduler::home_of_volume;
+use crate::scheduler::node_of_volume;
 use crate::snapshot::work;
-use crate::stateful_set::sets_of_claim;
+use crate::stateful_set::stateful_sets_for_claim;
 use crate::world::World;
 
 /// What the API knows of a volume.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Use {
+pub struct VolumeUse {
     /// `status.phase`.
     pub phase: String,
     /// The claim that has the volume, or had it or is to have it, as `namespace/name`.
     pub claim: Option<String>,
     /// The set whose claim that is.
-    pub set: Option<String>,
+    pub stateful_set: Option<String>,
     /// The pods that mount the claim.
     pub pods: Vec<String>,
 }
 
 /// The pods that have a node and mount the claim.
-pub fn users<'w>(world: &'w World, namespace: &'w str, claim: &str) -> impl Iterator<Item = &'w Pod> {
-    protection::users(world, namespace, claim)
+pub fn pods_using_claim<'w>(
+    world: &'w World,
+    namespace: &'w str,
+    claim: &str,
+) -> impl Iterator<Item = &'w Pod> {
+    protection::consumers(world, namespace, claim)
 }
 
 /// Whether the pod mounts the claim of this name.
-pub fn uses(pod: &Pod, claim: &str) -> bool {
+pub fn pod_uses_claim(pod: &Pod, claim: &str) -> bool {
     claim_names(pod).any(|name| name == claim)
 }
 
 /// What the API knows of the volume of this name; `None` when it has no object.
-pub fn use_of(world: &World, volume: &str) -> Option<Use> {
-    let held = world.volumes.get("", volume)?;
-    let phase = held.status.as_ref().and_then(|status| status.phase.clone());
-    let mut found = Use {
+pub fn volume_use(world: &World, volume: &str) -> Option<VolumeUse> {
+    let pv = world.volumes.get("", volume)?;
+    let phase = pv.status.as_ref().and_then(|status| status.phase.clone());
+    let mut usage = VolumeUse {
         phase: phase.unwrap_or_else(|| "Pending".to_owned()),
         claim: None,
-        set: None,
+        stateful_set: None,
         pods: Vec::new(),
     };
-    let Some(reference) = held.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref()) else {
-        return Some(found);
+    let Some(reference) = pv.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref()) else {
+        return Some(usage);
     };
-    let of = |field: &Option<String>| field.clone().unwrap_or_default();
-    let (ns, claim) = (of(&reference.namespace), of(&reference.name));
-    found.set = sets_of_claim(world, &ns, &claim).into_iter().next().map(|set| set.name);
-    if world.claims.get(&ns, &claim).is_some_and(|held_by| is_of(held, held_by)) {
-        found.pods =
-            protection::users(world, &ns, &claim).map(|pod| name(&pod.metadata).to_owned()).collect();
+    let or_empty = |field: &Option<String>| field.clone().unwrap_or_default();
+    let (ns, claim) = (or_empty(&reference.namespace), or_empty(&reference.name));
+    usage.stateful_set = stateful_sets_for_claim(world, &ns, &claim).into_iter().next().map(|set| set.name);
+    if world.claims.get(&ns, &claim).is_some_and(|pvc| is_bound_to(pv, pvc)) {
+        usage.pods =
+            protection::consumers(world, &ns, &claim).map(|pod| name(&pod.metadata).to_owned()).collect();
     }
-    found.claim = Some(format!("{ns}/{claim}"));
-    Some(found)
+    usage.claim = Some(format!("{ns}/{claim}"));
+    Some(usage)
 }
 
 /// The node on whose machine the volume is.
-pub fn home_of<'w>(world: &'w World, volume: &str) -> Option<&'w str> {
-    home_of_volume(world.volumes.get("", volume)?)
+pub fn volume_node<'w>(world: &'w World, volume: &str) -> Option<&'w str> {
+    node_of_volume(world.volumes.get("", volume)?)
 }
 
 /// The claim that has the volume now, by namespace and name: pods may write to it.
-pub fn claim_of(world: &World, volume: &str) -> Option<(String, String)> {
-    let held = world.volumes.get("", volume)?;
-    let reference = held.spec.as_ref()?.claim_ref.as_ref()?;
+pub fn bound_claim(world: &World, volume: &str) -> Option<(String, String)> {
+    let pv = world.volumes.get("", volume)?;
+    let reference = pv.spec.as_ref()?.claim_ref.as_ref()?;
     let (ns, claim) = (reference.namespace.clone()?, reference.name.clone()?);
-    world.claims.get(&ns, &claim).is_some_and(|held_by| is_of(held, held_by)).then_some((ns, claim))
+    world.claims.get(&ns, &claim).is_some_and(|pvc| is_bound_to(pv, pvc)).then_some((ns, claim))
 }
 
 /// The VolumeSnapshot that has this data, as `namespace/name`.
-pub fn snapshot_of(world: &World, handle: &str) -> Option<String> {
+pub fn snapshot_for_handle(world: &World, handle: &str) -> Option<String> {
     let contents = world.snapshot_contents.iter().filter(|content| work::handle(content) == handle);
     let mut snapshots = contents.filter_map(|content| {
-        let of = &content.spec.volume_snapshot_ref;
-        world.snapshots.get(of.namespace.as_deref()?, of.name.as_deref()?)
+        let snapshot_ref = &content.spec.volume_snapshot_ref;
+        world.snapshots.get(snapshot_ref.namespace.as_deref()?, snapshot_ref.name.as_deref()?)
     });
-    let found = snapshots.find(|snapshot| {
+    let matched = snapshots.find(|snapshot| {
         crate::snapshot::content_of(world, snapshot).is_some_and(|content| work::handle(content) == handle)
     })?;
-    Some(format!("{}/{}", namespace(&found.metadata), name(&found.metadata)))
+    Some(format!("{}/{}", namespace(&matched.metadata), name(&matched.metadata)))
 }
 
-fn is_of(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> bool {
+fn is_bound_to(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> bool {
     is_reserved_for(volume, claim) && volume_name(claim) == Some(name(&volume.metadata))
 }
 
 /// The claim that a volume without an object would go to, if that exists already and has another volume.
-pub fn other_volume_of<'w>(world: &'w World, ns: &str, claim: &str, volume: &str) -> Option<&'w str> {
-    let held = world.claims.get(ns, claim)?;
-    volume_name(held).filter(|other| *other != volume)
+pub fn conflicting_volume<'w>(world: &'w World, ns: &str, claim: &str, volume: &str) -> Option<&'w str> {
+    let pvc = world.claims.get(ns, claim)?;
+    volume_name(pvc).filter(|other| *other != volume)
 }
 
 /// The volumes that stead's own node made and that the API knows.
-pub fn of_nodes(world: &World) -> impl Iterator<Item = &str> {
+pub fn provisioned_volumes(world: &World) -> impl Iterator<Item = &str> {
     let all = world.volumes.iter().map(|volume| &**volume);
-    all.filter(|volume| is_ours(volume)).map(|volume| name(&volume.metadata))
+    all.filter(|volume| is_provisioned_by_stead(volume)).map(|volume| name(&volume.metadata))
 }

@@ -42,16 +42,16 @@ pub(crate) fn is_bound(claim: &PersistentVolumeClaim) -> bool {
 }
 
 /// What a claim's volume must hold at least.
-pub(crate) fn requested(claim: &PersistentVolumeClaim) -> Quantity {
+pub(crate) fn requested_storage(claim: &PersistentVolumeClaim) -> Quantity {
     let requests = claim.spec.as_ref().and_then(|spec| spec.resources.as_ref()?.requests.as_ref());
     let storage = requests.and_then(|requests| requests.get("storage"));
-    storage.and_then(|amount| Quantity::parse(&amount.0).ok()).unwrap_or(Quantity::ZERO)
+    storage.and_then(|quantity| Quantity::parse(&quantity.0).ok()).unwrap_or(Quantity::ZERO)
 }
 
 /// What a volume holds.
 pub(crate) fn capacity(volume: &PersistentVolume) -> Quantity {
     let capacity = volume.spec.as_ref().and_then(|spec| spec.capacity.as_ref()?.get("storage"));
-    capacity.and_then(|amount| Quantity::parse(&amount.0).ok()).unwrap_or(Quantity::ZERO)
+    capacity.and_then(|quantity| Quantity::parse(&quantity.0).ok()).unwrap_or(Quantity::ZERO)
 }
 
 /// Whether the volume is reserved for this claim, by name and, where it says one, by uid.
@@ -74,12 +74,14 @@ pub(crate) fn best_volume<'w>(
     node: Option<&Node>,
 ) -> Option<&'w PersistentVolume> {
     reserved_volume(world, claim).or_else(|| {
-        if source::of(claim).is_some() {
+        if source::data_source(claim).is_some() {
             // Whoever asks for data is not given an empty volume, or another one's.
             return None;
         }
         let volumes = world.volumes.iter().map(|volume| &**volume);
-        volumes.filter(|volume| is_free(volume) && will_do(volume, claim, node)).min_by_key(|v| capacity(v))
+        volumes
+            .filter(|volume| is_free(volume) && satisfies_claim(volume, claim, node))
+            .min_by_key(|v| capacity(v))
     })
 }
 
@@ -94,8 +96,8 @@ pub(crate) fn reserved_volume<'w>(
 
 fn is_free(volume: &PersistentVolume) -> bool {
     let phase = volume_phase(volume);
-    let taken = volume.spec.as_ref().is_some_and(|spec| spec.claim_ref.is_some());
-    !taken && phase == Some("Available") && !is_terminating(&volume.metadata)
+    let is_claimed = volume.spec.as_ref().is_some_and(|spec| spec.claim_ref.is_some());
+    !is_claimed && phase == Some("Available") && !is_terminating(&volume.metadata)
 }
 
 /// Why a volume will not do for a claim.
@@ -115,7 +117,7 @@ pub(crate) enum Mismatch {
     Node,
 }
 
-fn will_do(volume: &PersistentVolume, claim: &PersistentVolumeClaim, node: Option<&Node>) -> bool {
+fn satisfies_claim(volume: &PersistentVolume, claim: &PersistentVolumeClaim, node: Option<&Node>) -> bool {
     mismatch(volume, claim, node).is_none()
 }
 
@@ -129,22 +131,25 @@ pub(crate) fn mismatch(
     claim: &PersistentVolumeClaim,
     node: Option<&Node>,
 ) -> Option<Mismatch> {
-    let (Some(has), Some(wants)) = (volume.spec.as_ref(), claim.spec.as_ref()) else {
+    let (Some(volume_spec), Some(claim_spec)) = (volume.spec.as_ref(), claim.spec.as_ref()) else {
         return Some(Mismatch::Class);
     };
-    let class = has.storage_class_name.as_deref().unwrap_or_default();
-    let modes = has.access_modes.as_deref().unwrap_or_default();
-    let affinity = has.node_affinity.as_ref().and_then(|affinity| affinity.required.as_ref());
+    let class = volume_spec.storage_class_name.as_deref().unwrap_or_default();
+    let modes = volume_spec.access_modes.as_deref().unwrap_or_default();
+    let affinity = volume_spec.node_affinity.as_ref().and_then(|affinity| affinity.required.as_ref());
     // No further than the first: every volume is asked.
-    Some(if mode(&has.volume_mode) != mode(&wants.volume_mode) {
+    Some(if mode(&volume_spec.volume_mode) != mode(&claim_spec.volume_mode) {
         Mismatch::VolumeMode
     } else if class != class_name(claim).unwrap_or_default() {
         Mismatch::Class
-    } else if !wants.access_modes.iter().flatten().all(|mode| modes.contains(mode)) {
+    } else if !claim_spec.access_modes.iter().flatten().all(|mode| modes.contains(mode)) {
         Mismatch::AccessModes
-    } else if capacity(volume) < requested(claim) {
+    } else if capacity(volume) < requested_storage(claim) {
         Mismatch::TooSmall
-    } else if !wants.selector.as_ref().is_none_or(|wanted| selector(wanted).matches(&volume.metadata.labels))
+    } else if !claim_spec
+        .selector
+        .as_ref()
+        .is_none_or(|label_selector| selector(label_selector).matches(&volume.metadata.labels))
     {
         Mismatch::Selector
     } else if !node.is_none_or(|node| affinity.is_none_or(|affinity| selects(affinity, node))) {
@@ -155,7 +160,7 @@ pub(crate) fn mismatch(
 }
 
 /// The claim that a volume is for: `claim default/data-db-0`.
-pub(crate) fn claimant(volume: &PersistentVolume) -> Option<String> {
+pub(crate) fn describe_claim_ref(volume: &PersistentVolume) -> Option<String> {
     let claim = volume.spec.as_ref()?.claim_ref.as_ref()?;
     let text = |part: &Option<String>| part.clone().unwrap_or_default();
     Some(format!("PVC {}/{}", text(&claim.namespace), text(&claim.name)))

@@ -6,7 +6,7 @@
 
 pub mod adoption;
 mod claim;
-pub mod growth;
+pub mod expansion;
 pub mod inventory;
 pub(crate) mod matching;
 pub mod parameters;
@@ -23,7 +23,7 @@ use crate::objects::{is_terminating, name, namespace};
 use crate::phases::volume_phase;
 use crate::plan::Plan;
 use crate::world::{Key, KindName, Object, World};
-use matching::{claimant, is_bound, volume_name};
+use matching::{describe_claim_ref, is_bound, volume_name};
 
 pub use matching::volume_of;
 
@@ -51,7 +51,7 @@ pub mod reasons {
     /// The volume that the claim names belongs to another claim.
     pub const VOLUME_TAKEN: &str = "VolumeTaken";
     /// The claim asks for more than its volume holds yet.
-    pub const GROWING: &str = "Growing";
+    pub const EXPANDING: &str = "Growing";
     /// The claim's volume is gone.
     pub const CLAIM_LOST: &str = "ClaimLost";
     /// A claim that is being deleted is in use by a pod.
@@ -79,17 +79,17 @@ impl Planner for VolumeBinder {
     fn keys(&self, world: &World, object: &Object) -> Vec<Key> {
         match object {
             Object::PersistentVolumeClaim(claim) => {
-                let mut keys = vec![Key::of(&claim.metadata)];
-                keys.extend(volumes_of(world, claim));
-                let (home, own) = (namespace(&claim.metadata), name(&claim.metadata));
-                let cloned = world.claims.in_namespace(home).filter(|other| {
-                    !is_bound(other) && source::of(other) == Some(source::Source::Claim(own))
+                let mut keys = vec![Key::from_meta(&claim.metadata)];
+                keys.extend(related_volume_keys(world, claim));
+                let (claim_namespace, claim_name) = (namespace(&claim.metadata), name(&claim.metadata));
+                let clones = world.claims.in_namespace(claim_namespace).filter(|other| {
+                    !is_bound(other) && source::data_source(other) == Some(source::Source::Claim(claim_name))
                 });
-                keys.extend(cloned.map(|other| Key::of(&other.metadata)));
+                keys.extend(clones.map(|other| Key::from_meta(&other.metadata)));
                 keys
             }
             Object::PersistentVolume(volume) => {
-                let mut keys = vec![Key::of(&volume.metadata)];
+                let mut keys = vec![Key::from_meta(&volume.metadata)];
                 let claim = volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref());
                 match claim.and_then(|r| Some(Key::new(r.namespace.as_deref()?, r.name.as_deref()?))) {
                     Some(claim) => keys.push(claim),
@@ -99,24 +99,27 @@ impl Planner for VolumeBinder {
             }
             Object::StorageClass(_) => unbound_claims(world).collect(),
             Object::VolumeSnapshot(snapshot) => {
-                let of = |claim: &&Key| claim.namespace == namespace(&snapshot.metadata);
-                unbound_claims(world).filter(|claim| of(&claim)).collect()
+                let in_same_namespace = |claim: &&Key| claim.namespace == namespace(&snapshot.metadata);
+                unbound_claims(world).filter(|claim| in_same_namespace(&claim)).collect()
             }
             Object::Pod(pod) => {
                 let ns = namespace(&pod.metadata);
-                let goes = |claim: &Key| {
+                let is_being_deleted = |claim: &Key| {
                     world.claims.get(ns, &claim.name).is_some_and(|c| is_terminating(&c.metadata))
                 };
-                crate::pods::claim_names(pod).map(|claim| Key::new(ns, &claim)).filter(goes).collect()
+                crate::pods::claim_names(pod)
+                    .map(|claim| Key::new(ns, &claim))
+                    .filter(is_being_deleted)
+                    .collect()
             }
             _ => Vec::new(),
         }
     }
 
-    fn standing(&self, _world: &World, object: &Object, _now: Timestamp) -> Option<String> {
+    fn status_summary(&self, _world: &World, object: &Object, _now: Timestamp) -> Option<String> {
         let Object::PersistentVolume(volume) = object else { return None };
         let phase = volume_phase(volume)?;
-        Some(match (phase, claimant(volume)) {
+        Some(match (phase, describe_claim_ref(volume)) {
             ("Bound", Some(claim)) => format!("is bound to {claim}"),
             ("Released", Some(claim)) => {
                 format!("is Released: {claim} is gone, and the volume keeps its data until you delete it")
@@ -128,33 +131,34 @@ impl Planner for VolumeBinder {
     fn plan(&self, world: &World, key: &Key, _now: Timestamp) -> Plan {
         let mut plan = Plan::default();
         if key.namespace.is_empty() {
-            if let Some(held) = world.volumes.get("", &key.name) {
-                volume::do_plan_volume(world, held, &mut plan);
-                protection::do_plan_volume(world, held, &mut plan);
+            if let Some(object) = world.volumes.get("", &key.name) {
+                volume::do_plan_volume(world, object, &mut plan);
+                protection::do_plan_volume(world, object, &mut plan);
             }
-        } else if let Some(held) = world.claims.get(&key.namespace, &key.name) {
-            claim::do_plan_claim(world, held, &mut plan);
-            growth::do_plan_wait(world, held, &mut plan);
-            protection::do_plan_claim(world, held, &mut plan);
+        } else if let Some(object) = world.claims.get(&key.namespace, &key.name) {
+            claim::do_plan_claim(world, object, &mut plan);
+            expansion::do_plan_wait(world, object, &mut plan);
+            protection::do_plan_claim(world, object, &mut plan);
         }
         plan
     }
 }
 
 /// The volume that a claim names and those that name it.
-fn volumes_of(world: &World, claim: &PersistentVolumeClaim) -> Vec<Key> {
-    let named = volume_name(claim);
-    let refers = |volume: &PersistentVolume| {
+fn related_volume_keys(world: &World, claim: &PersistentVolumeClaim) -> Vec<Key> {
+    let named_volume = volume_name(claim);
+    let references_claim = |volume: &PersistentVolume| {
         let reference = volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref());
         reference.is_some_and(|r| {
             r.name.as_deref() == Some(name(&claim.metadata))
                 && r.namespace.as_deref() == Some(namespace(&claim.metadata))
         })
     };
-    let concerned = world.volumes.iter().filter(|v| refers(v) || named == v.metadata.name.as_deref());
-    concerned.map(|volume| Key::of(&volume.metadata)).collect()
+    let related =
+        world.volumes.iter().filter(|v| references_claim(v) || named_volume == v.metadata.name.as_deref());
+    related.map(|volume| Key::from_meta(&volume.metadata)).collect()
 }
 
 fn unbound_claims(world: &World) -> impl Iterator<Item = Key> {
-    world.claims.iter().filter(|claim| !is_bound(claim)).map(|claim| Key::of(&claim.metadata))
+    world.claims.iter().filter(|claim| !is_bound(claim)).map(|claim| Key::from_meta(&claim.metadata))
 }

@@ -51,32 +51,32 @@ impl Parameters {
     ///
     /// # Errors
     /// One sentence: which parameter is wrong, and what to write.
-    pub fn of(class: &StorageClass) -> Result<Self, String> {
+    pub fn from_class(class: &StorageClass) -> Result<Self, String> {
         let mut parameters = Self { fs_type: "ext4".to_owned(), ..Self::default() };
         let class_name = name(&class.metadata);
-        let at = |key: &str| format!("parameters.{key} of StorageClass {class_name}");
-        let given = class.parameters.iter().flatten();
-        for (key, value) in given {
+        let field_path = |key: &str| format!("parameters.{key} of StorageClass {class_name}");
+        let entries = class.parameters.iter().flatten();
+        for (key, value) in entries {
             match (key.as_str(), value.as_str()) {
                 (BACKING, "directory") => parameters.backing = Backing::Directory,
                 (BACKING, "image") => parameters.backing = Backing::Image,
                 (BACKING, _) => {
                     return Err(format!(
                         "{}: Unsupported value: {value:?}: supported values: \"directory\", \"image\"",
-                        at(BACKING)
+                        field_path(BACKING)
                     ));
                 }
                 (FS_TYPE, "ext4" | "xfs") => parameters.fs_type.clone_from(value),
                 (FS_TYPE, _) => {
                     return Err(format!(
                         "{}: Unsupported value: {value:?}: supported values: \"ext4\", \"xfs\"",
-                        at(FS_TYPE)
+                        field_path(FS_TYPE)
                     ));
                 }
                 (unknown, _) => {
                     return Err(format!(
                         "{}: {PROVISIONER} knows the parameters \"{BACKING}\" and \"{FS_TYPE}\" only",
-                        at(unknown)
+                        field_path(unknown)
                     ));
                 }
             }
@@ -92,7 +92,7 @@ impl Parameters {
             if class.parameters.iter().flatten().any(|(key, _)| key == FS_TYPE) {
                 return Err(format!(
                     "{}: a directory is on the node's own file system: set {BACKING}: image, or remove it",
-                    at(FS_TYPE)
+                    field_path(FS_TYPE)
                 ));
             }
             if class.mount_options.iter().flatten().next().is_some() {
@@ -107,10 +107,10 @@ impl Parameters {
 }
 
 /// Why this provisioner makes no volume of the class for the claim, if so.
-pub(super) fn unsupported(claim: &PersistentVolumeClaim, class: &StorageClass) -> Option<String> {
-    let parameters = match Parameters::of(class) {
+pub(super) fn unsupported_reason(claim: &PersistentVolumeClaim, class: &StorageClass) -> Option<String> {
+    let parameters = match Parameters::from_class(class) {
         Ok(parameters) => parameters,
-        Err(why) => return Some(why),
+        Err(error) => return Some(error),
     };
     let spec = claim.spec.as_ref()?;
     if spec.volume_mode.as_deref() == Some("Block") && parameters.backing == Backing::Directory {
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn every_wrong_parameter_is_one_sentence() {
+    fn invalid_parameters_have_clear_errors() {
         let cases = [
             (
                 json!({"parameters": {"backing": "lvm"}}),
@@ -170,15 +170,15 @@ mod tests {
                  image, or remove them",
             ),
         ];
-        for (fields, words) in cases {
-            assert_eq!(Parameters::of(&class(&fields)), Err(words.to_owned()), "{fields}");
+        for (fields, expected) in cases {
+            assert_eq!(Parameters::from_class(&class(&fields)), Err(expected.to_owned()), "{fields}");
         }
     }
 
     #[test]
-    fn a_class_without_parameters_makes_directories_and_an_image_has_ext4() {
-        assert_eq!(Parameters::of(&class(&json!({}))).unwrap().backing, Backing::Directory);
-        let image = Parameters::of(&class(&json!({"parameters": {"backing": "image"}}))).unwrap();
+    fn backing_defaults_to_directory_and_fs_type_to_ext4() {
+        assert_eq!(Parameters::from_class(&class(&json!({}))).unwrap().backing, Backing::Directory);
+        let image = Parameters::from_class(&class(&json!({"parameters": {"backing": "image"}}))).unwrap();
         assert_eq!(image, Parameters { backing: Backing::Image, fs_type: "ext4".to_owned() });
     }
 }

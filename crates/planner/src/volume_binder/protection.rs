@@ -21,7 +21,7 @@ pub(super) fn do_plan_claim(world: &World, claim: &PersistentVolumeClaim, plan: 
     if !is_terminating(&claim.metadata) || !has_finalizer(&claim.metadata, CLAIM_FINALIZER) {
         return;
     }
-    match user(world, namespace(&claim.metadata), name(&claim.metadata)) {
+    match first_consumer(world, namespace(&claim.metadata), name(&claim.metadata)) {
         None => plan.actions.push(remove_finalizer(claim, CLAIM_FINALIZER)),
         Some(pod) => {
             let message = format!(
@@ -37,12 +37,16 @@ pub(super) fn do_plan_claim(world: &World, claim: &PersistentVolumeClaim, plan: 
 /// A pod that has a node, has not ended, and mounts the claim. One without a node does not count: it will not
 /// get one while the claim is going, and would hold the claim for ever. Nor does one that the node is done with
 /// and only a finalizer keeps: it may wait for the claim itself, which it owns.
-pub(super) fn user<'w>(world: &'w World, namespace: &'w str, claim: &str) -> Option<&'w Pod> {
-    users(world, namespace, claim).next()
+pub(super) fn first_consumer<'w>(world: &'w World, namespace: &'w str, claim: &str) -> Option<&'w Pod> {
+    consumers(world, namespace, claim).next()
 }
 
-/// All pods that count as [`user`].
-pub(crate) fn users<'w>(world: &'w World, namespace: &'w str, claim: &str) -> impl Iterator<Item = &'w Pod> {
+/// All pods that count as [`first_consumer`].
+pub(crate) fn consumers<'w>(
+    world: &'w World,
+    namespace: &'w str,
+    claim: &str,
+) -> impl Iterator<Item = &'w Pod> {
     let pods = world.pods.in_namespace(namespace).map(|pod| &**pod);
     pods.filter(move |pod| {
         node_name(pod).is_some()

@@ -13,9 +13,9 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::adoption::ADOPTED;
-use super::growth::{self, Growth, is_growing};
-use super::matching::{best_volume, class_name, is_bound, requested, volume_name, volume_of};
-use super::parameters::{Backing, Parameters, unsupported};
+use super::expansion::{self, ExpansionStep, is_expanding};
+use super::matching::{best_volume, class_name, is_bound, requested_storage, volume_name, volume_of};
+use super::parameters::{Backing, Parameters, unsupported_reason};
 use super::{protection, source};
 use crate::objects::{annotation, is_terminating, label, name, uid};
 use crate::phases::volume_phase;
@@ -55,7 +55,7 @@ pub enum VolumeAction {
         path: String,
     },
     /// Take the next step of a claim's growth.
-    Grow(Growth),
+    Expand(ExpansionStep),
     /// Make or delete the data of a snapshot.
     Snapshot(SnapshotWork),
 }
@@ -63,11 +63,11 @@ pub enum VolumeAction {
 /// What the node `node_name` has to do now. `volumes_dir` is where its volumes are, without a slash at the end.
 pub fn plan(world: &World, node_name: &str, volumes_dir: &str) -> Vec<VolumeAction> {
     let Some(node) = world.nodes.get("", node_name) else { return Vec::new() };
-    let claims = world.claims.iter().filter(|claim| wants_volume_of(world, claim, node));
+    let claims = world.claims.iter().filter(|claim| should_provision(world, claim, node));
     let provision = claims.filter_map(|claim| {
         let class = world.storage_classes.get("", class_name(claim)?)?;
         let volume = Box::new(new_volume(claim, class, node, volumes_dir));
-        let source = source::filling(world, claim).ok()?.map(|filling| filling.name.to_owned());
+        let source = source::resolve(world, claim).ok()?.map(|resolved| resolved.name.to_owned());
         Some(VolumeAction::ProvisionVolume { claim: object_ref(&**claim), volume, source })
     });
     let delete =
@@ -75,13 +75,13 @@ pub fn plan(world: &World, node_name: &str, volumes_dir: &str) -> Vec<VolumeActi
             let path = volume.spec.as_ref()?.local.as_ref()?.path.clone();
             Some(VolumeAction::DeleteVolume { volume: object_ref(&**volume), path })
         });
-    let here = |claim: &&PersistentVolumeClaim| {
-        is_growing(claim) && volume_of(world, claim).is_some_and(|volume| is_on(volume, node))
+    let expands_on_node = |claim: &&PersistentVolumeClaim| {
+        is_expanding(claim) && volume_of(world, claim).is_some_and(|volume| is_on_node(volume, node))
     };
-    let growing = world.claims.iter().map(|claim| &**claim).filter(here);
-    let grow = growing.filter_map(|claim| growth::next(world, claim).map(VolumeAction::Grow));
+    let expanding = world.claims.iter().map(|claim| &**claim).filter(expands_on_node);
+    let expand = expanding.filter_map(|claim| expansion::next_step(world, claim).map(VolumeAction::Expand));
     let snapshots = snapshot::work::plan(world, node_name).map(VolumeAction::Snapshot);
-    provision.chain(delete).chain(grow).chain(snapshots).collect()
+    provision.chain(delete).chain(expand).chain(snapshots).collect()
 }
 
 /// The name of the volume that is made for a claim.
@@ -90,7 +90,7 @@ pub fn volume_name_for(claim: &PersistentVolumeClaim) -> String {
 }
 
 /// Whether the claim needs a volume and this node is the one to make it.
-fn wants_volume_of(world: &World, claim: &PersistentVolumeClaim, node: &Node) -> bool {
+fn should_provision(world: &World, claim: &PersistentVolumeClaim, node: &Node) -> bool {
     !is_terminating(&claim.metadata)
         && is_assigned_to(world, claim, node)
         && world.volumes.get("", &volume_name_for(claim)).is_none()
@@ -102,17 +102,17 @@ pub(crate) fn is_assigned_to(world: &World, claim: &PersistentVolumeClaim, node:
     let Some(class) = class_name(claim).and_then(|class| world.storage_classes.get("", class)) else {
         return false;
     };
-    if class.provisioner != PROVISIONER || unsupported(claim, class).is_some() {
+    if class.provisioner != PROVISIONER || unsupported_reason(claim, class).is_some() {
         return false;
     }
     if is_bound(claim) || volume_name(claim).is_some() || uid(&claim.metadata).is_empty() {
         return false;
     }
     let delayed = class.volume_binding_mode.as_deref() == Some("WaitForFirstConsumer");
-    let Ok(filling) = source::filling(world, claim) else { return false };
+    let Ok(resolved) = source::resolve(world, claim) else { return false };
     match annotation(&claim.metadata, SELECTED_NODE) {
         Some(selected) => selected == name(&node.metadata),
-        None if !delayed && filling.is_some() => filling.is_some_and(|filling| filling.is_on(node)),
+        None if !delayed && resolved.is_some() => resolved.is_some_and(|resolved| resolved.is_on_node(node)),
         None => !delayed && first_node(world, class).is_some_and(|first| first == name(&node.metadata)),
     }
 }
@@ -140,12 +140,12 @@ fn new_volume(
 ) -> PersistentVolume {
     let volume_name = volume_name_for(claim);
     let spec = claim.spec.clone().unwrap_or_default();
-    let mut volume = local_volume(Making {
+    let mut volume = local_volume(LocalVolumeParams {
         name: &volume_name,
         // Where it is within that is the node's to say, once it has made it.
         path: format!("{volumes_dir}/{volume_name}"),
         node,
-        capacity: BTreeMap::from([("storage".to_owned(), Quantity(requested(claim).to_string()))]),
+        capacity: BTreeMap::from([("storage".to_owned(), Quantity(requested_storage(claim).to_string()))]),
         access_modes: spec.access_modes.unwrap_or_default(),
         claim: ObjectReference {
             api_version: Some("v1".to_owned()),
@@ -159,16 +159,16 @@ fn new_volume(
         storage_class: class.metadata.name.clone(),
     });
     // A class whose parameters are wrong does not come so far.
-    let Parameters { backing, fs_type } = Parameters::of(class).unwrap_or_default();
+    let Parameters { backing, fs_type } = Parameters::from_class(class).unwrap_or_default();
     let is_device = spec.volume_mode.as_deref() == Some("Block");
     let is_image = backing == Backing::Image;
     let fs_type = Some(fs_type).filter(|_| is_image && !is_device);
-    describe(&mut volume, is_image, fs_type, class.mount_options.clone());
+    set_image_backing(&mut volume, is_image, fs_type, class.mount_options.clone());
     volume
 }
 
 /// Writes down what an image is: with a file system, or as a block device without one. A directory is what it is.
-pub(super) fn describe(
+pub(super) fn set_image_backing(
     volume: &mut PersistentVolume,
     is_image: bool,
     fs_type: Option<String>,
@@ -191,7 +191,7 @@ pub(super) fn describe(
 }
 
 /// Whether this provisioner made the volume, or its node adopted it.
-pub fn is_ours(volume: &PersistentVolume) -> bool {
+pub fn is_provisioned_by_stead(volume: &PersistentVolume) -> bool {
     annotation(&volume.metadata, PROVISIONED_BY) == Some(PROVISIONER)
 }
 
@@ -211,17 +211,17 @@ pub(super) fn has_file_system(volume: &PersistentVolume) -> bool {
 
 /// The node that the volume is on.
 pub(crate) fn node_of<'w>(world: &'w World, volume: &PersistentVolume) -> Option<&'w str> {
-    world.nodes.iter().find(|node| is_on(volume, node)).map(|node| name(&node.metadata))
+    world.nodes.iter().find(|node| is_on_node(volume, node)).map(|node| name(&node.metadata))
 }
 
 /// Whether the volume is on this node.
-pub(crate) fn is_on(volume: &PersistentVolume, node: &Node) -> bool {
+pub(crate) fn is_on_node(volume: &PersistentVolume, node: &Node) -> bool {
     let affinity = volume.spec.as_ref().and_then(|spec| spec.node_affinity.as_ref());
     affinity.and_then(|affinity| affinity.required.as_ref()).is_some_and(|required| selects(required, node))
 }
 
 /// What a local volume is made of.
-pub(super) struct Making<'a> {
+pub(super) struct LocalVolumeParams<'a> {
     pub(super) name: &'a str,
     /// Where its data is.
     pub(super) path: String,
@@ -236,23 +236,23 @@ pub(super) struct Making<'a> {
 }
 
 /// A volume of this node that is this provisioner's.
-pub(super) fn local_volume(making: Making<'_>) -> PersistentVolume {
-    let node = making.node;
+pub(super) fn local_volume(params: LocalVolumeParams<'_>) -> PersistentVolume {
+    let node = params.node;
     let hostname = label(&node.metadata, HOSTNAME_LABEL).unwrap_or(name(&node.metadata));
     PersistentVolume {
         metadata: ObjectMeta {
-            name: Some(making.name.to_owned()),
+            name: Some(params.name.to_owned()),
             annotations: Some(BTreeMap::from([(PROVISIONED_BY.to_owned(), PROVISIONER.to_owned())])),
             ..ObjectMeta::default()
         },
         spec: Some(PersistentVolumeSpec {
-            access_modes: Some(making.access_modes),
-            capacity: Some(making.capacity),
-            claim_ref: Some(making.claim),
-            local: Some(LocalVolumeSource { fs_type: None, path: making.path }),
-            node_affinity: Some(on_host(hostname)),
-            persistent_volume_reclaim_policy: Some(making.reclaim_policy.to_owned()),
-            storage_class_name: making.storage_class,
+            access_modes: Some(params.access_modes),
+            capacity: Some(params.capacity),
+            claim_ref: Some(params.claim),
+            local: Some(LocalVolumeSource { fs_type: None, path: params.path }),
+            node_affinity: Some(hostname_affinity(hostname)),
+            persistent_volume_reclaim_policy: Some(params.reclaim_policy.to_owned()),
+            storage_class_name: params.storage_class,
             volume_mode: Some("Filesystem".to_owned()),
             ..PersistentVolumeSpec::default()
         }),
@@ -260,7 +260,7 @@ pub(super) fn local_volume(making: Making<'_>) -> PersistentVolume {
     }
 }
 
-fn on_host(hostname: &str) -> VolumeNodeAffinity {
+fn hostname_affinity(hostname: &str) -> VolumeNodeAffinity {
     let requirement = NodeSelectorRequirement {
         key: HOSTNAME_LABEL.to_owned(),
         operator: "In".to_owned(),
@@ -290,13 +290,13 @@ fn may_be_deleted(world: &World, volume: &PersistentVolume, node: &Node) -> bool
     let successor = world.claims.get(ns, claim_name);
     let claim_gone = successor.is_none_or(|claim| claim.metadata.uid != reference.uid);
     // A pod may run on while its claim's name is held by nobody; under a new claim it uses a new volume.
-    let in_use = successor.is_none() && protection::user(world, ns, claim_name).is_some();
+    let in_use = successor.is_none() && protection::first_consumer(world, ns, claim_name).is_some();
     spec.persistent_volume_reclaim_policy.as_deref() == Some("Delete")
-        && is_ours(volume)
+        && is_provisioned_by_stead(volume)
         && volume_phase(volume) == Some("Released")
         && claim_gone
         && !in_use
-        && is_on(volume, node)
+        && is_on_node(volume, node)
         && is_named_for(volume, reference)
         && !ns.is_empty()
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim};
 
-use super::matching::{capacity, is_bound, requested, volume_of};
+use super::matching::{capacity, is_bound, requested_storage, volume_of};
 use super::provisioner::{self, PROVISIONER};
 use crate::objects::{annotation, has_finalizer, is_terminating, name, namespace};
 use crate::scheduler::SELECTED_NODE;
@@ -26,16 +26,16 @@ pub(crate) enum Source<'c> {
 
 /// Why there is nothing to fill the volume with.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Lack {
+pub(crate) enum SourceError {
     /// Not yet; one sentence says what is not ready.
-    Yet(String),
+    NotReady(String),
     /// Never, as the claim is.
-    Ever(String),
+    Invalid(String),
 }
 
 /// Something to fill a volume with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Filling<'w> {
+pub(super) struct ResolvedSource<'w> {
     /// The name of the volume or snapshot on the disk.
     pub(super) name: &'w str,
     /// The node that has it; any, when nobody says.
@@ -43,7 +43,7 @@ pub(super) struct Filling<'w> {
 }
 
 /// What the claim is to be filled with, if anything.
-pub(crate) fn of(claim: &PersistentVolumeClaim) -> Option<Source<'_>> {
+pub(crate) fn data_source(claim: &PersistentVolumeClaim) -> Option<Source<'_>> {
     let spec = claim.spec.as_ref()?;
     let (group, kind, name) = match (&spec.data_source_ref, &spec.data_source) {
         (Some(source), _) => (&source.api_group, &source.kind, &source.name),
@@ -58,118 +58,132 @@ pub(crate) fn of(claim: &PersistentVolumeClaim) -> Option<Source<'_>> {
 }
 
 /// The claims that are yet to be filled from this one.
-pub(crate) fn copies<'w>(
+pub(crate) fn pending_clones<'w>(
     world: &'w World,
     claim: &'w PersistentVolumeClaim,
 ) -> impl Iterator<Item = &'w Arc<PersistentVolumeClaim>> {
-    let (home, own) = (namespace(&claim.metadata), name(&claim.metadata));
-    world.claims.in_namespace(home).filter(move |other| {
-        let is_its = matches!(of(other), Some(Source::Claim(name)) if name == own);
-        is_its && !is_filled(other) && !is_terminating(&other.metadata)
+    let (claim_namespace, claim_name) = (namespace(&claim.metadata), name(&claim.metadata));
+    world.claims.in_namespace(claim_namespace).filter(move |other| {
+        let is_clone = matches!(data_source(other), Some(Source::Claim(name)) if name == claim_name);
+        is_clone && !is_populated(other) && !is_terminating(&other.metadata)
     })
 }
 
 /// Whether the claim has its volume: what that was filled with is not needed any more.
-pub(crate) fn is_filled(claim: &PersistentVolumeClaim) -> bool {
+pub(crate) fn is_populated(claim: &PersistentVolumeClaim) -> bool {
     is_bound(claim)
 }
 
 /// What the claim's volume can be filled with now; `None` when it begins empty.
-pub(super) fn filling<'w>(
+pub(super) fn resolve<'w>(
     world: &'w World,
     claim: &PersistentVolumeClaim,
-) -> Result<Option<Filling<'w>>, Lack> {
-    let found = match of(claim) {
+) -> Result<Option<ResolvedSource<'w>>, SourceError> {
+    let resolved = match data_source(claim) {
         None => return Ok(None),
-        Some(Source::Snapshot(name)) => of_snapshot(world, claim, name)?,
-        Some(Source::Claim(name)) => of_claim(world, claim, name)?,
+        Some(Source::Snapshot(name)) => resolve_snapshot(world, claim, name)?,
+        Some(Source::Claim(name)) => resolve_claim(world, claim, name)?,
         Some(Source::Other(kind)) => {
-            let words = format!(
+            let message = format!(
                 "spec.dataSourceRef.kind: {kind:?}: {PROVISIONER} fills volumes from a VolumeSnapshot or a \
                  PersistentVolumeClaim"
             );
-            return Err(Lack::Ever(words));
+            return Err(SourceError::Invalid(message));
         }
     };
-    match (found.node, annotation(&claim.metadata, SELECTED_NODE)) {
-        (Some(has), Some(wants)) if has != wants => Err(Lack::Ever(format!(
-            "what the PVC is to be filled with is on node {has}, and its pod is to run on {wants}"
-        ))),
-        _ => Ok(Some(found)),
+    match (resolved.node, annotation(&claim.metadata, SELECTED_NODE)) {
+        (Some(source_node), Some(selected_node)) if source_node != selected_node => {
+            Err(SourceError::Invalid(format!(
+                "what the PVC is to be filled with is on node {source_node}, and its pod is to run on {selected_node}"
+            )))
+        }
+        _ => Ok(Some(resolved)),
     }
 }
 
-fn of_snapshot<'w>(
+fn resolve_snapshot<'w>(
     world: &'w World,
     claim: &PersistentVolumeClaim,
-    wanted: &str,
-) -> Result<Filling<'w>, Lack> {
-    let Some(snapshot) = world.snapshots.get(namespace(&claim.metadata), wanted) else {
-        let message = format!("volumesnapshot/{wanted} does not exist");
-        return Err(Lack::Yet(message));
+    source_name: &str,
+) -> Result<ResolvedSource<'w>, SourceError> {
+    let Some(snapshot) = world.snapshots.get(namespace(&claim.metadata), source_name) else {
+        let message = format!("volumesnapshot/{source_name} does not exist");
+        return Err(SourceError::NotReady(message));
     };
     let content = snapshot::ready_content(world, snapshot);
     let handle = content.and_then(|content| Some((content, content.status.as_ref()?)));
     let Some((content, status)) = handle.filter(|_| !is_terminating(&snapshot.metadata)) else {
-        let message = format!("volumesnapshot/{wanted} is not ready to use");
-        return Err(Lack::Yet(message));
+        let message = format!("volumesnapshot/{source_name} is not ready to use");
+        return Err(SourceError::NotReady(message));
     };
     if content.spec.driver != PROVISIONER {
-        return Err(Lack::Ever(format!(
-            "volumesnapshot/{wanted} is of {}, and the PVC's class is of {PROVISIONER}",
+        return Err(SourceError::Invalid(format!(
+            "volumesnapshot/{source_name} is of {}, and the PVC's class is of {PROVISIONER}",
             content.spec.driver
         )));
     }
     let size = Quantity::from_bytes(status.restore_size.unwrap_or(0));
-    check(claim, &format!("volumesnapshot/{wanted}"), size, content.spec.source_volume_mode.as_deref())?;
+    check_compatible(
+        claim,
+        &format!("volumesnapshot/{source_name}"),
+        size,
+        content.spec.source_volume_mode.as_deref(),
+    )?;
     let handle = status.snapshot_handle.as_deref().unwrap_or_default();
     let node = content.metadata.labels.as_ref().and_then(|labels| labels.get(MANAGED_BY));
-    Ok(Filling { name: handle, node: node.map(String::as_str) })
+    Ok(ResolvedSource { name: handle, node: node.map(String::as_str) })
 }
 
-fn of_claim<'w>(world: &'w World, claim: &PersistentVolumeClaim, wanted: &str) -> Result<Filling<'w>, Lack> {
-    let Some(source) = world.claims.get(namespace(&claim.metadata), wanted) else {
-        return Err(Lack::Yet(format!("pvc/{wanted} does not exist")));
+fn resolve_claim<'w>(
+    world: &'w World,
+    claim: &PersistentVolumeClaim,
+    source_name: &str,
+) -> Result<ResolvedSource<'w>, SourceError> {
+    let Some(source) = world.claims.get(namespace(&claim.metadata), source_name) else {
+        return Err(SourceError::NotReady(format!("pvc/{source_name} does not exist")));
     };
     // One that is going stays until those are filled that had asked for it before.
-    let stays = !is_terminating(&source.metadata) || has_finalizer(&source.metadata, CLAIM_CLONED);
-    let Some(volume) = volume_of(world, source).filter(|_| stays) else {
-        let message = format!("pvc/{wanted} has no volume that could be copied");
-        return Err(Lack::Yet(message));
+    let is_retained = !is_terminating(&source.metadata) || has_finalizer(&source.metadata, CLAIM_CLONED);
+    let Some(volume) = volume_of(world, source).filter(|_| is_retained) else {
+        let message = format!("pvc/{source_name} has no volume that could be copied");
+        return Err(SourceError::NotReady(message));
     };
-    if !provisioner::is_ours(volume) {
-        let message = format!("the volume of pvc/{wanted} is not of {PROVISIONER}, as the PVC's class is");
-        return Err(Lack::Ever(message));
+    if !provisioner::is_provisioned_by_stead(volume) {
+        let message =
+            format!("the volume of pvc/{source_name} is not of {PROVISIONER}, as the PVC's class is");
+        return Err(SourceError::Invalid(message));
     }
     let mode = volume.spec.as_ref().and_then(|spec| spec.volume_mode.as_deref());
-    check(claim, &format!("pvc/{wanted}"), capacity(volume), mode)?;
-    Ok(Filling { name: name(&volume.metadata), node: provisioner::node_of(world, volume) })
+    check_compatible(claim, &format!("pvc/{source_name}"), capacity(volume), mode)?;
+    Ok(ResolvedSource { name: name(&volume.metadata), node: provisioner::node_of(world, volume) })
 }
 
 /// Whether the claim asks for something that the source can fill.
-fn check(
+fn check_compatible(
     claim: &PersistentVolumeClaim,
     source: &str,
     size: Quantity,
     mode: Option<&str>,
-) -> Result<(), Lack> {
-    let asked = requested(claim);
-    if asked < size {
-        return Err(Lack::Ever(format!(
-            "spec.resources.requests.storage: {asked} is less than the {size} of {source}: ask for {size} or more"
+) -> Result<(), SourceError> {
+    let requested_size = requested_storage(claim);
+    if requested_size < size {
+        return Err(SourceError::Invalid(format!(
+            "spec.resources.requests.storage: {requested_size} is less than the {size} of {source}: ask for {size} or more"
         )));
     }
-    let wants = claim.spec.as_ref().and_then(|spec| spec.volume_mode.as_deref()).unwrap_or("Filesystem");
-    let has = mode.unwrap_or("Filesystem");
-    if wants != has {
-        return Err(Lack::Ever(format!("spec.volumeMode: {wants:?}: {source} is of {has:?}")));
+    let claim_mode = claim.spec.as_ref().and_then(|spec| spec.volume_mode.as_deref()).unwrap_or("Filesystem");
+    let source_mode = mode.unwrap_or("Filesystem");
+    if claim_mode != source_mode {
+        return Err(SourceError::Invalid(format!(
+            "spec.volumeMode: {claim_mode:?}: {source} is of {source_mode:?}"
+        )));
     }
     Ok(())
 }
 
-impl Filling<'_> {
+impl ResolvedSource<'_> {
     /// Whether this node has it.
-    pub(super) fn is_on(&self, node: &Node) -> bool {
-        self.node.is_none_or(|has| has == name(&node.metadata))
+    pub(super) fn is_on_node(&self, node: &Node) -> bool {
+        self.node.is_none_or(|source_node| source_node == name(&node.metadata))
     }
 }

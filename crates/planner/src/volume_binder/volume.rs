@@ -70,8 +70,8 @@ fn do_plan_misbound(volume: &PersistentVolume, plan: &mut Plan) {
     }
 }
 
-fn set_phase(volume: &PersistentVolume, wanted: &str, plan: &mut Plan) {
-    if volume_phase(volume) != Some(wanted) {
-        plan.actions.push(status_patch(volume, &json!({"phase": wanted})));
+fn set_phase(volume: &PersistentVolume, phase: &str, plan: &mut Plan) {
+    if volume_phase(volume) != Some(phase) {
+        plan.actions.push(status_patch(volume, &json!({"phase": phase})));
     }
 }

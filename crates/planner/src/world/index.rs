@@ -17,26 +17,26 @@ pub(super) type Slot = u32;
 /// See the module.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Index {
-    objects: BTreeMap<Arc<Key>, Known>,
+    objects: BTreeMap<Arc<Key>, IndexEntry>,
     /// Who names an owner of this uid.
-    by_owner: HashMap<Box<str>, Family>,
+    by_owner: HashMap<Box<str>, Dependents>,
     /// Who has no controller.
     uncontrolled: BTreeMap<Arc<Key>, Slot>,
     /// Slots of objects that are gone.
     free: Vec<Slot>,
     /// The newest revision that a list or watch of this kind has told.
-    seen: u64,
+    watch_revision: u64,
 }
 
 /// What is known of an object.
 #[derive(Clone, Copy, Debug)]
-struct Known {
+struct IndexEntry {
     slot: Slot,
     revision: u64,
 }
 
 /// The objects of one owner.
-type Family = BTreeMap<Place, Owned>;
+type Dependents = BTreeMap<OrdinalKey, Owned>;
 
 /// An object, as its owner finds it.
 #[derive(Clone, Copy, Debug)]
@@ -48,26 +48,26 @@ pub(super) struct Owned {
 
 /// A key among those of one family, in which `db-2` comes before `db-10`: a set's pods are found in their order.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Place(Arc<Key>);
+struct OrdinalKey(Arc<Key>);
 
-impl Place {
+impl OrdinalKey {
     /// Where a namespace begins.
     fn first(namespace: &str) -> Self {
         Self(Arc::new(Key::new(namespace, "")))
     }
 
-    fn by(&self) -> (&str, usize, &str) {
+    fn sort_key(&self) -> (&str, usize, &str) {
         (&self.0.namespace, self.0.name.len(), &self.0.name)
     }
 }
 
-impl Ord for Place {
+impl Ord for OrdinalKey {
     fn cmp(&self, other: &Self) -> Ordering {
-        self.by().cmp(&other.by())
+        self.sort_key().cmp(&other.sort_key())
     }
 }
 
-impl PartialOrd for Place {
+impl PartialOrd for OrdinalKey {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
@@ -76,24 +76,25 @@ impl PartialOrd for Place {
 impl Index {
     /// Where the object is, if it is known.
     pub(super) fn find(&self, key: &Key) -> Option<Slot> {
-        self.objects.get(key).map(|known| known.slot)
+        self.objects.get(key).map(|entry| entry.slot)
     }
 
     /// The objects of a namespace, by name.
     pub(super) fn in_namespace<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = Slot> + use<'a> {
         let objects = self.objects.range(Key::new(namespace, "")..);
-        objects.take_while(move |(key, _)| key.namespace == namespace).map(|(_, known)| known.slot)
+        objects.take_while(move |(key, _)| key.namespace == namespace).map(|(_, entry)| entry.slot)
     }
 
     /// The objects that name this one as an owner, by namespace and name, the shorter names first. An owner without a
     /// namespace can have them anywhere.
     pub(super) fn owned_by<'a>(&'a self, owner: &'a ObjectMeta) -> impl Iterator<Item = Owned> + use<'a> {
-        let home = namespace(owner);
-        let range = move |family| {
+        let owner_namespace = namespace(owner);
+        let range = move |dependents| {
             // The first name that can follow a namespace's own.
-            let end = (!home.is_empty()).then(|| Place::first(&format!("{home}\0")));
+            let end =
+                (!owner_namespace.is_empty()).then(|| OrdinalKey::first(&format!("{owner_namespace}\0")));
             let end = end.map_or(Bound::Unbounded, Bound::Excluded);
-            Family::range(family, (Bound::Included(Place::first(home)), end))
+            Dependents::range(dependents, (Bound::Included(OrdinalKey::first(owner_namespace)), end))
         };
         self.by_owner.get(uid(owner)).into_iter().flat_map(range).map(|(_, owned)| *owned)
     }
@@ -106,7 +107,7 @@ impl Index {
 
     /// All objects, by namespace and name.
     pub(super) fn iter(&self) -> impl Iterator<Item = Slot> + use<'_> {
-        self.objects.values().map(|known| known.slot)
+        self.objects.values().map(|entry| entry.slot)
     }
 
     /// The keys of all objects.
@@ -119,44 +120,44 @@ impl Index {
     }
 
     /// A list or watch has come as far as this.
-    pub(super) fn tell(&mut self, revision: u64) {
-        self.seen = self.seen.max(revision);
+    pub(super) fn advance_revision(&mut self, revision: u64) {
+        self.watch_revision = self.watch_revision.max(revision);
     }
 
     /// Whether a list or watch has come as far as this.
     pub(super) fn has_seen(&self, revision: u64) -> bool {
-        revision <= self.seen
+        revision <= self.watch_revision
     }
 
     /// Whether this revision of the object, or a newer one, is here.
-    pub(super) fn holds(&self, key: &Key, at: u64) -> bool {
-        at != 0 && self.objects.get(key).is_some_and(|known| known.revision >= at)
+    pub(super) fn contains_revision(&self, key: &Key, revision: u64) -> bool {
+        revision != 0 && self.objects.get(key).is_some_and(|entry| entry.revision >= revision)
     }
 
     /// Whether a watch need not tell of this revision of the object any more. Then it counts as told.
-    pub(super) fn has_heard(&mut self, key: &Key, at: u64) -> bool {
-        let holds = self.holds(key, at);
-        if holds {
-            self.tell(at);
+    pub(super) fn skip_known_event(&mut self, key: &Key, revision: u64) -> bool {
+        let is_cached = self.contains_revision(key, revision);
+        if is_cached {
+            self.advance_revision(revision);
         }
-        holds
+        is_cached
     }
 
     /// Notes an object that is `new` and was `old`.
     pub(super) fn put(&mut self, key: Key, old: Option<&ObjectMeta>, new: &ObjectMeta) -> (Arc<Key>, Slot) {
         let (key, slot) = match self.objects.get_key_value(&key) {
-            Some((key, known)) => (Arc::clone(key), known.slot),
+            Some((key, entry)) => (Arc::clone(key), entry.slot),
             None => (Arc::new(key), self.free.pop().unwrap_or(self.objects.len() as Slot)),
         };
-        self.objects.insert(Arc::clone(&key), Known { slot, revision: revision(new) });
+        self.objects.insert(Arc::clone(&key), IndexEntry { slot, revision: revision(new) });
         if let Some(old) = old.filter(|old| owners(old) != owners(new)) {
-            self.forget_owners(&key, old);
+            self.remove_owner_entries(&key, old);
         }
         let controller = controller_of(new).map(|owner| owner.uid.as_str());
         for owner in owners(new) {
-            let family = self.by_owner.entry(owner.uid.as_str().into()).or_default();
+            let dependents = self.by_owner.entry(owner.uid.as_str().into()).or_default();
             let is_controlled = controller == Some(owner.uid.as_str());
-            family.insert(Place(Arc::clone(&key)), Owned { slot, is_controlled });
+            dependents.insert(OrdinalKey(Arc::clone(&key)), Owned { slot, is_controlled });
         }
         if controller.is_none() {
             self.uncontrolled.insert(Arc::clone(&key), slot);
@@ -165,28 +166,28 @@ impl Index {
     }
 
     /// Forgets an object, unless it is newer than this: its key as it was held, and its slot, which others get.
-    pub(super) fn take(&mut self, key: &Key, at: u64) -> Option<(Arc<Key>, Slot)> {
-        let known = self.objects.get(key)?;
-        if at != 0 && known.revision > at {
+    pub(super) fn take(&mut self, key: &Key, revision: u64) -> Option<(Arc<Key>, Slot)> {
+        let entry = self.objects.get(key)?;
+        if revision != 0 && entry.revision > revision {
             return None;
         }
-        let (key, known) = self.objects.remove_entry(key)?;
-        self.free.push(known.slot);
-        Some((key, known.slot))
+        let (key, entry) = self.objects.remove_entry(key)?;
+        self.free.push(entry.slot);
+        Some((key, entry.slot))
     }
 
     #[cfg(test)]
-    pub(super) fn has_empty_families(&self) -> bool {
+    pub(super) fn has_empty_owner_entries(&self) -> bool {
         self.by_owner.values().any(BTreeMap::is_empty)
     }
 
     /// Forgets whose an object was.
-    pub(super) fn forget_owners(&mut self, key: &Arc<Key>, meta: &ObjectMeta) {
-        let place = Place(Arc::clone(key));
+    pub(super) fn remove_owner_entries(&mut self, key: &Arc<Key>, meta: &ObjectMeta) {
+        let ordinal_key = OrdinalKey(Arc::clone(key));
         for owner in owners(meta) {
-            if let Some(family) = self.by_owner.get_mut(owner.uid.as_str()) {
-                family.remove(&place);
-                if family.is_empty() {
+            if let Some(dependents) = self.by_owner.get_mut(owner.uid.as_str()) {
+                dependents.remove(&ordinal_key);
+                if dependents.is_empty() {
                     self.by_owner.remove(owner.uid.as_str());
                 }
             }
@@ -195,12 +196,12 @@ impl Index {
     }
 
     /// The object itself and those beside it among what its controller manages, nearest first.
-    pub(super) fn beside(&self, key: &Arc<Key>, controller: &str) -> [Option<Slot>; 3] {
-        let Some(family) = self.by_owner.get(controller) else { return [None; 3] };
-        let place = Place(Arc::clone(key));
-        let slot = |(_, owned): (&Place, &Owned)| owned.slot;
-        let mut after = family.range(&place..).map(slot);
-        [after.next(), after.next(), family.range(..&place).next_back().map(slot)]
+    pub(super) fn siblings(&self, key: &Arc<Key>, controller: &str) -> [Option<Slot>; 3] {
+        let Some(dependents) = self.by_owner.get(controller) else { return [None; 3] };
+        let ordinal_key = OrdinalKey(Arc::clone(key));
+        let slot = |(_, owned): (&OrdinalKey, &Owned)| owned.slot;
+        let mut after = dependents.range(&ordinal_key..).map(slot);
+        [after.next(), after.next(), dependents.range(..&ordinal_key).next_back().map(slot)]
     }
 }
 

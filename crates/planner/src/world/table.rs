@@ -9,34 +9,34 @@ use super::{Key, Object};
 use crate::objects::controller_of;
 
 /// What a table can hold.
-pub trait Held {
+pub trait HasMetadata {
     /// What all objects share.
     fn meta(&self) -> &ObjectMeta;
 }
 
 /// What the owner of objects of kind `K` asks of each of them at every plan: read once, when the object changes.
-pub trait Facts<K>: Sized {
-    /// Reads the object. `beside` are the facts of others of the same owner, nearest first, to share with them what
+pub trait CachedFields<K>: Sized {
+    /// Reads the object. `siblings` are the facts of others of the same owner, nearest first, to share with them what
     /// is the same.
-    fn of<'f>(object: &K, beside: impl Iterator<Item = &'f Self>) -> Self
+    fn from_object<'f>(object: &K, siblings: impl Iterator<Item = &'f Self>) -> Self
     where
         Self: 'f;
 }
 
 /// Nothing is asked that often.
-impl<K> Facts<K> for () {
-    fn of<'f>(_: &K, _: impl Iterator<Item = &'f Self>) -> Self {}
+impl<K> CachedFields<K> for () {
+    fn from_object<'f>(_: &K, _: impl Iterator<Item = &'f Self>) -> Self {}
 }
 
 /// What is kept of all objects of kind `K` together: told of every change, so that nobody has to look at all of them.
-pub trait Sum<K>: Default {
+pub trait Aggregate<K>: Default {
     /// The object under this key was `old` and is `new`.
-    fn change(&mut self, key: &Arc<Key>, old: Option<&K>, new: Option<&K>);
+    fn update(&mut self, key: &Arc<Key>, old: Option<&K>, new: Option<&K>);
 }
 
 /// Nothing is asked of all of them.
-impl<K> Sum<K> for () {
-    fn change(&mut self, _: &Arc<Key>, _: Option<&K>, _: Option<&K>) {}
+impl<K> Aggregate<K> for () {
+    fn update(&mut self, _: &Arc<Key>, _: Option<&K>, _: Option<&K>) {}
 }
 
 /// The objects of one kind, by namespace and name.
@@ -45,7 +45,7 @@ pub struct Table<K, F = (), S = ()> {
     /// Where each object is in `slots`.
     index: Index,
     slots: Vec<Option<Entry<K, F>>>,
-    sum: S,
+    aggregate: S,
 }
 
 /// An object in its slot.
@@ -53,12 +53,12 @@ pub struct Table<K, F = (), S = ()> {
 struct Entry<K, F> {
     object: Arc<K>,
     /// What its controller asks of it, if it has one.
-    facts: Option<F>,
+    cached_fields: Option<F>,
 }
 
 impl<K, F, S: Default> Default for Table<K, F, S> {
     fn default() -> Self {
-        Self { index: Index::default(), slots: Vec::new(), sum: S::default() }
+        Self { index: Index::default(), slots: Vec::new(), aggregate: S::default() }
     }
 }
 
@@ -67,24 +67,24 @@ impl<K, F, S> Table<K, F, S> {
         self.slots.get(slot as usize)?.as_ref()
     }
 
-    fn at(&self, slot: Slot) -> Option<&Arc<K>> {
+    fn object_at(&self, slot: Slot) -> Option<&Arc<K>> {
         self.entry(slot).map(|entry| &entry.object)
     }
 
     /// The object, if it is known.
     pub fn get(&self, namespace: &str, name: &str) -> Option<&Arc<K>> {
-        self.at(self.index.find(&Key::new(namespace, name))?)
+        self.object_at(self.index.find(&Key::new(namespace, name))?)
     }
 
     /// The objects of a namespace, by name.
     pub fn in_namespace<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a Arc<K>> {
-        self.index.in_namespace(namespace).filter_map(|slot| self.at(slot))
+        self.index.in_namespace(namespace).filter_map(|slot| self.object_at(slot))
     }
 
     /// The objects that name this one as an owner, by namespace and name, the shorter names first. An owner without a
     /// namespace can have them anywhere.
     pub fn owned_by<'a>(&'a self, owner: &'a ObjectMeta) -> impl Iterator<Item = &'a Arc<K>> {
-        self.index.owned_by(owner).filter_map(|owned| self.at(owned.slot))
+        self.index.owned_by(owner).filter_map(|owned| self.object_at(owned.slot))
     }
 
     /// The same of those that this one manages, with what it asks of them.
@@ -95,27 +95,27 @@ impl<K, F, S> Table<K, F, S> {
         let controlled = self.index.owned_by(owner).filter(|owned| owned.is_controlled);
         controlled.filter_map(|owned| {
             let entry = self.entry(owned.slot)?;
-            Some((&entry.object, entry.facts.as_ref()?))
+            Some((&entry.object, entry.cached_fields.as_ref()?))
         })
     }
 
     /// The objects of a namespace that no controller manages, by name.
     pub fn uncontrolled<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a Arc<K>> {
-        self.index.uncontrolled(namespace).filter_map(|slot| self.at(slot))
+        self.index.uncontrolled(namespace).filter_map(|slot| self.object_at(slot))
     }
 
     /// All objects, by namespace and name.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<K>> {
-        self.index.iter().filter_map(|slot| self.at(slot))
+        self.index.iter().filter_map(|slot| self.object_at(slot))
     }
 
     /// What is kept of all of them together.
-    pub(crate) fn sum(&self) -> &S {
-        &self.sum
+    pub(crate) fn aggregate(&self) -> &S {
+        &self.aggregate
     }
 
-    pub(crate) fn sum_mut(&mut self) -> &mut S {
-        &mut self.sum
+    pub(crate) fn aggregate_mut(&mut self) -> &mut S {
+        &mut self.aggregate
     }
 
     /// How many there are.
@@ -129,7 +129,7 @@ impl<K, F, S> Table<K, F, S> {
     }
 }
 
-impl<K: Held, F: Facts<K>, S: Sum<K>> Table<K, F, S> {
+impl<K: HasMetadata, F: CachedFields<K>, S: Aggregate<K>> Table<K, F, S> {
     /// Puts an object in place; for tests and for worlds made by hand.
     pub fn insert(&mut self, object: K) {
         self.put(Arc::new(object));
@@ -137,29 +137,29 @@ impl<K: Held, F: Facts<K>, S: Sum<K>> Table<K, F, S> {
 
     /// Puts an object in place, and answers with the one that had it.
     pub(super) fn put(&mut self, new: Arc<K>) -> Option<Arc<K>> {
-        let key = Key::of(new.meta());
-        let old = self.index.find(&key).and_then(|slot| self.at(slot)).cloned();
+        let key = Key::from_meta(new.meta());
+        let old = self.index.find(&key).and_then(|slot| self.object_at(slot)).cloned();
         let (key, slot) = self.index.put(key, old.as_ref().map(|old| old.meta()), new.meta());
-        let facts = controller_of(new.meta()).map(|controller| {
-            let beside = self.index.beside(&key, &controller.uid).into_iter().flatten();
-            F::of(&new, beside.filter_map(|slot| self.entry(slot)?.facts.as_ref()))
+        let cached_fields = controller_of(new.meta()).map(|controller| {
+            let siblings = self.index.siblings(&key, &controller.uid).into_iter().flatten();
+            F::from_object(&new, siblings.filter_map(|slot| self.entry(slot)?.cached_fields.as_ref()))
         });
-        self.sum.change(&key, old.as_deref(), Some(&new));
-        let entry = Some(Entry { object: new, facts });
+        self.aggregate.update(&key, old.as_deref(), Some(&new));
+        let entry = Some(Entry { object: new, cached_fields });
         match self.slots.get_mut(slot as usize) {
-            Some(place) => *place = entry,
+            Some(existing) => *existing = entry,
             None => self.slots.push(entry),
         }
         old
     }
 
     /// Takes an object out, unless it is newer than this.
-    pub(super) fn take(&mut self, key: &Key, at: u64) -> Option<Arc<K>> {
-        let (key, slot) = self.index.take(key, at)?;
-        let held = self.slots.get_mut(slot as usize)?.take()?.object;
-        self.index.forget_owners(&key, held.meta());
-        self.sum.change(&key, Some(&held), None);
-        Some(held)
+    pub(super) fn take(&mut self, key: &Key, revision: u64) -> Option<Arc<K>> {
+        let (key, slot) = self.index.take(key, revision)?;
+        let removed = self.slots.get_mut(slot as usize)?.take()?.object;
+        self.index.remove_owner_entries(&key, removed.meta());
+        self.aggregate.update(&key, Some(&removed), None);
+        Some(removed)
     }
 }
 
@@ -172,10 +172,10 @@ pub(super) trait AnyTable {
     fn object(&self, slot: Slot) -> Option<Object>;
 
     /// See [`Table::take`].
-    fn take_object(&mut self, key: &Key, at: u64) -> Option<Object>;
+    fn take_object(&mut self, key: &Key, revision: u64) -> Option<Object>;
 }
 
-impl<K: Held, F: Facts<K>, S: Sum<K>> AnyTable for Table<K, F, S>
+impl<K: HasMetadata, F: CachedFields<K>, S: Aggregate<K>> AnyTable for Table<K, F, S>
 where
     Object: From<Arc<K>>,
 {
@@ -188,11 +188,11 @@ where
     }
 
     fn object(&self, slot: Slot) -> Option<Object> {
-        self.at(slot).cloned().map(Object::from)
+        self.object_at(slot).cloned().map(Object::from)
     }
 
-    fn take_object(&mut self, key: &Key, at: u64) -> Option<Object> {
-        self.take(key, at).map(Object::from)
+    fn take_object(&mut self, key: &Key, revision: u64) -> Option<Object> {
+        self.take(key, revision).map(Object::from)
     }
 }
 
@@ -217,8 +217,8 @@ mod tests {
     #[derive(Clone, Copy, PartialEq)]
     struct Version(u64);
 
-    impl Facts<Pod> for Version {
-        fn of<'f>(pod: &Pod, _: impl Iterator<Item = &'f Self>) -> Self {
+    impl CachedFields<Pod> for Version {
+        fn from_object<'f>(pod: &Pod, _: impl Iterator<Item = &'f Self>) -> Self {
             Self(revision(&pod.metadata))
         }
     }
@@ -226,7 +226,7 @@ mod tests {
     proptest! {
         /// Whatever came and went: the index finds what a search of all objects finds, and knows it as it is now.
         #[test]
-        fn owners_find_what_they_own(
+        fn owner_index_matches_full_scan(
             steps in prop::collection::vec((0_usize..12, prop::option::of(prop::collection::vec((0_u8..3, any::<bool>()), 0..3))), 0..40)
         ) {
             let mut table: Table<Pod, Version> = Table::default();
@@ -244,11 +244,11 @@ mod tests {
                     ..ObjectMeta::default()
                 };
                 let owned = |pod: &&&Arc<Pod>| owners(&pod.metadata).iter().any(|owner| owner.uid == uid);
-                for home in [Some("shop"), None] {
+                for namespace in [Some("shop"), None] {
                     let controlled = |pod: &&&Arc<Pod>| controller_of(&pod.metadata).is_some_and(|owner| owner.uid == uid);
-                    let owner = owner(home);
-                    let managed = table.controlled_by(&owner).map(|(pod, facts)| (pod, *facts));
-                    let searched = by_number.iter().filter(controlled).map(|pod| (*pod, Version::of(pod, [].iter())));
+                    let owner = owner(namespace);
+                    let managed = table.controlled_by(&owner).map(|(pod, cached_fields)| (pod, *cached_fields));
+                    let searched = by_number.iter().filter(controlled).map(|pod| (*pod, Version::from_object(pod, [].iter())));
                     prop_assert!(managed.collect::<Vec<_>>() == searched.collect::<Vec<_>>());
                     prop_assert!(table.owned_by(&owner).eq(by_number.iter().filter(owned).copied()));
                 }
@@ -257,7 +257,7 @@ mod tests {
             let free = |pod: &&Arc<Pod>| controller_of(&pod.metadata).is_none();
             prop_assert!(table.uncontrolled("shop").eq(table.iter().filter(free)));
             prop_assert!(table.uncontrolled("another").next().is_none());
-            prop_assert!(!table.index.has_empty_families());
+            prop_assert!(!table.index.has_empty_owner_entries());
             prop_assert!(table.slots.len() <= 12, "slots are used again");
         }
     }

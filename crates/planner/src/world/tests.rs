@@ -29,7 +29,7 @@ fn a_late_watch_event_does_not_undo_an_observed_write() {
 }
 
 #[test]
-fn a_world_does_not_hold_who_owns_which_field() {
+fn managed_fields_are_not_cached() {
     let mut world = World::default();
     let mut owned = pod("5", "a");
     owned["metadata"]["managedFields"] = json!([{"manager": "kubectl", "operation": "Apply"}]);
@@ -38,7 +38,7 @@ fn a_world_does_not_hold_who_owns_which_field() {
 }
 
 #[test]
-fn an_answer_that_the_watch_has_overtaken_does_not_bring_a_pod_back() {
+fn stale_write_response_does_not_restore_deleted_pod() {
     let mut world = World::default();
     world.apply(POD, pod("5", "a")).unwrap();
     world.remove(POD, &db_0(), 8);
@@ -47,7 +47,7 @@ fn an_answer_that_the_watch_has_overtaken_does_not_bring_a_pod_back() {
 }
 
 #[test]
-fn what_is_held_takes_no_more_room_than_it_needs() {
+fn cached_objects_have_no_spare_capacity() {
     let text = r#"{"metadata": {"name": "db-0", "uid": "1"}, "spec": {"containers": [{"name": "one"}]}}"#;
     let read = Object::read(POD, text).unwrap();
     let Object::Pod(pod) = read else { panic!("a pod") };
@@ -56,25 +56,25 @@ fn what_is_held_takes_no_more_room_than_it_needs() {
 }
 
 #[test]
-fn what_is_known_need_not_be_read_again_and_counts_as_told() {
+fn watch_event_for_cached_revision_is_skipped() {
     let key = db_0();
     let mut world = World::default();
     world.observe(POD, pod("7", "new")).unwrap();
     assert!(!world.has_observed(POD, &key, 8), "something newer");
-    assert!(!world.has_heard(POD, &key, 8));
+    assert!(!world.skip_known_event(POD, &key, 8));
     // Nobody took 8 in: an answer with it is news.
-    assert!(world.has_heard(POD, &key, 7) && world.has_observed(POD, &key, 7));
+    assert!(world.skip_known_event(POD, &key, 7) && world.has_observed(POD, &key, 7));
     assert!(world.observe(POD, pod("8", "newer")).unwrap().is_some());
-    assert!(!world.has_heard(POD, &Key::new("default", "db-1"), 7), "another pod");
+    assert!(!world.skip_known_event(POD, &Key::new("default", "db-1"), 7), "another pod");
 }
 
 #[test]
-fn an_answer_that_the_watch_has_come_past_need_not_be_read() {
+fn write_response_behind_watch_is_skipped() {
     let mut world = World::default();
     world.apply(POD, pod("8", "a")).unwrap();
     world.remove(POD, &db_0(), 9);
     assert!(world.has_observed(POD, &db_0(), 8));
-    assert!(!world.has_heard(POD, &db_0(), 10), "a successor");
+    assert!(!world.skip_known_event(POD, &db_0(), 10), "a successor");
 }
 
 #[test]
@@ -87,7 +87,7 @@ fn a_late_deletion_does_not_take_the_successor_away() {
 }
 
 #[test]
-fn a_list_removes_what_it_does_not_name() {
+fn relist_removes_missing_objects() {
     let mut world = World::default();
     world.apply(POD, pod("5", "a")).unwrap();
     let (changes, unreadable) = world.replace(POD, vec![], 9);
@@ -96,7 +96,7 @@ fn a_list_removes_what_it_does_not_name() {
 }
 
 #[test]
-fn one_unreadable_object_of_a_list_hides_no_other_and_is_not_taken_for_gone() {
+fn relist_keeps_cached_version_of_undecodable_object() {
     let mut world = World::default();
     world.apply(POD, pod("5", "known")).unwrap();
     let mut broken = pod("8", "newer");

@@ -6,19 +6,19 @@
 //! own checker, which debug builds run on every plan); and from every state a run without disturbances must reach the
 //! goal, whoever goes first ([`search`]).
 //!
-//! What is bounded stands with the worlds ([`sets`], [`jobs`], [`rebuilds`]); a cache is at most one event late. How
-//! often anything happens is not bounded.
+//! What is bounded stands with the worlds ([`stateful_sets`], [`jobs`], [`rebuilds`]); a cache is at most one event
+//! late. How often anything happens is not bounded.
 
 mod jobs;
 mod rebuilds;
 mod search;
-mod sets;
+mod stateful_sets;
 
 use std::io::Write;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
-use search::{Small, Visited, search};
+use search::{Model, Visited, search};
 
 /// As in stead: a search makes and drops many small objects.
 #[global_allocator]
@@ -28,20 +28,20 @@ static STATES: AtomicUsize = AtomicUsize::new(0);
 static TRANSITIONS: AtomicUsize = AtomicUsize::new(0);
 
 /// Searches, and makes sure that there was something to search.
-fn explore(stage: impl Small, at_least: usize) {
-    let (start, name) = (Instant::now(), stage.name());
-    let Some(found) = search(stage) else {
+fn explore(model: impl Model, min_states: usize) {
+    let (start, name) = (Instant::now(), model.name());
+    let Some(visited) = search(model) else {
         return println!("skipped: another search has failed");
     };
     let seconds = start.elapsed().as_secs_f64();
-    let Visited { states, transitions } = found;
-    let in_all = STATES.fetch_add(states, Ordering::Relaxed) + states;
-    let steps_in_all = TRANSITIONS.fetch_add(transitions, Ordering::Relaxed) + transitions;
+    let Visited { states, transitions } = visited;
+    let total_states = STATES.fetch_add(states, Ordering::Relaxed) + states;
+    let total_transitions = TRANSITIONS.fetch_add(transitions, Ordering::Relaxed) + transitions;
     // Not by `println!`, which the test's runner keeps to itself.
-    let told = writeln!(
+    let written = writeln!(
         std::io::stdout(),
-        "{name:<44} {states:>6} states, {transitions:>8} transitions, {seconds:>5.1} s; so far {in_all} and {steps_in_all}"
+        "{name:<44} {states:>6} states, {transitions:>8} transitions, {seconds:>5.1} s; so far {total_states} and {total_transitions}"
     );
-    told.expect("somewhere to print");
-    assert!(states >= at_least, "{name}: only {found:?}");
+    written.expect("somewhere to print");
+    assert!(states >= min_states, "{name}: only {visited:?}");
 }

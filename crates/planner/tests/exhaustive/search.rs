@@ -7,7 +7,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// A world that is small enough to look at all of it.
-pub(crate) trait Small {
+pub(crate) trait Model {
     /// The true state of the world, in a few bytes.
     type State: Clone + Eq + Hash + fmt::Display;
     /// Something that happens without the planner.
@@ -18,7 +18,7 @@ pub(crate) trait Small {
     /// What the search is called.
     fn name(&self) -> &'static str;
     /// Where it begins.
-    fn start(&self) -> Self::State;
+    fn initial_state(&self) -> Self::State;
     /// What the real planner wants done in this state.
     fn plan(&self, state: &Self::State) -> Planned<Self::Write>;
     /// What is wrong with a state, whoever brought it about.
@@ -26,23 +26,23 @@ pub(crate) trait Small {
         Ok(())
     }
     /// What is wrong with a plan, given what it saw.
-    fn judge(&self, seen: &Self::State, planned: &Planned<Self::Write>) -> Result<(), String>;
+    fn check_plan(&self, observed: &Self::State, planned: &Planned<Self::Write>) -> Result<(), String>;
     /// What is wrong with what a plan comes to that nobody disturbs.
-    fn compare(&self, _before: &Self::State, _after: &Self::State) -> Result<(), String> {
+    fn check_outcome(&self, _before: &Self::State, _after: &Self::State) -> Result<(), String> {
         Ok(())
     }
-    /// What the API makes of a write. `seen` is what the plan saw, `overtaken` what has happened since.
+    /// What the API makes of a write. `observed` is what the plan saw, `concurrent_event` what has happened since.
     fn execute(
         &self,
         write: Self::Write,
-        seen: &Self::State,
+        observed: &Self::State,
         state: Self::State,
-        overtaken: Option<Self::Event>,
-    ) -> Result<Self::State, Refused>;
+        concurrent_event: Option<Self::Event>,
+    ) -> Result<Self::State, Rejected>;
     /// Everything that may happen next.
     fn events(&self, state: &Self::State) -> Vec<Self::Event>;
     /// The world after an event.
-    fn happen(&self, event: Self::Event, state: Self::State) -> Self::State;
+    fn apply_event(&self, event: Self::Event, state: Self::State) -> Self::State;
     /// What the others get done when nothing disturbs them.
     fn progress(&self, state: &Self::State) -> Option<Self::Event>;
     /// Whether this is the goal.
@@ -54,14 +54,14 @@ pub(crate) struct Planned<W> {
     pub(crate) writes: Vec<W>,
     pub(crate) independent: bool,
     /// Why it waits.
-    pub(crate) waits: Vec<String>,
+    pub(crate) wait_reasons: Vec<String>,
     /// Whether it asks to be called again by the clock.
     pub(crate) requeues: bool,
 }
 
 /// The API refuses a write: the plan took the world for another.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Refused;
+pub(crate) struct Rejected;
 
 /// How one state came from another.
 #[derive(Clone, Copy)]
@@ -74,7 +74,7 @@ enum Step<E> {
     },
     /// `event` came after the first `before` writes; the plan, which had not heard of it, was carried out up to
     /// and with write `done`, where the API let it.
-    Overtaken {
+    Interleaved {
         before: usize,
         event: E,
         done: usize,
@@ -87,7 +87,7 @@ impl<E: fmt::Display> fmt::Display for Step<E> {
             Self::Start => write!(f, "it begins"),
             Self::Happened(event) => write!(f, "{event}"),
             Self::Planned { done } => write!(f, "the plan's first {done} writes"),
-            Self::Overtaken { before, event, done } => {
+            Self::Interleaved { before, event, done } => {
                 write!(f, "the plan's first {done} writes, but after {before} of them: {event}")
             }
         }
@@ -96,19 +96,19 @@ impl<E: fmt::Display> fmt::Display for Step<E> {
 
 /// Who goes first when nothing disturbs: whatever the order, the goal is reached.
 #[derive(Clone, Copy, Debug)]
-enum First {
+enum FirstActor {
     Planner,
-    Others,
+    Environment,
 }
 
-const FIRST: [First; 2] = [First::Planner, First::Others];
+const FIRST_ACTORS: [FirstActor; 2] = [FirstActor::Planner, FirstActor::Environment];
 
-struct Node<S: Small> {
+struct Node<S: Model> {
     state: S::State,
     parent: usize,
     step: Step<S::Event>,
-    /// Where a run without disturbances goes from here, for each of [`FIRST`]; itself at its end.
-    peaceful: [usize; 2],
+    /// Where a run without disturbances goes from here, for each of [`FIRST_ACTORS`]; itself at its end.
+    undisturbed_next: [usize; 2],
 }
 
 /// What a search has seen.
@@ -118,8 +118,8 @@ pub(crate) struct Visited {
     pub(crate) transitions: usize,
 }
 
-struct Search<S: Small> {
-    stage: S,
+struct Search<S: Model> {
+    model: S,
     nodes: Vec<Node<S>>,
     index: HashMap<S::State, usize>,
     transitions: usize,
@@ -129,9 +129,9 @@ struct Search<S: Small> {
 static FAILED: AtomicBool = AtomicBool::new(false);
 
 /// Notes when a search panics, wherever.
-struct Watch;
+struct PanicGuard;
 
-impl Drop for Watch {
+impl Drop for PanicGuard {
     fn drop(&mut self) {
         if std::thread::panicking() {
             FAILED.store(true, Ordering::Relaxed);
@@ -140,10 +140,10 @@ impl Drop for Watch {
 }
 
 /// Visits every state, and says how many there were; `None` when another search has failed meanwhile.
-pub(crate) fn search<S: Small>(stage: S) -> Option<Visited> {
-    let _watch = Watch;
-    let start = stage.start();
-    let mut search = Search { stage, nodes: Vec::new(), index: HashMap::new(), transitions: 0 };
+pub(crate) fn search<S: Model>(model: S) -> Option<Visited> {
+    let _guard = PanicGuard;
+    let start = model.initial_state();
+    let mut search = Search { model, nodes: Vec::new(), index: HashMap::new(), transitions: 0 };
     search.visit(start, 0, Step::Start);
     let mut next = 0;
     while next < search.nodes.len() {
@@ -153,145 +153,162 @@ pub(crate) fn search<S: Small>(stage: S) -> Option<Visited> {
         search.expand(next);
         next += 1;
     }
-    for first in 0..FIRST.len() {
-        search.check_peace(first);
+    for first in 0..FIRST_ACTORS.len() {
+        search.check_convergence(first);
     }
     Some(Visited { states: search.nodes.len(), transitions: search.transitions })
 }
 
-impl<S: Small> Search<S> {
+impl<S: Model> Search<S> {
     fn visit(&mut self, state: S::State, parent: usize, step: Step<S::Event>) -> usize {
         self.transitions += 1;
         if let Some(index) = self.index.get(&state) {
             return *index;
         }
         let next = self.nodes.len();
-        let wrong = self.stage.check(&state);
+        let checked = self.model.check(&state);
         self.index.insert(state.clone(), next);
-        self.nodes.push(Node { state, parent, step, peaceful: [next; 2] });
-        if let Err(why) = wrong {
-            panic!("{}: {why}\nhow it came to this:\n{}", self.stage.name(), self.path_to(next));
+        self.nodes.push(Node { state, parent, step, undisturbed_next: [next; 2] });
+        if let Err(reason) = checked {
+            panic!("{}: {reason}\nhow it came to this:\n{}", self.model.name(), self.path_to(next));
         }
         next
     }
 
-    fn expand(&mut self, at: usize) {
-        let state = self.nodes[at].state.clone();
-        let planned = self.plan(at);
-        if let Err(why) = self.stage.judge(&state, &planned) {
-            self.fail(at, &planned, &why);
+    fn expand(&mut self, node_index: usize) {
+        let state = self.nodes[node_index].state.clone();
+        let planned = self.plan(node_index);
+        if let Err(reason) = self.model.check_plan(&state, &planned) {
+            self.fail(node_index, &planned, &reason);
         }
-        let mut between = vec![state.clone()];
+        let mut intermediate = vec![state.clone()];
         for (index, write) in planned.writes.iter().enumerate() {
-            match self.stage.execute(*write, &state, between[index].clone(), None) {
-                Ok(after) => between.push(after),
-                Err(_) => self.fail(at, &planned, &format!("refused though nothing was overlooked: {write}")),
+            match self.model.execute(*write, &state, intermediate[index].clone(), None) {
+                Ok(after) => intermediate.push(after),
+                Err(_) => self.fail(
+                    node_index,
+                    &planned,
+                    &format!("refused though nothing was overlooked: {write}"),
+                ),
             }
         }
-        for (done, after) in between.iter().enumerate().skip(1) {
-            self.visit(after.clone(), at, Step::Planned { done });
+        for (done, after) in intermediate.iter().enumerate().skip(1) {
+            self.visit(after.clone(), node_index, Step::Planned { done });
         }
-        self.overtake(at, &planned, &between);
-        let after = &between[planned.writes.len()];
-        if let Err(why) = self.stage.compare(&state, after) {
-            self.fail(at, &planned, &why);
+        self.interleave_events(node_index, &planned, &intermediate);
+        let after = &intermediate[planned.writes.len()];
+        if let Err(reason) = self.model.check_outcome(&state, after) {
+            self.fail(node_index, &planned, &reason);
         }
-        let event = self.stage.progress(&state);
-        let after_event = event.map(|event| (self.stage.happen(event, state.clone()), Step::Happened(event)));
+        let event = self.model.progress(&state);
+        let after_event =
+            event.map(|event| (self.model.apply_event(event, state.clone()), Step::Happened(event)));
         let after_plan =
             (*after != state).then(|| (after.clone(), Step::Planned { done: planned.writes.len() }));
-        let peaceful = FIRST.map(|first| match first {
-            First::Planner => after_plan.clone().or(after_event.clone()),
-            First::Others => after_event.clone().or(after_plan.clone()),
+        let undisturbed = FIRST_ACTORS.map(|first| match first {
+            FirstActor::Planner => after_plan.clone().or(after_event.clone()),
+            FirstActor::Environment => after_event.clone().or(after_plan.clone()),
         });
-        let next = peaceful.map(|next| next.map_or(at, |(state, step)| self.visit(state, at, step)));
-        self.nodes[at].peaceful = next;
+        let next = undisturbed
+            .map(|next| next.map_or(node_index, |(state, step)| self.visit(state, node_index, step)));
+        self.nodes[node_index].undisturbed_next = next;
     }
 
     /// The planner's plan. Its own assertions, and the checker's, are told with how it came to them.
-    fn plan(&self, at: usize) -> Planned<S::Write> {
-        let plan = || self.stage.plan(&self.nodes[at].state);
+    fn plan(&self, node_index: usize) -> Planned<S::Write> {
+        let plan = || self.model.plan(&self.nodes[node_index].state);
         std::panic::catch_unwind(AssertUnwindSafe(plan)).unwrap_or_else(|panic| {
-            println!("{}: how it came to this:\n{}", self.stage.name(), self.path_to(at));
+            println!("{}: how it came to this:\n{}", self.model.name(), self.path_to(node_index));
             std::panic::resume_unwind(panic)
         })
     }
 
     /// Everything that may happen, before the plan, after it, and between any two of its writes.
-    fn overtake(&mut self, at: usize, planned: &Planned<S::Write>, between: &[S::State]) {
-        let seen = &between[0];
-        for (before, held) in between.iter().enumerate() {
-            for event in self.stage.events(held) {
-                let mut state = self.stage.happen(event, held.clone());
+    fn interleave_events(
+        &mut self,
+        node_index: usize,
+        planned: &Planned<S::Write>,
+        intermediate: &[S::State],
+    ) {
+        let observed = &intermediate[0];
+        for (before, current) in intermediate.iter().enumerate() {
+            for event in self.model.events(current) {
+                let mut state = self.model.apply_event(event, current.clone());
                 if before == 0 {
-                    self.visit(state.clone(), at, Step::Happened(event));
+                    self.visit(state.clone(), node_index, Step::Happened(event));
                 }
                 for (index, write) in planned.writes.iter().enumerate().skip(before) {
-                    match self.stage.execute(*write, seen, state.clone(), Some(event)) {
+                    match self.model.execute(*write, observed, state.clone(), Some(event)) {
                         Ok(after) => state = after,
                         Err(_) if planned.independent => continue,
                         Err(_) => break,
                     }
-                    self.visit(state.clone(), at, Step::Overtaken { before, event, done: index + 1 });
+                    self.visit(
+                        state.clone(),
+                        node_index,
+                        Step::Interleaved { before, event, done: index + 1 },
+                    );
                 }
             }
         }
     }
 
     /// From every state, a run without disturbances ends, and at the goal.
-    fn check_peace(&self, first: usize) {
-        let mut good = vec![false; self.nodes.len()];
+    fn check_convergence(&self, first: usize) {
+        let mut converges = vec![false; self.nodes.len()];
         for start in 0..self.nodes.len() {
             let mut path = Vec::new();
-            let mut at = start;
-            while !good[at] {
-                path.push(at);
+            let mut node_index = start;
+            while !converges[node_index] {
+                path.push(node_index);
                 if path.len() > self.nodes.len().min(200) {
                     self.fail_run(&path, first, "goes round and round");
                 }
-                let next = self.nodes[at].peaceful[first];
-                if next == at {
-                    if !self.stage.is_goal(&self.nodes[at].state) {
+                let next = self.nodes[node_index].undisturbed_next[first];
+                if next == node_index {
+                    if !self.model.is_goal(&self.nodes[node_index].state) {
                         self.fail_run(&path, first, "comes to rest before the goal");
                     }
                     break;
                 }
-                at = next;
+                node_index = next;
             }
-            path.into_iter().for_each(|passed| good[passed] = true);
+            path.into_iter().for_each(|passed| converges[passed] = true);
         }
     }
 
-    fn path_to(&self, mut at: usize) -> String {
+    fn path_to(&self, mut node_index: usize) -> String {
         let mut path = Vec::new();
         loop {
-            let node = &self.nodes[at];
+            let node = &self.nodes[node_index];
             path.push(format!("  {}\n      {}\n", node.step, node.state));
-            if at == node.parent {
+            if node_index == node.parent {
                 break;
             }
-            at = node.parent;
+            node_index = node.parent;
         }
         path.into_iter().rev().collect()
     }
 
-    fn fail(&self, at: usize, planned: &Planned<S::Write>, why: &str) -> ! {
+    fn fail(&self, node_index: usize, planned: &Planned<S::Write>, reason: &str) -> ! {
         let writes: String = planned.writes.iter().map(|write| format!("  {write}\n")).collect();
         panic!(
-            "{}: {why}\nhow it came to this:\n{}the plan (waits: {:?}):\n{writes}",
-            self.stage.name(),
-            self.path_to(at),
-            planned.waits
+            "{}: {reason}\nhow it came to this:\n{}the plan (waits: {:?}):\n{writes}",
+            self.model.name(),
+            self.path_to(node_index),
+            planned.wait_reasons
         );
     }
 
-    fn fail_run(&self, path: &[usize], first: usize, why: &str) -> ! {
-        let run: String = path.iter().take(40).map(|at| format!("  {}\n", self.nodes[*at].state)).collect();
-        let waits = path.last().map(|at| self.stage.plan(&self.nodes[*at].state).waits);
+    fn fail_run(&self, path: &[usize], first: usize, reason: &str) -> ! {
+        let run: String =
+            path.iter().take(40).map(|node_index| format!("  {}\n", self.nodes[*node_index].state)).collect();
+        let wait_reasons =
+            path.last().map(|node_index| self.model.plan(&self.nodes[*node_index].state).wait_reasons);
         panic!(
-            "{}: left in peace ({:?} first) it {why}\nhow it came to this:\n{}the peaceful run:\n{run}waits: {waits:?}",
-            self.stage.name(),
-            FIRST[first],
+            "{}: left in peace ({:?} first) it {reason}\nhow it came to this:\n{}the peaceful run:\n{run}waits: {wait_reasons:?}",
+            self.model.name(),
+            FIRST_ACTORS[first],
             self.path_to(path[0])
         );
     }

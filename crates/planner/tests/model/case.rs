@@ -11,13 +11,13 @@ pub(crate) enum Strategy {
     Bare,
     Rolling {
         partition: Option<usize>,
-        max_unavailable: Option<Amount>,
+        max_unavailable: Option<IntOrPercent>,
     },
 }
 
 /// An amount of replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Amount {
+pub(crate) enum IntOrPercent {
     Count(usize),
     Percent(usize),
 }
@@ -33,8 +33,8 @@ pub(crate) struct Spec {
     /// Whether Ready is not enough (`minReadySeconds`).
     pub(crate) min_ready: bool,
     pub(crate) paused: bool,
-    pub(crate) scaled_delete: bool,
-    pub(crate) deleted_delete: bool,
+    pub(crate) delete_when_scaled: bool,
+    pub(crate) delete_when_deleted: bool,
     pub(crate) claim_templates: usize,
     /// Whether the set is being deleted.
     pub(crate) terminating: bool,
@@ -44,13 +44,13 @@ pub(crate) struct Spec {
 
 /// Whose a pod is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Holder {
+pub(crate) enum PodOwner {
     /// The set's.
     Set,
     /// Nobody's, and it looks like the set's: to be adopted.
-    Nobody,
+    Unowned,
     /// The set's, but its labels say otherwise: to be released.
-    Stray,
+    Mislabeled,
     /// Somebody else's.
     Other,
 }
@@ -73,7 +73,7 @@ pub(crate) enum Phase {
     Running,
     CrashLoop,
     /// Ready since a second.
-    Young,
+    NewlyReady,
     /// Ready since an hour.
     Ready,
     Failed,
@@ -83,7 +83,7 @@ pub(crate) enum Phase {
 /// A pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Pod {
-    pub(crate) holder: Holder,
+    pub(crate) owner: PodOwner,
     pub(crate) revision: Revision,
     pub(crate) phase: Phase,
     pub(crate) terminating: bool,
@@ -96,12 +96,12 @@ pub(crate) struct Pod {
 /// Whose a claim is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Owner {
-    Nobody,
+    Unowned,
     Set,
     /// The pod of its ordinal that there is.
     Pod,
     /// A pod of its ordinal that there was.
-    DeadPod,
+    DeletedPod,
     /// Another controller.
     Other,
 }
@@ -128,13 +128,13 @@ impl fmt::Debug for Case {
         writeln!(f, "\n  {:?}", self.spec)?;
         for (ordinal, pod) in self.pods.iter().enumerate() {
             if let Some(pod) = pod {
-                write!(f, "  web-{ordinal}: {:?} {:?} of {:?}", pod.holder, pod.phase, pod.revision)?;
+                write!(f, "  web-{ordinal}: {:?} {:?} of {:?}", pod.owner, pod.phase, pod.revision)?;
                 let flags = [
                     (pod.terminating, ", terminating"),
                     (!pod.storage_matches, ", with a wrong volume"),
                     (!pod.identity_matches, ", with wrong labels"),
                 ];
-                flags.iter().filter(|(is_so, _)| *is_so).try_for_each(|(_, flag)| write!(f, "{flag}"))?;
+                flags.iter().filter(|(is_set, _)| *is_set).try_for_each(|(_, flag)| write!(f, "{flag}"))?;
                 writeln!(f)?;
             }
         }

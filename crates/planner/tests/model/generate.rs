@@ -2,7 +2,9 @@
 
 use proptest::prelude::*;
 
-use crate::case::{Amount, Case, Claim, Holder, Owner, Phase, Pod, Revision, Spec, Strategy as Update};
+use crate::case::{
+    Case, Claim, IntOrPercent, Owner, Phase, Pod, PodOwner, Revision, Spec, Strategy as Update,
+};
 
 /// The ordinals that may have a pod or a claim at first.
 const ORDINALS: usize = 7;
@@ -12,7 +14,10 @@ fn rarely() -> impl Strategy<Value = bool> {
 }
 
 fn update() -> impl Strategy<Value = Update> {
-    let amount = prop_oneof![(1..4_usize).prop_map(Amount::Count), (1..=100_usize).prop_map(Amount::Percent)];
+    let amount = prop_oneof![
+        (1..4_usize).prop_map(IntOrPercent::Count),
+        (1..=100_usize).prop_map(IntOrPercent::Percent)
+    ];
     let rolling = (prop::option::of(0..4_usize), prop::option::of(amount))
         .prop_map(|(partition, max_unavailable)| Update::Rolling { partition, max_unavailable });
     prop_oneof![6 => rolling, 1 => Just(Update::Bare), 1 => Just(Update::OnDelete)]
@@ -30,7 +35,7 @@ fn spec() -> impl Strategy<Value = Spec> {
     );
     (numbers, update(), flags, rarely()).prop_map(
         |((replicas, start, reserved, claim_templates), strategy, flags, terminating)| {
-            let (parallel, min_ready, paused, scaled_delete, deleted_delete, observed) = flags;
+            let (parallel, min_ready, paused, delete_when_scaled, delete_when_deleted, observed) = flags;
             Spec {
                 replicas,
                 start,
@@ -39,8 +44,8 @@ fn spec() -> impl Strategy<Value = Spec> {
                 strategy,
                 min_ready,
                 paused,
-                scaled_delete,
-                deleted_delete,
+                delete_when_scaled,
+                delete_when_deleted,
                 claim_templates,
                 terminating,
                 observed,
@@ -50,8 +55,8 @@ fn spec() -> impl Strategy<Value = Spec> {
 }
 
 fn pod() -> impl Strategy<Value = Pod> {
-    let holder = prop_oneof![
-        40 => Just(Holder::Set), 1 => Just(Holder::Nobody), 1 => Just(Holder::Stray), 1 => Just(Holder::Other)
+    let owner = prop_oneof![
+        40 => Just(PodOwner::Set), 1 => Just(PodOwner::Unowned), 1 => Just(PodOwner::Mislabeled), 1 => Just(PodOwner::Other)
     ];
     let revision = prop_oneof![
         4 => Just(Revision::Update), 4 => Just(Revision::Current), 1 => Just(Revision::Old)
@@ -59,11 +64,11 @@ fn pod() -> impl Strategy<Value = Pod> {
     let phase = prop_oneof![
         1 => Just(Phase::Pending), 1 => Just(Phase::BrieflyUnschedulable), 1 => Just(Phase::Unschedulable),
         1 => Just(Phase::Running), 1 => Just(Phase::CrashLoop), 1 => Just(Phase::Failed),
-        1 => Just(Phase::Succeeded), 2 => Just(Phase::Young), 20 => Just(Phase::Ready),
+        1 => Just(Phase::Succeeded), 2 => Just(Phase::NewlyReady), 20 => Just(Phase::Ready),
     ];
-    (holder, revision, phase, prop::bool::weighted(0.1), rarely(), rarely()).prop_map(
-        |(holder, revision, phase, terminating, wrong_volume, wrong_labels)| Pod {
-            holder,
+    (owner, revision, phase, prop::bool::weighted(0.1), rarely(), rarely()).prop_map(
+        |(owner, revision, phase, terminating, wrong_volume, wrong_labels)| Pod {
+            owner,
             revision,
             phase,
             terminating,
@@ -75,7 +80,7 @@ fn pod() -> impl Strategy<Value = Pod> {
 
 fn claim() -> impl Strategy<Value = Claim> {
     let owner = prop_oneof![
-        10 => Just(Owner::Nobody), 10 => Just(Owner::Set), 3 => Just(Owner::Pod), 1 => Just(Owner::DeadPod),
+        10 => Just(Owner::Unowned), 10 => Just(Owner::Set), 3 => Just(Owner::Pod), 1 => Just(Owner::DeletedPod),
         1 => Just(Owner::Other)
     ];
     (owner, rarely()).prop_map(|(owner, terminating)| Claim { owner, terminating })

@@ -6,26 +6,26 @@
 
 mod case;
 mod generate;
+mod harness;
 mod reference;
-mod stage;
 
 use k8s_openapi::api::apps::v1::StatefulSetStatus;
 use planner::stateful_set::StatefulSetPlanner;
 use planner::{Action, Plan, Planner};
 use proptest::prelude::*;
 
-use case::{Case, Holder, Owner};
-use stage::{done, key, now, world};
+use case::{Case, Owner, PodOwner};
+use harness::{key, now, plan_effects, world};
 
 /// Plans until rest; each pod is deleted, made and given away at most once while nothing else happens.
-const STEPS: usize = 40;
+const MAX_STEPS: usize = 40;
 
 fn plan(case: &Case) -> Plan {
     StatefulSetPlanner.plan(&world(case), &key(), now())
 }
 
 /// The status that the plan writes.
-fn written(plan: &Plan) -> Option<StatefulSetStatus> {
+fn written_status(plan: &Plan) -> Option<StatefulSetStatus> {
     plan.actions.iter().find_map(|action| match action {
         Action::ReplaceStatus(set) => serde_json::from_value(set["status"].clone()).ok(),
         _ => None,
@@ -34,11 +34,11 @@ fn written(plan: &Plan) -> Option<StatefulSetStatus> {
 
 /// Who is to own a claim, where the set has a say in it.
 fn owner_by_policy(case: &Case, ordinal: usize) -> Owner {
-    let is_removed = !case.wanted().contains(&ordinal);
-    match (is_removed && case.spec.scaled_delete, case.spec.deleted_delete) {
+    let is_removed = !case.desired_ordinals().contains(&ordinal);
+    match (is_removed && case.spec.delete_when_scaled, case.spec.delete_when_deleted) {
         (true, _) => Owner::Pod,
         (false, true) => Owner::Set,
-        (false, false) => Owner::Nobody,
+        (false, false) => Owner::Unowned,
     }
 }
 
@@ -56,9 +56,9 @@ proptest! {
 
     #[test]
     fn the_planner_does_what_the_reference_says(case in generate::case()) {
-        let done = done(&plan(&case));
-        prop_assert_eq!(&done.next, &case.next());
-        for ((_, ordinal), owner) in &done.owned {
+        let effects = plan_effects(&plan(&case));
+        prop_assert_eq!(&effects.next, &case.next_actions());
+        for ((_, ordinal), owner) in &effects.claim_owners {
             prop_assert_eq!(*owner, owner_by_policy(&case, *ordinal), "the claim of {}", ordinal);
         }
     }
@@ -67,37 +67,37 @@ proptest! {
     fn left_alone_it_comes_to_rest_and_says_what_it_waits_for(case in generate::case()) {
         let mut case = case;
         let mut steps = 0;
-        let rest = loop {
+        let final_plan = loop {
             let plan = plan(&case);
-            let done = done(&plan);
-            prop_assert_eq!(&done.next, &case.next(), "after {} steps: {:?}", steps, case);
-            let after = case.after(&done);
+            let effects = plan_effects(&plan);
+            prop_assert_eq!(&effects.next, &case.next_actions(), "after {} steps: {:?}", steps, case);
+            let after = case.after(&effects);
             if format!("{after:?}") == format!("{case:?}") {
                 break plan;
             }
             case = after;
             steps += 1;
-            prop_assert!(steps <= STEPS, "still at work: {:?}", case);
+            prop_assert!(steps <= MAX_STEPS, "still at work: {:?}", case);
         };
-        prop_assert!(case.is_complete() || !rest.waiting_on.is_empty(), "it waits in silence: {:?}", case);
+        prop_assert!(case.is_complete() || !final_plan.waiting_on.is_empty(), "it waits in silence: {:?}", case);
         let world = world(&case);
-        for waiting in &rest.waiting_on {
-            let on = world.find(&waiting.on.kind, &waiting.on.namespace, &waiting.on.name);
-            let on = on.filter(|on| on.metadata().uid.as_deref() == Some(&*waiting.on.uid));
-            prop_assert!(on.is_some(), "{:?} waits for what is not there: {:?}", waiting, case);
-            let wakes = on.is_some_and(|on| StatefulSetPlanner.keys(&world, &on).contains(&key()));
-            prop_assert!(wakes, "nobody looks again when {:?} changes: {:?}", waiting.on, case);
+        for waiting in &final_plan.waiting_on {
+            let blocker = world.find(&waiting.blocker.kind, &waiting.blocker.namespace, &waiting.blocker.name);
+            let blocker = blocker.filter(|blocker| blocker.metadata().uid.as_deref() == Some(&*waiting.blocker.uid));
+            prop_assert!(blocker.is_some(), "{:?} waits for what is not there: {:?}", waiting, case);
+            let wakes = blocker.is_some_and(|blocker| StatefulSetPlanner.keys(&world, &blocker).contains(&key()));
+            prop_assert!(wakes, "nobody looks again when {:?} changes: {:?}", waiting.blocker, case);
         }
     }
 
     #[test]
     fn the_status_counts_what_is_there_and_is_written_once(case in generate::case()) {
         let first = plan(&case);
-        prop_assume!(case.next().adopted_or_released.is_empty());
-        let status = written(&first);
+        prop_assume!(case.next_actions().adopted_or_released.is_empty());
+        let status = written_status(&first);
         prop_assert!(status.is_some(), "nothing is said of pods that nobody has counted yet");
         let status = status.unwrap_or_default();
-        let owned = case.pods.iter().flatten().filter(|pod| pod.holder == Holder::Set).count();
+        let owned = case.pods.iter().flatten().filter(|pod| pod.owner == PodOwner::Set).count();
         prop_assert_eq!(usize::try_from(status.replicas).ok(), Some(owned));
         let count = |count: Option<i32>| count.unwrap_or(0);
         let (ready, available) = (count(status.ready_replicas), count(status.available_replicas));
@@ -113,6 +113,6 @@ proptest! {
         set.status = Some(status);
         world.stateful_sets.insert(set);
         let second = StatefulSetPlanner.plan(&world, &key(), now());
-        prop_assert_eq!(written(&second), None, "the same status is written again");
+        prop_assert_eq!(written_status(&second), None, "the same status is written again");
     }
 }

@@ -8,7 +8,7 @@ use crate::script;
 use crate::sim::Sim;
 
 /// Rounds in which the kubelet does all it is asked to; a healthy set needs about two for each pod.
-const HEALING_ROUNDS: usize = 100;
+const MAX_RECOVERY_ROUNDS: usize = 100;
 
 fn options() -> impl Strategy<Value = String> {
     let flag = |text: &'static str| prop_oneof![Just(""), Just(text)];
@@ -66,7 +66,7 @@ fn perform(sim: &mut Sim, line: &str) {
         _ => true,
     };
     if is_possible {
-        script::perform(sim, line);
+        script::run_line(sim, line);
         sim.settle();
     }
 }
@@ -89,9 +89,9 @@ fn is_ready(pod: &Value) -> bool {
 
 /// The kubelet does its work, backups are done, time passes.
 fn heal(sim: &mut Sim) {
-    for _ in 0..HEALING_ROUNDS {
+    for _ in 0..MAX_RECOVERY_ROUNDS {
         for claim in sim.names("PersistentVolumeClaim") {
-            script::perform(sim, &format!("release-claim {claim}"));
+            script::run_line(sim, &format!("release-claim {claim}"));
             sim.settle();
         }
         let before = sim.revision();
@@ -123,7 +123,7 @@ proptest! {
         set in options(), steps in proptest::collection::vec(step(), 0..25),
     ) {
         let mut sim = Sim::new();
-        script::perform(&mut sim, &set);
+        script::run_line(&mut sim, &set);
         sim.settle();
         for line in &steps {
             perform(&mut sim, line);
@@ -133,11 +133,11 @@ proptest! {
         let set = sim.get("StatefulSet", "default", "web").expect("the set").clone();
         let (spec, status) = (&set["spec"], &set["status"]);
         let start = spec["ordinals"]["start"].as_i64().unwrap_or(0);
-        let wanted = spec["replicas"].as_i64().unwrap_or(1);
-        let names: Vec<String> = (start..start + wanted).map(|ordinal| format!("web-{ordinal}")).collect();
+        let desired = spec["replicas"].as_i64().unwrap_or(1);
+        let names: Vec<String> = (start..start + desired).map(|ordinal| format!("web-{ordinal}")).collect();
         prop_assert_eq!(sim.names("Pod"), names.clone());
         for count in ["replicas", "readyReplicas", "availableReplicas"] {
-            prop_assert_eq!(status[count].as_i64().unwrap_or(0), wanted, "{}", count);
+            prop_assert_eq!(status[count].as_i64().unwrap_or(0), desired, "{}", count);
         }
         let partition = spec["updateStrategy"]["rollingUpdate"]["partition"].as_i64().unwrap_or(0);
         if spec["updateStrategy"]["type"] == "RollingUpdate" && partition == 0 {

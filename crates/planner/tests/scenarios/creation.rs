@@ -1,16 +1,16 @@
 //! How pods come to be: in order or all at once, and what keeps them from it.
 
-use crate::script::tell;
+use crate::script::run_script;
 
 #[test]
 fn pods_come_up_in_order_each_after_its_predecessor_is_ready() {
-    let story = "
+    let script = "
         set replicas=3 claims
         ready web-0
         ready web-1
         ready web-2
     ";
-    insta::assert_snapshot!(tell(story), @r#"
+    insta::assert_snapshot!(run_script(script), @r#"
     > set replicas=3 claims
     create revision r1
     create claim/data-web-0
@@ -33,14 +33,14 @@ fn pods_come_up_in_order_each_after_its_predecessor_is_ready() {
 }
 
 #[test]
-fn a_deleted_pod_comes_back_with_its_claim_once_it_is_really_gone() {
-    let story = "
+fn deleted_pod_is_recreated_with_its_pvc_after_termination() {
+    let script = "
         ~ up replicas=3 claims
         delete web-1
         finish web-1
         ready web-1
     ";
-    insta::assert_snapshot!(tell(story), @r#"
+    insta::assert_snapshot!(run_script(script), @r#"
     > delete web-1
     delete pod/web-1
       PredecessorTerminating: statefulset/web waits until web-1 is gone, which is terminating
@@ -56,14 +56,14 @@ fn a_deleted_pod_comes_back_with_its_claim_once_it_is_really_gone() {
 }
 
 #[test]
-fn a_failed_pod_is_deleted_and_made_again_and_the_order_resumes() {
-    let story = "
+fn failed_pod_is_recreated_and_ordered_startup_resumes() {
+    let script = "
         ~ set replicas=2
         fail web-0
         ready web-0
         ready web-1
     ";
-    insta::assert_snapshot!(tell(story), @r#"
+    insta::assert_snapshot!(run_script(script), @r#"
     > fail web-0
     delete pod/web-0
     gone pod/web-0
@@ -80,8 +80,8 @@ fn a_failed_pod_is_deleted_and_made_again_and_the_order_resumes() {
 }
 
 #[test]
-fn a_name_held_by_somebody_elses_pod_is_reported() {
-    let story = "
+fn pod_name_conflict_is_reported() {
+    let script = "
         ~ foreign web-1
         set replicas=2
         ready web-0
@@ -89,7 +89,7 @@ fn a_name_held_by_somebody_elses_pod_is_reported() {
         finish web-1
         ready web-1
     ";
-    insta::assert_snapshot!(tell(story), @r#"
+    insta::assert_snapshot!(run_script(script), @r#"
     > set replicas=2
     create revision r1
     create pod/web-0 of r1
@@ -114,14 +114,14 @@ fn a_name_held_by_somebody_elses_pod_is_reported() {
 
 #[test]
 fn an_orphan_that_fits_is_adopted_and_replaced_like_any_outdated_pod() {
-    let story = "
+    let script = "
         ~ orphan web-0
         ~ ready web-0
         set replicas=1
         finish web-0
         ready web-0
     ";
-    insta::assert_snapshot!(tell(story), @r#"
+    insta::assert_snapshot!(run_script(script), @r#"
     > set replicas=1
     set owners of pod/web-0
     create revision r1
@@ -140,13 +140,13 @@ fn an_orphan_that_fits_is_adopted_and_replaced_like_any_outdated_pod() {
 
 #[test]
 fn a_pod_whose_labels_no_longer_match_is_released_and_blocks_its_name() {
-    let story = "
+    let script = "
         ~ up replicas=1
         label web-0 other
         delete web-0
         finish web-0
     ";
-    insta::assert_snapshot!(tell(story), @r#"
+    insta::assert_snapshot!(run_script(script), @r#"
     > label web-0 other
     set owners of pod/web-0
       NameHeldByForeignPod: web-0 cannot be made: a pod of that name exists and is not the set's; delete it
@@ -165,7 +165,7 @@ fn a_pod_whose_labels_no_longer_match_is_released_and_blocks_its_name() {
 
 #[test]
 fn a_claim_that_is_being_deleted_blocks_its_pod_until_it_is_gone() {
-    let story = "
+    let script = "
         ~ up replicas=1 claims
         delete-claim data-web-0
         delete web-0
@@ -173,7 +173,7 @@ fn a_claim_that_is_being_deleted_blocks_its_pod_until_it_is_gone() {
         release-claim data-web-0
         ready web-0
     ";
-    insta::assert_snapshot!(tell(story), @r#"
+    insta::assert_snapshot!(run_script(script), @r#"
     > delete-claim data-web-0
     delete claim/data-web-0
       = 1 pods, 1 ready, 1 of r1
@@ -199,7 +199,7 @@ fn a_claim_that_is_being_deleted_blocks_its_pod_until_it_is_gone() {
 
 #[test]
 fn min_ready_seconds_hold_the_next_pod_back() {
-    let story = "
+    let script = "
         set replicas=2 min-ready=10
         ready web-0
         tick 4
@@ -207,7 +207,7 @@ fn min_ready_seconds_hold_the_next_pod_back() {
         ready web-1
         tick 10
     ";
-    insta::assert_snapshot!(tell(story), @r#"
+    insta::assert_snapshot!(run_script(script), @r#"
     > set replicas=2 min-ready=10
     create revision r1
     create pod/web-0 of r1

@@ -1,15 +1,15 @@
 //! Deleting a set, and what stays.
 
-use crate::script::tell;
+use crate::script::run_script;
 
 #[test]
-fn claims_go_with_the_set_when_the_policy_says_so() {
-    let story = "
+fn when_deleted_policy_deletes_pvcs() {
+    let script = "
         ~ up replicas=1 claims when-deleted=Delete
         delete-set
         finish web-0
     ";
-    insta::assert_snapshot!(tell(story), @r#"
+    insta::assert_snapshot!(run_script(script), @r#"
     > delete-set
     delete pod/web-0
     delete claim/data-web-0
@@ -26,14 +26,14 @@ fn claims_go_with_the_set_when_the_policy_says_so() {
 
 #[test]
 fn deleting_a_set_leaves_its_claims_and_the_next_set_finds_them() {
-    let story = "
+    let script = "
         ~ up replicas=1 claims
         delete-set
         finish web-0
         set replicas=1 claims
         ready web-0
     ";
-    insta::assert_snapshot!(tell(story), @r#"
+    insta::assert_snapshot!(run_script(script), @r#"
     > delete-set
     delete pod/web-0
     delete revision r1
@@ -53,14 +53,14 @@ fn deleting_a_set_leaves_its_claims_and_the_next_set_finds_them() {
 }
 
 #[test]
-fn a_set_deleted_in_the_foreground_goes_after_its_pods() {
-    let story = "
+fn foreground_deletion_waits_for_pods() {
+    let script = "
         ~ up replicas=2 parallel
         delete-set foregroundDeletion
         finish web-0
         finish web-1
     ";
-    insta::assert_snapshot!(tell(story), @r#"
+    insta::assert_snapshot!(run_script(script), @r#"
     > delete-set foregroundDeletion
     delete pod/web-0
     delete pod/web-1
@@ -80,12 +80,12 @@ fn a_set_deleted_in_the_foreground_goes_after_its_pods() {
 
 #[test]
 fn a_set_deleted_with_orphan_leaves_its_pods_to_the_next_set() {
-    let story = "
+    let script = "
         ~ up replicas=2 parallel claims
         delete-set orphan
         set replicas=2 parallel claims
     ";
-    insta::assert_snapshot!(tell(story), @r#"
+    insta::assert_snapshot!(run_script(script), @r#"
     > delete-set orphan
     set owners of pod/web-0
     set owners of pod/web-1

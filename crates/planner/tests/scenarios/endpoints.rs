@@ -18,9 +18,9 @@ fn pod(name: &str, port: i32) -> Value {
 
 fn cluster(service_spec: Value, pods: &[&str]) -> Sim {
     let mut sim = Sim::new();
-    sim.make(service(service_spec));
+    sim.create_object(service(service_spec));
     for name in pods {
-        sim.make(pod(name, 80));
+        sim.create_object(pod(name, 80));
     }
     sim.settle();
     sim
@@ -38,7 +38,7 @@ fn slices(sim: &Sim) -> Vec<Value> {
 
 /// `hostname address ready/serving/terminating` of each endpoint, by name.
 fn endpoints(sim: &Sim) -> Vec<String> {
-    let mut found: Vec<String> = slices(sim)
+    let mut lines: Vec<String> = slices(sim)
         .iter()
         .flat_map(|slice| slice["endpoints"].as_array().cloned().unwrap_or_default())
         .map(|endpoint| {
@@ -52,12 +52,12 @@ fn endpoints(sim: &Sim) -> Vec<String> {
             )
         })
         .collect();
-    found.sort();
-    found
+    lines.sort();
+    lines
 }
 
 #[test]
-fn a_pod_is_there_with_its_address_and_says_whether_it_is_ready() {
+fn endpoint_conditions_track_pod_state() {
     let mut sim = cluster(headless(), &["web-0", "web-1", "web-2"]);
     assert_eq!(endpoints(&sim), Vec::<String>::new());
     sim.ready("web-0");
@@ -74,7 +74,7 @@ fn a_pod_is_there_with_its_address_and_says_whether_it_is_ready() {
 }
 
 #[test]
-fn a_slice_says_whose_it_is_and_which_ports_there_are() {
+fn slice_has_labels_owner_and_ports() {
     let mut sim = cluster(headless(), &["web-0"]);
     sim.ready("web-0");
     sim.settle();
@@ -96,7 +96,7 @@ fn a_slice_says_whose_it_is_and_which_ports_there_are() {
 }
 
 #[test]
-fn publish_not_ready_addresses_calls_everybody_ready() {
+fn publish_not_ready_addresses_marks_all_endpoints_ready() {
     let mut spec = headless();
     spec["publishNotReadyAddresses"] = true.into();
     let mut sim = cluster(spec, &["web-0"]);
@@ -108,7 +108,7 @@ fn publish_not_ready_addresses_calls_everybody_ready() {
 #[test]
 fn pods_whose_named_port_has_another_number_get_a_slice_of_their_own() {
     let mut sim = cluster(headless(), &["web-0"]);
-    sim.make(pod("web-1", 8080));
+    sim.create_object(pod("web-1", 8080));
     sim.settle();
     sim.ready("web-0");
     sim.ready("web-1");
@@ -123,9 +123,9 @@ fn a_hundred_endpoints_fill_a_slice_and_one_change_touches_one_slice() {
     let names: Vec<String> = (0..150).map(|ordinal| format!("web-{ordinal}")).collect();
     let mut sim = cluster(headless(), &[]);
     for name in &names {
-        let mut placed = pod(name, 80);
-        placed["spec"]["nodeName"] = "node-a".into();
-        sim.make(placed);
+        let mut scheduled = pod(name, 80);
+        scheduled["spec"]["nodeName"] = "node-a".into();
+        sim.create_object(scheduled);
         sim.ready(name);
     }
     sim.settle();
@@ -147,7 +147,7 @@ fn a_hundred_endpoints_fill_a_slice_and_one_change_touches_one_slice() {
 }
 
 #[test]
-fn the_older_endpoints_object_sorts_ready_from_not_ready() {
+fn legacy_endpoints_separate_ready_and_not_ready() {
     let mut sim = cluster(headless(), &["web-0", "web-1"]);
     sim.ready("web-0");
     sim.pod_status("web-1", &json!({"phase": "Running", "podIP": "10.42.0.7"}));
@@ -160,11 +160,11 @@ fn the_older_endpoints_object_sorts_ready_from_not_ready() {
 }
 
 #[test]
-fn the_older_endpoints_object_leaves_out_who_lacks_the_port_and_sorts_by_address() {
+fn legacy_endpoints_omit_pods_without_port_and_sort_by_address() {
     let mut sim = cluster(headless(), &["web-0", "web-1"]);
     let mut portless = pod("web-2", 80);
     portless["spec"]["containers"][0]["ports"] = json!([]);
-    sim.make(portless);
+    sim.create_object(portless);
     for (name, ip) in [("web-0", "10.42.0.9"), ("web-1", "10.42.0.8"), ("web-2", "10.42.0.7")] {
         sim.ready(name);
         sim.edit("Pod", name, |pod| pod["status"]["podIP"] = ip.into());
@@ -180,7 +180,7 @@ fn the_older_endpoints_object_leaves_out_who_lacks_the_port_and_sorts_by_address
 }
 
 #[test]
-fn a_service_that_goes_takes_its_endpoints_along() {
+fn deleting_service_deletes_endpoints() {
     let mut sim = cluster(headless(), &["web-0"]);
     sim.ready("web-0");
     sim.settle();
@@ -197,7 +197,7 @@ fn services_without_a_selector_are_left_alone() {
     assert_eq!(sim.names("Endpoints"), Vec::<String>::new());
 }
 
-fn by_hand(name: &str) -> Value {
+fn manual_endpoints(name: &str) -> Value {
     json!({"apiVersion": "v1", "kind": "Endpoints", "metadata": {"name": name, "namespace": "default", "labels": {"team": "b"}},
     "subsets": [{
         "addresses": [{"ip": "192.0.2.7", "hostname": "old"}], "notReadyAddresses": [{"ip": "192.0.2.8"}],
@@ -206,12 +206,12 @@ fn by_hand(name: &str) -> Value {
 }
 
 #[test]
-fn endpoints_made_by_hand_are_mirrored_as_long_as_nobody_selects_pods() {
+fn manual_endpoints_are_mirrored_without_selector() {
     let mut spec = headless();
     spec.as_object_mut().expect("fields").remove("selector");
     let mut sim = cluster(spec.clone(), &[]);
-    sim.make(by_hand("web"));
-    sim.make(by_hand("nobodys"));
+    sim.create_object(manual_endpoints("web"));
+    sim.create_object(manual_endpoints("nobodys"));
     sim.settle();
     let slice = slices(&sim).pop().expect("one slice");
     assert_eq!(slices(&sim).len(), 1, "none without a service");
@@ -257,16 +257,16 @@ fn endpoints_made_by_hand_are_mirrored_as_long_as_nobody_selects_pods() {
 }
 
 #[test]
-fn endpoints_written_over_those_of_a_selector_are_mirrored_with_all_their_names() {
+fn overwritten_endpoints_are_mirrored_with_all_hostnames() {
     let mut spec = headless();
     spec.as_object_mut().expect("fields").remove("selector");
     let mut sim = cluster(spec, &[]);
-    let mut endpoints = by_hand("web");
+    let mut endpoints = manual_endpoints("web");
     // It stays where `kubectl apply` changes the object that the controller had made.
     endpoints["metadata"]["labels"] = json!({"endpoints.kubernetes.io/managed-by": "endpoint-controller"});
     let address = |hostname: &str| json!({"ip": "192.0.2.7", "hostname": hostname});
     endpoints["subsets"] = json!([{"addresses": [address("db-0"), address("db-1")]}]);
-    sim.make(endpoints);
+    sim.create_object(endpoints);
     sim.settle();
     assert_eq!(self::endpoints(&sim), ["db-0 ready/-/-", "db-1 ready/-/-"]);
 }
@@ -290,12 +290,12 @@ fn a_slice_gets_another_name_where_its_own_is_taken() {
 }
 
 #[test]
-fn endpoints_made_by_hand_go_with_their_service_and_not_without() {
+fn manual_endpoints_are_deleted_only_with_their_service() {
     let mut spec = headless();
     spec.as_object_mut().expect("fields").remove("selector");
     let mut sim = cluster(spec, &[]);
-    sim.make(by_hand("web"));
-    sim.make(by_hand("nobodys"));
+    sim.create_object(manual_endpoints("web"));
+    sim.create_object(manual_endpoints("nobodys"));
     sim.settle();
     sim.remove("Service", "web", &[]);
     sim.settle();
@@ -304,7 +304,7 @@ fn endpoints_made_by_hand_go_with_their_service_and_not_without() {
 }
 
 #[test]
-fn a_service_may_want_its_clients_to_stay_near() {
+fn traffic_distribution_sets_topology_hints() {
     let hints = |distribution: &str| {
         let spec = json!({"clusterIP": "10.43.0.9", "selector": {"app": "web"}, "trafficDistribution": distribution,
                           "ports": [{"port": 80, "protocol": "TCP"}]});

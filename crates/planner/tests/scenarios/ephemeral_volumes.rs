@@ -1,7 +1,7 @@
 //! Claims that are made for pods, and go with them.
 
 use planner::ephemeral_volume::EphemeralVolumes;
-use planner::{Action, Key, Planner, Refusal};
+use planner::{Action, Key, Planner, RejectedWrite};
 use serde_json::{Value, json};
 
 use crate::sim::Sim;
@@ -32,15 +32,15 @@ fn uid(sim: &Sim) -> &str {
 }
 
 #[test]
-fn a_pod_gets_a_claim_of_its_own_that_goes_with_it() {
+fn pvc_is_created_and_deleted_with_pod() {
     let mut sim = Sim::new();
-    sim.make(pod());
+    sim.create_object(pod());
     sim.settle();
-    let (made, owner) = claim(&sim).expect("a claim");
+    let (created, owner) = claim(&sim).expect("a claim");
     assert_eq!(owner, uid(&sim));
-    assert_eq!(made["metadata"]["labels"], json!({"for": "scratch"}));
-    assert_eq!(made["status"]["phase"], "Bound");
-    assert_eq!(made["metadata"]["annotations"]["volume.kubernetes.io/selected-node"], "node-a");
+    assert_eq!(created["metadata"]["labels"], json!({"for": "scratch"}));
+    assert_eq!(created["status"]["phase"], "Bound");
+    assert_eq!(created["metadata"]["annotations"]["volume.kubernetes.io/selected-node"], "node-a");
     assert_eq!(sim.pod("app").expect("the pod")["spec"]["nodeName"], "node-a");
     sim.remove("Pod", "app", &[]);
     sim.settle();
@@ -54,23 +54,23 @@ fn a_pod_gets_a_claim_of_its_own_that_goes_with_it() {
 #[test]
 fn the_successor_of_a_pod_gets_a_claim_of_its_own() {
     let mut sim = Sim::new();
-    sim.make(pod());
+    sim.create_object(pod());
     sim.settle();
     sim.remove("Pod", "app", &[]);
     sim.finish("app");
     // Before anybody has looked after the old one's claim.
-    sim.make(pod());
+    sim.create_object(pod());
     sim.settle();
-    let (made, owner) = claim(&sim).expect("a claim");
-    assert_eq!((owner, made["status"]["phase"].as_str()), (uid(&sim), Some("Bound")));
+    let (created, owner) = claim(&sim).expect("a claim");
+    assert_eq!((owner, created["status"]["phase"].as_str()), (uid(&sim), Some("Bound")));
 }
 
 #[test]
-fn a_claim_that_is_deleted_before_the_pod_has_a_node_is_made_again() {
+fn pvc_deleted_before_scheduling_is_recreated() {
     let mut sim = Sim::new();
     let mut waiting = pod();
     waiting["spec"]["nodeSelector"] = json!({"disk": "fast"});
-    sim.make(waiting);
+    sim.create_object(waiting);
     sim.settle();
     let first = claim(&sim).expect("a claim").0["metadata"]["uid"].clone();
     sim.remove("PersistentVolumeClaim", CLAIM, &[]);
@@ -79,16 +79,16 @@ fn a_claim_that_is_deleted_before_the_pod_has_a_node_is_made_again() {
 }
 
 #[test]
-fn a_claim_of_that_name_that_is_not_the_pods_is_left_alone_and_told() {
+fn conflicting_pvc_is_unchanged_and_reported() {
     let mut sim = Sim::new();
-    sim.make(json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim",
+    sim.create_object(json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim",
         "metadata": {"name": CLAIM, "namespace": "default"}, "spec": spec()}));
-    sim.make(pod());
+    sim.create_object(pod());
     sim.settle();
     assert_eq!(claim(&sim).expect("the claim").1, "");
-    let why = why(&sim, "pod/app");
-    let taken = "PVC default/app-scratch was not created for pod default/app (pod is not owner)";
-    assert!(why.contains(taken) && why.contains("stead delete pvc app-scratch"), "{why}");
+    let cause = why(&sim, "pod/app");
+    let conflict = "PVC default/app-scratch was not created for pod default/app (pod is not owner)";
+    assert!(cause.contains(conflict) && cause.contains("stead delete pvc app-scratch"), "{cause}");
     sim.remove("PersistentVolumeClaim", CLAIM, &[]);
     sim.settle();
     assert_eq!(claim(&sim).expect("a claim").1, uid(&sim));
@@ -96,12 +96,13 @@ fn a_claim_of_that_name_that_is_not_the_pods_is_left_alone_and_told() {
 }
 
 #[test]
-fn a_claim_that_the_api_refuses_is_told_of_the_pod() {
+fn rejected_pvc_records_event_on_pod() {
     let mut sim = Sim::new();
-    sim.make(pod());
-    let refusal = Refusal { verb: "create", message: "exceeded quota: storage".to_owned() };
-    let told = EphemeralVolumes.plan_after(&refusal, &sim.world, &Key::new("default", "app"), sim.now);
-    let [Action::Record { reason, message, .. }] = &told.actions[..] else { panic!("{told:?}") };
+    sim.create_object(pod());
+    let rejection = RejectedWrite { verb: "create", message: "exceeded quota: storage".to_owned() };
+    let plan =
+        EphemeralVolumes.plan_after_rejection(&rejection, &sim.world, &Key::new("default", "app"), sim.now);
+    let [Action::RecordEvent { reason, message, .. }] = &plan.actions[..] else { panic!("{plan:?}") };
     assert_eq!(reason, "FailedBinding");
     assert_eq!(message, "ephemeral volume scratch: create PVC app-scratch: exceeded quota: storage");
 }

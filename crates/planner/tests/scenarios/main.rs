@@ -5,30 +5,30 @@
 #![allow(clippy::needless_pass_by_value)]
 
 mod autoscaling;
-mod company;
 mod conditions;
 mod convergence;
 mod creation;
-mod daemons;
+mod daemon_sets;
 mod deletion;
 mod deployments;
 mod disruption;
 mod endpoints;
 mod ephemeral_volumes;
-mod garbage;
-mod growth;
-mod holds;
+mod expansion;
+mod garbage_collection;
+mod inter_pod_affinity;
+mod invariants;
 mod jobs;
-mod judge;
 mod nodes;
-mod placing;
 mod preemption;
 mod rebuilds;
 mod replica_sets;
 mod replication_controllers;
+mod reserve_and_pause;
 mod revisions;
 mod roles;
 mod scaling;
+mod scheduler_model;
 mod scheduling;
 mod script;
 mod sim;

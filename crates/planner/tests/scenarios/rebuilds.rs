@@ -4,30 +4,30 @@ use planner::rebuild::LEFT_BEHIND;
 use planner::{Action, ObjectRef, Plan};
 use serde_json::{Value, json};
 
-use crate::nodes::{add_node, out_of_service, pass, says, taint};
-use crate::script::{perform, waits};
+use crate::nodes::{add_node, advance, out_of_service, report_node_ready, taint};
+use crate::script::{format_waits, run_line};
 use crate::sim::Sim;
 use crate::why::{why, with_service};
 
 const NODES: [&str; 3] = ["node-a", "node-b", "node-c"];
 
 /// Three replicas with their volumes on a machine each, which may begin anew.
-fn copying() -> Sim {
+fn rebuildable_set() -> Sim {
     let mut sim = with_service();
     NODES[1..].iter().for_each(|node| add_node(&mut sim, node));
-    perform(&mut sim, "set replicas=3 parallel claims");
+    run_line(&mut sim, "set replicas=3 parallel claims");
     sim.edit("StatefulSet", "web", |set| {
         set["metadata"]["annotations"] = json!({"stead.dev/when-node-lost": "rebuild"});
     });
     sim.settle();
-    perform(&mut sim, "ready web-0 web-1 web-2");
+    run_line(&mut sim, "ready web-0 web-1 web-2");
     sim.settle();
-    assert_eq!([0, 1, 2].map(|ordinal| home(&sim, ordinal)), NODES, "one on each machine");
+    assert_eq!([0, 1, 2].map(|ordinal| replica_node(&sim, ordinal)), NODES, "one on each machine");
     sim.log.clear();
     sim
 }
 
-fn home(sim: &Sim, ordinal: usize) -> &str {
+fn replica_node(sim: &Sim, ordinal: usize) -> &str {
     sim.pod(&format!("web-{ordinal}")).and_then(|pod| pod["spec"]["nodeName"].as_str()).unwrap_or_default()
 }
 
@@ -39,37 +39,37 @@ fn volume(sim: &Sim, ordinal: usize) -> Value {
 }
 
 /// The machine is silent, and then somebody says that it is off.
-fn lose(sim: &mut Sim, node: &str) {
-    sim.silent.insert(node.to_owned());
-    pass(sim, 50);
+fn lose_node(sim: &mut Sim, node: &str) {
+    sim.unreachable_nodes.insert(node.to_owned());
+    advance(sim, 50);
     taint(sim, node, out_of_service());
 }
 
 /// What was done about claims and data.
-fn done(sim: &Sim) -> String {
-    let told = sim
+fn storage_log(sim: &Sim) -> String {
+    let output = sim
         .log
         .iter()
         .filter(|line| line.contains("claim/") || line.contains("volume") || line.contains("data"));
-    told.map(|line| format!("{line}\n")).collect()
+    output.map(|line| format!("{line}\n")).collect()
 }
 
 #[test]
-fn a_replica_begins_anew_once_its_machine_is_given_up_and_its_old_volume_is_kept() {
-    let mut sim = copying();
+fn replica_of_lost_node_is_rebuilt_and_old_volume_is_retained() {
+    let mut sim = rebuildable_set();
     let old = volume(&sim, 1);
-    sim.silent.insert("node-b".to_owned());
-    pass(&mut sim, 1000);
-    assert_eq!((done(&sim).as_str(), home(&sim, 1)), ("", "node-b"), "silence proves nothing");
+    sim.unreachable_nodes.insert("node-b".to_owned());
+    advance(&mut sim, 1000);
+    assert_eq!((storage_log(&sim).as_str(), replica_node(&sim, 1)), ("", "node-b"), "silence proves nothing");
 
     taint(&mut sim, "node-b", out_of_service());
-    insta::assert_snapshot!(done(&sim), @r"
+    insta::assert_snapshot!(storage_log(&sim), @r"
     delete claim/data-web-1
     gone claim/data-web-1
     create claim/data-web-1
     create volume
     ");
-    assert_ne!(home(&sim, 1), "node-b");
+    assert_ne!(replica_node(&sim, 1), "node-b");
     let name = old["metadata"]["name"].as_str().expect("a name");
     let kept = sim.get("PersistentVolume", "", name).expect("it is kept");
     assert_eq!(kept["spec"]["persistentVolumeReclaimPolicy"], "Retain");
@@ -84,11 +84,11 @@ fn a_replica_begins_anew_once_its_machine_is_given_up_and_its_old_volume_is_kept
 
     // It is back: the old volume is in nobody's way, and nothing deletes it.
     sim.log.clear();
-    sim.silent.clear();
-    says(&mut sim, "node-b", "True");
+    sim.unreachable_nodes.clear();
+    report_node_ready(&mut sim, "node-b", "True");
     sim.edit("Node", "node-b", |node| node["spec"]["taints"] = json!([]));
-    pass(&mut sim, 1000);
-    assert_eq!(done(&sim), "");
+    advance(&mut sim, 1000);
+    assert_eq!(storage_log(&sim), "");
     insta::assert_snapshot!(why(&sim, "pod/web-1"), @r"
     pod/web-1 is Running and Ready for 16m
     volume pvc-uid-14 on node node-b keeps what data-web-1 had when that machine was lost; there, `stead volume rm pvc-uid-14` deletes it, and `stead volume adopt pvc-uid-14` reserves it for data-web-1
@@ -105,30 +105,30 @@ fn a_replica_begins_anew_once_its_machine_is_given_up_and_its_old_volume_is_kept
     sim.settle();
     sim.finish("web-1");
     sim.settle();
-    assert_eq!((home(&sim, 1), volume(&sim, 1)["metadata"]["name"].as_str()), ("node-b", Some(name)));
+    assert_eq!((replica_node(&sim, 1), volume(&sim, 1)["metadata"]["name"].as_str()), ("node-b", Some(name)));
     // It counts as any other, also when that machine is lost again.
     sim.ready("web-1");
     sim.settle();
-    lose(&mut sim, "node-b");
-    assert_ne!(home(&sim, 1), "node-b");
+    lose_node(&mut sim, "node-b");
+    assert_ne!(replica_node(&sim, 1), "node-b");
 }
 
 #[test]
-fn without_a_majority_a_person_decides() {
-    let mut sim = copying();
-    lose(&mut sim, "node-b");
+fn rebuild_without_quorum_needs_user_action() {
+    let mut sim = rebuildable_set();
+    lose_node(&mut sim, "node-b");
     // It has not copied the data yet when the next machine is lost.
     sim.log.clear();
-    lose(&mut sim, "node-c");
-    assert_eq!(done(&sim), "");
+    lose_node(&mut sim, "node-c");
+    assert_eq!(storage_log(&sim), "");
     assert_eq!(
-        waits(&sim, "lost-replica-controller"),
+        format_waits(&sim, "lost-replica-controller"),
         "  TooFewCopies: web-2, whose data is on the lost node node-c, begins anew \
          on another machine once 2 of 3 replicas are available to copy from; 1 is now\n"
     );
-    let told = why(&sim, "pod/web-2");
-    let told: Vec<&str> = told.lines().skip_while(|line| !line.starts_with("statefulset/")).collect();
-    insta::assert_snapshot!(told.join("\n"), @r#"
+    let output = why(&sim, "pod/web-2");
+    let output: Vec<&str> = output.lines().skip_while(|line| !line.starts_with("statefulset/")).collect();
+    insta::assert_snapshot!(output.join("\n"), @r#"
     statefulset/web: web-2, whose data is on the lost node node-c, begins anew on another machine once 2 of 3 replicas are available to copy from; 1 is now
     └ node/node-c: see above
     → start that machine again; or let web-2 begin without data, and keep the old: stead patch pv pvc-uid-16 -p '{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}' && stead delete pvc data-web-2
@@ -141,14 +141,14 @@ fn without_a_majority_a_person_decides() {
     });
     sim.remove("PersistentVolumeClaim", "data-web-2", &[]);
     sim.settle();
-    assert_eq!(home(&sim, 2), "node-a");
+    assert_eq!(replica_node(&sim, 2), "node-a");
     assert!(sim.get("PersistentVolume", "", &old).is_some());
 }
 
 #[test]
-fn a_set_that_does_not_ask_for_it_and_a_pair_wait_for_their_machine() {
+fn no_rebuild_without_opt_in_or_with_two_replicas() {
     for change in [json!({"metadata": {"annotations": {}}}), json!({"spec": {"replicas": 2}})] {
-        let mut sim = copying();
+        let mut sim = rebuildable_set();
         sim.edit("StatefulSet", "web", |set| match change["spec"]["replicas"].as_i64() {
             Some(replicas) => set["spec"]["replicas"] = replicas.into(),
             None => set["metadata"]["annotations"] = json!({}),
@@ -159,15 +159,15 @@ fn a_set_that_does_not_ask_for_it_and_a_pair_wait_for_their_machine() {
             sim.settle();
         }
         sim.log.clear();
-        lose(&mut sim, "node-b");
-        assert_eq!((done(&sim).as_str(), home(&sim, 1)), ("", ""), "{change}");
+        lose_node(&mut sim, "node-b");
+        assert_eq!((storage_log(&sim).as_str(), replica_node(&sim, 1)), ("", ""), "{change}");
     }
 }
 
 /// The judge knows by itself what may not be done.
 #[test]
-fn a_rebuild_that_would_lose_data_is_found_out() {
-    let mut sim = copying();
+fn detects_rebuild_that_would_lose_data() {
+    let mut sim = rebuildable_set();
     let delete = |sim: &Sim, ordinal: usize| {
         let name = format!("data-web-{ordinal}");
         let claim = sim.get("PersistentVolumeClaim", "default", &name).expect("the claim");
@@ -176,21 +176,21 @@ fn a_rebuild_that_would_lose_data_is_found_out() {
         let target = ObjectRef { api_version, kind, namespace, name, uid };
         Action::Delete { target, resource_version: None, grace_period: None }
     };
-    let judge = |sim: &Sim, actions: Vec<Action>| {
+    let check_plan = |sim: &Sim, actions: Vec<Action>| {
         let plan = Plan { actions, ..Plan::default() };
         let key = planner::Key::new("default", "web");
         planner::check::rebuilds::violations(&sim.world, &key, &plan, sim.now).join("; ")
     };
     assert_eq!(
-        judge(&sim, vec![delete(&sim, 1)]),
+        check_plan(&sim, vec![delete(&sim, 1)]),
         "deletes data-web-1, which web-1 may still use; \
          deletes data-web-1 and with it the data of pvc-uid-14"
     );
-    perform(&mut sim, "unready web-0");
-    perform(&mut sim, "unready web-1");
+    run_line(&mut sim, "unready web-0");
+    run_line(&mut sim, "unready web-1");
     sim.settle();
     assert_eq!(
-        judge(&sim, vec![delete(&sim, 1)]),
+        check_plan(&sim, vec![delete(&sim, 1)]),
         "deletes data-web-1, which web-1 may still use; \
          deletes data-web-1 and with it the data of pvc-uid-14; rebuilds with 1 of 3 to copy from"
     );

@@ -17,7 +17,7 @@ fn replica_set(replicas: i64) -> Value {
 
 fn started(replicas: i64) -> Sim {
     let mut sim = Sim::new();
-    sim.make(replica_set(replicas));
+    sim.create_object(replica_set(replicas));
     sim.settle();
     sim
 }
@@ -27,8 +27,8 @@ fn scale(sim: &mut Sim, replicas: i64) {
     sim.settle();
 }
 
-fn lone_pod(sim: &mut Sim, name: &str, labels: Value) {
-    sim.make(json!({"apiVersion": "v1", "kind": "Pod",
+fn create_orphan_pod(sim: &mut Sim, name: &str, labels: Value) {
+    sim.create_object(json!({"apiVersion": "v1", "kind": "Pod",
         "metadata": {"name": name, "namespace": "default", "labels": labels},
         "spec": {"nodeName": "node-a", "containers": []}}));
     sim.settle();
@@ -41,18 +41,21 @@ fn counts(sim: &Sim) -> [i64; 5] {
 }
 
 /// The pods that are not being deleted.
-fn alive(sim: &Sim) -> Vec<String> {
+fn active_pods(sim: &Sim) -> Vec<String> {
     let is_terminating =
         |name: &String| sim.pod(name).is_some_and(|pod| pod["metadata"]["deletionTimestamp"].is_string());
     sim.names("Pod").into_iter().filter(|name| !is_terminating(name)).collect()
 }
 
 #[test]
-fn missing_pods_are_made_at_once_and_told_by_their_names() {
+fn creates_missing_pods_and_records_events() {
     let sim = started(3);
-    assert_eq!(alive(&sim), ["web-1", "web-2", "web-3"]);
-    let told = sim.events.iter().filter_map(|event| event.strip_prefix("SuccessfulCreate "));
-    assert_eq!(told.collect::<Vec<_>>(), ["Created pod: web-1", "Created pod: web-2", "Created pod: web-3"]);
+    assert_eq!(active_pods(&sim), ["web-1", "web-2", "web-3"]);
+    let recorded = sim.events.iter().filter_map(|event| event.strip_prefix("SuccessfulCreate "));
+    assert_eq!(
+        recorded.collect::<Vec<_>>(),
+        ["Created pod: web-1", "Created pod: web-2", "Created pod: web-3"]
+    );
     assert_eq!(counts(&sim), [3, 3, 0, 0, 0]);
     let pod = sim.pod("web-1").expect("a pod");
     assert_eq!(pod["metadata"]["labels"], json!({"app": "web", "tier": "front"}));
@@ -66,7 +69,7 @@ fn a_pod_deleted_by_hand_is_replaced_before_it_is_gone() {
     sim.ready("web-2");
     sim.remove("Pod", "web-1", &[]);
     sim.settle();
-    assert_eq!(alive(&sim), ["web-2", "web-3"]);
+    assert_eq!(active_pods(&sim), ["web-2", "web-3"]);
     assert_eq!(counts(&sim), [2, 2, 1, 1, 1], "the one that ends is counted apart");
     sim.finish("web-1");
     sim.settle();
@@ -78,7 +81,7 @@ fn a_pod_counts_as_available_when_it_has_been_ready_for_long_enough() {
     let mut sim = Sim::new();
     let mut set = replica_set(1);
     set["spec"]["minReadySeconds"] = 10.into();
-    sim.make(set);
+    sim.create_object(set);
     sim.settle();
     sim.ready("web-1");
     sim.settle();
@@ -89,36 +92,36 @@ fn a_pod_counts_as_available_when_it_has_been_ready_for_long_enough() {
 }
 
 #[test]
-fn a_lone_pod_that_fits_is_taken_and_one_that_no_longer_fits_is_let_go() {
+fn adopts_matching_and_releases_mismatched_pods() {
     let mut sim = started(1);
     sim.ready("web-1");
-    lone_pod(&mut sim, "mine", json!({"app": "web"}));
+    create_orphan_pod(&mut sim, "mine", json!({"app": "web"}));
     // It is not even scheduled for longer than the other: one of two is too many.
-    assert_eq!(alive(&sim), ["web-1"]);
+    assert_eq!(active_pods(&sim), ["web-1"]);
     assert!(sim.log.contains(&"set owners of pod/mine".to_owned()), "{:?}", sim.log);
-    lone_pod(&mut sim, "other", json!({"app": "other"}));
-    assert_eq!(alive(&sim), ["other", "web-1"], "one that does not fit is left alone");
+    create_orphan_pod(&mut sim, "other", json!({"app": "other"}));
+    assert_eq!(active_pods(&sim), ["other", "web-1"], "one that does not fit is left alone");
 
     sim.edit("Pod", "web-1", |pod| pod["metadata"]["labels"]["app"] = "debug".into());
     sim.settle();
     assert_eq!(sim.pod("web-1").expect("it stays")["metadata"]["ownerReferences"], json!([]));
-    assert_eq!(alive(&sim), ["other", "web-1", "web-2"], "and has a successor");
+    assert_eq!(active_pods(&sim), ["other", "web-1", "web-2"], "and has a successor");
 }
 
 #[test]
-fn a_pod_of_another_controller_is_not_taken() {
+fn pod_of_another_controller_is_not_adopted() {
     let mut sim = started(0);
-    sim.make(json!({"apiVersion": "v1", "kind": "Pod",
+    sim.create_object(json!({"apiVersion": "v1", "kind": "Pod",
         "metadata": {"name": "theirs", "namespace": "default", "labels": {"app": "web"}, "ownerReferences": [
             {"apiVersion": "example.com/v1", "kind": "Robot", "name": "r", "uid": "r", "controller": true}]},
         "spec": {"nodeName": "node-a", "containers": []}}));
     sim.settle();
-    assert_eq!(alive(&sim), ["theirs"]);
+    assert_eq!(active_pods(&sim), ["theirs"]);
     assert_eq!(counts(&sim), [0, 0, 0, 0, 0]);
 }
 
 #[test]
-fn those_that_are_missed_least_go_first() {
+fn scale_down_orders_by_readiness_cost_and_age() {
     let mut sim = started(5);
     for (pod, seconds) in [("web-1", 4000), ("web-2", 2000), ("web-3", 600), ("web-4", 300)] {
         sim.ready(pod);
@@ -129,23 +132,23 @@ fn those_that_are_missed_least_go_first() {
     });
     sim.settle();
     // web-5 is not Ready, web-1 says that it is cheap; of the others, the one that became Ready last goes first.
-    let mut gone = Vec::new();
+    let mut deleted = Vec::new();
     for replicas in (1..5).rev() {
-        let before = alive(&sim);
+        let before = active_pods(&sim);
         scale(&mut sim, replicas);
-        let after = alive(&sim);
-        gone.extend(before.into_iter().filter(|pod| !after.contains(pod)));
+        let after = active_pods(&sim);
+        deleted.extend(before.into_iter().filter(|pod| !after.contains(pod)));
     }
-    assert_eq!(gone, ["web-5", "web-1", "web-4", "web-3"]);
+    assert_eq!(deleted, ["web-5", "web-1", "web-4", "web-3"]);
     assert!(sim.events.contains(&"SuccessfulDelete Deleted pod: web-5".to_owned()), "{:?}", sim.events);
 }
 
 #[test]
-fn nothing_is_made_for_what_is_being_deleted() {
+fn terminating_replica_set_creates_no_pods() {
     let mut sim = started(2);
     sim.remove("ReplicaSet", "web", &["foregroundDeletion"]);
     sim.settle();
-    assert_eq!(alive(&sim), [""; 0]);
+    assert_eq!(active_pods(&sim), [""; 0]);
     sim.finish("web-1");
     sim.finish("web-2");
     sim.settle();
@@ -154,7 +157,7 @@ fn nothing_is_made_for_what_is_being_deleted() {
 }
 
 #[test]
-fn a_failed_pod_stays_to_be_looked_at_and_has_a_successor() {
+fn failed_pod_is_kept_and_replaced() {
     let mut sim = started(1);
     sim.pod_status("web-1", &json!({"phase": "Failed"}));
     sim.settle();
@@ -163,18 +166,21 @@ fn a_failed_pod_stays_to_be_looked_at_and_has_a_successor() {
 }
 
 #[test]
-fn a_pod_that_the_api_refuses_is_told_by_the_set_and_its_deployment_until_it_can_be_made() {
+fn rejected_pod_sets_replica_failure_until_create_succeeds() {
     let failure = |sim: &Sim, kind: &str| {
         let name = &sim.names(kind)[0];
         let status = &sim.get(kind, "default", name).expect("it")["status"];
-        let held = status["conditions"].as_array().into_iter().flatten();
-        let told = held.filter(|held| held["type"] == "ReplicaFailure");
-        told.map(|held| format!("{} {} {}", held["status"], held["reason"], held["message"]))
+        let condition = status["conditions"].as_array().into_iter().flatten();
+        let recorded = condition.filter(|condition| condition["type"] == "ReplicaFailure");
+        recorded
+            .map(|condition| {
+                format!("{} {} {}", condition["status"], condition["reason"], condition["message"])
+            })
             .collect::<Vec<_>>()
     };
     let mut sim = Sim::new();
-    sim.refuses_pods = Some("no such account");
-    sim.make(json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "web", "namespace": "default"},
+    sim.pod_create_error = Some("no such account");
+    sim.create_object(json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "web", "namespace": "default"},
         "spec": replica_set(2)["spec"]}));
     sim.plan_only();
     for kind in ["ReplicaSet", "Deployment"] {
@@ -182,18 +188,18 @@ fn a_pod_that_the_api_refuses_is_told_by_the_set_and_its_deployment_until_it_can
     }
     // The API's words name another pod each time; what was told first stays.
     let revision = sim.revision();
-    sim.refuses_pods = Some("no such account still");
+    sim.pod_create_error = Some("no such account still");
     sim.edit("ReplicaSet", &sim.names("ReplicaSet")[0].clone(), |set| {
         set["metadata"]["labels"]["a"] = "b".into();
     });
     sim.plan_only();
     assert_eq!(sim.revision(), revision + 1);
-    sim.refuses_pods = None;
+    sim.pod_create_error = None;
     sim.edit("ReplicaSet", &sim.names("ReplicaSet")[0].clone(), |set| {
         set["metadata"]["labels"]["a"] = "c".into();
     });
     sim.settle();
-    assert_eq!(alive(&sim).len(), 2);
+    assert_eq!(active_pods(&sim).len(), 2);
     for kind in ["ReplicaSet", "Deployment"] {
         assert_eq!(failure(&sim, kind), Vec::<String>::new(), "{kind}");
     }

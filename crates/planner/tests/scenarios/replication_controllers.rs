@@ -10,7 +10,7 @@ use crate::sim::Sim;
 const SEED: u64 = 1;
 
 /// So many pods, kept by an object of this kind.
-fn keeper(kind: &str, replicas: i64) -> Value {
+fn workload(kind: &str, replicas: i64) -> Value {
     let labels = json!({"app": "web"});
     let (version, selector) = match kind {
         "ReplicaSet" => ("apps/v1", json!({"matchLabels": labels})),
@@ -21,26 +21,26 @@ fn keeper(kind: &str, replicas: i64) -> Value {
             "template": {"metadata": {"labels": labels}, "spec": {"containers": [{"name": "web", "image": "web:1"}]}}}})
 }
 
-fn is_going(pod: &Value) -> bool {
+fn is_terminating(pod: &Value) -> bool {
     pod["metadata"]["deletionTimestamp"].is_string()
 }
 
 /// The pods that neither have ended nor are asked to.
 fn active(sim: &Sim) -> Vec<String> {
-    let counts = |name: &String| {
+    let is_active = |name: &String| {
         let pod = sim.pod(name).expect("a pod");
-        !is_going(pod) && pod["status"]["phase"] != "Failed"
+        !is_terminating(pod) && pod["status"]["phase"] != "Failed"
     };
-    sim.names("Pod").into_iter().filter(counts).collect()
+    sim.names("Pod").into_iter().filter(is_active).collect()
 }
 
 #[test]
-fn a_controller_keeps_its_pods_and_takes_what_fits() {
+fn maintains_replicas_and_adopts_matching_pods() {
     let mut sim = Sim::new();
-    sim.make(json!({"apiVersion": "v1", "kind": "Pod",
+    sim.create_object(json!({"apiVersion": "v1", "kind": "Pod",
         "metadata": {"name": "mine", "namespace": "default", "labels": {"app": "web"}},
         "spec": {"nodeName": "node-a", "containers": []}}));
-    sim.make(keeper("ReplicationController", 2));
+    sim.create_object(workload("ReplicationController", 2));
     sim.settle();
     assert_eq!(active(&sim), ["mine", "web-1"]);
     let owner = &sim.pod("mine").expect("a pod")["metadata"]["ownerReferences"][0];
@@ -60,18 +60,18 @@ fn a_controller_keeps_its_pods_and_takes_what_fits() {
 }
 
 #[test]
-fn pods_that_the_api_refuses_are_told_of_until_they_can_be_made() {
+fn rejected_pod_sets_replica_failure_until_create_succeeds() {
     let conditions = |sim: &Sim| {
-        let held = &sim.get("ReplicationController", "default", "web").expect("it")["status"]["conditions"];
-        let told = held.as_array().cloned().unwrap_or_default();
-        told.iter().map(|held| format!("{} {}", held["type"], held["reason"])).collect::<Vec<_>>()
+        let stored = &sim.get("ReplicationController", "default", "web").expect("it")["status"]["conditions"];
+        let entries = stored.as_array().cloned().unwrap_or_default();
+        entries.iter().map(|stored| format!("{} {}", stored["type"], stored["reason"])).collect::<Vec<_>>()
     };
     let mut sim = Sim::new();
-    sim.refuses_pods = Some("exceeded quota");
-    sim.make(keeper("ReplicationController", 2));
+    sim.pod_create_error = Some("exceeded quota");
+    sim.create_object(workload("ReplicationController", 2));
     sim.plan_only();
     assert_eq!(conditions(&sim), [r#""ReplicaFailure" "FailedCreate""#]);
-    sim.refuses_pods = None;
+    sim.pod_create_error = None;
     sim.edit("ReplicationController", "web", |controller| controller["spec"]["replicas"] = 1.into());
     sim.settle();
     assert_eq!((active(&sim).len(), conditions(&sim)), (1, Vec::new()));
@@ -102,16 +102,18 @@ fn perform(sim: &mut Sim, kind: &str, step: Step) {
         let names = sim.names("Pod").into_iter();
         names.filter(|name| is_possible(sim.pod(name).expect("a pod"))).collect()
     };
-    let (going, staying) = (pods(&is_going), active(sim));
-    let of = |pods: &[String], number: usize| pods.get(number % pods.len().max(1)).cloned();
+    let (terminating, active_pods) = (pods(&is_terminating), active(sim));
+    let pick = |pods: &[String], number: usize| pods.get(number % pods.len().max(1)).cloned();
     match step {
-        Step::Scale(replicas) => sim.edit(kind, "web", |keeper| keeper["spec"]["replicas"] = replicas.into()),
-        Step::Ready(number) => of(&staying, number).iter().for_each(|pod| sim.ready(pod)),
+        Step::Scale(replicas) => sim.edit(kind, "web", |object| object["spec"]["replicas"] = replicas.into()),
+        Step::Ready(number) => pick(&active_pods, number).iter().for_each(|pod| sim.ready(pod)),
         Step::Fail(number) => {
-            of(&staying, number).iter().for_each(|pod| sim.pod_status(pod, &json!({"phase": "Failed"})));
+            pick(&active_pods, number)
+                .iter()
+                .for_each(|pod| sim.pod_status(pod, &json!({"phase": "Failed"})));
         }
-        Step::Delete(number) => of(&staying, number).iter().for_each(|pod| sim.remove("Pod", pod, &[])),
-        Step::Finish(number) => of(&going, number).iter().for_each(|pod| sim.finish(pod)),
+        Step::Delete(number) => pick(&active_pods, number).iter().for_each(|pod| sim.remove("Pod", pod, &[])),
+        Step::Finish(number) => pick(&terminating, number).iter().for_each(|pod| sim.finish(pod)),
     }
 }
 
@@ -130,20 +132,20 @@ proptest! {
         let mut logs = Vec::new();
         for kind in ["ReplicaSet", "ReplicationController"] {
             let mut sim = Sim::new();
-            sim.make(keeper(kind, 2));
+            sim.create_object(workload(kind, 2));
             sim.settle();
             for step in &steps {
                 perform(&mut sim, kind, *step);
                 let before = active(&sim);
                 sim.settle();
                 let after = active(&sim);
-                let wanted = sim.get(kind, "default", "web").expect("it")["spec"]["replicas"].as_u64();
-                prop_assert_eq!(u64::try_from(after.len()).ok(), wanted, "{:?}", step);
+                let desired = sim.get(kind, "default", "web").expect("it")["spec"]["replicas"].as_u64();
+                prop_assert_eq!(u64::try_from(after.len()).ok(), desired, "{:?}", step);
                 let kept = before.iter().filter(|pod| after.contains(pod)).count();
                 prop_assert_eq!(kept, before.len().min(after.len()), "{:?}", step);
             }
-            let own = |line: &&String| line.contains("pod/");
-            logs.push(sim.log.iter().filter(own).cloned().collect::<Vec<_>>());
+            let is_pod_line = |line: &&String| line.contains("pod/");
+            logs.push(sim.log.iter().filter(is_pod_line).cloned().collect::<Vec<_>>());
         }
         prop_assert_eq!(&logs[0], &logs[1]);
     }

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::script;
 use crate::sim::Sim;
 
-fn after(script: &str) -> Sim {
+fn sim_after(script: &str) -> Sim {
     let mut sim = Sim::new();
     run(&mut sim, script);
     sim
@@ -13,7 +13,7 @@ fn after(script: &str) -> Sim {
 
 fn run(sim: &mut Sim, script: &str) {
     for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
-        script::perform(sim, line);
+        script::run_line(sim, line);
         sim.settle();
     }
 }
@@ -29,7 +29,7 @@ fn set(sim: &Sim) -> Value {
 
 #[test]
 fn a_revision_looks_like_upstreams() {
-    let sim = after("set replicas=1");
+    let sim = sim_after("set replicas=1");
     let revision = &revisions(&sim)[0];
     let name = revision["metadata"]["name"].as_str().unwrap_or_default();
     let hash = name.strip_prefix("web-").expect("the set's name first");
@@ -52,7 +52,7 @@ fn a_revision_looks_like_upstreams() {
 #[test]
 fn a_pod_carries_its_sets_names_and_mounts_its_claim_over_a_volume_of_that_name() {
     let mut sim = Sim::new();
-    script::perform(&mut sim, "set replicas=1 claims");
+    script::run_line(&mut sim, "set replicas=1 claims");
     sim.edit("StatefulSet", "web", |set| {
         set["spec"]["template"]["spec"]["volumes"] =
             json!([{"name": "data", "emptyDir": {}}, {"name": "cache", "emptyDir": {}}]);
@@ -71,7 +71,8 @@ fn a_pod_carries_its_sets_names_and_mounts_its_claim_over_a_volume_of_that_name(
 
 #[test]
 fn a_rollback_raises_the_old_revisions_number() {
-    let sim = after("set replicas=1\n ready web-0\n image web:2\n finish web-0\n ready web-0\n image web:1");
+    let sim =
+        sim_after("set replicas=1\n ready web-0\n image web:2\n finish web-0\n ready web-0\n image web:1");
     let mut numbers: Vec<(String, i64)> = revisions(&sim)
         .iter()
         .map(|revision| {
@@ -84,10 +85,10 @@ fn a_rollback_raises_the_old_revisions_number() {
 }
 
 #[test]
-fn a_name_that_something_else_has_raises_the_collision_count() {
-    let name = after("set replicas=1").names("ControllerRevision")[0].clone();
+fn name_conflict_increments_collision_count() {
+    let name = sim_after("set replicas=1").names("ControllerRevision")[0].clone();
     let mut sim = Sim::new();
-    sim.make(json!({"apiVersion": "apps/v1", "kind": "ControllerRevision", "revision": 7,
+    sim.create_object(json!({"apiVersion": "apps/v1", "kind": "ControllerRevision", "revision": 7,
         "metadata": {"name": name, "namespace": "default"}, "data": {"of": "somebody else"}}));
     run(&mut sim, "set replicas=1");
     assert_eq!(set(&sim)["status"]["collisionCount"], 1);
@@ -96,8 +97,8 @@ fn a_name_that_something_else_has_raises_the_collision_count() {
 }
 
 #[test]
-fn what_means_the_same_rolls_nothing() {
-    let mut sim = after("set replicas=1\n ready web-0");
+fn equivalent_template_triggers_no_rollout() {
+    let mut sim = sim_after("set replicas=1\n ready web-0");
     let before = set(&sim)["status"]["updateRevision"].clone();
     let mut change = |edit: &dyn Fn(&mut Value)| {
         sim.edit("StatefulSet", "web", |set| edit(&mut set["spec"]["template"]));
@@ -108,17 +109,20 @@ fn what_means_the_same_rolls_nothing() {
     assert_eq!(change(&|template| template["spec"]["tolerations"] = json!([])), before);
     assert_eq!(change(&|template| template["metadata"]["annotations"] = json!({})), before);
     assert_eq!(change(&|template| template["spec"]["nodeSelector"] = json!({})), before);
-    let asked = |cpu: &str| json!({"requests": {"cpu": cpu}});
-    let with_cpu = change(&|template| template["spec"]["containers"][0]["resources"] = asked("1"));
+    let requests = |cpu: &str| json!({"requests": {"cpu": cpu}});
+    let with_cpu = change(&|template| template["spec"]["containers"][0]["resources"] = requests("1"));
     assert_ne!(with_cpu, before);
-    assert_eq!(change(&|template| template["spec"]["containers"][0]["resources"] = asked("1000m")), with_cpu);
+    assert_eq!(
+        change(&|template| template["spec"]["containers"][0]["resources"] = requests("1000m")),
+        with_cpu
+    );
 }
 
 #[test]
-fn a_default_that_a_newer_release_adds_rolls_nothing() {
-    let mut sim = after("set replicas=1\n ready web-0");
+fn new_api_default_triggers_no_rollout() {
+    let mut sim = sim_after("set replicas=1\n ready web-0");
     let before = set(&sim);
-    sim.edit_quietly("StatefulSet", "web", |set| {
+    sim.edit_keeping_generation("StatefulSet", "web", |set| {
         set["spec"]["template"]["spec"]["newPolicy"] = "Default".into();
         set["spec"]["template"]["spec"]["restartPolicy"] = "Always".into();
     });
@@ -131,7 +135,7 @@ fn a_default_that_a_newer_release_adds_rolls_nothing() {
 fn a_long_name_puts_the_hash_alone_into_the_label() {
     let mut sim = Sim::new();
     let long = "a".repeat(60);
-    sim.make(json!({"apiVersion": "apps/v1", "kind": "StatefulSet",
+    sim.create_object(json!({"apiVersion": "apps/v1", "kind": "StatefulSet",
         "metadata": {"name": long, "namespace": "default"},
         "spec": {"replicas": 1, "selector": {"matchLabels": {"app": "web"}},
                  "template": {"metadata": {"labels": {"app": "web"}}, "spec": {"containers": []}}}}));
@@ -147,13 +151,13 @@ fn a_long_name_puts_the_hash_alone_into_the_label() {
 }
 
 #[test]
-fn events_are_told_in_upstreams_words() {
+fn event_messages_match_upstream() {
     let mut sim = Sim::new();
     run(&mut sim, "set replicas=1 claims\n fail web-0\n ready web-0\n replicas 0");
-    let told: Vec<&str> =
+    let events: Vec<&str> =
         sim.events.iter().map(String::as_str).filter(|event| event.contains("StatefulSet")).collect();
     assert_eq!(
-        told,
+        events,
         [
             "SuccessfulCreate create Claim data-web-0 Pod web-0 in StatefulSet web success",
             "SuccessfulCreate create Pod web-0 in StatefulSet web successful",
@@ -166,8 +170,8 @@ fn events_are_told_in_upstreams_words() {
 }
 
 #[test]
-fn a_wrong_name_label_is_put_right() {
-    let mut sim = after("set replicas=1\n ready web-0");
+fn pod_name_label_is_repaired() {
+    let mut sim = sim_after("set replicas=1\n ready web-0");
     sim.edit("Pod", "web-0", |pod| {
         pod["metadata"]["labels"]["statefulset.kubernetes.io/pod-name"] = "other".into();
     });
@@ -181,7 +185,7 @@ fn a_wrong_name_label_is_put_right() {
 
 #[test]
 fn a_pod_that_mounts_the_wrong_claim_is_replaced() {
-    let mut sim = after("set replicas=1 claims\n ready web-0");
+    let mut sim = sim_after("set replicas=1 claims\n ready web-0");
     sim.edit("Pod", "web-0", |pod| {
         pod["spec"]["volumes"][0]["persistentVolumeClaim"]["claimName"] = "other".into();
     });
@@ -190,11 +194,11 @@ fn a_pod_that_mounts_the_wrong_claim_is_replaced() {
 }
 
 #[test]
-fn a_claim_of_another_controller_is_left_alone_and_said_so() {
+fn pvc_of_another_controller_is_unchanged_and_reported() {
     let mut sim = Sim::new();
     let owners = json!([{"apiVersion": "example.com/v1", "kind": "Backup", "name": "b", "uid": "u",
                          "controller": true}]);
-    sim.make(json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim",
+    sim.create_object(json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim",
         "metadata": {"name": "data-web-0", "namespace": "default", "ownerReferences": owners},
         "spec": {"storageClassName": "local", "resources": {"requests": {"storage": "1Gi"}}}}));
     run(&mut sim, "set replicas=1 claims when-deleted=Delete\n ready web-0");
@@ -205,7 +209,7 @@ fn a_claim_of_another_controller_is_left_alone_and_said_so() {
 
 #[test]
 fn the_highest_revision_number_does_not_overflow() {
-    let mut sim = after("set replicas=0");
+    let mut sim = sim_after("set replicas=0");
     let name = sim.names("ControllerRevision").remove(0);
     sim.edit("ControllerRevision", &name, |revision| revision["revision"] = i64::MAX.into());
     sim.edit("StatefulSet", "web", |set| {

@@ -10,7 +10,7 @@ fn role(name: &str, labels: Value, verbs: &[&str]) -> Value {
         "rules": [{"apiGroups": [""], "resources": [name], "verbs": verbs}]})
 }
 
-fn gathering(name: &str, labels: Value, from: &str) -> Value {
+fn aggregated_role(name: &str, labels: Value, from: &str) -> Value {
     let mut role = role(name, labels, &[]);
     role["rules"] = json!([]);
     role["aggregationRule"] = json!({"clusterRoleSelectors": [{"matchLabels": {from: "true"}}]});
@@ -18,33 +18,39 @@ fn gathering(name: &str, labels: Value, from: &str) -> Value {
 }
 
 /// What a role's rules are about.
-fn told(sim: &Sim, name: &str) -> String {
+fn rule_resources(sim: &Sim, name: &str) -> String {
     let rules = sim.get("ClusterRole", "", name).expect("the role")["rules"].clone();
-    let about = |rule: &Value| rule["resources"][0].as_str().unwrap_or_default().to_owned();
-    rules.as_array().into_iter().flatten().map(about).collect::<Vec<_>>().join(" ")
+    let resource = |rule: &Value| rule["resources"][0].as_str().unwrap_or_default().to_owned();
+    rules.as_array().into_iter().flatten().map(resource).collect::<Vec<_>>().join(" ")
 }
 
 #[test]
-fn a_role_gathers_what_its_selectors_choose_and_lets_go_of_the_rest() {
+fn aggregated_role_has_only_rules_of_selected_roles() {
     let mut sim = Sim::new();
-    sim.make(gathering("admin", json!({}), "to-admin"));
-    sim.make(gathering("edit", json!({"to-admin": "true"}), "to-edit"));
-    sim.make(role("pods", json!({"to-edit": "true"}), &["get"]));
-    sim.make(role("secrets", json!({"to-admin": "true"}), &["get"]));
-    sim.make(role("nodes", json!({}), &["get"]));
+    sim.create_object(aggregated_role("admin", json!({}), "to-admin"));
+    sim.create_object(aggregated_role("edit", json!({"to-admin": "true"}), "to-edit"));
+    sim.create_object(role("pods", json!({"to-edit": "true"}), &["get"]));
+    sim.create_object(role("secrets", json!({"to-admin": "true"}), &["get"]));
+    sim.create_object(role("nodes", json!({}), &["get"]));
     sim.settle();
-    assert_eq!((told(&sim, "edit").as_str(), told(&sim, "admin").as_str()), ("pods", "pods secrets"));
+    assert_eq!(
+        (rule_resources(&sim, "edit").as_str(), rule_resources(&sim, "admin").as_str()),
+        ("pods", "pods secrets")
+    );
 
     sim.edit("ClusterRole", "nodes", |role| role["metadata"]["labels"] = json!({"to-edit": "true"}));
     sim.settle();
     assert_eq!(
-        (told(&sim, "edit").as_str(), told(&sim, "admin").as_str()),
+        (rule_resources(&sim, "edit").as_str(), rule_resources(&sim, "admin").as_str()),
         ("nodes pods", "nodes pods secrets")
     );
 
     sim.remove("ClusterRole", "pods", &[]);
     sim.edit("ClusterRole", "admin", |role| role["rules"] = json!([{"verbs": ["*"], "resources": ["all"]}]));
     sim.settle();
-    assert_eq!((told(&sim, "edit").as_str(), told(&sim, "admin").as_str()), ("nodes", "nodes secrets"));
-    assert_eq!(told(&sim, "nodes"), "nodes");
+    assert_eq!(
+        (rule_resources(&sim, "edit").as_str(), rule_resources(&sim, "admin").as_str()),
+        ("nodes", "nodes secrets")
+    );
+    assert_eq!(rule_resources(&sim, "nodes"), "nodes");
 }

@@ -1,10 +1,10 @@
 //! Growing and shrinking a set.
 
-use crate::script::tell;
+use crate::script::run_script;
 
 #[test]
 fn scaling_goes_up_and_down_in_order_and_keeps_every_claim() {
-    let story = "
+    let script = "
         ~ up replicas=3 claims
         replicas 5
         ready web-3
@@ -17,7 +17,7 @@ fn scaling_goes_up_and_down_in_order_and_keeps_every_claim() {
         ready web-2
         ready web-3
     ";
-    insta::assert_snapshot!(tell(story), @r#"
+    insta::assert_snapshot!(run_script(script), @r#"
     > replicas 5
     create claim/data-web-3
     create pod/web-3 of r1
@@ -61,15 +61,15 @@ fn scaling_goes_up_and_down_in_order_and_keeps_every_claim() {
 }
 
 #[test]
-fn parallel_sets_make_and_take_down_all_pods_at_once() {
-    let story = "
+fn parallel_set_creates_and_deletes_pods_concurrently() {
+    let script = "
         set replicas=3 parallel claims
         ready web-0 web-1 web-2
         replicas 1
         finish web-1
         finish web-2
     ";
-    insta::assert_snapshot!(tell(story), @r#"
+    insta::assert_snapshot!(run_script(script), @r#"
     > set replicas=3 parallel claims
     create revision r1
     create claim/data-web-0
@@ -102,7 +102,7 @@ fn parallel_sets_make_and_take_down_all_pods_at_once() {
 
 #[test]
 fn scale_down_waits_for_an_unhealthy_survivor() {
-    let story = "
+    let script = "
         ~ up replicas=3
         unready web-0
         replicas 1
@@ -110,7 +110,7 @@ fn scale_down_waits_for_an_unhealthy_survivor() {
         finish web-2
         finish web-1
     ";
-    insta::assert_snapshot!(tell(story), @r#"
+    insta::assert_snapshot!(run_script(script), @r#"
     > unready web-0
       PredecessorNotReady: statefulset/web waits until web-0 is Ready
       = 3 pods, 2 ready, 3 of r1
@@ -134,8 +134,8 @@ fn scale_down_waits_for_an_unhealthy_survivor() {
 }
 
 #[test]
-fn scale_down_halts_while_all_are_unhealthy_and_lets_the_lowest_go() {
-    let story = "
+fn scale_down_deletes_unhealthy_pod_only_if_lowest() {
+    let script = "
         ~ up replicas=2
         unready web-0
         unready web-1
@@ -144,7 +144,7 @@ fn scale_down_halts_while_all_are_unhealthy_and_lets_the_lowest_go() {
         finish web-1
         finish web-0
     ";
-    insta::assert_snapshot!(tell(story), @r#"
+    insta::assert_snapshot!(run_script(script), @r#"
     > unready web-0
       PredecessorNotReady: statefulset/web waits until web-0 is Ready
       = 2 pods, 1 ready, 2 of r1
@@ -171,7 +171,7 @@ fn scale_down_halts_while_all_are_unhealthy_and_lets_the_lowest_go() {
 
 #[test]
 fn a_scale_down_does_not_wait_for_pods_that_will_never_be_ready() {
-    let story = "
+    let script = "
         ~ up replicas=3
         ~ unready web-0
         ~ fail web-1
@@ -180,7 +180,7 @@ fn a_scale_down_does_not_wait_for_pods_that_will_never_be_ready() {
         finish web-2
         finish web-0
     ";
-    insta::assert_snapshot!(tell(story), @r#"
+    insta::assert_snapshot!(run_script(script), @r#"
     > replicas 0
     delete pod/web-2
       CondemnedTerminating: web-1 waits until web-2 is gone, which is terminating
@@ -199,14 +199,14 @@ fn a_scale_down_does_not_wait_for_pods_that_will_never_be_ready() {
 }
 
 #[test]
-fn raising_the_start_ordinal_takes_the_low_ones_down() {
-    let story = "
+fn raising_start_ordinal_deletes_lower_pods() {
+    let script = "
         ~ up replicas=2 parallel
         start 1
         finish web-0
         ready web-2
     ";
-    insta::assert_snapshot!(tell(story), @r#"
+    insta::assert_snapshot!(run_script(script), @r#"
     > start 1
     create pod/web-2 of r1
     delete pod/web-0
@@ -223,14 +223,14 @@ fn raising_the_start_ordinal_takes_the_low_ones_down() {
 }
 
 #[test]
-fn claims_of_pods_scaled_away_go_with_them_when_the_policy_says_so() {
-    let story = "
+fn when_scaled_delete_removes_pvcs() {
+    let script = "
         ~ up replicas=2 claims when-scaled=Delete
         replicas 1
         finish web-1
         replicas 2
     ";
-    insta::assert_snapshot!(tell(story), @r#"
+    insta::assert_snapshot!(run_script(script), @r#"
     > replicas 1
     set owners of claim/data-web-1
     delete pod/web-1

@@ -5,10 +5,10 @@ use serde_json::{Value, json};
 use crate::sim::Sim;
 
 /// A finalizer of somebody who still needs a claim that is being deleted.
-const BACKUP: &str = "example.com/backup";
+const BACKUP_FINALIZER: &str = "example.com/backup";
 
 /// What the log tells of; all else would only be noise in a story about a set.
-const TOLD: &[&str] = &["pod/", "claim/", "revision ", "the data of"];
+const LOG_FILTERS: &[&str] = &["pod/", "claim/", "revision ", "the data of"];
 
 /// Tells the story: each line of `script` is done, the planners come to rest, and what they did follows.
 ///
@@ -16,41 +16,41 @@ const TOLD: &[&str] = &["pod/", "claim/", "revision ", "the data of"];
 /// partition=1 max-unavailable=2 bare on-delete when-scaled=Delete when-deleted=Delete history=1`). What a line
 /// with a `~` in front leads to is not told: that is how the story begins. `up` is `set`, and then all pods are
 /// made Ready.
-pub(crate) fn tell(script: &str) -> String {
+pub(crate) fn run_script(script: &str) -> String {
     let mut sim = Sim::new();
-    let mut told = String::new();
+    let mut output = String::new();
     for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
         sim.log.clear();
-        let (is_told, line) = line.strip_prefix("~ ").map_or((true, line), |line| (false, line));
-        perform(&mut sim, line);
+        let (is_printed, line) = line.strip_prefix("~ ").map_or((true, line), |line| (false, line));
+        run_line(&mut sim, line);
         sim.settle();
-        if !is_told {
+        if !is_printed {
             // Revisions are still numbered by when they came.
             status(&mut sim);
             continue;
         }
-        told += &format!("> {line}\n");
+        output += &format!("> {line}\n");
         let lines = sim.log.clone();
-        for line in lines.iter().filter(|line| TOLD.iter().any(|word| line.contains(word))) {
-            told += &format!("{line}\n");
+        for line in lines.iter().filter(|line| LOG_FILTERS.iter().any(|word| line.contains(word))) {
+            output += &format!("{line}\n");
         }
-        told += &waits(&sim, "statefulset-controller");
-        told += &status(&mut sim);
+        output += &format_waits(&sim, "statefulset-controller");
+        output += &status(&mut sim);
     }
-    told
+    output
 }
 
 /// Does one line of a script.
-pub(crate) fn perform(sim: &mut Sim, line: &str) {
+pub(crate) fn run_line(sim: &mut Sim, line: &str) {
     let mut words = line.split_whitespace();
     let verb = words.next().unwrap_or_default();
-    let rest: Vec<&str> = words.collect();
-    let pod = rest.first().copied().unwrap_or_default();
+    let args: Vec<&str> = words.collect();
+    let pod = args.first().copied().unwrap_or_default();
     match verb {
         "set" => {
-            sim.make(set(&rest));
+            sim.create_object(set(&args));
         }
-        "up" => bring_up(sim, set(&rest)),
+        "up" => bring_up(sim, set(&args)),
         "replicas" => sim.edit("StatefulSet", "web", |set| set["spec"]["replicas"] = number(pod)),
         "start" => {
             sim.edit("StatefulSet", "web", |set| set["spec"]["ordinals"] = json!({"start": number(pod)}));
@@ -64,7 +64,7 @@ pub(crate) fn perform(sim: &mut Sim, line: &str) {
         "reserve" => annotate(sim, "stead.dev/reserve-ordinals", pod.into()),
         "pause" => annotate(sim, "stead.dev/paused", "true".into()),
         "resume" => annotate(sim, "stead.dev/paused", Value::Null),
-        "ready" => rest.iter().for_each(|pod| sim.ready(pod)),
+        "ready" => args.iter().for_each(|pod| sim.ready(pod)),
         "unready" => sim.pod_status(
             pod,
             &json!({"phase": "Running", "podIP": "10.42.0.9",
@@ -78,31 +78,31 @@ pub(crate) fn perform(sim: &mut Sim, line: &str) {
                 "restartCount": 3, "state": {"waiting": {"reason": "CrashLoopBackOff"}}}]}),
         ),
         "fail" => sim.pod_status(pod, &json!({"phase": "Failed"})),
-        "finish" => rest.iter().for_each(|pod| sim.finish(pod)),
+        "finish" => args.iter().for_each(|pod| sim.finish(pod)),
         "delete" => sim.remove("Pod", pod, &[]),
-        "delete-claim" => sim.remove("PersistentVolumeClaim", pod, &[BACKUP]),
+        "delete-claim" => sim.remove("PersistentVolumeClaim", pod, &[BACKUP_FINALIZER]),
         "release-claim" => sim.edit("PersistentVolumeClaim", pod, |claim| {
-            if let Some(held) = claim["metadata"]["finalizers"].as_array_mut() {
-                held.retain(|finalizer| finalizer != BACKUP);
+            if let Some(existing) = claim["metadata"]["finalizers"].as_array_mut() {
+                existing.retain(|finalizer| finalizer != BACKUP_FINALIZER);
             }
         }),
         "delete-set" => {
-            let finalizers: &[&str] = if rest.is_empty() { &[] } else { &rest };
+            let finalizers: &[&str] = if args.is_empty() { &[] } else { &args };
             sim.remove("StatefulSet", "web", finalizers);
         }
         "foreign" => {
-            sim.make(
+            sim.create_object(
                 json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": pod, "namespace": "default",
                 "labels": {"app": "other"}}, "spec": {"nodeName": "node-a", "containers": []}}),
             );
         }
         "orphan" => {
-            sim.make(
+            sim.create_object(
                 json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": pod, "namespace": "default",
                 "labels": {"app": "web"}}, "spec": {"nodeName": "node-a", "containers": []}}),
             );
         }
-        "label" => sim.edit("Pod", pod, |object| object["metadata"]["labels"]["app"] = rest[1].into()),
+        "label" => sim.edit("Pod", pod, |object| object["metadata"]["labels"]["app"] = args[1].into()),
         "tick" => sim.tick(pod.parse().expect("seconds")),
         other => panic!("no such verb: {other}"),
     }
@@ -111,16 +111,16 @@ pub(crate) fn perform(sim: &mut Sim, line: &str) {
 fn annotate(sim: &mut Sim, key: &str, value: Value) {
     sim.edit("StatefulSet", "web", |set| {
         set["metadata"]["annotations"][key] = value;
-        let held = set["metadata"]["annotations"].as_object_mut();
-        held.into_iter().for_each(|held| held.retain(|_, value| !value.is_null()));
+        let existing = set["metadata"]["annotations"].as_object_mut();
+        existing.into_iter().for_each(|existing| existing.retain(|_, value| !value.is_null()));
     });
 }
 
 /// Makes the set, and lets the kubelet bring up one pod after the other.
 fn bring_up(sim: &mut Sim, set: Value) {
-    let count = |value: &Value, otherwise| value.as_i64().unwrap_or(otherwise);
+    let count = |value: &Value, fallback| value.as_i64().unwrap_or(fallback);
     let (start, replicas) = (count(&set["spec"]["ordinals"]["start"], 0), count(&set["spec"]["replicas"], 1));
-    sim.make(set);
+    sim.create_object(set);
     for ordinal in start..start + replicas {
         sim.settle();
         sim.ready(&format!("web-{ordinal}"));
@@ -179,7 +179,7 @@ fn set(options: &[&str]) -> Value {
 }
 
 /// What a planner waits for, a line each.
-pub(crate) fn waits(sim: &Sim, planner: &str) -> String {
+pub(crate) fn format_waits(sim: &Sim, planner: &str) -> String {
     let plans = sim.all_plans().into_iter().filter(|(name, ..)| *name == planner);
     let waiting = plans.flat_map(|(_, _, plan)| plan.waiting_on);
     waiting.map(|waiting| format!("  {}: {}\n", waiting.reason, waiting.message)).collect()
@@ -190,15 +190,15 @@ fn status(sim: &mut Sim) -> String {
     let Some(set) = sim.get("StatefulSet", "default", "web") else { return "  no set\n".to_owned() };
     let status = set["status"].clone();
     let count = |field: &str| status[field].as_i64().unwrap_or(0);
-    let current = sim.spoken_revision(status["currentRevision"].as_str().unwrap_or_default());
-    let update = sim.spoken_revision(status["updateRevision"].as_str().unwrap_or_default());
-    let mut told = format!("  = {} pods, {} ready", count("replicas"), count("readyReplicas"));
+    let current = sim.revision_alias(status["currentRevision"].as_str().unwrap_or_default());
+    let update = sim.revision_alias(status["updateRevision"].as_str().unwrap_or_default());
+    let mut output = format!("  = {} pods, {} ready", count("replicas"), count("readyReplicas"));
     if count("availableReplicas") != count("readyReplicas") {
-        told += &format!(", {} available", count("availableReplicas"));
+        output += &format!(", {} available", count("availableReplicas"));
     }
-    told += &format!(", {} of {current}", count("currentReplicas"));
+    output += &format!(", {} of {current}", count("currentReplicas"));
     if current != update {
-        told += &format!(", {} of {update}", count("updatedReplicas"));
+        output += &format!(", {} of {update}", count("updatedReplicas"));
     }
-    told + "\n"
+    output + "\n"
 }

@@ -2,15 +2,15 @@
 //! to rest after each change, and a kubelet that does what the test tells it. No clock, no threads.
 
 mod disks;
-mod figures;
+mod metrics;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use jiff::{SignedDuration, Timestamp};
-use planner::horizontal_pod_autoscaler::measured;
+use planner::horizontal_pod_autoscaler::record_metrics;
 use planner::volume_binder::provisioner;
 use planner::world::KindName;
-use planner::{Action, Change, Key, ObjectRef, PLANNERS, Plan, Refusal, World};
+use planner::{Action, Change, Key, ObjectRef, PLANNERS, Plan, RejectedWrite, World};
 use serde_json::{Value, json};
 
 /// Plans in one settling; more means that planners undo each other's work.
@@ -27,11 +27,11 @@ pub(crate) struct Sim {
     /// `reason message` of events, in order.
     pub(crate) events: Vec<String>,
     /// What the API has against new pods.
-    pub(crate) refuses_pods: Option<&'static str>,
+    pub(crate) pod_create_error: Option<&'static str>,
     /// Whether what is written now was planned.
     is_planned: bool,
     /// Nodes whose agents say nothing any more.
-    pub(crate) silent: BTreeSet<String>,
+    pub(crate) unreachable_nodes: BTreeSet<String>,
     /// Whether there is no room for snapshots.
     pub(crate) full_disk: bool,
     /// What pods use, by name: thousandths of a processor, and MiB of memory. Of others nothing is measured.
@@ -43,7 +43,7 @@ pub(crate) struct Sim {
     timers: BTreeSet<(Timestamp, usize, Key)>,
     revision: u64,
     /// How many of those were renewals of leases.
-    beats: u64,
+    lease_renewals: u64,
     uids: u64,
     /// How many names were given to what had none, and the last of them.
     generated: (u64, String),
@@ -52,10 +52,10 @@ pub(crate) struct Sim {
 
 /// Why the API refused.
 #[derive(Debug)]
-pub(crate) struct Refused(String);
+pub(crate) struct Rejected(String);
 
 /// Kinds of which a world holds no more than who owns whom, and whether they have a namespace.
-const OTHERS: [(KindName, bool); 4] = [
+const METADATA_ONLY_KINDS: [(KindName, bool); 4] = [
     (("v1", "PodTemplate"), true),
     (("rbac.authorization.k8s.io/v1", "ClusterRoleBinding"), false),
     (("networking.k8s.io/v1", "Ingress"), true),
@@ -63,7 +63,7 @@ const OTHERS: [(KindName, bool); 4] = [
 ];
 
 /// The namespace that tests put objects of this kind into.
-fn home(kind: &str) -> &'static str {
+fn default_namespace(kind: &str) -> &'static str {
     match kind {
         "ClusterRole" | "ClusterRoleBinding" | "IngressClass" | "Node" | "PersistentVolume"
         | "StorageClass" | "Namespace" => "",
@@ -72,13 +72,13 @@ fn home(kind: &str) -> &'static str {
     }
 }
 
-fn text<'v>(value: &'v Value, field: &str) -> &'v str {
+fn metadata_str<'v>(value: &'v Value, field: &str) -> &'v str {
     value["metadata"][field].as_str().unwrap_or_default()
 }
 
 fn id(object: &Value) -> Id {
     let kind = object["kind"].as_str().unwrap_or_default().to_owned();
-    (kind, text(object, "namespace").to_owned(), text(object, "name").to_owned())
+    (kind, metadata_str(object, "namespace").to_owned(), metadata_str(object, "name").to_owned())
 }
 
 fn merge(into: &mut Value, patch: &Value) {
@@ -105,9 +105,9 @@ impl Sim {
             now: "2026-01-01T00:00:00Z".parse().expect("a time"),
             log: Vec::new(),
             events: Vec::new(),
-            refuses_pods: None,
+            pod_create_error: None,
             is_planned: false,
-            silent: BTreeSet::new(),
+            unreachable_nodes: BTreeSet::new(),
             full_disk: false,
             usage: BTreeMap::new(),
             metrics: BTreeMap::new(),
@@ -115,21 +115,21 @@ impl Sim {
             queue: VecDeque::new(),
             timers: BTreeSet::new(),
             revision: 100,
-            beats: 0,
+            lease_renewals: 0,
             uids: 0,
             generated: (0, String::new()),
             aliases: BTreeMap::new(),
         };
-        for (kind, is_namespaced) in OTHERS {
-            sim.world.know(kind, is_namespaced);
+        for (kind, is_namespaced) in METADATA_ONLY_KINDS {
+            sim.world.register_kind(kind, is_namespaced);
         }
-        sim.make(json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "default"},
+        sim.create_object(json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "default"},
                         "spec": {"finalizers": ["kubernetes"]}}));
-        sim.make(json!({"apiVersion": "v1", "kind": "Node",
+        sim.create_object(json!({"apiVersion": "v1", "kind": "Node",
             "metadata": {"name": "node-a", "labels": {"kubernetes.io/hostname": "node-a"}},
             "status": {"allocatable": {"cpu": "4", "memory": "8Gi", "pods": "110"},
                        "conditions": [{"type": "Ready", "status": "True"}]}}));
-        sim.make(json!({"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass",
+        sim.create_object(json!({"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass",
             "metadata": {"name": "local", "annotations": {"storageclass.kubernetes.io/is-default-class": "true"}},
             "provisioner": provisioner::PROVISIONER, "reclaimPolicy": "Delete",
             "volumeBindingMode": "WaitForFirstConsumer"}));
@@ -140,7 +140,7 @@ impl Sim {
 
     /// How many writes there were, beside renewals of leases.
     pub(crate) fn revision(&self) -> u64 {
-        self.revision - self.beats
+        self.revision - self.lease_renewals
     }
 
     /// The object as the API would answer it.
@@ -159,21 +159,22 @@ impl Sim {
     }
 
     /// Creates an object, as a user would.
-    pub(crate) fn make(&mut self, object: Value) -> String {
-        let name = text(&object, "name").to_owned();
-        self.create(object).unwrap_or_else(|refused| panic!("create {name}: {refused:?}"));
+    pub(crate) fn create_object(&mut self, object: Value) -> String {
+        let name = metadata_str(&object, "name").to_owned();
+        self.create(object).unwrap_or_else(|error| panic!("create {name}: {error:?}"));
         name
     }
 
     /// Changes an object, as a user would: `edit` gets the whole object.
     pub(crate) fn edit(&mut self, kind: &str, name: &str, edit: impl FnOnce(&mut Value)) {
-        self.edit_in(kind, home(kind), name, edit);
+        self.edit_in(kind, default_namespace(kind), name, edit);
     }
 
     /// Changes an object as its API server does when it learns a new default: no new generation.
-    pub(crate) fn edit_quietly(&mut self, kind: &str, name: &str, edit: impl FnOnce(&mut Value)) {
-        let held = self.get(kind, home(kind), name).unwrap_or_else(|| panic!("no {kind} {name}"));
-        let generation = held["metadata"]["generation"].clone();
+    pub(crate) fn edit_keeping_generation(&mut self, kind: &str, name: &str, edit: impl FnOnce(&mut Value)) {
+        let stored =
+            self.get(kind, default_namespace(kind), name).unwrap_or_else(|| panic!("no {kind} {name}"));
+        let generation = stored["metadata"]["generation"].clone();
         self.edit(kind, name, edit);
         self.edit(kind, name, |object| object["metadata"]["generation"] = generation);
     }
@@ -190,12 +191,12 @@ impl Sim {
     pub(crate) fn remove(&mut self, kind: &str, name: &str, finalizers: &[&str]) {
         if !finalizers.is_empty() {
             self.edit(kind, name, |object| {
-                let held = object["metadata"]["finalizers"].as_array().cloned().unwrap_or_default();
+                let stored = object["metadata"]["finalizers"].as_array().cloned().unwrap_or_default();
                 object["metadata"]["finalizers"] =
-                    held.into_iter().chain(finalizers.iter().map(|f| json!(f))).collect();
+                    stored.into_iter().chain(finalizers.iter().map(|f| json!(f))).collect();
             });
         }
-        self.delete(&(kind.to_owned(), home(kind).to_owned(), name.to_owned()));
+        self.delete(&(kind.to_owned(), default_namespace(kind).to_owned(), name.to_owned()));
     }
 
     /// The kubelet's answer: the pod's whole status.
@@ -203,9 +204,9 @@ impl Sim {
         self.edit("Pod", name, |pod| {
             let scheduled = pod["status"]["conditions"].as_array().cloned().unwrap_or_default();
             let mut status = status.clone();
-            let told = status["conditions"].as_array().cloned().unwrap_or_default();
+            let reported = status["conditions"].as_array().cloned().unwrap_or_default();
             let kept = scheduled.into_iter().filter(|c| c["type"] == "PodScheduled");
-            status["conditions"] = kept.chain(told).collect();
+            status["conditions"] = kept.chain(reported).collect();
             pod["status"] = status;
         });
     }
@@ -224,14 +225,14 @@ impl Sim {
     /// The kubelet has ended a terminating pod's processes: the name is free.
     pub(crate) fn finish(&mut self, name: &str) {
         let pod = self.pod(name).unwrap_or_else(|| panic!("no pod {name}"));
-        assert!(!text(pod, "deletionTimestamp").is_empty(), "{name} is not terminating");
-        self.forget(&("Pod".to_owned(), "default".to_owned(), name.to_owned()));
+        assert!(!metadata_str(pod, "deletionTimestamp").is_empty(), "{name} is not terminating");
+        self.remove_from_store(&("Pod".to_owned(), "default".to_owned(), name.to_owned()));
     }
 
     /// Lets time pass, and planners that asked for it look again.
     pub(crate) fn tick(&mut self, seconds: i64) {
         self.now += SignedDuration::from_secs(seconds);
-        self.beat();
+        self.renew_leases();
         while self.timers.first().is_some_and(|(at, ..)| *at <= self.now) {
             if let Some((_, planner, key)) = self.timers.pop_first() {
                 self.enqueue(planner, key);
@@ -240,14 +241,14 @@ impl Sim {
     }
 
     /// All nodes renew their leases that are not silent.
-    fn beat(&mut self) {
+    fn renew_leases(&mut self) {
         let nodes = self.world.nodes.iter().filter_map(|node| node.metadata.name.clone());
-        let alive: Vec<String> = nodes.filter(|name| !self.silent.contains(name)).collect();
+        let alive: Vec<String> = nodes.filter(|name| !self.unreachable_nodes.contains(name)).collect();
         for name in alive {
             let lease = json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease",
                 "metadata": {"name": name, "namespace": "kube-node-lease"}, "spec": {"renewTime": self.now.to_string()}});
             self.put(lease);
-            self.beats += 1;
+            self.lease_renewals += 1;
         }
     }
 
@@ -257,7 +258,7 @@ impl Sim {
             if let Some((planner, key)) = self.queue.pop_front() {
                 self.step(planner, &key);
             } else if !self.provision() {
-                return self.assert_at_rest();
+                return self.assert_settled();
             }
         }
         panic!("planners do not come to rest; last: {:#?}", &self.log[self.log.len().saturating_sub(20)..]);
@@ -269,26 +270,26 @@ impl Sim {
             assert!(after.is_positive(), "{} asks to be called at once", PLANNERS[planner].name());
             self.timers.insert((self.now + after, planner, key.clone()));
         }
-        let mut refusal = None;
+        let mut rejection = None;
         for action in &plan.actions {
-            if let Some(message) = self.refuses_pods.filter(|_| makes_a_pod(action)) {
-                refusal = Some(Refusal { verb: "create", message: message.to_owned() });
+            if let Some(message) = self.pod_create_error.filter(|_| creates_pod(action)) {
+                rejection = Some(RejectedWrite { verb: "create", message: message.to_owned() });
                 if plan.independent {
                     continue;
                 }
                 break;
             }
             self.is_planned = true;
-            let done = self.act(action);
+            let result = self.apply_action(action);
             self.is_planned = false;
             // The world here is never late: what is refused is wrong, or two steps of one plan disagree.
-            if let Err(Refused(why)) = done {
-                panic!("{} {key:?}: {why}; the plan was {:#?}", PLANNERS[planner].name(), plan.actions);
+            if let Err(Rejected(cause)) = result {
+                panic!("{} {key:?}: {cause}; the plan was {:#?}", PLANNERS[planner].name(), plan.actions);
             }
         }
-        if let Some(refusal) = refusal {
-            let after = PLANNERS[planner].plan_after(&refusal, &self.world, key, self.now);
-            after.actions.iter().for_each(|action| self.act(action).expect("no more than a status"));
+        if let Some(rejection) = rejection {
+            let after = PLANNERS[planner].plan_after_rejection(&rejection, &self.world, key, self.now);
+            after.actions.iter().for_each(|action| self.apply_action(action).expect("no more than a status"));
         }
     }
 
@@ -314,7 +315,7 @@ impl Sim {
         keys.into_iter().map(plan).collect()
     }
 
-    fn assert_at_rest(&self) {
+    fn assert_settled(&self) {
         for (planner, key, plan) in self.all_plans() {
             assert!(
                 plan.actions.is_empty(),
@@ -330,9 +331,9 @@ impl Sim {
         }
     }
 
-    fn tell(&mut self, change: Option<Change>) {
+    fn notify(&mut self, change: Option<Change>) {
         let Some(change) = change else { return };
-        self.world.heartbeats.hear(&change, self.now);
+        self.world.heartbeats.observe(&change, self.now);
         for object in change.old.iter().chain(&change.new) {
             for (index, planner) in PLANNERS.iter().enumerate() {
                 for key in planner.keys(&self.world, object) {
@@ -349,19 +350,19 @@ impl Sim {
     /// Writes an object under a new revision, or lets it go when nothing holds it any more.
     fn put(&mut self, mut object: Value) {
         let key = id(&object);
-        if let Some(held) = self.store.get(&key) {
-            if *held == object {
+        if let Some(stored) = self.store.get(&key) {
+            if *stored == object {
                 return;
             }
-            if held["spec"] != object["spec"] {
+            if stored["spec"] != object["spec"] {
                 let generation = object["metadata"]["generation"].as_i64().unwrap_or(1);
                 object["metadata"]["generation"] = (generation + 1).into();
             }
             // A pod goes when its kubelet says so, and not with somebody else's word on its phase.
-            let is_kubelets = held["status"]["phase"] == object["status"]["phase"] || !self.is_planned;
-            let terminating = !text(&object, "deletionTimestamp").is_empty();
-            if terminating && is_kubelets && !is_held(&object) {
-                return self.forget(&key);
+            let is_kubelet_write = stored["status"]["phase"] == object["status"]["phase"] || !self.is_planned;
+            let terminating = !metadata_str(&object, "deletionTimestamp").is_empty();
+            if terminating && is_kubelet_write && !is_deletion_blocked(&object) {
+                return self.remove_from_store(&key);
             }
         }
         self.revision += 1;
@@ -369,32 +370,32 @@ impl Sim {
         self.store.insert(key.clone(), object.clone());
         let kind = self.kind_name(&key.0);
         let change = self.world.apply(kind, object).expect("an object of its kind");
-        self.tell(change);
+        self.notify(change);
     }
 
-    fn forget(&mut self, key: &Id) {
+    fn remove_from_store(&mut self, key: &Id) {
         if self.store.remove(key).is_none() {
             return;
         }
-        self.note("gone", &key.0, &key.2, "");
+        self.log_action("gone", &key.0, &key.2, "");
         self.revision += 1;
         let change = self.world.remove(self.kind_name(&key.0), &Key::new(&key.1, &key.2), self.revision);
-        self.tell(change);
+        self.notify(change);
     }
 
-    fn create(&mut self, mut object: Value) -> Result<(), Refused> {
-        if text(&object, "name").is_empty() {
+    fn create(&mut self, mut object: Value) -> Result<(), Rejected> {
+        if metadata_str(&object, "name").is_empty() {
             self.generated.0 += 1;
-            self.generated.1 = format!("{}{}", text(&object, "generateName"), self.generated.0);
+            self.generated.1 = format!("{}{}", metadata_str(&object, "generateName"), self.generated.0);
             object["metadata"]["name"] = self.generated.1.as_str().into();
         }
         let key = id(&object);
         if self.store.contains_key(&key) {
-            return Err(Refused(format!("{} exists already", key.2)));
+            return Err(Rejected(format!("{} exists already", key.2)));
         }
         let namespace = self.get("Namespace", "", &key.1);
-        if namespace.is_some_and(|n| !text(n, "deletionTimestamp").is_empty()) {
-            return Err(Refused(format!("{}: namespace {} is being terminated", key.2, key.1)));
+        if namespace.is_some_and(|n| !metadata_str(n, "deletionTimestamp").is_empty()) {
+            return Err(Rejected(format!("{}: namespace {} is being terminated", key.2, key.1)));
         }
         self.uids += 1;
         object["metadata"]["uid"] = format!("uid-{}", self.uids).into();
@@ -410,107 +411,109 @@ impl Sim {
             _ => {}
         }
         let revision = object["metadata"]["labels"]["controller-revision-hash"].as_str().map(str::to_owned);
-        let from = revision.map_or(String::new(), |hash| format!(" of {}", self.spoken_revision(&hash)));
-        self.note("create", &key.0, &key.2, &from);
+        let from = revision.map_or(String::new(), |hash| format!(" of {}", self.revision_alias(&hash)));
+        self.log_action("create", &key.0, &key.2, &from);
         self.put(object);
         Ok(())
     }
 
     fn delete(&mut self, key: &Id) {
         let Some(object) = self.store.get(key).cloned() else { return };
-        if !text(&object, "deletionTimestamp").is_empty() {
+        if !metadata_str(&object, "deletionTimestamp").is_empty() {
             return;
         }
         let mut terminating = object;
         terminating["metadata"]["deletionTimestamp"] = self.now.to_string().into();
-        self.note("delete", &key.0, &key.2, "");
+        self.log_action("delete", &key.0, &key.2, "");
         self.put(terminating);
     }
 
     /// Nobody is asked any more whether the pod's processes are gone.
-    fn let_go(&mut self, key: &Id) {
-        let Some(mut held) = self.store.get(key).cloned() else { return };
-        self.note("force off", &key.0, &key.2, "");
-        if held["metadata"]["finalizers"].as_array().is_none_or(Vec::is_empty) {
-            return self.forget(key);
+    fn force_delete(&mut self, key: &Id) {
+        let Some(mut stored) = self.store.get(key).cloned() else { return };
+        self.log_action("force off", &key.0, &key.2, "");
+        if stored["metadata"]["finalizers"].as_array().is_none_or(Vec::is_empty) {
+            return self.remove_from_store(key);
         }
-        held["metadata"]["deletionGracePeriodSeconds"] = 0.into();
-        self.put(held);
+        stored["metadata"]["deletionGracePeriodSeconds"] = 0.into();
+        self.put(stored);
     }
 
-    fn expect(&self, target: &ObjectRef, version: Option<&str>) -> Result<Id, Refused> {
+    fn check_preconditions(&self, target: &ObjectRef, version: Option<&str>) -> Result<Id, Rejected> {
         let key = (target.kind.clone(), target.namespace.clone(), target.name.clone());
-        let Some(held) = self.store.get(&key) else {
-            return Err(Refused(format!("{} {} is not there", target.kind, target.name)));
+        let Some(stored) = self.store.get(&key) else {
+            return Err(Rejected(format!("{} {} is not there", target.kind, target.name)));
         };
         assert!(!target.uid.is_empty(), "a write to {} without a uid", target.name);
-        if text(held, "uid") != target.uid {
-            return Err(Refused(format!("{} is another one", target.name)));
+        if metadata_str(stored, "uid") != target.uid {
+            return Err(Rejected(format!("{} is another one", target.name)));
         }
-        if version.is_some_and(|version| text(held, "resourceVersion") != version) {
-            return Err(Refused(format!("{} {} has changed", target.kind, target.name)));
+        if version.is_some_and(|version| metadata_str(stored, "resourceVersion") != version) {
+            return Err(Rejected(format!("{} {} has changed", target.kind, target.name)));
         }
         Ok(key)
     }
 
-    pub(crate) fn act(&mut self, action: &Action) -> Result<(), Refused> {
+    pub(crate) fn apply_action(&mut self, action: &Action) -> Result<(), Rejected> {
         match action {
             Action::Create(object) => self.create(object.clone()),
             Action::Replace(object) | Action::ReplaceStatus(object) | Action::Finalize(object) => {
                 let target = reference(object);
-                let key = self.expect(&target, Some(text(object, "resourceVersion")))?;
-                let mut held = self.store[&key].clone();
+                let key = self.check_preconditions(&target, Some(metadata_str(object, "resourceVersion")))?;
+                let mut stored = self.store[&key].clone();
                 let part = if matches!(action, Action::ReplaceStatus(_)) { "status" } else { "spec" };
-                held[part] = object[part].clone();
+                stored[part] = object[part].clone();
                 // As the API lets them through with a status.
-                held["metadata"]["annotations"] = object["metadata"]["annotations"].clone();
-                self.put(held);
+                stored["metadata"]["annotations"] = object["metadata"]["annotations"].clone();
+                self.put(stored);
                 Ok(())
             }
             Action::Patch { target, patch } => self.patch(target, patch, false),
             Action::PatchStatus { target, patch } => self.patch(target, patch, true),
             Action::Delete { target, resource_version, grace_period } => {
-                let key = self.expect(target, resource_version.as_deref())?;
+                let key = self.check_preconditions(target, resource_version.as_deref())?;
                 self.delete(&key);
                 if *grace_period == Some(0) {
-                    self.let_go(&key);
+                    self.force_delete(&key);
                 }
                 Ok(())
             }
             Action::Bind { pod, node } => {
-                let key = self.expect(pod, None)?;
-                let mut held = self.store[&key].clone();
-                held["spec"]["nodeName"] = node.as_str().into();
-                held["status"]["conditions"] = json!([{"type": "PodScheduled", "status": "True"}]);
-                self.put(held);
+                let key = self.check_preconditions(pod, None)?;
+                let mut stored = self.store[&key].clone();
+                stored["spec"]["nodeName"] = node.as_str().into();
+                stored["status"]["conditions"] = json!([{"type": "PodScheduled", "status": "True"}]);
+                self.put(stored);
                 Ok(())
             }
             Action::Scale { target, replicas } => {
-                let key = self.expect(target, None)?;
-                let mut held = self.store[&key].clone();
-                held["spec"]["replicas"] = (*replicas).into();
-                self.note("scale", &key.0, &key.2, &format!(" to {replicas}"));
-                self.put(held);
+                let key = self.check_preconditions(target, None)?;
+                let mut stored = self.store[&key].clone();
+                stored["spec"]["replicas"] = (*replicas).into();
+                self.log_action("scale", &key.0, &key.2, &format!(" to {replicas}"));
+                self.put(stored);
                 Ok(())
             }
-            Action::Measure { about, target } => {
-                let answer = self.measure(about, target);
-                let change = measured(&mut self.world, about, answer, self.now);
-                self.tell(change);
+            Action::FetchMetrics { subject: autoscaler, target } => {
+                let response = self.measure(autoscaler, target);
+                let change = record_metrics(&mut self.world, autoscaler, response, self.now);
+                self.notify(change);
                 Ok(())
             }
-            Action::Remember { about, memory } => {
-                self.world.autoscaling.remember(about, memory.as_ref());
+            Action::SaveAutoscalerState { subject: autoscaler, state } => {
+                self.world.autoscaling.set(autoscaler, state.as_ref());
                 Ok(())
             }
             Action::ExpectGone(target) => {
-                let held = self.get(&target.kind, &target.namespace, &target.name);
-                match held.is_some_and(|held| target.uid.is_empty() || text(held, "uid") == target.uid) {
-                    true => Err(Refused(format!("{} is still there", target.name))),
+                let stored = self.get(&target.kind, &target.namespace, &target.name);
+                match stored
+                    .is_some_and(|stored| target.uid.is_empty() || metadata_str(stored, "uid") == target.uid)
+                {
+                    true => Err(Rejected(format!("{} is still there", target.name))),
                     false => Ok(()),
                 }
             }
-            Action::Record { reason, message, .. } => {
+            Action::RecordEvent { reason, message, .. } => {
                 let message = message.replace(planner::plan::CREATED_NAME, &self.generated.1);
                 self.events.push(format!("{reason} {message}"));
                 Ok(())
@@ -518,29 +521,29 @@ impl Sim {
         }
     }
 
-    fn patch(&mut self, target: &ObjectRef, patch: &Value, status: bool) -> Result<(), Refused> {
-        assert_eq!(text(patch, "uid"), target.uid, "a patch names its object's uid");
+    fn patch(&mut self, target: &ObjectRef, patch: &Value, status: bool) -> Result<(), Rejected> {
+        assert_eq!(metadata_str(patch, "uid"), target.uid, "a patch names its object's uid");
         let version = patch["metadata"]["resourceVersion"].as_str();
-        let key = self.expect(target, version)?;
-        let mut held = self.store[&key].clone();
-        let only = if status { json!({"status": patch["status"]}) } else { patch.clone() };
-        merge(&mut held, &only);
+        let key = self.check_preconditions(target, version)?;
+        let mut stored = self.store[&key].clone();
+        let effective_patch = if status { json!({"status": patch["status"]}) } else { patch.clone() };
+        merge(&mut stored, &effective_patch);
         if patch["metadata"].get("ownerReferences").is_some() {
-            self.note("set owners of", &target.kind, &target.name, "");
+            self.log_action("set owners of", &target.kind, &target.name, "");
         }
-        self.put(held);
+        self.put(stored);
         Ok(())
     }
 
-    fn note(&mut self, verb: &str, kind: &str, name: &str, suffix: &str) {
-        let line = format!("{verb} {}{suffix}", self.spoken(kind, name));
+    fn log_action(&mut self, verb: &str, kind: &str, name: &str, suffix: &str) {
+        let line = format!("{verb} {}{suffix}", self.display_name(kind, name));
         self.log.push(line);
     }
 
     /// `pod/web-0`; revisions and dynamic volumes get names that do not change with a hash.
-    fn spoken(&mut self, kind: &str, name: &str) -> String {
+    fn display_name(&mut self, kind: &str, name: &str) -> String {
         match kind {
-            "ControllerRevision" => format!("revision {}", self.spoken_revision(name)),
+            "ControllerRevision" => format!("revision {}", self.revision_alias(name)),
             "PersistentVolume" => "volume".to_owned(),
             "EndpointSlice" => "slice".to_owned(),
             "PersistentVolumeClaim" => format!("claim/{name}"),
@@ -549,7 +552,7 @@ impl Sim {
     }
 
     /// `r1` for the first revision that is spoken of, `r2` for the second.
-    pub(crate) fn spoken_revision(&mut self, name: &str) -> String {
+    pub(crate) fn revision_alias(&mut self, name: &str) -> String {
         let next = format!("r{}", self.aliases.len() + 1);
         // Some pods tell a revision's whole name, and some the hash in it.
         let hash = name.rsplit('-').next().unwrap_or_default();
@@ -557,19 +560,19 @@ impl Sim {
     }
 }
 
-fn makes_a_pod(action: &Action) -> bool {
+fn creates_pod(action: &Action) -> bool {
     matches!(action, Action::Create(object) if object["kind"] == "Pod")
 }
 
-fn is_held(object: &Value) -> bool {
-    let finalizers = object["metadata"]["finalizers"].as_array().is_some_and(|held| !held.is_empty());
+fn is_deletion_blocked(object: &Value) -> bool {
+    let finalizers = object["metadata"]["finalizers"].as_array().is_some_and(|stored| !stored.is_empty());
     let in_spec = object["kind"] == "Namespace"
-        && object["spec"]["finalizers"].as_array().is_some_and(|held| !held.is_empty());
+        && object["spec"]["finalizers"].as_array().is_some_and(|stored| !stored.is_empty());
     // Processes hold a pod that has a node, until its kubelet says otherwise.
-    let runs = object["kind"] == "Pod"
+    let is_running = object["kind"] == "Pod"
         && object["spec"]["nodeName"].is_string()
         && !["Failed", "Succeeded"].contains(&object["status"]["phase"].as_str().unwrap_or_default());
-    finalizers || in_spec || runs
+    finalizers || in_spec || is_running
 }
 
 fn reference(object: &Value) -> ObjectRef {
@@ -579,6 +582,6 @@ fn reference(object: &Value) -> ObjectRef {
         kind,
         namespace,
         name,
-        uid: text(object, "uid").to_owned(),
+        uid: metadata_str(object, "uid").to_owned(),
     }
 }

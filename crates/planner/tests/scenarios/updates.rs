@@ -1,10 +1,10 @@
 //! Rolling a template out, and back.
 
-use crate::script::tell;
+use crate::script::run_script;
 
 #[test]
 fn an_update_rolls_from_the_last_to_the_first_each_waiting_for_the_one_before() {
-    let story = "
+    let script = "
         ~ up replicas=3
         image web:2
         finish web-2
@@ -14,7 +14,7 @@ fn an_update_rolls_from_the_last_to_the_first_each_waiting_for_the_one_before() 
         finish web-0
         ready web-0
     ";
-    insta::assert_snapshot!(tell(story), @r#"
+    insta::assert_snapshot!(run_script(script), @r#"
     > image web:2
     create revision r2
     delete pod/web-2
@@ -54,7 +54,7 @@ fn an_update_rolls_from_the_last_to_the_first_each_waiting_for_the_one_before() 
 
 #[test]
 fn a_partition_holds_the_lower_ordinals_back_even_when_they_are_deleted() {
-    let story = "
+    let script = "
         ~ up replicas=3 partition=2
         image web:2
         finish web-2
@@ -69,7 +69,7 @@ fn a_partition_holds_the_lower_ordinals_back_even_when_they_are_deleted() {
         finish web-0
         ready web-0
     ";
-    insta::assert_snapshot!(tell(story), @r#"
+    insta::assert_snapshot!(run_script(script), @r#"
     > image web:2
     create revision r2
     delete pod/web-2
@@ -128,8 +128,8 @@ fn a_partition_holds_the_lower_ordinals_back_even_when_they_are_deleted() {
 }
 
 #[test]
-fn on_delete_updates_only_what_somebody_deletes() {
-    let story = "
+fn on_delete_updates_only_deleted_pods() {
+    let script = "
         ~ up replicas=2 on-delete
         image web:2
         delete web-1
@@ -139,7 +139,7 @@ fn on_delete_updates_only_what_somebody_deletes() {
         finish web-0
         ready web-0
     ";
-    insta::assert_snapshot!(tell(story), @r"
+    insta::assert_snapshot!(run_script(script), @r"
     > image web:2
     create revision r2
       OnDelete: 2 of 2 pods are of an older revision and are replaced when you delete them (OnDelete), for instance: delete pod web-1
@@ -174,7 +174,7 @@ fn on_delete_updates_only_what_somebody_deletes() {
 
 #[test]
 fn going_back_to_the_old_template_reuses_its_revision() {
-    let story = "
+    let script = "
         ~ up replicas=2
         image web:2
         finish web-1
@@ -183,7 +183,7 @@ fn going_back_to_the_old_template_reuses_its_revision() {
         finish web-1
         ready web-1
     ";
-    insta::assert_snapshot!(tell(story), @r#"
+    insta::assert_snapshot!(run_script(script), @r#"
     > image web:2
     create revision r2
     delete pod/web-1
@@ -215,15 +215,15 @@ fn going_back_to_the_old_template_reuses_its_revision() {
 
 /// They serve, though they do not count as available yet.
 #[test]
-fn pods_that_have_just_become_ready_are_not_all_taken_at_once() {
-    let story = "
+fn newly_ready_pods_are_not_all_replaced_at_once() {
+    let script = "
         ~ set replicas=2 parallel min-ready=10
         ~ ready web-0
         ~ ready web-1
         image web:2
         tick 10
     ";
-    insta::assert_snapshot!(tell(story), @r#"
+    insta::assert_snapshot!(run_script(script), @r#"
     > image web:2
     create revision r2
       MinReadySeconds: statefulset/web waits until web-0 has been Ready for 10 s (minReadySeconds)
@@ -240,13 +240,13 @@ fn pods_that_have_just_become_ready_are_not_all_taken_at_once() {
 
 #[test]
 fn parallel_sets_still_update_one_at_a_time() {
-    let story = "
+    let script = "
         ~ up replicas=3 parallel
         image web:2
         finish web-2
         ready web-2
     ";
-    insta::assert_snapshot!(tell(story), @r#"
+    insta::assert_snapshot!(run_script(script), @r#"
     > image web:2
     create revision r2
     delete pod/web-2
@@ -268,8 +268,8 @@ fn parallel_sets_still_update_one_at_a_time() {
 }
 
 #[test]
-fn max_unavailable_lets_that_many_go_at_once() {
-    let story = "
+fn max_unavailable_limits_concurrent_replacements() {
+    let script = "
         ~ up replicas=4 max-unavailable=2
         image web:2
         finish web-3
@@ -281,7 +281,7 @@ fn max_unavailable_lets_that_many_go_at_once() {
         finish web-0
         ready web-0
     ";
-    insta::assert_snapshot!(tell(story), @r#"
+    insta::assert_snapshot!(run_script(script), @r#"
     > image web:2
     create revision r2
     delete pod/web-3
@@ -330,8 +330,8 @@ fn max_unavailable_lets_that_many_go_at_once() {
 }
 
 #[test]
-fn unavailable_outdated_pods_of_a_parallel_set_cost_nothing() {
-    let story = "
+fn parallel_set_replaces_unavailable_pods_without_budget() {
+    let script = "
         ~ set replicas=3 parallel
         ~ ready web-0 web-2
         image web:2
@@ -339,7 +339,7 @@ fn unavailable_outdated_pods_of_a_parallel_set_cost_nothing() {
         ready web-1
         finish web-2
     ";
-    insta::assert_snapshot!(tell(story), @r#"
+    insta::assert_snapshot!(run_script(script), @r#"
     > image web:2
     create revision r2
     delete pod/web-1
@@ -367,8 +367,8 @@ fn unavailable_outdated_pods_of_a_parallel_set_cost_nothing() {
 }
 
 #[test]
-fn a_pod_stuck_in_a_bad_rollout_is_replaced_when_the_template_is_mended() {
-    let story = "
+fn stuck_pod_is_replaced_when_template_is_fixed() {
+    let script = "
         ~ up replicas=2
         image web:bad
         finish web-1
@@ -379,7 +379,7 @@ fn a_pod_stuck_in_a_bad_rollout_is_replaced_when_the_template_is_mended() {
         finish web-0
         ready web-0
     ";
-    insta::assert_snapshot!(tell(story), @r#"
+    insta::assert_snapshot!(run_script(script), @r#"
     > image web:bad
     create revision r2
     delete pod/web-1
@@ -423,15 +423,15 @@ fn a_pod_stuck_in_a_bad_rollout_is_replaced_when_the_template_is_mended() {
 }
 
 #[test]
-fn a_pod_that_only_starts_is_left_alone_by_the_next_template() {
-    let story = "
+fn starting_pod_is_not_replaced_until_ready() {
+    let script = "
         ~ set replicas=2
         ~ ready web-0
         image web:2
         ready web-1
         finish web-1
     ";
-    insta::assert_snapshot!(tell(story), @r#"
+    insta::assert_snapshot!(run_script(script), @r#"
     > image web:2
     create revision r2
       PredecessorNotReady: statefulset/web waits until web-1 is Ready
@@ -453,7 +453,7 @@ fn a_pod_that_only_starts_is_left_alone_by_the_next_template() {
 
 #[test]
 fn history_is_cut_to_its_limit() {
-    let story = "
+    let script = "
         ~ up replicas=1 history=1
         image web:2
         finish web-0
@@ -465,7 +465,7 @@ fn history_is_cut_to_its_limit() {
         finish web-0
         ready web-0
     ";
-    insta::assert_snapshot!(tell(story), @r#"
+    insta::assert_snapshot!(run_script(script), @r#"
     > image web:2
     create revision r2
     delete pod/web-0
@@ -510,8 +510,8 @@ fn history_is_cut_to_its_limit() {
 }
 
 #[test]
-fn without_order_a_missing_pod_is_made_at_the_revision_that_it_is_to_have() {
-    let story = "
+fn parallel_set_creates_missing_pod_at_update_revision() {
+    let script = "
         ~ up replicas=3 parallel bare
         ~ image web:2
         ~ delete web-0
@@ -520,7 +520,7 @@ fn without_order_a_missing_pod_is_made_at_the_revision_that_it_is_to_have() {
         finish web-2
         ready web-2
     ";
-    insta::assert_snapshot!(tell(story), @r#"
+    insta::assert_snapshot!(run_script(script), @r#"
     > finish web-0
     gone pod/web-0
     create pod/web-0 of r2

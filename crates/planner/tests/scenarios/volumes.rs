@@ -46,33 +46,33 @@ fn conditions(sim: &Sim, claim: &str) -> String {
 fn a_claim_takes_the_smallest_volume_that_fits() {
     let mut sim = Sim::new();
     for (name, storage) in [("big", "100Gi"), ("small", "1Gi"), ("right", "10Gi")] {
-        sim.make(volume(name, "manual", storage));
+        sim.create_object(volume(name, "manual", storage));
     }
-    sim.make(volume("other-class", "other", "5Gi"));
+    sim.create_object(volume("other-class", "other", "5Gi"));
     sim.settle();
-    sim.make(claim("data", Some("manual"), "5Gi"));
+    sim.create_object(claim("data", Some("manual"), "5Gi"));
     sim.settle();
-    let held = sim.get("PersistentVolumeClaim", "default", "data").expect("the claim").clone();
-    assert_eq!(held["spec"]["volumeName"], "right");
-    assert_eq!(held["status"]["phase"], "Bound");
-    assert_eq!(held["status"]["capacity"]["storage"], "10Gi");
-    assert_eq!(held["metadata"]["annotations"]["pv.kubernetes.io/bind-completed"], "yes");
+    let pvc = sim.get("PersistentVolumeClaim", "default", "data").expect("the claim").clone();
+    assert_eq!(pvc["spec"]["volumeName"], "right");
+    assert_eq!(pvc["status"]["phase"], "Bound");
+    assert_eq!(pvc["status"]["capacity"]["storage"], "10Gi");
+    assert_eq!(pvc["metadata"]["annotations"]["pv.kubernetes.io/bind-completed"], "yes");
     let volume = sim.get("PersistentVolume", "", "right").expect("the volume");
-    assert_eq!(volume["spec"]["claimRef"]["uid"], held["metadata"]["uid"]);
+    assert_eq!(volume["spec"]["claimRef"]["uid"], pvc["metadata"]["uid"]);
     assert_eq!(volume["status"]["phase"], "Bound");
     assert_eq!(phase(&sim, "PersistentVolume", "big"), "Available");
 }
 
 #[test]
-fn a_volume_set_aside_for_a_claim_goes_to_nobody_else() {
+fn pre_bound_pv_binds_only_to_its_pvc() {
     let mut sim = Sim::new();
     let mut reserved = volume("reserved", "manual", "10Gi");
     reserved["spec"]["claimRef"] = json!({"namespace": "default", "name": "mine"});
-    sim.make(reserved);
-    sim.make(claim("other", Some("manual"), "1Gi"));
+    sim.create_object(reserved);
+    sim.create_object(claim("other", Some("manual"), "1Gi"));
     sim.settle();
     assert_eq!(phase(&sim, "PersistentVolumeClaim", "other"), "Pending");
-    sim.make(claim("mine", Some("manual"), "1Gi"));
+    sim.create_object(claim("mine", Some("manual"), "1Gi"));
     sim.settle();
     assert_eq!(phase(&sim, "PersistentVolumeClaim", "mine"), "Bound");
     assert_eq!(phase(&sim, "PersistentVolumeClaim", "other"), "Pending");
@@ -81,25 +81,25 @@ fn a_volume_set_aside_for_a_claim_goes_to_nobody_else() {
 #[test]
 fn a_claim_without_a_class_gets_the_default_one() {
     let mut sim = Sim::new();
-    sim.make(claim("data", None, "1Gi"));
+    sim.create_object(claim("data", None, "1Gi"));
     sim.settle();
-    let held = sim.get("PersistentVolumeClaim", "default", "data").expect("the claim");
-    assert_eq!(held["spec"]["storageClassName"], "local");
+    let pvc = sim.get("PersistentVolumeClaim", "default", "data").expect("the claim");
+    assert_eq!(pvc["spec"]["storageClassName"], "local");
 }
 
 #[test]
-fn a_missing_class_is_said_once_and_the_claim_goes_on_when_it_comes() {
+fn missing_class_is_reported_once_and_pvc_binds_when_it_exists() {
     let mut sim = Sim::new();
-    sim.make(claim("data", Some("fast-ssd"), "1Gi"));
+    sim.create_object(claim("data", Some("fast-ssd"), "1Gi"));
     sim.settle();
-    let said = "ProvisioningFailed storageclass.storage.k8s.io \"fast-ssd\" not found";
-    assert_eq!(sim.events.iter().filter(|event| *event == said).count(), 1);
+    let expected_event = "ProvisioningFailed storageclass.storage.k8s.io \"fast-ssd\" not found";
+    assert_eq!(sim.events.iter().filter(|event| *event == expected_event).count(), 1);
     assert!(conditions(&sim, "data").contains("StorageClassMissing"));
     sim.edit("PersistentVolumeClaim", "data", |claim| claim["metadata"]["labels"]["touched"] = "yes".into());
     sim.settle();
-    assert_eq!(sim.events.iter().filter(|event| *event == said).count(), 1);
+    assert_eq!(sim.events.iter().filter(|event| *event == expected_event).count(), 1);
 
-    sim.make(class("fast-ssd", "Immediate"));
+    sim.create_object(class("fast-ssd", "Immediate"));
     sim.settle();
     assert_eq!(phase(&sim, "PersistentVolumeClaim", "data"), "Bound");
     assert_eq!(conditions(&sim, "data"), "[]");
@@ -108,17 +108,17 @@ fn a_missing_class_is_said_once_and_the_claim_goes_on_when_it_comes() {
 #[test]
 fn a_delayed_claim_gets_its_volume_on_the_node_of_its_first_pod() {
     let mut sim = Sim::new();
-    sim.make(claim("data", Some("local"), "1Gi"));
+    sim.create_object(claim("data", Some("local"), "1Gi"));
     sim.settle();
     assert_eq!(phase(&sim, "PersistentVolumeClaim", "data"), "Pending");
     assert!(conditions(&sim, "data").contains("waiting for first consumer to be created before binding"));
 
-    sim.make(pod("app", "data"));
+    sim.create_object(pod("app", "data"));
     sim.settle();
-    let held = sim.get("PersistentVolumeClaim", "default", "data").expect("the claim").clone();
-    assert_eq!(held["metadata"]["annotations"]["volume.kubernetes.io/selected-node"], "node-a");
+    let pvc = sim.get("PersistentVolumeClaim", "default", "data").expect("the claim").clone();
+    assert_eq!(pvc["metadata"]["annotations"]["volume.kubernetes.io/selected-node"], "node-a");
     assert_eq!(sim.pod("app").expect("the pod")["spec"]["nodeName"], "node-a");
-    let name = format!("pvc-{}", held["metadata"]["uid"].as_str().unwrap_or_default());
+    let name = format!("pvc-{}", pvc["metadata"]["uid"].as_str().unwrap_or_default());
     let volume = sim.get("PersistentVolume", "", &name).expect("the volume");
     assert_eq!(volume["spec"]["local"]["path"], format!("/volumes/{name}"));
     assert_eq!(volume["metadata"]["annotations"]["pv.kubernetes.io/provisioned-by"], "stead.dev/local");
@@ -127,21 +127,21 @@ fn a_delayed_claim_gets_its_volume_on_the_node_of_its_first_pod() {
 }
 
 #[test]
-fn a_pod_that_was_put_on_a_node_by_hand_gets_its_delayed_claim_there() {
+fn pod_with_node_name_triggers_delayed_binding() {
     let mut sim = Sim::new();
-    sim.make(claim("data", Some("local"), "1Gi"));
-    let mut by_hand = pod("app", "data");
-    by_hand["spec"]["nodeName"] = "node-a".into();
-    sim.make(by_hand);
+    sim.create_object(claim("data", Some("local"), "1Gi"));
+    let mut preassigned = pod("app", "data");
+    preassigned["spec"]["nodeName"] = "node-a".into();
+    sim.create_object(preassigned);
     sim.settle();
     assert_eq!(phase(&sim, "PersistentVolumeClaim", "data"), "Bound");
 }
 
 #[test]
-fn a_claim_in_use_goes_only_after_its_pod_and_its_data_after_the_claim() {
+fn deletion_order_is_pod_then_pvc_then_data() {
     let mut sim = Sim::new();
-    sim.make(claim("data", Some("local"), "1Gi"));
-    sim.make(pod("app", "data"));
+    sim.create_object(claim("data", Some("local"), "1Gi"));
+    sim.create_object(pod("app", "data"));
     sim.settle();
     sim.ready("app");
     sim.remove("PersistentVolumeClaim", "data", &[]);
@@ -163,16 +163,16 @@ fn a_claim_in_use_goes_only_after_its_pod_and_its_data_after_the_claim() {
 }
 
 #[test]
-fn a_volume_that_is_retained_outlives_its_claim_and_is_given_to_nobody() {
+fn retained_pv_is_released_and_not_rebound() {
     let mut sim = Sim::new();
-    sim.make(volume("kept", "manual", "1Gi"));
+    sim.create_object(volume("kept", "manual", "1Gi"));
     sim.settle();
-    sim.make(claim("first", Some("manual"), "1Gi"));
+    sim.create_object(claim("first", Some("manual"), "1Gi"));
     sim.settle();
     sim.remove("PersistentVolumeClaim", "first", &[]);
     sim.settle();
     assert_eq!(phase(&sim, "PersistentVolume", "kept"), "Released");
-    sim.make(claim("second", Some("manual"), "1Gi"));
+    sim.create_object(claim("second", Some("manual"), "1Gi"));
     sim.settle();
     assert_eq!(phase(&sim, "PersistentVolumeClaim", "second"), "Pending");
 }
@@ -180,9 +180,9 @@ fn a_volume_that_is_retained_outlives_its_claim_and_is_given_to_nobody() {
 #[test]
 fn a_bound_volume_that_is_deleted_stays_until_its_claim_is_gone() {
     let mut sim = Sim::new();
-    sim.make(volume("kept", "manual", "1Gi"));
+    sim.create_object(volume("kept", "manual", "1Gi"));
     sim.settle();
-    sim.make(claim("data", Some("manual"), "1Gi"));
+    sim.create_object(claim("data", Some("manual"), "1Gi"));
     sim.settle();
     sim.remove("PersistentVolume", "kept", &[]);
     sim.settle();
@@ -195,9 +195,9 @@ fn a_bound_volume_that_is_deleted_stays_until_its_claim_is_gone() {
 #[test]
 fn a_claim_whose_volume_vanished_is_lost() {
     let mut sim = Sim::new();
-    sim.make(volume("kept", "manual", "1Gi"));
+    sim.create_object(volume("kept", "manual", "1Gi"));
     sim.settle();
-    sim.make(claim("data", Some("manual"), "1Gi"));
+    sim.create_object(claim("data", Some("manual"), "1Gi"));
     sim.settle();
     sim.edit("PersistentVolume", "kept", |volume| volume["metadata"]["finalizers"] = json!([]));
     sim.remove("PersistentVolume", "kept", &[]);
@@ -211,8 +211,8 @@ fn a_claim_whose_volume_vanished_is_lost() {
 fn only_released_volumes_of_ours_with_the_policy_delete_lose_their_data() {
     let released = |edit: &dyn Fn(&mut Value)| {
         let mut sim = Sim::new();
-        sim.make(claim("data", Some("local"), "1Gi"));
-        sim.make(pod("app", "data"));
+        sim.create_object(claim("data", Some("local"), "1Gi"));
+        sim.create_object(pod("app", "data"));
         sim.settle();
         let name = sim.names("PersistentVolume")[0].clone();
         sim.edit("PersistentVolume", &name, edit);
@@ -236,8 +236,8 @@ fn only_released_volumes_of_ours_with_the_policy_delete_lose_their_data() {
 #[test]
 fn a_pod_that_still_runs_keeps_the_data_of_a_claim_that_is_gone() {
     let mut sim = Sim::new();
-    sim.make(claim("data", Some("local"), "1Gi"));
-    sim.make(pod("app", "data"));
+    sim.create_object(claim("data", Some("local"), "1Gi"));
+    sim.create_object(pod("app", "data"));
     sim.settle();
     // Somebody takes the protection off by force.
     sim.edit("PersistentVolumeClaim", "data", |claim| claim["metadata"]["finalizers"] = json!([]));
@@ -251,12 +251,12 @@ fn a_pod_that_still_runs_keeps_the_data_of_a_claim_that_is_gone() {
 }
 
 #[test]
-fn the_provisioner_says_what_it_cannot_make() {
+fn provisioner_reports_unsupported_pvc() {
     let mut sim = Sim::new();
-    sim.make(class("now", "Immediate"));
+    sim.create_object(class("now", "Immediate"));
     let mut block = claim("block", Some("now"), "1Gi");
     block["spec"]["volumeMode"] = "Block".into();
-    sim.make(block);
+    sim.create_object(block);
     sim.settle();
     assert!(
         conditions(&sim, "block")
@@ -266,10 +266,10 @@ fn the_provisioner_says_what_it_cannot_make() {
 }
 
 #[test]
-fn a_claim_goes_when_only_a_finalizer_keeps_the_pod_that_mounted_it() {
+fn shut_down_pod_does_not_block_pvc_deletion() {
     let mut sim = Sim::new();
-    sim.make(claim("data", Some("local"), "1Gi"));
-    sim.make(pod("web", "data"));
+    sim.create_object(claim("data", Some("local"), "1Gi"));
+    sim.create_object(pod("web", "data"));
     sim.settle();
     sim.remove("Pod", "web", &["example.com/somebody-else"]);
     sim.remove("PersistentVolumeClaim", "data", &[]);

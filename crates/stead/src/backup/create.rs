@@ -63,7 +63,7 @@ pub(super) fn run(
     let held = runtime.block_on(Objects::of(instance))?.context("stead has ended")?;
     let readings: Vec<Reading> = all
         .into_iter()
-        .map(|volume| Reading { claim: inventory::claim_of(&held.world, &volume.name), volume })
+        .map(|volume| Reading { claim: inventory::bound_claim(&held.world, &volume.name), volume })
         .filter(|reading| reading.is_possible(&held.world))
         .collect();
     let node = instance.node_name()?.unwrap_or_default();

@@ -15,7 +15,7 @@ use kube::client::Body;
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config};
 use network::Ipv4Cidr;
-use planner::machines::POD_CIDR;
+use planner::overlay::POD_CIDR;
 use planner::volume_binder::provisioner::{PROVISIONED_BY, PROVISIONER};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;

@@ -3,7 +3,7 @@
 use anyhow::{Result, bail};
 use jiff::SignedDuration;
 use node::PressureConfig;
-use planner::node_pressure::{Band, DEFAULT_THRESHOLDS, Thresholds};
+use planner::node_pressure::{DEFAULT_THRESHOLDS, ImageGcPolicy, Thresholds};
 
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Pressure {
@@ -14,10 +14,10 @@ pub(crate) struct Pressure {
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = cli::parse_duration)]
     eviction_pressure_transition_period: SignedDuration,
     /// Remove unused images when the disk is fuller than this, in percent; 100 for never
-    #[arg(long, value_name = "PERCENT", default_value_t = Band::default().high, value_parser = percent())]
+    #[arg(long, value_name = "PERCENT", default_value_t = ImageGcPolicy::default().high, value_parser = percent())]
     image_gc_high_threshold: u8,
     /// Remove unused images until the disk is this full, in percent
-    #[arg(long, value_name = "PERCENT", default_value_t = Band::default().low, value_parser = percent())]
+    #[arg(long, value_name = "PERCENT", default_value_t = ImageGcPolicy::default().low, value_parser = percent())]
     image_gc_low_threshold: u8,
 }
 
@@ -41,7 +41,7 @@ impl Pressure {
         PressureConfig {
             thresholds: self.eviction_hard.clone(),
             transition_period: self.eviction_pressure_transition_period,
-            image_gc: Band { high: self.image_gc_high_threshold, low: self.image_gc_low_threshold },
+            image_gc: ImageGcPolicy { high: self.image_gc_high_threshold, low: self.image_gc_low_threshold },
         }
     }
 }

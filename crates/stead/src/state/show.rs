@@ -57,11 +57,11 @@ async fn servers(instance: &Instance) -> Result<Option<Servers>> {
     let client = join::nearest(instance).await?;
     let nodes: List<Node> =
         client.request(Request::get("/api/v1/nodes").body(Vec::new())?).await.context("no server answers")?;
-    Ok(Servers::among(&nodes.items))
+    Ok(Servers::from_nodes(&nodes.items))
 }
 
 fn told(servers: &Servers) -> String {
     let names: Vec<&str> = servers.ready.keys().map(String::as_str).collect();
     let leader = servers.leader.as_deref().unwrap_or("nobody");
-    format!("{leader} leads the servers {}: {}", names.join(", "), servers.in_words())
+    format!("{leader} leads the servers {}: {}", names.join(", "), servers.summary())
 }

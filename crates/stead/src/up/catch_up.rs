@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::Result;
 use http::Method;
 use kube::Client;
-use planner::nodes::BEHIND;
+use planner::nodes::ETCD_LAGGING;
 use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -74,7 +74,7 @@ async fn follow<F: Future<Output = Result<bool>>>(
             }
         };
         if annotated != Some(is_behind) {
-            let patch = json!({"metadata": {"annotations": {BEHIND: is_behind.then_some("true")}}});
+            let patch = json!({"metadata": {"annotations": {ETCD_LAGGING: is_behind.then_some("true")}}});
             let sent =
                 client::send_json(client, Method::PATCH, &format!("/api/v1/nodes/{node}"), &patch).await;
             // A start does not depend on it: somebody's webhook may refuse it.
@@ -145,7 +145,7 @@ mod tests {
             () = follow(look, &admin, "b", &found) => panic!("it goes on for ever"),
             node = timeout(CATCHES_UP_WITHIN, story) => {
                 let annotations = node.expect("it tells each time").metadata.annotations;
-                assert_eq!(annotations.unwrap_or_default().get(BEHIND).map(String::as_str), Some("true"));
+                assert_eq!(annotations.unwrap_or_default().get(ETCD_LAGGING).map(String::as_str), Some("true"));
             }
         }
     }

@@ -135,7 +135,7 @@ async fn follow_servers(informers: Arc<Informers>, instance: Instance, servers: 
     });
     let mut known = Vec::new();
     loop {
-        let now = planner::nodes::servers(&informers.world());
+        let now = planner::nodes::server_addresses(&informers.world());
         // A server that is alone says nothing.
         if !now.is_empty() && now != known {
             if let Some(servers) = &servers {

@@ -10,7 +10,7 @@ use kube::api::{
 };
 use kube::core::{ApiResource, GroupVersionKind};
 use planner::World;
-use planner::volume_binder::adoption::{ADOPTED, Found};
+use planner::volume_binder::adoption::{ADOPTED, OrphanedVolume};
 use serde_json::{Value, json};
 
 use crate::instance::Instance;
@@ -72,7 +72,7 @@ impl Objects {
     }
 
     /// Makes the volume's own object.
-    pub(super) async fn create_volume(&self, found: &Found, node: &Node) -> Result<()> {
+    pub(super) async fn create_volume(&self, found: &OrphanedVolume, node: &Node) -> Result<()> {
         let volumes: Api<PersistentVolume> = Api::all(self.client.clone());
         let made = volumes.create(&PostParams::default(), &found.volume(node)).await;
         self.explain_forbidden(&made, found, Some(create_command(&json!(found.volume(node)))))?;
@@ -80,7 +80,7 @@ impl Objects {
     }
 
     /// Takes the volume from the claim that is gone, and keeps it for the one that is to have it.
-    pub(super) async fn keep_volume(&self, found: &Found, held: &PersistentVolume) -> Result<()> {
+    pub(super) async fn keep_volume(&self, found: &OrphanedVolume, held: &PersistentVolume) -> Result<()> {
         let volumes: Api<PersistentVolume> = Api::all(self.client.clone());
         let patch = json!({
             "metadata": {
@@ -133,7 +133,7 @@ impl Objects {
     }
 
     /// Makes a claim that wants the volume.
-    pub(super) async fn create_claim(&self, found: &Found) -> Result<()> {
+    pub(super) async fn create_claim(&self, found: &OrphanedVolume) -> Result<()> {
         let claims: Api<PersistentVolumeClaim> = Api::namespaced(self.client.clone(), &found.namespace);
         let made = claims.create(&PostParams::default(), &found.claim()).await;
         self.explain_forbidden(&made, found, None)?;
@@ -144,13 +144,13 @@ impl Objects {
     fn explain_forbidden<T>(
         &self,
         result: &kube::Result<T>,
-        found: &Found,
+        found: &OrphanedVolume,
         volume_command: Option<String>,
     ) -> Result<()> {
         if !self.is_worker || !matches!(result, Err(kube::Error::Api(status)) if status.code == 403) {
             return Ok(());
         }
-        let Found { name, namespace, claim, .. } = found;
+        let OrphanedVolume { name, namespace, claim, .. } = found;
         let mut commands = Vec::from_iter(volume_command);
         if self.world.namespaces.get("", namespace).is_none() {
             commands.push(format!("stead create namespace {namespace}"));

@@ -111,7 +111,7 @@ fn find(
         return Ok(Unused { name: name.to_owned(), claim, bytes, place: Place::Trash(trashed) });
     }
     let own = instance.node_name()?.unwrap_or_default();
-    let home = objects.and_then(|objects| inventory::home_of(&objects.world, name));
+    let home = objects.and_then(|objects| inventory::volume_node(&objects.world, name));
     if let Some(home) = home.filter(|home| *home != own) {
         bail!("volume {name} is on the disk of node {home}: run this there");
     }
@@ -123,7 +123,7 @@ fn find(
 
 /// Who uses a volume, or is about to, and what to do about that: a sentence.
 fn user(world: &World, name: &str) -> Option<String> {
-    if let Some(snapshot) = inventory::snapshot_of(world, name) {
+    if let Some(snapshot) = inventory::snapshot_for_handle(world, name) {
         let (ns, of) = snapshot.split_once('/').unwrap_or_default();
         return Some(format!(
             "{name} is the data of volumesnapshot/{of}: delete that with `stead delete vs {of} -n {ns}`"
@@ -142,8 +142,9 @@ fn user(world: &World, name: &str) -> Option<String> {
         is_reserved || (wants && reserved.is_none()) || is_made
     })?;
     let (ns, claim) = (claim.metadata.namespace.as_deref()?, claim.metadata.name.as_deref()?);
-    let pods: Vec<&str> =
-        inventory::users(world, ns, claim).filter_map(|pod| pod.metadata.name.as_deref()).collect();
+    let pods: Vec<&str> = inventory::pods_using_claim(world, ns, claim)
+        .filter_map(|pod| pod.metadata.name.as_deref())
+        .collect();
     let pods = if pods.is_empty() { String::new() } else { format!(", which {} mounts", pods.join(" and ")) };
     Some(format!(
         "volume {name} belongs to PVC {ns}/{claim}{pods}: delete the PVC first, with `stead delete pvc {claim} -n {ns}`"

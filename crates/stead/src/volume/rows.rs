@@ -7,7 +7,7 @@ use anyhow::Result;
 use apimachinery::quantity::Quantity;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use planner::World;
-use planner::volume_binder::inventory::{self, Use};
+use planner::volume_binder::inventory::{self, VolumeUse};
 use serde_json::{Value, json};
 use volumes::{Backing, VolumeSpec, Volumes};
 
@@ -86,18 +86,18 @@ pub(super) fn rows(volumes: &Volumes, world: Option<&World>, own: &str) -> Resul
     let mut rows = Vec::new();
     let on_disk = volumes.list()?;
     for volume in &on_disk {
-        let known = world.and_then(|world| inventory::use_of(world, &volume.name));
+        let known = world.and_then(|world| inventory::volume_use(world, &volume.name));
         let state = match (world, &known) {
             (None, _) => State::OnDisk,
             (Some(world), _) if volume.spec.as_ref().is_some_and(|spec| spec.snapshot.is_some()) => {
-                State::Snapshot(inventory::snapshot_of(world, &volume.name))
+                State::Snapshot(inventory::snapshot_for_handle(world, &volume.name))
             }
             (Some(world), None) if is_being_made(world, &volume.name) => State::Known("Pending".to_owned()),
             (_, None) => State::Found,
             (_, Some(known)) => State::Known(known.phase.clone()),
         };
         let mut row = Row::new(&volume.name, volume.spec.as_ref(), volumes.used(&volume.name)?, state);
-        if let Some(Use { claim, set, pods, .. }) = known {
+        if let Some(VolumeUse { claim, stateful_set: set, pods, .. }) = known {
             (row.claim, row.set, row.pods) = (claim.or(row.claim), set, pods);
         }
         rows.push(row);
@@ -111,11 +111,13 @@ pub(super) fn rows(volumes: &Volumes, world: Option<&World>, own: &str) -> Resul
         // The data of a volume goes to the trash before its object is deleted.
         let is_here =
             |name: &str| on_disk.iter().any(|v| v.name == name) || trash.iter().any(|t| t.name == name);
-        for name in inventory::of_nodes(world).filter(|name| !is_here(name)) {
+        for name in inventory::provisioned_volumes(world).filter(|name| !is_here(name)) {
             let mut row = Row::new(name, None, None, State::Missing);
-            if let Some(Use { phase, claim, set, pods }) = inventory::use_of(world, name) {
+            if let Some(VolumeUse { phase, claim, stateful_set: set, pods }) =
+                inventory::volume_use(world, name)
+            {
                 (row.claim, row.set, row.pods) = (claim, set, pods);
-                if let Some(home) = inventory::home_of(world, name).filter(|home| *home != own) {
+                if let Some(home) = inventory::volume_node(world, name).filter(|home| *home != own) {
                     row.state = State::Elsewhere(phase, home.to_owned());
                 }
             }

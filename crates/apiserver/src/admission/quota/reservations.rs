@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use planner::resource_quota::{Amounts, sum};
+use planner::resource_quota::{QuotaAmounts, sum};
 use store::{Event, Revision, Store, Versioned};
 
 /// All of them.
@@ -15,7 +15,7 @@ pub(super) struct Reservation {
     pub(super) namespace: String,
     pub(super) write_id: WriteId,
     /// What it takes, by quota.
-    pub(super) amounts: Vec<(String, Amounts)>,
+    pub(super) amounts: Vec<(String, QuotaAmounts)>,
 }
 
 /// How a write is known when the store tells of it.
@@ -109,7 +109,7 @@ impl<'p> PendingReservations<'p> {
     }
 
     /// What they take of one quota.
-    pub(super) fn reserved_for(&self, namespace: &str, quota: &str) -> Amounts {
+    pub(super) fn reserved_for(&self, namespace: &str, quota: &str) -> QuotaAmounts {
         let in_namespace = self.remaining.iter().filter(|reservation| reservation.namespace == namespace);
         sum(in_namespace
             .flat_map(|reservation| &reservation.amounts)

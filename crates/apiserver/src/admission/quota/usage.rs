@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{FutureExt, StreamExt};
-use planner::resource_quota::{Account, Item, ResourceQuota, read_quota};
+use planner::resource_quota::{QuotaItem, QuotaTracker, ResourceQuota, parse_quota};
 use registry::{place, resource_prefix};
 use store::{Error, Event, Revision, Store, Versioned, Watch};
 
@@ -20,7 +20,7 @@ pub(super) struct UsageCache {
     watch: Option<Watch>,
     /// How far that was heard.
     synced_revision: Revision,
-    accounts: BTreeMap<String, Vec<Account>>,
+    accounts: BTreeMap<String, Vec<QuotaTracker>>,
 }
 
 impl UsageCache {
@@ -30,7 +30,7 @@ impl UsageCache {
         store: &dyn Store,
         namespace: &str,
         pending: &mut PendingReservations<'_>,
-    ) -> Result<&[Account], Error> {
+    ) -> Result<&[QuotaTracker], Error> {
         for _ in 0..MAX_ATTEMPTS {
             if !self.catch_up(store, pending) {
                 // The first time, or too much has been written since the last time.
@@ -85,17 +85,17 @@ impl UsageCache {
                 // It is counted anew when somebody asks.
                 self.accounts.remove(namespace);
             }
-        } else if (old.is_none() || new.is_none() || Item::can_grow(&resource))
+        } else if (old.is_none() || new.is_none() || QuotaItem::can_grow(&resource))
             && accounts.iter().any(|account| account.resources().contains(&*resource))
         {
             let [old, new] = [old, new].map(|value| value.and_then(|value| decode_item(&resource, value)));
-            accounts.iter_mut().for_each(|account| account.change(old.as_ref(), new.as_ref()));
+            accounts.iter_mut().for_each(|account| account.apply_change(old.as_ref(), new.as_ref()));
         }
     }
 }
 
 fn decode_quota(value: &Versioned) -> Option<ResourceQuota> {
-    read_quota(stored_json(value)).ok()
+    parse_quota(stored_json(value)).ok()
 }
 
 /// The object as it is stored.
@@ -103,8 +103,8 @@ fn stored_json(value: &Versioned) -> &str {
     str::from_utf8(&value.value).unwrap_or_default()
 }
 
-fn decode_item(resource: &str, value: &Versioned) -> Option<Item> {
-    let decoded = Item::read(resource, stored_json(value));
+fn decode_item(resource: &str, value: &Versioned) -> Option<QuotaItem> {
+    let decoded = QuotaItem::read(resource, stored_json(value));
     decoded.inspect_err(|error| tracing::warn!(key = &*value.key, "no quota counts it: {error}")).ok()
 }
 
@@ -113,18 +113,22 @@ async fn load_accounts(
     store: &dyn Store,
     namespace: &str,
     revision: Revision,
-) -> Result<Vec<Account>, Error> {
+) -> Result<Vec<QuotaTracker>, Error> {
     let list = async |resource: &str| {
         let page = store.list(&resource_prefix(resource, namespace), None, 0, Some(revision)).await?;
         Ok::<_, Error>(page.items)
     };
-    let mut accounts: Vec<Account> =
-        list(QUOTAS).await?.iter().filter_map(decode_quota).map(|quota| Account::open(&quota, [])).collect();
+    let mut accounts: Vec<QuotaTracker> = list(QUOTAS)
+        .await?
+        .iter()
+        .filter_map(decode_quota)
+        .map(|quota| QuotaTracker::compute(&quota, []))
+        .collect();
     let resources: BTreeSet<String> =
-        accounts.iter().flat_map(Account::resources).map(str::to_owned).collect();
+        accounts.iter().flat_map(QuotaTracker::resources).map(str::to_owned).collect();
     for resource in resources {
         for item in list(&resource).await?.iter().filter_map(|value| decode_item(&resource, value)) {
-            accounts.iter_mut().for_each(|account| account.change(None, Some(&item)));
+            accounts.iter_mut().for_each(|account| account.apply_change(None, Some(&item)));
         }
     }
     Ok(accounts)

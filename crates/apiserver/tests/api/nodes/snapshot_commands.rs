@@ -1,6 +1,6 @@
 //! Annotations that make a node run commands in a pod need the `pods/exec` permission.
 
-use planner::snapshot::commands::{AFTER, BEFORE, TIMEOUT};
+use planner::snapshot::hooks::{AFTER_ANNOTATION, BEFORE_ANNOTATION, TIMEOUT_ANNOTATION};
 use serde_json::{Value, json};
 
 use crate::harness::{Harness, PODS, pod};
@@ -23,7 +23,7 @@ async fn changing_snapshot_commands_requires_exec() {
     let api = Harness::start().await;
     grant(&api, "write", &["pods", "pods/status", "pods/binding"]).await;
     let mut pod = pod("p");
-    pod["metadata"]["annotations"] = json!({BEFORE: "[\"sync\"]"});
+    pod["metadata"]["annotations"] = json!({BEFORE_ANNOTATION: "[\"sync\"]"});
     api.send_as("ada", &[], "POST", PODS, &pod).await.expect(201);
     let annotate = async |suffix: &str, patch_type: &str, annotations: Value| {
         let body =
@@ -32,7 +32,7 @@ async fn changing_snapshot_commands_requires_exec() {
         api.call_as("ada", &[], "PATCH", &path, &[("content-type", &media_type)], body.to_string()).await
     };
     let merge = "merge-patch+json";
-    for key in [BEFORE, AFTER, TIMEOUT, CONTAINER] {
+    for key in [BEFORE_ANNOTATION, AFTER_ANNOTATION, TIMEOUT_ANNOTATION, CONTAINER] {
         for (suffix, patch_type) in
             [("", merge), ("/status", merge), ("?fieldManager=m&force=true", "apply-patch+yaml")]
         {
@@ -45,9 +45,9 @@ async fn changing_snapshot_commands_requires_exec() {
             api.send_as("ada", &[], "POST", &format!("{PODS}/p/binding"), &binding).await.expect_error(403);
         assert!(error.contains(key), "{error}");
     }
-    for harmless in [json!({"note": "a"}), json!({BEFORE: null}), json!({CONTAINER: "other"})] {
+    for harmless in [json!({"note": "a"}), json!({BEFORE_ANNOTATION: null}), json!({CONTAINER: "other"})] {
         annotate("", merge, harmless).await.expect(200);
     }
     grant(&api, "exec", &["pods/exec"]).await;
-    annotate("", merge, json!({BEFORE: "[\"id\"]"})).await.expect(200);
+    annotate("", merge, json!({BEFORE_ANNOTATION: "[\"id\"]"})).await.expect(200);
 }

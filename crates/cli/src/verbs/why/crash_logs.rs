@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use apimachinery::meta::ObjectExt;
 use jiff::Timestamp;
-use planner::explain::RECENT_CRASH;
+use planner::explain::RECENT_CRASH_PERIOD;
 use serde_json::Value;
 
 use super::excerpt::{TAIL, excerpt};
@@ -77,7 +77,8 @@ fn failed_runs(pod: &Value) -> Vec<FailedRun> {
             });
             let needs_log = falls_back || end["message"].as_str().is_none_or(str::is_empty);
             let exited: Option<Timestamp> = end["finishedAt"].as_str().and_then(|time| time.parse().ok());
-            let is_recent = exited.is_some_and(|time| Timestamp::now().duration_since(time) <= RECENT_CRASH);
+            let is_recent =
+                exited.is_some_and(|time| Timestamp::now().duration_since(time) <= RECENT_CRASH_PERIOD);
             let has_recovered = status["ready"] == true;
             if end.is_object() && end["exitCode"] != 0 && needs_log && (is_recent || !has_recovered) {
                 let container = status["name"].as_str().unwrap_or_default().to_owned();

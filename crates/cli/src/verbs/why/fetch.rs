@@ -5,9 +5,9 @@ use apimachinery::meta::ObjectExt;
 use futures::future::try_join_all;
 use k8s_openapi::api::core::v1::Event;
 use planner::World;
-use planner::explain::is_held_by_webhook;
+use planner::explain::is_webhook_failure;
 use planner::fencing::LEASE_NAMESPACE;
-use planner::nodes::is_doubted;
+use planner::nodes::is_marked_not_ready;
 use planner::world::KindName;
 use registry::COLLECTED;
 use serde_json::Value;
@@ -99,11 +99,11 @@ pub(super) async fn fetch(
             session.eprintln(format!("Warning: leaving out a {} that cannot be read: {error}", kind.1))?;
         }
     }
-    if world.nodes.iter().any(|node| is_doubted(node)) {
+    if world.nodes.iter().any(|node| is_marked_not_ready(node)) {
         node_leases(session, &mut world).await?;
     }
     let events = events(session, namespace, of_cluster).await?;
-    if is_emptied || events.iter().any(|event| event.message.as_deref().is_some_and(is_held_by_webhook)) {
+    if is_emptied || events.iter().any(|event| event.message.as_deref().is_some_and(is_webhook_failure)) {
         webhooks(session, &mut world).await?;
     }
     Ok(ClusterState { world, events })
@@ -129,7 +129,7 @@ async fn webhooks(session: &Session, world: &mut World) -> Result<(), Error> {
     for kind in ["MutatingWebhookConfiguration", "ValidatingWebhookConfiguration"] {
         let Some(known) = registry::by_gvk("admissionregistration.k8s.io/v1", kind) else { continue };
         match api.get(&Resource::from(known).collection(None)).await {
-            Ok(list) => world.know_webhooks(kind, &items(list)),
+            Ok(list) => world.register_webhooks(kind, &items(list)),
             Err(error) if error.is_not_found() || error.is_forbidden() => {}
             Err(error) => return Err(error),
         }
@@ -148,7 +148,7 @@ async fn instances(
     for kind in kinds.iter().filter(|kind| registry::by_gvk(&kind.api_version(), &kind.kind).is_none()) {
         if let Some(list) = api.find(&kind.collection(namespace)).await? {
             let name = (intern(&kind.api_version()), intern(&format!("{}.{}", kind.kind, kind.group)));
-            world.know(name, kind.namespaced);
+            world.register_kind(name, kind.namespaced);
             found.push((name, items(list)));
         }
     }
@@ -161,7 +161,7 @@ fn custom(world: &mut World, target: &Value) -> Option<(KindName, Vec<Value>)> {
     let (version, kind) = (text_field("apiVersion")?, text_field("kind")?);
     let (group, _) = version.split_once('/').filter(|_| registry::by_gvk(version, kind).is_none())?;
     let name = (intern(version), intern(&format!("{kind}.{group}")));
-    world.know(name, !target.namespace().is_empty());
+    world.register_kind(name, !target.namespace().is_empty());
     Some((name, vec![target.clone()]))
 }
 
@@ -218,7 +218,7 @@ async fn other_kinds(
         }
     }));
     let found = lists.await?.into_iter().flatten().map(|(kind, list)| {
-        world.know(kind.name, kind.is_namespaced);
+        world.register_kind(kind.name, kind.is_namespaced);
         (kind.name, list)
     });
     Ok(found.collect())

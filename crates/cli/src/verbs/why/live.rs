@@ -225,7 +225,7 @@ impl<'a> View<'a> {
         let more: Vec<usize> =
             (0..self.sources.len()).filter(|index| self.sources[*index].is_for_namespace_deletion).collect();
         for source in more.iter().map(|index| &self.sources[*index]) {
-            self.world.know(source.kind, source.is_namespaced);
+            self.world.register_kind(source.kind, source.is_namespaced);
         }
         self.unlisted.extend(&more);
         more

@@ -8,7 +8,7 @@ mod live;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Event;
 use planner::World;
-use planner::explain::{Chain, Explained, Survey, explain, explained_kinds, in_words, survey};
+use planner::explain::{Chain, ExplainedObject, Survey, explain, explained_kinds, render_chains, survey};
 use planner::servers::Servers;
 use registry::COLLECTED;
 use serde_json::{Value, json};
@@ -74,7 +74,7 @@ impl Why {
             fetch(session, Some(namespace), !query.resource.namespaced, &object).await?;
         let name = query.name.as_deref().unwrap_or_default();
         let mut chain = explain(&world, &events, &object, &kind, namespace, name, Timestamp::now());
-        chain.change_fixes(&|fix| session.flags.add_to(fix));
+        chain.map_commands(&|fix| session.flags.add_to(fix));
         warn_about_hidden(session, &world)?;
         // What is not there has a story of its own where somebody is about to make it, or leaves it out.
         match missing {
@@ -126,7 +126,7 @@ impl Why {
         let mut data = as_data(&world, &found);
         if !found.crashes.is_empty() {
             let mut crashes = Chain { causes: found.crashes };
-            crashes.change_fixes(&|fix| session.flags.add_to(fix));
+            crashes.map_commands(&|fix| session.flags.add_to(fix));
             text += &crashes.to_string();
             data["recentCrashes"] = json!(crashes.causes);
         }
@@ -143,9 +143,9 @@ fn as_data(world: &World, found: &Survey) -> Value {
     if !hidden.is_empty() {
         data["hidden"] = json!(hidden);
     }
-    if let Some(servers) = Servers::among(world.nodes.iter().map(|node| &**node)) {
+    if let Some(servers) = Servers::from_nodes(world.nodes.iter().map(|node| &**node)) {
         data["servers"] = json!(servers);
-        data["servers"]["message"] = servers.in_words().into();
+        data["servers"]["message"] = servers.summary().into();
     }
     data
 }
@@ -170,7 +170,7 @@ fn survey_waiting(
 ) -> Survey {
     let mut found = survey(world, events, kind, namespace, Timestamp::now()).unwrap_or_default();
     for explained in &mut found.waiting {
-        explained.chain.change_fixes(&|fix| session.flags.add_to(fix));
+        explained.chain.map_commands(&|fix| session.flags.add_to(fix));
     }
     // Of each namespace what explains the rest comes first.
     found.waiting.sort_by(|a, b| a.namespace.cmp(&b.namespace));
@@ -185,17 +185,18 @@ fn format_survey(
     with_namespaces: bool,
 ) -> String {
     let scope = namespace.map_or(String::new(), |namespace| format!(" in namespace {namespace}"));
-    if found.looked_at == 0 {
+    if found.checked == 0 {
         return format!("there are no {resource_name}{scope}\n");
     }
     if found.waiting.is_empty() {
-        let all = match found.looked_at {
+        let all = match found.checked {
             1 => "the only one is as it should be".to_owned(),
             count => format!("all {count} are as they should be"),
         };
         return format!("no {resource_name} wait{scope}: {all}\n");
     }
-    let chains = |explained: &[Explained]| in_words(explained.iter().map(|explained| &explained.chain));
+    let chains =
+        |explained: &[ExplainedObject]| render_chains(explained.iter().map(|explained| &explained.chain));
     if !with_namespaces {
         return chains(&found.waiting);
     }

@@ -1,6 +1,6 @@
 //! Upstream's algorithm in plain numbers, after its documentation ("Horizontal Pod Autoscaling", "Algorithm details").
 
-use super::{Case, Known, REQUEST, Rules, Target};
+use super::{Case, PodSample, REQUEST, Rules, Target};
 
 /// One autoscaler: all times are in seconds.
 pub(super) struct Model<'a> {
@@ -17,16 +17,16 @@ impl<'a> Model<'a> {
     }
 
     /// How many pods there are after a look at these.
-    pub(super) fn look(&mut self, now: i64, current: i32, pods: &[Known]) -> i32 {
+    pub(super) fn reconcile(&mut self, now: i64, current: i32, pods: &[PodSample]) -> i32 {
         if self.recommended.is_empty() {
             self.recommended.push((now, current));
         }
-        let (least, most) = self.case.range;
-        let next = if current < least || current > most {
-            current.clamp(least, most)
-        } else if let Some(wanted) = self.wanted(current, pods) {
-            self.recommended.push((now, wanted));
-            self.allowed(now, current, wanted)
+        let (min, max) = self.case.range;
+        let next = if current < min || current > max {
+            current.clamp(min, max)
+        } else if let Some(desired) = self.recommend(current, pods) {
+            self.recommended.push((now, desired));
+            self.normalize(now, current, desired)
         } else {
             current
         };
@@ -35,74 +35,74 @@ impl<'a> Model<'a> {
     }
 
     /// `ceil(pods * use / target)`, where a pod of which too little is known counts against any change.
-    fn wanted(&self, current: i32, pods: &[Known]) -> Option<i32> {
+    fn recommend(&self, current: i32, pods: &[PodSample]) -> Option<i32> {
         let mut used: Vec<i64> = pods
             .iter()
-            .filter_map(|pod| if let Known::Use(used) = pod { Some(*used) } else { None })
+            .filter_map(|pod| if let PodSample::Ready(used) = pod { Some(*used) } else { None })
             .collect();
-        let unmeasured = pods.iter().filter(|pod| **pod == Known::Unmeasured).count();
+        let unmeasured = pods.iter().filter(|pod| **pod == PodSample::Unmeasured).count();
         if used.is_empty() {
             return None;
         }
         let (target, at_target) = match self.case.target {
             Target::Percent(percent) => (f64::from(percent), REQUEST * i64::from(percent.max(100)) / 100),
-            Target::Thousandths(amount) => (amount as f64, amount),
+            Target::Millicores(amount) => (amount as f64, amount),
         };
         let ratio = |used: &[i64]| {
-            let (all, count) = (used.iter().sum::<i64>(), used.len() as i64);
+            let (total, count) = (used.iter().sum::<i64>(), used.len() as i64);
             let average = match self.case.target {
-                Target::Percent(_) => 100 * all / (REQUEST * count),
-                Target::Thousandths(_) => all / count,
+                Target::Percent(_) => 100 * total / (REQUEST * count),
+                Target::Millicores(_) => total / count,
             };
             average as f64 / target
         };
-        let first = ratio(&used);
-        if first > 1.0 {
+        let initial_ratio = ratio(&used);
+        if initial_ratio > 1.0 {
             used.resize(pods.len(), 0);
-        } else if first < 1.0 {
+        } else if initial_ratio < 1.0 {
             used.resize(used.len() + unmeasured, at_target);
         }
         let ratio = ratio(&used);
-        let wanted = (ratio * used.len() as f64).ceil() as i32;
-        let turns = (first > 1.0 && (ratio < 1.0 || wanted < current))
-            || (first < 1.0 && (ratio > 1.0 || wanted > current));
-        Some(if turns || (0.9..=1.1).contains(&ratio) { current } else { wanted })
+        let desired = (ratio * used.len() as f64).ceil() as i32;
+        let reverses = (initial_ratio > 1.0 && (ratio < 1.0 || desired < current))
+            || (initial_ratio < 1.0 && (ratio > 1.0 || desired > current));
+        Some(if reverses || (0.9..=1.1).contains(&ratio) { current } else { desired })
     }
 
     /// What windows, policies and limits leave of a wish.
-    fn allowed(&self, now: i64, current: i32, wanted: i32) -> i32 {
-        let (least, most) = self.case.range;
+    fn normalize(&self, now: i64, current: i32, desired: i32) -> i32 {
+        let (min, max) = self.case.range;
         let within = |seconds: i64| {
             let recent = self.recommended.iter().filter(move |(at, _)| now - at < seconds);
-            recent.map(|(_, wanted)| *wanted).chain([wanted])
+            recent.map(|(_, desired)| *desired).chain([desired])
         };
         let Some((up, down)) = &self.case.behavior else {
             // Nobody shrinks for five minutes, and nobody grows to more than twice the size, or four.
-            let highest = within(301).max().unwrap_or(wanted);
-            return highest.min(most).min((2 * current).max(4)).max(least);
+            let highest = within(301).max().unwrap_or(desired);
+            return highest.min(max).min((2 * current).max(4)).max(min);
         };
         let (lowest, highest) = (within(up.window).min(), within(down.window).max());
-        let calm = current.max(lowest.unwrap_or(wanted)).min(highest.unwrap_or(wanted));
-        if calm > current {
-            calm.min(most).min(current + self.step(now, current, up, true))
+        let stabilized = current.max(lowest.unwrap_or(desired)).min(highest.unwrap_or(desired));
+        if stabilized > current {
+            stabilized.min(max).min(current + self.max_step(now, current, up, true))
         } else {
-            calm.max(least).max(current - self.step(now, current, down, false))
+            stabilized.max(min).max(current - self.max_step(now, current, down, false))
         }
     }
 
     /// By how many pods the policies let it change now.
-    fn step(&self, now: i64, current: i32, rules: &Rules, grows: bool) -> i32 {
-        let steps = rules.policies.iter().map(|(is_share, value, period)| {
+    fn max_step(&self, now: i64, current: i32, rules: &Rules, scales_up: bool) -> i32 {
+        let steps = rules.policies.iter().map(|(is_percent, value, period)| {
             let recent = self.changes.iter().filter(|(at, _)| now - at < *period);
             let before = current - recent.map(|(_, change)| change).sum::<i32>();
-            let share = f64::from(*value) / 100.0;
-            let end = match (is_share, grows) {
-                (true, true) => (f64::from(before) * (1.0 + share)).ceil() as i32,
-                (true, false) => (f64::from(before) * (1.0 - share)) as i32,
+            let fraction = f64::from(*value) / 100.0;
+            let end = match (is_percent, scales_up) {
+                (true, true) => (f64::from(before) * (1.0 + fraction)).ceil() as i32,
+                (true, false) => (f64::from(before) * (1.0 - fraction)) as i32,
                 (false, true) => before + value,
                 (false, false) => before - value,
             };
-            if grows { end - current } else { current - end }
+            if scales_up { end - current } else { current - end }
         });
         let step = match rules.select {
             "Disabled" => Some(0),

@@ -12,26 +12,26 @@ use crate::world::World;
 
 /// One end of a connection.
 #[derive(Clone, Debug)]
-pub(super) struct End {
+pub(super) struct Endpoint {
     pub(super) ip: Ipv4Addr,
     pub(super) uid: Option<String>,
     pod: Option<Pod>,
 }
 
-impl End {
-    pub(super) fn of(pod: &Pod) -> Self {
+impl Endpoint {
+    pub(super) fn from_pod(pod: &Pod) -> Self {
         let ip = pod.status.as_ref().and_then(|status| status.pod_ip.as_ref()).expect("an address");
         Self { ip: ip.parse().expect("IPv4"), uid: pod.metadata.uid.clone(), pod: Some(pod.clone()) }
     }
 
-    pub(super) fn outside(ip: Ipv4Addr) -> Self {
+    pub(super) fn external(ip: Ipv4Addr) -> Self {
         Self { ip, uid: None, pod: None }
     }
 }
 
 /// "Both the egress policy on the source pod and the ingress policy on the destination pod need to allow the
 /// connection."
-pub(super) fn may_connect(world: &World, from: &End, to: &End, protocol: &str, port: u16) -> bool {
+pub(super) fn may_connect(world: &World, from: &Endpoint, to: &Endpoint, protocol: &str, port: u16) -> bool {
     // "A pod cannot block access to itself."
     from.ip == to.ip
         || (allows(world, from, to, "Egress", (to, protocol, port))
@@ -41,21 +41,29 @@ pub(super) fn may_connect(world: &World, from: &End, to: &End, protocol: &str, p
 /// "A pod is isolated if there is any NetworkPolicy that both selects the pod and has the direction in its
 /// `policyTypes`"; then "the only allowed connections are those allowed by the list of some NetworkPolicy that applies
 /// to the pod".
-fn allows(world: &World, pod: &End, other: &End, direction: &str, target: (&End, &str, u16)) -> bool {
-    let Some(own) = &pod.pod else { return true };
+fn allows(
+    world: &World,
+    pod: &Endpoint,
+    other: &Endpoint,
+    direction: &str,
+    target: (&Endpoint, &str, u16),
+) -> bool {
+    let Some(subject) = &pod.pod else { return true };
     let applying: Vec<&NetworkPolicy> = world
         .network_policies
         .iter()
-        .filter(|policy| policy.metadata.namespace == own.metadata.namespace)
+        .filter(|policy| policy.metadata.namespace == subject.metadata.namespace)
         .filter(|policy| {
             let spec = policy.spec.as_ref().expect("a spec");
-            let selects = spec.pod_selector.as_ref().is_some_and(|selector| matches(selector, &own.metadata));
+            let selects =
+                spec.pod_selector.as_ref().is_some_and(|selector| matches(selector, &subject.metadata));
             // "If no policyTypes are specified then by default Ingress will always be set and Egress will be set if the
             // NetworkPolicy has any egress rules."
             let by_default =
                 direction == "Ingress" || spec.egress.as_ref().is_some_and(|rules| !rules.is_empty());
             let types = spec.policy_types.as_ref();
-            selects && types.map_or(by_default, |types| types.iter().any(|named| named == direction))
+            selects
+                && types.map_or(by_default, |types| types.iter().any(|policy_type| policy_type == direction))
         })
         .map(|policy| &**policy)
         .collect();
@@ -71,48 +79,48 @@ fn allows(world: &World, pod: &End, other: &End, direction: &str, target: (&End,
             entries.into_iter().any(|(peers, ports)| {
                 let (peers, ports) =
                     (peers.as_deref().unwrap_or_default(), ports.as_deref().unwrap_or_default());
-                (peers.is_empty() || peers.iter().any(|peer| is_peer(world, policy, peer, other)))
-                    && (ports.is_empty() || ports.iter().any(|port| is_port(port, target)))
+                (peers.is_empty() || peers.iter().any(|peer| matches_peer(world, policy, peer, other)))
+                    && (ports.is_empty() || ports.iter().any(|port| matches_port(port, target)))
             })
         })
 }
 
-fn is_peer(world: &World, policy: &NetworkPolicy, peer: &NetworkPolicyPeer, other: &End) -> bool {
+fn matches_peer(world: &World, policy: &NetworkPolicy, peer: &NetworkPolicyPeer, other: &Endpoint) -> bool {
     if let Some(block) = &peer.ip_block {
-        return is_within(&block.cidr, other.ip)
-            && !block.except.iter().flatten().any(|range| is_within(range, other.ip));
+        return cidr_contains(&block.cidr, other.ip)
+            && !block.except.iter().flatten().any(|range| cidr_contains(range, other.ip));
     }
     let Some(pod) = &other.pod else { return false };
-    let home = pod.metadata.namespace.as_deref().unwrap_or_default();
+    let pod_namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let in_namespace = match &peer.namespace_selector {
         // "Pods in the same namespace as the NetworkPolicy."
-        None => policy.metadata.namespace.as_deref() == Some(home),
+        None => policy.metadata.namespace.as_deref() == Some(pod_namespace),
         Some(selector) => {
-            let namespace = world.namespaces.get("", home).expect("a namespace");
+            let namespace = world.namespaces.get("", pod_namespace).expect("a namespace");
             matches(selector, &namespace.metadata)
         }
     };
     in_namespace && peer.pod_selector.as_ref().is_none_or(|selector| matches(selector, &pod.metadata))
 }
 
-fn is_port(wanted: &NetworkPolicyPort, (to, protocol, port): (&End, &str, u16)) -> bool {
+fn matches_port(expected: &NetworkPolicyPort, (to, protocol, port): (&Endpoint, &str, u16)) -> bool {
     let port = i32::from(port);
-    wanted.protocol.as_deref().unwrap_or("TCP") == protocol
-        && match &wanted.port {
+    expected.protocol.as_deref().unwrap_or("TCP") == protocol
+        && match &expected.port {
             None => true,
-            Some(IntOrString::Int(first)) => (*first..=wanted.end_port.unwrap_or(*first)).contains(&port),
+            Some(IntOrString::Int(first)) => (*first..=expected.end_port.unwrap_or(*first)).contains(&port),
             Some(IntOrString::String(name)) => to.pod.iter().any(|pod| {
                 let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
-                containers.flat_map(|container| container.ports.iter().flatten()).any(|held| {
-                    held.name.as_ref() == Some(name)
-                        && held.container_port == port
-                        && held.protocol.as_deref().unwrap_or("TCP") == protocol
+                containers.flat_map(|container| container.ports.iter().flatten()).any(|declared| {
+                    declared.name.as_ref() == Some(name)
+                        && declared.container_port == port
+                        && declared.protocol.as_deref().unwrap_or("TCP") == protocol
                 })
             }),
         }
 }
 
-fn is_within(range: &str, ip: Ipv4Addr) -> bool {
+fn cidr_contains(range: &str, ip: Ipv4Addr) -> bool {
     let (first, len) = range.split_once('/').expect("a range");
     let Ok(first) = first.parse::<Ipv4Addr>() else { return false };
     let bits = |ip: Ipv4Addr| format!("{:032b}", ip.to_bits());
@@ -122,7 +130,7 @@ fn is_within(range: &str, ip: Ipv4Addr) -> bool {
 
 fn matches(selector: &LabelSelector, meta: &ObjectMeta) -> bool {
     let value = |key: &String| meta.labels.as_ref().and_then(|labels| labels.get(key));
-    selector.match_labels.iter().flatten().all(|(key, wanted)| value(key) == Some(wanted))
+    selector.match_labels.iter().flatten().all(|(key, expected)| value(key) == Some(expected))
         && selector.match_expressions.iter().flatten().all(|term| {
             let values = term.values.as_deref().unwrap_or_default();
             match term.operator.as_str() {

@@ -5,21 +5,21 @@ use serde_json::json;
 use super::Pod;
 
 fn with_ephemeral(mut pod: Pod) -> Pod {
-    let look = json!([{"name": "look", "image": "i", "targetContainerName": "db"}]);
-    pod.pod.spec.as_mut().unwrap().ephemeral_containers = serde_json::from_value(look).unwrap();
+    let containers = json!([{"name": "look", "image": "i", "targetContainerName": "db"}]);
+    pod.pod.spec.as_mut().unwrap().ephemeral_containers = serde_json::from_value(containers).unwrap();
     pod
 }
 
 #[test]
-fn an_ephemeral_container_runs_once_and_counts_for_nothing() {
-    let pod = with_ephemeral(Pod::one().runs("db", 0));
-    insta::assert_snapshot!(pod.told(), @r#"
+fn ephemeral_container_runs_once_without_affecting_readiness() {
+    let pod = with_ephemeral(Pod::single_container().with_running("db", 0));
+    insta::assert_snapshot!(pod.summary(), @r#"
     do StartContainer { id: ContainerId { name: "look", attempt: 0 }, backoff_step: 0 }
     Running ready=true
     db: running ready=true restarts=0
     look: waiting ContainerCreating ready=false restarts=0
     "#);
-    insta::assert_snapshot!(pod.runs("look", 0).told(), @r"
+    insta::assert_snapshot!(pod.with_running("look", 0).summary(), @r"
     Running ready=true
     db: running ready=true restarts=0
     look: running ready=false restarts=0
@@ -27,9 +27,9 @@ fn an_ephemeral_container_runs_once_and_counts_for_nothing() {
 }
 
 #[test]
-fn an_ephemeral_container_that_has_ended_stays_so_also_when_its_sandbox_is_lost() {
-    let mut pod = with_ephemeral(Pod::one().runs("db", 0).ended("look", 0, 1));
-    insta::assert_snapshot!(pod.told(), @r"
+fn exited_ephemeral_container_does_not_rerun_after_lost_sandbox() {
+    let mut pod = with_ephemeral(Pod::single_container().with_running("db", 0).with_exited("look", 0, 1));
+    insta::assert_snapshot!(pod.summary(), @r"
     Running ready=true
     db: running ready=true restarts=0
     look: terminated Error ready=false restarts=0
@@ -37,7 +37,7 @@ fn an_ephemeral_container_that_has_ended_stays_so_also_when_its_sandbox_is_lost(
     let status = pod.plan().status;
     pod.pod.status = Some(status);
     pod.records.clear();
-    let told = pod.told();
-    assert!(told.contains("look: terminated Error ready=false"), "{told}");
-    assert!(!told.contains("StartContainer { id: ContainerId { name: \"look\""), "{told}");
+    let summary = pod.summary();
+    assert!(summary.contains("look: terminated Error ready=false"), "{summary}");
+    assert!(!summary.contains("StartContainer { id: ContainerId { name: \"look\""), "{summary}");
 }

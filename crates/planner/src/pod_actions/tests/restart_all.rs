@@ -98,7 +98,7 @@ fn repeated_restarts_back_off_and_survive_a_reboot() {
         exit(&mut pod, "setup", 0);
         assert_eq!(exit(&mut pod, "db", 42), "kill sidecar in 0, kill other in 0");
         assert_eq!(conditions(&pod), ["True", "True", "False"]);
-        assert!(pod.told().contains("db: waiting CrashLoopBackOff"), "{}", pod.told());
+        assert!(pod.summary().contains("db: waiting CrashLoopBackOff"), "{}", pod.summary());
         if reboots {
             pod.records.clear();
         } else {

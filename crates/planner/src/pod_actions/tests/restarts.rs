@@ -3,15 +3,17 @@
 use super::*;
 
 /// A container that runs once, unless it ends with 7 or 42.
-fn picky() -> Value {
+fn container_with_rules() -> Value {
     json!({"name": "db", "restartPolicy": "Never", "restartPolicyRules": [
         {"action": "RestartAllContainers", "exitCodes": {"operator": "In", "values": [7]}},
         {"action": "Restart", "exitCodes": {"operator": "In", "values": [42]}}]})
 }
 
 #[test]
-fn a_rule_decides_by_the_exit_code_and_the_containers_policy_does_the_rest() {
-    let ended = |exit_code| Pod::new(&json!({"containers": [picky()]})).ended("db", 0, exit_code).told();
+fn exit_code_rule_overrides_container_policy() {
+    let ended = |exit_code| {
+        Pod::new(&json!({"containers": [container_with_rules()]})).with_exited("db", 0, exit_code).summary()
+    };
     insta::assert_snapshot!(ended(42), @r#"
     do StartContainer { id: ContainerId { name: "db", attempt: 1 }, backoff_step: 1 }
     Running ready=false
@@ -26,20 +28,20 @@ fn a_rule_decides_by_the_exit_code_and_the_containers_policy_does_the_rest() {
 }
 
 #[test]
-fn a_rule_may_name_the_codes_that_it_is_not_for() {
+fn not_in_rule_excludes_exit_codes() {
     let rule = json!({"action": "Restart", "exitCodes": {"operator": "NotIn", "values": [0, 3]}});
     let container = json!({"name": "db", "restartPolicy": "Never", "restartPolicyRules": [rule]});
     let restarts = |exit_code| {
-        let pod = Pod::new(&json!({"containers": [container]})).ended("db", 0, exit_code);
+        let pod = Pod::new(&json!({"containers": [container]})).with_exited("db", 0, exit_code);
         matches!(pod.plan().actions[..], [PodAction::StartContainer { .. }])
     };
     assert_eq!([0, 1, 3, 4].map(restarts), [false, true, false, true]);
 }
 
 #[test]
-fn a_container_that_runs_once_ends_beside_one_that_goes_on() {
+fn restart_never_container_exits_while_pod_keeps_running() {
     let spec = json!({"containers": [{"name": "db"}, {"name": "import", "restartPolicy": "Never"}]});
-    insta::assert_snapshot!(Pod::new(&spec).runs("db", 0).ended("import", 0, 1).told(), @r"
+    insta::assert_snapshot!(Pod::new(&spec).with_running("db", 0).with_exited("import", 0, 1).summary(), @r"
     Running ready=false
     db: running ready=true restarts=0
     import: terminated Error ready=false restarts=0
@@ -47,10 +49,10 @@ fn a_container_that_runs_once_ends_beside_one_that_goes_on() {
 }
 
 #[test]
-fn an_init_container_may_be_tried_again_in_a_pod_that_runs_once() {
+fn init_container_policy_overrides_pod_policy() {
     let setup = json!({"name": "setup", "restartPolicy": "OnFailure"});
     let spec = json!({"restartPolicy": "Never", "initContainers": [setup], "containers": [{"name": "db"}]});
-    insta::assert_snapshot!(Pod::new(&spec).ended("setup", 0, 1).told(), @r#"
+    insta::assert_snapshot!(Pod::new(&spec).with_exited("setup", 0, 1).summary(), @r#"
     do StartContainer { id: ContainerId { name: "setup", attempt: 1 }, backoff_step: 1 }
     Pending ready=false
     setup: terminated Error ready=false restarts=0
@@ -59,12 +61,12 @@ fn an_init_container_may_be_tried_again_in_a_pod_that_runs_once() {
 }
 
 #[test]
-fn after_a_lost_sandbox_a_container_that_runs_once_has_had_its_run() {
+fn restart_never_container_does_not_rerun_after_lost_sandbox() {
     let spec = json!({"containers": [{"name": "db"}, {"name": "import", "restartPolicy": "Never"}]});
-    let mut pod = Pod::new(&spec).runs("db", 0).runs("import", 0);
+    let mut pod = Pod::new(&spec).with_running("db", 0).with_running("import", 0);
     pod.pod.status = Some(pod.plan().status);
     pod.records.clear();
-    insta::assert_snapshot!(pod.told(), @r#"
+    insta::assert_snapshot!(pod.summary(), @r#"
     do StartContainer { id: ContainerId { name: "db", attempt: 1 }, backoff_step: 0 }
     Running ready=false
     db: waiting ContainerCreating ready=false restarts=0
@@ -73,12 +75,12 @@ fn after_a_lost_sandbox_a_container_that_runs_once_has_had_its_run() {
 }
 
 #[test]
-fn a_failed_probe_says_whether_the_container_is_started_again() {
-    let then = |container: Value| {
+fn probe_failure_message_reflects_restart_policy() {
+    let suffix = |container: Value| {
         let pod = Pod::new(&json!({"containers": [container]}));
-        after_failure(&pod.pod, &pod.pod.spec.as_ref().unwrap().containers[0])
+        restart_message_suffix(&pod.pod, &pod.pod.spec.as_ref().unwrap().containers[0])
     };
-    assert_eq!(then(picky()), ", will be restarted", "it may be");
-    assert_eq!(then(json!({"name": "db", "restartPolicy": "Never"})), "");
-    assert_eq!(then(json!({"name": "db"})), ", will be restarted");
+    assert_eq!(suffix(container_with_rules()), ", will be restarted", "it may be");
+    assert_eq!(suffix(json!({"name": "db", "restartPolicy": "Never"})), "");
+    assert_eq!(suffix(json!({"name": "db"})), ", will be restarted");
 }

@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn serving() -> Pod {
+fn pod_with_image_volume() -> Pod {
     Pod::new(&json!({
         "volumes": [{"name": "model", "image": {"reference": "models/small:1"}}],
         "containers": [{"name": "db", "image": "db:1"},
@@ -11,9 +11,9 @@ fn serving() -> Pod {
 
 #[test]
 fn a_container_waits_for_the_image_that_it_mounts_and_the_others_do_not() {
-    let mut pod = serving();
+    let mut pod = pod_with_image_volume();
     pod.volume_image = Some(ImageState::Needed);
-    insta::assert_snapshot!(pod.told(), @r#"
+    insta::assert_snapshot!(pod.summary(), @r#"
     do PullVolumeImage { volume: "model" }
     do StartContainer { id: ContainerId { name: "db", attempt: 0 }, backoff_step: 0 }
     wait ImageNotPresent: image models/small:1 is not here yet
@@ -27,12 +27,12 @@ fn a_container_waits_for_the_image_that_it_mounts_and_the_others_do_not() {
 }
 
 #[test]
-fn an_image_that_cannot_be_had_is_told_by_who_mounts_it() {
-    let mut pod = serving().runs("db", 0);
+fn pull_error_is_reported_on_mounting_container() {
+    let mut pod = pod_with_image_volume().with_running("db", 0);
     let retry_at = Some(pod.now + SignedDuration::from_secs(10));
     let (reason, message) = ("ErrImagePull".to_owned(), "no such image".to_owned());
     pod.volume_image = Some(ImageState::Failed { reason, message, retry_at });
-    insta::assert_snapshot!(pod.told(), @r"
+    insta::assert_snapshot!(pod.summary(), @r"
     wait ImageNotPresent: no such image
     Pending ready=false
     db: running ready=true restarts=0

@@ -12,12 +12,12 @@ use crate::world::KindName;
 #[derive(Clone, Debug)]
 enum Step {
     Service(usize, Value),
-    NoService(usize),
+    DeleteService(usize),
     /// Whose endpoints, on which pods, ready or not.
     Slice(usize, Vec<(usize, bool)>),
-    NoSlice(usize),
+    DeleteSlice(usize),
     Pod(usize, bool),
-    NoPod(usize),
+    DeletePod(usize),
     /// A process listens there, or has gone.
     Process(u16),
     /// Another address of the host comes or goes.
@@ -39,31 +39,31 @@ fn step() -> impl Strategy<Value = Step> {
     ]);
     let pods = prop::collection::vec((0..4_usize, any::<bool>()), 0..3);
     prop_oneof![
-        4 => (0..4_usize, spec).prop_map(|(of, spec)| Step::Service(of, spec)),
-        1 => (0..4_usize).prop_map(Step::NoService),
-        3 => (0..4_usize, pods).prop_map(|(of, pods)| Step::Slice(of, pods)),
-        1 => (0..4_usize).prop_map(Step::NoSlice),
+        4 => (0..4_usize, spec).prop_map(|(service_index, spec)| Step::Service(service_index, spec)),
+        1 => (0..4_usize).prop_map(Step::DeleteService),
+        3 => (0..4_usize, pods).prop_map(|(service_index, pods)| Step::Slice(service_index, pods)),
+        1 => (0..4_usize).prop_map(Step::DeleteSlice),
         3 => (0..4_usize, any::<bool>()).prop_map(|(pod, ready)| Step::Pod(pod, ready)),
-        1 => (0..4_usize).prop_map(Step::NoPod),
+        1 => (0..4_usize).prop_map(Step::DeletePod),
         1 => select(vec![80_u16, 81, 30080]).prop_map(Step::Process),
         1 => Just(Step::Address),
     ]
 }
 
 /// A node that follows what happens.
-struct Follower {
+struct FakeNode {
     world: World,
     proxy: Proxy,
     host: HostAddresses,
     processes: Vec<u16>,
     revision: u64,
     /// What the kernel was told.
-    kernel: BTreeMap<Place, Rule>,
+    kernel: BTreeMap<FrontendKey, Rule>,
     /// What is held of the host's ports.
-    held: Vec<Place>,
+    reserved: Vec<FrontendKey>,
 }
 
-impl Follower {
+impl FakeNode {
     fn new() -> Self {
         Self {
             world: World::default(),
@@ -72,100 +72,113 @@ impl Follower {
             processes: Vec::new(),
             revision: 0,
             kernel: BTreeMap::new(),
-            held: Vec::new(),
+            reserved: Vec::new(),
         }
     }
 
     /// How many places the kernel is told of.
-    fn take(&mut self, step: &Step) -> usize {
-        let mut changed = Changed::default();
+    fn apply(&mut self, step: &Step) -> usize {
+        let mut changed = PendingChanges::default();
         let pod = |pod: usize| format!("p{pod}");
         match step {
-            Step::Service(of, spec) => {
-                let mut service = service(&format!("s{of}"), spec.clone());
+            Step::Service(service_index, spec) => {
+                let mut service = service(&format!("s{service_index}"), spec.clone());
                 // The API gives no port twice.
                 if service["spec"]["healthCheckNodePort"].is_number() {
-                    service["spec"]["healthCheckNodePort"] = (30090 + of).into();
+                    service["spec"]["healthCheckNodePort"] = (30090 + service_index).into();
                 }
                 self.put(("v1", "Service"), service, &mut changed);
             }
-            Step::Slice(of, pods) => {
-                let endpoints: Vec<(String, [bool; 3])> =
-                    pods.iter().map(|(at, ready)| (pod(*at), if *ready { READY } else { UNREADY })).collect();
+            Step::Slice(service_index, pods) => {
+                let endpoints: Vec<(String, [bool; 3])> = pods
+                    .iter()
+                    .map(|(index, ready)| (pod(*index), if *ready { READY } else { UNREADY }))
+                    .collect();
                 let endpoints: Vec<(&str, [bool; 3])> =
                     endpoints.iter().map(|(name, state)| (name.as_str(), *state)).collect();
-                let slice = behind(&format!("s{of}"), &endpoints).pop().expect("the slice is the last");
+                let slice =
+                    backends(&format!("s{service_index}"), &endpoints).pop().expect("the slice is the last");
                 self.put(("discovery.k8s.io/v1", "EndpointSlice"), slice, &mut changed);
             }
-            Step::Pod(at, ready) => {
+            Step::Pod(index, ready) => {
                 let state = if *ready { READY } else { UNREADY };
-                let mut object = behind("any", &[(&pod(*at), state)]).swap_remove(0);
+                let mut object = backends("any", &[(&pod(*index), state)]).swap_remove(0);
                 // A pod keeps its ports.
-                if let Some(port) = [None, Some(80), Some(30080), None][*at] {
+                if let Some(port) = [None, Some(80), Some(30080), None][*index] {
                     object["spec"]["containers"] =
                         json!([{"name": "a", "ports": [{"containerPort": 1, "hostPort": port}]}]);
                 }
                 self.put(("v1", "Pod"), object, &mut changed);
             }
-            Step::NoService(of) => self.remove(("v1", "Service"), &format!("s{of}"), &mut changed),
-            Step::NoSlice(of) => {
-                self.remove(("discovery.k8s.io/v1", "EndpointSlice"), &format!("s{of}-1"), &mut changed);
+            Step::DeleteService(service_index) => {
+                self.remove(("v1", "Service"), &format!("s{service_index}"), &mut changed)
             }
-            Step::NoPod(at) => self.remove(("v1", "Pod"), &pod(*at), &mut changed),
-            Step::Process(port) => match self.processes.iter().position(|held| held == port) {
-                Some(at) => drop(self.processes.remove(at)),
+            Step::DeleteSlice(service_index) => {
+                self.remove(
+                    ("discovery.k8s.io/v1", "EndpointSlice"),
+                    &format!("s{service_index}-1"),
+                    &mut changed,
+                );
+            }
+            Step::DeletePod(index) => self.remove(("v1", "Pod"), &pod(*index), &mut changed),
+            Step::Process(port) => match self.processes.iter().position(|existing| existing == port) {
+                Some(index) => drop(self.processes.remove(index)),
                 None => self.processes.push(*port),
             },
             Step::Address => match self.host.all.iter().position(|ip| *ip == OTHER_ADDRESS) {
-                Some(at) => drop(self.host.all.remove(at)),
+                Some(index) => drop(self.host.all.remove(index)),
                 None => self.host.all.push(OTHER_ADDRESS),
             },
         }
-        self.turn(changed)
+        self.sync(changed)
     }
 
-    fn put(&mut self, kind: KindName, mut object: Value, changed: &mut Changed) {
+    fn put(&mut self, kind: KindName, mut object: Value, changed: &mut PendingChanges) {
         self.revision += 1;
         object["metadata"]["resourceVersion"] = self.revision.to_string().into();
         let change = self.world.apply(kind, object).expect("an object of its kind").expect("a newer one");
-        changed.note(&change);
+        changed.record(&change);
     }
 
-    fn remove(&mut self, kind: KindName, name: &str, changed: &mut Changed) {
+    fn remove(&mut self, kind: KindName, name: &str, changed: &mut PendingChanges) {
         self.revision += 1;
         let change = self.world.remove(kind, &crate::Key::new("d", name), self.revision);
         if let Some(change) = change {
-            changed.note(&change);
+            changed.record(&change);
         }
     }
 
-    fn turn(&mut self, changed: Changed) -> usize {
+    fn sync(&mut self, changed: PendingChanges) -> usize {
         self.proxy.update(&self.world, self.host.clone(), changed);
-        let claims = self.proxy.claims();
-        self.held.retain(|at| !claims.given_up.contains(at));
+        let reservations = self.proxy.take_reservations();
+        self.reserved.retain(|frontend| !reservations.to_release.contains(frontend));
         // Who holds a port already keeps it, whoever comes later.
-        let taken = |at: &&Place| !self.held.contains(at) && self.processes.contains(&at.port);
-        let taken: Vec<Place> = claims.wanted.iter().filter(taken).copied().collect();
-        self.held.extend(claims.wanted.iter().filter(|at| !taken.contains(at)));
-        self.proxy.set_taken(&taken);
-        let (changes, _) = self.proxy.decide();
+        let in_use = |frontend: &&FrontendKey| {
+            !self.reserved.contains(frontend) && self.processes.contains(&frontend.port)
+        };
+        let in_use: Vec<FrontendKey> = reservations.to_reserve.iter().filter(in_use).copied().collect();
+        self.reserved.extend(reservations.to_reserve.iter().filter(|frontend| !in_use.contains(frontend)));
+        self.proxy.set_in_use(&in_use);
+        let (changes, _) = self.proxy.sync_rules();
         let count = changes.len();
-        for (at, rule) in changes {
+        for (frontend, rule) in changes {
             match rule {
-                Some(rule) => drop(self.kernel.insert(at, rule)),
-                None => assert!(self.kernel.remove(&at).is_some(), "{at} led nowhere before"),
+                Some(rule) => drop(self.kernel.insert(frontend, rule)),
+                None => assert!(self.kernel.remove(&frontend).is_some(), "{frontend} led nowhere before"),
             }
         }
         count
     }
 
     /// A proxy that looks at the same world for the first time, where the same ports are somebody else's.
-    fn afresh(&self) -> Proxy {
+    fn full_sync(&self) -> Proxy {
         let mut proxy = Proxy::new("node-a", self.host.clone());
-        proxy.update(&self.world, self.host.clone(), Changed::all(&self.world));
-        let wanted = proxy.claims().wanted;
-        proxy.set_taken(&wanted.into_iter().filter(|at| !self.held.contains(at)).collect::<Vec<_>>());
-        proxy.decide();
+        proxy.update(&self.world, self.host.clone(), PendingChanges::all(&self.world));
+        let to_reserve = proxy.take_reservations().to_reserve;
+        proxy.set_in_use(
+            &to_reserve.into_iter().filter(|frontend| !self.reserved.contains(frontend)).collect::<Vec<_>>(),
+        );
+        proxy.sync_rules();
         proxy
     }
 }
@@ -174,25 +187,25 @@ const OTHER_ADDRESS: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 9);
 
 proptest! {
     #[test]
-    fn the_changes_together_are_the_whole(steps in prop::collection::vec(step(), 0..30)) {
-        let mut node = Follower::new();
+    fn incremental_updates_match_full_sync(steps in prop::collection::vec(step(), 0..30)) {
+        let mut node = FakeNode::new();
         for step in &steps {
-            node.take(step);
-            let afresh = node.afresh();
-            prop_assert_eq!(&node.kernel, afresh.rules(), "{:?}", step);
-            prop_assert_eq!(node.proxy.health_checks(), afresh.health_checks());
-            let told = |proxy: &Proxy| proxy.statuses(&node.world, Timestamp::UNIX_EPOCH).actions;
-            prop_assert_eq!(told(&node.proxy), told(&afresh));
+            node.apply(step);
+            let rebuilt = node.full_sync();
+            prop_assert_eq!(&node.kernel, rebuilt.rules(), "{:?}", step);
+            prop_assert_eq!(node.proxy.health_checks(), rebuilt.health_checks());
+            let status_actions = |proxy: &Proxy| proxy.statuses(&node.world, Timestamp::UNIX_EPOCH).actions;
+            prop_assert_eq!(status_actions(&node.proxy), status_actions(&rebuilt));
         }
     }
 }
 
 #[test]
-fn one_more_service_is_one_more_rule_and_one_more_status() {
-    let mut node = Follower::new();
+fn new_service_updates_one_rule_and_one_status() {
+    let mut node = FakeNode::new();
     for i in 0..100 {
-        let changes = node.take(&Step::Service(i, json!({"clusterIP": format!("10.43.1.{i}")})));
-        assert_eq!((changes, node.proxy.untold()), (1, 1), "service {i}");
-        node.proxy.told();
+        let changes = node.apply(&Step::Service(i, json!({"clusterIP": format!("10.43.1.{i}")})));
+        assert_eq!((changes, node.proxy.dirty_statuses()), (1, 1), "service {i}");
+        node.proxy.mark_statuses_written();
     }
 }

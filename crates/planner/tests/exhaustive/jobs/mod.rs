@@ -5,14 +5,14 @@
 //! suspended; a pause after a failure is over at once or not yet. Beside the state that the planner sees stands what
 //! really happened: how many pods have ever succeeded, so that no run is one too many, whatever the status says.
 
+mod model;
 mod rules;
-mod stage;
 mod state;
 
 use serde_json::{Value, json};
 
 use crate::explore;
-use stage::Stage;
+use model::JobModel;
 
 /// What does not change in a search, and what may happen in it.
 #[derive(Clone, Copy, Debug)]
@@ -68,7 +68,7 @@ macro_rules! searches {
         $(
             #[test]
             fn $test() {
-                explore(Stage::new(Config { name: stringify!($test), $($change)* ..$base }), $states);
+                explore(JobModel::new(Config { name: stringify!($test), $($change)* ..$base }), $states);
             }
         )*
     };

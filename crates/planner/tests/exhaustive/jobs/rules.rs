@@ -1,41 +1,48 @@
 //! What must never be, in this search's own words: nothing here is shared with the planner or its checker.
 
 use super::Config;
-use super::stage::Write;
+use super::model::Write;
 use super::state::{Phase, State};
 use crate::search::Planned;
 
-fn need(holds: bool, otherwise: impl FnOnce() -> String) -> Result<(), String> {
-    if holds { Ok(()) } else { Err(otherwise()) }
+fn ensure(condition: bool, message: impl FnOnce() -> String) -> Result<(), String> {
+    if condition { Ok(()) } else { Err(message()) }
 }
 
 /// Never one run too many, whatever the controller believes. `index` says for which index a pod was made.
 pub(super) fn check(config: &Config, state: &State, index: impl Fn(u8) -> usize) -> Result<(), String> {
     let running = state.pods.iter().filter(|pod| pod.is_active()).count();
-    let unended = state.pods.iter().filter(|pod| !pod.has_ended()).count();
-    let at_a_time = if config.replaces_at_once { running } else { unended };
-    need(at_a_time <= config.parallelism, || format!("{at_a_time} pods run at a time"))?;
-    let enough = if config.indexed { 1 } else { config.completions.unwrap_or(usize::MAX) };
-    for (of, successes) in state.successes.iter().enumerate() {
-        let running = state.pods.iter().filter(|pod| pod.is_active() && index(pod.made) == of).count();
-        let all = running + usize::from(*successes);
-        need(all <= enough, || format!("{all} runs where {enough} would do"))?;
+    let unfinished = state.pods.iter().filter(|pod| !pod.has_ended()).count();
+    let concurrent = if config.replaces_at_once { running } else { unfinished };
+    ensure(concurrent <= config.parallelism, || format!("{concurrent} pods run at a time"))?;
+    let required = if config.indexed { 1 } else { config.completions.unwrap_or(usize::MAX) };
+    for (completion_index, successes) in state.successes.iter().enumerate() {
+        let running =
+            state.pods.iter().filter(|pod| pod.is_active() && index(pod.id) == completion_index).count();
+        let total = running + usize::from(*successes);
+        ensure(total <= required, || format!("{total} runs where {required} would do"))?;
     }
     Ok(())
 }
 
-/// What the plan breaks, given what it saw. `is_over`: the status has the last word already.
-pub(super) fn judge(seen: &State, planned: &Planned<Write>, is_over: bool) -> Result<(), String> {
-    let makes = planned.writes.iter().any(|write| matches!(write, Write::Create(_)));
-    need(!(makes && is_over), || "a pod is made for a job that has ended".to_owned())?;
-    need(!(makes && seen.is_suspended), || "a pod is made for a suspended job".to_owned())?;
-    let retells = planned.writes.contains(&Write::Status(seen.status));
-    need(!retells, || "a status is written that says nothing new".to_owned())?;
-    let is_silent = planned.writes.is_empty() && planned.waits.is_empty();
-    need(!is_silent || is_over, || "it waits, and does not say why".to_owned())?;
+/// What the plan breaks, given what it saw. `is_finished`: the status has the last word already.
+pub(super) fn check_plan(
+    observed: &State,
+    planned: &Planned<Write>,
+    is_finished: bool,
+) -> Result<(), String> {
+    let creates_pod = planned.writes.iter().any(|write| matches!(write, Write::Create(_)));
+    ensure(!(creates_pod && is_finished), || "a pod is made for a job that has ended".to_owned())?;
+    ensure(!(creates_pod && observed.is_suspended), || "a pod is made for a suspended job".to_owned())?;
+    let rewrites_same_status = planned.writes.contains(&Write::Status(observed.status));
+    ensure(!rewrites_same_status, || "a status is written that says nothing new".to_owned())?;
+    let is_silent = planned.writes.is_empty() && planned.wait_reasons.is_empty();
+    ensure(!is_silent || is_finished, || "it waits, and does not say why".to_owned())?;
     // Nobody else tells when the pause is over.
-    let rests = planned.writes.is_empty() && !is_over && !seen.is_suspended;
-    let pauses = seen.pods.iter().all(|pod| pod.has_ended())
-        && seen.pods.iter().any(|pod| pod.phase == Phase::JustFailed);
-    need(!(rests && pauses) || planned.requeues, || "nobody looks again when the pause is over".to_owned())
+    let is_idle = planned.writes.is_empty() && !is_finished && !observed.is_suspended;
+    let is_in_backoff = observed.pods.iter().all(|pod| pod.has_ended())
+        && observed.pods.iter().any(|pod| pod.phase == Phase::JustFailed);
+    ensure(!(is_idle && is_in_backoff) || planned.requeues, || {
+        "nobody looks again when the pause is over".to_owned()
+    })
 }

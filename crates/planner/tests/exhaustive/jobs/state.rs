@@ -6,7 +6,7 @@ use std::fmt;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(super) enum Phase {
     /// It has not ended.
-    Runs,
+    Running,
     /// It has succeeded.
     Succeeded,
     /// It has failed, and the pause after that is not over.
@@ -19,10 +19,10 @@ pub(super) enum Phase {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(super) struct Pod {
     /// Which of the pods it is that the planner has ever made, by name and what else differs.
-    pub(super) made: u8,
+    pub(super) id: u8,
     pub(super) phase: Phase,
     /// Whether it is being deleted.
-    pub(super) is_going: bool,
+    pub(super) is_terminating: bool,
     /// Whether it has the finalizer of pods that were not counted.
     pub(super) is_tracked: bool,
 }
@@ -45,27 +45,27 @@ pub(super) struct State {
 
 impl Pod {
     pub(super) fn has_ended(&self) -> bool {
-        self.phase != Phase::Runs
+        self.phase != Phase::Running
     }
 
     /// Whether it counts as one that runs.
     pub(super) fn is_active(&self) -> bool {
-        !self.has_ended() && !self.is_going
+        !self.has_ended() && !self.is_terminating
     }
 }
 
 impl State {
-    /// Where the pod is that was made as number `made`.
-    pub(super) fn place(&self, made: u8) -> Option<usize> {
-        self.pods.iter().position(|pod| pod.made == made)
+    /// Where the pod is that was made as number `id`.
+    pub(super) fn position(&self, id: u8) -> Option<usize> {
+        self.pods.iter().position(|pod| pod.id == id)
     }
 
     /// The pod, changed; it is gone when it is being deleted, has ended and nobody holds it.
-    pub(super) fn with(mut self, place: usize, change: impl FnOnce(&mut Pod)) -> Self {
-        let pod = &mut self.pods[place];
+    pub(super) fn update_pod(mut self, position: usize, change: impl FnOnce(&mut Pod)) -> Self {
+        let pod = &mut self.pods[position];
         change(pod);
-        if pod.is_going && pod.has_ended() && !pod.is_tracked {
-            self.pods.remove(place);
+        if pod.is_terminating && pod.has_ended() && !pod.is_tracked {
+            self.pods.remove(position);
         }
         self
     }
@@ -75,9 +75,9 @@ impl fmt::Display for State {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "status {}, successes {:?}:", self.status, self.successes)?;
         for pod in &self.pods {
-            let words = [(pod.is_going, ", going"), (!pod.is_tracked, ", let go")];
-            let words: String = words.iter().filter(|(is_so, _)| *is_so).map(|(_, word)| *word).collect();
-            write!(f, " pod {} {:?}{words};", pod.made, pod.phase)?;
+            let flags = [(pod.is_terminating, ", going"), (!pod.is_tracked, ", let go")];
+            let flags: String = flags.iter().filter(|(is_set, _)| *is_set).map(|(_, label)| *label).collect();
+            write!(f, " pod {} {:?}{flags};", pod.id, pod.phase)?;
         }
         if self.is_suspended { write!(f, " suspended") } else { Ok(()) }
     }

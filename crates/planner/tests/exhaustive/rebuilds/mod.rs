@@ -4,13 +4,13 @@
 //! and started again; claims that are gone are made again, on the last machine that runs; members copy their data. How
 //! often is not bounded. A volume that is not kept when its claim goes is lost.
 
-mod stage;
+mod model;
 mod state;
 
 use crate::explore;
-use stage::Stage;
+use model::RebuildModel;
 
 #[test]
 fn replicas_whose_machines_are_lost() {
-    explore(Stage::new(), 1000);
+    explore(RebuildModel::new(), 1000);
 }

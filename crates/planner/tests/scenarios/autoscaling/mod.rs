@@ -1,56 +1,58 @@
 //! Stories about the autoscaler `web` of a set of that name, whose pods use what the story says.
 
-mod stories;
+mod scaling;
 
 use serde_json::{Value, json};
 
-use crate::script::{self, waits};
+use crate::script::{self, format_waits};
 use crate::sim::Sim;
 
 /// What the log tells of.
-const TOLD: &[&str] = &["scale ", "pod/"];
+const LOG_FILTERS: &[&str] = &["scale ", "pod/"];
 /// What events tell that the log does not.
-const KNOWN: &[&str] = &["SuccessfulCreate", "SuccessfulDelete", "Scheduled", "Killing"];
+const IGNORED_EVENTS: &[&str] = &["SuccessfulCreate", "SuccessfulDelete", "Scheduled", "Killing"];
 
 /// Tells the story: each line of `script` is done, the planners come to rest, and what they did follows. What a line
 /// with a `~` in front leads to is not told.
-fn tell(script: &str) -> String {
+fn run_script(script: &str) -> String {
     let mut sim = Sim::new();
-    let mut told = String::new();
+    let mut output = String::new();
     for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
         sim.log.clear();
         sim.events.clear();
-        let (is_told, line) = line.strip_prefix("~ ").map_or((true, line), |line| (false, line));
-        perform(&mut sim, line);
+        let (is_printed, line) = line.strip_prefix("~ ").map_or((true, line), |line| (false, line));
+        run_line(&mut sim, line);
         sim.settle();
-        if !is_told {
+        if !is_printed {
             continue;
         }
-        told += &format!("> {line}\n");
-        for line in sim.log.iter().filter(|line| TOLD.iter().any(|word| line.contains(word))) {
-            told += &format!("{line}\n");
+        output += &format!("> {line}\n");
+        for line in sim.log.iter().filter(|line| LOG_FILTERS.iter().any(|word| line.contains(word))) {
+            output += &format!("{line}\n");
         }
-        for event in sim.events.iter().filter(|event| !KNOWN.iter().any(|word| event.starts_with(word))) {
-            told += &format!("! {event}\n");
+        for event in
+            sim.events.iter().filter(|event| !IGNORED_EVENTS.iter().any(|word| event.starts_with(word)))
+        {
+            output += &format!("! {event}\n");
         }
-        told += &waits(&sim, "horizontal-pod-autoscaler");
-        told += &format!("{}\n", status(&sim));
+        output += &format_waits(&sim, "horizontal-pod-autoscaler");
+        output += &format!("{}\n", status(&sim));
     }
-    told
+    output
 }
 
-fn perform(sim: &mut Sim, line: &str) {
-    let words: Vec<&str> = line.split_whitespace().collect();
-    match words[0] {
-        "hpa" => drop(sim.make(scaler(&words[1..]))),
+fn run_line(sim: &mut Sim, line: &str) {
+    let args: Vec<&str> = line.split_whitespace().collect();
+    match args[0] {
+        "hpa" => drop(sim.create_object(scaler(&args[1..]))),
         "change" => {
-            let spec = scaler(&words[1..])["spec"].clone();
+            let spec = scaler(&args[1..])["spec"].clone();
             sim.edit("HorizontalPodAutoscaler", "web", |scaler| scaler["spec"] = spec);
         }
         "delete-hpa" => sim.remove("HorizontalPodAutoscaler", "web", &[]),
         // `web-0=80` thousandths of a processor, `web-0=80,64` with so many MiB of memory.
         "use" => {
-            for (pod, used) in words[1..].iter().filter_map(|word| word.split_once('=')) {
+            for (pod, used) in args[1..].iter().filter_map(|word| word.split_once('=')) {
                 let (cpu, memory) = used.split_once(',').unwrap_or((used, "10"));
                 let number = |text: &str| text.parse().expect("a number");
                 sim.usage.insert(pod.to_owned(), (number(cpu), number(memory)));
@@ -59,11 +61,11 @@ fn perform(sim: &mut Sim, line: &str) {
         "rest" => sim.usage.clear(),
         // `hits web-0=5 web-1=7`: what another API server says of a metric.
         "metric" => {
-            let amounts = words[2..].iter().filter_map(|word| word.split_once('='));
-            let amounts = amounts.map(|(of, amount)| (of.to_owned(), amount.to_owned())).collect();
-            sim.metrics.insert(words[1].to_owned(), amounts);
+            let values = args[2..].iter().filter_map(|word| word.split_once('='));
+            let values = values.map(|(source, amount)| (source.to_owned(), amount.to_owned())).collect();
+            sim.metrics.insert(args[1].to_owned(), values);
         }
-        _ => script::perform(sim, line),
+        _ => script::run_line(sim, line),
     }
 }
 
@@ -106,9 +108,9 @@ fn scaler(options: &[&str]) -> Value {
                 let (kind, rest) = value.split_once(',').expect("a policy");
                 let (value, period) = rest.split_once('/').expect("a period");
                 let number = |text: &str| text.parse::<i64>().expect("a number");
-                let way = if name == "up" { "scaleUp" } else { "scaleDown" };
+                let direction = if name == "up" { "scaleUp" } else { "scaleDown" };
                 let policy = json!({"type": kind, "value": number(value), "periodSeconds": number(period)});
-                spec["behavior"][way]["policies"] = json!([policy]);
+                spec["behavior"][direction]["policies"] = json!([policy]);
                 continue;
             }
             "cpu" | "memory" => resource(json!({"type": "Utilization", "averageUtilization": number()})),
@@ -135,15 +137,16 @@ fn status(sim: &Sim) -> String {
     };
     let status = &scaler["status"];
     let count = |field: &str| status[field].as_i64().unwrap_or(0);
-    let conditions = status["conditions"].as_array().into_iter().flatten().map(|held| {
-        let [kind, reason] = ["type", "reason"].map(|field| held[field].as_str().unwrap_or_default());
-        let is_true = if held["status"] == "True" { "" } else { "not " };
-        format!("{is_true}{kind} ({reason})")
+    let conditions = status["conditions"].as_array().into_iter().flatten().map(|condition| {
+        let [kind, reason] = ["type", "reason"].map(|field| condition[field].as_str().unwrap_or_default());
+        let negation = if condition["status"] == "True" { "" } else { "not " };
+        format!("{negation}{kind} ({reason})")
     });
     let metrics = status["currentMetrics"].as_array().into_iter().flatten().filter_map(|metric| {
-        let of = ["resource", "pods", "object", "external"].iter().find_map(|of| metric.get(*of))?;
-        let name = of["name"].as_str().or_else(|| of["metric"]["name"].as_str())?;
-        let current = &of["current"];
+        let source =
+            ["resource", "pods", "object", "external"].iter().find_map(|source| metric.get(*source))?;
+        let name = source["name"].as_str().or_else(|| source["metric"]["name"].as_str())?;
+        let current = &source["current"];
         let percent = current["averageUtilization"].as_i64().map_or(String::new(), |n| format!("{n}% "));
         Some(format!(
             "; {name} {percent}{}",

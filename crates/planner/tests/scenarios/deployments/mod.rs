@@ -2,47 +2,52 @@
 //! pod, and of the first template), and a kubelet does what the story tells it.
 
 mod properties;
-mod stories;
+mod rollouts;
 
 use serde_json::{Value, json};
 
-use crate::script::waits;
+use crate::script::format_waits;
 use crate::sim::Sim;
 
 /// What the log tells of.
-const TOLD: &[&str] = &["pod/", "replicaset/"];
+const LOG_FILTERS: &[&str] = &["pod/", "replicaset/"];
 
 /// Tells the story: each line of `script` is done, the planners come to rest, and what they did follows. What a
 /// line with a `~` in front leads to is not told.
-fn tell(script: &str) -> String {
+fn run_script(script: &str) -> String {
     let mut sim = Sim::new();
-    let mut told = String::new();
-    let mut seen: Vec<String> = Vec::new();
+    let mut output = String::new();
+    let mut replica_set_names: Vec<String> = Vec::new();
     for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
         sim.log.clear();
         sim.events.clear();
-        let (is_told, line) = line.strip_prefix("~ ").map_or((true, line), |line| (false, line));
+        let (is_printed, line) = line.strip_prefix("~ ").map_or((true, line), |line| (false, line));
         perform(&mut sim, line);
         sim.settle();
-        seen.extend(
-            sim.names("ReplicaSet").into_iter().filter(|name| !seen.contains(name)).collect::<Vec<_>>(),
+        replica_set_names.extend(
+            sim.names("ReplicaSet")
+                .into_iter()
+                .filter(|name| !replica_set_names.contains(name))
+                .collect::<Vec<_>>(),
         );
-        if !is_told {
+        if !is_printed {
             continue;
         }
         let mut lines = vec![format!("> {line}")];
-        lines.extend(sim.log.iter().filter(|line| TOLD.iter().any(|word| line.contains(word))).cloned());
+        lines.extend(
+            sim.log.iter().filter(|line| LOG_FILTERS.iter().any(|word| line.contains(word))).cloned(),
+        );
         let scaled = sim.events.iter().filter_map(|event| event.strip_prefix("ScalingReplicaSet "));
         lines.extend(scaled.map(|event| format!("! {event}")));
-        lines.extend(waits(&sim, "deployment-controller").lines().map(str::to_owned));
+        lines.extend(format_waits(&sim, "deployment-controller").lines().map(str::to_owned));
         lines.push(status(&sim));
-        told += &(lines.join("\n") + "\n");
+        output += &(lines.join("\n") + "\n");
     }
     // Templates by the order in which they came: their hashes say nothing.
-    for (index, name) in seen.iter().enumerate() {
-        told = told.replace(name.as_str(), &format!("web-r{}", index + 1));
+    for (index, name) in replica_set_names.iter().enumerate() {
+        output = output.replace(name.as_str(), &format!("web-r{}", index + 1));
     }
-    told
+    output
 }
 
 /// The pod that came as the nth; `None` when it is gone.
@@ -51,16 +56,16 @@ fn pod(sim: &Sim, number: &str) -> Option<String> {
 }
 
 fn perform(sim: &mut Sim, line: &str) {
-    let words: Vec<&str> = line.split_whitespace().collect();
-    let word = words.get(1).copied().unwrap_or_default();
+    let args: Vec<&str> = line.split_whitespace().collect();
+    let word = args.get(1).copied().unwrap_or_default();
     let pods = |sim: &Sim| -> Vec<String> {
-        let named = words[1..].iter();
-        named.map(|number| pod(sim, number).unwrap_or_else(|| panic!("no pod {number}"))).collect()
+        let numbers = args[1..].iter();
+        numbers.map(|number| pod(sim, number).unwrap_or_else(|| panic!("no pod {number}"))).collect()
     };
     let number = || word.parse::<i64>().unwrap_or_else(|_| panic!("{word} is no number"));
-    match words[0] {
+    match args[0] {
         "deployment" => {
-            sim.make(deployment(&words[1..]));
+            sim.create_object(deployment(&args[1..]));
         }
         "replicas" => sim.edit("Deployment", "web", |d| d["spec"]["replicas"] = number().into()),
         "image" => sim.edit("Deployment", "web", |d| {
@@ -132,8 +137,9 @@ fn status(sim: &Sim) -> String {
     let count = |field: &str| status[field].as_i64().unwrap_or(0);
     let conditions = status["conditions"].as_array().cloned().unwrap_or_default();
     let condition = |kind: &str| {
-        let held = conditions.iter().find(|condition| condition["type"] == kind).cloned().unwrap_or_default();
-        let word = |field: &str| held[field].as_str().unwrap_or_default().to_owned();
+        let stored =
+            conditions.iter().find(|condition| condition["type"] == kind).cloned().unwrap_or_default();
+        let word = |field: &str| stored[field].as_str().unwrap_or_default().to_owned();
         format!("{kind} {} {}", word("status"), word("reason"))
     };
     let available = match condition("Available").contains("True") {

@@ -8,24 +8,24 @@ use super::{is_ready, is_terminating, perform, pod};
 use crate::sim::Sim;
 
 /// Rounds in which the kubelet does all it is asked to.
-const HEALING_ROUNDS: usize = 60;
+const MAX_RECOVERY_ROUNDS: usize = 60;
 
 /// The bounds of an update, from the spec.
 struct Bounds {
-    most: usize,
-    least: usize,
+    max_pods: usize,
+    min_ready_pods: usize,
 }
 
 impl Bounds {
-    fn of(sim: &Sim) -> Self {
+    fn from_sim(sim: &Sim) -> Self {
         let deployment = sim.get("Deployment", "default", "web").expect("the deployment");
         let spec = &deployment["spec"];
         let replicas = spec["replicas"].as_u64().expect("a number");
         let rolling = &spec["strategy"]["rollingUpdate"];
-        let bound = |field: &str, up: bool| {
+        let bound = |field: &str, round_up: bool| {
             let value = &rolling[field];
             let percent = value.as_str().and_then(|share| share.strip_suffix('%')?.parse::<u64>().ok());
-            let share = percent.map(|percent| (percent * replicas + if up { 99 } else { 0 }) / 100);
+            let share = percent.map(|percent| (percent * replicas + if round_up { 99 } else { 0 }) / 100);
             share.or(value.as_u64()).unwrap_or(0)
         };
         let (surge, mut unavailable) = (bound("maxSurge", true), bound("maxUnavailable", false));
@@ -33,20 +33,20 @@ impl Bounds {
             unavailable = 1;
         }
         let size = |number: u64| usize::try_from(number).expect("a small number");
-        Self { most: size(replicas + surge), least: size(replicas.saturating_sub(unavailable)) }
+        Self { max_pods: size(replicas + surge), min_ready_pods: size(replicas.saturating_sub(unavailable)) }
     }
 }
 
 /// Follows what was done since the log was last cleared: at no moment are there more pods than `most` (those that
 /// are being deleted do not count), and no deletion leaves fewer ready ones than `least`.
-fn assert_within(sim: &Sim, bounds: &Bounds, before: &Census) {
+fn assert_within(sim: &Sim, bounds: &Bounds, before: &PodSnapshot) {
     let mut alive = before.alive.clone();
     let mut ready = before.ready.clone();
     for line in &sim.log {
         if let Some(pod) = line.strip_prefix("create pod/") {
             alive.insert(pod.to_owned());
             assert!(
-                alive.len() <= bounds.most.max(before.alive.len()),
+                alive.len() <= bounds.max_pods.max(before.alive.len()),
                 "{pod} is one too many: {:#?}",
                 sim.log
             );
@@ -54,7 +54,7 @@ fn assert_within(sim: &Sim, bounds: &Bounds, before: &Census) {
         if let Some(pod) = line.strip_prefix("delete pod/") {
             alive.remove(pod);
             if ready.remove(pod) {
-                assert!(ready.len() >= bounds.least, "{pod} was needed: {:#?}", sim.log);
+                assert!(ready.len() >= bounds.min_ready_pods, "{pod} was needed: {:#?}", sim.log);
             }
         }
     }
@@ -62,24 +62,24 @@ fn assert_within(sim: &Sim, bounds: &Bounds, before: &Census) {
 
 /// The pods that are there, and those of them that are ready.
 #[derive(Clone, Default)]
-struct Census {
+struct PodSnapshot {
     alive: BTreeSet<String>,
     ready: BTreeSet<String>,
 }
 
-impl Census {
-    fn of(sim: &Sim) -> Self {
-        let mut seen = Self::default();
+impl PodSnapshot {
+    fn from_sim(sim: &Sim) -> Self {
+        let mut snapshot = Self::default();
         for name in sim.names("Pod") {
             let pod = sim.pod(&name).expect("a pod");
             if !is_terminating(pod) {
-                seen.alive.insert(name.clone());
+                snapshot.alive.insert(name.clone());
                 if is_ready(pod) {
-                    seen.ready.insert(name);
+                    snapshot.ready.insert(name);
                 }
             }
         }
-        seen
+        snapshot
     }
 }
 
@@ -109,10 +109,10 @@ fn step() -> impl Strategy<Value = String> {
 /// Does a step that makes sense now; others are passed over.
 fn perform_if_possible(sim: &mut Sim, line: &str) {
     let (verb, number) = line.split_once(' ').unwrap_or((line, ""));
-    let held = pod(sim, number).and_then(|pod| sim.pod(&pod).cloned());
+    let target = pod(sim, number).and_then(|pod| sim.pod(&pod).cloned());
     let is_possible = match verb {
-        "ready" | "crash" | "delete" => held.is_some_and(|pod| !is_terminating(&pod)),
-        "finish" => held.is_some_and(|pod| is_terminating(&pod)),
+        "ready" | "crash" | "delete" => target.is_some_and(|pod| !is_terminating(&pod)),
+        "finish" => target.is_some_and(|pod| is_terminating(&pod)),
         _ => true,
     };
     if is_possible {
@@ -124,7 +124,7 @@ fn perform_if_possible(sim: &mut Sim, line: &str) {
 /// The kubelet does its work, and time passes.
 fn heal(sim: &mut Sim) {
     perform_if_possible(sim, "resume");
-    for _ in 0..HEALING_ROUNDS {
+    for _ in 0..MAX_RECOVERY_ROUNDS {
         let before = sim.revision();
         for name in sim.names("Pod") {
             let Some(pod) = sim.pod(&name) else { continue };
@@ -163,12 +163,12 @@ proptest! {
 
         let deployment = sim.get("Deployment", "default", "web").expect("the deployment").clone();
         let (spec, status) = (&deployment["spec"], &deployment["status"]);
-        let wanted = spec["replicas"].as_i64().expect("a number");
+        let desired = spec["replicas"].as_i64().expect("a number");
         for count in ["replicas", "updatedReplicas", "readyReplicas", "availableReplicas"] {
-            prop_assert_eq!(status[count].as_i64().unwrap_or(0), wanted, "{}", count);
+            prop_assert_eq!(status[count].as_i64().unwrap_or(0), desired, "{}", count);
         }
         let pods = sim.names("Pod");
-        prop_assert_eq!(i64::try_from(pods.len()).expect("few"), wanted);
+        prop_assert_eq!(i64::try_from(pods.len()).expect("few"), desired);
         for pod in pods {
             let image = &sim.pod(&pod).expect("a pod")["spec"]["containers"][0]["image"];
             prop_assert_eq!(image, &spec["template"]["spec"]["containers"][0]["image"]);
@@ -188,9 +188,9 @@ proptest! {
         perform(&mut sim, &format!("deployment replicas={replicas} surge={surge}% unavailable={unavailable}%"));
         sim.settle();
         heal(&mut sim);
-        let bounds = Bounds::of(&sim);
+        let bounds = Bounds::from_sim(&sim);
         for image in ["web:2", "web:3"] {
-            let before = Census::of(&sim);
+            let before = PodSnapshot::from_sim(&sim);
             sim.log.clear();
             perform(&mut sim, &format!("image {image}"));
             sim.settle();
@@ -205,7 +205,7 @@ proptest! {
                     true => sim.finish(name),
                     false => sim.ready(name),
                 }
-                let before = Census::of(&sim);
+                let before = PodSnapshot::from_sim(&sim);
                 sim.settle();
                 assert_within(&sim, &bounds, &before);
             }

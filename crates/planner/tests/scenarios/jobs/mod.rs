@@ -1,64 +1,66 @@
 //! Stories about one Job `import`, and about CronJobs: pods are called by the order in which they came, and a kubelet
 //! does what the story tells it.
 
-mod crons;
+mod cron_jobs;
+mod harness;
+mod lifecycle;
 mod races;
-mod stage;
-mod stories;
 
 use serde_json::{Value, json};
 
-use crate::script::waits;
+use crate::script::format_waits;
 use crate::sim::Sim;
 
 /// What the log tells of.
-const TOLD: &[&str] = &["pod/", "job/"];
+const LOG_FILTERS: &[&str] = &["pod/", "job/"];
 /// What events tell that the log does not.
-const KNOWN: &[&str] = &["SuccessfulCreate", "SuccessfulDelete", "Scheduled", "Killing"];
+const IGNORED_EVENTS: &[&str] = &["SuccessfulCreate", "SuccessfulDelete", "Scheduled", "Killing"];
 
 /// Tells the story: each line of `script` is done, the planners come to rest, and what they did follows.
-fn tell(script: &str) -> String {
+fn run_script(script: &str) -> String {
     let mut sim = Sim::new();
-    let mut told = String::new();
-    let mut seen: Vec<String> = Vec::new();
+    let mut output = String::new();
+    let mut pod_names: Vec<String> = Vec::new();
     for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
         sim.log.clear();
         sim.events.clear();
-        perform(&mut sim, &seen, line);
+        run_line(&mut sim, &pod_names, line);
         sim.settle();
         let created = sim.log.iter().filter_map(|line| line.strip_prefix("create pod/"));
-        seen.extend(created.map(str::to_owned).collect::<Vec<_>>());
-        told += &format!("> {line}\n");
-        for line in sim.log.iter().filter(|line| TOLD.iter().any(|word| line.contains(word))) {
-            told += &format!("{line}\n");
+        pod_names.extend(created.map(str::to_owned).collect::<Vec<_>>());
+        output += &format!("> {line}\n");
+        for line in sim.log.iter().filter(|line| LOG_FILTERS.iter().any(|word| line.contains(word))) {
+            output += &format!("{line}\n");
         }
-        for event in sim.events.iter().filter(|event| !KNOWN.iter().any(|word| event.starts_with(word))) {
-            told += &format!("! {event}\n");
+        for event in
+            sim.events.iter().filter(|event| !IGNORED_EVENTS.iter().any(|word| event.starts_with(word)))
+        {
+            output += &format!("! {event}\n");
         }
-        told += &waits(&sim, "job-controller");
-        told += &format!("{}\n", status(&sim));
+        output += &format_waits(&sim, "job-controller");
+        output += &format!("{}\n", status(&sim));
     }
-    for (number, name) in seen.iter().enumerate() {
-        told = told.replace(name.as_str(), &format!("p{}", number + 1));
+    for (number, name) in pod_names.iter().enumerate() {
+        output = output.replace(name.as_str(), &format!("p{}", number + 1));
     }
-    told
+    output
 }
 
-fn perform(sim: &mut Sim, seen: &[String], line: &str) {
-    let words: Vec<&str> = line.split_whitespace().collect();
-    let word = words.get(1).copied().unwrap_or_default();
+fn run_line(sim: &mut Sim, pod_names: &[String], line: &str) {
+    let args: Vec<&str> = line.split_whitespace().collect();
+    let word = args.get(1).copied().unwrap_or_default();
     let pods = || -> Vec<&String> {
-        let numbers = words[1..].iter().map_while(|word| word.parse::<usize>().ok());
-        numbers.map(|number| &seen[number - 1]).collect()
+        let numbers = args[1..].iter().map_while(|word| word.parse::<usize>().ok());
+        numbers.map(|number| &pod_names[number - 1]).collect()
     };
-    match words[0] {
-        "job" => drop(sim.make(job(&words[1..]))),
+    match args[0] {
+        "job" => drop(sim.create_object(job(&args[1..]))),
         "run" => pods().iter().for_each(|pod| sim.ready(pod)),
-        "succeed" => pods().iter().for_each(|pod| end(sim, pod, 0)),
-        "fail" => pods().iter().for_each(|pod| end(sim, pod, 1)),
+        "succeed" => pods().iter().for_each(|pod| exit_pod(sim, pod, 0)),
+        "fail" => pods().iter().for_each(|pod| exit_pod(sim, pod, 1)),
         "exit" => {
             let pod: usize = word.parse().expect("a pod's number");
-            end(sim, &seen[pod - 1], words[2].parse().expect("an exit code"));
+            exit_pod(sim, &pod_names[pod - 1], args[2].parse().expect("an exit code"));
         }
         "delete" => pods().iter().for_each(|pod| sim.remove("Pod", pod, &[])),
         "suspend" => sim.edit("Job", "import", |job| job["spec"]["suspend"] = true.into()),
@@ -73,11 +75,11 @@ fn perform(sim: &mut Sim, seen: &[String], line: &str) {
 }
 
 /// The pod's container has ended with this code.
-fn end(sim: &mut Sim, pod: &str, code: i64) {
+fn exit_pod(sim: &mut Sim, pod: &str, code: i64) {
     let phase = if code == 0 { "Succeeded" } else { "Failed" };
-    let ended = json!({"exitCode": code, "finishedAt": sim.now.to_string()});
+    let terminated = json!({"exitCode": code, "finishedAt": sim.now.to_string()});
     let status = json!({"phase": phase, "containerStatuses": [{"name": "main", "image": "", "imageID": "",
-        "ready": false, "restartCount": 0, "state": {"terminated": ended}}]});
+        "ready": false, "restartCount": 0, "state": {"terminated": terminated}}]});
     sim.pod_status(pod, &status);
 }
 
@@ -106,19 +108,21 @@ fn status(sim: &Sim) -> String {
     let Some(job) = sim.get("Job", "default", "import") else { return "= none".to_owned() };
     let status = &job["status"];
     let count = |field: &str| status[field].as_i64().unwrap_or(0);
-    let mut told = format!("= {} active, {} succeeded", count("active"), count("succeeded"));
+    let mut output = format!("= {} active, {} succeeded", count("active"), count("succeeded"));
     for (field, name) in [("completedIndexes", "done"), ("failedIndexes", "lost")] {
         if let Some(indexes) = status[field].as_str().filter(|text| !text.is_empty()) {
-            told += &format!(" ({name}: {indexes})");
+            output += &format!(" ({name}: {indexes})");
         }
     }
-    told += &format!(", {} failed", count("failed"));
+    output += &format!(", {} failed", count("failed"));
     if count("terminating") > 0 {
-        told += &format!(", {} terminating", count("terminating"));
+        output += &format!(", {} terminating", count("terminating"));
     }
     let conditions = status["conditions"].as_array().cloned().unwrap_or_default();
-    let held =
-        conditions.iter().filter(|held| held["status"] == "True").filter_map(|held| held["type"].as_str());
-    let held: Vec<&str> = held.collect();
-    if held.is_empty() { told } else { format!("{told}; {}", held.join(", ")) }
+    let true_conditions = conditions
+        .iter()
+        .filter(|true_conditions| true_conditions["status"] == "True")
+        .filter_map(|true_conditions| true_conditions["type"].as_str());
+    let true_conditions: Vec<&str> = true_conditions.collect();
+    if true_conditions.is_empty() { output } else { format!("{output}; {}", true_conditions.join(", ")) }
 }

@@ -4,7 +4,7 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use serde_json::{Value, json};
 
-use super::stage::Stage;
+use super::harness::Harness;
 
 /// What all histories follow from: with another one the test looks at others.
 const SEED: u64 = 1;
@@ -12,7 +12,7 @@ const SEED: u64 = 1;
 #[derive(Clone, Copy, Debug)]
 enum Step {
     Plan { steps: usize, lost: usize },
-    Hear(usize),
+    DeliverEvents(usize),
     Succeed(usize),
     Fail(usize),
     Delete(usize),
@@ -24,7 +24,7 @@ fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         6 => (0_usize..8, prop_oneof![3 => Just(usize::MAX), 1 => 0_usize..4])
             .prop_map(|(steps, lost)| Step::Plan { steps, lost }),
-        4 => (0_usize..5).prop_map(Step::Hear),
+        4 => (0_usize..5).prop_map(Step::DeliverEvents),
         2 => (0_usize..4).prop_map(Step::Succeed),
         2 => (0_usize..4).prop_map(Step::Fail),
         1 => (0_usize..4).prop_map(Step::Delete),
@@ -42,17 +42,17 @@ fn spec(completions: i64, parallelism: i64, indexed: bool, replaces: bool) -> Va
             "spec": {"restartPolicy": "Never", "containers": [{"name": "main", "image": "import:1"}]}}})
 }
 
-fn perform(stage: &mut Stage, step: Step) {
-    let pods = stage.pods();
+fn perform(harness: &mut Harness, step: Step) {
+    let pods = harness.pods();
     let pod = |number: usize| pods.get(number % pods.len().max(1)).cloned();
     match step {
-        Step::Plan { steps, lost } => drop(stage.plan(steps, lost)),
-        Step::Hear(count) => stage.hear(count),
-        Step::Succeed(number) => pod(number).into_iter().for_each(|pod| stage.end(pod, "Succeeded")),
-        Step::Fail(number) => pod(number).into_iter().for_each(|pod| stage.end(pod, "Failed")),
-        Step::Delete(number) => pod(number).into_iter().for_each(|pod| drop(stage.delete(pod))),
-        Step::Suspend(suspend) => stage.suspend(suspend),
-        Step::Tick(seconds) => stage.tick(seconds),
+        Step::Plan { steps, lost } => drop(harness.plan(steps, lost)),
+        Step::DeliverEvents(count) => harness.deliver_events(count),
+        Step::Succeed(number) => pod(number).into_iter().for_each(|pod| harness.finish_pod(pod, "Succeeded")),
+        Step::Fail(number) => pod(number).into_iter().for_each(|pod| harness.finish_pod(pod, "Failed")),
+        Step::Delete(number) => pod(number).into_iter().for_each(|pod| drop(harness.delete(pod))),
+        Step::Suspend(suspend) => harness.suspend(suspend),
+        Step::Tick(seconds) => harness.tick(seconds),
     }
 }
 
@@ -69,32 +69,32 @@ proptest! {
         completions in 1_i64..5, parallelism in 1_i64..4, indexed: bool, replaces: bool,
         steps in prop::collection::vec(step(), 0..60)
     ) {
-        let mut stage = Stage::new(&spec(completions, parallelism, indexed, replaces));
-        steps.into_iter().for_each(|step| perform(&mut stage, step));
+        let mut harness = Harness::new(&spec(completions, parallelism, indexed, replaces));
+        steps.into_iter().for_each(|step| perform(&mut harness, step));
         // From here on all goes well.
-        stage.suspend(false);
+        harness.suspend(false);
         for _ in 0..200 {
-            stage.hear(usize::MAX);
-            if !stage.plan(usize::MAX, usize::MAX) {
-                if stage.has_ended() {
+            harness.deliver_events(usize::MAX);
+            if !harness.plan(usize::MAX, usize::MAX) {
+                if harness.is_complete() {
                     break;
                 }
-                stage.tick(600);
-                stage.pods().into_iter().for_each(|pod| stage.end(pod, "Succeeded"));
+                harness.tick(600);
+                harness.pods().into_iter().for_each(|pod| harness.finish_pod(pod, "Succeeded"));
             }
         }
-        let status = &stage.job()["status"];
-        prop_assert!(stage.has_ended(), "{status:#}");
+        let status = &harness.job()["status"];
+        prop_assert!(harness.is_complete(), "{status:#}");
         prop_assert_eq!(status["succeeded"].as_i64(), Some(completions), "{:#}", status);
         if !indexed {
-            prop_assert!(stage.successes.len() as i64 <= completions);
+            prop_assert!(harness.successes.len() as i64 <= completions);
         }
-        for pod in stage.pods() {
+        for pod in harness.pods() {
             prop_assert!(pod["metadata"]["finalizers"].as_array().is_none_or(Vec::is_empty), "{pod:#}");
         }
         // Nothing is left to do.
-        stage.hear(usize::MAX);
-        prop_assert!(!stage.plan(usize::MAX, usize::MAX));
-        prop_assert!(stage.peak as i64 <= parallelism);
+        harness.deliver_events(usize::MAX);
+        prop_assert!(!harness.plan(usize::MAX, usize::MAX));
+        prop_assert!(harness.peak as i64 <= parallelism);
     }
 }

@@ -3,36 +3,36 @@
 use planner::explain::survey;
 use serde_json::{Value, json};
 
-use super::{after, go_on, why};
+use super::{run_steps, sim_after, why};
 use crate::sim::Sim;
 
 /// A set of three Ready pods under a budget.
-fn budgeted(spec: Value) -> Sim {
-    let mut sim = after("set replicas=3 parallel\n ready web-0 web-1 web-2");
-    add(&mut sim, "web", spec);
+fn with_budget(spec: Value) -> Sim {
+    let mut sim = sim_after("set replicas=3 parallel\n ready web-0 web-1 web-2");
+    add_budget(&mut sim, "web", spec);
     sim
 }
 
-fn add(sim: &mut Sim, name: &str, spec: Value) {
+fn add_budget(sim: &mut Sim, name: &str, spec: Value) {
     let mut budget = json!({"apiVersion": "policy/v1", "kind": "PodDisruptionBudget",
         "metadata": {"name": name, "namespace": "default"}, "spec": {"selector": {"matchLabels": {"app": "web"}}}});
     for (field, value) in spec.as_object().into_iter().flatten() {
         budget["spec"][field] = value.clone();
     }
-    sim.make(budget);
+    sim.create_object(budget);
     sim.settle();
 }
 
 #[test]
 fn an_eviction_is_refused_while_too_few_pods_are_healthy() {
-    let mut sim = budgeted(json!({"minAvailable": 2}));
+    let mut sim = with_budget(json!({"minAvailable": 2}));
     insta::assert_snapshot!(why(&sim, "pdb/web"), @r#"
     poddisruptionbudget/web lets one pod be evicted now: 3 of 3 are healthy, and 2 must be
     "#);
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
     pod/web-0 is Running and Ready for less than a second
     "#);
-    go_on(&mut sim, "crash web-1");
+    run_steps(&mut sim, "crash web-1");
     insta::assert_snapshot!(why(&sim, "pdb/web"), @r#"
     poddisruptionbudget/web lets no pod be evicted: 2 of 3 are healthy, and 2 must be
     └ pod/web-1 is not Ready
@@ -55,22 +55,22 @@ fn an_eviction_is_refused_while_too_few_pods_are_healthy() {
 }
 
 #[test]
-fn a_budget_that_needs_every_pod_never_lets_one_go() {
-    let sim = budgeted(json!({"maxUnavailable": 0}));
+fn zero_max_unavailable_blocks_all_evictions() {
+    let sim = with_budget(json!({"maxUnavailable": 0}));
     insta::assert_snapshot!(why(&sim, "pod/web-2"), @r"
     pod/web-2 is Running and Ready for less than a second
     pod/web-2 cannot be evicted now
     └ poddisruptionbudget/web lets no pod be evicted: 3 of 3 are healthy, and 3 must be
       → it requires all existing pods: add replicas, lower spec.minAvailable or raise spec.maxUnavailable: stead edit pdb web
     ");
-    let found = survey(&sim.world, &[], Some("pdb"), Some("default"), sim.now).expect("a kind");
-    assert_eq!(found.waiting, [], "it is as somebody wants it");
+    let result = survey(&sim.world, &[], Some("pdb"), Some("default"), sim.now).expect("a kind");
+    assert_eq!(result.waiting, [], "it is as somebody wants it");
 }
 
 #[test]
-fn two_budgets_over_one_pod_are_a_mistake() {
-    let mut sim = budgeted(json!({"minAvailable": 1}));
-    add(&mut sim, "web-too", json!({"minAvailable": 1}));
+fn reports_overlapping_pdbs() {
+    let mut sim = with_budget(json!({"minAvailable": 1}));
+    add_budget(&mut sim, "web-too", json!({"minAvailable": 1}));
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
     pod/web-0 is Running and Ready for less than a second
     pod/web-0 cannot be evicted: more than one budget covers it: web and web-too
@@ -79,9 +79,9 @@ fn two_budgets_over_one_pod_are_a_mistake() {
 }
 
 #[test]
-fn a_budget_over_nothing_or_over_pods_that_nobody_counts() {
-    let mut sim = after("orphan lone-x");
-    add(&mut sim, "none", json!({"minAvailable": 1, "selector": {"matchLabels": {"app": "wep"}}}));
+fn reports_pdb_without_pods_or_expected_count() {
+    let mut sim = sim_after("orphan lone-x");
+    add_budget(&mut sim, "none", json!({"minAvailable": 1, "selector": {"matchLabels": {"app": "wep"}}}));
     insta::assert_snapshot!(why(&sim, "pdb/none"), @r#"
     poddisruptionbudget/none selects no pod
     → compare spec.selector with the labels: stead get pods --show-labels
@@ -94,7 +94,7 @@ fn a_budget_over_nothing_or_over_pods_that_nobody_counts() {
         pod["metadata"]["ownerReferences"] = json!([{"apiVersion": "batch/v1", "kind": "Job", "name": "import",
             "uid": "job", "controller": true}]);
     });
-    add(&mut sim, "web", json!({"maxUnavailable": 1}));
+    add_budget(&mut sim, "web", json!({"maxUnavailable": 1}));
     insta::assert_snapshot!(why(&sim, "pdb/web"), @r#"
     poddisruptionbudget/web lets no pod be evicted: the expected number of pods is unknown
       found no controllers for pod "lone-x"

@@ -2,21 +2,21 @@
 
 use serde_json::{Value, json};
 
-use super::{after, go_on, why, with_service};
+use super::{run_steps, sim_after, why, with_service};
 use crate::script;
 use crate::sim::Sim;
 
 /// A set with a claim of 5Gi in the class `shared`, for which volumes are made by hand.
-fn by_hand(volumes: &[Value]) -> Sim {
+fn with_static_volumes(volumes: &[Value]) -> Sim {
     let mut sim = with_service();
-    sim.make(
+    sim.create_object(
         json!({"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": "shared"},
         "provisioner": "kubernetes.io/no-provisioner", "volumeBindingMode": "Immediate"}),
     );
     for volume in volumes {
-        sim.make(volume.clone());
+        sim.create_object(volume.clone());
     }
-    script::perform(&mut sim, "set replicas=1 claims");
+    script::run_line(&mut sim, "set replicas=1 claims");
     sim.edit("StatefulSet", "web", |set| {
         set["spec"]["volumeClaimTemplates"][0]["spec"] = json!({"accessModes": ["ReadWriteMany"],
             "storageClassName": "shared", "resources": {"requests": {"storage": "5Gi"}}});
@@ -25,7 +25,7 @@ fn by_hand(volumes: &[Value]) -> Sim {
     sim
 }
 
-/// A volume that a claim of `by_hand` could have, but for `change`.
+/// A volume that a claim of `with_static_volumes` could have, but for `change`.
 fn volume(name: &str, change: impl FnOnce(&mut Value)) -> Value {
     let mut volume = json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": name},
         "spec": {"capacity": {"storage": "5Gi"}, "accessModes": ["ReadWriteMany"], "storageClassName": "shared",
@@ -41,10 +41,10 @@ fn claim(name: &str, spec: Value) -> Value {
 }
 
 #[test]
-fn a_class_that_is_missing_is_what_the_set_waits_for() {
+fn reports_missing_storage_class() {
     let mut sim = with_service();
     sim.remove("StorageClass", "local", &[]);
-    go_on(&mut sim, "set replicas=2 claims");
+    run_steps(&mut sim, "set replicas=2 claims");
     insta::assert_snapshot!(why(&sim, "sts/web"), @r#"
     statefulset/web: web-1 waits until web-0 is Ready
     └ pod/web-0 has no node: PVC data-web-0 has no volume yet
@@ -58,10 +58,10 @@ fn a_class_that_is_missing_is_what_the_set_waits_for() {
 }
 
 #[test]
-fn a_claim_without_a_class_where_no_class_is_the_default_one() {
+fn reports_missing_default_storage_class() {
     let mut sim = with_service();
     sim.edit("StorageClass", "local", |class| class["metadata"]["annotations"] = json!({}));
-    sim.make(claim(
+    sim.create_object(claim(
         "data",
         json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}),
     ));
@@ -74,10 +74,10 @@ fn a_claim_without_a_class_where_no_class_is_the_default_one() {
 }
 
 #[test]
-fn a_provisioner_that_nobody_runs() {
+fn reports_absent_external_provisioner() {
     let mut sim = with_service();
     sim.edit("StorageClass", "local", |class| class["provisioner"] = "ebs.csi.aws.com".into());
-    go_on(&mut sim, "set replicas=1 claims");
+    run_steps(&mut sim, "set replicas=1 claims");
     insta::assert_snapshot!(why(&sim, "sts/web"), @r#"
     statefulset/web waits until web-0 is Ready
     └ pod/web-0 has no node: PVC data-web-0 gets its volume on node node-a before the pod goes there
@@ -87,8 +87,8 @@ fn a_provisioner_that_nobody_runs() {
 }
 
 #[test]
-fn volumes_that_exist_are_told_with_what_is_wrong_with_each() {
-    let sim = by_hand(&[
+fn lists_mismatch_of_each_pv() {
+    let sim = with_static_volumes(&[
         volume("small", |pv| pv["spec"]["capacity"]["storage"] = "1Gi".into()),
         volume("single", |pv| pv["spec"]["accessModes"] = json!(["ReadWriteOnce"])),
         volume("raw", |pv| pv["spec"]["volumeMode"] = "Block".into()),
@@ -111,7 +111,7 @@ fn volumes_that_exist_are_told_with_what_is_wrong_with_each() {
 
 #[test]
 fn a_claim_that_is_too_large_for_all_volumes() {
-    let sim = by_hand(&[volume("pv-1", |pv| pv["spec"]["capacity"]["storage"] = "4Gi".into())]);
+    let sim = with_static_volumes(&[volume("pv-1", |pv| pv["spec"]["capacity"]["storage"] = "4Gi".into())]);
     insta::assert_snapshot!(why(&sim, "pvc/data-web-0"), @r#"
     pvc/data-web-0 has no volume: no volume of class "shared" fits, and the class makes none
     └ volume pv-1 holds 4Gi, and the PVC wants 5Gi
@@ -122,8 +122,9 @@ fn a_claim_that_is_too_large_for_all_volumes() {
 }
 
 #[test]
-fn a_volume_by_hand_that_is_too_small_is_named_where_its_class_has_no_object() {
-    let mut sim = by_hand(&[volume("disk", |pv| pv["spec"]["capacity"]["storage"] = "4Gi".into())]);
+fn reports_undersized_static_pv_without_storage_class() {
+    let mut sim =
+        with_static_volumes(&[volume("disk", |pv| pv["spec"]["capacity"]["storage"] = "4Gi".into())]);
     sim.remove("StorageClass", "shared", &[]);
     sim.settle();
     insta::assert_snapshot!(why(&sim, "pvc/data-web-0"), @r#"
@@ -139,14 +140,14 @@ fn a_volume_by_hand_that_is_too_small_is_named_where_its_class_has_no_object() {
 }
 
 #[test]
-fn a_volume_that_keeps_the_data_of_another_claim_can_be_given_away_by_hand() {
-    let mut sim = by_hand(&[]);
+fn suggests_rebinding_released_pv() {
+    let mut sim = with_static_volumes(&[]);
     insta::assert_snapshot!(why(&sim, "pvc/data-web-0"), @r#"
     pvc/data-web-0 has no volume: no volume of class "shared" fits, and the class makes none
     └ there is no volume of class shared
     → create a PersistentVolume that fits, or name a storageClassName that makes volumes (local)
     "#);
-    sim.make(volume("old", |pv| {
+    sim.create_object(volume("old", |pv| {
         pv["spec"]["claimRef"] =
             json!({"namespace": "default", "name": "data-web-9", "uid": "uid-of-one-that-is-gone"});
     }));
@@ -163,16 +164,16 @@ fn a_volume_that_keeps_the_data_of_another_claim_can_be_given_away_by_hand() {
 }
 
 #[test]
-fn a_volume_that_the_claim_selects_by_labels_that_none_has() {
-    let mut sim = by_hand(&[volume("pv-1", |_| ())]);
-    let mut wanted = claim(
+fn reports_selector_that_matches_no_pv() {
+    let mut sim = with_static_volumes(&[volume("pv-1", |_| ())]);
+    let mut pvc = claim(
         "picky",
         json!({"accessModes": ["ReadWriteMany"], "storageClassName": "shared",
         "selector": {"matchLabels": {"disk": "fast"}}, "resources": {"requests": {"storage": "1Gi"}}}),
     );
-    wanted["metadata"]["name"] = "picky".into();
-    sim.make(volume("pv-2", |_| ()));
-    sim.make(wanted);
+    pvc["metadata"]["name"] = "picky".into();
+    sim.create_object(volume("pv-2", |_| ()));
+    sim.create_object(pvc);
     sim.settle();
     insta::assert_snapshot!(why(&sim, "pvc/picky"), @r#"
     pvc/picky has no volume: no volume of class "shared" fits, and the class makes none
@@ -183,10 +184,10 @@ fn a_volume_that_the_claim_selects_by_labels_that_none_has() {
 }
 
 #[test]
-fn a_volume_that_is_named_and_taken_or_not_there() {
-    let mut sim = by_hand(&[volume("pv-1", |_| ())]);
+fn reports_named_pv_that_is_bound_or_missing() {
+    let mut sim = with_static_volumes(&[volume("pv-1", |_| ())]);
     for (name, volume) in [("second", "pv-1"), ("third", "pv-7")] {
-        sim.make(claim(
+        sim.create_object(claim(
             name,
             json!({"accessModes": ["ReadWriteMany"], "storageClassName": "shared",
             "volumeName": volume, "resources": {"requests": {"storage": "1Gi"}}}),
@@ -205,9 +206,9 @@ fn a_volume_that_is_named_and_taken_or_not_there() {
 }
 
 #[test]
-fn a_claim_that_waits_for_its_first_pod() {
-    let mut sim = after("set replicas=1 claims\n ready web-0");
-    sim.make(claim(
+fn reports_wait_for_first_consumer() {
+    let mut sim = sim_after("set replicas=1 claims\n ready web-0");
+    sim.create_object(claim(
         "unused",
         json!({"storageClassName": "local", "resources": {"requests": {"storage": "1Gi"}}}),
     ));
@@ -216,9 +217,11 @@ fn a_claim_that_waits_for_its_first_pod() {
     pvc/unused has no volume yet: class local creates one when a pod that mounts it has a node (WaitForFirstConsumer)
     └ no pod mounts it yet: it gets its volume when one does
     "#);
-    sim.make(json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "big", "namespace": "default"},
+    sim.create_object(
+        json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "big", "namespace": "default"},
         "spec": {"containers": [{"name": "main", "resources": {"requests": {"cpu": "64"}}}],
-            "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": "unused"}}]}}));
+            "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": "unused"}}]}}),
+    );
     sim.settle();
     insta::assert_snapshot!(why(&sim, "pvc/unused"), @r#"
     pvc/unused has no volume yet: class local creates one when a pod that mounts it has a node (WaitForFirstConsumer)
@@ -229,10 +232,10 @@ fn a_claim_that_waits_for_its_first_pod() {
 }
 
 #[test]
-fn a_volume_that_cannot_be_made_as_it_is_wanted() {
+fn reports_unsupported_volume_mode() {
     let mut sim = with_service();
     sim.edit("StorageClass", "local", |class| class["volumeBindingMode"] = "Immediate".into());
-    sim.make(claim(
+    sim.create_object(claim(
         "raw",
         json!({"storageClassName": "local", "volumeMode": "Block",
         "resources": {"requests": {"storage": "1Gi"}}}),
@@ -245,8 +248,8 @@ fn a_volume_that_cannot_be_made_as_it_is_wanted() {
 }
 
 #[test]
-fn a_claim_that_is_in_use_goes_when_its_pod_does() {
-    let mut sim = after("set replicas=1 claims\n ready web-0\n");
+fn pvc_deletion_waits_for_pod() {
+    let mut sim = sim_after("set replicas=1 claims\n ready web-0\n");
     sim.remove("PersistentVolumeClaim", "data-web-0", &[]);
     sim.settle();
     insta::assert_snapshot!(why(&sim, "pvc/data-web-0"), @r"
@@ -264,8 +267,8 @@ fn a_claim_that_is_in_use_goes_when_its_pod_does() {
 }
 
 #[test]
-fn a_claim_that_lost_its_volume_says_what_that_means() {
-    let mut sim = after("set replicas=1 claims\n ready web-0\n");
+fn explains_lost_pvc() {
+    let mut sim = sim_after("set replicas=1 claims\n ready web-0\n");
     let volume = sim.names("PersistentVolume")[0].clone();
     sim.edit("PersistentVolume", &volume, |pv| pv["metadata"]["finalizers"] = json!([]));
     sim.remove("PersistentVolume", &volume, &[]);
@@ -277,8 +280,8 @@ fn a_claim_that_lost_its_volume_says_what_that_means() {
 }
 
 #[test]
-fn a_claim_that_is_not_there() {
-    let sim = after("set replicas=2 claims\n ready web-0");
+fn reports_missing_pvc() {
+    let sim = sim_after("set replicas=2 claims\n ready web-0");
     insta::assert_snapshot!(why(&sim, "pvc/none"), @r#"
     pvc/none does not exist
     → create it, or check the name that the pod mounts
@@ -292,13 +295,13 @@ fn a_claim_that_is_not_there() {
 }
 
 #[test]
-fn a_volume_in_use_goes_after_its_claim() {
-    let mut sim = after("set replicas=1 claims\n ready web-0");
+fn pv_deletion_waits_for_pvc() {
+    let mut sim = sim_after("set replicas=1 claims\n ready web-0");
     let volume = sim.names("PersistentVolume")[0].clone();
     sim.remove("PersistentVolume", &volume, &[]);
     sim.settle();
-    let said = why(&sim, &format!("pv/{volume}")).replace(&volume, "VOLUME");
-    insta::assert_snapshot!(said, @r#"
+    let output = why(&sim, &format!("pv/{volume}")).replace(&volume, "VOLUME");
+    insta::assert_snapshot!(output, @r#"
     persistentvolume/VOLUME is being deleted and goes once PVC default/data-web-0 is gone
     └ pvc/data-web-0 is bound to volume VOLUME
     "#);

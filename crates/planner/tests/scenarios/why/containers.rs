@@ -2,18 +2,18 @@
 
 use serde_json::{Value, json};
 
-use super::{after, container, go_on, moment, warning, why, why_with};
+use super::{run_steps, set_container_status, sim_after, timestamp_at, warning, why, why_with};
 
 #[test]
 fn a_set_waits_for_a_pod_in_a_crash_loop() {
-    let mut sim = after("set replicas=3\n ready web-0");
-    container(
+    let mut sim = sim_after("set replicas=3\n ready web-0");
+    set_container_status(
         &mut sim,
         "web-1",
         &json!({
             "restartCount": 3, "state": {"waiting": {"reason": "CrashLoopBackOff",
                 "message": "back-off 1m20s restarting failed container=web pod=web-1_default(1)"}},
-            "lastState": {"terminated": {"exitCode": 1, "reason": "Error", "finishedAt": moment(0),
+            "lastState": {"terminated": {"exitCode": 1, "reason": "Error", "finishedAt": timestamp_at(0),
                 "message": "Error: Database is uninitialized\nand superuser password is not specified.\n"}},
         }),
     );
@@ -30,9 +30,9 @@ fn a_set_waits_for_a_pod_in_a_crash_loop() {
 }
 
 #[test]
-fn a_container_that_takes_too_much_memory_says_how_much_it_may_have() {
-    let mut sim = after("set replicas=1");
-    container(
+fn oom_kill_reports_memory_limit() {
+    let mut sim = sim_after("set replicas=1");
+    set_container_status(
         &mut sim,
         "web-0",
         &json!({"restartCount": 2, "state": {"waiting": {"reason": "CrashLoopBackOff"}},
@@ -48,11 +48,12 @@ fn a_container_that_takes_too_much_memory_says_how_much_it_may_have() {
 }
 
 #[test]
-fn a_program_that_is_not_in_the_image_is_told_apart_from_one_that_fails() {
-    let mut sim = after("set replicas=1");
-    let said = r#"exec: "psotgres": executable file not found in $PATH"#;
-    let ended = json!({"terminated": {"exitCode": 128, "reason": "StartError", "message": said}});
-    container(&mut sim, "web-0", &json!({"state": ended}));
+fn missing_executable_is_distinguished_from_crash() {
+    let mut sim = sim_after("set replicas=1");
+    let error_message = r#"exec: "psotgres": executable file not found in $PATH"#;
+    let terminated =
+        json!({"terminated": {"exitCode": 128, "reason": "StartError", "message": error_message}});
+    set_container_status(&mut sim, "web-0", &json!({"state": terminated}));
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
     pod/web-0 is not Ready
     └ container web ended with exit code 128 (StartError)
@@ -62,13 +63,13 @@ fn a_program_that_is_not_in_the_image_is_told_apart_from_one_that_fails() {
 }
 
 #[test]
-fn what_ended_a_container_leads_to_what_to_do() {
-    let advice = |reason: &str, exit_code: i32, said: &str| {
-        let mut sim = after("set replicas=1");
-        let ended = json!({"exitCode": exit_code, "reason": reason, "message": said});
-        container(&mut sim, "web-0", &json!({"state": {"terminated": ended}}));
-        let told = why(&sim, "pod/web-0");
-        told.lines().find_map(|line| line.trim().strip_prefix("→ ")).unwrap_or_default().to_owned()
+fn suggested_fix_depends_on_exit_cause() {
+    let advice = |reason: &str, exit_code: i32, error_message: &str| {
+        let mut sim = sim_after("set replicas=1");
+        let terminated = json!({"exitCode": exit_code, "reason": reason, "message": error_message});
+        set_container_status(&mut sim, "web-0", &json!({"state": {"terminated": terminated}}));
+        let output = why(&sim, "pod/web-0");
+        output.lines().find_map(|line| line.trim().strip_prefix("→ ")).unwrap_or_default().to_owned()
     };
     assert_eq!(
         advice("StartError", 128, "exec: \"/run.sh\": permission denied"),
@@ -91,14 +92,14 @@ fn what_ended_a_container_leads_to_what_to_do() {
 }
 
 #[test]
-fn what_a_node_says_with_its_cause_needs_no_more_words() {
-    let mut sim = after("set replicas=1");
-    let said = "exec: \"/run.sh\": no such file or directory: its first line names the interpreter /opt/ruby, which the \
+fn node_error_with_cause_gets_no_extra_explanation() {
+    let mut sim = sim_after("set replicas=1");
+    let error_message = "exec: \"/run.sh\": no such file or directory: its first line names the interpreter /opt/ruby, which the \
                 image does not have";
-    let ended = json!({"terminated": {"exitCode": 128, "reason": "StartError", "message": said}});
-    let status =
-        json!({"restartCount": 2, "state": {"waiting": {"reason": "CrashLoopBackOff"}}, "lastState": ended});
-    container(&mut sim, "web-0", &status);
+    let terminated =
+        json!({"terminated": {"exitCode": 128, "reason": "StartError", "message": error_message}});
+    let status = json!({"restartCount": 2, "state": {"waiting": {"reason": "CrashLoopBackOff"}}, "lastState": terminated});
+    set_container_status(&mut sim, "web-0", &status);
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
     pod/web-0 is not Ready
     └ container web is in CrashLoopBackOff (2 restarts)
@@ -108,11 +109,11 @@ fn what_a_node_says_with_its_cause_needs_no_more_words() {
 }
 
 #[test]
-fn a_container_that_may_not_run_as_root_says_how_it_may() {
-    let mut sim = after("set replicas=1");
+fn run_as_non_root_error_suggests_a_fix() {
+    let mut sim = sim_after("set replicas=1");
     let waiting = json!({"reason": "CreateContainerConfigError",
         "message": "container has runAsNonRoot and image will run as root (pod: \"web-0_default(1)\", container: web)"});
-    container(&mut sim, "web-0", &json!({"state": {"waiting": waiting}}));
+    set_container_status(&mut sim, "web-0", &json!({"state": {"waiting": waiting}}));
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
     pod/web-0 is not Ready
     └ container web cannot be created (CreateContainerConfigError)
@@ -122,14 +123,14 @@ fn a_container_that_may_not_run_as_root_says_how_it_may() {
 }
 
 #[test]
-fn a_container_that_runs_again_after_a_crash_says_how_it_ended_before() {
-    let mut sim = after("set replicas=1");
-    container(
+fn restarted_container_reports_last_termination() {
+    let mut sim = sim_after("set replicas=1");
+    set_container_status(
         &mut sim,
         "web-0",
-        &json!({"restartCount": 2, "state": {"running": {"startedAt": moment(20)}},
-            "lastState": {"terminated": {"exitCode": 139, "reason": "Error", "startedAt": moment(5),
-                "finishedAt": moment(10), "message": "segmentation fault in plugin.so"}}}),
+        &json!({"restartCount": 2, "state": {"running": {"startedAt": timestamp_at(20)}},
+            "lastState": {"terminated": {"exitCode": 139, "reason": "Error", "startedAt": timestamp_at(5),
+                "finishedAt": timestamp_at(10), "message": "segmentation fault in plugin.so"}}}),
     );
     sim.tick(25);
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
@@ -142,18 +143,18 @@ fn a_container_that_runs_again_after_a_crash_says_how_it_ended_before() {
 }
 
 #[test]
-fn a_container_that_its_liveness_probe_stops_says_so_and_what_the_probe_found() {
-    let mut sim = after("set replicas=1");
+fn liveness_kill_reports_probe_failure() {
+    let mut sim = sim_after("set replicas=1");
     sim.edit("Pod", "web-0", |pod| {
         pod["spec"]["containers"][0]["livenessProbe"] =
             json!({"httpGet": {"path": "/healthz", "port": 8080}});
     });
-    let ended = json!({"terminated": {"exitCode": 143, "reason": "Error", "startedAt": moment(0),
-        "finishedAt": moment(30)}});
-    container(
+    let terminated = json!({"terminated": {"exitCode": 143, "reason": "Error", "startedAt": timestamp_at(0),
+        "finishedAt": timestamp_at(30)}});
+    set_container_status(
         &mut sim,
         "web-0",
-        &json!({"restartCount": 1, "state": {"waiting": {"reason": "CrashLoopBackOff"}}, "lastState": ended}),
+        &json!({"restartCount": 1, "state": {"waiting": {"reason": "CrashLoopBackOff"}}, "lastState": terminated}),
     );
     sim.tick(40);
     let event = |container: &str, second: i64, reason: &str, message: &str| {
@@ -176,13 +177,13 @@ fn a_container_that_its_liveness_probe_stops_says_so_and_what_the_probe_found() 
 
 #[test]
 fn a_crash_is_not_blamed_on_a_probe_that_stopped_an_earlier_run() {
-    let mut sim = after("set replicas=1");
-    let ended = json!({"terminated": {"exitCode": 1, "reason": "Error", "startedAt": moment(60),
-        "finishedAt": moment(61), "message": "cannot open the database"}});
-    container(
+    let mut sim = sim_after("set replicas=1");
+    let terminated = json!({"terminated": {"exitCode": 1, "reason": "Error", "startedAt": timestamp_at(60),
+        "finishedAt": timestamp_at(61), "message": "cannot open the database"}});
+    set_container_status(
         &mut sim,
         "web-0",
-        &json!({"restartCount": 2, "state": {"waiting": {"reason": "CrashLoopBackOff"}}, "lastState": ended}),
+        &json!({"restartCount": 2, "state": {"waiting": {"reason": "CrashLoopBackOff"}}, "lastState": terminated}),
     );
     sim.tick(65);
     let events = json!([super::warning(
@@ -201,14 +202,14 @@ fn a_crash_is_not_blamed_on_a_probe_that_stopped_an_earlier_run() {
 }
 
 #[test]
-fn init_containers_hold_the_pod_until_they_are_done() {
-    let mut sim = after("set replicas=1");
+fn reports_unfinished_init_container() {
+    let mut sim = sim_after("set replicas=1");
     sim.edit("Pod", "web-0", |pod| {
         pod["spec"]["initContainers"] = json!([{"name": "fetch"}, {"name": "migrate"}]);
     });
     let status = |name: &str, state: Value| json!({"name": name, "image": "web:1", "imageID": "", "ready": false, "restartCount": 0, "state": state});
     let done = json!({"terminated": {"exitCode": 0, "reason": "Completed"}});
-    let running = json!({"running": {"startedAt": moment(0)}});
+    let running = json!({"running": {"startedAt": timestamp_at(0)}});
     let waiting = json!({"waiting": {"reason": "PodInitializing"}});
     sim.pod_status(
         "web-0",
@@ -224,11 +225,11 @@ fn init_containers_hold_the_pod_until_they_are_done() {
 }
 
 #[test]
-fn an_update_that_cannot_go_on_comes_with_the_way_back() {
-    let mut sim = after("set replicas=2\n ready web-0\n ready web-1\n image web:2\n finish web-1");
+fn stuck_rollout_suggests_undo() {
+    let mut sim = sim_after("set replicas=2\n ready web-0\n ready web-1\n image web:2\n finish web-1");
     let waiting = json!({"reason": "ImagePullBackOff", "message": "Back-off pulling image \"web:2\": Failed to pull \
         image \"web:2\": cannot pull docker.io/library/web:2: docker.io has no such image; check the name and the tag"});
-    container(&mut sim, "web-1", &json!({"image": "web:2", "state": {"waiting": waiting}}));
+    set_container_status(&mut sim, "web-1", &json!({"image": "web:2", "state": {"waiting": waiting}}));
     insta::assert_snapshot!(why(&sim, "sts/web"), @r"
     statefulset/web waits until web-1 is Ready
     └ pod/web-1 is not Ready
@@ -243,13 +244,13 @@ fn an_update_that_cannot_go_on_comes_with_the_way_back() {
     // The template before does not help if it asks for the same image.
     let set = sim.get("StatefulSet", "default", "web").expect("the set");
     let revision = set["status"]["currentRevision"].as_str().expect("a name").to_owned();
-    for (image, has_way_back) in [("web:2", false), ("web:1", true)] {
+    for (image, suggests_undo) in [("web:2", false), ("web:1", true)] {
         sim.edit("ControllerRevision", &revision, |revision| {
             revision["data"]["spec"]["template"]["spec"]["containers"][0]["image"] = image.into();
         });
-        assert_eq!(why(&sim, "sts/web").contains("rollout undo"), has_way_back, "{image}");
+        assert_eq!(why(&sim, "sts/web").contains("rollout undo"), suggests_undo, "{image}");
     }
-    go_on(&mut sim, "image web:1");
+    run_steps(&mut sim, "image web:1");
     insta::assert_snapshot!(why(&sim, "sts/web"), @r#"
     statefulset/web waits until web-1 is gone, which is terminating
     └ pod/web-1 is terminating and was to stop at once, less than a second ago
@@ -257,8 +258,9 @@ fn an_update_that_cannot_go_on_comes_with_the_way_back() {
 }
 
 #[test]
-fn a_pod_of_a_template_that_was_replaced_may_be_made_anew() {
-    let sim = after("set replicas=2\n ready web-0\n ready web-1\n image web:2\n finish web-1\n image web:3");
+fn suggests_recreating_pod_of_superseded_revision() {
+    let sim =
+        sim_after("set replicas=2\n ready web-0\n ready web-1\n image web:2\n finish web-1\n image web:3");
     insta::assert_snapshot!(why(&sim, "sts/web"), @r"
     statefulset/web waits until web-1 is Ready
     └ pod/web-1 is being started by node node-a
@@ -268,19 +270,19 @@ fn a_pod_of_a_template_that_was_replaced_may_be_made_anew() {
 }
 
 #[test]
-fn a_container_that_its_post_start_hook_stops_is_not_said_to_have_failed_a_probe() {
-    let mut sim = after("set replicas=1");
-    let ended = json!({"terminated": {"exitCode": 143, "reason": "Error", "startedAt": moment(0),
-        "finishedAt": moment(3)}});
-    container(
+fn post_start_failure_is_not_reported_as_probe_failure() {
+    let mut sim = sim_after("set replicas=1");
+    let terminated = json!({"terminated": {"exitCode": 143, "reason": "Error", "startedAt": timestamp_at(0),
+        "finishedAt": timestamp_at(3)}});
+    set_container_status(
         &mut sim,
         "web-0",
-        &json!({"restartCount": 1, "state": {"waiting": {"reason": "CrashLoopBackOff"}}, "lastState": ended}),
+        &json!({"restartCount": 1, "state": {"waiting": {"reason": "CrashLoopBackOff"}}, "lastState": terminated}),
     );
     sim.tick(5);
-    let said = "PostStartHook failed: container web: command exited with 3";
+    let error_message = "PostStartHook failed: container web: command exited with 3";
     let events = json!([
-        super::warning("Pod/web-0", 2, "FailedPostStartHook", said),
+        super::warning("Pod/web-0", 2, "FailedPostStartHook", error_message),
         super::warning(
             "Pod/web-0",
             2,
@@ -299,8 +301,8 @@ fn a_container_that_its_post_start_hook_stops_is_not_said_to_have_failed_a_probe
 }
 
 #[test]
-fn containers_that_wait_for_an_init_container_have_no_trouble_of_their_own() {
-    let mut sim = after("set replicas=1");
+fn containers_blocked_by_init_container_are_not_reported() {
+    let mut sim = sim_after("set replicas=1");
     sim.edit("Pod", "web-0", |pod| {
         pod["spec"]["initContainers"] = json!([{"name": "fetch"}, {"name": "migrate"}]);
     });
@@ -321,12 +323,12 @@ fn containers_that_wait_for_an_init_container_have_no_trouble_of_their_own() {
 }
 
 #[test]
-fn a_pod_that_runs_without_its_port_of_the_host_says_so() {
-    let mut sim = after("set replicas=1\n ready web-0");
+fn running_pod_reports_host_port_conflict() {
+    let mut sim = sim_after("set replicas=1\n ready web-0");
     sim.tick(60);
-    let taken =
+    let conflict_event =
         super::warning("Pod/web-0", 0, "PortTaken", "port 8080/TCP is taken by a process of this machine");
-    insta::assert_snapshot!(why_with(&sim, "pod/web-0", json!([taken])), @r"
+    insta::assert_snapshot!(why_with(&sim, "pod/web-0", json!([conflict_event])), @r"
     pod/web-0 is Running and Ready, but 60s ago one of its hostPorts was taken
       port 8080/TCP is taken by a process of this machine
     → choose another hostPort
@@ -335,10 +337,10 @@ fn a_pod_that_runs_without_its_port_of_the_host_says_so() {
 }
 
 #[test]
-fn what_keeps_a_container_that_has_ended_from_starting_again_is_told() {
-    let mut sim = after("set replicas=1");
-    let end = json!({"exitCode": 255, "reason": "Unknown", "finishedAt": moment(10)});
-    container(&mut sim, "web-0", &json!({"state": {"terminated": end}}));
+fn reports_error_that_blocks_restart() {
+    let mut sim = sim_after("set replicas=1");
+    let terminated = json!({"exitCode": 255, "reason": "Unknown", "finishedAt": timestamp_at(10)});
+    set_container_status(&mut sim, "web-0", &json!({"state": {"terminated": terminated}}));
     sim.tick(20);
     let failed = |second| json!([warning("Pod/web-0", second, "FailedMount", "the device is not there")]);
     insta::assert_snapshot!(why_with(&sim, "pod/web-0", failed(12)), @r#"

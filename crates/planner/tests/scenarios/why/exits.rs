@@ -3,7 +3,7 @@
 use planner::explain::{VOLUME_FULL, survey, volume_full_message};
 use serde_json::{Value, json};
 
-use super::{after, container, moment, set_with, warning, why, why_with};
+use super::{set_container_status, set_with, sim_after, timestamp_at, warning, why, why_with};
 
 /// Explains a container that ran from second 10 and failed with this output.
 fn explain(output: &str, events: Value) -> String {
@@ -14,8 +14,8 @@ fn explain(output: &str, events: Value) -> String {
         spec["containers"][0]["volumeMounts"] =
             json!(mounts.map(|(name, path)| json!({"name": name, "mountPath": path})));
     });
-    let end = json!({"exitCode": 1, "message": output, "startedAt": moment(10)});
-    container(&mut sim, "web-0", &json!({"state": {"terminated": end}}));
+    let end = json!({"exitCode": 1, "message": output, "startedAt": timestamp_at(10)});
+    set_container_status(&mut sim, "web-0", &json!({"state": {"terminated": end}}));
     why_with(&sim, "pod/web-0", events)
 }
 
@@ -28,8 +28,8 @@ fn the_path_in_an_enospc_error_selects_the_innermost_mount() {
         ("/dev/shm/1: No space left on device", "neither the node nor the output"),
         ("No space left on device", "neither the node nor the output"),
     ] {
-        let why = explain(output, json!([]));
-        assert!(why.contains(expected) && why.matches("is full").count() == 1, "{why}");
+        let cause = explain(output, json!([]));
+        assert!(cause.contains(expected) && cause.matches("is full").count() == 1, "{cause}");
     }
 }
 
@@ -37,15 +37,15 @@ fn the_path_in_an_enospc_error_selects_the_innermost_mount() {
 fn only_a_measurement_of_the_last_run_overrides_the_path() {
     for (second, expected) in [(11, "volume wal,"), (9, "volume data,")] {
         let event = warning("Pod/web-0", second, VOLUME_FULL, &volume_full_message("wal", false));
-        let why = explain("/db/pg_wal/1: No space left on device", json!([event]));
-        assert!(why.contains(expected) && why.contains("emptyDir.sizeLimit"), "{why}");
+        let cause = explain("/db/pg_wal/1: No space left on device", json!([event]));
+        assert!(cause.contains(expected) && cause.contains("emptyDir.sizeLimit"), "{cause}");
     }
 }
 
 #[test]
 fn a_version_mismatch_without_an_earlier_revision_asks_for_the_image() {
-    let why = explain("1:M # Can't handle RDB format version 12", json!([]));
-    assert!(why.contains("another version of Redis: stead set image sts/web web=IMAGE\n"), "{why}");
+    let cause = explain("1:M # Can't handle RDB format version 12", json!([]));
+    assert!(cause.contains("another version of Redis: stead set image sts/web web=IMAGE\n"), "{cause}");
 }
 
 #[test]
@@ -58,20 +58,20 @@ fn version_mismatches_are_recognised_in_the_messages_of_each_engine() {
         ("UPGRADE PROBLEM: Found an invalid featureCompatibilityVersion document", "MongoDB"),
         ("This version of MongoDB is too recent to start up on the existing data files.", "MongoDB"),
     ] {
-        let why = explain(output, json!([]));
-        assert!(why.contains(&format!("written by another version of {product}")), "{why}");
+        let cause = explain(output, json!([]));
+        assert!(cause.contains(&format!("written by another version of {product}")), "{cause}");
     }
-    let why = explain("Failed to start up WiredTiger under any compatibility version.", json!([]));
-    assert!(!why.contains("version mismatch"), "{why}");
+    let cause = explain("Failed to start up WiredTiger under any compatibility version.", json!([]));
+    assert!(!cause.contains("version mismatch"), "{cause}");
 }
 
 #[test]
 fn a_crash_is_reported_for_an_hour_by_the_pod_its_owner_and_its_service() {
-    let mut sim = after("set replicas=2\n ready web-0\n ready web-1");
+    let mut sim = sim_after("set replicas=2\n ready web-0\n ready web-1");
     for (pod, exit_code) in [("web-0", 139), ("web-1", 0)] {
         let status = json!({"name": "web", "image": "web:1", "imageID": "", "ready": true, "restartCount": 1,
-            "state": {"running": {}}, "lastState": {"terminated": {"exitCode": exit_code, "finishedAt": moment(0)}}});
-        let ready = json!({"type": "Ready", "status": "True", "lastTransitionTime": moment(0)});
+            "state": {"running": {}}, "lastState": {"terminated": {"exitCode": exit_code, "finishedAt": timestamp_at(0)}}});
+        let ready = json!({"type": "Ready", "status": "True", "lastTransitionTime": timestamp_at(0)});
         sim.pod_status(
             pod,
             &json!({"phase": "Running", "containerStatuses": [status], "conditions": [ready]}),

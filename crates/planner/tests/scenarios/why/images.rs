@@ -2,28 +2,32 @@
 
 use serde_json::{Value, json};
 
-use super::{after, container, set_with, why};
+use super::{set_container_status, set_with, sim_after, why};
 use crate::sim::Sim;
 
 /// The only pod waits for its image, and its node says this.
-fn waits(sim: &mut Sim, reason: &str, message: &str) -> String {
-    container(sim, "web-0", &json!({"state": {"waiting": {"reason": reason, "message": message}}}));
+fn explain_waiting(sim: &mut Sim, reason: &str, message: &str) -> String {
+    set_container_status(
+        sim,
+        "web-0",
+        &json!({"state": {"waiting": {"reason": reason, "message": message}}}),
+    );
     why(sim, "pod/web-0")
 }
 
-/// A pull that failed with `fault`, told as our node tells it the second time.
-fn failed(fault: &str) -> String {
+/// A pull that failed with `error`, told as our node tells it the second time.
+fn pull_backoff_message(error: &str) -> String {
     format!(
         "Back-off pulling image \"web:1\": Failed to pull image \"web:1\": cannot pull docker.io/library/web:1: \
-         docker.io {fault}"
+         docker.io {error}"
     )
 }
 
 #[test]
-fn a_name_that_no_registry_knows() {
-    let mut sim = after("set replicas=1");
-    let fault = failed("has no such image; check the name and the tag");
-    insta::assert_snapshot!(waits(&mut sim, "ImagePullBackOff", &fault), @r"
+fn reports_image_not_found() {
+    let mut sim = sim_after("set replicas=1");
+    let error = pull_backoff_message("has no such image; check the name and the tag");
+    insta::assert_snapshot!(explain_waiting(&mut sim, "ImagePullBackOff", &error), @r"
     pod/web-0 is not Ready
     └ container web has no image (ImagePullBackOff)
         cannot pull docker.io/library/web:1: docker.io has no such image
@@ -34,11 +38,11 @@ fn a_name_that_no_registry_knows() {
 }
 
 #[test]
-fn a_name_that_is_none() {
+fn reports_invalid_image_name() {
     let mut sim = set_with("set replicas=1", |spec| spec["containers"][0]["image"] = "Web:1:2".into());
-    let fault =
+    let error =
         "Failed to pull image \"Web:1:2\": image name \"Web:1:2\" is not valid: capitals are not allowed";
-    insta::assert_snapshot!(waits(&mut sim, "InvalidImageName", fault), @r#"
+    insta::assert_snapshot!(explain_waiting(&mut sim, "InvalidImageName", error), @r#"
     pod/web-0 is not Ready
     └ container web has no image (InvalidImageName)
         image name "Web:1:2" is not valid: capitals are not allowed
@@ -48,27 +52,28 @@ fn a_name_that_is_none() {
 }
 
 #[test]
-fn a_registry_that_asks_for_credentials() {
-    let fault =
-        failed("asks for credentials, or has no such image; check the name, or give imagePullSecrets");
-    let mut sim = after("set replicas=1");
-    insta::assert_snapshot!(waits(&mut sim, "ImagePullBackOff", &fault), @r#"
+fn reports_missing_registry_credentials() {
+    let error = pull_backoff_message(
+        "asks for credentials, or has no such image; check the name, or give imagePullSecrets",
+    );
+    let mut sim = sim_after("set replicas=1");
+    insta::assert_snapshot!(explain_waiting(&mut sim, "ImagePullBackOff", &error), @r#"
     pod/web-0 is not Ready
     └ container web has no image (ImagePullBackOff)
         cannot pull docker.io/library/web:1: docker.io asks for credentials, or has no such image
       → check the name web:1, or give credentials: a Secret of type kubernetes.io/dockerconfigjson, named in the pod's spec.imagePullSecrets
     "#);
     let secrets = json!([{"name": "registry"}]);
-    let with = |spec: &mut Value| spec["imagePullSecrets"] = secrets.clone();
-    let mut sim = set_with("set replicas=1", with);
-    insta::assert_snapshot!(waits(&mut sim, "ImagePullBackOff", &fault), @r#"
+    let add_pull_secrets = |spec: &mut Value| spec["imagePullSecrets"] = secrets.clone();
+    let mut sim = set_with("set replicas=1", add_pull_secrets);
+    insta::assert_snapshot!(explain_waiting(&mut sim, "ImagePullBackOff", &error), @r#"
     pod/web-0 is not Ready
     └ container web has no image (ImagePullBackOff)
         cannot pull docker.io/library/web:1: docker.io asks for credentials, or has no such image
       └ secret/registry, which spec.imagePullSecrets names, does not exist
         → create it from what docker login has stored: stead create secret generic registry --type=kubernetes.io/dockerconfigjson --from-file=.dockerconfigjson="$HOME/.docker/config.json"
     "#);
-    sim.make(json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "registry", "namespace": "default"}}));
+    sim.create_object(json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "registry", "namespace": "default"}}));
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
     pod/web-0 is not Ready
     └ container web has no image (ImagePullBackOff)
@@ -78,13 +83,13 @@ fn a_registry_that_asks_for_credentials() {
 }
 
 #[test]
-fn a_registry_that_wants_fewer_requests() {
-    let mut sim = after("set replicas=1");
-    let fault = failed(
+fn reports_registry_rate_limit() {
+    let mut sim = sim_after("set replicas=1");
+    let error = pull_backoff_message(
         "is busy: its token server auth.docker.io answers HTTP status 429 Too Many Requests, and asks for a pause of \
          3600 s; check back later, or give credentials: many registries allow more pulls with them",
     );
-    insta::assert_snapshot!(waits(&mut sim, "ImagePullBackOff", &fault), @r#"
+    insta::assert_snapshot!(explain_waiting(&mut sim, "ImagePullBackOff", &error), @r#"
     pod/web-0 is not Ready
     └ container web has no image (ImagePullBackOff)
         cannot pull docker.io/library/web:1: docker.io is busy: its token server auth.docker.io answers HTTP status 429 Too Many Requests, and asks for a pause of 3600 s
@@ -94,12 +99,12 @@ fn a_registry_that_wants_fewer_requests() {
 
 #[test]
 fn a_registry_that_cannot_be_reached() {
-    let mut sim = after("set replicas=1");
-    let fault = failed(
+    let mut sim = sim_after("set replicas=1");
+    let error = pull_backoff_message(
         "cannot be reached: dns error; check the network, name a mirror with --registry-mirror, or bring the image \
          in with \"stead image import\"",
     );
-    insta::assert_snapshot!(waits(&mut sim, "ErrImagePull", &fault), @r"
+    insta::assert_snapshot!(explain_waiting(&mut sim, "ErrImagePull", &error), @r"
     pod/web-0 is not Ready
     └ container web has no image (ErrImagePull)
         cannot pull docker.io/library/web:1: docker.io cannot be reached: dns error
@@ -109,11 +114,11 @@ fn a_registry_that_cannot_be_reached() {
 }
 
 #[test]
-fn an_image_that_nobody_may_fetch() {
-    let mut sim = after("set replicas=1");
-    let fault = "Container image \"web:1\" is not present with pull policy of Never: import it (stead image import) \
+fn reports_pull_policy_never() {
+    let mut sim = sim_after("set replicas=1");
+    let error = "Container image \"web:1\" is not present with pull policy of Never: import it (stead image import) \
                  or change imagePullPolicy";
-    insta::assert_snapshot!(waits(&mut sim, "ErrImageNeverPull", fault), @r#"
+    insta::assert_snapshot!(explain_waiting(&mut sim, "ErrImageNeverPull", error), @r#"
     pod/web-0 is not Ready
     └ container web has no image (ErrImageNeverPull)
         Container image "web:1" is not present with pull policy of Never: import it (stead image import) or change imagePullPolicy
@@ -123,17 +128,17 @@ fn an_image_that_nobody_may_fetch() {
 }
 
 #[test]
-fn another_nodes_words_are_understood_too() {
-    let mut sim = after("set replicas=1");
-    let fault = "failed to pull and unpack image \"docker.io/library/web:1\": failed to resolve reference: pull \
+fn recognizes_pull_errors_of_other_runtimes() {
+    let mut sim = sim_after("set replicas=1");
+    let error = "failed to pull and unpack image \"docker.io/library/web:1\": failed to resolve reference: pull \
                  access denied, repository does not exist or may require authorization";
-    insta::assert_snapshot!(waits(&mut sim, "ErrImagePull", fault), @r#"
+    insta::assert_snapshot!(explain_waiting(&mut sim, "ErrImagePull", error), @r#"
     pod/web-0 is not Ready
     └ container web has no image (ErrImagePull)
         failed to pull and unpack image "docker.io/library/web:1": failed to resolve reference: pull access denied, repository does not exist or may require authorization
       → check the name web:1, or give credentials: a Secret of type kubernetes.io/dockerconfigjson, named in the pod's spec.imagePullSecrets
     "#);
-    insta::assert_snapshot!(waits(&mut sim, "ErrImagePull", "something else"), @r"
+    insta::assert_snapshot!(explain_waiting(&mut sim, "ErrImagePull", "something else"), @r"
     pod/web-0 is not Ready
     └ container web has no image (ErrImagePull)
         something else

@@ -4,13 +4,12 @@
 mod budgets;
 mod claims;
 mod containers;
-mod daemons;
+mod daemon_sets;
 mod deployments;
-mod endings;
+mod docs;
 mod exits;
 mod images;
 mod nodes;
-mod page;
 mod policies;
 mod probes;
 mod references;
@@ -18,6 +17,7 @@ mod services;
 mod sets;
 mod stored;
 mod survey;
+mod termination;
 
 use k8s_openapi::api::core::v1::Event;
 use planner::explain::explain;
@@ -27,15 +27,15 @@ use crate::script;
 use crate::sim::Sim;
 
 /// A cluster with the headless service `web`, after each line of a script about the set `web`.
-fn after(script: &str) -> Sim {
+fn sim_after(script: &str) -> Sim {
     let mut sim = with_service();
-    go_on(&mut sim, script);
+    run_steps(&mut sim, script);
     sim
 }
 
 pub(crate) fn with_service() -> Sim {
     let mut sim = Sim::new();
-    sim.make(
+    sim.create_object(
         json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": "web", "namespace": "default"},
         "spec": {"clusterIP": "None", "selector": {"app": "web"}, "ports": [{"port": 80}]}}),
     );
@@ -43,19 +43,19 @@ pub(crate) fn with_service() -> Sim {
     sim
 }
 
-fn go_on(sim: &mut Sim, script: &str) {
+fn run_steps(sim: &mut Sim, script: &str) {
     for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
-        script::perform(sim, line);
+        script::run_line(sim, line);
         sim.settle();
     }
 }
 
-pub(crate) fn why(sim: &Sim, about: &str) -> String {
-    why_with(sim, about, json!([]))
+pub(crate) fn why(sim: &Sim, target: &str) -> String {
+    why_with(sim, target, json!([]))
 }
 
-fn why_with(sim: &Sim, about: &str, events: Value) -> String {
-    let (kind, name) = about.split_once('/').expect("KIND/NAME");
+fn why_with(sim: &Sim, target: &str, events: Value) -> String {
+    let (kind, name) = target.split_once('/').expect("KIND/NAME");
     // Of these kinds the world knows no more than metadata.
     let kind_in_full = match kind {
         "ingress" => "Ingress",
@@ -63,38 +63,40 @@ fn why_with(sim: &Sim, about: &str, events: Value) -> String {
         other => other,
     };
     let object = sim.get(kind_in_full, "default", name).cloned().unwrap_or_default();
-    explain(&sim.world, &typed(events), &object, kind, "default", name, sim.now).to_string()
+    explain(&sim.world, &parse_events(events), &object, kind, "default", name, sim.now).to_string()
 }
 
-fn typed(events: Value) -> Vec<Event> {
+fn parse_events(events: Value) -> Vec<Event> {
     serde_json::from_value(events).expect("events")
 }
 
 /// A Warning about `KIND/NAME`, told at this second of the story.
-fn warning(about: &str, second: i64, reason: &str, message: &str) -> Value {
-    let (kind, name) = about.split_once('/').expect("KIND/NAME, or KIND/NAME of CONTAINER");
-    let (name, container) = name.split_once(" of ").map_or((name, None), |(name, of)| (name, Some(of)));
+fn warning(target: &str, second: i64, reason: &str, message: &str) -> Value {
+    let (kind, name) = target.split_once('/').expect("KIND/NAME, or KIND/NAME of CONTAINER");
+    let (name, container) =
+        name.split_once(" of ").map_or((name, None), |(name, container_name)| (name, Some(container_name)));
     let field = container.map(|container| format!("spec.containers{{{container}}}"));
     json!({"metadata": {},
         "involvedObject": {"kind": kind, "namespace": "default", "name": name, "fieldPath": field},
-        "type": "Warning", "reason": reason, "message": message, "lastTimestamp": moment(second)})
+        "type": "Warning", "reason": reason, "message": message, "lastTimestamp": timestamp_at(second)})
 }
 
 /// This second of the story, as the API writes it.
-fn moment(second: i64) -> String {
+fn timestamp_at(second: i64) -> String {
     let begin: jiff::Timestamp = "2026-01-01T00:00:00Z".parse().expect("a time");
     (begin + jiff::SignedDuration::from_secs(second)).to_string()
 }
 
 /// The pod's container in this state.
-fn container(sim: &mut Sim, pod: &str, status: &Value) {
-    let mut held = json!({"name": "web", "image": "web:1", "imageID": "", "ready": false, "restartCount": 0});
+fn set_container_status(sim: &mut Sim, pod: &str, status: &Value) {
+    let mut container_status =
+        json!({"name": "web", "image": "web:1", "imageID": "", "ready": false, "restartCount": 0});
     for (field, value) in status.as_object().into_iter().flatten() {
-        held[field] = value.clone();
+        container_status[field] = value.clone();
     }
     sim.pod_status(
         pod,
-        &json!({"phase": "Running", "podIP": "10.42.0.7", "containerStatuses": [held],
+        &json!({"phase": "Running", "podIP": "10.42.0.7", "containerStatuses": [container_status],
         "conditions": [{"type": "Ready", "status": "False"}]}),
     );
     sim.settle();
@@ -102,13 +104,13 @@ fn container(sim: &mut Sim, pod: &str, status: &Value) {
 
 /// A state of a container that runs since the beginning of the story.
 fn running() -> Value {
-    json!({"started": true, "state": {"running": {"startedAt": moment(0)}}})
+    json!({"started": true, "state": {"running": {"startedAt": timestamp_at(0)}}})
 }
 
 /// The template of the set `web` changed before its pods are made.
 fn set_with(options: &str, change: impl FnOnce(&mut Value)) -> Sim {
     let mut sim = with_service();
-    script::perform(&mut sim, options);
+    script::run_line(&mut sim, options);
     sim.edit("StatefulSet", "web", |set| change(&mut set["spec"]["template"]["spec"]));
     sim.settle();
     sim

@@ -2,12 +2,12 @@
 
 use serde_json::{Value, json};
 
-use super::{after, moment, why};
+use super::{sim_after, timestamp_at, why};
 use crate::sim::Sim;
 
 /// A pod that asks for this, beside a set of one.
 fn pod_with(spec: Value) -> Sim {
-    with_pod(after("set replicas=1\n ready web-0"), spec)
+    with_pod(sim_after("set replicas=1\n ready web-0"), spec)
 }
 
 fn with_pod(mut sim: Sim, spec: Value) -> Sim {
@@ -16,28 +16,28 @@ fn with_pod(mut sim: Sim, spec: Value) -> Sim {
     for (field, value) in spec.as_object().into_iter().flatten() {
         pod["spec"][field] = value.clone();
     }
-    sim.make(pod);
+    sim.create_object(pod);
     sim.settle();
     sim
 }
 
 #[test]
-fn memory_and_processors_are_told_in_numbers() {
-    let asks =
+fn reports_memory_and_cpu_quantities() {
+    let requesting =
         |requests: Value| json!({"containers": [{"name": "main", "resources": {"requests": requests}}]});
-    let mut sim = pod_with(asks(json!({"memory": "9Gi"})));
+    let mut sim = pod_with(requesting(json!({"memory": "9Gi"})));
     insta::assert_snapshot!(why(&sim, "pod/big"), @r#"
     pod/big has no node: 0/1 nodes are available
     └ it requests memory 9Gi, and node/node-a has only 8Gi for all pods
       → lower the containers' resources.requests, or add a larger node
     "#);
     sim.remove("Pod", "big", &[]);
-    sim.make(
+    sim.create_object(
         json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "other", "namespace": "default"},
-        "spec": asks(json!({"cpu": "2500m"}))}),
+        "spec": requesting(json!({"cpu": "2500m"}))}),
     );
     sim.settle();
-    let sim = with_pod(sim, asks(json!({"cpu": "2"})));
+    let sim = with_pod(sim, requesting(json!({"cpu": "2"})));
     insta::assert_snapshot!(why(&sim, "pod/big"), @r#"
     pod/big has no node: 0/1 nodes are available
     └ it requests cpu 2; of the 4 of node/node-a other pods have requested 2500m: pod/other 2500m
@@ -46,28 +46,28 @@ fn memory_and_processors_are_told_in_numbers() {
 }
 
 #[test]
-fn who_has_the_memory_is_named_and_who_is_about_to_have_it() {
-    let mut sim = after("set replicas=1\n ready web-0");
+fn memory_consumers_include_pods_about_to_be_bound() {
+    let mut sim = sim_after("set replicas=1\n ready web-0");
     let half = json!({"containers": [{"name": "main", "resources": {"requests": {"memory": "5Gi"}}}]});
     for name in ["first", "second"] {
-        sim.make(
+        sim.create_object(
             json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name, "namespace": "default"},
             "spec": half}),
         );
     }
-    let told = why(&sim, "pod/second");
-    insta::assert_snapshot!(told, @r#"
+    let output = why(&sim, "pod/second");
+    insta::assert_snapshot!(output, @r#"
     pod/second has no node: 0/1 nodes are available
     └ it requests memory 5Gi; of the 8Gi of node/node-a other pods have requested 5Gi: pod/first 5Gi
       → lower resources.requests of this pod or of others, or remove pods that are not needed
     "#);
     sim.settle();
-    assert_eq!(why(&sim, "pod/second"), told);
+    assert_eq!(why(&sim, "pod/second"), output);
 }
 
 #[test]
 fn a_node_that_is_full_of_pods() {
-    let mut sim = after("set replicas=1\n ready web-0");
+    let mut sim = sim_after("set replicas=1\n ready web-0");
     sim.edit("Node", "node-a", |node| node["status"]["allocatable"]["pods"] = "1".into());
     let sim = with_pod(sim, json!({}));
     insta::assert_snapshot!(why(&sim, "pod/big"), @r#"
@@ -96,9 +96,9 @@ fn a_label_that_no_node_has() {
 }
 
 #[test]
-fn a_cordon_and_a_taint_can_be_taken_off() {
+fn suggests_uncordon_and_taint_removal() {
     let mut sim = pod_with(json!({"nodeSelector": {"kubernetes.io/hostname": "node-b"}}));
-    sim.make(json!({"apiVersion": "v1", "kind": "Node",
+    sim.create_object(json!({"apiVersion": "v1", "kind": "Node",
         "metadata": {"name": "node-b", "labels": {"kubernetes.io/hostname": "node-b"}},
         "spec": {"unschedulable": true},
         "status": {"allocatable": {"cpu": "4", "memory": "8Gi", "pods": "110"},
@@ -125,14 +125,14 @@ fn a_cordon_and_a_taint_can_be_taken_off() {
 }
 
 #[test]
-fn a_host_port_says_who_has_it() {
+fn host_port_conflict_names_other_pod() {
     let port = json!({"containers": [{"name": "main", "ports": [{"containerPort": 80, "hostPort": 8080}]}]});
-    let mut sim = after("set replicas=1\n ready web-0");
-    sim.make(json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "first", "namespace": "default"}, "spec": port}));
+    let mut sim = sim_after("set replicas=1\n ready web-0");
+    sim.create_object(json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "first", "namespace": "default"}, "spec": port}));
     sim.settle();
     let mut sim = with_pod(sim, port);
-    let told = why(&sim, "pod/big");
-    insta::assert_snapshot!(told, @r#"
+    let output = why(&sim, "pod/big");
+    insta::assert_snapshot!(output, @r#"
     pod/big has no node: 0/1 nodes are available
     └ host port 8080 of node/node-a is taken by pod/first
       → change containers[].ports[].hostPort, or leave it out
@@ -142,21 +142,21 @@ fn a_host_port_says_who_has_it() {
     let sidecar = json!({"initContainers": [{"name": "proxy", "restartPolicy": "Always", "ports": ports}]});
     assert_eq!(
         why(&with_pod(sim, sidecar), "pod/big"),
-        told,
+        output,
         "of a sidecar, and of two the one that is taken"
     );
 }
 
 #[test]
-fn a_host_port_that_a_sibling_has_cannot_be_changed_for_one_alone() {
-    let mut sim = after("set replicas=0");
+fn reports_host_port_conflict_between_replicas() {
+    let mut sim = sim_after("set replicas=0");
     sim.edit("StatefulSet", "web", |set| {
         set["spec"]["replicas"] = 2.into();
         set["spec"]["template"]["spec"]["containers"][0]["ports"] =
             json!([{"containerPort": 80, "hostPort": 8080}]);
     });
     sim.settle();
-    crate::script::perform(&mut sim, "ready web-0");
+    crate::script::run_line(&mut sim, "ready web-0");
     sim.settle();
     insta::assert_snapshot!(why(&sim, "pod/web-1"), @r#"
     pod/web-1 has no node: 0/1 nodes are available
@@ -167,7 +167,7 @@ fn a_host_port_that_a_sibling_has_cannot_be_changed_for_one_alone() {
 
 #[test]
 fn no_node_at_all() {
-    let mut sim = after("set replicas=1\n ready web-0");
+    let mut sim = sim_after("set replicas=1\n ready web-0");
     sim.remove("Node", "node-a", &[]);
     let sim = with_pod(sim, json!({}));
     insta::assert_snapshot!(why(&sim, "pod/big"), @r#"
@@ -178,13 +178,13 @@ fn no_node_at_all() {
 
 #[test]
 fn a_volume_keeps_its_pod_on_its_node() {
-    let mut sim = after("set replicas=1 claims\n ready web-0");
-    sim.make(json!({"apiVersion": "v1", "kind": "Node",
+    let mut sim = sim_after("set replicas=1 claims\n ready web-0");
+    sim.create_object(json!({"apiVersion": "v1", "kind": "Node",
         "metadata": {"name": "node-b", "labels": {"kubernetes.io/hostname": "node-b"}},
         "status": {"allocatable": {"cpu": "4", "memory": "8Gi", "pods": "110"},
             "conditions": [{"type": "Ready", "status": "True"}]}}));
     sim.edit("Node", "node-a", |node| node["spec"]["unschedulable"] = true.into());
-    super::go_on(&mut sim, "delete web-0\n finish web-0");
+    super::run_steps(&mut sim, "delete web-0\n finish web-0");
     let volume = sim.names("PersistentVolume")[0].clone();
     insta::assert_snapshot!(why(&sim, "pod/web-0").replace(&volume, "VOLUME"), @r#"
     pod/web-0 has no node: 0/2 nodes are available
@@ -196,14 +196,14 @@ fn a_volume_keeps_its_pod_on_its_node() {
 }
 
 #[test]
-fn a_volume_by_hand_that_is_on_no_node_that_would_do() {
+fn reports_static_pv_without_matching_node() {
     let mut sim = super::with_service();
     sim.edit("StorageClass", "local", |class| class["provisioner"] = "kubernetes.io/no-provisioner".into());
     let node = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": ["node-b"]});
-    sim.make(json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "disk-b"},
+    sim.create_object(json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "disk-b"},
         "spec": {"capacity": {"storage": "5Gi"}, "accessModes": ["ReadWriteOnce"], "storageClassName": "local",
             "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [node]}]}}}}));
-    super::go_on(&mut sim, "set replicas=1 claims");
+    super::run_steps(&mut sim, "set replicas=1 claims");
     insta::assert_snapshot!(why(&sim, "sts/web"), @r#"
     statefulset/web waits until web-0 is Ready
     └ pod/web-0 has no node: 0/1 nodes are available
@@ -214,7 +214,7 @@ fn a_volume_by_hand_that_is_on_no_node_that_would_do() {
 }
 
 #[test]
-fn another_scheduler_and_gates_are_somebody_elses() {
+fn reports_external_scheduler_and_scheduling_gates() {
     let sim = pod_with(json!({"schedulerName": "volcano"}));
     insta::assert_snapshot!(why(&sim, "pod/big"), @r#"
     pod/big waits for the scheduler volcano, which is not this one
@@ -228,13 +228,13 @@ fn another_scheduler_and_gates_are_somebody_elses() {
 }
 
 #[test]
-fn nodes_say_whether_they_can_be_used() {
-    let mut sim = after("set replicas=1");
+fn reports_node_readiness() {
+    let mut sim = sim_after("set replicas=1");
     insta::assert_snapshot!(why(&sim, "node/node-a"), @"node/node-a is Ready and has 1 pod");
     sim.edit("Node", "node-a", |node| {
         node["spec"]["unschedulable"] = json!(true);
         node["status"]["conditions"] = json!([{"type": "Ready", "status": "Unknown", "reason": "NodeStatusUnknown",
-            "message": "Kubelet stopped posting node status.", "lastTransitionTime": moment(0)}]);
+            "message": "Kubelet stopped posting node status.", "lastTransitionTime": timestamp_at(0)}]);
     });
     sim.tick(90);
     insta::assert_snapshot!(why(&sim, "node/node-a"), @r#"
@@ -252,26 +252,26 @@ fn nodes_say_whether_they_can_be_used() {
 }
 
 /// A set of one on node-a, which falls silent beside node-b, which is well.
-fn on_a_silent_node() -> Sim {
-    let mut sim = after("set replicas=1\n ready web-0");
+fn on_unreachable_node() -> Sim {
+    let mut sim = sim_after("set replicas=1\n ready web-0");
     sim.edit("Pod", "web-0", |pod| {
         pod["spec"]["tolerations"] = json!([{"key": "node.kubernetes.io/unreachable", "operator": "Exists",
             "effect": "NoExecute", "tolerationSeconds": 300}]);
     });
-    sim.make(json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "node-b"},
+    sim.create_object(json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "node-b"},
         "spec": {"taints": [{"key": "only", "effect": "NoSchedule"}]},
         "status": {"allocatable": {"cpu": "4", "memory": "8Gi", "pods": "110"},
             "conditions": [{"type": "Ready", "status": "True"}]}}));
     sim.settle();
-    sim.silent.insert("node-a".to_owned());
+    sim.unreachable_nodes.insert("node-a".to_owned());
     sim.tick(50);
     sim.settle();
     sim
 }
 
 #[test]
-fn a_lost_node_says_what_becomes_of_its_pods_and_how_to_give_them_up() {
-    let mut sim = on_a_silent_node();
+fn lost_node_reports_eviction_and_failover_steps() {
+    let mut sim = on_unreachable_node();
     sim.tick(60);
     sim.settle();
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
@@ -329,8 +329,8 @@ fn a_lost_node_says_what_becomes_of_its_pods_and_how_to_give_them_up() {
 }
 
 #[test]
-fn a_taint_by_hand_that_drives_pods_out_is_told_with_the_pods_that_stay_for_a_while() {
-    let mut sim = after("set replicas=1\n ready web-0");
+fn reports_no_execute_taint_and_pending_evictions() {
+    let mut sim = sim_after("set replicas=1\n ready web-0");
     sim.edit("Pod", "web-0", |pod| {
         pod["spec"]["tolerations"] =
             json!([{"key": "repair", "operator": "Exists", "tolerationSeconds": 600}]);
@@ -352,9 +352,9 @@ fn a_taint_by_hand_that_drives_pods_out_is_told_with_the_pods_that_stay_for_a_wh
 }
 
 #[test]
-fn a_pod_that_does_not_get_the_resources_it_asks_for_says_so_while_it_is_ready() {
-    let mut sim = after("set replicas=1\n ready web-0");
-    let mut told = |reason: &str, message: &str| {
+fn ready_pod_reports_pending_resize() {
+    let mut sim = sim_after("set replicas=1\n ready web-0");
+    let mut output = |reason: &str, message: &str| {
         sim.edit("Pod", "web-0", |pod| {
             let conditions = pod["status"]["conditions"].as_array_mut().unwrap();
             conditions.retain(|c| c["type"] != "PodResizePending");
@@ -365,13 +365,13 @@ fn a_pod_that_does_not_get_the_resources_it_asks_for_says_so_while_it_is_ready()
         why(&sim, "pod/web-0")
     };
     let message = "Node didn't have enough capacity: cpu, requested: 9000, capacity: 4000";
-    insta::assert_snapshot!(told("Infeasible", message), @r#"
+    insta::assert_snapshot!(output("Infeasible", message), @r#"
     pod/web-0 is Running and Ready, with the resources that it had before it was resized
       Node didn't have enough capacity: cpu, requested: 9000, capacity: 4000
     → lower the containers' resources.requests; the node has no more than that
     "#);
     let message = "Node didn't have enough resource: cpu, requested: 3000, used: 2000, capacity: 4000";
-    insta::assert_snapshot!(told("Deferred", message), @r#"
+    insta::assert_snapshot!(output("Deferred", message), @r#"
     pod/web-0 is Running and Ready, with the resources that it had before it was resized
       Node didn't have enough resource: cpu, requested: 3000, used: 2000, capacity: 4000
     → it gets them when others release them: lower resources.requests of this pod or of others, or remove pods that are not needed
@@ -379,12 +379,12 @@ fn a_pod_that_does_not_get_the_resources_it_asks_for_says_so_while_it_is_ready()
 }
 
 #[test]
-fn a_node_that_is_short_of_disk_says_how_to_free_some() {
-    let mut sim = after("set replicas=1\n ready web-0");
+fn disk_pressure_suggests_freeing_space() {
+    let mut sim = sim_after("set replicas=1\n ready web-0");
     sim.edit("Node", "node-a", |node| {
         let message = "kubelet has disk pressure";
-        let short = json!({"type": "DiskPressure", "status": "True", "message": message});
-        node["status"]["conditions"].as_array_mut().unwrap().push(short);
+        let pressure = json!({"type": "DiskPressure", "status": "True", "message": message});
+        node["status"]["conditions"].as_array_mut().unwrap().push(pressure);
     });
     sim.settle();
     let sim = with_pod(sim, json!({}));
@@ -400,8 +400,8 @@ fn a_node_that_is_short_of_disk_says_how_to_free_some() {
 }
 
 #[test]
-fn a_node_whose_firewall_is_in_the_way_says_how_its_owner_ends_that() {
-    let mut sim = after("set replicas=1\n ready web-0");
+fn firewall_condition_suggests_a_fix() {
+    let mut sim = sim_after("set replicas=1\n ready web-0");
     sim.edit("Node", "node-a", |node| {
         let message = "the firewall keeps pods from names: firewall-cmd --reload";
         let blocked =
@@ -409,18 +409,19 @@ fn a_node_whose_firewall_is_in_the_way_says_how_its_owner_ends_that() {
         node["status"]["conditions"].as_array_mut().unwrap().push(blocked);
     });
     sim.settle();
-    let said = why(&sim, "node/node-a");
-    assert!(said.contains("└ the firewall keeps pods from names\n  → firewall-cmd --reload"), "{said}");
+    let output = why(&sim, "node/node-a");
+    assert!(output.contains("└ the firewall keeps pods from names\n  → firewall-cmd --reload"), "{output}");
 }
 
 #[test]
-fn a_machine_that_another_does_not_reach_says_so_on_both() {
-    let mut sim = after("set replicas=1\n ready web-0");
-    sim.make(json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "node-b"},
+fn overlay_failure_is_reported_on_both_nodes() {
+    let mut sim = sim_after("set replicas=1\n ready web-0");
+    sim.create_object(json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "node-b"},
         "status": {"conditions": [{"type": "Ready", "status": "True"}]}}));
     sim.edit("Node", "node-a", |node| {
         let message = "node node-b has not answered: open a port\nnode node-c is elsewhere: move it";
-        let blocked = json!({"type": planner::nodes::LINKS_CONDITION, "status": "True", "message": message});
+        let blocked =
+            json!({"type": planner::nodes::OVERLAY_CONDITION, "status": "True", "message": message});
         node["status"]["conditions"].as_array_mut().unwrap().push(blocked);
     });
     sim.settle();
@@ -440,7 +441,7 @@ fn a_machine_that_another_does_not_reach_says_so_on_both() {
 }
 
 #[test]
-fn an_evicted_pod_says_how_another_is_spared_that() {
+fn evicted_pod_suggests_how_to_avoid_eviction() {
     let mut sim = pod_with(json!({}));
     sim.edit("Pod", "big", |pod| {
         pod["status"]["phase"] = "Failed".into();

@@ -2,14 +2,14 @@
 
 use serde_json::{Value, json};
 
-use super::{after, warning, why, why_with};
+use super::{sim_after, warning, why, why_with};
 use crate::sim::Sim;
 
 /// A set of two Ready pods under these policies.
-fn under<const N: usize>(policies: [(&str, Value); N]) -> Sim {
-    let mut sim = after("set replicas=2 parallel\n ready web-0 web-1");
+fn with_policies<const N: usize>(policies: [(&str, Value); N]) -> Sim {
+    let mut sim = sim_after("set replicas=2 parallel\n ready web-0 web-1");
     for (name, spec) in policies {
-        sim.make(json!({"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy",
+        sim.create_object(json!({"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy",
             "metadata": {"name": name, "namespace": "default"}, "spec": spec}));
     }
     sim.settle();
@@ -17,23 +17,23 @@ fn under<const N: usize>(policies: [(&str, Value); N]) -> Sim {
 }
 
 #[test]
-fn a_pod_names_the_policies_that_close_it() {
+fn pod_lists_policies_that_isolate_it() {
     let deny = json!({"podSelector": {}, "policyTypes": ["Ingress", "Egress"]});
     let api = json!({"podSelector": {"matchLabels": {"app": "web"}}, "policyTypes": ["Ingress"], "ingress": [
         {"from": [{"podSelector": {"matchLabels": {"app": "api"}}}], "ports": [{"port": 5432, "protocol": "TCP"}]}]});
-    let sim = under([("deny", deny), ("api", api.clone())]);
+    let sim = with_policies([("deny", deny), ("api", api.clone())]);
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
     pod/web-0 is Running and Ready for less than a second
     pod/web-0 can be reached only from pods with app=api of namespace default on TCP 5432: networkpolicy/api and networkpolicy/deny
     pod/web-0 can connect only to the node: networkpolicy/deny
     "#);
     let open = json!({"podSelector": {}, "policyTypes": ["Ingress"], "ingress": [{}]});
-    let sim = under([("api", api), ("open", open)]);
+    let sim = with_policies([("api", api), ("open", open)]);
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @"pod/web-0 is Running and Ready for less than a second");
 }
 
 #[test]
-fn a_policy_says_what_it_does_and_to_whom() {
+fn policy_lists_rules_and_selected_pods() {
     let example = json!({"podSelector": {"matchLabels": {"app": "web"}}, "policyTypes": ["Ingress", "Egress"],
         "ingress": [
             {"from": [{"ipBlock": {"cidr": "172.17.0.0/16", "except": ["172.17.1.0/24"]}},
@@ -46,7 +46,7 @@ fn a_policy_says_what_it_does_and_to_whom() {
                    {"ports": [{"protocol": "UDP", "port": "dns"}]}]});
     let none = json!({"podSelector": {"matchLabels": {"app": "wbe"}}, "policyTypes": ["Ingress"]});
     let open = json!({"podSelector": {}, "policyTypes": ["Egress"], "egress": [{}]});
-    let sim = under([("example", example), ("none", none), ("open", open)]);
+    let sim = with_policies([("example", example), ("none", none), ("open", open)]);
     insta::assert_snapshot!(why(&sim, "netpol/example"), @r#"
     networkpolicy/example is for pods with app=web of namespace default: web-0 and web-1
     └ they can be reached only from 172.17.0.0/16 except 172.17.1.0/24, all pods of namespaces with project=myproject (there is none) or pods with role=frontend of namespace default (there is none) on TCP 6379; from pods with app of namespace ops (there is none), unless another policy allows more
@@ -69,7 +69,7 @@ fn a_policy_says_what_it_does_and_to_whom() {
 #[test]
 fn an_unprogrammed_policy_is_explained_from_events_or_from_the_node_condition() {
     use planner::network_policy::failures::{CONDITION, NOT_PROGRAMMED, PROGRAMMED};
-    let mut sim = under([("deny", json!({"podSelector": {}, "policyTypes": ["Ingress"]}))]);
+    let mut sim = with_policies([("deny", json!({"podSelector": {}, "policyTypes": ["Ingress"]}))]);
     let is_reported =
         |text: String| text.contains("not programmed on node/node-a") && text.contains("no memory");
     let event = |reason, age: i64| {

@@ -2,31 +2,31 @@
 
 use serde_json::{Value, json};
 
-use super::{after, container, moment, running, set_with, warning, why, why_with};
+use super::{running, set_container_status, set_with, sim_after, timestamp_at, warning, why, why_with};
 use crate::sim::Sim;
 
 /// A set of two whose first pod runs with this probe, 9 seconds after its start.
-fn probed(which: &str, probe: Value) -> Sim {
-    let mut sim = set_with("set replicas=2", |spec| spec["containers"][0][which] = probe);
+fn with_probe(probe_field: &str, probe: Value) -> Sim {
+    let mut sim = set_with("set replicas=2", |spec| spec["containers"][0][probe_field] = probe);
     let mut state = running();
-    state["started"] = (which != "startupProbe").into();
-    container(&mut sim, "web-0", &state);
+    state["started"] = (probe_field != "startupProbe").into();
+    set_container_status(&mut sim, "web-0", &state);
     sim.tick(9);
     sim
 }
 
 /// Why the set waits, after the probe has told this.
-fn said(sim: &Sim, count: i32, message: &str) -> String {
+fn explain_probe_failure(sim: &Sim, count: i32, message: &str) -> String {
     let mut event = warning("Pod/web-0 of web", 9, "Unhealthy", message);
     event["count"] = count.into();
     why_with(sim, "sts/web", json!([event]))
 }
 
 #[test]
-fn a_command_that_fails_can_be_tried_by_hand() {
-    let sim = probed("readinessProbe", json!({"exec": {"command": ["pg_isready", "-U", "my user"]}}));
+fn exec_probe_failure_suggests_running_command() {
+    let sim = with_probe("readinessProbe", json!({"exec": {"command": ["pg_isready", "-U", "my user"]}}));
     let message = "Readiness probe failed: command exited with 2: /tmp:5432 - no response";
-    insta::assert_snapshot!(said(&sim, 4, message), @r#"
+    insta::assert_snapshot!(explain_probe_failure(&sim, 4, message), @r#"
     statefulset/web: web-1 waits until web-0 is Ready (waiting for 9s)
     └ pod/web-0 is not Ready
       └ container web has failed its readiness probe 4 times (exec pg_isready -U 'my user')
@@ -36,10 +36,10 @@ fn a_command_that_fails_can_be_tried_by_hand() {
 }
 
 #[test]
-fn an_address_that_answers_badly_sends_to_the_logs() {
-    let sim = probed("readinessProbe", json!({"httpGet": {"path": "/ready", "port": "http"}}));
+fn http_probe_failure_suggests_logs() {
+    let sim = with_probe("readinessProbe", json!({"httpGet": {"path": "/ready", "port": "http"}}));
     let message = "Readiness probe failed: GET /ready on port 8080 answered 503";
-    insta::assert_snapshot!(said(&sim, 1, message), @r#"
+    insta::assert_snapshot!(explain_probe_failure(&sim, 1, message), @r#"
     statefulset/web: web-1 waits until web-0 is Ready (waiting for 9s)
     └ pod/web-0 is not Ready
       └ container web has failed its readiness probe once (httpGet /ready on port http)
@@ -49,10 +49,10 @@ fn an_address_that_answers_badly_sends_to_the_logs() {
 }
 
 #[test]
-fn a_port_where_nobody_listens_is_named() {
-    let sim = probed("readinessProbe", json!({"tcpSocket": {"port": 5432}}));
+fn tcp_probe_failure_names_port() {
+    let sim = with_probe("readinessProbe", json!({"tcpSocket": {"port": 5432}}));
     let message = "Readiness probe failed: tcp 10.42.0.7:5432: connection refused";
-    insta::assert_snapshot!(said(&sim, 4, message), @r"
+    insta::assert_snapshot!(explain_probe_failure(&sim, 4, message), @r"
     statefulset/web: web-1 waits until web-0 is Ready (waiting for 9s)
     └ pod/web-0 is not Ready
       └ container web has failed its readiness probe 4 times (tcpSocket 5432)
@@ -63,10 +63,11 @@ fn a_port_where_nobody_listens_is_named() {
 }
 
 #[test]
-fn a_grpc_service_that_answers_late_may_be_given_more_time() {
-    let sim = probed("readinessProbe", json!({"grpc": {"port": 9000, "service": "db"}, "timeoutSeconds": 2}));
+fn grpc_probe_timeout_suggests_longer_timeout() {
+    let sim =
+        with_probe("readinessProbe", json!({"grpc": {"port": 9000, "service": "db"}, "timeoutSeconds": 2}));
     let message = "Readiness probe failed: no answer within 2 s";
-    insta::assert_snapshot!(said(&sim, 3, message), @r"
+    insta::assert_snapshot!(explain_probe_failure(&sim, 3, message), @r"
     statefulset/web: web-1 waits until web-0 is Ready (waiting for 9s)
     └ pod/web-0 is not Ready
       └ container web has failed its readiness probe 3 times (grpc 9000 db)
@@ -77,10 +78,10 @@ fn a_grpc_service_that_answers_late_may_be_given_more_time() {
 }
 
 #[test]
-fn a_port_that_the_container_does_not_name_is_the_manifests_fault() {
-    let sim = probed("readinessProbe", json!({"httpGet": {"path": "/", "port": "htpp"}}));
+fn unknown_named_port_is_a_manifest_error() {
+    let sim = with_probe("readinessProbe", json!({"httpGet": {"path": "/", "port": "htpp"}}));
     let message = "Readiness probe failed: the container has no port named \"htpp\"";
-    insta::assert_snapshot!(said(&sim, 1, message), @r#"
+    insta::assert_snapshot!(explain_probe_failure(&sim, 1, message), @r#"
     statefulset/web: web-1 waits until web-0 is Ready (waiting for 9s)
     └ pod/web-0 is not Ready
       └ container web has failed its readiness probe once (httpGet / on port htpp)
@@ -90,9 +91,9 @@ fn a_port_that_the_container_does_not_name_is_the_manifests_fault() {
 }
 
 #[test]
-fn a_startup_probe_says_how_long_it_is_patient() {
+fn startup_probe_reports_its_deadline() {
     let probe = json!({"tcpSocket": {"port": 5432}, "periodSeconds": 5, "failureThreshold": 30});
-    let sim = probed("startupProbe", probe);
+    let sim = with_probe("startupProbe", probe);
     insta::assert_snapshot!(why(&sim, "sts/web"), @r#"
     statefulset/web: web-1 waits until web-0 is Ready (waiting for 9s)
     └ pod/web-0 is not Ready
@@ -100,7 +101,7 @@ fn a_startup_probe_says_how_long_it_is_patient() {
         └ it has run for 9 s; if the probe does not succeed within 150 s, it is restarted
     "#);
     let message = "Startup probe failed: tcp 10.42.0.7:5432: connection refused";
-    insta::assert_snapshot!(said(&sim, 2, message), @r"
+    insta::assert_snapshot!(explain_probe_failure(&sim, 2, message), @r"
     statefulset/web: web-1 waits until web-0 is Ready (waiting for 9s)
     └ pod/web-0 is not Ready
       └ container web has failed its startup probe 2 times (tcpSocket 5432)
@@ -112,13 +113,13 @@ fn a_startup_probe_says_how_long_it_is_patient() {
 }
 
 #[test]
-fn a_probe_that_was_not_tried_yet_says_when_it_will_be() {
-    let sim = probed("readinessProbe", json!({"tcpSocket": {"port": 5432}, "initialDelaySeconds": 30}));
+fn reports_remaining_initial_delay() {
+    let sim = with_probe("readinessProbe", json!({"tcpSocket": {"port": 5432}, "initialDelaySeconds": 30}));
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
     pod/web-0 is not Ready
     └ container web runs; its readiness probe begins in 21 s (initialDelaySeconds)
     "#);
-    let sim = probed("readinessProbe", json!({"tcpSocket": {"port": 5432}}));
+    let sim = with_probe("readinessProbe", json!({"tcpSocket": {"port": 5432}}));
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
     pod/web-0 is not Ready
     └ container web runs; its readiness probe (tcpSocket 5432) has not succeeded yet
@@ -126,12 +127,16 @@ fn a_probe_that_was_not_tried_yet_says_when_it_will_be() {
 }
 
 #[test]
-fn what_a_probe_found_in_an_earlier_run_is_not_said_of_this_one() {
-    let mut sim = probed("readinessProbe", json!({"tcpSocket": {"port": 5432}}));
-    container(&mut sim, "web-0", &json!({"started": true, "state": {"running": {"startedAt": moment(20)}}}));
+fn ignores_probe_failure_of_previous_run() {
+    let mut sim = with_probe("readinessProbe", json!({"tcpSocket": {"port": 5432}}));
+    set_container_status(
+        &mut sim,
+        "web-0",
+        &json!({"started": true, "state": {"running": {"startedAt": timestamp_at(20)}}}),
+    );
     sim.tick(15);
     let message = "Readiness probe failed: tcp 10.42.0.7:5432: connection refused";
-    insta::assert_snapshot!(said(&sim, 4, message), @r#"
+    insta::assert_snapshot!(explain_probe_failure(&sim, 4, message), @r#"
     statefulset/web: web-1 waits until web-0 is Ready (waiting for 24s)
     └ pod/web-0 is not Ready
       └ container web runs; its readiness probe (tcpSocket 5432) has not succeeded yet
@@ -139,8 +144,8 @@ fn what_a_probe_found_in_an_earlier_run_is_not_said_of_this_one() {
 }
 
 #[test]
-fn what_was_told_of_an_earlier_pod_of_that_name_is_not_said_of_this_one() {
-    let sim = probed("readinessProbe", json!({"tcpSocket": {"port": 5432}}));
+fn ignores_events_of_previous_pod_with_same_name() {
+    let sim = with_probe("readinessProbe", json!({"tcpSocket": {"port": 5432}}));
     let mut event = warning("Pod/web-0 of web", 9, "Unhealthy", "Readiness probe failed: refused");
     event["involvedObject"]["uid"] = "another".into();
     insta::assert_snapshot!(why_with(&sim, "pod/web-0", json!([event])), @r#"
@@ -150,9 +155,9 @@ fn what_was_told_of_an_earlier_pod_of_that_name_is_not_said_of_this_one() {
 }
 
 #[test]
-fn a_container_without_probes_is_ready_when_its_node_says_so() {
-    let mut sim = after("set replicas=1");
-    container(&mut sim, "web-0", &running());
+fn container_without_probes_waits_for_node_status() {
+    let mut sim = sim_after("set replicas=1");
+    set_container_status(&mut sim, "web-0", &running());
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
     pod/web-0 is not Ready
     └ container web has only just been started

@@ -2,30 +2,30 @@
 
 use serde_json::{Value, json};
 
-use super::{container, set_with, why};
+use super::{set_container_status, set_with, why};
 use crate::script;
 use crate::sim::Sim;
 
-fn make(sim: &mut Sim, kind: &str, name: &str, data: Value) {
-    sim.make(json!({"apiVersion": "v1", "kind": kind, "metadata": {"name": name, "namespace": "default"}, "data": data}));
+fn create(sim: &mut Sim, kind: &str, name: &str, data: Value) {
+    sim.create_object(json!({"apiVersion": "v1", "kind": kind, "metadata": {"name": name, "namespace": "default"}, "data": data}));
 }
 
 #[test]
-fn a_secret_in_the_environment_is_named_and_then_its_key() {
+fn reports_missing_env_secret_and_key() {
     let mut sim = set_with("set replicas=1", |spec| {
         spec["containers"][0]["env"] = json!([{"name": "PASSWORD", "valueFrom": {
             "secretKeyRef": {"name": "postgres-secret", "key": "password"}}}]);
     });
     let waiting =
         json!({"reason": "CreateContainerConfigError", "message": "secret \"postgres-secret\" not found"});
-    container(&mut sim, "web-0", &json!({"state": {"waiting": waiting}}));
+    set_container_status(&mut sim, "web-0", &json!({"state": {"waiting": waiting}}));
     insta::assert_snapshot!(why(&sim, "sts/web"), @r#"
     statefulset/web waits until web-0 is Ready
     └ pod/web-0 cannot start: what it refers to is missing
       └ secret/postgres-secret does not exist
         → create it: stead create secret generic postgres-secret --from-literal=password=VALUE
     "#);
-    make(&mut sim, "Secret", "postgres-secret", json!({"pass": "eA=="}));
+    create(&mut sim, "Secret", "postgres-secret", json!({"pass": "eA=="}));
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
     pod/web-0 cannot start: what it refers to is missing
     └ secret/postgres-secret has no key "password"; it has pass
@@ -34,7 +34,7 @@ fn a_secret_in_the_environment_is_named_and_then_its_key() {
 }
 
 #[test]
-fn a_config_map_in_the_environment_is_named_and_then_its_key() {
+fn reports_missing_env_config_map_and_key() {
     let mut sim = set_with("set replicas=1", |spec| {
         spec["containers"][0]["envFrom"] = json!([{"configMapRef": {"name": "settings"}}]);
         spec["containers"][0]["env"] = json!([{"name": "MODE", "valueFrom": {
@@ -47,8 +47,8 @@ fn a_config_map_in_the_environment_is_named_and_then_its_key() {
     └ configmap/settings does not exist
       → create it: stead create configmap settings --from-literal=KEY=VALUE
     "#);
-    make(&mut sim, "ConfigMap", "settings", json!({}));
-    make(&mut sim, "ConfigMap", "modes", json!({}));
+    create(&mut sim, "ConfigMap", "settings", json!({}));
+    create(&mut sim, "ConfigMap", "modes", json!({}));
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
     pod/web-0 cannot start: what it refers to is missing
     └ configmap/modes has no key "mode"; it has none
@@ -57,7 +57,7 @@ fn a_config_map_in_the_environment_is_named_and_then_its_key() {
 }
 
 #[test]
-fn files_of_volumes_are_looked_for_too() {
+fn reports_missing_volume_sources() {
     let mut sim = set_with("set replicas=1", |spec| {
         spec["volumes"] = json!([
             {"name": "tls", "secret": {"secretName": "tls", "items": [{"key": "tls.key", "path": "key"}]}},
@@ -77,9 +77,9 @@ fn files_of_volumes_are_looked_for_too() {
     └ secret/tls does not exist
       → create it: stead create secret generic tls --from-literal=tls.key=VALUE
     "#);
-    make(&mut sim, "Secret", "tls", json!({"tls.crt": "eA=="}));
-    make(&mut sim, "ConfigMap", "conf", json!({"web.conf": "x"}));
-    make(&mut sim, "ConfigMap", "extra", json!({"b.conf": "x"}));
+    create(&mut sim, "Secret", "tls", json!({"tls.crt": "eA=="}));
+    create(&mut sim, "ConfigMap", "conf", json!({"web.conf": "x"}));
+    create(&mut sim, "ConfigMap", "extra", json!({"b.conf": "x"}));
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
     pod/web-0 cannot start: what it refers to is missing
     └ configmap/extra has no key "a.conf"; it has b.conf
@@ -90,7 +90,7 @@ fn files_of_volumes_are_looked_for_too() {
 }
 
 #[test]
-fn nothing_is_missed_that_may_be_missing() {
+fn ignores_optional_references() {
     let sim = set_with("set replicas=1", |spec| {
         spec["containers"][0]["envFrom"] = json!([{"secretRef": {"name": "x", "optional": true}}]);
     });
@@ -106,10 +106,10 @@ fn with_secret(options: &str) -> Sim {
 }
 
 #[test]
-fn what_is_missing_is_named_before_there_is_a_pod_or_a_node_for_it() {
+fn reports_missing_references_before_creation_and_scheduling() {
     let mut sim = Sim::new();
-    script::perform(&mut sim, "set replicas=1 claims");
-    sim.edit_quietly("StatefulSet", "web", |set| {
+    script::run_line(&mut sim, "set replicas=1 claims");
+    sim.edit_keeping_generation("StatefulSet", "web", |set| {
         set["spec"]["template"]["spec"]["containers"][0]["envFrom"] =
             json!([{"secretRef": {"name": "password"}}]);
     });
@@ -124,7 +124,7 @@ fn what_is_missing_is_named_before_there_is_a_pod_or_a_node_for_it() {
     "#);
     let mut pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "alone", "namespace": "default"},
         "spec": {"containers": [{"name": "main", "envFrom": [{"secretRef": {"name": "password"}}]}]}});
-    sim.make(pod.clone());
+    sim.create_object(pod.clone());
     insta::assert_snapshot!(why(&sim, "pod/alone"), @r#"
     pod/alone cannot start: what it refers to is missing
     └ secret/password does not exist
@@ -132,7 +132,7 @@ fn what_is_missing_is_named_before_there_is_a_pod_or_a_node_for_it() {
     "#);
     pod["metadata"]["name"] = "picky".into();
     pod["spec"]["nodeSelector"] = json!({"disk": "ssd"});
-    sim.make(pod);
+    sim.create_object(pod);
     insta::assert_snapshot!(why(&sim, "pod/picky"), @r"
     pod/picky cannot start: what it refers to is missing
     └ secret/password does not exist
@@ -144,9 +144,9 @@ fn what_is_missing_is_named_before_there_is_a_pod_or_a_node_for_it() {
 }
 
 #[test]
-fn what_a_running_container_referred_to_is_not_missed() {
+fn ignores_references_of_running_container() {
     let mut sim = with_secret("set replicas=1");
-    container(&mut sim, "web-0", &super::running());
+    set_container_status(&mut sim, "web-0", &super::running());
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
     pod/web-0 is not Ready
     └ container web has only just been started
@@ -154,14 +154,14 @@ fn what_a_running_container_referred_to_is_not_missed() {
 }
 
 #[test]
-fn a_file_that_is_mounted_by_itself_is_looked_for_in_its_map() {
-    let mount = |part: &str| {
+fn reports_sub_path_missing_from_config_map() {
+    let mount = |sub_path: &str| {
         let mut sim = set_with("set replicas=1", |spec| {
             spec["volumes"] = json!([{"name": "conf", "configMap": {"name": "conf"}}]);
             spec["containers"][0]["volumeMounts"] =
-                json!([{"name": "conf", "mountPath": "/etc/my.cnf", "subPath": part}]);
+                json!([{"name": "conf", "mountPath": "/etc/my.cnf", "subPath": sub_path}]);
         });
-        make(&mut sim, "ConfigMap", "conf", json!({"mysql.cnf": "x"}));
+        create(&mut sim, "ConfigMap", "conf", json!({"mysql.cnf": "x"}));
         sim
     };
     let mut sim = mount("my.cnf");
@@ -170,11 +170,11 @@ fn a_file_that_is_mounted_by_itself_is_looked_for_in_its_map() {
     └ configmap/conf has no file "my.cnf", which container web mounts at /etc/my.cnf by its subPath; it has mysql.cnf
       → correct the subPath, or add the key and then recreate the pod: stead edit configmap conf
     "#);
-    let ended = json!({"exitCode": 1, "reason": "Error", "message": "/etc/my.cnf is a directory"});
+    let terminated = json!({"exitCode": 1, "reason": "Error", "message": "/etc/my.cnf is a directory"});
     let waiting = json!({"reason": "CrashLoopBackOff"});
     let status =
-        json!({"restartCount": 1, "state": {"waiting": waiting}, "lastState": {"terminated": ended}});
-    container(&mut sim, "web-0", &status);
+        json!({"restartCount": 1, "state": {"waiting": waiting}, "lastState": {"terminated": terminated}});
+    set_container_status(&mut sim, "web-0", &status);
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
     pod/web-0 is not Ready: what it refers to is missing
     └ configmap/conf has no file "my.cnf", which container web mounts at /etc/my.cnf by its subPath; it has mysql.cnf
@@ -188,7 +188,7 @@ fn a_file_that_is_mounted_by_itself_is_looked_for_in_its_map() {
 }
 
 #[test]
-fn many_pods_that_wait_for_one_thing_are_told_of_once() {
+fn pods_with_same_cause_are_reported_once() {
     let sim = with_secret("set replicas=50 parallel");
     insta::assert_snapshot!(why(&sim, "sts/web"), @r#"
     statefulset/web waits until web-0 is Ready

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{after, go_on, why};
+use super::{run_steps, sim_after, why};
 use crate::script;
 use crate::sim::Sim;
 
@@ -14,14 +14,14 @@ fn service(name: &str, spec: Value) -> Value {
 fn governed_by(spec: Option<Value>) -> String {
     let mut sim = Sim::new();
     if let Some(spec) = spec {
-        sim.make(service("web", spec));
+        sim.create_object(service("web", spec));
     }
-    go_on(&mut sim, "set replicas=1\n ready web-0");
+    run_steps(&mut sim, "set replicas=1\n ready web-0");
     why(&sim, "sts/web")
 }
 
 #[test]
-fn a_set_without_its_service_has_no_names() {
+fn missing_governing_service_warns_about_dns() {
     insta::assert_snapshot!(governed_by(None), @r#"
     statefulset/web waits for nothing: its pod is available
     statefulset/web: names like web-0.web do not resolve
@@ -31,7 +31,7 @@ fn a_set_without_its_service_has_no_names() {
 }
 
 #[test]
-fn a_service_that_selects_others_gives_no_names() {
+fn mismatched_selector_warns_about_dns() {
     let spec = json!({"clusterIP": "None", "selector": {"app": "wep"}});
     insta::assert_snapshot!(governed_by(Some(spec)), @r#"
     statefulset/web waits for nothing: its pod is available
@@ -42,7 +42,7 @@ fn a_service_that_selects_others_gives_no_names() {
 }
 
 #[test]
-fn a_service_with_an_address_of_its_own_is_worth_no_word() {
+fn cluster_ip_service_causes_no_warning() {
     for selector in [json!({"app": "web"}), json!({"app": "web", "role": "primary"})] {
         let spec = json!({"clusterIP": "10.43.7.7", "selector": selector});
         assert_eq!(governed_by(Some(spec)), "statefulset/web waits for nothing: its pod is available\n");
@@ -50,7 +50,7 @@ fn a_service_with_an_address_of_its_own_is_worth_no_word() {
 }
 
 #[test]
-fn a_service_that_leads_elsewhere_gives_no_names() {
+fn external_name_service_warns_about_dns() {
     let spec = json!({"type": "ExternalName", "externalName": "example.com"});
     insta::assert_snapshot!(governed_by(Some(spec)), @r#"
     statefulset/web waits for nothing: its pod is available
@@ -61,13 +61,13 @@ fn a_service_that_leads_elsewhere_gives_no_names() {
 }
 
 #[test]
-fn a_headless_service_of_the_set_is_worth_no_word() {
+fn matching_headless_service_causes_no_warning() {
     let spec = json!({"clusterIP": "None", "selector": {"app": "web"}});
     insta::assert_snapshot!(governed_by(Some(spec)), @r#"
     statefulset/web waits for nothing: its pod is available
     "#);
     let mut sim = Sim::new();
-    script::perform(&mut sim, "set replicas=0");
+    script::run_line(&mut sim, "set replicas=0");
     sim.edit("StatefulSet", "web", |set| set["spec"]["serviceName"] = "".into());
     sim.settle();
     insta::assert_snapshot!(why(&sim, "sts/web"), @r#"
@@ -76,14 +76,14 @@ fn a_headless_service_of_the_set_is_worth_no_word() {
 }
 
 #[test]
-fn services_say_who_is_behind_them() {
-    let mut sim = after("set replicas=2 parallel\n ready web-0");
-    sim.make(service(
+fn services_report_backend_pods() {
+    let mut sim = sim_after("set replicas=2 parallel\n ready web-0");
+    sim.create_object(service(
         "named",
         json!({"selector": {"app": "web"}, "ports": [{"port": 80, "targetPort": "http"}]}),
     ));
-    sim.make(service("typo", json!({"selector": {"app": "wep"}})));
-    sim.make(service("by-hand", json!({})));
+    sim.create_object(service("typo", json!({"selector": {"app": "wep"}})));
+    sim.create_object(service("by-hand", json!({})));
     sim.settle();
     insta::assert_snapshot!(why(&sim, "svc/named"), @r#"
     service/named has 1 of 2 pods ready
@@ -102,15 +102,15 @@ fn services_say_who_is_behind_them() {
     service/none does not exist in namespace default
     → check the name and the namespace (-n)
     "#);
-    go_on(&mut sim, "foreign db-0");
-    sim.make(service("db", json!({"selector": {"app": "db"}})));
-    script::perform(&mut sim, "ready web-1");
+    run_steps(&mut sim, "foreign db-0");
+    sim.create_object(service("db", json!({"selector": {"app": "db"}})));
+    script::run_line(&mut sim, "ready web-1");
     let mut set = sim.get("StatefulSet", "default", "web").expect("the set").clone();
     set["metadata"] = json!({"name": "db", "namespace": "default"});
     set["spec"]["selector"]["matchLabels"]["app"] = "db".into();
     set["spec"]["template"]["metadata"]["labels"]["app"] = "db".into();
     set["spec"]["replicas"] = 1.into();
-    sim.make(set);
+    sim.create_object(set);
     sim.settle();
     insta::assert_snapshot!(why(&sim, "svc/db"), @r"
     service/db has no pods: statefulset/db, whose pods it selects, has none yet
@@ -126,12 +126,12 @@ fn services_say_who_is_behind_them() {
     insta::assert_snapshot!(why(&sim, "svc/web"), @"service/web has 2 of 2 pods ready");
 }
 
-fn with_trouble(kind: &str, reason: &str, message: &str) -> String {
+fn explain_ports_error(kind: &str, reason: &str, message: &str) -> String {
     let mut sim = Sim::new();
     let spec =
         json!({"type": kind, "clusterIP": "10.43.7.7", "selector": {"app": "web"}, "ports": [{"port": 80}]});
-    sim.make(service("web", spec));
-    go_on(&mut sim, "set replicas=1\n ready web-0");
+    sim.create_object(service("web", spec));
+    run_steps(&mut sim, "set replicas=1\n ready web-0");
     sim.edit("Service", "web", |service| {
         service["status"] = json!({"conditions": [{"type": "LoadBalancerPortsError", "status": "True",
             "reason": reason, "message": message, "lastTransitionTime": "2026-01-01T00:00:00Z"}]});
@@ -140,25 +140,25 @@ fn with_trouble(kind: &str, reason: &str, message: &str) -> String {
 }
 
 #[test]
-fn a_load_balancer_without_its_port_says_who_has_it() {
+fn load_balancer_port_conflict_names_holder() {
     let message = "port 80/TCP of 192.0.2.2 is taken by a process of this machine";
-    insta::assert_snapshot!(with_trouble("LoadBalancer", "PortTaken", message), @r"
+    insta::assert_snapshot!(explain_ports_error("LoadBalancer", "PortTaken", message), @r"
     service/web has no load balancer address: port 80/TCP of 192.0.2.2 is taken by a process of this machine
     → choose another spec.ports[].port for the service: stead edit svc web
     → or find and stop the process that has it: ss -ltnup
     ");
-    insta::assert_snapshot!(with_trouble("NodePort", "PortTaken", "port 30080/TCP is taken by a process of this machine"), @r"
+    insta::assert_snapshot!(explain_ports_error("NodePort", "PortTaken", "port 30080/TCP is taken by a process of this machine"), @r"
     service/web cannot be reached at all of its node ports: port 30080/TCP is taken by a process of this machine
     → choose another spec.ports[].nodePort for the service: stead edit svc web
     → or find and stop the process that has it: ss -ltnup
     ");
     let message = "port 80/TCP of 192.0.2.2 is taken by service/first of namespace default";
-    insta::assert_snapshot!(with_trouble("LoadBalancer", "PortTaken", message), @r#"
+    insta::assert_snapshot!(explain_ports_error("LoadBalancer", "PortTaken", message), @r#"
     service/web has no load balancer address: port 80/TCP of 192.0.2.2 is taken by service/first of namespace default
     → choose another spec.ports[].port for the service: stead edit svc web
     "#);
     let message = "spec.loadBalancerIP 203.0.113.7 is no address of this host";
-    insta::assert_snapshot!(with_trouble("LoadBalancer", "AddressNotHere", message), @r#"
+    insta::assert_snapshot!(explain_ports_error("LoadBalancer", "AddressNotHere", message), @r#"
     service/web has no load balancer address: spec.loadBalancerIP 203.0.113.7 is no address of this host
     → leave spec.loadBalancerIP out, or name one of the host's addresses: ip -4 addr
     "#);
@@ -166,7 +166,7 @@ fn a_load_balancer_without_its_port_says_who_has_it() {
 
 #[test]
 fn an_oversized_service_is_explained_as_not_programmed() {
-    let text = with_trouble("ClusterIP", "ServiceTooLarge", "too many entries: split it");
+    let text = explain_ports_error("ClusterIP", "ServiceTooLarge", "too many entries: split it");
     assert!(
         text.contains("is not programmed: too many entries") && text.contains("several Services"),
         "{text}"

@@ -2,15 +2,15 @@
 
 use serde_json::json;
 
-use super::{after, go_on, warning, why, why_with, with_service};
+use super::{run_steps, sim_after, warning, why, why_with, with_service};
 
-fn said(script: &str) -> String {
-    why(&after(script), "sts/web")
+fn explain_after(script: &str) -> String {
+    why(&sim_after(script), "sts/web")
 }
 
 #[test]
-fn a_pod_that_is_ready_is_not_available_at_once() {
-    let mut sim = after("set replicas=2 min-ready=10\n ready web-0");
+fn reports_wait_for_min_ready_seconds() {
+    let mut sim = sim_after("set replicas=2 min-ready=10\n ready web-0");
     insta::assert_snapshot!(why(&sim, "sts/web"), @r#"
     statefulset/web: web-1 waits until web-0 has been Ready for 10 s (minReadySeconds)
     └ pod/web-0 is Running and Ready for less than a second
@@ -23,13 +23,13 @@ fn a_pod_that_is_ready_is_not_available_at_once() {
 }
 
 #[test]
-fn a_pod_that_is_gone_soon_is_waited_for() {
-    insta::assert_snapshot!(said("set replicas=1\n ready web-0\n delete web-0"), @r#"
+fn reports_wait_for_terminating_pod() {
+    insta::assert_snapshot!(explain_after("set replicas=1\n ready web-0\n delete web-0"), @r#"
     statefulset/web waits until web-0 is gone, which is terminating
     └ pod/web-0 is terminating and was to stop at once, less than a second ago
     "#);
     insta::assert_snapshot!(
-        said("set replicas=2 parallel\n ready web-0 web-1\n unready web-0\n replicas 1\n partition 2"), @r#"
+        explain_after("set replicas=2 parallel\n ready web-0 web-1\n unready web-0\n replicas 1\n partition 2"), @r#"
         statefulset/web waits until web-0 is Ready
         └ pod/web-0 is being started by node node-a
         statefulset/web waits until web-1 is gone, which is terminating
@@ -38,14 +38,14 @@ fn a_pod_that_is_gone_soon_is_waited_for() {
 }
 
 #[test]
-fn a_name_that_another_pod_holds_says_whose_pod_that_is() {
-    insta::assert_snapshot!(said("foreign web-0\n set replicas=1"), @r"
+fn name_conflict_reports_owner_of_other_pod() {
+    insta::assert_snapshot!(explain_after("foreign web-0\n set replicas=1"), @r"
     statefulset/web: web-0 cannot be made: a pod of that name exists and is not the set's; delete it
     └ pod/web-0 has no owner: it was created by hand
       → delete it (this deletes the data that it keeps outside PVCs): stead delete pod web-0
       → or let the set take it over: stead label pod web-0 --overwrite app=web
     ");
-    let mut sim = after("foreign web-0\n set replicas=1");
+    let mut sim = sim_after("foreign web-0\n set replicas=1");
     sim.edit("Pod", "web-0", |pod| {
         pod["metadata"]["annotations"] = json!({"kubernetes.io/config.mirror": "x"});
     });
@@ -56,12 +56,12 @@ fn a_name_that_another_pod_holds_says_whose_pod_that_is() {
       → take its manifest away there, or give it another name
     "#);
     let mut sim = with_service();
-    sim.make(json!({"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "import", "namespace": "default"}}));
+    sim.create_object(json!({"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "import", "namespace": "default"}}));
     let job = sim.get("Job", "default", "import").expect("the job")["metadata"]["uid"].clone();
-    sim.make(json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "web-0", "namespace": "default",
+    sim.create_object(json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "web-0", "namespace": "default",
         "labels": {"app": "web"}, "ownerReferences": [{"apiVersion": "batch/v1", "kind": "Job", "name": "import",
             "uid": job, "controller": true}]}, "spec": {"nodeName": "node-a", "containers": []}}));
-    go_on(&mut sim, "set replicas=1");
+    run_steps(&mut sim, "set replicas=1");
     insta::assert_snapshot!(why(&sim, "sts/web"), @r"
     statefulset/web: web-0 cannot be made: a pod of that name exists and is not the set's; delete it
     └ pod/web-0 belongs to job/import
@@ -70,16 +70,16 @@ fn a_name_that_another_pod_holds_says_whose_pod_that_is() {
 }
 
 #[test]
-fn an_update_that_somebody_holds_says_how_to_go_on() {
-    insta::assert_snapshot!(said("set replicas=1 on-delete\n ready web-0\n image web:2"), @r"
+fn blocked_update_suggests_how_to_continue() {
+    insta::assert_snapshot!(explain_after("set replicas=1 on-delete\n ready web-0\n image web:2"), @r"
     statefulset/web: 1 of 1 pods are of an older revision and are replaced when you delete them (OnDelete)
     → to update the next one: stead delete pod web-0
     ");
-    insta::assert_snapshot!(said("set replicas=1 partition=1\n ready web-0\n image web:2"), @r#"
+    insta::assert_snapshot!(explain_after("set replicas=1 partition=1\n ready web-0\n image web:2"), @r#"
     statefulset/web: the partition (1) keeps 1 of 1 pods at their revision
     → to update them, too: stead patch sts web -p '{"spec":{"updateStrategy":{"rollingUpdate":{"partition":0}}}}'
     "#);
-    insta::assert_snapshot!(said("set replicas=1\n ready web-0\n pause\n image web:2"), @r#"
+    insta::assert_snapshot!(explain_after("set replicas=1\n ready web-0\n pause\n image web:2"), @r#"
     statefulset/web is paused: 1 of 1 pods are of another revision
     → to go on: stead rollout resume sts/web
     "#);
@@ -88,7 +88,7 @@ fn an_update_that_somebody_holds_says_how_to_go_on() {
 #[test]
 fn an_update_waits_for_a_pod_that_is_not_ready() {
     let script = "set replicas=2\n ready web-0\n ready web-1\n image web:2\n finish web-1";
-    insta::assert_snapshot!(said(script), @r#"
+    insta::assert_snapshot!(explain_after(script), @r#"
     statefulset/web waits until web-1 is Ready
     └ pod/web-1 is being started by node node-a
     statefulset/web: web-0 is updated once web-1 is available
@@ -96,8 +96,8 @@ fn an_update_waits_for_a_pod_that_is_not_ready() {
 }
 
 #[test]
-fn however_many_replicas_there_are_to_be_they_are_not_counted_one_by_one() {
-    let sim = after("set replicas=2147483647 start=5\n ready web-5");
+fn huge_replica_count_is_not_enumerated() {
+    let sim = sim_after("set replicas=2147483647 start=5\n ready web-5");
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
     pod/web-0 does not exist
     └ statefulset/web has 2147483643 replicas, web-5 to web-2147483647
@@ -106,7 +106,7 @@ fn however_many_replicas_there_are_to_be_they_are_not_counted_one_by_one() {
 
 #[test]
 fn an_ordinal_that_is_reserved_has_no_pod() {
-    let sim = after("set replicas=2 reserve=1,4-6 claims\n ready web-0");
+    let sim = sim_after("set replicas=2 reserve=1,4-6 claims\n ready web-0");
     insta::assert_snapshot!(why(&sim, "pod/web-1"), @r#"
     pod/web-1 does not exist
     └ statefulset/web leaves ordinal 1 out: its annotation stead.dev/reserve-ordinals is "1,4-6"
@@ -127,8 +127,8 @@ fn an_ordinal_that_is_reserved_has_no_pod() {
 }
 
 #[test]
-fn a_pod_that_is_not_made_yet_leads_to_its_set() {
-    insta::assert_snapshot!(why(&after("set replicas=2"), "pod/web-1"), @r#"
+fn missing_pod_is_explained_by_its_stateful_set() {
+    insta::assert_snapshot!(why(&sim_after("set replicas=2"), "pod/web-1"), @r#"
     pod/web-1 does not exist
     └ statefulset/web: web-1 waits until web-0 is Ready
       └ pod/web-0 is being started by node node-a
@@ -136,8 +136,8 @@ fn a_pod_that_is_not_made_yet_leads_to_its_set() {
 }
 
 #[test]
-fn a_pod_beyond_the_sets_replicas_is_not_waited_for() {
-    let sim = after("set replicas=2 start=5\n ready web-5");
+fn pod_outside_ordinal_range_is_not_pending() {
+    let sim = sim_after("set replicas=2 start=5\n ready web-5");
     insta::assert_snapshot!(why(&sim, "pod/web-9"), @r#"
     pod/web-9 does not exist
     └ statefulset/web has 2 replicas, web-5 to web-6
@@ -147,7 +147,7 @@ fn a_pod_beyond_the_sets_replicas_is_not_waited_for() {
     pod/web-4 does not exist
     └ statefulset/web has 2 replicas, web-5 to web-6
     "#);
-    let sim = after("set replicas=0");
+    let sim = sim_after("set replicas=0");
     insta::assert_snapshot!(why(&sim, "pod/web-0"), @r#"
     pod/web-0 does not exist
     └ statefulset/web has no replicas
@@ -156,30 +156,30 @@ fn a_pod_beyond_the_sets_replicas_is_not_waited_for() {
 }
 
 #[test]
-fn what_a_namespace_does_not_allow_comes_with_a_way_out() {
-    let mut sim = after("set replicas=1\n ready web-0\n delete web-0\n finish web-0");
+fn admission_rejection_suggests_a_fix() {
+    let mut sim = sim_after("set replicas=1\n ready web-0\n delete web-0\n finish web-0");
     sim.world.pods = planner::world::Table::default();
-    let way_out = |words: &str| {
-        let told =
-            format!("create Pod web-0 in StatefulSet web failed error: pods \"web-0\" is forbidden: {words}");
-        let refused = warning("StatefulSet/web", 0, "FailedCreate", &told);
-        let said = why_with(&sim, "sts/web", json!([refused]));
-        said.lines().last().unwrap_or_default().trim().to_owned()
+    let suggested_fix = |cause: &str| {
+        let message =
+            format!("create Pod web-0 in StatefulSet web failed error: pods \"web-0\" is forbidden: {cause}");
+        let failure_event = warning("StatefulSet/web", 0, "FailedCreate", &message);
+        let output = why_with(&sim, "sts/web", json!([failure_event]));
+        output.lines().last().unwrap_or_default().trim().to_owned()
     };
-    insta::assert_snapshot!(way_out("failed quota: small: must specify cpu for: web"), @"→ set the resources of its containers in the template, or defaults for all in a LimitRange; quota small needs them");
-    insta::assert_snapshot!(way_out("violates PodSecurity \"baseline:latest\": host namespaces (hostPID=true)"), @"→ change the template; or allow such pods: stead label ns default --overwrite pod-security.kubernetes.io/enforce=privileged");
-    insta::assert_snapshot!(way_out("maximum cpu usage per Container is 1, but limit is 2"), @"→ change the template's resources, or what is allowed: stead edit limits");
+    insta::assert_snapshot!(suggested_fix("failed quota: small: must specify cpu for: web"), @"→ set the resources of its containers in the template, or defaults for all in a LimitRange; quota small needs them");
+    insta::assert_snapshot!(suggested_fix("violates PodSecurity \"baseline:latest\": host namespaces (hostPID=true)"), @"→ change the template; or allow such pods: stead label ns default --overwrite pod-security.kubernetes.io/enforce=privileged");
+    insta::assert_snapshot!(suggested_fix("maximum cpu usage per Container is 1, but limit is 2"), @"→ change the template's resources, or what is allowed: stead edit limits");
 }
 
 #[test]
-fn a_webhook_that_does_not_answer_is_named_with_a_way_past_it() {
-    let mut sim = after("set replicas=1\n ready web-0\n delete web-0\n finish web-0");
+fn unreachable_webhook_is_reported_with_a_workaround() {
+    let mut sim = sim_after("set replicas=1\n ready web-0\n delete web-0\n finish web-0");
     sim.world.pods = planner::world::Table::default();
-    let told = "create Pod web-0 in StatefulSet web failed error: Internal error occurred: failed calling webhook \
+    let message = "create Pod web-0 in StatefulSet web failed error: Internal error occurred: failed calling webhook \
         \"check.example.com\": failed to call webhook: Post \"https://check.shop.svc:443/?timeout=10s\": no endpoints \
         available for service \"check\"";
-    let refused = json!([warning("StatefulSet/web", 0, "FailedCreate", told)]);
-    insta::assert_snapshot!(why_with(&sim, "sts/web", refused.clone()), @r#"
+    let failure_event = json!([warning("StatefulSet/web", 0, "FailedCreate", message)]);
+    insta::assert_snapshot!(why_with(&sim, "sts/web", failure_event.clone()), @r#"
     statefulset/web is about to create pod/web-0
     └ the API refused the last attempt
         create Pod web-0 in StatefulSet web failed error: Internal error occurred: failed calling webhook "check.example.com": failed to call webhook: Post "https://check.shop.svc:443/?timeout=10s": no endpoints available for service "check"
@@ -187,24 +187,24 @@ fn a_webhook_that_does_not_answer_is_named_with_a_way_past_it() {
     "#);
     let other = json!({"name": "other.example.com"});
     let checks = json!({"metadata": {"name": "checks"}, "webhooks": [other, {"name": "check.example.com"}]});
-    sim.world.know_webhooks("ValidatingWebhookConfiguration", &[checks]);
-    let said = why_with(&sim, "sts/web", refused);
-    insta::assert_snapshot!(said.lines().last().unwrap_or_default().trim(), @r#"→ see why its server does not answer; to go on without it until then: stead patch validatingwebhookconfiguration checks --type=json -p '[{"op":"replace","path":"/webhooks/1/failurePolicy","value":"Ignore"}]'"#);
+    sim.world.register_webhooks("ValidatingWebhookConfiguration", &[checks]);
+    let output = why_with(&sim, "sts/web", failure_event);
+    insta::assert_snapshot!(output.lines().last().unwrap_or_default().trim(), @r#"→ see why its server does not answer; to go on without it until then: stead patch validatingwebhookconfiguration checks --type=json -p '[{"op":"replace","path":"/webhooks/1/failurePolicy","value":"Ignore"}]'"#);
 }
 
 #[test]
-fn a_write_that_the_api_refused_is_told_with_its_words() {
-    let mut sim = after("set replicas=1\n ready web-0\n delete web-0\n finish web-0");
+fn rejected_write_shows_api_error() {
+    let mut sim = sim_after("set replicas=1\n ready web-0\n delete web-0\n finish web-0");
     // As if the last write had been refused: the pod is due, and is not there.
     sim.world.pods = planner::world::Table::default();
-    let refused = warning(
+    let failure_event = warning(
         "StatefulSet/web",
         0,
         "FailedCreate",
         "create Pod web-0 in StatefulSet web failed error: pods \"web-0\" is forbidden: exceeded quota: small, \
          requested: pods=1, used: pods=4, limited: pods=4",
     );
-    insta::assert_snapshot!(why_with(&sim, "sts/web", json!([refused.clone()])), @r#"
+    insta::assert_snapshot!(why_with(&sim, "sts/web", json!([failure_event.clone()])), @r#"
     statefulset/web is about to create pod/web-0
     └ the API refused the last attempt
         create Pod web-0 in StatefulSet web failed error: pods "web-0" is forbidden: exceeded quota: small, requested: pods=1, used: pods=4, limited: pods=4
@@ -217,20 +217,20 @@ fn a_write_that_the_api_refused_is_told_with_its_words() {
         "create Pod web-0 in StatefulSet web successful",
     );
     done["type"] = "Normal".into();
-    insta::assert_snapshot!(why_with(&sim, "sts/web", json!([refused, done])), @r#"
+    insta::assert_snapshot!(why_with(&sim, "sts/web", json!([failure_event, done])), @r#"
     statefulset/web is about to create pod/web-0
     "#);
 }
 
 #[test]
-fn a_set_that_is_as_it_should_be_says_so() {
-    insta::assert_snapshot!(said("set replicas=1\n ready web-0"), @r#"
+fn reports_healthy_stateful_set() {
+    insta::assert_snapshot!(explain_after("set replicas=1\n ready web-0"), @r#"
     statefulset/web waits for nothing: its pod is available
     "#);
-    insta::assert_snapshot!(said("set replicas=2\n ready web-0\n ready web-1"), @r#"
+    insta::assert_snapshot!(explain_after("set replicas=2\n ready web-0\n ready web-1"), @r#"
     statefulset/web waits for nothing: 2 of 2 pods are available
     "#);
-    insta::assert_snapshot!(said("set replicas=0"), @r#"
+    insta::assert_snapshot!(explain_after("set replicas=0"), @r#"
     statefulset/web waits for nothing: spec.replicas is 0
     "#);
     let sim = with_service();

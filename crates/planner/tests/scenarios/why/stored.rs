@@ -7,13 +7,13 @@ use crate::sim::Sim;
 
 fn template(status: Value) -> Sim {
     let mut sim = with_service();
-    sim.make(json!({"apiVersion": "v1", "kind": "PodTemplate", "metadata": {"name": "import", "namespace": "default"},
+    sim.create_object(json!({"apiVersion": "v1", "kind": "PodTemplate", "metadata": {"name": "import", "namespace": "default"},
         "status": status}));
     sim
 }
 
 #[test]
-fn what_nobody_here_acts_on_may_be_somebody_else_s() {
+fn unmanaged_kind_may_have_external_controller() {
     insta::assert_snapshot!(why(&template(json!({})), "podtemplate/import"), @"podtemplate/import is there, and stead does nothing about it: it acts on no objects of this kind");
     insta::assert_snapshot!(why(&template(json!({"active": 1})), "podtemplate/import"), @"
     podtemplate/import is looked after by a controller that is not stead's
@@ -22,9 +22,9 @@ fn what_nobody_here_acts_on_may_be_somebody_else_s() {
 }
 
 #[test]
-fn a_kind_by_which_the_api_decides_needs_nobody_who_looks_after_it() {
+fn api_policy_kind_needs_no_controller() {
     let mut sim = with_service();
-    sim.make(json!({"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRoleBinding", "metadata": {"name": "admins"}}));
+    sim.create_object(json!({"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRoleBinding", "metadata": {"name": "admins"}}));
     insta::assert_snapshot!(why(&sim, "clusterrolebinding/admins"), @"clusterrolebinding/admins exists and waits for nothing");
 }
 
@@ -32,15 +32,15 @@ fn a_kind_by_which_the_api_decides_needs_nobody_who_looks_after_it() {
 fn ingress(has_class: bool, class: Value, status: Value) -> String {
     let mut sim = with_service();
     if has_class {
-        sim.make(json!({"apiVersion": "networking.k8s.io/v1", "kind": "IngressClass", "metadata": {"name": "traefik"}}));
+        sim.create_object(json!({"apiVersion": "networking.k8s.io/v1", "kind": "IngressClass", "metadata": {"name": "traefik"}}));
     }
-    sim.make(json!({"apiVersion": "networking.k8s.io/v1", "kind": "Ingress",
+    sim.create_object(json!({"apiVersion": "networking.k8s.io/v1", "kind": "Ingress",
         "metadata": {"name": "web", "namespace": "default"}, "spec": {"ingressClassName": class}, "status": status}));
     why(&sim, "ingress/web")
 }
 
 #[test]
-fn an_ingress_is_the_business_of_its_controller() {
+fn ingress_is_attributed_to_its_controller() {
     let served = json!({"loadBalancer": {"ingress": [{"ip": "192.0.2.2"}]}});
     insta::assert_snapshot!(ingress(true, json!("traefik"), served), @"ingress/web is served at 192.0.2.2 by the controller of class traefik");
     insta::assert_snapshot!(ingress(true, json!("traefik"), json!({})), @r#"
@@ -50,7 +50,7 @@ fn an_ingress_is_the_business_of_its_controller() {
 }
 
 #[test]
-fn an_ingress_without_a_controller_says_so() {
+fn reports_ingress_without_controller() {
     insta::assert_snapshot!(ingress(false, json!("nginx"), json!({})), @r#"
     ingress/web is served by nobody: there is no IngressClass, and stead serves none itself
     → install an ingress controller, as on any cluster, or make the service behind it one of type LoadBalancer

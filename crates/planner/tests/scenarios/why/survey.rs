@@ -1,26 +1,26 @@
 //! Everything that waits, each thing once.
 
-use planner::explain::{in_words, survey};
+use planner::explain::{render_chains, survey};
 use serde_json::json;
 
-use super::{after, go_on, with_service};
+use super::{run_steps, sim_after, with_service};
 use crate::sim::Sim;
 
-fn all(sim: &Sim, kind: Option<&str>, namespace: Option<&str>) -> String {
-    let found = survey(&sim.world, &[], kind, namespace, sim.now).expect("a kind that is known");
-    let chains = in_words(found.waiting.iter().map(|explained| &explained.chain));
-    format!("{} looked at\n{chains}", found.looked_at)
+fn explain_all(sim: &Sim, kind: Option<&str>, namespace: Option<&str>) -> String {
+    let result = survey(&sim.world, &[], kind, namespace, sim.now).expect("a kind that is known");
+    let chains = render_chains(result.waiting.iter().map(|explained| &explained.chain));
+    format!("{} looked at\n{chains}", result.checked)
 }
 
 #[test]
-fn what_is_told_with_another_thing_is_not_told_again() {
-    let mut sim = after("set replicas=2 claims\n unready web-0");
-    sim.make(
+fn object_in_another_chain_is_not_repeated() {
+    let mut sim = sim_after("set replicas=2 claims\n unready web-0");
+    sim.create_object(
         json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "alone", "namespace": "default"},
         "spec": {"nodeSelector": {"disk": "ssd"}, "containers": []}}),
     );
     sim.settle();
-    insta::assert_snapshot!(all(&sim, None, Some("default")), @r"
+    insta::assert_snapshot!(explain_all(&sim, None, Some("default")), @r"
     5 looked at
     statefulset/web: web-1 waits until web-0 is Ready
     └ pod/web-0 is being started by node node-a
@@ -28,32 +28,32 @@ fn what_is_told_with_another_thing_is_not_told_again() {
     └ node/node-a lacks the label disk=ssd, which spec.nodeSelector requires
       → change spec.nodeSelector, or label the node: stead label node node-a --overwrite disk=ssd
     ");
-    insta::assert_snapshot!(all(&sim, Some("sts"), Some("default")), @r#"
+    insta::assert_snapshot!(explain_all(&sim, Some("sts"), Some("default")), @r#"
     1 looked at
     statefulset/web: web-1 waits until web-0 is Ready
     └ pod/web-0 is being started by node node-a
     "#);
-    insta::assert_snapshot!(all(&sim, Some("svc"), Some("default")), @r#"
+    insta::assert_snapshot!(explain_all(&sim, Some("svc"), Some("default")), @r#"
     1 looked at
     service/web has 0 of 1 pods ready
     └ pod/web-0 is being started by node node-a
     "#);
-    insta::assert_snapshot!(all(&sim, None, Some("elsewhere")), @"0 looked at");
+    insta::assert_snapshot!(explain_all(&sim, None, Some("elsewhere")), @"0 looked at");
 }
 
 #[test]
-fn nothing_is_said_of_what_is_as_it_should_be() {
-    let sim = after("set replicas=1 claims\n ready web-0");
-    insta::assert_snapshot!(all(&sim, None, Some("default")), @"4 looked at");
+fn healthy_objects_are_omitted() {
+    let sim = sim_after("set replicas=1 claims\n ready web-0");
+    insta::assert_snapshot!(explain_all(&sim, None, Some("default")), @"4 looked at");
     assert_eq!(survey(&sim.world, &[], Some("widget"), None, sim.now), None);
 }
 
 #[test]
-fn with_all_namespaces_come_nodes_and_volumes() {
+fn all_namespaces_includes_nodes_and_volumes() {
     let mut sim = with_service();
     sim.edit("Node", "node-a", |node| node["spec"]["unschedulable"] = true.into());
-    go_on(&mut sim, "set replicas=0");
-    insta::assert_snapshot!(all(&sim, None, None), @r#"
+    run_steps(&mut sim, "set replicas=0");
+    insta::assert_snapshot!(explain_all(&sim, None, None), @r#"
     4 looked at
     node/node-a has 0 pods and needs attention
     └ it is cordoned: it takes no new pods (spec.unschedulable)
@@ -62,12 +62,12 @@ fn with_all_namespaces_come_nodes_and_volumes() {
 }
 
 #[test]
-fn what_waits_for_something_that_is_well_is_told() {
-    let mut sim = after("set replicas=1 claims\n ready web-0");
+fn object_blocked_by_healthy_object_is_reported() {
+    let mut sim = sim_after("set replicas=1 claims\n ready web-0");
     let volume = sim.names("PersistentVolume")[0].clone();
     sim.remove("PersistentVolume", &volume, &[]);
     sim.settle();
-    insta::assert_snapshot!(all(&sim, Some("pv"), None).replace(&volume, "VOLUME"), @r#"
+    insta::assert_snapshot!(explain_all(&sim, Some("pv"), None).replace(&volume, "VOLUME"), @r#"
     1 looked at
     persistentvolume/VOLUME is being deleted and goes once PVC default/data-web-0 is gone
     └ pvc/data-web-0 is bound to volume VOLUME
@@ -75,11 +75,11 @@ fn what_waits_for_something_that_is_well_is_told() {
 }
 
 #[test]
-fn what_is_said_to_be_told_above_is_told_above() {
-    let mut sim = after("set replicas=1 claims\n ready web-0");
+fn back_reference_points_to_printed_explanation() {
+    let mut sim = sim_after("set replicas=1 claims\n ready web-0");
     sim.remove("PersistentVolumeClaim", "data-web-0", &[]);
     sim.settle();
-    insta::assert_snapshot!(all(&sim, None, Some("default")), @r"
+    insta::assert_snapshot!(explain_all(&sim, None, Some("default")), @r"
     4 looked at
     statefulset/web waits for nothing: its pod is available
     pvc/data-web-0 is being deleted and goes once pod/web-0 no longer uses it
@@ -90,15 +90,15 @@ fn what_is_said_to_be_told_above_is_told_above() {
 }
 
 #[test]
-fn objects_of_which_the_same_is_to_be_said_are_told_of_once() {
+fn identical_explanations_are_grouped() {
     let mut sim = with_service();
     for number in 0..7 {
-        sim.make(json!({"apiVersion": "v1", "kind": "Pod",
+        sim.create_object(json!({"apiVersion": "v1", "kind": "Pod",
             "metadata": {"name": format!("worker-{number}"), "namespace": "default"},
             "spec": {"containers": [{"name": "main", "envFrom": [{"secretRef": {"name": "password"}}]}]}}));
     }
     sim.settle();
-    insta::assert_snapshot!(all(&sim, None, Some("default")), @r#"
+    insta::assert_snapshot!(explain_all(&sim, None, Some("default")), @r#"
     8 looked at
     pod/worker-0 cannot start: what it refers to is missing
     └ secret/password does not exist

@@ -1,0 +1,60 @@
+//! The Service that gives a set's pods their DNS names: the API never checks that it exists. It need not be headless:
+//! pods have names below one with an address of its own, too (`CoreDNS`, `plugin/kubernetes`, `findServices`).
+
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::Service;
+use serde_json::json;
+
+use super::{Cause, Explainer, Remedy, create_fix, edit_fix, namespace_flag};
+use crate::objects::{name, namespace};
+
+impl Explainer<'_> {
+    /// Why no DNS name leads to a pod of the set, if none does.
+    pub(super) fn governing_service_problem(&self, set: &StatefulSet) -> Option<Cause> {
+        let spec = set.spec.as_ref()?;
+        let service_name = spec.service_name.as_deref().filter(|service| !service.is_empty())?;
+        let (set_name, ns) = (name(&set.metadata), namespace(&set.metadata));
+        let unresolvable = |reason: String| {
+            Cause::new(format!(
+                "statefulset/{set_name}: names like {set_name}-0.{service_name} do not resolve"
+            ))
+            .because([Cause::new(reason)])
+        };
+        let Some(service) = self.world.services.get(ns, service_name) else {
+            let labels = spec.template.metadata.as_ref().and_then(|meta| meta.labels.as_ref());
+            let service = json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": service_name},
+                "spec": {"clusterIP": "None", "selector": labels}});
+            let reason = format!("service/{service_name}, which spec.serviceName names, does not exist");
+            return Some(unresolvable(reason).fix(create_fix(
+                Remedy::CreateService,
+                &service,
+                &namespace_flag(ns),
+            )));
+        };
+        if is_external(service) {
+            let reason = format!("service/{service_name} is of type ExternalName: it leads elsewhere");
+            return Some(unresolvable(reason).fix(
+                "name a headless Service that selects the set's pods in spec.serviceName of a new set",
+            ));
+        }
+        let selector = service.spec.as_ref().filter(|spec| spec.cluster_ip.as_deref() == Some("None"));
+        // One with an address is for clients, and may lead them to some of the pods on purpose.
+        let selector = selector.and_then(|spec| spec.selector.as_ref());
+        let labels = spec.template.metadata.as_ref().and_then(|meta| meta.labels.as_ref());
+        let mismatch = selector
+            .into_iter()
+            .flatten()
+            .find(|(key, value)| labels.and_then(|labels| labels.get(*key)) != Some(*value));
+        if let Some((key, value)) = mismatch {
+            let reason =
+                format!("service/{service_name} selects {key}={value}, which the set's pods do not have");
+            let text = "put the template's labels into its spec.selector";
+            return Some(unresolvable(reason).fix(edit_fix(text, &format!("svc {service_name}"), ns)));
+        }
+        None
+    }
+}
+
+fn is_external(service: &Service) -> bool {
+    service.spec.as_ref().and_then(|spec| spec.type_.as_deref()) == Some("ExternalName")
+}

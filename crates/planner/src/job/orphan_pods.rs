@@ -1,0 +1,53 @@
+//! Pods that hold on to a finalizer for a job that will not count them any more (`syncOrphanPod`): it is gone or
+//! finished, or they are nobody's.
+
+use k8s_openapi::api::batch::v1::Job;
+use k8s_openapi::api::core::v1::Pod;
+
+use super::{
+    TRACKING_FINALIZER, external_manager, finished, is_terminal_or_terminating, is_tracked, jobs_that_select,
+};
+use crate::objects::{controller_of, name, namespace, remove_finalizer, uid};
+use crate::plan::Action;
+use crate::world::{Key, World};
+
+/// What keys of single pods begin with; no job's name has a space.
+const POD_KEY_PREFIX: &str = "pod ";
+
+/// The key of such a pod.
+pub(super) fn key(world: &World, pod: &Pod) -> Option<Key> {
+    release(world, pod)?;
+    Some(Key::new(namespace(&pod.metadata), &format!("{POD_KEY_PREFIX}{}", name(&pod.metadata))))
+}
+
+/// The keys of a job's pods that have become such, now that the job has changed or gone.
+pub(super) fn keys_for_job(world: &World, job: &Job) -> Vec<Key> {
+    let pods = world.pods.controlled_by(&job.metadata);
+    pods.filter_map(|(pod, _)| key(world, pod)).collect()
+}
+
+/// The pod that a key speaks of.
+pub(super) fn pod<'w>(world: &'w World, key: &Key) -> Option<&'w Pod> {
+    let name = key.name.strip_prefix(POD_KEY_PREFIX)?;
+    world.pods.get(&key.namespace, name).map(|pod| &**pod)
+}
+
+/// Takes the finalizer off, where nobody waits for the pod.
+pub(super) fn release(world: &World, pod: &Pod) -> Option<Action> {
+    if !is_tracked(pod) {
+        return None;
+    }
+    let is_orphan = match controller_of(&pod.metadata) {
+        Some(owner) if owner.kind == "Job" => {
+            let job = world.jobs.get(namespace(&pod.metadata), &owner.name);
+            job.filter(|job| uid(&job.metadata) == owner.uid).is_none_or(|job| {
+                let is_managed = job.spec.as_ref().is_none_or(|spec| external_manager(spec).is_none());
+                is_managed && finished(job).is_some()
+            })
+        }
+        Some(_) => false,
+        // A job that would take it over tracks it again.
+        None => is_terminal_or_terminating(pod) || jobs_that_select(world, pod).is_empty(),
+    };
+    is_orphan.then(|| remove_finalizer(pod, TRACKING_FINALIZER))
+}

@@ -1,0 +1,113 @@
+//! Whether a job has come to its end, and how.
+
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::Pod;
+
+use super::JobView;
+use super::counts::PodCounts;
+use super::indexes::Indexes;
+use crate::pods::{container_statuses, phase};
+
+/// How a job ends. It is written down before its pods are ended, and the last word follows when they have.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct JobOutcome {
+    /// Whether the job has done what it was made for.
+    pub(super) is_success: bool,
+    /// One word.
+    pub(super) reason: String,
+    /// One sentence.
+    pub(super) message: String,
+}
+
+impl JobOutcome {
+    /// The condition that tells of it first, and the one that is the last word.
+    pub(super) fn conditions(&self) -> [&'static str; 2] {
+        if self.is_success { ["SuccessCriteriaMet", "Complete"] } else { ["FailureTarget", "Failed"] }
+    }
+}
+
+/// How the job ends, if it does. What was written down once stays.
+pub(super) fn decide(view: &JobView<'_>, counts: &PodCounts) -> Option<JobOutcome> {
+    let recorded = [(true, "SuccessCriteriaMet"), (false, "FailureTarget")];
+    let recorded = recorded.into_iter().find_map(|(is_success, kind)| {
+        let condition = view.condition(kind)?;
+        let text = |text: &Option<String>| text.clone().unwrap_or_default();
+        Some(JobOutcome { is_success, reason: text(&condition.reason), message: text(&condition.message) })
+    });
+    recorded.or_else(|| failure(view, counts)).or_else(|| success(view, counts))
+}
+
+fn failure(view: &JobView<'_>, counts: &PodCounts) -> Option<JobOutcome> {
+    let failed = |reason: &str, message: String| {
+        Some(JobOutcome { is_success: false, reason: reason.to_owned(), message })
+    };
+    if let Some(why) = &counts.job_failure {
+        return failed("PodFailurePolicy", why.clone());
+    }
+    let limit = view.spec.backoff_limit.unwrap_or(6);
+    if counts.failed > limit || has_restarted_too_often(view, limit) {
+        return failed("BackoffLimitExceeded", "Job has reached the specified backoff limit".to_owned());
+    }
+    if deadline_remaining(view).is_some_and(|remaining| !remaining.is_positive()) {
+        return failed("DeadlineExceeded", "Job was active longer than specified deadline".to_owned());
+    }
+    let failed_count = counts.failed_indexes.as_ref().map_or(0, Indexes::count);
+    if view.spec.max_failed_indexes.is_some_and(|max| failed_count > max) {
+        let message = "Job has exceeded the specified maximal number of failed indexes";
+        return failed("MaxFailedIndexesExceeded", message.to_owned());
+    }
+    if failed_count > 0
+        && view
+            .index_count()
+            .is_some_and(|completions| failed_count.saturating_add(counts.succeeded) >= completions)
+    {
+        return failed("FailedIndexes", "Job has failed indexes".to_owned());
+    }
+    None
+}
+
+fn success(view: &JobView<'_>, counts: &PodCounts) -> Option<JobOutcome> {
+    let succeeded =
+        |reason: &str, message: String| JobOutcome { is_success: true, reason: reason.to_owned(), message };
+    if let Some(rule) = matching_success_rule(view, counts) {
+        return Some(succeeded("SuccessPolicy", format!("Matched rules at index {rule}")));
+    }
+    // Without a number of completions any success is enough, once all others have ended, too.
+    let is_enough = counts.succeeded >= view.spec.completions.unwrap_or(1);
+    let message = "Reached expected number of succeeded pods".to_owned();
+    (is_enough && view.active().next().is_none()).then(|| succeeded("CompletionsReached", message))
+}
+
+/// The number of the first rule of the success policy that is met.
+fn matching_success_rule(view: &JobView<'_>, counts: &PodCounts) -> Option<usize> {
+    let completions = view.index_count()?;
+    let rules = &view.spec.success_policy.as_ref()?.rules;
+    rules.iter().position(|rule| match &rule.succeeded_indexes {
+        Some(indexes) => {
+            let required = Indexes::parse(indexes, completions);
+            let met = required.intersection_count(&counts.succeeded_indexes);
+            let count = rule.succeeded_count.unwrap_or(i32::MAX).min(required.count());
+            met > 0 && met >= count
+        }
+        None => rule.succeeded_count.is_some_and(|count| counts.succeeded > 0 && counts.succeeded >= count),
+    })
+}
+
+/// Containers that are started again in their pods count, too, where the template asks for that.
+fn has_restarted_too_often(view: &JobView<'_>, limit: i32) -> bool {
+    let template = view.spec.template.spec.as_ref();
+    if template.and_then(|spec| spec.restart_policy.as_deref()) != Some("OnFailure") {
+        return false;
+    }
+    let is_running = |pod: &&&Pod| matches!(phase(pod), "Running" | "Pending");
+    let restarts = view.pods.iter().filter(is_running).flat_map(|pod| container_statuses(pod));
+    let restarts: i32 = restarts.map(|container| container.restart_count).fold(0, i32::saturating_add);
+    restarts >= limit.max(1)
+}
+
+/// How much longer the job may run, where there is a limit and it runs.
+pub(super) fn deadline_remaining(view: &JobView<'_>) -> Option<SignedDuration> {
+    let seconds = view.spec.active_deadline_seconds.filter(|_| !view.is_suspended())?;
+    let since = view.status.start_time.as_ref().map_or(view.now, |time| Timestamp::min(time.0, view.now));
+    Some(SignedDuration::from_secs(seconds) - view.now.duration_since(since))
+}

@@ -1,0 +1,48 @@
+//! Ranges of IPv4 addresses.
+
+use std::fmt;
+use std::net::Ipv4Addr;
+
+/// A range: its first address, and the length of its prefix in bits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Ipv4Cidr {
+    /// The first address.
+    pub network: Ipv4Addr,
+    /// The length of the prefix, in bits.
+    pub prefix_len: u8,
+}
+
+impl Ipv4Cidr {
+    /// The range of this length that an address is in.
+    pub(crate) fn containing(ip: Ipv4Addr, prefix_len: u8) -> Self {
+        Self { network: Ipv4Addr::from_bits(ip.to_bits() & mask(prefix_len)), prefix_len }
+    }
+
+    /// Reads `10.42.0.0/16`; nothing for IPv6 and for what is no range.
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let (ip, len) = text.split_once('/')?;
+        let len = len.parse().ok().filter(|len| *len <= 32)?;
+        Some(Self::containing(ip.parse().ok()?, len))
+    }
+
+    /// Whether the two share an address.
+    pub(crate) fn overlaps(self, other: Self) -> bool {
+        let len = self.prefix_len.min(other.prefix_len);
+        Self::containing(self.network, len) == Self::containing(other.network, len)
+    }
+
+    /// Whether the address is in it.
+    pub(crate) fn contains(self, ip: Ipv4Addr) -> bool {
+        Self::containing(ip, self.prefix_len) == self
+    }
+}
+
+fn mask(len: u8) -> u32 {
+    u32::MAX.checked_shl(32 - u32::from(len)).unwrap_or(0)
+}
+
+impl fmt::Display for Ipv4Cidr {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.network, self.prefix_len)
+    }
+}

@@ -1,0 +1,109 @@
+//! Ranges and links as data.
+
+use std::collections::BTreeSet;
+
+use jiff::Timestamp;
+use serde_json::{Value, json};
+
+use super::*;
+use crate::{Action, Key, Planner};
+
+#[expect(clippy::needless_pass_by_value, reason = "json! literals read best as they are")]
+fn node(name: &str, second: u8, range: Option<&str>, annotations: Value) -> Value {
+    json!({
+        "metadata": {"name": name, "uid": name, "annotations": annotations,
+            "creationTimestamp": format!("2026-01-01T00:00:{second:02}Z")},
+        "spec": {"podCIDR": range},
+        "status": {"addresses": [{"type": "InternalIP", "address": format!("192.0.2.{second}")}],
+            "nodeInfo": {"containerRuntimeVersion": "stead://1", "architecture": "", "bootID": "", "kernelVersion": "",
+                "kubeProxyVersion": "", "kubeletVersion": "", "machineID": "", "operatingSystem": "", "osImage": "",
+                "systemUUID": ""}},
+    })
+}
+
+fn world(nodes: impl IntoIterator<Item = Value>) -> World {
+    let mut world = World::default();
+    for node in nodes {
+        world.apply(("v1", "Node"), node).expect("a node");
+    }
+    let meta = json!({"name": "kubernetes", "namespace": "default"});
+    let api = json!({"metadata": meta, "spec": {"clusterIP": "10.43.0.1"}});
+    world.apply(("v1", "Service"), api).expect("a service");
+    world
+}
+
+/// The ranges that the planner gives.
+fn allocated(world: &World) -> Vec<String> {
+    let plan = NodeIpam.plan(world, &Key::new("", ""), Timestamp::UNIX_EPOCH);
+    let range = |action: &Action| match action {
+        Action::Patch { patch, .. } => patch["spec"]["podCIDR"].as_str().expect("a range").to_owned(),
+        other => panic!("{other:?}"),
+    };
+    plan.actions.iter().map(range).collect()
+}
+
+#[test]
+fn node_without_cidr_gets_next_free_one() {
+    let first = node("a", 1, Some("10.42.0.0/16"), json!({}));
+    assert_eq!(allocated(&world([first.clone()])), [""; 0], "a single machine keeps what it has");
+    let peers = ["b", "c"].map(|name| node(name, 2, None, json!({})));
+    assert_eq!(allocated(&world([first.clone()].into_iter().chain(peers))), ["10.44.0.0/22", "10.44.4.0/22"]);
+    let at_the_end = node("a", 1, Some("192.168.0.0/16"), json!({}));
+    let second = node("b", 2, None, json!({}));
+    assert_eq!(allocated(&world([at_the_end, second])), ["10.0.0.0/22"]);
+}
+
+#[test]
+fn hundred_new_nodes_get_disjoint_cidrs() {
+    let first = node("a", 1, Some("172.16.0.0/16"), json!({}));
+    let peers = (0..100).map(|number| node(&format!("b{number}"), 2, None, json!({})));
+    let ranges = allocated(&world([first].into_iter().chain(peers)));
+    assert_eq!(ranges.iter().collect::<BTreeSet<_>>().len(), 100);
+    let ranges: Vec<Ipv4Cidr> = ranges.iter().map(|range| Ipv4Cidr::parse(range).expect("a range")).collect();
+    for (at, range) in ranges.iter().enumerate() {
+        assert!(!ranges[at + 1..].iter().any(|other| other.overlaps(*range)), "{range}");
+    }
+}
+
+#[test]
+fn overlay_config_lists_peers_and_transport() {
+    let wireguard = json!({PUBLIC_KEY: "key", ENDPOINT: "192.0.2.2:51842"});
+    let nodes = [
+        node("c", 3, Some("10.44.4.0/22"), json!({TRANSPORT: "routes"})),
+        node("a", 1, Some("10.42.0.0/16"), json!({TRANSPORT: "vxlan"})),
+        node("b", 2, Some("10.44.0.0/22"), wireguard),
+        node("d", 4, None, json!({})),
+    ];
+    let config = overlay_config(&world(nodes), "a");
+    assert_eq!(config.transport.as_deref(), Some("vxlan"), "the oldest node decides");
+    assert_eq!(config.problems, [""; 0]);
+    let peers: Vec<&str> = config.peers.iter().map(|peer| peer.name.as_str()).collect();
+    assert_eq!(peers, ["b", "c"], "a node without a range has no pods yet");
+    let b = &config.peers[0];
+    assert_eq!((b.pod_cidr.to_string(), b.address.to_string()), ("10.44.0.0/22".into(), "192.0.2.2".into()));
+    assert_eq!((b.public_key.as_deref(), b.endpoint.map(|at| at.port())), (Some("key"), Some(51_842)));
+}
+
+#[test]
+fn older_node_wins_overlapping_cidr() {
+    let nodes = || {
+        [
+            node("a", 1, Some("10.42.0.0/16"), json!({})),
+            node("b", 2, Some("10.42.7.0/24"), json!({})),
+            node("c", 3, Some("10.42.0.0/16"), json!({POD_CIDR: "10.44.0.0/22"})),
+        ]
+    };
+    let names =
+        |config: &OverlayConfig| config.peers.iter().map(|peer| peer.name.clone()).collect::<Vec<_>>();
+    let [config_a, config_b] = ["a", "b"].map(|local_node| overlay_config(&world(nodes()), local_node));
+    assert_eq!(names(&config_a), ["c"]);
+    assert_eq!(names(&config_b), [""; 0]);
+    assert_eq!(config_a.problems, config_b.problems);
+    assert_eq!(
+        config_a.problems,
+        [
+            "node b has addresses for its pods (10.42.7.0/24) that are those of node a (10.42.0.0/16), so that other machines \
+          do not find them: start stead there with another --pod-cidr"
+        ]
+    );
+}

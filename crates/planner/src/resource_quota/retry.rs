@@ -1,0 +1,36 @@
+//! When a write that the API has refused may succeed.
+
+use k8s_openapi::api::core::v1::ResourceQuota;
+
+use super::usage::parse;
+use crate::objects::{name, namespace};
+use crate::world::{Change, Object};
+
+/// The kind of bounds for single objects, of which a world knows only that they change.
+const LIMIT_RANGE_KIND: &str = "LimitRange";
+
+/// The namespace in which what was refused may be allowed now: a quota has more room, or its bounds, or what the
+/// namespace asks of pods, have changed.
+pub fn namespace_to_retry(change: &Change) -> Option<&str> {
+    match (&change.old, &change.new) {
+        (Some(Object::ResourceQuota(old)), new) => {
+            let new = match new {
+                Some(Object::ResourceQuota(new)) => Some(&**new),
+                _ => None,
+            };
+            new.is_none_or(|new| may_admit_more(old, new)).then(|| namespace(&old.metadata))
+        }
+        (Some(Object::Namespace(old)), Some(Object::Namespace(new))) => {
+            (old.metadata.labels != new.metadata.labels).then(|| name(&new.metadata))
+        }
+        (Some(Object::Partial(old)), _) if old.kind.1 == LIMIT_RANGE_KIND => Some(namespace(&old.metadata)),
+        _ => None,
+    }
+}
+
+fn may_admit_more(old: &ResourceQuota, new: &ResourceQuota) -> bool {
+    let used = |quota: &ResourceQuota| quota.status.as_ref().and_then(|status| status.used.clone());
+    let (before, after) = (used(old).unwrap_or_default(), used(new).unwrap_or_default());
+    let decreased = |(name, amount)| after.get(name).is_some_and(|now| parse(now) < parse(amount));
+    old.spec != new.spec || before.iter().any(decreased)
+}

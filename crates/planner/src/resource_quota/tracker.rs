@@ -1,0 +1,189 @@
+//! What counts against one quota, kept up with each change: nobody has to look at all objects to make another one.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use apimachinery::quantity::Quantity;
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::{
+    ResourceQuota, ResourceQuotaSpec, ScopedResourceSelectorRequirement as Scope,
+};
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+
+use super::pods;
+use super::scopes::{covers, scopes};
+use super::usage::{POD_OBJECT_COUNT, QuotaAmounts, QuotaItem, STORAGE_CLASS_INFIX, add, parse, subtract};
+use crate::objects::name;
+
+/// One quota, and what counts against it.
+#[derive(Clone, Debug, Default)]
+pub struct QuotaTracker {
+    quota: String,
+    spec: ResourceQuotaSpec,
+    hard: QuotaAmounts,
+    scopes: Vec<Scope>,
+    used: QuotaAmounts,
+    /// Pods that are being deleted, by name: from when on only their number counts, and what they take until then.
+    terminating: BTreeMap<String, (Timestamp, QuotaAmounts)>,
+}
+
+impl QuotaTracker {
+    /// Counts these objects: all of the quota's namespace.
+    pub fn compute<'i>(quota: &ResourceQuota, items: impl IntoIterator<Item = &'i QuotaItem>) -> Self {
+        let spec = quota.spec.clone().unwrap_or_default();
+        let hard: QuotaAmounts = spec
+            .hard
+            .iter()
+            .flatten()
+            .filter(|(name, _)| source_resource(name).is_some())
+            .map(|(name, amount)| (name.clone().into(), parse(amount)))
+            .collect();
+        let used = hard.keys().map(|name| (name.clone(), Quantity::ZERO)).collect();
+        let (quota, scopes) = (name(&quota.metadata).to_owned(), scopes(&spec));
+        let mut tracker = Self { quota, spec, hard, scopes, used, terminating: BTreeMap::new() };
+        items.into_iter().for_each(|item| tracker.apply_change(None, Some(item)));
+        tracker
+    }
+
+    /// Whether the quota still bounds the same things of the same objects.
+    pub fn matches_spec(&self, quota: &ResourceQuota) -> bool {
+        quota.spec.as_ref() == Some(&self.spec)
+    }
+
+    /// The quota's name.
+    pub fn name(&self) -> &str {
+        &self.quota
+    }
+
+    /// The resources whose objects count here: `pods`, `deployments.apps`.
+    pub fn resources(&self) -> BTreeSet<&str> {
+        self.hard.keys().filter_map(|name| source_resource(name)).collect()
+    }
+
+    /// An object of the namespace was `old` and is `new`.
+    pub fn apply_change(&mut self, old: Option<&QuotaItem>, new: Option<&QuotaItem>) {
+        if let Some(old) = old {
+            let usage = self.usage_of(old);
+            subtract(&mut self.used, &usage);
+            if let QuotaItem::Pod(pod) = old {
+                self.terminating.remove(name(&pod.metadata));
+            }
+        }
+        if let Some(new) = new {
+            let usage = self.usage_of(new);
+            add(&mut self.used, &usage);
+            if let QuotaItem::Pod(pod) = new
+                && let Some(expiry) = expires_at(&pod.metadata)
+            {
+                let charged = usage.into_iter().filter(|(name, _)| name != POD_OBJECT_COUNT).collect();
+                self.terminating.insert(name(&pod.metadata).to_owned(), (expiry, charged));
+            }
+        }
+    }
+
+    /// What of an object counts here.
+    fn usage_of(&self, item: &QuotaItem) -> QuotaAmounts {
+        if !self.scopes.iter().all(|scope| covers(scope, item)) {
+            return QuotaAmounts::new();
+        }
+        item.usage().into_iter().filter(|(name, _)| self.hard.contains_key(name)).collect()
+    }
+
+    /// What is used as of `now`. A pod whose node does not let it go in time takes nothing any more, so that another
+    /// can have its place (`QuotaV1Pod`).
+    pub fn used(&self, now: Timestamp) -> QuotaAmounts {
+        let mut used = self.used.clone();
+        let expired = self.terminating.values().filter(|(expiry, _)| *expiry <= now);
+        expired.for_each(|(_, charged)| subtract(&mut used, charged));
+        used
+    }
+
+    /// When the next pod stops to count without anybody's doing.
+    pub(super) fn next_change(&self, now: Timestamp) -> Option<Timestamp> {
+        self.terminating.values().map(|(expiry, _)| *expiry).filter(|expiry| *expiry > now).min()
+    }
+
+    /// What making `new`, or changing `old` to it, takes besides what is used and what was `reserved` to others.
+    ///
+    /// # Errors
+    /// Why there is no room for it, in upstream's words (`CheckRequest`).
+    pub fn charge(
+        &self,
+        reserved: &QuotaAmounts,
+        new: &QuotaItem,
+        old: Option<&QuotaItem>,
+        now: Timestamp,
+    ) -> Result<QuotaAmounts, String> {
+        let is_covered = self.scopes.iter().all(|scope| covers(scope, new));
+        if let QuotaItem::Pod(pod) = new
+            && is_covered
+            && let Some(missing) = pods::unspecified_resources(pod, self.hard.keys().map(AsRef::as_ref))
+        {
+            return Err(format!("failed quota: {}: must specify {missing}", self.quota));
+        }
+        let mut delta = self.usage_of(new);
+        if let Some(old) = old {
+            subtract(&mut delta, &self.usage_of(old));
+        }
+        delta.retain(|_, amount| !amount.is_zero());
+        if delta.is_empty() {
+            return Ok(delta);
+        }
+        let mut used = self.used(now);
+        add(&mut used, reserved);
+        let exceeded = |name: &&str| {
+            let sum = used.get(*name).copied().unwrap_or(Quantity::ZERO).plus(delta[*name]);
+            self.hard.get(*name).is_some_and(|hard| sum > *hard)
+        };
+        let exceeded: Vec<&str> = delta.keys().map(AsRef::as_ref).filter(exceeded).collect();
+        if exceeded.is_empty() {
+            return Ok(delta);
+        }
+        let [requested, used, limited] =
+            [&delta, &used, &self.hard].map(|amounts| format_amounts(amounts, &exceeded));
+        let quota = &self.quota;
+        Err(format!("exceeded quota: {quota}, requested: {requested}, used: {used}, limited: {limited}"))
+    }
+}
+
+/// `cpu=500m,pods=1`
+fn format_amounts(amounts: &QuotaAmounts, names: &[&str]) -> String {
+    let parts = names.iter().filter_map(|name| Some(format!("{name}={}", amounts.get(*name)?)));
+    parts.collect::<Vec<_>>().join(",")
+}
+
+/// From when on a pod that is being deleted does not count any more.
+fn expires_at(meta: &ObjectMeta) -> Option<Timestamp> {
+    let grace = SignedDuration::from_secs(meta.deletion_grace_period_seconds?);
+    meta.deletion_timestamp.as_ref()?.0.checked_add(grace).ok()
+}
+
+/// The resource whose objects count under this name: `pods` for `requests.cpu`. Under others nothing counts
+/// (`podResources`, `pvcResources` and their like).
+fn source_resource(name: &str) -> Option<&str> {
+    match name {
+        // News, of which no quota bounds the number (`DefaultIgnoredResources`).
+        "count/events" | "count/events.events.k8s.io" => None,
+        "configmaps" | "replicationcontrollers" | "resourcequotas" | "secrets" => Some(name),
+        "persistentvolumeclaims" | "requests.storage" => Some("persistentvolumeclaims"),
+        "services" | "services.loadbalancers" | "services.nodeports" => Some("services"),
+        _ if name.starts_with("count/") => name.strip_prefix("count/"),
+        _ if name.contains(STORAGE_CLASS_INFIX) => Some("persistentvolumeclaims"),
+        _ => is_pod_resource(name).then_some("pods"),
+    }
+}
+
+fn is_pod_resource(name: &str) -> bool {
+    let resource = name.strip_prefix("requests.").or_else(|| name.strip_prefix("limits."));
+    matches!(resource.unwrap_or(name), "cpu" | "memory" | "ephemeral-storage")
+        || name == "pods"
+        || name.starts_with("hugepages-")
+        || name
+            .strip_prefix("requests.")
+            .is_some_and(|resource| resource.contains('/') || resource.starts_with("hugepages-"))
+}
+
+/// Amounts as a status has them.
+pub(super) fn to_resource_list(amounts: &QuotaAmounts) -> BTreeMap<String, Text> {
+    amounts.iter().map(|(name, amount)| (name.clone().into_owned(), Text(amount.to_string()))).collect()
+}

@@ -1,0 +1,90 @@
+//! The claims of a set grow with its templates: one after the other, the highest ordinal first, while their pods run
+//! (kubernetes 68737, KEP-4650).
+//!
+//! A template that asks for less than a claim has changes nothing: volumes do not shrink. What is larger than the
+//! template, because somebody grew it by hand, stays.
+
+use apimachinery::quantity::Quantity;
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use serde_json::json;
+
+use super::{SetView, reasons, storage};
+use crate::objects::{guarded_patch, is_terminating, name, namespace};
+use crate::plan::{EventType, Plan};
+use crate::volume_binder::expansion::is_expanding;
+use crate::volume_binder::matching::{class_name, requested_storage, volume_of};
+use crate::volume_binder::provisioner;
+use crate::world::{World, object_ref};
+
+/// How far the growth of a set's claims is.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct ExpansionProgress {
+    /// The claims that are as large as their templates say.
+    pub(super) done: usize,
+    /// All that exist.
+    pub(super) total: usize,
+}
+
+/// Lets the next claim grow, when the one before it has.
+pub(super) fn do_plan_expansion(view: &SetView<'_, '_>, world: &World, plan: &mut Plan) {
+    let set = view.snapshot.set;
+    let mut progress = ExpansionProgress::default();
+    let mut next: Option<(&PersistentVolumeClaim, Quantity)> = None;
+    let mut in_progress: Option<&PersistentVolumeClaim> = None;
+    let ordinals = view.replicas.iter().rev().map(|replica| replica.ordinal);
+    for (ordinal, template) in
+        ordinals.flat_map(|o| storage::claim_templates(set).iter().map(move |t| (o, t)))
+    {
+        let claim = storage::claim_name(set, template, ordinal);
+        let Some(claim) = view.snapshot.claims.get(namespace(&set.metadata), &claim) else { continue };
+        if is_terminating(&claim.metadata) {
+            continue;
+        }
+        progress.total += 1;
+        let desired_size = requested_storage(template);
+        if requested_storage(claim) < desired_size {
+            next = next.or(Some((claim, desired_size)));
+        } else if is_expanding(claim) {
+            in_progress = in_progress.or(Some(claim));
+        } else {
+            progress.done += 1;
+        }
+    }
+    let summary = format!("{} of {} PVCs are as large as their template", progress.done, progress.total);
+    match (in_progress, next) {
+        (None, None) => {}
+        (Some(claim), _) => {
+            let message = format!("{} is growing; {summary}", name(&claim.metadata));
+            plan.wait(set, claim, reasons::CLAIM_EXPANDING, message);
+        }
+        (None, Some((claim, desired_size))) => match expansion_blocker(world, claim) {
+            None => {
+                let message = format!("{} is growing to {desired_size}; {summary}", name(&claim.metadata));
+                plan.wait(set, claim, reasons::CLAIM_EXPANDING, message);
+                let patch =
+                    json!({"spec": {"resources": {"requests": {"storage": desired_size.to_string()}}}});
+                plan.actions.push(guarded_patch(claim, patch));
+                let event_message = format!("grow Claim {} to {desired_size}", name(&claim.metadata));
+                plan.record(&object_ref(set), EventType::Normal, "GrowingClaim", event_message);
+            }
+            Some(cause) => {
+                let message =
+                    format!("{} cannot grow to {desired_size}: {cause}; {summary}", name(&claim.metadata));
+                plan.wait(set, set, reasons::CLAIM_CANNOT_EXPAND, message);
+            }
+        },
+    }
+}
+
+/// What keeps the claim from growing: its class, by which the API refuses (the admission plugin
+/// PersistentVolumeClaimResize), or a volume that somebody made by hand.
+fn expansion_blocker(world: &World, claim: &PersistentVolumeClaim) -> Option<String> {
+    let class = class_name(claim).unwrap_or_default();
+    let storage_class = world.storage_classes.get("", class);
+    if storage_class.is_none_or(|class| class.allow_volume_expansion != Some(true)) {
+        return Some(format!("its class {class:?} has no allowVolumeExpansion: true"));
+    }
+    let volume = volume_of(world, claim).filter(|volume| !provisioner::is_provisioned_by_stead(volume))?;
+    let is_path = volume.spec.as_ref().is_some_and(|spec| spec.local.is_some() || spec.host_path.is_some());
+    is_path.then(|| format!("volume {} is a path that somebody made by hand", name(&volume.metadata)))
+}

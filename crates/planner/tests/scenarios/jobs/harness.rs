@@ -1,0 +1,213 @@
+//! One job between an API that keeps its promises and a controller that hears of everything late, dies in the middle
+//! of plans and does not always get an answer. What must never be is looked at after every write.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use jiff::{SignedDuration, Timestamp};
+use planner::job::JobPlanner;
+use planner::world::KindName;
+use planner::{Action, Key, Planner, World};
+use serde_json::{Value, json};
+
+const POD: KindName = ("v1", "Pod");
+const JOB: KindName = ("batch/v1", "Job");
+const INDEX: &str = "batch.kubernetes.io/job-completion-index";
+
+enum WatchEvent {
+    Applied(KindName, Value),
+    Deleted(KindName, Key, u64),
+}
+
+pub(super) struct Harness {
+    objects: BTreeMap<(KindName, String), Value>,
+    world: World,
+    pending_events: VecDeque<WatchEvent>,
+    now: Timestamp,
+    revision: u64,
+    /// Pods that have ever succeeded, but for those that the job had given up.
+    pub(super) successes: BTreeSet<String>,
+    /// The most pods that ran at a time.
+    pub(super) peak: usize,
+}
+
+fn is_terminal(pod: &Value) -> bool {
+    matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed"))
+}
+
+fn is_terminating(object: &Value) -> bool {
+    object["metadata"]["deletionTimestamp"].is_string()
+}
+
+fn name(object: &Value) -> String {
+    object["metadata"]["name"].as_str().unwrap_or_default().to_owned()
+}
+
+impl Harness {
+    pub(super) fn new(spec: &Value) -> Self {
+        let mut harness = Self {
+            objects: BTreeMap::new(),
+            world: World::default(),
+            pending_events: VecDeque::new(),
+            now: "2026-01-01T00:00:00Z".parse().expect("a time"),
+            revision: 0,
+            successes: BTreeSet::new(),
+            peak: 0,
+        };
+        let job = json!({"apiVersion": "batch/v1", "kind": "Job", "spec": spec,
+            "metadata": {"name": "import", "namespace": "default", "uid": "u-job"}});
+        harness.put(JOB, job);
+        harness.deliver_events(usize::MAX);
+        harness
+    }
+
+    pub(super) fn job(&self) -> &Value {
+        &self.objects[&(JOB, "import".to_owned())]
+    }
+
+    pub(super) fn pods(&self) -> Vec<Value> {
+        self.objects.iter().filter(|((kind, _), _)| *kind == POD).map(|(_, pod)| pod.clone()).collect()
+    }
+
+    fn put(&mut self, kind: KindName, mut object: Value) -> Value {
+        self.revision += 1;
+        object["metadata"]["resourceVersion"] = self.revision.to_string().into();
+        let key = (kind, name(&object));
+        let has_finalizers =
+            object["metadata"]["finalizers"].as_array().is_some_and(|stored| !stored.is_empty());
+        if is_terminating(&object) && !has_finalizers && (kind != POD || is_terminal(&object)) {
+            self.objects.remove(&key);
+            self.pending_events.push_back(WatchEvent::Deleted(
+                kind,
+                Key::new("default", &key.1),
+                self.revision,
+            ));
+        } else {
+            self.objects.insert(key, object.clone());
+            self.pending_events.push_back(WatchEvent::Applied(kind, object.clone()));
+        }
+        self.check_invariants();
+        object
+    }
+
+    /// No pod too many, whatever the controller believes.
+    fn check_invariants(&mut self) {
+        let pods = self.pods();
+        let running: Vec<&Value> =
+            pods.iter().filter(|pod| !is_terminal(pod) && !is_terminating(pod)).collect();
+        self.peak = self.peak.max(running.len());
+        let spec = &self.job()["spec"];
+        let count =
+            |field: &str| spec[field].as_u64().and_then(|count| usize::try_from(count).ok()).unwrap_or(1);
+        assert!(running.len() <= count("parallelism"), "{} run at a time", running.len());
+        if spec["completionMode"] == "Indexed" {
+            let indexes: BTreeSet<String> =
+                running.iter().map(|pod| pod["metadata"]["annotations"][INDEX].to_string()).collect();
+            assert_eq!(indexes.len(), running.len(), "two pods for one index");
+        } else {
+            let all = running.len() + self.successes.len();
+            assert!(all <= count("completions"), "{all} runs where {} are enough", count("completions"));
+        }
+    }
+
+    /// The controller hears of the next so many changes.
+    pub(super) fn deliver_events(&mut self, count: usize) {
+        for event in self.pending_events.drain(..count.min(self.pending_events.len())) {
+            match event {
+                WatchEvent::Applied(kind, object) => drop(self.world.apply(kind, object).expect("an object")),
+                WatchEvent::Deleted(kind, key, revision) => drop(self.world.remove(kind, &key, revision)),
+            }
+        }
+    }
+
+    /// Plans, and carries out the first so many steps. Answers from `lost` on never arrive.
+    pub(super) fn plan(&mut self, steps: usize, lost: usize) -> bool {
+        let plan = JobPlanner.plan(&self.world, &Key::new("default", "import"), self.now);
+        let has_actions = !plan.actions.is_empty();
+        for (step, action) in plan.actions.iter().take(steps).enumerate() {
+            match self.apply_action(action) {
+                Some((kind, object)) if step < lost => {
+                    drop(self.world.observe(kind, object).expect("an object"));
+                }
+                Some(_) => return has_actions,
+                None if plan.independent => {}
+                None => return has_actions,
+            }
+        }
+        has_actions
+    }
+
+    /// The object as it is then; `None` when the API refuses.
+    fn apply_action(&mut self, action: &Action) -> Option<(KindName, Value)> {
+        let stored = |harness: &Self, kind: KindName, name: &str, version: &Value| {
+            let stored = harness.objects.get(&(kind, name.to_owned()))?;
+            (version.is_null() || stored["metadata"]["resourceVersion"] == *version).then(|| stored.clone())
+        };
+        match action {
+            Action::Create(object) => {
+                if self.objects.contains_key(&(POD, name(object))) {
+                    return None;
+                }
+                let mut pod = object.clone();
+                pod["metadata"]["uid"] = format!("u-{}", self.revision).into();
+                pod["metadata"]["creationTimestamp"] = self.now.to_string().into();
+                pod["status"] = json!({"phase": "Pending"});
+                Some((POD, self.put(POD, pod)))
+            }
+            Action::ReplaceStatus(object) => {
+                let mut job = stored(self, JOB, "import", &object["metadata"]["resourceVersion"])?;
+                job["status"] = object["status"].clone();
+                Some((JOB, self.put(JOB, job)))
+            }
+            Action::Patch { target, patch } => {
+                let mut pod = stored(self, POD, &target.name, &patch["metadata"]["resourceVersion"])?;
+                pod["metadata"]["finalizers"] = patch["metadata"]["finalizers"].clone();
+                Some((POD, self.put(POD, pod)))
+            }
+            Action::Delete { target, .. } => {
+                let pod = stored(self, POD, &target.name, &Value::Null)?;
+                (pod["metadata"]["uid"] == target.uid).then(|| (POD, self.delete(pod)))
+            }
+            Action::RecordEvent { .. } => Some((JOB, self.job().clone())),
+            other => panic!("a job's plan does {other:?}"),
+        }
+    }
+
+    pub(super) fn delete(&mut self, mut pod: Value) -> Value {
+        if !is_terminating(&pod) {
+            pod["metadata"]["deletionTimestamp"] = self.now.to_string().into();
+            return self.put(POD, pod);
+        }
+        pod
+    }
+
+    /// The pod has ended, well or not.
+    pub(super) fn finish_pod(&mut self, mut pod: Value, phase: &str) {
+        if !is_terminal(&pod) {
+            // One that is being deleted may count as failed already, as upstream has it.
+            let is_tracked =
+                pod["metadata"]["finalizers"].as_array().is_some_and(|stored| !stored.is_empty());
+            if phase == "Succeeded" && is_tracked && !is_terminating(&pod) {
+                self.successes.insert(name(&pod));
+            }
+            pod["status"] = json!({"phase": phase, "containerStatuses": [{"name": "main", "image": "", "imageID": "",
+                "ready": false, "restartCount": 0,
+                "state": {"terminated": {"exitCode": 1, "finishedAt": self.now.to_string()}}}]});
+            self.put(POD, pod);
+        }
+    }
+
+    pub(super) fn suspend(&mut self, suspend: bool) {
+        let mut job = self.job().clone();
+        job["spec"]["suspend"] = suspend.into();
+        self.put(JOB, job);
+    }
+
+    pub(super) fn tick(&mut self, seconds: i64) {
+        self.now += SignedDuration::from_secs(seconds);
+    }
+
+    pub(super) fn is_complete(&self) -> bool {
+        let conditions = self.job()["status"]["conditions"].as_array().cloned().unwrap_or_default();
+        conditions.iter().any(|stored| stored["type"] == "Complete" && stored["status"] == "True")
+    }
+}
