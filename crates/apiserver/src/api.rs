@@ -360,7 +360,7 @@ impl ApiServer {
         request.version = route::version_at(&request.path, target.kind);
         // Who would not understand the answer changes nothing.
         if !matches!(request.method, Method::GET | Method::HEAD) {
-            let is_create_only = reviews::question(target.kind).is_some()
+            let is_create_only = reviews::review_type(target.kind).is_some()
                 || matches!(
                     target.subresource,
                     Some(Subresource::Token | Subresource::Binding | Subresource::Eviction)
@@ -382,10 +382,10 @@ impl ApiServer {
     }
 
     async fn collection(&self, request: Request, target: Target) -> Result<ApiResponse, Status> {
-        if registry::measured(target.kind).is_some() {
+        if registry::metrics_source(target.kind).is_some() {
             return handlers::resource_metrics::handle(self, &request, &target).await;
         }
-        if let Some(review_kind) = reviews::question(target.kind) {
+        if let Some(review_kind) = reviews::review_type(target.kind) {
             return handlers::review::review(self, &request, &target, review_kind).await;
         }
         match request.method {
@@ -404,10 +404,10 @@ impl ApiServer {
     }
 
     async fn object(&self, request: Request, target: Target) -> Result<ApiResponse, Status> {
-        if registry::measured(target.kind).is_some() {
+        if registry::metrics_source(target.kind).is_some() {
             return handlers::resource_metrics::handle(self, &request, &target).await;
         }
-        if reviews::question(target.kind).is_some() {
+        if reviews::review_type(target.kind).is_some() {
             return Err(Status::method_not_allowed());
         }
         match request.method {

@@ -10,7 +10,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use http::StatusCode;
 use http::header::{HeaderValue, VARY};
-use registry::aggregation::{GROUP, Server, Servers};
+use registry::aggregation::{AggregatedServer, AggregatedServers, GROUP};
 use registry::{Catalogue, Kind, Scope, Subresource, VERSIONS, reviews, version_rank};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
@@ -51,16 +51,16 @@ const GROUP_PRIORITIES: &[&str] = &[
 
 /// What other servers have that requests are passed on to.
 pub(crate) struct AggregatedApis<'a> {
-    pub(crate) servers: Arc<Servers>,
+    pub(crate) servers: Arc<AggregatedServers>,
     pub(crate) discovery_cache: &'a DiscoveryCache,
 }
 
 impl AggregatedApis<'_> {
     /// Their versions of a group that this server does not have itself.
-    fn servers_for_group(&self, kinds: &Catalogue, group: &str) -> Vec<&Arc<Server>> {
+    fn servers_for_group(&self, kinds: &Catalogue, group: &str) -> Vec<&Arc<AggregatedServer>> {
         let local = versions(kinds, group);
-        let is_remote = |server: &&Arc<Server>| !local.contains(&&*server.version);
-        self.servers.of_group(group).into_iter().filter(is_remote).collect()
+        let is_remote = |server: &&Arc<AggregatedServer>| !local.contains(&&*server.version);
+        self.servers.for_group(group).into_iter().filter(is_remote).collect()
     }
 
     /// Their groups that this server does not have at all.
@@ -79,7 +79,7 @@ pub(crate) fn builtin_api_services() -> Vec<Value> {
     all.retain(|(_, group, version)| {
         let mut group_kinds =
             registry::served().filter(|kind| kind.group == *group && kind.version == *version);
-        group_kinds.any(|kind| registry::measured(kind).is_none())
+        group_kinds.any(|kind| registry::metrics_source(kind).is_none())
     });
     let service = |(_, group, version): &(String, &str, &str)| {
         let rank = GROUP_PRIORITIES.iter().position(|known| known == group).unwrap_or(GROUP_PRIORITIES.len());
@@ -173,13 +173,13 @@ fn subresources(kind: &'static Kind) -> Vec<Subresource> {
 /// What can be done with objects of a kind. Questions are only asked; those that must be finalized one by one are not
 /// deleted together.
 pub(crate) fn verbs(kind: &Kind) -> Vec<&'static str> {
-    if reviews::question(kind).is_some() {
+    if reviews::review_type(kind).is_some() {
         return vec!["create"];
     }
-    if registry::measured(kind).is_some() {
+    if registry::metrics_source(kind).is_some() {
         return vec!["get", "list"];
     }
-    let allows_delete_collection = !kind.has(Subresource::Finalize);
+    let allows_delete_collection = !kind.has_subresource(Subresource::Finalize);
     VERBS.iter().copied().filter(|verb| allows_delete_collection || *verb != "deletecollection").collect()
 }
 
@@ -276,7 +276,7 @@ pub(crate) fn resources(kinds: &Catalogue, group: &str, version: &str) -> Option
     for kind in kinds {
         let mut resource = json!({"name": kind.plural, "singularName": kind.singular, "namespaced": is_namespaced(kind),
             "kind": kind.kind, "verbs": verbs(kind)});
-        if reviews::question(kind).is_none() && registry::measured(kind).is_none() {
+        if reviews::review_type(kind).is_none() && registry::metrics_source(kind).is_none() {
             resource["storageVersionHash"] = storage_version_hash(kind).into();
         }
         if !kind.short_names.is_empty() {

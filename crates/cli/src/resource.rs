@@ -198,7 +198,7 @@ mod tests {
     use super::*;
 
     fn resource(name: &str) -> Resource {
-        Resource::from(registry::by_word(name).expect("a built-in kind"))
+        Resource::from(registry::by_name(name).expect("a built-in kind"))
     }
 
     #[test]

@@ -133,7 +133,7 @@ impl Session {
     /// The kind that a person means by `sts` or `statefulsets.apps`: the built-in table knows it, or the
     /// server does.
     pub(crate) async fn resource(&self, word: &str) -> Result<Resource, Error> {
-        if let Some(kind) = registry::by_word(word) {
+        if let Some(kind) = registry::by_name(word) {
             return Ok(Resource::from(kind));
         }
         let all = resource::discover(&self.api).await?;

@@ -13,7 +13,7 @@ use planner::garbage_collector::{FOREGROUND, ORPHAN};
 use planner::plan::CREATED_NAME;
 use planner::scheduler::{SCHEDULED, assign, scheduled_message};
 use planner::{Action, EventType, ObjectRef, Plan, RejectedWrite};
-use registry::{COLLECTED, GarbageCollectionPolicy};
+use registry::{GC_KINDS, GarbageCollectionPolicy};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
@@ -311,7 +311,7 @@ impl Executor {
                 .filter_map(|known| Some((known.served_version()?, known.spec.names.kind.clone())))
                 .collect()
         };
-        let built_in = COLLECTED.iter().filter(|kind| kind.is_namespaced).map(|kind| kind.name);
+        let built_in = GC_KINDS.iter().filter(|kind| kind.is_namespaced).map(|kind| kind.name);
         let custom = custom.iter().map(|(version, kind)| (version.as_str(), kind.as_str()));
         for (version, kind) in built_in.chain(custom) {
             self.expect_none(&target, version, kind, &target.name).await?;

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use planner::Key;
 use planner::world::KindName;
-use registry::COLLECTED;
+use registry::GC_KINDS;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -47,7 +47,7 @@ impl<'a> Head<'a> {
 
     /// The kind, when worlds can hold it.
     pub(crate) fn known_kind(&self) -> Option<KindName> {
-        let mut kinds = COLLECTED.iter().map(|kind| kind.name);
+        let mut kinds = GC_KINDS.iter().map(|kind| kind.name);
         kinds.find(|(version, kind)| *version == self.api_version && *kind == self.kind)
     }
 

@@ -20,7 +20,7 @@ use kube::core::WatchEvent;
 use planner::horizontal_pod_autoscaler::{AutoscalerState, MetricsResponse, record_metrics};
 use planner::world::KindName;
 use planner::{Change, Key, Object, World, scheduler};
-use registry::{COLLECTED, Collected};
+use registry::{GC_KINDS, GcKind};
 use serde_json::Value;
 use serde_json::value::RawValue;
 use tokio::sync::{Notify, watch};
@@ -73,7 +73,7 @@ pub struct Informers {
     /// Locked before `world`.
     step_detector: Mutex<StepDetector>,
     clock_offset: watch::Sender<SignedDuration>,
-    kinds: Vec<Collected>,
+    kinds: Vec<GcKind>,
     /// Told when the kinds that definitions add may be others; `None` where nobody asks for them.
     pub(crate) crds_changed: Option<Notify>,
     /// The objects that are followed one by one; `None` where their kinds are.
@@ -93,14 +93,14 @@ impl Informers {
     /// Informers with an empty world; [`Informers::run`] fills it with the objects that planners act on, and notes by
     /// `clock` when nodes are heard of.
     pub fn new(client: Client, clock: Clock) -> Arc<Self> {
-        let kinds = COLLECTED.iter().filter(|kind| is_fully_cached(kind)).copied().collect();
+        let kinds = GC_KINDS.iter().filter(|kind| is_fully_cached(kind)).copied().collect();
         Self::with_kinds(kinds, (None, None), client, clock)
     }
 
     /// The same, with the metadata of all that can own or be owned besides, custom resources too: what the garbage
     /// collector needs.
     pub fn for_all_kinds(client: Client, clock: Clock) -> Arc<Self> {
-        Self::with_kinds(COLLECTED.clone(), (Some(Notify::new()), None), client, clock)
+        Self::with_kinds(GC_KINDS.clone(), (Some(Notify::new()), None), client, clock)
     }
 
     /// What the agent of a node needs that may read no more than that: of ConfigMaps and Secrets those that
@@ -111,13 +111,13 @@ impl Informers {
         node: &str,
         references: fn(&Pod) -> Vec<PodReference>,
     ) -> Arc<Self> {
-        let kinds = COLLECTED.iter().filter(|kind| NODE_KINDS.contains(&kind.name)).copied().collect();
+        let kinds = GC_KINDS.iter().filter(|kind| NODE_KINDS.contains(&kind.name)).copied().collect();
         let singles = ReferencedObjects { node: node.to_owned(), references, changed: Notify::new() };
         Self::with_kinds(kinds, (None, Some(singles)), client, clock)
     }
 
     fn with_kinds(
-        kinds: Vec<Collected>,
+        kinds: Vec<GcKind>,
         (crds_changed, singles): (Option<Notify>, Option<ReferencedObjects>),
         client: Client,
         clock: Clock,
@@ -417,7 +417,7 @@ impl Informers {
 }
 
 /// Whether planners act on the kind.
-fn is_fully_cached(kind: &Collected) -> bool {
+fn is_fully_cached(kind: &GcKind) -> bool {
     World::KINDS.contains(&kind.name)
 }
 
@@ -441,7 +441,7 @@ pub(crate) struct WatchedKind {
 }
 
 impl WatchedKind {
-    fn built_in(kind: &Collected) -> Self {
+    fn built_in(kind: &GcKind) -> Self {
         let path = collection_path(kind.name.0, kind.name.1, "").unwrap_or_default();
         let (name, is_namespaced) = (kind.name, kind.is_namespaced);
         Self { name, is_namespaced, is_custom: false, is_awaited: true, path, only: None }

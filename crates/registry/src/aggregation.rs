@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::admission::webhooks::ClientConfig;
 use crate::lookup;
-use crate::value::{items, number, text, truth};
+use crate::value::{boolean, items, number, text};
 
 /// The group of APIServices.
 pub const GROUP: &str = "apiregistration.k8s.io";
@@ -18,7 +18,7 @@ pub const PLURAL: &str = "apiservices";
 
 /// A server that serves one version of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Server {
+pub struct AggregatedServer {
     /// The name of its APIService: `v1alpha1.wardle.example.com`.
     pub name: String,
     /// The group.
@@ -28,41 +28,41 @@ pub struct Server {
     /// Where it is, and whose certificate it has.
     pub client: ClientConfig,
     /// Whether anybody may answer there.
-    pub is_open: bool,
+    pub skip_tls_verify: bool,
     /// How the group ranks among others: the highest number comes first.
     pub group_priority: i64,
     /// The same for the version within its group.
     pub version_priority: i64,
     /// Why it is not available, when that is known.
-    pub trouble: Option<String>,
+    pub unavailable_reason: Option<String>,
 }
 
-impl Server {
-    fn read(service: &Value) -> Option<Self> {
+impl AggregatedServer {
+    fn from_api_service(service: &Value) -> Option<Self> {
         let spec = &service["spec"];
         let (group, version) = (text(&spec["group"]), text(&spec["version"]));
         if spec["service"].is_null() || is_built_in(group, version) {
             return None;
         }
-        let found = available(service);
+        let condition = available_condition(service);
         Some(Self {
             name: service.name().to_owned(),
             group: group.to_owned(),
             version: version.to_owned(),
-            client: ClientConfig::read(spec),
-            is_open: truth(&spec["insecureSkipTLSVerify"]),
+            client: ClientConfig::parse(spec),
+            skip_tls_verify: boolean(&spec["insecureSkipTLSVerify"]),
             group_priority: number(&spec["groupPriorityMinimum"]),
             version_priority: number(&spec["versionPriority"]),
-            trouble: (found["status"] != "True").then(|| match text(&found["message"]) {
+            unavailable_reason: (condition["status"] != "True").then(|| match text(&condition["message"]) {
                 "" => "it was not looked at yet".to_owned(),
-                said => said.to_owned(),
+                message => message.to_owned(),
             }),
         })
     }
 }
 
 /// The condition that says whether a server answers; null when nobody has looked.
-pub fn available(service: &Value) -> &Value {
+pub fn available_condition(service: &Value) -> &Value {
     let conditions = items(&service["status"]["conditions"]);
     conditions.iter().find(|condition| condition["type"] == "Available").unwrap_or(&Value::Null)
 }
@@ -74,12 +74,12 @@ pub fn is_built_in(group: &str, version: &str) -> bool {
 
 /// All servers that there are. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct Servers(BTreeMap<String, Arc<Server>>);
+pub struct AggregatedServers(BTreeMap<String, Arc<AggregatedServer>>);
 
-impl Servers {
+impl AggregatedServers {
     /// Takes over an APIService as it is; `None`: it is gone.
     pub fn apply(&mut self, name: &str, service: Option<&Value>) {
-        match service.and_then(Server::read) {
+        match service.and_then(AggregatedServer::from_api_service) {
             Some(server) => drop(self.0.insert(name.to_owned(), Arc::new(server))),
             None => drop(self.0.remove(name)),
         }
@@ -91,12 +91,12 @@ impl Servers {
     }
 
     /// Who serves the version of the group.
-    pub fn serving(&self, group: &str, version: &str) -> Option<&Arc<Server>> {
+    pub fn serving(&self, group: &str, version: &str) -> Option<&Arc<AggregatedServer>> {
         if self.is_empty() { None } else { self.0.get(&format!("{version}.{group}")) }
     }
 
     /// Those that serve a group, the preferred version first.
-    pub fn of_group(&self, group: &str) -> Vec<&Arc<Server>> {
+    pub fn for_group(&self, group: &str) -> Vec<&Arc<AggregatedServer>> {
         let mut servers: Vec<_> = self.0.values().filter(|server| server.group == group).collect();
         servers.sort_by_cached_key(|server| (-server.version_priority, crate::version_rank(&server.version)));
         servers
@@ -115,7 +115,7 @@ impl Servers {
     }
 
     /// All of them, by the names of their APIServices.
-    pub fn all(&self) -> impl Iterator<Item = &Arc<Server>> {
+    pub fn all(&self) -> impl Iterator<Item = &Arc<AggregatedServer>> {
         self.0.values()
     }
 }
@@ -135,7 +135,7 @@ mod tests {
 
     #[test]
     fn groups_and_versions_are_ranked_by_their_priorities() {
-        let mut servers = Servers::default();
+        let mut servers = AggregatedServers::default();
         for (name, object) in [
             service("a.example.com", "v1", (100, 1)),
             service("a.example.com", "v2beta1", (100, 9)),
@@ -146,11 +146,11 @@ mod tests {
         }
         assert_eq!(servers.groups(), ["b.example.com", "a.example.com"], "what is built in stays here");
         let versions: Vec<&str> =
-            servers.of_group("a.example.com").iter().map(|server| &*server.version).collect();
+            servers.for_group("a.example.com").iter().map(|server| &*server.version).collect();
         assert_eq!(versions, ["v2beta1", "v1"]);
         let server = servers.serving("b.example.com", "v1").expect("a server");
         assert_eq!(server.client.url(), "https://s.n.svc:443/");
-        assert_eq!(server.trouble.as_deref(), Some("it was not looked at yet"));
+        assert_eq!(server.unavailable_reason.as_deref(), Some("it was not looked at yet"));
         servers.apply("v1.b.example.com", None);
         assert!(servers.serving("b.example.com", "v1").is_none());
     }

@@ -19,10 +19,10 @@ pub const DEFAULT_CLASS_ANNOTATION: &str = "storageclass.kubernetes.io/is-defaul
 const DEFAULT_SNAPSHOT_CLASS_ANNOTATION: &str = "snapshot.storage.kubernetes.io/is-default-class";
 
 /// The Service by which pods reach the API.
-pub(crate) const API: &str = "kubernetes";
+pub(crate) const API_SERVICE_NAME: &str = "kubernetes";
 
 /// The Service by which pods reach DNS.
-const DNS: &str = "kube-dns";
+const DNS_SERVICE_NAME: &str = "kube-dns";
 
 /// The ConfigMap by which pods know the API.
 pub(crate) const ROOT_CA: &str = "kube-root-ca.crt";
@@ -40,26 +40,26 @@ pub fn namespaces() -> impl Iterator<Item = Value> {
 pub fn bootstrap_objects(service_cidr: &str) -> Vec<Value> {
     let mut objects: Vec<Value> = namespaces().collect();
     objects.push(api_service(service_cidr, 6443));
-    objects.extend(priority_class::system());
+    objects.extend(priority_class::system_classes());
     objects.extend(rbac::defaults::objects());
-    objects.push(service_range(service_cidr));
+    objects.push(default_service_cidr(service_cidr));
     objects.extend(flow_control::objects());
     objects
 }
 
 /// One of these objects, which is there, with what it lacks of the expected one; `None` when it lacks nothing, or is
 /// somebody else's business.
-pub fn updated(expected: &Value, existing: &Value) -> Option<Value> {
-    flow_control::updated(expected, existing).or_else(|| rbac::reconcile::reconcile(expected, existing))
+pub fn reconcile_object(expected: &Value, existing: &Value) -> Option<Value> {
+    flow_control::reconcile(expected, existing).or_else(|| rbac::reconcile::reconcile(expected, existing))
 }
 
 /// The ServiceCIDR `kubernetes`: where the addresses of Services come from (upstream:
 /// `pkg/controlplane/controller/defaultservicecidr`).
-fn service_range(service_cidr: &str) -> Value {
+fn default_service_cidr(service_cidr: &str) -> Value {
     json!({
         "apiVersion": "networking.k8s.io/v1",
         "kind": "ServiceCIDR",
-        "metadata": {"name": API},
+        "metadata": {"name": API_SERVICE_NAME},
         "spec": {"cidrs": [service_cidr]},
         "status": {"conditions": [{
             "type": "Ready", "status": "True", "reason": "",
@@ -70,7 +70,7 @@ fn service_range(service_cidr: &str) -> Value {
 
 /// What a new store gets besides, and whoever administers it may remove: a StorageClass and a VolumeSnapshotClass, so
 /// that claims and snapshots without a class are served.
-pub fn first_classes() -> [Value; 2] {
+pub fn default_classes() -> [Value; 2] {
     [
         json!({
             "apiVersion": "storage.k8s.io/v1",
@@ -93,9 +93,10 @@ pub fn first_classes() -> [Value; 2] {
 
 /// Whether one of these objects that is there can become the wanted one. A Service has its address for life,
 /// and a ServiceCIDR its ranges.
-pub fn can_become(held: &Value, wanted: &Value) -> bool {
-    let is_kept = |field| wanted["spec"][field].is_null() || held["spec"][field] == wanted["spec"][field];
-    is_kept("clusterIP") && is_kept("cidrs")
+pub fn can_update_in_place(existing: &Value, desired: &Value) -> bool {
+    let is_unchanged =
+        |field| desired["spec"][field].is_null() || existing["spec"][field] == desired["spec"][field];
+    is_unchanged("clusterIP") && is_unchanged("cidrs")
 }
 
 /// The Service `kubernetes`, which has the first address of `service_cidr` and leads to the `port` that the API listens
@@ -105,7 +106,7 @@ pub fn api_service(service_cidr: &str, port: u16) -> Value {
         "apiVersion": "v1",
         "kind": "Service",
         "metadata": {
-            "name": API,
+            "name": API_SERVICE_NAME,
             "namespace": "default",
             "labels": {"component": "apiserver", "provider": "kubernetes"},
         },
@@ -174,10 +175,10 @@ pub fn dns_service() -> Value {
         "apiVersion": "v1",
         "kind": "Service",
         "metadata": {
-            "name": DNS,
+            "name": DNS_SERVICE_NAME,
             "namespace": "kube-system",
             "labels": {
-                "k8s-app": DNS,
+                "k8s-app": DNS_SERVICE_NAME,
                 "kubernetes.io/cluster-service": "true",
                 "kubernetes.io/name": "CoreDNS",
             },
@@ -189,18 +190,28 @@ pub fn dns_service() -> Value {
 /// Where the Service `kube-dns` leads.
 pub fn dns_endpoints(address: Ipv4Addr) -> [Value; 2] {
     let port = |name: &str, protocol: &str| json!({"name": name, "port": 53, "protocol": protocol});
-    endpoints("kube-system", DNS, &[address], &json!([port("dns", "UDP"), port("dns-tcp", "TCP")]))
+    endpoints(
+        "kube-system",
+        DNS_SERVICE_NAME,
+        &[address],
+        &json!([port("dns", "UDP"), port("dns-tcp", "TCP")]),
+    )
 }
 
 /// Where the Service `kubernetes` leads (upstream: `pkg/controlplane/reconcilers`).
 pub fn api_endpoints(addresses: &[Ipv4Addr], port: u16) -> [Value; 2] {
-    endpoints("default", API, addresses, &json!([{"name": "https", "port": port, "protocol": "TCP"}]))
+    endpoints(
+        "default",
+        API_SERVICE_NAME,
+        addresses,
+        &json!([{"name": "https", "port": port, "protocol": "TCP"}]),
+    )
 }
 
 /// Endpoints and an EndpointSlice of a Service that selects no pods.
 fn endpoints(namespace: &str, service: &str, addresses: &[Ipv4Addr], ports: &Value) -> [Value; 2] {
-    let each = |form: fn(String) -> Value| -> Value {
-        addresses.iter().map(|address| form(address.to_string())).collect()
+    let map_addresses = |build: fn(String) -> Value| -> Value {
+        addresses.iter().map(|address| build(address.to_string())).collect()
     };
     let meta =
         |label: &str, value: &str| json!({"name": service, "namespace": namespace, "labels": {label: value}});
@@ -208,13 +219,13 @@ fn endpoints(namespace: &str, service: &str, addresses: &[Ipv4Addr], ports: &Val
         json!({
             "apiVersion": "v1", "kind": "Endpoints",
             "metadata": meta("endpointslice.kubernetes.io/skip-mirror", "true"),
-            "subsets": [{"addresses": each(|ip| json!({"ip": ip})), "ports": ports}],
+            "subsets": [{"addresses": map_addresses(|ip| json!({"ip": ip})), "ports": ports}],
         }),
         json!({
             "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice",
             "metadata": meta("kubernetes.io/service-name", service),
             "addressType": "IPv4",
-            "endpoints": each(|ip| json!({"addresses": [ip], "conditions": {"ready": true}})),
+            "endpoints": map_addresses(|ip| json!({"addresses": [ip], "conditions": {"ready": true}})),
             "ports": ports,
         }),
     ]

@@ -7,7 +7,7 @@ use apimachinery::field::{FieldError, Path};
 use apimachinery::names;
 use serde_json::Value;
 
-use crate::value::{entries, is_empty, items, same, text};
+use crate::value::{entries, is_empty, items, semantic_eq, text};
 
 /// What was found wrong so far.
 pub(crate) type Errors = Vec<FieldError>;
@@ -32,8 +32,8 @@ impl ErrorList for Errors {
 
 /// The text must obey the rule.
 pub(crate) fn name(errors: &mut Errors, path: &Path, value: &str, rule: impl Fn(&str) -> Result<(), String>) {
-    if let Err(why) = rule(value) {
-        errors.add(FieldError::invalid(path, value, why));
+    if let Err(detail) = rule(value) {
+        errors.add(FieldError::invalid(path, value, detail));
     }
 }
 
@@ -94,21 +94,21 @@ pub(crate) fn in_range(errors: &mut Errors, path: &Path, value: &Value, low: i64
 
 /// The number must be one of a port.
 pub(crate) fn port_number(errors: &mut Errors, path: &Path, value: &Value) {
-    if let Err(why) = names::port_number(value.as_i64().unwrap_or_default()) {
-        errors.add(FieldError::invalid(path, shown_number(value), why));
+    if let Err(detail) = names::port_number(value.as_i64().unwrap_or_default()) {
+        errors.add(FieldError::invalid(path, number_or_zero(value), detail));
     }
 }
 
 /// The value must be a port's number or name.
 pub(crate) fn port_number_or_name(errors: &mut Errors, path: &Path, value: &Value) {
     match value.as_str() {
-        Some(word) => name(errors, path, word, names::port_name),
+        Some(port_name) => name(errors, path, port_name, names::port_name),
         None => port_number(errors, path, value),
     }
 }
 
 /// Absent numbers are shown as 0, as upstream's zero values are.
-fn shown_number(value: &Value) -> Value {
+fn number_or_zero(value: &Value) -> Value {
     if value.is_null() { 0.into() } else { value.clone() }
 }
 
@@ -162,7 +162,7 @@ pub(crate) fn ip(errors: &mut Errors, path: &Path, value: &str) {
 
 /// The value must not change.
 pub(crate) fn immutable(errors: &mut Errors, path: &Path, new: &Value, old: &Value) {
-    if !same(new, old) {
+    if !semantic_eq(new, old) {
         errors.add(FieldError::invalid(path, new.clone(), "field is immutable"));
     }
 }
@@ -185,9 +185,9 @@ pub(crate) fn no_backsteps(errors: &mut Errors, path: &Path, value: &str) {
 /// A number of things, or a share of them from 0 to 100 per cent; absent is fine
 /// (`ValidatePositiveIntOrPercent`, `IsNotMoreThan100Percent`).
 pub(crate) fn int_or_percent(errors: &mut Errors, path: &Path, value: &Value) {
-    let Some(share) = value.as_str() else { return nonnegative(errors, path, value) };
-    let digits = share.strip_suffix('%').filter(|d| !d.is_empty() && d.bytes().all(|b| b.is_ascii_digit()));
-    let words = match digits.map(str::parse::<u32>) {
+    let Some(percent) = value.as_str() else { return nonnegative(errors, path, value) };
+    let digits = percent.strip_suffix('%').filter(|d| !d.is_empty() && d.bytes().all(|b| b.is_ascii_digit()));
+    let detail = match digits.map(str::parse::<u32>) {
         None => {
             "a valid percent string must be a numeric string followed by an ending '%' (e.g. '1%',  or '93%', \
              regex used for validation is '[0-9]+%')"
@@ -195,37 +195,37 @@ pub(crate) fn int_or_percent(errors: &mut Errors, path: &Path, value: &Value) {
         Some(Ok(0..=100)) => return,
         Some(_) => "must not be greater than 100%",
     };
-    errors.add(FieldError::invalid(path, share, words));
+    errors.add(FieldError::invalid(path, percent, detail));
 }
 
 /// The longest `reason` and `message` of a condition, in bytes.
-const MAX_REASON: usize = 1024;
-const MAX_MESSAGE: usize = 32 * 1024;
+const MAX_REASON_BYTES: usize = 1024;
+const MAX_MESSAGE_BYTES: usize = 32 * 1024;
 
 /// A list of `meta/v1.Condition`, each type once (`ValidateConditions`).
 pub(crate) fn conditions(errors: &mut Errors, path: &Path, conditions: &Value) {
     for (i, condition) in items(conditions).iter().enumerate() {
-        let (at, kind) = (path.index(i), &condition["type"]);
-        if items(conditions)[..i].iter().any(|before| before["type"] == *kind) {
-            errors.add(FieldError::duplicate(&at.child("type"), kind.clone()));
+        let (item_path, kind) = (path.index(i), &condition["type"]);
+        if items(conditions)[..i].iter().any(|earlier| earlier["type"] == *kind) {
+            errors.add(FieldError::duplicate(&item_path.child("type"), kind.clone()));
         }
-        name(errors, &at.child("type"), text(kind), names::qualified_name);
+        name(errors, &item_path.child("type"), text(kind), names::qualified_name);
         let status = &condition["status"];
         if !matches!(text(status), "True" | "False" | "Unknown") {
             let supported = &["False", "True", "Unknown"];
-            errors.add(FieldError::not_supported(&at.child("status"), text(status), supported));
+            errors.add(FieldError::not_supported(&item_path.child("status"), text(status), supported));
         }
         let observed = &condition["observedGeneration"];
         if observed.as_i64().is_some_and(|n| n < 0) {
-            let words = "must be greater than or equal to zero";
-            errors.add(FieldError::invalid(&at.child("observedGeneration"), observed.clone(), words));
+            let detail = "must be greater than or equal to zero";
+            errors.add(FieldError::invalid(&item_path.child("observedGeneration"), observed.clone(), detail));
         }
         if matches!(text(&condition["lastTransitionTime"]), "" | apimachinery::time::ZERO) {
-            errors.add(FieldError::required(&at.child("lastTransitionTime"), "must be set"));
+            errors.add(FieldError::required(&item_path.child("lastTransitionTime"), "must be set"));
         }
-        condition_reason(errors, &at.child("reason"), text(&condition["reason"]));
-        if text(&condition["message"]).len() > MAX_MESSAGE {
-            errors.add(FieldError::too_long(&at.child("message"), MAX_MESSAGE));
+        condition_reason(errors, &item_path.child("reason"), text(&condition["reason"]));
+        if text(&condition["message"]).len() > MAX_MESSAGE_BYTES {
+            errors.add(FieldError::too_long(&item_path.child("message"), MAX_MESSAGE_BYTES));
         }
     }
 }
@@ -235,17 +235,17 @@ fn condition_reason(errors: &mut Errors, path: &Path, reason: &str) {
         errors.add(FieldError::required(path, "must be set"));
         return;
     }
-    let inner = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'_' | b',' | b':');
-    let begins = reason.starts_with(|c: char| c.is_ascii_alphabetic());
-    let ends = reason.ends_with(|c: char| c.is_ascii_alphanumeric() || c == '_');
-    if !begins || !ends || !reason.bytes().all(inner) {
-        let words = "a condition reason must start with alphabetic character, optionally followed by a string of \
+    let is_allowed = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'_' | b',' | b':');
+    let has_valid_start = reason.starts_with(|c: char| c.is_ascii_alphabetic());
+    let has_valid_end = reason.ends_with(|c: char| c.is_ascii_alphanumeric() || c == '_');
+    if !has_valid_start || !has_valid_end || !reason.bytes().all(is_allowed) {
+        let detail = "a condition reason must start with alphabetic character, optionally followed by a string of \
             alphanumeric characters or '_,:', and must end with an alphanumeric character or '_' (e.g. 'my_name',  or \
             'MY_NAME',  or 'MyName',  or 'ReasonA,ReasonB',  or 'ReasonA:ReasonB', regex used for validation is \
             '[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?')";
-        errors.add(FieldError::invalid(path, reason, words));
+        errors.add(FieldError::invalid(path, reason, detail));
     }
-    if reason.len() > MAX_REASON {
-        errors.add(FieldError::too_long(path, MAX_REASON));
+    if reason.len() > MAX_REASON_BYTES {
+        errors.add(FieldError::too_long(path, MAX_REASON_BYTES));
     }
 }

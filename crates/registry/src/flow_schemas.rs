@@ -15,30 +15,31 @@ pub const SCHEMAS: &str = "flowschemas";
 pub const LEVELS: &str = "prioritylevelconfigurations";
 
 /// The schema with the condition as it should be; `None` when it is so already.
-pub fn marked(schema: &Value, levels: &[&str], now: Timestamp) -> Option<Value> {
+pub fn with_dangling_condition(schema: &Value, levels: &[&str], now: Timestamp) -> Option<Value> {
     let level = text(&schema["spec"]["priorityLevelConfiguration"]["name"]);
-    let (status, reason, end) = match levels.contains(&level) {
+    let (status, reason, suffix) = match levels.contains(&level) {
         true => ("False", "Found", "and it exists"),
         false => ("True", "NotFound", "but there is no such object"),
     };
     let message =
-        format!("This FlowSchema references the PriorityLevelConfiguration object named {level:?} {end}");
+        format!("This FlowSchema references the PriorityLevelConfiguration object named {level:?} {suffix}");
     let conditions = items(&schema["status"]["conditions"]);
-    let known = conditions.iter().find(|condition| condition["type"] == "Dangling").unwrap_or(&Value::Null);
-    if known["status"] == status && known["reason"] == reason && known["message"] == message {
+    let existing =
+        conditions.iter().find(|condition| condition["type"] == "Dangling").unwrap_or(&Value::Null);
+    if existing["status"] == status && existing["reason"] == reason && existing["message"] == message {
         return None;
     }
-    let since = if known["status"] == status {
-        known["lastTransitionTime"].clone()
+    let since = if existing["status"] == status {
+        existing["lastTransitionTime"].clone()
     } else {
         time::format_seconds(now).into()
     };
     let condition = json!({"type": "Dangling", "status": status, "reason": reason, "message": message,
         "lastTransitionTime": since});
     let others = conditions.iter().filter(|condition| condition["type"] != "Dangling").cloned();
-    let mut marked = schema.clone();
-    marked["status"]["conditions"] = others.chain([condition]).collect();
-    Some(marked)
+    let mut updated = schema.clone();
+    updated["status"]["conditions"] = others.chain([condition]).collect();
+    Some(updated)
 }
 
 #[cfg(test)]
@@ -46,19 +47,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_schema_says_whether_its_level_is_there() {
+    fn dangling_condition_tracks_priority_level() {
         let schema =
             json!({"metadata": {"name": "a"}, "spec": {"priorityLevelConfiguration": {"name": "low"}}});
         let now = Timestamp::UNIX_EPOCH;
-        let dangles = marked(&schema, &["high"], now).expect("a change");
+        let dangles = with_dangling_condition(&schema, &["high"], now).expect("a change");
         let expected = "This FlowSchema references the PriorityLevelConfiguration object named \"low\" but there is no such object";
         assert_eq!(
             dangles["status"]["conditions"],
             json!([{"type": "Dangling", "status": "True", "reason": "NotFound", "message": expected,
                 "lastTransitionTime": "1970-01-01T00:00:00Z"}])
         );
-        assert_eq!(marked(&dangles, &["high"], now), None);
-        let found = marked(&dangles, &["high", "low"], now).expect("a change");
-        assert_eq!(found["status"]["conditions"][0]["reason"], "Found");
+        assert_eq!(with_dangling_condition(&dangles, &["high"], now), None);
+        let resolved = with_dangling_condition(&dangles, &["high", "low"], now).expect("a change");
+        assert_eq!(resolved["status"]["conditions"][0]["reason"], "Found");
     }
 }

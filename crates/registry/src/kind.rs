@@ -11,9 +11,9 @@ use serde_json::{Value, json};
 
 use crate::custom::{Catalogue, CustomVersion};
 use crate::kinds::Allocations;
-use crate::parts::{Emptying, NoParts, PodParts};
 use crate::print;
 use crate::semantics::Semantics;
+use crate::subresource_strategies::{FinalizeStrategy, NoSubresources, PodSubresourceStrategy};
 
 /// Whether objects of a kind live inside namespaces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,7 +105,7 @@ pub struct Kind {
     pub ephemeral: bool,
     /// Whether the machine can tell the status of these objects again after a crash (pods, nodes, Jobs): writes of the
     /// status are flushed late, and so is what stead's own parts delete of them.
-    pub late_status: bool,
+    pub deferred_status_sync: bool,
     /// Whether `metadata.generation` is kept: 1 on create, raised when anything but metadata and status
     /// changes.
     pub has_generation: bool,
@@ -135,9 +135,9 @@ pub(crate) const fn kind(
         scope,
         subresources: &[],
         ephemeral: false,
-        late_status: false,
+        deferred_status_sync: false,
         has_generation: false,
-        semantics: Semantics::USUAL,
+        semantics: Semantics::DEFAULT,
         strategy,
     }
 }
@@ -159,8 +159,8 @@ impl Kind {
 
     /// The columns of `kubectl get`, as `meta/v1.TableColumnDefinition`.
     pub fn columns(&self) -> Vec<Value> {
-        let own = || self.strategy.columns().iter().map(Column::definition).collect();
-        self.strategy.custom().map_or_else(own, |custom| custom.columns())
+        let built_in = || self.strategy.columns().iter().map(Column::definition).collect();
+        self.strategy.custom().map_or_else(built_in, |custom| custom.columns())
     }
 
     /// `pods` or `statefulsets.apps`: how refusals name the resource.
@@ -174,7 +174,7 @@ impl Kind {
     }
 
     /// Whether the kind has the subresource.
-    pub fn has(&self, subresource: Subresource) -> bool {
+    pub fn has_subresource(&self, subresource: Subresource) -> bool {
         self.subresources.contains(&subresource)
     }
 }
@@ -240,7 +240,7 @@ pub trait Strategy: Sync {
     fn prepare_for_update(&self, _new: &mut Value, _old: &Value) {}
 
     /// Writes down in a new object who makes it, as `authentication.k8s.io/v1.UserInfo` says it.
-    fn set_author(&self, _object: &mut Value, _user: &Value) {}
+    fn set_requester(&self, _object: &mut Value, _user: &Value) {}
 
     /// What is wrong with the object as a new one, besides what would be wrong with it at any time.
     fn validate_create(&self, _object: &Value) -> Vec<FieldError> {
@@ -266,13 +266,13 @@ pub trait Strategy: Sync {
     }
 
     /// Whether the status of `new` tells only what whoever keeps it counts again after a crash, as compared to `old`:
-    /// such a write is flushed late, as those of [`Kind::late_status`] are.
-    fn is_retold(&self, _new: &Value, _old: &Value) -> bool {
+    /// such a write is flushed late, as those of [`Kind::deferred_status_sync`] are.
+    fn is_status_recomputable(&self, _new: &Value, _old: &Value) -> bool {
         false
     }
 
     /// Returns whether the status of `object` could not be reconstructed after a crash. Such a status is flushed before
-    /// it is acknowledged, in spite of [`Kind::late_status`].
+    /// it is acknowledged, in spite of [`Kind::deferred_status_sync`].
     fn has_final_status(&self, _object: &Value) -> bool {
         false
     }
@@ -360,19 +360,24 @@ pub trait Strategy: Sync {
 
     /// Whether the server writes into a new object what not everybody who may make one may know: whoever makes it
     /// must be allowed to read it, too.
-    fn is_given_secrets(&self, _new: &Value) -> bool {
+    fn receives_secret_data(&self, _new: &Value) -> bool {
         false
     }
 
     /// The other objects that say how a new object is completed, by plural and name: in the same namespace, where the
     /// kind has them, or `NAMESPACE/NAME`. Without a name all of a kind that has few.
-    fn consults(&self, _new: &Value) -> Vec<(&'static str, Option<String>)> {
+    fn referenced_objects(&self, _new: &Value) -> Vec<(&'static str, Option<String>)> {
         Vec::new()
     }
 
-    /// Completes or refuses a new object by what is there of what [`Strategy::consults`] names. They may change
-    /// meanwhile. `suffix` is five letters of chance.
-    fn consult(&self, _new: &mut Value, _consulted: &dyn ClusterView, _suffix: &str) -> Result<(), Status> {
+    /// Completes or refuses a new object by what is there of what [`Strategy::referenced_objects`] names. They may
+    /// change meanwhile. `suffix` is five letters of chance.
+    fn apply_references(
+        &self,
+        _new: &mut Value,
+        _referenced: &dyn ClusterView,
+        _suffix: &str,
+    ) -> Result<(), Status> {
         Ok(())
     }
 
@@ -385,12 +390,12 @@ pub trait Strategy: Sync {
     fn set_replicas(&self, _object: &mut Value, _replicas: i64) {}
 
     /// What is particular to parts that pods alone have.
-    fn pod_parts(&self) -> &dyn PodParts {
-        &NoParts
+    fn pod_subresources(&self) -> &dyn PodSubresourceStrategy {
+        &NoSubresources
     }
 
     /// What is particular to how namespaces end.
-    fn emptying(&self) -> &dyn Emptying {
-        &NoParts
+    fn finalize_strategy(&self) -> &dyn FinalizeStrategy {
+        &NoSubresources
     }
 }

@@ -15,7 +15,7 @@ mod endpoint_slice;
 mod endpoints;
 pub(crate) mod event;
 mod lease;
-mod measured;
+mod metrics;
 mod namespace;
 mod node;
 mod persistent_volume;
@@ -39,11 +39,11 @@ mod volume_snapshot_class;
 mod volume_snapshot_content;
 
 pub use endpoint_slice::KIND as ENDPOINT_SLICE;
-pub use measured::{MEASURED, Source};
+pub use metrics::{METRICS_KINDS, MetricsSource};
 pub use namespace::KIND as NAMESPACE;
 pub use node::KIND as NODE;
 pub use pod::KIND as POD;
-pub use reviews::ANSWERED;
+pub use reviews::REVIEW_KINDS;
 pub use scale::SCALE;
 pub use secret::KIND as SECRET;
 pub use service::{Allocations, KIND as SERVICE};
@@ -114,4 +114,4 @@ pub static KINDS: &[&Kind] = &[
 ];
 
 /// What evictions ask.
-pub(crate) static BUDGETS: &Kind = &pod_disruption_budget::KIND;
+pub(crate) static POD_DISRUPTION_BUDGET: &Kind = &pod_disruption_budget::KIND;

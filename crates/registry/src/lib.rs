@@ -23,29 +23,29 @@ mod kinds;
 mod lookup;
 mod meta;
 pub mod nodes;
-mod parts;
 mod pod_spec;
 pub mod policies;
 mod print;
 pub mod rbac;
 pub mod reviews;
 mod semantics;
+mod subresource_strategies;
 pub mod tokens;
 mod value;
 mod versions;
 
 pub use bootstrap::bootstrap_objects;
 pub use check::MAX_ERRORS;
-pub use custom::{Catalogue, Conversion, CustomVersion, DEFINITIONS, Definition, version_rank};
+pub use custom::{Catalogue, ConversionWebhook, CustomVersion, DEFINITIONS, Definition, version_rank};
 pub use kind::{ClusterView, Column, Kind, Scale, Scope, Strategy, Subresource};
-pub use kinds::{ANSWERED, Allocations, KINDS, MEASURED, SCALE, Source};
+pub use kinds::{Allocations, KINDS, METRICS_KINDS, MetricsSource, REVIEW_KINDS, SCALE};
 // What the API itself looks up.
 pub use kinds::{ENDPOINT_SLICE, NAMESPACE, NODE, POD, SECRET, SERVICE};
 pub use lookup::{
-    COLLECTED, Collected, by_gvk, by_resource, by_word, key, measured, namespace_prefix, place,
-    resource_prefix, sealed_prefixes, served, storage_prefix,
+    GC_KINDS, GcKind, by_gvk, by_name, by_resource, encrypted_prefixes, key, metrics_source,
+    namespace_and_resource, namespace_prefix, resource_prefix, served, storage_prefix,
 };
 pub use meta::{validate_object_meta, validate_object_meta_update};
-pub use parts::{Emptying, PodParts};
 pub use semantics::{GarbageCollectionPolicy, Semantics};
+pub use subresource_strategies::{FinalizeStrategy, PodSubresourceStrategy};
 pub use versions::{VERSIONS, Version};

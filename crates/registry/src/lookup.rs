@@ -3,51 +3,52 @@
 use std::sync::LazyLock;
 
 use crate::kind::{Kind, Scope};
-use crate::kinds::{ANSWERED, KINDS, MEASURED, Source};
+use crate::kinds::{KINDS, METRICS_KINDS, MetricsSource, REVIEW_KINDS};
 use crate::semantics::GarbageCollectionPolicy;
 use crate::versions::VERSIONS;
 
 /// Every kind with a path: those that are stored, their second versions, and those that are answered.
 pub fn served() -> impl Iterator<Item = &'static Kind> {
-    own().chain(VERSIONS.iter().map(|version| &version.served))
+    primary_kinds().chain(VERSIONS.iter().map(|version| &version.served))
 }
 
 /// The kinds that have rules of their own: those that are stored, those that are answered, those that are measured.
-fn own() -> impl Iterator<Item = &'static Kind> {
-    let answered = ANSWERED.iter().map(|answered| &answered.kind);
-    KINDS.iter().copied().chain(answered).chain(MEASURED.iter().map(|measured| &measured.kind))
+fn primary_kinds() -> impl Iterator<Item = &'static Kind> {
+    let reviews = REVIEW_KINDS.iter().map(|reviews| &reviews.kind);
+    KINDS.iter().copied().chain(reviews).chain(METRICS_KINDS.iter().map(|metrics| &metrics.kind))
 }
 
 /// What a kind is measured of; `None` for the kinds that are not.
-pub fn measured(kind: &Kind) -> Option<Source> {
-    let found = MEASURED.iter().find(|measured| std::ptr::eq(&raw const measured.kind, kind));
-    found.map(|measured| measured.of)
+pub fn metrics_source(kind: &Kind) -> Option<MetricsSource> {
+    let entry = METRICS_KINDS.iter().find(|metrics| std::ptr::eq(&raw const metrics.kind, kind));
+    entry.map(|metrics| metrics.source)
 }
 
 /// The kind that lives under `/apis/<group>/<version>/<plural>` (`/api/<version>/<plural>` when `group` is
 /// empty).
 pub fn by_resource(group: &str, version: &str, plural: &str) -> Option<&'static Kind> {
-    own().find(|k| k.plural == plural && k.group == group && k.version == version)
+    primary_kinds().find(|k| k.plural == plural && k.group == group && k.version == version)
 }
 
 /// The kind of an object that says `apiVersion` and `kind`.
 pub fn by_gvk(api_version: &str, kind: &str) -> Option<&'static Kind> {
     let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
-    own().find(|k| k.kind == kind && k.group == group && k.version == version)
+    primary_kinds().find(|k| k.kind == kind && k.group == group && k.version == version)
 }
 
 /// The kind that a person means by `pods`, `pod`, `po`, `Pod`, `statefulsets.apps` or
 /// `statefulsets.v1.apps`, in any case. A word that several kinds share means the first in the table, as
 /// kubectl prefers the earlier group.
-pub fn by_word(word: &str) -> Option<&'static Kind> {
-    let word = word.to_lowercase();
-    let (noun, rest) = word.split_once('.').map_or((word.as_str(), None), |(noun, rest)| (noun, Some(rest)));
+pub fn by_name(name: &str) -> Option<&'static Kind> {
+    let name = name.to_lowercase();
+    let (resource, rest) =
+        name.split_once('.').map_or((name.as_str(), None), |(resource, rest)| (resource, Some(rest)));
     KINDS.iter().copied().find(|kind| {
-        let names_it = kind.plural == noun
-            || kind.singular == noun
-            || kind.short_names.contains(&noun)
-            || kind.kind.eq_ignore_ascii_case(noun);
-        names_it && rest.is_none_or(|rest| is_group(kind, rest))
+        let name_matches = kind.plural == resource
+            || kind.singular == resource
+            || kind.short_names.contains(&resource)
+            || kind.kind.eq_ignore_ascii_case(resource);
+        name_matches && rest.is_none_or(|rest| is_group(kind, rest))
     })
 }
 
@@ -60,7 +61,7 @@ fn is_group(kind: &Kind, text: &str) -> bool {
 
 /// A kind whose objects the garbage collector looks at.
 #[derive(Clone, Copy, Debug)]
-pub struct Collected {
+pub struct GcKind {
     /// `apiVersion` and `kind`.
     pub name: (&'static str, &'static str),
     /// Whether its objects lie in namespaces.
@@ -68,14 +69,15 @@ pub struct Collected {
 }
 
 /// Every kind whose objects can own others or be owned.
-pub static COLLECTED: LazyLock<Vec<Collected>> = LazyLock::new(|| {
-    let collected = |kind: &&&Kind| kind.semantics.garbage_collection != GarbageCollectionPolicy::Unsupported;
-    let named = |kind: &&Kind| Collected {
+pub static GC_KINDS: LazyLock<Vec<GcKind>> = LazyLock::new(|| {
+    let supports_gc =
+        |kind: &&&Kind| kind.semantics.garbage_collection != GarbageCollectionPolicy::Unsupported;
+    let to_gc_kind = |kind: &&Kind| GcKind {
         // Made once, and as long-lived as the table.
         name: (kind.api_version().leak(), kind.kind),
         is_namespaced: kind.scope == Scope::Namespaced,
     };
-    KINDS.iter().filter(collected).map(named).collect()
+    KINDS.iter().filter(supports_gc).map(to_gc_kind).collect()
 });
 
 /// The storage prefix of all objects of a kind: `/core/pods/`.
@@ -85,8 +87,8 @@ pub fn storage_prefix(kind: &Kind) -> String {
 }
 
 /// The storage prefixes of the kinds whose objects lie encrypted.
-pub fn sealed_prefixes() -> Vec<String> {
-    KINDS.iter().filter(|kind| kind.semantics.is_sealed).map(|kind| storage_prefix(kind)).collect()
+pub fn encrypted_prefixes() -> Vec<String> {
+    KINDS.iter().filter(|kind| kind.semantics.is_encrypted).map(|kind| storage_prefix(kind)).collect()
 }
 
 /// The storage prefix of a kind's objects in one namespace: `/core/pods/default/`.
@@ -102,7 +104,7 @@ pub fn resource_prefix(resource: &str, namespace: &str) -> String {
 
 /// The namespace of what lies under a storage key, and the name of its kind: `default` and `deployments.apps`. Nothing
 /// for what lies in no namespace.
-pub fn place(key: &str) -> Option<(&str, String)> {
+pub fn namespace_and_resource(key: &str) -> Option<(&str, String)> {
     let mut parts = key.strip_prefix('/')?.splitn(4, '/');
     let (group, plural, namespace, _name) = (parts.next()?, parts.next()?, parts.next()?, parts.next()?);
     Some((namespace, if group == "core" { plural.to_owned() } else { format!("{plural}.{group}") }))
@@ -122,9 +124,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn people_find_kinds_by_any_of_their_names() {
-        let check = |word: &str, kind: Option<&str>| {
-            assert_eq!(by_word(word).map(|k| k.kind), kind, "{word}");
+    fn kinds_resolve_by_any_name() {
+        let check = |name: &str, kind: Option<&str>| {
+            assert_eq!(by_name(name).map(|k| k.kind), kind, "{name}");
         };
         check("po", Some("Pod"));
         check("Pods", Some("Pod"));
@@ -141,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn objects_name_their_kind() {
+    fn kinds_resolve_by_gvk_and_resource() {
         assert_eq!(by_gvk("v1", "Pod").map(|k| k.plural), Some("pods"));
         assert_eq!(by_gvk("apps/v1", "StatefulSet").map(|k| k.plural), Some("statefulsets"));
         assert!(by_gvk("apps/v1beta1", "StatefulSet").is_none());
@@ -154,17 +156,17 @@ mod tests {
     }
 
     #[test]
-    fn keys_have_a_namespace_part_only_where_names_have_one() {
-        let pod = by_word("pod").expect("pod");
-        let node = by_word("node").expect("node");
+    fn only_namespaced_keys_contain_a_namespace() {
+        let pod = by_name("pod").expect("pod");
+        let node = by_name("node").expect("node");
         assert_eq!(key(pod, "default", "web-0"), "/core/pods/default/web-0");
         assert_eq!(key(node, "default", "n1"), "/core/nodes/n1");
         assert_eq!(namespace_prefix(pod, "default"), "/core/pods/default/");
         for resource in ["pods", "deployments.apps", "volumesnapshots.snapshot.storage.k8s.io"] {
             let key = format!("{}web-0", resource_prefix(resource, "default"));
-            assert_eq!(place(&key), Some(("default", resource.to_owned())));
+            assert_eq!(namespace_and_resource(&key), Some(("default", resource.to_owned())));
         }
         assert_eq!(resource_prefix("pods", "default"), "/core/pods/default/");
-        assert_eq!(place("/core/nodes/n1"), None);
+        assert_eq!(namespace_and_resource("/core/nodes/n1"), None);
     }
 }

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::check::{self, ErrorList, Errors};
 use crate::kind::Kind;
-use crate::value::{entries, items, list_in, text, truth};
+use crate::value::{boolean, entries, items, list_in, text};
 
 /// What is wrong with the metadata of an object of the kind: its name, labels, annotations, owners and
 /// finalizers. Whether it must have a namespace is the handlers' business: they know the path.
@@ -21,8 +21,8 @@ pub fn validate_object_meta(kind: &Kind, object: &Value) -> Vec<FieldError> {
         // A suffix follows: a trailing dash or dot is fine.
         let prefix = generate_name.strip_suffix('-').map(|p| format!("{p}a"));
         let checked = prefix.as_deref().unwrap_or(generate_name);
-        if let Err(why) = kind.strategy.validate_name(checked) {
-            errors.add(FieldError::invalid(&path.child("generateName"), generate_name, why));
+        if let Err(detail) = kind.strategy.validate_name(checked) {
+            errors.add(FieldError::invalid(&path.child("generateName"), generate_name, detail));
         }
     }
     if name.is_empty() {
@@ -72,8 +72,8 @@ pub(crate) fn validate_annotations(errors: &mut Errors, path: &Path, annotations
     let mut total = 0;
     for (key, value) in entries(annotations) {
         // Upstream compares in lower case: annotation keys were once case-insensitive.
-        if let Err(why) = names::qualified_name(&key.to_lowercase()) {
-            errors.add(FieldError::invalid(path, key.as_str(), why));
+        if let Err(detail) = names::qualified_name(&key.to_lowercase()) {
+            errors.add(FieldError::invalid(path, key.as_str(), detail));
         }
         total += key.len() + text(value).len();
     }
@@ -91,33 +91,33 @@ pub(crate) fn validate_annotations(errors: &mut Errors, path: &Path, annotations
 }
 
 fn validate_owner_references(errors: &mut Errors, path: &Path, references: &Value) {
-    let (mut controller, mut has_two): (Option<&str>, bool) = (None, false);
+    let (mut controller, mut already_reported): (Option<&str>, bool) = (None, false);
     for (i, reference) in items(references).iter().enumerate() {
-        let at = path.index(i);
+        let item_path = path.index(i);
         let api_version = text(&reference["apiVersion"]);
         if !matches!(api_version.split('/').collect::<Vec<_>>()[..], [version] | [_, version] if !version.is_empty())
         {
             errors.add(FieldError::invalid(
-                &at.child("apiVersion"),
+                &item_path.child("apiVersion"),
                 api_version,
                 "version must not be empty",
             ));
         }
         for field in ["kind", "name", "uid"] {
             if text(&reference[field]).is_empty() {
-                errors.add(FieldError::invalid(&at.child(field), "", "must not be empty"));
+                errors.add(FieldError::invalid(&item_path.child(field), "", "must not be empty"));
             }
         }
         if reference["apiVersion"] == "v1" && reference["kind"] == "Event" {
             // Upstream: `BannedOwners`. Events are forgotten, and would take all with them.
-            let words = "/v1, Kind=Event is disallowed from being an owner";
-            errors.add(FieldError::invalid(path, reference.clone(), words));
+            let message = "/v1, Kind=Event is disallowed from being an owner";
+            errors.add(FieldError::invalid(path, reference.clone(), message));
         }
-        if truth(&reference["controller"]) {
+        if boolean(&reference["controller"]) {
             let name = text(&reference["name"]);
             match controller {
                 // Each would tell of the whole list again.
-                Some(_) if std::mem::replace(&mut has_two, true) => {}
+                Some(_) if std::mem::replace(&mut already_reported, true) => {}
                 Some(first) => errors.add(FieldError::invalid(
                     path,
                     references.clone(),
@@ -153,8 +153,8 @@ fn validate_finalizers(errors: &mut Errors, kind: &Kind, path: &Path, finalizers
     let is_strict = kind.strategy.custom().is_none() && !LENIENT_GROUPS.contains(&kind.group);
     for (i, finalizer) in items(finalizers).iter().enumerate() {
         if is_strict && !text(finalizer).contains('/') && !STANDARD_FINALIZERS.contains(&text(finalizer)) {
-            let words = "name is neither a standard finalizer name nor is it fully qualified";
-            errors.add(FieldError::invalid(&path.index(i), finalizer.clone(), words));
+            let message = "name is neither a standard finalizer name nor is it fully qualified";
+            errors.add(FieldError::invalid(&path.index(i), finalizer.clone(), message));
         }
     }
     let has = |name: &str| items(finalizers).iter().any(|f| f == name);

@@ -74,8 +74,8 @@ pub(crate) fn labels(map: &Value) -> String {
 /// The names and the images of a template's containers, each joined by commas.
 pub(crate) fn containers(pod_spec: &Value) -> (String, String) {
     let join = |field: &str| {
-        let words: Vec<&str> = items(&pod_spec["containers"]).iter().map(|c| text(&c[field])).collect();
-        words.join(",")
+        let values: Vec<&str> = items(&pod_spec["containers"]).iter().map(|c| text(&c[field])).collect();
+        values.join(",")
     };
     (join("name"), join("image"))
 }
@@ -90,6 +90,6 @@ pub(crate) fn access_modes(modes: &Value) -> String {
         ("ReadWriteOncePod", "RWOP"),
     ];
     let has = |mode: &str| items(modes).iter().any(|m| m == mode);
-    let words: Vec<&str> = SHORT.iter().filter(|(long, _)| has(long)).map(|(_, short)| *short).collect();
-    words.join(",")
+    let values: Vec<&str> = SHORT.iter().filter(|(long, _)| has(long)).map(|(_, short)| *short).collect();
+    values.join(",")
 }

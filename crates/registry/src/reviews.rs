@@ -9,101 +9,101 @@ use serde_json::{Value, json};
 
 use crate::check::ErrorList;
 use crate::kind::{Kind, Scope};
-use crate::kinds::ANSWERED;
-use crate::rbac::{Attributes, Decision, Resolved, Rule};
+use crate::kinds::REVIEW_KINDS;
+use crate::rbac::{Attributes, Decision, ResolvedRules, Rule};
 use crate::value::{is_empty, items, text};
 
 /// A kind that is answered and not stored.
-pub struct Answered {
+pub struct ReviewKind {
     /// Its names.
     pub kind: Kind,
     /// What it asks.
-    pub question: Question,
+    pub review_type: ReviewType,
 }
 
 /// What a review asks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Question {
+pub enum ReviewType {
     /// Whose token it is.
     Token,
     /// Who asks.
-    WhoAmI,
+    SelfSubject,
     /// Whether somebody may do something.
-    MayThey,
+    SubjectAccess,
     /// Whether the asker may do something.
-    MayI,
+    SelfSubjectAccess,
     /// All that the asker may do in a namespace.
-    WhatMayI,
+    SelfSubjectRules,
     /// That a pod runs on a node: the same as its `/binding`, which says the pod in the path.
     Binding,
 }
 
 /// What a kind asks; `None` for the kinds that are stored.
-pub fn question(kind: &Kind) -> Option<Question> {
-    let same = |a: &&Answered| a.kind.plural == kind.plural && a.kind.group == kind.group;
-    ANSWERED.iter().find(same).map(|answered| answered.question)
+pub fn review_type(kind: &Kind) -> Option<ReviewType> {
+    let same = |a: &&ReviewKind| a.kind.plural == kind.plural && a.kind.group == kind.group;
+    REVIEW_KINDS.iter().find(same).map(|review| review.review_type)
 }
 
 /// Refuses a review that says too much, too little or both.
 ///
 /// # Errors
 /// 400 or 422, in upstream's words.
-pub fn check(kind: &Kind, question: Question, review: &Value, namespace: &str) -> Result<(), Status> {
+pub fn check(kind: &Kind, review_type: ReviewType, review: &Value, namespace: &str) -> Result<(), Status> {
     let spec = &review["spec"];
     let mut errors = Vec::new();
-    match question {
-        Question::WhoAmI | Question::Binding => return Ok(()),
-        Question::Token => {
+    match review_type {
+        ReviewType::SelfSubject | ReviewType::Binding => return Ok(()),
+        ReviewType::Token => {
             return match text(&spec["token"]) {
                 "" => Err(Status::bad_request("token is required for TokenReview in authentication")),
                 _ => Ok(()),
             };
         }
-        Question::WhatMayI => {
+        ReviewType::SelfSubjectRules => {
             return match text(&spec["namespace"]) {
                 "" => Err(Status::bad_request("no namespace on request")),
                 _ => Ok(()),
             };
         }
-        Question::MayThey => {
+        ReviewType::SubjectAccess => {
             check_attributes(&mut errors, spec);
             if is_empty(&spec["user"]) && is_empty(&spec["groups"]) {
-                let words = "at least one of user or group must be specified";
+                let message = "at least one of user or group must be specified";
                 let path = Path::new("spec").child("user");
-                errors.add(FieldError::invalid(&path, text(&spec["user"]), words));
+                errors.add(FieldError::invalid(&path, text(&spec["user"]), message));
             }
         }
-        Question::MayI => check_attributes(&mut errors, spec),
+        ReviewType::SelfSubjectAccess => check_attributes(&mut errors, spec),
     }
     if kind.scope == Scope::Namespaced {
         let path = Path::new("spec").child("resourceAttributes").child("namespace");
-        let said = text(&spec["resourceAttributes"]["namespace"]);
-        if spec["resourceAttributes"].is_object() && said != namespace {
-            errors.add(FieldError::invalid(&path, said, "must match metadata.namespace"));
+        let requested = text(&spec["resourceAttributes"]["namespace"]);
+        if spec["resourceAttributes"].is_object() && requested != namespace {
+            errors.add(FieldError::invalid(&path, requested, "must match metadata.namespace"));
         }
         if spec["nonResourceAttributes"].is_object() {
             let path = Path::new("spec").child("nonResourceAttributes");
-            let words = "disallowed on this kind of request";
-            errors.add(FieldError::invalid(&path, spec["nonResourceAttributes"].clone(), words));
+            let message = "disallowed on this kind of request";
+            errors.add(FieldError::invalid(&path, spec["nonResourceAttributes"].clone(), message));
         }
     }
     if !review.name().is_empty() {
-        let words = "must be empty except for namespace";
-        errors.add(FieldError::invalid(&Path::new("metadata"), review["metadata"].clone(), words));
+        let message = "must be empty except for namespace";
+        errors.add(FieldError::invalid(&Path::new("metadata"), review["metadata"].clone(), message));
     }
     if errors.is_empty() { Ok(()) } else { Err(Status::invalid(&kind.group_kind(), "", &errors)) }
 }
 
 fn check_attributes(errors: &mut Vec<FieldError>, spec: &Value) {
-    let (path, resource, other) =
+    let (path, resource, non_resource) =
         (Path::new("spec"), &spec["resourceAttributes"], &spec["nonResourceAttributes"]);
-    if resource.is_object() && other.is_object() {
-        let words = "cannot be specified in combination with resourceAttributes";
-        errors.add(FieldError::invalid(&path.child("nonResourceAttributes"), other.clone(), words));
+    if resource.is_object() && non_resource.is_object() {
+        let message = "cannot be specified in combination with resourceAttributes";
+        errors.add(FieldError::invalid(&path.child("nonResourceAttributes"), non_resource.clone(), message));
     }
-    if !resource.is_object() && !other.is_object() {
-        let words = "exactly one of nonResourceAttributes or resourceAttributes must be specified";
-        errors.add(FieldError::invalid(&path.child("resourceAttributes"), Value::Null, words));
+    if !resource.is_object() && !non_resource.is_object() {
+        let message = "exactly one of nonResourceAttributes or resourceAttributes must be specified";
+        errors.add(FieldError::invalid(&path.child("resourceAttributes"), Value::Null, message));
     }
     for name in ["fieldSelector", "labelSelector"] {
         check_selector(errors, &path.child("resourceAttributes").child(name), &resource[name]);
@@ -117,28 +117,28 @@ fn check_selector(errors: &mut Vec<FieldError>, path: &Path, selector: &Value) {
     }
     let (raw, requirements) = (text(&selector["rawSelector"]), items(&selector["requirements"]));
     if !raw.is_empty() && !requirements.is_empty() {
-        let words = "may not specified at the same time as requirements";
-        errors.add(FieldError::invalid(&path.child("rawSelector"), raw, words));
+        let message = "may not specified at the same time as requirements";
+        errors.add(FieldError::invalid(&path.child("rawSelector"), raw, message));
     }
     if raw.is_empty() && requirements.is_empty() {
-        let words = format!("when {path} is specified, requirements or rawSelector is required");
-        errors.add(FieldError::required(&path.child("requirements"), words));
+        let message = format!("when {path} is specified, requirements or rawSelector is required");
+        errors.add(FieldError::required(&path.child("requirements"), message));
     }
     for (i, requirement) in requirements.iter().enumerate() {
-        let at = path.child("requirements").index(i);
+        let field_path = path.child("requirements").index(i);
         if is_empty(&requirement["key"]) {
-            errors.add(FieldError::required(&at.child("key"), "must be specified"));
+            errors.add(FieldError::required(&field_path.child("key"), "must be specified"));
         }
         // Operators that nobody knows yet are let through.
-        let (has_values, at) = (!is_empty(&requirement["values"]), at.child("values"));
+        let (has_values, field_path) = (!is_empty(&requirement["values"]), field_path.child("values"));
         match text(&requirement["operator"]) {
             "In" | "NotIn" if !has_values => {
-                let words = "must be specified when `operator` is 'In' or 'NotIn'";
-                errors.add(FieldError::required(&at, words));
+                let message = "must be specified when `operator` is 'In' or 'NotIn'";
+                errors.add(FieldError::required(&field_path, message));
             }
             "Exists" | "DoesNotExist" if has_values => {
-                let words = "may not be specified when `operator` is 'Exists' or 'DoesNotExist'";
-                errors.add(FieldError::forbidden(&at, words));
+                let message = "may not be specified when `operator` is 'Exists' or 'DoesNotExist'";
+                errors.add(FieldError::forbidden(&field_path, message));
             }
             _ => {}
         }
@@ -146,60 +146,62 @@ fn check_selector(errors: &mut Vec<FieldError>, path: &Path, selector: &Value) {
 }
 
 /// The fields of which a review's field selector demands a value, with that value.
-pub fn demanded_fields(spec: &Value) -> Vec<(String, String)> {
+pub fn field_requirements(spec: &Value) -> Vec<(String, String)> {
     let selector = &spec["resourceAttributes"]["fieldSelector"];
     // What cannot be read demands nothing.
     let raw = Selector::parse(text(&selector["rawSelector"])).unwrap_or_default();
     let requirements = items(&selector["requirements"]).iter();
-    let single = requirements.filter_map(|one| match items(&one["values"]) {
-        [value] if one["operator"] == "In" => Some((text(&one["key"]).to_owned(), text(value).to_owned())),
+    let single = requirements.filter_map(|requirement| match items(&requirement["values"]) {
+        [value] if requirement["operator"] == "In" => {
+            Some((text(&requirement["key"]).to_owned(), text(value).to_owned()))
+        }
         _ => None,
     });
     raw.exact_matches().into_iter().chain(single).collect()
 }
 
-/// What a review of access asks for, with its [`demanded_fields`].
+/// What a review of access asks for, with its [`field_requirements`].
 pub fn attributes<'a>(spec: &'a Value, fields: &'a [(String, String)]) -> Attributes<'a> {
-    let (resource, other) = (&spec["resourceAttributes"], &spec["nonResourceAttributes"]);
-    if other.is_object() {
+    let (resource, non_resource) = (&spec["resourceAttributes"], &spec["nonResourceAttributes"]);
+    if non_resource.is_object() {
         return Attributes {
-            verb: text(&other["verb"]),
-            path: Some(text(&other["path"])),
+            verb: text(&non_resource["verb"]),
+            path: Some(text(&non_resource["path"])),
             ..Attributes::default()
         };
     }
-    let said = |field: &str| text(&resource[field]);
+    let attribute = |field: &str| text(&resource[field]);
     Attributes {
-        verb: said("verb"),
-        group: said("group"),
-        resource: said("resource"),
-        subresource: said("subresource"),
-        namespace: said("namespace"),
-        name: said("name"),
+        verb: attribute("verb"),
+        group: attribute("group"),
+        resource: attribute("resource"),
+        subresource: attribute("subresource"),
+        namespace: attribute("namespace"),
+        name: attribute("name"),
         fields,
         ..Attributes::default()
     }
 }
 
 /// The status that tells a decision.
-pub fn decided(decision: &Decision) -> Value {
+pub fn access_review_status(decision: &Decision) -> Value {
     let mut status = json!({"allowed": decision.allowed});
     if !decision.reason.is_empty() {
         status["reason"] = decision.reason.as_str().into();
     }
-    if let (false, Some(why)) = (decision.allowed, decision.reason.strip_prefix("RBAC: ")) {
-        status["evaluationError"] = why.into();
+    if let (false, Some(error)) = (decision.allowed, decision.reason.strip_prefix("RBAC: ")) {
+        status["evaluationError"] = error.into();
     }
     status
 }
 
 /// The status that tells all rules.
-pub fn resolved(resolved: &Resolved) -> Value {
-    let told = |paths: bool| -> Vec<Value> {
+pub fn rules_review_status(resolved: &ResolvedRules) -> Value {
+    let select_rules = |paths: bool| -> Vec<Value> {
         let rules = resolved.rules.iter().filter(|rule| rule.non_resource_urls.is_empty() != paths);
         rules.map(Rule::to_value).collect()
     };
-    let mut status = json!({"resourceRules": told(false), "nonResourceRules": told(true), "incomplete": resolved.incomplete});
+    let mut status = json!({"resourceRules": select_rules(false), "nonResourceRules": select_rules(true), "incomplete": resolved.incomplete});
     if !resolved.errors.is_empty() {
         status["evaluationError"] = resolved.errors.join(", ").into();
     }

@@ -1,26 +1,26 @@
 //! Where a kind is unlike most in what the API's verbs do: facts about the kind, which need no look at an object.
 
-/// A kind names those that differ from [`Semantics::USUAL`].
+/// A kind names those that differ from [`Semantics::DEFAULT`].
 #[derive(Clone, Copy, Debug)]
 pub struct Semantics {
     /// Whether the status that a client sends on create is kept, as upstream does for nodes, which tell
     /// about themselves as they register.
     pub keeps_status_on_create: bool,
     /// Whether what is made of the object gets its annotations, so that a change of them raises the generation.
-    pub hands_annotations_on: bool,
+    pub propagates_annotations: bool,
     /// Whether a put may leave out which version it replaces (upstream: `AllowUnconditionalUpdate`).
     pub allows_unconditional_update: bool,
     /// Whether a put makes what is not there (upstream: `AllowCreateOnUpdate`).
     pub allows_create_on_update: bool,
     /// Fields that a write of the object leaves as they are, whatever it says of them, besides a status that has a
     /// path of its own. Nobody comes to own them by it (upstream: `GetResetFields`).
-    pub kept_fields: &'static [&'static str],
+    pub reset_fields: &'static [&'static str],
     /// Fields of the metadata that a write of `/status` leaves as they are, likewise.
-    pub metadata_kept_by_status: &'static [&'static str],
+    pub status_reset_metadata: &'static [&'static str],
     /// The `Warning:` for a deletion that does not say what becomes of what the object owns.
     pub delete_warning: Option<&'static str>,
     /// Whether objects lie encrypted in the store.
-    pub is_sealed: bool,
+    pub is_encrypted: bool,
     /// Whether a delete is answered with the object that is gone, and not with a `Status` (upstream:
     /// `ReturnDeletedObject`).
     pub returns_deleted_object: bool,
@@ -28,7 +28,7 @@ pub struct Semantics {
     pub garbage_collection: GarbageCollectionPolicy,
     /// Whether [`Strategy::admit`](crate::Strategy::admit) gives addresses that no other object has. Handlers serialise
     /// the writes of such a kind.
-    pub allocates: bool,
+    pub allocates_addresses: bool,
     /// Whether objects of this kind define kinds of their own. Handlers serialise their writes, too, and what a
     /// definition has defined goes with it.
     pub defines_kinds: bool,
@@ -36,18 +36,18 @@ pub struct Semantics {
 
 impl Semantics {
     /// Those of most kinds.
-    pub const USUAL: Self = Self {
+    pub const DEFAULT: Self = Self {
         keeps_status_on_create: false,
-        hands_annotations_on: false,
+        propagates_annotations: false,
         allows_unconditional_update: true,
         allows_create_on_update: false,
-        kept_fields: &[],
-        metadata_kept_by_status: &["ownerReferences"],
+        reset_fields: &[],
+        status_reset_metadata: &["ownerReferences"],
         delete_warning: None,
-        is_sealed: false,
+        is_encrypted: false,
         returns_deleted_object: false,
         garbage_collection: GarbageCollectionPolicy::DeleteDependents,
-        allocates: false,
+        allocates_addresses: false,
         defines_kinds: false,
     };
 }

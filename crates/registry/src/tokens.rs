@@ -28,16 +28,16 @@ const EXTENDED_SECONDS: i64 = 365 * 24 * 3600;
 /// What clocks may differ, and how long a token outlives what it is bound to.
 const LEEWAY: SignedDuration = SignedDuration::from_secs(60);
 /// The annotation of a Secret with a token, with the name of the account that it is for.
-pub(crate) const ACCOUNT: &str = "kubernetes.io/service-account.name";
+pub(crate) const ACCOUNT_NAME_ANNOTATION: &str = "kubernetes.io/service-account.name";
 /// The claim by which a token that lies in a Secret is known, with the Secret's name. Such a token is good as long as
 /// it lies there.
-const HELD_BY: &str = "kubernetes.io/serviceaccount/secret.name";
+const SECRET_NAME_CLAIM: &str = "kubernetes.io/serviceaccount/secret.name";
 /// The label of a Secret whose token is not to be good any more, and since when.
 const INVALID_SINCE: &str = "kubernetes.io/legacy-token-invalid-since";
 /// The claim with what is Kubernetes' own.
-const PRIVATE: &str = "kubernetes.io";
+const PRIVATE_CLAIM: &str = "kubernetes.io";
 /// The plurals of what a token can be bound to, with the claim that names it.
-const BOUND: [(&str, &str, &str); 3] =
+const BINDABLE_KINDS: [(&str, &str, &str); 3] =
     [("Pod", "pods", "pod"), ("Secret", "secrets", "secret"), ("Node", "nodes", "node")];
 
 /// Fills in what a TokenRequest leaves out: its audience is the API then.
@@ -60,23 +60,23 @@ pub fn set_defaults(request: &mut Value, namespace: &str, name: &str, api: &str)
 pub fn check(request: &Value, namespace: &str, name: &str) -> Result<(), Status> {
     let metadata = Path::new("metadata");
     let mut errors = Vec::new();
-    for (field, said, wanted) in
+    for (field, actual, expected) in
         [("name", request.name(), name), ("namespace", request.namespace(), namespace)]
     {
-        if !said.is_empty() && said != wanted {
-            let words = format!("must match the service account {field} if specified");
-            errors.add(FieldError::invalid(&metadata.child(field), said, words));
+        if !actual.is_empty() && actual != expected {
+            let message = format!("must match the service account {field} if specified");
+            errors.add(FieldError::invalid(&metadata.child(field), actual, message));
         }
     }
     let (path, seconds) =
         (Path::new("spec").child("expirationSeconds"), &request["spec"]["expirationSeconds"]);
     if number(seconds) < MIN_SECONDS {
-        let words = "may not specify a duration less than 10 minutes";
-        errors.add(FieldError::invalid(&path, seconds.clone(), words));
+        let message = "may not specify a duration less than 10 minutes";
+        errors.add(FieldError::invalid(&path, seconds.clone(), message));
     }
     if number(seconds) > MAX_SECONDS {
-        let words = "may not specify a duration larger than 2^32 seconds";
-        errors.add(FieldError::invalid(&path, seconds.clone(), words));
+        let message = "may not specify a duration larger than 2^32 seconds";
+        errors.add(FieldError::invalid(&path, seconds.clone(), message));
     }
     if errors.is_empty() {
         return Ok(());
@@ -85,7 +85,7 @@ pub fn check(request: &Value, namespace: &str, name: &str) -> Result<(), Status>
 }
 
 /// What a token is to be bound to.
-pub struct Bound {
+pub struct BindTarget {
     /// Its kind.
     pub kind: &'static Kind,
     /// Its name.
@@ -96,18 +96,19 @@ pub struct Bound {
 ///
 /// # Errors
 /// 400 for what no token is bound to.
-pub fn bound(request: &Value) -> Result<Option<Bound>, Status> {
+pub fn bind_target(request: &Value) -> Result<Option<BindTarget>, Status> {
     let reference = &request["spec"]["boundObjectRef"];
     if !reference.is_object() {
         return Ok(None);
     }
     let (version, kind) = (text(&reference["apiVersion"]), text(&reference["kind"]));
-    let plural = BOUND.iter().find(|(known, ..)| *known == kind && matches!(version, "" | "v1")).map(|b| b.1);
-    let found = plural.and_then(|plural| by_resource("", "v1", plural));
-    let found = found.ok_or_else(|| {
+    let plural =
+        BINDABLE_KINDS.iter().find(|(known, ..)| *known == kind && matches!(version, "" | "v1")).map(|b| b.1);
+    let target_kind = plural.and_then(|plural| by_resource("", "v1", plural));
+    let target_kind = target_kind.ok_or_else(|| {
         Status::bad_request(format!("cannot bind token to object of type {version}, Kind={kind}"))
     })?;
-    Ok(Some(Bound { kind: found, name: text(&reference["name"]).to_owned() }))
+    Ok(Some(BindTarget { kind: target_kind, name: text(&reference["name"]).to_owned() }))
 }
 
 /// Refuses to bind a token of `account` to what is another's, or not what was meant.
@@ -124,23 +125,23 @@ pub fn check_bound(request: &Value, account: &str, object: &Value) -> Result<(),
     }
     let uid = text(&reference["uid"]);
     if !uid.is_empty() && uid != object.uid() {
-        let why = format!(
+        let message = format!(
             "the UID in the bound object reference ({uid}) does not match the UID in record. The object might have \
              been deleted and then recreated"
         );
-        return Err(Status::conflict(kind, text(&reference["name"]), &why));
+        return Err(Status::conflict(kind, text(&reference["name"]), &message));
     }
     Ok(())
 }
 
 /// What goes into a token.
-pub struct Grant<'a> {
+pub struct TokenParams<'a> {
     /// The TokenRequest, complete.
     pub request: &'a Value,
     /// The ServiceAccount.
     pub account: &'a Value,
     /// What the token is bound to.
-    pub bound: Option<&'a Value>,
+    pub bound_object: Option<&'a Value>,
     /// The node of the pod that it is bound to.
     pub node: Option<&'a Value>,
     /// The token's own id.
@@ -152,47 +153,52 @@ pub struct Grant<'a> {
 }
 
 /// The claims of a token, and when whoever has it is to ask for another.
-pub fn claims(grant: &Grant<'_>) -> (Value, Timestamp) {
-    let (spec, now) = (&grant.request["spec"], grant.now.as_second());
-    let asked = number(&spec["expirationSeconds"]);
-    let account = grant.account;
-    let named = |object: &Value| json!({"name": object.name(), "uid": object.uid()});
-    let mut private = json!({"namespace": account.namespace(), "serviceaccount": named(account)});
-    let mut seconds = asked;
-    if let Some(object) = grant.bound {
+pub fn claims(params: &TokenParams<'_>) -> (Value, Timestamp) {
+    let (spec, now) = (&params.request["spec"], params.now.as_second());
+    let requested = number(&spec["expirationSeconds"]);
+    let account = params.account;
+    let object_ref = |object: &Value| json!({"name": object.name(), "uid": object.uid()});
+    let mut private = json!({"namespace": account.namespace(), "serviceaccount": object_ref(account)});
+    let mut seconds = requested;
+    if let Some(object) = params.bound_object {
         let kind = text(&spec["boundObjectRef"]["kind"]);
-        let claim = BOUND.iter().find(|(known, ..)| *known == kind).map_or("", |bound| bound.2);
-        private[claim] = named(object);
-        if kind == "Pod" && asked == POD_SECONDS && items(&spec["audiences"]).contains(&grant.issuer.into()) {
-            private["warnafter"] = (now + asked).into();
+        let claim = BINDABLE_KINDS.iter().find(|(known, ..)| *known == kind).map_or("", |bound| bound.2);
+        private[claim] = object_ref(object);
+        if kind == "Pod"
+            && requested == POD_SECONDS
+            && items(&spec["audiences"]).contains(&params.issuer.into())
+        {
+            private["warnafter"] = (now + requested).into();
             seconds = EXTENDED_SECONDS;
         }
         let node = text(&object["spec"]["nodeName"]);
         if kind == "Pod" && !node.is_empty() {
-            private["node"] = grant.node.map_or_else(|| json!({"name": node}), named);
+            private["node"] = params.node.map_or_else(|| json!({"name": node}), object_ref);
         }
     }
     let claims = json!({
-        "aud": spec["audiences"], "exp": now + seconds, "iat": now, "iss": grant.issuer, "jti": grant.id,
-        PRIVATE: private, "nbf": now, "sub": service_account_user(account.namespace(), account.name()),
+        "aud": spec["audiences"], "exp": now + seconds, "iat": now, "iss": params.issuer, "jti": params.id,
+        PRIVATE_CLAIM: private, "nbf": now, "sub": service_account_user(account.namespace(), account.name()),
     });
-    let renew = grant.now.checked_add(SignedDuration::from_secs(asked)).unwrap_or(grant.now);
+    let renew = params.now.checked_add(SignedDuration::from_secs(requested)).unwrap_or(params.now);
     (claims, renew)
 }
 
 /// The claims of a token that is good for as long as the Secret that holds it is there.
-pub fn lasting(account: &Value, secret: &Value, id: String, issuer: &str, now: Timestamp) -> Value {
-    let bound = json!({"kind": "Secret", "apiVersion": "v1", "name": secret.name()});
-    let spec = json!({"audiences": [issuer], "expirationSeconds": MAX_SECONDS, "boundObjectRef": bound});
-    let (request, bound) = (&json!({"spec": spec}), Some(secret));
-    let (mut claims, _) = claims(&Grant { request, account, bound, node: None, id, issuer, now });
-    claims[HELD_BY] = secret.name().into();
+pub fn legacy_claims(account: &Value, secret: &Value, id: String, issuer: &str, now: Timestamp) -> Value {
+    let bound_object = json!({"kind": "Secret", "apiVersion": "v1", "name": secret.name()});
+    let spec =
+        json!({"audiences": [issuer], "expirationSeconds": MAX_SECONDS, "boundObjectRef": bound_object});
+    let (request, bound_object) = (&json!({"spec": spec}), Some(secret));
+    let (mut claims, _) =
+        claims(&TokenParams { request, account, bound_object, node: None, id, issuer, now });
+    claims[SECRET_NAME_CLAIM] = secret.name().into();
     claims
 }
 
 /// An object that must still be there for a token to be good.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Anchor {
+pub struct BoundObjectRef {
     /// `serviceaccounts`, `pods`, `secrets` or `nodes`.
     pub plural: &'static str,
     /// Its namespace; empty for nodes.
@@ -202,77 +208,76 @@ pub struct Anchor {
     /// Its uid.
     pub uid: String,
     /// The account whose token must lie in it: of a Secret that holds one.
-    holds_for: Option<String>,
+    legacy_account: Option<String>,
 }
 
 /// What a token that is signed by us says, at the time `now`: what it hangs on.
 ///
 /// # Errors
 /// Why the token is no good, in upstream's words.
-pub fn anchors(claims: &Value, now: Timestamp) -> Result<Vec<Anchor>, String> {
+pub fn bound_object_refs(claims: &Value, now: Timestamp) -> Result<Vec<BoundObjectRef>, String> {
     let time = |claim: &str| claims[claim].as_i64().unwrap_or_default();
     if now.as_second() > time("exp") + LEEWAY.as_secs() {
         return Err("service account token has expired".to_owned());
     }
     // One that is not good yet was made here all the same, before the clock was set back: what runs must not wait until
     // then.
-    let private = &claims[PRIVATE];
+    let private = &claims[PRIVATE_CLAIM];
     let namespace = text(&private["namespace"]);
-    let anchor = |plural: &'static str, claim: &str| {
-        let named = &private[claim];
-        let within = if plural == "nodes" { "" } else { namespace };
-        Anchor {
+    let make_ref = |plural: &'static str, claim: &str| {
+        let object_ref = &private[claim];
+        let ref_namespace = if plural == "nodes" { "" } else { namespace };
+        BoundObjectRef {
             plural,
-            namespace: within.to_owned(),
-            name: text(&named["name"]).to_owned(),
-            uid: text(&named["uid"]).to_owned(),
-            holds_for: (claim == "secret" && !claims[HELD_BY].is_null())
+            namespace: ref_namespace.to_owned(),
+            name: text(&object_ref["name"]).to_owned(),
+            uid: text(&object_ref["uid"]).to_owned(),
+            legacy_account: (claim == "secret" && !claims[SECRET_NAME_CLAIM].is_null())
                 .then(|| text(&private["serviceaccount"]["name"]).to_owned()),
         }
     };
-    let mut anchors = vec![anchor("serviceaccounts", "serviceaccount")];
-    for (_, plural, claim) in BOUND {
+    let mut refs = vec![make_ref("serviceaccounts", "serviceaccount")];
+    for (_, plural, claim) in BINDABLE_KINDS {
         // The node of a pod is told and not held to.
-        let told = claim == "node" && private["pod"].is_object();
-        if private[claim].is_object() && !told {
-            anchors.push(anchor(plural, claim));
+        let is_informational = claim == "node" && private["pod"].is_object();
+        if private[claim].is_object() && !is_informational {
+            refs.push(make_ref(plural, claim));
         }
     }
-    if anchors[0].name.is_empty() || text(&claims["sub"]) != service_account_user(namespace, &anchors[0].name)
-    {
+    if refs[0].name.is_empty() || text(&claims["sub"]) != service_account_user(namespace, &refs[0].name) {
         return Err(
             "service account token claims could not be validated due to unexpected private claim".to_owned()
         );
     }
-    Ok(anchors)
+    Ok(refs)
 }
 
-impl Anchor {
-    /// Whether `found` (`None`: nothing) is the object that `token` hangs on.
+impl BoundObjectRef {
+    /// Whether `stored` (`None`: nothing) is the object that `token` hangs on.
     ///
     /// # Errors
     /// Why it is not, in upstream's words.
-    pub fn check(&self, found: Option<&Value>, token: &str, now: Timestamp) -> Result<(), String> {
+    pub fn check(&self, stored: Option<&Value>, token: &str, now: Timestamp) -> Result<(), String> {
         let is_account = self.plural == "serviceaccounts";
-        let gone = || {
+        let not_found = || {
             if is_account {
                 format!("serviceaccounts {:?} not found", self.name)
             } else {
                 "service account token has been invalidated".to_owned()
             }
         };
-        let object = found.ok_or_else(gone)?;
+        let object = stored.ok_or_else(not_found)?;
         let deleted = time::parse(object.meta_str("deletionTimestamp"));
         if deleted.is_some_and(|at| at < now - LEEWAY) {
             return Err(if is_account {
                 format!("service account {}/{} has been deleted", self.namespace, self.name)
             } else {
-                gone()
+                not_found()
             });
         }
         if object.uid() == self.uid {
-            let account = self.holds_for.as_deref();
-            return account.map_or(Ok(()), |account| check_held(token, account, object));
+            let account = self.legacy_account.as_deref();
+            return account.map_or(Ok(()), |account| check_legacy_secret(token, account, object));
         }
         let (uid, claim) = (object.uid(), &self.uid);
         Err(match self.plural {
@@ -288,31 +293,31 @@ impl Anchor {
 
 /// What a token tells of its bearer besides name, groups and the account's uid, as a user's `extra`.
 pub fn extra(claims: &Value) -> Vec<(String, String)> {
-    let private = &claims[PRIVATE];
+    let private = &claims[PRIVATE_CLAIM];
     let mut extra = Vec::new();
-    let mut tell = |key: &str, value: &str| {
+    let mut add = |key: &str, value: &str| {
         if !value.is_empty() {
             extra.push((format!("authentication.kubernetes.io/{key}"), value.to_owned()));
         }
     };
     match text(&claims["jti"]) {
         "" => {}
-        id => tell("credential-id", &format!("JTI={id}")),
+        id => add("credential-id", &format!("JTI={id}")),
     }
     for claim in ["node", "pod"] {
-        tell(&format!("{claim}-name"), text(&private[claim]["name"]));
-        tell(&format!("{claim}-uid"), text(&private[claim]["uid"]));
+        add(&format!("{claim}-name"), text(&private[claim]["name"]));
+        add(&format!("{claim}-uid"), text(&private[claim]["uid"]));
     }
     extra
 }
 
 /// Whether a Secret still holds the token, for the same account (upstream: `pkg/serviceaccount/legacy.go`).
-fn check_held(token: &str, account: &str, secret: &Value) -> Result<(), String> {
-    let held = BASE64_STANDARD.decode(text(&secret["data"]["token"])).unwrap_or_default();
-    if held != token.as_bytes() {
+fn check_legacy_secret(token: &str, account: &str, secret: &Value) -> Result<(), String> {
+    let stored = BASE64_STANDARD.decode(text(&secret["data"]["token"])).unwrap_or_default();
+    if stored != token.as_bytes() {
         return Err("token does not match server's copy".to_owned());
     }
-    if secret.annotation(ACCOUNT) != Some(account) {
+    if secret.annotation(ACCOUNT_NAME_ANNOTATION) != Some(account) {
         return Err("service account token has been invalidated".to_owned());
     }
     if !text(&secret["metadata"]["labels"][INVALID_SINCE]).is_empty() {

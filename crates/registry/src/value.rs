@@ -14,7 +14,7 @@ pub(crate) fn number(value: &Value) -> i64 {
 }
 
 /// The boolean; false when absent.
-pub(crate) fn truth(value: &Value) -> bool {
+pub(crate) fn boolean(value: &Value) -> bool {
     value.as_bool().unwrap_or_default()
 }
 
@@ -58,7 +58,7 @@ pub(crate) fn object_in<'a>(
 }
 
 /// Makes `key` say what `value` says; nothing, when that is null.
-pub(crate) fn copy_to(map: &mut Map<String, Value>, key: &str, value: &Value) {
+pub(crate) fn set_or_remove(map: &mut Map<String, Value>, key: &str, value: &Value) {
     if value.is_null() {
         map.remove(key);
     } else {
@@ -115,13 +115,15 @@ pub(crate) fn default_object(map: &mut Map<String, Value>, key: &str) {
 }
 
 /// Semantic equality as upstream's `apiequality.Semantic`: absent and empty are the same.
-pub(crate) fn same(a: &Value, b: &Value) -> bool {
+pub(crate) fn semantic_eq(a: &Value, b: &Value) -> bool {
     match (a, b) {
         (Value::Object(x), Value::Object(y)) => {
-            x.iter().all(|(k, v)| same(v, y.get(k).unwrap_or(&Value::Null)))
-                && y.iter().all(|(k, v)| x.contains_key(k) || same(&Value::Null, v))
+            x.iter().all(|(k, v)| semantic_eq(v, y.get(k).unwrap_or(&Value::Null)))
+                && y.iter().all(|(k, v)| x.contains_key(k) || semantic_eq(&Value::Null, v))
         }
-        (Value::Array(x), Value::Array(y)) => x.len() == y.len() && x.iter().zip(y).all(|(a, b)| same(a, b)),
+        (Value::Array(x), Value::Array(y)) => {
+            x.len() == y.len() && x.iter().zip(y).all(|(a, b)| semantic_eq(a, b))
+        }
         _ if a == b => true,
         _ => is_blank(a) && is_blank(b),
     }
@@ -143,8 +145,8 @@ mod tests {
     #[test]
     fn absent_and_empty_are_the_same_and_zero_is_not() {
         let check = |a: Value, b: Value, expect: bool| {
-            assert_eq!(same(&a, &b), expect, "{a} and {b}");
-            assert_eq!(same(&b, &a), expect, "{b} and {a}");
+            assert_eq!(semantic_eq(&a, &b), expect, "{a} and {b}");
+            assert_eq!(semantic_eq(&b, &a), expect, "{b} and {a}");
         };
         check(json!({"a": 1}), json!({"a": 1, "b": null, "c": [], "d": {}, "e": ""}), true);
         check(json!({"a": {"b": {"c": ""}}}), json!({}), true);

@@ -3,7 +3,7 @@
 
 use apimachinery::meta::ObjectExt;
 use apimachinery::patch::merge;
-use registry::admission::{PLUGINS, Remarks};
+use registry::admission::{AdmissionWarnings, PLUGINS};
 use registry::nodes::{Operation, Write};
 use registry::{ClusterView, Kind, Scope};
 use serde::Deserialize;
@@ -12,9 +12,9 @@ use serde_json::{Value, json};
 use crate::common::{created, documents, kind, sample};
 
 /// The objects that a decision may see, by plural.
-struct Beside<'a>(&'a Value, &'static [&'static str]);
+struct FakeCluster<'a>(&'a Value, &'static [&'static str]);
 
-impl ClusterView for Beside<'_> {
+impl ClusterView for FakeCluster<'_> {
     fn list(&self, plural: &str) -> Vec<&Value> {
         assert!(self.1.contains(&plural), "{plural} was not asked for");
         self.0[plural].as_array().into_iter().flatten().collect()
@@ -26,7 +26,13 @@ impl ClusterView for Beside<'_> {
 }
 
 /// What all plugins say together: refusals begin with `forbidden: `, and what is for the log with `log: `.
-fn judged(kind: &Kind, subresource: &str, beside: &Value, new: &Value, old: Option<&Value>) -> Vec<String> {
+fn run_admission(
+    kind: &Kind,
+    subresource: &str,
+    cluster: &Value,
+    new: &Value,
+    old: Option<&Value>,
+) -> Vec<String> {
     let write = Write {
         operation: if old.is_some() { Operation::Update } else { Operation::Create },
         kind,
@@ -36,26 +42,26 @@ fn judged(kind: &Kind, subresource: &str, beside: &Value, new: &Value, old: Opti
         new,
         old: old.unwrap_or(&Value::Null),
     };
-    let mut said = Vec::new();
+    let mut messages = Vec::new();
     for plugin in PLUGINS {
-        let reads = plugin.reads(&write);
+        let reads = plugin.required_resources(&write);
         if reads.is_empty() {
             continue;
         }
-        match plugin.review(&write, &Beside(beside, reads)) {
-            Err(why) => return vec![format!("forbidden: {why}")],
-            Ok(Remarks { warnings, audit }) => {
-                said.extend(warnings);
-                said.extend(audit.into_iter().map(|line| format!("log: {line}")));
+        match plugin.validate(&write, &FakeCluster(cluster, reads)) {
+            Err(reason) => return vec![format!("forbidden: {reason}")],
+            Ok(AdmissionWarnings { warnings, audit }) => {
+                messages.extend(warnings);
+                messages.extend(audit.into_iter().map(|line| format!("log: {line}")));
             }
         }
     }
-    said
+    messages
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Ranges {
+struct LimitRangeSuite {
     /// `spec.limits` of a LimitRange.
     limits: Value,
     cases: Vec<RangeCase>,
@@ -83,11 +89,11 @@ fn pods() -> String {
 }
 
 #[test]
-fn limit_ranges_complete_and_refuse() {
-    for Ranges { limits, cases } in documents("admission/limit_ranges.yaml") {
+fn limit_ranges_default_and_validate_resources() {
+    for LimitRangeSuite { limits, cases } in documents("admission/limit_ranges.yaml") {
         let mut range = json!({"metadata": {"name": "small"}, "spec": {"limits": limits}});
         kind("limitranges").strategy.set_defaults(&mut range);
-        let beside = json!({"limitranges": [range], "namespaces": []});
+        let cluster = json!({"limitranges": [range], "namespaces": []});
         for case in cases {
             let kind = kind(&case.plural);
             let mut object = sample(&case.plural);
@@ -95,12 +101,12 @@ fn limit_ranges_complete_and_refuse() {
             merge::apply(&mut object, &json!({"spec": case.spec}));
             kind.strategy.set_defaults(&mut object);
             for plugin in PLUGINS {
-                plugin.complete(&mut object, &Beside(&beside, &["limitranges", "namespaces"]));
+                plugin.mutate(&mut object, &FakeCluster(&cluster, &["limitranges", "namespaces"]));
             }
             let object = created(kind, object);
-            let note = object.annotation("kubernetes.io/limit-ranger").unwrap_or_default();
+            let annotation = object.annotation("kubernetes.io/limit-ranger").unwrap_or_default();
             assert_eq!(
-                note.strip_prefix("LimitRanger plugin set: ").unwrap_or(note),
+                annotation.strip_prefix("LimitRanger plugin set: ").unwrap_or(annotation),
                 case.filled,
                 "{}",
                 case.spec
@@ -111,24 +117,25 @@ fn limit_ranges_complete_and_refuse() {
                 let resources: Vec<&Value> = containers.map(|container| &container["resources"]).collect();
                 assert_eq!(json!(resources), case.resources, "{}", case.spec);
             }
-            assert_eq!(judged(kind, "", &beside, &object, None), case.then, "{}", case.spec);
+            assert_eq!(run_admission(kind, "", &cluster, &object, None), case.then, "{}", case.spec);
         }
     }
 }
 
 #[test]
-fn a_pod_that_is_resized_is_held_to_the_range_and_others_that_change_are_not() {
+fn limit_range_applies_to_resize_but_not_other_updates() {
     let range = json!({"spec": {"limits": [{"type": "Container", "max": {"cpu": "1"}}]}});
-    let beside = json!({"limitranges": [range], "namespaces": []});
+    let cluster = json!({"limitranges": [range], "namespaces": []});
     let pod = |cpu: &str| {
         let resources = json!({"limits": {"cpu": cpu}, "requests": {"cpu": cpu}});
         let mut pod = sample("pods");
         pod["spec"] = json!({"containers": [{"name": "c", "image": "busybox", "resources": resources}]});
         pod
     };
-    let said = |subresource| judged(kind("pods"), subresource, &beside, &pod("2"), Some(&pod("1")));
-    assert_eq!(said("resize"), ["forbidden: maximum cpu usage per Container is 1, but limit is 2"]);
-    assert_eq!(said(""), [""; 0]);
+    let messages =
+        |subresource| run_admission(kind("pods"), subresource, &cluster, &pod("2"), Some(&pod("1")));
+    assert_eq!(messages("resize"), ["forbidden: maximum cpu usage per Container is 1, but limit is 2"]);
+    assert_eq!(messages(""), [""; 0]);
 }
 
 #[derive(Deserialize)]
@@ -164,7 +171,7 @@ fn latest() -> String {
 }
 
 /// The value with what a case says about it.
-fn with(mut value: Value, change: &Value) -> Value {
+fn patched(mut value: Value, change: &Value) -> Value {
     if !change.is_null() {
         merge::apply(&mut value, change);
     }
@@ -176,8 +183,8 @@ fn restricted_pod(case: &ControlCase) -> Value {
     let context = json!({"allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"]}});
     let container = json!({"name": "a", "image": "busybox", "securityContext": context});
     let context = json!({"runAsNonRoot": true, "seccompProfile": {"type": "RuntimeDefault"}});
-    let mut spec = with(json!({ "securityContext": context }), &case.spec);
-    spec["containers"] = json!([with(container, &case.container)]);
+    let mut spec = patched(json!({ "securityContext": context }), &case.spec);
+    spec["containers"] = json!([patched(container, &case.container)]);
     let mut pod = sample("pods");
     pod["metadata"]["annotations"] = case.annotations.clone();
     pod["spec"] = spec;
@@ -191,70 +198,70 @@ fn enforcing(level: &str, version: &str) -> Value {
 }
 
 #[test]
-fn the_standards_forbid_what_their_page_says() {
-    let mut seen = 0;
+fn pod_security_standards_match_documentation() {
+    let mut checked = 0;
     for Control { control, cases } in documents("admission/pod_security.yaml") {
         for case in cases {
             let pod = restricted_pod(&case);
             let restricted = case.restricted.as_ref().unwrap_or(&case.baseline);
-            for (level, why) in
+            for (level, reason) in
                 [("baseline", &case.baseline), ("restricted", restricted), ("privileged", &String::new())]
             {
-                let said = judged(kind("pods"), "", &enforcing(level, &case.version), &pod, None);
+                let messages = run_admission(kind("pods"), "", &enforcing(level, &case.version), &pod, None);
                 let version = &case.version;
-                let expect = format!("forbidden: violates PodSecurity \"{level}:{version}\": {why}");
-                let expect = if why.is_empty() { Vec::new() } else { vec![expect] };
-                assert_eq!(said, expect, "{control} {level}:{version} {pod}");
-                seen += 1;
+                let expect = format!("forbidden: violates PodSecurity \"{level}:{version}\": {reason}");
+                let expect = if reason.is_empty() { Vec::new() } else { vec![expect] };
+                assert_eq!(messages, expect, "{control} {level}:{version} {pod}");
+                checked += 1;
             }
         }
     }
-    assert!(seen > 150, "the table was not read");
+    assert!(checked > 150, "the table was not read");
 }
 
 #[test]
-fn who_makes_pods_is_told_and_the_pods_are_refused() {
-    let beside = enforcing("baseline", "latest");
+fn workloads_get_pod_security_warnings() {
+    let cluster = enforcing("baseline", "latest");
     let mut set = sample("statefulsets");
     set["spec"]["template"]["spec"]["hostPID"] = true.into();
     let set = created(kind("statefulsets"), set);
-    let words = "would violate PodSecurity \"baseline:latest\": host namespaces (hostPID=true)";
-    assert_eq!(judged(kind("statefulsets"), "", &beside, &set, None), [words]);
+    let warning = "would violate PodSecurity \"baseline:latest\": host namespaces (hostPID=true)";
+    assert_eq!(run_admission(kind("statefulsets"), "", &cluster, &set, None), [warning]);
     let mut cron = sample("cronjobs");
     cron["spec"]["jobTemplate"]["spec"]["template"]["spec"]["hostPID"] = true.into();
-    assert_eq!(judged(kind("cronjobs"), "", &beside, &cron, None), [words]);
-    assert_eq!(judged(kind("statefulsets"), "scale", &beside, &set, Some(&set)), [""; 0]);
+    assert_eq!(run_admission(kind("cronjobs"), "", &cluster, &cron, None), [warning]);
+    assert_eq!(run_admission(kind("statefulsets"), "scale", &cluster, &set, Some(&set)), [""; 0]);
 }
 
 #[test]
-fn modes_are_labels_of_their_own() {
+fn each_pod_security_mode_has_its_own_label() {
     let label = |name: &str| format!("pod-security.kubernetes.io/{name}");
-    let said = |labels: Value| {
-        let beside = json!({"namespaces": [{"metadata": {"labels": labels}}], "limitranges": []});
+    let messages = |labels: Value| {
+        let cluster = json!({"namespaces": [{"metadata": {"labels": labels}}], "limitranges": []});
         let mut pod = sample("pods");
         pod["spec"]["hostIPC"] = true.into();
-        judged(kind("pods"), "", &beside, &pod, None)
+        run_admission(kind("pods"), "", &cluster, &pod, None)
     };
     let host = "host namespaces (hostIPC=true)";
-    assert_eq!(said(json!({})), [""; 0]);
+    assert_eq!(messages(json!({})), [""; 0]);
     assert_eq!(
-        said(json!({label("warn"): "baseline", label("warn-version"): "v1.20"})),
+        messages(json!({label("warn"): "baseline", label("warn-version"): "v1.20"})),
         [format!("would violate PodSecurity \"baseline:v1.20\": {host}")]
     );
     assert_eq!(
-        said(json!({label("audit"): "baseline"})),
+        messages(json!({label("audit"): "baseline"})),
         [format!("log: would violate PodSecurity \"baseline:latest\": {host}")]
     );
     // What cannot be read counts as the strictest.
-    let said = said(json!({label("enforce"): "severe"}));
+    let messages = messages(json!({label("enforce"): "severe"}));
     assert!(
-        said[0].starts_with("forbidden: violates PodSecurity \"restricted:latest\": host namespaces"),
-        "{said:?}"
+        messages[0].starts_with("forbidden: violates PodSecurity \"restricted:latest\": host namespaces"),
+        "{messages:?}"
     );
 }
 
 #[test]
-fn a_namespace_that_becomes_stricter_names_its_pods() {
+fn stricter_enforce_level_warns_about_existing_pods() {
     let pod = |name: &str, owner: &str, spec: Value| {
         let owners = json!([{"uid": owner, "controller": true}]);
         let mut pod =
@@ -269,19 +276,19 @@ fn a_namespace_that_becomes_stricter_names_its_pods() {
         pod("other", "w", json!({})),
         pod("path", "x", json!({"volumes": [{"name": "v", "hostPath": {"path": "/"}}]}))
     ]);
-    let beside = json!({ "pods": pods });
+    let cluster = json!({ "pods": pods });
     let namespace = |level: &str| json!({"metadata": {"name": "shop", "labels": {"pod-security.kubernetes.io/enforce": level}}});
-    let said = |from: &str, to: &str| {
-        judged(kind("namespaces"), "", &beside, &namespace(to), Some(&namespace(from)))
+    let messages = |from: &str, to: &str| {
+        run_admission(kind("namespaces"), "", &cluster, &namespace(to), Some(&namespace(from)))
     };
     assert_eq!(
-        said("privileged", "baseline"),
+        messages("privileged", "baseline"),
         [
             "existing pods in namespace \"shop\" violate the new PodSecurity enforce level \"baseline:latest\"",
             "db-0 (and 2 other pods): host namespaces",
             "path: hostPath volumes",
         ]
     );
-    assert_eq!(said("restricted", "baseline"), [""; 0]);
-    assert_eq!(said("baseline", "privileged"), [""; 0]);
+    assert_eq!(messages("restricted", "baseline"), [""; 0]);
+    assert_eq!(messages("baseline", "privileged"), [""; 0]);
 }

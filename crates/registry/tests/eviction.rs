@@ -28,10 +28,10 @@ fn budget(patch: &Value) -> Value {
 }
 
 #[test]
-fn a_pod_that_has_not_begun_or_is_ending_goes_without_asking() {
-    let check = |patch: Value, unless_changed: bool| {
-        let verdict = eviction::consider(&pod(&patch), &[budget(&json!({})), budget(&json!({}))]);
-        assert_eq!(verdict, Ok(Verdict::Unasked { unless_changed }), "{patch}");
+fn pending_terminal_and_terminating_pods_ignore_pdbs() {
+    let check = |patch: Value, require_unchanged: bool| {
+        let verdict = eviction::evaluate(&pod(&patch), &[budget(&json!({})), budget(&json!({}))]);
+        assert_eq!(verdict, Ok(Verdict::IgnoreBudget { require_unchanged }), "{patch}");
     };
     check(json!({"status": {"phase": "Pending"}}), true);
     check(json!({"status": {"phase": "Succeeded"}}), false);
@@ -40,19 +40,22 @@ fn a_pod_that_has_not_begun_or_is_ending_goes_without_asking() {
 }
 
 #[test]
-fn the_one_budget_whose_selector_matches_pays() {
+fn only_matching_pdb_is_decremented() {
     let other =
         budget(&json!({"metadata": {"name": "other"}, "spec": {"selector": {"matchLabels": {"app": "x"}}}}));
-    let without = budget(&json!({"metadata": {"name": "without"}, "spec": {"selector": null}}));
+    let no_selector = budget(&json!({"metadata": {"name": "without"}, "spec": {"selector": null}}));
     let all = budget(&json!({"metadata": {"name": "all"}, "spec": {"selector": {"matchLabels": null}}}));
-    let consider = |budgets: &[Value]| eviction::consider(&pod(&json!({})), budgets);
-    assert_eq!(consider(&[]), Ok(Verdict::Free));
-    assert_eq!(consider(&[other.clone(), without.clone()]), Ok(Verdict::Free));
-    assert_eq!(consider(&[other, budget(&json!({})), without]), Ok(Verdict::Pays("db".into())));
-    assert_eq!(consider(std::slice::from_ref(&all)), Ok(Verdict::Pays("all".into())));
-    let refusal = consider(&[all, budget(&json!({}))]).expect_err("two budgets");
+    let consider = |budgets: &[Value]| eviction::evaluate(&pod(&json!({})), budgets);
+    assert_eq!(consider(&[]), Ok(Verdict::Unprotected));
+    assert_eq!(consider(&[other.clone(), no_selector.clone()]), Ok(Verdict::Unprotected));
     assert_eq!(
-        (refusal.code, refusal.message.as_str()),
+        consider(&[other, budget(&json!({})), no_selector]),
+        Ok(Verdict::DecrementBudget("db".into()))
+    );
+    assert_eq!(consider(std::slice::from_ref(&all)), Ok(Verdict::DecrementBudget("all".into())));
+    let error = consider(&[all, budget(&json!({}))]).expect_err("two budgets");
+    assert_eq!(
+        (error.code, error.message.as_str()),
         (
             500,
             "This pod has more than one PodDisruptionBudget, which the eviction subresource does not support."
@@ -61,44 +64,48 @@ fn the_one_budget_whose_selector_matches_pays() {
 }
 
 #[test]
-fn a_pod_that_is_not_ready_goes_free_when_enough_others_are_or_the_policy_says_so() {
+fn unready_pod_follows_unhealthy_pod_eviction_policy() {
     let check = |patch: Value, expect: Verdict| {
         let unready = pod(&json!({"status": {"conditions": [{"type": "Ready", "status": "False"}]}}));
-        assert_eq!(eviction::consider(&unready, &[budget(&patch)]), Ok(expect), "{patch}");
+        assert_eq!(eviction::evaluate(&unready, &[budget(&patch)]), Ok(expect), "{patch}");
     };
     let free = || Verdict::Unhealthy("db".into());
     check(json!({}), free());
     check(json!({"status": {"currentHealthy": 2}}), free());
-    check(json!({"status": {"currentHealthy": 1}}), Verdict::Pays("db".into()));
-    check(json!({"status": {"currentHealthy": 0, "desiredHealthy": 0}}), Verdict::Pays("db".into()));
+    check(json!({"status": {"currentHealthy": 1}}), Verdict::DecrementBudget("db".into()));
+    check(
+        json!({"status": {"currentHealthy": 0, "desiredHealthy": 0}}),
+        Verdict::DecrementBudget("db".into()),
+    );
     let always =
         json!({"spec": {"unhealthyPodEvictionPolicy": "AlwaysAllow"}, "status": {"currentHealthy": 0}});
     check(always, free());
     let if_healthy =
         json!({"spec": {"unhealthyPodEvictionPolicy": "IfHealthyBudget"}, "status": {"currentHealthy": 0}});
-    check(if_healthy, Verdict::Pays("db".into()));
+    check(if_healthy, Verdict::DecrementBudget("db".into()));
 }
 
 #[test]
-fn what_a_budget_pays_stands_in_its_status() {
-    let spent =
-        eviction::spend(&budget(&json!({"status": {"disruptionsAllowed": 2}})), "db-0", now()).expect("paid");
-    assert_eq!(spent["status"]["disruptionsAllowed"], 1);
-    assert_eq!(spent["status"]["disruptedPods"], json!({"db-0": "2026-01-01T12:00:00Z"}));
-    assert!(spent["status"].get("conditions").is_none(), "it still allows one");
-    let spent = eviction::spend(&spent, "db-1", now()).expect("paid");
-    assert_eq!(spent["status"]["disruptionsAllowed"], 0);
+fn eviction_is_recorded_in_pdb_status() {
+    let updated =
+        eviction::check_and_decrement(&budget(&json!({"status": {"disruptionsAllowed": 2}})), "db-0", now())
+            .expect("paid");
+    assert_eq!(updated["status"]["disruptionsAllowed"], 1);
+    assert_eq!(updated["status"]["disruptedPods"], json!({"db-0": "2026-01-01T12:00:00Z"}));
+    assert!(updated["status"].get("conditions").is_none(), "it still allows one");
+    let updated = eviction::check_and_decrement(&updated, "db-1", now()).expect("paid");
+    assert_eq!(updated["status"]["disruptionsAllowed"], 0);
     let condition = json!([{"type": "DisruptionAllowed", "status": "False", "reason": "InsufficientPods",
         "message": "", "lastTransitionTime": "2026-01-01T12:00:00Z", "observedGeneration": 2}]);
-    assert_eq!(spent["status"]["conditions"], condition);
+    assert_eq!(updated["status"]["conditions"], condition);
 }
 
 #[test]
-fn a_budget_refuses_in_upstreams_words() {
-    let check = |patch: Value, code: u16, said: &str| {
-        let refusal = eviction::spend(&budget(&patch), "db-0", now()).expect_err("a refusal");
-        let cause = refusal.details["causes"][0]["message"].as_str().unwrap_or(&refusal.message);
-        assert_eq!((refusal.code, cause), (code, said), "{patch}");
+fn pdb_errors_match_upstream() {
+    let check = |patch: Value, code: u16, expected: &str| {
+        let error = eviction::check_and_decrement(&budget(&patch), "db-0", now()).expect_err("a refusal");
+        let cause = error.details["causes"][0]["message"].as_str().unwrap_or(&error.message);
+        assert_eq!((error.code, cause), (code, expected), "{patch}");
     };
     check(
         json!({"status": {"disruptionsAllowed": 0, "currentHealthy": 2}}),
@@ -132,13 +139,13 @@ fn a_budget_refuses_in_upstreams_words() {
 }
 
 #[test]
-fn an_evicted_pod_says_so_once() {
+fn disruption_target_condition_is_set_once() {
     let mut evicted = pod(&json!({}));
-    eviction::mark(&mut evicted, now());
+    eviction::set_disruption_target(&mut evicted, now());
     let condition = json!({"type": "DisruptionTarget", "status": "True", "reason": "EvictionByEvictionAPI",
         "message": "Eviction API: evicting", "lastProbeTime": null, "lastTransitionTime": "2026-01-01T12:00:00Z"});
     assert_eq!(evicted["status"]["conditions"][1], condition);
     let once = evicted.clone();
-    eviction::mark(&mut evicted, "2026-01-01T13:00:00Z".parse().expect("a time"));
+    eviction::set_disruption_target(&mut evicted, "2026-01-01T13:00:00Z".parse().expect("a time"));
     assert_eq!(evicted, once);
 }

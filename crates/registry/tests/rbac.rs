@@ -4,12 +4,12 @@ use proptest::prelude::*;
 use registry::rbac::{Attributes, Policy, Rule, Subject, defaults, reconcile::reconcile, uncovered};
 use serde_json::{Value, json};
 
-fn word(words: &'static [&'static str]) -> impl Strategy<Value = String> {
-    prop::sample::select(words).prop_map(str::to_owned)
+fn one_of(choices: &'static [&'static str]) -> impl Strategy<Value = String> {
+    prop::sample::select(choices).prop_map(str::to_owned)
 }
 
-fn words(words: &'static [&'static str]) -> impl Strategy<Value = Vec<String>> {
-    prop::collection::vec(word(words), 0..3)
+fn list_of(choices: &'static [&'static str]) -> impl Strategy<Value = Vec<String>> {
+    prop::collection::vec(one_of(choices), 0..3)
 }
 
 const VERBS: &[&str] = &["get", "list", "*"];
@@ -19,7 +19,7 @@ const NAMES: &[&str] = &["a", "b"];
 const URLS: &[&str] = &["/api", "/api/*", "/ver", "*"];
 
 fn rule() -> impl Strategy<Value = Value> {
-    (words(VERBS), words(GROUPS), words(RESOURCES), words(NAMES), words(URLS)).prop_map(
+    (list_of(VERBS), list_of(GROUPS), list_of(RESOURCES), list_of(NAMES), list_of(URLS)).prop_map(
         |(verbs, groups, resources, names, urls)| {
             json!({"verbs": verbs, "apiGroups": groups, "resources": resources, "resourceNames": names,
                 "nonResourceURLs": urls})
@@ -31,31 +31,33 @@ fn rule() -> impl Strategy<Value = Value> {
 type Object = (&'static str, String, String, Value);
 
 fn role() -> impl Strategy<Value = Object> {
-    (any::<bool>(), word(&["n1", "n2"]), word(&["r1", "r2"]), prop::collection::vec(rule(), 0..3)).prop_map(
-        |(cluster, namespace, name, rules)| {
+    (any::<bool>(), one_of(&["n1", "n2"]), one_of(&["r1", "r2"]), prop::collection::vec(rule(), 0..3))
+        .prop_map(|(cluster, namespace, name, rules)| {
             let (kind, namespace) =
                 if cluster { ("clusterroles", String::new()) } else { ("roles", namespace) };
             (kind, namespace, name, json!({"rules": rules}))
-        },
-    )
+        })
 }
 
 fn binding() -> impl Strategy<Value = Object> {
-    let subject =
-        (word(&["User", "Group", "ServiceAccount"]), word(&["u1", "g1", "s1"]), word(&["", "n1", "n2"]));
+    let subject = (
+        one_of(&["User", "Group", "ServiceAccount"]),
+        one_of(&["u1", "g1", "s1"]),
+        one_of(&["", "n1", "n2"]),
+    );
     let subjects = prop::collection::vec(subject, 0..3);
     (
         any::<bool>(),
         any::<bool>(),
-        word(&["n1", "n2"]),
-        word(&["b1", "b2"]),
-        word(&["r1", "r2", "r3"]),
+        one_of(&["n1", "n2"]),
+        one_of(&["b1", "b2"]),
+        one_of(&["r1", "r2", "r3"]),
         subjects,
     )
-        .prop_map(|(cluster, of_cluster, namespace, name, role, subjects)| {
+        .prop_map(|(cluster, uses_cluster_role, namespace, name, role, subjects)| {
             let (kind, namespace) =
                 if cluster { ("clusterrolebindings", String::new()) } else { ("rolebindings", namespace) };
-            let role_kind = if cluster || of_cluster { "ClusterRole" } else { "Role" };
+            let role_kind = if cluster || uses_cluster_role { "ClusterRole" } else { "Role" };
             let subjects: Vec<Value> = subjects
                 .into_iter()
                 .map(|(kind, name, namespace)| match kind.as_str() {
@@ -72,34 +74,36 @@ fn strings(value: &Value) -> Vec<&str> {
     value.as_array().into_iter().flatten().filter_map(Value::as_str).collect()
 }
 
-fn names_it(list: &Value, word: &str) -> bool {
-    strings(list).iter().any(|entry| *entry == "*" || *entry == word)
+fn matches_entry(list: &Value, value: &str) -> bool {
+    strings(list).iter().any(|entry| *entry == "*" || *entry == value)
 }
 
 /// What the documentation says that a rule allows, read as it stands there.
-fn naive_rule(rule: &Value, asked: &Attributes<'_>) -> bool {
-    if !names_it(&rule["verbs"], asked.verb) {
+fn naive_rule(rule: &Value, request: &Attributes<'_>) -> bool {
+    if !matches_entry(&rule["verbs"], request.verb) {
         return false;
     }
-    if let Some(path) = asked.path {
+    if let Some(path) = request.path {
         return strings(&rule["nonResourceURLs"]).iter().any(|url| match url.strip_suffix('*') {
             Some(start) => path.starts_with(start),
             None => *url == path,
         });
     }
-    let full = match asked.subresource {
-        "" => asked.resource.to_owned(),
-        part => format!("{}/{part}", asked.resource),
+    let full = match request.subresource {
+        "" => request.resource.to_owned(),
+        part => format!("{}/{part}", request.resource),
     };
-    let any_part = format!("*/{}", asked.subresource);
+    let wildcard = format!("*/{}", request.subresource);
     let resource = strings(&rule["resources"])
         .iter()
-        .any(|r| *r == "*" || *r == full || (!asked.subresource.is_empty() && *r == any_part));
+        .any(|r| *r == "*" || *r == full || (!request.subresource.is_empty() && *r == wildcard));
     let names = strings(&rule["resourceNames"]);
-    names_it(&rule["apiGroups"], asked.group) && resource && (names.is_empty() || names.contains(&asked.name))
+    matches_entry(&rule["apiGroups"], request.group)
+        && resource
+        && (names.is_empty() || names.contains(&request.name))
 }
 
-fn naive(objects: &[Object], user: &str, groups: &[String], asked: &Attributes<'_>) -> bool {
+fn naive_authorize(objects: &[Object], user: &str, groups: &[String], request: &Attributes<'_>) -> bool {
     let find = |kind: &str, namespace: &str, name: &str| {
         objects.iter().rfind(|(k, ns, n, _)| *k == kind && ns == namespace && n == name)
     };
@@ -107,21 +111,22 @@ fn naive(objects: &[Object], user: &str, groups: &[String], asked: &Attributes<'
         let latest = find(kind, namespace, name).is_some_and(|(.., last)| std::ptr::eq(last, content));
         let applies = match *kind {
             "clusterrolebindings" => true,
-            "rolebindings" => namespace == asked.namespace,
+            "rolebindings" => namespace == request.namespace,
             _ => false,
         };
         if !latest || !applies {
             return false;
         }
-        let speaks_of = content["subjects"].as_array().expect("subjects").iter().any(|subject| {
-            let named = subject["name"].as_str().expect("a name");
+        let matches_subject = content["subjects"].as_array().expect("subjects").iter().any(|subject| {
+            let subject_name = subject["name"].as_str().expect("a name");
             match subject["kind"].as_str() {
-                Some("User") => named == user,
-                Some("Group") => groups.iter().any(|group| group == named),
+                Some("User") => subject_name == user,
+                Some("Group") => groups.iter().any(|group| group == subject_name),
                 _ => {
-                    let own = subject["namespace"].as_str().unwrap_or_default();
-                    let within = if own.is_empty() { namespace.as_str() } else { own };
-                    user == format!("system:serviceaccount:{within}:{named}")
+                    let subject_namespace = subject["namespace"].as_str().unwrap_or_default();
+                    let object_namespace =
+                        if subject_namespace.is_empty() { namespace.as_str() } else { subject_namespace };
+                    user == format!("system:serviceaccount:{object_namespace}:{subject_name}")
                 }
             }
         });
@@ -131,8 +136,8 @@ fn naive(objects: &[Object], user: &str, groups: &[String], asked: &Attributes<'
             _ => find("roles", namespace, role),
         };
         let allows =
-            |rules: &Value| rules.as_array().expect("rules").iter().any(|rule| naive_rule(rule, asked));
-        speaks_of && role.is_some_and(|(.., role)| allows(&role["rules"]))
+            |rules: &Value| rules.as_array().expect("rules").iter().any(|rule| naive_rule(rule, request));
+        matches_subject && role.is_some_and(|(.., role)| allows(&role["rules"]))
     })
 }
 
@@ -148,92 +153,97 @@ proptest! {
     #[test]
     fn the_authorizer_agrees_with_a_naive_reading_of_the_rules(
         objects in prop::collection::vec(prop_oneof![role(), binding()], 0..12),
-        user in word(&["u1", "system:serviceaccount:n1:s1", "nobody"]), in_group in any::<bool>(),
-        verb in word(&["get", "list", "delete"]), group in word(&["", "apps"]),
-        resource in word(&["pods", "sets"]), subresource in word(&["", "log", "scale"]),
-        namespace in word(&["", "n1", "n2"]), name in word(&["", "a", "b"]),
-        path in prop::option::of(word(&["/api", "/api/v1", "/version"])), gone in any::<prop::sample::Index>(),
+        user in one_of(&["u1", "system:serviceaccount:n1:s1", "nobody"]), in_group in any::<bool>(),
+        verb in one_of(&["get", "list", "delete"]), group in one_of(&["", "apps"]),
+        resource in one_of(&["pods", "sets"]), subresource in one_of(&["", "log", "scale"]),
+        namespace in one_of(&["", "n1", "n2"]), name in one_of(&["", "a", "b"]),
+        path in prop::option::of(one_of(&["/api", "/api/v1", "/version"])), deleted in any::<prop::sample::Index>(),
     ) {
         let groups: Vec<String> = Some("g1".to_owned()).filter(|_| in_group).into_iter().collect();
-        let asked = Attributes {
+        let request = Attributes {
             verb: &verb, group: &group, resource: &resource, subresource: &subresource, namespace: &namespace,
             name: &name, path: path.as_deref(), fields: &[],
         };
-        let who = Subject { name: &user, groups: &groups };
-        let mut known = policy(&objects);
-        prop_assert_eq!(known.decide(who, &asked).allowed, naive(&objects, &user, &groups, &asked));
+        let requester = Subject { name: &user, groups: &groups };
+        let mut authorizer = policy(&objects);
+        prop_assert_eq!(authorizer.decide(requester, &request).allowed, naive_authorize(&objects, &user, &groups, &request));
         // All rules that somebody has say the same, and an object that goes takes its rules along.
-        let held = known.rules_for(who, &namespace);
-        prop_assert_eq!(held.rules.iter().any(|rule| rule.allows(&asked)), known.decide(who, &asked).allowed);
+        let granted = authorizer.rules_for(requester, &namespace);
+        prop_assert_eq!(granted.rules.iter().any(|rule| rule.allows(&request)), authorizer.decide(requester, &request).allowed);
         if !objects.is_empty() {
-            let (kind, within, called, _) = gone.get(&objects).clone();
-            let left: Vec<Object> =
-                objects.iter().filter(|(k, ns, n, _)| (*k, ns, n) != (kind, &within, &called)).cloned().collect();
-            known.apply(kind, &within, &called, None);
-            prop_assert_eq!(known.decide(who, &asked).allowed, naive(&left, &user, &groups, &asked));
+            let (kind, object_namespace, object_name, _) = deleted.get(&objects).clone();
+            let remaining: Vec<Object> =
+                objects.iter().filter(|(k, ns, n, _)| (*k, ns, n) != (kind, &object_namespace, &object_name)).cloned().collect();
+            authorizer.apply(kind, &object_namespace, &object_name, None);
+            prop_assert_eq!(authorizer.decide(requester, &request).allowed, naive_authorize(&remaining, &user, &groups, &request));
         }
     }
 
     #[test]
-    fn what_is_covered_is_allowed_by_who_covers_it(
-        held in prop::collection::vec(rule(), 0..3), wanted in prop::collection::vec(rule(), 0..3),
-        verb in word(&["get", "list"]), group in word(&["", "apps"]), resource in word(&["pods", "sets"]),
-        subresource in word(&["", "log", "scale"]), name in word(&["", "a", "b"]),
+    fn covering_rules_allow_all_that_covered_rules_allow(
+        granted in prop::collection::vec(rule(), 0..3), requested in prop::collection::vec(rule(), 0..3),
+        verb in one_of(&["get", "list"]), group in one_of(&["", "apps"]), resource in one_of(&["pods", "sets"]),
+        subresource in one_of(&["", "log", "scale"]), name in one_of(&["", "a", "b"]),
     ) {
         let read = |rules: &[Value]| rules.iter().map(Rule::from_value).collect::<Vec<_>>();
-        let (held, wanted) = (read(&held), read(&wanted));
-        let asked = Attributes {
+        let (granted, requested) = (read(&granted), read(&requested));
+        let request = Attributes {
             verb: &verb, group: &group, resource: &resource, subresource: &subresource, name: &name,
             ..Attributes::default()
         };
-        let allows = |rules: &[Rule]| rules.iter().any(|rule| rule.allows(&asked));
-        if uncovered(&held, &wanted).is_empty() {
-            prop_assert!(allows(&held) || !allows(&wanted));
+        let allows = |rules: &[Rule]| rules.iter().any(|rule| rule.allows(&request));
+        if uncovered(&granted, &requested).is_empty() {
+            prop_assert!(allows(&granted) || !allows(&requested));
         }
-        let mut both = held.clone();
-        both.extend(uncovered(&held, &wanted));
-        prop_assert!(uncovered(&both, &wanted).is_empty());
+        let mut both = granted.clone();
+        both.extend(uncovered(&granted, &requested));
+        prop_assert!(uncovered(&both, &requested).is_empty());
     }
 }
 
 #[test]
-fn the_default_roles_let_in_whom_upstreams_let_in() {
-    let mut known = Policy::default();
+fn default_roles_match_upstream_permissions() {
+    let mut authorizer = Policy::default();
     for object in defaults::objects() {
         let plural = format!("{}s", object["kind"].as_str().expect("a kind").to_lowercase());
-        let within = object["metadata"]["namespace"].as_str().unwrap_or_default();
-        known.apply(&plural, within, object["metadata"]["name"].as_str().expect("a name"), Some(&object));
+        let object_namespace = object["metadata"]["namespace"].as_str().unwrap_or_default();
+        authorizer.apply(
+            &plural,
+            object_namespace,
+            object["metadata"]["name"].as_str().expect("a name"),
+            Some(&object),
+        );
     }
-    let may = |user: &str, groups: &[&str], verb: &str, group: &str, resource: &str| {
+    let is_allowed = |user: &str, groups: &[&str], verb: &str, group: &str, resource: &str| {
         let groups: Vec<String> = groups.iter().map(|g| (*g).to_owned()).collect();
         let (resource, subresource) = resource.split_once('/').unwrap_or((resource, ""));
-        let asked =
+        let request =
             Attributes { verb, group, resource, subresource, namespace: "n", ..Attributes::default() };
-        known.decide(Subject { name: user, groups: &groups }, &asked).allowed
+        authorizer.decide(Subject { name: user, groups: &groups }, &request).allowed
     };
-    assert!(may("system:kube-scheduler", &[], "create", "", "pods/binding"));
-    assert!(!may("system:kube-scheduler", &[], "create", "", "pods"));
-    assert!(may("system:kube-controller-manager", &[], "watch", "any.group", "things"));
-    assert!(!may("system:kube-controller-manager", &[], "delete", "", "pods"));
+    assert!(is_allowed("system:kube-scheduler", &[], "create", "", "pods/binding"));
+    assert!(!is_allowed("system:kube-scheduler", &[], "create", "", "pods"));
+    assert!(is_allowed("system:kube-controller-manager", &[], "watch", "any.group", "things"));
+    assert!(!is_allowed("system:kube-controller-manager", &[], "delete", "", "pods"));
     // What nodes may do, the Node authorizer says.
-    assert!(!may("system:node:n1", &["system:nodes"], "patch", "", "pods/status"));
-    assert!(!may("system:node:n1", &["system:nodes"], "update", "", "secrets"));
+    assert!(!is_allowed("system:node:n1", &["system:nodes"], "patch", "", "pods/status"));
+    assert!(!is_allowed("system:node:n1", &["system:nodes"], "update", "", "secrets"));
     let controller = "system:serviceaccount:kube-system:statefulset-controller";
-    assert!(may(controller, &[], "create", "", "pods"));
-    assert!(!may(controller, &[], "create", "", "secrets"));
-    assert!(may(
+    assert!(is_allowed(controller, &[], "create", "", "pods"));
+    assert!(!is_allowed(controller, &[], "create", "", "secrets"));
+    assert!(is_allowed(
         "ada",
         &["system:authenticated"],
         "create",
         "authorization.k8s.io",
         "selfsubjectaccessreviews"
     ));
-    assert!(!may("ada", &["system:authenticated"], "get", "", "pods"));
-    assert!(may("ada", &["system:masters"], "anything", "", "anywhere"));
+    assert!(!is_allowed("ada", &["system:authenticated"], "get", "", "pods"));
+    assert!(is_allowed("ada", &["system:masters"], "anything", "", "anywhere"));
 }
 
 #[test]
-fn a_default_role_gets_what_it_lacks_and_keeps_what_it_has() {
+fn reconcile_adds_missing_rules_and_keeps_extra_ones() {
     let expected =
         defaults::objects().into_iter().find(|o| o["metadata"]["name"] == "system:kube-dns").expect("a role");
     assert_eq!(reconcile(&expected, &expected), None);
@@ -243,7 +253,7 @@ fn a_default_role_gets_what_it_lacks_and_keeps_what_it_has() {
         json!([own, {"verbs": ["watch"], "apiGroups": [""], "resources": ["services", "endpoints"]}]);
     old["metadata"]["labels"] = json!({"mine": "yes"});
     let new = reconcile(&expected, &old).expect("a change");
-    assert!(uncovered(&Rule::all_of(&new), &Rule::all_of(&expected)).is_empty());
+    assert!(uncovered(&Rule::parse_all(&new), &Rule::parse_all(&expected)).is_empty());
     assert_eq!(new["rules"][0], own);
     assert_eq!(new["metadata"]["labels"]["mine"], "yes");
     assert_eq!(new["metadata"]["labels"]["kubernetes.io/bootstrapping"], "rbac-defaults");
@@ -251,7 +261,7 @@ fn a_default_role_gets_what_it_lacks_and_keeps_what_it_has() {
 }
 
 #[test]
-fn every_controller_of_upstream_has_its_role_and_nothing_that_stead_adds_is_called_like_one() {
+fn upstream_controller_roles_exist_and_stead_roles_use_own_prefix() {
     let objects = defaults::objects();
     let names = |kind: &str| -> Vec<&str> {
         let of_kind = objects.iter().filter(|object| object["kind"] == kind);

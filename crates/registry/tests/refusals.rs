@@ -8,7 +8,7 @@ use registry::Kind;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::common::{created, documents, files, kind, refusals, sample};
+use crate::common::{created, documents, files, kind, sample, validation_errors};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -60,7 +60,7 @@ fn changed(kind: &Kind, old: &Value, patch: &Value) -> Vec<String> {
 }
 
 #[test]
-fn refusals_name_the_field_and_say_what_is_wrong_with_it() {
+fn validation_errors_name_field_and_cause() {
     let mut differences = Vec::new();
     let mut compare = |suite: &Suite, case: &Case, found: Vec<String>| {
         if found != case.then {
@@ -77,7 +77,7 @@ fn refusals_name_the_field_and_say_what_is_wrong_with_it() {
             let start = sample(&suite.plural);
             for case in &suite.made {
                 let object = patched(&patched(&start, &case.given), &case.when);
-                compare(&suite, case, refusals(kind, &created(kind, object)));
+                compare(&suite, case, validation_errors(kind, &created(kind, object)));
             }
             for case in &suite.changed {
                 let old = patched(&created(kind, start.clone()), &case.given);

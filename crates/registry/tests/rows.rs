@@ -19,7 +19,7 @@ struct Case {
 }
 
 #[test]
-fn rows_are_those_of_upstreams_printers() {
+fn rows_match_upstream_printers() {
     let now: Timestamp = "2026-01-01T12:00:00Z".parse().expect("a time");
     let cases: Vec<Case> = documents("rows.yaml").remove(0);
     for case in &cases {
@@ -30,9 +30,10 @@ fn rows_are_those_of_upstreams_printers() {
         let row: Map<String, Value> = names.zip(kind.strategy.row(&object, now)).collect();
         assert_eq!(row, case.then, "{} {}", case.plural, case.given);
     }
-    let seen: BTreeSet<&str> = cases.iter().map(|case| case.plural.as_str()).collect();
+    let covered: BTreeSet<&str> = cases.iter().map(|case| case.plural.as_str()).collect();
     // Those with nothing but a name and an age need none.
-    let own = KINDS.iter().filter(|kind| kind.strategy.columns().len() > 2).map(|kind| kind.plural);
-    let missing: Vec<&str> = own.filter(|plural| !seen.contains(plural)).collect();
+    let with_custom_columns =
+        KINDS.iter().filter(|kind| kind.strategy.columns().len() > 2).map(|kind| kind.plural);
+    let missing: Vec<&str> = with_custom_columns.filter(|plural| !covered.contains(plural)).collect();
     assert!(missing.is_empty(), "no case for {missing:?}");
 }

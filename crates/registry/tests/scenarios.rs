@@ -32,9 +32,9 @@ fn a_claim_without_a_class_gets_the_newest_default_one() {
         class("newer", "2026-01-03T00:00:00Z", false),
     ]);
     let claims = kind("persistentvolumeclaims");
-    let check = |asked: Value, world: &Classes, expect: Value| {
+    let check = |requested: Value, world: &Classes, expect: Value| {
         let mut claim = created(claims, sample("persistentvolumeclaims"));
-        merge::apply(&mut claim, &json!({"spec": {"storageClassName": asked}}));
+        merge::apply(&mut claim, &json!({"spec": {"storageClassName": requested}}));
         claims.strategy.admit(&mut claim, None, world).expect("admitted");
         assert_eq!(claim["spec"]["storageClassName"], expect);
     };
@@ -45,18 +45,18 @@ fn a_claim_without_a_class_gets_the_newest_default_one() {
 }
 
 #[test]
-fn a_claim_grows_only_when_its_class_lets_it() {
+fn pvc_expansion_requires_allow_volume_expansion() {
     let claims = kind("persistentvolumeclaims");
     let mut old = created(claims, sample("persistentvolumeclaims"));
     merge::apply(&mut old, &json!({"spec": {"storageClassName": "c"}, "status": {"phase": "Bound"}}));
     let mut new = old.clone();
     new["spec"]["resources"]["requests"]["storage"] = "20Gi".into();
     let mut class = class("c", "2026-01-01T00:00:00Z", false);
-    let refusal =
+    let error =
         claims.strategy.admit(&mut new, Some(&old), &Classes(vec![class.clone()])).expect_err("fixed");
-    assert_eq!(refusal.code, 403);
+    assert_eq!(error.code, 403);
     assert_eq!(
-        refusal.message,
+        error.message,
         "persistentvolumeclaims \"data-postgres-0\" is forbidden: only dynamically provisioned pvc can be resized \
          and the storageclass that provisions the pvc must support resize"
     );
@@ -81,30 +81,36 @@ fn a_pod_is_given_its_grace_period_once_it_may_be_running() {
 }
 
 #[test]
-fn a_pod_is_bound_once_and_not_on_its_way_out() {
+fn binding_rejects_bound_and_terminating_pods() {
     let pods = kind("pods");
     let now = "2026-01-01T12:00:00Z".parse().expect("a time");
     let binding =
         json!({"metadata": {"annotations": {"why": "room"}}, "target": {"kind": "Node", "name": "n1"}});
     let mut pod = created(pods, sample("pods"));
-    pods.strategy.pod_parts().bind(&mut pod, &binding, None, now).expect("bound");
+    pods.strategy.pod_subresources().bind(&mut pod, &binding, None, now).expect("bound");
     assert_eq!(pod["spec"]["nodeName"], "n1");
     assert_eq!(pod.annotation("why"), Some("room"));
     assert_eq!(
         pod["status"]["conditions"],
         json!([{"type": "PodScheduled", "status": "True", "lastProbeTime": null, "lastTransitionTime": "2026-01-01T12:00:00Z"}])
     );
-    let again = pods.strategy.pod_parts().bind(&mut pod, &binding, None, now).expect_err("already bound");
+    let again =
+        pods.strategy.pod_subresources().bind(&mut pod, &binding, None, now).expect_err("already bound");
     assert_eq!(again, "pod app is already assigned to node \"n1\"");
-    let mut leaving = created(pods, sample("pods"));
-    leaving["metadata"]["deletionTimestamp"] = "2026-01-01T11:00:00Z".into();
-    let refused = pods.strategy.pod_parts().bind(&mut leaving, &binding, None, now).expect_err("leaving");
-    assert_eq!(refused, "pod app is being deleted, cannot be assigned to a host");
-    kind("services").strategy.pod_parts().bind(&mut leaving, &binding, None, now).expect_err("no pod");
+    let mut terminating = created(pods, sample("pods"));
+    terminating["metadata"]["deletionTimestamp"] = "2026-01-01T11:00:00Z".into();
+    let error =
+        pods.strategy.pod_subresources().bind(&mut terminating, &binding, None, now).expect_err("leaving");
+    assert_eq!(error, "pod app is being deleted, cannot be assigned to a host");
+    kind("services")
+        .strategy
+        .pod_subresources()
+        .bind(&mut terminating, &binding, None, now)
+        .expect_err("no pod");
 }
 
 #[test]
-fn a_set_tells_its_scale_and_takes_a_new_one() {
+fn stateful_set_scale_can_be_read_and_updated() {
     let sets = kind("statefulsets");
     let mut set = created(sets, sample("statefulsets"));
     set["status"]["replicas"] = 2.into();
@@ -118,20 +124,20 @@ fn a_set_tells_its_scale_and_takes_a_new_one() {
 fn a_namespace_stays_until_its_contents_are_gone() {
     let namespaces = kind("namespaces");
     let mut namespace = created(namespaces, sample("namespaces"));
-    namespaces.strategy.emptying().mark_terminating(&mut namespace);
+    namespaces.strategy.finalize_strategy().mark_terminating(&mut namespace);
     assert_eq!(namespace["status"]["phase"], "Terminating");
-    assert!(namespaces.strategy.emptying().is_held(&namespace));
+    assert!(namespaces.strategy.finalize_strategy().has_spec_finalizers(&namespace));
     // An ordinary update cannot let it go, a finalize can.
     let mut update = namespace.clone();
     update["spec"]["finalizers"] = json!([]);
     namespaces.strategy.prepare_for_update(&mut update, &namespace);
-    assert!(namespaces.strategy.emptying().is_held(&update));
-    namespaces.strategy.emptying().finalize(&mut namespace, &json!({"spec": {"finalizers": []}}));
-    assert!(!namespaces.strategy.emptying().is_held(&namespace));
+    assert!(namespaces.strategy.finalize_strategy().has_spec_finalizers(&update));
+    namespaces.strategy.finalize_strategy().finalize(&mut namespace, &json!({"spec": {"finalizers": []}}));
+    assert!(!namespaces.strategy.finalize_strategy().has_spec_finalizers(&namespace));
 }
 
 #[test]
-fn a_pod_gone_back_to_its_manifest_keeps_what_admission_gave_it() {
+fn pod_replace_keeps_fields_set_by_admission() {
     let pods = kind("pods");
     let mut old = created(pods, sample("pods"));
     merge::apply(&mut old, &json!({"spec": {"priority": 7, "preemptionPolicy": "Never"}}));
@@ -144,14 +150,14 @@ fn a_pod_gone_back_to_its_manifest_keeps_what_admission_gave_it() {
 }
 
 #[test]
-fn field_selectors_see_what_upstream_lets_them() {
+fn selectable_fields_match_upstream() {
     let check = |plural: &str, change: Value, field: &str, expect: &str| {
         let kind = kind(plural);
         let mut object = created(kind, sample(plural));
         merge::apply(&mut object, &change);
         let fields = kind.strategy.selectable_fields(&object);
-        let found = fields.iter().find(|(name, _)| *name == field).map(|(_, value)| value.as_str());
-        assert_eq!(found, Some(expect), "{plural} {field}");
+        let actual = fields.iter().find(|(name, _)| *name == field).map(|(_, value)| value.as_str());
+        assert_eq!(actual, Some(expect), "{plural} {field}");
     };
     check("pods", json!({"spec": {"nodeName": "n1"}}), "spec.nodeName", "n1");
     check("pods", json!({}), "spec.nodeName", "");

@@ -9,16 +9,16 @@ use proptest::prelude::*;
 use registry::{ClusterView, KINDS, Kind, Scope, Subresource};
 use serde_json::{Value, json};
 
-use crate::common::{created, documents, files, refusals, sample};
+use crate::common::{created, documents, files, sample, validation_errors};
 
 #[test]
-fn every_name_means_one_kind() {
-    let mut words = BTreeSet::new();
+fn resource_names_are_unique() {
+    let mut all_names = BTreeSet::new();
     for kind in KINDS {
         let mut names: BTreeSet<&str> = kind.short_names.iter().copied().collect();
         names.extend([kind.plural, kind.singular]);
-        for word in names {
-            assert!(words.insert(word), "{word} means two kinds");
+        for name in names {
+            assert!(all_names.insert(name), "{name} means two kinds");
         }
         assert_eq!(kind.singular, kind.kind.to_lowercase(), "{}", kind.kind);
     }
@@ -33,32 +33,43 @@ fn every_kind_is_known_to_the_schema() {
 }
 
 #[test]
-fn scale_is_served_exactly_where_it_can_be_told() {
+fn scale_subresource_matches_strategy_support() {
     for kind in KINDS {
         let object = created(kind, sample(kind.plural));
-        assert_eq!(kind.has(Subresource::Scale), kind.strategy.scale(&object).is_some(), "{}", kind.kind);
+        assert_eq!(
+            kind.has_subresource(Subresource::Scale),
+            kind.strategy.scale(&object).is_some(),
+            "{}",
+            kind.kind
+        );
     }
 }
 
 #[test]
-fn a_status_that_only_counts_is_told_again_and_one_that_remembers_is_not() {
-    let status = |ready: i64, revision: &str, condition: &str, said: &str| {
-        let conditions = json!([{"type": condition, "status": "True", "message": said}]);
+fn only_counter_changes_in_status_are_recomputable() {
+    let status = |ready: i64, revision: &str, condition: &str, message: &str| {
+        let conditions = json!([{"type": condition, "status": "True", "message": message}]);
         json!({"status": {"observedGeneration": ready, "replicas": 3, "readyReplicas": ready,
             "currentRevision": revision, "conditions": conditions}})
     };
     let old = status(1, "db-1", "Available", "one");
     for plural in ["statefulsets", "replicasets", "deployments"] {
         let kind = registry::by_resource("apps", "v1", plural).expect("a known kind");
-        let own = if plural == "replicasets" { "ReplicaFailure" } else { "Available" };
-        let is_retold = |new: Value, old: &Value| kind.strategy.is_retold(&new, old);
-        assert!(is_retold(status(2, "db-1", own, "two"), &status(1, "db-1", own, "one")), "{plural}: counts");
+        let condition_type = if plural == "replicasets" { "ReplicaFailure" } else { "Available" };
+        let is_recomputable = |new: Value, old: &Value| kind.strategy.is_status_recomputable(&new, old);
         assert!(
-            !is_retold(status(1, "db-2", "Available", "one"), &old),
+            is_recomputable(
+                status(2, "db-1", condition_type, "two"),
+                &status(1, "db-1", condition_type, "one")
+            ),
+            "{plural}: counts"
+        );
+        assert!(
+            !is_recomputable(status(1, "db-2", "Available", "one"), &old),
             "{plural}: which revision is current"
         );
         assert!(
-            !is_retold(status(1, "db-1", "Tested", "by hand"), &old),
+            !is_recomputable(status(1, "db-1", "Tested", "by hand"), &old),
             "{plural}: what somebody else says"
         );
     }
@@ -68,7 +79,7 @@ fn a_status_that_only_counts_is_told_again_and_one_that_remembers_is_not() {
 fn a_sample_of_every_kind_is_accepted_and_keeps_the_schema() {
     for kind in KINDS {
         let object = created(kind, sample(kind.plural));
-        assert_eq!(refusals(kind, &object), [""; 0], "{}", kind.kind);
+        assert_eq!(validation_errors(kind, &object), [""; 0], "{}", kind.kind);
         let type_id = Schema::builtin().gvk(&kind.api_version(), kind.kind).expect("a known kind");
         let checked = schema::check::check(&object, type_id);
         let unknown: Vec<String> = checked.unknown.iter().map(ToString::to_string).collect();
@@ -78,18 +89,18 @@ fn a_sample_of_every_kind_is_accepted_and_keeps_the_schema() {
 }
 
 #[test]
-fn defaults_are_idempotent_and_remove_nothing_that_was_said() {
+fn defaults_are_idempotent_and_keep_specified_fields() {
     for kind in KINDS {
-        let said = sample(kind.plural);
-        let mut once = said.clone();
+        let manifest = sample(kind.plural);
+        let mut once = manifest.clone();
         kind.strategy.set_defaults(&mut once);
         let mut twice = once.clone();
         kind.strategy.set_defaults(&mut twice);
         assert_eq!(once, twice, "{}", kind.kind);
-        let mut said_again = once.clone();
-        merge::apply(&mut said_again, &said);
-        kind.strategy.set_defaults(&mut said_again);
-        assert_eq!(once, said_again, "{}", kind.kind);
+        let mut reapplied = once.clone();
+        merge::apply(&mut reapplied, &manifest);
+        kind.strategy.set_defaults(&mut reapplied);
+        assert_eq!(once, reapplied, "{}", kind.kind);
     }
 }
 
@@ -102,7 +113,7 @@ fn an_update_that_changes_nothing_is_accepted() {
         kind.strategy.set_defaults(&mut new);
         kind.strategy.prepare_for_update(&mut new, &old);
         new["metadata"] = old["metadata"].clone();
-        let said = |errors: Vec<_>| errors.iter().map(ToString::to_string).collect::<Vec<_>>();
+        let messages = |errors: Vec<_>| errors.iter().map(ToString::to_string).collect::<Vec<_>>();
         // A pod's account is filled in by admission on create only, as upstream.
         if kind.kind == "Pod" {
             for field in ["serviceAccount", "serviceAccountName"] {
@@ -115,8 +126,8 @@ fn an_update_that_changes_nothing_is_accepted() {
                 new["spec"][field] = old["spec"][field].clone();
             }
         }
-        assert_eq!(said(kind.strategy.validate_update(&new, &old)), [""; 0], "{}", kind.kind);
-        assert_eq!(said(registry::validate_object_meta_update(&new, &old)), [""; 0], "{}", kind.kind);
+        assert_eq!(messages(kind.strategy.validate_update(&new, &old)), [""; 0], "{}", kind.kind);
+        assert_eq!(messages(registry::validate_object_meta_update(&new, &old)), [""; 0], "{}", kind.kind);
     }
 }
 
@@ -145,12 +156,12 @@ fn selectable_fields_are_the_same_for_every_object_of_a_kind() {
 }
 
 #[test]
-fn the_first_objects_are_accepted() {
+fn bootstrap_objects_are_valid() {
     let objects = registry::bootstrap_objects("10.43.0.0/16");
-    for object in objects.iter().chain(&registry::bootstrap::first_classes()) {
+    for object in objects.iter().chain(&registry::bootstrap::default_classes()) {
         let (api_version, kind) = (object["apiVersion"].as_str(), object["kind"].as_str());
         let kind = registry::by_gvk(api_version.expect("a version"), kind.expect("a kind")).expect("known");
-        assert_eq!(refusals(kind, &created(kind, object.clone())), [""; 0], "{object}");
+        assert_eq!(validation_errors(kind, &created(kind, object.clone())), [""; 0], "{object}");
         assert_eq!(kind.strategy.warnings(object), [""; 0], "{object}");
         let has_namespace = object["metadata"]["namespace"].is_string();
         assert_eq!(kind.scope == Scope::Namespaced, has_namespace, "{object}");
@@ -168,17 +179,20 @@ fn the_first_objects_are_accepted() {
             "system-cluster-critical"
         ]
     );
-    let of = |kind: &str| objects.iter().filter(|object| object["kind"] == kind).count();
-    assert_eq!([of("FlowSchema"), of("PriorityLevelConfiguration"), of("ServiceCIDR")], [13, 8, 1]);
+    let count_kind = |kind: &str| objects.iter().filter(|object| object["kind"] == kind).count();
+    assert_eq!(
+        [count_kind("FlowSchema"), count_kind("PriorityLevelConfiguration"), count_kind("ServiceCIDR")],
+        [13, 8, 1]
+    );
 }
 
 /// Upstream's server keeps these as its release has them, for as long as nobody says otherwise.
 #[test]
-fn what_the_server_goes_by_when_it_is_busy_is_brought_up_to_date() {
+fn flow_control_defaults_are_auto_updated() {
     let objects = registry::bootstrap_objects("10.43.0.0/16");
     let expected =
         objects.iter().find(|object| object["metadata"]["name"] == "service-accounts").expect("a schema");
-    let updated = |existing: &Value| registry::bootstrap::updated(expected, existing);
+    let updated = |existing: &Value| registry::bootstrap::reconcile_object(expected, existing);
     assert_eq!(updated(expected), None);
     let mut existing = expected.clone();
     existing["spec"]["matchingPrecedence"] = 7.into();
@@ -197,15 +211,15 @@ fn the_examples_are_accepted_without_a_warning() {
                 object["metadata"]["namespace"] = "default".into();
             }
             let object = created(kind, object);
-            assert_eq!(refusals(kind, &object), [""; 0], "{file}");
+            assert_eq!(validation_errors(kind, &object), [""; 0], "{file}");
             assert_eq!(kind.strategy.warnings(&object), [""; 0], "{file}");
         }
     }
 }
 
-struct Empty;
+struct EmptyCluster;
 
-impl ClusterView for Empty {
+impl ClusterView for EmptyCluster {
     fn list(&self, _plural: &str) -> Vec<&Value> {
         Vec::new()
     }
@@ -215,7 +229,7 @@ impl ClusterView for Empty {
 }
 
 /// Everything that a strategy can be asked.
-fn ask_everything(kind: &Kind, object: &Value, other: &Value) {
+fn call_all_strategy_methods(kind: &Kind, object: &Value, other: &Value) {
     let now: Timestamp = "2026-01-01T12:00:00Z".parse().expect("a time");
     let strategy = kind.strategy;
     let mut new = object.clone();
@@ -223,8 +237,8 @@ fn ask_everything(kind: &Kind, object: &Value, other: &Value) {
     strategy.prepare_for_create(&mut new);
     strategy.prepare_for_update(&mut new, other);
     // Refusals are as good as acceptance here.
-    let _ = strategy.admit(&mut new, Some(other), &Empty);
-    let _ = strategy.pod_parts().bind(&mut new, other, Some(object), now);
+    let _ = strategy.admit(&mut new, Some(other), &EmptyCluster);
+    let _ = strategy.pod_subresources().bind(&mut new, other, Some(object), now);
     strategy.validate(&new);
     strategy.validate(object);
     strategy.validate_update(&new, other);
@@ -235,32 +249,32 @@ fn ask_everything(kind: &Kind, object: &Value, other: &Value) {
     strategy.grace_period(object, None);
     strategy.scale(object);
     strategy.set_replicas(&mut new, 1);
-    strategy.emptying().mark_terminating(&mut new);
-    strategy.emptying().is_held(&new);
-    strategy.emptying().finalize(&mut new, other);
+    strategy.finalize_strategy().mark_terminating(&mut new);
+    strategy.finalize_strategy().has_spec_finalizers(&new);
+    strategy.finalize_strategy().finalize(&mut new, other);
     registry::validate_object_meta(kind, object);
     registry::validate_object_meta_update(object, other);
 }
 
 /// Replaces one value somewhere in the object by another.
-fn replaced(object: &Value, at: usize, by: &Value) -> Value {
-    fn walk(value: &mut Value, at: &mut usize, by: &Value) {
+fn replaced(object: &Value, at: usize, replacement: &Value) -> Value {
+    fn walk(value: &mut Value, at: &mut usize, replacement: &Value) {
         if *at == 0 {
-            *value = by.clone();
+            *value = replacement.clone();
         }
         *at = at.wrapping_sub(1);
         match value {
-            Value::Array(list) => list.iter_mut().for_each(|v| walk(v, at, by)),
-            Value::Object(map) => map.values_mut().for_each(|v| walk(v, at, by)),
+            Value::Array(list) => list.iter_mut().for_each(|v| walk(v, at, replacement)),
+            Value::Object(map) => map.values_mut().for_each(|v| walk(v, at, replacement)),
             _ => {}
         }
     }
     let (mut object, mut at) = (object.clone(), at);
-    walk(&mut object, &mut at, by);
+    walk(&mut object, &mut at, replacement);
     object
 }
 
-fn odd_value() -> impl Strategy<Value = Value> {
+fn arbitrary_value() -> impl Strategy<Value = Value> {
     prop_oneof![
         Just(Value::Null),
         any::<bool>().prop_map(Value::from),
@@ -275,11 +289,11 @@ fn odd_value() -> impl Strategy<Value = Value> {
 
 proptest! {
     #[test]
-    fn no_object_however_odd_makes_a_strategy_panic(
-        index in 0..KINDS.len(), at in 0usize..120, by in odd_value(), at_other in 0usize..120, by_other in odd_value(),
+    fn strategies_never_panic_on_malformed_objects(
+        index in 0..KINDS.len(), at in 0usize..120, replacement in arbitrary_value(), at_other in 0usize..120, other_replacement in arbitrary_value(),
     ) {
         let kind = KINDS[index];
-        let whole = created(kind, sample(kind.plural));
-        ask_everything(kind, &replaced(&whole, at, &by), &replaced(&whole, at_other, &by_other));
+        let valid = created(kind, sample(kind.plural));
+        call_all_strategy_methods(kind, &replaced(&valid, at, &replacement), &replaced(&valid, at_other, &other_replacement));
     }
 }

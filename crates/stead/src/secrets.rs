@@ -66,7 +66,7 @@ fn rotate_alone(instance: &Instance, runtime: &tokio::runtime::Runtime) -> Resul
     runtime.block_on(async {
         let state = State::open(instance, None).await?;
         let rotated =
-            Sealed::rotate(state.store(), registry::sealed_prefixes(), &instance.encryption_keys()).await;
+            Sealed::rotate(state.store(), registry::encrypted_prefixes(), &instance.encryption_keys()).await;
         state.close().await?;
         Ok(rotated?)
     })

@@ -1,5 +1,6 @@
 //! What a write needs other objects for, besides the one that is written: addresses and classes that a kind gives
-//! (`Strategy::admit`, `Strategy::consult`), upstream's admission plugins (`registry::admission`), and room in quotas.
+//! (`Strategy::admit`, `Strategy::apply_references`), upstream's admission plugins (`registry::admission`), and room in
+//! quotas.
 
 mod plugins;
 mod policies;
@@ -85,7 +86,7 @@ impl ApiServer {
         new: &mut Value,
         old: Option<&Value>,
     ) -> Result<Option<AdmissionGuard>, Status> {
-        let (reads, allocates) = (kind.strategy.admission_reads(), kind.semantics.allocates);
+        let (reads, allocates) = (kind.strategy.admission_reads(), kind.semantics.allocates_addresses);
         let defines = kind.semantics.defines_kinds;
         if reads.is_empty() && !allocates && !defines {
             return Ok(None);
@@ -108,7 +109,7 @@ impl ApiServer {
         target: &Target,
         object: &mut Value,
     ) -> Result<(), Status> {
-        let requested = target.kind.strategy.consults(object);
+        let requested = target.kind.strategy.referenced_objects(object);
         if requested.is_empty() {
             return Ok(());
         }
@@ -128,7 +129,7 @@ impl ApiServer {
             };
             view.lists.push((plural, stored));
         }
-        target.kind.strategy.consult(object, &view, &random_suffix(self.random()))
+        target.kind.strategy.apply_references(object, &view, &random_suffix(self.random()))
     }
 
     /// Nobody grants what they do not have.
@@ -212,7 +213,7 @@ impl ClusterView for AdmissionView<'_> {
 
     fn token(&self, account: &Value, secret: &Value) -> Result<String, Status> {
         let (id, now) = (self.api.new_id(), self.api.clock().now());
-        let claims = tokens::lasting(account, secret, id, ISSUER, now);
+        let claims = tokens::legacy_claims(account, secret, id, ISSUER, now);
         self.api.token_key().sign(&claims).map_err(Status::internal)
     }
 }

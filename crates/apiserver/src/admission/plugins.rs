@@ -19,10 +19,10 @@ impl ApiServer {
         target: &Target,
         object: &mut Value,
     ) -> Result<(), Status> {
-        for plugin in PLUGINS.iter().filter(|plugin| plugin.completes()) {
+        for plugin in PLUGINS.iter().filter(|plugin| plugin.is_mutating()) {
             if let Some(view) = self.plugin_view(*plugin, &admission_attributes(target, object, None)).await?
             {
-                plugin.complete(object, &view);
+                plugin.mutate(object, &view);
             }
         }
         Ok(())
@@ -37,7 +37,7 @@ impl ApiServer {
         for plugin in PLUGINS {
             let Some(view) = self.plugin_view(*plugin, write).await? else { continue };
             let outcome = plugin
-                .review(write, &view)
+                .validate(write, &view)
                 .map_err(|reason| Status::forbidden(&resource, write.name, &reason))?;
             for message in &outcome.audit {
                 tracing::warn!(resource, namespace = write.namespace, name = write.name, "{message}");
@@ -53,7 +53,7 @@ impl ApiServer {
         plugin: &dyn Plugin,
         write: &Write<'_>,
     ) -> Result<Option<AdmissionView<'_>>, Status> {
-        let reads = plugin.reads(write);
+        let reads = plugin.required_resources(write);
         if reads.is_empty() {
             return Ok(None);
         }

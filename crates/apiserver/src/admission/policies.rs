@@ -8,8 +8,10 @@ use apimachinery::meta::ObjectExt;
 use apimachinery::schema::Schema;
 use apimachinery::status::Status;
 use registry::Kind;
-use registry::admission::webhooks::Rounds;
-use registry::policies::{Binding, Denial, Params, Policies, Policy, Purpose, Seen, Subject};
+use registry::admission::webhooks::ReinvocationContext;
+use registry::policies::{
+    Activation, AdmissionPhase, Binding, Denial, MatchAttributes, Params, Policies, Policy,
+};
 use serde_json::{Value, json};
 
 use crate::api::ApiServer;
@@ -103,7 +105,8 @@ impl ApiServer {
         options: Value,
     ) -> Result<PolicyAdmission<'a>, Status> {
         let policies = self.admission().policies.current(self.store()).await?;
-        let is_idle = policies.is_idle(Purpose::Mutate) && policies.is_idle(Purpose::Validate);
+        let is_idle = policies.has_no_bindings(AdmissionPhase::Mutate)
+            && policies.has_no_bindings(AdmissionPhase::Validate);
         if is_idle || user.name == API_SERVER_USER {
             return Ok(PolicyAdmission(None));
         }
@@ -121,7 +124,7 @@ impl PolicyAdmission<'_> {
         part: UpdateScope,
         new: &mut Value,
         old: Option<&Value>,
-        reinvocation: &mut Rounds,
+        reinvocation: &mut ReinvocationContext,
     ) -> Result<(), Status> {
         match &self.0 {
             Some(request) => request.mutate(api, part, new, old, reinvocation).await,
@@ -148,8 +151,8 @@ impl PolicyAdmission<'_> {
 }
 
 impl PolicyRequest<'_> {
-    fn subject<'s>(&'s self, new: &'s Value, old: &'s Value) -> Subject<'s> {
-        Subject {
+    fn subject<'s>(&'s self, new: &'s Value, old: &'s Value) -> MatchAttributes<'s> {
+        MatchAttributes {
             kind: self.target.kind,
             operation: self.operation,
             subresource: self.target.subresource.map(route::path_segment).unwrap_or_default(),
@@ -194,29 +197,31 @@ impl PolicyRequest<'_> {
         part: UpdateScope,
         new: &mut Value,
         old: Option<&Value>,
-        reinvocation: &mut Rounds,
+        reinvocation: &mut ReinvocationContext,
     ) -> Result<(), Status> {
         let old_object = old.unwrap_or(&Value::Null);
-        let bindings = self.matched_bindings(api, Purpose::Mutate, new, old_object).await?;
+        let bindings = self.matched_bindings(api, AdmissionPhase::Mutate, new, old_object).await?;
         // The changes of one round may be what brings a policy in: a binding goes by its place in memory.
         let binding_id = |matched: &MatchedBinding| Arc::as_ptr(&matched.binding).addr();
-        if !bindings.iter().any(|matched| reinvocation.has_turn(binding_id(matched))) {
+        if !bindings.iter().any(|matched| reinvocation.should_invoke(binding_id(matched))) {
             return Ok(());
         }
         let (rules, request) = (AuthorizerSnapshot::for_user(api, self.user).await?, self.request(new));
         for matched in &bindings {
-            if !reinvocation.has_turn(binding_id(matched)) {
+            if !reinvocation.should_invoke(binding_id(matched)) {
                 continue;
             }
             let handle_failure = |reason: &str| match matched.policy.ignores_failures {
                 true => Ok(()),
-                false => Err(self.denial_status(&Denial::new(reason.to_owned()), Purpose::Mutate, matched)),
+                false => {
+                    Err(self.denial_status(&Denial::new(reason.to_owned()), AdmissionPhase::Mutate, matched))
+                }
             };
             matched.config_error.as_deref().map_or(Ok(()), handle_failure)?;
             let mut has_changed = false;
             for params in &matched.params {
                 let namespace = &*self.namespace;
-                let activation = Seen {
+                let activation = Activation {
                     request: &request,
                     object: new,
                     old_object,
@@ -232,12 +237,16 @@ impl PolicyRequest<'_> {
                     Err(reason) => handle_failure(&reason)?,
                 }
             }
-            reinvocation.note(binding_id(matched), matched.policy.looks_again, has_changed);
+            reinvocation.record_invocation(
+                binding_id(matched),
+                matched.policy.reinvoke_if_needed,
+                has_changed,
+            );
         }
         old.map_or(Ok(()), |old| rest::before_update(self.target.kind, part, new, old))
     }
 
-    fn apply_policy(&self, policy: &Policy, activation: &Seen<'_>) -> Result<Value, String> {
+    fn apply_policy(&self, policy: &Policy, activation: &Activation<'_>) -> Result<Value, String> {
         let kind = self.target.kind;
         let is_subresource = activation.object["kind"] != kind.kind;
         let custom = kind.strategy.custom().filter(|_| !is_subresource);
@@ -269,7 +278,7 @@ impl PolicyRequest<'_> {
         warnings: &mut Vec<String>,
     ) -> Result<(), Status> {
         let old_object = old.unwrap_or(&Value::Null);
-        let bindings = self.matched_bindings(api, Purpose::Validate, new, old_object).await?;
+        let bindings = self.matched_bindings(api, AdmissionPhase::Validate, new, old_object).await?;
         if bindings.is_empty() {
             return Ok(());
         }
@@ -282,7 +291,7 @@ impl PolicyRequest<'_> {
             }
             for params in &matched.params {
                 let namespace = &*self.namespace;
-                let activation = Seen {
+                let activation = Activation {
                     request: &request,
                     object: new,
                     old_object,
@@ -290,7 +299,7 @@ impl PolicyRequest<'_> {
                     params,
                     authorizer: &rules,
                 };
-                denials.extend(matched.policy.judge(&activation));
+                denials.extend(matched.policy.validate(&activation));
             }
             for denial in denials {
                 self.apply_validation_actions(matched, &denial, &mut rejection, warnings);
@@ -309,7 +318,8 @@ impl PolicyRequest<'_> {
     ) {
         for action in &matched.binding.actions {
             if action == "Deny" {
-                rejection.get_or_insert_with(|| self.denial_status(denial, Purpose::Validate, matched));
+                rejection
+                    .get_or_insert_with(|| self.denial_status(denial, AdmissionPhase::Validate, matched));
                 continue;
             }
             let message = format!(
@@ -326,8 +336,8 @@ impl PolicyRequest<'_> {
 
     /// Upstream: `policy/validating/dispatcher.go`. Who is kept out because a policy does not work hears how to get
     /// past it.
-    fn denial_status(&self, denial: &Denial, purpose: Purpose, matched: &MatchedBinding) -> Status {
-        let policy_type = if purpose == Purpose::Mutate { "Mutating" } else { "Validating" };
+    fn denial_status(&self, denial: &Denial, purpose: AdmissionPhase, matched: &MatchedBinding) -> Status {
+        let policy_type = if purpose == AdmissionPhase::Mutate { "Mutating" } else { "Validating" };
         let (policy, binding) = (&matched.policy.name, &matched.binding.name);
         let mut message = format!(
             "{policy_type}AdmissionPolicy '{policy}' with binding '{binding}' denied request: {}",
@@ -354,14 +364,14 @@ impl PolicyRequest<'_> {
     async fn matched_bindings(
         &self,
         api: &ApiServer,
-        purpose: Purpose,
+        purpose: AdmissionPhase,
         new: &Value,
         old: &Value,
     ) -> Result<Vec<MatchedBinding>, Status> {
         let mut bindings = Vec::new();
-        for candidate in self.policies.concerned(purpose, &self.subject(new, old)) {
+        for candidate in self.policies.matching_bindings(purpose, &self.subject(new, old)) {
             let (policy, binding) = (Arc::clone(candidate.policy), Arc::clone(candidate.binding));
-            let params = match candidate.fault {
+            let params = match candidate.match_error {
                 None => self.params(api, &policy, &binding).await?,
                 Some(reason) => Err(reason),
             };
@@ -411,6 +421,6 @@ impl PolicyRequest<'_> {
             }
             (Ok(_), _) => return Ok(Ok(vec![Arc::default()])),
         };
-        Ok(if params.is_empty() { binding.without_params().map(|()| params) } else { Ok(params) })
+        Ok(if params.is_empty() { binding.check_missing_params().map(|()| params) } else { Ok(params) })
     }
 }

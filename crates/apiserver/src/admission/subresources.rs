@@ -2,7 +2,7 @@
 //! and webhooks are asked about that as about any write.
 
 use apimachinery::status::Status;
-use registry::admission::webhooks::{Operation, Rounds};
+use registry::admission::webhooks::{Operation, ReinvocationContext};
 use serde_json::Value;
 
 use super::policies::PolicyAdmission;
@@ -53,14 +53,14 @@ impl ApiServer {
         body: &mut Value,
         warnings: &mut Vec<String>,
     ) -> Result<(), Status> {
-        let mut reinvocation = Rounds::default();
+        let mut reinvocation = ReinvocationContext::default();
         policies.mutate(self, UpdateScope::Main, body, None, &mut reinvocation).await?;
         if let Some(webhooks) = &webhooks
             && webhooks.mutate(self, body, &Value::Null, warnings).await?
         {
-            reinvocation.note_change();
+            reinvocation.record_mutation();
         }
-        reinvocation.begin_second();
+        reinvocation.begin_reinvocation();
         policies.mutate(self, UpdateScope::Main, body, None, &mut reinvocation).await?;
         policies.validate(self, body, None, warnings).await?;
         match webhooks {

@@ -11,9 +11,10 @@ use apimachinery::meta::ObjectExt;
 use apimachinery::status::Status;
 use futures::future::join_all;
 use registry::admission::webhooks::{
-    self, Answer, GROUP, Operation, Question, Rounds, Subject, Webhook, Webhooks,
+    self, AdmissionRequest, AdmissionResponse, GROUP, Operation, ReinvocationContext, RequestAttributes,
+    Webhook, Webhooks,
 };
-use registry::policies::Seen;
+use registry::policies::Activation;
 use registry::{Kind, Subresource, VERSIONS};
 use serde_json::{Value, json};
 
@@ -172,14 +173,14 @@ impl WebhookAdmission<'_> {
         part: UpdateScope,
         new: &mut Value,
         old: Option<&Value>,
-        (policies, warnings): (&mut Rounds, &mut Vec<String>),
+        (policies, warnings): (&mut ReinvocationContext, &mut Vec<String>),
     ) -> Result<(), Status> {
-        policies.begin_second();
+        policies.begin_reinvocation();
         let Some(request) = &self.0 else { return Ok(()) };
         if !request.mutate(api, new, old.unwrap_or(&Value::Null), warnings).await? {
             return Ok(());
         }
-        policies.note_change();
+        policies.record_mutation();
         old.map_or(Ok(()), |old| rest::before_update(request.target.kind, part, new, old))
     }
 
@@ -212,7 +213,7 @@ impl WebhookRequest<'_> {
         old: &Value,
         warnings: &mut Vec<String>,
     ) -> Result<bool, Status> {
-        let (mut reinvocation, mut has_changed) = (Rounds::default(), false);
+        let (mut reinvocation, mut has_changed) = (ReinvocationContext::default(), false);
         for is_second in [false, true] {
             if is_second {
                 if !has_changed {
@@ -221,12 +222,12 @@ impl WebhookRequest<'_> {
                 let before = new.clone();
                 self.rerun_mutating_plugins(api, new).await?;
                 if *new != before {
-                    reinvocation.note_change();
+                    reinvocation.record_mutation();
                 }
-                reinvocation.begin_second();
+                reinvocation.begin_reinvocation();
             }
             for (index, webhook) in self.hooks.mutating().enumerate() {
-                if !reinvocation.has_turn(index) {
+                if !reinvocation.should_invoke(index) {
                     continue;
                 }
                 let Some(versioned_kind) = self.match_webhook(api, webhook, new, old).await? else {
@@ -234,7 +235,7 @@ impl WebhookRequest<'_> {
                 };
                 let changed =
                     self.call_mutating_webhook(api, webhook, versioned_kind, new, old, warnings).await?;
-                reinvocation.note(index, webhook.is_reinvoked, changed);
+                reinvocation.record_invocation(index, webhook.is_reinvoked, changed);
                 has_changed |= changed;
             }
         }
@@ -303,7 +304,7 @@ impl WebhookRequest<'_> {
         );
         let review = self.build_review(webhook, versioned_kind, &new, &old, "");
         let rules = AuthorizerSnapshot::for_user(api, self.user).await?;
-        let activation = Seen {
+        let activation = Activation {
             request: &review["request"],
             object: &new,
             old_object: &old,
@@ -311,7 +312,7 @@ impl WebhookRequest<'_> {
             params: &Value::Null,
             authorizer: &rules,
         };
-        match conditions.hold(&activation) {
+        match conditions.evaluate(&activation) {
             Ok(is_match) => Ok(is_match.then_some(versioned_kind)),
             Err(_) if webhook.ignores_failure => Ok(None),
             Err(cause) => Err(Status::forbidden(&self.target.kind.resource(), &self.target.name, &cause)),
@@ -323,11 +324,11 @@ impl WebhookRequest<'_> {
         let is_namespace_write =
             webhooks::is_namespace(self.target.kind) && self.target.subresource.is_none() && !new.is_null();
         let namespace = if is_namespace_write { new } else { &self.namespace };
-        webhook.wants(&self.subject(new, old), &self.versions, namespace)
+        webhook.matching_kind(&self.subject(new, old), &self.versions, namespace)
     }
 
-    fn subject<'s>(&'s self, new: &'s Value, old: &'s Value) -> Subject<'s> {
-        Subject {
+    fn subject<'s>(&'s self, new: &'s Value, old: &'s Value) -> RequestAttributes<'s> {
+        RequestAttributes {
             operation: self.operation,
             subresource: self.target.subresource.map(route::path_segment).unwrap_or_default(),
             namespace: request_namespace(self.target),
@@ -351,7 +352,7 @@ impl WebhookRequest<'_> {
         warnings.extend(response.warnings);
         let Some(patch) = response.verdict? else { return Ok(false) };
         let converted = self.convert_for_webhook(api, versioned_kind, new).await?;
-        let mut patched = webhooks::patched(webhook, &converted, &patch)?;
+        let mut patched = webhooks::apply_patch(webhook, &converted, &patch)?;
         if patched == converted {
             return Ok(false);
         }
@@ -417,17 +418,17 @@ impl WebhookRequest<'_> {
         let string_field = |field: &str| new[field].as_str().unwrap_or_default();
         let subresource_kind = (!new.is_null() && string_field("kind") != versioned_kind.kind)
             .then(|| (string_field("apiVersion"), string_field("kind")));
-        let request = Question {
-            subject: self.subject(new, old),
-            form: versioned_kind,
-            requested: self.target.kind,
-            part: subresource_kind,
+        let request = AdmissionRequest {
+            attributes: self.subject(new, old),
+            kind: versioned_kind,
+            requested_kind: self.target.kind,
+            subresource_kind,
             name: &self.target.name,
             user: &self.user.to_json(),
             dry_run: self.dry_run,
             options: &self.options,
         };
-        request.review(webhook, uid)
+        request.build_review(webhook, uid)
     }
 
     /// Asks a webhook. `None`: it does not answer, and that is to be ignored.
@@ -439,8 +440,8 @@ impl WebhookRequest<'_> {
         new: &Value,
         old: &Value,
         mutates: bool,
-    ) -> Result<Option<Answer>, Status> {
-        if self.dry_run && !webhook.takes_dry_run {
+    ) -> Result<Option<AdmissionResponse>, Status> {
+        if self.dry_run && !webhook.supports_dry_run {
             return Err(webhooks::denied_dry_run(webhook));
         }
         let (new, old) = (
@@ -453,7 +454,7 @@ impl WebhookRequest<'_> {
         let result = api.post_json(&webhook.client, &query, &review, Duration::from_secs(seconds)).await;
         let response =
             result.map_err(|cause| format!("failed to call webhook: {cause}")).and_then(|response| {
-                Answer::read(webhook, &uid, mutates, &response)
+                AdmissionResponse::parse(webhook, &uid, mutates, &response)
                     .map_err(|cause| format!("received invalid webhook response: {cause}"))
             });
         match response {

@@ -14,7 +14,7 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use registry::admission::webhooks::Destination;
-use registry::aggregation::{GROUP, PLURAL, Server, available};
+use registry::aggregation::{AggregatedServer, GROUP, PLURAL, available_condition};
 use registry::{DEFINITIONS, Subresource, flow_schemas};
 use serde_json::{Value, json};
 
@@ -97,8 +97,10 @@ impl ApiServer {
         Ok((!servers.is_empty()).then_some(if all_available { CHECK_INTERVAL } else { RETRY_INTERVAL }))
     }
 
-    async fn check_availability(&self, server: &Server) -> Availability {
-        let Destination::Service { namespace, name, port, .. } = &server.client.to else { return Ok(()) };
+    async fn check_availability(&self, server: &AggregatedServer) -> Availability {
+        let Destination::Service { namespace, name, port, .. } = &server.client.destination else {
+            return Ok(());
+        };
         let service_label = format!("service/{name} in {namespace:?}");
         let service = self.find(&registry::key(&registry::SERVICE, namespace, name)).await;
         let Some(service) = service.ok().flatten() else {
@@ -137,7 +139,7 @@ impl ApiServer {
     /// What the servers that answer say of themselves in the older words of OpenAPI.
     pub(crate) async fn aggregated_openapi_documents(&self) -> Result<Vec<AggregatedDocument>, Status> {
         let servers = self.aggregated_servers().await?;
-        let fetch = servers.all().filter(|server| server.trouble.is_none()).map(|server| async {
+        let fetch = servers.all().filter(|server| server.unavailable_reason.is_none()).map(|server| async {
             let fetch = self.request_aggregated_server(server, &Method::GET, "/openapi/v2");
             let document = tokio::time::timeout(DISCOVERY_TIMEOUT, fetch).await.ok()?.ok()?;
             Some((format!("/apis/{}/{}/", server.group, server.version), document))
@@ -148,12 +150,15 @@ impl ApiServer {
     /// What a server answers in JSON to somebody who may do everything there.
     pub(super) async fn request_aggregated_server(
         &self,
-        server: &Server,
+        server: &AggregatedServer,
         method: &Method,
         path: &str,
     ) -> Result<Value, String> {
-        let trust =
-            if server.is_open { Trust::InsecureSkipVerify } else { Trust::Bundle(&server.client.ca_bundle) };
+        let trust = if server.skip_tls_verify {
+            Trust::InsecureSkipVerify
+        } else {
+            Trust::Bundle(&server.client.ca_bundle)
+        };
         let tls = client(trust, self.front_proxy().as_deref())?;
         let url = format!("{}{path}", server.client.url().trim_end_matches('/'));
         let request_error = |cause: &dyn std::fmt::Display| {
@@ -185,7 +190,7 @@ impl ApiServer {
 
     async fn update_available_condition(
         &self,
-        server: &Server,
+        server: &AggregatedServer,
         availability: &Availability,
     ) -> Result<(), Status> {
         let Some(kind) = registry::by_resource(GROUP, "v1", PLURAL) else { return Ok(()) };
@@ -198,7 +203,7 @@ impl ApiServer {
         let (author, warnings) = (&Author::Server, &mut Vec::new());
         let update = Update { target: &target, scope: UpdateScope::Status, dry_run: false, author, warnings };
         let change = |old: &Value, _: &mut Vec<String>| {
-            let previous = available(old);
+            let previous = available_condition(old);
             let since = if previous["status"] == status {
                 previous["lastTransitionTime"].clone()
             } else {

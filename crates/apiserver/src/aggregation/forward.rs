@@ -1,7 +1,7 @@
 //! A request for a group that another server has (upstream: `kube-aggregator/pkg/apiserver/handler_proxy.go`).
 
 use apimachinery::status::Status;
-use registry::aggregation::Server;
+use registry::aggregation::AggregatedServer;
 
 use super::set_auth_proxy_headers;
 use crate::api::{ApiServer, Request};
@@ -14,23 +14,26 @@ use crate::proxy::{self, ProxyTarget};
 pub(crate) async fn proxy_to_aggregated_server(
     api: &ApiServer,
     mut request: Request,
-    server: &Server,
+    server: &AggregatedServer,
 ) -> Result<ApiResponse, Status> {
     let unavailable = |cause: &str| {
-        let Server { group, version, name, .. } = server;
+        let AggregatedServer { group, version, name, .. } = server;
         let message =
             format!("service unavailable: the server of {group}/{version} (apiservice/{name}): {cause}");
         Status::new(503, "ServiceUnavailable", message)
     };
-    if let Some(cause) = &server.trouble {
+    if let Some(cause) = &server.unavailable_reason {
         return Err(unavailable(cause));
     }
     set_auth_proxy_headers(&mut request.headers, &request.user);
     let url: http::Uri = server.client.url().parse().map_err(Status::internal)?;
     let host = url.authority().map(ToString::to_string).unwrap_or_default();
     let location = ProxyTarget { host, prefix: String::new(), path: request.path.clone() };
-    let trust =
-        if server.is_open { Trust::InsecureSkipVerify } else { Trust::Bundle(&server.client.ca_bundle) };
+    let trust = if server.skip_tls_verify {
+        Trust::InsecureSkipVerify
+    } else {
+        Trust::Bundle(&server.client.ca_bundle)
+    };
     let tls = client(trust, api.front_proxy().as_deref()).map_err(|cause| unavailable(&cause))?;
     let connection = api.connect_tls(&server.client, tls).await.map_err(|cause| unavailable(&cause))?;
     proxy::forward(connection, into_http_request(request), &location, api.shutdown_token().clone()).await

@@ -12,7 +12,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use apimachinery::status::Status;
-use registry::aggregation::{Server, Servers};
+use registry::aggregation::{AggregatedServer, AggregatedServers};
 use serde_json::Value;
 
 use crate::api::ApiServer;
@@ -38,18 +38,18 @@ pub(crate) struct ServerDiscovery {
 
 impl DiscoveryCache {
     /// What a server offers; nothing, as long as it has not answered.
-    pub(crate) fn get(&self, server: &Server) -> Arc<ServerDiscovery> {
+    pub(crate) fn get(&self, server: &AggregatedServer) -> Arc<ServerDiscovery> {
         let cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         cache.get(&server.name).cloned().unwrap_or_default()
     }
 
-    fn insert(&self, server: &Server, discovery: ServerDiscovery) {
+    fn insert(&self, server: &AggregatedServer, discovery: ServerDiscovery) {
         let mut cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         cache.insert(server.name.clone(), Arc::new(discovery));
     }
 
     /// Forgets those that are no more.
-    fn retain_servers(&self, servers: &Servers) {
+    fn retain_servers(&self, servers: &AggregatedServers) {
         let mut cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         cache.retain(|name, _| servers.all().any(|server| server.name == *name));
     }
@@ -57,7 +57,7 @@ impl DiscoveryCache {
 
 impl ApiServer {
     /// The other servers, as of now.
-    pub(crate) async fn aggregated_servers(&self) -> Result<Arc<Servers>, Status> {
+    pub(crate) async fn aggregated_servers(&self) -> Result<Arc<AggregatedServers>, Status> {
         self.outbound().servers.current(self.store()).await
     }
 
@@ -70,7 +70,7 @@ impl ApiServer {
     }
 
     /// Who answers for a path, if that is another server.
-    pub(crate) async fn server_for(&self, path: &str) -> Result<Option<Arc<Server>>, Status> {
+    pub(crate) async fn server_for(&self, path: &str) -> Result<Option<Arc<AggregatedServer>>, Status> {
         let servers = self.aggregated_servers().await?;
         if servers.is_empty() {
             return Ok(None);

@@ -3,7 +3,7 @@
 use apimachinery::status::Status;
 use apimachinery::time;
 use http::Method;
-use registry::aggregation::Server;
+use registry::aggregation::AggregatedServer;
 use serde_json::{Value, json};
 
 use crate::api::ApiServer;
@@ -25,7 +25,7 @@ pub(crate) async fn delete_namespace_content(api: &ApiServer, namespace: &Target
     let servers = api.aggregated_servers().await?;
     let (mut unavailable, mut remaining) = (Vec::new(), Vec::new());
     for server in servers.all() {
-        if let Some(cause) = &server.trouble {
+        if let Some(cause) = &server.unavailable_reason {
             unavailable.push(format!("{}/{}: {cause}", server.group, server.version));
             continue;
         }
@@ -74,7 +74,7 @@ fn deletable_resources(list: &Value) -> impl Iterator<Item = &str> {
 
 async fn delete_collection(
     api: &ApiServer,
-    server: &Server,
+    server: &AggregatedServer,
     namespace: &str,
     plural: &str,
 ) -> Result<(), String> {

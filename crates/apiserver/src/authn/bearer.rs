@@ -1,7 +1,7 @@
 //! Whether a token is one of ours, still good, and for whom it is meant.
 
 use apimachinery::status::Status;
-use registry::tokens::{self, Anchor};
+use registry::tokens::{self, BoundObjectRef};
 use serde_json::Value;
 
 use super::ISSUER;
@@ -50,7 +50,7 @@ pub(crate) async fn verify(
         return Ok(Err(format!("token audiences {} is invalid for the target audiences", claims["aud"])));
     }
     let now = api.clock().now();
-    let bound_refs = match tokens::anchors(&claims, now) {
+    let bound_refs = match tokens::bound_object_refs(&claims, now) {
         Ok(bound_refs) => bound_refs,
         Err(reason) => return Ok(Err(reason)),
     };
@@ -62,7 +62,7 @@ pub(crate) async fn verify(
     Ok(Ok(VerifiedToken { user: user_from_claims(&bound_refs[0], &claims), audiences }))
 }
 
-async fn get_bound_object(api: &ApiServer, bound_ref: &Anchor) -> Result<Option<Value>, Status> {
+async fn get_bound_object(api: &ApiServer, bound_ref: &BoundObjectRef) -> Result<Option<Value>, Status> {
     let Some(kind) = registry::by_resource("", "v1", bound_ref.plural) else { return Ok(None) };
     let (namespace, name) = (bound_ref.namespace.clone(), bound_ref.name.clone());
     match api.read(&Target { kind, namespace, name, subresource: None }).await {
@@ -72,7 +72,7 @@ async fn get_bound_object(api: &ApiServer, bound_ref: &Anchor) -> Result<Option<
     }
 }
 
-fn user_from_claims(account: &Anchor, claims: &Value) -> UserInfo {
+fn user_from_claims(account: &BoundObjectRef, claims: &Value) -> UserInfo {
     let mut user = UserInfo::service_account(&account.namespace, &account.name);
     user.uid.clone_from(&account.uid);
     for (key, value) in tokens::extra(claims) {

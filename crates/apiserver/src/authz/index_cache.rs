@@ -7,8 +7,8 @@ use std::sync::Arc;
 use apimachinery::status::Status;
 use futures::{FutureExt, StreamExt};
 use registry::admission::webhooks::{self, Webhooks};
-use registry::aggregation::{self, Servers};
-use registry::nodes::{FOLLOWED, Graph};
+use registry::aggregation::{self, AggregatedServers};
+use registry::nodes::{Graph, WATCHED_PREFIXES};
 use registry::policies::Policies;
 use registry::rbac::{GROUP, Policy};
 use registry::{Allocations, Catalogue, DEFINITIONS};
@@ -39,7 +39,7 @@ impl Index for Policy {
 
 impl Index for Graph {
     fn prefixes() -> Vec<String> {
-        FOLLOWED.iter().map(|prefix| (*prefix).to_owned()).collect()
+        WATCHED_PREFIXES.iter().map(|prefix| (*prefix).to_owned()).collect()
     }
 
     fn apply(&mut self, plural: &str, namespace: &str, name: &str, object: Option<(&Value, Revision)>) {
@@ -78,7 +78,7 @@ impl Index for Webhooks {
     }
 }
 
-impl Index for Servers {
+impl Index for AggregatedServers {
     fn prefixes() -> Vec<String> {
         vec![format!("/{}/{}/", aggregation::GROUP, aggregation::PLURAL)]
     }

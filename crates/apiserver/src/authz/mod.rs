@@ -10,7 +10,7 @@ mod rules;
 use apimachinery::status::Status;
 use planner::snapshot::hooks;
 use registry::Subresource;
-use registry::nodes::{self, Graph, Opinion};
+use registry::nodes::{self, Graph, NodeDecision};
 use registry::rbac::{Attributes, Decision};
 use serde_json::Value;
 
@@ -83,7 +83,7 @@ pub(crate) async fn authorize_snapshot_commands(
     new: &Value,
     old: &Value,
 ) -> Result<(), Status> {
-    if !target.kind.has(Subresource::Exec) {
+    if !target.kind.has_subresource(Subresource::Exec) {
         return Ok(());
     }
     let Some(key) = hooks::changed_annotation(new, old) else { return Ok(()) };
@@ -124,10 +124,10 @@ pub(crate) async fn decide(
         return Ok(Decision { allowed: true, reason: String::new() });
     }
     let mut detail = String::new();
-    if let Some(node) = nodes::identify(user.subject()) {
+    if let Some(node) = nodes::node_identity(user.subject()) {
         match node_opinion(api, node, attributes).await? {
-            Opinion::Allow => return Ok(Decision { allowed: true, reason: String::new() }),
-            Opinion::None(reason) => detail = reason,
+            NodeDecision::Allow => return Ok(Decision { allowed: true, reason: String::new() }),
+            NodeDecision::NoOpinion(reason) => detail = reason,
         }
     }
     let mut decision = api.policy().await?.decide(user.subject(), attributes);
@@ -139,8 +139,12 @@ pub(crate) async fn decide(
     Ok(decision)
 }
 
-async fn node_opinion(api: &ApiServer, node: &str, attributes: &Attributes<'_>) -> Result<Opinion, Status> {
-    if nodes::looks_at_pods(attributes) {
+async fn node_opinion(
+    api: &ApiServer,
+    node: &str,
+    attributes: &Attributes<'_>,
+) -> Result<NodeDecision, Status> {
+    if nodes::needs_graph(attributes) {
         Ok(nodes::authorize(node, &*api.graph().await?, attributes))
     } else {
         Ok(nodes::authorize(node, &Graph::default(), attributes))

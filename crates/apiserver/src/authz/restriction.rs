@@ -27,7 +27,7 @@ pub(crate) async fn admit(
     new: &Value,
     old: &Value,
 ) -> Result<(), Status> {
-    let Some(node) = nodes::identify(user.subject()) else { return Ok(()) };
+    let Some(node) = nodes::node_identity(user.subject()) else { return Ok(()) };
     let write = Write {
         operation,
         kind: target.kind,
@@ -37,14 +37,14 @@ pub(crate) async fn admit(
         new,
         old,
     };
-    let related = match nodes::other_in_question(node, &write) {
+    let related = match nodes::related_object(node, &write) {
         Some((plural, name)) => read(api, plural, &target.namespace, name).await?,
         None => Arc::default(),
     };
     nodes::admit(node, &write, &related)?;
     admit_extensions(api, user, node, &write).await?;
     if write.subresource == "token"
-        && let Some(attributes) = nodes::audience(new, &related, write.namespace, write.name)
+        && let Some(attributes) = nodes::audience_permission(new, &related, write.namespace, write.name)
         && !super::decide(api, user, &attributes).await?.allowed
     {
         let reason = format!(
@@ -120,7 +120,7 @@ pub(crate) async fn admit_deletion(
     operation: Operation,
     options: &DeleteOptions,
 ) -> Result<(), Status> {
-    if nodes::identify(user.subject()).is_none() {
+    if nodes::node_identity(user.subject()).is_none() {
         return Ok(());
     }
     let old = api.object_cache().read(&api.read(target).await?)?;

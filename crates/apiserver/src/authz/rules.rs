@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use apimachinery::cel::{Authorizer, AuthzCheck, Decision};
 use apimachinery::status::Status;
-use registry::nodes::{self, Graph, Opinion};
+use registry::nodes::{self, Graph, NodeDecision};
 use registry::rbac::{Attributes, Policy};
 
 use crate::api::ApiServer;
@@ -19,7 +19,7 @@ pub(crate) struct AuthorizerSnapshot<'a> {
 
 impl<'a> AuthorizerSnapshot<'a> {
     pub(crate) async fn for_user(api: &ApiServer, user: &'a UserInfo) -> Result<Self, Status> {
-        let graph = match nodes::identify(user.subject()) {
+        let graph = match nodes::node_identity(user.subject()) {
             Some(_) => api.graph().await?,
             None => Arc::default(),
         };
@@ -28,8 +28,8 @@ impl<'a> AuthorizerSnapshot<'a> {
 
     fn allows(&self, user: &UserInfo, attributes: &Attributes<'_>) -> (bool, String) {
         let node_opinion =
-            nodes::identify(user.subject()).map(|node| nodes::authorize(node, &self.graph, attributes));
-        if user.is_master() || matches!(node_opinion, Some(Opinion::Allow)) {
+            nodes::node_identity(user.subject()).map(|node| nodes::authorize(node, &self.graph, attributes));
+        if user.is_master() || matches!(node_opinion, Some(NodeDecision::Allow)) {
             return (true, String::new());
         }
         let decision = self.policy.decide(user.subject(), attributes);

@@ -56,7 +56,7 @@ fn aggregated_group(kinds: &Catalogue, aggregated_apis: Option<&AggregatedApis<'
         let discovered = aggregated_apis
             .map(|aggregated_apis| aggregated_apis.discovery_cache.get(server))
             .unwrap_or_default();
-        let freshness = if server.trouble.is_none() { "Current" } else { "Stale" };
+        let freshness = if server.unavailable_reason.is_none() { "Current" } else { "Stale" };
         versions.push(
             json!({"version": server.version, "resources": convert_resource_list(&discovered.resources),
             "freshness": freshness}),

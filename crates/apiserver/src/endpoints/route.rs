@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use apimachinery::status::Status;
 use percent_encoding::percent_decode_str;
-use registry::aggregation::Server;
+use registry::aggregation::AggregatedServer;
 use registry::{Catalogue, Kind, Scope, Subresource, VERSIONS, Version};
 
 /// The place that a request is about.
@@ -42,7 +42,7 @@ pub(crate) enum Route {
     /// Objects of a kind.
     Resource(Target),
     /// What another server has.
-    Server(Arc<Server>),
+    Server(Arc<AggregatedServer>),
 }
 
 /// A collection of objects, one object, or a part of one.

@@ -29,7 +29,8 @@ pub(crate) async fn binding(
     let mut binding = content::decode(request, "v1", "Binding", options.field_validation, &mut warnings)?;
     let mut pod_target = target.clone();
     if target.subresource.is_none() {
-        let mut bindable_kinds = registry::KINDS.iter().filter(|kind| kind.has(Subresource::Binding));
+        let mut bindable_kinds =
+            registry::KINDS.iter().filter(|kind| kind.has_subresource(Subresource::Binding));
         pod_target.kind = bindable_kinds.next().ok_or_else(Status::no_such_path)?;
         pod_target.subresource = Some(Subresource::Binding);
         binding.name().clone_into(&mut pod_target.name);
@@ -70,7 +71,7 @@ pub(crate) async fn binding(
         target
             .kind
             .strategy
-            .pod_parts()
+            .pod_subresources()
             .bind(&mut new, &binding, node.as_ref(), request.clock.now())
             .map_err(conflict)?;
         Ok(new)

@@ -162,7 +162,7 @@ async fn mark(
 /// When a deletion must be on disk. Who would ask for it again need not wait, where the machine tells what becomes of
 /// the object: on disk is always what was there at one moment, and from there the same follows.
 fn durability(target: &Target, options: &DeleteOptions) -> Durability {
-    match options.allow_deferred_sync && target.kind.late_status {
+    match options.allow_deferred_sync && target.kind.deferred_status_sync {
         true => Durability::Late,
         false => storage::durability(target.kind, UpdateScope::Main),
     }
@@ -196,7 +196,8 @@ fn plan(target: &Target, mut object: Value, options: &DeleteOptions, now: Timest
     let grace = kind.strategy.grace_period(&object, options.grace_period_seconds).unwrap_or(0);
     let changed_finalizers =
         apply_propagation(&mut object, kind.semantics.garbage_collection, options.propagation);
-    let is_blocked = !rest::finalizers(&object).is_empty() || kind.strategy.emptying().is_held(&object);
+    let is_blocked = !rest::finalizers(&object).is_empty()
+        || kind.strategy.finalize_strategy().has_spec_finalizers(&object);
     if object.is_terminating() {
         // An unbounded wait never began, or what is left of it may only be shortened.
         let shortened = match options.grace_period_seconds {

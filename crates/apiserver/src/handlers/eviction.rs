@@ -58,10 +58,10 @@ async fn evict(api: &ApiServer, target: &Target, options: &DeleteOptions) -> Res
             ..options.clone()
         };
         let (guarded, budget) = match check_budgets(api, target, &object).await? {
-            Verdict::Free | Verdict::Unasked { unless_changed: false } => (None, None),
-            Verdict::Unasked { unless_changed: true } => (Some(pin_version()), None),
+            Verdict::Unprotected | Verdict::IgnoreBudget { require_unchanged: false } => (None, None),
+            Verdict::IgnoreBudget { require_unchanged: true } => (Some(pin_version()), None),
             Verdict::Unhealthy(budget) => (Some(pin_version()), Some(budget)),
-            Verdict::Pays(budget) => match decrement_budget(api, target, options, &budget).await {
+            Verdict::DecrementBudget(budget) => match decrement_budget(api, target, options, &budget).await {
                 // Somebody took the budget away: look again which one is asked.
                 Err(status) if status.reason == "NotFound" => continue,
                 decremented => {
@@ -71,10 +71,12 @@ async fn evict(api: &ApiServer, target: &Target, options: &DeleteOptions) -> Res
             },
         };
         let options = guarded.as_ref().filter(|_| !has_version_precondition).unwrap_or(options);
-        match delete::delete_with_hook(api, target, options, eviction::mark, &mut Vec::new()).await {
+        match delete::delete_with_hook(api, target, options, eviction::set_disruption_target, &mut Vec::new())
+            .await
+        {
             Err(status) if status.reason == "Conflict" && guarded.is_some() && !has_version_precondition => {
                 if let Some(budget) = budget {
-                    return Err(eviction::still_processed(&budget));
+                    return Err(eviction::still_processing_error(&budget));
                 }
             }
             result => return result.map(drop),
@@ -84,11 +86,11 @@ async fn evict(api: &ApiServer, target: &Target, options: &DeleteOptions) -> Res
 }
 
 async fn check_budgets(api: &ApiServer, target: &Target, object: &Value) -> Result<Verdict, Status> {
-    if let Some(verdict) = eviction::goes_unasked(object) {
+    if let Some(verdict) = eviction::can_ignore_pdb(object) {
         return Ok(verdict);
     }
-    let prefix = registry::namespace_prefix(eviction::budgets(), &target.namespace);
-    eviction::consider(object, api.list_objects(&prefix).await?.iter().map(AsRef::as_ref))
+    let prefix = registry::namespace_prefix(eviction::pdb_kind(), &target.namespace);
+    eviction::evaluate(object, api.list_objects(&prefix).await?.iter().map(AsRef::as_ref))
 }
 
 /// Takes the eviction out of the budget; under its version, so that nothing is spent twice.
@@ -99,7 +101,7 @@ async fn decrement_budget(
     budget: &str,
 ) -> Result<(), Status> {
     let budget_target = Target {
-        kind: eviction::budgets(),
+        kind: eviction::pdb_kind(),
         namespace: target.namespace.clone(),
         name: budget.to_owned(),
         subresource: Some(Subresource::Status),
@@ -112,7 +114,9 @@ async fn decrement_budget(
         author,
         warnings,
     };
-    let decrement = |old: &Value, _: &mut Vec<String>| eviction::spend(old, &target.name, api.clock().now());
+    let decrement = |old: &Value, _: &mut Vec<String>| {
+        eviction::check_and_decrement(old, &target.name, api.clock().now())
+    };
     match api.update(update, decrement).await {
         Err(status) if status.reason == "Conflict" => {
             let message = format!("couldn't update PodDisruptionBudget {budget:?} due to conflicts");

@@ -34,7 +34,7 @@ pub(crate) async fn finalize(
         let mut new = old.clone();
         // Whoever frees a namespace that is stuck takes off its own finalizers in the same request.
         new["metadata"] = submitted["metadata"].clone();
-        target.kind.strategy.emptying().finalize(&mut new, &submitted);
+        target.kind.strategy.finalize_strategy().finalize(&mut new, &submitted);
         Ok(new)
     };
     // Who is refused has emptied nothing.
@@ -58,7 +58,8 @@ pub(crate) async fn finalize(
 /// Who lets a namespace go has emptied it of what they know of. What they do not look at, and what came in at the
 /// last moment, goes now: nothing may outlive its namespace unseen.
 async fn delete_remaining_content(api: &ApiServer, target: &Target, finalized: &Value) -> Result<(), Status> {
-    if !finalized.is_terminating() || target.kind.strategy.emptying().is_held(finalized) {
+    if !finalized.is_terminating() || target.kind.strategy.finalize_strategy().has_spec_finalizers(finalized)
+    {
         return Ok(());
     }
     let kinds = api.catalogue().await?;

@@ -7,7 +7,7 @@ use apimachinery::meta::ObjectExt;
 use apimachinery::status::Status;
 use apimachinery::time;
 use http::{Method, StatusCode};
-use registry::Source;
+use registry::MetricsSource;
 use serde_json::{Map, Value, json};
 
 use super::component_status::component_status;
@@ -29,9 +29,9 @@ pub(crate) async fn handle(
     if request.method != Method::GET || request.query.flag("watch") {
         return Err(Status::method_not_allowed());
     }
-    let source_kind = match registry::measured(target.kind).ok_or_else(Status::no_such_path)? {
-        Source::Usage(kind) => kind,
-        Source::Components => return component_status(api, request, target).await,
+    let source_kind = match registry::metrics_source(target.kind).ok_or_else(Status::no_such_path)? {
+        MetricsSource::Usage(kind) => kind,
+        MetricsSource::Components => return component_status(api, request, target).await,
     };
     if !api.has_metrics_source() {
         let message = "nothing is measured here: this stead runs no node, and none is connected";

@@ -4,7 +4,7 @@ use apimachinery::meta::ObjectExt;
 use apimachinery::status::Status;
 use http::{Method, StatusCode};
 use registry::nodes;
-use registry::reviews::{self, Question};
+use registry::reviews::{self, ReviewType};
 use serde_json::{Value, json};
 
 use super::binding;
@@ -21,12 +21,12 @@ pub(crate) async fn review(
     api: &ApiServer,
     request: &Request,
     target: &Target,
-    review_kind: Question,
+    review_kind: ReviewType,
 ) -> Result<ApiResponse, Status> {
     if request.method != Method::POST || !target.name.is_empty() {
         return Err(Status::method_not_allowed());
     }
-    if review_kind == Question::Binding {
+    if review_kind == ReviewType::Binding {
         return binding::binding(api, request, target).await;
     }
     let options = WriteOptions::from_request(request)?;
@@ -44,32 +44,32 @@ pub(crate) async fn review(
 async fn review_status(
     api: &ApiServer,
     request: &Request,
-    review_kind: Question,
+    review_kind: ReviewType,
     spec: &Value,
 ) -> Result<Value, Status> {
     match review_kind {
-        Question::Binding => unreachable!("done, and not answered"),
-        Question::WhoAmI => Ok(json!({"userInfo": request.user.to_json()})),
-        Question::Token => review_token(api, spec).await,
-        Question::MayI => review_access(api, &request.user, spec).await,
-        Question::MayThey => review_access(api, &UserInfo::from_review(spec), spec).await,
-        Question::WhatMayI => {
+        ReviewType::Binding => unreachable!("done, and not answered"),
+        ReviewType::SelfSubject => Ok(json!({"userInfo": request.user.to_json()})),
+        ReviewType::Token => review_token(api, spec).await,
+        ReviewType::SelfSubjectAccess => review_access(api, &request.user, spec).await,
+        ReviewType::SubjectAccess => review_access(api, &UserInfo::from_review(spec), spec).await,
+        ReviewType::SelfSubjectRules => {
             let namespace = spec["namespace"].as_str().unwrap_or_default();
             let policy = api.policy().await?;
             let mut resolved = policy.rules_for(request.user.subject(), namespace);
-            if nodes::identify(request.user.subject()).is_some() {
-                resolved.errors.insert(0, nodes::UNRESOLVED.to_owned());
+            if nodes::node_identity(request.user.subject()).is_some() {
+                resolved.errors.insert(0, nodes::RULE_RESOLUTION_ERROR.to_owned());
                 resolved.incomplete = true;
             }
-            Ok(reviews::resolved(&resolved))
+            Ok(reviews::rules_review_status(&resolved))
         }
     }
 }
 
 async fn review_access(api: &ApiServer, user: &UserInfo, spec: &Value) -> Result<Value, Status> {
-    let fields = reviews::demanded_fields(spec);
+    let fields = reviews::field_requirements(spec);
     let attributes = reviews::attributes(spec, &fields);
-    Ok(reviews::decided(&authz::decide(api, user, &attributes).await?))
+    Ok(reviews::access_review_status(&authz::decide(api, user, &attributes).await?))
 }
 
 async fn review_token(api: &ApiServer, spec: &Value) -> Result<Value, Status> {

@@ -16,7 +16,7 @@ pub(crate) async fn status(
     target: &Target,
 ) -> Result<ApiResponse, Status> {
     // What somebody else grants is signed in the status.
-    if request.method != Method::GET && target.kind.has(Subresource::Approval) {
+    if request.method != Method::GET && target.kind.has_subresource(Subresource::Approval) {
         approval::authorize(api, request, target, "sign").await?;
     }
     handle_part(api, request, target, UpdateScope::Status).await

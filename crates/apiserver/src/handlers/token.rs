@@ -5,7 +5,7 @@ use apimachinery::status::Status;
 use apimachinery::time;
 use http::StatusCode;
 use registry::nodes::Operation;
-use registry::tokens::{self, Grant};
+use registry::tokens::{self, TokenParams};
 use registry::{Kind, Scope};
 use serde_json::{Value, json};
 
@@ -45,7 +45,7 @@ pub(crate) async fn token(
     }
     tokens::set_defaults(&mut token_request, &target.namespace, &target.name, ISSUER);
     tokens::check(&token_request, &target.namespace, &target.name)?;
-    let bound = match tokens::bound(&token_request)? {
+    let bound = match tokens::bind_target(&token_request)? {
         None => None,
         Some(bound) => Some(read(api, bound.kind, &target.namespace, bound.name).await?),
     };
@@ -56,10 +56,10 @@ pub(crate) async fn token(
         Some(object) => find_node(api, &object["spec"]["nodeName"]).await?,
         None => None,
     };
-    let (claims, expiration) = tokens::claims(&Grant {
+    let (claims, expiration) = tokens::claims(&TokenParams {
         request: &token_request,
         account: &account,
-        bound: bound.as_ref(),
+        bound_object: bound.as_ref(),
         node: node.as_ref(),
         id: api.new_id(),
         issuer: ISSUER,

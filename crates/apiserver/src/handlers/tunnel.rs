@@ -15,11 +15,14 @@ pub(crate) fn tunnel(api: &ApiServer, mut request: Request) -> Result<ApiRespons
     if request.method != Method::POST {
         return Err(Status::method_not_allowed());
     }
-    let node = nodes::identify(request.user.subject()).filter(|node| !node.is_empty()).ok_or_else(|| {
-        let message =
-            format!("{:?} is no node: only nodes connect here, with their certificates", request.user.name);
-        Status::new(403, "Forbidden", message)
-    })?;
+    let node =
+        nodes::node_identity(request.user.subject()).filter(|node| !node.is_empty()).ok_or_else(|| {
+            let message = format!(
+                "{:?} is no node: only nodes connect here, with their certificates",
+                request.user.name
+            );
+            Status::new(403, "Forbidden", message)
+        })?;
     let node = node.to_owned();
     // A newer node may speak others, too (RFC 9110 section 7.8).
     let offered = request.headers.get(UPGRADE).and_then(|offered| offered.to_str().ok()).unwrap_or_default();

@@ -165,7 +165,7 @@ mod tests {
 
     #[test]
     fn object_is_reparsed_only_for_kind_fields() {
-        let kind = registry::by_word("pod").expect("a kind");
+        let kind = registry::by_name("pod").expect("a kind");
         let cache = AttributeCache::default();
         let lookup = |bytes: &Bytes, with_fields| cache.attributes(kind, bytes, with_fields).expect("JSON");
         let (_, first) = pod("a");
@@ -179,7 +179,7 @@ mod tests {
 
     #[test]
     fn written_object_is_not_parsed() {
-        let kind = registry::by_word("pod").expect("a kind");
+        let kind = registry::by_name("pod").expect("a kind");
         let cache = AttributeCache::default();
         let (object, bytes) = pod("a");
         let parsed = Attributes::read(kind, &bytes, true).expect("JSON");
@@ -192,7 +192,7 @@ mod tests {
 
     #[test]
     fn cache_is_bounded_and_skips_large_objects() {
-        let kind = registry::by_word("pod").expect("a kind");
+        let kind = registry::by_name("pod").expect("a kind");
         let cache = AttributeCache::default();
         let all: Vec<Bytes> = (0..MAX_ENTRIES + 10).map(|_| pod("a").1).collect();
         for bytes in &all {

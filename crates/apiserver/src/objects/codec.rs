@@ -105,7 +105,7 @@ mod tests {
 
     #[test]
     fn resource_version_is_added_on_read_and_omitted_on_write() {
-        let kind = registry::by_word("configmap").expect("a kind");
+        let kind = registry::by_name("configmap").expect("a kind");
         let object = json!({"kind": "ConfigMap", "apiVersion": "v1", "data": {"a": "b"},
             "metadata": {"name": "x", "resourceVersion": "4"}});
         let stored = Stored { bytes: encode(kind, &object), revision: 7 };

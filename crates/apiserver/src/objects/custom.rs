@@ -89,7 +89,7 @@ impl ApiServer {
         let to = (std::ptr::from_ref(kind).addr(), custom.fingerprint());
         let (mut remaining, mut objects) = (Vec::new(), Vec::new());
         for stored in items.iter_mut() {
-            if stored.revision > custom.since && stored.bytes.starts_with(prefix.as_bytes()) {
+            if stored.revision > custom.since_revision && stored.bytes.starts_with(prefix.as_bytes()) {
                 continue;
             }
             if custom.conversion.is_some()
@@ -197,13 +197,13 @@ impl ApiServer {
             format!("{CONVERSION_ERROR_PREFIX}{}, Kind={}", string_field("apiVersion"), string_field("kind"));
         let conversion_error = |reason: String| Status::new(500, "", format!("{context} {reason}"));
         let uid = self.new_id();
-        let review = conversion.review(&uid, desired, &originals);
+        let review = conversion.build_review(&uid, desired, &originals);
         let query = format!("?timeout={TIMEOUT_SECONDS}s");
         let timeout = Duration::from_secs(TIMEOUT_SECONDS);
         let response = self.post_json(&conversion.client, &query, &review, timeout).await;
         let response = response.map_err(|reason| conversion_error(format!("failed: {reason}")))?;
         let converted =
-            conversion.converted(&uid, desired, &originals, response).map_err(conversion_error)?;
+            conversion.parse_response(&uid, desired, &originals, response).map_err(conversion_error)?;
         for (slot, converted) in to_convert.into_iter().zip(converted) {
             *slot = converted;
         }

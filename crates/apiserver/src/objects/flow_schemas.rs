@@ -3,7 +3,7 @@
 use apimachinery::meta::ObjectExt;
 use apimachinery::status::Status;
 use futures::future::try_join_all;
-use registry::flow_schemas::{GROUP, LEVELS, SCHEMAS, marked};
+use registry::flow_schemas::{GROUP, LEVELS, SCHEMAS, with_dangling_condition};
 use registry::{Subresource, storage_prefix};
 use serde_json::Value;
 
@@ -24,14 +24,14 @@ impl ApiServer {
         );
         let levels: Vec<&str> = levels.iter().map(|level| level.name()).collect();
         let now = self.clock().now();
-        let stale = all.iter().filter(|schema| marked(schema, &levels, now).is_some());
+        let stale = all.iter().filter(|schema| with_dangling_condition(schema, &levels, now).is_some());
         // Together, so that they share a trip to the disk.
         let writes = stale.map(|schema| async {
             let name = schema.name().to_owned();
             let part = Some(Subresource::Status);
             let target = Target { kind: schemas, namespace: String::new(), name, subresource: part };
             let change = |old: &Value, _: &mut Vec<String>| {
-                Ok(marked(old, &levels, now).unwrap_or_else(|| old.clone()))
+                Ok(with_dangling_condition(old, &levels, now).unwrap_or_else(|| old.clone()))
             };
             let (author, warnings) = (&Author::Server, &mut Vec::new());
             let update =

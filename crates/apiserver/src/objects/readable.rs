@@ -3,7 +3,7 @@
 use apimachinery::schema::{Schema, normalize, strict_json};
 use apimachinery::status::Status;
 use planner::Object;
-use registry::{COLLECTED, KINDS, Kind};
+use registry::{GC_KINDS, KINDS, Kind};
 use serde_json::Value;
 use store::{Durability, Expect, Versioned};
 
@@ -31,7 +31,7 @@ impl ApiServer {
         for kind in KINDS {
             let api_version = kind.api_version();
             let Some(watched) =
-                COLLECTED.iter().find(|watched| watched.name == (api_version.as_str(), kind.kind))
+                GC_KINDS.iter().find(|watched| watched.name == (api_version.as_str(), kind.kind))
             else {
                 continue;
             };

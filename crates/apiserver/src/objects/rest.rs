@@ -39,7 +39,7 @@ impl UpdateScope {
 
 /// Completes a new object before the strategy sees it.
 pub(crate) fn before_create(kind: &Kind, object: &mut Value, namespace: &str, now: Timestamp, uid: String) {
-    if kind.has(Subresource::Status) && !kind.semantics.keeps_status_on_create {
+    if kind.has_subresource(Subresource::Status) && !kind.semantics.keeps_status_on_create {
         let type_id = Schema::builtin().gvk(&kind.api_version(), kind.kind);
         remove(object, "status");
         if let Some(status) = type_id.and_then(normalize::initial_status) {
@@ -74,8 +74,8 @@ pub(crate) fn before_update(
         .map_err(|reason| Status::conflict(&kind.resource(), name, &reason))?;
     match scope {
         UpdateScope::Main => {
-            let status = kind.has(Subresource::Status).then_some("status");
-            kind.semantics.kept_fields.iter().copied().chain(status).for_each(|field| copy(new, old, field));
+            let status = kind.has_subresource(Subresource::Status).then_some("status");
+            kind.semantics.reset_fields.iter().copied().chain(status).for_each(|field| copy(new, old, field));
         }
         UpdateScope::Unrestricted => {}
         UpdateScope::Status => keep_only_status(new, old),
@@ -88,7 +88,7 @@ pub(crate) fn before_update(
     let mut kept = vec!["name", "namespace", "uid", "creationTimestamp", "deletionTimestamp"];
     kept.extend(["deletionGracePeriodSeconds", "generateName", "generation", "resourceVersion"]);
     if scope == UpdateScope::Status {
-        kept.extend(kind.semantics.metadata_kept_by_status);
+        kept.extend(kind.semantics.status_reset_metadata);
     }
     for field in kept {
         match old.get("metadata").and_then(|m| m.get(field)) {
@@ -114,8 +114,8 @@ pub(crate) fn check_precondition(field: &str, expected: &str, actual: &str) -> R
 /// `GetResetFields`).
 pub(crate) fn drop_reset_fields(kind: &Kind, scope: UpdateScope, config: &mut Value) {
     match scope {
-        // What the strategy keeps of it (`kept_fields`) stays: the object may not be there yet.
-        UpdateScope::Main if kind.has(Subresource::Status) => remove(config, "status"),
+        // What the strategy keeps of it (`reset_fields`) stays: the object may not be there yet.
+        UpdateScope::Main if kind.has_subresource(Subresource::Status) => remove(config, "status"),
         UpdateScope::Main | UpdateScope::Unrestricted => {}
         UpdateScope::Status => {
             if let Some(fields) = config.as_object_mut() {
@@ -123,11 +123,11 @@ pub(crate) fn drop_reset_fields(kind: &Kind, scope: UpdateScope, config: &mut Va
                     .retain(|name, _| matches!(name.as_str(), "apiVersion" | "kind" | "metadata" | "status"));
             }
             let meta = config.meta_mut();
-            kind.semantics.metadata_kept_by_status.iter().for_each(|field| drop(meta.remove(*field)));
+            kind.semantics.status_reset_metadata.iter().for_each(|field| drop(meta.remove(*field)));
         }
         UpdateScope::EphemeralContainers => keep_only_ephemeral_containers(config, &identity_only(config)),
         UpdateScope::Resize => {
-            let spec = kind.strategy.pod_parts().resized(config);
+            let spec = kind.strategy.pod_subresources().resize_fields(config);
             *config = identity_only(config);
             config["spec"] = spec;
         }
@@ -167,7 +167,7 @@ pub(crate) fn dedup_owner_references(object: &mut Value) -> Option<String> {
 
 /// Raises the generation when anything but metadata and status changed, or annotations that the kind counts among them.
 pub(crate) fn bump_generation(kind: &Kind, new: &mut Value, old: &Value) {
-    let annotations_changed = kind.semantics.hands_annotations_on
+    let annotations_changed = kind.semantics.propagates_annotations
         && new["metadata"]["annotations"] != old["metadata"]["annotations"];
     if kind.has_generation && (annotations_changed || !same_desired_state(kind, new, old)) {
         let generation = generation(old) + 1;
@@ -181,7 +181,7 @@ fn generation(object: &Value) -> i64 {
 
 fn same_desired_state(kind: &Kind, new: &Value, old: &Value) -> bool {
     // A custom resource may have a status that is written with all the rest.
-    let has_status = kind.has(Subresource::Status) || kind.strategy.custom().is_none();
+    let has_status = kind.has_subresource(Subresource::Status) || kind.strategy.custom().is_none();
     let is_desired_state = |field: &str| field != "metadata" && !(has_status && field == "status");
     let fields = |object: &'_ Value| {
         let fields = object.as_object().into_iter().flatten();
@@ -218,7 +218,7 @@ fn keep_only_ephemeral_containers(new: &mut Value, old: &Value) {
 /// Of the metadata, only which version is meant.
 fn keep_only_resize(kind: &Kind, new: &mut Value, old: &Value) {
     let submitted = std::mem::replace(new, old.clone());
-    kind.strategy.pod_parts().resize(new, &submitted);
+    kind.strategy.pod_subresources().resize(new, &submitted);
 }
 
 fn keep_only_conditions(new: &mut Value, old: &Value) {
@@ -259,7 +259,7 @@ pub(crate) fn mark_terminating(kind: &Kind, object: &mut Value, now: Timestamp, 
         let generation = generation(object) + 1;
         object.meta_mut().insert("generation".to_owned(), generation.into());
     }
-    kind.strategy.emptying().mark_terminating(object);
+    kind.strategy.finalize_strategy().mark_terminating(object);
 }
 
 /// Brings the end of an object that is being deleted forward to `grace` seconds after the deletion was asked
@@ -295,7 +295,7 @@ pub(crate) fn should_delete(kind: &Kind, object: &Value) -> bool {
     object.is_terminating()
         && grace_period(object).unwrap_or_default() == 0
         && finalizers(object).is_empty()
-        && !kind.strategy.emptying().is_held(object)
+        && !kind.strategy.finalize_strategy().has_spec_finalizers(object)
 }
 
 /// `metadata.finalizers`.

@@ -10,7 +10,7 @@ use apimachinery::names;
 use apimachinery::status::Status;
 use bytes::Bytes;
 use futures::future;
-use registry::admission::webhooks::Rounds;
+use registry::admission::webhooks::ReinvocationContext;
 use registry::nodes::Operation;
 use registry::{Kind, Scope};
 use serde_json::{Value, json};
@@ -130,19 +130,19 @@ impl ApiServer {
         self.run_mutating_plugins(target, &mut object).await?;
         kind.strategy.prepare_for_create(&mut object);
         if let Some(user) = author.user() {
-            kind.strategy.set_author(&mut object, &user.to_json());
+            kind.strategy.set_requester(&mut object, &user.to_json());
         }
         if kind.scope == Scope::Namespaced {
             self.check_namespace_active(target).await?;
         }
         if let Some(user) = author.user() {
             restriction::admit(self, user, target, Operation::Create, &object, &Value::Null).await?;
-            if kind.strategy.is_given_secrets(&object) {
+            if kind.strategy.receives_secret_data(&object) {
                 authz::authorize_get(self, user, target).await?;
             }
         }
         let policies = self.policy_admission(target, author, "CREATE", dry_run).await?;
-        let mut reinvocation = Rounds::default();
+        let mut reinvocation = ReinvocationContext::default();
         policies.mutate(self, UpdateScope::Main, &mut object, None, &mut reinvocation).await?;
         self.default_from_references(target, &mut object).await?;
         let hooks = self.webhook_admission(target, author, Stage::MutateNew, dry_run).await?;
@@ -269,7 +269,7 @@ impl ApiServer {
         let mut guard = None;
         let mut errors = Vec::new();
         let policies = self.policy_admission(target, author, "UPDATE", dry_run).await?;
-        let mut reinvocation = Rounds::default();
+        let mut reinvocation = ReinvocationContext::default();
         policies.mutate(self, scope, new, Some(old), &mut reinvocation).await?;
         let hooks = self.webhook_admission(target, author, Stage::Update, dry_run).await?;
         hooks.mutate(self, scope, new, Some(old), (&mut reinvocation, warnings)).await?;
@@ -284,8 +284,8 @@ impl ApiServer {
         if matches!(scope, UpdateScope::EphemeralContainers | UpdateScope::Resize) {
             errors = kind.strategy.validate(new);
             errors.extend(match scope {
-                UpdateScope::Resize => kind.strategy.pod_parts().validate_resize(new, old),
-                _ => kind.strategy.pod_parts().validate_ephemeral_containers(new, old),
+                UpdateScope::Resize => kind.strategy.pod_subresources().validate_resize(new, old),
+                _ => kind.strategy.pod_subresources().validate_ephemeral_containers(new, old),
             });
             rest::bump_generation(kind, new, old);
         }
@@ -337,8 +337,11 @@ impl ApiServer {
         }
         let expect = Expect::Revision(current.revision);
         let value = (!should_delete).then(|| bytes.clone());
-        let is_recomputable =
-            || update.scope == UpdateScope::Status && !should_delete && kind.strategy.is_retold(new, old);
+        let is_recomputable = || {
+            update.scope == UpdateScope::Status
+                && !should_delete
+                && kind.strategy.is_status_recomputable(new, old)
+        };
         let durability = if kind.strategy.has_final_status(new) {
             Durability::Sync
         } else if is_recomputable() {
@@ -412,7 +415,7 @@ impl ApiServer {
 
 /// When a write of this part of an object must be on disk.
 pub(crate) fn durability(kind: &Kind, scope: UpdateScope) -> Durability {
-    let is_deferred = kind.ephemeral || (scope == UpdateScope::Status && kind.late_status);
+    let is_deferred = kind.ephemeral || (scope == UpdateScope::Status && kind.deferred_status_sync);
     if is_deferred { Durability::Late } else { Durability::Sync }
 }
 

@@ -35,7 +35,7 @@ impl ApiServer {
             && self.read_optional(&target_for_object(first)?).await?.is_none()
         {
             try_join_all(
-                registry::bootstrap::first_classes().map(|class| self.ensure_bootstrap_object(class)),
+                registry::bootstrap::default_classes().map(|class| self.ensure_bootstrap_object(class)),
             )
             .await?;
         }
@@ -60,8 +60,9 @@ impl ApiServer {
     /// Makes one of the first objects, or adds what it lacks. A status that comes with it is told where there is none.
     async fn ensure_bootstrap_object(&self, object: Value) -> Result<(), Status> {
         let expected = object.clone();
-        let change =
-            |old: &Value| registry::bootstrap::updated(&expected, old).unwrap_or_else(|| old.clone());
+        let change = |old: &Value| {
+            registry::bootstrap::reconcile_object(&expected, old).unwrap_or_else(|| old.clone())
+        };
         self.upsert_system_object(object, change).await?;
         if expected["status"].is_null() {
             return Ok(());
@@ -169,7 +170,7 @@ impl ApiServer {
         let (author, warnings) = (&system_author(), &mut Vec::new());
         if let Some(stored) = self.read_optional(&target).await? {
             let old = codec::decode(&stored)?;
-            if registry::bootstrap::can_become(&old, &object) {
+            if registry::bootstrap::can_update_in_place(&old, &object) {
                 if change(&old) == old {
                     return Ok(());
                 }

@@ -17,7 +17,7 @@ use apimachinery::status::Status;
 use http::StatusCode;
 use http::header::{ACCEPT, CACHE_CONTROL, EXPIRES, HeaderValue, LOCATION, VARY};
 use jiff::{SignedDuration, Timestamp};
-use registry::{Catalogue, Kind, Scope, Source, Subresource, reviews};
+use registry::{Catalogue, Kind, MetricsSource, Scope, Subresource, reviews};
 use serde_json::{Map, Value, json};
 
 use crate::api::{ApiServer, Request};
@@ -158,7 +158,8 @@ pub(crate) async fn document_v2(
 fn build(kinds: &Kinds, group: &str, version: &str, descriptions: &Descriptions, for_v2: bool) -> Value {
     // Of what objects use there are no public definitions.
     let Kinds { catalogue, definitions } = kinds;
-    let kinds = catalogue.served().filter(|k| !matches!(registry::measured(k), Some(Source::Usage(_))));
+    let kinds =
+        catalogue.served().filter(|k| !matches!(registry::metrics_source(k), Some(MetricsSource::Usage(_))));
     let kinds = kinds.filter(|k| k.group == group && k.version == version);
     let mut paths = Map::new();
     let (mut schemas, mut custom) = (Schemas::new(Schema::builtin(), descriptions), Map::new());
@@ -195,7 +196,7 @@ fn add_paths(paths: &mut Map<String, Value>, kind: &'static Kind) {
     } else {
         format!("/apis/{}/{}", kind.group, kind.version)
     };
-    let is_review = reviews::question(kind).is_some();
+    let is_review = reviews::review_type(kind).is_some();
     let collection = if kind.scope == Scope::Namespaced {
         if !is_review {
             paths.insert(format!("{root}/{}", kind.plural), operations::all_namespaces(kind));

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 
 use registry::Scope;
 use registry::admission::webhooks::{ClientConfig, Destination, Webhooks};
-use registry::aggregation::Servers;
+use registry::aggregation::AggregatedServers;
 use rustls::pki_types::ServerName;
 use serde_json::Value;
 use tokio::net::TcpStream;
@@ -30,7 +30,7 @@ pub(crate) use trust::{Identity, Trust, client};
 #[derive(Default)]
 pub(crate) struct Outbound {
     pub(crate) webhooks: Cache<Webhooks>,
-    pub(crate) servers: Cache<Servers>,
+    pub(crate) servers: Cache<AggregatedServers>,
     /// By what other servers know this one.
     pub(crate) front_proxy: Mutex<Option<Arc<Identity>>>,
     pub(crate) discovery_cache: DiscoveryCache,
@@ -62,7 +62,7 @@ impl ApiServer {
         tls: Arc<rustls::ClientConfig>,
     ) -> Result<PodConnection, String> {
         let host_port = HostPort::from_config(config)?;
-        let stream = match &config.to {
+        let stream = match &config.destination {
             Destination::Url(_) => {
                 Box::pin(::proxy::KeepAlive::new(dial(&host_port).await?)) as PodConnection
             }

@@ -62,7 +62,7 @@ async fn apply_creates_then_updates() {
 #[tokio::test]
 async fn reapply_is_a_no_op() {
     let api = Harness::start().await;
-    let set = sample(registry::by_word("sts").expect("a kind"));
+    let set = sample(registry::by_name("sts").expect("a kind"));
     let object_path = format!("{STATEFUL_SETS}/sample");
     let created = api.apply(&object_path, "fieldManager=me", set.to_string()).await.expect(201);
     assert_eq!(api.apply(&object_path, "fieldManager=me", set.to_string()).await.expect(200), created);
@@ -73,7 +73,7 @@ async fn emptied_template_struct_bumps_generation_once() {
     let api = Harness::start().await;
     let object_path = format!("{STATEFUL_SETS}/sample");
     let set = |context: Value| {
-        let mut set = sample(registry::by_word("sts").expect("a kind"));
+        let mut set = sample(registry::by_name("sts").expect("a kind"));
         set["spec"]["template"]["spec"]["containers"][0]["securityContext"] = context;
         set.to_string()
     };
@@ -235,7 +235,7 @@ async fn apply_with_stale_resource_version_or_uid_is_rejected() {
 #[tokio::test]
 async fn every_write_records_its_field_manager() {
     let api = Harness::start().await;
-    let set = sample(registry::by_word("sts").expect("a kind"));
+    let set = sample(registry::by_name("sts").expect("a kind"));
     let object_path = format!("{STATEFUL_SETS}/sample");
     let created = api
         .send_with_user_agent(
@@ -302,12 +302,12 @@ async fn status_is_applied_through_subresource() {
 async fn reset_fields_get_no_owner() {
     let api = Harness::start().await;
     let labelled = |kind: &str, value: &str| {
-        let mut object = sample(registry::by_word(kind).expect("a kind"));
+        let mut object = sample(registry::by_name(kind).expect("a kind"));
         object["metadata"]["labels"] = json!({"l": value});
         object
     };
     let object_path = |kind: &str| {
-        let kind = registry::by_word(kind).expect("a kind");
+        let kind = registry::by_name(kind).expect("a kind");
         format!("{}/{}", contract::collection(kind), crate::samples::name(kind))
     };
     for (kind, path) in [("deploy", "status"), ("pods", "resize"), ("pods", "ephemeralcontainers")] {
@@ -339,7 +339,7 @@ async fn reset_fields_get_no_owner() {
     api.send_with_user_agent(
         "maker",
         "POST",
-        &contract::collection(registry::by_word("csr").expect("a kind")),
+        &contract::collection(registry::by_name("csr").expect("a kind")),
         &request,
     )
     .await
@@ -360,7 +360,7 @@ async fn applied_scale_owns_only_replicas() {
         .to_string()
     };
     api.apply(&format!("{object_path}/scale"), "fieldManager=hpa", scale(4)).await.expect_error(404);
-    let mut set = sample(registry::by_word("sts").expect("a kind"));
+    let mut set = sample(registry::by_name("sts").expect("a kind"));
     set["spec"].as_object_mut().expect("a spec").remove("replicas");
     api.apply(&object_path, "fieldManager=me", set.to_string()).await.expect(201);
     let scaled = api.apply(&format!("{object_path}/scale"), "fieldManager=hpa", scale(4)).await.expect(200);
@@ -395,7 +395,7 @@ async fn pod_status_and_events_have_managed_fields() {
     let fields =
         json!({"f:status": {"f:phase": {}, "f:conditions": {".": {}, "k:{\"type\":\"Ready\"}": ready}}});
     assert_eq!(managed_fields(&patched)[0].1, fields);
-    let event = sample(registry::by_word("events").expect("a kind"));
+    let event = sample(registry::by_name("events").expect("a kind"));
     let event = api
         .send_with_user_agent("kubelet", "POST", "/api/v1/namespaces/default/events", &event)
         .await

@@ -103,7 +103,7 @@ async fn check_lifecycle(api: &Harness, kind: &'static Kind) {
     }
 
     let mut events = vec!["ADDED", "MODIFIED", "MODIFIED", "MODIFIED", "MODIFIED"];
-    if kind.has(Subresource::Status) {
+    if kind.has_subresource(Subresource::Status) {
         let patch = json!({"status": {"conditions": [{"type": "Tried", "status": "True", "reason": "Tested",
             "lastTransitionTime": "2026-01-01T00:00:00Z"}]}});
         let patched = api.patch("merge", &format!("{object_path}/status"), &patch).await.expect(200);
@@ -138,7 +138,7 @@ async fn finalize(api: &Harness, kind: &Kind, object_path: &str, events: &mut Ve
         events.push("MODIFIED");
         api.patch("merge", object_path, &json!({"metadata": {"finalizers": null}})).await.expect(200);
     }
-    if !kind.has(Subresource::Finalize) {
+    if !kind.has_subresource(Subresource::Finalize) {
         return;
     }
     let mut terminating = api.get(object_path).await.expect(200);
@@ -153,7 +153,7 @@ async fn every_kind_is_in_discovery_and_openapi() {
     let api = Harness::start().await;
     let index = api.get("/openapi/v3").await.expect(200);
     for kind in registry::served()
-        .filter(|kind| !matches!(registry::measured(kind), Some(registry::Source::Usage(_))))
+        .filter(|kind| !matches!(registry::metrics_source(kind), Some(registry::MetricsSource::Usage(_))))
     {
         let path =
             if kind.group.is_empty() { "api/v1".to_owned() } else { format!("apis/{}", kind.api_version()) };

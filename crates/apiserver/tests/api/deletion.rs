@@ -195,7 +195,7 @@ async fn finalizing_namespace_deletes_remaining_objects() {
     let kinds = ["event", "lease", "poddisruptionbudget", "deployment", "secret"];
     let mut remaining = Vec::new();
     for resource in kinds {
-        let kind = registry::by_word(resource).expect("a kind");
+        let kind = registry::by_name(resource).expect("a kind");
         let mut object = crate::samples::sample(kind);
         if resource == "event" {
             object["involvedObject"]["namespace"] = "n".into();

@@ -8,7 +8,7 @@ use crate::samples::sample;
 const ACCOUNTS: &str = "/api/v1/namespaces/default/serviceaccounts";
 
 async fn create_sample(api: &Harness, kind: &str) -> Value {
-    let kind = registry::by_word(kind).expect("a kind");
+    let kind = registry::by_name(kind).expect("a kind");
     api.post(&crate::contract::collection(kind), &sample(kind)).await.expect(201)
 }
 

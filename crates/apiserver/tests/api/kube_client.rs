@@ -43,7 +43,7 @@ async fn kube_works_in_process() {
 
     let sets: Api<StatefulSet> = Api::default_namespaced(client);
     let set: StatefulSet =
-        serde_json::from_value(sample(registry::by_word("sts").expect("a kind"))).expect("typed");
+        serde_json::from_value(sample(registry::by_name("sts").expect("a kind"))).expect("typed");
     sets.create(&PostParams::default(), &set).await.expect("created");
     let status = Patch::Merge(json!({"status": {"replicas": 2, "readyReplicas": 1}}));
     let patched = sets.patch_status("sample", &PatchParams::default(), &status).await.expect("patched");

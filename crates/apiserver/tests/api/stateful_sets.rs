@@ -13,7 +13,7 @@ const STATUS: &str = "/apis/apps/v1/namespaces/default/statefulsets/sample/statu
 const SCALE: &str = "/apis/apps/v1/namespaces/default/statefulsets/sample/scale";
 
 fn set() -> Value {
-    sample(registry::by_word("sts").expect("a kind"))
+    sample(registry::by_name("sts").expect("a kind"))
 }
 
 async fn with_set() -> Harness {
@@ -183,7 +183,7 @@ async fn validation_ratchets_for_objects_of_older_releases() {
 async fn controller_revision_data_is_immutable() {
     let api = Harness::start().await;
     let revisions = "/apis/apps/v1/namespaces/default/controllerrevisions";
-    let kind = registry::by_word("controllerrevisions").expect("a kind");
+    let kind = registry::by_name("controllerrevisions").expect("a kind");
     api.post(revisions, &sample(kind)).await.expect(201);
     let object_path = format!("{revisions}/sample");
     let error =

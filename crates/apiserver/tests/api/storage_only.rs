@@ -137,7 +137,7 @@ pub(crate) fn without_zero_values(value: Value) -> Value {
 #[tokio::test]
 async fn status_is_written_only_through_subresource() {
     let api = Harness::start().await;
-    for kind in storage_only_kinds().filter(|kind| kind.has(Subresource::Status)) {
+    for kind in storage_only_kinds().filter(|kind| kind.has_subresource(Subresource::Status)) {
         let (collection_path, object_path) =
             (collection(kind), format!("{}/{}", collection(kind), name(kind)));
         let created = api.post(&collection_path, &sample(kind)).await.expect(201);
@@ -193,7 +193,7 @@ async fn only_well_known_storage_only_objects_are_bootstrapped() {
 #[tokio::test]
 async fn unused_cel_is_not_compiled_but_enums_are_validated() {
     let api = Harness::start().await;
-    let sample_of = |plural: &str| sample(registry::by_word(plural).expect("a kind"));
+    let sample_of = |plural: &str| sample(registry::by_name(plural).expect("a kind"));
     let mut class = sample_of("deviceclasses");
     class["spec"]["selectors"][0]["cel"]["expression"] = "any but the loud ones".into();
     api.post("/apis/resource.k8s.io/v1/deviceclasses", &class).await.expect(201);

@@ -9,7 +9,7 @@ use crate::harness::{CONFIG_MAPS, Harness, STATEFUL_SETS, config_map};
 use crate::samples::sample;
 
 fn set_with_typo() -> serde_json::Value {
-    let mut set = sample(registry::by_word("sts").expect("a kind"));
+    let mut set = sample(registry::by_name("sts").expect("a kind"));
     set["spec"]["replica"] = 3.into();
     set
 }
@@ -54,7 +54,7 @@ async fn unknown_field_follows_field_validation() {
 #[tokio::test]
 async fn create_on_update_warns_about_unknown_fields() {
     let api = Harness::start().await;
-    let mut lease = sample(registry::by_word("lease").expect("a kind"));
+    let mut lease = sample(registry::by_name("lease").expect("a kind"));
     lease["spec"]["holder"] = "me".into();
     let path = "/apis/coordination.k8s.io/v1/namespaces/default/leases/sample";
     let created = api.put(path, &lease).await;
@@ -72,11 +72,11 @@ async fn create_on_update_warns_about_unknown_fields() {
 #[tokio::test]
 async fn wrong_type_is_rejected_with_field_path() {
     let api = Harness::start().await;
-    let mut set = sample(registry::by_word("sts").expect("a kind"));
+    let mut set = sample(registry::by_name("sts").expect("a kind"));
     set["spec"]["replicas"] = "three".into();
     let error = api.post(STATEFUL_SETS, &set).await.expect_error(400);
     assert!(error.contains("spec.replicas: Invalid value: \"three\": must be"), "{error}");
-    api.post(STATEFUL_SETS, &sample(registry::by_word("sts").expect("a kind"))).await.expect(201);
+    api.post(STATEFUL_SETS, &sample(registry::by_name("sts").expect("a kind"))).await.expect(201);
     let patch = json!({"spec": {"replicas": "three"}});
     for path in [format!("{STATEFUL_SETS}/sample"), format!("{STATEFUL_SETS}/sample/scale")] {
         let error = api.patch("merge", &path, &patch).await.expect_error(422);

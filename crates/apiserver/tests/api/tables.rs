@@ -29,7 +29,7 @@ async fn table_honors_include_object() {
 async fn scale_has_its_own_table_columns() {
     let api = Harness::start().await;
     let created =
-        api.post(STATEFUL_SETS, &sample(registry::by_word("sts").expect("a kind"))).await.expect(201);
+        api.post(STATEFUL_SETS, &sample(registry::by_name("sts").expect("a kind"))).await.expect(201);
     let path = format!("{STATEFUL_SETS}/sample/scale");
     let table = api.get_as(&path, TABLE).await.expect(200);
     let columns = table["columnDefinitions"].as_array().expect("columns");

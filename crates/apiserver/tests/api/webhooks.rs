@@ -355,7 +355,7 @@ async fn a_webhook_that_is_down_does_not_keep_the_server_from_starting() {
     let role = "/apis/rbac.authorization.k8s.io/v1/clusterroles/view";
     api.delete(role).await.expect_error(500);
     // The next one has nothing to make, but for what somebody took away meanwhile.
-    let kind = registry::by_word("clusterrole").expect("a kind");
+    let kind = registry::by_name("clusterrole").expect("a kind");
     let (found, _) = store::Store::get(&*api.store, &registry::key(kind, "", "view")).await.expect("a store");
     let expect = store::Expect::Revision(found.expect("a role").revision);
     let key = registry::key(kind, "", "view").into();

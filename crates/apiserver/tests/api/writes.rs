@@ -14,7 +14,7 @@ use crate::harness::{CONFIG_MAPS, Harness, PODS, STATEFUL_SETS, config_map, serv
 use crate::samples::sample;
 
 fn set() -> Value {
-    sample(registry::by_word("sts").expect("a kind"))
+    sample(registry::by_name("sts").expect("a kind"))
 }
 
 #[tokio::test]
@@ -75,7 +75,7 @@ async fn only_spec_changes_bump_generation() {
     let scaled = api.patch("merge", &object_path, &json!({"spec": {"replicas": 5}})).await.expect(200);
     assert_eq!(scaled["metadata"]["generation"], 2);
     // A Deployment hands its annotations on.
-    let deployment = sample(registry::by_word("deploy").expect("a kind"));
+    let deployment = sample(registry::by_name("deploy").expect("a kind"));
     let deployments = "/apis/apps/v1/namespaces/default/deployments";
     api.post(deployments, &deployment).await.expect(201);
     for (field, generation) in [("labels", 1), ("annotations", 2)] {
@@ -293,7 +293,7 @@ async fn create_on_update_matches_upstream_kinds() {
         ("sts", 404),
         ("endpointslice", 404),
     ] {
-        let kind = registry::by_word(resource).expect("a kind");
+        let kind = registry::by_name(resource).expect("a kind");
         let object_path = format!("{}/sample", crate::contract::collection(kind));
         let mut object = sample(kind);
         api.put(&format!("{object_path}?dryRun=All"), &object).await.expect(expect);
@@ -474,7 +474,7 @@ async fn an_ingress_without_a_class_gets_the_default_one() {
 #[tokio::test]
 async fn put_creates_missing_limit_range() {
     let api = Harness::start().await;
-    let kind = registry::by_word("limits").expect("a kind");
+    let kind = registry::by_name("limits").expect("a kind");
     let path = format!("{}/{}", crate::contract::collection(kind), crate::samples::name(kind));
     api.put(&path, &crate::samples::sample(kind)).await.expect(201);
 }

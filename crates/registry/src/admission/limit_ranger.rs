@@ -7,7 +7,7 @@ use apimachinery::quantity::Quantity;
 use apimachinery::resource_list as sums;
 use serde_json::Value;
 
-use super::{Plugin, Remarks, joined};
+use super::{AdmissionWarnings, Plugin, aggregate_errors};
 use crate::kind::ClusterView;
 use crate::nodes::{Operation, Write};
 use crate::value::{entries, items, object, object_in, objects_mut, text};
@@ -15,74 +15,78 @@ use crate::value::{entries, items, object, object_in, objects_mut, text};
 /// The plugin `LimitRanger`.
 pub(super) struct LimitRanger;
 
-const RANGES: &str = "limitranges";
+const LIMIT_RANGES: &str = "limitranges";
 /// Says what a pod has been given.
 const ANNOTATION: &str = "kubernetes.io/limit-ranger";
 
 impl Plugin for LimitRanger {
-    fn reads(&self, write: &Write<'_>) -> &'static [&'static str] {
-        let concerns = match (write.kind.group, write.kind.plural, write.subresource) {
+    fn required_resources(&self, write: &Write<'_>) -> &'static [&'static str] {
+        let applies = match (write.kind.group, write.kind.plural, write.subresource) {
             // What a pod asks for changes only where it is resized.
             ("", "pods", "") => write.operation == Operation::Create,
             ("", "pods", "resize") => true,
             ("", "persistentvolumeclaims", "") => true,
             _ => false,
         };
-        if concerns && !write.old.is_terminating() { &[RANGES] } else { &[] }
+        if applies && !write.old.is_terminating() { &[LIMIT_RANGES] } else { &[] }
     }
 
-    fn completes(&self) -> bool {
+    fn is_mutating(&self) -> bool {
         true
     }
 
-    fn complete(&self, new: &mut Value, beside: &dyn ClusterView) {
+    fn mutate(&self, new: &mut Value, cluster: &dyn ClusterView) {
         // Of claims nothing is filled in: they say what they want.
         if new["spec"]["containers"].is_array() {
-            beside.list(RANGES).into_iter().for_each(|range| fill_in(new, range));
+            cluster.list(LIMIT_RANGES).into_iter().for_each(|range| apply_defaults(new, range));
         }
     }
 
-    fn review(&self, write: &Write<'_>, beside: &dyn ClusterView) -> Result<Remarks, String> {
-        for range in beside.list(RANGES) {
+    fn validate(&self, write: &Write<'_>, cluster: &dyn ClusterView) -> Result<AdmissionWarnings, String> {
+        for range in cluster.list(LIMIT_RANGES) {
             let limits = items(&range["spec"]["limits"]).iter();
             let errors: Vec<String> = match write.kind.plural {
-                "pods" => limits.flat_map(|limit| of_pod(limit, &write.new["spec"])).collect(),
-                _ => limits.flat_map(|limit| of_claim(limit, write.new)).collect(),
+                "pods" => limits.flat_map(|limit| pod_violations(limit, &write.new["spec"])).collect(),
+                _ => limits.flat_map(|limit| pvc_violations(limit, write.new)).collect(),
             };
             // Each once, as upstream has it of containers that fail alike.
             let mut seen = BTreeSet::new();
             let errors: Vec<String> = errors.into_iter().filter(|error| seen.insert(error.clone())).collect();
             if !errors.is_empty() {
-                return Err(joined(&errors));
+                return Err(aggregate_errors(&errors));
             }
         }
-        Ok(Remarks::default())
+        Ok(AdmissionWarnings::default())
     }
 }
 
 /// Gives the containers of a pod what a range has for those that do not say (`mergePodResourceRequirements`).
-fn fill_in(pod: &mut Value, range: &Value) {
-    let of_containers =
+fn apply_defaults(pod: &mut Value, range: &Value) {
+    let container_limits =
         || items(&range["spec"]["limits"]).iter().filter(|limit| limit["type"] == "Container");
-    let given = |field: &'static str| -> BTreeMap<&String, &Value> {
-        of_containers().flat_map(|limit| entries(&limit[field])).collect()
+    let defaults_for = |field: &'static str| -> BTreeMap<&String, &Value> {
+        container_limits().flat_map(|limit| entries(&limit[field])).collect()
     };
-    let defaults = [("request", "requests", given("defaultRequest")), ("limit", "limits", given("default"))];
+    let defaults = [
+        ("request", "requests", defaults_for("defaultRequest")),
+        ("limit", "limits", defaults_for("default")),
+    ];
     let mut notes = Vec::new();
     let Some(spec) = object(pod, "spec") else { return };
-    for (list, spoken) in [("containers", "container"), ("initContainers", "init container")] {
+    for (list, label) in [("containers", "container"), ("initContainers", "init container")] {
         for container in objects_mut(spec, list) {
             let name = container.get("name").map(text).unwrap_or_default().to_owned();
-            for (one, many, defaults) in defaults.iter().filter(|(.., defaults)| !defaults.is_empty()) {
-                let resources = object_in(container, "resources").and_then(|all| object_in(all, many));
-                let Some(said) = resources else { continue };
+            for (singular, field, defaults) in defaults.iter().filter(|(.., defaults)| !defaults.is_empty()) {
+                let resources = object_in(container, "resources").and_then(|all| object_in(all, field));
+                let Some(specified) = resources else { continue };
                 let missing: Vec<_> =
-                    defaults.iter().filter(|(name, _)| !said.contains_key(**name)).collect();
+                    defaults.iter().filter(|(name, _)| !specified.contains_key(**name)).collect();
                 let names: Vec<&str> = missing.iter().map(|(name, _)| name.as_str()).collect();
                 if !names.is_empty() {
-                    notes.push(format!("{} {one} for {spoken} {name}", names.join(", ")));
+                    notes.push(format!("{} {singular} for {label} {name}", names.join(", ")));
                 }
-                said.extend(missing.into_iter().map(|(name, amount)| ((*name).clone(), (*amount).clone())));
+                specified
+                    .extend(missing.into_iter().map(|(name, amount)| ((*name).clone(), (*amount).clone())));
             }
         }
     }
@@ -102,116 +106,116 @@ fn amounts(list: &Value) -> Amounts {
         .collect()
 }
 
-fn of_pod(limit: &Value, spec: &Value) -> Vec<String> {
+fn pod_violations(limit: &Value, spec: &Value) -> Vec<String> {
     let containers = || items(&spec["containers"]).iter().chain(items(&spec["initContainers"]));
     match text(&limit["type"]) {
         "Container" => {
-            let asked = |container: &Value| {
+            let check_container = |container: &Value| {
                 let resources = &container["resources"];
-                bounded(limit, &amounts(&resources["requests"]), &amounts(&resources["limits"]))
+                constraint_violations(limit, &amounts(&resources["requests"]), &amounts(&resources["limits"]))
             };
-            containers().flat_map(asked).collect()
+            containers().flat_map(check_container).collect()
         }
-        "Pod" => bounded(limit, &total(spec, "requests"), &total(spec, "limits")),
+        "Pod" => constraint_violations(limit, &pod_total(spec, "requests"), &pod_total(spec, "limits")),
         _ => Vec::new(),
     }
 }
 
 /// What is wrong with requests and limits by one entry of a range.
-fn bounded(limit: &Value, requests: &Amounts, limits: &Amounts) -> Vec<String> {
-    let of = text(&limit["type"]);
-    let at_least = |(name, bound): (&String, &Quantity)| {
-        let words = format!("minimum {name} usage per {of} is {bound}");
-        below(&words, *bound, requests.get(name), limits.get(name))
+fn constraint_violations(limit: &Value, requests: &Amounts, limits: &Amounts) -> Vec<String> {
+    let limit_type = text(&limit["type"]);
+    let check_min = |(name, bound): (&String, &Quantity)| {
+        let prefix = format!("minimum {name} usage per {limit_type} is {bound}");
+        min_constraint(&prefix, *bound, requests.get(name), limits.get(name))
     };
-    let at_most = |(name, bound): (&String, &Quantity)| {
-        let (words, limit) = (format!("maximum {name} usage per {of} is {bound}"), limits.get(name));
-        let over = |what: &str, amount: &Quantity| format!("{words}, but {what} is {amount}");
+    let check_max = |(name, bound): (&String, &Quantity)| {
+        let (prefix, limit) = (format!("maximum {name} usage per {limit_type} is {bound}"), limits.get(name));
+        let over = |field: &str, amount: &Quantity| format!("{prefix}, but {field} is {amount}");
         match (limit, requests.get(name)) {
-            (None, _) => Some(format!("{words}.  No limit is specified")),
+            (None, _) => Some(format!("{prefix}.  No limit is specified")),
             (Some(limit), _) if limit > bound => Some(over("limit", limit)),
             (_, Some(request)) if request > bound => Some(over("request", request)),
             _ => None,
         }
     };
-    let in_ratio = |(name, bound): (&String, &Quantity)| {
-        ratio(
-            &format!("{name} max limit to request ratio per {of} is {bound}"),
+    let check_ratio = |(name, bound): (&String, &Quantity)| {
+        ratio_constraint(
+            &format!("{name} max limit to request ratio per {limit_type} is {bound}"),
             *bound,
             requests.get(name),
             limits.get(name),
         )
     };
-    let (min, max, most) =
+    let (min, max, max_ratio) =
         (amounts(&limit["min"]), amounts(&limit["max"]), amounts(&limit["maxLimitRequestRatio"]));
-    let errors = min.iter().filter_map(at_least).chain(max.iter().filter_map(at_most));
-    errors.chain(most.iter().filter_map(in_ratio)).collect()
+    let errors = min.iter().filter_map(check_min).chain(max.iter().filter_map(check_max));
+    errors.chain(max_ratio.iter().filter_map(check_ratio)).collect()
 }
 
 /// `minConstraint`
-fn below(
-    words: &str,
+fn min_constraint(
+    prefix: &str,
     bound: Quantity,
     request: Option<&Quantity>,
     limit: Option<&Quantity>,
 ) -> Option<String> {
     match (request, limit) {
-        (None, _) => Some(format!("{words}.  No request is specified")),
-        (Some(request), _) if *request < bound => Some(format!("{words}, but request is {request}")),
-        (_, Some(limit)) if *limit < bound => Some(format!("{words}, but limit is {limit}")),
+        (None, _) => Some(format!("{prefix}.  No request is specified")),
+        (Some(request), _) if *request < bound => Some(format!("{prefix}, but request is {request}")),
+        (_, Some(limit)) if *limit < bound => Some(format!("{prefix}, but limit is {limit}")),
         _ => None,
     }
 }
 
 /// `limitRequestRatioConstraint`
 #[expect(clippy::cast_precision_loss, reason = "a ratio of amounts is shown with six digits")]
-fn ratio(
-    words: &str,
-    most: Quantity,
+fn ratio_constraint(
+    prefix: &str,
+    max_ratio: Quantity,
     request: Option<&Quantity>,
     limit: Option<&Quantity>,
 ) -> Option<String> {
     let Some(request) = request.filter(|request| !request.is_zero()) else {
-        return Some(format!("{words}, but no request is specified or request is 0"));
+        return Some(format!("{prefix}, but no request is specified or request is 0"));
     };
     let Some(limit) = limit.filter(|limit| !limit.is_zero()) else {
-        return Some(format!("{words}, but no limit is specified or limit is 0"));
+        return Some(format!("{prefix}, but no limit is specified or limit is 0"));
     };
     let provided = limit.milli_value() as f64 / request.milli_value() as f64;
-    (provided * 1000.0 > most.milli_value() as f64)
-        .then(|| format!("{words}, but provided ratio is {provided:.6}"))
+    (provided * 1000.0 > max_ratio.milli_value() as f64)
+        .then(|| format!("{prefix}, but provided ratio is {provided:.6}"))
 }
 
 /// A claim's request, between two bounds; limits of claims mean nothing.
-fn of_claim(limit: &Value, claim: &Value) -> Vec<String> {
+fn pvc_violations(limit: &Value, claim: &Value) -> Vec<String> {
     if limit["type"] != "PersistentVolumeClaim" {
         return Vec::new();
     }
     let requests = amounts(&claim["spec"]["resources"]["requests"]);
-    let of = text(&limit["type"]);
+    let limit_type = text(&limit["type"]);
     let (min, max) = (amounts(&limit["min"]), amounts(&limit["max"]));
-    let at_least = min.iter().filter_map(|(name, bound)| {
-        let words = format!("minimum {name} usage per {of} is {bound}");
-        below(&words, *bound, requests.get(name), None)
+    let check_min = min.iter().filter_map(|(name, bound)| {
+        let prefix = format!("minimum {name} usage per {limit_type} is {bound}");
+        min_constraint(&prefix, *bound, requests.get(name), None)
     });
-    let at_most = max.iter().filter_map(|(name, bound)| {
-        let words = format!("maximum {name} usage per {of} is {bound}");
+    let check_max = max.iter().filter_map(|(name, bound)| {
+        let prefix = format!("maximum {name} usage per {limit_type} is {bound}");
         match requests.get(name) {
-            None => Some(format!("{words}.  No request is specified")),
-            Some(request) if request > bound => Some(format!("{words}, but request is {request}")),
+            None => Some(format!("{prefix}.  No request is specified")),
+            Some(request) if request > bound => Some(format!("{prefix}, but request is {request}")),
             Some(_) => None,
         }
     });
-    at_least.chain(at_most).collect()
+    check_min.chain(check_max).collect()
 }
 
 /// What all of a pod asks for; its overhead does not count here.
-fn total(spec: &Value, side: &str) -> Amounts {
-    let asked = |container: &Value| amounts(&container["resources"][side]);
+fn pod_total(spec: &Value, field: &str) -> Amounts {
+    let requested = |container: &Value| amounts(&container["resources"][field]);
     let init = items(&spec["initContainers"]).iter();
     sums::pod_total(
-        items(&spec["containers"]).iter().map(asked),
-        init.map(|container| (container["restartPolicy"] == "Always", asked(container))),
-        amounts(&spec["resources"][side]),
+        items(&spec["containers"]).iter().map(requested),
+        init.map(|container| (container["restartPolicy"] == "Always", requested(container))),
+        amounts(&spec["resources"][field]),
     )
 }

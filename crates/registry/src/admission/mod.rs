@@ -16,7 +16,7 @@ pub static PLUGINS: &[&dyn Plugin] = &[&limit_ranger::LimitRanger, &pod_security
 
 /// What somebody should hear of a write that is allowed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Remarks {
+pub struct AdmissionWarnings {
     /// For whoever writes, as `Warning:` headers.
     pub warnings: Vec<String>,
     /// For the server's log.
@@ -28,26 +28,26 @@ pub struct Remarks {
 pub trait Plugin: Sync {
     /// The kinds, by plural, whose objects it wants to see. None: the write is none of its business, and it is not
     /// asked.
-    fn reads(&self, write: &Write<'_>) -> &'static [&'static str];
+    fn required_resources(&self, write: &Write<'_>) -> &'static [&'static str];
 
     /// Whether it completes new objects, besides judging them.
-    fn completes(&self) -> bool {
+    fn is_mutating(&self) -> bool {
         false
     }
 
     /// Completes a new object, before it is checked.
-    fn complete(&self, _new: &mut Value, _beside: &dyn ClusterView) {}
+    fn mutate(&self, _new: &mut Value, _cluster: &dyn ClusterView) {}
 
     /// Judges a write that is right in itself.
     ///
     /// # Errors
     /// Why it is forbidden.
-    fn review(&self, write: &Write<'_>, beside: &dyn ClusterView) -> Result<Remarks, String>;
+    fn validate(&self, write: &Write<'_>, cluster: &dyn ClusterView) -> Result<AdmissionWarnings, String>;
 }
 
 /// All sentences, as upstream joins several errors (`utilerrors.NewAggregate`).
-fn joined(words: &[String]) -> String {
-    match words {
+fn aggregate_errors(errors: &[String]) -> String {
+    match errors {
         [one] => one.clone(),
         many => format!("[{}]", many.join(", ")),
     }

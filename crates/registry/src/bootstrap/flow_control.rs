@@ -11,7 +11,7 @@ const API_VERSION: &str = "flowcontrol.apiserver.k8s.io/v1";
 
 /// Name, nominal shares, percentage that may be lent, how many queues there are and among how many a flow chooses.
 /// Without queues, what is too much is refused.
-const LEVELS: [(&str, u32, u32, [u32; 2]); 7] = [
+const PRIORITY_LEVELS: [(&str, u32, u32, [u32; 2]); 7] = [
     ("catch-all", 5, 0, [0, 0]),
     ("global-default", 20, 50, [128, 6]),
     ("leader-election", 40, 0, [16, 4]),
@@ -25,8 +25,8 @@ const LEVELS: [(&str, u32, u32, [u32; 2]); 7] = [
 pub(super) fn objects() -> Vec<Value> {
     let exempt = json!({"type": "Exempt", "exempt": {"nominalConcurrencyShares": 0, "lendablePercent": 0}});
     let mut objects = vec![object("PriorityLevelConfiguration", "exempt", &exempt)];
-    objects.extend(LEVELS.map(|(name, shares, lendable, [queues, hand])| {
-        let queuing = json!({"queues": queues, "handSize": hand, "queueLengthLimit": 50});
+    objects.extend(PRIORITY_LEVELS.map(|(name, shares, lendable, [queues, hand_size])| {
+        let queuing = json!({"queues": queues, "handSize": hand_size, "queueLengthLimit": 50});
         let response = if queues == 0 {
             json!({"type": "Reject"})
         } else {
@@ -41,7 +41,7 @@ pub(super) fn objects() -> Vec<Value> {
 }
 
 /// `existing` as the release has it; `None` when it is, or when somebody keeps it otherwise.
-pub(super) fn updated(expected: &Value, existing: &Value) -> Option<Value> {
+pub(super) fn reconcile(expected: &Value, existing: &Value) -> Option<Value> {
     if existing.annotation(AUTOUPDATE) != Some("true") || existing["spec"] == expected["spec"] {
         return None;
     }
@@ -57,59 +57,74 @@ fn object(kind: &str, name: &str, spec: &Value) -> Value {
 
 /// The FlowSchemas, by their precedence.
 fn schemas() -> Vec<Value> {
-    let everybody = || groups(&["system:unauthenticated", "system:authenticated"]);
+    let all_users = || groups(&["system:unauthenticated", "system:authenticated"]);
     let (manager, scheduler) = (user("system:kube-controller-manager"), user("system:kube-scheduler"));
     let (mut electors, mut publishers) = (vec![manager.clone(), scheduler.clone()], vec![manager.clone()]);
-    electors.push(account("*"));
-    publishers.extend(["endpoint-controller", "endpointslicemirroring-controller"].map(account));
+    electors.push(service_account("*"));
+    publishers.extend(["endpoint-controller", "endpointslicemirroring-controller"].map(service_account));
     let elections = ["get", "create", "update"];
     let leases = resources(&elections, "coordination.k8s.io", &["leases"], false);
     let endpoints = |plurals: &[&str]| resources(&elections, "", plurals, false);
-    let of_nodes = json!([
+    let node_rules = json!([
         resources(&["*"], "", &["nodes", "nodes/status"], true),
         resources(&["*"], "coordination.k8s.io", &["leases"], false)
     ]);
     let probes = json!([{"verbs": ["get"], "nonResourceURLs": ["/healthz", "/readyz", "/livez"]}]);
-    let only = |subjects: Value, rules: Value| json!({"subjects": subjects, "resourceRules": rules});
+    let resource_rule = |subjects: Value, rules: Value| json!({"subjects": subjects, "resourceRules": rules});
     let (by_user, by_namespace) = (Some("ByUser"), Some("ByNamespace"));
     [
-        ("exempt", "exempt", 1, None, everything(&groups(&["system:masters"]))),
-        ("probes", "exempt", 2, None, json!({"subjects": everybody(), "nonResourceRules": probes})),
-        ("system-leader-election", "leader-election", 100, by_user, only(electors.into(), json!([leases]))),
+        ("exempt", "exempt", 1, None, match_all_rule(&groups(&["system:masters"]))),
+        ("probes", "exempt", 2, None, json!({"subjects": all_users(), "nonResourceRules": probes})),
+        (
+            "system-leader-election",
+            "leader-election",
+            100,
+            by_user,
+            resource_rule(electors.into(), json!([leases])),
+        ),
         (
             "endpoint-controller",
             "workload-high",
             150,
             by_user,
-            only(publishers.into(), json!([endpoints(&["endpoints"])])),
+            resource_rule(publishers.into(), json!([endpoints(&["endpoints"])])),
         ),
         (
             "workload-leader-election",
             "leader-election",
             200,
             by_user,
-            only(json!([account("*")]), json!([endpoints(&["endpoints", "configmaps"]), leases])),
+            resource_rule(
+                json!([service_account("*")]),
+                json!([endpoints(&["endpoints", "configmaps"]), leases]),
+            ),
         ),
-        ("system-node-high", "node-high", 400, by_user, only(groups(&["system:nodes"]), of_nodes)),
-        ("system-nodes", "system", 500, by_user, everything(&groups(&["system:nodes"]))),
-        ("kube-controller-manager", "workload-high", 800, by_namespace, everything(&json!([manager]))),
-        ("kube-scheduler", "workload-high", 800, by_namespace, everything(&json!([scheduler]))),
+        ("system-node-high", "node-high", 400, by_user, resource_rule(groups(&["system:nodes"]), node_rules)),
+        ("system-nodes", "system", 500, by_user, match_all_rule(&groups(&["system:nodes"]))),
+        ("kube-controller-manager", "workload-high", 800, by_namespace, match_all_rule(&json!([manager]))),
+        ("kube-scheduler", "workload-high", 800, by_namespace, match_all_rule(&json!([scheduler]))),
         (
             "kube-system-service-accounts",
             "workload-high",
             900,
             by_namespace,
-            everything(&json!([account("*")])),
+            match_all_rule(&json!([service_account("*")])),
         ),
-        ("service-accounts", "workload-low", 9000, by_user, everything(&groups(&["system:serviceaccounts"]))),
-        ("global-default", "global-default", 9900, by_user, everything(&everybody())),
-        ("catch-all", "catch-all", 10_000, by_user, everything(&everybody())),
+        (
+            "service-accounts",
+            "workload-low",
+            9000,
+            by_user,
+            match_all_rule(&groups(&["system:serviceaccounts"])),
+        ),
+        ("global-default", "global-default", 9900, by_user, match_all_rule(&all_users())),
+        ("catch-all", "catch-all", 10_000, by_user, match_all_rule(&all_users())),
     ]
-    .map(|(name, level, precedence, flows, rule)| {
+    .map(|(name, level, precedence, distinguisher, rule)| {
         let mut spec = json!({"matchingPrecedence": precedence, "priorityLevelConfiguration": {"name": level},
             "rules": [rule]});
-        if let Some(flows) = flows {
-            spec["distinguisherMethod"] = json!({"type": flows});
+        if let Some(distinguisher) = distinguisher {
+            spec["distinguisherMethod"] = json!({"type": distinguisher});
         }
         object("FlowSchema", name, &spec)
     })
@@ -117,7 +132,7 @@ fn schemas() -> Vec<Value> {
 }
 
 /// Whatever these subjects ask for.
-fn everything(subjects: &Value) -> Value {
+fn match_all_rule(subjects: &Value) -> Value {
     json!({"subjects": subjects, "resourceRules": [resources(&["*"], "*", &["*"], true)],
         "nonResourceRules": [{"verbs": ["*"], "nonResourceURLs": ["*"]}]})
 }
@@ -139,6 +154,6 @@ fn user(name: &str) -> Value {
 }
 
 /// A service account of stead's own parts.
-fn account(name: &str) -> Value {
+fn service_account(name: &str) -> Value {
     json!({"kind": "ServiceAccount", "serviceAccount": {"namespace": "kube-system", "name": name}})
 }

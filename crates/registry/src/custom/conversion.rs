@@ -10,32 +10,32 @@ use crate::value::{items, text};
 
 /// The webhook of a definition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Conversion {
+pub struct ConversionWebhook {
     /// Where it is.
     pub client: ClientConfig,
     /// The version of `ConversionReview` that it is sent.
     review_version: &'static str,
 }
 
-impl Conversion {
+impl ConversionWebhook {
     /// Reads `spec.conversion`; `None` where fields are the same in all versions.
-    pub(super) fn read(conversion: &Value) -> Option<Self> {
+    pub(super) fn parse(conversion: &Value) -> Option<Self> {
         if conversion["strategy"] != "Webhook" {
             return None;
         }
         let webhook = &conversion["webhook"];
-        let known =
+        let supported =
             items(&webhook["conversionReviewVersions"]).iter().find_map(|version| match text(version) {
                 "v1" => Some("v1"),
                 "v1beta1" => Some("v1beta1"),
                 _ => None,
             });
-        let client = ClientConfig::read(&webhook["clientConfig"]);
-        Some(Self { client, review_version: known.unwrap_or("v1") })
+        let client = ClientConfig::parse(&webhook["clientConfig"]);
+        Some(Self { client, review_version: supported.unwrap_or("v1") })
     }
 
     /// Asks for these objects in another version.
-    pub fn review(&self, uid: &str, desired: &str, objects: &[Value]) -> Value {
+    pub fn build_review(&self, uid: &str, desired: &str, objects: &[Value]) -> Value {
         json!({"kind": "ConversionReview", "apiVersion": format!("apiextensions.k8s.io/{}", self.review_version),
             "request": {"uid": uid, "desiredAPIVersion": desired, "objects": objects}})
     }
@@ -45,14 +45,14 @@ impl Conversion {
     ///
     /// # Errors
     /// What upstream says of an answer that is none, after the name of the kind.
-    pub fn converted(
+    pub fn parse_response(
         &self,
         uid: &str,
         desired: &str,
         objects: &[Value],
         mut review: Value,
     ) -> Result<Vec<Value>, String> {
-        let failed = |why: String| Err(format!("failed: {why}"));
+        let failed = |reason: String| Err(format!("failed: {reason}"));
         if self.review_version == "v1" {
             let (api_version, kind) = (text(&review["apiVersion"]), text(&review["kind"]));
             if (api_version, kind) != ("apiextensions.k8s.io/v1", "ConversionReview") {
@@ -73,7 +73,7 @@ impl Conversion {
         if result["status"] != "Success" {
             return failed(match text(&result["message"]) {
                 "" => format!("response.result.status was '{}', not 'Success'", text(&result["status"])),
-                why => why.to_owned(),
+                reason => reason.to_owned(),
             });
         }
         let converted = match response["convertedObjects"].take() {
@@ -85,15 +85,15 @@ impl Conversion {
         }
         let pairs = converted.into_iter().zip(objects).enumerate();
         let restored = pairs.map(|(i, (new, old))| {
-            restore(new, old, desired)
-                .map_err(|why| format!("returned invalid converted object at index {i}: {why}"))
+            restore_metadata(new, old, desired)
+                .map_err(|reason| format!("returned invalid converted object at index {i}: {reason}"))
         });
         restored.collect()
     }
 }
 
 /// Checks that it is the same object, and gives it back the metadata that is not the webhook's.
-fn restore(mut new: Value, old: &Value, desired: &str) -> Result<Value, String> {
+fn restore_metadata(mut new: Value, old: &Value, desired: &str) -> Result<Value, String> {
     let version = text(&new["apiVersion"]);
     if version != desired {
         return Err(format!("invalid groupVersion (expected {desired}, received {version})"));
@@ -124,10 +124,10 @@ fn restore(mut new: Value, old: &Value, desired: &str) -> Result<Value, String> 
 mod tests {
     use super::*;
 
-    fn webhook() -> Conversion {
+    fn webhook() -> ConversionWebhook {
         let conversion = json!({"strategy": "Webhook", "webhook": {"conversionReviewVersions": ["v2", "v1"],
             "clientConfig": {"url": "https://example.com"}}});
-        Conversion::read(&conversion).expect("a webhook")
+        ConversionWebhook::parse(&conversion).expect("a webhook")
     }
 
     fn object(version: &str, spec: &Value) -> Value {
@@ -141,9 +141,9 @@ mod tests {
             (object("v1", &json!({"host": "a:1"})), object("v2", &json!({"host": "a", "port": 1})));
         new["metadata"]["labels"] = json!({"new": "1"});
         new["metadata"]["generation"] = 9.into();
-        let answer = json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "ConversionReview", "response": {
+        let review = json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "ConversionReview", "response": {
             "uid": "r", "result": {"status": "Success"}, "convertedObjects": [new]}});
-        let converted = webhook().converted("r", "e.com/v2", &[old], answer).expect("an object");
+        let converted = webhook().parse_response("r", "e.com/v2", &[old], review).expect("an object");
         assert_eq!(converted[0]["spec"], json!({"host": "a", "port": 1}));
         assert_eq!(
             converted[0]["metadata"],
@@ -152,12 +152,12 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_answer_is_told_in_upstreams_words() {
+    fn invalid_response_errors_match_upstream() {
         let check = |response: Value, expect: &str| {
-            let answer = json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "ConversionReview",
+            let review = json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "ConversionReview",
                 "response": response});
             let old = [object("v1", &json!({}))];
-            assert_eq!(webhook().converted("r", "e.com/v2", &old, answer), Err(expect.to_owned()));
+            assert_eq!(webhook().parse_response("r", "e.com/v2", &old, review), Err(expect.to_owned()));
         };
         check(Value::Null, "failed: no response provided");
         check(json!({"uid": "x"}), "failed: expected response.uid=\"r\", got \"x\"");
@@ -166,12 +166,12 @@ mod tests {
         check(json!({"uid": "r", "result": success}), "returned 0 objects, expected 1");
         let mut other = object("v2", &json!({}));
         other["metadata"]["name"] = "b".into();
-        for (object, why) in [
+        for (object, reason) in [
             (object("v1", &json!({})), "invalid groupVersion (expected e.com/v2, received e.com/v1)"),
             (other, "must have the same name: a != b"),
         ] {
-            let said = format!("returned invalid converted object at index 0: {why}");
-            check(json!({"uid": "r", "result": success, "convertedObjects": [object]}), &said);
+            let message = format!("returned invalid converted object at index 0: {reason}");
+            check(json!({"uid": "r", "result": success, "convertedObjects": [object]}), &message);
         }
     }
 }

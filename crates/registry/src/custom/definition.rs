@@ -6,11 +6,11 @@ use apimachinery::interner::intern;
 use apimachinery::meta::ObjectExt;
 use serde_json::Value;
 
-use super::lent::{Lent, Names};
+use super::kind_pool::{KindNames, PooledKind};
 use super::version::CustomVersion;
 use crate::kind::Kind;
 use crate::lookup;
-use crate::value::{items, text, truth};
+use crate::value::{boolean, items, text};
 
 /// The condition of a definition whose names nobody else has.
 pub(crate) const NAMES_ACCEPTED: &str = "NamesAccepted";
@@ -25,49 +25,50 @@ pub struct Definition {
     /// The group of its kind.
     pub group: String,
     /// `status.acceptedNames`.
-    pub(crate) accepted: Value,
+    pub(crate) accepted_names: Value,
     /// One for each version that is served.
-    kinds: Vec<Arc<Lent>>,
+    kinds: Vec<Arc<PooledKind>>,
 }
 
 impl Definition {
     /// Reads a definition as it is since a revision. What `old` says as well stays as it is.
-    pub(super) fn read(object: &Value, revision: u64, old: Option<&Self>) -> Self {
+    pub(super) fn parse(object: &Value, revision: u64, old: Option<&Self>) -> Self {
         let (spec, status) = (&object["spec"], &object["status"]);
         let mut definition = Self {
             name: object.name().to_owned(),
             group: text(&spec["group"]).to_owned(),
-            accepted: status["acceptedNames"].clone(),
+            accepted_names: status["acceptedNames"].clone(),
             kinds: Vec::new(),
         };
-        let is_established = condition(object, ESTABLISHED).is_some_and(|found| found["status"] == "True");
+        let is_established =
+            condition(object, ESTABLISHED).is_some_and(|established| established["status"] == "True");
         if !is_established || is_built_in(&definition.group, text(&spec["names"]["plural"])) {
             return definition;
         }
-        let stored = items(&spec["versions"]).iter().find(|version| truth(&version["storage"]));
-        let served = items(&spec["versions"]).iter().filter(|version| truth(&version["served"]));
+        let stored = items(&spec["versions"]).iter().find(|version| boolean(&version["storage"]));
+        let served = items(&spec["versions"]).iter().filter(|version| boolean(&version["served"]));
         for version in served {
             let storage = stored.filter(|stored| stored["name"] != version["name"]);
             let rules = CustomVersion::new(object, version, storage, revision);
-            let names = names(spec, &definition.accepted, version);
-            let known = old.and_then(|old| old.kinds.iter().find(|lent| lent.has(&names)));
-            let kind = match known {
+            let names = names(spec, &definition.accepted_names, version);
+            let existing = old.and_then(|old| old.kinds.iter().find(|pooled| pooled.has_names(&names)));
+            let kind = match existing {
                 // The kind is in use: it has other rules from now on.
-                Some(lent) => {
-                    lent.renew(rules);
-                    Arc::clone(lent)
+                Some(pooled) => {
+                    pooled.update_rules(rules);
+                    Arc::clone(pooled)
                 }
-                None => Arc::new(Lent::new(names, rules)),
+                None => Arc::new(PooledKind::new(names, rules)),
             };
             definition.kinds.push(kind);
         }
-        definition.kinds.sort_by_cached_key(|lent| super::version_rank(lent.kind().version));
+        definition.kinds.sort_by_cached_key(|pooled| super::version_rank(pooled.kind().version));
         definition
     }
 
     /// The kinds that it adds: one for each version that is served, the preferred one first.
     pub fn kinds(&self) -> impl Iterator<Item = &'static Kind> {
-        self.kinds.iter().map(|lent| lent.kind())
+        self.kinds.iter().map(|pooled| pooled.kind())
     }
 }
 
@@ -81,19 +82,19 @@ pub(crate) fn condition<'v>(object: &'v Value, kind: &str) -> Option<&'v Value> 
     items(&object["status"]["conditions"]).iter().find(|condition| condition["type"] == kind)
 }
 
-fn names(spec: &Value, accepted: &Value, version: &Value) -> Names {
-    let words = |list: &Value| items(list).iter().map(|word| intern(text(word))).collect();
-    let parts = &version["subresources"];
-    Names {
+fn names(spec: &Value, accepted: &Value, version: &Value) -> KindNames {
+    let intern_all = |list: &Value| items(list).iter().map(|name| intern(text(name))).collect();
+    let subresources = &version["subresources"];
+    KindNames {
         group: intern(text(&spec["group"])),
         version: intern(text(&version["name"])),
         kind: intern(text(&accepted["kind"])),
         plural: intern(text(&accepted["plural"])),
         singular: intern(text(&accepted["singular"])),
-        short_names: words(&accepted["shortNames"]),
-        categories: words(&accepted["categories"]),
+        short_names: intern_all(&accepted["shortNames"]),
+        categories: intern_all(&accepted["categories"]),
         is_namespaced: spec["scope"] == "Namespaced",
-        has_status: parts["status"].is_object(),
-        has_scale: parts["scale"].is_object(),
+        has_status: subresources["status"].is_object(),
+        has_scale: subresources["scale"].is_object(),
     }
 }

@@ -7,7 +7,7 @@
 mod columns;
 mod conversion;
 mod definition;
-mod lent;
+mod kind_pool;
 mod rules;
 mod version;
 
@@ -19,7 +19,7 @@ use serde_json::Value;
 use crate::kind::Kind;
 use crate::lookup;
 
-pub use conversion::Conversion;
+pub use conversion::ConversionWebhook;
 pub use definition::Definition;
 pub(crate) use definition::{ESTABLISHED, NAMES_ACCEPTED, condition, is_built_in};
 pub use version::CustomVersion;
@@ -39,7 +39,7 @@ impl Catalogue {
     pub fn apply(&mut self, name: &str, definition: Option<(&Value, u64)>) {
         let old = self.definitions.remove(name);
         if let Some((object, revision)) = definition {
-            let new = Definition::read(object, revision, old.as_deref());
+            let new = Definition::parse(object, revision, old.as_deref());
             self.definitions.insert(name.to_owned(), Arc::new(new));
         }
     }

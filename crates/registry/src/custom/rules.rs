@@ -8,7 +8,7 @@ use apimachinery::names;
 use jiff::Timestamp;
 use serde_json::Value;
 
-use super::lent::Rules;
+use super::kind_pool::Rules;
 use super::version::CustomVersion;
 use crate::kind::{Scale, Strategy};
 use crate::print;
@@ -19,19 +19,19 @@ const STANDARD_FINALIZERS: [&str; 3] = ["orphan", "foregroundDeletion", "kuberne
 
 impl Strategy for Rules {
     fn custom(&self) -> Option<Arc<CustomVersion>> {
-        self.now()
+        self.current()
     }
 
     fn set_defaults(&self, object: &mut Value) {
-        if let Some(version) = self.now() {
+        if let Some(version) = self.current() {
             version.schema.set_defaults(object);
         }
     }
 
     fn validate(&self, object: &Value) -> Vec<FieldError> {
-        let Some(version) = self.now() else {
-            let words = "the definition of this kind is gone, or has just changed its names";
-            return vec![FieldError::forbidden(&Path::new("kind"), words)];
+        let Some(version) = self.current() else {
+            let detail = "the definition of this kind is gone, or has just changed its names";
+            return vec![FieldError::forbidden(&Path::new("kind"), detail)];
         };
         // The schema is checked by `validate_create` and `validate_update`: errors returned here are forgiven whenever
         // the old object has them too, which is more lenient than ratcheting.
@@ -39,11 +39,11 @@ impl Strategy for Rules {
     }
 
     fn validate_create(&self, object: &Value) -> Vec<FieldError> {
-        self.now().map(|version| version.schema.validate(object, None)).unwrap_or_default()
+        self.current().map(|version| version.schema.validate(object, None)).unwrap_or_default()
     }
 
     fn validate_update(&self, new: &Value, old: &Value) -> Vec<FieldError> {
-        self.now().map(|version| version.schema.validate(new, Some(old))).unwrap_or_default()
+        self.current().map(|version| version.schema.validate(new, Some(old))).unwrap_or_default()
     }
 
     fn prepare_for_status_update(&self, new: &mut Value, _old: &Value) {
@@ -51,7 +51,7 @@ impl Strategy for Rules {
     }
 
     fn validate_status(&self, new: &Value, old: &Value) -> Vec<FieldError> {
-        let Some(version) = self.now() else { return self.validate(new) };
+        let Some(version) = self.current() else { return self.validate(new) };
         let [_, replicas] = version.replicas(new);
         let mut errors = Vec::from_iter(replicas.and_then(check_replicas));
         // Comparing an object with itself lists the errors to forgive. The schema does its own ratcheting.
@@ -67,18 +67,18 @@ impl Strategy for Rules {
 
     /// Upstream: `validateKubeFinalizerName`.
     fn update_warnings(&self, new: &Value, old: &Value) -> Vec<String> {
-        let known = items(&old["metadata"]["finalizers"]);
+        let existing = items(&old["metadata"]["finalizers"]);
         let added =
-            items(&new["metadata"]["finalizers"]).iter().filter(|name| !known.contains(name)).map(text);
-        let odd = added.filter(|name| !name.contains('/') && !STANDARD_FINALIZERS.contains(name));
+            items(&new["metadata"]["finalizers"]).iter().filter(|name| !existing.contains(name)).map(text);
+        let unqualified = added.filter(|name| !name.contains('/') && !STANDARD_FINALIZERS.contains(name));
         let warn = |name: &str| {
-            let how = if name.contains('.') { " including a path (/)" } else { "" };
+            let path_hint = if name.contains('.') { " including a path (/)" } else { "" };
             format!(
-                "metadata.finalizers: {name:?}: prefer a domain-qualified finalizer name{how} to avoid accidental \
+                "metadata.finalizers: {name:?}: prefer a domain-qualified finalizer name{path_hint} to avoid accidental \
                  conflicts with other finalizer writers"
             )
         };
-        odd.map(warn).collect()
+        unqualified.map(warn).collect()
     }
 
     fn validate_name(&self, name: &str) -> Result<(), String> {
@@ -86,26 +86,26 @@ impl Strategy for Rules {
     }
 
     fn row(&self, object: &Value, now: Timestamp) -> Vec<Value> {
-        match self.now() {
+        match self.current() {
             Some(version) => version.row(object, now),
             None => vec![print::name(object), print::age(object, now)],
         }
     }
 
     fn selectable_fields(&self, object: &Value) -> Vec<(&'static str, String)> {
-        self.now().map(|version| version.selectable_fields(object)).unwrap_or_default()
+        self.current().map(|version| version.selectable_fields(object)).unwrap_or_default()
     }
 
     fn deprecation(&self) -> Option<Cow<'static, str>> {
-        self.now()?.deprecation().map(|said| said.to_owned().into())
+        self.current()?.deprecation().map(|warning| warning.to_owned().into())
     }
 
     fn scale(&self, object: &Value) -> Option<Scale> {
-        self.now()?.scale(object)
+        self.current()?.scale(object)
     }
 
     fn set_replicas(&self, object: &mut Value, replicas: i64) {
-        if let Some(version) = self.now() {
+        if let Some(version) = self.current() {
             version.set_replicas(object, replicas);
         }
     }
@@ -113,7 +113,7 @@ impl Strategy for Rules {
 
 /// Upstream: `ValidateScaleSpec`, `ValidateScaleStatus`.
 fn check_replicas((path, replicas): (String, &Value)) -> Option<FieldError> {
-    let words = match replicas.as_i64() {
+    let detail = match replicas.as_i64() {
         None if replicas.is_null() => return None,
         None => "accessor error: the value is not a whole number".to_owned(),
         Some(count) if count < 0 => "should be a non-negative integer".to_owned(),
@@ -122,5 +122,5 @@ fn check_replicas((path, replicas): (String, &Value)) -> Option<FieldError> {
         }
         Some(_) => return None,
     };
-    Some(FieldError::invalid(&Path::new(&path), replicas.clone(), words))
+    Some(FieldError::invalid(&Path::new(&path), replicas.clone(), detail))
 }

@@ -14,7 +14,7 @@ fn definition(plural: &str, version: &str, schema: &Value) -> Value {
 }
 
 #[test]
-fn a_definition_that_comes_and_goes_leaves_one_kind_that_waits() {
+fn recreated_crd_reuses_one_pooled_kind() {
     let (mut catalogue, schema) = (Catalogue::default(), json!({"type": "object"}));
     let mut seen = std::collections::BTreeSet::new();
     for revision in 0..1000 {
@@ -28,7 +28,7 @@ fn a_definition_that_comes_and_goes_leaves_one_kind_that_waits() {
         assert!(kind.strategy.custom().is_none(), "nobody knows its schema any more");
     }
     assert!(catalogue.by_resource("example.com", "v1", "goers").is_none());
-    assert_eq!((seen.len(), lent::free("goers")), (1, 1));
+    assert_eq!((seen.len(), kind_pool::pooled_count("goers")), (1, 1));
 
     // Two servers in one process, each with a definition of that name.
     let mut other = Catalogue::default();
@@ -45,7 +45,7 @@ fn a_kind_stays_the_same_when_its_schema_changes() {
     let schema = |field: &str| json!({"type": "object", "properties": {field: {"type": "string"}}});
     catalogue.apply("changers.example.com", Some((&definition("changers", "v1", &schema("a")), 5)));
     let kind = catalogue.custom().next().expect("a kind");
-    let since = || kind.strategy.custom().expect("a version").since;
+    let since = || kind.strategy.custom().expect("a version").since_revision;
     catalogue.apply("changers.example.com", Some((&definition("changers", "v1", &schema("a")), 6)));
     assert_eq!(since(), 5, "it says the same");
     catalogue.apply("changers.example.com", Some((&definition("changers", "v1", &schema("b")), 7)));

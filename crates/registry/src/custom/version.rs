@@ -8,10 +8,10 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use super::columns::{self, PrinterColumn};
-use super::conversion::Conversion;
+use super::conversion::ConversionWebhook;
 use crate::kind::Scale;
 use crate::print;
-use crate::value::{items, number, text, truth};
+use crate::value::{boolean, items, number, text};
 
 /// A custom kind in one version that is served.
 #[derive(Debug)]
@@ -21,7 +21,7 @@ pub struct CustomVersion {
     /// `CronTabList`.
     pub list_kind: String,
     /// Since this revision of the store it says what it says: objects that were written before may have another form.
-    pub since: u64,
+    pub since_revision: u64,
     /// Whether the definition is being deleted: nothing new is made.
     pub is_terminating: bool,
     api_version: String,
@@ -31,21 +31,21 @@ pub struct CustomVersion {
     selectable: Vec<(&'static str, Vec<String>)>,
     deprecation: Option<String>,
     /// The version that objects are stored in, when it is not this one.
-    storage: Option<Storage>,
+    storage: Option<StorageVersion>,
     /// The webhook that converts objects between versions, where there is more to it than their `apiVersion`.
-    pub conversion: Option<Conversion>,
+    pub conversion: Option<ConversionWebhook>,
     /// A hash of all of this.
-    said: u64,
+    fingerprint: u64,
 }
 
 /// The version that objects are stored in.
 #[derive(Debug)]
-struct Storage {
+struct StorageVersion {
     api_version: String,
     schema: Structural,
 }
 
-impl Storage {
+impl StorageVersion {
     fn new(spec: &Value, version: &Value) -> Self {
         let schema = Structural::new(&version["schema"]["openAPIV3Schema"]);
         Self { api_version: api_version(spec, version), schema }
@@ -64,56 +64,63 @@ fn api_version(spec: &Value, version: &Value) -> String {
 }
 
 /// The steps of a simple path: `.spec.replicas`.
-fn steps(path: &Value) -> Vec<String> {
-    text(path).split('.').filter(|step| !step.is_empty()).map(str::to_owned).collect()
+fn path_segments(path: &Value) -> Vec<String> {
+    text(path).split('.').filter(|segment| !segment.is_empty()).map(str::to_owned).collect()
 }
 
-fn at<'v>(object: &'v Value, steps: &[String]) -> &'v Value {
-    steps.iter().fold(object, |value, step| &value[step.as_str()])
+fn value_at<'v>(object: &'v Value, segments: &[String]) -> &'v Value {
+    segments.iter().fold(object, |value, segment| &value[segment.as_str()])
 }
 
 impl CustomVersion {
-    pub(super) fn new(definition: &Value, version: &Value, storage: Option<&Value>, since: u64) -> Self {
+    pub(super) fn new(
+        definition: &Value,
+        version: &Value,
+        storage: Option<&Value>,
+        since_revision: u64,
+    ) -> Self {
         let spec = &definition["spec"];
         let is_terminating = !definition["metadata"]["deletionTimestamp"].is_null();
-        let mut said = DefaultHasher::new();
+        let mut state = DefaultHasher::new();
         let accepted = &definition["status"]["acceptedNames"];
-        let storage_said = storage.map(Value::to_string);
+        let storage_json = storage.map(Value::to_string);
         let conversion = spec["conversion"].to_string();
-        (version.to_string(), storage_said, accepted.to_string(), conversion, is_terminating).hash(&mut said);
+        (version.to_string(), storage_json, accepted.to_string(), conversion, is_terminating)
+            .hash(&mut state);
         let scale = &version["subresources"]["scale"];
         let api_version = api_version(spec, version);
-        let deprecation = truth(&version["deprecated"]).then(|| match text(&version["deprecationWarning"]) {
-            "" => format!("{api_version} {} is deprecated", text(&spec["names"]["kind"])),
-            said => said.to_owned(),
-        });
+        let deprecation =
+            boolean(&version["deprecated"]).then(|| match text(&version["deprecationWarning"]) {
+                "" => format!("{api_version} {} is deprecated", text(&spec["names"]["kind"])),
+                state => state.to_owned(),
+            });
         let selectable = items(&version["selectableFields"]).iter().map(|field| {
             let path = &field["jsonPath"];
-            (intern(text(path).trim_start_matches('.')), steps(path))
+            (intern(text(path).trim_start_matches('.')), path_segments(path))
         });
         Self {
             schema: Structural::new(&version["schema"]["openAPIV3Schema"]),
             list_kind: text(&definition["status"]["acceptedNames"]["listKind"]).to_owned(),
-            since,
+            since_revision,
             is_terminating,
             api_version,
-            columns: columns::read(version),
+            columns: columns::parse(version),
             scale: scale.is_object().then(|| ScalePaths {
-                spec_replicas: steps(&scale["specReplicasPath"]),
-                status_replicas: steps(&scale["statusReplicasPath"]),
-                selector: steps(&scale["labelSelectorPath"]),
+                spec_replicas: path_segments(&scale["specReplicasPath"]),
+                status_replicas: path_segments(&scale["statusReplicasPath"]),
+                selector: path_segments(&scale["labelSelectorPath"]),
             }),
             selectable: selectable.collect(),
             deprecation,
-            storage: storage.map(|storage| Storage::new(spec, storage)),
-            conversion: Conversion::read(&spec["conversion"]),
-            said: said.finish(),
+            storage: storage.map(|storage| StorageVersion::new(spec, storage)),
+            conversion: ConversionWebhook::parse(&spec["conversion"]),
+            fingerprint: state.finish(),
         }
     }
 
     /// Whether another definition of the same names says the same of this version.
-    pub(super) fn says_the_same(&self, other: &Self) -> bool {
-        self.said == other.said
+    pub(super) fn is_equivalent(&self, other: &Self) -> bool {
+        self.fingerprint == other.fingerprint
     }
 
     /// Gives an object from the store the form that this version has now. Where there is a [webhook](Self::conversion)
@@ -145,7 +152,7 @@ impl CustomVersion {
 
     /// A number that is another one when the definition says something else of this version.
     pub fn fingerprint(&self) -> u64 {
-        self.said
+        self.fingerprint
     }
 
     /// Whether objects are stored in this version.
@@ -169,42 +176,44 @@ impl CustomVersion {
     }
 
     pub(super) fn selectable_fields(&self, object: &Value) -> Vec<(&'static str, String)> {
-        let shown = |value: &Value| match value {
+        let display = |value: &Value| match value {
             Value::Null => String::new(),
             Value::String(text) => text.clone(),
             other => other.to_string(),
         };
-        self.selectable.iter().map(|(name, steps)| (*name, shown(at(object, steps)))).collect()
+        self.selectable.iter().map(|(name, segments)| (*name, display(value_at(object, segments)))).collect()
     }
 
     pub(super) fn scale(&self, object: &Value) -> Option<Scale> {
         let paths = self.scale.as_ref()?;
         Some(Scale {
-            spec_replicas: number(at(object, &paths.spec_replicas)),
-            status_replicas: number(at(object, &paths.status_replicas)),
-            selector: if paths.selector.is_empty() { "" } else { text(at(object, &paths.selector)) }
+            spec_replicas: number(value_at(object, &paths.spec_replicas)),
+            status_replicas: number(value_at(object, &paths.status_replicas)),
+            selector: if paths.selector.is_empty() { "" } else { text(value_at(object, &paths.selector)) }
                 .to_owned(),
         })
     }
 
     pub(super) fn set_replicas(&self, object: &mut Value, replicas: i64) {
-        let Some((last, way)) = self.scale.as_ref().and_then(|paths| paths.spec_replicas.split_last()) else {
+        let Some((last, parents)) = self.scale.as_ref().and_then(|paths| paths.spec_replicas.split_last())
+        else {
             return;
         };
-        let mut place = object;
-        for step in way {
-            if !place[step.as_str()].is_object() {
-                place[step.as_str()] = serde_json::json!({});
+        let mut current = object;
+        for segment in parents {
+            if !current[segment.as_str()].is_object() {
+                current[segment.as_str()] = serde_json::json!({});
             }
-            place = &mut place[step.as_str()];
+            current = &mut current[segment.as_str()];
         }
-        place[last.as_str()] = replicas.into();
+        current[last.as_str()] = replicas.into();
     }
 
     /// Where `/scale` finds how many are wanted and how many there are, with what stands there.
     pub(super) fn replicas<'v>(&self, object: &'v Value) -> [Option<(String, &'v Value)>; 2] {
-        let shown = |steps: &Vec<String>| (format!(".{}", steps.join(".")), at(object, steps));
+        let display =
+            |segments: &Vec<String>| (format!(".{}", segments.join(".")), value_at(object, segments));
         let paths = self.scale.as_ref();
-        [paths.map(|paths| shown(&paths.spec_replicas)), paths.map(|paths| shown(&paths.status_replicas))]
+        [paths.map(|paths| display(&paths.spec_replicas)), paths.map(|paths| display(&paths.status_replicas))]
     }
 }

@@ -12,7 +12,7 @@ use crate::check::{self, ErrorList, Errors};
 use crate::kind::{Column, Kind, Scope, Strategy, Subresource};
 use crate::print::{self, AGE, NAME, column};
 use crate::semantics::Semantics;
-use crate::value::{default_nonzero, is_empty, items, number, object, object_in, set, text, truth};
+use crate::value::{boolean, default_nonzero, is_empty, items, number, object, object_in, set, text};
 
 /// The table's line.
 pub(crate) static KIND: Kind = Kind {
@@ -26,9 +26,9 @@ pub(crate) static KIND: Kind = Kind {
     scope: Scope::Cluster,
     subresources: &[Subresource::Status],
     ephemeral: false,
-    late_status: false,
+    deferred_status_sync: false,
     has_generation: false,
-    semantics: Semantics::USUAL,
+    semantics: Semantics::DEFAULT,
     strategy: &Rules,
 };
 
@@ -75,23 +75,23 @@ impl Strategy for Rules {
     fn validate(&self, service: &Value) -> Vec<FieldError> {
         let (mut errors, path, spec) = (Errors::new(), Path::new("spec"), &service["spec"]);
         let (group, version) = (text(&spec["group"]), text(&spec["version"]));
-        let wanted = format!("{version}.{group}");
-        if self.validate_name(service.name()).is_ok() && service.name() != wanted {
-            let words = format!("{NAME_RULE}: {wanted:?}");
-            errors.add(FieldError::invalid(&Path::new("metadata").child("name"), service.name(), words));
+        let expected = format!("{version}.{group}");
+        if self.validate_name(service.name()).is_ok() && service.name() != expected {
+            let detail = format!("{NAME_RULE}: {expected:?}");
+            errors.add(FieldError::invalid(&Path::new("metadata").child("name"), service.name(), detail));
         }
         if !group.is_empty() {
             check::name(&mut errors, &path.child("group"), group, names::dns1123_subdomain);
         } else if version != "v1" {
-            let words = "only v1 may have an empty group and it better be legacy kube";
-            errors.add(FieldError::required(&path.child("group"), words));
+            let detail = "only v1 may have an empty group and it better be legacy kube";
+            errors.add(FieldError::required(&path.child("group"), detail));
         }
         check::name(&mut errors, &path.child("version"), version, names::dns1035_label);
-        for (field, most) in [("groupPriorityMinimum", 20_000), ("versionPriority", 1_000)] {
+        for (field, max) in [("groupPriorityMinimum", 20_000), ("versionPriority", 1_000)] {
             let priority = number(&spec[field]);
-            if !(1..=most).contains(&priority) {
-                let words = format!("must be positive and less than {most}");
-                errors.add(FieldError::invalid(&path.child(field), priority, words));
+            if !(1..=max).contains(&priority) {
+                let detail = format!("must be positive and less than {max}");
+                errors.add(FieldError::invalid(&path.child(field), priority, detail));
             }
         }
         check_server(&mut errors, &path, spec);
@@ -101,8 +101,8 @@ impl Strategy for Rules {
     fn validate_status(&self, new: &Value, _old: &Value) -> Vec<FieldError> {
         let (mut errors, path) = (Errors::new(), Path::new("status").child("conditions"));
         for (i, condition) in items(&new["status"]["conditions"]).iter().enumerate() {
-            let at = path.index(i).child("status");
-            check::one_of(&mut errors, &at, &condition["status"], &["True", "False", "Unknown"]);
+            let status_path = path.index(i).child("status");
+            check::one_of(&mut errors, &status_path, &condition["status"], &["True", "False", "Unknown"]);
         }
         errors
     }
@@ -110,9 +110,9 @@ impl Strategy for Rules {
     fn warnings(&self, service: &Value) -> Vec<String> {
         let spec = &service["spec"];
         let (group, version) = (text(&spec["group"]), text(&spec["version"]));
-        let is_moot = !spec["service"].is_null() && aggregation::is_built_in(group, version);
-        let said = || format!("stead serves {group}/{version} itself: this APIService changes nothing");
-        is_moot.then(said).into_iter().collect()
+        let has_no_effect = !spec["service"].is_null() && aggregation::is_built_in(group, version);
+        let warning = || format!("stead serves {group}/{version} itself: this APIService changes nothing");
+        has_no_effect.then(warning).into_iter().collect()
     }
 
     fn columns(&self) -> &'static [Column] {
@@ -126,8 +126,8 @@ impl Strategy for Rules {
         } else {
             format!("{}/{}", text(&reference["namespace"]), text(&reference["name"]))
         };
-        let found = aggregation::available(service);
-        let available = match (text(&found["status"]), text(&found["reason"])) {
+        let condition = aggregation::available_condition(service);
+        let available = match (text(&condition["status"]), text(&condition["reason"])) {
             ("", _) => "Unknown".to_owned(),
             ("True", _) => "True".to_owned(),
             (status, reason) => format!("{status} ({reason})"),
@@ -138,28 +138,28 @@ impl Strategy for Rules {
 
 fn check_server(errors: &mut Errors, path: &Path, spec: &Value) {
     let (service, bundle) = (&spec["service"], &spec["caBundle"]);
-    let (at_bundle, open) = (path.child("caBundle"), path.child("insecureSkipTLSVerify"));
-    let is_open = truth(&spec["insecureSkipTLSVerify"]);
+    let (bundle_path, skip_verify_path) = (path.child("caBundle"), path.child("insecureSkipTLSVerify"));
+    let skips_verify = boolean(&spec["insecureSkipTLSVerify"]);
     if service.is_null() {
         if !is_empty(bundle) {
             // As many as the base64 stands for.
             let bytes = format!("{} bytes", text(bundle).trim_end_matches('=').len() * 3 / 4);
-            errors.add(FieldError::invalid(&at_bundle, bytes, "local APIServices may not have a caBundle"));
+            errors.add(FieldError::invalid(&bundle_path, bytes, "local APIServices may not have a caBundle"));
         }
-        if is_open {
-            let words = "local APIServices may not have insecureSkipTLSVerify";
-            errors.add(FieldError::invalid(&open, true, words));
+        if skips_verify {
+            let detail = "local APIServices may not have insecureSkipTLSVerify";
+            errors.add(FieldError::invalid(&skip_verify_path, true, detail));
         }
         return;
     }
     let path = path.child("service");
     check::required(errors, &path.child("namespace"), &service["namespace"]);
     check::required(errors, &path.child("name"), &service["name"]);
-    if let Err(why) = names::port_number(number(&service["port"])) {
-        let words = format!("port is not valid: {why}");
-        errors.add(FieldError::invalid(&path.child("port"), number(&service["port"]), words));
+    if let Err(reason) = names::port_number(number(&service["port"])) {
+        let detail = format!("port is not valid: {reason}");
+        errors.add(FieldError::invalid(&path.child("port"), number(&service["port"]), detail));
     }
-    if is_open && !is_empty(bundle) {
-        errors.add(FieldError::invalid(&open, true, "may not be true if caBundle is present"));
+    if skips_verify && !is_empty(bundle) {
+        errors.add(FieldError::invalid(&skip_verify_path, true, "may not be true if caBundle is present"));
     }
 }

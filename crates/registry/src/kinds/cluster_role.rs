@@ -25,9 +25,9 @@ pub(crate) static KIND: Kind = Kind {
     scope: Scope::Cluster,
     subresources: &[],
     ephemeral: false,
-    late_status: false,
+    deferred_status_sync: false,
     has_generation: false,
-    semantics: Semantics { allows_create_on_update: true, ..Semantics::USUAL },
+    semantics: Semantics { allows_create_on_update: true, ..Semantics::DEFAULT },
     strategy: &Rules,
 };
 
@@ -44,8 +44,8 @@ impl Strategy for Rules {
             let path = Path::new("aggregationRule").child("clusterRoleSelectors");
             let selectors = items(&role["aggregationRule"]["clusterRoleSelectors"]);
             if selectors.is_empty() {
-                let words = "at least one clusterRoleSelector required if aggregationRule is non-nil";
-                errors.add(FieldError::required(&path, words));
+                let detail = "at least one clusterRoleSelector required if aggregationRule is non-nil";
+                errors.add(FieldError::required(&path, detail));
             }
             for (index, selector) in selectors.iter().enumerate() {
                 check::label_selector(&mut errors, &path.index(index), selector);
@@ -79,25 +79,25 @@ pub(super) fn check_rules(errors: &mut Errors, rules: &Value, namespaced: bool) 
 }
 
 fn check_rule(errors: &mut Errors, path: &Path, rule: &Value, namespaced: bool) {
-    let mut need = |field: &str, words: &str| {
+    let mut require = |field: &str, detail: &str| {
         if is_empty(&rule[field]) {
-            errors.add(FieldError::required(&path.child(field), words));
+            errors.add(FieldError::required(&path.child(field), detail));
         }
     };
-    need("verbs", "verbs must contain at least one value");
+    require("verbs", "verbs must contain at least one value");
     let urls = &rule["nonResourceURLs"];
     if is_empty(urls) {
-        need("apiGroups", "resource rules must supply at least one api group");
-        need("resources", "resource rules must supply at least one resource");
+        require("apiGroups", "resource rules must supply at least one api group");
+        require("resources", "resource rules must supply at least one resource");
         return;
     }
-    let mut refuse = |words| {
-        errors.add(FieldError::invalid(&path.child("nonResourceURLs"), urls.clone(), words));
+    let mut reject = |detail| {
+        errors.add(FieldError::invalid(&path.child("nonResourceURLs"), urls.clone(), detail));
     };
     if namespaced {
-        refuse("namespaced rules cannot apply to non-resource URLs");
+        reject("namespaced rules cannot apply to non-resource URLs");
     }
     if ["apiGroups", "resources", "resourceNames"].iter().any(|field| !is_empty(&rule[*field])) {
-        refuse("rules cannot apply to both regular resources and non-resource URLs");
+        reject("rules cannot apply to both regular resources and non-resource URLs");
     }
 }

@@ -9,7 +9,7 @@ use crate::check::{self, ErrorList, Errors};
 use crate::kind::{Column, Kind, Scope, Strategy};
 use crate::print::{self, AGE, NAME, column};
 use crate::semantics::Semantics;
-use crate::value::{entries, same, text};
+use crate::value::{entries, semantic_eq, text};
 
 /// The table's line.
 pub(crate) static KIND: Kind = Kind {
@@ -23,9 +23,9 @@ pub(crate) static KIND: Kind = Kind {
     scope: Scope::Namespaced,
     subresources: &[],
     ephemeral: false,
-    late_status: false,
+    deferred_status_sync: false,
     has_generation: false,
-    semantics: Semantics::USUAL,
+    semantics: Semantics::DEFAULT,
     strategy: &Rules,
 };
 
@@ -47,8 +47,8 @@ impl Strategy for Rules {
                 check::name(&mut errors, &path, key, names::config_map_key);
                 size += if field == "data" { text(value).len() } else { decoded_length(text(value)) };
                 if field == "data" && !map["binaryData"][key.as_str()].is_null() {
-                    let words = "duplicate of key present in binaryData";
-                    errors.add(FieldError::invalid(&path, key.as_str(), words));
+                    let detail = "duplicate of key present in binaryData";
+                    errors.add(FieldError::invalid(&path, key.as_str(), detail));
                 }
             }
         }
@@ -80,11 +80,11 @@ pub(crate) fn decoded_length(base64: &str) -> usize {
 
 /// What `immutable: true` forbids: changing the data, and taking the word back.
 pub(crate) fn validate_immutable(new: &Value, old: &Value, fields: &[&str]) -> Errors {
-    const WORDS: &str = "field is immutable when `immutable` is set";
+    const DETAIL: &str = "field is immutable when `immutable` is set";
     if old["immutable"] != true {
         return Errors::new();
     }
-    let changed = fields.iter().copied().filter(|field| !same(&new[*field], &old[*field]));
-    let taken_back = (new["immutable"] != true).then_some("immutable");
-    taken_back.into_iter().chain(changed).map(|f| FieldError::forbidden(&Path::new(f), WORDS)).collect()
+    let changed = fields.iter().copied().filter(|field| !semantic_eq(&new[*field], &old[*field]));
+    let cleared_flag = (new["immutable"] != true).then_some("immutable");
+    cleared_flag.into_iter().chain(changed).map(|f| FieldError::forbidden(&Path::new(f), DETAIL)).collect()
 }

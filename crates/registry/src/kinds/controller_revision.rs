@@ -8,7 +8,7 @@ use crate::check::{self, ErrorList, Errors};
 use crate::kind::{Column, Kind, Scope, Strategy};
 use crate::print::{self, AGE, NAME, NONE, column};
 use crate::semantics::Semantics;
-use crate::value::{items, number, text, truth};
+use crate::value::{boolean, items, number, text};
 
 /// The table's line.
 pub(crate) static KIND: Kind = Kind {
@@ -22,9 +22,9 @@ pub(crate) static KIND: Kind = Kind {
     scope: Scope::Namespaced,
     subresources: &[],
     ephemeral: false,
-    late_status: false,
+    deferred_status_sync: false,
     has_generation: false,
-    semantics: Semantics::USUAL,
+    semantics: Semantics::DEFAULT,
     strategy: &Rules,
 };
 
@@ -63,7 +63,7 @@ impl Strategy for Rules {
 
     fn row(&self, revision: &Value, now: Timestamp) -> Vec<Value> {
         let owners = items(&revision["metadata"]["ownerReferences"]);
-        let controller = owners.iter().find(|owner| truth(&owner["controller"]));
+        let controller = owners.iter().find(|owner| boolean(&owner["controller"]));
         let controller = controller.map_or_else(
             || NONE.to_owned(),
             |owner| {

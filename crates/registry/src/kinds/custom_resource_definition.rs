@@ -16,10 +16,10 @@ use crate::admission::webhooks::check_client;
 use crate::check::{self, ErrorList, Errors};
 use crate::custom::{ESTABLISHED, condition};
 use crate::kind::{ClusterView, Column, Kind, Scope, Strategy, Subresource};
-use crate::parts::Emptying;
 use crate::print::{self, NAME, column, wide};
 use crate::semantics::Semantics;
-use crate::value::{default_to, items, list_in, object, object_in, set, text, truth};
+use crate::subresource_strategies::FinalizeStrategy;
+use crate::value::{boolean, default_to, items, list_in, object, object_in, set, text};
 
 /// The table's line.
 pub(crate) static KIND: Kind = Kind {
@@ -33,16 +33,16 @@ pub(crate) static KIND: Kind = Kind {
     scope: Scope::Cluster,
     subresources: &[Subresource::Status],
     ephemeral: false,
-    late_status: false,
+    deferred_status_sync: false,
     has_generation: true,
-    semantics: Semantics { defines_kinds: true, allows_unconditional_update: false, ..Semantics::USUAL },
+    semantics: Semantics { defines_kinds: true, allows_unconditional_update: false, ..Semantics::DEFAULT },
     strategy: &Rules,
 };
 
 /// The finalizer of a definition whose objects are not gone yet.
-const CLEANUP: &str = "customresourcecleanup.apiextensions.k8s.io";
+const CLEANUP_FINALIZER: &str = "customresourcecleanup.apiextensions.k8s.io";
 /// Says who has agreed to a group that belongs to Kubernetes.
-const APPROVED: &str = "api-approved.kubernetes.io";
+const APPROVAL_ANNOTATION: &str = "api-approved.kubernetes.io";
 
 /// How a definition is called.
 const NAME_RULE: &str = "must be spec.names.plural+\".\"+spec.group";
@@ -86,8 +86,8 @@ impl Strategy for Rules {
     }
 
     fn admit(&self, new: &mut Value, _old: Option<&Value>, cluster: &dyn ClusterView) -> Result<(), Status> {
-        note_storage(new);
-        names::judge(new, cluster.catalogue(), cluster.now());
+        record_stored_version(new);
+        names::accept_names(new, cluster.catalogue(), cluster.now());
         Ok(())
     }
 
@@ -101,20 +101,20 @@ impl Strategy for Rules {
         let path = Path::new("spec");
         check::required_name(&mut errors, &path.child("group"), group, rules::dns1123_subdomain);
         if !group.is_empty() && !group.contains('.') {
-            let words = "should be a domain with at least one dot";
-            errors.add(FieldError::invalid(&path.child("group"), group, words));
+            let detail = "should be a domain with at least one dot";
+            errors.add(FieldError::invalid(&path.child("group"), group, detail));
         }
         check::one_of(&mut errors, &path.child("scope"), &spec["scope"], &["Cluster", "Namespaced"]);
         versions::check(&mut errors, spec);
         names::check(&mut errors, &path.child("names"), &spec["names"]);
-        conversion(&mut errors, &path.child("conversion"), &spec["conversion"]);
-        if truth(&spec["preserveUnknownFields"]) {
-            let words = "cannot set to true, set x-kubernetes-preserve-unknown-fields to true in \
+        check_conversion(&mut errors, &path.child("conversion"), &spec["conversion"]);
+        if boolean(&spec["preserveUnknownFields"]) {
+            let detail = "cannot set to true, set x-kubernetes-preserve-unknown-fields to true in \
                 spec.versions[*].schema instead";
-            errors.add(FieldError::invalid(&path.child("preserveUnknownFields"), true, words));
+            errors.add(FieldError::invalid(&path.child("preserveUnknownFields"), true, detail));
         }
         versions::check_stored(&mut errors, definition);
-        approval(&mut errors, definition);
+        check_api_approval(&mut errors, definition);
         errors
     }
 
@@ -133,15 +133,15 @@ impl Strategy for Rules {
     fn validate_update(&self, new: &Value, old: &Value) -> Vec<FieldError> {
         let (mut errors, path) = (Errors::new(), Path::new("spec"));
         versions::check_costs(&mut errors, &new["spec"], &old["spec"]);
-        let (new, was) = (&new["spec"], &old["spec"]);
-        if condition(old, ESTABLISHED).is_some_and(|found| found["status"] == "True") {
-            check::immutable(&mut errors, &path.child("scope"), &new["scope"], &was["scope"]);
-            let at = path.child("names").child("kind");
-            check::immutable(&mut errors, &at, &new["names"]["kind"], &was["names"]["kind"]);
+        let (new, old_spec) = (&new["spec"], &old["spec"]);
+        if condition(old, ESTABLISHED).is_some_and(|established| established["status"] == "True") {
+            check::immutable(&mut errors, &path.child("scope"), &new["scope"], &old_spec["scope"]);
+            let field_path = path.child("names").child("kind");
+            check::immutable(&mut errors, &field_path, &new["names"]["kind"], &old_spec["names"]["kind"]);
         }
-        check::immutable(&mut errors, &path.child("group"), &new["group"], &was["group"]);
-        let at = path.child("names").child("plural");
-        check::immutable(&mut errors, &at, &new["names"]["plural"], &was["names"]["plural"]);
+        check::immutable(&mut errors, &path.child("group"), &new["group"], &old_spec["group"]);
+        let field_path = path.child("names").child("plural");
+        check::immutable(&mut errors, &field_path, &new["names"]["plural"], &old_spec["names"]["plural"]);
         errors
     }
 
@@ -161,17 +161,17 @@ impl Strategy for Rules {
 
     fn row(&self, definition: &Value, _now: Timestamp) -> Vec<Value> {
         let spec = &definition["spec"];
-        let served = items(&spec["versions"]).iter().filter(|version| truth(&version["served"]));
+        let served = items(&spec["versions"]).iter().filter(|version| boolean(&version["served"]));
         let mut versions: Vec<String> = served
             .map(|version| {
-                let stored = if truth(&version["storage"]) { "(storage)" } else { "" };
+                let stored = if boolean(&version["storage"]) { "(storage)" } else { "" };
                 format!("{}{stored}", text(&version["name"]))
             })
             .collect();
         versions.sort();
-        let short: Vec<&str> = items(&spec["names"]["shortNames"]).iter().map(text).collect();
+        let short_names: Vec<&str> = items(&spec["names"]["shortNames"]).iter().map(text).collect();
         let is_established =
-            condition(definition, ESTABLISHED).is_some_and(|found| found["status"] == "True");
+            condition(definition, ESTABLISHED).is_some_and(|established| established["status"] == "True");
         vec![
             print::name(definition),
             spec["scope"].clone(),
@@ -179,36 +179,38 @@ impl Strategy for Rules {
             definition.meta_str("creationTimestamp").into(),
             spec["group"].clone(),
             spec["names"]["kind"].clone(),
-            short.join(",").into(),
+            short_names.join(",").into(),
             is_established.into(),
         ]
     }
 
-    fn emptying(&self) -> &dyn Emptying {
+    fn finalize_strategy(&self) -> &dyn FinalizeStrategy {
         self
     }
 }
 
-impl Emptying for Rules {
+impl FinalizeStrategy for Rules {
     fn mark_terminating(&self, definition: &mut Value) {
         let since = definition.meta_str("deletionTimestamp").to_owned();
         let finalizers = list_in(definition.meta_mut(), "finalizers");
-        if let Some(finalizers) = finalizers.filter(|all| !all.iter().any(|held| held == CLEANUP)) {
-            finalizers.push(CLEANUP.into());
+        if let Some(finalizers) =
+            finalizers.filter(|existing| !existing.iter().any(|finalizer| finalizer == CLEANUP_FINALIZER))
+        {
+            finalizers.push(CLEANUP_FINALIZER.into());
         }
         let pending = "CustomResourceDefinition marked for deletion; CustomResource deletion will begin soon";
         names::set_condition(definition, "Terminating", true, "InstanceDeletionPending", pending, &since);
     }
 
     /// One that is not being deleted yet is marked first, whether there are objects or not.
-    fn is_held(&self, definition: &Value) -> bool {
+    fn has_spec_finalizers(&self, definition: &Value) -> bool {
         !definition.is_terminating()
     }
 }
 
 /// Objects may lie in the store in every version that was ever the one to store them in.
-fn note_storage(definition: &mut Value) {
-    let stored = items(&definition["spec"]["versions"]).iter().find(|version| truth(&version["storage"]));
+fn record_stored_version(definition: &mut Value) {
+    let stored = items(&definition["spec"]["versions"]).iter().find(|version| boolean(&version["storage"]));
     let Some(name) = stored.map(|version| version["name"].clone()) else { return };
     let versions = object(definition, "status").and_then(|status| list_in(status, "storedVersions"));
     if let Some(versions) = versions.filter(|versions| !versions.contains(&name)) {
@@ -217,55 +219,56 @@ fn note_storage(definition: &mut Value) {
 }
 
 /// Upstream: `validateCustomResourceConversion`.
-fn conversion(errors: &mut Errors, path: &Path, conversion: &Value) {
+fn check_conversion(errors: &mut Errors, path: &Path, conversion: &Value) {
     if conversion.is_null() {
         return;
     }
     check::one_of(errors, &path.child("strategy"), &conversion["strategy"], &["None", "Webhook"]);
-    let (at, webhook) = (path.child("webhookClientConfig"), &conversion["webhook"]);
+    let (field_path, webhook) = (path.child("webhookClientConfig"), &conversion["webhook"]);
     let versions = path.child("conversionReviewVersions");
     if conversion["strategy"] != "Webhook" {
         if !webhook.is_null() {
-            let words = "should not be set when strategy is not set to Webhook";
-            errors.add(FieldError::forbidden(&at, words));
+            let detail = "should not be set when strategy is not set to Webhook";
+            errors.add(FieldError::forbidden(&field_path, detail));
         }
         return;
     }
     let client = &webhook["clientConfig"];
     if client.is_null() {
-        errors.add(FieldError::required(&at, "required when strategy is set to Webhook"));
+        errors.add(FieldError::required(&field_path, "required when strategy is set to Webhook"));
     } else {
-        check_client(errors, &at, client);
+        check_client(errors, &field_path, client);
     }
-    let known = items(&webhook["conversionReviewVersions"]);
-    if known.is_empty() {
+    let review_versions = items(&webhook["conversionReviewVersions"]);
+    if review_versions.is_empty() {
         errors.add(FieldError::required(&versions, ""));
-    } else if !known.iter().any(|version| version == "v1" || version == "v1beta1") {
-        let words = "must include at least one of v1, v1beta1";
-        errors.add(FieldError::invalid(&versions, known.to_vec(), words));
+    } else if !review_versions.iter().any(|version| version == "v1" || version == "v1beta1") {
+        let detail = "must include at least one of v1, v1beta1";
+        errors.add(FieldError::invalid(&versions, review_versions.to_vec(), detail));
     }
 }
 
 /// Upstream: `validateAPIApproval`.
-fn approval(errors: &mut Errors, definition: &Value) {
+fn check_api_approval(errors: &mut Errors, definition: &Value) {
     let group = text(&definition["spec"]["group"]);
     let is_protected = ["k8s.io", "kubernetes.io"]
         .iter()
         .any(|domain| group.strip_suffix(domain).is_some_and(|rest| rest.is_empty() || rest.ends_with('.')));
-    let said = definition.annotation(APPROVED).unwrap_or_default();
-    let is_address =
-        said.split_once("://").is_some_and(|(scheme, host)| !scheme.is_empty() && !host.is_empty());
-    if !is_protected || said.starts_with("unapproved") || is_address {
+    let annotation = definition.annotation(APPROVAL_ANNOTATION).unwrap_or_default();
+    let is_url =
+        annotation.split_once("://").is_some_and(|(scheme, host)| !scheme.is_empty() && !host.is_empty());
+    if !is_protected || annotation.starts_with("unapproved") || is_url {
         return;
     }
-    let path = Path::new("metadata").child("annotations").key(APPROVED);
-    let see = "see https://github.com/kubernetes/enhancements/pull/1111";
-    let words = format!("protected groups must have approval annotation {APPROVED:?}");
-    errors.add(match said {
-        "" => FieldError::required(&path, format!("{words}, {see}")),
-        said => {
-            let words = format!("{words} with either a URL or a reason starting with \"unapproved\", {see}");
-            FieldError::invalid(&path, said, words)
+    let path = Path::new("metadata").child("annotations").key(APPROVAL_ANNOTATION);
+    let reference = "see https://github.com/kubernetes/enhancements/pull/1111";
+    let detail = format!("protected groups must have approval annotation {APPROVAL_ANNOTATION:?}");
+    errors.add(match annotation {
+        "" => FieldError::required(&path, format!("{detail}, {reference}")),
+        annotation => {
+            let detail =
+                format!("{detail} with either a URL or a reason starting with \"unapproved\", {reference}");
+            FieldError::invalid(&path, annotation, detail)
         }
     });
 }

@@ -9,7 +9,7 @@ use crate::check::{self, ErrorList, Errors};
 use crate::kind::{Column, Kind, Scope, Strategy, Subresource};
 use crate::print::{self, AGE, NAME, column};
 use crate::semantics::Semantics;
-use crate::value::{default_to, number, object, object_in, same, text};
+use crate::value::{default_to, number, object, object_in, semantic_eq, text};
 
 /// The table's line.
 pub(crate) static KIND: Kind = Kind {
@@ -23,9 +23,9 @@ pub(crate) static KIND: Kind = Kind {
     scope: Scope::Namespaced,
     subresources: &[Subresource::Status],
     ephemeral: false,
-    late_status: false,
+    deferred_status_sync: false,
     has_generation: true,
-    semantics: Semantics::USUAL,
+    semantics: Semantics::DEFAULT,
     strategy: &Rules,
 };
 
@@ -81,22 +81,22 @@ impl Strategy for Rules {
     }
 
     fn prepare_for_update(&self, new: &mut Value, old: &Value) {
-        let is_changed = !same(&new["spec"]["template"], &old["spec"]["template"]);
+        let is_changed = !semantic_eq(&new["spec"]["template"], &old["spec"]["template"]);
         set_template_generation(new, template_generation(old).saturating_add(is_changed.into()));
     }
 
     fn validate(&self, daemon_set: &Value) -> Vec<FieldError> {
         let (mut errors, path, spec) = (Errors::new(), Path::new("spec"), &daemon_set["spec"]);
-        replica_set::validate_selector_of(&mut errors, &path, spec, "daemonset");
-        replica_set::validate_template_of(&mut errors, &path.child("template"), spec, "DaemonSet");
+        replica_set::validate_selector_for_kind(&mut errors, &path, spec, "daemonset");
+        replica_set::validate_template_for_kind(&mut errors, &path.child("template"), spec, "DaemonSet");
         for field in ["minReadySeconds", "revisionHistoryLimit"] {
             check::nonnegative(&mut errors, &path.child(field), &spec[field]);
         }
         validate_strategy(&mut errors, &path.child("updateStrategy"), &spec["updateStrategy"]);
         if !is_number_or_absent(daemon_set) {
-            let at = Path::new("metadata").child("annotations").key(TEMPLATE_GENERATION);
-            let words = "must be a number; leave it out: the server counts the changes of the template";
-            errors.add(FieldError::invalid(&at, annotation(daemon_set), words));
+            let field_path = Path::new("metadata").child("annotations").key(TEMPLATE_GENERATION);
+            let detail = "must be a number; leave it out: the server counts the changes of the template";
+            errors.add(FieldError::invalid(&field_path, annotation(daemon_set), detail));
         }
         errors
     }
@@ -117,8 +117,8 @@ impl Strategy for Rules {
         errors
     }
 
-    fn is_retold(&self, new: &Value, old: &Value) -> bool {
-        replica_set::is_retold(new, old, &COUNTS, &["Available", "Progressing", "Stalled"])
+    fn is_status_recomputable(&self, new: &Value, old: &Value) -> bool {
+        replica_set::is_status_recomputable(new, old, &COUNTS, &["Available", "Progressing", "Stalled"])
     }
 
     fn warnings(&self, daemon_set: &Value) -> Vec<String> {
@@ -152,8 +152,8 @@ fn annotation(daemon_set: &Value) -> &str {
 }
 
 fn is_number_or_absent(daemon_set: &Value) -> bool {
-    let told = annotation(daemon_set);
-    told.is_empty() || told.parse::<i64>().is_ok()
+    let value = annotation(daemon_set);
+    value.is_empty() || value.parse::<i64>().is_ok()
 }
 
 /// How often the template has changed, from 1 on.
@@ -189,12 +189,12 @@ fn validate_rolling_update(errors: &mut Errors, path: &Path, rolling: &Value) {
     check::int_or_percent(errors, &path.child("maxSurge"), surge);
     match (replica_set::is_zero(unavailable), replica_set::is_zero(surge)) {
         (false, false) => {
-            let words = "may not be set when maxUnavailable is non-zero";
-            errors.add(FieldError::invalid(&path.child("maxSurge"), surge.clone(), words));
+            let detail = "may not be set when maxUnavailable is non-zero";
+            errors.add(FieldError::invalid(&path.child("maxSurge"), surge.clone(), detail));
         }
         (true, true) => {
-            let words = "cannot be 0 when maxSurge is 0";
-            errors.add(FieldError::required(&path.child("maxUnavailable"), words));
+            let detail = "cannot be 0 when maxSurge is 0";
+            errors.add(FieldError::required(&path.child("maxUnavailable"), detail));
         }
         _ => {}
     }

@@ -24,13 +24,13 @@ pub(crate) static KIND: Kind = Kind {
     scope: Scope::Namespaced,
     subresources: &[Subresource::Status, Subresource::Scale],
     ephemeral: false,
-    late_status: false,
+    deferred_status_sync: false,
     has_generation: true,
     semantics: Semantics {
         // Its ReplicaSets get them.
-        hands_annotations_on: true,
-        metadata_kept_by_status: &["ownerReferences", "labels"],
-        ..Semantics::USUAL
+        propagates_annotations: true,
+        status_reset_metadata: &["ownerReferences", "labels"],
+        ..Semantics::DEFAULT
     },
     strategy: &Rules,
 };
@@ -78,8 +78,12 @@ impl Strategy for Rules {
         }
         let deadline = &spec["progressDeadlineSeconds"];
         if !deadline.is_null() && number(deadline) <= number(&spec["minReadySeconds"]) {
-            let at = path.child("progressDeadlineSeconds");
-            errors.add(FieldError::invalid(&at, deadline.clone(), "must be greater than minReadySeconds"));
+            let field_path = path.child("progressDeadlineSeconds");
+            errors.add(FieldError::invalid(
+                &field_path,
+                deadline.clone(),
+                "must be greater than minReadySeconds",
+            ));
         }
         errors
     }
@@ -101,9 +105,14 @@ impl Strategy for Rules {
         errors
     }
 
-    fn is_retold(&self, new: &Value, old: &Value) -> bool {
+    fn is_status_recomputable(&self, new: &Value, old: &Value) -> bool {
         let conditions = ["Available", "Progressing", "ReplicaFailure"];
-        replica_set::is_retold(new, old, &[&COUNTS[..], &["unavailableReplicas"]].concat(), &conditions)
+        replica_set::is_status_recomputable(
+            new,
+            old,
+            &[&COUNTS[..], &["unavailableReplicas"]].concat(),
+            &conditions,
+        )
     }
 
     fn create_warnings(&self, deployment: &Value) -> Vec<String> {
@@ -141,15 +150,15 @@ impl Strategy for Rules {
 }
 
 fn validate_strategy(errors: &mut Errors, path: &Path, strategy: &Value) {
-    let (at, rolling) = (path.child("rollingUpdate"), &strategy["rollingUpdate"]);
+    let (field_path, rolling) = (path.child("rollingUpdate"), &strategy["rollingUpdate"]);
     match text(&strategy["type"]) {
         RECREATE => {
             if !rolling.is_null() {
-                let words = format!("may not be specified when strategy `type` is '{RECREATE}'");
-                errors.add(FieldError::forbidden(&at, words));
+                let detail = format!("may not be specified when strategy `type` is '{RECREATE}'");
+                errors.add(FieldError::forbidden(&field_path, detail));
             }
         }
-        ROLLING_UPDATE => validate_rolling_update(errors, &at, rolling),
+        ROLLING_UPDATE => validate_rolling_update(errors, &field_path, rolling),
         other => {
             // Upstream names the whole strategy here; its type is what is wrong.
             let supported = &[RECREATE, ROLLING_UPDATE];
@@ -162,15 +171,15 @@ fn validate_rolling_update(errors: &mut Errors, path: &Path, rolling: &Value) {
     let (unavailable, surge) = (&rolling["maxUnavailable"], &rolling["maxSurge"]);
     check::int_or_percent(errors, &path.child("maxUnavailable"), unavailable);
     // More than all at once is fine: as many again may be made.
-    let is_large_share = |share: &str| {
-        let digits = share.strip_suffix('%').unwrap_or_default();
+    let is_percentage = |value: &str| {
+        let digits = value.strip_suffix('%').unwrap_or_default();
         !digits.is_empty() && digits.bytes().all(|b| b.is_ascii_digit())
     };
-    if !surge.as_str().is_some_and(is_large_share) {
+    if !surge.as_str().is_some_and(is_percentage) {
         check::int_or_percent(errors, &path.child("maxSurge"), surge);
     }
     if replica_set::is_zero(unavailable) && replica_set::is_zero(surge) {
-        let words = "may not be 0 when `maxSurge` is 0";
-        errors.add(FieldError::invalid(&path.child("maxUnavailable"), unavailable.clone(), words));
+        let detail = "may not be 0 when `maxSurge` is 0";
+        errors.add(FieldError::invalid(&path.child("maxUnavailable"), unavailable.clone(), detail));
     }
 }

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::check::{self, ErrorList, Errors};
 use crate::kind::{Column, Kind, Scope, Strategy};
-use crate::kinds::endpoints::{cut, validate_endpoint_ip};
+use crate::kinds::endpoints::{join_truncated, validate_endpoint_ip};
 use crate::print::{self, AGE, NAME, UNSET, column};
 use crate::semantics::Semantics;
 use crate::value::{default_to, is_empty, items, objects_mut, text};
@@ -27,9 +27,9 @@ pub static KIND: Kind = Kind {
     scope: Scope::Namespaced,
     subresources: &[],
     ephemeral: false,
-    late_status: false,
+    deferred_status_sync: false,
     has_generation: true,
-    semantics: Semantics::USUAL,
+    semantics: Semantics::DEFAULT,
     strategy: &Rules,
 };
 
@@ -90,18 +90,18 @@ impl Strategy for Rules {
         vec![
             print::name(slice),
             text(&slice["addressType"]).into(),
-            cut(&ports, UNSET).into(),
-            cut(&addresses, UNSET).into(),
+            join_truncated(&ports, UNSET).into(),
+            join_truncated(&addresses, UNSET).into(),
             print::age(slice, now),
         ]
     }
 }
 
-fn too_many(path: &Path, found: usize, max: usize) -> FieldError {
+fn too_many(path: &Path, count: usize, max: usize) -> FieldError {
     FieldError {
         error_type: ErrorType::TooMany,
         field: path.clone(),
-        bad_value: found.into(),
+        bad_value: count.into(),
         detail: format!("must have at most {max} items"),
     }
 }
@@ -113,25 +113,25 @@ fn validate_endpoints(errors: &mut Errors, path: &Path, slice: &Value) {
         return;
     }
     for (i, endpoint) in endpoints.iter().enumerate() {
-        let at = path.index(i);
+        let item_path = path.index(i);
         let addresses = items(&endpoint["addresses"]);
         if addresses.is_empty() {
-            let words = "must contain at least 1 address";
-            errors.add(FieldError::required(&at.child("addresses"), words));
+            let detail = "must contain at least 1 address";
+            errors.add(FieldError::required(&item_path.child("addresses"), detail));
         } else if addresses.len() > MAX_ADDRESSES {
-            errors.add(too_many(&at.child("addresses"), addresses.len(), MAX_ADDRESSES));
+            errors.add(too_many(&item_path.child("addresses"), addresses.len(), MAX_ADDRESSES));
         }
         for (j, address) in addresses.iter().enumerate() {
-            let at = at.child("addresses").index(j);
-            validate_address(errors, &at, text(&slice["addressType"]), text(address));
+            let item_path = item_path.child("addresses").index(j);
+            validate_address(errors, &item_path, text(&slice["addressType"]), text(address));
         }
         let hostname = text(&endpoint["hostname"]);
         if !hostname.is_empty() {
-            check::name(errors, &at.child("hostname"), hostname, names::dns1123_label);
+            check::name(errors, &item_path.child("hostname"), hostname, names::dns1123_label);
         }
         if !is_empty(&endpoint["nodeName"]) {
             let name = text(&endpoint["nodeName"]);
-            check::name(errors, &at.child("nodeName"), name, names::dns1123_subdomain);
+            check::name(errors, &item_path.child("nodeName"), name, names::dns1123_subdomain);
         }
     }
 }
@@ -141,11 +141,11 @@ fn validate_address(errors: &mut Errors, path: &Path, kind: &str, address: &str)
         check::name(errors, path, address, names::dns1123_subdomain);
         return;
     }
-    let right = match address.parse::<IpAddr>() {
+    let is_valid = match address.parse::<IpAddr>() {
         Ok(ip) => ip.is_ipv4() == (kind == "IPv4"),
         Err(_) => false,
     };
-    if right {
+    if is_valid {
         validate_endpoint_ip(errors, path, address);
     } else {
         errors.add(FieldError::invalid(path, address, format!("must be a valid {kind} address")));
@@ -160,17 +160,17 @@ fn validate_ports(errors: &mut Errors, path: &Path, list: &Value) {
     }
     let mut seen = BTreeSet::new();
     for (i, port) in ports.iter().enumerate() {
-        let at = path.index(i);
+        let item_path = path.index(i);
         let name = text(&port["name"]);
         if !name.is_empty() {
-            check::name(errors, &at.child("name"), name, names::dns1123_label);
+            check::name(errors, &item_path.child("name"), name, names::dns1123_label);
         }
         if !seen.insert(name) {
-            errors.add(FieldError::duplicate(&at.child("name"), name));
+            errors.add(FieldError::duplicate(&item_path.child("name"), name));
         }
-        check::one_of(errors, &at.child("protocol"), &port["protocol"], &["SCTP", "TCP", "UDP"]);
+        check::one_of(errors, &item_path.child("protocol"), &port["protocol"], &["SCTP", "TCP", "UDP"]);
         if !port["port"].is_null() {
-            check::port_number(errors, &at.child("port"), &port["port"]);
+            check::port_number(errors, &item_path.child("port"), &port["port"]);
         }
     }
 }

@@ -26,14 +26,14 @@ pub(crate) static KIND: Kind = Kind {
     scope: Scope::Namespaced,
     subresources: &[],
     ephemeral: false,
-    late_status: false,
+    deferred_status_sync: false,
     has_generation: false,
-    semantics: Semantics { allows_create_on_update: true, ..Semantics::USUAL },
+    semantics: Semantics { allows_create_on_update: true, ..Semantics::DEFAULT },
     strategy: &Rules,
 };
 
 /// How many addresses a row shows.
-const SHOWN: usize = 3;
+const MAX_DISPLAYED: usize = 3;
 
 const COLUMNS: &[Column] = &[NAME, column("Endpoints", "string", "The addresses behind the service."), AGE];
 
@@ -67,7 +67,11 @@ impl Strategy for Rules {
     }
 
     fn row(&self, endpoints: &Value, now: Timestamp) -> Vec<Value> {
-        vec![print::name(endpoints), addresses(&endpoints["subsets"]).into(), print::age(endpoints, now)]
+        vec![
+            print::name(endpoints),
+            format_endpoints(&endpoints["subsets"]).into(),
+            print::age(endpoints, now),
+        ]
     }
 }
 
@@ -77,25 +81,25 @@ fn validate_subset(errors: &mut Errors, path: &Path, subset: &Value) {
     }
     for list in ["addresses", "notReadyAddresses"] {
         for (i, address) in items(&subset[list]).iter().enumerate() {
-            let at = path.child(list).index(i);
-            validate_endpoint_ip(errors, &at.child("ip"), text(&address["ip"]));
+            let item_path = path.child(list).index(i);
+            validate_endpoint_ip(errors, &item_path.child("ip"), text(&address["ip"]));
             let hostname = text(&address["hostname"]);
             if !hostname.is_empty() {
-                check::name(errors, &at.child("hostname"), hostname, names::dns1123_label);
+                check::name(errors, &item_path.child("hostname"), hostname, names::dns1123_label);
             }
         }
     }
     let ports = items(&subset["ports"]);
     for (i, port) in ports.iter().enumerate() {
-        let at = path.child("ports").index(i);
+        let item_path = path.child("ports").index(i);
         let name = text(&port["name"]);
         if !name.is_empty() {
-            check::name(errors, &at.child("name"), name, names::dns1123_label);
+            check::name(errors, &item_path.child("name"), name, names::dns1123_label);
         } else if ports.len() > 1 {
-            errors.add(FieldError::required(&at.child("name"), ""));
+            errors.add(FieldError::required(&item_path.child("name"), ""));
         }
-        check::port_number(errors, &at.child("port"), &port["port"]);
-        check::one_of(errors, &at.child("protocol"), &port["protocol"], &["SCTP", "TCP", "UDP"]);
+        check::port_number(errors, &item_path.child("port"), &port["port"]);
+        check::one_of(errors, &item_path.child("protocol"), &port["protocol"], &["SCTP", "TCP", "UDP"]);
     }
 }
 
@@ -106,50 +110,50 @@ pub(crate) fn validate_endpoint_ip(errors: &mut Errors, path: &Path, value: &str
         return;
     };
     let ip = ip.to_canonical();
-    let mut refuse = |words: &str| errors.add(FieldError::invalid(path, value, words));
+    let mut reject = |detail: &str| errors.add(FieldError::invalid(path, value, detail));
     if ip.is_unspecified() {
-        refuse("may not be unspecified (0.0.0.0 or ::)");
+        reject("may not be unspecified (0.0.0.0 or ::)");
     }
     if ip.is_loopback() {
-        refuse("may not be in the loopback range (127.0.0.0/8, ::1/128)");
+        reject("may not be in the loopback range (127.0.0.0/8, ::1/128)");
     }
     let (link_local, link_local_multicast) = match ip {
         IpAddr::V4(v4) => (v4.is_link_local(), v4.octets()[..3] == [224, 0, 0]),
         IpAddr::V6(v6) => (v6.is_unicast_link_local(), v6.segments()[0] & 0xff0f == 0xff02),
     };
     if link_local {
-        refuse("may not be in the link-local range (169.254.0.0/16, fe80::/10)");
+        reject("may not be in the link-local range (169.254.0.0/16, fe80::/10)");
     }
     if link_local_multicast {
-        refuse("may not be in the link-local multicast range (224.0.0.0/24, ff02::/10)");
+        reject("may not be in the link-local multicast range (224.0.0.0/24, ff02::/10)");
     }
 }
 
 /// Upstream's `formatEndpoints`: `10.42.0.3:80,10.42.0.4:80 + 2 more...`.
-fn addresses(subsets: &Value) -> String {
-    let mut all = Vec::new();
+fn format_endpoints(subsets: &Value) -> String {
+    let mut formatted = Vec::new();
     for subset in items(subsets) {
         let ports = items(&subset["ports"]);
         let ips = || items(&subset["addresses"]).iter().map(|address| text(&address["ip"]));
         if ports.is_empty() {
-            all.extend(ips().map(str::to_owned));
+            formatted.extend(ips().map(str::to_owned));
         }
         for port in ports {
-            all.extend(ips().map(|ip| host_port(ip, number(&port["port"]))));
+            formatted.extend(ips().map(|ip| host_port(ip, number(&port["port"]))));
         }
     }
-    cut(&all, NONE)
+    join_truncated(&formatted, NONE)
 }
 
 fn host_port(ip: &str, port: i64) -> String {
     if ip.contains(':') { format!("[{ip}]:{port}") } else { format!("{ip}:{port}") }
 }
 
-/// The first few words, and how many more there are; `none` for none.
-pub(crate) fn cut(words: &[String], none: &str) -> String {
-    match words.len() {
-        0 => none.to_owned(),
-        n if n <= SHOWN => words.join(","),
-        n => format!("{} + {} more...", words[..SHOWN].join(","), n - SHOWN),
+/// The first few words, and how many more there are; `placeholder` for none.
+pub(crate) fn join_truncated(values: &[String], placeholder: &str) -> String {
+    match values.len() {
+        0 => placeholder.to_owned(),
+        n if n <= MAX_DISPLAYED => values.join(","),
+        n => format!("{} + {} more...", values[..MAX_DISPLAYED].join(","), n - MAX_DISPLAYED),
     }
 }

@@ -24,18 +24,18 @@ pub(crate) static KIND: Kind = Kind {
     scope: Scope::Namespaced,
     subresources: &[],
     ephemeral: true,
-    late_status: false,
+    deferred_status_sync: false,
     has_generation: false,
     semantics: Semantics {
         allows_create_on_update: true,
         garbage_collection: GarbageCollectionPolicy::Unsupported,
-        ..Semantics::USUAL
+        ..Semantics::DEFAULT
     },
     strategy: &Rules,
 };
 
 /// Upstream's default of `--event-ttl`.
-const TIME_TO_LIVE: SignedDuration = SignedDuration::from_hours(1);
+const EVENT_TTL: SignedDuration = SignedDuration::from_hours(1);
 
 const COLUMNS: &[Column] = &[
     column("Last Seen", "string", "Time since the event happened last."),
@@ -56,28 +56,29 @@ struct Rules;
 impl Strategy for Rules {
     fn validate(&self, event: &Value) -> Vec<FieldError> {
         let mut errors = Vec::new();
-        let about = text(&event["involvedObject"]["namespace"]);
-        let own = event.namespace();
+        let involved = text(&event["involvedObject"]["namespace"]);
+        let namespace = event.namespace();
         // Events about things without a namespace live in default, and new ones in kube-system as well.
-        let is_new = !is_empty(&event["eventTime"]);
-        let fits = match about {
-            "" => own == "default" || (is_new && own == "kube-system"),
-            about => is_new || about == own,
+        let is_new_style = !is_empty(&event["eventTime"]);
+        let is_namespace_valid = match involved {
+            "" => namespace == "default" || (is_new_style && namespace == "kube-system"),
+            involved => is_new_style || involved == namespace,
         };
-        if !fits {
+        if !is_namespace_valid {
             let path = Path::new("involvedObject").child("namespace");
-            errors.add(FieldError::invalid(&path, about, "does not match event.namespace"));
+            errors.add(FieldError::invalid(&path, involved, "does not match event.namespace"));
         }
-        if is_new {
+        if is_new_style {
             check_reporter(&mut errors, event);
         }
         errors
     }
 
     fn expires_at(&self, event: &Value) -> Option<Timestamp> {
-        let seen = [&event["lastTimestamp"], &event["eventTime"], &event["metadata"]["creationTimestamp"]];
-        let last = seen.into_iter().filter_map(|time| time::parse(text(time))).max()?;
-        last.checked_add(TIME_TO_LIVE).ok()
+        let timestamps =
+            [&event["lastTimestamp"], &event["eventTime"], &event["metadata"]["creationTimestamp"]];
+        let last = timestamps.into_iter().filter_map(|time| time::parse(text(time))).max()?;
+        last.checked_add(EVENT_TTL).ok()
     }
 
     fn columns(&self) -> &'static [Column] {
@@ -98,9 +99,9 @@ impl Strategy for Rules {
         } else {
             (since(&series["lastObservedTime"]), number(&series["count"]))
         };
-        let about = &event["involvedObject"];
-        let kind = text(&about["kind"]).to_lowercase();
-        let target = match text(&about["name"]) {
+        let involved = &event["involvedObject"];
+        let kind = text(&involved["kind"]).to_lowercase();
+        let target = match text(&involved["name"]) {
             "" => kind,
             name => format!("{kind}/{name}"),
         };
@@ -109,7 +110,7 @@ impl Strategy for Rules {
             text(&event["type"]).into(),
             text(&event["reason"]).into(),
             target.into(),
-            text(&about["fieldPath"]).into(),
+            text(&involved["fieldPath"]).into(),
             source(event).into(),
             text(&event["message"]).trim().into(),
             first_seen.into(),
@@ -119,15 +120,15 @@ impl Strategy for Rules {
     }
 
     fn selectable_fields(&self, event: &Value) -> Vec<(&'static str, String)> {
-        let about = |field: &str| text(&event["involvedObject"][field]).to_owned();
+        let involved = |field: &str| text(&event["involvedObject"][field]).to_owned();
         vec![
-            ("involvedObject.kind", about("kind")),
-            ("involvedObject.namespace", about("namespace")),
-            ("involvedObject.name", about("name")),
-            ("involvedObject.uid", about("uid")),
-            ("involvedObject.apiVersion", about("apiVersion")),
-            ("involvedObject.resourceVersion", about("resourceVersion")),
-            ("involvedObject.fieldPath", about("fieldPath")),
+            ("involvedObject.kind", involved("kind")),
+            ("involvedObject.namespace", involved("namespace")),
+            ("involvedObject.name", involved("name")),
+            ("involvedObject.uid", involved("uid")),
+            ("involvedObject.apiVersion", involved("apiVersion")),
+            ("involvedObject.resourceVersion", involved("resourceVersion")),
+            ("involvedObject.fieldPath", involved("fieldPath")),
             ("reason", text(&event["reason"]).to_owned()),
             ("reportingComponent", text(&event["reportingComponent"]).to_owned()),
             ("source", component(event).to_owned()),
@@ -137,7 +138,7 @@ impl Strategy for Rules {
 }
 
 /// The longest texts of an event that says when it happened (upstream: `pkg/apis/core/validation/events.go`).
-const LIMITS: [(&str, usize); 4] =
+const MAX_FIELD_LENGTHS: [(&str, usize); 4] =
     [("reportingInstance", 128), ("action", 128), ("reason", 128), ("message", 1024)];
 
 /// An event that says when it happened says who tells of it, too.
@@ -148,12 +149,12 @@ fn check_reporter(errors: &mut Errors, event: &Value) {
         errors.add(FieldError::required(&path, ""));
     }
     check::name(errors, &path, controller, names::qualified_name);
-    for (field, limit) in LIMITS {
-        let (path, said) = (Path::new(field), text(&event[field]));
-        if said.is_empty() && field != "message" {
+    for (field, limit) in MAX_FIELD_LENGTHS {
+        let (path, value) = (Path::new(field), text(&event[field]));
+        if value.is_empty() && field != "message" {
             errors.add(FieldError::required(&path, ""));
         }
-        if said.len() > limit {
+        if value.len() > limit {
             errors.add(FieldError::invalid(&path, "", format!("can have at most {limit} characters")));
         }
     }
@@ -223,7 +224,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_event_is_forgotten_an_hour_after_it_was_last_seen() {
+    fn event_expires_an_hour_after_last_seen() {
         let event = json!({"metadata": {"creationTimestamp": "2026-01-01T00:00:00Z"},
             "lastTimestamp": "2026-01-01T05:00:00Z", "eventTime": null});
         let expected = "2026-01-01T06:00:00Z".parse().ok();

@@ -22,13 +22,13 @@ pub(crate) static KIND: Kind = Kind {
     scope: Scope::Namespaced,
     subresources: &[],
     ephemeral: true,
-    late_status: false,
+    deferred_status_sync: false,
     has_generation: false,
     semantics: Semantics {
         allows_create_on_update: true,
         // Somebody else may have taken it meanwhile.
         allows_unconditional_update: false,
-        ..Semantics::USUAL
+        ..Semantics::DEFAULT
     },
     strategy: &Rules,
 };
@@ -43,8 +43,8 @@ impl Strategy for Rules {
         let (mut errors, path, spec) = (Errors::new(), Path::new("spec"), &lease["spec"]);
         let seconds = &spec["leaseDurationSeconds"];
         if seconds.as_i64().is_some_and(|seconds| seconds <= 0) {
-            let at = path.child("leaseDurationSeconds");
-            errors.add(FieldError::invalid(&at, seconds.clone(), "must be greater than 0"));
+            let field_path = path.child("leaseDurationSeconds");
+            errors.add(FieldError::invalid(&field_path, seconds.clone(), "must be greater than 0"));
         }
         check::nonnegative(&mut errors, &path.child("leaseTransitions"), &spec["leaseTransitions"]);
         errors

@@ -8,10 +8,10 @@ use serde_json::{Value, json};
 
 use crate::admission::pod_security;
 use crate::kind::{Column, Kind, Scope, Strategy, Subresource};
-use crate::parts::Emptying;
 use crate::print::{self, AGE, NAME, column};
 use crate::semantics::Semantics;
-use crate::value::{copy_to, default_to, is_empty, list_in, object, object_in, set, text};
+use crate::subresource_strategies::FinalizeStrategy;
+use crate::value::{default_to, is_empty, list_in, object, object_in, set, set_or_remove, text};
 
 /// The table's line.
 pub static KIND: Kind = Kind {
@@ -25,9 +25,9 @@ pub static KIND: Kind = Kind {
     scope: Scope::Cluster,
     subresources: &[Subresource::Status, Subresource::Finalize],
     ephemeral: false,
-    late_status: false,
+    deferred_status_sync: false,
     has_generation: false,
-    semantics: Semantics { returns_deleted_object: true, ..Semantics::USUAL },
+    semantics: Semantics { returns_deleted_object: true, ..Semantics::DEFAULT },
     strategy: &Rules,
 };
 
@@ -39,7 +39,7 @@ const CONTENTS_FINALIZER: &str = "kubernetes";
 
 /// The namespaces that never go, with all that is in them (upstream: the plugin `NamespaceLifecycle`, as
 /// kube-apiserver sets it up).
-const IMMORTAL: [&str; 3] = ["default", "kube-system", "kube-public"];
+const PROTECTED_NAMESPACES: [&str; 3] = ["default", "kube-system", "kube-public"];
 
 const COLUMNS: &[Column] = &[NAME, column("Status", "string", "Active, or Terminating once deleted."), AGE];
 
@@ -72,7 +72,7 @@ impl Strategy for Rules {
 
     fn prepare_for_update(&self, new: &mut Value, old: &Value) {
         if let Some(spec) = object(new, "spec") {
-            copy_to(spec, "finalizers", &old["spec"]["finalizers"]);
+            set_or_remove(spec, "finalizers", &old["spec"]["finalizers"]);
         }
     }
 
@@ -82,21 +82,21 @@ impl Strategy for Rules {
     }
 
     fn forbids_delete(&self, name: &str) -> Option<&'static str> {
-        IMMORTAL.contains(&name).then_some("this namespace may not be deleted")
+        PROTECTED_NAMESPACES.contains(&name).then_some("this namespace may not be deleted")
     }
 
     /// Upstream: `ValidateNamespaceStatusUpdate`.
     fn validate_status(&self, new: &Value, _old: &Value) -> Vec<FieldError> {
         let phase = &new["status"]["phase"];
-        let (only, when) = match new.is_terminating() {
+        let (expected, condition) = match new.is_terminating() {
             false => ("Active", "is empty"),
             true => ("Terminating", "is not empty"),
         };
-        if *phase == only {
+        if *phase == expected {
             return Vec::new();
         }
-        let words = format!("may only be '{only}' if `deletionTimestamp` {when}");
-        vec![FieldError::invalid(&Path::new("status").child("Phase"), phase.clone(), words)]
+        let detail = format!("may only be '{expected}' if `deletionTimestamp` {condition}");
+        vec![FieldError::invalid(&Path::new("status").child("Phase"), phase.clone(), detail)]
     }
 
     fn validate(&self, namespace: &Value) -> Vec<FieldError> {
@@ -123,12 +123,12 @@ impl Strategy for Rules {
         ]
     }
 
-    fn emptying(&self) -> &dyn Emptying {
+    fn finalize_strategy(&self) -> &dyn FinalizeStrategy {
         self
     }
 }
 
-impl Emptying for Rules {
+impl FinalizeStrategy for Rules {
     fn mark_terminating(&self, namespace: &mut Value) {
         if let Some(status) = object(namespace, "status") {
             status.insert("phase".into(), "Terminating".into());
@@ -137,13 +137,13 @@ impl Emptying for Rules {
         namespace.meta_mut().remove("deletionGracePeriodSeconds");
     }
 
-    fn is_held(&self, namespace: &Value) -> bool {
+    fn has_spec_finalizers(&self, namespace: &Value) -> bool {
         !is_empty(&namespace["spec"]["finalizers"])
     }
 
-    fn finalize(&self, stored: &mut Value, sent: &Value) {
+    fn finalize(&self, stored: &mut Value, submitted: &Value) {
         if let Some(spec) = object(stored, "spec") {
-            copy_to(spec, "finalizers", &sent["spec"]["finalizers"]);
+            set_or_remove(spec, "finalizers", &submitted["spec"]["finalizers"]);
         }
     }
 }

@@ -13,7 +13,7 @@ use crate::kind::{Column, Kind, Scope, Strategy, Subresource};
 use crate::pod_spec::{TAINT_EFFECTS, canonical_quantities, validate_quantity};
 use crate::print::{self, AGE, NAME, NONE, UNKNOWN, column, wide};
 use crate::semantics::Semantics;
-use crate::value::{default_to, entries, is_empty, items, object, text, truth};
+use crate::value::{boolean, default_to, entries, is_empty, items, object, text};
 
 /// The table's line.
 pub static KIND: Kind = Kind {
@@ -27,9 +27,9 @@ pub static KIND: Kind = Kind {
     scope: Scope::Cluster,
     subresources: &[Subresource::Status, Subresource::Proxy],
     ephemeral: false,
-    late_status: true,
+    deferred_status_sync: true,
     has_generation: false,
-    semantics: Semantics { keeps_status_on_create: true, ..Semantics::USUAL },
+    semantics: Semantics { keeps_status_on_create: true, ..Semantics::DEFAULT },
     strategy: &Rules,
 };
 
@@ -83,12 +83,12 @@ impl Strategy for Rules {
 
     fn validate_update(&self, new: &Value, old: &Value) -> Vec<FieldError> {
         let mut errors = Errors::new();
-        for (field, shown) in [("podCIDRs", "podCIDR"), ("providerID", "providerID")] {
+        for (field, display_name) in [("podCIDRs", "podCIDR"), ("providerID", "providerID")] {
             let (after, before) = (&new["spec"][field], &old["spec"][field]);
             if !is_empty(before) && after != before {
                 errors.add(FieldError::forbidden(
                     &Path::new("spec").child(field),
-                    format!("node updates may not change {shown} except from \"\" to valid"),
+                    format!("node updates may not change {display_name} except from \"\" to valid"),
                 ));
             }
         }
@@ -105,7 +105,7 @@ impl Strategy for Rules {
             |value: &Value| -> Value { if is_empty(value) { UNKNOWN.into() } else { value.clone() } };
         vec![
             print::name(node),
-            status_words(node).into(),
+            status_summary(node).into(),
             roles(node).into(),
             print::age(node, now),
             text(&info["kubeletVersion"]).into(),
@@ -118,7 +118,7 @@ impl Strategy for Rules {
     }
 
     fn selectable_fields(&self, node: &Value) -> Vec<(&'static str, String)> {
-        vec![("spec.unschedulable", truth(&node["spec"]["unschedulable"]).to_string())]
+        vec![("spec.unschedulable", boolean(&node["spec"]["unschedulable"]).to_string())]
     }
 }
 
@@ -140,27 +140,31 @@ fn default_pod_cidrs(spec: &mut Map<String, Value>) {
 fn validate_taints(errors: &mut Errors, path: &Path, taints: &Value) {
     let mut seen = BTreeSet::new();
     for (i, taint) in items(taints).iter().enumerate() {
-        let at = path.index(i);
+        let taint_path = path.index(i);
         let (key, effect) = (text(&taint["key"]), text(&taint["effect"]));
-        check::name(errors, &at.child("key"), key, names::qualified_name);
-        check::name(errors, &at.child("value"), text(&taint["value"]), names::label_value);
-        check::one_of(errors, &at.child("effect"), &taint["effect"], TAINT_EFFECTS);
+        check::name(errors, &taint_path.child("key"), key, names::qualified_name);
+        check::name(errors, &taint_path.child("value"), text(&taint["value"]), names::label_value);
+        check::one_of(errors, &taint_path.child("effect"), &taint["effect"], TAINT_EFFECTS);
         if !seen.insert((key, effect)) {
-            let mut error = FieldError::duplicate(&at, taint.clone());
+            let mut error = FieldError::duplicate(&taint_path, taint.clone());
             error.detail = "taints must be unique by key and effect pair".to_owned();
             errors.add(error);
         }
     }
 }
 
-fn status_words(node: &Value) -> String {
+fn status_summary(node: &Value) -> String {
     let ready = items(&node["status"]["conditions"]).iter().find(|c| c["type"] == "Ready");
-    let word = match ready {
+    let readiness = match ready {
         Some(condition) if condition["status"] == "True" => "Ready",
         Some(_) => "NotReady",
         None => "Unknown",
     };
-    if truth(&node["spec"]["unschedulable"]) { format!("{word},SchedulingDisabled") } else { word.to_owned() }
+    if boolean(&node["spec"]["unschedulable"]) {
+        format!("{readiness},SchedulingDisabled")
+    } else {
+        readiness.to_owned()
+    }
 }
 
 fn roles(node: &Value) -> String {

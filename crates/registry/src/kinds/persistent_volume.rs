@@ -11,11 +11,11 @@ use crate::kind::{Column, Kind, Scope, Strategy, Subresource};
 use crate::kinds::persistent_volume_claim::BETA_CLASS_ANNOTATION;
 use crate::meta::add_finalizer;
 use crate::pod_spec::{
-    self, canonical_quantities, default_storage, validate_host_path, validate_node_selector,
+    self, canonical_quantities, default_volume_source, validate_host_path, validate_node_selector,
 };
 use crate::print::{self, AGE, NAME, UNSET, column, wide};
 use crate::semantics::Semantics;
-use crate::value::{default_to, entries, is_empty, items, object, same, set, text};
+use crate::value::{default_to, entries, is_empty, items, object, semantic_eq, set, text};
 
 /// The table's line.
 pub(crate) static KIND: Kind = Kind {
@@ -29,9 +29,9 @@ pub(crate) static KIND: Kind = Kind {
     scope: Scope::Cluster,
     subresources: &[Subresource::Status],
     ephemeral: false,
-    late_status: false,
+    deferred_status_sync: false,
     has_generation: false,
-    semantics: Semantics { returns_deleted_object: true, ..Semantics::USUAL },
+    semantics: Semantics { returns_deleted_object: true, ..Semantics::DEFAULT },
     strategy: &Rules,
 };
 
@@ -39,13 +39,13 @@ pub(crate) static KIND: Kind = Kind {
 pub(crate) const PROTECTION_FINALIZER: &str = "kubernetes.io/pv-protection";
 
 /// Annotations that were fields' forerunners, since when they are outdated, and which field it is now.
-const FORMER_ANNOTATIONS: [(&str, &str, &str); 2] = [
+const DEPRECATED_ANNOTATIONS: [(&str, &str, &str); 2] = [
     (BETA_CLASS_ANNOTATION, "v1.8", "storageClassName"),
     ("volume.beta.kubernetes.io/mount-options", "v1.31", "mountOptions"),
 ];
 
 /// The fields of the spec that are not the volume's source.
-const NOT_SOURCES: &[&str] = &[
+const NON_SOURCE_FIELDS: &[&str] = &[
     "accessModes",
     "capacity",
     "claimRef",
@@ -80,7 +80,7 @@ impl Strategy for Rules {
             default_to(spec, "persistentVolumeReclaimPolicy", "Retain");
             default_to(spec, "volumeMode", "Filesystem");
             canonical_quantities(spec, "capacity");
-            default_storage(spec);
+            default_volume_source(spec);
         }
         if let Some(status) = object(volume, "status") {
             default_to(status, "phase", "Pending");
@@ -104,20 +104,20 @@ impl Strategy for Rules {
         let host_path = text(&spec["hostPath"]["path"]);
         let is_root = !host_path.is_empty() && host_path.split('/').all(|part| matches!(part, "" | "."));
         if policy == "Recycle" && is_root {
-            let words = "may not be 'recycle' for a hostPath mount of '/'";
-            errors.add(FieldError::forbidden(&path.child("persistentVolumeReclaimPolicy"), words));
+            let detail = "may not be 'recycle' for a hostPath mount of '/'";
+            errors.add(FieldError::forbidden(&path.child("persistentVolumeReclaimPolicy"), detail));
         }
         let affinity = &spec["nodeAffinity"];
         if !affinity.is_null() {
-            let at = path.child("nodeAffinity").child("required");
+            let field_path = path.child("nodeAffinity").child("required");
             if affinity["required"].is_null() {
-                errors.add(FieldError::required(&at, "must specify required node constraints"));
+                errors.add(FieldError::required(&field_path, "must specify required node constraints"));
             } else {
-                validate_node_selector(&mut errors, &at, &affinity["required"]);
+                validate_node_selector(&mut errors, &field_path, &affinity["required"]);
             }
         } else if !spec["local"].is_null() {
-            let words = "Local volume requires node affinity";
-            errors.add(FieldError::required(&path.child("nodeAffinity"), words));
+            let detail = "Local volume requires node affinity";
+            errors.add(FieldError::required(&path.child("nodeAffinity"), detail));
         }
         let class = text(&spec["storageClassName"]);
         if !class.is_empty() {
@@ -130,7 +130,7 @@ impl Strategy for Rules {
 
     fn validate_update(&self, new: &Value, old: &Value) -> Vec<FieldError> {
         let (mut errors, after, before) = (Errors::new(), &new["spec"], &old["spec"]);
-        if !same(&source(after), &source(before)) {
+        if !semantic_eq(&source(after), &source(before)) {
             errors.add(FieldError::forbidden(
                 &Path::new("spec").child("persistentvolumesource"),
                 "spec.persistentvolumesource is immutable after creation",
@@ -156,8 +156,8 @@ impl Strategy for Rules {
                     .to_owned(),
             );
         }
-        warnings.extend(FORMER_ANNOTATIONS.into_iter().filter_map(|(annotation, since, field)| {
-            pod_spec::outdated_annotation(volume, annotation, since, field)
+        warnings.extend(DEPRECATED_ANNOTATIONS.into_iter().filter_map(|(annotation, since, field)| {
+            pod_spec::deprecated_annotation_warning(volume, annotation, since, field)
         }));
         warnings
     }
@@ -194,7 +194,7 @@ impl Strategy for Rules {
 /// The kinds of source that the spec names.
 fn sources(spec: &Value) -> impl Iterator<Item = &str> {
     entries(spec)
-        .filter(|(field, value)| !value.is_null() && !NOT_SOURCES.contains(&field.as_str()))
+        .filter(|(field, value)| !value.is_null() && !NON_SOURCE_FIELDS.contains(&field.as_str()))
         .map(|(field, _)| field.as_str())
 }
 
@@ -205,23 +205,23 @@ fn source(spec: &Value) -> Value {
 }
 
 fn validate_source(errors: &mut Errors, path: &Path, spec: &Value) {
-    let mut found = sources(spec);
-    let Some(kind) = found.next() else {
+    let mut source_types = sources(spec);
+    let Some(kind) = source_types.next() else {
         errors.add(FieldError::required(path, "must specify a volume type"));
         return;
     };
-    for more in found {
-        errors.add(FieldError::forbidden(&path.child(more), "may not specify more than 1 volume type"));
+    for extra in source_types {
+        errors.add(FieldError::forbidden(&path.child(extra), "may not specify more than 1 volume type"));
     }
     match kind {
         "hostPath" => validate_host_path(errors, &path.child(kind), &spec[kind]),
         "local" => {
             let local_path = text(&spec[kind]["path"]);
-            let at = path.child(kind).child("path");
+            let field_path = path.child(kind).child("path");
             if local_path.is_empty() {
-                errors.add(FieldError::required(&at, ""));
+                errors.add(FieldError::required(&field_path, ""));
             } else {
-                check::no_backsteps(errors, &at, local_path);
+                check::no_backsteps(errors, &field_path, local_path);
             }
         }
         _ => {}
@@ -264,7 +264,7 @@ pub(crate) fn validate_access_modes(errors: &mut Errors, path: &Path, modes: &Va
     let others =
         items(modes).iter().any(|mode| mode != "ReadWriteOncePod" && SUPPORTED.contains(&text(mode)));
     if exclusive && others {
-        let words = "may not use ReadWriteOncePod with other access modes";
-        errors.add(FieldError::forbidden(path, words));
+        let detail = "may not use ReadWriteOncePod with other access modes";
+        errors.add(FieldError::forbidden(path, detail));
     }
 }

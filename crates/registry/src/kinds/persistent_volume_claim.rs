@@ -18,7 +18,7 @@ use crate::meta::add_finalizer;
 use crate::pod_spec;
 use crate::print::{self, AGE, NAME, UNSET, column, wide};
 use crate::semantics::Semantics;
-use crate::value::{default_to, entries, is_empty, object, same, set, text};
+use crate::value::{default_to, entries, is_empty, object, semantic_eq, set, text};
 
 /// The table's line.
 pub(crate) static KIND: Kind = Kind {
@@ -32,9 +32,9 @@ pub(crate) static KIND: Kind = Kind {
     scope: Scope::Namespaced,
     subresources: &[Subresource::Status],
     ephemeral: false,
-    late_status: false,
+    deferred_status_sync: false,
     has_generation: false,
-    semantics: Semantics { returns_deleted_object: true, ..Semantics::USUAL },
+    semantics: Semantics { returns_deleted_object: true, ..Semantics::DEFAULT },
     strategy: &Rules,
 };
 
@@ -98,7 +98,7 @@ impl Strategy for Rules {
                 map.insert("volumeAttributesClassName".into(), before["volumeAttributesClassName"].clone());
             }
         }
-        if !same(&munged, before) {
+        if !semantic_eq(&munged, before) {
             errors.add(FieldError::forbidden(
                 &path,
                 "spec is immutable after creation except resources.requests and volumeAttributesClassName for \
@@ -106,9 +106,12 @@ impl Strategy for Rules {
             ));
         }
         let storage = path.child("resources").child("requests").child("storage");
-        let holds = &old["status"]["capacity"]["storage"];
-        if compare(request(new), request(old)) == Some(Ordering::Less)
-            && matches!(compare(request(new), holds), Some(Ordering::Less | Ordering::Equal))
+        let capacity = &old["status"]["capacity"]["storage"];
+        if compare_quantities(storage_request(new), storage_request(old)) == Some(Ordering::Less)
+            && matches!(
+                compare_quantities(storage_request(new), capacity),
+                Some(Ordering::Less | Ordering::Equal)
+            )
         {
             errors.add(FieldError::forbidden(&storage, "field can not be less than status.capacity"));
         }
@@ -121,18 +124,23 @@ impl Strategy for Rules {
         let mut errors = Errors::new();
         let path = Path::new("status").child("capacity");
         for (resource, amount) in entries(&new["status"]["capacity"]) {
-            if compare(amount, &json!("0")) == Some(Ordering::Less) {
-                let words = "must be a valid resource quantity";
-                errors.add(FieldError::invalid(&path.key(resource), amount.clone(), words));
+            if compare_quantities(amount, &json!("0")) == Some(Ordering::Less) {
+                let detail = "must be a valid resource quantity";
+                errors.add(FieldError::invalid(&path.key(resource), amount.clone(), detail));
             }
         }
         errors
     }
 
     fn warnings(&self, claim: &Value) -> Vec<String> {
-        let mut told = pod_spec::claim_spec_warnings(&Path::new("spec"), &claim["spec"]);
-        told.extend(pod_spec::outdated_annotation(claim, BETA_CLASS_ANNOTATION, "v1.8", "storageClassName"));
-        told
+        let mut warnings = pod_spec::claim_spec_warnings(&Path::new("spec"), &claim["spec"]);
+        warnings.extend(pod_spec::deprecated_annotation_warning(
+            claim,
+            BETA_CLASS_ANNOTATION,
+            "v1.8",
+            "storageClassName",
+        ));
+        warnings
     }
 
     fn columns(&self) -> &'static [Column] {
@@ -175,10 +183,11 @@ impl Strategy for Rules {
                 Ok(())
             }
             Some(old) => {
-                let grows = compare(request(new), request(old)) == Some(Ordering::Greater);
+                let is_expansion =
+                    compare_quantities(storage_request(new), storage_request(old)) == Some(Ordering::Greater);
                 let class = classes.iter().find(|class| Some(class.name()) == class_name(old));
-                let expands = class.is_some_and(|class| class["allowVolumeExpansion"] == true);
-                if old["status"]["phase"] == "Bound" && grows && !expands {
+                let allows_expansion = class.is_some_and(|class| class["allowVolumeExpansion"] == true);
+                if old["status"]["phase"] == "Bound" && is_expansion && !allows_expansion {
                     return Err(Status::forbidden(
                         KIND.plural,
                         new.name(),
@@ -195,8 +204,8 @@ impl Strategy for Rules {
 /// Each of the two fields says what the other does, as far as it can (upstream: `NormalizeDataSources`).
 fn normalize_data_sources(claim: &mut Value) {
     let Some(spec) = object(claim, "spec") else { return };
-    let given = |field: &str| spec.get(field).filter(|source| !is_empty(source)).cloned();
-    match (given("dataSource"), given("dataSourceRef")) {
+    let source_in = |field: &str| spec.get(field).filter(|source| !is_empty(source)).cloned();
+    match (source_in("dataSource"), source_in("dataSourceRef")) {
         (Some(source), None) => {
             spec.insert("dataSourceRef".into(), source);
         }
@@ -228,21 +237,21 @@ fn default_class<'a>(classes: &[&'a Value]) -> Option<&'a Value> {
 }
 
 /// What a claim, or a template of one, asks for.
-pub(crate) fn request(claim: &Value) -> &Value {
+pub(crate) fn storage_request(claim: &Value) -> &Value {
     &claim["spec"]["resources"]["requests"]["storage"]
 }
 
-pub(crate) fn compare(a: &Value, b: &Value) -> Option<Ordering> {
+pub(crate) fn compare_quantities(a: &Value, b: &Value) -> Option<Ordering> {
     Some(Quantity::from_value(a).ok()?.cmp(&Quantity::from_value(b).ok()?))
 }
 
 /// The spec of a claim, or of a template of one (`ValidatePersistentVolumeClaimSpec`).
 pub(crate) fn validate_spec(errors: &mut Errors, path: &Path, spec: &Value) {
-    let at = path.child("accessModes");
+    let field_path = path.child("accessModes");
     if is_empty(&spec["accessModes"]) {
-        errors.add(FieldError::required(&at, "at least 1 access mode is required"));
+        errors.add(FieldError::required(&field_path, "at least 1 access mode is required"));
     }
-    validate_access_modes(errors, &at, &spec["accessModes"]);
+    validate_access_modes(errors, &field_path, &spec["accessModes"]);
     check::label_selector(errors, &path.child("selector"), &spec["selector"]);
     let storage = &spec["resources"]["requests"]["storage"];
     validate_storage_amount(errors, &path.child("resources").key("storage"), storage);
@@ -258,8 +267,8 @@ pub(crate) fn validate_spec(errors: &mut Errors, path: &Path, spec: &Value) {
             check::required(errors, &path.child(field).child("name"), &source["name"]);
             check::required(errors, &path.child(field).child("kind"), &source["kind"]);
             if is_empty(&source["apiGroup"]) && source["kind"] != "PersistentVolumeClaim" {
-                let words = "must be 'PersistentVolumeClaim' when referencing the default apiGroup";
-                errors.add(FieldError::invalid(&path.child(field), source["kind"].clone(), words));
+                let detail = "must be 'PersistentVolumeClaim' when referencing the default apiGroup";
+                errors.add(FieldError::invalid(&path.child(field), source["kind"].clone(), detail));
             }
         }
     }

@@ -1,9 +1,9 @@
 //! `v1` Pod.
 
-mod account;
 mod priority;
 mod row;
 mod runtime_class;
+mod service_account;
 
 use apimachinery::field::{FieldError, Path};
 use apimachinery::meta::ObjectExt;
@@ -16,10 +16,12 @@ use super::{node, priority_class};
 use crate::check::{self, ErrorList};
 use crate::kind::{ClusterView, Column, Kind, Scope, Strategy, Subresource};
 use crate::nodes::MIRROR_POD;
-use crate::parts::PodParts;
-use crate::pod_spec::{self, For};
+use crate::pod_spec::{self, SpecOwner};
 use crate::semantics::Semantics;
-use crate::value::{copy_to, default_to, is_empty, items, list_in, object, object_in, set, text, truth};
+use crate::subresource_strategies::PodSubresourceStrategy;
+use crate::value::{
+    boolean, default_to, is_empty, items, list_in, object, object_in, set, set_or_remove, text,
+};
 
 /// The table's line.
 pub static KIND: Kind = Kind {
@@ -44,9 +46,9 @@ pub static KIND: Kind = Kind {
         Subresource::Eviction,
     ],
     ephemeral: false,
-    late_status: true,
+    deferred_status_sync: true,
     has_generation: true,
-    semantics: Semantics { returns_deleted_object: true, ..Semantics::USUAL },
+    semantics: Semantics { returns_deleted_object: true, ..Semantics::DEFAULT },
     strategy: &Rules,
 };
 
@@ -56,10 +58,10 @@ const DEFAULT_TOLERATION_SECONDS: i64 = 300;
 
 /// The labels of its node that a pod has too, so that programs in it can read where they are
 /// (upstream's admission plugin PodTopologyLabels).
-const TOPOLOGY: [&str; 2] = ["topology.kubernetes.io/region", "topology.kubernetes.io/zone"];
+const TOPOLOGY_LABELS: [&str; 2] = ["topology.kubernetes.io/region", "topology.kubernetes.io/zone"];
 
 /// The kind of who pods are, by its plural.
-const ACCOUNTS: &str = "serviceaccounts";
+const SERVICE_ACCOUNTS: &str = "serviceaccounts";
 
 /// Upstream: `pkg/registry/core/pod/strategy.go`, `pkg/apis/core/v1/defaults.go`.
 struct Rules;
@@ -72,19 +74,28 @@ impl Strategy for Rules {
         }
     }
 
-    fn consults(&self, pod: &Value) -> Vec<(&'static str, Option<String>)> {
-        let on = Some(text(&pod["spec"]["nodeName"])).filter(|name| !name.is_empty());
-        let others = [(ACCOUNTS, Some(account::of(pod))), (priority_class::PLURAL, priority::class(pod))];
-        let runs = runtime_class::class(pod).map(|class| (runtime_class::PLURAL, Some(class)));
-        let on = on.map(|name| (node::KIND.plural, Some(name.to_owned())));
-        others.into_iter().chain(runs).chain(on).collect()
+    fn referenced_objects(&self, pod: &Value) -> Vec<(&'static str, Option<String>)> {
+        let node_ref = Some(text(&pod["spec"]["nodeName"])).filter(|name| !name.is_empty());
+        let references = [
+            (SERVICE_ACCOUNTS, Some(service_account::account_name(pod))),
+            (priority_class::PLURAL, priority::class_name(pod)),
+        ];
+        let runtime_class_ref =
+            runtime_class::class_name(pod).map(|class| (runtime_class::PLURAL, Some(class)));
+        let node_ref = node_ref.map(|name| (node::KIND.plural, Some(name.to_owned())));
+        references.into_iter().chain(runtime_class_ref).chain(node_ref).collect()
     }
 
-    fn consult(&self, pod: &mut Value, consulted: &dyn ClusterView, suffix: &str) -> Result<(), Status> {
-        take_topology(pod, consulted.list(node::KIND.plural).first().copied());
-        account::complete(pod, consulted.list(ACCOUNTS).first().copied(), suffix)?;
-        priority::complete(pod, &consulted.list(priority_class::PLURAL))?;
-        runtime_class::complete(pod, consulted.list(runtime_class::PLURAL).first().copied())
+    fn apply_references(
+        &self,
+        pod: &mut Value,
+        referenced: &dyn ClusterView,
+        suffix: &str,
+    ) -> Result<(), Status> {
+        copy_topology_labels(pod, referenced.list(node::KIND.plural).first().copied());
+        service_account::admit(pod, referenced.list(SERVICE_ACCOUNTS).first().copied(), suffix)?;
+        priority::admit(pod, &referenced.list(priority_class::PLURAL))?;
+        runtime_class::admit(pod, referenced.list(runtime_class::PLURAL).first().copied())
     }
 
     /// Also what upstream's admission plugins ServiceAccount and DefaultTolerationSeconds fill in.
@@ -92,7 +103,7 @@ impl Strategy for Rules {
         if let Some(spec) = object(pod, "spec") {
             default_to(spec, "serviceAccountName", "default");
             default_to(spec, "serviceAccount", "default");
-            tolerate_node_faults(spec);
+            add_default_tolerations(spec);
         }
         let qos_class = pod_spec::qos_class(&pod["spec"]);
         let mut status = json!({"phase": "Pending", "qosClass": qos_class});
@@ -110,16 +121,16 @@ impl Strategy for Rules {
         if let Some(spec) = object(new, "spec") {
             for field in ["priority", "preemptionPolicy"] {
                 if spec.get(field).is_none_or(is_empty) {
-                    copy_to(spec, field, &old["spec"][field]);
+                    set_or_remove(spec, field, &old["spec"][field]);
                 }
             }
-            tolerate_node_faults(spec);
+            add_default_tolerations(spec);
         }
     }
 
     fn validate(&self, pod: &Value) -> Vec<FieldError> {
         let mut errors = Vec::new();
-        pod_spec::validate_pod_spec(&mut errors, &Path::new("spec"), &pod["spec"], For::Pod);
+        pod_spec::validate_pod_spec(&mut errors, &Path::new("spec"), &pod["spec"], SpecOwner::Pod);
         pod_spec::validate_claim_names(&mut errors, &Path::new("spec").child("volumes"), pod);
         errors
     }
@@ -132,14 +143,14 @@ impl Strategy for Rules {
             errors.add(FieldError::forbidden(&path.child(list), "cannot be set on create"));
         }
         if is_gated(pod) && !is_empty(&pod["spec"]["nodeName"]) {
-            let words = "cannot be set until all schedulingGates have been cleared";
-            errors.add(FieldError::forbidden(&path.child("nodeName"), words));
+            let detail = "cannot be set until all schedulingGates have been cleared";
+            errors.add(FieldError::forbidden(&path.child("nodeName"), detail));
         }
         if let Some(mirrored) = pod.annotation(MIRROR_POD)
             && is_empty(&pod["spec"]["nodeName"])
         {
-            let words = "must set spec.nodeName if mirror pod annotation is set";
-            errors.add(FieldError::invalid(&mirror_annotation(), mirrored, words));
+            let detail = "must set spec.nodeName if mirror pod annotation is set";
+            errors.add(FieldError::invalid(&mirror_annotation_path(), mirrored, detail));
         }
         errors
     }
@@ -154,8 +165,8 @@ impl Strategy for Rules {
         let mut errors = Vec::new();
         if new.annotation(MIRROR_POD) != old.annotation(MIRROR_POD) {
             let verb = if old.annotation(MIRROR_POD).is_none() { "add" } else { "remove or update" };
-            let words = format!("may not {verb} mirror pod annotation");
-            errors.add(FieldError::forbidden(&mirror_annotation(), words));
+            let detail = format!("may not {verb} mirror pod annotation");
+            errors.add(FieldError::forbidden(&mirror_annotation_path(), detail));
         }
         pod_spec::validate_pod_spec_update(&mut errors, &new["spec"], &old["spec"]);
         errors
@@ -166,8 +177,8 @@ impl Strategy for Rules {
         let (mut errors, path, status) = (Vec::new(), Path::new("status"), &new["status"]);
         let nominated = text(&status["nominatedNodeName"]);
         if !nominated.is_empty() {
-            let at = path.child("nominatedNodeName");
-            check::name(&mut errors, &at, nominated, names::dns1123_subdomain);
+            let field_path = path.child("nominatedNodeName");
+            check::name(&mut errors, &field_path, nominated, names::dns1123_subdomain);
         }
         for list in ["podIPs", "hostIPs"] {
             for (i, address) in items(&status[list]).iter().enumerate() {
@@ -175,8 +186,8 @@ impl Strategy for Rules {
             }
         }
         for (i, condition) in items(&status["conditions"]).iter().enumerate() {
-            let at = path.child("conditions").index(i).child("type");
-            check::name(&mut errors, &at, text(&condition["type"]), names::qualified_name);
+            let field_path = path.child("conditions").index(i).child("type");
+            check::name(&mut errors, &field_path, text(&condition["type"]), names::qualified_name);
         }
         errors
     }
@@ -186,7 +197,7 @@ impl Strategy for Rules {
         if let Some(status) = object(new, "status") {
             for field in ["qosClass", "observedGeneration"] {
                 if status.get(field).is_none_or(is_empty) {
-                    copy_to(status, field, &old["status"][field]);
+                    set_or_remove(status, field, &old["status"][field]);
                 }
             }
         }
@@ -217,7 +228,7 @@ impl Strategy for Rules {
             ("spec.restartPolicy", text(&spec["restartPolicy"]).to_owned()),
             ("spec.schedulerName", text(&spec["schedulerName"]).to_owned()),
             ("spec.serviceAccountName", text(&spec["serviceAccountName"]).to_owned()),
-            ("spec.hostNetwork", truth(&spec["hostNetwork"]).to_string()),
+            ("spec.hostNetwork", boolean(&spec["hostNetwork"]).to_string()),
             ("status.phase", text(&status["phase"]).to_owned()),
             ("status.podIP", text(&status["podIP"]).to_owned()),
             // Upstream knows the name, and has no value for it.
@@ -238,24 +249,24 @@ impl Strategy for Rules {
         Some(if seconds < 0 { 1 } else { seconds })
     }
 
-    fn pod_parts(&self) -> &dyn PodParts {
+    fn pod_subresources(&self) -> &dyn PodSubresourceStrategy {
         self
     }
 }
 
-impl PodParts for Rules {
+impl PodSubresourceStrategy for Rules {
     fn validate_ephemeral_containers(&self, new: &Value, old: &Value) -> Vec<FieldError> {
         let mut errors = Vec::new();
         pod_spec::validate_ephemeral_containers_update(&mut errors, &new["spec"], &old["spec"]);
         errors
     }
 
-    fn resize(&self, stored: &mut Value, sent: &Value) {
-        pod_spec::take_over_resize(&mut stored["spec"], &sent["spec"]);
+    fn resize(&self, stored: &mut Value, submitted: &Value) {
+        pod_spec::copy_resize_fields(&mut stored["spec"], &submitted["spec"]);
     }
 
-    fn resized(&self, sent: &Value) -> Value {
-        pod_spec::resized(&sent["spec"])
+    fn resize_fields(&self, submitted: &Value) -> Value {
+        pod_spec::resized(&submitted["spec"])
     }
 
     fn validate_resize(&self, new: &Value, old: &Value) -> Vec<FieldError> {
@@ -289,12 +300,12 @@ impl PodParts for Rules {
         }
         for map in ["annotations", "labels"] {
             for (key, value) in binding.meta_map(map).into_iter().flatten() {
-                if let Some(own) = object_in(pod.meta_mut(), map) {
-                    own.insert(key.clone(), value.clone());
+                if let Some(pod_entries) = object_in(pod.meta_mut(), map) {
+                    pod_entries.insert(key.clone(), value.clone());
                 }
             }
         }
-        take_topology(pod, node);
+        copy_topology_labels(pod, node);
         if let Some(spec) = object(pod, "spec") {
             spec.insert("nodeName".into(), target["name"].clone());
         }
@@ -308,17 +319,17 @@ impl PodParts for Rules {
 }
 
 /// Tells the pod where its node is.
-fn take_topology(pod: &mut Value, node: Option<&Value>) {
+fn copy_topology_labels(pod: &mut Value, node: Option<&Value>) {
     let labels = node.and_then(|node| node.meta_map("labels")).into_iter().flatten();
-    for (label, value) in labels.filter(|(label, _)| TOPOLOGY.contains(&label.as_str())) {
-        if let Some(own) = object_in(pod.meta_mut(), "labels") {
-            own.insert(label.clone(), value.clone());
+    for (label, value) in labels.filter(|(label, _)| TOPOLOGY_LABELS.contains(&label.as_str())) {
+        if let Some(pod_entries) = object_in(pod.meta_mut(), "labels") {
+            pod_entries.insert(label.clone(), value.clone());
         }
     }
 }
 
 /// Where a pod says that it stands for one that its node made by itself.
-fn mirror_annotation() -> Path {
+fn mirror_annotation_path() -> Path {
     Path::new("metadata").child("annotations").key(MIRROR_POD)
 }
 
@@ -337,12 +348,12 @@ fn set_scheduled(pod: &mut Value, now: Timestamp) {
     list.push(condition);
 }
 
-fn tolerate_node_faults(spec: &mut Map<String, Value>) {
+fn add_default_tolerations(spec: &mut Map<String, Value>) {
     let Some(tolerations) = list_in(spec, "tolerations") else { return };
     for key in ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"] {
         let tolerated = tolerations.iter().any(|toleration| {
-            let (its_key, effect) = (text(&toleration["key"]), text(&toleration["effect"]));
-            (its_key.is_empty() || its_key == key) && matches!(effect, "" | "NoExecute")
+            let (toleration_key, effect) = (text(&toleration["key"]), text(&toleration["effect"]));
+            (toleration_key.is_empty() || toleration_key == key) && matches!(effect, "" | "NoExecute")
         });
         if !tolerated {
             tolerations.push(json!({

@@ -24,12 +24,12 @@ pub(crate) static KIND: Kind = Kind {
     subresources: &[Subresource::Status],
     ephemeral: false,
     // All of it is counted anew from the pods.
-    late_status: true,
+    deferred_status_sync: true,
     has_generation: true,
     semantics: Semantics {
         // An eviction may have spent some of it meanwhile.
         allows_unconditional_update: false,
-        ..Semantics::USUAL
+        ..Semantics::DEFAULT
     },
     strategy: &Rules,
 };
@@ -50,8 +50,8 @@ impl Strategy for Rules {
     fn validate(&self, budget: &Value) -> Vec<FieldError> {
         let (mut errors, path, spec) = (Errors::new(), Path::new("spec"), &budget["spec"]);
         if !spec["minAvailable"].is_null() && !spec["maxUnavailable"].is_null() {
-            let words = "minAvailable and maxUnavailable cannot be both set";
-            errors.add(FieldError::invalid(&path, spec.clone(), words));
+            let detail = "minAvailable and maxUnavailable cannot be both set";
+            errors.add(FieldError::invalid(&path, spec.clone(), detail));
         }
         for bound in ["minAvailable", "maxUnavailable"] {
             check::int_or_percent(&mut errors, &path.child(bound), &spec[bound]);
@@ -84,7 +84,7 @@ impl Strategy for Rules {
     fn row(&self, budget: &Value, now: Timestamp) -> Vec<Value> {
         let bound = |field: &str| match &budget["spec"][field] {
             Value::Null => "N/A".to_owned(),
-            Value::String(share) => share.clone(),
+            Value::String(percent) => percent.clone(),
             count => count.to_string(),
         };
         vec![

@@ -10,7 +10,7 @@ use crate::check::{self, ErrorList, Errors};
 use crate::kind::{ClusterView, Column, Kind, Scope, Strategy};
 use crate::print::{self, AGE, NAME, column};
 use crate::semantics::Semantics;
-use crate::value::{default_to, number, text, truth};
+use crate::value::{boolean, default_to, number, text};
 
 /// The table's line.
 pub(crate) static KIND: Kind = Kind {
@@ -24,19 +24,19 @@ pub(crate) static KIND: Kind = Kind {
     scope: Scope::Cluster,
     subresources: &[],
     ephemeral: false,
-    late_status: false,
+    deferred_status_sync: false,
     has_generation: false,
-    semantics: Semantics::USUAL,
+    semantics: Semantics::DEFAULT,
     strategy: &Rules,
 };
 
 pub(super) const PLURAL: &str = "priorityclasses";
 /// What a pod may do to others unless its class says otherwise.
-pub(super) const PREEMPT: &str = "PreemptLowerPriority";
+pub(super) const PREEMPT_LOWER_PRIORITY: &str = "PreemptLowerPriority";
 /// The highest value that a user's class may have (upstream: `HighestUserDefinablePriority`).
-const HIGHEST: i64 = 1_000_000_000;
+const MAX_USER_PRIORITY: i64 = 1_000_000_000;
 /// The classes that every cluster has: name, value, description (upstream: `SystemPriorityClasses`).
-const SYSTEM: [(&str, i64, &str); 2] = [
+const SYSTEM_CLASSES: [(&str, i64, &str); 2] = [
     (
         "system-node-critical",
         2_000_001_000,
@@ -58,8 +58,8 @@ const COLUMNS: &[Column] = &[
 ];
 
 /// The classes that exist from the first start on.
-pub(crate) fn system() -> impl Iterator<Item = Value> {
-    SYSTEM.iter().map(|(name, value, description)| {
+pub(crate) fn system_classes() -> impl Iterator<Item = Value> {
+    SYSTEM_CLASSES.iter().map(|(name, value, description)| {
         json!({"apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass", "metadata": {"name": name},
             "value": value, "description": description})
     })
@@ -70,7 +70,7 @@ pub(super) fn global_default<'a>(classes: &[&'a Value]) -> Option<&'a Value> {
     classes
         .iter()
         .copied()
-        .filter(|class| truth(&class["globalDefault"]))
+        .filter(|class| boolean(&class["globalDefault"]))
         .min_by_key(|class| number(&class["value"]))
 }
 
@@ -80,27 +80,32 @@ struct Rules;
 impl Strategy for Rules {
     fn set_defaults(&self, class: &mut Value) {
         if let Some(class) = class.as_object_mut() {
-            default_to(class, "preemptionPolicy", PREEMPT);
+            default_to(class, "preemptionPolicy", PREEMPT_LOWER_PRIORITY);
         }
     }
 
     fn validate(&self, class: &Value) -> Vec<FieldError> {
         let mut errors = Errors::new();
         if class.name().starts_with("system-") {
-            if let Err(why) = check_system(class) {
-                let words =
+            if let Err(reason) = check_system(class) {
+                let detail =
                     "priority class names with 'system-' prefix are reserved for system use only. error: ";
                 errors.add(FieldError::forbidden(
                     &Path::new("metadata").child("name"),
-                    format!("{words}{why}"),
+                    format!("{detail}{reason}"),
                 ));
             }
-        } else if number(&class["value"]) > HIGHEST {
-            let words = format!("maximum allowed value of a user defined priority is {HIGHEST}");
-            errors.add(FieldError::forbidden(&Path::new("value"), words));
+        } else if number(&class["value"]) > MAX_USER_PRIORITY {
+            let detail = format!("maximum allowed value of a user defined priority is {MAX_USER_PRIORITY}");
+            errors.add(FieldError::forbidden(&Path::new("value"), detail));
         }
         let field = "preemptionPolicy";
-        check::one_of_if_set(&mut errors, &Path::new(field), &class[field], &["Never", PREEMPT]);
+        check::one_of_if_set(
+            &mut errors,
+            &Path::new(field),
+            &class[field],
+            &["Never", PREEMPT_LOWER_PRIORITY],
+        );
         errors
     }
 
@@ -117,19 +122,24 @@ impl Strategy for Rules {
     }
 
     fn admit(&self, new: &mut Value, old: Option<&Value>, cluster: &dyn ClusterView) -> Result<(), Status> {
-        let held = global_default(&cluster.list(PLURAL)).filter(|_| truth(&new["globalDefault"]));
-        match held.map(|held| held.name()).filter(|held| old.is_none() || *held != new.name()) {
+        let current_default =
+            global_default(&cluster.list(PLURAL)).filter(|_| boolean(&new["globalDefault"]));
+        match current_default
+            .map(|current_default| current_default.name())
+            .filter(|current_default| old.is_none() || *current_default != new.name())
+        {
             None => Ok(()),
-            Some(held) => {
-                let why =
-                    format!("PriorityClass {held} is already marked as default. Only one default can exist");
-                Err(Status::forbidden(&KIND.resource(), new.name(), &why))
+            Some(current_default) => {
+                let reason = format!(
+                    "PriorityClass {current_default} is already marked as default. Only one default can exist"
+                );
+                Err(Status::forbidden(&KIND.resource(), new.name(), &reason))
             }
         }
     }
 
     fn forbids_delete(&self, name: &str) -> Option<&'static str> {
-        let is_system = SYSTEM.iter().any(|(system, ..)| *system == name);
+        let is_system = SYSTEM_CLASSES.iter().any(|(system, ..)| *system == name);
         is_system.then_some("this is a system priority class and cannot be deleted")
     }
 
@@ -141,7 +151,7 @@ impl Strategy for Rules {
         vec![
             print::name(class),
             number(&class["value"]).into(),
-            truth(&class["globalDefault"]).into(),
+            boolean(&class["globalDefault"]).into(),
             print::age(class, now),
             text(&class["preemptionPolicy"]).into(),
         ]
@@ -151,12 +161,12 @@ impl Strategy for Rules {
 /// Whether a class with such a name is one of those that every cluster has (`IsKnownSystemPriorityClass`).
 fn check_system(class: &Value) -> Result<(), String> {
     let name = class.name();
-    let known = SYSTEM.iter().find(|(system, ..)| *system == name);
-    let (_, value, _) = known.ok_or_else(|| format!("{name} is not a known system priority class"))?;
+    let system_class = SYSTEM_CLASSES.iter().find(|(system, ..)| *system == name);
+    let (_, value, _) = system_class.ok_or_else(|| format!("{name} is not a known system priority class"))?;
     if number(&class["value"]) != *value {
         return Err(format!("value of {name} PriorityClass must be {value}"));
     }
-    if truth(&class["globalDefault"]) {
+    if boolean(&class["globalDefault"]) {
         return Err(format!("globalDefault of {name} PriorityClass must be false"));
     }
     Ok(())

@@ -24,9 +24,9 @@ pub(crate) static KIND: Kind = Kind {
     scope: Scope::Namespaced,
     subresources: &[Subresource::Status, Subresource::Scale],
     ephemeral: false,
-    late_status: false,
+    deferred_status_sync: false,
     has_generation: true,
-    semantics: Semantics::USUAL,
+    semantics: Semantics::DEFAULT,
     strategy: &Rules,
 };
 
@@ -88,8 +88,8 @@ impl Strategy for Rules {
         errors
     }
 
-    fn is_retold(&self, new: &Value, old: &Value) -> bool {
-        is_retold(new, old, &COUNTS, &["ReplicaFailure"])
+    fn is_status_recomputable(&self, new: &Value, old: &Value) -> bool {
+        is_status_recomputable(new, old, &COUNTS, &["ReplicaFailure"])
     }
 
     fn create_warnings(&self, replica_set: &Value) -> Vec<String> {
@@ -157,30 +157,30 @@ pub(super) fn default_rolling_update(
 /// The selector must be there, select something, and not everything.
 pub(super) fn validate_selector(errors: &mut Errors, path: &Path, spec: &Value) {
     // Upstream says so of ReplicaSets as well.
-    validate_selector_of(errors, path, spec, "deployment");
+    validate_selector_for_kind(errors, path, spec, "deployment");
 }
 
 /// The same, in the words for another kind.
-pub(super) fn validate_selector_of(errors: &mut Errors, path: &Path, spec: &Value, kind: &str) {
-    let (at, selector) = (path.child("selector"), &spec["selector"]);
+pub(super) fn validate_selector_for_kind(errors: &mut Errors, path: &Path, spec: &Value, kind: &str) {
+    let (field_path, selector) = (path.child("selector"), &spec["selector"]);
     if selector.is_null() {
-        errors.add(FieldError::required(&at, ""));
+        errors.add(FieldError::required(&field_path, ""));
         return;
     }
-    check::label_selector(errors, &at, selector);
+    check::label_selector(errors, &field_path, selector);
     if is_empty(&selector["matchLabels"]) && is_empty(&selector["matchExpressions"]) {
-        let words = format!("empty selector is invalid for {kind}");
-        errors.add(FieldError::invalid(&at, selector.clone(), words));
+        let detail = format!("empty selector is invalid for {kind}");
+        errors.add(FieldError::invalid(&field_path, selector.clone(), detail));
     }
 }
 
 /// Upstream: `ValidatePodTemplateSpecForReplicaSet`.
 pub(super) fn validate_template(errors: &mut Errors, path: &Path, spec: &Value) {
-    validate_template_of(errors, path, spec, "ReplicaSet");
+    validate_template_for_kind(errors, path, spec, "ReplicaSet");
 }
 
 /// The same, in the words for another kind.
-pub(super) fn validate_template_of(errors: &mut Errors, path: &Path, spec: &Value, kind: &str) {
+pub(super) fn validate_template_for_kind(errors: &mut Errors, path: &Path, spec: &Value, kind: &str) {
     let (template, selector) = (&spec["template"], &spec["selector"]);
     let labels = &template["metadata"]["labels"];
     // None selects nothing, and an empty one everything.
@@ -191,15 +191,15 @@ pub(super) fn validate_template_of(errors: &mut Errors, path: &Path, spec: &Valu
             && Selector::from_label_selector(selector).is_ok_and(|selector| selector.matches(labels))
     };
     if is_selective && !selects(labels.as_object().unwrap_or(&Map::new())) {
-        let at = path.child("metadata").child("labels");
-        let words = "`selector` does not match template `labels`";
-        errors.add(FieldError::invalid(&at, labels.clone(), words));
+        let field_path = path.child("metadata").child("labels");
+        let detail = "`selector` does not match template `labels`";
+        errors.add(FieldError::invalid(&field_path, labels.clone(), detail));
     }
-    validate_pods(errors, path, template, kind);
+    validate_long_running_template(errors, path, template, kind);
 }
 
 /// The template must be one of pods that are there to stay.
-pub(super) fn validate_pods(errors: &mut Errors, path: &Path, template: &Value, kind: &str) {
+pub(super) fn validate_long_running_template(errors: &mut Errors, path: &Path, template: &Value, kind: &str) {
     pod_spec::validate_pod_template(errors, path, template, &[]);
     let path = path.child("spec");
     let restart_policy = text(&template["spec"]["restartPolicy"]);
@@ -207,27 +207,27 @@ pub(super) fn validate_pods(errors: &mut Errors, path: &Path, template: &Value, 
         errors.add(FieldError::not_supported(&path.child("restartPolicy"), restart_policy, &["Always"]));
     }
     if !template["spec"]["activeDeadlineSeconds"].is_null() {
-        let words = format!("activeDeadlineSeconds in {kind} is not Supported");
-        errors.add(FieldError::forbidden(&path.child("activeDeadlineSeconds"), words));
+        let detail = format!("activeDeadlineSeconds in {kind} is not Supported");
+        errors.add(FieldError::forbidden(&path.child("activeDeadlineSeconds"), detail));
     }
 }
 
 /// Whether a status differs only in `counts`, the generation, and the `conditions` that its controller works out from
 /// what is. Whatever else it says (a revision, others' conditions) is remembered nowhere but there.
-pub(super) fn is_retold(new: &Value, old: &Value, counts: &[&str], conditions: &[&str]) -> bool {
-    let others = |object: &Value| -> Vec<Value> {
-        let held = items(&object["status"]["conditions"]);
-        held.iter().filter(|held| !conditions.contains(&text(&held["type"]))).cloned().collect()
+pub(super) fn is_status_recomputable(new: &Value, old: &Value, counts: &[&str], conditions: &[&str]) -> bool {
+    let other_conditions = |object: &Value| -> Vec<Value> {
+        let existing = items(&object["status"]["conditions"]);
+        existing.iter().filter(|existing| !conditions.contains(&text(&existing["type"]))).cloned().collect()
     };
-    let rest = |object: &Value| -> Map<String, Value> {
-        let mut rest = object["status"].as_object().cloned().unwrap_or_default();
-        rest.retain(|field, _| {
+    let other_fields = |object: &Value| -> Map<String, Value> {
+        let mut other_fields = object["status"].as_object().cloned().unwrap_or_default();
+        other_fields.retain(|field, _| {
             !counts.contains(&field.as_str())
                 && !matches!(field.as_str(), "observedGeneration" | "conditions")
         });
-        rest
+        other_fields
     };
-    rest(new) == rest(old) && others(new) == others(old)
+    other_fields(new) == other_fields(old) && other_conditions(new) == other_conditions(old)
 }
 
 /// None of the counts is negative, nor more than the first of them, which says how many pods there are.
@@ -236,30 +236,30 @@ pub(super) fn validate_counts(errors: &mut Errors, status: &Value, counts: &[&st
     for field in counts.iter().chain(&["terminatingReplicas", "observedGeneration"]) {
         check::nonnegative(errors, &path.child(field), &status[*field]);
     }
-    let mut at_most = |field: &str, bound: &str, words: &str| {
+    let mut check_max = |field: &str, bound: &str, detail: &str| {
         if number(&status[field]) > number(&status[bound]) {
-            errors.add(FieldError::invalid(&path.child(field), status[field].clone(), words));
+            errors.add(FieldError::invalid(&path.child(field), status[field].clone(), detail));
         }
     };
     for field in counts.iter().skip(1) {
-        at_most(field, "replicas", "cannot be greater than status.replicas");
+        check_max(field, "replicas", "cannot be greater than status.replicas");
     }
-    at_most("availableReplicas", "readyReplicas", "cannot be greater than readyReplicas");
+    check_max("availableReplicas", "readyReplicas", "cannot be greater than readyReplicas");
 }
 
 /// How often names have clashed is never forgotten.
 pub(super) fn validate_collisions(errors: &mut Errors, new: &Value, old: &Value) {
     let collisions = number(&new["collisionCount"]);
     if collisions < number(&old["collisionCount"]) {
-        let at = Path::new("status").child("collisionCount");
-        errors.add(FieldError::invalid(&at, collisions, "cannot be decremented"));
+        let field_path = Path::new("status").child("collisionCount");
+        errors.add(FieldError::invalid(&field_path, collisions, "cannot be decremented"));
     }
 }
 
 /// Whether nothing, or nothing of a hundred, is meant.
 pub(super) fn is_zero(value: &Value) -> bool {
     match value.as_str() {
-        Some(share) => share.strip_suffix('%').and_then(|n| n.parse::<u32>().ok()) == Some(0),
+        Some(percent) => percent.strip_suffix('%').and_then(|n| n.parse::<u32>().ok()) == Some(0),
         None => number(value) == 0,
     }
 }

@@ -25,12 +25,12 @@ pub(crate) static KIND: Kind = Kind {
     scope: Scope::Namespaced,
     subresources: &[Subresource::Status, Subresource::Scale],
     ephemeral: false,
-    late_status: false,
+    deferred_status_sync: false,
     has_generation: true,
     semantics: Semantics {
         // As it was before there was a garbage collector.
         garbage_collection: GarbageCollectionPolicy::OrphanDependents,
-        ..Semantics::USUAL
+        ..Semantics::DEFAULT
     },
     strategy: &Rules,
 };
@@ -72,10 +72,15 @@ impl Strategy for Rules {
         let path = path.child("template");
         let labels = &spec["template"]["metadata"]["labels"];
         if entries(&spec["selector"]).any(|(key, value)| labels[key] != *value) {
-            let words = "`selector` does not match template `labels`";
-            errors.add(FieldError::invalid(&path.child("metadata").child("labels"), labels.clone(), words));
+            let detail = "`selector` does not match template `labels`";
+            errors.add(FieldError::invalid(&path.child("metadata").child("labels"), labels.clone(), detail));
         }
-        replica_set::validate_pods(&mut errors, &path, &spec["template"], "ReplicationController");
+        replica_set::validate_long_running_template(
+            &mut errors,
+            &path,
+            &spec["template"],
+            "ReplicationController",
+        );
         errors
     }
 
@@ -86,8 +91,8 @@ impl Strategy for Rules {
         errors
     }
 
-    fn is_retold(&self, new: &Value, old: &Value) -> bool {
-        replica_set::is_retold(new, old, &COUNTS, &["ReplicaFailure"])
+    fn is_status_recomputable(&self, new: &Value, old: &Value) -> bool {
+        replica_set::is_status_recomputable(new, old, &COUNTS, &["ReplicaFailure"])
     }
 
     fn create_warnings(&self, controller: &Value) -> Vec<String> {

@@ -2,54 +2,59 @@
 //! they ask and what they may not say stands in `crate::reviews`.
 
 use crate::kind::{Kind, Scope, Strategy, kind};
-use crate::reviews::{Answered, Question};
+use crate::reviews::{ReviewKind, ReviewType};
 
-const fn answered(
+const fn review_kind(
     group: &'static str,
     names: [&'static str; 3],
     scope: Scope,
-    question: Question,
-) -> Answered {
+    review_type: ReviewType,
+) -> ReviewKind {
     let kind = Kind { ephemeral: true, ..kind(group, "v1", names, scope, &Unstored) };
-    Answered { kind, question }
+    ReviewKind { kind, review_type }
 }
 
 const AUTHENTICATION: &str = "authentication.k8s.io";
 const AUTHORIZATION: &str = "authorization.k8s.io";
 
 /// Every kind that is answered and not stored, in discovery order.
-pub static ANSWERED: &[Answered] = &[
-    answered("", ["Binding", "bindings", "binding"], Scope::Namespaced, Question::Binding),
-    answered(AUTHENTICATION, ["TokenReview", "tokenreviews", "tokenreview"], Scope::Cluster, Question::Token),
-    answered(
+pub static REVIEW_KINDS: &[ReviewKind] = &[
+    review_kind("", ["Binding", "bindings", "binding"], Scope::Namespaced, ReviewType::Binding),
+    review_kind(
+        AUTHENTICATION,
+        ["TokenReview", "tokenreviews", "tokenreview"],
+        Scope::Cluster,
+        ReviewType::Token,
+    ),
+    review_kind(
         AUTHENTICATION,
         ["SelfSubjectReview", "selfsubjectreviews", "selfsubjectreview"],
         Scope::Cluster,
-        Question::WhoAmI,
+        ReviewType::SelfSubject,
     ),
-    answered(
+    review_kind(
         AUTHORIZATION,
         ["SubjectAccessReview", "subjectaccessreviews", "subjectaccessreview"],
         Scope::Cluster,
-        Question::MayThey,
+        ReviewType::SubjectAccess,
     ),
-    answered(
+    review_kind(
         AUTHORIZATION,
         ["LocalSubjectAccessReview", "localsubjectaccessreviews", "localsubjectaccessreview"],
         Scope::Namespaced,
-        Question::MayThey,
+        ReviewType::SubjectAccess,
     ),
-    answered(
+    review_kind(
         AUTHORIZATION,
         ["SelfSubjectAccessReview", "selfsubjectaccessreviews", "selfsubjectaccessreview"],
         Scope::Cluster,
-        Question::MayI,
+        ReviewType::SelfSubjectAccess,
     ),
-    answered(
+    review_kind(
         AUTHORIZATION,
         ["SelfSubjectRulesReview", "selfsubjectrulesreviews", "selfsubjectrulesreview"],
         Scope::Cluster,
-        Question::WhatMayI,
+        ReviewType::SelfSubjectRules,
     ),
 ];
 

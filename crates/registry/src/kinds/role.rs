@@ -23,9 +23,9 @@ pub(crate) static KIND: Kind = Kind {
     scope: Scope::Namespaced,
     subresources: &[],
     ephemeral: false,
-    late_status: false,
+    deferred_status_sync: false,
     has_generation: false,
-    semantics: Semantics { allows_create_on_update: true, ..Semantics::USUAL },
+    semantics: Semantics { allows_create_on_update: true, ..Semantics::DEFAULT },
     strategy: &Rules,
 };
 

@@ -24,9 +24,9 @@ pub(crate) static KIND: Kind = Kind {
     scope: Scope::Namespaced,
     subresources: &[],
     ephemeral: false,
-    late_status: false,
+    deferred_status_sync: false,
     has_generation: false,
-    semantics: Semantics { allows_create_on_update: true, ..Semantics::USUAL },
+    semantics: Semantics { allows_create_on_update: true, ..Semantics::DEFAULT },
     strategy: &Rules { roles: &["ClusterRole", "Role"] },
 };
 
@@ -92,7 +92,7 @@ impl Strategy for Rules {
 
     fn row(&self, binding: &Value, now: Timestamp) -> Vec<Value> {
         let role = &binding["roleRef"];
-        let of = |kind: &str| -> Value {
+        let subject_names = |kind: &str| -> Value {
             let subjects = items(&binding["subjects"]).iter().filter(|subject| subject["kind"] == kind);
             let names = subjects.map(|subject| match (kind, text(&subject["namespace"])) {
                 ("ServiceAccount", namespace) => format!("{namespace}/{}", text(&subject["name"])),
@@ -104,9 +104,9 @@ impl Strategy for Rules {
             print::name(binding),
             format!("{}/{}", text(&role["kind"]), text(&role["name"])).into(),
             print::age(binding, now),
-            of("User"),
-            of("Group"),
-            of("ServiceAccount"),
+            subject_names("User"),
+            subject_names("Group"),
+            subject_names("ServiceAccount"),
         ]
     }
 }

@@ -31,9 +31,9 @@ pub static KIND: Kind = Kind {
     scope: Scope::Namespaced,
     subresources: &[],
     ephemeral: false,
-    late_status: false,
+    deferred_status_sync: false,
     has_generation: false,
-    semantics: Semantics { is_sealed: true, ..Semantics::USUAL },
+    semantics: Semantics { is_encrypted: true, ..Semantics::DEFAULT },
     strategy: &Rules,
 };
 
@@ -51,25 +51,34 @@ impl Strategy for Rules {
     fn set_defaults(&self, secret: &mut Value) {
         let Some(secret) = secret.as_object_mut() else { return };
         default_to(secret, "type", "Opaque");
-        if let Some(Value::Object(words)) = secret.remove("stringData")
+        if let Some(Value::Object(string_data)) = secret.remove("stringData")
             && let Some(data) = object_in(secret, "data")
         {
-            for (key, value) in words {
+            for (key, value) in string_data {
                 data.insert(key, BASE64_STANDARD.encode(text(&value)).into());
             }
         }
     }
 
-    fn is_given_secrets(&self, secret: &Value) -> bool {
-        !token::consults(secret).is_empty()
+    fn receives_secret_data(&self, secret: &Value) -> bool {
+        !token::referenced_objects(secret).is_empty()
     }
 
-    fn consults(&self, secret: &Value) -> Vec<(&'static str, Option<String>)> {
-        token::consults(secret)
+    fn referenced_objects(&self, secret: &Value) -> Vec<(&'static str, Option<String>)> {
+        token::referenced_objects(secret)
     }
 
-    fn consult(&self, secret: &mut Value, consulted: &dyn ClusterView, _suffix: &str) -> Result<(), Status> {
-        if token::consults(secret).is_empty() { Ok(()) } else { token::complete(secret, consulted) }
+    fn apply_references(
+        &self,
+        secret: &mut Value,
+        referenced: &dyn ClusterView,
+        _suffix: &str,
+    ) -> Result<(), Status> {
+        if token::referenced_objects(secret).is_empty() {
+            Ok(())
+        } else {
+            token::populate(secret, referenced)
+        }
     }
 
     fn validate(&self, secret: &Value) -> Vec<FieldError> {
@@ -91,9 +100,10 @@ impl Strategy for Rules {
                 &["username", "password"]
             }
             token::TYPE => {
-                if secret.annotation(token::ACCOUNT).is_none_or(str::is_empty) {
-                    let at = Path::new("metadata").child("annotations").key(token::ACCOUNT);
-                    errors.add(FieldError::required(&at, ""));
+                if secret.annotation(token::ACCOUNT_NAME_ANNOTATION).is_none_or(str::is_empty) {
+                    let field_path =
+                        Path::new("metadata").child("annotations").key(token::ACCOUNT_NAME_ANNOTATION);
+                    errors.add(FieldError::required(&field_path, ""));
                 }
                 &[]
             }
@@ -103,8 +113,8 @@ impl Strategy for Rules {
             if data[*key].is_null() {
                 errors.add(FieldError::required(&path.key(key), ""));
             } else if key.starts_with(".docker") && !is_json_object(text(&data[*key])) {
-                let words = "must be a JSON object";
-                errors.add(FieldError::invalid(&path.key(key), "<secret contents redacted>", words));
+                let detail = "must be a JSON object";
+                errors.add(FieldError::invalid(&path.key(key), "<secret contents redacted>", detail));
             }
         }
         errors

@@ -28,13 +28,13 @@ pub static KIND: Kind = Kind {
     scope: Scope::Namespaced,
     subresources: &[Subresource::Status, Subresource::Proxy],
     ephemeral: false,
-    late_status: false,
+    deferred_status_sync: false,
     has_generation: false,
     semantics: Semantics {
         allows_create_on_update: true,
         returns_deleted_object: true,
-        allocates: true,
-        ..Semantics::USUAL
+        allocates_addresses: true,
+        ..Semantics::DEFAULT
     },
     strategy: &Rules,
 };
@@ -67,30 +67,30 @@ impl Strategy for Rules {
     fn warnings(&self, service: &Value) -> Vec<String> {
         let spec = &service["spec"];
         let is_external = spec["type"] == EXTERNAL_NAME;
-        let mut told = Vec::new();
+        let mut warnings = Vec::new();
         if !is_headless(service) && !is_external && !is_empty(&spec["externalIPs"]) {
             // KEP-5707.
-            told.push(
+            warnings.push(
                 "spec.externalIPs is deprecated and may no longer be implemented in some clusters".to_owned(),
             );
         }
         if is_headless(service) {
             for field in ["loadBalancerIP", "externalIPs"] {
                 if !is_empty(&spec[field]) {
-                    told.push(format!("spec.{field} is ignored for headless services"));
+                    warnings.push(format!("spec.{field} is ignored for headless services"));
                 }
             }
             if spec["sessionAffinity"] == "ClientIP" {
-                told.push("spec.SessionAffinity is ignored for headless services".to_owned());
+                warnings.push("spec.SessionAffinity is ignored for headless services".to_owned());
             }
         }
         if is_external && !is_empty(&spec["externalIPs"]) {
-            told.push("spec.externalIPs is ignored when spec.type is \"ExternalName\"".to_owned());
+            warnings.push("spec.externalIPs is ignored when spec.type is \"ExternalName\"".to_owned());
         }
         if !is_external && !is_empty(&spec["externalName"]) {
-            told.push("spec.externalName is ignored when spec.type is not \"ExternalName\"".to_owned());
+            warnings.push("spec.externalName is ignored when spec.type is not \"ExternalName\"".to_owned());
         }
-        told
+        warnings
     }
 
     fn set_defaults(&self, service: &mut Value) {
@@ -126,7 +126,7 @@ impl Strategy for Rules {
     }
 
     fn prepare_for_update(&self, new: &mut Value, old: &Value) {
-        allocate::keep_allocated(new, old);
+        allocate::preserve_allocations(new, old);
         if new["spec"]["type"] != LOAD_BALANCER
             && let Some(status) = object(new, "status")
         {
@@ -136,9 +136,9 @@ impl Strategy for Rules {
 
     fn prepare_for_status_update(&self, new: &mut Value, _old: &Value) {
         let balancer = object(new, "status").and_then(|status| object_in(status, "loadBalancer"));
-        for at in balancer.into_iter().flat_map(|balancer| objects_mut(balancer, "ingress")) {
-            if at.get("ip").is_some_and(|ip| !is_empty(ip)) {
-                default_to(at, "ipMode", "VIP");
+        for ingress in balancer.into_iter().flat_map(|balancer| objects_mut(balancer, "ingress")) {
+            if ingress.get("ip").is_some_and(|ip| !is_empty(ip)) {
+                default_to(ingress, "ipMode", "VIP");
             }
         }
     }
@@ -176,7 +176,7 @@ impl Strategy for Rules {
             spec["type"].clone(),
             print::or_none(cluster_ip),
             external_ip(service).into(),
-            ports(&spec["ports"]).into(),
+            format_ports(&spec["ports"]).into(),
             print::age(service, now),
             print::labels(&spec["selector"]).into(),
         ]
@@ -204,8 +204,8 @@ fn is_external(spec: &Map<String, Value>) -> bool {
 
 /// One family, as stead's networks have one; `clusterIP` and the first of `clusterIPs` are the same.
 fn default_addresses(spec: &mut Map<String, Value>, kind: &str) {
-    let single = spec.get("clusterIP").filter(|ip| !is_empty(ip)).cloned();
-    if let Some(ip) = single
+    let cluster_ip = spec.get("clusterIP").filter(|ip| !is_empty(ip)).cloned();
+    if let Some(ip) = cluster_ip
         && spec.get("clusterIPs").is_none_or(is_empty)
     {
         spec.insert("clusterIPs".into(), json!([ip]));
@@ -213,16 +213,17 @@ fn default_addresses(spec: &mut Map<String, Value>, kind: &str) {
     if kind == EXTERNAL_NAME {
         return;
     }
-    let is_by_hand = is_by_hand(spec);
-    default_to(spec, "ipFamilyPolicy", if is_by_hand { "RequireDualStack" } else { "SingleStack" });
+    let has_manual_endpoints = is_headless_without_selector(spec);
+    default_to(spec, "ipFamilyPolicy", if has_manual_endpoints { "RequireDualStack" } else { "SingleStack" });
     if spec.get("ipFamilies").is_none_or(is_empty) {
-        let is_dual = is_by_hand && spec.get("ipFamilyPolicy").is_some_and(|policy| policy != "SingleStack");
+        let is_dual =
+            has_manual_endpoints && spec.get("ipFamilyPolicy").is_some_and(|policy| policy != "SingleStack");
         spec.insert("ipFamilies".into(), if is_dual { json!(["IPv4", "IPv6"]) } else { json!(["IPv4"]) });
     }
 }
 
 /// Whether the service is headless and has no selector: nobody gives it addresses, and it may say any family.
-fn is_by_hand(spec: &Map<String, Value>) -> bool {
+fn is_headless_without_selector(spec: &Map<String, Value>) -> bool {
     spec.get("clusterIP").is_some_and(|ip| ip == HEADLESS) && spec.get("selector").is_none_or(is_empty)
 }
 
@@ -234,8 +235,8 @@ fn external_ip(service: &Value) -> String {
         EXTERNAL_NAME => return text(&spec["externalName"]).to_owned(),
         LOAD_BALANCER => {
             let ingress = items(&service["status"]["loadBalancer"]["ingress"]);
-            addresses.extend(ingress.iter().map(|point| match text(&point["ip"]) {
-                "" => text(&point["hostname"]),
+            addresses.extend(ingress.iter().map(|entry| match text(&entry["ip"]) {
+                "" => text(&entry["hostname"]),
                 ip => ip,
             }));
         }
@@ -250,16 +251,20 @@ fn external_ip(service: &Value) -> String {
 }
 
 /// `80/TCP,443:30443/TCP`.
-fn ports(list: &Value) -> String {
-    let shown: Vec<String> = items(list)
+fn format_ports(list: &Value) -> String {
+    let formatted: Vec<String> = items(list)
         .iter()
         .map(|port| {
-            let (own, node, protocol) =
+            let (service_port, node_port, protocol) =
                 (number(&port["port"]), number(&port["nodePort"]), text(&port["protocol"]));
-            if node > 0 { format!("{own}:{node}/{protocol}") } else { format!("{own}/{protocol}") }
+            if node_port > 0 {
+                format!("{service_port}:{node_port}/{protocol}")
+            } else {
+                format!("{service_port}/{protocol}")
+            }
         })
         .collect();
-    if shown.is_empty() { NONE.to_owned() } else { shown.join(",") }
+    if formatted.is_empty() { NONE.to_owned() } else { formatted.join(",") }
 }
 
 /// Whether the service has no address of its own.

@@ -20,9 +20,9 @@ pub(crate) static KIND: Kind = Kind {
     scope: Scope::Namespaced,
     subresources: &[Subresource::Token],
     ephemeral: false,
-    late_status: false,
+    deferred_status_sync: false,
     has_generation: false,
-    semantics: Semantics { returns_deleted_object: true, ..Semantics::USUAL },
+    semantics: Semantics { returns_deleted_object: true, ..Semantics::DEFAULT },
     strategy: &Rules,
 };
 

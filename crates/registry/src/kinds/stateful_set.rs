@@ -1,6 +1,6 @@
 //! `apps/v1` StatefulSet.
 
-mod growth;
+mod expansion;
 mod immutable;
 
 use apimachinery::annotations::{
@@ -14,7 +14,7 @@ use apimachinery::ordinals::ReservedOrdinals;
 use jiff::Timestamp;
 use serde_json::Value;
 
-use super::replica_set::{ROLLING_UPDATE, is_retold, validate_collisions};
+use super::replica_set::{ROLLING_UPDATE, is_status_recomputable, validate_collisions};
 use crate::check::{self, ErrorList, Errors};
 use crate::kind::{Column, Kind, Scale, Scope, Strategy, Subresource};
 use crate::kinds::persistent_volume_claim;
@@ -37,9 +37,9 @@ pub(crate) static KIND: Kind = Kind {
     scope: Scope::Namespaced,
     subresources: &[Subresource::Status, Subresource::Scale],
     ephemeral: false,
-    late_status: false,
+    deferred_status_sync: false,
     has_generation: true,
-    semantics: Semantics::USUAL,
+    semantics: Semantics::DEFAULT,
     strategy: &Rules,
 };
 
@@ -125,19 +125,19 @@ impl Strategy for Rules {
             check::nonnegative(&mut errors, &path.child(field), &spec[field]);
         }
         for (i, claim) in items(&spec["volumeClaimTemplates"]).iter().enumerate() {
-            let at = path.child("volumeClaimTemplates").index(i).child("spec");
-            persistent_volume_claim::validate_spec(&mut errors, &at, &claim["spec"]);
+            let field_path = path.child("volumeClaimTemplates").index(i).child("spec");
+            persistent_volume_claim::validate_spec(&mut errors, &field_path, &claim["spec"]);
         }
         let start = &spec["ordinals"]["start"];
         check::nonnegative(&mut errors, &path.child("ordinals").child("start"), start);
         let service_name = text(&spec["serviceName"]);
         if !service_name.is_empty() {
-            let at = path.child("serviceName");
-            check::name(&mut errors, &at, service_name, names::dns1123_label);
+            let field_path = path.child("serviceName");
+            check::name(&mut errors, &field_path, service_name, names::dns1123_label);
         }
         validate_selector(&mut errors, &path, spec);
         validate_template(&mut errors, &path.child("template"), spec);
-        validate_own_annotations(&mut errors, set);
+        validate_stead_annotations(&mut errors, set);
         errors
     }
 
@@ -147,23 +147,23 @@ impl Strategy for Rules {
         for field in COUNTS.iter().chain(&["observedGeneration", "collisionCount"]) {
             check::nonnegative(&mut errors, &path.child(field), &status[*field]);
         }
-        let mut at_most = |field: &str, bound: &str| {
+        let mut check_max = |field: &str, bound: &str| {
             let count = number(&status[field]);
             if count > number(&status[bound]) {
-                let words = format!("cannot be greater than status.{bound}");
-                errors.add(FieldError::invalid(&path.child(field), count, words));
+                let detail = format!("cannot be greater than status.{bound}");
+                errors.add(FieldError::invalid(&path.child(field), count, detail));
             }
         };
         for field in &COUNTS[1..] {
-            at_most(field, "replicas");
+            check_max(field, "replicas");
         }
-        at_most("availableReplicas", "readyReplicas");
+        check_max("availableReplicas", "readyReplicas");
         validate_collisions(&mut errors, status, &old["status"]);
         errors
     }
 
-    fn is_retold(&self, new: &Value, old: &Value) -> bool {
-        is_retold(new, old, &COUNTS, &["Available", "Progressing", "Stalled"])
+    fn is_status_recomputable(&self, new: &Value, old: &Value) -> bool {
+        is_status_recomputable(new, old, &COUNTS, &["Available", "Progressing", "Stalled"])
     }
 
     fn validate_update(&self, new: &Value, old: &Value) -> Vec<FieldError> {
@@ -171,7 +171,7 @@ impl Strategy for Rules {
     }
 
     fn update_warnings(&self, new: &Value, old: &Value) -> Vec<String> {
-        growth::warnings(new, old)
+        expansion::warnings(new, old)
     }
 
     fn warnings(&self, set: &Value) -> Vec<String> {
@@ -185,21 +185,21 @@ impl Strategy for Rules {
             );
         }
         let annotations = Path::new("metadata").child("annotations");
-        let strange = entries(&set["metadata"]["annotations"])
+        let unknown = entries(&set["metadata"]["annotations"])
             .map(|(key, _)| key.as_str())
             .filter(|key| key.starts_with(annotations::PREFIX) && !STATEFUL_SET_ANNOTATIONS.contains(key));
-        warnings.extend(strange.map(|key| {
+        warnings.extend(unknown.map(|key| {
             format!(
                 "{}: stead reads only {} of a set",
                 annotations.key(key),
                 STATEFUL_SET_ANNOTATIONS.join(", ")
             )
         }));
-        warnings.extend(warn_of_long_name(set));
+        warnings.extend(long_name_warning(set));
         warnings.extend(pod_spec::pod_warnings(&path.child("template"), &spec["template"]));
         for (i, claim) in items(&spec["volumeClaimTemplates"]).iter().enumerate() {
-            let at = path.child("volumeClaimTemplates").index(i).child("spec");
-            warnings.extend(pod_spec::claim_spec_warnings(&at, &claim["spec"]));
+            let field_path = path.child("volumeClaimTemplates").index(i).child("spec");
+            warnings.extend(pod_spec::claim_spec_warnings(&field_path, &claim["spec"]));
         }
         warnings
     }
@@ -243,16 +243,16 @@ impl Strategy for Rules {
 
 fn validate_update_strategy(errors: &mut Errors, path: &Path, strategy: &Value) {
     let rolling = &strategy["rollingUpdate"];
-    let at = path.child("rollingUpdate");
+    let field_path = path.child("rollingUpdate");
     match text(&strategy["type"]) {
         ROLLING_UPDATE => {
-            check::nonnegative(errors, &at.child("partition"), &rolling["partition"]);
-            validate_max_unavailable(errors, &at.child("maxUnavailable"), &rolling["maxUnavailable"]);
+            check::nonnegative(errors, &field_path.child("partition"), &rolling["partition"]);
+            validate_max_unavailable(errors, &field_path.child("maxUnavailable"), &rolling["maxUnavailable"]);
         }
         ON_DELETE => {
             if !rolling.is_null() {
                 errors.add(FieldError::invalid(
-                    &at,
+                    &field_path,
                     rolling.clone(),
                     format!("only allowed for updateStrategy '{ROLLING_UPDATE}'"),
                 ));
@@ -270,7 +270,7 @@ fn validate_update_strategy(errors: &mut Errors, path: &Path, strategy: &Value) 
 fn validate_max_unavailable(errors: &mut Errors, path: &Path, value: &Value) {
     check::int_or_percent(errors, path, value);
     let is_zero = match value.as_str() {
-        Some(share) => share.strip_suffix('%').and_then(|n| n.parse::<u32>().ok()) == Some(0),
+        Some(percent) => percent.strip_suffix('%').and_then(|n| n.parse::<u32>().ok()) == Some(0),
         None => value.as_i64() == Some(0),
     };
     if is_zero {
@@ -279,30 +279,30 @@ fn validate_max_unavailable(errors: &mut Errors, path: &Path, value: &Value) {
 }
 
 /// stead's own annotations: the planner reads them, so that a wrong one must not come so far.
-fn validate_own_annotations(errors: &mut Errors, set: &Value) {
+fn validate_stead_annotations(errors: &mut Errors, set: &Value) {
     let (path, annotations) = (Path::new("metadata").child("annotations"), &set["metadata"]["annotations"]);
     if let Some(reserved) = annotations[RESERVE_ORDINALS].as_str()
-        && let Err(why) = ReservedOrdinals::parse(reserved)
+        && let Err(error) = ReservedOrdinals::parse(reserved)
     {
-        errors.add(FieldError::invalid(&path.key(RESERVE_ORDINALS), reserved, why.to_string()));
+        errors.add(FieldError::invalid(&path.key(RESERVE_ORDINALS), reserved, error.to_string()));
     }
     if let Some(paused) = annotations[PAUSED].as_str()
         && !matches!(paused, "true" | "false")
     {
-        let words = "write \"true\" to hold the rollout, or \"false\" to let it go on";
-        errors.add(FieldError::invalid(&path.key(PAUSED), paused, words));
+        let detail = "write \"true\" to hold the rollout, or \"false\" to let it go on";
+        errors.add(FieldError::invalid(&path.key(PAUSED), paused, detail));
     }
     if let Some(when_lost) = annotations[WHEN_NODE_LOST].as_str()
         && when_lost != REBUILD
     {
-        let words = "write \"rebuild\", or leave it out to let replicas wait for their machine";
-        errors.add(FieldError::invalid(&path.key(WHEN_NODE_LOST), when_lost, words));
+        let detail = "write \"rebuild\", or leave it out to let replicas wait for their machine";
+        errors.add(FieldError::invalid(&path.key(WHEN_NODE_LOST), when_lost, detail));
     }
 }
 
 /// The name of a pod is a label and a host name, too: those of a set with a very long name are refused one by one,
 /// when they are made.
-fn warn_of_long_name(set: &Value) -> Option<String> {
+fn long_name_warning(set: &Value) -> Option<String> {
     let reserved =
         ReservedOrdinals::parse(text(&set["metadata"]["annotations"][RESERVE_ORDINALS])).unwrap_or_default();
     let start = number(&set["spec"]["ordinals"]["start"]);
@@ -319,14 +319,14 @@ fn warn_of_long_name(set: &Value) -> Option<String> {
 }
 
 fn validate_selector(errors: &mut Errors, path: &Path, spec: &Value) {
-    let (at, selector) = (path.child("selector"), &spec["selector"]);
+    let (field_path, selector) = (path.child("selector"), &spec["selector"]);
     if selector.is_null() {
-        errors.add(FieldError::required(&at, ""));
+        errors.add(FieldError::required(&field_path, ""));
     }
-    check::label_selector(errors, &at, selector);
+    check::label_selector(errors, &field_path, selector);
     if !selector.is_null() && is_empty(&selector["matchLabels"]) && is_empty(&selector["matchExpressions"]) {
-        let words = "empty selector is invalid for statefulset";
-        errors.add(FieldError::invalid(&at, selector.clone(), words));
+        let detail = "empty selector is invalid for statefulset";
+        errors.add(FieldError::invalid(&field_path, selector.clone(), detail));
         return;
     }
     let labels = &spec["template"]["metadata"]["labels"];
@@ -352,12 +352,13 @@ fn validate_template(errors: &mut Errors, path: &Path, spec: &Value) {
     let path = path.child("spec");
     let restart_policy = text(&template["spec"]["restartPolicy"]);
     if matches!(restart_policy, "OnFailure" | "Never") {
-        let at = path.child("restartPolicy");
-        errors.add(FieldError::not_supported(&at, restart_policy, &["Always"]));
+        let field_path = path.child("restartPolicy");
+        errors.add(FieldError::not_supported(&field_path, restart_policy, &["Always"]));
     }
     let deadline = &template["spec"]["activeDeadlineSeconds"];
     if !deadline.is_null() {
-        let at = path.child("activeDeadlineSeconds");
-        errors.add(FieldError::forbidden(&at, "activeDeadlineSeconds in StatefulSet is not Supported"));
+        let field_path = path.child("activeDeadlineSeconds");
+        errors
+            .add(FieldError::forbidden(&field_path, "activeDeadlineSeconds in StatefulSet is not Supported"));
     }
 }

@@ -11,7 +11,7 @@ use crate::check::{self, ErrorList, Errors};
 use crate::kind::{Column, Kind, Scope, Strategy};
 use crate::print::{self, AGE, NAME, column};
 use crate::semantics::Semantics;
-use crate::value::{default_to, entries, same, text, truth};
+use crate::value::{boolean, default_to, entries, semantic_eq, text};
 
 /// The table's line.
 pub(crate) static KIND: Kind = Kind {
@@ -25,9 +25,9 @@ pub(crate) static KIND: Kind = Kind {
     scope: Scope::Cluster,
     subresources: &[],
     ephemeral: false,
-    late_status: false,
+    deferred_status_sync: false,
     has_generation: false,
-    semantics: Semantics { returns_deleted_object: true, ..Semantics::USUAL },
+    semantics: Semantics { returns_deleted_object: true, ..Semantics::DEFAULT },
     strategy: &Rules,
 };
 
@@ -79,9 +79,9 @@ impl Strategy for Rules {
     fn validate_update(&self, new: &Value, old: &Value) -> Vec<FieldError> {
         let mut errors = Errors::new();
         for field in ["parameters", "provisioner", "reclaimPolicy"] {
-            if !same(&new[field], &old[field]) {
-                let words = format!("updates to {field} are forbidden.");
-                errors.add(FieldError::forbidden(&Path::new(field), words));
+            if !semantic_eq(&new[field], &old[field]) {
+                let detail = format!("updates to {field} are forbidden.");
+                errors.add(FieldError::forbidden(&Path::new(field), detail));
             }
         }
         let field = "volumeBindingMode";
@@ -105,13 +105,13 @@ impl Strategy for Rules {
 
     fn row(&self, class: &Value, now: Timestamp) -> Vec<Value> {
         let is_default = class.annotation(DEFAULT_CLASS_ANNOTATION) == Some("true");
-        let mark = if is_default { " (default)" } else { "" };
+        let suffix = if is_default { " (default)" } else { "" };
         vec![
-            format!("{}{mark}", class.name()).into(),
+            format!("{}{suffix}", class.name()).into(),
             class["provisioner"].clone(),
             class["reclaimPolicy"].clone(),
             class["volumeBindingMode"].clone(),
-            truth(&class["allowVolumeExpansion"]).into(),
+            boolean(&class["allowVolumeExpansion"]).into(),
             print::age(class, now),
         ]
     }

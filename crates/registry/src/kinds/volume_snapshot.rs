@@ -8,7 +8,7 @@ use crate::check::{self, ErrorList, Errors};
 use crate::kind::{Column, Kind, Scope, Strategy, Subresource};
 use crate::print::{self, AGE, NAME, column};
 use crate::semantics::Semantics;
-use crate::value::{is_empty, truth};
+use crate::value::{boolean, is_empty};
 
 /// The table's line.
 pub(crate) static KIND: Kind = Kind {
@@ -22,9 +22,9 @@ pub(crate) static KIND: Kind = Kind {
     scope: Scope::Namespaced,
     subresources: &[Subresource::Status],
     ephemeral: false,
-    late_status: false,
+    deferred_status_sync: false,
     has_generation: true,
-    semantics: Semantics::USUAL,
+    semantics: Semantics::DEFAULT,
     strategy: &Rules,
 };
 
@@ -51,12 +51,13 @@ impl Strategy for Rules {
         let (mut errors, path, spec) = (Errors::new(), Path::new("spec"), &snapshot["spec"]);
         let source = &spec["source"];
         if SOURCES.iter().filter(|field| !is_empty(&source[**field])).count() != 1 {
-            let words = "exactly one of volumeSnapshotContentName and persistentVolumeClaimName must be set";
-            errors.add(FieldError::invalid(&path.child("source"), source.clone(), words));
+            let message =
+                "exactly one of volumeSnapshotContentName and persistentVolumeClaimName must be set";
+            errors.add(FieldError::invalid(&path.child("source"), source.clone(), message));
         }
         if spec["volumeSnapshotClassName"] == "" {
-            let words = "volumeSnapshotClassName must not be the empty string when set";
-            errors.add(FieldError::invalid(&path.child("volumeSnapshotClassName"), "", words));
+            let message = "volumeSnapshotClassName must not be the empty string when set";
+            errors.add(FieldError::invalid(&path.child("volumeSnapshotClassName"), "", message));
         }
         errors
     }
@@ -76,16 +77,16 @@ impl Strategy for Rules {
 
     fn row(&self, snapshot: &Value, now: Timestamp) -> Vec<Value> {
         let (spec, status) = (&snapshot["spec"], &snapshot["status"]);
-        let taken = status["creationTime"].as_str().map(|taken| print::since(taken, now));
+        let created = status["creationTime"].as_str().map(|created| print::since(created, now));
         vec![
             print::name(snapshot),
-            truth(&status["readyToUse"]).into(),
+            boolean(&status["readyToUse"]).into(),
             spec["source"][SOURCES[0]].clone(),
             spec["source"][SOURCES[1]].clone(),
             status["restoreSize"].clone(),
             spec["volumeSnapshotClassName"].clone(),
             status["boundVolumeSnapshotContentName"].clone(),
-            taken.into(),
+            created.into(),
             print::age(snapshot, now),
         ]
     }

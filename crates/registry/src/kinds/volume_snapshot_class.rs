@@ -23,9 +23,9 @@ pub(crate) static KIND: Kind = Kind {
     scope: Scope::Cluster,
     subresources: &[],
     ephemeral: false,
-    late_status: false,
+    deferred_status_sync: false,
     has_generation: true,
-    semantics: Semantics::USUAL,
+    semantics: Semantics::DEFAULT,
     strategy: &Rules,
 };
 

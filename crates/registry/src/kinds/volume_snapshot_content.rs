@@ -10,7 +10,7 @@ use crate::check::{self, ErrorList, Errors};
 use crate::kind::{Column, Kind, Scope, Strategy, Subresource};
 use crate::print::{self, AGE, NAME, column};
 use crate::semantics::Semantics;
-use crate::value::{is_empty, truth};
+use crate::value::{boolean, is_empty};
 
 /// The table's line.
 pub(crate) static KIND: Kind = Kind {
@@ -24,9 +24,9 @@ pub(crate) static KIND: Kind = Kind {
     scope: Scope::Cluster,
     subresources: &[Subresource::Status],
     ephemeral: false,
-    late_status: false,
+    deferred_status_sync: false,
     has_generation: true,
-    semantics: Semantics::USUAL,
+    semantics: Semantics::DEFAULT,
     strategy: &Rules,
 };
 
@@ -55,8 +55,8 @@ impl Strategy for Rules {
         check::required(&mut errors, &path.child("driver"), &spec["driver"]);
         let source = &spec["source"];
         if SOURCES.iter().filter(|field| !is_empty(&source[**field])).count() != 1 {
-            let words = "exactly one of volumeHandle and snapshotHandle must be set";
-            errors.add(FieldError::invalid(&path.child("source"), source.clone(), words));
+            let message = "exactly one of volumeHandle and snapshotHandle must be set";
+            errors.add(FieldError::invalid(&path.child("source"), source.clone(), message));
         }
         let snapshot = path.child("volumeSnapshotRef");
         for field in ["name", "namespace"] {
@@ -84,7 +84,7 @@ impl Strategy for Rules {
         let (spec, status) = (&content["spec"], &content["status"]);
         vec![
             print::name(content),
-            truth(&status["readyToUse"]).into(),
+            boolean(&status["readyToUse"]).into(),
             status["restoreSize"].clone(),
             spec["deletionPolicy"].clone(),
             spec["driver"].clone(),

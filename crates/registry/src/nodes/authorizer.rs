@@ -8,205 +8,213 @@ use crate::rbac::{Attributes, Rule, defaults};
 /// What every node may do, whatever it is about.
 static NODE_RULES: LazyLock<Vec<Rule>> = LazyLock::new(|| defaults::rules_of("system:node"));
 /// The namespace of nodes' leases.
-pub(super) const NODE_LEASES: &str = "kube-node-lease";
+pub(super) const NODE_LEASE_NAMESPACE: &str = "kube-node-lease";
 
 /// What the Node authorizer says.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Opinion {
+pub enum NodeDecision {
     /// It may be done.
     Allow,
     /// Others may know why it may be done; from here it does not look so, and this is why. May be empty.
-    None(String),
+    NoOpinion(String),
 }
 
-fn none(why: &str) -> Opinion {
-    Opinion::None(why.to_owned())
+fn no_opinion(reason: &str) -> NodeDecision {
+    NodeDecision::NoOpinion(reason.to_owned())
 }
 
 /// Whether [`authorize`] looks at the graph for this; any other will do then.
-pub fn looks_at_pods(asked: &Attributes<'_>) -> bool {
-    match asked.resource {
-        "pods" => matches!(asked.verb, "get" | "list" | "watch"),
+pub fn needs_graph(attributes: &Attributes<'_>) -> bool {
+    match attributes.resource {
+        "pods" => matches!(attributes.verb, "get" | "list" | "watch"),
         "nodes" | "leases" | "csinodes" => false,
-        _ => asked.path.is_none() && !NODE_RULES_DECIDE.contains(&asked.resource),
+        _ => attributes.path.is_none() && !STATIC_RULE_RESOURCES.contains(&attributes.resource),
     }
 }
 
 /// What nodes do most often, and no pod has a say in.
-const NODE_RULES_DECIDE: [&str; 2] = ["events", "services"];
+const STATIC_RULE_RESOURCES: [&str; 2] = ["events", "services"];
 
 /// Whether the node may do what is asked, as the graph has it.
-pub fn authorize(node: &str, graph: &Graph, asked: &Attributes<'_>) -> Opinion {
+pub fn authorize(node: &str, graph: &Graph, attributes: &Attributes<'_>) -> NodeDecision {
     if node.is_empty() {
-        return Opinion::None(format!("unknown node for user {:?}", crate::rbac::NODE_PREFIX));
+        return NodeDecision::NoOpinion(format!("unknown node for user {:?}", crate::rbac::NODE_PREFIX));
     }
-    let ask = Ask { node, graph, asked };
-    match (asked.path, asked.group, asked.resource) {
-        (Some(_), ..) => by_rules(asked),
-        (None, "", "secrets") => ask.read(Vertex::Secret),
-        (None, "", "configmaps") => ask.read(Vertex::ConfigMap),
-        (None, "", "persistentvolumeclaims") if asked.subresource == "status" => {
-            ask.update_status(Vertex::Claim)
+    let request = NodeRequest { node, graph, attributes };
+    match (attributes.path, attributes.group, attributes.resource) {
+        (Some(_), ..) => by_rules(attributes),
+        (None, "", "secrets") => request.read(Vertex::Secret),
+        (None, "", "configmaps") => request.read(Vertex::ConfigMap),
+        (None, "", "persistentvolumeclaims") if attributes.subresource == "status" => {
+            request.update_status(Vertex::Claim)
         }
-        (None, "", "persistentvolumeclaims") => ask.get(Vertex::Claim),
-        (None, "", "persistentvolumes") => ask.get(Vertex::Volume),
-        (None, "resource.k8s.io", "resourceclaims") => ask.get(Vertex::ResourceClaim),
-        (None, "storage.k8s.io", "volumeattachments") => ask.get(Vertex::Attachment),
-        (None, "", "serviceaccounts") if asked.verb == "get" && asked.subresource.is_empty() => {
-            ask.read(Vertex::ServiceAccount)
+        (None, "", "persistentvolumeclaims") => request.get(Vertex::Claim),
+        (None, "", "persistentvolumes") => request.get(Vertex::Volume),
+        (None, "resource.k8s.io", "resourceclaims") => request.get(Vertex::ResourceClaim),
+        (None, "storage.k8s.io", "volumeattachments") => request.get(Vertex::Attachment),
+        (None, "", "serviceaccounts") if attributes.verb == "get" && attributes.subresource.is_empty() => {
+            request.read(Vertex::ServiceAccount)
         }
-        (None, "", "serviceaccounts") => ask.create_token(),
-        (None, "coordination.k8s.io", "leases") => ask.lease(),
-        (None, "storage.k8s.io", "csinodes") => ask.csi_node(),
-        (None, "resource.k8s.io", "resourceslices") => ask.slice(),
-        (None, "", "nodes") => ask.node(),
-        (None, "", "pods") => ask.pod(),
-        _ => by_rules(asked),
+        (None, "", "serviceaccounts") => request.create_token(),
+        (None, "coordination.k8s.io", "leases") => request.lease(),
+        (None, "storage.k8s.io", "csinodes") => request.csi_node(),
+        (None, "resource.k8s.io", "resourceslices") => request.slice(),
+        (None, "", "nodes") => request.node(),
+        (None, "", "pods") => request.pod(),
+        _ => by_rules(attributes),
     }
 }
 
-fn by_rules(asked: &Attributes<'_>) -> Opinion {
-    if NODE_RULES.iter().any(|rule| rule.allows(asked)) { Opinion::Allow } else { none("") }
+fn by_rules(attributes: &Attributes<'_>) -> NodeDecision {
+    if NODE_RULES.iter().any(|rule| rule.allows(attributes)) { NodeDecision::Allow } else { no_opinion("") }
 }
 
-struct Ask<'a> {
+struct NodeRequest<'a> {
     node: &'a str,
     graph: &'a Graph,
-    asked: &'a Attributes<'a>,
+    attributes: &'a Attributes<'a>,
 }
 
-impl Ask<'_> {
-    fn related(&self, vertex: Vertex) -> Opinion {
-        let Attributes { namespace, name, .. } = *self.asked;
+impl NodeRequest<'_> {
+    fn authorize_related(&self, vertex: Vertex) -> NodeDecision {
+        let Attributes { namespace, name, .. } = *self.attributes;
         if name.is_empty() {
-            return none("No Object name found");
+            return no_opinion("No Object name found");
         }
-        if self.graph.leads(vertex, namespace, name, self.node) {
-            return Opinion::Allow;
+        if self.graph.has_path(vertex, namespace, name, self.node) {
+            return NodeDecision::Allow;
         }
-        Opinion::None(format!("no relationship found between node '{}' and this object", self.node))
+        NodeDecision::NoOpinion(format!("no relationship found between node '{}' and this object", self.node))
     }
 
-    fn get(&self, vertex: Vertex) -> Opinion {
-        if self.asked.verb != "get" {
-            return none("can only get individual resources of this type");
+    fn get(&self, vertex: Vertex) -> NodeDecision {
+        if self.attributes.verb != "get" {
+            return no_opinion("can only get individual resources of this type");
         }
-        if !self.asked.subresource.is_empty() {
-            return none("cannot get subresource");
+        if !self.attributes.subresource.is_empty() {
+            return no_opinion("cannot get subresource");
         }
-        self.related(vertex)
+        self.authorize_related(vertex)
     }
 
-    fn read(&self, vertex: Vertex) -> Opinion {
-        if !matches!(self.asked.verb, "get" | "list" | "watch") {
-            return none("can only read resources of this type");
+    fn read(&self, vertex: Vertex) -> NodeDecision {
+        if !matches!(self.attributes.verb, "get" | "list" | "watch") {
+            return no_opinion("can only read resources of this type");
         }
-        if !self.asked.subresource.is_empty() {
-            return none("cannot read subresource");
+        if !self.attributes.subresource.is_empty() {
+            return no_opinion("cannot read subresource");
         }
-        if self.asked.namespace.is_empty() {
-            return none("can only read namespaced object of this type");
+        if self.attributes.namespace.is_empty() {
+            return no_opinion("can only read namespaced object of this type");
         }
-        self.related(vertex)
+        self.authorize_related(vertex)
     }
 
-    fn update_status(&self, vertex: Vertex) -> Opinion {
-        if !matches!(self.asked.verb, "update" | "patch") {
-            return none("can only get/update/patch this type");
+    fn update_status(&self, vertex: Vertex) -> NodeDecision {
+        if !matches!(self.attributes.verb, "update" | "patch") {
+            return no_opinion("can only get/update/patch this type");
         }
-        self.related(vertex)
+        self.authorize_related(vertex)
     }
 
-    fn create_token(&self) -> Opinion {
-        if self.asked.verb != "create" || self.asked.name.is_empty() {
-            return none("can only create tokens for individual service accounts");
+    fn create_token(&self) -> NodeDecision {
+        if self.attributes.verb != "create" || self.attributes.name.is_empty() {
+            return no_opinion("can only create tokens for individual service accounts");
         }
-        if self.asked.subresource != "token" {
-            return none("can only create token subresource of serviceaccount");
+        if self.attributes.subresource != "token" {
+            return no_opinion("can only create token subresource of serviceaccount");
         }
-        self.related(Vertex::ServiceAccount)
+        self.authorize_related(Vertex::ServiceAccount)
     }
 
-    fn lease(&self) -> Opinion {
-        let Attributes { verb, namespace, name, .. } = *self.asked;
+    fn lease(&self) -> NodeDecision {
+        let Attributes { verb, namespace, name, .. } = *self.attributes;
         if !matches!(verb, "get" | "create" | "update" | "patch" | "delete") {
-            return none("can only get, create, update, patch, or delete a node lease");
+            return no_opinion("can only get, create, update, patch, or delete a node lease");
         }
-        if namespace != NODE_LEASES {
-            return Opinion::None(format!("can only access leases in the {NODE_LEASES:?} system namespace"));
+        if namespace != NODE_LEASE_NAMESPACE {
+            return NodeDecision::NoOpinion(format!(
+                "can only access leases in the {NODE_LEASE_NAMESPACE:?} system namespace"
+            ));
         }
         // Which one is made, admission sees.
         if verb != "create" && name != self.node {
-            return none("can only access node lease with the same name as the requesting node");
+            return no_opinion("can only access node lease with the same name as the requesting node");
         }
-        Opinion::Allow
+        NodeDecision::Allow
     }
 
-    fn csi_node(&self) -> Opinion {
-        let Attributes { verb, subresource, name, .. } = *self.asked;
+    fn csi_node(&self) -> NodeDecision {
+        let Attributes { verb, subresource, name, .. } = *self.attributes;
         if !matches!(verb, "get" | "create" | "update" | "patch" | "delete") {
-            return none("can only get, create, update, patch, or delete a CSINode");
+            return no_opinion("can only get, create, update, patch, or delete a CSINode");
         }
         if !subresource.is_empty() {
-            return none("cannot authorize CSINode subresources");
+            return no_opinion("cannot authorize CSINode subresources");
         }
         if verb != "create" && name != self.node {
-            return none("can only access CSINode with the same name as the requesting node");
+            return no_opinion("can only access CSINode with the same name as the requesting node");
         }
-        Opinion::Allow
+        NodeDecision::Allow
     }
 
-    fn slice(&self) -> Opinion {
-        if !self.asked.subresource.is_empty() {
-            return none("cannot authorize ResourceSlice subresources");
+    fn slice(&self) -> NodeDecision {
+        if !self.attributes.subresource.is_empty() {
+            return no_opinion("cannot authorize ResourceSlice subresources");
         }
-        match self.asked.verb {
-            "create" => Opinion::Allow,
-            "get" | "update" | "patch" | "delete" => self.related(Vertex::Slice),
-            "watch" | "list" | "deletecollection" if self.selects("spec.nodeName") => Opinion::Allow,
-            "watch" | "list" | "deletecollection" => {
-                none("can only list/watch/deletecollection resourceslices with nodeName field selector")
+        match self.attributes.verb {
+            "create" => NodeDecision::Allow,
+            "get" | "update" | "patch" | "delete" => self.authorize_related(Vertex::Slice),
+            "watch" | "list" | "deletecollection" if self.selects_own_node("spec.nodeName") => {
+                NodeDecision::Allow
             }
-            _ => none(
+            "watch" | "list" | "deletecollection" => {
+                no_opinion("can only list/watch/deletecollection resourceslices with nodeName field selector")
+            }
+            _ => no_opinion(
                 "only the following verbs are allowed for a ResourceSlice: get, watch, list, create, update, patch, \
                  delete, deletecollection",
             ),
         }
     }
 
-    fn node(&self) -> Opinion {
-        let Attributes { verb, subresource, name, .. } = *self.asked;
+    fn node(&self) -> NodeDecision {
+        let Attributes { verb, subresource, name, .. } = *self.attributes;
         match (subresource, verb) {
             // Of which node, admission sees.
-            ("", "create" | "update" | "patch") | ("status", "update" | "patch") => Opinion::Allow,
-            ("", "get" | "list" | "watch") if name == self.node => Opinion::Allow,
-            ("", "get" | "list" | "watch") if name.is_empty() => {
-                Opinion::None(format!("node '{}' cannot read all nodes, only its own Node object", self.node))
-            }
-            ("", "get" | "list" | "watch") => {
-                Opinion::None(format!("node '{}' cannot read '{name}', only its own Node object", self.node))
-            }
-            _ => none(""),
+            ("", "create" | "update" | "patch") | ("status", "update" | "patch") => NodeDecision::Allow,
+            ("", "get" | "list" | "watch") if name == self.node => NodeDecision::Allow,
+            ("", "get" | "list" | "watch") if name.is_empty() => NodeDecision::NoOpinion(format!(
+                "node '{}' cannot read all nodes, only its own Node object",
+                self.node
+            )),
+            ("", "get" | "list" | "watch") => NodeDecision::NoOpinion(format!(
+                "node '{}' cannot read '{name}', only its own Node object",
+                self.node
+            )),
+            _ => no_opinion(""),
         }
     }
 
-    fn pod(&self) -> Opinion {
-        let Attributes { verb, subresource, name, .. } = *self.asked;
+    fn pod(&self) -> NodeDecision {
+        let Attributes { verb, subresource, name, .. } = *self.attributes;
         match (subresource, verb) {
             ("", "get") => self.get(Vertex::Pod),
-            ("", "list" | "watch") if self.selects("spec.nodeName") => Opinion::Allow,
-            ("", "list" | "watch") if !name.is_empty() => self.related(Vertex::Pod),
-            ("", "list" | "watch") => none("can only list/watch pods with spec.nodeName field selector"),
+            ("", "list" | "watch") if self.selects_own_node("spec.nodeName") => NodeDecision::Allow,
+            ("", "list" | "watch") if !name.is_empty() => self.authorize_related(Vertex::Pod),
+            ("", "list" | "watch") => {
+                no_opinion("can only list/watch pods with spec.nodeName field selector")
+            }
             // Of which pod, admission sees.
             ("", "create" | "delete") | ("status", "update" | "patch") | ("eviction", "create") => {
-                Opinion::Allow
+                NodeDecision::Allow
             }
-            _ => none(""),
+            _ => no_opinion(""),
         }
     }
 
     /// Whether the request's field selector demands this node in the field.
-    fn selects(&self, field: &str) -> bool {
-        self.asked.fields.iter().any(|(asked, value)| asked == field && value == self.node)
+    fn selects_own_node(&self, field: &str) -> bool {
+        self.attributes.fields.iter().any(|(key, value)| key == field && value == self.node)
     }
 }

@@ -9,7 +9,7 @@ use super::references;
 use crate::value::text;
 
 /// The prefixes of keys whose objects the graph wants to hear of.
-pub const FOLLOWED: &[&str] = &[
+pub const WATCHED_PREFIXES: &[&str] = &[
     "/core/pods/",
     "/core/persistentvolumeclaims/",
     "/core/persistentvolumes/",
@@ -21,7 +21,7 @@ pub const FOLLOWED: &[&str] = &[
 pub(crate) const MIRROR_POD: &str = "kubernetes.io/config.mirror";
 
 /// Namespace (empty for cluster-scoped kinds) and name.
-type Place = (String, String);
+type NamespacedName = (String, String);
 
 /// What a pod may need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -40,22 +40,22 @@ pub(super) enum Vertex {
 /// Pods that are bound and what they need: as large as these, and no larger.
 #[derive(Clone, Debug, Default)]
 pub struct Graph {
-    pods: HashMap<Place, BoundPod>,
+    pods: HashMap<NamespacedName, BoundPod>,
     /// How many pods of which node need it.
-    needed: HashMap<(Vertex, Place), BTreeMap<String, usize>>,
+    ref_counts: HashMap<(Vertex, NamespacedName), BTreeMap<String, usize>>,
     volumes: HashMap<String, Volume>,
     /// PVCs in phase Bound.
-    claims: HashMap<Place, BoundClaim>,
+    claims: HashMap<NamespacedName, BoundClaim>,
     /// The volumes that need a Secret.
-    needed_by_volumes: HashMap<Place, Vec<String>>,
+    volumes_by_secret: HashMap<NamespacedName, Vec<String>>,
     /// The node that an object names itself.
-    named: HashMap<(Vertex, String), String>,
+    node_by_object: HashMap<(Vertex, String), String>,
 }
 
 #[derive(Clone, Debug)]
 struct BoundPod {
     node: String,
-    needs: Vec<(Vertex, Place)>,
+    references: Vec<(Vertex, NamespacedName)>,
 }
 
 #[derive(Clone, Debug)]
@@ -66,9 +66,9 @@ struct BoundClaim {
 
 #[derive(Clone, Debug)]
 struct Volume {
-    claim: Place,
+    claim: NamespacedName,
     claim_uid: String,
-    secrets: Vec<Place>,
+    secrets: Vec<NamespacedName>,
 }
 
 impl Graph {
@@ -78,51 +78,52 @@ impl Graph {
             "pods" => self.apply_pod((namespace.to_owned(), name.to_owned()), object),
             "persistentvolumeclaims" => self.apply_claim((namespace.to_owned(), name.to_owned()), object),
             "persistentvolumes" => self.apply_volume(name, object),
-            "volumeattachments" => self.apply_named(Vertex::Attachment, name, object),
-            "resourceslices" => self.apply_named(Vertex::Slice, name, object),
+            "volumeattachments" => self.apply_node_name(Vertex::Attachment, name, object),
+            "resourceslices" => self.apply_node_name(Vertex::Slice, name, object),
             _ => {}
         }
     }
 
-    fn apply_pod(&mut self, place: Place, pod: Option<&Value>) {
-        let bound = pod.and_then(BoundPod::read);
-        if let Some(old) = self.pods.remove(&place) {
-            old.needs.iter().for_each(|need| self.forget(need, &old.node));
+    fn apply_pod(&mut self, key: NamespacedName, pod: Option<&Value>) {
+        let bound = pod.and_then(BoundPod::parse);
+        if let Some(old) = self.pods.remove(&key) {
+            old.references.iter().for_each(|reference| self.remove_reference(reference, &old.node));
         }
         let Some(bound) = bound else { return };
-        for need in &bound.needs {
-            *self.needed.entry(need.clone()).or_default().entry(bound.node.clone()).or_default() += 1;
+        for reference in &bound.references {
+            *self.ref_counts.entry(reference.clone()).or_default().entry(bound.node.clone()).or_default() +=
+                1;
         }
-        self.pods.insert(place, bound);
+        self.pods.insert(key, bound);
     }
 
     /// One pod of the node less needs it.
-    fn forget(&mut self, need: &(Vertex, Place), node: &str) {
-        let Some(nodes) = self.needed.get_mut(need) else { return };
+    fn remove_reference(&mut self, reference: &(Vertex, NamespacedName), node: &str) {
+        let Some(nodes) = self.ref_counts.get_mut(reference) else { return };
         match nodes.get_mut(node) {
             Some(count) if *count > 1 => *count -= 1,
             _ => drop(nodes.remove(node)),
         }
         if nodes.is_empty() {
-            self.needed.remove(need);
+            self.ref_counts.remove(reference);
         }
     }
 
-    fn apply_claim(&mut self, place: Place, claim: Option<&Value>) {
+    fn apply_claim(&mut self, key: NamespacedName, claim: Option<&Value>) {
         if let Some(claim) = claim.filter(|claim| claim["status"]["phase"] == "Bound") {
             let volume = text(&claim["spec"]["volumeName"]).to_owned();
-            self.claims.insert(place, BoundClaim { uid: claim.uid().to_owned(), volume });
+            self.claims.insert(key, BoundClaim { uid: claim.uid().to_owned(), volume });
         } else {
-            self.claims.remove(&place);
+            self.claims.remove(&key);
         }
     }
 
     fn apply_volume(&mut self, name: &str, volume: Option<&Value>) {
         for secret in self.volumes.remove(name).map(|old| old.secrets).unwrap_or_default() {
-            if let Some(volumes) = self.needed_by_volumes.get_mut(&secret) {
+            if let Some(volumes) = self.volumes_by_secret.get_mut(&secret) {
                 volumes.retain(|volume| volume != name);
                 if volumes.is_empty() {
-                    self.needed_by_volumes.remove(&secret);
+                    self.volumes_by_secret.remove(&secret);
                 }
             }
         }
@@ -135,76 +136,76 @@ impl Graph {
         let claim = (text(&claim["namespace"]).to_owned(), text(&claim["name"]).to_owned());
         let secrets = references::volume_secrets(volume);
         for secret in &secrets {
-            self.needed_by_volumes.entry(secret.clone()).or_default().push(name.to_owned());
+            self.volumes_by_secret.entry(secret.clone()).or_default().push(name.to_owned());
         }
         self.volumes.insert(name.to_owned(), Volume { claim, claim_uid, secrets });
     }
 
-    fn apply_named(&mut self, vertex: Vertex, name: &str, object: Option<&Value>) {
+    fn apply_node_name(&mut self, vertex: Vertex, name: &str, object: Option<&Value>) {
         let node = object.map(|object| text(&object["spec"]["nodeName"])).unwrap_or_default();
         let key = (vertex, name.to_owned());
         if node.is_empty() {
-            self.named.remove(&key);
+            self.node_by_object.remove(&key);
         } else {
-            self.named.insert(key, node.to_owned());
+            self.node_by_object.insert(key, node.to_owned());
         }
     }
 
     /// Whether there is a way from the object to the node.
-    pub(super) fn leads(&self, vertex: Vertex, namespace: &str, name: &str, node: &str) -> bool {
-        let place = (namespace.to_owned(), name.to_owned());
+    pub(super) fn has_path(&self, vertex: Vertex, namespace: &str, name: &str, node: &str) -> bool {
+        let key = (namespace.to_owned(), name.to_owned());
         match vertex {
-            Vertex::Pod => self.pods.get(&place).is_some_and(|pod| pod.node == node),
-            Vertex::Volume => self.volume_leads(name, node),
+            Vertex::Pod => self.pods.get(&key).is_some_and(|pod| pod.node == node),
+            Vertex::Volume => self.volume_has_path(name, node),
             Vertex::Attachment | Vertex::Slice => {
-                self.named.get(&(vertex, name.to_owned())).is_some_and(|named| named == node)
+                self.node_by_object.get(&(vertex, name.to_owned())).is_some_and(|owner| owner == node)
             }
-            Vertex::Secret if self.by_volumes(&place, node) => true,
-            _ => self.needs(vertex, place, node),
+            Vertex::Secret if self.has_path_via_volume(&key, node) => true,
+            _ => self.is_referenced(vertex, key, node),
         }
     }
 
-    fn needs(&self, vertex: Vertex, place: Place, node: &str) -> bool {
-        self.needed.get(&(vertex, place)).is_some_and(|nodes| nodes.contains_key(node))
+    fn is_referenced(&self, vertex: Vertex, key: NamespacedName, node: &str) -> bool {
+        self.ref_counts.get(&(vertex, key)).is_some_and(|nodes| nodes.contains_key(node))
     }
 
-    fn volume_leads(&self, name: &str, node: &str) -> bool {
+    fn volume_has_path(&self, name: &str, node: &str) -> bool {
         let Some(volume) = self.volumes.get(name) else { return false };
         let claim = self.claims.get(&volume.claim);
         claim.is_some_and(|claim| claim.uid == volume.claim_uid && claim.volume == name)
-            && self.needs(Vertex::Claim, volume.claim.clone(), node)
+            && self.is_referenced(Vertex::Claim, volume.claim.clone(), node)
     }
 
-    fn by_volumes(&self, secret: &Place, node: &str) -> bool {
-        let volumes = self.needed_by_volumes.get(secret).into_iter().flatten();
-        volumes.into_iter().any(|volume| self.volume_leads(volume, node))
+    fn has_path_via_volume(&self, secret: &NamespacedName, node: &str) -> bool {
+        let volumes = self.volumes_by_secret.get(secret).into_iter().flatten();
+        volumes.into_iter().any(|volume| self.volume_has_path(volume, node))
     }
 }
 
 impl BoundPod {
     /// `None` for a pod that is bound to no node.
-    fn read(pod: &Value) -> Option<Self> {
+    fn parse(pod: &Value) -> Option<Self> {
         let spec = &pod["spec"];
         let node = text(&spec["nodeName"]);
         if node.is_empty() {
             return None;
         }
-        let mut bound = Self { node: node.to_owned(), needs: Vec::new() };
+        let mut bound = Self { node: node.to_owned(), references: Vec::new() };
         if pod["metadata"]["annotations"][MIRROR_POD].is_string() {
             return Some(bound);
         }
-        let mut need = |vertex, name: &str| {
-            bound.needs.push((vertex, (pod.namespace().to_owned(), name.to_owned())));
+        let mut reference = |vertex, name: &str| {
+            bound.references.push((vertex, (pod.namespace().to_owned(), name.to_owned())));
         };
         let account = text(&spec["serviceAccountName"]);
         Some(account)
             .filter(|name| !name.is_empty())
             .into_iter()
-            .for_each(|n| need(Vertex::ServiceAccount, n));
-        references::secrets(pod).into_iter().for_each(|name| need(Vertex::Secret, name));
-        references::config_maps(pod).into_iter().for_each(|name| need(Vertex::ConfigMap, name));
-        references::claims(pod).iter().for_each(|name| need(Vertex::Claim, name));
-        references::resource_claims(pod).into_iter().for_each(|name| need(Vertex::ResourceClaim, name));
+            .for_each(|n| reference(Vertex::ServiceAccount, n));
+        references::secrets(pod).into_iter().for_each(|name| reference(Vertex::Secret, name));
+        references::config_maps(pod).into_iter().for_each(|name| reference(Vertex::ConfigMap, name));
+        references::claims(pod).iter().for_each(|name| reference(Vertex::Claim, name));
+        references::resource_claims(pod).into_iter().for_each(|name| reference(Vertex::ResourceClaim, name));
         Some(bound)
     }
 }

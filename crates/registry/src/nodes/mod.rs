@@ -10,21 +10,21 @@ mod graph;
 mod references;
 mod restriction;
 
-pub use authorizer::{Opinion, authorize, looks_at_pods};
+pub use authorizer::{NodeDecision, authorize, needs_graph};
 pub(crate) use graph::MIRROR_POD;
-pub use graph::{FOLLOWED, Graph};
+pub use graph::{Graph, WATCHED_PREFIXES};
 pub use references::claims;
-pub use restriction::{Operation, Write, admit, audience, other_in_question};
+pub use restriction::{Operation, Write, admit, audience_permission, related_object};
 
 use crate::rbac::{NODE_PREFIX, NODES, Subject};
 
 /// Why the rules of a node cannot be told.
-pub const UNRESOLVED: &str = "node authorizer does not support user rule resolution";
+pub const RULE_RESOLUTION_ERROR: &str = "node authorizer does not support user rule resolution";
 
 /// The name of the node that the user is, if it is one; it may be empty.
-pub fn identify<'a>(who: Subject<'a>) -> Option<&'a str> {
-    let name = who.name.strip_prefix(NODE_PREFIX)?;
-    who.groups.iter().any(|group| group == NODES).then_some(name)
+pub fn node_identity<'a>(user: Subject<'a>) -> Option<&'a str> {
+    let name = user.name.strip_prefix(NODE_PREFIX)?;
+    user.groups.iter().any(|group| group == NODES).then_some(name)
 }
 
 #[cfg(test)]

@@ -9,7 +9,8 @@ use crate::value::{is_empty, items, text};
 /// The fields of volumes whose `secretRef` is a Secret's.
 const WITH_SECRET_REF: [&str; 7] = ["cephfs", "cinder", "flexVolume", "iscsi", "rbd", "scaleIO", "storageos"];
 /// The fields of a CSI volume by which a node, not a controller, needs Secrets.
-const CSI_OF_NODES: [&str; 3] = ["nodePublishSecretRef", "nodeStageSecretRef", "nodeExpandSecretRef"];
+const CSI_NODE_SECRET_FIELDS: [&str; 3] =
+    ["nodePublishSecretRef", "nodeStageSecretRef", "nodeExpandSecretRef"];
 
 fn containers(pod: &Value) -> impl Iterator<Item = &Value> {
     let lists = ["initContainers", "containers", "ephemeralContainers"];
@@ -17,15 +18,15 @@ fn containers(pod: &Value) -> impl Iterator<Item = &Value> {
 }
 
 /// The names under `envFrom[].SOURCE` and `env[].valueFrom.KEY` of all containers.
-fn in_environments<'a>(
+fn env_references<'a>(
     pod: &'a Value,
     source: &'static str,
     key: &'static str,
 ) -> impl Iterator<Item = &'a str> {
     containers(pod).flat_map(move |container| {
-        let whole = items(&container["envFrom"]).iter().map(move |from| &from[source]["name"]);
-        let single = items(&container["env"]).iter().map(move |env| &env["valueFrom"][key]["name"]);
-        whole.chain(single).map(text)
+        let env_from = items(&container["envFrom"]).iter().map(move |from| &from[source]["name"]);
+        let value_from = items(&container["env"]).iter().map(move |env| &env["valueFrom"][key]["name"]);
+        env_from.chain(value_from).map(text)
     })
 }
 
@@ -37,21 +38,21 @@ fn projected(volume: &Value) -> &[Value] {
     items(&volume["projected"]["sources"])
 }
 
-fn named<'a>(names: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
+fn non_empty<'a>(names: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
     names.filter(|name| !name.is_empty()).collect()
 }
 
 /// The Secrets that a pod needs, by name in its namespace.
 pub(super) fn secrets(pod: &Value) -> Vec<&str> {
-    let pulls = items(&pod["spec"]["imagePullSecrets"]).iter().map(|pull| text(&pull["name"]));
+    let pull_secrets = items(&pod["spec"]["imagePullSecrets"]).iter().map(|pull| text(&pull["name"]));
     let mounted = volumes(pod).iter().flat_map(|volume| {
-        let own = [&volume["secret"]["secretName"], &volume["azureFile"]["secretName"]];
+        let by_name = [&volume["secret"]["secretName"], &volume["azureFile"]["secretName"]];
         let by_reference = WITH_SECRET_REF.iter().map(move |field| &volume[*field]["secretRef"]["name"]);
         let csi = [&volume["csi"]["nodePublishSecretRef"]["name"]];
         let projected = projected(volume).iter().map(|source| &source["secret"]["name"]);
-        own.into_iter().chain(by_reference).chain(csi).chain(projected).map(text)
+        by_name.into_iter().chain(by_reference).chain(csi).chain(projected).map(text)
     });
-    named(pulls.chain(in_environments(pod, "secretRef", "secretKeyRef")).chain(mounted))
+    non_empty(pull_secrets.chain(env_references(pod, "secretRef", "secretKeyRef")).chain(mounted))
 }
 
 /// The ConfigMaps that a pod needs, by name in its namespace.
@@ -60,15 +61,15 @@ pub(super) fn config_maps(pod: &Value) -> Vec<&str> {
         let projected = projected(volume).iter().map(|source| &source["configMap"]["name"]);
         std::iter::once(&volume["configMap"]["name"]).chain(projected).map(text)
     });
-    named(in_environments(pod, "configMapRef", "configMapKeyRef").chain(mounted))
+    non_empty(env_references(pod, "configMapRef", "configMapKeyRef").chain(mounted))
 }
 
 /// The names of the claims of a pod's volumes, also of those that are made for it.
 pub fn claims(pod: &Value) -> Vec<String> {
     let claim = |volume: &Value| {
-        let named = text(&volume["persistentVolumeClaim"]["claimName"]);
+        let claim_name = text(&volume["persistentVolumeClaim"]["claimName"]);
         match is_empty(&volume["ephemeral"]) {
-            true => named.to_owned(),
+            true => claim_name.to_owned(),
             false => format!("{}-{}", pod.name(), text(&volume["name"])),
         }
     };
@@ -77,9 +78,9 @@ pub fn claims(pod: &Value) -> Vec<String> {
 
 /// The ResourceClaims of a pod: those that it names, and those that were made for it.
 pub(super) fn resource_claims(pod: &Value) -> Vec<&str> {
-    let asked = items(&pod["spec"]["resourceClaims"]).iter();
-    let made = items(&pod["status"]["resourceClaimStatuses"]).iter();
-    named(asked.chain(made).map(|claim| text(&claim["resourceClaimName"])))
+    let in_spec = items(&pod["spec"]["resourceClaims"]).iter();
+    let generated = items(&pod["status"]["resourceClaimStatuses"]).iter();
+    non_empty(in_spec.chain(generated).map(|claim| text(&claim["resourceClaimName"])))
 }
 
 /// Whether a volume of the pod is projected from a bundle of certificates.
@@ -98,17 +99,17 @@ pub(super) fn projects_audience(pod: &Value, audience: &str) -> bool {
 /// The Secrets that a node needs for a PersistentVolume, as namespace and name.
 pub(super) fn volume_secrets(volume: &Value) -> Vec<(String, String)> {
     let spec = &volume["spec"];
-    let claimed_in = text(&spec["claimRef"]["namespace"]);
-    let place = |namespace: &Value, name: &Value| {
-        let within = if text(namespace).is_empty() { claimed_in } else { text(namespace) };
-        (within.to_owned(), text(name).to_owned())
+    let claim_namespace = text(&spec["claimRef"]["namespace"]);
+    let resolve = |namespace: &Value, name: &Value| {
+        let resolved_namespace = if text(namespace).is_empty() { claim_namespace } else { text(namespace) };
+        (resolved_namespace.to_owned(), text(name).to_owned())
     };
     let azure = &spec["azureFile"];
     let by_reference = WITH_SECRET_REF.iter().map(|field| &spec[*field]["secretRef"]);
-    let csi = CSI_OF_NODES.iter().map(|field| &spec["csi"][*field]);
+    let csi = CSI_NODE_SECRET_FIELDS.iter().map(|field| &spec["csi"][*field]);
     let references =
-        by_reference.chain(csi).map(|reference| place(&reference["namespace"], &reference["name"]));
-    std::iter::once(place(&azure["secretNamespace"], &azure["secretName"]))
+        by_reference.chain(csi).map(|reference| resolve(&reference["namespace"], &reference["name"]));
+    std::iter::once(resolve(&azure["secretNamespace"], &azure["secretName"]))
         .chain(references)
         .filter(|(_, name)| !name.is_empty())
         .collect()

@@ -9,12 +9,12 @@ use base64::prelude::BASE64_STANDARD;
 use serde_json::Value;
 use x509_parser::prelude::{FromDer, X509CertificationRequest, parse_x509_pem};
 
-use super::authorizer::NODE_LEASES;
+use super::authorizer::NODE_LEASE_NAMESPACE;
 use super::graph::MIRROR_POD;
 use super::references;
 use crate::kind::Kind;
 use crate::rbac::{Attributes, NODE_PREFIX};
-use crate::value::{entries, is_empty, items, same, text, truth};
+use crate::value::{boolean, entries, is_empty, items, semantic_eq, text};
 
 /// The labels of these names a node may give itself, although they are Kubernetes' (upstream:
 /// `k8s.io/kubelet/pkg/apis/well_known_labels.go`).
@@ -35,7 +35,7 @@ const KUBELET_LABELS: [&str; 12] = [
 /// And all labels in these domains.
 const KUBELET_DOMAINS: [&str; 2] = ["kubelet.kubernetes.io", "node.kubernetes.io"];
 /// The domain of labels that no node may touch.
-const RESTRICTED: &str = "node-restriction.kubernetes.io";
+const RESTRICTED_DOMAIN: &str = "node-restriction.kubernetes.io";
 /// The signers of nodes' own certificates.
 const KUBELET_SIGNERS: [&str; 2] =
     ["kubernetes.io/kubelet-serving", "kubernetes.io/kube-apiserver-client-kubelet"];
@@ -52,7 +52,7 @@ pub enum Operation {
 }
 
 impl Operation {
-    fn word(self) -> &'static str {
+    fn as_str(self) -> &'static str {
         match self {
             Self::Create => "CREATE",
             Self::Update => "UPDATE",
@@ -80,15 +80,15 @@ pub struct Write<'a> {
     pub old: &'a Value,
 }
 
-type Refusal = Result<(), String>;
+type AdmitResult = Result<(), String>;
 
-fn refuse(why: impl Into<String>) -> Refusal {
-    Err(why.into())
+fn deny(message: impl Into<String>) -> AdmitResult {
+    Err(message.into())
 }
 
 /// The other object that [`admit`] wants to see, as plural and name: the pod that a token is for, the node that a
 /// mirror pod says is its owner. A pod is in the write's namespace.
-pub fn other_in_question(node: &str, write: &Write<'_>) -> Option<(&'static str, String)> {
+pub fn related_object(node: &str, write: &Write<'_>) -> Option<(&'static str, String)> {
     match (write.kind.plural, write.subresource, write.operation) {
         ("serviceaccounts", "token", Operation::Create) => {
             let bound = &write.new["spec"]["boundObjectRef"];
@@ -101,188 +101,187 @@ pub fn other_in_question(node: &str, write: &Write<'_>) -> Option<(&'static str,
     }
 }
 
-/// Lets the node write, or says what it may not. `other` is what [`other_in_question`] asked for.
+/// Lets the node write, or says what it may not. `other` is what [`related_object`] asked for.
 ///
 /// # Errors
 /// 403.
 pub fn admit(node: &str, write: &Write<'_>, other: &Value) -> Result<(), Status> {
-    let judged = if node.is_empty() {
-        refuse(format!("could not determine node from user {NODE_PREFIX:?}"))
+    let result = if node.is_empty() {
+        deny(format!("could not determine node from user {NODE_PREFIX:?}"))
     } else {
-        judge(node, write, other)
+        admit_write(node, write, other)
     };
-    judged.map_err(|why| Status::forbidden(&write.kind.resource(), write.name, &why))
+    result.map_err(|message| Status::forbidden(&write.kind.resource(), write.name, &message))
 }
 
-fn judge(node: &str, write: &Write<'_>, other: &Value) -> Refusal {
+fn admit_write(node: &str, write: &Write<'_>, other: &Value) -> AdmitResult {
     let Write { kind, subresource, operation, .. } = *write;
     match (kind.group, kind.plural, subresource) {
-        ("", "pods", "") => judge_pod(node, write, other),
-        ("", "pods", "status") => judge_pod_status(node, write),
-        ("", "pods", "eviction") => is_ours(node, write.old)
+        ("", "pods", "") => admit_pod(node, write, other),
+        ("", "pods", "status") => admit_pod_status(node, write),
+        ("", "pods", "eviction") => is_on_node(node, write.old)
             .then_some(())
             .ok_or_else(|| format!("node {node} can only evict pods with spec.nodeName set to itself")),
         ("", "pods", other) => {
-            refuse(format!("unexpected pod subresource {other:?}, only 'status' and 'eviction' are allowed"))
+            deny(format!("unexpected pod subresource {other:?}, only 'status' and 'eviction' are allowed"))
         }
-        ("", "nodes", _) => judge_node(node, write),
-        ("", "persistentvolumeclaims", "status") => judge_claim_status(node, write),
-        ("", "persistentvolumeclaims", _) => refuse("may only update PVC status"),
-        ("", "serviceaccounts", "token") => judge_token(node, write.new, other),
-        ("coordination.k8s.io", "leases", _) => judge_lease(node, write),
+        ("", "nodes", _) => admit_node(node, write),
+        ("", "persistentvolumeclaims", "status") => admit_claim_status(node, write),
+        ("", "persistentvolumeclaims", _) => deny("may only update PVC status"),
+        ("", "serviceaccounts", "token") => admit_token(node, write.new, other),
+        ("coordination.k8s.io", "leases", _) => admit_lease(node, write),
         ("storage.k8s.io", "csinodes", _) if write.name != node => {
-            refuse("can only access CSINode with the same name as the requesting node")
+            deny("can only access CSINode with the same name as the requesting node")
         }
         ("resource.k8s.io", "resourceslices", _) => {
-            let (slice, done) = match operation {
+            let (slice, verb) = match operation {
                 Operation::Create => (write.new, "create"),
                 Operation::Delete => (write.old, "delete"),
                 Operation::Update => return Ok(()),
             };
-            if is_ours(node, slice) {
+            if is_on_node(node, slice) {
                 return Ok(());
             }
-            refuse(format!("can only {done} ResourceSlice with the same NodeName as the requesting node"))
+            deny(format!("can only {verb} ResourceSlice with the same NodeName as the requesting node"))
         }
         ("certificates.k8s.io", "certificatesigningrequests", "") if operation == Operation::Create => {
-            judge_certificate(node, write.new)
+            admit_csr(node, write.new)
         }
         _ => Ok(()),
     }
 }
 
 /// Whether the object says that it is on this node.
-fn is_ours(node: &str, object: &Value) -> bool {
+fn is_on_node(node: &str, object: &Value) -> bool {
     object["spec"]["nodeName"] == node
 }
 
-fn judge_pod(node: &str, write: &Write<'_>, owner: &Value) -> Refusal {
+fn admit_pod(node: &str, write: &Write<'_>, owner: &Value) -> AdmitResult {
     match write.operation {
-        Operation::Create => judge_mirror_pod(node, write.new, owner),
-        Operation::Delete if is_ours(node, write.old) => Ok(()),
+        Operation::Create => admit_mirror_pod(node, write.new, owner),
+        Operation::Delete if is_on_node(node, write.old) => Ok(()),
         Operation::Delete => {
-            refuse(format!("node {node:?} can only delete pods with spec.nodeName set to itself"))
+            deny(format!("node {node:?} can only delete pods with spec.nodeName set to itself"))
         }
-        Operation::Update => refuse(format!(
+        Operation::Update => deny(format!(
             "unexpected operation {:?}, node {node:?} can only create and delete mirror pods",
-            write.operation.word()
+            write.operation.as_str()
         )),
     }
 }
 
 /// Whether the pod is one that the node itself is the owner of.
-fn check_mirror(node: &str, pod: &Value) -> Refusal {
+fn check_mirror(node: &str, pod: &Value) -> AdmitResult {
     if !pod["metadata"]["annotations"][MIRROR_POD].is_string() {
-        return refuse(format!(
+        return deny(format!(
             "pod does not have {MIRROR_POD:?} annotation, node {node:?} can only create mirror pods"
         ));
     }
-    if !is_ours(node, pod) {
-        return refuse(format!("node {node:?} can only create pods with spec.nodeName set to itself"));
+    if !is_on_node(node, pod) {
+        return deny(format!("node {node:?} can only create pods with spec.nodeName set to itself"));
     }
     let owner = match items(&pod["metadata"]["ownerReferences"]) {
         [owner] => owner,
         [] => {
-            return refuse(format!(
-                "node {node:?} can only create pods with an owner reference set to itself"
-            ));
+            return deny(format!("node {node:?} can only create pods with an owner reference set to itself"));
         }
         _ => {
-            return refuse(format!(
+            return deny(format!(
                 "node {node:?} can only create pods with a single owner reference set to itself"
             ));
         }
     };
     if owner["apiVersion"] != "v1" || owner["kind"] != "Node" || owner["name"] != node {
-        return refuse(format!("node {node:?} can only create pods with an owner reference set to itself"));
+        return deny(format!("node {node:?} can only create pods with an owner reference set to itself"));
     }
-    if !truth(&owner["controller"]) {
-        return refuse(format!(
+    if !boolean(&owner["controller"]) {
+        return deny(format!(
             "node {node:?} can only create pods with a controller owner reference set to itself"
         ));
     }
-    if truth(&owner["blockOwnerDeletion"]) {
-        return refuse(format!("node {node:?} must not set blockOwnerDeletion on an owner reference"));
+    if boolean(&owner["blockOwnerDeletion"]) {
+        return deny(format!("node {node:?} must not set blockOwnerDeletion on an owner reference"));
     }
     Ok(())
 }
 
-fn judge_mirror_pod(node: &str, pod: &Value, owner: &Value) -> Refusal {
+fn admit_mirror_pod(node: &str, pod: &Value, owner: &Value) -> AdmitResult {
     check_mirror(node, pod)?;
-    let said = text(&pod["metadata"]["ownerReferences"][0]["uid"]);
-    if said != owner.uid() {
-        return refuse(format!("node {node} UID mismatch: expected {said} got {}", owner.uid()));
+    let owner_uid = text(&pod["metadata"]["ownerReferences"][0]["uid"]);
+    if owner_uid != owner.uid() {
+        return deny(format!("node {node} UID mismatch: expected {owner_uid} got {}", owner.uid()));
     }
-    let needs = |what: &str| refuse(format!("node {node:?} can not create pods that reference {what}"));
+    let deny_reference =
+        |resource: &str| deny(format!("node {node:?} can not create pods that reference {resource}"));
     if !is_empty(&pod["spec"]["serviceAccountName"]) {
-        return needs("a service account");
+        return deny_reference("a service account");
     }
     if !references::secrets(pod).is_empty() {
-        return needs("secrets");
+        return deny_reference("secrets");
     }
     if !references::config_maps(pod).is_empty() {
-        return needs("configmaps");
+        return deny_reference("configmaps");
     }
     if references::has_trust_bundle(pod) {
-        return needs("clustertrustbundles");
+        return deny_reference("clustertrustbundles");
     }
     if !references::claims(pod).is_empty() {
-        return needs("persistentvolumeclaims");
+        return deny_reference("persistentvolumeclaims");
     }
     if !references::resource_claims(pod).is_empty() {
-        return needs("resourceclaims");
+        return deny_reference("resourceclaims");
     }
     Ok(())
 }
 
-fn judge_pod_status(node: &str, write: &Write<'_>) -> Refusal {
+fn admit_pod_status(node: &str, write: &Write<'_>) -> AdmitResult {
     if write.operation != Operation::Update {
-        return refuse(format!("unexpected operation {:?}", write.operation.word()));
+        return deny(format!("unexpected operation {:?}", write.operation.as_str()));
     }
-    if !is_ours(node, write.old) {
-        return refuse(format!(
+    if !is_on_node(node, write.old) {
+        return deny(format!(
             "node {node:?} can only update pod status for pods with spec.nodeName set to itself"
         ));
     }
-    if !same(&write.new["metadata"]["labels"], &write.old["metadata"]["labels"]) {
-        return refuse(format!("node {node:?} cannot update labels through pod status"));
+    if !semantic_eq(&write.new["metadata"]["labels"], &write.old["metadata"]["labels"]) {
+        return deny(format!("node {node:?} cannot update labels through pod status"));
     }
     let claims = |pod: &'_ Value| pod["status"]["resourceClaimStatuses"].clone();
-    if !same(&claims(write.new), &claims(write.old)) {
-        return refuse(format!("node {node:?} cannot update resource claim statues"));
+    if !semantic_eq(&claims(write.new), &claims(write.old)) {
+        return deny(format!("node {node:?} cannot update resource claim statues"));
     }
     Ok(())
 }
 
-fn judge_node(node: &str, write: &Write<'_>) -> Refusal {
+fn admit_node(node: &str, write: &Write<'_>) -> AdmitResult {
     let Write { operation, new, old, name, .. } = *write;
     if name != node {
-        return refuse(format!("node {node:?} is not allowed to modify node {name:?}"));
+        return deny(format!("node {node:?} is not allowed to modify node {name:?}"));
     }
     let config = |object: &'_ Value| object["spec"]["configSource"].clone();
     match operation {
         Operation::Create if !is_empty(&config(new)) => {
-            refuse(format!("node {node:?} is not allowed to create pods with a non-nil configSource"))
+            deny(format!("node {node:?} is not allowed to create pods with a non-nil configSource"))
         }
         Operation::Create => match forbidden_labels(new, old).as_str() {
             "" => Ok(()),
-            labels => refuse(format!("node {node:?} is not allowed to set the following labels: {labels}")),
+            labels => deny(format!("node {node:?} is not allowed to set the following labels: {labels}")),
         },
         Operation::Update => {
-            if !is_empty(&config(new)) && !same(&config(new), &config(old)) {
-                return refuse(format!(
+            if !is_empty(&config(new)) && !semantic_eq(&config(new), &config(old)) {
+                return deny(format!(
                     "node {node:?} is not allowed to update configSource to a new non-nil configSource"
                 ));
             }
-            if !same(&new["spec"]["taints"], &old["spec"]["taints"]) {
-                return refuse(format!("node {node:?} is not allowed to modify taints"));
+            if !semantic_eq(&new["spec"]["taints"], &old["spec"]["taints"]) {
+                return deny(format!("node {node:?} is not allowed to modify taints"));
             }
-            if !same(&new["metadata"]["ownerReferences"], &old["metadata"]["ownerReferences"]) {
-                return refuse(format!("node {node:?} is not allowed to modify ownerReferences"));
+            if !semantic_eq(&new["metadata"]["ownerReferences"], &old["metadata"]["ownerReferences"]) {
+                return deny(format!("node {node:?} is not allowed to modify ownerReferences"));
             }
             match forbidden_labels(new, old).as_str() {
                 "" => Ok(()),
-                labels => refuse(format!("is not allowed to modify labels: {labels}")),
+                labels => deny(format!("is not allowed to modify labels: {labels}")),
             }
         }
         Operation::Delete => Ok(()),
@@ -301,17 +300,17 @@ fn forbidden_labels(new: &Value, old: &Value) -> String {
 fn is_forbidden(label: &str) -> bool {
     let Some((domain, _)) = label.split_once('/') else { return false };
     let within =
-        |of: &str| domain.strip_suffix(of).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'));
+        |suffix: &str| domain.strip_suffix(suffix).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'));
     let is_kubernetes = within("kubernetes.io") || within("k8s.io");
     let is_kubelets = KUBELET_LABELS.contains(&label) || KUBELET_DOMAINS.into_iter().any(within);
-    within(RESTRICTED) || (is_kubernetes && !is_kubelets)
+    within(RESTRICTED_DOMAIN) || (is_kubernetes && !is_kubelets)
 }
 
-fn judge_claim_status(node: &str, write: &Write<'_>) -> Refusal {
+fn admit_claim_status(node: &str, write: &Write<'_>) -> AdmitResult {
     if write.operation != Operation::Update {
-        return refuse(format!("unexpected operation {:?}", write.operation.word()));
+        return deny(format!("unexpected operation {:?}", write.operation.as_str()));
     }
-    let rest = |claim: &Value| {
+    let immutable_fields = |claim: &Value| {
         let mut claim = claim.clone();
         write.kind.strategy.set_defaults(&mut claim);
         for field in ["resourceVersion", "managedFields"] {
@@ -324,51 +323,53 @@ fn judge_claim_status(node: &str, write: &Write<'_>) -> Refusal {
         }
         claim
     };
-    let (new, old) = (rest(write.new), rest(write.old));
-    let differing: Vec<&str> =
-        ["metadata", "spec", "status"].into_iter().filter(|part| !same(&new[*part], &old[*part])).collect();
+    let (new, old) = (immutable_fields(write.new), immutable_fields(write.old));
+    let differing: Vec<&str> = ["metadata", "spec", "status"]
+        .into_iter()
+        .filter(|part| !semantic_eq(&new[*part], &old[*part]))
+        .collect();
     if differing.is_empty() {
         return Ok(());
     }
-    refuse(format!(
+    deny(format!(
         "node {node:?} is not allowed to update fields other than status.capacity and status.conditions: {}",
         differing.join(", ")
     ))
 }
 
 /// A token that a node asks for is bound to a pod.
-fn check_bound(bound: &Value) -> Refusal {
+fn check_bound(bound: &Value) -> AdmitResult {
     if bound["apiVersion"] != "v1" || bound["kind"] != "Pod" || is_empty(&bound["name"]) {
-        return refuse("node requested token not bound to a pod");
+        return deny("node requested token not bound to a pod");
     }
     if is_empty(&bound["uid"]) {
-        return refuse("node requested token with a pod binding without a uid");
+        return deny("node requested token with a pod binding without a uid");
     }
     Ok(())
 }
 
-fn judge_token(node: &str, request: &Value, pod: &Value) -> Refusal {
+fn admit_token(node: &str, request: &Value, pod: &Value) -> AdmitResult {
     let bound = &request["spec"]["boundObjectRef"];
     check_bound(bound)?;
     let uid = text(&bound["uid"]);
     if uid != pod.uid() {
-        return refuse(format!(
+        return deny(format!(
             "the UID in the bound object reference ({uid}) does not match the UID in record. The object might have \
              been deleted and then recreated"
         ));
     }
-    if !is_ours(node, pod) {
-        return refuse("node requested token bound to a pod scheduled on a different node");
+    if !is_on_node(node, pod) {
+        return deny("node requested token bound to a pod scheduled on a different node");
     }
     if items(&request["spec"]["audiences"]).len() > 1 {
-        return refuse("node may only request 0 or 1 audiences");
+        return deny("node may only request 0 or 1 audiences");
     }
     Ok(())
 }
 
 /// The right that a node must have besides, to get a token for an audience that no volume of the pod asks for: `None`
 /// when one does. `account` is the service account.
-pub fn audience<'a>(
+pub fn audience_permission<'a>(
     request: &'a Value,
     pod: &Value,
     namespace: &'a str,
@@ -384,27 +385,27 @@ pub fn audience<'a>(
     })
 }
 
-fn judge_lease(node: &str, write: &Write<'_>) -> Refusal {
-    if write.namespace != NODE_LEASES {
-        return refuse(format!("can only access leases in the {NODE_LEASES:?} system namespace"));
+fn admit_lease(node: &str, write: &Write<'_>) -> AdmitResult {
+    if write.namespace != NODE_LEASE_NAMESPACE {
+        return deny(format!("can only access leases in the {NODE_LEASE_NAMESPACE:?} system namespace"));
     }
     if write.name != node {
-        return refuse("can only access node lease with the same name as the requesting node");
+        return deny("can only access node lease with the same name as the requesting node");
     }
     Ok(())
 }
 
 /// A node asks for certificates in its own name alone.
-fn judge_certificate(node: &str, request: &Value) -> Refusal {
+fn admit_csr(node: &str, request: &Value) -> AdmitResult {
     let spec = &request["spec"];
     if !KUBELET_SIGNERS.contains(&text(&spec["signerName"])) {
         return Ok(());
     }
     let Some(name) = common_name(text(&spec["request"])) else {
-        return refuse("unable to parse csr: PEM block type must be CERTIFICATE REQUEST");
+        return deny("unable to parse csr: PEM block type must be CERTIFICATE REQUEST");
     };
     if name != format!("{NODE_PREFIX}{node}") {
-        return refuse(format!("can only create a node CSR with CN={NODE_PREFIX}{node}"));
+        return deny(format!("can only create a node CSR with CN={NODE_PREFIX}{node}"));
     }
     Ok(())
 }

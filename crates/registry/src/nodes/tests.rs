@@ -55,25 +55,25 @@ fn graph() -> Graph {
 }
 
 /// `VERB RESOURCE NAMESPACE/NAME`, with a group after an `@` of the resource.
-fn ask(node: &str, graph: &Graph, question: &str) -> Opinion {
-    let mut words = question.split(' ');
-    let (verb, what) = (words.next().unwrap(), words.next().unwrap());
-    let (namespace, name) = words.next().unwrap().split_once('/').unwrap();
-    let (what, group) = what.split_once('@').unwrap_or((what, ""));
-    let (resource, subresource) = what.split_once('/').unwrap_or((what, ""));
-    let fields: Vec<(String, String)> = words
+fn decide(node: &str, graph: &Graph, request: &str) -> NodeDecision {
+    let mut parts = request.split(' ');
+    let (verb, target) = (parts.next().unwrap(), parts.next().unwrap());
+    let (namespace, name) = parts.next().unwrap().split_once('/').unwrap();
+    let (target, group) = target.split_once('@').unwrap_or((target, ""));
+    let (resource, subresource) = target.split_once('/').unwrap_or((target, ""));
+    let fields: Vec<(String, String)> = parts
         .next()
         .into_iter()
         .filter_map(|f| f.split_once('='))
         .map(|(a, b)| (a.into(), b.into()))
         .collect();
-    let asked =
+    let attributes =
         Attributes { verb, group, resource, subresource, namespace, name, path: None, fields: &fields };
-    authorize(node, graph, &asked)
+    authorize(node, graph, &attributes)
 }
 
-fn allows(node: &str, graph: &Graph, question: &str) -> bool {
-    ask(node, graph, question) == Opinion::Allow
+fn allows(node: &str, graph: &Graph, request: &str) -> bool {
+    decide(node, graph, request) == NodeDecision::Allow
 }
 
 #[test]
@@ -95,9 +95,9 @@ fn a_node_reads_what_its_pods_need_and_nothing_else() {
         "get pods n/db-0",
     ] {
         assert!(allows("n1", &graph, needed), "{needed}");
-        let refused = ask("n2", &graph, needed);
-        let why = "no relationship found between node 'n2' and this object";
-        assert_eq!(refused, Opinion::None(why.to_owned()), "{needed}");
+        let decision = decide("n2", &graph, needed);
+        let reason = "no relationship found between node 'n2' and this object";
+        assert_eq!(decision, NodeDecision::NoOpinion(reason.to_owned()), "{needed}");
     }
     for other in ["get secrets m/pull", "get secrets n/other", "get secrets vault/controller"] {
         assert!(!allows("n1", &graph, other), "{other}");
@@ -105,7 +105,7 @@ fn a_node_reads_what_its_pods_need_and_nothing_else() {
 }
 
 #[test]
-fn what_a_node_needs_goes_with_the_last_pod_that_needs_it() {
+fn access_ends_with_last_referencing_pod() {
     let mut graph = graph();
     graph.apply("pods", "n", "db-1", Some(&pod("n1")));
     graph.apply("pods", "n", "db-0", None);
@@ -120,10 +120,10 @@ fn what_a_node_needs_goes_with_the_last_pod_that_needs_it() {
 }
 
 #[test]
-fn a_node_asks_for_its_own_and_hears_why_it_may_not() {
+fn node_is_limited_to_own_objects_with_reasons() {
     let graph = graph();
-    let check = |question: &str, why: &str| {
-        assert_eq!(ask("n1", &graph, question), Opinion::None(why.to_owned()), "{question}");
+    let check = |request: &str, reason: &str| {
+        assert_eq!(decide("n1", &graph, request), NodeDecision::NoOpinion(reason.to_owned()), "{request}");
     };
     check("update secrets n/pull", "can only read resources of this type");
     check("list secrets /", "can only read namespaced object of this type");
@@ -159,17 +159,17 @@ fn a_node_asks_for_its_own_and_hears_why_it_may_not() {
 }
 
 #[test]
-fn a_node_is_who_is_called_so_and_is_in_the_group() {
+fn node_identity_requires_name_prefix_and_group() {
     let node = |name: &str, groups: &[&str]| {
         let groups: Vec<String> = groups.iter().map(|group| (*group).to_owned()).collect();
-        identify(Subject { name, groups: &groups }).map(str::to_owned)
+        node_identity(Subject { name, groups: &groups }).map(str::to_owned)
     };
     assert_eq!(node("system:node:n1", &["system:nodes"]), Some("n1".to_owned()));
     assert_eq!(node("system:node:n1", &["system:authenticated"]), None);
     assert_eq!(node("ada", &["system:nodes"]), None);
 }
 
-fn refusal(
+fn denial(
     plural: &str,
     subresource: &str,
     operation: Operation,
@@ -188,9 +188,9 @@ fn refusal(
 }
 
 #[test]
-fn a_node_labels_itself_within_bounds() {
+fn node_cannot_set_restricted_labels() {
     let node = |labels: Value| json!({"metadata": {"name": "n1", "labels": labels}, "spec": {}});
-    let register = |labels: Value| refusal("nodes", "", Operation::Create, "n1", &node(labels), &Value::Null);
+    let register = |labels: Value| denial("nodes", "", Operation::Create, "n1", &node(labels), &Value::Null);
     assert_eq!(
         register(json!({"kubernetes.io/hostname": "n1", "node.kubernetes.io/x": "1", "mine.example/y": "2",
             "sub.kubelet.kubernetes.io/z": "3", "plain": "4"})),
@@ -202,7 +202,7 @@ fn a_node_labels_itself_within_bounds() {
         "node \"n1\" is not allowed to set the following labels: my.node-restriction.kubernetes.io/b, \
          node-restriction.kubernetes.io/a, node-role.kubernetes.io/control-plane, x.k8s.io/c"
     );
-    let update = |new: &Value, old: &Value| refusal("nodes", "status", Operation::Update, "n1", new, old);
+    let update = |new: &Value, old: &Value| denial("nodes", "status", Operation::Update, "n1", new, old);
     let old = node(json!({"node-role.kubernetes.io/db": ""}));
     assert_eq!(update(&node(json!({})), &old), "is not allowed to modify labels: node-role.kubernetes.io/db");
     let mut tainted = old.clone();
@@ -213,46 +213,46 @@ fn a_node_labels_itself_within_bounds() {
     assert_eq!(update(&owned, &old), "node \"n1\" is not allowed to modify ownerReferences");
     assert_eq!(update(&old, &old), "");
     assert_eq!(
-        refusal("nodes", "status", Operation::Update, "n2", &old, &old),
+        denial("nodes", "status", Operation::Update, "n2", &old, &old),
         "node \"n1\" is not allowed to modify node \"n2\""
     );
 }
 
 #[test]
-fn a_node_writes_the_status_of_its_own_pods_and_lets_go_of_no_other() {
+fn node_updates_and_deletes_only_its_own_pods() {
     let (ours, theirs) = (pod("n1"), pod("n2"));
     let mut labelled = ours.clone();
     labelled["metadata"]["labels"] = json!({"a": "b"});
-    let status = |new: &Value, old: &Value| refusal("pods", "status", Operation::Update, "db-0", new, old);
+    let status = |new: &Value, old: &Value| denial("pods", "status", Operation::Update, "db-0", new, old);
     assert_eq!(status(&ours, &ours), "");
     assert_eq!(
         status(&theirs, &theirs),
         "node \"n1\" can only update pod status for pods with spec.nodeName set to itself"
     );
     assert_eq!(status(&labelled, &ours), "node \"n1\" cannot update labels through pod status");
-    let delete = |old: &Value| refusal("pods", "", Operation::Delete, "db-0", &Value::Null, old);
+    let delete = |old: &Value| denial("pods", "", Operation::Delete, "db-0", &Value::Null, old);
     assert_eq!(delete(&ours), "");
     assert_eq!(delete(&theirs), "node \"n1\" can only delete pods with spec.nodeName set to itself");
-    let evict = |old: &Value| refusal("pods", "eviction", Operation::Create, "db-0", &Value::Null, old);
+    let evict = |old: &Value| denial("pods", "eviction", Operation::Create, "db-0", &Value::Null, old);
     assert_eq!(evict(&theirs), "node n1 can only evict pods with spec.nodeName set to itself");
     assert_eq!(evict(&ours), "");
 }
 
 #[test]
-fn a_node_makes_no_pods_but_mirrors_of_its_own() {
-    let make = |pod: &Value| refusal("pods", "", Operation::Create, "db-0", pod, &Value::Null);
+fn node_creates_only_its_own_mirror_pods() {
+    let create = |pod: &Value| denial("pods", "", Operation::Create, "db-0", pod, &Value::Null);
     assert_eq!(
-        make(&pod("n1")),
+        create(&pod("n1")),
         "pod does not have \"kubernetes.io/config.mirror\" annotation, node \"n1\" can only create mirror pods"
     );
     let owner = json!({"apiVersion": "v1", "kind": "Node", "name": "n1", "uid": "7", "controller": true});
     let mirror = json!({"metadata": {"annotations": {"kubernetes.io/config.mirror": "x"},
         "ownerReferences": [owner]}, "spec": {"nodeName": "n1"}});
-    assert_eq!(make(&mirror), "");
+    assert_eq!(create(&mirror), "");
     let with = |path: &str, value: Value| {
         let mut changed = mirror.clone();
         *changed.pointer_mut(path).unwrap() = value;
-        make(&changed)
+        create(&changed)
     };
     assert_eq!(
         with("/spec/nodeName", "n2".into()),
@@ -263,17 +263,17 @@ fn a_node_makes_no_pods_but_mirrors_of_its_own() {
         with("/metadata/ownerReferences", json!([])),
         "node \"n1\" can only create pods with an owner reference set to itself"
     );
-    let mut needy = mirror.clone();
-    needy["spec"]["volumes"] = json!([{"secret": {"secretName": "x"}}]);
-    assert_eq!(make(&needy), "node \"n1\" can not create pods that reference secrets");
+    let mut with_secret = mirror.clone();
+    with_secret["spec"]["volumes"] = json!([{"secret": {"secretName": "x"}}]);
+    assert_eq!(create(&with_secret), "node \"n1\" can not create pods that reference secrets");
 }
 
 #[test]
-fn a_claim_s_status_is_a_node_s_only_as_to_its_size() {
+fn node_updates_only_size_in_pvc_status() {
     let claim =
         json!({"metadata": {"name": "data"}, "status": {"phase": "Bound", "capacity": {"storage": "1Gi"}}});
     let change =
-        |new: &Value| refusal("persistentvolumeclaims", "status", Operation::Update, "data", new, &claim);
+        |new: &Value| denial("persistentvolumeclaims", "status", Operation::Update, "data", new, &claim);
     let mut larger = claim.clone();
     larger["status"]["capacity"]["storage"] = "2Gi".into();
     assert_eq!(change(&larger), "");

@@ -14,7 +14,7 @@ use crate::value::{is_empty, items, number, text};
 const NOT_FOR_INIT: &str = "may not be set for init containers without restartPolicy=Always";
 
 /// What containers need to know of their pod.
-pub(super) struct Pod<'a> {
+pub(super) struct PodContext<'a> {
     /// The volumes to mount, by name.
     pub(super) volumes: Volumes<'a>,
     /// `terminationGracePeriodSeconds`.
@@ -24,22 +24,22 @@ pub(super) struct Pod<'a> {
 }
 
 /// `containers` (`validateContainers`).
-pub(super) fn validate_containers(errors: &mut Errors, path: &Path, list: &Value, pod: &Pod<'_>) {
+pub(super) fn validate_containers(errors: &mut Errors, path: &Path, list: &Value, pod: &PodContext<'_>) {
     if is_empty(list) {
         errors.add(FieldError::required(path, ""));
         return;
     }
     let mut seen = BTreeSet::new();
     for (i, container) in items(list).iter().enumerate() {
-        let at = path.index(i);
-        validate_common(errors, &at, container, pod);
+        let item_path = path.index(i);
+        validate_common(errors, &item_path, container, pod);
         let name = text(&container["name"]);
         if !seen.insert(name) {
-            errors.add(FieldError::duplicate(&at.child("name"), name));
+            errors.add(FieldError::duplicate(&item_path.child("name"), name));
         }
-        probes::validate_lifecycle(errors, &at.child("lifecycle"), &container["lifecycle"], pod);
-        probes::validate_probes(errors, &at, container);
-        restart::validate(errors, &at, container);
+        probes::validate_lifecycle(errors, &item_path.child("lifecycle"), &container["lifecycle"], pod);
+        probes::validate_probes(errors, &item_path, container);
+        restart::validate(errors, &item_path, container);
     }
     validate_host_ports(errors, path, items(list));
 }
@@ -50,25 +50,25 @@ pub(super) fn validate_init_containers(
     path: &Path,
     list: &Value,
     regular: &Value,
-    pod: &Pod<'_>,
+    pod: &PodContext<'_>,
 ) {
     let mut seen: BTreeSet<&str> = items(regular).iter().map(|c| text(&c["name"])).collect();
     for (i, container) in items(list).iter().enumerate() {
-        let at = path.index(i);
-        validate_common(errors, &at, container, pod);
+        let item_path = path.index(i);
+        validate_common(errors, &item_path, container, pod);
         let name = text(&container["name"]);
         if !name.is_empty() && !seen.insert(name) {
-            errors.add(FieldError::duplicate(&at.child("name"), name));
+            errors.add(FieldError::duplicate(&item_path.child("name"), name));
         }
-        restart::validate(errors, &at, container);
+        restart::validate(errors, &item_path, container);
         if container["restartPolicy"] == "Always" {
             let lifecycle = &container["lifecycle"];
-            probes::validate_lifecycle(errors, &at.child("lifecycle"), lifecycle, pod);
-            probes::validate_probes(errors, &at, container);
+            probes::validate_lifecycle(errors, &item_path.child("lifecycle"), lifecycle, pod);
+            probes::validate_probes(errors, &item_path, container);
         } else {
             for field in ["lifecycle", "livenessProbe", "readinessProbe", "startupProbe"] {
                 if !container[field].is_null() {
-                    errors.add(FieldError::forbidden(&at.child(field), NOT_FOR_INIT));
+                    errors.add(FieldError::forbidden(&item_path.child(field), NOT_FOR_INIT));
                 }
             }
         }
@@ -90,7 +90,7 @@ pub(super) fn validate_for_pod(errors: &mut Errors, path: &Path, list: &Value) {
     }
 }
 
-pub(super) fn validate_common(errors: &mut Errors, path: &Path, container: &Value, pod: &Pod<'_>) {
+pub(super) fn validate_common(errors: &mut Errors, path: &Path, container: &Value, pod: &PodContext<'_>) {
     check::required_name(errors, &path.child("name"), text(&container["name"]), names::dns1123_label);
     check::required(errors, &path.child("image"), &container["image"]);
     check::one_of(
@@ -118,26 +118,26 @@ pub(super) fn validate_common(errors: &mut Errors, path: &Path, container: &Valu
 fn validate_ports(errors: &mut Errors, path: &Path, list: &Value) {
     let mut seen = BTreeSet::new();
     for (i, port) in items(list).iter().enumerate() {
-        let at = path.index(i);
+        let item_path = path.index(i);
         let name = text(&port["name"]);
         if !name.is_empty() {
             match names::port_name(name) {
-                Err(why) => errors.add(FieldError::invalid(&at.child("name"), name, why)),
+                Err(detail) => errors.add(FieldError::invalid(&item_path.child("name"), name, detail)),
                 Ok(()) if !seen.insert(name) => {
-                    errors.add(FieldError::duplicate(&at.child("name"), name));
+                    errors.add(FieldError::duplicate(&item_path.child("name"), name));
                 }
                 Ok(()) => {}
             }
         }
         if number(&port["containerPort"]) == 0 {
-            errors.add(FieldError::required(&at.child("containerPort"), ""));
+            errors.add(FieldError::required(&item_path.child("containerPort"), ""));
         } else {
-            check::port_number(errors, &at.child("containerPort"), &port["containerPort"]);
+            check::port_number(errors, &item_path.child("containerPort"), &port["containerPort"]);
         }
         if number(&port["hostPort"]) != 0 {
-            check::port_number(errors, &at.child("hostPort"), &port["hostPort"]);
+            check::port_number(errors, &item_path.child("hostPort"), &port["hostPort"]);
         }
-        check::one_of(errors, &at.child("protocol"), &port["protocol"], &["SCTP", "TCP", "UDP"]);
+        check::one_of(errors, &item_path.child("protocol"), &port["protocol"], &["SCTP", "TCP", "UDP"]);
     }
 }
 
@@ -149,48 +149,48 @@ fn validate_host_ports(errors: &mut Errors, path: &Path, containers: &[Value]) {
             let host_port = number(&port["hostPort"]);
             let key = format!("{}/{}/{host_port}", text(&port["protocol"]), text(&port["hostIP"]));
             if host_port != 0 && !seen.insert(key.clone()) {
-                let at = path.index(i).child("ports").index(j).child("hostPort");
-                errors.add(FieldError::duplicate(&at, key));
+                let item_path = path.index(i).child("ports").index(j).child("hostPort");
+                errors.add(FieldError::duplicate(&item_path, key));
             }
         }
     }
 }
 
-fn validate_mounts(errors: &mut Errors, path: &Path, container: &Value, pod: &Pod<'_>) {
+fn validate_mounts(errors: &mut Errors, path: &Path, container: &Value, pod: &PodContext<'_>) {
     let devices = items(&container["volumeDevices"]);
     let path = path.child("volumeMounts");
     let mut seen = BTreeSet::new();
     for (i, mount) in items(&container["volumeMounts"]).iter().enumerate() {
-        let at = path.index(i);
+        let item_path = path.index(i);
         let (name, mount_path) = (text(&mount["name"]), text(&mount["mountPath"]));
-        check::required(errors, &at.child("name"), &mount["name"]);
+        check::required(errors, &item_path.child("name"), &mount["name"]);
         if !pod.volumes.contains_key(name) {
-            errors.add(FieldError::not_found(&at.child("name"), name));
+            errors.add(FieldError::not_found(&item_path.child("name"), name));
         }
-        check::required(errors, &at.child("mountPath"), &mount["mountPath"]);
+        check::required(errors, &item_path.child("mountPath"), &mount["mountPath"]);
         if !seen.insert(mount_path) {
-            errors.add(FieldError::invalid(&at.child("mountPath"), mount_path, "must be unique"));
+            errors.add(FieldError::invalid(&item_path.child("mountPath"), mount_path, "must be unique"));
         }
         if devices.iter().any(|d| d["name"] == name) {
-            let words = "must not already exist in volumeDevices";
-            errors.add(FieldError::invalid(&at.child("name"), name, words));
+            let message = "must not already exist in volumeDevices";
+            errors.add(FieldError::invalid(&item_path.child("name"), name, message));
         }
         if devices.iter().any(|d| d["devicePath"] == mount_path) {
-            let words = "must not already exist as a path in volumeDevices";
-            errors.add(FieldError::invalid(&at.child("mountPath"), mount_path, words));
+            let message = "must not already exist as a path in volumeDevices";
+            errors.add(FieldError::invalid(&item_path.child("mountPath"), mount_path, message));
         }
         let (sub_path, sub_path_expr) = (text(&mount["subPath"]), text(&mount["subPathExpr"]));
-        check::local_descending_path(errors, &at.child("subPath"), sub_path);
-        check::local_descending_path(errors, &at.child("subPathExpr"), sub_path_expr);
+        check::local_descending_path(errors, &item_path.child("subPath"), sub_path);
+        check::local_descending_path(errors, &item_path.child("subPathExpr"), sub_path_expr);
         if !sub_path.is_empty() && !sub_path_expr.is_empty() {
             errors.add(FieldError::invalid(
-                &at.child("subPathExpr"),
+                &item_path.child("subPathExpr"),
                 sub_path_expr,
                 "subPathExpr and subPath are mutually exclusive",
             ));
         }
-        validate_propagation(errors, &at.child("mountPropagation"), mount, container);
-        validate_recursive_read_only(errors, &at.child("recursiveReadOnly"), mount);
+        validate_propagation(errors, &item_path.child("mountPropagation"), mount, container);
+        validate_recursive_read_only(errors, &item_path.child("recursiveReadOnly"), mount);
     }
 }
 
@@ -207,45 +207,45 @@ fn validate_propagation(errors: &mut Errors, path: &Path, mount: &Value, contain
 
 /// Upstream: `validateMountRecursiveReadOnly`.
 fn validate_recursive_read_only(errors: &mut Errors, path: &Path, mount: &Value) {
-    let wish = &mount["recursiveReadOnly"];
-    check::one_of_if_set(errors, path, wish, &["Disabled", "Enabled", "IfPossible"]);
-    if !matches!(text(wish), "Enabled" | "IfPossible") {
+    let mode = &mount["recursiveReadOnly"];
+    check::one_of_if_set(errors, path, mode, &["Disabled", "Enabled", "IfPossible"]);
+    if !matches!(text(mode), "Enabled" | "IfPossible") {
         return;
     }
     if mount["readOnly"] != true {
         errors.add(FieldError::forbidden(path, "may only be specified when readOnly is true"));
     }
     if !matches!(text(&mount["mountPropagation"]), "" | "None") {
-        let words = "may only be specified when mountPropagation is None or not specified";
-        errors.add(FieldError::forbidden(path, words));
+        let message = "may only be specified when mountPropagation is None or not specified";
+        errors.add(FieldError::forbidden(path, message));
     }
 }
 
-fn validate_devices(errors: &mut Errors, path: &Path, container: &Value, pod: &Pod<'_>) {
+fn validate_devices(errors: &mut Errors, path: &Path, container: &Value, pod: &PodContext<'_>) {
     let path = path.child("volumeDevices");
     let (mut seen_names, mut seen_paths) = (BTreeSet::new(), BTreeSet::new());
     for (i, device) in items(&container["volumeDevices"]).iter().enumerate() {
-        let at = path.index(i);
+        let item_path = path.index(i);
         let (name, device_path) = (text(&device["name"]), text(&device["devicePath"]));
-        check::required(errors, &at.child("name"), &device["name"]);
-        check::required(errors, &at.child("devicePath"), &device["devicePath"]);
+        check::required(errors, &item_path.child("name"), &device["name"]);
+        check::required(errors, &item_path.child("devicePath"), &device["devicePath"]);
         if !seen_names.insert(name) {
-            errors.add(FieldError::invalid(&at.child("name"), name, "must be unique"));
+            errors.add(FieldError::invalid(&item_path.child("name"), name, "must be unique"));
         }
         if !seen_paths.insert(device_path) {
-            errors.add(FieldError::invalid(&at.child("devicePath"), device_path, "must be unique"));
+            errors.add(FieldError::invalid(&item_path.child("devicePath"), device_path, "must be unique"));
         }
         if device_path.split('/').any(|part| part == "..") {
-            let words = "can not contain backsteps ('..')";
-            errors.add(FieldError::invalid(&at.child("devicePath"), device_path, words));
+            let message = "can not contain backsteps ('..')";
+            errors.add(FieldError::invalid(&item_path.child("devicePath"), device_path, message));
         }
         match pod.volumes.get(name) {
-            None => errors.add(FieldError::not_found(&at.child("name"), name)),
+            None => errors.add(FieldError::not_found(&item_path.child("name"), name)),
             Some(volume) => {
-                let from = sources(volume).next().map_or("", |(kind, _)| kind);
-                if !matches!(from, "persistentVolumeClaim" | "ephemeral") {
+                let source_kind = sources(volume).next().map_or("", |(kind, _)| kind);
+                if !matches!(source_kind, "persistentVolumeClaim" | "ephemeral") {
                     errors.add(FieldError::invalid(
-                        &at.child("name"),
+                        &item_path.child("name"),
                         name,
                         "can only use volume source type of PersistentVolumeClaim or Ephemeral for block mode",
                     ));

@@ -5,9 +5,9 @@ use std::sync::LazyLock;
 
 use serde_json::{Map, Value, json};
 
-use super::{canonical_quantities, whole};
+use super::{canonical_quantities, pod_level_resources};
 use crate::value::{
-    default_nonzero, default_object, default_to, number, object_in, objects_mut, text, truth,
+    boolean, default_nonzero, default_object, default_to, number, object_in, objects_mut, text,
 };
 
 type Object = Map<String, Value>;
@@ -23,13 +23,13 @@ pub(crate) fn default_pod(spec: &mut Object) {
             requests_from_limits(container);
         }
     }
-    whole::default_requests(spec);
+    pod_level_resources::default_requests(spec);
     default_to(spec, "enableServiceLinks", true);
     // Of pods alone, as upstream: a template keeps what it says, or it would seem changed.
     if spec.get("terminationGracePeriodSeconds").is_some_and(|seconds| number(seconds) < 0) {
         spec.insert("terminationGracePeriodSeconds".into(), 1.into());
     }
-    if spec.get("hostNetwork").is_some_and(truth) {
+    if spec.get("hostNetwork").is_some_and(boolean) {
         for list in ["initContainers", "containers"] {
             for container in objects_mut(spec, list) {
                 for port in objects_mut(container, "ports") {
@@ -175,7 +175,7 @@ fn default_volume(volume: &mut Object) {
             }
         }
     }
-    default_storage(volume);
+    default_volume_source(volume);
     if let Some(Value::Object(image)) = volume.get_mut("image") {
         let latest = is_latest(image.get("reference").map(text).unwrap_or_default());
         default_to(image, "pullPolicy", if latest { "Always" } else { "IfNotPresent" });
@@ -191,7 +191,7 @@ fn default_volume(volume: &mut Object) {
 }
 
 /// The defaults of storage that a pod's volume or a PersistentVolume names, also of what stead does not mount.
-static STORAGE: LazyLock<Value> = LazyLock::new(|| {
+static VOLUME_SOURCE_DEFAULTS: LazyLock<Value> = LazyLock::new(|| {
     json!({
         "azureDisk": {"cachingMode": "ReadWrite", "fsType": "ext4", "kind": "Shared", "readOnly": false},
         "hostPath": {"type": ""},
@@ -202,8 +202,8 @@ static STORAGE: LazyLock<Value> = LazyLock::new(|| {
 });
 
 /// Fills them in.
-pub(crate) fn default_storage(volume: &mut Object) {
-    for (source, fields) in STORAGE.as_object().into_iter().flatten() {
+pub(crate) fn default_volume_source(volume: &mut Object) {
+    for (source, fields) in VOLUME_SOURCE_DEFAULTS.as_object().into_iter().flatten() {
         let Some(Value::Object(source)) = volume.get_mut(source) else { continue };
         for (field, value) in fields.as_object().into_iter().flatten() {
             source.entry(field).or_insert_with(|| value.clone());

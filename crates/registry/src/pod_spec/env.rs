@@ -9,9 +9,9 @@ use crate::value::{is_empty, items, text};
 
 /// Where a field of the pod is referred to from: not all fields can be had everywhere.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum FieldRefContext {
     /// A variable of a container.
-    Variable,
+    EnvVar,
     /// A file of a downward API volume.
     Volume,
 }
@@ -43,47 +43,57 @@ const RESOURCES: &[&str] = &[
 /// `env` of a container.
 pub(super) fn validate_env(errors: &mut Errors, path: &Path, list: &Value) {
     for (i, variable) in items(list).iter().enumerate() {
-        let at = path.index(i);
-        check::required_name(errors, &at.child("name"), text(&variable["name"]), names::env_var_name);
+        let field_path = path.index(i);
+        check::required_name(errors, &field_path.child("name"), text(&variable["name"]), names::env_var_name);
         let from = &variable["valueFrom"];
         if !from.is_null() {
-            validate_value_from(errors, &at.child("valueFrom"), from, text(&variable["value"]));
+            validate_value_from(errors, &field_path.child("valueFrom"), from, text(&variable["value"]));
         }
     }
 }
 
 fn validate_value_from(errors: &mut Errors, path: &Path, from: &Value, value: &str) {
-    let given = |source: &str| !from[source].is_null();
+    let is_set = |source: &str| !from[source].is_null();
     let mut sources = 0;
-    if given("fieldRef") {
+    if is_set("fieldRef") {
         sources += 1;
-        validate_field_ref(errors, &path.child("fieldRef"), &from["fieldRef"], Place::Variable);
+        validate_field_ref(errors, &path.child("fieldRef"), &from["fieldRef"], FieldRefContext::EnvVar);
     }
-    if given("resourceFieldRef") {
+    if is_set("resourceFieldRef") {
         sources += 1;
-        let at = path.child("resourceFieldRef");
-        validate_resource_field_ref(errors, &at, &from["resourceFieldRef"], Place::Variable);
+        let field_path = path.child("resourceFieldRef");
+        validate_resource_field_ref(errors, &field_path, &from["resourceFieldRef"], FieldRefContext::EnvVar);
     }
     for source in ["configMapKeyRef", "secretKeyRef"] {
-        if given(source) {
+        if is_set(source) {
             sources += 1;
-            let (at, reference) = (path.child(source), &from[source]);
-            check::name(errors, &at.child("name"), text(&reference["name"]), names::dns1123_subdomain);
-            check::required_name(errors, &at.child("key"), text(&reference["key"]), names::config_map_key);
+            let (field_path, reference) = (path.child(source), &from[source]);
+            check::name(
+                errors,
+                &field_path.child("name"),
+                text(&reference["name"]),
+                names::dns1123_subdomain,
+            );
+            check::required_name(
+                errors,
+                &field_path.child("key"),
+                text(&reference["key"]),
+                names::config_map_key,
+            );
         }
     }
-    if given("fileKeyRef") {
+    if is_set("fileKeyRef") {
         sources += 1;
-        let (at, file) = (path.child("fileKeyRef"), &from["fileKeyRef"]);
-        check::required_name(errors, &at.child("key"), text(&file["key"]), names::env_var_name);
+        let (field_path, file) = (path.child("fileKeyRef"), &from["fileKeyRef"]);
+        check::required_name(errors, &field_path.child("key"), text(&file["key"]), names::env_var_name);
         check::required_name(
             errors,
-            &at.child("volumeName"),
+            &field_path.child("volumeName"),
             text(&file["volumeName"]),
             names::dns1123_label,
         );
-        check::required(errors, &at.child("path"), &file["path"]);
-        check::no_backsteps(errors, &at.child("path"), text(&file["path"]));
+        check::required(errors, &field_path.child("path"), &file["path"]);
+        check::no_backsteps(errors, &field_path.child("path"), text(&file["path"]));
     }
     if sources == 0 {
         errors.add(FieldError::invalid(
@@ -107,13 +117,13 @@ pub(super) fn validate_file_volumes(errors: &mut Errors, path: &Path, spec: &Val
                 if is_empty(name) {
                     continue;
                 }
-                let at = path.child(list).index(i).child("env").index(j);
-                let at = at.child("valueFrom").child("fileKeyRef").child("volumeName");
+                let field_path = path.child(list).index(i).child("env").index(j);
+                let field_path = field_path.child("valueFrom").child("fileKeyRef").child("volumeName");
                 match items(&spec["volumes"]).iter().find(|volume| volume["name"] == *name) {
-                    None => errors.add(FieldError::not_found(&at, name.clone())),
+                    None => errors.add(FieldError::not_found(&field_path, name.clone())),
                     Some(volume) if volume["emptyDir"].is_null() => {
-                        let words = "referenced volume must be of type emptyDir";
-                        errors.add(FieldError::invalid(&at, name.clone(), words));
+                        let message = "referenced volume must be of type emptyDir";
+                        errors.add(FieldError::invalid(&field_path, name.clone(), message));
                     }
                     Some(_) => {}
                 }
@@ -123,11 +133,16 @@ pub(super) fn validate_file_volumes(errors: &mut Errors, path: &Path, spec: &Val
 }
 
 /// `fieldRef` (`validateObjectFieldSelector`).
-pub(super) fn validate_field_ref(errors: &mut Errors, path: &Path, reference: &Value, place: Place) {
+pub(super) fn validate_field_ref(
+    errors: &mut Errors,
+    path: &Path,
+    reference: &Value,
+    context: FieldRefContext,
+) {
     let field = text(&reference["fieldPath"]);
-    let at = path.child("fieldPath");
+    let field_path = path.child("fieldPath");
     if field.is_empty() {
-        errors.add(FieldError::required(&at, ""));
+        errors.add(FieldError::required(&field_path, ""));
         return;
     }
     if let Some((base, key)) = field.strip_suffix("']").and_then(|f| f.split_once("['")) {
@@ -140,15 +155,15 @@ pub(super) fn validate_field_ref(errors: &mut Errors, path: &Path, reference: &V
         }
         return;
     }
-    let supported = if place == Place::Variable { VARIABLE_FIELDS } else { VOLUME_FIELDS };
+    let supported = if context == FieldRefContext::EnvVar { VARIABLE_FIELDS } else { VOLUME_FIELDS };
     if supported.contains(&field) {
         return;
     }
     if VARIABLE_FIELDS.contains(&field) || VOLUME_FIELDS.contains(&field) {
-        errors.add(FieldError::not_supported(&at, field, supported));
+        errors.add(FieldError::not_supported(&field_path, field, supported));
     } else {
         errors.add(FieldError::invalid(
-            &at,
+            &field_path,
             field,
             format!("error converting fieldPath: field label not supported: {field}"),
         ));
@@ -156,9 +171,14 @@ pub(super) fn validate_field_ref(errors: &mut Errors, path: &Path, reference: &V
 }
 
 /// `resourceFieldRef` (`validateContainerResourceFieldSelector`).
-pub(super) fn validate_resource_field_ref(errors: &mut Errors, path: &Path, reference: &Value, place: Place) {
+pub(super) fn validate_resource_field_ref(
+    errors: &mut Errors,
+    path: &Path,
+    reference: &Value,
+    context: FieldRefContext,
+) {
     let resource = text(&reference["resource"]);
-    if place == Place::Volume && is_empty(&reference["containerName"]) {
+    if context == FieldRefContext::Volume && is_empty(&reference["containerName"]) {
         errors.add(FieldError::required(&path.child("containerName"), ""));
     } else if resource.is_empty() {
         errors.add(FieldError::required(&path.child("resource"), ""));
@@ -177,7 +197,7 @@ fn validate_divisor(errors: &mut Errors, path: &Path, resource: &str, divisor: &
     if matches!(divisor, "" | "0") {
         return;
     }
-    let (allowed, what): (&[&str], &str) = match resource.split_once('.').map(|(_, rest)| rest) {
+    let (allowed, resource_name): (&[&str], &str) = match resource.split_once('.').map(|(_, rest)| rest) {
         Some("cpu") => (&["1m", "1"], "cpu"),
         Some("memory") => (BYTES, "memory"),
         Some("ephemeral-storage") => (BYTES, "local ephemeral storage"),
@@ -186,29 +206,29 @@ fn validate_divisor(errors: &mut Errors, path: &Path, resource: &str, divisor: &
     if allowed.contains(&divisor) {
         return;
     }
-    let words = if what == "cpu" {
+    let message = if resource_name == "cpu" {
         "only divisor's values 1m and 1 are supported with the cpu resource".to_owned()
     } else {
-        format!("only divisor's values {} are supported with the {what} resource", BYTES.join(", "))
+        format!("only divisor's values {} are supported with the {resource_name} resource", BYTES.join(", "))
     };
-    errors.add(FieldError::invalid(path, resource, words));
+    errors.add(FieldError::invalid(path, resource, message));
 }
 
 /// `envFrom` of a container.
 pub(super) fn validate_env_from(errors: &mut Errors, path: &Path, list: &Value) {
     for (i, source) in items(list).iter().enumerate() {
-        let at = path.index(i);
+        let field_path = path.index(i);
         let prefix = text(&source["prefix"]);
         if !prefix.is_empty() {
-            check::name(errors, &at.child("prefix"), prefix, names::env_var_name);
+            check::name(errors, &field_path.child("prefix"), prefix, names::env_var_name);
         }
         let mut sources = 0;
         for reference in ["configMapRef", "secretRef"] {
             if !source[reference].is_null() {
                 sources += 1;
-                let at = at.child(reference).child("name");
+                let field_path = field_path.child(reference).child("name");
                 let name = text(&source[reference]["name"]);
-                check::required_name(errors, &at, name, names::dns1123_subdomain);
+                check::required_name(errors, &field_path, name, names::dns1123_subdomain);
             }
         }
         match sources {

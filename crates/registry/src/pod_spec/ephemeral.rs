@@ -6,13 +6,13 @@ use std::collections::BTreeSet;
 use apimachinery::field::{FieldError, Path};
 use serde_json::Value;
 
-use super::containers::{Pod, validate_common};
+use super::containers::{PodContext, validate_common};
 use crate::check::{ErrorList, Errors};
 use crate::value::{is_empty, items, text};
 
 const NOT_FOR_EPHEMERAL: &str = "cannot be set for an Ephemeral Container";
 /// What belongs to containers that are there to serve.
-const SERVING: [&str; 8] = [
+const FORBIDDEN_FIELDS: [&str; 8] = [
     "ports",
     "resources",
     "resizePolicy",
@@ -23,7 +23,12 @@ const SERVING: [&str; 8] = [
     "lifecycle",
 ];
 
-pub(super) fn validate_ephemeral_containers(errors: &mut Errors, path: &Path, spec: &Value, pod: &Pod<'_>) {
+pub(super) fn validate_ephemeral_containers(
+    errors: &mut Errors,
+    path: &Path,
+    spec: &Value,
+    pod: &PodContext<'_>,
+) {
     let others = ["containers", "initContainers"];
     let others: BTreeSet<&str> = others
         .iter()
@@ -32,23 +37,23 @@ pub(super) fn validate_ephemeral_containers(errors: &mut Errors, path: &Path, sp
         .collect();
     let mut seen = others.clone();
     for (i, container) in items(&spec["ephemeralContainers"]).iter().enumerate() {
-        let at = path.index(i);
-        validate_common(errors, &at, container, pod);
+        let field_path = path.index(i);
+        validate_common(errors, &field_path, container, pod);
         let name = text(&container["name"]);
         if !name.is_empty() && !seen.insert(name) {
-            errors.add(FieldError::duplicate(&at.child("name"), name));
+            errors.add(FieldError::duplicate(&field_path.child("name"), name));
         }
         let target = text(&container["targetContainerName"]);
         if !target.is_empty() && !others.contains(target) {
-            errors.add(FieldError::not_found(&at.child("targetContainerName"), target));
+            errors.add(FieldError::not_found(&field_path.child("targetContainerName"), target));
         }
-        for field in SERVING.into_iter().filter(|field| !is_empty(&container[*field])) {
-            errors.add(FieldError::forbidden(&at.child(field), NOT_FOR_EPHEMERAL));
+        for field in FORBIDDEN_FIELDS.into_iter().filter(|field| !is_empty(&container[*field])) {
+            errors.add(FieldError::forbidden(&field_path.child(field), NOT_FOR_EPHEMERAL));
         }
         for (j, mount) in items(&container["volumeMounts"]).iter().enumerate() {
             for field in ["subPath", "subPathExpr"].into_iter().filter(|field| !is_empty(&mount[*field])) {
-                let at = at.child("volumeMounts").index(j).child(field);
-                errors.add(FieldError::forbidden(&at, NOT_FOR_EPHEMERAL));
+                let field_path = field_path.child("volumeMounts").index(j).child(field);
+                errors.add(FieldError::forbidden(&field_path, NOT_FOR_EPHEMERAL));
             }
         }
     }
@@ -57,17 +62,17 @@ pub(super) fn validate_ephemeral_containers(errors: &mut Errors, path: &Path, sp
 /// One that is there stays, and stays as it is.
 pub(crate) fn validate_ephemeral_containers_update(errors: &mut Errors, new: &Value, old: &Value) {
     let path = Path::new("spec").child("ephemeralContainers");
-    let now = items(&new["ephemeralContainers"]);
+    let updated = items(&new["ephemeralContainers"]);
     for before in items(&old["ephemeralContainers"]) {
         let name = text(&before["name"]);
-        let what = match now.iter().find(|container| container["name"] == name) {
+        let change = match updated.iter().find(|container| container["name"] == name) {
             Some(same) if same == before => continue,
             Some(_) => "changed",
             None => "removed",
         };
         errors.add(FieldError::forbidden(
             &path,
-            format!("existing ephemeral containers {name:?} may not be {what}"),
+            format!("existing ephemeral containers {name:?} may not be {change}"),
         ));
     }
 }
@@ -84,14 +89,14 @@ mod tests {
             let value = if field == "imagePullPolicy" { "Always" } else { "File" };
             spec["ephemeralContainers"][0][field] = value.into();
         }
-        let pod = Pod { volumes: Default::default(), grace_period: 30, os: "" };
+        let pod = PodContext { volumes: Default::default(), grace_period: 30, os: "" };
         let mut errors = Vec::new();
         validate_ephemeral_containers(&mut errors, &Path::new("e"), &spec, &pod);
         errors.iter().map(ToString::to_string).collect()
     }
 
     #[test]
-    fn they_look_and_do_not_serve() {
+    fn validates_name_target_and_forbidden_fields() {
         assert_eq!(check(json!({"name": "debug", "targetContainerName": "db"})), Vec::<String>::new());
         assert_eq!(check(json!({"name": "db"})), ["e[0].name: Duplicate value: \"db\""]);
         assert_eq!(
@@ -106,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn those_that_are_there_stay_as_they_are() {
+    fn existing_ephemeral_containers_are_immutable() {
         let old = json!({"ephemeralContainers": [{"name": "a"}, {"name": "b"}]});
         let check = |new: Value| {
             let mut errors = Vec::new();

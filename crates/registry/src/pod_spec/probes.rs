@@ -3,41 +3,41 @@
 use apimachinery::field::{FieldError, Path};
 use serde_json::Value;
 
-use super::containers::Pod;
+use super::containers::PodContext;
 use super::stop_signal::validate_stop_signal;
 use crate::check::{self, ErrorList, Errors};
 use crate::value::{is_empty, items, number, text};
 
 /// The probes of a container.
 pub(super) fn validate_probes(errors: &mut Errors, path: &Path, container: &Value) {
-    for which in ["livenessProbe", "readinessProbe", "startupProbe"] {
-        let probe = &container[which];
+    for probe_type in ["livenessProbe", "readinessProbe", "startupProbe"] {
+        let probe = &container[probe_type];
         if probe.is_null() {
             continue;
         }
-        let at = path.child(which);
-        validate_handler(errors, &at, probe, &["exec", "httpGet", "tcpSocket", "grpc"], None);
+        let field_path = path.child(probe_type);
+        validate_handler(errors, &field_path, probe, &["exec", "httpGet", "tcpSocket", "grpc"], None);
         for field in
             ["initialDelaySeconds", "timeoutSeconds", "periodSeconds", "successThreshold", "failureThreshold"]
         {
-            check::nonnegative(errors, &at.child(field), &probe[field]);
+            check::nonnegative(errors, &field_path.child(field), &probe[field]);
         }
         let grace = &probe["terminationGracePeriodSeconds"];
-        let at_grace = at.child("terminationGracePeriodSeconds");
+        let grace_path = field_path.child("terminationGracePeriodSeconds");
         if grace.as_i64().is_some_and(|seconds| seconds <= 0) {
-            errors.add(FieldError::invalid(&at_grace, grace.clone(), "must be greater than 0"));
+            errors.add(FieldError::invalid(&grace_path, grace.clone(), "must be greater than 0"));
         }
-        if which == "readinessProbe" {
+        if probe_type == "readinessProbe" {
             if !grace.is_null() {
                 errors.add(FieldError::invalid(
-                    &at_grace,
+                    &grace_path,
                     grace.clone(),
                     "must not be set for readinessProbes",
                 ));
             }
         } else if number(&probe["successThreshold"]) != 1 {
             errors.add(FieldError::invalid(
-                &at.child("successThreshold"),
+                &field_path.child("successThreshold"),
                 probe["successThreshold"].clone(),
                 "must be 1",
             ));
@@ -46,7 +46,7 @@ pub(super) fn validate_probes(errors: &mut Errors, path: &Path, container: &Valu
 }
 
 /// The hooks of a container, and its stop signal.
-pub(super) fn validate_lifecycle(errors: &mut Errors, path: &Path, lifecycle: &Value, pod: &Pod<'_>) {
+pub(super) fn validate_lifecycle(errors: &mut Errors, path: &Path, lifecycle: &Value, pod: &PodContext<'_>) {
     for hook in ["postStart", "preStop"] {
         if !lifecycle[hook].is_null() {
             let kinds = &["exec", "httpGet", "tcpSocket", "sleep"];
@@ -63,29 +63,29 @@ fn validate_handler(
     kinds: &[&str],
     grace_period: Option<i64>,
 ) {
-    let mut found = kinds.iter().filter(|kind| !handler[**kind].is_null());
-    let Some(kind) = found.next() else {
+    let mut present = kinds.iter().filter(|kind| !handler[**kind].is_null());
+    let Some(kind) = present.next() else {
         errors.add(FieldError::required(path, "must specify a handler type"));
         return;
     };
-    for more in found {
-        errors.add(FieldError::forbidden(&path.child(more), "may not specify more than 1 handler type"));
+    for extra in present {
+        errors.add(FieldError::forbidden(&path.child(extra), "may not specify more than 1 handler type"));
     }
-    let (at, action) = (path.child(kind), &handler[*kind]);
+    let (field_path, action) = (path.child(kind), &handler[*kind]);
     match *kind {
-        "exec" => check::required(errors, &at.child("command"), &action["command"]),
-        "httpGet" => validate_http_get(errors, &at, action),
+        "exec" => check::required(errors, &field_path.child("command"), &action["command"]),
+        "httpGet" => validate_http_get(errors, &field_path, action),
         "sleep" => {
             let (seconds, grace) = (number(&action["seconds"]), grace_period.unwrap_or_default());
             if seconds < 0 || seconds > grace {
                 errors.add(FieldError::invalid(
-                    &at,
+                    &field_path,
                     seconds,
                     format!("must be non-negative and less than terminationGracePeriodSeconds ({grace})"),
                 ));
             }
         }
-        _ => check::port_number_or_name(errors, &at.child("port"), &action["port"]),
+        _ => check::port_number_or_name(errors, &field_path.child("port"), &action["port"]),
     }
 }
 

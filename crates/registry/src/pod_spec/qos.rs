@@ -8,14 +8,17 @@ use crate::value::{entries, items};
 /// `Guaranteed` when every container limits cpu and memory and requests as much, `BestEffort` when none
 /// asks for either, else `Burstable`. Reads a spec with its defaults filled in.
 pub(crate) fn qos_class(spec: &Value) -> &'static str {
-    let asks = |list: &Value| entries(list).any(|(name, value)| counts(name, value));
+    let has_resources = |list: &Value| entries(list).any(|(name, value)| affects_qos(name, value));
     // What the pod has as a whole stands for its containers.
-    let is_shared = asks(&spec["resources"]["requests"]) || asks(&spec["resources"]["limits"]);
+    let is_pod_level =
+        has_resources(&spec["resources"]["requests"]) || has_resources(&spec["resources"]["limits"]);
     let containers = || {
         let each = ["containers", "initContainers"].into_iter().flat_map(|list| items(&spec[list]));
-        is_shared.then_some(spec).into_iter().chain(each.filter(move |_| !is_shared))
+        is_pod_level.then_some(spec).into_iter().chain(each.filter(move |_| !is_pod_level))
     };
-    if !containers().any(|c| asks(&c["resources"]["requests"]) || asks(&c["resources"]["limits"])) {
+    if !containers()
+        .any(|c| has_resources(&c["resources"]["requests"]) || has_resources(&c["resources"]["limits"]))
+    {
         return "BestEffort";
     }
     let guaranteed = containers().all(|container| {
@@ -23,14 +26,15 @@ pub(crate) fn qos_class(spec: &Value) -> &'static str {
         ["cpu", "memory"].iter().all(|name| {
             let limit = &resources["limits"][name];
             let request = &resources["requests"][name];
-            counts(name, limit) && (request.is_null() || super::resources::equal(request, limit))
+            affects_qos(name, limit)
+                && (request.is_null() || super::resources::quantities_equal(request, limit))
         })
     });
     if guaranteed { "Guaranteed" } else { "Burstable" }
 }
 
 /// Whether the entry is a positive amount of cpu or memory: nothing else counts.
-fn counts(name: &str, value: &Value) -> bool {
+fn affects_qos(name: &str, value: &Value) -> bool {
     matches!(name, "cpu" | "memory") && quantity_sign(value).is_some_and(|sign| sign > 0)
 }
 
@@ -61,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_pod_has_as_a_whole_decides() {
+    fn pod_level_resources_determine_class() {
         let list = json!({"cpu": "1", "memory": "1Gi"});
         let spec = json!({"resources": {"limits": list, "requests": list},
             "containers": [{"resources": {"requests": {"cpu": "100m"}}}, {}]});

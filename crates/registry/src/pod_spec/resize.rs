@@ -8,25 +8,26 @@ use serde_json::{Map, Value, json};
 
 use super::qos::qos_class;
 use crate::check::{self, ErrorList, Errors};
-use crate::value::{entries, is_empty, items, same, text};
+use crate::value::{entries, is_empty, items, semantic_eq, text};
 
 /// The lists of containers that can be resized.
-const LISTS: [&str; 2] = ["containers", "initContainers"];
+const CONTAINER_LISTS: [&str; 2] = ["containers", "initContainers"];
 
 /// What may be resized.
 const RESOURCES: [&str; 2] = ["cpu", "memory"];
 
-/// Takes over from `sent` what a resize may speak of, by the containers' names.
-pub(crate) fn take_over_resize(stored: &mut Value, sent: &Value) {
-    for list in LISTS {
+/// Takes over from `submitted` what a resize may speak of, by the containers' names.
+pub(crate) fn copy_resize_fields(stored: &mut Value, submitted: &Value) {
+    for list in CONTAINER_LISTS {
         let containers = stored.get_mut(list).and_then(Value::as_array_mut).into_iter().flatten();
         for container in containers.filter_map(Value::as_object_mut) {
-            let Some(asked) = items(&sent[list]).iter().find(|c| Some(&c["name"]) == container.get("name"))
+            let Some(requested) =
+                items(&submitted[list]).iter().find(|c| Some(&c["name"]) == container.get("name"))
             else {
                 continue;
             };
             for field in ["resources", "resizePolicy"] {
-                match asked.get(field) {
+                match requested.get(field) {
                     Some(value) => drop(container.insert(field.to_owned(), value.clone())),
                     None => drop(container.remove(field)),
                 }
@@ -36,13 +37,13 @@ pub(crate) fn take_over_resize(stored: &mut Value, sent: &Value) {
 }
 
 /// What of a spec a resize speaks of: containers by their names, with what it may change of them.
-pub(crate) fn resized(sent: &Value) -> Value {
-    let named = LISTS.into_iter().filter(|list| !is_empty(&sent[*list])).map(|list| {
-        let names = items(&sent[list]).iter().map(|container| json!({"name": container["name"]}));
+pub(crate) fn resized(submitted: &Value) -> Value {
+    let named = CONTAINER_LISTS.into_iter().filter(|list| !is_empty(&submitted[*list])).map(|list| {
+        let names = items(&submitted[list]).iter().map(|container| json!({"name": container["name"]}));
         (list.to_owned(), names.collect())
     });
     let mut spec = Value::Object(named.collect());
-    take_over_resize(&mut spec, sent);
+    copy_resize_fields(&mut spec, submitted);
     spec
 }
 
@@ -50,16 +51,16 @@ pub(crate) fn resized(sent: &Value) -> Value {
 pub(crate) fn validate_resize(errors: &mut Errors, new: &Value, old: &Value) {
     let path = Path::new("spec");
     if !is_empty(&old["spec"]["resources"]) {
-        let words = "pods with pod-level resources cannot be resized";
-        return errors.add(FieldError::forbidden(&path, words));
+        let message = "pods with pod-level resources cannot be resized";
+        return errors.add(FieldError::forbidden(&path, message));
     }
     let class = text(&old["status"]["qosClass"]);
     let before = if class.is_empty() { qos_class(&old["spec"]) } else { class };
     if before != qos_class(&new["spec"]) {
-        let words = "Pod QOS Class may not change as a result of resizing";
-        errors.add(FieldError::invalid(&path, before, words));
+        let message = "Pod QOS Class may not change as a result of resizing";
+        errors.add(FieldError::invalid(&path, before, message));
     }
-    for list in LISTS {
+    for list in CONTAINER_LISTS {
         let pairs = items(&new["spec"][list]).iter().zip(items(&old["spec"][list]));
         for (i, (new, old)) in pairs.enumerate() {
             validate_container(errors, &path, &path.child(list).index(i), (new, old), list);
@@ -77,26 +78,31 @@ fn validate_container(
     let is_init = list == "initContainers";
     let restarts =
         items(&new["resizePolicy"]).iter().any(|policy| policy["restartPolicy"] == "RestartContainer");
-    if is_init && old["restartPolicy"] != "Always" && restarts && !same(new, old) {
-        let words = "non-sidecar init containers with a resize policy of RestartContainer cannot be resized";
-        errors.add(FieldError::forbidden(path, words));
+    if is_init && old["restartPolicy"] != "Always" && restarts && !semantic_eq(new, old) {
+        let message =
+            "non-sidecar init containers with a resize policy of RestartContainer cannot be resized";
+        errors.add(FieldError::forbidden(path, message));
     }
-    for (kind, words) in
+    for (kind, message) in
         [("requests", "resource requests cannot be removed"), ("limits", "resource limits cannot be removed")]
     {
         let kept = |name: &str| !new["resources"][kind][name].is_null();
         if !entries(&old["resources"][kind]).all(|(name, _)| kept(name)) {
-            errors.add(FieldError::forbidden(&path.child("resources").child(kind), words));
+            errors.add(FieldError::forbidden(&path.child("resources").child(kind), message));
         }
     }
-    if !same(&without_sizes(new), &without_sizes(old)) {
-        let (at, whose) = if is_init { (path, " for init or sidecar containers") } else { (spec, "") };
-        errors.add(FieldError::forbidden(at, format!("only cpu and memory resources{whose} are mutable")));
+    if !semantic_eq(&without_resizable_resources(new), &without_resizable_resources(old)) {
+        let (field_path, qualifier) =
+            if is_init { (path, " for init or sidecar containers") } else { (spec, "") };
+        errors.add(FieldError::forbidden(
+            field_path,
+            format!("only cpu and memory resources{qualifier} are mutable"),
+        ));
     }
 }
 
 /// The container without what may be resized.
-fn without_sizes(container: &Value) -> Value {
+fn without_resizable_resources(container: &Value) -> Value {
     let mut rest = container.clone();
     let Some(resources) = rest.get_mut("resources").and_then(Value::as_object_mut) else { return rest };
     for kind in ["requests", "limits"] {
@@ -114,22 +120,26 @@ fn without_sizes(container: &Value) -> Value {
 
 /// `resizePolicy` of the containers: each resource once.
 pub(super) fn validate_policies(errors: &mut Errors, path: &Path, spec: &Value) {
-    for list in LISTS {
+    for list in CONTAINER_LISTS {
         for (i, container) in items(&spec[list]).iter().enumerate() {
             let mut seen = BTreeSet::new();
             for (j, policy) in items(&container["resizePolicy"]).iter().enumerate() {
-                let at = path.child(list).index(i).child("resizePolicy").index(j);
+                let field_path = path.child(list).index(i).child("resizePolicy").index(j);
                 let name = text(&policy["resourceName"]);
                 if !seen.insert(name) {
-                    errors.add(FieldError::duplicate(&at, name));
+                    errors.add(FieldError::duplicate(&field_path, name));
                 }
-                check::one_of(errors, &at.child("resourceName"), &policy["resourceName"], &RESOURCES);
+                check::one_of(errors, &field_path.child("resourceName"), &policy["resourceName"], &RESOURCES);
                 let restart = &policy["restartPolicy"];
                 let known = &["NotRequired", "RestartContainer"];
-                check::one_of(errors, &at.child("restartPolicy"), restart, known);
+                check::one_of(errors, &field_path.child("restartPolicy"), restart, known);
                 if spec["restartPolicy"] == "Never" && restart != "NotRequired" {
-                    let words = "must be 'NotRequired' when `restartPolicy` is 'Never'";
-                    errors.add(FieldError::invalid(&at.child("restartPolicy"), restart.clone(), words));
+                    let message = "must be 'NotRequired' when `restartPolicy` is 'Never'";
+                    errors.add(FieldError::invalid(
+                        &field_path.child("restartPolicy"),
+                        restart.clone(),
+                        message,
+                    ));
                 }
             }
         }
@@ -150,9 +160,9 @@ mod tests {
     }
 
     fn resized(old: Value, new: Value) -> Vec<String> {
-        let (old, sent) = (pod(json!({"resources": old})), pod(new));
+        let (old, submitted) = (pod(json!({"resources": old})), pod(new));
         let mut new = old.clone();
-        take_over_resize(&mut new["spec"], &sent["spec"]);
+        copy_resize_fields(&mut new["spec"], &submitted["spec"]);
         assert_eq!(new["spec"]["nodeName"], "n", "what is not of a resize stays");
         let mut errors = Vec::new();
         validate_resize(&mut errors, &new, &old);
@@ -190,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn the_class_of_a_pod_stays_what_it_is() {
+    fn resize_cannot_change_qos_class() {
         let list = json!({"cpu": "1", "memory": "1Gi"});
         assert_eq!(
             resized(json!({"requests": list}), json!({"resources": {"requests": list, "limits": list}})),
@@ -237,18 +247,18 @@ mod tests {
             json!({"restartPolicy": "Never", "containers": [{"name": "db", "resizePolicy": policies}]});
         let mut errors = Vec::new();
         validate_policies(&mut errors, &Path::new("spec"), &spec);
-        let said: Vec<String> = errors.iter().map(ToString::to_string).collect();
-        let at = "spec.containers[0].resizePolicy";
+        let messages: Vec<String> = errors.iter().map(ToString::to_string).collect();
+        let field_path = "spec.containers[0].resizePolicy";
         assert_eq!(
-            said,
+            messages,
             [
                 format!(
-                    "{at}[0].restartPolicy: Invalid value: \"RestartContainer\": must be 'NotRequired' when \
+                    "{field_path}[0].restartPolicy: Invalid value: \"RestartContainer\": must be 'NotRequired' when \
                      `restartPolicy` is 'Never'"
                 ),
-                format!("{at}[1]: Duplicate value: \"cpu\""),
+                format!("{field_path}[1]: Duplicate value: \"cpu\""),
                 format!(
-                    "{at}[2].resourceName: Unsupported value: \"disk\": supported values: \"cpu\", \"memory\""
+                    "{field_path}[2].resourceName: Unsupported value: \"disk\": supported values: \"cpu\", \"memory\""
                 ),
             ]
         );

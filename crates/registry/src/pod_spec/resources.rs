@@ -41,7 +41,7 @@ pub(crate) fn is_zero_quantity(value: &Value) -> bool {
 }
 
 /// Whether two amounts are the same, however they are written.
-pub(crate) fn equal(a: &Value, b: &Value) -> bool {
+pub(crate) fn quantities_equal(a: &Value, b: &Value) -> bool {
     compare(a, b) == Some(Ordering::Equal)
 }
 
@@ -69,11 +69,11 @@ pub(super) fn validate_container_resources(errors: &mut Errors, path: &Path, res
     let (limits, requests) = (&resources["limits"], &resources["requests"]);
     for (list, map) in [("limits", limits), ("requests", requests)] {
         for (resource, value) in entries(map) {
-            let at = path.child(list).key(resource);
-            validate_resource_name(errors, &at, resource);
-            validate_quantity(errors, &at, value);
+            let field_path = path.child(list).key(resource);
+            validate_resource_name(errors, &field_path, resource);
+            validate_quantity(errors, &field_path, value);
             if !is_native(resource) && Quantity::from_value(value).is_ok_and(|amount| !amount.is_whole()) {
-                errors.add(FieldError::invalid(&at, value.clone(), "must be an integer"));
+                errors.add(FieldError::invalid(&field_path, value.clone(), "must be an integer"));
             }
         }
     }
@@ -109,9 +109,9 @@ pub(super) fn validate_requests(errors: &mut Errors, path: &Path, resources: &Va
     let (limits, requests) = (&resources["limits"], &resources["requests"]);
     for (resource, request) in entries(requests) {
         let limit = &limits[resource.as_str()];
-        let at = path.child("requests");
+        let field_path = path.child("requests");
         if limit.is_null() {
-            if !overcommits(resource) {
+            if !is_overcommit_allowed(resource) {
                 errors.add(FieldError::required(
                     &path.child("limits"),
                     "Limit must be set for non overcommitable resources",
@@ -119,18 +119,24 @@ pub(super) fn validate_requests(errors: &mut Errors, path: &Path, resources: &Va
             }
             continue;
         }
-        let words = match compare(request, limit) {
-            Some(Ordering::Greater) if overcommits(resource) => "must be less than or equal to",
-            Some(Ordering::Greater | Ordering::Less) if !overcommits(resource) => "must be equal to",
+        let relation = match compare(request, limit) {
+            Some(Ordering::Greater) if is_overcommit_allowed(resource) => "must be less than or equal to",
+            Some(Ordering::Greater | Ordering::Less) if !is_overcommit_allowed(resource) => {
+                "must be equal to"
+            }
             _ => continue,
         };
-        let shown = limit.as_str().map_or_else(|| limit.to_string(), str::to_owned);
-        errors.add(FieldError::invalid(&at, request.clone(), format!("{words} {resource} limit of {shown}")));
+        let limit_text = limit.as_str().map_or_else(|| limit.to_string(), str::to_owned);
+        errors.add(FieldError::invalid(
+            &field_path,
+            request.clone(),
+            format!("{relation} {resource} limit of {limit_text}"),
+        ));
     }
 }
 
 /// Whether more of a resource may be promised than there is: what Kubernetes itself knows, but huge pages.
-pub(crate) fn overcommits(resource: &str) -> bool {
+pub(crate) fn is_overcommit_allowed(resource: &str) -> bool {
     is_native(resource) && !resource.starts_with("hugepages-")
 }
 
@@ -141,8 +147,8 @@ fn is_native(resource: &str) -> bool {
 
 /// The name of a resource that containers can ask for.
 pub(crate) fn validate_resource_name(errors: &mut Errors, path: &Path, resource: &str) {
-    if let Err(why) = names::qualified_name(resource) {
-        errors.add(FieldError::invalid(path, resource, why));
+    if let Err(detail) = names::qualified_name(resource) {
+        errors.add(FieldError::invalid(path, resource, detail));
         return;
     }
     let standard =

@@ -17,27 +17,28 @@ const MAX_EXIT_CODES: usize = 255;
 /// The policy and the rules of the container at `path`.
 pub(super) fn validate(errors: &mut Errors, path: &Path, container: &Value) {
     let (policy, rules) = (&container["restartPolicy"], items(&container["restartPolicyRules"]));
-    let at = path.child("restartPolicy");
+    let field_path = path.child("restartPolicy");
     if is_empty(policy) && !rules.is_empty() {
-        errors.add(FieldError::required(&at, "must specify restartPolicy when restart rules are used"));
+        errors
+            .add(FieldError::required(&field_path, "must specify restartPolicy when restart rules are used"));
     }
-    check::one_of_if_set(errors, &at, policy, POLICIES);
+    check::one_of_if_set(errors, &field_path, policy, POLICIES);
     let path = path.child("restartPolicyRules");
     if rules.len() > MAX_RULES {
         errors.add(FieldError::too_many(&path, rules.len(), MAX_RULES));
     }
     for (i, rule) in rules.iter().enumerate() {
-        let at = path.index(i);
-        check::one_of(errors, &at.child("action"), &rule["action"], ACTIONS);
-        let (at, codes) = (at.child("exitCodes"), &rule["exitCodes"]);
+        let field_path = path.index(i);
+        check::one_of(errors, &field_path.child("action"), &rule["action"], ACTIONS);
+        let (field_path, codes) = (field_path.child("exitCodes"), &rule["exitCodes"]);
         if codes.is_null() {
-            errors.add(FieldError::required(&at, "must be specified"));
+            errors.add(FieldError::required(&field_path, "must be specified"));
             continue;
         }
-        check::one_of(errors, &at.child("operator"), &codes["operator"], &["In", "NotIn"]);
+        check::one_of(errors, &field_path.child("operator"), &codes["operator"], &["In", "NotIn"]);
         let count = items(&codes["values"]).len();
         if count > MAX_EXIT_CODES {
-            errors.add(FieldError::too_many(&at.child("values"), count, MAX_EXIT_CODES));
+            errors.add(FieldError::too_many(&field_path.child("values"), count, MAX_EXIT_CODES));
         }
     }
 }

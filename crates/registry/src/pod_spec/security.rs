@@ -5,7 +5,7 @@ use apimachinery::sysctl::{self, Namespace};
 use serde_json::Value;
 
 use crate::check::{self, ErrorList, Errors};
-use crate::value::{is_empty, items, text, truth};
+use crate::value::{boolean, is_empty, items, text};
 
 /// The highest user and group id that upstream takes.
 const MAX_ID: i64 = i32::MAX as i64;
@@ -37,21 +37,21 @@ pub(super) fn validate_pod_security_context(errors: &mut Errors, path: &Path, co
 pub(super) fn validate_sysctls(errors: &mut Errors, path: &Path, spec: &Value) {
     let list = items(&spec["securityContext"]["sysctls"]);
     for (i, sysctl) in list.iter().enumerate() {
-        let (at, name) = (path.index(i).child("name"), text(&sysctl["name"]));
-        check::required_name(errors, &at, name, sysctl::validate_name);
+        let (field_path, name) = (path.index(i).child("name"), text(&sysctl["name"]));
+        check::required_name(errors, &field_path, name, sysctl::validate_name);
         if !name.is_empty() && list[..i].iter().any(|before| before["name"] == name) {
-            errors.add(FieldError::duplicate(&at, name));
+            errors.add(FieldError::duplicate(&field_path, name));
         }
-        let shared = match sysctl::namespace(name) {
+        let host_field = match sysctl::namespace(name) {
             Some(Namespace::Network) => "hostNetwork",
             Some(Namespace::Ipc) => "hostIPC",
             None => continue,
         };
-        if truth(&spec[shared]) {
+        if boolean(&spec[host_field]) {
             errors.add(FieldError::invalid(
-                &at,
+                &field_path,
                 name,
-                format!("may not be specified when '{shared}' is true"),
+                format!("may not be specified when '{host_field}' is true"),
             ));
         }
     }
@@ -85,31 +85,31 @@ pub(super) fn validate_security_context(errors: &mut Errors, path: &Path, contex
 
 /// Seccomp and AppArmor: a type, and a file exactly with `Localhost`.
 fn validate_profiles(errors: &mut Errors, path: &Path, context: &Value) {
-    for (field, what) in [("seccompProfile", "seccomp"), ("appArmorProfile", "AppArmor")] {
+    for (field, profile_kind) in [("seccompProfile", "seccomp"), ("appArmorProfile", "AppArmor")] {
         let profile = &context[field];
         if profile.is_null() {
             continue;
         }
         let path = path.child(field);
         if is_empty(&profile["type"]) {
-            let words = format!("type is required when {field} is set");
-            errors.add(FieldError::required(&path.child("type"), words));
+            let message = format!("type is required when {field} is set");
+            errors.add(FieldError::required(&path.child("type"), message));
         }
         let types = &["Localhost", "RuntimeDefault", "Unconfined"];
         check::one_of_if_set(errors, &path.child("type"), &profile["type"], types);
         let file = &profile["localhostProfile"];
-        let at = path.child("localhostProfile");
+        let field_path = path.child("localhostProfile");
         match (profile["type"] == "Localhost", is_empty(file)) {
             (true, true) => {
-                let words = format!("must be set when {what} type is Localhost");
-                errors.add(FieldError::required(&at, words));
+                let message = format!("must be set when {profile_kind} type is Localhost");
+                errors.add(FieldError::required(&field_path, message));
             }
             (false, false) => {
-                let words = format!("can only be set when {what} type is Localhost");
-                errors.add(FieldError::invalid(&at, file.clone(), words));
+                let message = format!("can only be set when {profile_kind} type is Localhost");
+                errors.add(FieldError::invalid(&field_path, file.clone(), message));
             }
             (true, false) if field == "seccompProfile" => {
-                check::local_descending_path(errors, &at, text(file));
+                check::local_descending_path(errors, &field_path, text(file));
             }
             _ => {}
         }

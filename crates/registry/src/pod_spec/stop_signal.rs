@@ -7,7 +7,7 @@ use crate::check::{self, ErrorList, Errors};
 use crate::value::text;
 
 /// What containers on Linux may be told to end with.
-const LINUX: &[&str] = &[
+const LINUX_SIGNALS: &[&str] = &[
     "SIGABRT",
     "SIGALRM",
     "SIGBUS",
@@ -75,17 +75,17 @@ const LINUX: &[&str] = &[
     "SIGXFSZ",
 ];
 /// And on Windows.
-const WINDOWS: &[&str] = &["SIGKILL", "SIGTERM"];
+const WINDOWS_SIGNALS: &[&str] = &["SIGKILL", "SIGTERM"];
 
 /// The signal must be one of the system's that `spec.os.name` names.
 pub(super) fn validate_stop_signal(errors: &mut Errors, path: &Path, signal: &Value, os: &str) {
     match os {
         _ if signal.is_null() => {}
         "" => {
-            let words = "may not be set for containers with empty `spec.os.name`";
-            errors.add(FieldError::forbidden(path, words));
+            let message = "may not be set for containers with empty `spec.os.name`";
+            errors.add(FieldError::forbidden(path, message));
         }
-        "windows" => check::one_of_if_set(errors, path, &Value::from(text(signal)), WINDOWS),
-        _ => check::one_of_if_set(errors, path, &Value::from(text(signal)), LINUX),
+        "windows" => check::one_of_if_set(errors, path, &Value::from(text(signal)), WINDOWS_SIGNALS),
+        _ => check::one_of_if_set(errors, path, &Value::from(text(signal)), LINUX_SIGNALS),
     }
 }

@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use super::scheduling::REQUIRED;
 use crate::check::{ErrorList, Errors};
-use crate::value::{entries, items, number, object_in, same, text};
+use crate::value::{entries, items, number, object_in, semantic_eq, text};
 
 const UPDATABLE: &str = "pod updates may not change fields other than `spec.containers[*].image`,\
     `spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing \
@@ -68,7 +68,7 @@ fn changed_fields(new: &Value, old: &Value) -> Vec<String> {
     let names = munged.as_object().into_iter().flatten().map(|(k, _)| k);
     let old_names = old.as_object().into_iter().flatten().map(|(k, _)| k);
     for field in names.chain(old_names) {
-        if !changed.contains(field) && !same(&munged[field], &old[field]) {
+        if !changed.contains(field) && !semantic_eq(&munged[field], &old[field]) {
             changed.push(field.clone());
         }
     }
@@ -77,14 +77,18 @@ fn changed_fields(new: &Value, old: &Value) -> Vec<String> {
 
 /// The deadline may be set, and brought closer.
 fn validate_deadline(errors: &mut Errors, path: &Path, new: &Value, old: &Value) {
-    let at = path.child("activeDeadlineSeconds");
+    let field_path = path.child("activeDeadlineSeconds");
     let (new, old) = (&new["activeDeadlineSeconds"], &old["activeDeadlineSeconds"]);
     match (new.as_i64(), old.as_i64()) {
         (Some(after), Some(before)) if after > before => {
-            errors.add(FieldError::invalid(&at, after, "must be less than or equal to previous value"));
+            errors.add(FieldError::invalid(
+                &field_path,
+                after,
+                "must be less than or equal to previous value",
+            ));
         }
         (None, Some(_)) => errors.add(FieldError::invalid(
-            &at,
+            &field_path,
             Value::Null,
             "must not update from a positive integer to nil value",
         )),
@@ -102,11 +106,11 @@ fn validate_only_added_tolerations(errors: &mut Errors, path: &Path, new: &Value
     };
     let kept = items(&old["tolerations"]).iter().all(|before| {
         let before = without_seconds(before);
-        items(&new["tolerations"]).iter().any(|after| same(&without_seconds(after), &before))
+        items(&new["tolerations"]).iter().any(|after| semantic_eq(&without_seconds(after), &before))
     });
     if !kept {
-        let words = "existing toleration can not be modified except its tolerationSeconds";
-        errors.add(FieldError::forbidden(path, words));
+        let message = "existing toleration can not be modified except its tolerationSeconds";
+        errors.add(FieldError::forbidden(path, message));
     }
 }
 
@@ -114,8 +118,8 @@ fn validate_only_deleted_gates(errors: &mut Errors, path: &Path, new: &Value, ol
     for (i, gate) in items(&new["schedulingGates"]).iter().enumerate() {
         if !items(&old["schedulingGates"]).contains(gate) {
             let name = text(&gate["name"]);
-            let words = format!("only deletion is allowed, but found new scheduling gate '{name}'");
-            errors.add(FieldError::forbidden(&path.index(i).child("name"), words));
+            let message = format!("only deletion is allowed, but found new scheduling gate '{name}'");
+            errors.add(FieldError::forbidden(&path.index(i).child("name"), message));
         }
     }
 }
@@ -130,20 +134,20 @@ fn is_gated(spec: &Value) -> bool {
 fn validate_only_narrowed(errors: &mut Errors, path: &Path, new: &Value, old: &Value) {
     let selector = &new["nodeSelector"];
     if entries(&old["nodeSelector"]).any(|(key, value)| selector[key] != *value) {
-        let words = "only additions to spec.nodeSelector are allowed (no mutations or deletions)";
-        errors.add(FieldError::invalid(&path.child("nodeSelector"), selector.clone(), words));
+        let message = "only additions to spec.nodeSelector are allowed (no mutations or deletions)";
+        errors.add(FieldError::invalid(&path.child("nodeSelector"), selector.clone(), message));
     }
-    let at = path.child("affinity").child("nodeAffinity").child(REQUIRED).child("nodeSelectorTerms");
+    let field_path = path.child("affinity").child("nodeAffinity").child(REQUIRED).child("nodeSelectorTerms");
     let (new, old) = (required_terms(new), required_terms(old));
     if !old.is_empty() && new.len() != old.len() {
-        let words = "no additions/deletions to non-empty NodeSelectorTerms list are allowed";
-        errors.add(FieldError::invalid(&at, new, words));
+        let message = "no additions/deletions to non-empty NodeSelectorTerms list are allowed";
+        errors.add(FieldError::invalid(&field_path, new, message));
         return;
     }
     for (i, (new, old)) in new.iter().zip(old).enumerate() {
         if !has_only_additions(new, old) {
-            let words = "only additions are allowed (no mutations or deletions)";
-            errors.add(FieldError::invalid(&at.index(i), new.clone(), words));
+            let message = "only additions are allowed (no mutations or deletions)";
+            errors.add(FieldError::invalid(&field_path.index(i), new.clone(), message));
         }
     }
 }
@@ -161,6 +165,6 @@ fn has_only_additions(new: &Value, old: &Value) -> bool {
     }
     lists.iter().all(|list| {
         let (new, old) = (items(&new[*list]), items(&old[*list]));
-        new.len() >= old.len() && new.iter().zip(old).all(|(new, old)| same(new, old))
+        new.len() >= old.len() && new.iter().zip(old).all(|(new, old)| semantic_eq(new, old))
     })
 }

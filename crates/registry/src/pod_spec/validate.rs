@@ -7,11 +7,11 @@ use apimachinery::field::{FieldError, Path};
 use apimachinery::names;
 use serde_json::{Value, json};
 
-use super::containers::{self, Pod};
-use super::{env, ephemeral, resize, scheduling, security, volumes, whole};
+use super::containers::{self, PodContext};
+use super::{env, ephemeral, pod_level_resources, resize, scheduling, security, volumes};
 use crate::check::{self, ErrorList, Errors};
 use crate::meta::validate_annotations;
-use crate::value::{is_empty, items, number, text, truth};
+use crate::value::{boolean, is_empty, items, number, text};
 
 /// What the kernel takes for a host name.
 const MAX_HOSTNAME: usize = 64;
@@ -21,7 +21,7 @@ const MAX_DNS_SEARCH_LIST_CHARS: usize = 2048;
 
 /// Whose spec it is.
 #[derive(Clone, Copy)]
-pub(crate) enum For<'a> {
+pub(crate) enum SpecOwner<'a> {
     /// A pod's own.
     Pod,
     /// A workload's template, with the templates of the claims that it makes volumes of.
@@ -39,7 +39,7 @@ pub(crate) fn validate_pod_template(errors: &mut Errors, path: &Path, template: 
     let meta = &template["metadata"];
     check::labels(errors, &path.child("labels"), &meta["labels"]);
     validate_annotations(errors, &path.child("annotations"), &meta["annotations"]);
-    validate_pod_spec(errors, &path.child("spec"), &template["spec"], For::Template { claims });
+    validate_pod_spec(errors, &path.child("spec"), &template["spec"], SpecOwner::Template { claims });
     if !is_empty(&template["spec"]["ephemeralContainers"]) {
         errors.add(FieldError::forbidden(
             &path.child("spec").child("ephemeralContainers"),
@@ -49,30 +49,30 @@ pub(crate) fn validate_pod_template(errors: &mut Errors, path: &Path, template: 
 }
 
 /// A pod's spec with its defaults filled in.
-pub(crate) fn validate_pod_spec(errors: &mut Errors, path: &Path, spec: &Value, whose: For<'_>) {
+pub(crate) fn validate_pod_spec(errors: &mut Errors, path: &Path, spec: &Value, owner: SpecOwner<'_>) {
     let mut volumes = volumes::validate_volumes(errors, &path.child("volumes"), &spec["volumes"]);
-    if let For::Template { claims } = whose {
+    if let SpecOwner::Template { claims } = owner {
         volumes.extend(claims.iter().map(|claim| (text(&claim["metadata"]["name"]), &*CLAIM_VOLUME)));
     }
     let grace_period = number(&spec["terminationGracePeriodSeconds"]);
-    let pod = Pod { volumes, grace_period, os: text(&spec["os"]["name"]) };
+    let pod = PodContext { volumes, grace_period, os: text(&spec["os"]["name"]) };
     let (regular, init) = (&spec["containers"], &spec["initContainers"]);
     containers::validate_containers(errors, &path.child("containers"), regular, &pod);
     containers::validate_init_containers(errors, &path.child("initContainers"), init, regular, &pod);
     ephemeral::validate_ephemeral_containers(errors, &path.child("ephemeralContainers"), spec, &pod);
-    if matches!(whose, For::Pod) {
+    if matches!(owner, SpecOwner::Pod) {
         containers::validate_for_pod(errors, &path.child("containers"), regular);
         containers::validate_for_pod(errors, &path.child("initContainers"), init);
     }
-    whole::validate(errors, path, spec);
+    pod_level_resources::validate(errors, path, spec);
     env::validate_file_volumes(errors, path, spec);
     validate_policies(errors, path, spec);
     resize::validate_policies(errors, path, spec);
-    validate_host_network_ports(errors, path, spec, whose);
+    validate_host_network_ports(errors, path, spec, owner);
     check::labels(errors, &path.child("nodeSelector"), &spec["nodeSelector"]);
-    let (at, context) = (path.child("securityContext"), &spec["securityContext"]);
-    security::validate_pod_security_context(errors, &at, context);
-    security::validate_sysctls(errors, &at.child("sysctls"), spec);
+    let (field_path, context) = (path.child("securityContext"), &spec["securityContext"]);
+    security::validate_pod_security_context(errors, &field_path, context);
+    security::validate_sysctls(errors, &field_path.child("sysctls"), spec);
     scheduling::validate_affinity(errors, &path.child("affinity"), &spec["affinity"]);
     scheduling::validate_tolerations(errors, &path.child("tolerations"), &spec["tolerations"]);
     let spread = &spec["topologySpreadConstraints"];
@@ -105,7 +105,7 @@ fn validate_policies(errors: &mut Errors, path: &Path, spec: &Value) {
     if spec["terminationGracePeriodSeconds"].is_null() {
         errors.add(FieldError::required(&path.child("terminationGracePeriodSeconds"), ""));
     }
-    if truth(&spec["hostPID"]) && truth(&spec["shareProcessNamespace"]) {
+    if boolean(&spec["hostPID"]) && boolean(&spec["shareProcessNamespace"]) {
         errors.add(FieldError::invalid(
             &path.child("shareProcessNamespace"),
             true,
@@ -113,11 +113,12 @@ fn validate_policies(errors: &mut Errors, path: &Path, spec: &Value) {
         ));
     }
     if spec["hostUsers"] == false {
-        for (field, shown) in [("hostNetwork", "hostNetwork"), ("hostPID", "HostPID"), ("hostIPC", "HostIPC")]
+        for (field, display_name) in
+            [("hostNetwork", "hostNetwork"), ("hostPID", "HostPID"), ("hostIPC", "HostIPC")]
         {
-            if truth(&spec[field]) {
-                let words = "when `pod.Spec.HostUsers` is false";
-                errors.add(FieldError::forbidden(&path.child(shown), words));
+            if boolean(&spec[field]) {
+                let message = "when `pod.Spec.HostUsers` is false";
+                errors.add(FieldError::forbidden(&path.child(display_name), message));
             }
         }
     }
@@ -125,17 +126,17 @@ fn validate_policies(errors: &mut Errors, path: &Path, spec: &Value) {
 
 /// On the host's network a container's port is the host's (`validatePodHostNetworkDeps`). Templates may
 /// leave the host's port out: the pod's defaults fill it in.
-fn validate_host_network_ports(errors: &mut Errors, path: &Path, spec: &Value, whose: For<'_>) {
-    if !truth(&spec["hostNetwork"]) {
+fn validate_host_network_ports(errors: &mut Errors, path: &Path, spec: &Value, owner: SpecOwner<'_>) {
+    if !boolean(&spec["hostNetwork"]) {
         return;
     }
     for (i, container) in items(&spec["containers"]).iter().enumerate() {
         for (j, port) in items(&container["ports"]).iter().enumerate() {
-            let (host, own) = (number(&port["hostPort"]), number(&port["containerPort"]));
-            if host != own && (host != 0 || matches!(whose, For::Pod)) {
-                let at = path.child("containers").index(i).child("ports").index(j).child("hostPort");
-                let words = "must match `containerPort` when `hostNetwork` is true";
-                errors.add(FieldError::invalid(&at, host, words));
+            let (host, container_port) = (number(&port["hostPort"]), number(&port["containerPort"]));
+            if host != container_port && (host != 0 || matches!(owner, SpecOwner::Pod)) {
+                let field_path = path.child("containers").index(i).child("ports").index(j).child("hostPort");
+                let message = "must match `containerPort` when `hostNetwork` is true";
+                errors.add(FieldError::invalid(&field_path, host, message));
             }
         }
     }
@@ -160,24 +161,24 @@ fn validate_names(errors: &mut Errors, path: &Path, spec: &Value) {
     }
     validate_hostname_override(errors, &path.child("hostnameOverride"), spec);
     for (i, gate) in items(&spec["readinessGates"]).iter().enumerate() {
-        let at = path.child("readinessGates").index(i).child("conditionType");
-        check::name(errors, &at, text(&gate["conditionType"]), names::qualified_name);
+        let field_path = path.child("readinessGates").index(i).child("conditionType");
+        check::name(errors, &field_path, text(&gate["conditionType"]), names::qualified_name);
     }
     let mut gates = BTreeSet::new();
     for (i, gate) in items(&spec["schedulingGates"]).iter().enumerate() {
-        let at = path.child("schedulingGates").index(i);
+        let field_path = path.child("schedulingGates").index(i);
         let name = text(&gate["name"]);
-        check::name(errors, &at, name, names::qualified_name);
+        check::name(errors, &field_path, name, names::qualified_name);
         if !gates.insert(name) {
-            errors.add(FieldError::duplicate(&at, name));
+            errors.add(FieldError::duplicate(&field_path, name));
         }
     }
     for (i, alias) in items(&spec["hostAliases"]).iter().enumerate() {
-        let at = path.child("hostAliases").index(i);
-        check::ip(errors, &at.child("ip"), text(&alias["ip"]));
+        let field_path = path.child("hostAliases").index(i);
+        check::ip(errors, &field_path.child("ip"), text(&alias["ip"]));
         for (j, hostname) in items(&alias["hostnames"]).iter().enumerate() {
-            let at = at.child("hostnames").index(j);
-            check::name(errors, &at, text(hostname), names::dns1123_subdomain);
+            let field_path = field_path.child("hostnames").index(j);
+            check::name(errors, &field_path, text(hostname), names::dns1123_subdomain);
         }
     }
 }
@@ -186,7 +187,7 @@ fn validate_names(errors: &mut Errors, path: &Path, spec: &Value) {
 fn validate_hostname_override(errors: &mut Errors, path: &Path, spec: &Value) {
     let name = text(&spec["hostnameOverride"]);
     for field in ["setHostnameAsFQDN", "hostNetwork"] {
-        if !name.is_empty() && truth(&spec[field]) {
+        if !name.is_empty() && boolean(&spec[field]) {
             errors.add(FieldError::forbidden(path, format!("may not be specified when {field} is true")));
         }
     }
@@ -202,49 +203,49 @@ fn validate_dns(errors: &mut Errors, path: &Path, spec: &Value) {
     let (servers, searches) = (&config["nameservers"], &config["searches"]);
     if spec["dnsPolicy"] == "None" {
         if config.is_null() {
-            let words = "must provide `dnsConfig` when `dnsPolicy` is None";
-            errors.add(FieldError::required(&path, words));
+            let message = "must provide `dnsConfig` when `dnsPolicy` is None";
+            errors.add(FieldError::required(&path, message));
             return;
         }
         if is_empty(servers) {
-            let words = "must provide at least one DNS nameserver when `dnsPolicy` is None";
-            errors.add(FieldError::required(&path.child("nameservers"), words));
+            let message = "must provide at least one DNS nameserver when `dnsPolicy` is None";
+            errors.add(FieldError::required(&path.child("nameservers"), message));
             return;
         }
     }
     if items(servers).len() > MAX_DNS_NAMESERVERS {
-        let words = format!("must not have more than {MAX_DNS_NAMESERVERS} nameservers");
-        errors.add(FieldError::invalid(&path.child("nameservers"), servers.clone(), words));
+        let message = format!("must not have more than {MAX_DNS_NAMESERVERS} nameservers");
+        errors.add(FieldError::invalid(&path.child("nameservers"), servers.clone(), message));
     }
     for (i, server) in items(servers).iter().enumerate() {
         check::ip(errors, &path.child("nameservers").index(i), text(server));
     }
-    let at = path.child("searches");
+    let field_path = path.child("searches");
     if items(searches).len() > MAX_DNS_SEARCH_PATHS {
-        let words = format!("must not have more than {MAX_DNS_SEARCH_PATHS} search paths");
-        errors.add(FieldError::invalid(&at, searches.clone(), words));
+        let message = format!("must not have more than {MAX_DNS_SEARCH_PATHS} search paths");
+        errors.add(FieldError::invalid(&field_path, searches.clone(), message));
     }
     let chars: usize = items(searches).iter().map(|s| text(s).len() + 1).sum();
     if chars > MAX_DNS_SEARCH_LIST_CHARS + 1 {
-        let words = format!(
+        let message = format!(
             "must not have more than {MAX_DNS_SEARCH_LIST_CHARS} characters (including spaces) in the search list"
         );
-        errors.add(FieldError::invalid(&at, searches.clone(), words));
+        errors.add(FieldError::invalid(&field_path, searches.clone(), message));
     }
     for (i, search) in items(searches).iter().enumerate() {
         let search = text(search);
         if search != "." {
             // Underscores are allowed in search paths: `_tcp.example.com`.
-            let plain = search.strip_suffix('.').unwrap_or(search).replace('_', "a");
-            if let Err(why) = names::dns1123_subdomain(&plain) {
-                errors.add(FieldError::invalid(&at.index(i), search, why));
+            let normalized = search.strip_suffix('.').unwrap_or(search).replace('_', "a");
+            if let Err(detail) = names::dns1123_subdomain(&normalized) {
+                errors.add(FieldError::invalid(&field_path.index(i), search, detail));
             }
         }
     }
     for (i, option) in items(&config["options"]).iter().enumerate() {
         if is_empty(&option["name"]) {
-            let at = path.child("options").index(i);
-            errors.add(FieldError::required(&at, "must not be empty"));
+            let field_path = path.child("options").index(i);
+            errors.add(FieldError::required(&field_path, "must not be empty"));
         }
     }
 }

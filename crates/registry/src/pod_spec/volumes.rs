@@ -7,7 +7,7 @@ use apimachinery::meta::ObjectExt;
 use apimachinery::names;
 use serde_json::Value;
 
-use super::env::{self, Place};
+use super::env::{self, FieldRefContext};
 use super::resources::quantity_sign;
 use crate::check::{self, ErrorList, Errors};
 use crate::kinds::persistent_volume_claim;
@@ -25,18 +25,18 @@ const HOST_PATH_TYPES: &[&str] =
 pub(super) fn validate_volumes<'a>(errors: &mut Errors, path: &Path, list: &'a Value) -> Volumes<'a> {
     let mut volumes = Volumes::new();
     for (i, volume) in items(list).iter().enumerate() {
-        let at = path.index(i);
-        let mut found = Errors::new();
-        validate_source(&mut found, &at, volume);
+        let field_path = path.index(i);
+        let mut volume_errors = Errors::new();
+        validate_source(&mut volume_errors, &field_path, volume);
         let name = text(&volume["name"]);
-        check::required_name(&mut found, &at.child("name"), name, names::dns1123_label);
+        check::required_name(&mut volume_errors, &field_path.child("name"), name, names::dns1123_label);
         if volumes.contains_key(name) {
-            found.push(FieldError::duplicate(&at.child("name"), name));
+            volume_errors.push(FieldError::duplicate(&field_path.child("name"), name));
         }
-        if found.is_empty() {
+        if volume_errors.is_empty() {
             volumes.insert(name, volume);
         } else {
-            errors.append(&mut found);
+            errors.append(&mut volume_errors);
         }
     }
     volumes
@@ -50,19 +50,19 @@ pub(super) fn sources(volume: &Value) -> impl Iterator<Item = (&str, &Value)> {
 }
 
 fn validate_source(errors: &mut Errors, path: &Path, volume: &Value) {
-    let mut found = sources(volume);
-    let Some((kind, source)) = found.next() else {
+    let mut present = sources(volume);
+    let Some((kind, source)) = present.next() else {
         errors.add(FieldError::required(path, "must specify a volume type"));
         return;
     };
-    for (more, _) in found {
-        errors.add(FieldError::forbidden(&path.child(more), "may not specify more than 1 volume type"));
+    for (extra, _) in present {
+        errors.add(FieldError::forbidden(&path.child(extra), "may not specify more than 1 volume type"));
     }
     let path = path.child(kind);
     match kind {
         "emptyDir" if quantity_sign(&source["sizeLimit"]).is_some_and(|sign| sign < 0) => {
-            let words = "SizeLimit field must be a valid resource quantity";
-            errors.add(FieldError::forbidden(&path.child("sizeLimit"), words));
+            let message = "SizeLimit field must be a valid resource quantity";
+            errors.add(FieldError::forbidden(&path.child("sizeLimit"), message));
         }
         "hostPath" => validate_host_path(errors, &path, source),
         "persistentVolumeClaim" => check::required(errors, &path.child("claimName"), &source["claimName"]),
@@ -85,10 +85,10 @@ fn validate_source(errors: &mut Errors, path: &Path, volume: &Value) {
         }
         "csi" => check::required(errors, &path.child("driver"), &source["driver"]),
         "ephemeral" => {
-            let (at, template) = (path.child("volumeClaimTemplate"), &source["volumeClaimTemplate"]);
+            let (field_path, template) = (path.child("volumeClaimTemplate"), &source["volumeClaimTemplate"]);
             match template.is_null() {
-                true => errors.add(FieldError::required(&at, "")),
-                false => validate_claim_template(errors, &at, template),
+                true => errors.add(FieldError::required(&field_path, "")),
+                false => validate_claim_template(errors, &field_path, template),
             }
         }
         "image" => {
@@ -103,12 +103,12 @@ fn validate_source(errors: &mut Errors, path: &Path, volume: &Value) {
 
 /// What the claim of an ephemeral volume is made from (`ValidatePersistentVolumeClaimTemplate`).
 fn validate_claim_template(errors: &mut Errors, path: &Path, template: &Value) {
-    let (at, meta) = (path.child("metadata"), &template["metadata"]);
-    validate_annotations(errors, &at.child("annotations"), &meta["annotations"]);
-    check::labels(errors, &at.child("labels"), &meta["labels"]);
+    let (field_path, meta) = (path.child("metadata"), &template["metadata"]);
+    validate_annotations(errors, &field_path.child("annotations"), &meta["annotations"]);
+    check::labels(errors, &field_path.child("labels"), &meta["labels"]);
     for (field, value) in entries(meta) {
         if !matches!(field.as_str(), "annotations" | "labels") && !is_empty(value) {
-            errors.add(FieldError::forbidden(&at.child(field), "cannot be set"));
+            errors.add(FieldError::forbidden(&field_path.child(field), "cannot be set"));
         }
     }
     persistent_volume_claim::validate_spec(errors, &path.child("spec"), &template["spec"]);
@@ -122,9 +122,9 @@ pub(crate) fn validate_claim_names(errors: &mut Errors, path: &Path, pod: &Value
             continue;
         }
         let claim = format!("{}-{name}", pod.name());
-        if let Err(why) = names::dns1123_subdomain(&claim) {
-            let words = format!("PVC name {claim:?}: {why}");
-            errors.add(FieldError::invalid(&path.index(i).child("name"), name, words));
+        if let Err(detail) = names::dns1123_subdomain(&claim) {
+            let message = format!("PVC name {claim:?}: {detail}");
+            errors.add(FieldError::invalid(&path.index(i).child("name"), name, message));
         }
     }
 }
@@ -144,23 +144,23 @@ pub(crate) fn validate_host_path(errors: &mut Errors, path: &Path, source: &Valu
 fn validate_files(errors: &mut Errors, path: &Path, source: &Value) {
     validate_mode(errors, &path.child("defaultMode"), &source["defaultMode"]);
     for (i, item) in items(&source["items"]).iter().enumerate() {
-        let at = path.child("items").index(i);
-        check::required(errors, &at.child("key"), &item["key"]);
-        validate_file_path(errors, &at, item);
-        validate_mode(errors, &at.child("mode"), &item["mode"]);
+        let field_path = path.child("items").index(i);
+        check::required(errors, &field_path.child("key"), &item["key"]);
+        validate_file_path(errors, &field_path, item);
+        validate_mode(errors, &field_path.child("mode"), &item["mode"]);
     }
 }
 
-fn validate_file_path(errors: &mut Errors, at: &Path, item: &Value) {
+fn validate_file_path(errors: &mut Errors, field_path: &Path, item: &Value) {
     let file = text(&item["path"]);
     if file.is_empty() {
-        errors.add(FieldError::required(&at.child("path"), ""));
+        errors.add(FieldError::required(&field_path.child("path"), ""));
         return;
     }
-    check::local_descending_path(errors, &at.child("path"), file);
+    check::local_descending_path(errors, &field_path.child("path"), file);
     // Files whose name begins so are the projection's own.
     if file.starts_with("..") && !file.split('/').any(|part| part == "..") {
-        errors.add(FieldError::invalid(&at.child("path"), file, "must not start with '..'"));
+        errors.add(FieldError::invalid(&field_path.child("path"), file, "must not start with '..'"));
     }
 }
 
@@ -177,27 +177,35 @@ fn validate_mode(errors: &mut Errors, path: &Path, mode: &Value) {
 fn validate_downward_items(errors: &mut Errors, path: &Path, list: &Value) {
     for (i, item) in items(list).iter().enumerate() {
         // Upstream leaves the index out of these paths; with it, the reader finds the line.
-        let at = path.child("items").index(i);
-        validate_file_path(errors, &at, item);
-        validate_mode(errors, &at.child("mode"), &item["mode"]);
+        let field_path = path.child("items").index(i);
+        validate_file_path(errors, &field_path, item);
+        validate_mode(errors, &field_path.child("mode"), &item["mode"]);
         let (field, resource) = (&item["fieldRef"], &item["resourceFieldRef"]);
         match (is_empty(field), is_empty(resource)) {
             (true, true) => {
-                errors.add(FieldError::required(&at, "one of fieldRef and resourceFieldRef is required"));
+                errors.add(FieldError::required(
+                    &field_path,
+                    "one of fieldRef and resourceFieldRef is required",
+                ));
             }
             (false, false) => errors.add(FieldError::invalid(
-                &at,
+                &field_path,
                 "resource",
                 "fieldRef and resourceFieldRef can not be specified simultaneously",
             )),
             (false, true) => {
-                env::validate_field_ref(errors, &at.child("fieldRef"), field, Place::Volume);
+                env::validate_field_ref(
+                    errors,
+                    &field_path.child("fieldRef"),
+                    field,
+                    FieldRefContext::Volume,
+                );
             }
             (true, false) => env::validate_resource_field_ref(
                 errors,
-                &at.child("resourceFieldRef"),
+                &field_path.child("resourceFieldRef"),
                 resource,
-                Place::Volume,
+                FieldRefContext::Volume,
             ),
         }
     }
@@ -207,25 +215,32 @@ fn validate_projected(errors: &mut Errors, path: &Path, source: &Value) {
     validate_mode(errors, &path.child("defaultMode"), &source["defaultMode"]);
     let mut files = BTreeSet::new();
     for (i, part) in items(&source["sources"]).iter().enumerate() {
-        let at = path.child("sources").index(i);
+        let field_path = path.child("sources").index(i);
         let mut kinds = entries(part).filter(|(_, value)| !value.is_null());
         let Some((kind, value)) = kinds.next() else {
-            errors.add(FieldError::required(&at, "must specify a volume type"));
+            errors.add(FieldError::required(&field_path, "must specify a volume type"));
             continue;
         };
-        for (more, _) in kinds {
-            errors.add(FieldError::forbidden(&at.child(more), "may not specify more than 1 volume type"));
+        for (extra, _) in kinds {
+            errors.add(FieldError::forbidden(
+                &field_path.child(extra),
+                "may not specify more than 1 volume type",
+            ));
         }
-        let at = at.child(kind);
+        let field_path = field_path.child(kind);
         match kind.as_str() {
             "secret" | "configMap" => {
-                check::required(errors, &at.child("name"), &value["name"]);
-                validate_files(errors, &at, value);
+                check::required(errors, &field_path.child("name"), &value["name"]);
+                validate_files(errors, &field_path, value);
             }
-            "downwardAPI" => validate_downward_items(errors, &at, &value["items"]),
+            "downwardAPI" => validate_downward_items(errors, &field_path, &value["items"]),
             "serviceAccountToken" => {
-                validate_file_path(errors, &at, value);
-                validate_token_life(errors, &at.child("expirationSeconds"), &value["expirationSeconds"]);
+                validate_file_path(errors, &field_path, value);
+                validate_token_expiration(
+                    errors,
+                    &field_path.child("expirationSeconds"),
+                    &value["expirationSeconds"],
+                );
             }
             _ => {}
         }
@@ -237,11 +252,11 @@ fn validate_projected(errors: &mut Errors, path: &Path, source: &Value) {
     }
 }
 
-fn validate_token_life(errors: &mut Errors, path: &Path, seconds: &Value) {
-    let words = match seconds.as_i64() {
+fn validate_token_expiration(errors: &mut Errors, path: &Path, seconds: &Value) {
+    let message = match seconds.as_i64() {
         Some(..600) => "may not specify a duration less than 10 minutes",
         Some(0x1_0000_0001..) => "may not specify a duration larger than 2^32 seconds",
         _ => return,
     };
-    errors.add(FieldError::invalid(path, seconds.clone(), words));
+    errors.add(FieldError::invalid(path, seconds.clone(), message));
 }

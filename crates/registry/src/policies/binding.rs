@@ -4,7 +4,7 @@ use apimachinery::labels::Selector;
 use apimachinery::meta::ObjectExt;
 use serde_json::Value;
 
-use super::matching::{self, Subject};
+use super::matching::{self, MatchAttributes};
 use crate::kind::{Kind, Scope};
 use crate::value::{is_empty, items, text};
 
@@ -34,7 +34,7 @@ pub enum Params {
 }
 
 impl Binding {
-    pub(super) fn read(object: &Value) -> Self {
+    pub(super) fn parse(object: &Value) -> Self {
         let spec = &object["spec"];
         Self {
             name: object.name().to_owned(),
@@ -45,8 +45,8 @@ impl Binding {
         }
     }
 
-    pub(super) fn is_about(&self, subject: &Subject<'_>) -> Result<bool, String> {
-        matching::matches(&self.matching, subject)
+    pub(super) fn matches(&self, attributes: &MatchAttributes<'_>) -> Result<bool, String> {
+        matching::matches(&self.matching, attributes)
     }
 
     /// The parameters for a write in this namespace; `kind` is the policy's `paramKind` (upstream: `CollectParams`).
@@ -55,8 +55,8 @@ impl Binding {
     /// When the two do not fit together.
     pub fn params(&self, kind: Option<&Kind>, namespace: &str) -> Result<Params, String> {
         let Some(kind) = kind.filter(|_| !self.params.is_null()) else { return Ok(Params::Null) };
-        let said = text(&self.params["namespace"]);
-        let place = match (kind.scope, said, namespace) {
+        let ref_namespace = text(&self.params["namespace"]);
+        let param_namespace = match (kind.scope, ref_namespace, namespace) {
             (Scope::Cluster, "", _) => "",
             (Scope::Cluster, ..) => {
                 return Err(
@@ -64,22 +64,22 @@ impl Binding {
                 );
             }
             (Scope::Namespaced, "", "") => {
-                let words =
+                let message =
                     "cannot use namespaced paramRef in policy binding that matches cluster-scoped resources";
-                return Err(words.to_owned());
+                return Err(message.to_owned());
             }
-            (Scope::Namespaced, "", here) => here,
-            (Scope::Namespaced, there, _) => there,
+            (Scope::Namespaced, "", request_namespace) => request_namespace,
+            (Scope::Namespaced, explicit, _) => explicit,
         };
         let (name, selector) = (text(&self.params["name"]), &self.params["selector"]);
         match (name.is_empty(), selector.is_null()) {
-            (false, true) => Ok(Params::Named(place.to_owned(), name.to_owned())),
+            (false, true) => Ok(Params::Named(param_namespace.to_owned(), name.to_owned())),
             (true, false) if is_empty(selector) => {
-                Ok(Params::Selected(place.to_owned(), Selector::everything()))
+                Ok(Params::Selected(param_namespace.to_owned(), Selector::everything()))
             }
             (true, false) => {
                 let selector = Selector::from_label_selector(selector).map_err(|error| error.to_string())?;
-                Ok(Params::Selected(place.to_owned(), selector))
+                Ok(Params::Selected(param_namespace.to_owned(), selector))
             }
             _ => Err("one of name or selector must be provided".to_owned()),
         }
@@ -89,7 +89,7 @@ impl Binding {
     ///
     /// # Errors
     /// When `parameterNotFoundAction` is `Deny`.
-    pub fn without_params(&self) -> Result<(), String> {
+    pub fn check_missing_params(&self) -> Result<(), String> {
         if self.params["parameterNotFoundAction"] == "Allow" {
             return Ok(());
         }

@@ -6,10 +6,10 @@ use apimachinery::cel::{Program, Type};
 use apimachinery::field::{FieldError, Path};
 use serde_json::Value;
 
+use super::activation::env;
 use super::conditions::{check_conditions, check_expression};
 use super::mutation;
 use super::policy::variables_type;
-use super::seen::env;
 use crate::check::{self, ErrorList, Errors};
 use crate::value::{is_empty, items, text};
 
@@ -40,11 +40,11 @@ pub(crate) fn check_policy(errors: &mut Errors, policy: &Value) {
     let (mut types, mut seen) = (Vec::new(), BTreeSet::new());
     for (at, variable) in items(&spec["variables"]).iter().enumerate() {
         let (path, name) = (path.child("variables").index(at), text(&variable["name"]));
-        let is_name = name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
+        let is_identifier = name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
             && name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_');
         if name.is_empty() {
             errors.add(FieldError::required(&path.child("name"), "name is not specified"));
-        } else if !is_name {
+        } else if !is_identifier {
             errors.add(FieldError::invalid(&path.child("name"), name, "name is not a valid CEL identifier"));
         } else if !seen.insert(name) {
             errors.add(FieldError::duplicate(&path.child("name"), name));
@@ -54,19 +54,19 @@ pub(crate) fn check_policy(errors: &mut Errors, policy: &Value) {
         types.push((name.to_owned(), result.map_or(Type::Dyn, |program| program.result().clone())));
         env.set("variables", variables_type(&types));
     }
-    validations(errors, &path, spec, &env);
+    check_validations(errors, &path, spec, &env);
     for (at, mutation) in items(&spec["mutations"]).iter().enumerate() {
         let path = path.child("mutations").index(at);
         let kinds = ["ApplyConfiguration", "JSONPatch"];
         check::one_of(errors, &path.child("patchType"), &mutation["patchType"], &kinds);
-        let (field, of) = mutation::form(mutation);
+        let (field, result_type) = mutation::field_and_result_type(mutation);
         let expression = &mutation[field]["expression"];
         check_expression(
             errors,
             &path.child(field).child("expression"),
             expression,
             &env,
-            &[of, Type::list(Type::Dyn)],
+            &[result_type, Type::list(Type::Dyn)],
         );
     }
     if !spec["mutations"].is_null() {
@@ -75,7 +75,7 @@ pub(crate) fn check_policy(errors: &mut Errors, policy: &Value) {
     }
 }
 
-fn validations(errors: &mut Errors, path: &Path, spec: &Value, env: &apimachinery::cel::Env) {
+fn check_validations(errors: &mut Errors, path: &Path, spec: &Value, env: &apimachinery::cel::Env) {
     if spec["mutations"].is_null()
         && items(&spec["validations"]).is_empty()
         && items(&spec["auditAnnotations"]).is_empty()
@@ -104,13 +104,13 @@ fn validations(errors: &mut Errors, path: &Path, spec: &Value, env: &apimachiner
     for (at, annotation) in items(&spec["auditAnnotations"]).iter().enumerate() {
         let path = path.child("auditAnnotations").index(at);
         check::required(errors, &path.child("key"), &annotation["key"]);
-        let wanted = [Type::String, Type::Null];
+        let result_types = [Type::String, Type::Null];
         check_expression(
             errors,
             &path.child("valueExpression"),
             &annotation["valueExpression"],
             env,
-            &wanted,
+            &result_types,
         );
     }
 }
@@ -131,8 +131,8 @@ fn check_matching(errors: &mut Errors, path: &Path, matching: &Value) {
             for field in ["apiGroups", "apiVersions", "resources", "operations"] {
                 check::required(errors, &path.child(field), &rule[field]);
             }
-            for (nth, operation) in items(&rule["operations"]).iter().enumerate() {
-                let at = path.child("operations").index(nth);
+            for (index, operation) in items(&rule["operations"]).iter().enumerate() {
+                let at = path.child("operations").index(index);
                 check::one_of_if_set(errors, &at, operation, &OPERATIONS);
             }
             check::one_of_if_set(
@@ -150,16 +150,16 @@ pub(crate) fn check_binding(errors: &mut Errors, binding: &Value) {
     let (spec, path) = (&binding["spec"], Path::new("spec"));
     check_matching(errors, &path.child("matchResources"), &spec["matchResources"]);
     let (actions, at) = (items(&spec["validationActions"]), path.child("validationActions"));
-    for (nth, action) in actions.iter().enumerate() {
-        check::one_of_if_set(errors, &at.index(nth), action, &ACTIONS);
-        if actions[..nth].contains(action) {
-            errors.add(FieldError::duplicate(&at.index(nth), action.clone()));
+    for (index, action) in actions.iter().enumerate() {
+        check::one_of_if_set(errors, &at.index(index), action, &ACTIONS);
+        if actions[..index].contains(action) {
+            errors.add(FieldError::duplicate(&at.index(index), action.clone()));
         }
     }
     if actions.iter().any(|a| a == "Deny") && actions.iter().any(|a| a == "Warn") {
-        let words = "must not contain both Deny and Warn (repeating the same validation failure information in the API \
+        let message = "must not contain both Deny and Warn (repeating the same validation failure information in the API \
             response and headers serves no purpose)";
-        errors.add(FieldError::invalid(&at, actions.to_vec(), words));
+        errors.add(FieldError::invalid(&at, actions.to_vec(), message));
     }
     let (params, at) = (&spec["paramRef"], path.child("paramRef"));
     if params.is_null() {
@@ -168,8 +168,8 @@ pub(crate) fn check_binding(errors: &mut Errors, binding: &Value) {
     match (is_empty(&params["name"]), params["selector"].is_null()) {
         (true, true) => errors.add(FieldError::required(&at, "one of name or selector must be specified")),
         (false, false) => {
-            let words = "name and selector are mutually exclusive";
-            errors.add(FieldError::forbidden(&at.child("name"), words));
+            let message = "name and selector are mutually exclusive";
+            errors.add(FieldError::forbidden(&at.child("name"), message));
         }
         _ => {}
     }

@@ -8,12 +8,12 @@ use apimachinery::field::{FieldError, Path};
 use apimachinery::names;
 use serde_json::Value;
 
-use super::seen::{Seen, env};
+use super::activation::{Activation, env};
 use crate::check::{self, ErrorList, Errors};
 use crate::value::{items, text};
 
 /// The most that one list may have.
-const MOST: usize = 64;
+const MAX_CONDITIONS: usize = 64;
 
 /// A list of `matchConditions`, read once and asked for each request.
 #[derive(Debug, Default)]
@@ -21,17 +21,17 @@ pub struct MatchConditions(Vec<(String, Result<Program, String>)>);
 
 impl MatchConditions {
     /// Reads the `matchConditions` of a webhook.
-    pub fn of_webhook(list: &Value) -> Self {
-        Self::read(list, &env(&Type::Dyn, None))
+    pub fn for_webhook(list: &Value) -> Self {
+        Self::parse(list, &env(&Type::Dyn, None))
     }
 
-    pub(super) fn read(list: &Value, env: &Env) -> Self {
-        let one = |condition: &Value| {
+    pub(super) fn parse(list: &Value, env: &Env) -> Self {
+        let compile_one = |condition: &Value| {
             let expression = text(&condition["expression"]).trim().to_owned();
             let program = compile(&expression, env, &[Type::Bool]);
             (expression, program)
         };
-        Self(items(list).iter().map(one).collect())
+        Self(items(list).iter().map(compile_one).collect())
     }
 
     /// Whether the request is one that is meant: all conditions hold. One that does not decides, whatever is wrong
@@ -39,23 +39,23 @@ impl MatchConditions {
     ///
     /// # Errors
     /// Why that cannot be said: `failurePolicy` says what follows.
-    pub fn hold(&self, seen: &Seen<'_>) -> Result<bool, String> {
+    pub fn evaluate(&self, activation: &Activation<'_>) -> Result<bool, String> {
         if self.0.is_empty() {
             return Ok(true);
         }
-        let (mut scope, mut budget, mut faults) = (seen.scope(), BUDGET, Vec::new());
+        let (mut scope, mut budget, mut errors) = (activation.scope(), BUDGET, Vec::new());
         for (expression, program) in &self.0 {
             let outcome = match program {
-                Ok(program) => program.is_true(&mut scope, &mut budget).map_err(|fault| fault.to_string()),
-                Err(why) => Err(why.clone()),
+                Ok(program) => program.is_true(&mut scope, &mut budget).map_err(|error| error.to_string()),
+                Err(cause) => Err(cause.clone()),
             };
             match outcome {
                 Ok(true) => {}
                 Ok(false) => return Ok(false),
-                Err(why) => faults.push(failed(expression, &why)),
+                Err(cause) => errors.push(evaluation_error(expression, &cause)),
             }
         }
-        match faults.as_slice() {
+        match errors.as_slice() {
             [] => Ok(true),
             [one] => Err(one.clone()),
             many => Err(format!("[{}]", many.join(", "))),
@@ -64,17 +64,18 @@ impl MatchConditions {
 }
 
 /// How errors of an evaluation read.
-pub(super) fn failed(expression: &str, why: &str) -> String {
-    format!("expression '{expression}' resulted in error: {why}")
+pub(super) fn evaluation_error(expression: &str, cause: &str) -> String {
+    format!("expression '{expression}' resulted in error: {cause}")
 }
 
 /// Reads an expression that gives one of these types; anything else only shows when it is evaluated.
-pub(super) fn compile(expression: &str, env: &Env, wanted: &[Type]) -> Result<Program, String> {
-    let program = Program::compile(expression, env).map_err(|why| format!("compilation failed: {why}"))?;
+pub(super) fn compile(expression: &str, env: &Env, result_types: &[Type]) -> Result<Program, String> {
+    let program =
+        Program::compile(expression, env).map_err(|cause| format!("compilation failed: {cause}"))?;
     let result = program.result();
-    if *result != Type::Dyn && !wanted.is_empty() && !wanted.contains(result) {
-        let named: Vec<String> = wanted.iter().map(ToString::to_string).collect();
-        return Err(match named.as_slice() {
+    if *result != Type::Dyn && !result_types.is_empty() && !result_types.contains(result) {
+        let type_names: Vec<String> = result_types.iter().map(ToString::to_string).collect();
+        return Err(match type_names.as_slice() {
             [one] => format!("must evaluate to {one} but got {result}"),
             many => format!("must evaluate to one of [{}] but got {result}", many.join(" ")),
         });
@@ -90,26 +91,32 @@ pub fn check_match_conditions(list: &Value, path: &Path) -> Vec<FieldError> {
 }
 
 pub(super) fn check_conditions(errors: &mut Errors, list: &Value, path: &Path, env: &Env) {
-    let (list, mut seen) = (items(list), BTreeSet::new());
-    if list.len() > MOST {
-        errors.add(FieldError::too_many(path, list.len(), MOST));
+    let (list, mut seen_names) = (items(list), BTreeSet::new());
+    if list.len() > MAX_CONDITIONS {
+        errors.add(FieldError::too_many(path, list.len(), MAX_CONDITIONS));
     }
-    for (at, condition) in list.iter().enumerate() {
-        let (path, name) = (path.index(at), text(&condition["name"]));
+    for (index, condition) in list.iter().enumerate() {
+        let (path, name) = (path.index(index), text(&condition["name"]));
         check_expression(errors, &path.child("expression"), &condition["expression"], env, &[Type::Bool]);
         check::required_name(errors, &path.child("name"), name, names::qualified_name);
-        if !name.is_empty() && !seen.insert(name) {
+        if !name.is_empty() && !seen_names.insert(name) {
             errors.add(FieldError::duplicate(&path.child("name"), name));
         }
     }
 }
 
 /// The expression must be there and make sense.
-pub(super) fn check_expression(errors: &mut Errors, path: &Path, said: &Value, env: &Env, wanted: &[Type]) {
-    let expression = text(said).trim();
+pub(super) fn check_expression(
+    errors: &mut Errors,
+    path: &Path,
+    value: &Value,
+    env: &Env,
+    result_types: &[Type],
+) {
+    let expression = text(value).trim();
     if expression.is_empty() {
         errors.add(FieldError::required(path, ""));
-    } else if let Err(why) = compile(expression, env, wanted) {
-        errors.add(FieldError::invalid(path, said.clone(), why));
+    } else if let Err(cause) = compile(expression, env, result_types) {
+        errors.add(FieldError::invalid(path, value.clone(), cause));
     }
 }

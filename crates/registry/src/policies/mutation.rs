@@ -6,7 +6,7 @@ use apimachinery::patch::json;
 use apimachinery::schema::{Schema, check};
 use serde_json::Value;
 
-use super::conditions::{compile, failed};
+use super::conditions::{compile, evaluation_error};
 use crate::value::text;
 
 /// One of `spec.mutations`.
@@ -19,7 +19,7 @@ pub(super) struct Mutation {
 }
 
 /// The field that holds the expression, and the type that it gives.
-pub(super) fn form(mutation: &Value) -> (&'static str, Type) {
+pub(super) fn field_and_result_type(mutation: &Value) -> (&'static str, Type) {
     match text(&mutation["patchType"]) {
         "JSONPatch" => ("jsonPatch", Type::list(Type::Constructed("JSONPatch".into()))),
         _ => ("applyConfiguration", Type::Constructed("Object".into())),
@@ -27,10 +27,10 @@ pub(super) fn form(mutation: &Value) -> (&'static str, Type) {
 }
 
 impl Mutation {
-    pub(super) fn read(mutation: &Value, env: &Env) -> Result<Self, String> {
-        let (field, of) = form(mutation);
+    pub(super) fn parse(mutation: &Value, env: &Env) -> Result<Self, String> {
+        let (field, result_type) = field_and_result_type(mutation);
         let expression = text(&mutation[field]["expression"]).trim().to_owned();
-        let program = compile(&expression, env, &[of, Type::list(Type::Dyn)])?;
+        let program = compile(&expression, env, &[result_type, Type::list(Type::Dyn)])?;
         Ok(Self { expression, program, is_patch: field == "jsonPatch" })
     }
 
@@ -41,18 +41,20 @@ impl Mutation {
         budget: &mut u64,
         types: TypeInfo<'_>,
     ) -> Result<Value, String> {
-        let made = self
+        let result = self
             .program
             .evaluate(scope, budget)
-            .map_err(|fault| failed(&self.expression, &fault.to_string()))?;
-        let made = made.to_json().ok_or_else(|| failed(&self.expression, "the value has no form in JSON"))?;
+            .map_err(|error| evaluation_error(&self.expression, &error.to_string()))?;
+        let result = result
+            .to_json()
+            .ok_or_else(|| evaluation_error(&self.expression, "the value has no form in JSON"))?;
         let mut mutated = if self.is_patch {
-            json::apply(object, &made).map_err(|error| format!("error applying JSON Patch: {error}"))?
+            json::apply(object, &result).map_err(|error| format!("error applying JSON Patch: {error}"))?
         } else {
-            apply::apply_policy_patch(object, made, types)
-                .map_err(|why| format!("error applying patch: {why}"))?
+            apply::apply_policy_patch(object, result, types)
+                .map_err(|cause| format!("error applying patch: {cause}"))?
         };
-        decode(&mut mutated, types).map_err(|why| format!("the mutated object is invalid: {why}"))?;
+        decode(&mut mutated, types).map_err(|cause| format!("the mutated object is invalid: {cause}"))?;
         Ok(mutated)
     }
 }

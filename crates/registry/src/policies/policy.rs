@@ -5,14 +5,14 @@ use apimachinery::cel::{BUDGET, Env, Program, Scope, Type, Value as Cel};
 use apimachinery::meta::ObjectExt;
 use serde_json::Value;
 
-use super::conditions::{MatchConditions, compile, failed};
-use super::matching::{self, Subject};
+use super::activation::{Activation, env};
+use super::conditions::{MatchConditions, compile, evaluation_error};
+use super::matching::{self, MatchAttributes};
 use super::mutation::Mutation;
-use super::seen::{Seen, env};
 use crate::value::{items, text};
 
 /// The longest message that an expression may make, in bytes.
-const LONGEST_MESSAGE: usize = 5 * 1024;
+const MAX_MESSAGE_BYTES: usize = 5 * 1024;
 
 /// A ValidatingAdmissionPolicy or a MutatingAdmissionPolicy.
 #[derive(Debug)]
@@ -24,14 +24,14 @@ pub struct Policy {
     /// Whether what goes wrong is as if the policy were not there (`failurePolicy: Ignore`).
     pub ignores_failures: bool,
     /// Whether it looks again at what others have changed since (`reinvocationPolicy: IfNeeded`).
-    pub looks_again: bool,
+    pub reinvoke_if_needed: bool,
     constraints: Value,
     conditions: MatchConditions,
     variables: Vec<(String, Program)>,
     validations: Vec<Validation>,
     mutations: Vec<Mutation>,
     /// Why one of its expressions cannot be read. Only an older release may have stored such a policy.
-    broken: Option<String>,
+    compile_error: Option<String>,
 }
 
 #[derive(Debug)]
@@ -62,7 +62,7 @@ impl Denial {
 }
 
 impl Policy {
-    pub(super) fn read(object: &Value) -> Self {
+    pub(super) fn parse(object: &Value) -> Self {
         let spec = &object["spec"];
         let kind = &spec["paramKind"];
         let param_kind =
@@ -72,16 +72,16 @@ impl Policy {
             name: object.name().to_owned(),
             param_kind,
             ignores_failures: spec["failurePolicy"] == "Ignore",
-            looks_again: spec["reinvocationPolicy"] == "IfNeeded",
+            reinvoke_if_needed: spec["reinvocationPolicy"] == "IfNeeded",
             constraints: spec["matchConstraints"].clone(),
-            conditions: MatchConditions::read(&spec["matchConditions"], &env(&Type::Dyn, params.clone())),
+            conditions: MatchConditions::parse(&spec["matchConditions"], &env(&Type::Dyn, params.clone())),
             variables: Vec::new(),
             validations: Vec::new(),
             mutations: Vec::new(),
-            broken: None,
+            compile_error: None,
         };
-        if let Err(why) = policy.compile(spec, env(&Type::Dyn, params).with_object_literals()) {
-            policy.broken = Some(why);
+        if let Err(cause) = policy.compile(spec, env(&Type::Dyn, params).with_object_literals()) {
+            policy.compile_error = Some(cause);
         }
         policy
     }
@@ -109,38 +109,40 @@ impl Policy {
             });
         }
         for mutation in items(&spec["mutations"]) {
-            self.mutations.push(Mutation::read(mutation, &env)?);
+            self.mutations.push(Mutation::parse(mutation, &env)?);
         }
         Ok(())
     }
 
-    pub(super) fn is_about(&self, subject: &Subject<'_>) -> Result<bool, String> {
-        matching::matches(&self.constraints, subject)
+    pub(super) fn matches(&self, attributes: &MatchAttributes<'_>) -> Result<bool, String> {
+        matching::matches(&self.constraints, attributes)
     }
 
     /// Whether the request is one that the policy means.
-    fn is_asked(&self, seen: &Seen<'_>) -> Result<bool, String> {
-        self.conditions.hold(seen)
+    fn conditions_match(&self, activation: &Activation<'_>) -> Result<bool, String> {
+        self.conditions.evaluate(activation)
     }
 
     /// What the policy has against a request.
-    pub fn judge(&self, seen: &Seen<'_>) -> Vec<Denial> {
-        let fails = |why: String| if self.ignores_failures { None } else { Some(Denial::new(why)) };
-        match self.is_asked(seen) {
+    pub fn validate(&self, activation: &Activation<'_>) -> Vec<Denial> {
+        let on_failure = |cause: String| if self.ignores_failures { None } else { Some(Denial::new(cause)) };
+        match self.conditions_match(activation) {
             Ok(true) => {}
             Ok(false) => return Vec::new(),
-            Err(why) => return fails(why).into_iter().collect(),
+            Err(cause) => return on_failure(cause).into_iter().collect(),
         }
-        if let Some(why) = &self.broken {
-            return fails(why.clone()).into_iter().collect();
+        if let Some(cause) = &self.compile_error {
+            return on_failure(cause.clone()).into_iter().collect();
         }
-        let (mut scope, mut budget) = (seen.scope().with_variables(&self.variables), BUDGET);
+        let (mut scope, mut budget) = (activation.scope().with_variables(&self.variables), BUDGET);
         let mut denials = Vec::new();
         for validation in &self.validations {
             match validation.program.is_true(&mut scope, &mut budget) {
                 Ok(true) => {}
                 Ok(false) => denials.push(validation.denial(&mut scope, &mut budget)),
-                Err(fault) => denials.extend(fails(failed(&validation.expression, &fault.to_string()))),
+                Err(error) => {
+                    denials.extend(on_failure(evaluation_error(&validation.expression, &error.to_string())))
+                }
             }
         }
         denials
@@ -150,20 +152,20 @@ impl Policy {
     ///
     /// # Errors
     /// When an expression fails, or what it gives cannot be applied.
-    pub fn mutate(&self, seen: &Seen<'_>, types: TypeInfo<'_>) -> Result<Value, String> {
-        let mut object = seen.object.clone();
-        if !self.is_asked(seen)? {
+    pub fn mutate(&self, activation: &Activation<'_>, types: TypeInfo<'_>) -> Result<Value, String> {
+        let mut object = activation.object.clone();
+        if !self.conditions_match(activation)? {
             return Ok(object);
         }
-        if let Some(why) = &self.broken {
-            return Err(why.clone());
+        if let Some(cause) = &self.compile_error {
+            return Err(cause.clone());
         }
         let mut budget = BUDGET;
         for mutation in &self.mutations {
             // Each sees what the one before it has made.
             let changed = {
-                let seen = Seen { object: &object, ..*seen };
-                let mut scope = seen.scope().with_variables(&self.variables);
+                let activation = Activation { object: &object, ..*activation };
+                let mut scope = activation.scope().with_variables(&self.variables);
                 mutation.apply(&object, &mut scope, &mut budget, types)?
             };
             object = changed;
@@ -181,12 +183,12 @@ pub(super) fn variables_type(types: &[(String, Type)]) -> Type {
 
 impl Validation {
     fn denial<'a>(&'a self, scope: &mut Scope<'a>, budget: &mut u64) -> Denial {
-        let made = self.message_program.as_ref().and_then(|program| {
+        let evaluated = self.message_program.as_ref().and_then(|program| {
             let Ok(Cel::String(text)) = program.evaluate(scope, budget) else { return None };
             let text = text.trim().to_owned();
-            (!text.is_empty() && text.len() <= LONGEST_MESSAGE && !text.contains('\n')).then_some(text)
+            (!text.is_empty() && text.len() <= MAX_MESSAGE_BYTES && !text.contains('\n')).then_some(text)
         });
-        let message = made.unwrap_or_else(|| match self.message.as_str() {
+        let message = evaluated.unwrap_or_else(|| match self.message.as_str() {
             "" => format!("failed expression: {}", self.expression),
             message => message.to_owned(),
         });

@@ -6,13 +6,15 @@ use serde_json::json;
 use super::*;
 
 /// Lets everybody read.
-struct Readers;
+struct ReadOnlyAuthorizer;
 
-impl Authorizer for Readers {
-    fn authorize(&self, question: &AuthzCheck<'_>) -> Decision {
-        let reason =
-            format!("{} {}/{} in {}", question.verb, question.group, question.resource, question.namespace);
-        Decision { allowed: question.verb == "get", reason }
+impl Authorizer for ReadOnlyAuthorizer {
+    fn authorize(&self, attributes: &AuthzCheck<'_>) -> Decision {
+        let reason = format!(
+            "{} {}/{} in {}",
+            attributes.verb, attributes.group, attributes.resource, attributes.namespace
+        );
+        Decision { allowed: attributes.verb == "get", reason }
     }
 }
 
@@ -29,8 +31,15 @@ fn policy(spec: &Value) -> Value {
     policy
 }
 
-fn seen<'a>(request: &'a Value, object: &'a Value, params: &'a Value) -> Seen<'a> {
-    Seen { request, object, old_object: &Value::Null, namespace: &Value::Null, params, authorizer: &Readers }
+fn activation<'a>(request: &'a Value, object: &'a Value, params: &'a Value) -> Activation<'a> {
+    Activation {
+        request,
+        object,
+        old_object: &Value::Null,
+        namespace: &Value::Null,
+        params,
+        authorizer: &ReadOnlyAuthorizer,
+    }
 }
 
 fn request() -> Value {
@@ -39,35 +48,35 @@ fn request() -> Value {
         "operation": "CREATE", "userInfo": {"username": "ann", "groups": ["dev"]}, "dryRun": false})
 }
 
-fn judged(spec: &Value, object: &Value, params: &Value) -> Vec<String> {
-    let (policy, request) = (Policy::read(&policy(spec)), request());
-    policy.judge(&seen(&request, object, params)).into_iter().map(|denial| denial.message).collect()
+fn denials(spec: &Value, object: &Value, params: &Value) -> Vec<String> {
+    let (policy, request) = (Policy::parse(&policy(spec)), request());
+    policy.validate(&activation(&request, object, params)).into_iter().map(|denial| denial.message).collect()
 }
 
 #[test]
-fn a_policy_says_what_it_has_against_an_object() {
+fn policy_returns_denial_messages() {
     let check = |spec: Value, expect: &[&str]| {
-        assert_eq!(judged(&spec, &deployment(1), &json!({"data": {"most": "3"}})), expect, "{spec}");
+        assert_eq!(denials(&spec, &deployment(1), &json!({"data": {"most": "3"}})), expect, "{spec}");
     };
-    let one = |expression: &str| json!({"validations": [{"expression": expression}]});
-    check(one("object.spec.replicas > 0"), &[]);
-    check(one("object.spec.replicas > 1"), &["failed expression: object.spec.replicas > 1"]);
+    let validation = |expression: &str| json!({"validations": [{"expression": expression}]});
+    check(validation("object.spec.replicas > 0"), &[]);
+    check(validation("object.spec.replicas > 1"), &["failed expression: object.spec.replicas > 1"]);
     check(
-        one("request.userInfo.username == 'ann' && request.namespace == 'default' && !request.dryRun"),
+        validation("request.userInfo.username == 'ann' && request.namespace == 'default' && !request.dryRun"),
         &[],
     );
-    check(one("oldObject == null && namespaceObject == null"), &[]);
-    check(one("authorizer.group('apps').resource('deployments').check('get').allowed()"), &[]);
+    check(validation("oldObject == null && namespaceObject == null"), &[]);
+    check(validation("authorizer.group('apps').resource('deployments').check('get').allowed()"), &[]);
     check(
-        one("authorizer.requestResource.check('delete').allowed()"),
+        validation("authorizer.requestResource.check('delete').allowed()"),
         &["failed expression: authorizer.requestResource.check('delete').allowed()"],
     );
     let missing = "expression 'object.spec.nope == 1' resulted in error: no such key: nope";
-    check(one("object.spec.nope == 1"), &[missing]);
+    check(validation("object.spec.nope == 1"), &[missing]);
     check(json!({"validations": [{"expression": "object.spec.nope == 1"}], "failurePolicy": "Ignore"}), &[]);
     check(json!({"validations": [{"expression": "false", "message": "no"}]}), &["no"]);
-    let told = json!([{"expression": "false", "message": "no", "messageExpression": "'has ' + string(object.spec.replicas)"}]);
-    check(json!({"validations": told}), &["has 1"]);
+    let with_message = json!([{"expression": "false", "message": "no", "messageExpression": "'has ' + string(object.spec.replicas)"}]);
+    check(json!({"validations": with_message}), &["has 1"]);
     let variables = json!([{"name": "n", "expression": "object.spec.replicas"}, {"name": "twice", "expression": "variables.n * 2"}]);
     check(json!({"variables": variables, "validations": [{"expression": "variables.twice == 2"}]}), &[]);
     let params = json!({"paramKind": {"apiVersion": "v1", "kind": "ConfigMap"},
@@ -78,14 +87,14 @@ fn a_policy_says_what_it_has_against_an_object() {
 }
 
 #[test]
-fn conditions_leave_out_whom_they_do_not_mean() {
+fn match_conditions_filter_requests() {
     let (request, object) = (request(), deployment(1));
     let check = |expressions: &[&str], expect: Result<bool, &str>| {
         let list: Vec<Value> =
             expressions.iter().map(|text| json!({"name": "a", "expression": text})).collect();
-        let conditions = MatchConditions::of_webhook(&list.into());
-        let found = conditions.hold(&seen(&request, &object, &Value::Null));
-        assert_eq!(found, expect.map_err(str::to_owned), "{expressions:?}");
+        let conditions = MatchConditions::for_webhook(&list.into());
+        let actual = conditions.evaluate(&activation(&request, &object, &Value::Null));
+        assert_eq!(actual, expect.map_err(str::to_owned), "{expressions:?}");
     };
     check(&[], Ok(true));
     check(&["object.spec.replicas == 1", "'dev' in request.userInfo.groups"], Ok(true));
@@ -98,39 +107,40 @@ fn mutations_merge_by_schema_or_patch() {
     let (request, object) = (request(), deployment(1));
     let types = TypeInfo::BuiltIn(Schema::builtin().gvk("apps/v1", "Deployment").expect("a type"));
     let mutated = |mutations: Value| {
-        let policy = Policy::read(&policy(&json!({"mutations": mutations, "reinvocationPolicy": "Never"})));
-        policy.mutate(&seen(&request, &object, &Value::Null), types)
+        let policy = Policy::parse(&policy(&json!({"mutations": mutations, "reinvocationPolicy": "Never"})));
+        policy.mutate(&activation(&request, &object, &Value::Null), types)
     };
     let apply = |expression: &str| json!({"patchType": "ApplyConfiguration", "applyConfiguration": {"expression": expression}});
     let patch = |expression: &str| json!({"patchType": "JSONPatch", "jsonPatch": {"expression": expression}});
-    let made = mutated(json!([
+    let result = mutated(json!([
         apply("Object{metadata: Object.metadata{annotations: {'by': 'policy'}}}"),
         apply("Object{spec: Object.spec{template: Object.spec.template{spec: Object.spec.template.spec{
             containers: [Object.spec.template.spec.containers{name: 'b', image: object.metadata.annotations.by}]}}}}"),
         patch("[JSONPatch{op: 'add', path: '/metadata/labels/' + jsonpatch.escapeKey('a/b'), value: 'c'}]"),
     ]));
-    let made = made.expect("an object");
-    assert_eq!(made["metadata"]["annotations"], json!({"by": "policy"}));
-    assert_eq!(made["metadata"]["labels"], json!({"app": "web", "a/b": "c"}));
-    let images = made["spec"]["template"]["spec"]["containers"].as_array().expect("containers");
+    let result = result.expect("an object");
+    assert_eq!(result["metadata"]["annotations"], json!({"by": "policy"}));
+    assert_eq!(result["metadata"]["labels"], json!({"app": "web", "a/b": "c"}));
+    let images = result["spec"]["template"]["spec"]["containers"].as_array().expect("containers");
     assert_eq!(
         images.iter().map(|c| c["image"].as_str().expect("an image")).collect::<Vec<_>>(),
         ["a:1", "policy"]
     );
-    let refused = |mutation: Value| mutated(json!([mutation])).expect_err("a refusal");
+    let error_of = |mutation: Value| mutated(json!([mutation])).expect_err("a refusal");
     assert!(
-        refused(apply("Object{spec: Object.spec{selector: Object.spec.selector{matchLabels: {'a': 'b'}}}}"))
+        error_of(apply("Object{spec: Object.spec{selector: Object.spec.selector{matchLabels: {'a': 'b'}}}}"))
             .contains("may not mutate atomic arrays, maps or structs: .spec.selector")
     );
-    assert!(refused(apply("Object{nope: 1}")).contains("field not declared in schema"));
+    assert!(error_of(apply("Object{nope: 1}")).contains("field not declared in schema"));
     assert!(
-        refused(patch("[JSONPatch{op: 'remove', path: '/nope'}]")).starts_with("error applying JSON Patch: ")
+        error_of(patch("[JSONPatch{op: 'remove', path: '/nope'}]"))
+            .starts_with("error applying JSON Patch: ")
     );
 }
 
 #[test]
-fn rules_selectors_and_bindings_say_what_is_meant() {
-    let kind = crate::by_word("deployments").expect("a kind");
+fn rules_selectors_and_bindings_determine_matches() {
+    let kind = crate::by_name("deployments").expect("a kind");
     let mut policies = Policies::default();
     policies.apply(VALIDATING, "p", Some(&policy(&json!({"validations": [{"expression": "true"}]}))));
     let bind = |spec: Value| {
@@ -142,7 +152,7 @@ fn rules_selectors_and_bindings_say_what_is_meant() {
     let (object, namespace) = (deployment(1), json!({"metadata": {"labels": {"team": "a"}}}));
     let mut check = |operation: &str, subresource: &str, binding: Value, expect: usize| {
         policies.apply(VALIDATING_BINDINGS, "b", Some(&bind(binding.clone())));
-        let subject = Subject {
+        let subject = MatchAttributes {
             kind,
             operation,
             subresource,
@@ -152,18 +162,18 @@ fn rules_selectors_and_bindings_say_what_is_meant() {
             namespace: &namespace,
         };
         assert_eq!(
-            policies.concerned(Purpose::Validate, &subject).len(),
+            policies.matching_bindings(AdmissionPhase::Validate, &subject).len(),
             expect,
             "{operation} {subresource} {binding}"
         );
-        assert!(policies.concerned(Purpose::Mutate, &subject).is_empty());
+        assert!(policies.matching_bindings(AdmissionPhase::Mutate, &subject).is_empty());
     };
     check("CREATE", "", json!({}), 1);
     check("DELETE", "", json!({}), 0);
     check("UPDATE", "status", json!({}), 0);
     check("CREATE", "", json!({"policyName": "other"}), 0);
     let selects =
-        |what: &str, value: &str| json!({"matchResources": {what: {"matchLabels": {"team": value}}}});
+        |field: &str, value: &str| json!({"matchResources": {field: {"matchLabels": {"team": value}}}});
     check("CREATE", "", selects("namespaceSelector", "a"), 1);
     check("CREATE", "", selects("namespaceSelector", "b"), 0);
     check("CREATE", "", selects("objectSelector", "a"), 0);
@@ -176,13 +186,14 @@ fn types_are_checked_against_the_kinds_that_rules_name() {
     let validations = json!([{"expression": "object.spec.replicas > '1'", "messageExpression": "'got ' + object.spec.replicas"}]);
     let checked = type_checking(&policy(&json!({"validations": validations})), &[]);
     let warnings = checked["expressionWarnings"].as_array().expect("warnings");
-    let said =
-        |at: usize| (warnings[at]["fieldRef"].as_str(), warnings[at]["warning"].as_str().expect("a text"));
-    assert_eq!(said(0).0, Some("spec.validations[0].expression"));
+    let warning = |index: usize| {
+        (warnings[index]["fieldRef"].as_str(), warnings[index]["warning"].as_str().expect("a text"))
+    };
+    assert_eq!(warning(0).0, Some("spec.validations[0].expression"));
     let expected = "apps/v1, Kind=Deployment: ERROR: <input>:1:22: found no matching overload for '_>_' applied to '(int, string)'";
-    assert!(said(0).1.starts_with(expected), "{}", said(0).1);
-    assert_eq!(said(1).0, Some("spec.validations[0].messageExpression"));
-    assert!(said(1).1.contains("found no matching overload for '_+_' applied to '(string, int)'"));
+    assert!(warning(0).1.starts_with(expected), "{}", warning(0).1);
+    assert_eq!(warning(1).0, Some("spec.validations[0].messageExpression"));
+    assert!(warning(1).1.contains("found no matching overload for '_+_' applied to '(string, int)'"));
     assert_eq!(
         type_checking(&policy(&json!({"validations": [{"expression": "object.spec.replicas > 1"}]})), &[]),
         json!({})

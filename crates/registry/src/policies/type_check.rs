@@ -8,34 +8,35 @@ use apimachinery::schema::Schema;
 use apimachinery::structural::object_type;
 use serde_json::{Value, json};
 
+use super::activation::env;
 use super::policy::variables_type;
-use super::seen::env;
 use crate::lookup;
-use crate::value::{items, text, truth};
+use crate::value::{boolean, items, text};
 
 /// The most kinds that are looked at.
-const MOST: usize = 10;
+const MAX_KINDS: usize = 10;
 
 /// A kind that a policy is about.
-struct Subject {
+struct MatchedKind {
     /// `apps/v1, Kind=Deployment`
     name: String,
-    of: Type,
+    cel_type: Type,
 }
 
 /// `status.typeChecking` of a ValidatingAdmissionPolicy. `definitions`: the CustomResourceDefinitions that there are.
 pub(crate) fn type_checking(policy: &Value, definitions: &[&Value]) -> Value {
     let spec = &policy["spec"];
-    let subjects = subjects(&spec["matchConstraints"], definitions);
+    let kinds = matched_kinds(&spec["matchConstraints"], definitions);
     let mut warnings = Vec::new();
-    for (at, validation) in items(&spec["validations"]).iter().enumerate() {
+    for (index, validation) in items(&spec["validations"]).iter().enumerate() {
         for field in ["expression", "messageExpression"] {
             let expression = text(&validation[field]).trim();
-            let check = |subject| check(spec, subject, expression, definitions);
-            let found: String = subjects.iter().filter_map(check).collect();
-            if !expression.is_empty() && !found.is_empty() {
-                warnings
-                    .push(json!({"fieldRef": format!("spec.validations[{at}].{field}"), "warning": found}));
+            let check = |matched_kind| check(spec, matched_kind, expression, definitions);
+            let messages: String = kinds.iter().filter_map(check).collect();
+            if !expression.is_empty() && !messages.is_empty() {
+                warnings.push(
+                    json!({"fieldRef": format!("spec.validations[{index}].{field}"), "warning": messages}),
+                );
             }
         }
     }
@@ -43,32 +44,32 @@ pub(crate) fn type_checking(policy: &Value, definitions: &[&Value]) -> Value {
 }
 
 /// The kinds that the rules name, without those that an asterisk stands for.
-fn subjects(constraints: &Value, definitions: &[&Value]) -> Vec<Subject> {
-    let mut found = BTreeSet::new();
+fn matched_kinds(constraints: &Value, definitions: &[&Value]) -> Vec<MatchedKind> {
+    let mut gvks = BTreeSet::new();
     for rule in items(&constraints["resourceRules"]) {
-        let is_meant = |group: &str, version: &str, plural: &str| {
-            let names = |field: &str, word: &str| items(&rule[field]).iter().any(|name| text(name) == word);
+        let is_match = |group: &str, version: &str, plural: &str| {
+            let names = |field: &str, value: &str| items(&rule[field]).iter().any(|name| text(name) == value);
             names("apiGroups", group) && names("apiVersions", version) && names("resources", plural)
         };
-        let built_in = lookup::served().filter(|kind| is_meant(kind.group, kind.version, kind.plural));
-        found.extend(built_in.map(|kind| (kind.group, kind.version, kind.kind)));
+        let built_in = lookup::served().filter(|kind| is_match(kind.group, kind.version, kind.plural));
+        gvks.extend(built_in.map(|kind| (kind.group, kind.version, kind.kind)));
         for spec in definitions.iter().map(|definition| &definition["spec"]) {
             let (group, names) = (text(&spec["group"]), &spec["names"]);
-            let served = items(&spec["versions"]).iter().filter(|version| truth(&version["served"]));
+            let served = items(&spec["versions"]).iter().filter(|version| boolean(&version["served"]));
             let versions = served.map(|version| text(&version["name"]));
-            let meant = versions.filter(|version| is_meant(group, version, text(&names["plural"])));
-            found.extend(meant.map(|version| (group, version, text(&names["kind"]))));
+            let matching = versions.filter(|version| is_match(group, version, text(&names["plural"])));
+            gvks.extend(matching.map(|version| (group, version, text(&names["kind"]))));
         }
     }
-    let subject = |(group, version, kind): (&str, &str, &str)| Subject {
+    let matched_kind = |(group, version, kind): (&str, &str, &str)| MatchedKind {
         name: format!("{group}/{version}, Kind={kind}"),
-        of: type_of(
+        cel_type: type_of(
             &if group.is_empty() { version.to_owned() } else { format!("{group}/{version}") },
             kind,
             definitions,
         ),
     };
-    found.into_iter().take(MOST).map(subject).collect()
+    gvks.into_iter().take(MAX_KINDS).map(matched_kind).collect()
 }
 
 /// Where nobody knows the fields, expressions may ask for any.
@@ -84,18 +85,23 @@ fn type_of(api_version: &str, kind: &str, definitions: &[&Value]) -> Type {
     version.map_or(Type::Dyn, |version| object_type(&version["schema"]["openAPIV3Schema"], kind))
 }
 
-fn check(spec: &Value, subject: &Subject, expression: &str, definitions: &[&Value]) -> Option<String> {
+fn check(
+    spec: &Value,
+    matched_kind: &MatchedKind,
+    expression: &str,
+    definitions: &[&Value],
+) -> Option<String> {
     let params = &spec["paramKind"];
     let params =
         (!params.is_null()).then(|| type_of(text(&params["apiVersion"]), text(&params["kind"]), definitions));
-    let mut env = env(&subject.of, params);
+    let mut env = env(&matched_kind.cel_type, params);
     let mut types = Vec::new();
     for variable in items(&spec["variables"]) {
         let program = Program::compile(text(&variable["expression"]).trim(), &env);
-        let of = program.map_or(Type::Dyn, |program| program.result().clone());
-        types.push((text(&variable["name"]).to_owned(), of));
+        let variable_type = program.map_or(Type::Dyn, |program| program.result().clone());
+        types.push((text(&variable["name"]).to_owned(), variable_type));
         env.set("variables", variables_type(&types));
     }
-    let why = Program::compile(expression, &env).err()?;
-    Some(format!("{}: {why}\n", subject.name))
+    let error = Program::compile(expression, &env).err()?;
+    Some(format!("{}: {error}\n", matched_kind.name))
 }

@@ -20,45 +20,45 @@ use crate::value::text;
 /// 403 with what is missing; 404 when the author would have to have the rules of a role that is not there.
 pub fn check(
     policy: &Policy,
-    who: Subject<'_>,
+    user: Subject<'_>,
     kind: &Kind,
     new: &Value,
     old: Option<&Value>,
 ) -> Result<(), Status> {
-    if kind.group != GROUP || who.is_master() {
+    if kind.group != GROUP || user.is_master() {
         return Ok(());
     }
-    if old.is_some_and(|old| only_lets_go(new, old)) {
+    if old.is_some_and(|old| is_only_mutating_gc_fields(new, old)) {
         return Ok(());
     }
     if kind.plural.ends_with("bindings") {
-        return check_binding(policy, who, kind, new);
+        return check_binding(policy, user, kind, new);
     }
-    check_role(policy, who, kind, new, old)
+    check_role(policy, user, kind, new, old)
 }
 
 /// Whether nothing is changed but what keeps an object from being deleted (upstream: `IsOnlyMutatingGCFields`). All
 /// else counts: a label can hand a role's rules to whoever has a role that gathers them.
-fn only_lets_go(new: &Value, old: &Value) -> bool {
-    let rest = |object: &Value| {
-        let mut rest = object.clone();
+fn is_only_mutating_gc_fields(new: &Value, old: &Value) -> bool {
+    let stripped = |object: &Value| {
+        let mut stripped = object.clone();
         for field in ["ownerReferences", "finalizers", "managedFields"] {
-            rest.meta_mut().remove(field);
+            stripped.meta_mut().remove(field);
         }
-        rest
+        stripped
     };
-    rest(new) == rest(old)
+    stripped(new) == stripped(old)
 }
 
 fn check_role(
     policy: &Policy,
-    who: Subject<'_>,
+    user: Subject<'_>,
     kind: &Kind,
     role: &Value,
     old: Option<&Value>,
 ) -> Result<(), Status> {
-    let (name, namespace) = (role.name(), place_of(kind, role));
-    let asked = Attributes {
+    let (name, namespace) = (role.name(), namespace_of(kind, role));
+    let attributes = Attributes {
         verb: "escalate",
         group: GROUP,
         resource: kind.plural,
@@ -66,27 +66,28 @@ fn check_role(
         name,
         ..Attributes::default()
     };
-    if policy.decide(who, &asked).allowed {
+    if policy.decide(user, &attributes).allowed {
         return Ok(());
     }
-    let refuse = |why: &str| Status::forbidden(&kind.resource(), name, why);
-    confirm(policy, who, namespace, &Rule::all_of(role)).map_err(|why| refuse(&why))?;
+    let forbidden = |message: &str| Status::forbidden(&kind.resource(), name, message);
+    confirm_no_escalation(policy, user, namespace, &Rule::parse_all(role))
+        .map_err(|message| forbidden(&message))?;
     if [Some(role), old].into_iter().flatten().any(|role| role["aggregationRule"].is_object()) {
         // It gathers whatever will ever be labelled so.
-        let all = |list: &[&str]| list.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>();
+        let all = |list: &[&str]| list.iter().map(|item| (*item).to_owned()).collect::<Vec<_>>();
         let everything = [
             Rule { verbs: all(&["*"]), api_groups: all(&["*"]), resources: all(&["*"]), ..Rule::default() },
             Rule { verbs: all(&["*"]), non_resource_urls: all(&["*"]), ..Rule::default() },
         ];
-        confirm(policy, who, namespace, &everything)
-            .map_err(|_| refuse("must have cluster-admin privileges to use the aggregationRule"))?;
+        confirm_no_escalation(policy, user, namespace, &everything)
+            .map_err(|_| forbidden("must have cluster-admin privileges to use the aggregationRule"))?;
     }
     Ok(())
 }
 
-fn check_binding(policy: &Policy, who: Subject<'_>, kind: &Kind, binding: &Value) -> Result<(), Status> {
-    let (role_ref, namespace) = (&binding["roleRef"], place_of(kind, binding));
-    let asked = Attributes {
+fn check_binding(policy: &Policy, user: Subject<'_>, kind: &Kind, binding: &Value) -> Result<(), Status> {
+    let (role_ref, namespace) = (&binding["roleRef"], namespace_of(kind, binding));
+    let attributes = Attributes {
         verb: "bind",
         group: text(&role_ref["apiGroup"]),
         resource: if text(&role_ref["kind"]) == "ClusterRole" { "clusterroles" } else { "roles" },
@@ -94,43 +95,48 @@ fn check_binding(policy: &Policy, who: Subject<'_>, kind: &Kind, binding: &Value
         name: text(&role_ref["name"]),
         ..Attributes::default()
     };
-    if policy.decide(who, &asked).allowed {
+    if policy.decide(user, &attributes).allowed {
         return Ok(());
     }
-    let rules = policy.referenced(role_ref, namespace);
+    let rules = policy.role_ref_rules(role_ref, namespace);
     let rules = rules.map_err(|(resource, name)| Status::not_found(&resource, &name))?;
-    confirm(policy, who, namespace, rules)
-        .map_err(|why| Status::forbidden(&kind.resource(), binding.name(), &why))
+    confirm_no_escalation(policy, user, namespace, rules)
+        .map_err(|message| Status::forbidden(&kind.resource(), binding.name(), &message))
 }
 
-fn place_of<'a>(kind: &Kind, object: &'a Value) -> &'a str {
+fn namespace_of<'a>(kind: &Kind, object: &'a Value) -> &'a str {
     if kind.scope == Scope::Namespaced { object.namespace() } else { "" }
 }
 
 /// Whether the user has all of these rules in the namespace; the sentence of the refusal otherwise.
-fn confirm(policy: &Policy, who: Subject<'_>, namespace: &str, wanted: &[Rule]) -> Result<(), String> {
-    let held = policy.rules_for(who, namespace);
-    let missing = uncovered(&held.rules, wanted);
+fn confirm_no_escalation(
+    policy: &Policy,
+    user: Subject<'_>,
+    namespace: &str,
+    requested: &[Rule],
+) -> Result<(), String> {
+    let owned = policy.rules_for(user, namespace);
+    let missing = uncovered(&owned.rules, requested);
     if missing.is_empty() {
         return Ok(());
     }
     let lines: BTreeSet<String> = missing.iter().map(describe).collect();
     let lines: Vec<String> = lines.into_iter().collect();
-    let mut why = format!(
+    let mut message = format!(
         "user {:?} (groups={}) is attempting to grant RBAC permissions not currently held:\n{}",
-        who.name,
-        quoted(who.groups),
+        user.name,
+        quoted(user.groups),
         lines.join("\n")
     );
-    if let Some(errors) = aggregate(&held.errors) {
-        let _ = write!(why, "; resolution errors: {errors}");
+    if let Some(errors) = aggregate(&owned.errors) {
+        let _ = write!(message, "; resolution errors: {errors}");
     }
-    Err(why)
+    Err(message)
 }
 
 /// `{APIGroups:[""], Resources:["pods"], Verbs:["get" "list"]}`.
 fn describe(rule: &Rule) -> String {
-    let words = rule.fields().into_iter().filter(|(_, list)| !list.is_empty()).map(|(field, list)| {
+    let parts = rule.fields().into_iter().filter(|(_, list)| !list.is_empty()).map(|(field, list)| {
         let name = match field {
             "apiGroups" => "APIGroups",
             "resources" => "Resources",
@@ -140,11 +146,11 @@ fn describe(rule: &Rule) -> String {
         };
         format!("{name}:{}", quoted(list))
     });
-    format!("{{{}}}", words.collect::<Vec<_>>().join(", "))
+    format!("{{{}}}", parts.collect::<Vec<_>>().join(", "))
 }
 
 /// A list as Go's `%q` writes it.
 fn quoted(list: &[String]) -> String {
-    let words: Vec<String> = list.iter().map(|word| format!("{word:?}")).collect();
-    format!("[{}]", words.join(" "))
+    let parts: Vec<String> = list.iter().map(|item| format!("{item:?}")).collect();
+    format!("[{}]", parts.join(" "))
 }

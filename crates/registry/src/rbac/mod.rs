@@ -13,7 +13,7 @@ pub mod reconcile;
 mod rule;
 
 pub use covers::uncovered;
-pub use policy::{Decision, Policy, Resolved};
+pub use policy::{Decision, Policy, ResolvedRules};
 pub use rule::{Attributes, Rule};
 
 /// The group of Roles and bindings.

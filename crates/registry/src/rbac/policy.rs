@@ -20,7 +20,7 @@ pub struct Decision {
 
 /// All rules that a user has somewhere.
 #[derive(Clone, Debug, Default)]
-pub struct Resolved {
+pub struct ResolvedRules {
     /// The rules.
     pub rules: Vec<Rule>,
     /// Bindings that lead to no role, in words.
@@ -30,19 +30,19 @@ pub struct Resolved {
 }
 
 /// A place within a kind: namespace (empty for cluster-scoped kinds) and name.
-type Place = (String, String);
+type NamespacedName = (String, String);
 
 /// Roles, ClusterRoles and their bindings, as they are now.
 #[derive(Clone, Debug, Default)]
 pub struct Policy {
-    roles: HashMap<Place, Arc<[Rule]>>,
-    bindings: BTreeMap<Place, Arc<Binding>>,
+    roles: HashMap<NamespacedName, Arc<[Rule]>>,
+    bindings: BTreeMap<NamespacedName, Arc<Binding>>,
     /// The bindings that name a user, a group or a service account, by who is named.
-    named: HashMap<Name, BTreeSet<Place>>,
+    bindings_by_subject: HashMap<SubjectKey, BTreeSet<NamespacedName>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-enum Name {
+enum SubjectKey {
     User(String),
     Group(String),
 }
@@ -51,69 +51,69 @@ enum Name {
 struct Binding {
     role_kind: String,
     role_name: String,
-    subjects: Vec<(Name, String)>,
+    subjects: Vec<(SubjectKey, String)>,
 }
 
 impl Policy {
     /// Takes over an object of the group as it is now; `None`: it is gone. `plural` says of which kind it is, and
     /// other kinds change nothing.
     pub fn apply(&mut self, plural: &str, namespace: &str, name: &str, object: Option<&Value>) {
-        let place = (namespace.to_owned(), name.to_owned());
+        let key = (namespace.to_owned(), name.to_owned());
         match plural {
             "roles" | "clusterroles" => match object {
-                Some(role) => drop(self.roles.insert(place, Rule::all_of(role).into())),
-                None => drop(self.roles.remove(&place)),
+                Some(role) => drop(self.roles.insert(key, Rule::parse_all(role).into())),
+                None => drop(self.roles.remove(&key)),
             },
-            "rolebindings" | "clusterrolebindings" => self.bind(place, object),
+            "rolebindings" | "clusterrolebindings" => self.apply_binding(key, object),
             _ => {}
         }
     }
 
-    fn bind(&mut self, place: Place, object: Option<&Value>) {
-        if let Some(old) = self.bindings.remove(&place) {
+    fn apply_binding(&mut self, key: NamespacedName, object: Option<&Value>) {
+        if let Some(old) = self.bindings.remove(&key) {
             for (name, _) in &old.subjects {
-                if let Some(places) = self.named.get_mut(name) {
-                    places.remove(&place);
+                if let Some(keys) = self.bindings_by_subject.get_mut(name) {
+                    keys.remove(&key);
                 }
             }
-            self.named.retain(|_, places| !places.is_empty());
+            self.bindings_by_subject.retain(|_, keys| !keys.is_empty());
         }
-        let Some(binding) = object.map(|object| Binding::read(&place.0, object)) else { return };
+        let Some(binding) = object.map(|object| Binding::parse(&key.0, object)) else { return };
         for (name, _) in &binding.subjects {
-            self.named.entry(name.clone()).or_default().insert(place.clone());
+            self.bindings_by_subject.entry(name.clone()).or_default().insert(key.clone());
         }
-        self.bindings.insert(place, Arc::new(binding));
+        self.bindings.insert(key, Arc::new(binding));
     }
 
-    /// Whether `who` may do what is `asked`.
-    pub fn decide(&self, who: Subject<'_>, asked: &Attributes<'_>) -> Decision {
-        if who.is_master() {
+    /// Whether `identity` may do what is `attributes`.
+    pub fn decide(&self, identity: Subject<'_>, attributes: &Attributes<'_>) -> Decision {
+        if identity.is_master() {
             return Decision { allowed: true, reason: String::new() };
         }
         let mut errors = Vec::new();
-        for (place, binding, words) in self.bindings_of(who, asked.namespace) {
-            let Some(rules) = self.rules_of(&place.0, binding) else {
-                errors.push(binding.missing());
+        for (key, binding, subject_text) in self.bindings_of(identity, attributes.namespace) {
+            let Some(rules) = self.rules_of(&key.0, binding) else {
+                errors.push(binding.missing_role_error());
                 continue;
             };
-            if rules.iter().any(|rule| rule.allows(asked)) {
-                let reason = format!("RBAC: allowed by {}", binding.describe(place, words));
+            if rules.iter().any(|rule| rule.allows(attributes)) {
+                let reason = format!("RBAC: allowed by {}", binding.describe(key, subject_text));
                 return Decision { allowed: true, reason };
             }
         }
         Decision {
             allowed: false,
-            reason: aggregate(&errors).map_or(String::new(), |why| format!("RBAC: {why}")),
+            reason: aggregate(&errors).map_or(String::new(), |error| format!("RBAC: {error}")),
         }
     }
 
-    /// Everything that `who` may do in the namespace, or at the cluster scope when it is empty.
-    pub fn rules_for(&self, who: Subject<'_>, namespace: &str) -> Resolved {
-        let mut resolved = Resolved::default();
-        for (place, binding, _) in self.bindings_of(who, namespace) {
-            match self.rules_of(&place.0, binding) {
+    /// Everything that `identity` may do in the namespace, or at the cluster scope when it is empty.
+    pub fn rules_for(&self, identity: Subject<'_>, namespace: &str) -> ResolvedRules {
+        let mut resolved = ResolvedRules::default();
+        for (key, binding, _) in self.bindings_of(identity, namespace) {
+            match self.rules_of(&key.0, binding) {
                 Some(rules) => resolved.rules.extend(rules.iter().cloned()),
-                None => resolved.errors.push(binding.missing()),
+                None => resolved.errors.push(binding.missing_role_error()),
             }
         }
         resolved
@@ -121,7 +121,7 @@ impl Policy {
 
     /// The rules of the role that a `roleRef` names, from a binding in `namespace` (empty for a ClusterRoleBinding);
     /// what is missing otherwise, as resource and name.
-    pub fn referenced(&self, role_ref: &Value, namespace: &str) -> Result<&[Rule], (String, String)> {
+    pub fn role_ref_rules(&self, role_ref: &Value, namespace: &str) -> Result<&[Rule], (String, String)> {
         let binding = Binding::new(role_ref, Vec::new());
         self.rules_of(namespace, &binding).ok_or_else(|| (binding.resource(), binding.role_name.clone()))
     }
@@ -130,51 +130,54 @@ impl Policy {
     /// subject by which it does.
     fn bindings_of<'a>(
         &'a self,
-        who: Subject<'a>,
+        identity: Subject<'a>,
         namespace: &'a str,
-    ) -> impl Iterator<Item = (&'a Place, &'a Binding, &'a str)> {
-        let user = Name::User(who.name.to_owned());
-        let names = std::iter::once(user).chain(who.groups.iter().cloned().map(Name::Group));
-        let mut places: BTreeSet<&'a Place> = BTreeSet::new();
-        let names: Vec<Name> = names.collect();
+    ) -> impl Iterator<Item = (&'a NamespacedName, &'a Binding, &'a str)> {
+        let user = SubjectKey::User(identity.name.to_owned());
+        let names = std::iter::once(user).chain(identity.groups.iter().cloned().map(SubjectKey::Group));
+        let mut keys: BTreeSet<&'a NamespacedName> = BTreeSet::new();
+        let names: Vec<SubjectKey> = names.collect();
         for name in &names {
-            let named = self.named.get(name).into_iter().flatten();
-            places.extend(named.filter(|(within, _)| within.is_empty() || within == namespace));
+            let candidates = self.bindings_by_subject.get(name).into_iter().flatten();
+            keys.extend(
+                candidates.filter(|(in_namespace, _)| in_namespace.is_empty() || in_namespace == namespace),
+            );
         }
         // The empty namespace, that of the cluster's bindings, comes first.
-        places.into_iter().filter_map(move |place| {
-            let binding = self.bindings.get(place)?;
-            let (_, words) = binding.subjects.iter().find(|(name, _)| names.contains(name))?;
-            Some((place, &**binding, words.as_str()))
+        keys.into_iter().filter_map(move |key| {
+            let binding = self.bindings.get(key)?;
+            let (_, subject_text) = binding.subjects.iter().find(|(name, _)| names.contains(name))?;
+            Some((key, &**binding, subject_text.as_str()))
         })
     }
 
     fn rules_of(&self, namespace: &str, binding: &Binding) -> Option<&[Rule]> {
-        let within = if binding.role_kind == "ClusterRole" { "" } else { namespace };
-        self.roles.get(&(within.to_owned(), binding.role_name.clone())).map(|rules| &**rules)
+        let in_namespace = if binding.role_kind == "ClusterRole" { "" } else { namespace };
+        self.roles.get(&(in_namespace.to_owned(), binding.role_name.clone())).map(|rules| &**rules)
     }
 }
 
 impl Binding {
-    fn read(namespace: &str, object: &Value) -> Self {
-        let subjects = items(&object["subjects"]).iter().filter_map(|subject| named(subject, namespace));
+    fn parse(namespace: &str, object: &Value) -> Self {
+        let subjects =
+            items(&object["subjects"]).iter().filter_map(|subject| parse_subject(subject, namespace));
         Self::new(&object["roleRef"], subjects.collect())
     }
 
-    fn new(role_ref: &Value, subjects: Vec<(Name, String)>) -> Self {
-        let said = |field: &str| text(&role_ref[field]).to_owned();
-        Self { role_kind: said("kind"), role_name: said("name"), subjects }
+    fn new(role_ref: &Value, subjects: Vec<(SubjectKey, String)>) -> Self {
+        let ref_field = |field: &str| text(&role_ref[field]).to_owned();
+        Self { role_kind: ref_field("kind"), role_name: ref_field("name"), subjects }
     }
 
     fn resource(&self) -> String {
         format!("{}s.{GROUP}", self.role_kind.to_lowercase())
     }
 
-    fn missing(&self) -> String {
+    fn missing_role_error(&self) -> String {
         format!("{}.{GROUP} {:?} not found", self.role_kind.to_lowercase(), self.role_name)
     }
 
-    fn describe(&self, (namespace, name): &Place, subject: &str) -> String {
+    fn describe(&self, (namespace, name): &NamespacedName, subject: &str) -> String {
         let (kind, name) = match namespace.as_str() {
             "" => ("ClusterRoleBinding", name.clone()),
             namespace => ("RoleBinding", format!("{name}/{namespace}")),
@@ -184,33 +187,33 @@ impl Binding {
 }
 
 /// Whom a subject names, and how reasons call it.
-fn named(subject: &Value, namespace: &str) -> Option<(Name, String)> {
+fn parse_subject(subject: &Value, namespace: &str) -> Option<(SubjectKey, String)> {
     let (kind, name) = (text(&subject["kind"]), text(&subject["name"]));
-    let who = match kind {
-        "User" => Name::User(name.to_owned()),
-        "Group" => Name::Group(name.to_owned()),
+    let identity = match kind {
+        "User" => SubjectKey::User(name.to_owned()),
+        "Group" => SubjectKey::Group(name.to_owned()),
         "ServiceAccount" => {
-            let within = match text(&subject["namespace"]) {
+            let in_namespace = match text(&subject["namespace"]) {
                 "" => namespace,
-                own => own,
+                explicit => explicit,
             };
-            let account = Name::User(service_account_user(within, name));
-            return Some((account, format!("{kind} {:?}", format!("{name}/{within}"))));
+            let account = SubjectKey::User(service_account_user(in_namespace, name));
+            return Some((account, format!("{kind} {:?}", format!("{name}/{in_namespace}"))));
         }
         _ => return None,
     };
-    Some((who, format!("{kind} {name:?}")))
+    Some((identity, format!("{kind} {name:?}")))
 }
 
 /// Several errors as upstream's `errors.Aggregate` writes them.
 pub(super) fn aggregate(errors: &[String]) -> Option<String> {
-    let mut once: Vec<&str> = Vec::new();
+    let mut unique: Vec<&str> = Vec::new();
     for error in errors {
-        if !once.contains(&error.as_str()) {
-            once.push(error);
+        if !unique.contains(&error.as_str()) {
+            unique.push(error);
         }
     }
-    match once.as_slice() {
+    match unique.as_slice() {
         [] => None,
         [one] => Some((*one).to_owned()),
         several => Some(format!("[{}]", several.join(", "))),

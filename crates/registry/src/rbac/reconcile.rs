@@ -31,20 +31,20 @@ pub fn reconcile(expected: &Value, existing: &Value) -> Option<Value> {
             new["aggregationRule"] = expected["aggregationRule"].clone();
         }
     } else {
-        let missing = uncovered(&Rule::all_of(existing), &Rule::all_of(expected));
+        let missing = uncovered(&Rule::parse_all(existing), &Rule::parse_all(expected));
         append(&mut new, "rules", missing.iter().map(Rule::to_value).collect());
     }
     let subjects = items(&expected["subjects"]).iter();
-    let there = items(&existing["subjects"]);
-    append(&mut new, "subjects", subjects.filter(|subject| !there.contains(subject)).cloned().collect());
+    let current = items(&existing["subjects"]);
+    append(&mut new, "subjects", subjects.filter(|subject| !current.contains(subject)).cloned().collect());
     (new != *existing).then_some(new)
 }
 
-fn append(to: &mut Value, field: &str, more: Vec<Value>) {
-    if more.is_empty() {
+fn append(target: &mut Value, field: &str, additions: Vec<Value>) {
+    if additions.is_empty() {
         return;
     }
-    let mut all = items(&to[field]).to_vec();
-    all.extend(more);
-    to[field] = all.into();
+    let mut all = items(&target[field]).to_vec();
+    all.extend(additions);
+    target[field] = all.into();
 }

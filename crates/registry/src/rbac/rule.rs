@@ -40,7 +40,7 @@ pub struct Rule {
     pub non_resource_urls: Vec<String>,
 }
 
-const ALL: &str = "*";
+const WILDCARD: &str = "*";
 
 impl Rule {
     /// Reads one entry of `rules`.
@@ -58,7 +58,7 @@ impl Rule {
     }
 
     /// Reads the `rules` of a Role or ClusterRole.
-    pub fn all_of(role: &Value) -> Vec<Self> {
+    pub fn parse_all(role: &Value) -> Vec<Self> {
         items(&role["rules"]).iter().map(Self::from_value).collect()
     }
 
@@ -85,36 +85,37 @@ impl Rule {
     }
 
     /// Whether the rule allows what is asked, wherever it is bound.
-    pub fn allows(&self, asked: &Attributes<'_>) -> bool {
-        if !has(&self.verbs, asked.verb) {
+    pub fn allows(&self, attributes: &Attributes<'_>) -> bool {
+        if !contains_or_wildcard(&self.verbs, attributes.verb) {
             return false;
         }
-        if let Some(path) = asked.path {
+        if let Some(path) = attributes.path {
             return self.non_resource_urls.iter().any(|url| url_matches(url, path));
         }
-        has(&self.api_groups, asked.group)
-            && self.resources.iter().any(|resource| resource_matches(resource, asked))
-            && (self.resource_names.is_empty() || self.resource_names.iter().any(|name| name == asked.name))
+        contains_or_wildcard(&self.api_groups, attributes.group)
+            && self.resources.iter().any(|resource| resource_matches(resource, attributes))
+            && (self.resource_names.is_empty()
+                || self.resource_names.iter().any(|name| name == attributes.name))
     }
 }
 
 /// Whether a list names the word, or everything.
-pub(super) fn has(list: &[String], word: &str) -> bool {
-    list.iter().any(|entry| entry == ALL || entry == word)
+pub(super) fn contains_or_wildcard(list: &[String], value: &str) -> bool {
+    list.iter().any(|entry| entry == WILDCARD || entry == value)
 }
 
 /// Whether a rule's path stands for `path`.
 pub(super) fn url_matches(url: &str, path: &str) -> bool {
-    url == ALL || url == path || url.strip_suffix('*').is_some_and(|start| path.starts_with(start))
+    url == WILDCARD || url == path || url.strip_suffix('*').is_some_and(|prefix| path.starts_with(prefix))
 }
 
-fn resource_matches(resource: &str, asked: &Attributes<'_>) -> bool {
-    if resource == ALL {
+fn resource_matches(resource: &str, attributes: &Attributes<'_>) -> bool {
+    if resource == WILDCARD {
         return true;
     }
-    if asked.subresource.is_empty() {
-        return resource == asked.resource;
+    if attributes.subresource.is_empty() {
+        return resource == attributes.resource;
     }
-    let Some((of, part)) = resource.split_once('/') else { return false };
-    part == asked.subresource && (of == ALL || of == asked.resource)
+    let Some((parent, subresource)) = resource.split_once('/') else { return false };
+    subresource == attributes.subresource && (parent == WILDCARD || parent == attributes.resource)
 }

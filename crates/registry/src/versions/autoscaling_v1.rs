@@ -20,7 +20,7 @@ pub(super) static VERSION: Version = Version {
 };
 
 /// The field in v2, and the annotation that holds what v1 has no word for.
-const KEPT: [(&str, &str, &str); 4] = [
+const ROUND_TRIP_ANNOTATIONS: [(&str, &str, &str); 4] = [
     ("spec", "metrics", "autoscaling.alpha.kubernetes.io/metrics"),
     ("spec", "behavior", "autoscaling.alpha.kubernetes.io/behavior"),
     ("status", "currentMetrics", "autoscaling.alpha.kubernetes.io/current-metrics"),
@@ -28,20 +28,20 @@ const KEPT: [(&str, &str, &str); 4] = [
 ];
 
 /// The list in v2 that the CPU's number stands in, and its field in v1.
-const CPU: [(&str, &str, &str, &str); 2] = [
+const CPU_FIELDS: [(&str, &str, &str, &str); 2] = [
     ("spec", "metrics", "target", "targetCPUUtilizationPercentage"),
     ("status", "currentMetrics", "current", "currentCPUUtilizationPercentage"),
 ];
 
 fn from_stored(autoscaler: &mut Map<String, Value>) {
-    for (part, list, word, field) in CPU {
+    for (part, list, value_key, field) in CPU_FIELDS {
         let Some(part) = autoscaler.get_mut(part).and_then(Value::as_object_mut) else { continue };
         let Some(metrics) = part.get_mut(list).and_then(Value::as_array_mut) else { continue };
-        let Some(at) = metrics.iter().position(|metric| is_cpu(metric, word)) else { continue };
-        let percent = metrics.remove(at)["resource"][word]["averageUtilization"].take();
+        let Some(index) = metrics.iter().position(|metric| is_cpu(metric, value_key)) else { continue };
+        let percent = metrics.remove(index)["resource"][value_key]["averageUtilization"].take();
         part.insert(field.to_owned(), percent);
     }
-    for (part, field, annotation) in KEPT {
+    for (part, field, annotation) in ROUND_TRIP_ANNOTATIONS {
         let part = autoscaler.get_mut(part).and_then(Value::as_object_mut);
         let Some(value) = part.and_then(|part| part.remove(field)).filter(|value| !is_empty(value)) else {
             continue;
@@ -54,7 +54,7 @@ fn from_stored(autoscaler: &mut Map<String, Value>) {
 }
 
 fn to_stored(autoscaler: &mut Map<String, Value>) {
-    for (part, field, annotation) in KEPT {
+    for (part, field, annotation) in ROUND_TRIP_ANNOTATIONS {
         let annotations = autoscaler.get_mut("metadata").and_then(|m| m.get_mut("annotations"));
         let Some(annotations) = annotations.and_then(Value::as_object_mut) else { continue };
         let Some(text) = annotations.remove(annotation) else { continue };
@@ -64,14 +64,14 @@ fn to_stored(autoscaler: &mut Map<String, Value>) {
             part.insert(field.to_owned(), value);
         }
     }
-    for (part, list, word, field) in CPU {
+    for (part, list, value_key, field) in CPU_FIELDS {
         let Some(part) = autoscaler.get_mut(part).and_then(Value::as_object_mut) else { continue };
         let Some(percent) = part.remove(field).filter(|percent| !percent.is_null()) else { continue };
-        let mut numbers = json!({"averageUtilization": percent});
-        if word == "target" {
-            numbers["type"] = "Utilization".into();
+        let mut utilization = json!({"averageUtilization": percent});
+        if value_key == "target" {
+            utilization["type"] = "Utilization".into();
         }
-        let metric = json!({"type": "Resource", "resource": {"name": "cpu", word: numbers}});
+        let metric = json!({"type": "Resource", "resource": {"name": "cpu", value_key: utilization}});
         if let Some(metrics) = crate::value::list_in(part, list) {
             metrics.push(metric);
         }
@@ -90,11 +90,11 @@ fn decode_annotation(part: &str, field: &str, text: &str) -> Option<Value> {
     object[part].get_mut(field).map(Value::take)
 }
 
-fn is_cpu(metric: &Value, word: &str) -> bool {
+fn is_cpu(metric: &Value, value_key: &str) -> bool {
     let resource = &metric["resource"];
     metric["type"] == "Resource"
         && resource["name"] == "cpu"
-        && !resource[word]["averageUtilization"].is_null()
+        && !resource[value_key]["averageUtilization"].is_null()
 }
 
 #[cfg(test)]
@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_cpu_has_a_field_and_the_rest_stands_in_annotations() {
+    fn non_cpu_fields_round_trip_through_annotations() {
         let target = json!({"kind": "Deployment", "name": "a"});
         let memory = json!({"type": "Resource", "resource": {"name": "memory",
             "target": {"type": "AverageValue", "averageValue": "1Gi"}}});

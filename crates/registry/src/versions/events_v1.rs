@@ -20,14 +20,14 @@ pub(super) static VERSION: Version = Version {
         ("reportingController", "reportingComponent"),
         ("type", "type"),
     ],
-    to_stored: |event| NAMES.iter().for_each(|(new, old)| rename(event, new, old)),
-    from_stored: |event| NAMES.iter().for_each(|(new, old)| rename(event, old, new)),
+    to_stored: |event| RENAMED_FIELDS.iter().for_each(|(new, old)| rename(event, new, old)),
+    from_stored: |event| RENAMED_FIELDS.iter().for_each(|(new, old)| rename(event, old, new)),
     check_new: event::check_new,
 };
 
 /// What both call differently: here, and in core (upstream: `pkg/apis/core/v1` and `pkg/apis/events/v1`,
 /// conversion.go).
-const NAMES: [(&str, &str); 7] = [
+const RENAMED_FIELDS: [(&str, &str); 7] = [
     ("regarding", "involvedObject"),
     ("note", "message"),
     ("deprecatedSource", "source"),
@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_event_says_the_same_in_both_versions() {
+    fn event_round_trips_between_versions() {
         let core = json!({"apiVersion": "v1", "kind": "Event", "metadata": {"name": "e"}, "message": "said",
             "involvedObject": {"kind": "Pod"}, "count": 2, "reportingComponent": "kubelet", "reportingInstance": "n",
             "reason": "Tested", "source": {}});
@@ -56,9 +56,9 @@ mod tests {
         assert_eq!(event, expected);
         VERSION.to_stored(&mut event);
         assert_eq!(event, core);
-        let odd: Value = json!([1]);
-        let mut same = odd.clone();
+        let non_object: Value = json!([1]);
+        let mut same = non_object.clone();
         VERSION.to_stored(&mut same);
-        assert_eq!(same, odd);
+        assert_eq!(same, non_object);
     }
 }

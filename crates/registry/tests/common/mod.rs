@@ -19,14 +19,14 @@ pub(crate) fn documents<T: for<'de> Deserialize<'de>>(path: &str) -> Vec<T> {
 }
 
 /// The names of the YAML files in a folder and in those below it, without their ending.
-pub(crate) fn files(folder: &str) -> Vec<String> {
-    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests").join(folder);
+pub(crate) fn files(dir: &str) -> Vec<String> {
+    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests").join(dir);
     let mut names = Vec::new();
     for entry in fs::read_dir(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display())) {
         let entry = entry.expect("a readable folder");
         let name = entry.file_name().to_string_lossy().into_owned();
         if entry.path().is_dir() {
-            names.extend(files(&format!("{folder}/{name}")).iter().map(|below| format!("{name}/{below}")));
+            names.extend(files(&format!("{dir}/{name}")).iter().map(|child| format!("{name}/{child}")));
         }
         names.extend(name.strip_suffix(".yaml").map(str::to_owned));
     }
@@ -47,7 +47,7 @@ pub(crate) fn sample(plural: &str) -> Value {
 /// An object as it would be stored: with defaults, and prepared.
 pub(crate) fn created(kind: &Kind, mut object: Value) -> Value {
     let type_id = Schema::builtin().gvk(&kind.api_version(), kind.kind).expect("a known kind");
-    let is_fresh = kind.has(Subresource::Status) && !kind.semantics.keeps_status_on_create;
+    let is_fresh = kind.has_subresource(Subresource::Status) && !kind.semantics.keeps_status_on_create;
     if let Some(status) = normalize::initial_status(type_id).filter(|_| is_fresh) {
         object["status"] = status;
     }
@@ -57,7 +57,7 @@ pub(crate) fn created(kind: &Kind, mut object: Value) -> Value {
 }
 
 /// What the object is refused for, with what is checked of every kind.
-pub(crate) fn refusals(kind: &Kind, object: &Value) -> Vec<String> {
+pub(crate) fn validation_errors(kind: &Kind, object: &Value) -> Vec<String> {
     let mut errors = registry::validate_object_meta(kind, object);
     errors.extend(kind.strategy.validate(object));
     errors.extend(kind.strategy.validate_create(object));

@@ -145,7 +145,7 @@ async fn fill(instance: &Instance, objects: &[Value], revision: u64) -> Result<(
     Embedded::begin_after(instance.state(), revision + AHEAD)?;
     let database = Embedded::open(instance.state())?;
     let below = Arc::clone(&database) as Arc<dyn Store>;
-    let store = Sealed::open(below, registry::sealed_prefixes(), &instance.encryption_keys()).await?;
+    let store = Sealed::open(below, registry::encrypted_prefixes(), &instance.encryption_keys()).await?;
     let store = &store;
     let mut kinds = Catalogue::default();
     for definition in objects.iter().filter(|object| object["kind"] == "CustomResourceDefinition") {

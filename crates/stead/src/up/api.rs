@@ -30,7 +30,7 @@ pub(super) async fn open(
     link: &NodeLink,
 ) -> Result<(ApiServer, Arc<Sealed>)> {
     let sealed =
-        Sealed::open(state.store(), registry::sealed_prefixes(), &instance.encryption_keys()).await?;
+        Sealed::open(state.store(), registry::encrypted_prefixes(), &instance.encryption_keys()).await?;
     let sealed = Arc::new(sealed);
     let api = ApiServer::new(apiserver::Config {
         store: Arc::clone(&sealed) as _,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{FutureExt, StreamExt};
 use planner::resource_quota::{QuotaItem, QuotaTracker, ResourceQuota, parse_quota};
-use registry::{place, resource_prefix};
+use registry::{namespace_and_resource, resource_prefix};
 use store::{Error, Event, Revision, Store, Versioned, Watch};
 
 use super::QUOTAS;
@@ -73,7 +73,7 @@ impl UsageCache {
     }
 
     fn apply_event(&mut self, event: &Event) {
-        let Some((namespace, resource)) = place(event.key()) else { return };
+        let Some((namespace, resource)) = namespace_and_resource(event.key()) else { return };
         let Some(accounts) = self.accounts.get_mut(namespace) else { return };
         let (old, new) = (event.previous.as_ref(), event.current.as_ref());
         if resource == QUOTAS {

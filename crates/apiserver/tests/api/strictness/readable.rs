@@ -6,7 +6,7 @@ use apimachinery::inject::Random;
 use apimachinery::patch::merge;
 use apimachinery::schema::{ElementType, FieldShape, JsonForm, Schema, TypeId, check};
 use planner::{Object, World};
-use registry::{COLLECTED, KINDS, Subresource};
+use registry::{GC_KINDS, KINDS, Subresource};
 use serde_json::{Value, json};
 use store::{Durability, Expect, Store, Write};
 
@@ -20,7 +20,7 @@ const SERVICES: &str = "/api/v1/namespaces/default/services";
 #[track_caller]
 fn assert_readable(object: &Value) {
     let kind =
-        COLLECTED.iter().find(|kind| object["apiVersion"] == kind.name.0 && object["kind"] == kind.name.1);
+        GC_KINDS.iter().find(|kind| object["apiVersion"] == kind.name.0 && object["kind"] == kind.name.1);
     if let Err(error) = Object::read(kind.unwrap().name, &*object.to_string()) {
         panic!("{error}: {object}");
     }
@@ -149,8 +149,11 @@ async fn every_accepted_write_is_readable() {
         old["metadata"]["managedFields"].take();
         for method in (0..WRITE_METHODS).cycle().take(8 * WRITE_METHODS) {
             let new = vary(&old);
-            let part =
-                if kind.has(Subresource::Status) && new["status"] != old["status"] { "/status" } else { "" };
+            let part = if kind.has_subresource(Subresource::Status) && new["status"] != old["status"] {
+                "/status"
+            } else {
+                ""
+            };
             record(
                 method,
                 write(&api, method, &format!("{collection_path}/{}{part}", name(kind)), &old, &new).await,

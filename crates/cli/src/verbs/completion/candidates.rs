@@ -112,7 +112,7 @@ fn kinds(typed: &str, after: &str) -> Vec<Choice> {
     let mut all: Vec<(&str, &str)> = registry::KINDS.iter().map(|kind| (kind.plural, kind.kind)).collect();
     if !all.iter().any(|(plural, _)| plural.starts_with(partial)) {
         // A short name is right as it is.
-        all.extend(registry::by_word(partial).map(|kind| (partial, kind.kind)));
+        all.extend(registry::by_name(partial).map(|kind| (partial, kind.kind)));
     }
     all.sort_unstable();
     all.dedup_by_key(|(word, _)| *word);

@@ -9,7 +9,7 @@ use planner::explain::is_webhook_failure;
 use planner::fencing::LEASE_NAMESPACE;
 use planner::nodes::is_marked_not_ready;
 use planner::world::KindName;
-use registry::COLLECTED;
+use registry::GC_KINDS;
 use serde_json::Value;
 
 use super::{CLUSTER_EVENTS_NAMESPACE, crash_logs, items};
@@ -32,7 +32,7 @@ const ESSENTIAL_KINDS: &[&str] = &["ConfigMap", "Node", "PersistentVolume", "Sec
 /// The plurals of what whoever asks may not read, as far as it matters to them.
 pub(super) fn hidden(world: &World) -> Vec<&'static str> {
     let hidden = ESSENTIAL_KINDS.iter().filter(|kind| world.is_hidden(kind));
-    hidden.filter_map(|kind| registry::by_word(kind)).map(|kind| kind.plural).collect()
+    hidden.filter_map(|kind| registry::by_name(kind)).map(|kind| kind.plural).collect()
 }
 
 /// A list that somebody may not read who may ask why all the same.
@@ -207,7 +207,7 @@ async fn other_kinds(
     world: &mut World,
 ) -> Result<Vec<(KindName, Vec<Value>)>, Error> {
     let api = session.api.quiet();
-    let others = COLLECTED.iter().filter(|kind| !World::KINDS.contains(&kind.name));
+    let others = GC_KINDS.iter().filter(|kind| !World::KINDS.contains(&kind.name));
     let lists = try_join_all(others.map(async |kind| {
         let known = registry::by_gvk(kind.name.0, kind.name.1);
         let known = known.ok_or_else(|| Error::plain(format!("no such kind: {}", kind.name.1)))?;

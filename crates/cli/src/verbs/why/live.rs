@@ -10,7 +10,7 @@ use futures::stream::FuturesUnordered;
 use k8s_openapi::api::core::v1::Event;
 use planner::world::KindName;
 use planner::{Key, World};
-use registry::COLLECTED;
+use registry::GC_KINDS;
 use serde_json::Value;
 use tokio::sync::mpsc::{self, Sender};
 use tokio::time::{Instant, sleep_until, timeout};
@@ -250,7 +250,7 @@ async fn sources(session: &Session, namespace: Option<&str>) -> Vec<Source> {
         let scope = readable_scope(session, namespace, *kind).await.unwrap_or_default();
         sources.extend(source(*kind, scope, NAMESPACE_DELETION_KINDS.contains(&kind.1)));
     }
-    let others = COLLECTED.iter().map(|kind| kind.name).filter(|kind| !World::KINDS.contains(kind));
+    let others = GC_KINDS.iter().map(|kind| kind.name).filter(|kind| !World::KINDS.contains(kind));
     let others = others.filter(|kind| *kind != EVENT).map(|kind| source(kind, namespace, true));
     sources.extend(others.chain([source(EVENT, namespace, false)]).flatten());
     sources

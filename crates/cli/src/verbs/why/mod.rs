@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::Event;
 use planner::World;
 use planner::explain::{Chain, ExplainedObject, Survey, explain, explained_kinds, render_chains, survey};
 use planner::servers::Servers;
-use registry::COLLECTED;
+use registry::GC_KINDS;
 use serde_json::{Value, json};
 
 use crate::error::Error;
@@ -59,7 +59,7 @@ impl Why {
     async fn explain(&self, session: &Session, query: &ObjectQuery) -> Result<(), Error> {
         let kind = (&*query.resource.api_version(), &*query.resource.kind);
         let is_custom = registry::by_gvk(kind.0, kind.1).is_none();
-        if !is_custom && !COLLECTED.iter().any(|known| known.name == kind) {
+        if !is_custom && !GC_KINDS.iter().any(|known| known.name == kind) {
             return Err(unsupported_kind(&query.resource));
         }
         let kind = if is_custom { format!("{}.{}", kind.1, query.resource.group) } else { kind.1.to_owned() };
@@ -216,7 +216,7 @@ fn check_kind(resource: &Resource) -> Result<(), Error> {
 
 fn unsupported_kind(resource: &Resource) -> Error {
     let words: Vec<&str> =
-        explained_kinds().into_iter().filter_map(registry::by_word).map(display_name).collect();
+        explained_kinds().into_iter().filter_map(registry::by_name).map(display_name).collect();
     let (last, others) = words.split_last().unwrap_or((&"pod", &[]));
     Error::plain(format!(
         "nothing waits in objects of kind {}: ask about {} or {last}",

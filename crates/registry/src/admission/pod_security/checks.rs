@@ -16,7 +16,7 @@ pub(super) struct Pod<'a> {
 
 impl<'a> Pod<'a> {
     /// Of a pod or of a template.
-    pub(super) fn of(object: &'a Value) -> Self {
+    pub(super) fn from_object(object: &'a Value) -> Self {
         Self { annotations: &object["metadata"]["annotations"], spec: &object["spec"] }
     }
 
@@ -29,7 +29,7 @@ impl<'a> Pod<'a> {
 
 /// What a standard forbids about a pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Finding {
+pub(super) struct Violation {
     /// In two or three words.
     pub(super) reason: &'static str,
     /// Who does what.
@@ -37,24 +37,24 @@ pub(super) struct Finding {
 }
 
 /// Nothing, when the pod may do so.
-pub(super) type Found = Option<Finding>;
+pub(super) type CheckResult = Option<Violation>;
 
 /// What a check looks for, from which minor version on.
-type Since = &'static [(u32, fn(Pod<'_>) -> Found)];
+type VersionedChecks = &'static [(u32, fn(Pod<'_>) -> CheckResult)];
 
 struct Check {
     id: &'static str,
-    since: Since,
+    versions: VersionedChecks,
     /// The check that this one is stricter than.
-    replaces: &'static str,
+    overrides: &'static str,
 }
 
-const fn check(id: &'static str, since: Since) -> Check {
-    Check { id, since, replaces: "" }
+const fn check(id: &'static str, versions: VersionedChecks) -> Check {
+    Check { id, versions, overrides: "" }
 }
 
-const fn stricter(id: &'static str, replaces: &'static str, since: Since) -> Check {
-    Check { id, since, replaces }
+const fn stricter(id: &'static str, overrides: &'static str, versions: VersionedChecks) -> Check {
+    Check { id, versions, overrides }
 }
 
 /// In the order in which they are told.
@@ -66,7 +66,7 @@ const BASELINE: &[Check] = &[
     check("hostPorts", &[(0, b::host_ports)]),
     check("hostProbesAndHostLifecycle", &[(34, b::probed_hosts)]),
     check("privileged", &[(0, b::privileged)]),
-    check("procMount", &[(0, b::proc_mount), (35, b::proc_mount_of_host_users)]),
+    check("procMount", &[(0, b::proc_mount), (35, b::proc_mount_1_35)]),
     check("seLinuxOptions", &[(0, b::se_linux_1_0), (31, b::se_linux_1_31)]),
     check("seccompProfile_baseline", &[(0, b::seccomp_annotations), (19, b::seccomp)]),
     check(
@@ -88,8 +88,8 @@ const RESTRICTED: &[Check] = &[
     ),
     stricter("procMount_restricted", "procMount", &[(35, b::proc_mount)]),
     stricter("restrictedVolumes", "hostPathVolumes", &[(0, r::volumes)]),
-    check("runAsNonRoot", &[(0, r::non_root), (35, r::non_root_of_host_users)]),
-    check("runAsUser", &[(23, r::user), (35, r::user_of_host_users)]),
+    check("runAsNonRoot", &[(0, r::run_as_non_root), (35, r::run_as_non_root_1_35)]),
+    check("runAsUser", &[(23, r::run_as_user), (35, r::run_as_user_1_35)]),
     stricter(
         "seccompProfile_restricted",
         "seccompProfile_baseline",
@@ -99,19 +99,19 @@ const RESTRICTED: &[Check] = &[
 
 impl Check {
     /// What the check looks for as of a version; nothing when that had none.
-    fn as_of(&self, version: Option<u32>) -> Option<fn(Pod<'_>) -> Found> {
-        let known =
-            self.since.iter().rev().find(|(since, _)| version.is_none_or(|version| version >= *since));
-        known.map(|(_, look)| *look)
+    fn for_version(&self, version: Option<u32>) -> Option<fn(Pod<'_>) -> CheckResult> {
+        let applicable =
+            self.versions.iter().rev().find(|(since, _)| version.is_none_or(|version| version >= *since));
+        applicable.map(|(_, check_fn)| *check_fn)
     }
 }
 
 /// Everything that the standard forbids about the pod.
-pub(super) fn findings(standard: Standard, pod: Pod<'_>) -> Vec<Finding> {
+pub(super) fn evaluate(standard: Standard, pod: Pod<'_>) -> Vec<Violation> {
     let restricted = if standard.level == Level::Restricted { RESTRICTED } else { &[] };
     let baseline = if standard.level == Level::Privileged { &[] } else { BASELINE };
-    let in_force = |check: &&Check| check.as_of(standard.version).is_some();
-    let replaced: Vec<&str> = restricted.iter().filter(in_force).map(|check| check.replaces).collect();
+    let in_force = |check: &&Check| check.for_version(standard.version).is_some();
+    let replaced: Vec<&str> = restricted.iter().filter(in_force).map(|check| check.overrides).collect();
     let checks = baseline.iter().filter(|check| !replaced.contains(&check.id)).chain(restricted);
-    checks.filter_map(|check| check.as_of(standard.version)?(pod)).collect()
+    checks.filter_map(|check| check.for_version(standard.version)?(pod)).collect()
 }

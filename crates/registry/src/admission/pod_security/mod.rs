@@ -2,9 +2,9 @@
 
 mod baseline;
 mod checks;
+mod messages;
 mod policy;
 mod restricted;
-mod words;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,11 +12,11 @@ use apimachinery::field::FieldError;
 use apimachinery::meta::ObjectExt;
 use serde_json::Value;
 
-use super::{Plugin, Remarks};
+use super::{AdmissionWarnings, Plugin};
 use crate::kind::ClusterView;
 use crate::nodes::{Operation, Write};
-use crate::value::{items, text, truth};
-use checks::{Finding, Pod, findings};
+use crate::value::{boolean, items, text};
+use checks::{Pod, Violation, evaluate};
 use policy::{Level, Policy, Standard};
 
 /// The plugin `PodSecurity`. Nobody is exempt.
@@ -25,61 +25,62 @@ pub(super) struct PodSecurity;
 const NAMESPACES: &str = "namespaces";
 const PODS: &str = "pods";
 /// How many pods are looked at when a namespace becomes stricter (`defaultNamespaceMaxPodsToCheck`).
-const MOST_PODS: usize = 3000;
+const MAX_PODS_TO_CHECK: usize = 3000;
 
 impl Plugin for PodSecurity {
-    fn reads(&self, write: &Write<'_>) -> &'static [&'static str] {
+    fn required_resources(&self, write: &Write<'_>) -> &'static [&'static str] {
         match (write.kind.group, write.kind.plural, write.subresource) {
             ("", NAMESPACES, "") if becomes_stricter(write) => &[PODS],
             ("", PODS, "" | "ephemeralcontainers" | "resize")
-                if write.operation == Operation::Create || runs_something_else(write.new, write.old) =>
+                if write.operation == Operation::Create || is_significant_update(write.new, write.old) =>
             {
                 &[NAMESPACES]
             }
-            (group, plural, "") if template(group, plural).is_some() => &[NAMESPACES],
+            (group, plural, "") if pod_template_pointer(group, plural).is_some() => &[NAMESPACES],
             _ => &[],
         }
     }
 
-    fn review(&self, write: &Write<'_>, beside: &dyn ClusterView) -> Result<Remarks, String> {
+    fn validate(&self, write: &Write<'_>, cluster: &dyn ClusterView) -> Result<AdmissionWarnings, String> {
         if write.kind.plural == NAMESPACES {
-            let standard = Policy::of(write.new).0.enforce;
-            let warnings = of_pods(write.name, standard, beside.list(PODS));
-            return Ok(Remarks { warnings, audit: Vec::new() });
+            let standard = Policy::from_namespace(write.new).0.enforce;
+            let warnings = existing_pod_warnings(write.name, standard, cluster.list(PODS));
+            return Ok(AdmissionWarnings { warnings, audit: Vec::new() });
         }
-        let Some(namespace) = beside.list(NAMESPACES).into_iter().next() else {
-            return Ok(Remarks::default());
+        let Some(namespace) = cluster.list(NAMESPACES).into_iter().next() else {
+            return Ok(AdmissionWarnings::default());
         };
-        let policy = Policy::of(namespace).0;
-        let template = template(write.kind.group, write.kind.plural);
-        let judged = template.map_or(Some(write.new), |place| write.new.pointer(place));
-        let Some(pod) = judged.filter(|pod| pod.is_object()).map(Pod::of) else {
-            return Ok(Remarks::default());
+        let policy = Policy::from_namespace(namespace).0;
+        let template = pod_template_pointer(write.kind.group, write.kind.plural);
+        let subject = template.map_or(Some(write.new), |pointer| write.new.pointer(pointer));
+        let Some(pod) = subject.filter(|pod| pod.is_object()).map(Pod::from_object) else {
+            return Ok(AdmissionWarnings::default());
         };
-        let told = |verb: &str, standard: Standard| {
-            let found = findings(standard, pod);
-            (!found.is_empty()).then(|| format!("{verb} PodSecurity \"{standard}\": {}", in_detail(&found)))
+        let violation_message = |verb: &str, standard: Standard| {
+            let violations = evaluate(standard, pod);
+            (!violations.is_empty())
+                .then(|| format!("{verb} PodSecurity \"{standard}\": {}", format_violations(&violations)))
         };
         // Who makes pods is only told: the pods themselves are refused.
         if template.is_none()
-            && let Some(why) = told("violates", policy.enforce)
+            && let Some(message) = violation_message("violates", policy.enforce)
         {
-            return Err(why);
+            return Err(message);
         }
-        Ok(Remarks {
-            warnings: told("would violate", policy.warn).into_iter().collect(),
-            audit: told("would violate", policy.audit).into_iter().collect(),
+        Ok(AdmissionWarnings {
+            warnings: violation_message("would violate", policy.warn).into_iter().collect(),
+            audit: violation_message("would violate", policy.audit).into_iter().collect(),
         })
     }
 }
 
 /// What is wrong with the labels of a namespace that say how strict it is.
 pub(crate) fn validate_labels(namespace: &Value) -> Vec<FieldError> {
-    Policy::of(namespace).1
+    Policy::from_namespace(namespace).1
 }
 
 /// Where a kind that makes pods has their template.
-fn template(group: &str, plural: &str) -> Option<&'static str> {
+fn pod_template_pointer(group: &str, plural: &str) -> Option<&'static str> {
     match (group, plural) {
         ("", "podtemplates") => Some("/template"),
         ("", "replicationcontrollers")
@@ -92,7 +93,8 @@ fn template(group: &str, plural: &str) -> Option<&'static str> {
 
 /// Whether pods that are there may not be as the namespace wants its pods from now on.
 fn becomes_stricter(write: &Write<'_>) -> bool {
-    let (old, new) = (Policy::of(write.old).0.enforce, Policy::of(write.new).0.enforce);
+    let (old, new) =
+        (Policy::from_namespace(write.old).0.enforce, Policy::from_namespace(write.new).0.enforce);
     write.operation == Operation::Update
         && new.level != Level::Privileged
         && (new.version != old.version || new.level > old.level)
@@ -100,7 +102,7 @@ fn becomes_stricter(write: &Write<'_>) -> bool {
 
 /// Whether containers came, or have other images: nothing else of a pod changes that a standard speaks of
 /// (`isSignificantPodUpdate`).
-fn runs_something_else(new: &Value, old: &Value) -> bool {
+fn is_significant_update(new: &Value, old: &Value) -> bool {
     let images = |pod: &Value, list: &str| -> Vec<String> {
         items(&pod["spec"][list]).iter().map(|container| text(&container["image"]).to_owned()).collect()
     };
@@ -110,39 +112,40 @@ fn runs_something_else(new: &Value, old: &Value) -> bool {
 }
 
 /// `host namespaces (hostPID=true), privileged (…)`
-fn in_detail(found: &[Finding]) -> String {
-    let words = found.iter().map(|finding| format!("{} ({})", finding.reason, finding.detail));
-    words.collect::<Vec<_>>().join(", ")
+fn format_violations(violations: &[Violation]) -> String {
+    let messages = violations.iter().map(|finding| format!("{} ({})", finding.reason, finding.detail));
+    messages.collect::<Vec<_>>().join(", ")
 }
 
 /// Which of a namespace's pods are not as they should be from now on (`EvaluatePodsInNamespace`).
-fn of_pods(namespace: &str, standard: Standard, pods: Vec<&Value>) -> Vec<String> {
+fn existing_pod_warnings(namespace: &str, standard: Standard, pods: Vec<&Value>) -> Vec<String> {
     // One of each owner's pods first: the others are alike.
     let mut owners = BTreeSet::new();
     let (first, rest): (Vec<&Value>, Vec<&Value>) = pods.into_iter().partition(|pod| {
-        let mut all = items(&pod["metadata"]["ownerReferences"]).iter();
-        let controller = all.find(|owner| truth(&owner["controller"]));
+        let mut references = items(&pod["metadata"]["ownerReferences"]).iter();
+        let controller = references.find(|owner| boolean(&owner["controller"]));
         controller.is_none_or(|owner| owners.insert(text(&owner["uid"])))
     });
-    let (total, mut told) = (first.len() + rest.len(), Vec::new());
-    if total > MOST_PODS {
-        told.push(format!(
-            "new PodSecurity enforce level only checked against the first {MOST_PODS} of {total} existing pods"
+    let (total, mut warnings) = (first.len() + rest.len(), Vec::new());
+    if total > MAX_PODS_TO_CHECK {
+        warnings.push(format!(
+            "new PodSecurity enforce level only checked against the first {MAX_PODS_TO_CHECK} of {total} existing pods"
         ));
     }
-    let mut alike: BTreeMap<String, Vec<&str>> = BTreeMap::new();
-    for pod in first.into_iter().chain(rest).take(MOST_PODS) {
-        let reasons: Vec<&str> = findings(standard, Pod::of(pod)).iter().map(|found| found.reason).collect();
+    let mut pods_by_reason: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+    for pod in first.into_iter().chain(rest).take(MAX_PODS_TO_CHECK) {
+        let reasons: Vec<&str> =
+            evaluate(standard, Pod::from_object(pod)).iter().map(|violation| violation.reason).collect();
         if !reasons.is_empty() {
-            alike.entry(reasons.join(", ")).or_default().push(pod.name());
+            pods_by_reason.entry(reasons.join(", ")).or_default().push(pod.name());
         }
     }
-    if !alike.is_empty() {
-        told.push(format!(
+    if !pods_by_reason.is_empty() {
+        warnings.push(format!(
             "existing pods in namespace \"{namespace}\" violate the new PodSecurity enforce level \"{standard}\""
         ));
     }
-    let lines = alike.into_iter().map(|(reasons, names)| {
+    let lines = pods_by_reason.into_iter().map(|(reasons, names)| {
         let first = names.iter().min().copied().unwrap_or_default();
         match names.len() - 1 {
             0 => format!("{first}: {reasons}"),
@@ -152,6 +155,6 @@ fn of_pods(namespace: &str, standard: Standard, pods: Vec<&Value>) -> Vec<String
     });
     let mut lines: Vec<String> = lines.collect();
     lines.sort();
-    told.extend(lines);
-    told
+    warnings.extend(lines);
+    warnings
 }

@@ -49,44 +49,44 @@ pub(super) struct Policy {
     pub(super) warn: Standard,
 }
 
-const FREE: Standard = Standard { level: Level::Privileged, version: None };
+const PRIVILEGED_LATEST: Standard = Standard { level: Level::Privileged, version: None };
 
 impl Policy {
     /// What the labels of a namespace say, and what is wrong with them. What cannot be read is taken for the strictest
     /// that is refused, and for nothing where it would only be told (`PolicyToEvaluate`).
-    pub(super) fn of(namespace: &Value) -> (Self, Vec<FieldError>) {
+    pub(super) fn from_namespace(namespace: &Value) -> (Self, Vec<FieldError>) {
         let labels = &namespace["metadata"]["labels"];
         let mut errors = Vec::new();
-        let mut read = |mode: &str, otherwise: Level| {
+        let mut parse_mode = |mode: &str, fallback: Level| {
             let (name, version) =
                 (format!("{POD_SECURITY_PREFIX}{mode}"), format!("{POD_SECURITY_PREFIX}{mode}-version"));
-            let said = (labels.get(&name), labels.get(&version));
-            let level = said.0.map(|level| parse_level(text(level)).map_err(|why| (name, level, why)));
-            let version = said.1.map(|said| parse_version(text(said)).map_err(|why| (version, said, why)));
-            let mut note = |(name, value, why): (String, &Value, &str)| {
+            let raw = (labels.get(&name), labels.get(&version));
+            let level = raw.0.map(|level| parse_level(text(level)).map_err(|detail| (name, level, detail)));
+            let version = raw.1.map(|raw| parse_version(text(raw)).map_err(|detail| (version, raw, detail)));
+            let mut report = |(name, value, detail): (String, &Value, &str)| {
                 let path = Path::new("metadata").child("labels").key(&name);
-                errors.add(FieldError::invalid(&path, value.clone(), why));
+                errors.add(FieldError::invalid(&path, value.clone(), detail));
             };
             let (has_level, has_version) = (level.is_some(), version.is_some());
-            let (mut standard, mut is_good) = (FREE, true);
+            let (mut standard, mut is_valid) = (PRIVILEGED_LATEST, true);
             match level {
                 Some(Ok(level)) => standard.level = level,
                 Some(Err(error)) => {
-                    note(error);
-                    (standard.level, is_good) = (otherwise, false);
+                    report(error);
+                    (standard.level, is_valid) = (fallback, false);
                 }
                 None => {}
             }
             match version {
                 Some(Ok(version)) => standard.version = version,
-                Some(Err(error)) => note(error),
+                Some(Err(error)) => report(error),
                 None => {}
             }
-            (standard, has_level && is_good, has_level, has_version)
+            (standard, has_level && is_valid, has_level, has_version)
         };
-        let (enforce, is_enforced, ..) = read("enforce", Level::Restricted);
-        let (audit, ..) = read("audit", Level::Privileged);
-        let (mut warn, _, has_level, has_version) = read("warn", Level::Privileged);
+        let (enforce, is_enforced, ..) = parse_mode("enforce", Level::Restricted);
+        let (audit, ..) = parse_mode("audit", Level::Privileged);
+        let (mut warn, _, has_level, has_version) = parse_mode("warn", Level::Privileged);
         // Who enforces something warns of it, too: workloads are not refused, and their pods will be.
         if !has_level && is_enforced && enforce.level > warn.level {
             warn.level = enforce.level;
@@ -108,11 +108,11 @@ fn parse_level(text: &str) -> Result<Level, &'static str> {
 }
 
 fn parse_version(text: &str) -> Result<Version, &'static str> {
-    let wrong = r#"must be "latest" or "v1.x""#;
+    let error = r#"must be "latest" or "v1.x""#;
     if text == "latest" {
         return Ok(None);
     }
-    let minor = text.strip_prefix("v1.").ok_or(wrong)?;
+    let minor = text.strip_prefix("v1.").ok_or(error)?;
     let is_number = minor.bytes().all(|b| b.is_ascii_digit()) && (minor == "0" || !minor.starts_with('0'));
-    minor.parse().ok().filter(|_| is_number).map(Some).ok_or(wrong)
+    minor.parse().ok().filter(|_| is_number).map(Some).ok_or(error)
 }

@@ -2,13 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use super::baseline::{PROFILES, adding, has_own_users, seccomp as forbidden_seccomp};
-use super::checks::{Finding, Found, Pod};
-use super::words::{containers_that, plural, quoted, setters, spoken};
+use super::baseline::{
+    PROFILES, forbidden_added_capabilities, seccomp as forbidden_seccomp, uses_user_namespace,
+};
+use super::checks::{CheckResult, Pod, Violation};
+use super::messages::{describe_offenders, format_containers, matching_containers, plural, quoted};
 use crate::value::{entries, items, text};
 
 /// Volumes that show a pod nothing of its node.
-const VOLUMES: [&str; 9] = [
+const ALLOWED_VOLUME_TYPES: [&str; 9] = [
     "configMap",
     "csi",
     "downwardAPI",
@@ -20,53 +22,61 @@ const VOLUMES: [&str; 9] = [
     "secret",
 ];
 
-fn found(reason: &'static str, detail: String) -> Found {
-    Some(Finding { reason, detail })
+fn violation(reason: &'static str, detail: String) -> CheckResult {
+    Some(Violation { reason, detail })
 }
 
 fn is_windows(pod: Pod<'_>) -> bool {
     pod.spec["os"]["name"] == "windows"
 }
 
-pub(super) fn privilege_escalation(pod: Pod<'_>) -> Found {
-    let containers =
-        containers_that(pod, |container| container["securityContext"]["allowPrivilegeEscalation"] != false);
+pub(super) fn privilege_escalation(pod: Pod<'_>) -> CheckResult {
+    let containers = matching_containers(pod, |container| {
+        container["securityContext"]["allowPrivilegeEscalation"] != false
+    });
     if containers.is_empty() {
         return None;
     }
-    let who = spoken(&containers);
-    found(
+    let offenders = format_containers(&containers);
+    violation(
         "allowPrivilegeEscalation != false",
-        format!("{who} must set securityContext.allowPrivilegeEscalation=false"),
+        format!("{offenders} must set securityContext.allowPrivilegeEscalation=false"),
     )
 }
 
-pub(super) fn privilege_escalation_on_linux(pod: Pod<'_>) -> Found {
+pub(super) fn privilege_escalation_on_linux(pod: Pod<'_>) -> CheckResult {
     if is_windows(pod) { None } else { privilege_escalation(pod) }
 }
 
-pub(super) fn capabilities(pod: Pod<'_>) -> Found {
-    let keeping = containers_that(pod, |container| {
+pub(super) fn capabilities(pod: Pod<'_>) -> CheckResult {
+    let missing_drop_all = matching_containers(pod, |container| {
         let dropped = &container["securityContext"]["capabilities"]["drop"];
         !items(dropped).iter().any(|capability| capability == "ALL")
     });
-    let keeping = (!keeping.is_empty())
-        .then(|| format!(r#"{} must set securityContext.capabilities.drop=["ALL"]"#, spoken(&keeping)));
-    let what: Vec<String> = keeping.into_iter().chain(adding(pod, &["NET_BIND_SERVICE"])).collect();
-    if what.is_empty() { None } else { found("unrestricted capabilities", what.join("; ")) }
+    let missing_drop_all = (!missing_drop_all.is_empty()).then(|| {
+        format!(
+            r#"{} must set securityContext.capabilities.drop=["ALL"]"#,
+            format_containers(&missing_drop_all)
+        )
+    });
+    let details: Vec<String> = missing_drop_all
+        .into_iter()
+        .chain(forbidden_added_capabilities(pod, &["NET_BIND_SERVICE"]))
+        .collect();
+    if details.is_empty() { None } else { violation("unrestricted capabilities", details.join("; ")) }
 }
 
-pub(super) fn capabilities_on_linux(pod: Pod<'_>) -> Found {
+pub(super) fn capabilities_on_linux(pod: Pod<'_>) -> CheckResult {
     if is_windows(pod) { None } else { capabilities(pod) }
 }
 
-pub(super) fn volumes(pod: Pod<'_>) -> Found {
+pub(super) fn volumes(pod: Pod<'_>) -> CheckResult {
     let mut types = BTreeSet::new();
     let mut names = Vec::new();
     for volume in items(&pod.spec["volumes"]) {
         let mut kinds = entries(volume).filter(|(key, value)| *key != "name" && !value.is_null());
         let kind = kinds.next().map_or("unknown", |(kind, _)| kind);
-        if !VOLUMES.contains(&kind) {
+        if !ALLOWED_VOLUME_TYPES.contains(&kind) {
             names.push(text(&volume["name"]));
             types.insert(kind);
         }
@@ -75,59 +85,66 @@ pub(super) fn volumes(pod: Pod<'_>) -> Found {
         return None;
     }
     let (noun, verb) = (plural(names.len(), "volume", "volumes"), plural(names.len(), "uses", "use"));
-    let of = plural(types.len(), "restricted volume type", "restricted volume types");
-    found("restricted volume types", format!("{noun} {} {verb} {of} {}", quoted(&names), quoted(types)))
+    let type_noun = plural(types.len(), "restricted volume type", "restricted volume types");
+    violation(
+        "restricted volume types",
+        format!("{noun} {} {verb} {type_noun} {}", quoted(&names), quoted(types)),
+    )
 }
 
-pub(super) fn non_root(pod: Pod<'_>) -> Found {
+pub(super) fn run_as_non_root(pod: Pod<'_>) -> CheckResult {
     let reason = "runAsNonRoot != true";
-    if let Some(who) = setters(pod, |context| context["runAsNonRoot"] == false) {
-        return found(reason, format!("{who} must not set securityContext.runAsNonRoot=false"));
+    if let Some(offenders) = describe_offenders(pod, |context| context["runAsNonRoot"] == false) {
+        return violation(reason, format!("{offenders} must not set securityContext.runAsNonRoot=false"));
     }
     if pod.spec["securityContext"]["runAsNonRoot"] == true {
         return None;
     }
-    let silent = containers_that(pod, |container| container["securityContext"]["runAsNonRoot"].is_null());
-    if silent.is_empty() {
+    let unset = matching_containers(pod, |container| container["securityContext"]["runAsNonRoot"].is_null());
+    if unset.is_empty() {
         return None;
     }
-    found(reason, format!("pod or {} must set securityContext.runAsNonRoot=true", spoken(&silent)))
+    violation(
+        reason,
+        format!("pod or {} must set securityContext.runAsNonRoot=true", format_containers(&unset)),
+    )
 }
 
-pub(super) fn non_root_of_host_users(pod: Pod<'_>) -> Found {
-    if has_own_users(pod) { None } else { non_root(pod) }
+pub(super) fn run_as_non_root_1_35(pod: Pod<'_>) -> CheckResult {
+    if uses_user_namespace(pod) { None } else { run_as_non_root(pod) }
 }
 
-pub(super) fn user(pod: Pod<'_>) -> Found {
-    let who = setters(pod, |context| context["runAsUser"] == 0)?;
-    found("runAsUser=0", format!("{who} must not set runAsUser=0"))
+pub(super) fn run_as_user(pod: Pod<'_>) -> CheckResult {
+    let offenders = describe_offenders(pod, |context| context["runAsUser"] == 0)?;
+    violation("runAsUser=0", format!("{offenders} must not set runAsUser=0"))
 }
 
-pub(super) fn user_of_host_users(pod: Pod<'_>) -> Found {
-    if has_own_users(pod) { None } else { user(pod) }
+pub(super) fn run_as_user_1_35(pod: Pod<'_>) -> CheckResult {
+    if uses_user_namespace(pod) { None } else { run_as_user(pod) }
 }
 
-pub(super) fn seccomp(pod: Pod<'_>) -> Found {
+pub(super) fn seccomp(pod: Pod<'_>) -> CheckResult {
     if let Some(forbidden) = forbidden_seccomp(pod) {
         return Some(forbidden);
     }
-    let of_pod = text(&pod.spec["securityContext"]["seccompProfile"]["type"]);
-    if PROFILES.contains(&of_pod) {
+    let pod_profile = text(&pod.spec["securityContext"]["seccompProfile"]["type"]);
+    if PROFILES.contains(&pod_profile) {
         return None;
     }
-    let silent = containers_that(pod, |container| container["securityContext"]["seccompProfile"].is_null());
-    if silent.is_empty() {
+    let unset =
+        matching_containers(pod, |container| container["securityContext"]["seccompProfile"].is_null());
+    if unset.is_empty() {
         return None;
     }
-    let who = spoken(&silent);
-    found(
+    let offenders = format_containers(&unset);
+    violation(
         "seccompProfile",
         format!(
-            r#"pod or {who} must set securityContext.seccompProfile.type to "RuntimeDefault" or "Localhost""#
+            r#"pod or {offenders} must set securityContext.seccompProfile.type to "RuntimeDefault" or "Localhost""#
         ),
     )
 }
 
-pub(super) fn seccomp_on_linux(pod: Pod<'_>) -> Found {
+pub(super) fn seccomp_on_linux(pod: Pod<'_>) -> CheckResult {
     if is_windows(pod) { None } else { seccomp(pod) }
 }

@@ -18,16 +18,20 @@ pub(crate) fn configuration(errors: &mut Errors, configuration: &Value) {
     let webhooks = items(&configuration["webhooks"]);
     for (i, hook) in webhooks.iter().enumerate() {
         let path = Path::new("webhooks").index(i);
-        webhook(errors, &path, hook);
-        review_versions(errors, &path.child("admissionReviewVersions"), &hook["admissionReviewVersions"]);
+        check_webhook(errors, &path, hook);
+        check_review_versions(
+            errors,
+            &path.child("admissionReviewVersions"),
+            &hook["admissionReviewVersions"],
+        );
         let name = text(&hook["name"]);
-        if !name.is_empty() && webhooks[..i].iter().any(|before| before["name"] == name) {
+        if !name.is_empty() && webhooks[..i].iter().any(|earlier| earlier["name"] == name) {
             errors.add(FieldError::duplicate(&path.child("name"), name));
         }
     }
 }
 
-fn webhook(errors: &mut Errors, path: &Path, hook: &Value) {
+fn check_webhook(errors: &mut Errors, path: &Path, hook: &Value) {
     fully_qualified(errors, &path.child("name"), text(&hook["name"]));
     for (i, rule) in items(&hook["rules"]).iter().enumerate() {
         check_rule(errors, &path.child("rules").index(i), rule);
@@ -39,13 +43,13 @@ fn webhook(errors: &mut Errors, path: &Path, hook: &Value) {
     one_of("matchPolicy", &["Equivalent", "Exact"]);
     one_of("sideEffects", &NO_SIDE_EFFECTS);
     if hook["sideEffects"].is_null() {
-        let words = format!("must specify one of {}", NO_SIDE_EFFECTS.join(", "));
-        errors.add(FieldError::required(&path.child("sideEffects"), words));
+        let detail = format!("must specify one of {}", NO_SIDE_EFFECTS.join(", "));
+        errors.add(FieldError::required(&path.child("sideEffects"), detail));
     }
     let timeout = &hook["timeoutSeconds"];
     if timeout.as_i64().is_some_and(|seconds| !(1..=30).contains(&seconds)) {
-        let words = "the timeout value must be between 1 and 30 seconds";
-        errors.add(FieldError::invalid(&path.child("timeoutSeconds"), timeout.clone(), words));
+        let detail = "the timeout value must be between 1 and 30 seconds";
+        errors.add(FieldError::invalid(&path.child("timeoutSeconds"), timeout.clone(), detail));
     }
     for selector in ["namespaceSelector", "objectSelector"] {
         check::label_selector(errors, &path.child(selector), &hook[selector]);
@@ -68,11 +72,11 @@ fn fully_qualified(errors: &mut Errors, path: &Path, name: &str) {
     });
 }
 
-fn review_versions(errors: &mut Errors, path: &Path, said: &Value) {
-    let versions = items(said);
+fn check_review_versions(errors: &mut Errors, path: &Path, value: &Value) {
+    let versions = items(value);
     if versions.is_empty() {
-        let words = format!("must specify one of {}", REVIEW_VERSIONS.join(", "));
-        return errors.add(FieldError::required(path, words));
+        let detail = format!("must specify one of {}", REVIEW_VERSIONS.join(", "));
+        return errors.add(FieldError::required(path, detail));
     }
     for (i, version) in versions.iter().enumerate() {
         if versions[..i].contains(version) {
@@ -82,61 +86,61 @@ fn review_versions(errors: &mut Errors, path: &Path, said: &Value) {
         }
     }
     if !versions.iter().any(|version| REVIEW_VERSIONS.contains(&text(version))) {
-        let words = format!("must include at least one of {}", REVIEW_VERSIONS.join(", "));
-        errors.add(FieldError::invalid(path, said.clone(), words));
+        let detail = format!("must include at least one of {}", REVIEW_VERSIONS.join(", "));
+        errors.add(FieldError::invalid(path, value.clone(), detail));
     }
 }
 
 /// Upstream: `validateRuleWithOperations`.
 fn check_rule(errors: &mut Errors, path: &Path, rule: &Value) {
     let operations = path.child("operations");
-    list(errors, &operations, &rule["operations"], "operations");
+    check_wildcard_list(errors, &operations, &rule["operations"], "operations");
     for (i, operation) in items(&rule["operations"]).iter().enumerate() {
         if !OPERATIONS.contains(&text(operation)) {
             errors.add(FieldError::not_supported(&operations.index(i), operation.clone(), &OPERATIONS));
         }
     }
-    list(errors, &path.child("apiGroups"), &rule["apiGroups"], "API groups");
+    check_wildcard_list(errors, &path.child("apiGroups"), &rule["apiGroups"], "API groups");
     let versions = path.child("apiVersions");
-    list(errors, &versions, &rule["apiVersions"], "API versions");
+    check_wildcard_list(errors, &versions, &rule["apiVersions"], "API versions");
     for (i, version) in items(&rule["apiVersions"]).iter().enumerate() {
         check::required(errors, &versions.index(i), version);
     }
-    resources(errors, &path.child("resources"), &rule["resources"]);
+    check_resources(errors, &path.child("resources"), &rule["resources"]);
     check::one_of_if_set(errors, &path.child("scope"), &rule["scope"], &["*", "Cluster", "Namespaced"]);
 }
 
 /// A list that must not be empty, and in which `*` stands alone.
-fn list(errors: &mut Errors, path: &Path, list: &Value, what: &str) {
+fn check_wildcard_list(errors: &mut Errors, path: &Path, list: &Value, noun: &str) {
     check::required(errors, path, list);
-    if items(list).len() > 1 && items(list).iter().any(|word| word == "*") {
-        let words = format!("if '*' is present, must not specify other {what}");
-        errors.add(FieldError::invalid(path, list.clone(), words));
+    if items(list).len() > 1 && items(list).iter().any(|entry| entry == "*") {
+        let detail = format!("if '*' is present, must not specify other {noun}");
+        errors.add(FieldError::invalid(path, list.clone(), detail));
     }
 }
 
 /// Upstream: `validateResources`.
-fn resources(errors: &mut Errors, path: &Path, said: &Value) {
-    check::required(errors, path, said);
-    let all: Vec<&str> = items(said).iter().map(text).collect();
-    for (i, word) in all.iter().enumerate() {
-        if word.is_empty() {
+fn check_resources(errors: &mut Errors, path: &Path, value: &Value) {
+    check::required(errors, path, value);
+    let entries: Vec<&str> = items(value).iter().map(text).collect();
+    for (i, entry) in entries.iter().enumerate() {
+        if entry.is_empty() {
             errors.add(FieldError::required(&path.index(i), ""));
         }
-        let Some((resource, part)) = word.split_once('/') else { continue };
-        for wider in [format!("{resource}/*"), format!("*/{part}")] {
-            if all[..i].contains(&&*wider) {
-                let words = format!("if '{wider}' is present, must not specify {word}");
-                errors.add(FieldError::invalid(&path.index(i), *word, words));
+        let Some((resource, subresource)) = entry.split_once('/') else { continue };
+        for wildcard in [format!("{resource}/*"), format!("*/{subresource}")] {
+            if entries[..i].contains(&&*wildcard) {
+                let detail = format!("if '{wildcard}' is present, must not specify {entry}");
+                errors.add(FieldError::invalid(&path.index(i), *entry, detail));
             }
         }
     }
-    if all.len() > 1 && all.contains(&"*/*") {
-        let words = "if '*/*' is present, must not specify other resources";
-        errors.add(FieldError::invalid(path, said.clone(), words));
+    if entries.len() > 1 && entries.contains(&"*/*") {
+        let detail = "if '*/*' is present, must not specify other resources";
+        errors.add(FieldError::invalid(path, value.clone(), detail));
     }
-    if all.contains(&"*") && all.iter().any(|word| *word != "*" && !word.contains('/')) {
-        let words = "if '*' is present, must not specify other resources without subresources";
-        errors.add(FieldError::invalid(path, said.clone(), words));
+    if entries.contains(&"*") && entries.iter().any(|entry| *entry != "*" && !entry.contains('/')) {
+        let detail = "if '*' is present, must not specify other resources without subresources";
+        errors.add(FieldError::invalid(path, value.clone(), detail));
     }
 }

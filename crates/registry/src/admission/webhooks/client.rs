@@ -10,14 +10,14 @@ use crate::check::{ErrorList, Errors};
 use crate::value::{is_empty, number, text};
 
 /// A port that is not named is this one.
-const HTTPS: u16 = 443;
-const FORM: &str = "; desired format: https://host[/path]";
+const DEFAULT_PORT: u16 = 443;
+const URL_FORMAT_HINT: &str = "; desired format: https://host[/path]";
 
 /// Where a webhook is, and whose certificate it has.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ClientConfig {
     /// Its address.
-    pub to: Destination,
+    pub destination: Destination,
     /// The authorities that its certificate may be from, as PEM; empty: those that the machine trusts.
     pub ca_bundle: Vec<u8>,
 }
@@ -42,27 +42,27 @@ pub enum Destination {
 
 impl ClientConfig {
     /// Reads the object; one that says nothing leads to an empty URL.
-    pub fn read(config: &Value) -> Self {
+    pub fn parse(config: &Value) -> Self {
         let service = &config["service"];
-        let to = if service.is_object() {
+        let destination = if service.is_object() {
             let port = u16::try_from(number(&service["port"])).ok().filter(|port| *port > 0);
             let path = text(&service["path"]).trim_start_matches('/');
             Destination::Service {
                 namespace: text(&service["namespace"]).to_owned(),
                 name: text(&service["name"]).to_owned(),
-                port: port.unwrap_or(HTTPS),
+                port: port.unwrap_or(DEFAULT_PORT),
                 path: format!("/{path}"),
             }
         } else {
             Destination::Url(text(&config["url"]).to_owned())
         };
         let ca_bundle = BASE64_STANDARD.decode(text(&config["caBundle"])).unwrap_or_default();
-        Self { to, ca_bundle }
+        Self { destination, ca_bundle }
     }
 
     /// The URL that is asked: that of a Service has its name in the cluster, which its certificate must have, too.
     pub fn url(&self) -> String {
-        match &self.to {
+        match &self.destination {
             Destination::Url(url) => url.clone(),
             Destination::Service { namespace, name, port, path } => {
                 format!("https://{name}.{namespace}.svc:{port}{path}")
@@ -79,7 +79,7 @@ pub(crate) fn check(errors: &mut Errors, path: &Path, config: &Value) {
     } else if service.is_null() {
         check_url(errors, &path.child("url"), text(url));
     } else {
-        self::service(errors, &path.child("service"), service);
+        self::check_service(errors, &path.child("service"), service);
     }
 }
 
@@ -90,20 +90,20 @@ fn check_url(errors: &mut Errors, path: &Path, url: &str) {
     let (scheme, rest) = url.split_once("://").unwrap_or(("", ""));
     let authority = rest.split('/').next().unwrap_or_default();
     let (user, host) = authority.rsplit_once('@').unwrap_or(("", authority));
-    let mut refuse = |is_wrong: bool, value: &str, words: String| {
-        if is_wrong {
-            errors.add(FieldError::invalid(path, value, words));
+    let mut reject = |is_invalid: bool, value: &str, detail: String| {
+        if is_invalid {
+            errors.add(FieldError::invalid(path, value, detail));
         }
     };
-    refuse(scheme != "https", scheme, format!("'https' is the only allowed URL scheme{FORM}"));
-    refuse(host.is_empty(), host, format!("host must be provided{FORM}"));
-    refuse(!user.is_empty(), user, "user information is not permitted in the URL".to_owned());
-    refuse(!fragment.is_empty(), fragment, "fragments are not permitted in the URL".to_owned());
-    refuse(!query.is_empty(), query, "query parameters are not permitted in the URL".to_owned());
+    reject(scheme != "https", scheme, format!("'https' is the only allowed URL scheme{URL_FORMAT_HINT}"));
+    reject(host.is_empty(), host, format!("host must be provided{URL_FORMAT_HINT}"));
+    reject(!user.is_empty(), user, "user information is not permitted in the URL".to_owned());
+    reject(!fragment.is_empty(), fragment, "fragments are not permitted in the URL".to_owned());
+    reject(!query.is_empty(), query, "query parameters are not permitted in the URL".to_owned());
 }
 
 /// Upstream: `ValidateWebhookService`.
-fn service(errors: &mut Errors, path: &Path, service: &Value) {
+fn check_service(errors: &mut Errors, path: &Path, service: &Value) {
     for field in ["name", "namespace"] {
         if is_empty(&service[field]) {
             errors.add(FieldError::required(&path.child(field), format!("service {field} is required")));
@@ -111,30 +111,32 @@ fn service(errors: &mut Errors, path: &Path, service: &Value) {
     }
     let port = &service["port"];
     if let Some(number) = port.as_i64()
-        && let Err(why) = names::port_number(number)
+        && let Err(reason) = names::port_number(number)
     {
         errors.add(FieldError::invalid(
             &path.child("port"),
             port.clone(),
-            format!("port is not valid: {why}"),
+            format!("port is not valid: {reason}"),
         ));
     }
     check_path(errors, &path.child("path"), text(&service["path"]));
 }
 
-fn check_path(errors: &mut Errors, path: &Path, asked: &str) {
-    let mut refuse = |words: String| errors.add(FieldError::invalid(path, asked, words));
-    match asked {
+fn check_path(errors: &mut Errors, path: &Path, url_path: &str) {
+    let mut reject = |detail: String| errors.add(FieldError::invalid(path, url_path, detail));
+    match url_path {
         "" | "/" => return,
-        "//" => return refuse("segment[0] may not be empty".to_owned()),
+        "//" => return reject("segment[0] may not be empty".to_owned()),
         _ => {}
     }
-    let Some(steps) = asked.strip_prefix('/') else { return refuse("must start with a '/'".to_owned()) };
-    for (i, step) in steps.strip_suffix('/').unwrap_or(steps).split('/').enumerate() {
-        if step.is_empty() {
-            refuse(format!("segment[{i}] may not be empty"));
-        } else if let Err(why) = names::dns1123_subdomain(step) {
-            refuse(format!("segment[{i}]: {why}"));
+    let Some(segments) = url_path.strip_prefix('/') else {
+        return reject("must start with a '/'".to_owned());
+    };
+    for (i, segment) in segments.strip_suffix('/').unwrap_or(segments).split('/').enumerate() {
+        if segment.is_empty() {
+            reject(format!("segment[{i}] may not be empty"));
+        } else if let Err(reason) = names::dns1123_subdomain(segment) {
+            reject(format!("segment[{i}]: {reason}"));
         }
     }
 }

@@ -4,8 +4,8 @@
 
 mod check;
 mod client;
+mod reinvocation;
 mod review;
-mod rounds;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,15 +20,15 @@ use crate::value::{items, number, text};
 pub(crate) use check::configuration as check_configuration;
 pub(crate) use client::check as check_client;
 pub use client::{ClientConfig, Destination};
-pub use review::{Answer, Question, denied_dry_run, patched};
-pub use rounds::Rounds;
+pub use reinvocation::ReinvocationContext;
+pub use review::{AdmissionRequest, AdmissionResponse, apply_patch, denied_dry_run};
 
 /// The group of the configurations, and of the policies. No webhook is asked about objects of it: one that is down
 /// could never be taken away.
 pub const GROUP: &str = "admissionregistration.k8s.io";
 
 /// How long a webhook may take, in seconds, when its configuration was stored without a word on that.
-const DEFAULT_TIMEOUT: u64 = 10;
+const DEFAULT_TIMEOUT_SECONDS: u64 = 10;
 
 /// What a request does, as rules name it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,7 +45,7 @@ pub enum Operation {
 
 impl Operation {
     /// `CREATE`.
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Create => "CREATE",
             Self::Update => "UPDATE",
@@ -57,7 +57,7 @@ impl Operation {
 
 /// A request, as far as configurations choose by it.
 #[derive(Clone, Copy, Debug)]
-pub struct Subject<'a> {
+pub struct RequestAttributes<'a> {
     /// What it does.
     pub operation: Operation,
     /// `status`, `exec`; empty for the object itself.
@@ -84,7 +84,7 @@ pub struct Webhook {
     /// Whether it wants to see what later ones have changed.
     pub is_reinvoked: bool,
     /// Whether it may be asked about a request that is not carried out.
-    pub takes_dry_run: bool,
+    pub supports_dry_run: bool,
     /// How long it may take, in seconds.
     pub timeout_seconds: u64,
     /// The version of `AdmissionReview` that it is sent: the first of its list that there is.
@@ -92,9 +92,9 @@ pub struct Webhook {
     /// What must hold besides, in CEL; `None` where nothing must.
     pub conditions: Option<MatchConditions>,
     rules: Vec<Rule>,
-    is_exact: bool,
-    namespaces: Selector,
-    objects: Selector,
+    is_exact_match: bool,
+    namespace_selector: Selector,
+    object_selector: Selector,
 }
 
 #[derive(Debug)]
@@ -107,14 +107,16 @@ struct Rule {
 }
 
 impl Webhook {
-    fn read(configuration: &str, webhook: &Value) -> Self {
+    fn parse(configuration: &str, webhook: &Value) -> Self {
         let selector = |field: &str| match &webhook[field] {
             Value::Null => Selector::everything(),
             // What cannot be read leaves nothing out: better one question too many.
-            said => Selector::from_label_selector(said).unwrap_or_else(|_| Selector::everything()),
+            configured => {
+                Selector::from_label_selector(configured).unwrap_or_else(|_| Selector::everything())
+            }
         };
         let versions = items(&webhook["admissionReviewVersions"]);
-        let known = versions.iter().find_map(|version| match text(version) {
+        let supported = versions.iter().find_map(|version| match text(version) {
             "v1" => Some("v1"),
             "v1beta1" => Some("v1beta1"),
             _ => None,
@@ -122,50 +124,50 @@ impl Webhook {
         Self {
             name: text(&webhook["name"]).to_owned(),
             configuration: configuration.to_owned(),
-            client: ClientConfig::read(&webhook["clientConfig"]),
+            client: ClientConfig::parse(&webhook["clientConfig"]),
             ignores_failure: webhook["failurePolicy"] == "Ignore",
             is_reinvoked: webhook["reinvocationPolicy"] == "IfNeeded",
-            takes_dry_run: matches!(text(&webhook["sideEffects"]), "None" | "NoneOnDryRun"),
+            supports_dry_run: matches!(text(&webhook["sideEffects"]), "None" | "NoneOnDryRun"),
             timeout_seconds: u64::try_from(number(&webhook["timeoutSeconds"]))
                 .ok()
                 .filter(|seconds| *seconds > 0)
-                .unwrap_or(DEFAULT_TIMEOUT),
-            review_version: known.unwrap_or("v1"),
+                .unwrap_or(DEFAULT_TIMEOUT_SECONDS),
+            review_version: supported.unwrap_or("v1"),
             conditions: (!items(&webhook["matchConditions"]).is_empty())
-                .then(|| MatchConditions::of_webhook(&webhook["matchConditions"])),
-            rules: items(&webhook["rules"]).iter().map(Rule::read).collect(),
-            is_exact: webhook["matchPolicy"] == "Exact",
-            namespaces: selector("namespaceSelector"),
-            objects: selector("objectSelector"),
+                .then(|| MatchConditions::for_webhook(&webhook["matchConditions"])),
+            rules: items(&webhook["rules"]).iter().map(Rule::parse).collect(),
+            is_exact_match: webhook["matchPolicy"] == "Exact",
+            namespace_selector: selector("namespaceSelector"),
+            object_selector: selector("objectSelector"),
         }
     }
 
     /// In which of its forms the request is shown to the webhook; `None`: not at all. The first form is the one that
     /// the request has; the others are the same kind in other versions. `namespace` has the labels of the subject's
     /// namespace.
-    pub fn wants(
+    pub fn matching_kind(
         &self,
-        subject: &Subject<'_>,
-        forms: &[&'static Kind],
+        request: &RequestAttributes<'_>,
+        versions: &[&'static Kind],
         namespace: &Value,
     ) -> Option<&'static Kind> {
-        let (first, others) = forms.split_first()?;
+        let (first, others) = versions.split_first()?;
         let rules = || self.rules.iter();
-        let form = if rules().any(|rule| rule.matches(subject, first)) {
+        let kind = if rules().any(|rule| rule.matches(request, first)) {
             *first
-        } else if self.is_exact {
+        } else if self.is_exact_match {
             return None;
         } else {
-            rules().find_map(|rule| others.iter().copied().find(|form| rule.matches(subject, form)))?
+            rules().find_map(|rule| others.iter().copied().find(|kind| rule.matches(request, kind)))?
         };
-        let is_in = subject.namespace.is_empty()
-            || self.namespaces.is_everything()
-            || self.namespaces.matches(&labels(namespace));
-        let is_it = self.objects.is_everything()
-            || [subject.new, subject.old]
-                .iter()
-                .any(|object| object["metadata"].is_object() && self.objects.matches(&labels(object)));
-        (is_in && is_it).then_some(form)
+        let namespace_matches = request.namespace.is_empty()
+            || self.namespace_selector.is_everything()
+            || self.namespace_selector.matches(&labels(namespace));
+        let object_matches = self.object_selector.is_everything()
+            || [request.new, request.old].iter().any(|object| {
+                object["metadata"].is_object() && self.object_selector.matches(&labels(object))
+            });
+        (namespace_matches && object_matches).then_some(kind)
     }
 }
 
@@ -174,33 +176,36 @@ fn labels(object: &Value) -> impl Labels + '_ {
 }
 
 impl Rule {
-    fn read(rule: &Value) -> Self {
-        let words = |field: &str| items(&rule[field]).iter().map(|word| text(word).to_owned()).collect();
+    fn parse(rule: &Value) -> Self {
+        let strings = |field: &str| items(&rule[field]).iter().map(|value| text(value).to_owned()).collect();
         Self {
-            operations: words("operations"),
-            groups: words("apiGroups"),
-            versions: words("apiVersions"),
-            resources: words("resources"),
+            operations: strings("operations"),
+            groups: strings("apiGroups"),
+            versions: strings("apiVersions"),
+            resources: strings("resources"),
             scope: text(&rule["scope"]).to_owned(),
         }
     }
 
-    fn matches(&self, subject: &Subject<'_>, kind: &Kind) -> bool {
-        let any = |words: &[String], word: &str| words.iter().any(|said| said == "*" || said == word);
+    fn matches(&self, request: &RequestAttributes<'_>, kind: &Kind) -> bool {
+        let any = |strings: &[String], value: &str| {
+            strings.iter().any(|configured| configured == "*" || configured == value)
+        };
         // Namespaces lie in none, although they are asked about as if in themselves.
-        let is_namespaced = !subject.namespace.is_empty() && !is_namespace(kind);
+        let is_namespaced = !request.namespace.is_empty() && !is_namespace(kind);
         let is_in_scope = match &*self.scope {
             "Namespaced" => is_namespaced,
             "Cluster" => !is_namespaced,
             _ => true,
         };
         is_in_scope
-            && any(&self.operations, subject.operation.word())
+            && any(&self.operations, request.operation.as_str())
             && any(&self.groups, kind.group)
             && any(&self.versions, kind.version)
-            && self.resources.iter().any(|said| {
-                let (resource, part) = said.split_once('/').unwrap_or((said, ""));
-                (resource == "*" || resource == kind.plural) && (part == "*" || part == subject.subresource)
+            && self.resources.iter().any(|configured| {
+                let (resource, subresource) = configured.split_once('/').unwrap_or((configured, ""));
+                (resource == "*" || resource == kind.plural)
+                    && (subresource == "*" || subresource == request.subresource)
             })
     }
 }
@@ -220,29 +225,29 @@ pub struct Webhooks {
 impl Webhooks {
     /// Takes over a configuration as it is; `None`: it is gone. Other kinds of the group are passed over.
     pub fn apply(&mut self, plural: &str, name: &str, configuration: Option<&Value>) {
-        let all = match plural {
+        let configured_webhooks = match plural {
             "mutatingwebhookconfigurations" => &mut self.mutating,
             "validatingwebhookconfigurations" => &mut self.validating,
             _ => return,
         };
         match configuration {
-            None => drop(all.remove(name)),
+            None => drop(configured_webhooks.remove(name)),
             Some(object) => {
                 let webhooks = items(&object["webhooks"]).iter();
-                let read = webhooks.map(|webhook| Webhook::read(name, webhook)).collect();
-                all.insert(name.to_owned(), read);
+                let parsed = webhooks.map(|webhook| Webhook::parse(name, webhook)).collect();
+                configured_webhooks.insert(name.to_owned(), parsed);
             }
         }
     }
 
     /// Those that may change a request, by the names of their configurations.
     pub fn mutating(&self) -> impl Iterator<Item = &Webhook> {
-        self.mutating.values().flat_map(|all| all.iter())
+        self.mutating.values().flat_map(|configured_webhooks| configured_webhooks.iter())
     }
 
     /// Those that judge it afterwards.
     pub fn validating(&self) -> impl Iterator<Item = &Webhook> {
-        self.validating.values().flat_map(|all| all.iter())
+        self.validating.values().flat_map(|configured_webhooks| configured_webhooks.iter())
     }
 }
 

@@ -8,9 +8,9 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::{Value, json};
 
-use super::{Subject, Webhook};
+use super::{RequestAttributes, Webhook};
 use crate::kind::Kind;
-use crate::value::{items, text, truth};
+use crate::value::{boolean, items, text};
 
 /// The reasons that there are (`meta/v1.StatusReason`).
 const REASONS: [&str; 20] = [
@@ -38,16 +38,16 @@ const REASONS: [&str; 20] = [
 
 /// A request as a webhook is told of it.
 #[derive(Clone, Copy)]
-pub struct Question<'a> {
+pub struct AdmissionRequest<'a> {
     /// The request; its objects in the form that the webhook wants.
-    pub subject: Subject<'a>,
+    pub attributes: RequestAttributes<'a>,
     /// That form.
-    pub form: &'a Kind,
+    pub kind: &'a Kind,
     /// The form that the request has.
-    pub requested: &'a Kind,
+    pub requested_kind: &'a Kind,
     /// `apiVersion` and `kind` of what is sent, where that is another kind than the resource's: `autoscaling/v1`,
     /// `Scale`.
-    pub part: Option<(&'a str, &'a str)>,
+    pub subresource_kind: Option<(&'a str, &'a str)>,
     /// The object's name; empty when the server is to choose one.
     pub name: &'a str,
     /// Who asks, as `authentication.k8s.io/v1.UserInfo`.
@@ -58,33 +58,32 @@ pub struct Question<'a> {
     pub options: &'a Value,
 }
 
-impl Question<'_> {
+impl AdmissionRequest<'_> {
     /// The review to send.
-    pub fn review(&self, webhook: &Webhook, uid: &str) -> Value {
-        let subject = &self.subject;
-        let kind = |form: &Kind| match self.part {
-            None => json!({"group": form.group, "version": form.version, "kind": form.kind}),
+    pub fn build_review(&self, webhook: &Webhook, uid: &str) -> Value {
+        let attributes = &self.attributes;
+        let kind = |versioned: &Kind| match self.subresource_kind {
+            None => json!({"group": versioned.group, "version": versioned.version, "kind": versioned.kind}),
             Some((api_version, kind)) => {
                 let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
                 json!({"group": group, "version": version, "kind": kind})
             }
         };
-        let resource =
-            |form: &Kind| json!({"group": form.group, "version": form.version, "resource": form.plural});
+        let resource = |versioned: &Kind| json!({"group": versioned.group, "version": versioned.version, "resource": versioned.plural});
         let mut request = json!({
-            "uid": uid, "kind": kind(self.form), "resource": resource(self.form),
-            "requestKind": kind(self.requested), "requestResource": resource(self.requested),
-            "operation": subject.operation.word(), "userInfo": self.user,
-            "object": subject.new, "oldObject": subject.old, "dryRun": self.dry_run, "options": self.options,
+            "uid": uid, "kind": kind(self.kind), "resource": resource(self.kind),
+            "requestKind": kind(self.requested_kind), "requestResource": resource(self.requested_kind),
+            "operation": attributes.operation.as_str(), "userInfo": self.user,
+            "object": attributes.new, "oldObject": attributes.old, "dryRun": self.dry_run, "options": self.options,
         });
-        let words = [
-            ("subResource", subject.subresource),
-            ("requestSubResource", subject.subresource),
+        let optional_fields = [
+            ("subResource", attributes.subresource),
+            ("requestSubResource", attributes.subresource),
             ("name", self.name),
-            ("namespace", subject.namespace),
+            ("namespace", attributes.namespace),
         ];
-        for (field, word) in words.into_iter().filter(|(_, word)| !word.is_empty()) {
-            request[field] = word.into();
+        for (field, value) in optional_fields.into_iter().filter(|(_, value)| !value.is_empty()) {
+            request[field] = value.into();
         }
         let api_version = format!("admission.k8s.io/{}", webhook.review_version);
         json!({"kind": "AdmissionReview", "apiVersion": api_version, "request": request})
@@ -93,19 +92,19 @@ impl Question<'_> {
 
 /// What a webhook says.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Answer {
+pub struct AdmissionResponse {
     /// For whoever asked, as `Warning:` headers.
     pub warnings: Vec<String>,
     /// What to make of the object, as a JSON patch; or the refusal.
     pub verdict: Result<Option<Vec<u8>>, Status>,
 }
 
-impl Answer {
+impl AdmissionResponse {
     /// Reads the answer to the review of this uid.
     ///
     /// # Errors
     /// When it is none: that is a failure to call, not a refusal.
-    pub fn read(webhook: &Webhook, uid: &str, mutates: bool, review: &Value) -> Result<Self, String> {
+    pub fn parse(webhook: &Webhook, uid: &str, mutates: bool, review: &Value) -> Result<Self, String> {
         let response = &review["response"];
         if !response.is_object() {
             return Err("webhook response was absent".to_owned());
@@ -121,15 +120,15 @@ impl Answer {
                 ));
             }
         }
-        let warnings = items(&response["warnings"]).iter().map(|said| text(said).to_owned()).collect();
-        let patch = if mutates { patch(response, webhook.review_version == "v1")? } else { None };
+        let warnings = items(&response["warnings"]).iter().map(|warning| text(warning).to_owned()).collect();
+        let patch = if mutates { decode_patch(response, webhook.review_version == "v1")? } else { None };
         let verdict =
-            if truth(&response["allowed"]) { Ok(patch) } else { Err(denied(webhook, &response["status"])) };
+            if boolean(&response["allowed"]) { Ok(patch) } else { Err(denied(webhook, &response["status"])) };
         Ok(Self { warnings, verdict })
     }
 }
 
-fn patch(response: &Value, is_strict: bool) -> Result<Option<Vec<u8>>, String> {
+fn decode_patch(response: &Value, is_strict: bool) -> Result<Option<Vec<u8>>, String> {
     let patch = BASE64_STANDARD
         .decode(text(&response["patch"]))
         .map_err(|error| format!("response.patch is not base64: {error}"))?;
@@ -153,10 +152,10 @@ fn patch(response: &Value, is_strict: bool) -> Result<Option<Vec<u8>>, String> {
 
 /// Upstream: `ToStatusErr`.
 fn denied(webhook: &Webhook, result: &Value) -> Status {
-    let by = format!("admission webhook {:?} denied the request", webhook.name);
+    let prefix = format!("admission webhook {:?} denied the request", webhook.name);
     let message = match (text(&result["message"]), text(&result["reason"])) {
-        ("", "") => format!("{by} without explanation"),
-        ("", why) | (why, _) => format!("{by}: {why}"),
+        ("", "") => format!("{prefix} without explanation"),
+        ("", detail) | (detail, _) => format!("{prefix}: {detail}"),
     };
     let code = result["code"].as_u64().and_then(|code| u16::try_from(code).ok());
     let code = code.filter(|code| (400..=599).contains(code)).unwrap_or(400);
@@ -175,7 +174,7 @@ pub fn denied_dry_run(webhook: &Webhook) -> Status {
 ///
 /// # Errors
 /// 500 for a patch that cannot be.
-pub fn patched(webhook: &Webhook, object: &Value, patch: &[u8]) -> Result<Value, Status> {
+pub fn apply_patch(webhook: &Webhook, object: &Value, patch: &[u8]) -> Result<Value, Status> {
     let patch = strict_json::parse(patch).map_err(Status::internal)?.value;
     if items(&patch).is_empty() && patch.is_array() {
         return Ok(object.clone());

@@ -3,20 +3,20 @@ use serde_json::{Value, json};
 use super::*;
 use crate::lookup;
 
-fn all(webhook: &Value) -> Webhooks {
+fn configured(webhook: &Value) -> Webhooks {
     let mut webhooks = Webhooks::default();
     let configuration = json!({"webhooks": [webhook]});
     webhooks.apply("validatingwebhookconfigurations", "c", Some(&configuration));
     webhooks
 }
 
-fn webhook(rule: &Value, more: &Value) -> Webhooks {
+fn webhook(rule: &Value, overrides: &Value) -> Webhooks {
     let mut webhook =
         json!({"name": "a.example.com", "rules": [rule], "admissionReviewVersions": ["v2", "v1"]});
-    for (field, value) in crate::value::entries(more) {
+    for (field, value) in crate::value::entries(overrides) {
         webhook[field] = value.clone();
     }
-    all(&webhook)
+    configured(&webhook)
 }
 
 fn rule(operations: &[&str], group: &str, resources: &[&str]) -> Value {
@@ -24,14 +24,14 @@ fn rule(operations: &[&str], group: &str, resources: &[&str]) -> Value {
 }
 
 #[test]
-fn rules_choose_by_operation_group_resource_part_and_scope() {
-    let check = |rule: &Value, operation: Operation, word: &str, subresource: &str, expect: bool| {
-        let (kind, null) = (lookup::by_word(word).expect("a kind"), Value::Null);
+fn rules_match_operation_group_resource_subresource_and_scope() {
+    let check = |rule: &Value, operation: Operation, resource: &str, subresource: &str, expect: bool| {
+        let (kind, null) = (lookup::by_name(resource).expect("a kind"), Value::Null);
         let namespace = if kind.plural == "nodes" { "" } else { "shop" };
-        let subject = Subject { operation, subresource, namespace, new: &null, old: &null };
+        let request = RequestAttributes { operation, subresource, namespace, new: &null, old: &null };
         let webhooks = webhook(rule, &null);
-        let found = webhooks.validating().next().expect("one").wants(&subject, &[kind], &null);
-        assert_eq!(found.is_some(), expect, "{rule} {operation:?} {word}/{subresource}");
+        let matched = webhooks.validating().next().expect("one").matching_kind(&request, &[kind], &null);
+        assert_eq!(matched.is_some(), expect, "{rule} {operation:?} {resource}/{subresource}");
     };
     use Operation::{Connect, Create, Delete, Update};
     let pods = rule(&["CREATE", "DELETE"], "", &["pods"]);
@@ -60,16 +60,21 @@ fn rules_choose_by_operation_group_resource_part_and_scope() {
 }
 
 #[test]
-fn selectors_look_at_the_namespace_and_at_the_object_before_and_after() {
-    let pods = lookup::by_word("pods").expect("a kind");
-    let with = |labels: Value| json!({"metadata": {"labels": labels}});
+fn selectors_match_namespace_and_old_or_new_object() {
+    let pods = lookup::by_name("pods").expect("a kind");
+    let with_labels = |labels: Value| json!({"metadata": {"labels": labels}});
     let check = |selectors: Value, namespace: Value, new: &Value, old: &Value, expect: bool| {
-        let subject = Subject { operation: Operation::Update, subresource: "", namespace: "shop", new, old };
+        let request =
+            RequestAttributes { operation: Operation::Update, subresource: "", namespace: "shop", new, old };
         let webhooks = webhook(&rule(&["*"], "", &["pods"]), &selectors);
-        let found = webhooks.validating().next().expect("one").wants(&subject, &[pods], &with(namespace));
-        assert_eq!(found.is_some(), expect, "{selectors}");
+        let matched = webhooks.validating().next().expect("one").matching_kind(
+            &request,
+            &[pods],
+            &with_labels(namespace),
+        );
+        assert_eq!(matched.is_some(), expect, "{selectors}");
     };
-    let (plain, marked) = (with(json!({})), with(json!({"skip": "no"})));
+    let (plain, marked) = (with_labels(json!({})), with_labels(json!({"skip": "no"})));
     let object = || json!({"objectSelector": {"matchLabels": {"skip": "no"}}});
     check(object(), json!({}), &plain, &plain, false);
     check(object(), json!({}), &marked, &plain, true);
@@ -84,73 +89,76 @@ fn selectors_look_at_the_namespace_and_at_the_object_before_and_after() {
 }
 
 #[test]
-fn a_rule_for_another_version_gets_the_object_in_that_one() {
-    let (v2, null) = (lookup::by_word("hpa").expect("a kind"), Value::Null);
+fn equivalent_match_uses_the_rules_version() {
+    let (v2, null) = (lookup::by_name("hpa").expect("a kind"), Value::Null);
     let v1 = &crate::VERSIONS.iter().find(|version| version.served.plural == v2.plural).expect("v1").served;
     let mut rule = rule(&["*"], "autoscaling", &["horizontalpodautoscalers"]);
     rule["apiVersions"] = json!(["v1"]);
-    let subject =
-        Subject { operation: Operation::Create, subresource: "", namespace: "shop", new: &null, old: &null };
-    let form = |policy: &str| {
-        let webhooks = webhook(&rule, &json!({"matchPolicy": policy}));
-        let found = webhooks.validating().next().expect("one").wants(&subject, &[v2, v1], &null);
-        found.map(|kind| kind.version)
+    let request = RequestAttributes {
+        operation: Operation::Create,
+        subresource: "",
+        namespace: "shop",
+        new: &null,
+        old: &null,
     };
-    assert_eq!(form("Equivalent"), Some("v1"));
-    assert_eq!(form("Exact"), None);
+    let matched_version = |policy: &str| {
+        let webhooks = webhook(&rule, &json!({"matchPolicy": policy}));
+        let matched = webhooks.validating().next().expect("one").matching_kind(&request, &[v2, v1], &null);
+        matched.map(|kind| kind.version)
+    };
+    assert_eq!(matched_version("Equivalent"), Some("v1"));
+    assert_eq!(matched_version("Exact"), None);
 }
 
 #[test]
-fn who_wants_to_is_asked_again_after_a_change_by_others() {
-    let mut rounds = Rounds::default();
-    rounds.note(0, true, true);
-    rounds.note(1, false, true);
-    rounds.note(2, true, false);
-    rounds.begin_second();
-    assert_eq!([0, 1, 2].map(|webhook| rounds.has_turn(webhook)), [true, false, false]);
+fn reinvocable_webhook_is_called_again_after_mutation() {
+    let mut reinvocation = ReinvocationContext::default();
+    reinvocation.record_invocation(0, true, true);
+    reinvocation.record_invocation(1, false, true);
+    reinvocation.record_invocation(2, true, false);
+    reinvocation.begin_reinvocation();
+    assert_eq!([0, 1, 2].map(|webhook| reinvocation.should_invoke(webhook)), [true, false, false]);
     // The first changes something again: now the third has to look, too.
-    rounds.note(0, true, true);
-    assert!(rounds.has_turn(2));
+    reinvocation.record_invocation(0, true, true);
+    assert!(reinvocation.should_invoke(2));
 }
 
 #[test]
-fn answers_mean_what_upstream_takes_them_for() {
-    let webhooks = all(&json!({"name": "a.example.com", "admissionReviewVersions": ["v1"]}));
+fn responses_are_interpreted_as_upstream() {
+    let webhooks = configured(&json!({"name": "a.example.com", "admissionReviewVersions": ["v1"]}));
     let webhook = webhooks.validating().next().expect("one");
-    let read = |response: Value| {
+    let parse = |response: Value| {
         let review =
             json!({"apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "response": response});
-        Answer::read(webhook, "u", true, &review).map(|answer| {
-            answer
-                .verdict
-                .map_err(|refusal| format!("{} {} {}", refusal.code, refusal.reason, refusal.message))
+        AdmissionResponse::parse(webhook, "u", true, &review).map(|parsed| {
+            parsed.verdict.map_err(|denial| format!("{} {} {}", denial.code, denial.reason, denial.message))
         })
     };
-    let refused = |words: &str| Ok(Err(words.to_owned()));
-    assert_eq!(read(Value::Null), Err("webhook response was absent".to_owned()));
-    assert_eq!(read(json!({"uid": "v"})), Err("expected response.uid=\"u\", got \"v\"".to_owned()));
-    let by = "admission webhook \"a.example.com\" denied the request";
-    assert_eq!(read(json!({"uid": "u"})), refused(&format!("400  {by} without explanation")));
-    let why = json!({"uid": "u", "status": {"message": "no", "reason": "Forbidden", "code": 403}});
-    assert_eq!(read(why), refused(&format!("403 Forbidden {by}: no")));
-    assert_eq!(read(json!({"uid": "u", "allowed": true})), Ok(Ok(None)));
+    let denied = |message: &str| Ok(Err(message.to_owned()));
+    assert_eq!(parse(Value::Null), Err("webhook response was absent".to_owned()));
+    assert_eq!(parse(json!({"uid": "v"})), Err("expected response.uid=\"u\", got \"v\"".to_owned()));
+    let prefix = "admission webhook \"a.example.com\" denied the request";
+    assert_eq!(parse(json!({"uid": "u"})), denied(&format!("400  {prefix} without explanation")));
+    let with_status = json!({"uid": "u", "status": {"message": "no", "reason": "Forbidden", "code": 403}});
+    assert_eq!(parse(with_status), denied(&format!("403 Forbidden {prefix}: no")));
+    assert_eq!(parse(json!({"uid": "u", "allowed": true})), Ok(Ok(None)));
     let patch = "W3sib3AiOiJhZGQiLCJwYXRoIjoiL2EiLCJ2YWx1ZSI6MX1d";
     assert_eq!(
-        read(json!({"uid": "u", "allowed": true, "patch": patch})),
+        parse(json!({"uid": "u", "allowed": true, "patch": patch})),
         Err("webhook returned response.patch but not response.patchType".to_owned())
     );
     let Ok(Ok(Some(patch))) =
-        read(json!({"uid": "u", "allowed": true, "patch": patch, "patchType": "JSONPatch"}))
+        parse(json!({"uid": "u", "allowed": true, "patch": patch, "patchType": "JSONPatch"}))
     else {
         panic!("a patch")
     };
-    assert_eq!(patched(webhook, &json!({"b": 2}), &patch), Ok(json!({"a": 1, "b": 2})));
-    let refusal = patched(webhook, &Value::Null, &patch).expect_err("nothing to change").message;
-    assert!(refusal.contains("attempted to modify the object"), "{refusal}");
+    assert_eq!(apply_patch(webhook, &json!({"b": 2}), &patch), Ok(json!({"a": 1, "b": 2})));
+    let denial = apply_patch(webhook, &Value::Null, &patch).expect_err("nothing to change").message;
+    assert!(denial.contains("attempted to modify the object"), "{denial}");
 }
 
 #[test]
-fn configurations_are_refused_in_upstreams_words() {
+fn configuration_errors_match_upstream() {
     let good = json!({
         "name": "a.example.com", "sideEffects": "None", "admissionReviewVersions": ["v1"], "timeoutSeconds": 5,
         "clientConfig": {"service": {"namespace": "n", "name": "s", "path": "/a/b", "port": 443}},
@@ -163,8 +171,8 @@ fn configurations_are_refused_in_upstreams_words() {
         }
         let mut errors = Vec::new();
         check_configuration(&mut errors, &json!({"webhooks": [webhook]}));
-        let said: Vec<String> = errors.iter().map(ToString::to_string).collect();
-        assert_eq!(said.join("; "), expect, "{pointer}");
+        let messages: Vec<String> = errors.iter().map(ToString::to_string).collect();
+        assert_eq!(messages.join("; "), expect, "{pointer}");
     };
     check("", Value::Null, "");
     check(

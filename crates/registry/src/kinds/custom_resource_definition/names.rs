@@ -16,28 +16,29 @@ use crate::value::{is_empty, items, list_in, object, text};
 
 /// Upstream: `ValidateCustomResourceDefinitionNames`.
 pub(super) fn check(errors: &mut Errors, path: &Path, names: &Value) {
-    for (field, may_be_mixed) in [("plural", false), ("singular", false), ("kind", true), ("listKind", true)]
+    for (field, allows_mixed_case) in
+        [("plural", false), ("singular", false), ("kind", true), ("listKind", true)]
     {
-        let (at, name) = (path.child(field), text(&names[field]));
+        let (location, name) = (path.child(field), text(&names[field]));
         if name.is_empty() {
-            errors.add(FieldError::required(&at, ""));
-        } else if may_be_mixed {
-            if let Err(why) = dns1035_label(&name.to_lowercase()) {
-                let words = format!("may have mixed case, but should otherwise match: {why}");
-                errors.add(FieldError::invalid(&at, name, words));
+            errors.add(FieldError::required(&location, ""));
+        } else if allows_mixed_case {
+            if let Err(cause) = dns1035_label(&name.to_lowercase()) {
+                let detail = format!("may have mixed case, but should otherwise match: {cause}");
+                errors.add(FieldError::invalid(&location, name, detail));
             }
-        } else if let Err(why) = dns1035_label(name) {
-            errors.add(FieldError::invalid(&at, name, why));
+        } else if let Err(cause) = dns1035_label(name) {
+            errors.add(FieldError::invalid(&location, name, cause));
         }
     }
     if !is_empty(&names["kind"]) && names["kind"] == names["listKind"] {
-        let words = "kind and listKind may not be the same";
-        errors.add(FieldError::invalid(&path.child("listKind"), names["listKind"].clone(), words));
+        let detail = "kind and listKind may not be the same";
+        errors.add(FieldError::invalid(&path.child("listKind"), names["listKind"].clone(), detail));
     }
     for field in ["shortNames", "categories"] {
-        for (at, name) in items(&names[field]).iter().enumerate() {
-            if let Err(why) = dns1035_label(text(name)) {
-                errors.add(FieldError::invalid(&path.child(field).index(at), name.clone(), why));
+        for (location, name) in items(&names[field]).iter().enumerate() {
+            if let Err(cause) = dns1035_label(text(name)) {
+                errors.add(FieldError::invalid(&path.child(field).index(location), name.clone(), cause));
             }
         }
     }
@@ -45,64 +46,71 @@ pub(super) fn check(errors: &mut Errors, path: &Path, names: &Value) {
 
 /// Gives a definition the names that it asks for and nobody else of its group has, and says so in its status. A kind
 /// whose names are all accepted is served from now on.
-pub(super) fn judge(definition: &mut Value, catalogue: &Catalogue, now: Timestamp) {
+pub(super) fn accept_names(definition: &mut Value, catalogue: &Catalogue, now: Timestamp) {
     let group = text(&definition["spec"]["group"]).to_owned();
     let others =
         catalogue.definitions().filter(|other| other.group == group && other.name != definition.name());
     let (mut resources, mut kinds) = (BTreeSet::new(), BTreeSet::new());
-    for other in others.map(|other| &other.accepted) {
+    for other in others.map(|other| &other.accepted_names) {
         resources.extend(items(&other["shortNames"]).iter().map(text));
         resources.extend([text(&other["plural"]), text(&other["singular"])]);
         kinds.extend([text(&other["kind"]), text(&other["listKind"])]);
     }
-    let (asked, had) = (definition["spec"]["names"].clone(), definition["status"]["acceptedNames"].clone());
-    let mut accepted: Map<String, Value> = had.as_object().cloned().unwrap_or_default();
+    let (requested, previous) =
+        (definition["spec"]["names"].clone(), definition["status"]["acceptedNames"].clone());
+    let mut accepted: Map<String, Value> = previous.as_object().cloned().unwrap_or_default();
     let mut conflict = None;
     let in_use = |name: &str| format!("{name:?} is already in use");
-    for (field, taken, reason) in [
+    for (field, used, reason) in [
         ("plural", &resources, "PluralConflict"),
         ("singular", &resources, "SingularConflict"),
         ("shortNames", &resources, "ShortNamesConflict"),
         ("kind", &kinds, "KindConflict"),
         ("listKind", &kinds, "ListKindConflict"),
     ] {
-        let wanted = &asked[field];
-        let words: Vec<&str> =
-            if wanted.is_array() { items(wanted).iter().map(text).collect() } else { vec![text(wanted)] };
-        let is_own = |word: &str| had[field] == word || items(&had[field]).iter().any(|own| own == word);
-        let lost: Vec<String> = words
+        let requested_value = &requested[field];
+        let strings: Vec<&str> = if requested_value.is_array() {
+            items(requested_value).iter().map(text).collect()
+        } else {
+            vec![text(requested_value)]
+        };
+        let was_accepted = |candidate: &str| {
+            previous[field] == candidate
+                || items(&previous[field]).iter().any(|previous_name| previous_name == candidate)
+        };
+        let conflicts: Vec<String> = strings
             .into_iter()
-            .filter(|word| !word.is_empty() && taken.contains(word) && !is_own(word))
+            .filter(|candidate| !candidate.is_empty() && used.contains(candidate) && !was_accepted(candidate))
             .map(in_use)
             .collect();
-        if !lost.is_empty() {
-            conflict = Some((reason, lost.join(", ")));
-        } else if is_empty(wanted) {
+        if !conflicts.is_empty() {
+            conflict = Some((reason, conflicts.join(", ")));
+        } else if is_empty(requested_value) {
             accepted.remove(field);
         } else {
-            accepted.insert(field.to_owned(), wanted.clone());
+            accepted.insert(field.to_owned(), requested_value.clone());
         }
     }
-    match is_empty(&asked["categories"]) {
+    match is_empty(&requested["categories"]) {
         true => drop(accepted.remove("categories")),
-        false => drop(accepted.insert("categories".to_owned(), asked["categories"].clone())),
+        false => drop(accepted.insert("categories".to_owned(), requested["categories"].clone())),
     }
     if let Some(status) = object(definition, "status") {
         status.insert("acceptedNames".to_owned(), accepted.into());
     }
     let since = time::format_seconds(now);
-    let was_established = condition(definition, ESTABLISHED).is_some_and(|found| found["status"] == "True");
+    let was_established = condition(definition, ESTABLISHED).is_some_and(|entry| entry["status"] == "True");
     match conflict {
         None => {
             set_condition(definition, NAMES_ACCEPTED, true, "NoConflicts", "no conflicts found", &since);
-            let words = "the initial names have been accepted";
-            set_condition(definition, ESTABLISHED, true, "InitialNamesAccepted", words, &since);
+            let strings = "the initial names have been accepted";
+            set_condition(definition, ESTABLISHED, true, "InitialNamesAccepted", strings, &since);
         }
-        Some((reason, why)) => {
-            set_condition(definition, NAMES_ACCEPTED, false, reason, &why, &since);
+        Some((reason, cause)) => {
+            set_condition(definition, NAMES_ACCEPTED, false, reason, &cause, &since);
             if !was_established {
-                let words = "not all names are accepted";
-                set_condition(definition, ESTABLISHED, false, "NotAccepted", words, &since);
+                let strings = "not all names are accepted";
+                set_condition(definition, ESTABLISHED, false, "NotAccepted", strings, &since);
             }
         }
     }
@@ -112,20 +120,21 @@ pub(super) fn judge(definition: &mut Value, catalogue: &Catalogue, now: Timestam
 pub(super) fn set_condition(
     definition: &mut Value,
     kind: &str,
-    holds: bool,
+    is_true: bool,
     reason: &str,
     message: &str,
     since: &str,
 ) {
-    let status = if holds { "True" } else { "False" };
-    let known = condition(definition, kind).filter(|found| found["status"] == status);
-    let since = known.map_or(since, |found| text(&found["lastTransitionTime"])).to_owned();
+    let status = if is_true { "True" } else { "False" };
+    let existing = condition(definition, kind).filter(|entry| entry["status"] == status);
+    let since = existing.map_or(since, |entry| text(&entry["lastTransitionTime"])).to_owned();
     let new = json!({"type": kind, "status": status, "reason": reason, "message": message, "lastTransitionTime": since});
-    let Some(all) = object(definition, "status").and_then(|status| list_in(status, "conditions")) else {
+    let Some(conditions) = object(definition, "status").and_then(|status| list_in(status, "conditions"))
+    else {
         return;
     };
-    match all.iter_mut().find(|condition| condition["type"] == kind) {
-        Some(known) => *known = new,
-        None => all.push(new),
+    match conditions.iter_mut().find(|condition| condition["type"] == kind) {
+        Some(existing) => *existing = new,
+        None => conditions.push(new),
     }
 }

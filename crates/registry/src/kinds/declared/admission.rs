@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 
-use super::{Declared, each, kind, or_unset};
+use super::{DeclarativeStrategy, for_each_object, kind, or_unset};
 use crate::admission::webhooks;
 use crate::kind::Kind;
 use crate::kind::Scope::Cluster;
@@ -18,14 +18,17 @@ const FLOW_CONTROL: &str = "flowcontrol.apiserver.k8s.io";
 const API_EXTENSIONS: &[&str] = &["api-extensions"];
 
 /// A port that is not named is this one.
-const HTTPS: i64 = 443;
+const DEFAULT_WEBHOOK_PORT: i64 = 443;
 
 pub(crate) static VALIDATING_WEBHOOK_CONFIGURATION: Kind = kind(
     GROUP,
     "v1",
     ["ValidatingWebhookConfiguration", "validatingwebhookconfigurations", "validatingwebhookconfiguration"],
     Cluster,
-    &Declared { defaults: |object| each(object, "webhooks", default_webhook), ..WEBHOOKS },
+    &DeclarativeStrategy {
+        defaults: |object| for_each_object(object, "webhooks", default_webhook),
+        ..WEBHOOKS
+    },
 )
 .with_generation()
 .in_categories(API_EXTENSIONS);
@@ -35,9 +38,9 @@ pub(crate) static MUTATING_WEBHOOK_CONFIGURATION: Kind = kind(
     "v1",
     ["MutatingWebhookConfiguration", "mutatingwebhookconfigurations", "mutatingwebhookconfiguration"],
     Cluster,
-    &Declared {
+    &DeclarativeStrategy {
         defaults: |object| {
-            each(object, "webhooks", |webhook| {
+            for_each_object(object, "webhooks", |webhook| {
                 default_webhook(webhook);
                 default_to(webhook, "reinvocationPolicy", "Never");
             });
@@ -48,14 +51,14 @@ pub(crate) static MUTATING_WEBHOOK_CONFIGURATION: Kind = kind(
 .with_generation()
 .in_categories(API_EXTENSIONS);
 
-const WEBHOOKS: Declared = Declared {
+const WEBHOOKS: DeclarativeStrategy = DeclarativeStrategy {
     checks: webhooks::check_configuration,
     columns: &[NAME, column("Webhooks", "integer", "How many webhooks are called."), AGE],
     row: |object, now| {
         let webhooks = items(&object["webhooks"]).len();
         vec![print::name(object), webhooks.into(), print::age(object, now)]
     },
-    ..Declared::PLAIN
+    ..DeclarativeStrategy::DEFAULT
 };
 
 pub(crate) static VALIDATING_ADMISSION_POLICY: Kind = kind(
@@ -63,7 +66,7 @@ pub(crate) static VALIDATING_ADMISSION_POLICY: Kind = kind(
     "v1",
     ["ValidatingAdmissionPolicy", "validatingadmissionpolicies", "validatingadmissionpolicy"],
     Cluster,
-    &Declared {
+    &DeclarativeStrategy {
         required: &["spec.matchConstraints"],
         columns: &[
             NAME,
@@ -72,8 +75,8 @@ pub(crate) static VALIDATING_ADMISSION_POLICY: Kind = kind(
             AGE,
         ],
         row: |policy, now| policy_row(policy, "validations", now),
-        reads: &["customresourcedefinitions"],
-        observe: |policy, old, cluster| {
+        admission_reads: &["customresourcedefinitions"],
+        update_status: |policy, old, cluster| {
             if old.is_some_and(|old| old["spec"] == policy["spec"]) {
                 return;
             }
@@ -87,7 +90,7 @@ pub(crate) static VALIDATING_ADMISSION_POLICY: Kind = kind(
         ..POLICIES
     },
 )
-.observed()
+.with_status_and_generation()
 .in_categories(API_EXTENSIONS);
 
 pub(crate) static MUTATING_ADMISSION_POLICY: Kind = kind(
@@ -95,7 +98,7 @@ pub(crate) static MUTATING_ADMISSION_POLICY: Kind = kind(
     "v1",
     ["MutatingAdmissionPolicy", "mutatingadmissionpolicies", "mutatingadmissionpolicy"],
     Cluster,
-    &Declared {
+    &DeclarativeStrategy {
         required: &["spec.matchConstraints", "spec.mutations", "spec.reinvocationPolicy"],
         columns: &[
             NAME,
@@ -110,14 +113,14 @@ pub(crate) static MUTATING_ADMISSION_POLICY: Kind = kind(
 .with_generation()
 .in_categories(API_EXTENSIONS);
 
-const POLICIES: Declared = Declared {
+const POLICIES: DeclarativeStrategy = DeclarativeStrategy {
     defaults: |policy| {
         let Some(spec) = object(policy, "spec") else { return };
         default_to(spec, "failurePolicy", "Fail");
         default_matching(spec, "matchConstraints");
     },
     checks: policies::check_policy,
-    ..Declared::PLAIN
+    ..DeclarativeStrategy::DEFAULT
 };
 
 pub(crate) static VALIDATING_ADMISSION_POLICY_BINDING: Kind = kind(
@@ -129,7 +132,7 @@ pub(crate) static VALIDATING_ADMISSION_POLICY_BINDING: Kind = kind(
         "validatingadmissionpolicybinding",
     ],
     Cluster,
-    &Declared { required: &["spec.policyName", "spec.validationActions"], ..BINDINGS },
+    &DeclarativeStrategy { required: &["spec.policyName", "spec.validationActions"], ..BINDINGS },
 )
 .with_generation()
 .in_categories(API_EXTENSIONS);
@@ -139,12 +142,12 @@ pub(crate) static MUTATING_ADMISSION_POLICY_BINDING: Kind = kind(
     "v1",
     ["MutatingAdmissionPolicyBinding", "mutatingadmissionpolicybindings", "mutatingadmissionpolicybinding"],
     Cluster,
-    &Declared { required: &["spec.policyName"], ..BINDINGS },
+    &DeclarativeStrategy { required: &["spec.policyName"], ..BINDINGS },
 )
 .with_generation()
 .in_categories(API_EXTENSIONS);
 
-const BINDINGS: Declared = Declared {
+const BINDINGS: DeclarativeStrategy = DeclarativeStrategy {
     defaults: |binding| {
         if let Some(spec) = object(binding, "spec") {
             default_matching(spec, "matchResources");
@@ -160,14 +163,19 @@ const BINDINGS: Declared = Declared {
     row: |binding, now| {
         let spec = &binding["spec"];
         let parameters = &spec["paramRef"];
-        let told = match (text(&parameters["namespace"]), text(&parameters["name"])) {
+        let param_ref = match (text(&parameters["namespace"]), text(&parameters["name"])) {
             _ if parameters.is_null() => print::UNSET.to_owned(),
             ("", name) => name.to_owned(),
             (namespace, name) => format!("{namespace}/{name}"),
         };
-        vec![print::name(binding), text(&spec["policyName"]).into(), told.into(), print::age(binding, now)]
+        vec![
+            print::name(binding),
+            text(&spec["policyName"]).into(),
+            param_ref.into(),
+            print::age(binding, now),
+        ]
     },
-    ..Declared::PLAIN
+    ..DeclarativeStrategy::DEFAULT
 };
 
 pub(crate) static FLOW_SCHEMA: Kind = kind(
@@ -175,7 +183,7 @@ pub(crate) static FLOW_SCHEMA: Kind = kind(
     "v1",
     ["FlowSchema", "flowschemas", "flowschema"],
     Cluster,
-    &Declared {
+    &DeclarativeStrategy {
         defaults: |schema| {
             if let Some(spec) = object(schema, "spec") {
                 default_nonzero(spec, "matchingPrecedence", 1000);
@@ -191,17 +199,17 @@ pub(crate) static FLOW_SCHEMA: Kind = kind(
             column("MissingPL", "string", "Whether that level is missing."),
         ],
         row: flow_schema_row,
-        ..Declared::PLAIN
+        ..DeclarativeStrategy::DEFAULT
     },
 )
-.observed();
+.with_status_and_generation();
 
 pub(crate) static PRIORITY_LEVEL_CONFIGURATION: Kind = kind(
     FLOW_CONTROL,
     "v1",
     ["PriorityLevelConfiguration", "prioritylevelconfigurations", "prioritylevelconfiguration"],
     Cluster,
-    &Declared {
+    &DeclarativeStrategy {
         defaults: default_level,
         required: &["spec.type"],
         columns: &[
@@ -214,10 +222,10 @@ pub(crate) static PRIORITY_LEVEL_CONFIGURATION: Kind = kind(
             AGE,
         ],
         row: level_row,
-        ..Declared::PLAIN
+        ..DeclarativeStrategy::DEFAULT
     },
 )
-.observed();
+.with_status_and_generation();
 
 /// Upstream: `pkg/apis/admissionregistration/v1/defaults.go`.
 fn default_webhook(webhook: &mut Map<String, Value>) {
@@ -229,7 +237,7 @@ fn default_webhook(webhook: &mut Map<String, Value>) {
     objects_mut(webhook, "rules").for_each(|rule| default_to(rule, "scope", "*"));
     let service = webhook.get_mut("clientConfig").and_then(|client| client.get_mut("service"));
     if let Some(service) = service.and_then(Value::as_object_mut) {
-        default_to(service, "port", HTTPS);
+        default_to(service, "port", DEFAULT_WEBHOOK_PORT);
     }
 }
 
@@ -247,14 +255,14 @@ fn default_matching(spec: &mut Map<String, Value>, field: &str) {
     }
 }
 
-fn policy_row(policy: &Value, counted: &str, now: Timestamp) -> Vec<Value> {
-    let (spec, of) = (&policy["spec"], &policy["spec"]["paramKind"]);
-    let kind = if of.is_null() {
+fn policy_row(policy: &Value, list_field: &str, now: Timestamp) -> Vec<Value> {
+    let (spec, param_kind) = (&policy["spec"], &policy["spec"]["paramKind"]);
+    let kind = if param_kind.is_null() {
         Value::Null
     } else {
-        format!("{}/{}", text(&of["apiVersion"]), text(&of["kind"])).into()
+        format!("{}/{}", text(&param_kind["apiVersion"]), text(&param_kind["kind"])).into()
     };
-    vec![print::name(policy), items(&spec[counted]).len().into(), or_unset(&kind), print::age(policy, now)]
+    vec![print::name(policy), items(&spec[list_field]).len().into(), or_unset(&kind), print::age(policy, now)]
 }
 
 fn flow_schema_row(schema: &Value, now: Timestamp) -> Vec<Value> {
@@ -278,14 +286,15 @@ fn flow_schema_row(schema: &Value, now: Timestamp) -> Vec<Value> {
 /// Upstream: `pkg/apis/flowcontrol/v1/defaults.go`.
 fn default_level(level: &mut Value) {
     let Some(spec) = object(level, "spec") else { return };
-    let is = |spec: &Map<String, Value>, kind: &str| spec.get("type").is_some_and(|of| of == kind);
-    if is(spec, "Exempt")
+    let has_type =
+        |spec: &Map<String, Value>, kind: &str| spec.get("type").is_some_and(|actual| actual == kind);
+    if has_type(spec, "Exempt")
         && let Some(exempt) = object_in(spec, "exempt")
     {
         default_to(exempt, "nominalConcurrencyShares", 0);
         default_to(exempt, "lendablePercent", 0);
     }
-    if !is(spec, "Limited") {
+    if !has_type(spec, "Limited") {
         return;
     }
     let Some(limited) = object_in(spec, "limited") else { return };
@@ -294,8 +303,8 @@ fn default_level(level: &mut Value) {
     let response = object_in(limited, "limitResponse")
         .filter(|response| response.get("type").is_some_and(|kind| kind == "Queue"));
     if let Some(queuing) = response.and_then(|response| object_in(response, "queuing")) {
-        let usual = json!({"queues": 64, "handSize": 8, "queueLengthLimit": 50});
-        for (name, value) in crate::value::entries(&usual) {
+        let defaults = json!({"queues": 64, "handSize": 8, "queueLengthLimit": 50});
+        for (name, value) in crate::value::entries(&defaults) {
             default_nonzero(queuing, name, number(value));
         }
     }

@@ -5,7 +5,7 @@ mod checks;
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 
-use super::{Declared, kind};
+use super::{DeclarativeStrategy, kind};
 use crate::kind::Kind;
 use crate::kind::Scope::Namespaced;
 use crate::print::{self, AGE, NAME, UNSET, column};
@@ -16,7 +16,7 @@ pub(crate) static HORIZONTAL_POD_AUTOSCALER: Kind = kind(
     "v2",
     ["HorizontalPodAutoscaler", "horizontalpodautoscalers", "horizontalpodautoscaler"],
     Namespaced,
-    &Declared {
+    &DeclarativeStrategy {
         defaults: default_autoscaler,
         checks: checks::check_autoscaler,
         status_checks: |errors, autoscaler, _| checks::check_status(errors, autoscaler),
@@ -30,13 +30,13 @@ pub(crate) static HORIZONTAL_POD_AUTOSCALER: Kind = kind(
             AGE,
         ],
         row: autoscaler_row,
-        ..Declared::PLAIN
+        ..DeclarativeStrategy::DEFAULT
     },
 )
-.short(&["hpa"])
+.with_short_names(&["hpa"])
 .with_status()
 // What is measured is measured again.
-.with_late_status()
+.with_deferred_status_sync()
 .in_categories(&["all"]);
 
 /// Upstream: `SetDefaults_HorizontalPodAutoscaler`.
@@ -60,15 +60,17 @@ fn default_autoscaler(autoscaler: &mut Value) {
 /// Who says how fast one way is scaled gets the rest said, too (upstream:
 /// `SetDefaults_HorizontalPodAutoscalerBehavior`).
 fn default_behavior(behavior: &mut Map<String, Value>) {
-    let all = json!({"type": "Percent", "value": 100, "periodSeconds": 15});
-    let four = json!({"type": "Pods", "value": 4, "periodSeconds": 15});
-    for (way, policies) in [("scaleUp", json!([four, all])), ("scaleDown", json!([all]))] {
-        let Some(rules) = object_in(behavior, way) else { continue };
+    let percent_policy = json!({"type": "Percent", "value": 100, "periodSeconds": 15});
+    let pods_policy = json!({"type": "Pods", "value": 4, "periodSeconds": 15});
+    for (direction, policies) in
+        [("scaleUp", json!([pods_policy, percent_policy])), ("scaleDown", json!([percent_policy]))]
+    {
+        let Some(rules) = object_in(behavior, direction) else { continue };
         default_to(rules, "selectPolicy", "Max");
         if rules.get("policies").is_none_or(Value::is_null) {
             rules.insert("policies".into(), policies);
         }
-        if way == "scaleUp" {
+        if direction == "scaleUp" {
             default_to(rules, "stabilizationWindowSeconds", 0);
         }
     }
@@ -77,12 +79,12 @@ fn default_behavior(behavior: &mut Map<String, Value>) {
 fn autoscaler_row(autoscaler: &Value, now: Timestamp) -> Vec<Value> {
     let (spec, status) = (&autoscaler["spec"], &autoscaler["status"]);
     let target = &spec["scaleTargetRef"];
-    let least = &spec["minReplicas"];
+    let min_replicas = &spec["minReplicas"];
     vec![
         print::name(autoscaler),
         format!("{}/{}", text(&target["kind"]), text(&target["name"])).into(),
-        targets(&spec["metrics"], &status["currentMetrics"]),
-        if least.is_null() { UNSET.into() } else { least.to_string().into() },
+        format_metrics(&spec["metrics"], &status["currentMetrics"]),
+        if min_replicas.is_null() { UNSET.into() } else { min_replicas.to_string().into() },
         number(&spec["maxReplicas"]).to_string().into(),
         number(&status["currentReplicas"]).to_string().into(),
         print::age(autoscaler, now),
@@ -90,44 +92,49 @@ fn autoscaler_row(autoscaler: &Value, now: Timestamp) -> Vec<Value> {
 }
 
 /// Each metric as it is and as it should be, the first two in full (`formatHPAMetrics`).
-fn targets(metrics: &Value, current: &Value) -> Value {
-    const SHOWN: usize = 2;
-    let mut told: Vec<String> =
-        items(metrics).iter().enumerate().map(|(i, metric)| target(metric, &current[i])).collect();
-    if told.is_empty() {
+fn format_metrics(metrics: &Value, current: &Value) -> Value {
+    const MAX_DISPLAYED: usize = 2;
+    let mut formatted: Vec<String> =
+        items(metrics).iter().enumerate().map(|(i, metric)| format_metric(metric, &current[i])).collect();
+    if formatted.is_empty() {
         return print::NONE.into();
     }
-    let more = told.len().saturating_sub(SHOWN);
-    told.truncate(SHOWN);
-    let told = told.join(", ");
-    if more > 0 { format!("{told} + {more} more...").into() } else { told.into() }
+    let omitted = formatted.len().saturating_sub(MAX_DISPLAYED);
+    formatted.truncate(MAX_DISPLAYED);
+    let formatted = formatted.join(", ");
+    if omitted > 0 { format!("{formatted} + {omitted} more...").into() } else { formatted.into() }
 }
 
-fn target(metric: &Value, current: &Value) -> String {
+fn format_metric(metric: &Value, current: &Value) -> String {
     // The source's own part stands under its type, in small letters: `resource`, `containerResource`.
-    let part = entries(metric).find(|(name, _)| *name != "type").map_or("", |(name, _)| name);
-    let (wanted, now) = (&metric[part]["target"], &current[part]["current"]);
-    let shown = |value: &Value| match value {
+    let source = entries(metric).find(|(name, _)| *name != "type").map_or("", |(name, _)| name);
+    let (desired, actual) = (&metric[source]["target"], &current[source]["current"]);
+    let display = |value: &Value| match value {
         Value::Null => "<unknown>".to_owned(),
         Value::String(quantity) => quantity.clone(),
         other => other.to_string(),
     };
-    let told = if !wanted["averageUtilization"].is_null() {
-        let now = &now["averageUtilization"];
-        let now = if now.is_null() { shown(now) } else { format!("{now}%") };
-        format!("{now}/{}%", wanted["averageUtilization"])
-    } else if !wanted["averageValue"].is_null() {
-        format!("{}/{}{}", shown(&now["averageValue"]), shown(&wanted["averageValue"]), average(part))
+    let formatted = if !desired["averageUtilization"].is_null() {
+        let actual = &actual["averageUtilization"];
+        let actual = if actual.is_null() { display(actual) } else { format!("{actual}%") };
+        format!("{actual}/{}%", desired["averageUtilization"])
+    } else if !desired["averageValue"].is_null() {
+        format!(
+            "{}/{}{}",
+            display(&actual["averageValue"]),
+            display(&desired["averageValue"]),
+            average_suffix(source)
+        )
     } else {
-        format!("{}/{}", shown(&now["value"]), shown(&wanted["value"]))
+        format!("{}/{}", display(&actual["value"]), display(&desired["value"]))
     };
-    match part {
-        "resource" | "containerResource" => format!("{}: {told}", text(&metric[part]["name"])),
-        _ => told,
+    match source {
+        "resource" | "containerResource" => format!("{}: {formatted}", text(&metric[source]["name"])),
+        _ => formatted,
     }
 }
 
 /// What is said of an average over something that is not the pods themselves.
-fn average(part: &str) -> &'static str {
-    if matches!(part, "object" | "external") { " (avg)" } else { "" }
+fn average_suffix(source: &str) -> &'static str {
+    if matches!(source, "object" | "external") { " (avg)" } else { "" }
 }

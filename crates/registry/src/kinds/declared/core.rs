@@ -5,7 +5,7 @@ use jiff::Timestamp;
 use serde_json::{Map, Value};
 
 use super::super::replica_set;
-use super::{Declared, bounds, kind};
+use super::{DeclarativeStrategy, kind, quota_and_limit_range};
 use crate::kind::Kind;
 use crate::kind::Scope::Namespaced;
 use crate::pod_spec;
@@ -18,7 +18,7 @@ pub(crate) static POD_TEMPLATE: Kind = kind(
     "v1",
     ["PodTemplate", "podtemplates", "podtemplate"],
     Namespaced,
-    &Declared {
+    &DeclarativeStrategy {
         defaults: |template| default_template(template.as_object_mut()),
         checks: |errors, object| {
             pod_spec::validate_pod_template(errors, &Path::new("template"), &object["template"], &[]);
@@ -34,7 +34,7 @@ pub(crate) static POD_TEMPLATE: Kind = kind(
             let labels = print::labels(&object["template"]["metadata"]["labels"]);
             vec![print::name(object), names.into(), images.into(), labels.into()]
         },
-        ..Declared::PLAIN
+        ..DeclarativeStrategy::DEFAULT
     },
 )
 .returning_deleted_objects()
@@ -44,7 +44,7 @@ pub(crate) static RESOURCE_QUOTA: Kind = kind(
     "v1",
     ["ResourceQuota", "resourcequotas", "resourcequota"],
     Namespaced,
-    &Declared {
+    &DeclarativeStrategy {
         columns: &[
             NAME,
             column(
@@ -56,24 +56,28 @@ pub(crate) static RESOURCE_QUOTA: Kind = kind(
             AGE,
         ],
         row: quota_row,
-        checks: bounds::check_quota,
-        status_checks: bounds::check_quota_status,
-        ..Declared::PLAIN
+        checks: quota_and_limit_range::check_quota,
+        status_checks: quota_and_limit_range::check_quota_status,
+        ..DeclarativeStrategy::DEFAULT
     },
 )
 .returning_deleted_objects()
-.short(&["quota"])
+.with_short_names(&["quota"])
 .with_status()
-.with_late_status();
+.with_deferred_status_sync();
 pub(crate) static LIMIT_RANGE: Kind = kind(
     "",
     "v1",
     ["LimitRange", "limitranges", "limitrange"],
     Namespaced,
-    &Declared { defaults: default_limits, checks: bounds::check_limits, ..Declared::PLAIN },
+    &DeclarativeStrategy {
+        defaults: default_limits,
+        checks: quota_and_limit_range::check_limit_range,
+        ..DeclarativeStrategy::DEFAULT
+    },
 )
-.with_semantics(Semantics { allows_create_on_update: true, ..Semantics::USUAL })
-.short(&["limits"]);
+.with_semantics(Semantics { allows_create_on_update: true, ..Semantics::DEFAULT })
+.with_short_names(&["limits"]);
 
 /// Fills in the pod template under `template`.
 pub(super) fn default_template(parent: Option<&mut Map<String, Value>>) {
@@ -99,31 +103,31 @@ fn quota_row(quota: &Value, now: Timestamp) -> Vec<Value> {
     let (used, hard) = (&quota["status"]["used"], &quota["status"]["hard"]);
     let mut names: Vec<&String> = entries(hard).map(|(name, _)| name).collect();
     names.sort();
-    let told = |limits: bool| {
-        let told = names.iter().filter(|name| name.starts_with("limits") == limits).map(|name| {
+    let usage = |limits: bool| {
+        let usage = names.iter().filter(|name| name.starts_with("limits") == limits).map(|name| {
             let used = match text(&used[name.as_str()]) {
                 "" => "0",
                 used => used,
             };
             format!("{name}: {used}/{}", text(&hard[name.as_str()]))
         });
-        Value::from(told.collect::<Vec<_>>().join(", "))
+        Value::from(usage.collect::<Vec<_>>().join(", "))
     };
-    vec![print::name(quota), told(false), told(true), print::age(quota, now)]
+    vec![print::name(quota), usage(false), usage(true), print::age(quota, now)]
 }
 
 /// Upstream: `SetDefaults_LimitRangeItem`: what a container may use at the most is what it gets, and what it gets
 /// is what it asks for.
 fn default_limits(range: &mut Value) {
-    super::each(range, "spec.limits", |limit| {
+    super::for_each_object(range, "spec.limits", |limit| {
         if limit.get("type").and_then(Value::as_str) != Some("Container") {
             return;
         }
         for (from, to) in [("max", "default"), ("default", "defaultRequest"), ("min", "defaultRequest")] {
-            let Some(Value::Object(known)) = limit.get(from).cloned() else { continue };
-            if let Some(filled) = crate::value::object_in(limit, to) {
-                known.into_iter().for_each(|(name, value)| {
-                    filled.entry(name).or_insert(value);
+            let Some(Value::Object(source)) = limit.get(from).cloned() else { continue };
+            if let Some(destination) = crate::value::object_in(limit, to) {
+                source.into_iter().for_each(|(name, value)| {
+                    destination.entry(name).or_insert(value);
                 });
             }
         }

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{Declared, kind};
+use super::{DeclarativeStrategy, kind};
 use crate::kind::Kind;
 use crate::kind::Scope::{Cluster, Namespaced};
 use crate::print::{self, AGE, NAME, column};
@@ -10,17 +10,22 @@ use crate::value::{default_nonzero, default_to, is_empty, object_in, objects_mut
 
 const GROUP: &str = "resource.k8s.io";
 
-pub(crate) static DEVICE_CLASS: Kind =
-    kind(GROUP, "v1", ["DeviceClass", "deviceclasses", "deviceclass"], Cluster, &Declared::PLAIN)
-        .returning_deleted_objects()
-        .with_generation();
+pub(crate) static DEVICE_CLASS: Kind = kind(
+    GROUP,
+    "v1",
+    ["DeviceClass", "deviceclasses", "deviceclass"],
+    Cluster,
+    &DeclarativeStrategy::DEFAULT,
+)
+.returning_deleted_objects()
+.with_generation();
 
 pub(crate) static RESOURCE_CLAIM: Kind = kind(
     GROUP,
     "v1",
     ["ResourceClaim", "resourceclaims", "resourceclaim"],
     Namespaced,
-    &Declared {
+    &DeclarativeStrategy {
         defaults: default_claim,
         immutable: &["spec"],
         columns: &[NAME, column("State", "string", "Whether the claim has its devices, and is in use."), AGE],
@@ -37,7 +42,7 @@ pub(crate) static RESOURCE_CLAIM: Kind = kind(
             }
             vec![print::name(claim), states.join(",").into(), print::age(claim, now)]
         },
-        ..Declared::PLAIN
+        ..DeclarativeStrategy::DEFAULT
     },
 )
 .returning_deleted_objects()
@@ -48,14 +53,14 @@ pub(crate) static RESOURCE_CLAIM_TEMPLATE: Kind = kind(
     "v1",
     ["ResourceClaimTemplate", "resourceclaimtemplates", "resourceclaimtemplate"],
     Namespaced,
-    &Declared {
+    &DeclarativeStrategy {
         defaults: |template| {
             if let Some(claim) = template.get_mut("spec") {
                 default_claim(claim);
             }
         },
         immutable: &["spec"],
-        ..Declared::PLAIN
+        ..DeclarativeStrategy::DEFAULT
     },
 )
 .returning_deleted_objects();
@@ -65,10 +70,10 @@ pub(crate) static RESOURCE_SLICE: Kind = kind(
     "v1",
     ["ResourceSlice", "resourceslices", "resourceslice"],
     Cluster,
-    &Declared {
+    &DeclarativeStrategy {
         selectable: |slice| {
-            let said = |field: &str| text(&slice["spec"][field]).to_owned();
-            vec![("spec.nodeName", said("nodeName")), ("spec.driver", said("driver"))]
+            let spec_field = |field: &str| text(&slice["spec"][field]).to_owned();
+            vec![("spec.nodeName", spec_field("nodeName")), ("spec.driver", spec_field("driver"))]
         },
         required: &["spec.driver", "spec.pool.name"],
         immutable: &["spec.driver", "spec.nodeName", "spec.pool.name"],
@@ -93,7 +98,7 @@ pub(crate) static RESOURCE_SLICE: Kind = kind(
                 print::age(slice, now),
             ]
         },
-        ..Declared::PLAIN
+        ..DeclarativeStrategy::DEFAULT
     },
 )
 .returning_deleted_objects()
@@ -102,7 +107,7 @@ pub(crate) static RESOURCE_SLICE: Kind = kind(
 /// Upstream: `SetDefaults_ExactDeviceRequest`, `SetDefaults_DeviceSubRequest`, `SetDefaults_DeviceToleration`.
 fn default_claim(claim: &mut Value) {
     let Some(devices) = claim.pointer_mut("/spec/devices").and_then(Value::as_object_mut) else { return };
-    let complete = |request: &mut serde_json::Map<String, Value>| {
+    let apply_defaults = |request: &mut serde_json::Map<String, Value>| {
         default_to(request, "allocationMode", "ExactCount");
         if request.get("allocationMode").is_some_and(|mode| mode == "ExactCount") {
             default_nonzero(request, "count", 1);
@@ -114,8 +119,8 @@ fn default_claim(claim: &mut Value) {
         if request.get("exactly").is_some_and(Value::is_object)
             && let Some(exactly) = object_in(request, "exactly")
         {
-            complete(exactly);
+            apply_defaults(exactly);
         }
-        objects_mut(request, "firstAvailable").for_each(complete);
+        objects_mut(request, "firstAvailable").for_each(apply_defaults);
     }
 }

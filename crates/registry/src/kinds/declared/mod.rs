@@ -1,8 +1,8 @@
 //! Kinds that are declared as rows: what upstream's API server does with their objects is little enough for a table.
 //! Whether anybody acts on a kind is no matter of its declaration: that is the planners' to say (`planner::actors`).
 //!
-//! A row is a `Kind` made by [`kind`] and, where upstream does more than to store, a [`Declared`] that says what:
-//! defaults, checks, columns.
+//! A row is a `Kind` made by [`kind`] and, where upstream does more than to store, a [`DeclarativeStrategy`] that says
+//! what: defaults, checks, columns.
 
 use apimachinery::field::{FieldError, Path};
 use apimachinery::names;
@@ -18,17 +18,17 @@ use crate::value::{is_empty, items};
 
 pub(crate) mod admission;
 pub(crate) mod autoscaler;
-mod bounds;
 pub(crate) mod core;
 pub(crate) mod devices;
 pub(crate) mod jobs;
 mod network_policy;
 pub(crate) mod networking;
 pub(crate) mod nodes;
+mod quota_and_limit_range;
 pub(crate) mod storage;
 
 impl Kind {
-    const fn short(mut self, short_names: &'static [&'static str]) -> Self {
+    const fn with_short_names(mut self, short_names: &'static [&'static str]) -> Self {
         self.short_names = short_names;
         self
     }
@@ -39,11 +39,11 @@ impl Kind {
     }
 
     const fn with_status(self) -> Self {
-        self.with_parts(&[Subresource::Status])
+        self.with_subresources(&[Subresource::Status])
     }
 
-    const fn with_parts(mut self, parts: &'static [Subresource]) -> Self {
-        self.subresources = parts;
+    const fn with_subresources(mut self, subresources: &'static [Subresource]) -> Self {
+        self.subresources = subresources;
         self
     }
 
@@ -53,9 +53,9 @@ impl Kind {
         self
     }
 
-    /// See [`Kind::late_status`].
-    const fn with_late_status(mut self) -> Self {
-        self.late_status = true;
+    /// See [`Kind::deferred_status_sync`].
+    const fn with_deferred_status_sync(mut self) -> Self {
+        self.deferred_status_sync = true;
         self
     }
 
@@ -71,25 +71,27 @@ impl Kind {
     }
 
     /// With a status, and a generation that the status can speak of.
-    const fn observed(self) -> Self {
+    const fn with_status_and_generation(self) -> Self {
         self.with_status().with_generation()
     }
 }
 
-/// What upstream does with objects of a kind besides storing them; [`Declared::PLAIN`] where that is nothing.
-struct Declared {
+/// What upstream does with objects of a kind besides storing them; [`DeclarativeStrategy::DEFAULT`] where that is
+/// nothing.
+struct DeclarativeStrategy {
     name: fn(&str) -> Result<(), String>,
     defaults: fn(&mut Value),
     /// What the server fills in when the object is made, beside the defaults.
     prepare: fn(&mut Value),
     /// What the server says in the status of an object that is made, or changed from what it was.
-    observe: fn(&mut Value, Option<&Value>, &dyn ClusterView),
-    /// The kinds, as plurals, whose objects [`Self::complete`] and [`Self::observe`] see. Without any, neither runs.
-    reads: &'static [&'static str],
+    update_status: fn(&mut Value, Option<&Value>, &dyn ClusterView),
+    /// The kinds, as plurals, whose objects [`Self::admit_create`] and [`Self::update_status`] see. Without any,
+    /// neither runs.
+    admission_reads: &'static [&'static str],
     /// Fills in what depends on them when the object is made.
-    complete: fn(&mut Value, &dyn ClusterView),
+    admit_create: fn(&mut Value, &dyn ClusterView),
     /// Writes down who makes the object.
-    author: fn(&mut Value, &Value),
+    record_requester: fn(&mut Value, &Value),
     /// What selectors may ask for besides the metadata.
     selectable: fn(&Value) -> Vec<(&'static str, String)>,
     /// Fields that must be there, as paths with dots.
@@ -111,16 +113,16 @@ struct Declared {
     row: fn(&Value, Timestamp) -> Vec<Value>,
 }
 
-impl Declared {
+impl DeclarativeStrategy {
     /// Names as upstream has most of them, DNS subdomains; a name and an age to show.
-    const PLAIN: Self = Self {
+    const DEFAULT: Self = Self {
         name: names::dns1123_subdomain,
         defaults: |_| {},
         prepare: |_| {},
-        observe: |_, _, _| {},
-        reads: &[],
-        complete: |_, _| {},
-        author: |_, _| {},
+        update_status: |_, _, _| {},
+        admission_reads: &[],
+        admit_create: |_, _| {},
+        record_requester: |_, _| {},
         selectable: |_| Vec::new(),
         required: &[],
         checks: |_, _| {},
@@ -135,7 +137,7 @@ impl Declared {
     };
 }
 
-impl Strategy for Declared {
+impl Strategy for DeclarativeStrategy {
     fn set_defaults(&self, object: &mut Value) {
         (self.defaults)(object);
     }
@@ -145,19 +147,19 @@ impl Strategy for Declared {
     }
 
     fn admission_reads(&self) -> &'static [&'static str] {
-        self.reads
+        self.admission_reads
     }
 
     fn admit(&self, new: &mut Value, old: Option<&Value>, cluster: &dyn ClusterView) -> Result<(), Status> {
         if old.is_none() {
-            (self.complete)(new, cluster);
+            (self.admit_create)(new, cluster);
         }
-        (self.observe)(new, old, cluster);
+        (self.update_status)(new, old, cluster);
         Ok(())
     }
 
-    fn set_author(&self, object: &mut Value, user: &Value) {
-        (self.author)(object, user);
+    fn set_requester(&self, object: &mut Value, user: &Value) {
+        (self.record_requester)(object, user);
     }
 
     fn validate_status(&self, new: &Value, old: &Value) -> Vec<FieldError> {
@@ -173,7 +175,7 @@ impl Strategy for Declared {
     fn validate(&self, object: &Value) -> Vec<FieldError> {
         let mut errors = Errors::new();
         for field in self.required {
-            let (path, value) = at(object, field);
+            let (path, value) = field_at(object, field);
             check::required(&mut errors, &path, value);
         }
         (self.checks)(&mut errors, object);
@@ -189,8 +191,8 @@ impl Strategy for Declared {
     fn validate_update(&self, new: &Value, old: &Value) -> Vec<FieldError> {
         let mut errors = Errors::new();
         for field in self.immutable {
-            let (path, value) = at(new, field);
-            check::immutable(&mut errors, &path, value, at(old, field).1);
+            let (path, value) = field_at(new, field);
+            check::immutable(&mut errors, &path, value, field_at(old, field).1);
         }
         (self.update_checks)(&mut errors, new, old);
         errors
@@ -218,7 +220,7 @@ impl Strategy for Declared {
 }
 
 /// The value at a path with dots, and the path.
-fn at<'v>(object: &'v Value, dotted: &str) -> (Path, &'v Value) {
+fn field_at<'v>(object: &'v Value, dotted: &str) -> (Path, &'v Value) {
     let mut path = Path::root();
     let mut value = object;
     for name in dotted.split('.') {
@@ -229,20 +231,22 @@ fn at<'v>(object: &'v Value, dotted: &str) -> (Path, &'v Value) {
 }
 
 /// Every object in the list at a path with dots, to write to.
-fn each(object: &mut Value, dotted: &str, fill: impl Fn(&mut Map<String, Value>)) {
+fn for_each_object(object: &mut Value, dotted: &str, fill: impl Fn(&mut Map<String, Value>)) {
     let pointer = format!("/{}", dotted.replace('.', "/"));
     let list = object.pointer_mut(&pointer).and_then(Value::as_array_mut);
     list.into_iter().flatten().filter_map(Value::as_object_mut).for_each(fill);
 }
 
 /// The words of the list joined by commas, or `<none>`; those after the first three are counted.
-fn joined(list: &Value, word: impl Fn(&Value) -> String) -> Value {
-    const SHOWN: usize = 3;
-    let all: Vec<String> = items(list).iter().map(word).filter(|word| !word.is_empty()).collect();
-    match all.len() {
+fn join_truncated(list: &Value, display: impl Fn(&Value) -> String) -> Value {
+    const MAX_DISPLAYED: usize = 3;
+    let values: Vec<String> = items(list).iter().map(display).filter(|display| !display.is_empty()).collect();
+    match values.len() {
         0 => print::NONE.into(),
-        more if more > SHOWN => format!("{} + {} more...", all[..SHOWN].join(","), more - SHOWN).into(),
-        _ => all.join(",").into(),
+        count if count > MAX_DISPLAYED => {
+            format!("{} + {} more...", values[..MAX_DISPLAYED].join(","), count - MAX_DISPLAYED).into()
+        }
+        _ => values.join(",").into(),
     }
 }
 

@@ -29,15 +29,15 @@ pub(super) fn check(errors: &mut Errors, policy: &Value) {
             }
         }
     }
-    let (at, types) = (path.child("policyTypes"), items(&spec["policyTypes"]));
+    let (field_path, types) = (path.child("policyTypes"), items(&spec["policyTypes"]));
     if types.len() > TYPES.len() {
-        let words = "may not specify more than two policyTypes";
-        errors.add(FieldError::invalid(&at, spec["policyTypes"].clone(), words));
+        let detail = "may not specify more than two policyTypes";
+        errors.add(FieldError::invalid(&field_path, spec["policyTypes"].clone(), detail));
         return;
     }
     for (i, kind) in types.iter().enumerate() {
         if !TYPES.contains(&text(kind)) {
-            errors.add(FieldError::not_supported(&at.index(i), kind.clone(), TYPES));
+            errors.add(FieldError::not_supported(&field_path.index(i), kind.clone(), TYPES));
         }
     }
 }
@@ -51,16 +51,20 @@ fn check_port(errors: &mut Errors, path: &Path, port: &Value) {
     if last.is_null() {
         return;
     }
-    let at = path.child("endPort");
+    let field_path = path.child("endPort");
     if first.is_number() {
         if last.as_i64() < first.as_i64() {
-            errors.add(FieldError::invalid(&at, last.clone(), "must be greater than or equal to `port`"));
+            errors.add(FieldError::invalid(
+                &field_path,
+                last.clone(),
+                "must be greater than or equal to `port`",
+            ));
         }
-        check::port_number(errors, &at, last);
+        check::port_number(errors, &field_path, last);
     } else {
-        let what = if first.is_null() { "not specified" } else { "non-numeric" };
-        let words = format!("may not be specified when `port` is {what}");
-        errors.add(FieldError::invalid(&at, last.clone(), words));
+        let problem = if first.is_null() { "not specified" } else { "non-numeric" };
+        let detail = format!("may not be specified when `port` is {problem}");
+        errors.add(FieldError::invalid(&field_path, last.clone(), detail));
     }
 }
 
@@ -84,73 +88,73 @@ fn check_peer(errors: &mut Errors, path: &Path, peer: &Value) {
 }
 
 fn check_block(errors: &mut Errors, path: &Path, block: &Value) {
-    let at = path.child("cidr");
+    let field_path = path.child("cidr");
     if text(&block["cidr"]).is_empty() {
-        errors.add(FieldError::required(&at, ""));
+        errors.add(FieldError::required(&field_path, ""));
         return;
     }
-    let Some(range) = read(errors, &at, text(&block["cidr"])) else { return };
+    let Some(range) = parse_cidr(errors, &field_path, text(&block["cidr"])) else { return };
     for (i, except) in items(&block["except"]).iter().enumerate() {
-        let at = path.child("except").index(i);
-        let Some(part) = read(errors, &at, text(except)) else { continue };
-        if range.len >= part.len || range.masked(part.ip) != range.masked(range.ip) {
-            errors.add(FieldError::invalid(&at, except.clone(), "must be a strict subset of `cidr`"));
+        let field_path = path.child("except").index(i);
+        let Some(excluded) = parse_cidr(errors, &field_path, text(except)) else { continue };
+        if range.prefix_len >= excluded.prefix_len || range.masked(excluded.ip) != range.masked(range.ip) {
+            errors.add(FieldError::invalid(&field_path, except.clone(), "must be a strict subset of `cidr`"));
         }
     }
 }
 
-fn read(errors: &mut Errors, path: &Path, text: &str) -> Option<Range> {
-    let range = Range::read(text);
+fn parse_cidr(errors: &mut Errors, path: &Path, text: &str) -> Option<Cidr> {
+    let range = Cidr::parse_cidr(text);
     if range.is_none() {
-        let words = "must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)";
-        errors.add(FieldError::invalid(path, text, words));
+        let detail = "must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)";
+        errors.add(FieldError::invalid(path, text, detail));
     }
     range
 }
 
 /// What is wrong with a range that must be written in the one way that everybody understands alike.
-pub(super) fn check_range(errors: &mut Errors, path: &Path, text: &str) {
-    if let Some(words) = read(errors, path, text).and_then(|range| range.ambiguity(text)) {
-        errors.add(FieldError::invalid(path, text, words));
+pub(super) fn check_strict_cidr(errors: &mut Errors, path: &Path, text: &str) {
+    if let Some(detail) = parse_cidr(errors, path, text).and_then(|range| range.ambiguity(text)) {
+        errors.add(FieldError::invalid(path, text, detail));
     }
 }
 
 /// What holds for ranges that are new: which ones those of older policies mean is not everywhere understood alike
 /// (`StrictIPCIDRValidation`).
-pub(super) fn check_new_ranges(errors: &mut Errors, new: &Value, old: &Value) {
-    let known: Vec<&str> = ranges(old).into_iter().map(|(_, range)| range).collect();
-    for (path, range) in ranges(new).into_iter().filter(|(_, range)| !known.contains(range)) {
-        if let Some(words) = Range::read(range).and_then(|read| read.ambiguity(range)) {
-            errors.add(FieldError::invalid(&path, range, words));
+pub(super) fn check_new_cidrs(errors: &mut Errors, new: &Value, old: &Value) {
+    let existing: Vec<&str> = cidrs(old).into_iter().map(|(_, range)| range).collect();
+    for (path, range) in cidrs(new).into_iter().filter(|(_, range)| !existing.contains(range)) {
+        if let Some(detail) = Cidr::parse_cidr(range).and_then(|parsed| parsed.ambiguity(range)) {
+            errors.add(FieldError::invalid(&path, range, detail));
         }
     }
 }
 
 /// All ranges of a policy, and where they stand.
-fn ranges(policy: &Value) -> Vec<(Path, &str)> {
-    let mut found = Vec::new();
+fn cidrs(policy: &Value) -> Vec<(Path, &str)> {
+    let mut collected = Vec::new();
     for (direction, peers) in DIRECTIONS {
         for (i, rule) in items(&policy["spec"][direction]).iter().enumerate() {
             for (j, peer) in items(&rule[peers]).iter().enumerate() {
                 let path = Path::new("spec").child(direction).index(i).child(peers).index(j).child("ipBlock");
                 let block = &peer["ipBlock"];
-                found.push((path.child("cidr"), text(&block["cidr"])));
+                collected.push((path.child("cidr"), text(&block["cidr"])));
                 let except = items(&block["except"]).iter().enumerate();
-                found.extend(except.map(|(i, range)| (path.child("except").index(i), text(range))));
+                collected.extend(except.map(|(i, range)| (path.child("except").index(i), text(range))));
             }
         }
     }
-    found
+    collected
 }
 
 /// A range of addresses, as Go reads it: numbers may begin with zeros.
-struct Range {
+struct Cidr {
     ip: IpAddr,
-    len: u8,
+    prefix_len: u8,
 }
 
-impl Range {
-    fn read(text: &str) -> Option<Self> {
+impl Cidr {
+    fn parse_cidr(text: &str) -> Option<Self> {
         let (ip, len) = text.split_once('/')?;
         let number =
             |digits: &str| digits.bytes().all(|digit| digit.is_ascii_digit()).then(|| digits.parse().ok())?;
@@ -160,19 +164,19 @@ impl Range {
             let octets: Option<Vec<u8>> = ip.split('.').map(number).collect();
             IpAddr::V4(<[u8; 4]>::try_from(octets?).ok()?.into())
         };
-        let longest = if ip.is_ipv4() { 32 } else { 128 };
-        Some(Self { ip, len: number(len).filter(|len| *len <= longest)? })
+        let max_len = if ip.is_ipv4() { 32 } else { 128 };
+        Some(Self { ip, prefix_len: number(len).filter(|len| *len <= max_len)? })
     }
 
     /// The first address of the range of this length that has `ip`.
     fn masked(&self, ip: IpAddr) -> IpAddr {
         match ip {
             IpAddr::V4(ip) => {
-                let mask = u32::MAX.checked_shl(32_u32.saturating_sub(self.len.into())).unwrap_or(0);
+                let mask = u32::MAX.checked_shl(32_u32.saturating_sub(self.prefix_len.into())).unwrap_or(0);
                 Ipv4Addr::from_bits(ip.to_bits() & mask).into()
             }
             IpAddr::V6(ip) => {
-                let mask = u128::MAX.checked_shl(128 - u32::from(self.len)).unwrap_or(0);
+                let mask = u128::MAX.checked_shl(128 - u32::from(self.prefix_len)).unwrap_or(0);
                 Ipv6Addr::from_bits(ip.to_bits() & mask).into()
             }
         }

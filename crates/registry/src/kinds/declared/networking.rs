@@ -9,7 +9,7 @@ use apimachinery::meta::ObjectExt;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::{Declared, joined, kind, network_policy};
+use super::{DeclarativeStrategy, join_truncated, kind, network_policy};
 use crate::check::{self, ErrorList, Errors};
 use crate::kind::Scope::{Cluster, Namespaced};
 use crate::kind::{ClusterView, Kind};
@@ -21,12 +21,12 @@ const INGRESS_CLASSES: &str = "ingressclasses";
 
 /// An ingress that names no class gets the default one; of several the one that came last, and of those the first by
 /// name (the admission plugin DefaultIngressClass).
-fn choose_class(ingress: &mut Value, cluster: &dyn ClusterView) {
+fn default_ingress_class(ingress: &mut Value, cluster: &dyn ClusterView) {
     let is_default = |class: &&Value| {
-        class.annotation("ingressclass.kubernetes.io/is-default-class").is_some_and(|said| said == "true")
+        class.annotation("ingressclass.kubernetes.io/is-default-class").is_some_and(|value| value == "true")
     };
-    let age = |class: &&Value| text(&class["metadata"]["creationTimestamp"]).to_owned();
-    let class = cluster.list(INGRESS_CLASSES).into_iter().rev().filter(is_default).max_by_key(age);
+    let created = |class: &&Value| text(&class["metadata"]["creationTimestamp"]).to_owned();
+    let class = cluster.list(INGRESS_CLASSES).into_iter().rev().filter(is_default).max_by_key(created);
     if ingress.annotation("kubernetes.io/ingress.class").is_none()
         && let Some(class) = class
         && let Some(spec) = object(ingress, "spec")
@@ -40,21 +40,21 @@ pub(crate) static NETWORK_POLICY: Kind = kind(
     "v1",
     ["NetworkPolicy", "networkpolicies", "networkpolicy"],
     Namespaced,
-    &Declared {
+    &DeclarativeStrategy {
         defaults: default_policy,
         checks: network_policy::check,
-        create_checks: |errors, policy| network_policy::check_new_ranges(errors, policy, &Value::Null),
-        update_checks: network_policy::check_new_ranges,
+        create_checks: |errors, policy| network_policy::check_new_cidrs(errors, policy, &Value::Null),
+        update_checks: network_policy::check_new_cidrs,
         columns: &[NAME, column("Pod-Selector", "string", "Which pods the policy is for."), AGE],
         row: |policy, now| {
             let selector = Selector::from_label_selector(&policy["spec"]["podSelector"]);
             let selector = selector.map(|selector| selector.to_string()).unwrap_or_default();
             vec![print::name(policy), print::or_none(&selector), print::age(policy, now)]
         },
-        ..Declared::PLAIN
+        ..DeclarativeStrategy::DEFAULT
     },
 )
-.short(&["netpol"])
+.with_short_names(&["netpol"])
 .with_generation();
 
 pub(crate) static INGRESS: Kind = kind(
@@ -62,9 +62,9 @@ pub(crate) static INGRESS: Kind = kind(
     "v1",
     ["Ingress", "ingresses", "ingress"],
     Namespaced,
-    &Declared {
-        reads: &[INGRESS_CLASSES],
-        complete: choose_class,
+    &DeclarativeStrategy {
+        admission_reads: &[INGRESS_CLASSES],
+        admit_create: default_ingress_class,
         checks: check_ingress,
         columns: &[
             NAME,
@@ -75,18 +75,18 @@ pub(crate) static INGRESS: Kind = kind(
             AGE,
         ],
         row: ingress_row,
-        ..Declared::PLAIN
+        ..DeclarativeStrategy::DEFAULT
     },
 )
-.short(&["ing"])
-.observed();
+.with_short_names(&["ing"])
+.with_status_and_generation();
 
 pub(crate) static INGRESS_CLASS: Kind = kind(
     GROUP,
     "v1",
     ["IngressClass", INGRESS_CLASSES, "ingressclass"],
     Cluster,
-    &Declared {
+    &DeclarativeStrategy {
         defaults: |class| {
             let spec = object(class, "spec").filter(|spec| spec.contains_key("parameters"));
             if let Some(parameters) = spec.and_then(|spec| crate::value::object_in(spec, "parameters")) {
@@ -107,14 +107,19 @@ pub(crate) static INGRESS_CLASS: Kind = kind(
                 "" => text(&parameters["kind"]).to_owned(),
                 group => format!("{}.{group}", text(&parameters["kind"])),
             };
-            let told = if parameters.is_null() {
+            let reference = if parameters.is_null() {
                 print::NONE.to_owned()
             } else {
                 format!("{kind}/{}", text(&parameters["name"]))
             };
-            vec![print::name(class), text(&spec["controller"]).into(), told.into(), print::age(class, now)]
+            vec![
+                print::name(class),
+                text(&spec["controller"]).into(),
+                reference.into(),
+                print::age(class, now),
+            ]
         },
-        ..Declared::PLAIN
+        ..DeclarativeStrategy::DEFAULT
     },
 )
 .with_generation();
@@ -124,34 +129,34 @@ pub(crate) static IP_ADDRESS: Kind = kind(
     "v1",
     ["IPAddress", "ipaddresses", "ipaddress"],
     Cluster,
-    &Declared {
+    &DeclarativeStrategy {
         name: ip_name,
         required: &["spec.parentRef", "spec.parentRef.resource", "spec.parentRef.name"],
         immutable: &["spec.parentRef"],
         columns: &[NAME, column("ParentRef", "string", "Whose address it is.")],
         row: |address, _| {
             let parent = &address["spec"]["parentRef"];
-            let words = ["group", "resource", "namespace", "name"].map(|word| text(&parent[word]));
-            let words: Vec<&str> = words.into_iter().filter(|word| !word.is_empty()).collect();
+            let words = ["group", "resource", "namespace", "name"].map(|segment| text(&parent[segment]));
+            let words: Vec<&str> = words.into_iter().filter(|segment| !segment.is_empty()).collect();
             vec![print::name(address), words.join("/").into()]
         },
-        ..Declared::PLAIN
+        ..DeclarativeStrategy::DEFAULT
     },
 )
-.short(&["ip"]);
+.with_short_names(&["ip"]);
 
 pub(crate) static SERVICE_CIDR: Kind = kind(
     GROUP,
     "v1",
     ["ServiceCIDR", "servicecidrs", "servicecidr"],
     Cluster,
-    &Declared {
+    &DeclarativeStrategy {
         required: &["spec.cidrs"],
         immutable: &["spec.cidrs"],
         checks: |errors, range| {
             for (i, cidr) in items(&range["spec"]["cidrs"]).iter().enumerate() {
-                let at = Path::new("spec").child("cidrs").index(i);
-                network_policy::check_range(errors, &at, text(cidr));
+                let field_path = Path::new("spec").child("cidrs").index(i);
+                network_policy::check_strict_cidr(errors, &field_path, text(cidr));
             }
         },
         columns: &[NAME, column("CIDRs", "string", "The ranges that addresses come from."), AGE],
@@ -159,7 +164,7 @@ pub(crate) static SERVICE_CIDR: Kind = kind(
             let cidrs: Vec<&str> = items(&range["spec"]["cidrs"]).iter().map(text).collect();
             vec![print::name(range), cidrs.join(",").into(), print::age(range, now)]
         },
-        ..Declared::PLAIN
+        ..DeclarativeStrategy::DEFAULT
     },
 )
 .with_status();
@@ -187,8 +192,8 @@ fn default_policy(policy: &mut Value) {
 fn check_ingress(errors: &mut Errors, ingress: &Value) {
     let (path, spec) = (Path::new("spec"), &ingress["spec"]);
     if spec["defaultBackend"].is_null() && is_empty(&spec["rules"]) {
-        let words = "either `defaultBackend` or `rules` must be specified";
-        errors.add(FieldError::invalid(&path, spec.clone(), words));
+        let detail = "either `defaultBackend` or `rules` must be specified";
+        errors.add(FieldError::invalid(&path, spec.clone(), detail));
     }
     if !spec["defaultBackend"].is_null() {
         check_backend(errors, &path.child("defaultBackend"), &spec["defaultBackend"]);
@@ -209,16 +214,16 @@ fn check_ingress(errors: &mut Errors, ingress: &Value) {
 }
 
 fn check_path(errors: &mut Errors, path: &Path, http: &Value) {
-    let (at, kind) = (path.child("pathType"), &http["pathType"]);
+    let (field_path, kind) = (path.child("pathType"), &http["pathType"]);
     match text(kind) {
-        "" => errors.add(FieldError::required(&at, "pathType must be specified")),
+        "" => errors.add(FieldError::required(&field_path, "pathType must be specified")),
         "Exact" | "Prefix" if !text(&http["path"]).starts_with('/') => {
-            let words = "must be an absolute path";
-            errors.add(FieldError::invalid(&path.child("path"), text(&http["path"]), words));
+            let detail = "must be an absolute path";
+            errors.add(FieldError::invalid(&path.child("path"), text(&http["path"]), detail));
         }
         _ => {
             let kinds = &["Exact", "ImplementationSpecific", "Prefix"];
-            check::one_of_if_set(errors, &at, kind, kinds);
+            check::one_of_if_set(errors, &field_path, kind, kinds);
         }
     }
     check_backend(errors, &path.child("backend"), &http["backend"]);
@@ -229,8 +234,8 @@ fn check_backend(errors: &mut Errors, path: &Path, backend: &Value) {
     match (service.is_null(), backend["resource"].is_null()) {
         (true, true) => errors.add(FieldError::required(path, "resource or service backend is required")),
         (false, false) => {
-            let words = "cannot set both resource and service backends";
-            errors.add(FieldError::invalid(path, "", words));
+            let detail = "cannot set both resource and service backends";
+            errors.add(FieldError::invalid(path, "", detail));
         }
         (true, false) => {}
         (false, true) => {
@@ -245,12 +250,12 @@ fn check_backend(errors: &mut Errors, path: &Path, backend: &Value) {
 
 fn ingress_row(ingress: &Value, now: Timestamp) -> Vec<Value> {
     let (spec, status) = (&ingress["spec"], &ingress["status"]);
-    let hosts = match joined(&spec["rules"], |rule| text(&rule["host"]).to_owned()) {
+    let hosts = match join_truncated(&spec["rules"], |rule| text(&rule["host"]).to_owned()) {
         hosts if hosts == print::NONE => "*".into(),
         hosts => hosts,
     };
-    let address = |point: &Value| match text(&point["ip"]) {
-        "" => text(&point["hostname"]).to_owned(),
+    let address = |entry: &Value| match text(&entry["ip"]) {
+        "" => text(&entry["hostname"]).to_owned(),
         ip => ip.to_owned(),
     };
     let addresses: BTreeSet<String> = items(&status["loadBalancer"]["ingress"]).iter().map(address).collect();

@@ -5,21 +5,21 @@ use apimachinery::names;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::{Declared, kind};
+use super::{DeclarativeStrategy, kind};
 use crate::check::{self, ErrorList, Errors};
 use crate::kind::Scope::Cluster;
 use crate::kind::{Kind, Subresource};
 use crate::pod_spec::{canonical_quantities, validate_quantity, validate_tolerations};
 use crate::print::{self, AGE, NAME, column};
 use crate::semantics::Semantics;
-use crate::value::{copy_to, entries, items, object, set, text};
+use crate::value::{entries, items, object, set, set_or_remove, text};
 
 pub(crate) static RUNTIME_CLASS: Kind = kind(
     "node.k8s.io",
     "v1",
     ["RuntimeClass", "runtimeclasses", "runtimeclass"],
     Cluster,
-    &Declared {
+    &DeclarativeStrategy {
         defaults: |class| {
             if let Some(overhead) = class.get_mut("overhead").and_then(Value::as_object_mut) {
                 canonical_quantities(overhead, "podFixed");
@@ -30,7 +30,7 @@ pub(crate) static RUNTIME_CLASS: Kind = kind(
         checks: check_runtime_class,
         columns: &[NAME, column("Handler", "string", "What the runtime calls it."), AGE],
         row: |class, now| vec![print::name(class), text(&class["handler"]).into(), print::age(class, now)],
-        ..Declared::PLAIN
+        ..DeclarativeStrategy::DEFAULT
     },
 );
 
@@ -41,8 +41,8 @@ fn check_runtime_class(errors: &mut Errors, class: &Value) {
         check::name(errors, &Path::new("handler"), handler, names::dns1123_label);
     }
     for (resource, amount) in entries(&class["overhead"]["podFixed"]) {
-        let at = Path::new("overhead").child("podFixed").key(resource);
-        validate_quantity(errors, &at, amount);
+        let field_path = Path::new("overhead").child("podFixed").key(resource);
+        validate_quantity(errors, &field_path, amount);
     }
     let (path, scheduling) = (Path::new("scheduling"), &class["scheduling"]);
     check::labels(errors, &path.child("nodeSelector"), &scheduling["nodeSelector"]);
@@ -50,10 +50,10 @@ fn check_runtime_class(errors: &mut Errors, class: &Value) {
 }
 
 /// Who asks for a certificate is who sends the request, whatever it says (upstream: `csrStrategy.PrepareForCreate`).
-fn sign_request(request: &mut Value, user: &Value) {
+fn set_requester(request: &mut Value, user: &Value) {
     if let Some(spec) = object(request, "spec") {
         for field in ["username", "uid", "groups", "extra"] {
-            copy_to(spec, field, &user[field]);
+            set_or_remove(spec, field, &user[field]);
         }
     }
 }
@@ -63,16 +63,16 @@ pub(crate) static CERTIFICATE_SIGNING_REQUEST: Kind = kind(
     "v1",
     ["CertificateSigningRequest", "certificatesigningrequests", "certificatesigningrequest"],
     Cluster,
-    &Declared {
+    &DeclarativeStrategy {
         // Upstream asks nothing of the names.
         name: names::path_segment_name,
         prepare: |request| set(request, "status", json!({})),
-        author: sign_request,
+        record_requester: set_requester,
         selectable: |request| vec![("spec.signerName", text(&request["spec"]["signerName"]).to_owned())],
         required: &["spec.request", "spec.usages", "spec.signerName"],
         checks: |errors, request| check_conditions(errors, &request["status"]["conditions"]),
         status_checks: |errors, new, old| {
-            keep_decisions(errors, &new["status"]["conditions"], &old["status"]["conditions"]);
+            check_approval_unchanged(errors, &new["status"]["conditions"], &old["status"]["conditions"]);
         },
         columns: &[
             NAME,
@@ -83,12 +83,12 @@ pub(crate) static CERTIFICATE_SIGNING_REQUEST: Kind = kind(
             column("Condition", "string", "What became of it."),
         ],
         row: certificate_row,
-        ..Declared::PLAIN
+        ..DeclarativeStrategy::DEFAULT
     },
 )
-.with_semantics(Semantics { kept_fields: &["spec"], ..Semantics::USUAL })
-.short(&["csr"])
-.with_parts(&[Subresource::Status, Subresource::Approval]);
+.with_semantics(Semantics { reset_fields: &["spec"], ..Semantics::DEFAULT })
+.with_short_names(&["csr"])
+.with_subresources(&[Subresource::Status, Subresource::Approval]);
 
 /// Upstream: `validateConditions`.
 fn check_conditions(errors: &mut Errors, conditions: &Value) {
@@ -96,36 +96,36 @@ fn check_conditions(errors: &mut Errors, conditions: &Value) {
     let conditions = items(conditions);
     for (index, condition) in conditions.iter().enumerate() {
         let path = path.index(index);
-        let of_type = &path.child("type");
-        check::required(errors, of_type, &condition["type"]);
+        let type_path = &path.child("type");
+        check::required(errors, type_path, &condition["type"]);
         check::required(errors, &path.child("status"), &condition["status"]);
-        let before = &conditions[..index];
-        if before.iter().any(|other| other["type"] == condition["type"]) {
-            errors.add(FieldError::duplicate(of_type, condition["type"].clone()));
+        let earlier = &conditions[..index];
+        if earlier.iter().any(|other| other["type"] == condition["type"]) {
+            errors.add(FieldError::duplicate(type_path, condition["type"].clone()));
         }
-        let decides = |condition: &Value| matches!(text(&condition["type"]), "Approved" | "Denied");
-        if decides(condition)
-            && before.iter().any(|other| decides(other) && other["type"] != condition["type"])
+        let is_decision = |condition: &Value| matches!(text(&condition["type"]), "Approved" | "Denied");
+        if is_decision(condition)
+            && earlier.iter().any(|other| is_decision(other) && other["type"] != condition["type"])
         {
-            let why = "Approved and Denied conditions are mutually exclusive";
-            errors.add(FieldError::invalid(of_type, condition["type"].clone(), why));
+            let detail = "Approved and Denied conditions are mutually exclusive";
+            errors.add(FieldError::invalid(type_path, condition["type"].clone(), detail));
         }
     }
 }
 
 /// Who may write the status alone decides nothing (upstream: `validateCertificateSigningRequestUpdate`).
-fn keep_decisions(errors: &mut Errors, new: &Value, old: &Value) {
+fn check_approval_unchanged(errors: &mut Errors, new: &Value, old: &Value) {
     let path = Path::new("status").child("conditions");
-    let has = |conditions: &Value, kind: &str| items(conditions).iter().any(|c| c["type"] == kind);
+    let has_condition = |conditions: &Value, kind: &str| items(conditions).iter().any(|c| c["type"] == kind);
     for kind in ["Approved", "Denied", "Failed"] {
-        match (has(old, kind), has(new, kind)) {
+        match (has_condition(old, kind), has_condition(new, kind)) {
             (true, false) => {
-                let why = format!("updates may not remove a condition of type {kind:?}");
-                errors.add(FieldError::forbidden(&path, why));
+                let detail = format!("updates may not remove a condition of type {kind:?}");
+                errors.add(FieldError::forbidden(&path, detail));
             }
             (false, true) if kind != "Failed" => {
-                let why = format!("updates may not add a condition of type {kind:?}");
-                errors.add(FieldError::forbidden(&path, why));
+                let detail = format!("updates may not add a condition of type {kind:?}");
+                errors.add(FieldError::forbidden(&path, detail));
             }
             _ => {}
         }
@@ -134,15 +134,15 @@ fn keep_decisions(errors: &mut Errors, new: &Value, old: &Value) {
 
 fn certificate_row(request: &Value, now: Timestamp) -> Vec<Value> {
     let (spec, status) = (&request["spec"], &request["status"]);
-    let has = |condition: &str| items(&status["conditions"]).iter().any(|c| c["type"] == condition);
-    let mut state = if has("Denied") {
+    let has_condition = |condition: &str| items(&status["conditions"]).iter().any(|c| c["type"] == condition);
+    let mut state = if has_condition("Denied") {
         "Denied".to_owned()
-    } else if has("Approved") {
+    } else if has_condition("Approved") {
         "Approved".to_owned()
     } else {
         "Pending".to_owned()
     };
-    if has("Failed") {
+    if has_condition("Failed") {
         state.push_str(",Failed");
     }
     if !text(&status["certificate"]).is_empty() {

@@ -2,11 +2,11 @@
 
 use serde_json::Value;
 
-use super::{Declared, kind, or_unset};
+use super::{DeclarativeStrategy, kind, or_unset};
 use crate::kind::Kind;
 use crate::kind::Scope::{Cluster, Namespaced};
 use crate::print::{self, AGE, NAME, column};
-use crate::value::{default_to, items, object, set, text, truth};
+use crate::value::{boolean, default_to, items, object, set, text};
 
 const GROUP: &str = "storage.k8s.io";
 
@@ -15,7 +15,7 @@ pub(crate) static CSI_DRIVER: Kind = kind(
     "v1",
     ["CSIDriver", "csidrivers", "csidriver"],
     Cluster,
-    &Declared {
+    &DeclarativeStrategy {
         defaults: default_driver,
         immutable: &["spec.attachRequired", "spec.volumeLifecycleModes"],
         columns: &[
@@ -30,23 +30,23 @@ pub(crate) static CSI_DRIVER: Kind = kind(
         ],
         row: |driver, now| {
             let spec = &driver["spec"];
-            let words = |list: &Value, word: fn(&Value) -> &str| -> Vec<String> {
-                items(list).iter().map(|item| word(item).to_owned()).collect()
+            let strings = |list: &Value, extract: fn(&Value) -> &str| -> Vec<String> {
+                items(list).iter().map(|item| extract(item).to_owned()).collect()
             };
-            let audiences = words(&spec["tokenRequests"], |request| text(&request["audience"])).join(",");
-            let modes = words(&spec["volumeLifecycleModes"], text).join(",");
+            let audiences = strings(&spec["tokenRequests"], |request| text(&request["audience"])).join(",");
+            let modes = strings(&spec["volumeLifecycleModes"], text).join(",");
             vec![
                 print::name(driver),
                 spec["attachRequired"].as_bool().unwrap_or(true).into(),
-                truth(&spec["podInfoOnMount"]).into(),
-                truth(&spec["storageCapacity"]).into(),
+                boolean(&spec["podInfoOnMount"]).into(),
+                boolean(&spec["storageCapacity"]).into(),
                 or_unset(&audiences.into()),
-                truth(&spec["requiresRepublish"]).into(),
+                boolean(&spec["requiresRepublish"]).into(),
                 print::or_none(&modes),
                 print::age(driver, now),
             ]
         },
-        ..Declared::PLAIN
+        ..DeclarativeStrategy::DEFAULT
     },
 )
 .returning_deleted_objects();
@@ -56,13 +56,13 @@ pub(crate) static CSI_NODE: Kind = kind(
     "v1",
     ["CSINode", "csinodes", "csinode"],
     Cluster,
-    &Declared {
+    &DeclarativeStrategy {
         columns: &[NAME, column("Drivers", "integer", "How many drivers the node has."), AGE],
         row: |node, now| {
             let drivers = items(&node["spec"]["drivers"]).len();
             vec![print::name(node), drivers.into(), print::age(node, now)]
         },
-        ..Declared::PLAIN
+        ..DeclarativeStrategy::DEFAULT
     },
 )
 .returning_deleted_objects();
@@ -72,7 +72,7 @@ pub(crate) static CSI_STORAGE_CAPACITY: Kind = kind(
     "v1",
     ["CSIStorageCapacity", "csistoragecapacities", "csistoragecapacity"],
     Namespaced,
-    &Declared {
+    &DeclarativeStrategy {
         required: &["storageClassName"],
         immutable: &["nodeTopology", "storageClassName"],
         columns: &[
@@ -80,8 +80,10 @@ pub(crate) static CSI_STORAGE_CAPACITY: Kind = kind(
             column("StorageClassName", "string", "Of which class the room is."),
             column("Capacity", "string", "How much room there is."),
         ],
-        row: |room, _| vec![print::name(room), room["storageClassName"].clone(), or_unset(&room["capacity"])],
-        ..Declared::PLAIN
+        row: |capacity, _| {
+            vec![print::name(capacity), capacity["storageClassName"].clone(), or_unset(&capacity["capacity"])]
+        },
+        ..DeclarativeStrategy::DEFAULT
     },
 );
 
@@ -90,7 +92,7 @@ pub(crate) static VOLUME_ATTACHMENT: Kind = kind(
     "v1",
     ["VolumeAttachment", "volumeattachments", "volumeattachment"],
     Cluster,
-    &Declared {
+    &DeclarativeStrategy {
         prepare: |attachment| set(attachment, "status", serde_json::json!({"attached": false})),
         required: &["spec.attacher", "spec.nodeName"],
         immutable: &["spec"],
@@ -109,11 +111,11 @@ pub(crate) static VOLUME_ATTACHMENT: Kind = kind(
                 spec["attacher"].clone(),
                 text(&spec["source"]["persistentVolumeName"]).into(),
                 spec["nodeName"].clone(),
-                truth(&attachment["status"]["attached"]).into(),
+                boolean(&attachment["status"]["attached"]).into(),
                 print::age(attachment, now),
             ]
         },
-        ..Declared::PLAIN
+        ..DeclarativeStrategy::DEFAULT
     },
 )
 .returning_deleted_objects()
@@ -124,16 +126,16 @@ pub(crate) static VOLUME_ATTRIBUTES_CLASS: Kind = kind(
     "v1",
     ["VolumeAttributesClass", "volumeattributesclasses", "volumeattributesclass"],
     Cluster,
-    &Declared {
+    &DeclarativeStrategy {
         required: &["driverName"],
         immutable: &["driverName", "parameters"],
         columns: &[NAME, column("DriverName", "string", "Which driver knows the parameters."), AGE],
         row: |class, now| vec![print::name(class), class["driverName"].clone(), print::age(class, now)],
-        ..Declared::PLAIN
+        ..DeclarativeStrategy::DEFAULT
     },
 )
 .returning_deleted_objects()
-.short(&["vac"]);
+.with_short_names(&["vac"]);
 
 /// Upstream: `SetDefaults_CSIDriver`.
 fn default_driver(driver: &mut Value) {

@@ -4,41 +4,43 @@ use apimachinery::meta::ObjectExt;
 use apimachinery::status::Status;
 use serde_json::Value;
 
-use crate::kinds::priority_class::{PREEMPT, global_default};
+use crate::kinds::priority_class::{PREEMPT_LOWER_PRIORITY, global_default};
 use crate::value::{number, object, text};
 
 /// The name of the pod's class, if it names one.
-pub(super) fn class(pod: &Value) -> Option<String> {
+pub(super) fn class_name(pod: &Value) -> Option<String> {
     let name = text(&pod["spec"]["priorityClassName"]);
     (!name.is_empty()).then(|| name.to_owned())
 }
 
 /// Completes a new pod. `classes` has the one that it names, if that exists, or all when it names none. What somebody
 /// has written there already must be the same.
-pub(super) fn complete(pod: &mut Value, classes: &[&Value]) -> Result<(), Status> {
+pub(super) fn admit(pod: &mut Value, classes: &[&Value]) -> Result<(), Status> {
     let name = pod.name().to_owned();
-    let refused = |why: &str| Status::forbidden("pods", &name, why);
-    let class = match class(pod) {
+    let forbidden = |message: &str| Status::forbidden("pods", &name, message);
+    let class = match class_name(pod) {
         None => global_default(classes),
-        Some(named) => Some(
+        Some(requested) => Some(
             *classes
                 .first()
-                .ok_or_else(|| refused(&format!("no PriorityClass with name {named} was found")))?,
+                .ok_or_else(|| forbidden(&format!("no PriorityClass with name {requested} was found")))?,
         ),
     };
     let Some(spec) = object(pod, "spec") else { return Ok(()) };
     let priority = class.map_or(0, |class| number(&class["value"]));
-    let policy = class.map_or(PREEMPT, |class| text(&class["preemptionPolicy"]));
-    if let Some(given) = spec.get("priority").and_then(Value::as_i64).filter(|given| *given != priority) {
-        return Err(refused(&format!(
-            "the integer value of priority ({given}) must not be provided in pod spec; priority admission controller \
+    let policy = class.map_or(PREEMPT_LOWER_PRIORITY, |class| text(&class["preemptionPolicy"]));
+    if let Some(specified) =
+        spec.get("priority").and_then(Value::as_i64).filter(|specified| *specified != priority)
+    {
+        return Err(forbidden(&format!(
+            "the integer value of priority ({specified}) must not be provided in pod spec; priority admission controller \
              computed {priority} from the given PriorityClass name"
         )));
     }
-    let given = spec.get("preemptionPolicy").map(text).unwrap_or_default();
-    if !given.is_empty() && !policy.is_empty() && given != policy {
-        return Err(refused(&format!(
-            "the string value of PreemptionPolicy ({given}) must not be provided in pod spec; priority admission \
+    let specified = spec.get("preemptionPolicy").map(text).unwrap_or_default();
+    if !specified.is_empty() && !policy.is_empty() && specified != policy {
+        return Err(forbidden(&format!(
+            "the string value of PreemptionPolicy ({specified}) must not be provided in pod spec; priority admission \
              controller computed {policy} from the given PriorityClass name"
         )));
     }

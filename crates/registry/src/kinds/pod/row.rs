@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::kind::Column;
 use crate::print::{self, AGE, NAME, NONE, column, wide};
-use crate::value::{items, number, text, truth};
+use crate::value::{boolean, items, number, text};
 
 pub(super) const COLUMNS: &[Column] = &[
     NAME,
@@ -23,10 +23,10 @@ pub(super) const COLUMNS: &[Column] = &[
 
 pub(super) fn row(pod: &Value, now: Timestamp) -> Vec<Value> {
     let (spec, status) = (&pod["spec"], &pod["status"]);
-    let summary = Summary::of(pod);
+    let summary = Summary::from_pod(pod);
     let restarts = match summary.last_restart {
-        Some(then) if summary.restarts != 0 => {
-            format!("{} ({} ago)", summary.restarts, time::human_age(then, now))
+        Some(restarted_at) if summary.restarts != 0 => {
+            format!("{} ({} ago)", summary.restarts, time::human_age(restarted_at, now))
         }
         _ => summary.restarts.to_string(),
     };
@@ -53,11 +53,11 @@ fn readiness_gates(pod: &Value) -> String {
         return NONE.to_owned();
     }
     let conditions = items(&pod["status"]["conditions"]);
-    let open = gates
+    let satisfied = gates
         .iter()
         .filter(|gate| conditions.iter().any(|c| c["type"] == gate["conditionType"] && c["status"] == "True"))
         .count();
-    format!("{open}/{}", gates.len())
+    format!("{satisfied}/{}", gates.len())
 }
 
 /// What the containers' statuses add up to.
@@ -70,17 +70,17 @@ struct Summary {
 }
 
 impl Summary {
-    fn of(pod: &Value) -> Self {
+    fn from_pod(pod: &Value) -> Self {
         let (spec, status) = (&pod["spec"], &pod["status"]);
         let phase = text(&status["phase"]);
-        let said = text(&status["reason"]);
+        let status_reason = text(&status["reason"]);
         let restartable = items(&spec["initContainers"]).iter().filter(|c| c["restartPolicy"] == "Always");
         let mut summary = Self {
             ready: 0,
             containers: items(&spec["containers"]).len() + restartable.count(),
             restarts: 0,
             last_restart: None,
-            reason: if said.is_empty() { phase } else { said }.to_owned(),
+            reason: if status_reason.is_empty() { phase } else { status_reason }.to_owned(),
         };
         let gated = |c: &Value| c["type"] == "PodScheduled" && c["reason"] == "SchedulingGated";
         if items(&status["conditions"]).iter().any(gated) {
@@ -93,7 +93,7 @@ impl Summary {
             summary.read_containers(status);
         }
         if pod.is_terminating() {
-            if said == "NodeLost" {
+            if status_reason == "NodeLost" {
                 summary.reason = "Unknown".to_owned();
             } else if !matches!(phase, "Failed" | "Succeeded") {
                 summary.reason = "Terminating".to_owned();
@@ -122,15 +122,15 @@ impl Summary {
             if !terminated.is_null() && number(&terminated["exitCode"]) == 0 {
                 continue;
             }
-            if sidecar && truth(&container["started"]) {
-                self.ready += usize::from(truth(&container["ready"]));
+            if sidecar && boolean(&container["started"]) {
+                self.ready += usize::from(boolean(&container["ready"]));
                 continue;
             }
-            let waits_for = text(&waiting["reason"]);
+            let waiting_reason = text(&waiting["reason"]);
             self.reason = if !terminated.is_null() {
                 format!("Init:{}", exit_reason(terminated))
-            } else if !waits_for.is_empty() && waits_for != "PodInitializing" {
-                format!("Init:{waits_for}")
+            } else if !waiting_reason.is_empty() && waiting_reason != "PodInitializing" {
+                format!("Init:{waiting_reason}")
             } else {
                 format!("Init:{i}/{}", init.len())
             };
@@ -147,12 +147,12 @@ impl Summary {
         for container in items(&status["containerStatuses"]).iter().rev() {
             self.count_restarts(container);
             let state = &container["state"];
-            let waits_for = text(&state["waiting"]["reason"]);
-            if !waits_for.is_empty() {
-                self.reason = waits_for.to_owned();
+            let waiting_reason = text(&state["waiting"]["reason"]);
+            if !waiting_reason.is_empty() {
+                self.reason = waiting_reason.to_owned();
             } else if !state["terminated"].is_null() {
                 self.reason = exit_reason(&state["terminated"]);
-            } else if truth(&container["ready"]) && !state["running"].is_null() {
+            } else if boolean(&container["ready"]) && !state["running"].is_null() {
                 has_running = true;
                 self.ready += 1;
             }
@@ -186,8 +186,8 @@ fn exit_reason(terminated: &Value) -> String {
     }
 }
 
-fn has_condition(status: &Value, which: &str) -> bool {
-    items(&status["conditions"]).iter().any(|c| c["type"] == which && c["status"] == "True")
+fn has_condition(status: &Value, condition_type: &str) -> bool {
+    items(&status["conditions"]).iter().any(|c| c["type"] == condition_type && c["status"] == "True")
 }
 
 #[cfg(test)]
@@ -199,8 +199,8 @@ mod tests {
     fn check(pod: &Value, expect: [&str; 3]) {
         let now = "2026-01-01T12:00:00Z".parse().expect("a time");
         let cells = row(pod, now);
-        let shown: Vec<&str> = cells[1..4].iter().filter_map(Value::as_str).collect();
-        assert_eq!(shown, expect, "{pod}");
+        let actual: Vec<&str> = cells[1..4].iter().filter_map(Value::as_str).collect();
+        assert_eq!(actual, expect, "{pod}");
     }
 
     fn with_containers(statuses: &Value) -> Value {
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_that_nobody_has_looked_at_is_pending() {
+    fn pod_without_container_statuses_is_pending() {
         check(
             &json!({"spec": {"containers": [{}]}, "status": {"phase": "Pending"}}),
             ["0/1", "Pending", "0"],
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn the_status_says_what_holds_the_pod_up() {
+    fn status_shows_waiting_reason() {
         let waiting = |reason: &str| {
             with_containers(&json!([{"name": "a", "ready": false, "restartCount": 0,
                 "state": {"waiting": {"reason": reason}}}]))
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn ended_containers_say_how() {
+    fn terminated_containers_show_exit_reason() {
         let ended = |terminated: Value| {
             with_containers(&json!([{"name": "a", "ready": false, "state": {"terminated": terminated}}]))
         };
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn restarts_of_init_containers_are_forgotten_once_the_pod_runs_but_those_of_sidecars_are_not() {
+    fn running_pod_counts_sidecar_restarts_but_not_init_restarts() {
         let pod = json!({
             "spec": {"containers": [{"name": "main"}],
                      "initContainers": [{"name": "once"}, {"name": "beside", "restartPolicy": "Always"}]},
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_on_its_way_out_is_terminating_unless_it_has_ended() {
+    fn deleted_pod_is_terminating_unless_finished() {
         let mut pod = with_containers(&json!([{"name": "a", "ready": true, "state": {"running": {}}}]));
         pod["metadata"] = json!({"deletionTimestamp": "2026-01-01T11:59:00Z"});
         check(&pod.clone(), ["1/1", "Terminating", "0"]);

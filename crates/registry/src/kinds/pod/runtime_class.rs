@@ -5,71 +5,73 @@ use apimachinery::meta::ObjectExt;
 use apimachinery::status::Status;
 use serde_json::Value;
 
-use crate::pod_spec::equal;
+use crate::pod_spec::quantities_equal;
 use crate::value::{entries, is_empty, items, list_in, object, object_in, text};
 
 /// The kind by its plural.
 pub(super) const PLURAL: &str = "runtimeclasses";
 
 /// The name of the pod's class, if it names one.
-pub(super) fn class(pod: &Value) -> Option<String> {
+pub(super) fn class_name(pod: &Value) -> Option<String> {
     let name = text(&pod["spec"]["runtimeClassName"]);
     (!name.is_empty()).then(|| name.to_owned())
 }
 
 /// Completes a new pod by the class that it names, if that exists.
-pub(super) fn complete(pod: &mut Value, found: Option<&Value>) -> Result<(), Status> {
+pub(super) fn admit(pod: &mut Value, runtime_class: Option<&Value>) -> Result<(), Status> {
     let name = pod.name().to_owned();
-    let refused = |why: &str| Status::forbidden("pods", &name, why);
-    let named = class(pod);
-    if let (Some(named), None) = (&named, found) {
-        return Err(refused(&format!("pod rejected: RuntimeClass {named:?} not found")));
+    let forbidden = |message: &str| Status::forbidden("pods", &name, message);
+    let requested = class_name(pod);
+    if let (Some(requested), None) = (&requested, runtime_class) {
+        return Err(forbidden(&format!("pod rejected: RuntimeClass {requested:?} not found")));
     }
-    let class = found.filter(|_| named.is_some()).unwrap_or(&Value::Null);
+    let class = runtime_class.filter(|_| requested.is_some()).unwrap_or(&Value::Null);
     let overhead = &class["overhead"]["podFixed"];
     let Some(spec) = object(pod, "spec") else { return Ok(()) };
-    let given = spec.get("overhead").filter(|given| !is_empty(given));
-    if let Some(given) = given.filter(|given| !are_same(given, overhead)) {
-        let why = if is_empty(overhead) {
-            format!("Pod Overhead set without corresponding RuntimeClass defined Overhead ({given})")
+    let specified = spec.get("overhead").filter(|specified| !is_empty(specified));
+    if let Some(specified) = specified.filter(|specified| !resources_equal(specified, overhead)) {
+        let message = if is_empty(overhead) {
+            format!("Pod Overhead set without corresponding RuntimeClass defined Overhead ({specified})")
         } else {
-            format!("Pod's Overhead doesn't match RuntimeClass's defined Overhead: {given} is not {overhead}")
+            format!(
+                "Pod's Overhead doesn't match RuntimeClass's defined Overhead: {specified} is not {overhead}"
+            )
         };
-        return Err(refused(&format!("pod rejected: {why}")));
+        return Err(forbidden(&format!("pod rejected: {message}")));
     }
     if !is_empty(overhead) {
         spec.insert("overhead".to_owned(), overhead.clone());
     }
     let scheduling = &class["scheduling"];
     if !is_empty(&scheduling["nodeSelector"])
-        && let Some(own) = object_in(spec, "nodeSelector")
+        && let Some(pod_values) = object_in(spec, "nodeSelector")
     {
         for (label, value) in entries(&scheduling["nodeSelector"]) {
-            if let Some(held) = own.get(label).filter(|held| *held != value) {
-                let (value, held) = (text(value), text(held));
-                return Err(refused(&format!(
+            if let Some(existing) = pod_values.get(label).filter(|existing| *existing != value) {
+                let (value, existing) = (text(value), text(existing));
+                return Err(forbidden(&format!(
                     "conflict: runtimeClass.scheduling.nodeSelector[{label}] = {value}; \
-                     pod.spec.nodeSelector[{label}] = {held}"
+                     pod.spec.nodeSelector[{label}] = {existing}"
                 )));
             }
-            own.insert(label.clone(), value.clone());
+            pod_values.insert(label.clone(), value.clone());
         }
     }
-    let missing = |held: &[Value]| -> Vec<Value> {
-        let wanted = items(&scheduling["tolerations"]).iter();
-        wanted.filter(|toleration| !held.contains(toleration)).cloned().collect()
+    let missing = |existing: &[Value]| -> Vec<Value> {
+        let required = items(&scheduling["tolerations"]).iter();
+        required.filter(|toleration| !existing.contains(toleration)).cloned().collect()
     };
     if !is_empty(&scheduling["tolerations"])
-        && let Some(own) = list_in(spec, "tolerations")
+        && let Some(pod_values) = list_in(spec, "tolerations")
     {
-        own.extend(missing(own));
+        pod_values.extend(missing(pod_values));
     }
     Ok(())
 }
 
-fn are_same(one: &Value, other: &Value) -> bool {
-    entries(one).count() == entries(other).count()
-        && entries(one).all(|(resource, amount)| equal(amount, &other[resource]))
+fn resources_equal(left: &Value, right: &Value) -> bool {
+    entries(left).count() == entries(right).count()
+        && entries(left).all(|(resource, amount)| quantities_equal(amount, &right[resource]))
 }
 
 #[cfg(test)]
@@ -82,25 +84,25 @@ mod tests {
     fn check(spec: &Value, class: &Value, expect: Result<Value, &str>) {
         let mut pod = json!({"metadata": {"name": "db"}, "spec": spec});
         let class = Some(class).filter(|class| !class.is_null());
-        let outcome = complete(&mut pod, class).map(|()| pod["spec"].clone());
-        let expect = expect.map_err(|why| format!("pods \"db\" is forbidden: {why}"));
+        let outcome = admit(&mut pod, class).map(|()| pod["spec"].clone());
+        let expect = expect.map_err(|message| format!("pods \"db\" is forbidden: {message}"));
         assert_eq!(outcome.map_err(|status| status.message), expect);
     }
 
     #[test]
-    fn a_pod_gets_the_overhead_and_the_nodes_of_its_class() {
+    fn pod_gets_overhead_and_scheduling_from_its_class() {
         let class = json!({"handler": "h", "overhead": {"podFixed": {"cpu": "250m"}},
             "scheduling": {"nodeSelector": {"vm": "yes"}, "tolerations": [{"key": "vm", "operator": "Exists"}]}});
-        let named = |more: Value| {
+        let named = |overrides: Value| {
             let mut spec = json!({"runtimeClassName": "vm"});
-            more.as_object().into_iter().flatten().for_each(|(key, value)| spec[key] = value.clone());
+            overrides.as_object().into_iter().flatten().for_each(|(key, value)| spec[key] = value.clone());
             spec
         };
-        let whole = json!({"runtimeClassName": "vm", "overhead": {"cpu": "250m"}, "nodeSelector": {"vm": "yes"},
+        let expected = json!({"runtimeClassName": "vm", "overhead": {"cpu": "250m"}, "nodeSelector": {"vm": "yes"},
             "tolerations": [{"key": "vm", "operator": "Exists"}]});
-        check(&named(json!({})), &class, Ok(whole.clone()));
-        check(&named(json!({"overhead": {"cpu": "0.25"}})), &class, Ok(whole.clone()));
-        check(&whole, &class, Ok(whole.clone()));
+        check(&named(json!({})), &class, Ok(expected.clone()));
+        check(&named(json!({"overhead": {"cpu": "0.25"}})), &class, Ok(expected.clone()));
+        check(&expected, &class, Ok(expected.clone()));
         check(
             &named(json!({"nodeSelector": {"vm": "no"}})),
             &class,
@@ -117,11 +119,11 @@ mod tests {
     }
 
     #[test]
-    fn a_class_that_is_not_there_is_named_and_overhead_needs_one() {
+    fn missing_class_and_overhead_without_class_are_rejected() {
         let missing = Err("pod rejected: RuntimeClass \"vm\" not found");
         check(&json!({"runtimeClassName": "vm"}), &Value::Null, missing);
-        let why = "pod rejected: Pod Overhead set without corresponding RuntimeClass defined Overhead ({\"cpu\":\"1\"})";
-        check(&json!({"overhead": {"cpu": "1"}}), &Value::Null, Err(why));
+        let message = "pod rejected: Pod Overhead set without corresponding RuntimeClass defined Overhead ({\"cpu\":\"1\"})";
+        check(&json!({"overhead": {"cpu": "1"}}), &Value::Null, Err(message));
         check(&json!({"hostNetwork": true}), &Value::Null, Ok(json!({"hostNetwork": true})));
     }
 }

@@ -8,40 +8,41 @@ use serde_json::{Value, json};
 
 use crate::bootstrap::ROOT_CA;
 use crate::kind::ClusterView;
-pub(super) use crate::tokens::ACCOUNT;
+pub(super) use crate::tokens::ACCOUNT_NAME_ANNOTATION;
 use crate::value::{list_in, object, object_in, text};
 
 /// The type of such a Secret.
 pub(super) const TYPE: &str = "kubernetes.io/service-account-token";
 const ACCOUNT_UID: &str = "kubernetes.io/service-account.uid";
 
-const ACCOUNTS: &str = "serviceaccounts";
+const SERVICE_ACCOUNTS: &str = "serviceaccounts";
 const CONFIG_MAPS: &str = "configmaps";
 
 /// What completes the Secret, unless it came with a token.
-pub(super) fn consults(secret: &Value) -> Vec<(&'static str, Option<String>)> {
-    match secret.annotation(ACCOUNT) {
+pub(super) fn referenced_objects(secret: &Value) -> Vec<(&'static str, Option<String>)> {
+    match secret.annotation(ACCOUNT_NAME_ANNOTATION) {
         Some(account) if secret["type"] == TYPE && secret["data"]["token"].is_null() => {
             // Its own namespace gets a copy a moment after it was made.
             let certificates = format!("kube-system/{ROOT_CA}");
-            vec![(ACCOUNTS, Some(account.to_owned())), (CONFIG_MAPS, Some(certificates))]
+            vec![(SERVICE_ACCOUNTS, Some(account.to_owned())), (CONFIG_MAPS, Some(certificates))]
         }
         _ => Vec::new(),
     }
 }
 
 /// Fills in the token, and what a program needs besides it. The Secret goes with its account.
-pub(super) fn complete(secret: &mut Value, consulted: &dyn ClusterView) -> Result<(), Status> {
-    let name = secret.annotation(ACCOUNT).unwrap_or_default();
-    let Some(account) = consulted.list(ACCOUNTS).first().copied() else {
-        let why = format!(
+pub(super) fn populate(secret: &mut Value, referenced: &dyn ClusterView) -> Result<(), Status> {
+    let name = secret.annotation(ACCOUNT_NAME_ANNOTATION).unwrap_or_default();
+    let Some(account) = referenced.list(SERVICE_ACCOUNTS).first().copied() else {
+        let message = format!(
             "it is to hold a token of serviceaccount {name:?}, which does not exist: create that first"
         );
-        return Err(Status::forbidden("secrets", secret.name(), &why));
+        return Err(Status::forbidden("secrets", secret.name(), &message));
     };
-    let token = consulted.token(account, secret)?;
-    let certificates = consulted.list(CONFIG_MAPS).first().copied().map(|map| text(&map["data"]["ca.crt"]));
-    let said = [("token", Some(&*token)), ("namespace", Some(account.namespace())), ("ca.crt", certificates)];
+    let token = referenced.token(account, secret)?;
+    let certificates = referenced.list(CONFIG_MAPS).first().copied().map(|map| text(&map["data"]["ca.crt"]));
+    let values =
+        [("token", Some(&*token)), ("namespace", Some(account.namespace())), ("ca.crt", certificates)];
     let owner =
         json!({"apiVersion": "v1", "kind": "ServiceAccount", "name": account.name(), "uid": account.uid()});
     list_in(secret.meta_mut(), "ownerReferences").into_iter().for_each(|owners| owners.push(owner.clone()));
@@ -49,7 +50,7 @@ pub(super) fn complete(secret: &mut Value, consulted: &dyn ClusterView) -> Resul
         annotations.insert(ACCOUNT_UID.to_owned(), account.uid().into());
     }
     if let Some(data) = object(secret, "data") {
-        for (key, value) in said.into_iter().filter_map(|(key, value)| Some((key, value?))) {
+        for (key, value) in values.into_iter().filter_map(|(key, value)| Some((key, value?))) {
             data.insert(key.to_owned(), BASE64_STANDARD.encode(value).into());
         }
     }

@@ -4,7 +4,7 @@
 //! allocations that could disagree with them. Which free one is taken is decided by the service's name, and for node
 //! ports by the range of addresses, too: the same manifest gets the same ones on a fresh machine.
 
-mod held;
+mod allocations;
 mod ports;
 #[cfg(test)]
 mod tests;
@@ -18,13 +18,13 @@ use apimachinery::meta::ObjectExt;
 use apimachinery::status::Status;
 use serde_json::{Map, Value, json};
 
-pub use self::held::Allocations;
-use self::held::Others;
+pub use self::allocations::Allocations;
+use self::allocations::OtherAllocations;
 use self::ports::{allocate_health_check_port, allocate_node_ports, needs_health_check};
 use super::{EXTERNAL_NAME, HEADLESS, LOAD_BALANCER, NODE_PORT, is_external};
 use crate::check::ErrorList;
 use crate::kind::ClusterView;
-use crate::value::{copy_to, is_empty, items, number, object, objects_mut, text, truth};
+use crate::value::{boolean, is_empty, items, number, object, objects_mut, set_or_remove, text};
 
 /// The first addresses of the range are left to those who ask for one by name (the API's, the DNS server's):
 /// upstream's static band (KEP-3070) holds between 16 and 256 of them.
@@ -32,94 +32,98 @@ const STATIC_BAND: (u32, u32) = (16, 256);
 
 /// An update that leaves allocated values out keeps them, and one that changes the type drops what the new
 /// type cannot have (upstream's `patchAllocatedValues`, `dropTypeDependentFields`).
-pub(super) fn keep_allocated(new: &mut Value, old: &Value) {
+pub(super) fn preserve_allocations(new: &mut Value, old: &Value) {
     let needs_ip = needs_cluster_ip(new);
     // A balancer that is not to get any keeps those that it has.
     let (needed_ports, needs_ports) = (may_have_node_ports(old), may_have_node_ports(new));
-    let was = &old["spec"];
+    let old_spec = &old["spec"];
     let Some(spec) = object(new, "spec") else { return };
     match (needs_cluster_ip(old), needs_ip) {
-        (true, true) => keep_addresses(spec, was),
-        (true, false) => drop_addresses(spec, was),
+        (true, true) => keep_addresses(spec, old_spec),
+        (true, false) => drop_addresses(spec, old_spec),
         (false, _) => {}
     }
     match (needed_ports, needs_ports) {
-        (true, true) => keep_node_ports(spec, &was["ports"]),
-        (true, false) => drop_node_ports(spec, &was["ports"]),
+        (true, true) => keep_node_ports(spec, &old_spec["ports"]),
+        (true, false) => drop_node_ports(spec, &old_spec["ports"]),
         (false, _) => {}
     }
-    let checked = |spec: &Map<String, Value>| {
-        let is = |field: &str, value: &str| spec.get(field).is_some_and(|held| held == value);
-        is("type", LOAD_BALANCER) && is("externalTrafficPolicy", "Local")
+    let has_health_check = |spec: &Map<String, Value>| {
+        let field_equals = |field: &str, value: &str| spec.get(field).is_some_and(|current| current == value);
+        field_equals("type", LOAD_BALANCER) && field_equals("externalTrafficPolicy", "Local")
     };
-    if needs_health_check(old) && checked(spec) && spec.get("healthCheckNodePort").is_none_or(is_empty) {
-        copy_to(spec, "healthCheckNodePort", &was["healthCheckNodePort"]);
+    if needs_health_check(old)
+        && has_health_check(spec)
+        && spec.get("healthCheckNodePort").is_none_or(is_empty)
+    {
+        set_or_remove(spec, "healthCheckNodePort", &old_spec["healthCheckNodePort"]);
     }
-    let of_type: [(&str, bool); 4] = [
-        ("healthCheckNodePort", checked(spec)),
+    let type_dependent: [(&str, bool); 4] = [
+        ("healthCheckNodePort", has_health_check(spec)),
         ("externalTrafficPolicy", is_external(spec)),
         ("allocateLoadBalancerNodePorts", spec.get("type").is_some_and(|t| t == LOAD_BALANCER)),
         ("loadBalancerClass", spec.get("type").is_some_and(|t| t == LOAD_BALANCER)),
     ];
-    for (field, allowed) in of_type {
-        if !allowed && spec.get(field) == was.get(field) {
+    for (field, allowed) in type_dependent {
+        if !allowed && spec.get(field) == old_spec.get(field) {
             spec.remove(field);
         }
     }
 }
 
-fn keep_addresses(spec: &mut Map<String, Value>, was: &Value) {
-    let single = spec.get("clusterIP").cloned().unwrap_or_default();
-    if is_empty(&single) {
+fn keep_addresses(spec: &mut Map<String, Value>, old_spec: &Value) {
+    let cluster_ip = spec.get("clusterIP").cloned().unwrap_or_default();
+    if is_empty(&cluster_ip) {
         for field in ["clusterIP", "clusterIPs"] {
-            copy_to(spec, field, &was[field]);
+            set_or_remove(spec, field, &old_spec[field]);
         }
-    } else if single != was["clusterIP"] && spec.get("clusterIPs") == was.get("clusterIPs") {
+    } else if cluster_ip != old_spec["clusterIP"] && spec.get("clusterIPs") == old_spec.get("clusterIPs") {
         // The client changed the one field only; the list follows.
-        spec.insert("clusterIPs".into(), json!([single]));
+        spec.insert("clusterIPs".into(), json!([cluster_ip]));
     }
 }
 
 /// A service that turns into an ExternalName gives up its addresses, where the client did not ask for others: of
 /// those, validation speaks.
-fn drop_addresses(spec: &mut Map<String, Value>, was: &Value) {
-    let is_left = |spec: &Map<String, Value>, field| {
-        spec.get(field).is_none_or(|now| is_empty(now) || *now == was[field])
+fn drop_addresses(spec: &mut Map<String, Value>, old_spec: &Value) {
+    let is_unchanged = |spec: &Map<String, Value>, field| {
+        spec.get(field).is_none_or(|value| is_empty(value) || *value == old_spec[field])
     };
-    if is_left(spec, "clusterIP") && is_left(spec, "clusterIPs") {
+    if is_unchanged(spec, "clusterIP") && is_unchanged(spec, "clusterIPs") {
         spec.remove("clusterIP");
         spec.remove("clusterIPs");
     }
     for field in ["ipFamilies", "ipFamilyPolicy"] {
-        if is_left(spec, field) {
+        if is_unchanged(spec, field) {
             spec.remove(field);
         }
     }
 }
 
 /// By the ports' names: whatever else of a port changes, clients outside find it where it was.
-fn keep_node_ports(spec: &mut Map<String, Value>, before: &Value) {
-    let own = |port: &Map<String, Value>| port.get("nodePort").map(number).unwrap_or_default();
-    let given: BTreeSet<i64> = objects_mut(spec, "ports").map(|port| own(port)).collect();
+fn keep_node_ports(spec: &mut Map<String, Value>, old_ports: &Value) {
+    let node_port = |port: &Map<String, Value>| port.get("nodePort").map(number).unwrap_or_default();
+    let requested: BTreeSet<i64> = objects_mut(spec, "ports").map(|port| node_port(port)).collect();
     for port in objects_mut(spec, "ports") {
-        if own(port) != 0 {
+        if node_port(port) != 0 {
             continue;
         }
         let name = port.get("name").map(text).unwrap_or_default();
-        let same = items(before).iter().find(|port| text(&port["name"]) == name);
-        let kept =
-            same.map(|port| number(&port["nodePort"])).filter(|kept| *kept != 0 && !given.contains(kept));
-        if let Some(kept) = kept {
-            port.insert("nodePort".into(), kept.into());
+        let old_port = items(old_ports).iter().find(|port| text(&port["name"]) == name);
+        let previous = old_port
+            .map(|port| number(&port["nodePort"]))
+            .filter(|previous| *previous != 0 && !requested.contains(previous));
+        if let Some(previous) = previous {
+            port.insert("nodePort".into(), previous.into());
         }
     }
 }
 
 /// A type without node ports gives them up, where the client did not ask for a new one: of that, validation speaks.
-fn drop_node_ports(spec: &mut Map<String, Value>, before: &Value) {
-    let had: Vec<i64> = items(before).iter().map(|port| number(&port["nodePort"])).collect();
-    let held = objects_mut(spec, "ports").filter_map(|port| port.get("nodePort").map(number));
-    if held.filter(|port| *port != 0).all(|port| had.contains(&port)) {
+fn drop_node_ports(spec: &mut Map<String, Value>, old_ports: &Value) {
+    let old_node_ports: Vec<i64> = items(old_ports).iter().map(|port| number(&port["nodePort"])).collect();
+    let current = objects_mut(spec, "ports").filter_map(|port| port.get("nodePort").map(number));
+    if current.filter(|port| *port != 0).all(|port| old_node_ports.contains(&port)) {
         objects_mut(spec, "ports").for_each(|port| drop(port.remove("nodePort")));
     }
 }
@@ -131,7 +135,7 @@ pub(super) fn allocate(
     cluster: &dyn ClusterView,
 ) -> Result<(), Status> {
     let mut errors = Vec::new();
-    let others = cluster.allocations().but(service.namespace(), service.name());
+    let others = cluster.allocations().excluding(service.namespace(), service.name());
     let salt = hash(service.namespace(), service.name());
     if let Some(error) = allocate_cluster_ip(service, old, others, cluster.service_cidr(), salt) {
         errors.add(error);
@@ -155,13 +159,13 @@ fn may_have_node_ports(service: &Value) -> bool {
 fn needs_node_ports(service: &Value) -> bool {
     let spec = &service["spec"];
     spec["type"] == NODE_PORT
-        || (spec["type"] == LOAD_BALANCER && truth(&spec["allocateLoadBalancerNodePorts"]))
+        || (spec["type"] == LOAD_BALANCER && boolean(&spec["allocateLoadBalancerNodePorts"]))
 }
 
 fn allocate_cluster_ip(
     service: &mut Value,
     old: Option<&Value>,
-    others: Others<'_>,
+    others: OtherAllocations<'_>,
     cidr: &str,
     salt: u32,
 ) -> Option<FieldError> {
@@ -169,43 +173,43 @@ fn allocate_cluster_ip(
     if !needs_cluster_ip(service) {
         return None;
     }
-    let wanted = text(&service["spec"]["clusterIP"]).to_owned();
+    let requested = text(&service["spec"]["clusterIP"]).to_owned();
     // It has its address for life; of another one validation speaks.
-    let has_one = old.is_some_and(|old| !is_empty(&old["spec"]["clusterIP"]));
-    if wanted == HEADLESS || (has_one && !was_external_name && !wanted.is_empty()) {
+    let has_cluster_ip = old.is_some_and(|old| !is_empty(&old["spec"]["clusterIP"]));
+    if requested == HEADLESS || (has_cluster_ip && !was_external_name && !requested.is_empty()) {
         return None;
     }
     let path = Path::new("spec").child("clusterIPs");
     let list = &service["spec"]["clusterIPs"];
-    if wanted.is_empty() && !is_empty(list) {
-        let words = "must be empty when `clusterIP` is not specified";
-        return Some(FieldError::invalid(&path, list.clone(), words));
+    if requested.is_empty() && !is_empty(list) {
+        let detail = "must be empty when `clusterIP` is not specified";
+        return Some(FieldError::invalid(&path, list.clone(), detail));
     }
-    let Some(range) = Range::parse(cidr) else {
+    let Some(range) = ServiceRange::parse(cidr) else {
         return Some(FieldError::invalid(
             &path,
-            wanted,
+            requested,
             format!("the service range {cidr:?} is no IPv4 range"),
         ));
     };
     // Those that were added are for who asks, and for when the first is full.
-    let mut ranges = [range].into_iter().chain(others.ranges().filter_map(Range::parse));
-    let address = if wanted.is_empty() {
-        ranges.find_map(|range| range.pick(salt, |address| others.have_address(address)))
+    let mut ranges = [range].into_iter().chain(others.ranges().filter_map(ServiceRange::parse));
+    let address = if requested.is_empty() {
+        ranges.find_map(|range| range.pick(salt, |address| others.contains_address(address)))
     } else {
-        let refuse = |why: String| {
-            let words = format!("failed to allocate IP {wanted}: {why}");
-            Some(FieldError::invalid(&path, json!([wanted]), words))
+        let reject = |reason: String| {
+            let detail = format!("failed to allocate IP {requested}: {reason}");
+            Some(FieldError::invalid(&path, json!([requested]), detail))
         };
         // Validation tells what is no address at all.
-        let address = wanted.parse::<Ipv4Addr>().ok()?;
+        let address = requested.parse::<Ipv4Addr>().ok()?;
         if !ranges.any(|range| range.contains(address)) {
-            return refuse(format!(
-                "the provided IP ({wanted}) is not in the valid range. The range of valid IPs is {cidr}"
+            return reject(format!(
+                "the provided IP ({requested}) is not in the valid range. The range of valid IPs is {cidr}"
             ));
         }
-        if others.have_address(address) {
-            return refuse("provided IP is already allocated".to_owned());
+        if others.contains_address(address) {
+            return reject("provided IP is already allocated".to_owned());
         }
         Some(address)
     };
@@ -227,12 +231,12 @@ fn allocate_cluster_ip(
 }
 
 /// An IPv4 range in CIDR form.
-struct Range {
+struct ServiceRange {
     first: u32,
     size: u32,
 }
 
-impl Range {
+impl ServiceRange {
     fn parse(cidr: &str) -> Option<Self> {
         let (address, bits) = cidr.split_once('/')?;
         let address = u32::from(address.parse::<Ipv4Addr>().ok()?);

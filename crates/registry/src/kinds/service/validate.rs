@@ -8,7 +8,8 @@ use apimachinery::names;
 use serde_json::{Map, Value, json};
 
 use super::{
-    CLUSTER_IP, EXTERNAL_NAME, HEADLESS, LOAD_BALANCER, NODE_PORT, is_by_hand, is_external, is_headless,
+    CLUSTER_IP, EXTERNAL_NAME, HEADLESS, LOAD_BALANCER, NODE_PORT, is_external, is_headless,
+    is_headless_without_selector,
 };
 use crate::check::{self, ErrorList, Errors};
 use crate::kinds::endpoints::validate_endpoint_ip;
@@ -44,8 +45,8 @@ pub(super) fn validate(service: &Value) -> Errors {
     let kinds = &[CLUSTER_IP, EXTERNAL_NAME, LOAD_BALANCER, NODE_PORT];
     check::one_of(&mut errors, &path.child("type"), &spec["type"], kinds);
     let distributions = &["PreferClose", "PreferSameNode", "PreferSameZone"];
-    let at = path.child("trafficDistribution");
-    check::one_of_if_set(&mut errors, &at, &spec["trafficDistribution"], distributions);
+    let field_path = path.child("trafficDistribution");
+    check::one_of_if_set(&mut errors, &field_path, &spec["trafficDistribution"], distributions);
     validate_policies(&mut errors, &path, spec);
     errors
 }
@@ -53,52 +54,57 @@ pub(super) fn validate(service: &Value) -> Errors {
 fn validate_external_name(errors: &mut Errors, path: &Path, spec: &Value) {
     for field in ["clusterIPs", "ipFamilies", "ipFamilyPolicy"] {
         if !is_empty(&spec[field]) {
-            let words = "may not be set for ExternalName services";
-            errors.add(FieldError::forbidden(&path.child(field), words));
+            let detail = "may not be set for ExternalName services";
+            errors.add(FieldError::forbidden(&path.child(field), detail));
         }
     }
     let name = text(&spec["externalName"]);
-    let at = path.child("externalName");
-    check::required_name(errors, &at, name.strip_suffix('.').unwrap_or(name), names::dns1123_subdomain);
+    let field_path = path.child("externalName");
+    check::required_name(
+        errors,
+        &field_path,
+        name.strip_suffix('.').unwrap_or(name),
+        names::dns1123_subdomain,
+    );
 }
 
 fn validate_ports(errors: &mut Errors, path: &Path, spec: &Value) {
     let ports = items(&spec["ports"]);
     let (mut seen_names, mut seen, mut seen_node_ports) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
     for (i, port) in ports.iter().enumerate() {
-        let at = path.index(i);
+        let field_path = path.index(i);
         let (name, protocol) = (text(&port["name"]), text(&port["protocol"]));
         if name.is_empty() {
             if ports.len() > 1 {
-                errors.add(FieldError::required(&at.child("name"), ""));
+                errors.add(FieldError::required(&field_path.child("name"), ""));
             }
         } else {
-            check::name(errors, &at.child("name"), name, names::dns1123_label);
+            check::name(errors, &field_path.child("name"), name, names::dns1123_label);
             if !seen_names.insert(name) {
-                errors.add(FieldError::duplicate(&at.child("name"), name));
+                errors.add(FieldError::duplicate(&field_path.child("name"), name));
             }
         }
-        check::port_number(errors, &at.child("port"), &port["port"]);
-        check::one_of(errors, &at.child("protocol"), &port["protocol"], &["SCTP", "TCP", "UDP"]);
-        check::port_number_or_name(errors, &at.child("targetPort"), &port["targetPort"]);
+        check::port_number(errors, &field_path.child("port"), &port["port"]);
+        check::one_of(errors, &field_path.child("protocol"), &port["protocol"], &["SCTP", "TCP", "UDP"]);
+        check::port_number_or_name(errors, &field_path.child("targetPort"), &port["targetPort"]);
         if !is_empty(&port["appProtocol"]) {
             let app = text(&port["appProtocol"]);
-            check::name(errors, &at.child("appProtocol"), app, names::qualified_name);
+            check::name(errors, &field_path.child("appProtocol"), app, names::qualified_name);
         }
         let node_port = number(&port["nodePort"]);
         if node_port != 0 {
-            let at = at.child("nodePort");
+            let field_path = field_path.child("nodePort");
             if spec["type"] == CLUSTER_IP {
-                let words = "may not be used when `type` is 'ClusterIP'";
-                errors.add(FieldError::forbidden(&at, words));
+                let detail = "may not be used when `type` is 'ClusterIP'";
+                errors.add(FieldError::forbidden(&field_path, detail));
             }
             if !seen_node_ports.insert((protocol, node_port)) {
-                errors.add(FieldError::duplicate(&at, node_port));
+                errors.add(FieldError::duplicate(&field_path, node_port));
             }
         }
         if !seen.insert((protocol, number(&port["port"]))) {
             let key = json!({"protocol": protocol, "port": port["port"]});
-            errors.add(FieldError::duplicate(&at, key));
+            errors.add(FieldError::duplicate(&field_path, key));
         }
     }
 }
@@ -106,57 +112,57 @@ fn validate_ports(errors: &mut Errors, path: &Path, spec: &Value) {
 fn validate_affinity(errors: &mut Errors, path: &Path, spec: &Value) {
     let affinity = &spec["sessionAffinity"];
     check::one_of(errors, &path.child("sessionAffinity"), affinity, &["ClientIP", "None"]);
-    let at = path.child("sessionAffinityConfig");
+    let field_path = path.child("sessionAffinityConfig");
     if affinity == "None" && !spec["sessionAffinityConfig"].is_null() {
-        let words = "must not be set when session affinity is None";
-        errors.add(FieldError::forbidden(&at, words));
+        let detail = "must not be set when session affinity is None";
+        errors.add(FieldError::forbidden(&field_path, detail));
     }
     let timeout = &spec["sessionAffinityConfig"]["clientIP"]["timeoutSeconds"];
     if affinity == "ClientIP" && !(1..=MAX_AFFINITY_SECONDS).contains(&number(timeout)) {
-        let words = format!("must be greater than 0 and less than {MAX_AFFINITY_SECONDS}");
-        let at = at.child("clientIP").child("timeoutSeconds");
-        errors.add(FieldError::invalid(&at, timeout.clone(), words));
+        let detail = format!("must be greater than 0 and less than {MAX_AFFINITY_SECONDS}");
+        let field_path = field_path.child("clientIP").child("timeoutSeconds");
+        errors.add(FieldError::invalid(&field_path, timeout.clone(), detail));
     }
 }
 
 /// `ValidateServiceClusterIPsRelatedFields`, for a cluster of one IPv4 range.
 fn validate_addresses(errors: &mut Errors, path: &Path, spec: &Value) {
-    let (single, list) = (text(&spec["clusterIP"]), items(&spec["clusterIPs"]));
-    let at = path.child("clusterIPs");
+    let (cluster_ip, list) = (text(&spec["clusterIP"]), items(&spec["clusterIPs"]));
+    let field_path = path.child("clusterIPs");
     if let Some(first) = list.first()
-        && text(first) != single
+        && text(first) != cluster_ip
     {
-        let words = "first value must match `clusterIP`";
-        errors.add(FieldError::invalid(&at, spec["clusterIPs"].clone(), words));
+        let detail = "first value must match `clusterIP`";
+        errors.add(FieldError::invalid(&field_path, spec["clusterIPs"].clone(), detail));
     }
     if list.len() > 1 {
-        let words = "may only hold 1 value: the cluster is configured for one IP family";
-        errors.add(FieldError::invalid(&at, spec["clusterIPs"].clone(), words));
+        let detail = "may only hold 1 value: the cluster is configured for one IP family";
+        errors.add(FieldError::invalid(&field_path, spec["clusterIPs"].clone(), detail));
     }
-    if !matches!(single, "" | HEADLESS) && single.parse::<Ipv4Addr>().is_err() {
-        check::ip(errors, &at.index(0), single);
-        if errors.last().is_none_or(|e| e.field != at.index(0)) {
-            let words = "the cluster is configured for IPv4 addresses only";
-            errors.add(FieldError::invalid(&at.index(0), single, words));
+    if !matches!(cluster_ip, "" | HEADLESS) && cluster_ip.parse::<Ipv4Addr>().is_err() {
+        check::ip(errors, &field_path.index(0), cluster_ip);
+        if errors.last().is_none_or(|e| e.field != field_path.index(0)) {
+            let detail = "the cluster is configured for IPv4 addresses only";
+            errors.add(FieldError::invalid(&field_path.index(0), cluster_ip, detail));
         }
     }
-    let is_by_hand = spec.as_object().is_some_and(is_by_hand);
+    let has_manual_endpoints = spec.as_object().is_some_and(is_headless_without_selector);
     let policies = &["PreferDualStack", "RequireDualStack", "SingleStack"];
     check::one_of_if_set(errors, &path.child("ipFamilyPolicy"), &spec["ipFamilyPolicy"], policies);
-    if spec["ipFamilyPolicy"] == "RequireDualStack" && !is_by_hand {
-        let words = "this cluster is not configured for dual-stack services";
-        errors.add(FieldError::invalid(&path.child("ipFamilyPolicy"), "RequireDualStack", words));
+    if spec["ipFamilyPolicy"] == "RequireDualStack" && !has_manual_endpoints {
+        let detail = "this cluster is not configured for dual-stack services";
+        errors.add(FieldError::invalid(&path.child("ipFamilyPolicy"), "RequireDualStack", detail));
     }
     let families = items(&spec["ipFamilies"]);
     for (i, family) in families.iter().enumerate() {
-        let at = path.child("ipFamilies").index(i);
+        let field_path = path.child("ipFamilies").index(i);
         if families[..i].contains(family) {
-            errors.add(FieldError::duplicate(&at, family.clone()));
+            errors.add(FieldError::duplicate(&field_path, family.clone()));
         }
-        check::one_of(errors, &at, family, &["IPv4", "IPv6"]);
-        if family == "IPv6" && !is_by_hand {
-            let words = "not configured on this cluster";
-            errors.add(FieldError::invalid(&at, "IPv6", words));
+        check::one_of(errors, &field_path, family, &["IPv4", "IPv6"]);
+        if family == "IPv6" && !has_manual_endpoints {
+            let detail = "not configured on this cluster";
+            errors.add(FieldError::invalid(&field_path, "IPv6", detail));
         }
     }
 }
@@ -164,15 +170,15 @@ fn validate_addresses(errors: &mut Errors, path: &Path, spec: &Value) {
 fn validate_policies(errors: &mut Errors, path: &Path, spec: &Value) {
     let empty = Map::new();
     let external = is_external(spec.as_object().unwrap_or(&empty));
-    let (at, policy) = (path.child("externalTrafficPolicy"), &spec["externalTrafficPolicy"]);
+    let (field_path, policy) = (path.child("externalTrafficPolicy"), &spec["externalTrafficPolicy"]);
     if external {
-        check::one_of(errors, &at, policy, &["Cluster", "Local"]);
+        check::one_of(errors, &field_path, policy, &["Cluster", "Local"]);
     } else if !is_empty(policy) {
-        let words = "may only be set for externally-accessible services";
-        errors.add(FieldError::invalid(&at, policy.clone(), words));
+        let detail = "may only be set for externally-accessible services";
+        errors.add(FieldError::invalid(&field_path, policy.clone(), detail));
     }
-    let (at, policy) = (path.child("internalTrafficPolicy"), &spec["internalTrafficPolicy"]);
-    check::one_of_if_set(errors, &at, policy, &["Cluster", "Local"]);
+    let (field_path, policy) = (path.child("internalTrafficPolicy"), &spec["internalTrafficPolicy"]);
+    check::one_of_if_set(errors, &field_path, policy, &["Cluster", "Local"]);
     if !is_empty(&spec["loadBalancerClass"]) {
         let class = text(&spec["loadBalancerClass"]);
         check::name(errors, &path.child("loadBalancerClass"), class, names::qualified_name);
@@ -182,22 +188,22 @@ fn validate_policies(errors: &mut Errors, path: &Path, spec: &Value) {
     if spec["type"] != LOAD_BALANCER {
         for field in ["allocateLoadBalancerNodePorts", "loadBalancerClass", "loadBalancerSourceRanges"] {
             if !is_empty(&spec[field]) {
-                let words = "may only be used when `type` is 'LoadBalancer'";
-                errors.add(FieldError::forbidden(&path.child(field), words));
+                let detail = "may only be used when `type` is 'LoadBalancer'";
+                errors.add(FieldError::forbidden(&path.child(field), detail));
             }
         }
     }
 }
 
 fn validate_health_check_port(errors: &mut Errors, path: &Path, spec: &Value) {
-    let at = path.child("healthCheckNodePort");
+    let field_path = path.child("healthCheckNodePort");
     let number = number(&spec["healthCheckNodePort"]);
-    let checked = spec["type"] == LOAD_BALANCER && spec["externalTrafficPolicy"] == "Local";
+    let has_health_check = spec["type"] == LOAD_BALANCER && spec["externalTrafficPolicy"] == "Local";
     if number < 0 {
-        errors.add(FieldError::invalid(&at, number, "must be greater than or equal to 0"));
-    } else if number > 0 && !checked {
-        let words = "may only be set when `type` is 'LoadBalancer' and `externalTrafficPolicy` is 'Local'";
-        errors.add(FieldError::invalid(&at, number, words));
+        errors.add(FieldError::invalid(&field_path, number, "must be greater than or equal to 0"));
+    } else if number > 0 && !has_health_check {
+        let detail = "may only be set when `type` is 'LoadBalancer' and `externalTrafficPolicy` is 'Local'";
+        errors.add(FieldError::invalid(&field_path, number, detail));
     }
 }
 
@@ -207,10 +213,10 @@ fn validate_source_ranges(errors: &mut Errors, path: &Path, spec: &Value) {
         let range = text(range);
         let parts = range.trim().split_once('/');
         let length = parts.and_then(|(ip, len)| Some((ip.parse::<IpAddr>().ok()?, len.parse::<u8>().ok()?)));
-        let fits = length.is_some_and(|(ip, len)| len <= if ip.is_ipv4() { 32 } else { 128 });
-        if !fits {
-            let words = "must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)";
-            errors.add(FieldError::invalid(&path.child("loadBalancerSourceRanges").index(i), range, words));
+        let is_valid = length.is_some_and(|(ip, len)| len <= if ip.is_ipv4() { 32 } else { 128 });
+        if !is_valid {
+            let detail = "must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)";
+            errors.add(FieldError::invalid(&path.child("loadBalancerSourceRanges").index(i), range, detail));
         }
     }
 }
@@ -223,25 +229,25 @@ pub(super) fn validate_status(service: &Value) -> Errors {
         errors.add(FieldError::forbidden(&path, "may only be used when `spec.type` is 'LoadBalancer'"));
         return errors;
     }
-    for (i, at) in ingress.iter().enumerate() {
+    for (i, entry) in ingress.iter().enumerate() {
         let path = path.index(i);
-        let (ip, hostname, mode) = (text(&at["ip"]), text(&at["hostname"]), &at["ipMode"]);
+        let (ip, hostname, mode) = (text(&entry["ip"]), text(&entry["hostname"]), &entry["ipMode"]);
         if !ip.is_empty() && ip.parse::<IpAddr>().is_err() {
-            let words = "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)";
-            errors.add(FieldError::invalid(&path.child("ip"), ip, words));
+            let detail = "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)";
+            errors.add(FieldError::invalid(&path.child("ip"), ip, detail));
         }
         if ip.is_empty() && !is_empty(mode) {
-            let words = "may not be specified when `ip` is not set";
-            errors.add(FieldError::forbidden(&path.child("ipMode"), words));
+            let detail = "may not be specified when `ip` is not set";
+            errors.add(FieldError::forbidden(&path.child("ipMode"), detail));
         }
         check::one_of_if_set(&mut errors, &path.child("ipMode"), mode, &["Proxy", "VIP"]);
         if hostname.parse::<IpAddr>().is_ok() {
-            let words = "must be a DNS name, not an IP address";
-            errors.add(FieldError::invalid(&path.child("hostname"), hostname, words));
+            let detail = "must be a DNS name, not an IP address";
+            errors.add(FieldError::invalid(&path.child("hostname"), hostname, detail));
         } else if !hostname.is_empty()
-            && let Err(words) = names::dns1123_subdomain(hostname)
+            && let Err(detail) = names::dns1123_subdomain(hostname)
         {
-            errors.add(FieldError::invalid(&path.child("hostname"), hostname, words));
+            errors.add(FieldError::invalid(&path.child("hostname"), hostname, detail));
         }
     }
     errors
@@ -251,8 +257,8 @@ pub(super) fn validate_update(new: &Value, old: &Value) -> Errors {
     let mut errors = Errors::new();
     let address_of = |service: &Value| text(&service["spec"]["clusterIP"]).to_owned();
     let (before, after) = (address_of(old), address_of(new));
-    let changes_kind = old["spec"]["type"] == EXTERNAL_NAME || new["spec"]["type"] == EXTERNAL_NAME;
-    if !changes_kind && !before.is_empty() && before != after {
+    let involves_external_name = old["spec"]["type"] == EXTERNAL_NAME || new["spec"]["type"] == EXTERNAL_NAME;
+    if !involves_external_name && !before.is_empty() && before != after {
         errors.add(FieldError::invalid(
             &Path::new("spec").child("clusterIPs").index(0),
             json!([after]),
@@ -264,8 +270,8 @@ pub(super) fn validate_update(new: &Value, old: &Value) -> Errors {
     if is_balancer(old) && is_balancer(new) {
         for field in ["loadBalancerClass", "healthCheckNodePort"] {
             let (before, after) = (&old["spec"][field], &new["spec"][field]);
-            let comes_or_goes = field == "healthCheckNodePort" && (is_empty(before) || is_empty(after));
-            if before != after && !comes_or_goes {
+            let is_added_or_removed = field == "healthCheckNodePort" && (is_empty(before) || is_empty(after));
+            if before != after && !is_added_or_removed {
                 errors.add(FieldError::invalid(&path.child(field), after.clone(), "may not change once set"));
             }
         }

@@ -3,11 +3,11 @@
 use apimachinery::field::{FieldError, Path};
 use serde_json::Value;
 
-use super::growth;
-use crate::value::{entries, items, same};
+use super::expansion;
+use crate::value::{entries, items, semantic_eq};
 
 /// The fields of the spec that may change, in the order that the refusal names them.
-const MUTABLE: [&str; 7] = [
+const MUTABLE_FIELDS: [&str; 7] = [
     "replicas",
     "ordinals",
     "template",
@@ -18,50 +18,53 @@ const MUTABLE: [&str; 7] = [
 ];
 
 /// Upstream's words, which programs know.
-const WORDS: &str = "updates to statefulset spec for fields other than 'replicas', 'ordinals', 'template', \
+const FORBIDDEN_UPDATE_MESSAGE: &str = "updates to statefulset spec for fields other than 'replicas', 'ordinals', 'template', \
                      'updateStrategy', 'revisionHistoryLimit', 'persistentVolumeClaimRetentionPolicy' and \
                      'minReadySeconds' are forbidden";
 
-const WAY_OUT: &str = ": to have it so, delete the set with --cascade=orphan, which leaves its pods and volumes as they \
+const RECREATE_HINT: &str = ": to have it so, delete the set with --cascade=orphan, which leaves its pods and volumes as they \
                        are, and apply it again";
 
 /// Refuses what may not change. A set that is made anew adopts the pods of the old one, unless they are not what it
 /// selects.
 pub(super) fn validate(new: &Value, old: &Value) -> Option<FieldError> {
     let mut after = new["spec"].clone();
-    growth::take_sizes(&mut after, old);
-    let changed = changed(&after, &old["spec"]);
+    expansion::restore_storage_requests(&mut after, old);
+    let changed = changed_immutable_fields(&after, &old["spec"]);
     if changed.is_empty() {
         return None;
     }
-    let way_out = if changed.iter().any(|field| field == "spec.selector") { "" } else { WAY_OUT };
+    let hint = if changed.iter().any(|field| field == "spec.selector") { "" } else { RECREATE_HINT };
     let fields = changed.join(", ");
-    Some(FieldError::forbidden(&Path::new("spec"), format!("{WORDS}; this one changes {fields}{way_out}")))
+    Some(FieldError::forbidden(
+        &Path::new("spec"),
+        format!("{FORBIDDEN_UPDATE_MESSAGE}; this one changes {fields}{hint}"),
+    ))
 }
 
 /// The fields that differ and may not; of a claim's template, those of its metadata and its spec.
-fn changed(new: &Value, old: &Value) -> Vec<String> {
+fn changed_immutable_fields(new: &Value, old: &Value) -> Vec<String> {
     let path = Path::new("spec");
-    let mut found = Vec::new();
-    for name in differing(new, old).into_iter().filter(|name| !MUTABLE.contains(name)) {
-        let (at, after, before) = (path.child(name), items(&new[name]), items(&old[name]));
+    let mut paths = Vec::new();
+    for name in differing_fields(new, old).into_iter().filter(|name| !MUTABLE_FIELDS.contains(name)) {
+        let (field_path, after, before) = (path.child(name), items(&new[name]), items(&old[name]));
         if name != "volumeClaimTemplates" || after.len() != before.len() {
-            found.push(at.to_string());
+            paths.push(field_path.to_string());
             continue;
         }
         for (i, (after, before)) in after.iter().zip(before).enumerate() {
-            for part in differing(after, before) {
-                let fields = differing(&after[part], &before[part]).into_iter();
-                found.extend(fields.map(|field| at.index(i).child(part).child(field).to_string()));
+            for part in differing_fields(after, before) {
+                let fields = differing_fields(&after[part], &before[part]).into_iter();
+                paths.extend(fields.map(|field| field_path.index(i).child(part).child(field).to_string()));
             }
         }
     }
-    found
+    paths
 }
 
 /// The names of the fields in which two objects differ.
-fn differing<'v>(new: &'v Value, old: &'v Value) -> Vec<&'v str> {
-    let gone = entries(old).filter(|(name, _)| new.get(name.as_str()).is_none());
-    let names = entries(new).chain(gone).map(|(name, _)| name.as_str());
-    names.filter(|name| !same(&new[*name], &old[*name])).collect()
+fn differing_fields<'v>(new: &'v Value, old: &'v Value) -> Vec<&'v str> {
+    let removed = entries(old).filter(|(name, _)| new.get(name.as_str()).is_none());
+    let names = entries(new).chain(removed).map(|(name, _)| name.as_str());
+    names.filter(|name| !semantic_eq(&new[*name], &old[*name])).collect()
 }

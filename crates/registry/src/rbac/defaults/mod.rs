@@ -16,7 +16,7 @@ const ADDITIONS: &str = include_str!("additions.txt");
 const ROLES: &str = include_str!("roles.txt");
 const BINDINGS: &str = include_str!("cluster_role_bindings.txt");
 /// Before the name of a controller's role.
-const CONTROLLER: &str = "system:controller:";
+const CONTROLLER_ROLE_PREFIX: &str = "system:controller:";
 /// Where controllers' service accounts live.
 const CONTROLLERS_NAMESPACE: &str = "kube-system";
 /// The label of everything that is here.
@@ -25,43 +25,43 @@ const BOOTSTRAPPING: &str = "kubernetes.io/bootstrapping";
 /// All of them, roles before the bindings that speak of them.
 pub fn objects() -> Vec<Value> {
     let roles = read_roles(CLUSTER_ROLES, "");
-    let controllers = read_roles(CONTROLLER_ROLES, CONTROLLER);
-    let bound = controllers.iter().map(|role| {
+    let controllers = read_roles(CONTROLLER_ROLES, CONTROLLER_ROLE_PREFIX);
+    let controller_bindings = controllers.iter().map(|role| {
         let name = role.name();
-        let account = name.strip_prefix(CONTROLLER).unwrap_or(name);
+        let account = name.strip_prefix(CONTROLLER_ROLE_PREFIX).unwrap_or(name);
         binding(("ClusterRole", name), name, &[&format!("account:{CONTROLLERS_NAMESPACE}/{account}")])
     });
-    let bound: Vec<Value> = bound.collect();
+    let controller_bindings: Vec<Value> = controller_bindings.collect();
     let roles = roles.into_iter().chain(controllers);
     let roles = roles.chain(read_roles(ADDITIONS, "")).chain(read_roles(ROLES, ""));
-    let bindings = read_bindings().into_iter().chain(bound);
-    roles.chain(bindings).chain(bindings_of_heads(ADDITIONS)).chain(bindings_of_heads(ROLES)).collect()
+    let bindings = read_bindings().into_iter().chain(controller_bindings);
+    roles.chain(bindings).chain(inline_bindings(ADDITIONS)).chain(inline_bindings(ROLES)).collect()
 }
 
 /// The bindings that a table of roles names beside them.
-fn bindings_of_heads(table: &str) -> impl Iterator<Item = Value> {
-    lines(table).filter(|line| !line.starts_with(' ')).filter_map(|head| {
-        let mut words = head.split_whitespace();
-        let (namespace, role) = split_place(words.next().unwrap_or_default());
+fn inline_bindings(table: &str) -> impl Iterator<Item = Value> {
+    lines(table).filter(|line| !line.starts_with(' ')).filter_map(|header| {
+        let mut tokens = header.split_whitespace();
+        let (namespace, role) = split_namespaced_name(tokens.next().unwrap_or_default());
         let (mut name, mut subjects) = (role, Vec::new());
-        for word in words {
-            name = word.strip_prefix("as:").unwrap_or(name);
-            subjects.extend(word.strip_prefix("to:"));
+        for token in tokens {
+            name = token.strip_prefix("as:").unwrap_or(name);
+            subjects.extend(token.strip_prefix("to:"));
         }
         let kind = if namespace.is_empty() { "ClusterRole" } else { "Role" };
         let mut binding = binding((kind, role), name, &subjects);
-        place(&mut binding, namespace);
+        set_namespace(&mut binding, namespace);
         (!subjects.is_empty()).then_some(binding)
     })
 }
 
 /// Namespace and name of a role as tables write them: cluster-scoped ones have no namespace.
-fn split_place(head: &str) -> (&str, &str) {
-    head.split_once('/').unwrap_or(("", head))
+fn split_namespaced_name(header: &str) -> (&str, &str) {
+    header.split_once('/').unwrap_or(("", header))
 }
 
 /// Puts an object into a namespace, if it has any.
-fn place(object: &mut Value, namespace: &str) {
+fn set_namespace(object: &mut Value, namespace: &str) {
     if !namespace.is_empty() {
         object["metadata"]["namespace"] = namespace.into();
     }
@@ -70,7 +70,7 @@ fn place(object: &mut Value, namespace: &str) {
 /// The rules of one of the ClusterRoles; none when there is no such role.
 pub fn rules_of(name: &str) -> Vec<Rule> {
     let roles = read_roles(CLUSTER_ROLES, "");
-    roles.iter().filter(|role| role["metadata"]["name"] == name).flat_map(Rule::all_of).collect()
+    roles.iter().filter(|role| role["metadata"]["name"] == name).flat_map(Rule::parse_all).collect()
 }
 
 /// The lines of a table that say something.
@@ -87,23 +87,23 @@ fn read_roles(table: &str, prefix: &str) -> Vec<Value> {
                     rules.push(read_rule(line).to_value());
                 }
             }
-            _ => roles.push(read_head(line, prefix)),
+            _ => roles.push(parse_role_header(line, prefix)),
         }
     }
     roles
 }
 
-fn read_head(line: &str, prefix: &str) -> Value {
-    let mut words = line.split_whitespace();
-    let (namespace, name) = split_place(words.next().unwrap_or_default());
+fn parse_role_header(line: &str, prefix: &str) -> Value {
+    let mut tokens = line.split_whitespace();
+    let (namespace, name) = split_namespaced_name(tokens.next().unwrap_or_default());
     let kind = if namespace.is_empty() { "ClusterRole" } else { "Role" };
     let mut role = object(kind, &format!("{prefix}{name}"));
-    place(&mut role, namespace);
+    set_namespace(&mut role, namespace);
     role["rules"] = json!([]);
-    for word in words {
-        if let Some(to) = word.strip_prefix("in:") {
+    for token in tokens {
+        if let Some(to) = token.strip_prefix("in:") {
             role["metadata"]["labels"][aggregate_to(to)] = "true".into();
-        } else if let Some(from) = word.strip_prefix("from:") {
+        } else if let Some(from) = token.strip_prefix("from:") {
             role["aggregationRule"] =
                 json!({"clusterRoleSelectors": [{"matchLabels": {aggregate_to(from): "true"}}]});
         }
@@ -118,7 +118,7 @@ fn aggregate_to(role: &str) -> String {
 fn read_rule(line: &str) -> Rule {
     let list = |column: &str| column.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
     let columns: Vec<&str> = line.split('|').collect();
-    let mut verbs: Vec<String> = list(columns[0]).iter().flat_map(|word| verbs_of(word)).collect();
+    let mut verbs: Vec<String> = list(columns[0]).iter().flat_map(|token| expand_verbs(token)).collect();
     verbs.sort();
     match columns.as_slice() {
         [_, urls] => Rule { verbs, non_resource_urls: list(urls), ..Rule::default() },
@@ -136,8 +136,8 @@ fn read_rule(line: &str) -> Rule {
     }
 }
 
-fn verbs_of(word: &str) -> Vec<String> {
-    let all: &[&str] = match word {
+fn expand_verbs(token: &str) -> Vec<String> {
+    let all: &[&str] = match token {
         "read" => &["get", "list", "watch"],
         "write" => &["create", "delete", "deletecollection", "patch", "update"],
         one => &[one],
@@ -157,16 +157,16 @@ fn read_bindings() -> Vec<Value> {
 /// Binds a role, by its kind and name.
 fn binding((kind, role): (&str, &str), name: &str, subjects: &[&str]) -> Value {
     let subjects = subjects.iter().map(|subject| {
-        let (kind, who) = subject.split_once(':').unwrap_or(("user", subject));
+        let (kind, subject_name) = subject.split_once(':').unwrap_or(("user", subject));
         let kind = match kind {
             "account" => {
-                let (namespace, name) = who.split_once('/').unwrap_or(("", who));
+                let (namespace, name) = subject_name.split_once('/').unwrap_or(("", subject_name));
                 return json!({"kind": "ServiceAccount", "name": name, "namespace": namespace});
             }
             "group" => "Group",
             _ => "User",
         };
-        json!({"apiGroup": GROUP, "kind": kind, "name": who})
+        json!({"apiGroup": GROUP, "kind": kind, "name": subject_name})
     });
     let subjects: Vec<Value> = subjects.collect();
     let mut binding = object(&format!("{kind}Binding"), name);

@@ -28,26 +28,26 @@ const SOURCES: [(&str, &str, Check); 5] = [
 /// Upstream: `validateHorizontalPodAutoscalerSpec`.
 pub(super) fn check_autoscaler(errors: &mut Errors, autoscaler: &Value) {
     let (path, spec) = (Path::new("spec"), &autoscaler["spec"]);
-    let (least, most) = (&spec["minReplicas"], number(&spec["maxReplicas"]));
-    if least.as_i64().is_some_and(|n| n < 1) {
-        let words = "must be greater than or equal to 1";
-        errors.add(FieldError::invalid(&path.child("minReplicas"), least.clone(), words));
+    let (min, max) = (&spec["minReplicas"], number(&spec["maxReplicas"]));
+    if min.as_i64().is_some_and(|n| n < 1) {
+        let detail = "must be greater than or equal to 1";
+        errors.add(FieldError::invalid(&path.child("minReplicas"), min.clone(), detail));
     }
-    let at = path.child("maxReplicas");
-    if most < 1 {
-        errors.add(FieldError::invalid(&at, most, "must be greater than 0"));
+    let field_path = path.child("maxReplicas");
+    if max < 1 {
+        errors.add(FieldError::invalid(&field_path, max, "must be greater than 0"));
     }
-    if most < number(least) {
-        errors.add(FieldError::invalid(&at, most, "must be greater than or equal to `minReplicas`"));
+    if max < number(min) {
+        errors.add(FieldError::invalid(&field_path, max, "must be greater than or equal to `minReplicas`"));
     }
     check_reference(errors, &path.child("scaleTargetRef"), &spec["scaleTargetRef"]);
     for (index, metric) in items(&spec["metrics"]).iter().enumerate() {
         check_metric(errors, &path.child("metrics").index(index), metric);
     }
-    for way in ["scaleUp", "scaleDown"] {
-        let rules = &spec["behavior"][way];
+    for direction in ["scaleUp", "scaleDown"] {
+        let rules = &spec["behavior"][direction];
         if !rules.is_null() {
-            check_rules(errors, &path.child("behavior").child(way), rules);
+            check_rules(errors, &path.child("behavior").child(direction), rules);
         }
     }
 }
@@ -66,8 +66,8 @@ fn check_reference(errors: &mut Errors, path: &Path, reference: &Value) {
     }
     let version = text(&reference["apiVersion"]);
     if version.matches('/').count() > 1 {
-        let words = format!("unexpected GroupVersion string: {version}");
-        errors.add(FieldError::invalid(&path.child("apiVersion"), version, words));
+        let detail = format!("unexpected GroupVersion string: {version}");
+        errors.add(FieldError::invalid(&path.child("apiVersion"), version, detail));
     }
 }
 
@@ -82,18 +82,18 @@ fn check_metric(errors: &mut Errors, path: &Path, metric: &Value) {
         let supported = SOURCES.map(|(name, ..)| name);
         errors.add(FieldError::not_supported(&path.child("type"), text(kind), &supported));
     }
-    let given: Vec<_> = SOURCES.iter().filter(|(_, field, _)| !metric[*field].is_null()).collect();
-    if let [(_, field, check)] = given.as_slice() {
+    let specified: Vec<_> = SOURCES.iter().filter(|(_, field, _)| !metric[*field].is_null()).collect();
+    if let [(_, field, check)] = specified.as_slice() {
         check(errors, &path.child(field), &metric[*field]);
     }
     if let Some(field) = expected.filter(|field| metric[*field].is_null()) {
-        let words = "must populate information for the given metric source";
-        errors.add(FieldError::required(&path.child(field), words));
+        let detail = "must populate information for the given metric source";
+        errors.add(FieldError::required(&path.child(field), detail));
     }
-    if given.len() > 1 {
-        for (_, field, _) in given.iter().filter(|(_, field, _)| Some(*field) != expected) {
-            let words = "must populate the given metric source only";
-            errors.add(FieldError::forbidden(&path.child(field), words));
+    if specified.len() > 1 {
+        for (_, field, _) in specified.iter().filter(|(_, field, _)| Some(*field) != expected) {
+            let detail = "must populate the given metric source only";
+            errors.add(FieldError::forbidden(&path.child(field), detail));
         }
     }
 }
@@ -103,8 +103,8 @@ fn check_object(errors: &mut Errors, path: &Path, source: &Value) {
     check_identifier(errors, path, source);
     let target = check_target(errors, path, source);
     if source["target"]["value"].is_null() && source["target"]["averageValue"].is_null() {
-        let words = "must set either a target value or averageValue";
-        errors.add(FieldError::required(&target.child("averageValue"), words));
+        let detail = "must set either a target value or averageValue";
+        errors.add(FieldError::required(&target.child("averageValue"), detail));
     }
 }
 
@@ -113,12 +113,12 @@ fn check_external(errors: &mut Errors, path: &Path, source: &Value) {
     let target = check_target(errors, path, source);
     match (source["target"]["value"].is_null(), source["target"]["averageValue"].is_null()) {
         (true, true) => {
-            let words = "must set either a target value for metric or a per-pod target";
-            errors.add(FieldError::required(&target.child("averageValue"), words));
+            let detail = "must set either a target value for metric or a per-pod target";
+            errors.add(FieldError::required(&target.child("averageValue"), detail));
         }
         (false, false) => {
-            let words = "may not set both a target value for metric and a per-pod target";
-            errors.add(FieldError::forbidden(&target.child("value"), words));
+            let detail = "may not set both a target value for metric and a per-pod target";
+            errors.add(FieldError::forbidden(&target.child("value"), detail));
         }
         _ => {}
     }
@@ -128,8 +128,8 @@ fn check_pods(errors: &mut Errors, path: &Path, source: &Value) {
     check_identifier(errors, path, source);
     let target = check_target(errors, path, source);
     if source["target"]["averageValue"].is_null() {
-        let words = "must specify a positive target averageValue";
-        errors.add(FieldError::required(&target.child("averageValue"), words));
+        let detail = "must specify a positive target averageValue";
+        errors.add(FieldError::required(&target.child("averageValue"), detail));
     }
 }
 
@@ -154,12 +154,12 @@ fn check_resource(errors: &mut Errors, path: &Path, source: &Value) {
     let [value, utilization] =
         ["averageValue", "averageUtilization"].map(|field| !source["target"][field].is_null());
     if !value && !utilization {
-        let words = "must set either a target raw value or a target utilization";
-        errors.add(FieldError::required(&target.child("averageUtilization"), words));
+        let detail = "must set either a target raw value or a target utilization";
+        errors.add(FieldError::required(&target.child("averageUtilization"), detail));
     }
     if value && utilization {
-        let words = "may not set both a target raw value and a target utilization";
-        errors.add(FieldError::forbidden(&target.child("averageValue"), words));
+        let detail = "may not set both a target raw value and a target utilization";
+        errors.add(FieldError::forbidden(&target.child("averageValue"), detail));
     }
 }
 
@@ -181,8 +181,8 @@ fn check_target(errors: &mut Errors, path: &Path, source: &Value) -> Path {
         errors.add(FieldError::required(&path.child("type"), "must specify a metric target type"));
     }
     if !["Utilization", "Value", "AverageValue"].contains(&kind) {
-        let words = "must be either Utilization, Value, or AverageValue";
-        errors.add(FieldError::invalid(&path.child("type"), kind, words));
+        let detail = "must be either Utilization, Value, or AverageValue";
+        errors.add(FieldError::invalid(&path.child("type"), kind, detail));
     }
     for field in ["value", "averageValue"] {
         let is_positive = |amount: Quantity| !amount.is_zero() && !amount.is_negative();
@@ -192,48 +192,53 @@ fn check_target(errors: &mut Errors, path: &Path, source: &Value) -> Path {
         }
     }
     if target["averageUtilization"].as_i64().is_some_and(|percent| percent < 1) {
-        let at = path.child("averageUtilization");
-        errors.add(FieldError::invalid(&at, target["averageUtilization"].clone(), "must be greater than 0"));
+        let field_path = path.child("averageUtilization");
+        errors.add(FieldError::invalid(
+            &field_path,
+            target["averageUtilization"].clone(),
+            "must be greater than 0",
+        ));
     }
     path
 }
 
 /// Upstream: `validateScalingRules`.
 fn check_rules(errors: &mut Errors, path: &Path, rules: &Value) {
-    let (at, window) = (path.child("stabilizationWindowSeconds"), &rules["stabilizationWindowSeconds"]);
+    let (field_path, window) =
+        (path.child("stabilizationWindowSeconds"), &rules["stabilizationWindowSeconds"]);
     if number(window) < 0 {
-        errors.add(FieldError::invalid(&at, window.clone(), "must be greater than or equal to zero"));
+        errors.add(FieldError::invalid(&field_path, window.clone(), "must be greater than or equal to zero"));
     }
-    at_most(errors, &at, window, MAX_STABILIZATION_WINDOW_SECONDS);
+    check_max(errors, &field_path, window, MAX_STABILIZATION_WINDOW_SECONDS);
     let policies = &["Disabled", "Max", "Min"];
     check::one_of_if_set(errors, &path.child("selectPolicy"), &rules["selectPolicy"], policies);
-    let at = path.child("policies");
+    let field_path = path.child("policies");
     if items(&rules["policies"]).is_empty() {
-        errors.add(FieldError::required(&at, "must specify at least one Policy"));
+        errors.add(FieldError::required(&field_path, "must specify at least one Policy"));
     }
     for (index, policy) in items(&rules["policies"]).iter().enumerate() {
-        let path = at.index(index);
+        let path = field_path.index(index);
         if !["Percent", "Pods"].contains(&text(&policy["type"])) {
             let kind = text(&policy["type"]);
             errors.add(FieldError::not_supported(&path.child("type"), kind, &["Percent", "Pods"]));
         }
         for field in ["value", "periodSeconds"] {
             if number(&policy[field]) <= 0 {
-                let given = number(&policy[field]);
-                errors.add(FieldError::invalid(&path.child(field), given, "must be greater than zero"));
+                let specified = number(&policy[field]);
+                errors.add(FieldError::invalid(&path.child(field), specified, "must be greater than zero"));
             }
         }
-        at_most(errors, &path.child("periodSeconds"), &policy["periodSeconds"], MAX_PERIOD_SECONDS);
+        check_max(errors, &path.child("periodSeconds"), &policy["periodSeconds"], MAX_PERIOD_SECONDS);
     }
     if Quantity::from_value(&rules["tolerance"]).is_ok_and(Quantity::is_negative) {
-        let words = "must be greater than or equal to 0";
-        errors.add(FieldError::invalid(&path.child("tolerance"), rules["tolerance"].clone(), words));
+        let detail = "must be greater than or equal to 0";
+        errors.add(FieldError::invalid(&path.child("tolerance"), rules["tolerance"].clone(), detail));
     }
 }
 
-fn at_most(errors: &mut Errors, path: &Path, value: &Value, most: i64) {
-    if number(value) > most {
-        let words = format!("must be less than or equal to {most}");
-        errors.add(FieldError::invalid(path, value.clone(), words));
+fn check_max(errors: &mut Errors, path: &Path, value: &Value, max: i64) {
+    if number(value) > max {
+        let detail = format!("must be less than or equal to {max}");
+        errors.add(FieldError::invalid(path, value.clone(), detail));
     }
 }

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::spec;
 use crate::check::{self, ErrorList, Errors};
-use crate::value::{is_empty, text, truth};
+use crate::value::{boolean, is_empty, text};
 
 pub(super) fn check_cron_job(errors: &mut Errors, cron: &Value) {
     let (path, spec) = (Path::new("spec"), &cron["spec"]);
@@ -20,10 +20,10 @@ pub(super) fn check_cron_job(errors: &mut Errors, cron: &Value) {
     let (path, job) = (path.child("jobTemplate").child("spec"), &spec["jobTemplate"]["spec"]);
     spec::check_spec(errors, &path, job);
     if !is_empty(&job["selector"]) {
-        let words = "`selector` will be auto-generated";
-        errors.add(FieldError::invalid(&path.child("selector"), job["selector"].clone(), words));
+        let detail = "`selector` will be auto-generated";
+        errors.add(FieldError::invalid(&path.child("selector"), job["selector"].clone(), detail));
     }
-    if truth(&job["manualSelector"]) {
+    if boolean(&job["manualSelector"]) {
         errors.add(FieldError::not_supported(&path.child("manualSelector"), true, &["nil", "false"]));
     }
 }
@@ -33,23 +33,23 @@ fn check_schedule(errors: &mut Errors, path: &Path, value: &Value) {
     if schedule.is_empty() {
         errors.add(FieldError::required(path, ""));
     } else if schedule.contains("TZ") {
-        let words = "cannot use TZ or CRON_TZ in schedule, use timeZone field instead";
-        errors.add(FieldError::invalid(path, schedule, words));
-    } else if let Err(why) = Schedule::parse(schedule, None) {
-        errors.add(FieldError::invalid(path, schedule, why));
+        let detail = "cannot use TZ or CRON_TZ in schedule, use timeZone field instead";
+        errors.add(FieldError::invalid(path, schedule, detail));
+    } else if let Err(reason) = Schedule::parse(schedule, None) {
+        errors.add(FieldError::invalid(path, schedule, reason));
     }
 }
 
 fn check_zone(errors: &mut Errors, path: &Path, value: &Value) {
     let Some(zone) = value.as_str() else { return };
-    let words = if zone.is_empty() {
+    let detail = if zone.is_empty() {
         "timeZone must be nil or non-empty string".to_owned()
     } else if zone.eq_ignore_ascii_case("Local") {
         "timeZone must be an explicit time zone as defined in https://www.iana.org/time-zones".to_owned()
-    } else if let Err(why) = schedule::time_zone(zone) {
-        why
+    } else if let Err(reason) = schedule::time_zone(zone) {
+        reason
     } else {
         return;
     };
-    errors.add(FieldError::invalid(path, zone, words));
+    errors.add(FieldError::invalid(path, zone, detail));
 }

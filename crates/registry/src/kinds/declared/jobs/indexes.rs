@@ -4,19 +4,19 @@
 ///
 /// # Errors
 /// What is wrong with it.
-pub(super) fn ranges(text: &str, completions: i64) -> Result<Vec<(i64, i64)>, String> {
-    let mut found: Vec<(i64, i64)> = Vec::new();
+pub(super) fn parse_ranges(text: &str, completions: i64) -> Result<Vec<(i64, i64)>, String> {
+    let mut parsed: Vec<(i64, i64)> = Vec::new();
     for part in text.split(',').filter(|_| !text.is_empty()) {
-        let range = range(part, completions)?;
-        if let Some((_, last)) = found.last().filter(|(_, last)| *last >= range.0) {
+        let range = parse_range(part, completions)?;
+        if let Some((_, last)) = parsed.last().filter(|(_, last)| *last >= range.0) {
             return Err(format!("non-increasing order, previous: {last}, current: {}", range.0));
         }
-        found.push(range);
+        parsed.push(range);
     }
-    Ok(found)
+    Ok(parsed)
 }
 
-fn range(part: &str, completions: i64) -> Result<(i64, i64), String> {
+fn parse_range(part: &str, completions: i64) -> Result<(i64, i64), String> {
     let index = |text: &str| {
         let index: i64 =
             text.parse().map_err(|_| format!("cannot convert string to integer for index: {text:?}"))?;

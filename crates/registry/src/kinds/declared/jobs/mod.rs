@@ -14,7 +14,7 @@ use serde_json::{Map, Value, json};
 
 use super::super::replica_set::{self, CONTAINERS, IMAGES, SELECTOR};
 use super::core::{default_labels, default_template};
-use super::{Declared, kind};
+use super::{DeclarativeStrategy, kind};
 use crate::kind::Kind;
 use crate::kind::Scope::Namespaced;
 use crate::pod_spec;
@@ -22,22 +22,22 @@ use crate::print::{self, AGE, NAME, column};
 use crate::semantics::GarbageCollectionPolicy::OrphanDependents;
 use crate::semantics::Semantics;
 use crate::value::{
-    default_object, default_to, items, number, object, object_in, objects_mut, set, text, truth,
+    boolean, default_object, default_to, items, number, object, object_in, objects_mut, set, text,
 };
 
 /// Category of what runs something.
-const ALL: &[&str] = &["all"];
+const ALL_CATEGORY: &[&str] = &["all"];
 
 pub(crate) static JOB: Kind = kind(
     "batch",
     "v1",
     ["Job", "jobs", "job"],
     Namespaced,
-    &Declared {
+    &DeclarativeStrategy {
         defaults: default_job,
         prepare: prepare_job,
         checks: |errors, job| {
-            spec::check_generated(errors, job);
+            spec::check_generated_selector(errors, job);
             spec::check_job(errors, job);
         },
         update_checks: spec::check_update,
@@ -56,7 +56,7 @@ pub(crate) static JOB: Kind = kind(
             SELECTOR,
         ],
         row: job_row,
-        ..Declared::PLAIN
+        ..DeclarativeStrategy::DEFAULT
     },
 )
 .with_semantics(Semantics {
@@ -65,18 +65,18 @@ pub(crate) static JOB: Kind = kind(
         "child pods are preserved by default when jobs are deleted; set propagationPolicy=Background to remove them \
          or set propagationPolicy=Orphan to suppress this warning",
     ),
-    ..Semantics::USUAL
+    ..Semantics::DEFAULT
 })
-.observed()
-.with_late_status()
-.in_categories(ALL);
+.with_status_and_generation()
+.with_deferred_status_sync()
+.in_categories(ALL_CATEGORY);
 
 pub(crate) static CRON_JOB: Kind = kind(
     "batch",
     "v1",
     ["CronJob", "cronjobs", "cronjob"],
     Namespaced,
-    &Declared {
+    &DeclarativeStrategy {
         name: cron_job_name,
         defaults: default_cron_job,
         checks: cron::check_cron_job,
@@ -98,12 +98,12 @@ pub(crate) static CRON_JOB: Kind = kind(
             SELECTOR,
         ],
         row: cron_job_row,
-        ..Declared::PLAIN
+        ..DeclarativeStrategy::DEFAULT
     },
 )
-.short(&["cj"])
-.observed()
-.in_categories(ALL);
+.with_short_names(&["cj"])
+.with_status_and_generation()
+.in_categories(ALL_CATEGORY);
 
 /// Upstream: `SetDefaults_Job`.
 fn default_job(job: &mut Value) {
@@ -129,7 +129,7 @@ fn default_job(job: &mut Value) {
 }
 
 /// Whether a job gives its pods this label itself.
-fn is_own_label(label: &str) -> bool {
+fn is_generated_label(label: &str) -> bool {
     matches!(label.strip_prefix("batch.kubernetes.io/").unwrap_or(label), "controller-uid" | "job-name")
 }
 
@@ -137,7 +137,7 @@ fn is_own_label(label: &str) -> bool {
 fn prepare_job(job: &mut Value) {
     set(job, "status", json!({}));
     // A Job with `generateName` is prepared again once it has a name.
-    if truth(&job["spec"]["manualSelector"]) || job.name().is_empty() {
+    if boolean(&job["spec"]["manualSelector"]) || job.name().is_empty() {
         return;
     }
     let (uid, name) = (job.uid().to_owned(), job.name().to_owned());
@@ -146,7 +146,7 @@ fn prepare_job(job: &mut Value) {
     if let Some(selector) =
         object_in(spec, "selector").and_then(|selector| object_in(selector, "matchLabels"))
     {
-        selector.retain(|label, _| !is_own_label(label));
+        selector.retain(|label, _| !is_generated_label(label));
         selector.insert("batch.kubernetes.io/controller-uid".into(), uid.clone().into());
     }
     let template = object_in(spec, "template").and_then(|template| object_in(template, "metadata"));
@@ -159,32 +159,32 @@ fn prepare_job(job: &mut Value) {
 
 /// What is probably not meant in the pods' template, and when there are very many of them.
 fn template_warnings(path: &Path, spec: &Value) -> Vec<String> {
-    let mut told = pod_spec::pod_warnings(&path.child("template"), &spec["template"]);
+    let mut warnings = pod_spec::pod_warnings(&path.child("template"), &spec["template"]);
     let (completions, parallelism) = (number(&spec["completions"]), number(&spec["parallelism"]));
     if text(&spec["completionMode"]) == "Indexed" && completions > 100_000 && parallelism > 10_000 {
-        let words = "in indexed job should not exceed 10^5 when parallelism is above 10^4";
-        told.push(format!("{}: {words}", path.child("completions")));
+        let detail = "in indexed job should not exceed 10^5 when parallelism is above 10^4";
+        warnings.push(format!("{}: {detail}", path.child("completions")));
     }
-    told
+    warnings
 }
 
 fn job_row(job: &Value, now: Timestamp) -> Vec<Value> {
     let (spec, status) = (&job["spec"], &job["status"]);
-    let is = |condition: &str| {
+    let has_condition = |condition: &str| {
         items(&status["conditions"]).iter().any(|c| c["type"] == condition && c["status"] == "True")
     };
     let phase = match () {
-        () if is("Complete") => "Complete",
-        () if is("Failed") => "Failed",
+        () if has_condition("Complete") => "Complete",
+        () if has_condition("Failed") => "Failed",
         () if !job.meta_str("deletionTimestamp").is_empty() => "Terminating",
-        () if is("Suspended") => "Suspended",
-        () if is("FailureTarget") => "FailureTarget",
-        () if is("SuccessCriteriaMet") => "SuccessCriteriaMet",
+        () if has_condition("Suspended") => "Suspended",
+        () if has_condition("FailureTarget") => "FailureTarget",
+        () if has_condition("SuccessCriteriaMet") => "SuccessCriteriaMet",
         () => "Running",
     };
     let succeeded = number(&status["succeeded"]);
     let completions = match (spec["completions"].as_i64(), number(&spec["parallelism"])) {
-        (Some(wanted), _) => format!("{succeeded}/{wanted}"),
+        (Some(desired), _) => format!("{succeeded}/{desired}"),
         (None, parallel) if parallel > 1 => format!("{succeeded}/1 of {parallel}"),
         (None, _) => format!("{succeeded}/1"),
     };
@@ -201,9 +201,9 @@ fn job_row(job: &Value, now: Timestamp) -> Vec<Value> {
 
 /// The names of the jobs add eleven letters (upstream: `ValidateCronJobCreate`).
 fn cron_job_name(name: &str) -> Result<(), String> {
-    const LONGEST: usize = 63 - 11;
+    const MAX_NAME_LEN: usize = 63 - 11;
     names::dns1123_subdomain(name)?;
-    if name.len() > LONGEST { Err("must be no more than 52 characters".to_owned()) } else { Ok(()) }
+    if name.len() > MAX_NAME_LEN { Err("must be no more than 52 characters".to_owned()) } else { Ok(()) }
 }
 
 /// Upstream: `SetDefaults_CronJob`; of the job only the pods' template is completed.
@@ -223,13 +223,13 @@ fn cron_job_row(job: &Value, now: Timestamp) -> Vec<Value> {
     let (spec, status) = (&job["spec"], &job["status"]);
     let last = match text(&status["lastScheduleTime"]) {
         "" => print::NONE.to_owned(),
-        then => print::since(then, now),
+        timestamp => print::since(timestamp, now),
     };
     let mut row = vec![
         print::name(job),
         spec["schedule"].clone(),
         print::or_none(text(&spec["timeZone"])),
-        if truth(&spec["suspend"]) { "True" } else { "False" }.into(),
+        if boolean(&spec["suspend"]) { "True" } else { "False" }.into(),
         items(&status["active"]).len().into(),
         last.into(),
         print::age(job, now),

@@ -5,124 +5,127 @@ use apimachinery::field::{FieldError, Path};
 use apimachinery::time;
 use serde_json::Value;
 
-use super::indexes::ranges;
+use super::indexes::parse_ranges;
 use crate::check::{self, ErrorList, Errors};
-use crate::value::{is_empty, items, number, text, truth};
+use crate::value::{boolean, is_empty, items, number, text};
 
 const COUNTS: [&str; 5] = ["active", "succeeded", "failed", "ready", "terminating"];
 
-fn holds(job: &Value, condition: &str) -> bool {
+fn has_condition(job: &Value, condition: &str) -> bool {
     let conditions = items(&job["status"]["conditions"]);
-    conditions.iter().any(|held| held["type"] == condition && held["status"] == "True")
+    conditions.iter().any(|entry| entry["type"] == condition && entry["status"] == "True")
 }
 
-fn has_ended(job: &Value) -> bool {
-    holds(job, "Complete") || holds(job, "Failed")
+fn is_finished(job: &Value) -> bool {
+    has_condition(job, "Complete") || has_condition(job, "Failed")
 }
 
 pub(super) fn check_status(errors: &mut Errors, new: &Value, old: &Value) {
-    let (path, status, before) = (Path::new("status"), &new["status"], &old["status"]);
+    let (path, status, old_status) = (Path::new("status"), &new["status"], &old["status"]);
     for field in COUNTS {
         check::nonnegative(errors, &path.child(field), &status[field]);
     }
     check_conditions(errors, &path.child("conditions"), new, old);
     check_times(errors, &path, new, old);
-    let changed = |field: &str| status[field] != before[field];
-    let mut refuse = |field: &str, words: String| {
-        errors.add(FieldError::invalid(&path.child(field), status[field].clone(), words));
+    let changed = |field: &str| status[field] != old_status[field];
+    let mut reject = |field: &str, detail: String| {
+        errors.add(FieldError::invalid(&path.child(field), status[field].clone(), detail));
     };
-    let ends_now = has_ended(new) != has_ended(old);
-    if has_ended(new) {
+    let just_finished = is_finished(new) != is_finished(old);
+    if is_finished(new) {
         for field in ["active", "terminating"] {
-            if (ends_now || changed(field)) && number(&status[field]) > 0 {
-                refuse(field, format!("{field}>0 is invalid for finished job"));
+            if (just_finished || changed(field)) && number(&status[field]) > 0 {
+                reject(field, format!("{field}>0 is invalid for finished job"));
             }
         }
         let uncounted = &status["uncountedTerminatedPods"];
         let is_counted = ["succeeded", "failed"].iter().all(|list| is_empty(&uncounted[*list]));
-        if (ends_now || changed("uncountedTerminatedPods")) && !is_counted {
-            refuse("uncountedTerminatedPods", "must be empty for finished job".to_owned());
+        if (just_finished || changed("uncountedTerminatedPods")) && !is_counted {
+            reject("uncountedTerminatedPods", "must be empty for finished job".to_owned());
         }
     }
     if number(&status["ready"]) > number(&status["active"]) && (changed("ready") || changed("active")) {
-        refuse("ready", "cannot set more ready pods than active".to_owned());
+        reject("ready", "cannot set more ready pods than active".to_owned());
     }
     let spec = &new["spec"];
     let is_indexed = text(&spec["completionMode"]) == "Indexed";
     // An indexed job can become smaller with its number of completions.
     let may_shrink = is_indexed && spec["completions"] == spec["parallelism"];
-    if number(&status["failed"]) < number(&before["failed"]) {
-        refuse("failed", "cannot decrease the failed counter".to_owned());
+    if number(&status["failed"]) < number(&old_status["failed"]) {
+        reject("failed", "cannot decrease the failed counter".to_owned());
     }
-    if number(&status["succeeded"]) < number(&before["succeeded"]) && !may_shrink {
-        refuse("succeeded", "cannot decrease the succeeded counter".to_owned());
+    if number(&status["succeeded"]) < number(&old_status["succeeded"]) && !may_shrink {
+        reject("succeeded", "cannot decrease the succeeded counter".to_owned());
     }
     check_indexes(errors, &path, new, &changed);
 }
 
 fn check_conditions(errors: &mut Errors, path: &Path, new: &Value, old: &Value) {
-    let mut refuse = |is_wrong: bool, words: &str| {
-        if is_wrong {
-            errors.add(FieldError::forbidden(path, words));
+    let mut reject = |is_invalid: bool, detail: &str| {
+        if is_invalid {
+            errors.add(FieldError::forbidden(path, detail));
         }
     };
-    let now = |condition: &str| holds(new, condition);
-    let both = |one: &str, other: &str| now(one) && now(other) && !(holds(old, one) && holds(old, other));
-    refuse(both("Complete", "Failed"), "cannot set Complete=True and Failed=true conditions");
-    refuse(both("Complete", "FailureTarget"), "cannot set Complete=True and FailureTarget=true conditions");
-    refuse(
+    let is_true = |condition: &str| has_condition(new, condition);
+    let both = |one: &str, other: &str| {
+        is_true(one) && is_true(other) && !(has_condition(old, one) && has_condition(old, other))
+    };
+    reject(both("Complete", "Failed"), "cannot set Complete=True and Failed=true conditions");
+    reject(both("Complete", "FailureTarget"), "cannot set Complete=True and FailureTarget=true conditions");
+    reject(
         both("SuccessCriteriaMet", "Failed"),
         "cannot set SuccessCriteriaMet=True and Failed=true conditions",
     );
-    refuse(
+    reject(
         both("SuccessCriteriaMet", "FailureTarget"),
         "cannot set SuccessCriteriaMet=True and FailureTarget=true conditions",
     );
-    let without = |last: &str, first: &str| now(last) && !holds(old, last) && !now(first);
-    refuse(
+    let without = |last: &str, first: &str| is_true(last) && !has_condition(old, last) && !is_true(first);
+    reject(
         without("Failed", "FailureTarget"),
         "cannot set Failed=True condition without the FailureTarget=true condition",
     );
-    refuse(
+    reject(
         without("Complete", "SuccessCriteriaMet"),
         "cannot set Complete=True condition without the SuccessCriteriaMet=true condition",
     );
     for kind in ["Failed", "Complete", "FailureTarget", "SuccessCriteriaMet"] {
-        let is_lost = holds(old, kind) && !now(kind);
-        refuse(is_lost, &format!("cannot disable the terminal {kind}=True condition"));
+        let was_cleared = has_condition(old, kind) && !is_true(kind);
+        reject(was_cleared, &format!("cannot disable the terminal {kind}=True condition"));
     }
 }
 
 fn check_times(errors: &mut Errors, path: &Path, new: &Value, old: &Value) {
-    let (status, before) = (&new["status"], &old["status"]);
+    let (status, old_status) = (&new["status"], &old["status"]);
     let (start, end) = (&status["startTime"], &status["completionTime"]);
-    let mut refuse = |field: &str, words: &str| {
-        errors.add(FieldError::invalid(&path.child(field), status[field].clone(), words));
+    let mut reject = |field: &str, detail: &str| {
+        errors.add(FieldError::invalid(&path.child(field), status[field].clone(), detail));
     };
-    if !end.is_null() && !before["completionTime"].is_null() && *end != before["completionTime"] {
-        refuse("completionTime", "field is immutable");
+    if !end.is_null() && !old_status["completionTime"].is_null() && *end != old_status["completionTime"] {
+        reject("completionTime", "field is immutable");
     }
-    let is_changed = *end != before["completionTime"] || holds(new, "Complete") != holds(old, "Complete");
-    if is_changed && !end.is_null() && !holds(new, "Complete") {
-        refuse("completionTime", "cannot set completionTime when there is no Complete=True condition");
+    let is_changed = *end != old_status["completionTime"]
+        || has_condition(new, "Complete") != has_condition(old, "Complete");
+    if is_changed && !end.is_null() && !has_condition(new, "Complete") {
+        reject("completionTime", "cannot set completionTime when there is no Complete=True condition");
     }
-    if let (Some(begun), Some(ended)) = (time::parse(text(start)), time::parse(text(end)))
-        && ended < begun
-        && (is_changed || *start != before["startTime"])
+    if let (Some(started), Some(ended)) = (time::parse(text(start)), time::parse(text(end)))
+        && ended < started
+        && (is_changed || *start != old_status["startTime"])
     {
-        refuse("completionTime", "must be equal to or after `startTime`");
+        reject("completionTime", "must be equal to or after `startTime`");
     }
     // A job that goes on after a pause begins anew.
-    let goes_on = holds(old, "Suspended") && !holds(new, "Suspended");
-    let is_moved = !before["startTime"].is_null() && *start != before["startTime"];
-    if is_moved && !truth(&new["spec"]["suspend"]) && !goes_on {
-        refuse("startTime", "field is immutable for unsuspended job once set");
+    let is_resuming = has_condition(old, "Suspended") && !has_condition(new, "Suspended");
+    let is_start_changed = !old_status["startTime"].is_null() && *start != old_status["startTime"];
+    if is_start_changed && !boolean(&new["spec"]["suspend"]) && !is_resuming {
+        reject("startTime", "field is immutable for unsuspended job once set");
     }
-    if is_changed && end.is_null() && holds(new, "Complete") {
-        let words = "completionTime is required for Complete jobs";
-        errors.add(FieldError::required(&path.child("completionTime"), words));
+    if is_changed && end.is_null() && has_condition(new, "Complete") {
+        let detail = "completionTime is required for Complete jobs";
+        errors.add(FieldError::required(&path.child("completionTime"), detail));
     }
-    if start.is_null() && has_ended(new) && !has_ended(old) {
+    if start.is_null() && is_finished(new) && !is_finished(old) {
         errors.add(FieldError::required(&path.child("startTime"), "startTime is required for finished job"));
     }
 }
@@ -130,37 +133,37 @@ fn check_times(errors: &mut Errors, path: &Path, new: &Value, old: &Value) {
 fn check_indexes(errors: &mut Errors, path: &Path, new: &Value, changed: &dyn Fn(&str) -> bool) {
     let (spec, status) = (&new["spec"], &new["status"]);
     let completions = number(&spec["completions"]);
-    let mut refuse = |field: &str, words: String| {
-        errors.add(FieldError::invalid(&path.child(field), status[field].clone(), words));
+    let mut reject = |field: &str, detail: String| {
+        errors.add(FieldError::invalid(&path.child(field), status[field].clone(), detail));
     };
-    let read = |field: &str| ranges(text(&status[field]), completions);
+    let parse = |field: &str| parse_ranges(text(&status[field]), completions);
     for field in ["completedIndexes", "failedIndexes"] {
-        if let Err(why) = read(field)
+        if let Err(reason) = parse(field)
             && changed(field)
         {
-            refuse(field, format!("error parsing {field}: {why}"));
+            reject(field, format!("error parsing {field}: {reason}"));
         }
     }
     if changed("completedIndexes")
         && !is_empty(&status["completedIndexes"])
         && text(&spec["completionMode"]) != "Indexed"
     {
-        let words = "cannot set non-empty completedIndexes when non-indexed completion mode";
-        refuse("completedIndexes", words.to_owned());
+        let detail = "cannot set non-empty completedIndexes when non-indexed completion mode";
+        reject("completedIndexes", detail.to_owned());
     }
     if changed("failedIndexes")
         && !status["failedIndexes"].is_null()
         && spec["backoffLimitPerIndex"].is_null()
     {
-        let words = "cannot set non-null failedIndexes when backoffLimitPerIndex is null";
-        refuse("failedIndexes", words.to_owned());
+        let detail = "cannot set non-null failedIndexes when backoffLimitPerIndex is null";
+        reject("failedIndexes", detail.to_owned());
     }
-    let (Ok(done), Ok(failed)) = (read("completedIndexes"), read("failedIndexes")) else { return };
-    let common = done.iter().find_map(|(first, last)| {
+    let (Ok(completed), Ok(failed)) = (parse("completedIndexes"), parse("failedIndexes")) else { return };
+    let overlap = completed.iter().find_map(|(first, last)| {
         let other = failed.iter().find(|(begin, end)| begin <= last && first <= end)?;
         Some(*first.max(&other.0))
     });
-    if let Some(index) = common.filter(|_| changed("completedIndexes") || changed("failedIndexes")) {
-        refuse("failedIndexes", format!("failedIndexes and completedIndexes overlap at index: {index}"));
+    if let Some(index) = overlap.filter(|_| changed("completedIndexes") || changed("failedIndexes")) {
+        reject("failedIndexes", format!("failedIndexes and completedIndexes overlap at index: {index}"));
     }
 }

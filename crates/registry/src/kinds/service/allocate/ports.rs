@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 use apimachinery::field::{FieldError, Path};
 use serde_json::{Map, Value};
 
-use super::held::Others;
+use super::allocations::OtherAllocations;
 use super::{may_have_node_ports, needs_node_ports};
 use crate::check::ErrorList;
 use crate::kinds::service::LOAD_BALANCER;
 use crate::value::{items, number, object, objects_mut};
 
 /// The ports of the node that services may get: upstream's default `--service-node-port-range`.
-pub(super) const NODE_PORTS: std::ops::RangeInclusive<i64> = 30_000..=32_767;
+pub(super) const NODE_PORT_RANGE: std::ops::RangeInclusive<i64> = 30_000..=32_767;
 /// The first of them are left to those who ask for one by its number (KEP-3668): a 32nd of the range.
 const STATIC_PORTS: i64 = 86;
 
@@ -21,7 +21,7 @@ const STATIC_PORTS: i64 = 86;
 pub(super) fn allocate_node_ports(
     service: &mut Value,
     old: Option<&Value>,
-    others: Others<'_>,
+    others: OtherAllocations<'_>,
     salt: u32,
     errors: &mut Vec<FieldError>,
 ) {
@@ -31,37 +31,39 @@ pub(super) fn allocate_node_ports(
         return;
     }
     // What it has, it keeps, also where an older stead gave the number to another one for another protocol.
-    let had: BTreeSet<i64> = old.into_iter().flat_map(node_ports_of).collect();
+    let previous: BTreeSet<i64> = old.into_iter().flat_map(node_ports_of).collect();
     let path = Path::new("spec").child("ports");
     let needs_all = needs_node_ports(service);
     let Some(spec) = object(service, "spec") else { return };
-    let of =
+    let port_field =
         |port: &Map<String, Value>, field: &str| port.get(field).and_then(Value::as_i64).unwrap_or_default();
-    let mut given = Vec::new();
+    let mut assigned = Vec::new();
     for (i, port) in objects_mut(spec, "ports").enumerate() {
-        let (number, at) = (of(port, "nodePort"), path.index(i).child("nodePort"));
+        let (number, field_path) = (port_field(port, "nodePort"), path.index(i).child("nodePort"));
         if number == 0 {
             continue;
         }
-        if let Some(why) = refusal(number, others, &BTreeSet::new()).filter(|_| !had.contains(&number)) {
-            errors.add(FieldError::invalid(&at, number, why));
+        if let Some(reason) =
+            unavailable_reason(number, others, &BTreeSet::new()).filter(|_| !previous.contains(&number))
+        {
+            errors.add(FieldError::invalid(&field_path, number, reason));
         }
-        given.push((of(port, "port"), number));
+        assigned.push((port_field(port, "port"), number));
     }
-    let mut own: BTreeSet<i64> = given.iter().map(|(_, number)| *number).collect();
+    let mut used: BTreeSet<i64> = assigned.iter().map(|(_, number)| *number).collect();
     for (i, port) in objects_mut(spec, "ports").enumerate() {
-        if of(port, "nodePort") != 0 || !needs_all {
+        if port_field(port, "nodePort") != 0 || !needs_all {
             continue;
         }
-        let same = given
+        let shared = assigned
             .iter()
-            .find(|(own, _)| old.is_none() && *own == of(port, "port"))
+            .find(|(used, _)| old.is_none() && *used == port_field(port, "port"))
             .map(|(_, number)| *number);
         let start = i64::from(salt) + i64::try_from(i).unwrap_or_default();
-        match same.or_else(|| free_node_port(start, others, &own)) {
+        match shared.or_else(|| free_node_port(start, others, &used)) {
             Some(number) => {
-                own.insert(number);
-                given.push((of(port, "port"), number));
+                used.insert(number);
+                assigned.push((port_field(port, "port"), number));
                 port.insert("nodePort".into(), number.into());
             }
             None => errors.add(FieldError::invalid(
@@ -74,13 +76,13 @@ pub(super) fn allocate_node_ports(
 }
 
 /// Why a port that is asked for cannot be had.
-fn refusal(number: i64, others: Others<'_>, own: &BTreeSet<i64>) -> Option<String> {
-    let (first, last) = (NODE_PORTS.start(), NODE_PORTS.end());
-    if !NODE_PORTS.contains(&number) {
+fn unavailable_reason(number: i64, others: OtherAllocations<'_>, used: &BTreeSet<i64>) -> Option<String> {
+    let (first, last) = (NODE_PORT_RANGE.start(), NODE_PORT_RANGE.end());
+    if !NODE_PORT_RANGE.contains(&number) {
         let range = format!("The range of valid ports is {first}-{last}");
         return Some(format!("provided port is not in the valid range. {range}"));
     }
-    (others.have_port(number) || own.contains(&number))
+    (others.contains_port(number) || used.contains(&number))
         .then(|| "provided port is already allocated".to_owned())
 }
 
@@ -91,11 +93,13 @@ pub(super) fn node_ports_of(service: &Value) -> impl Iterator<Item = i64> {
 }
 
 /// A free one, searched from where `start` points, first above the static band and then in it.
-fn free_node_port(start: i64, others: Others<'_>, own: &BTreeSet<i64>) -> Option<i64> {
-    let band = NODE_PORTS.start() + STATIC_PORTS;
-    let size = NODE_PORTS.end() - band + 1;
+fn free_node_port(start: i64, others: OtherAllocations<'_>, used: &BTreeSet<i64>) -> Option<i64> {
+    let band = NODE_PORT_RANGE.start() + STATIC_PORTS;
+    let size = NODE_PORT_RANGE.end() - band + 1;
     let upper = (0..size).map(|step| band + (start + step) % size);
-    upper.chain(*NODE_PORTS.start()..band).find(|number| !others.have_port(*number) && !own.contains(number))
+    upper
+        .chain(*NODE_PORT_RANGE.start()..band)
+        .find(|number| !others.contains_port(*number) && !used.contains(number))
 }
 
 /// A port where other machines may ask whether there is an endpoint on this node: a load balancer that sends
@@ -103,27 +107,33 @@ fn free_node_port(start: i64, others: Others<'_>, own: &BTreeSet<i64>) -> Option
 pub(super) fn allocate_health_check_port(
     service: &mut Value,
     old: Option<&Value>,
-    others: Others<'_>,
+    others: OtherAllocations<'_>,
     salt: u32,
     errors: &mut Vec<FieldError>,
 ) {
-    let needs = needs_health_check(service);
-    let had = number(&old.unwrap_or(&Value::Null)["spec"]["healthCheckNodePort"]);
-    let own = items(&service["spec"]["ports"]).iter().map(|port| number(&port["nodePort"])).collect();
-    let at = Path::new("spec").child("healthCheckNodePort");
+    let is_needed = needs_health_check(service);
+    let previous = number(&old.unwrap_or(&Value::Null)["spec"]["healthCheckNodePort"]);
+    let used = items(&service["spec"]["ports"]).iter().map(|port| number(&port["nodePort"])).collect();
+    let field_path = Path::new("spec").child("healthCheckNodePort");
     let Some(spec) = object(service, "spec") else { return };
-    let wanted = spec.get("healthCheckNodePort").map(number).unwrap_or_default();
-    if !needs || errors.iter().any(|error| error.field.to_string().starts_with("spec.ports")) {
+    let requested = spec.get("healthCheckNodePort").map(number).unwrap_or_default();
+    if !is_needed || errors.iter().any(|error| error.field.to_string().starts_with("spec.ports")) {
         return;
     }
-    if wanted == 0 {
-        match free_node_port(i64::from(salt), others, &own) {
+    if requested == 0 {
+        match free_node_port(i64::from(salt), others, &used) {
             Some(free) => drop(spec.insert("healthCheckNodePort".into(), free.into())),
-            None => errors.add(FieldError::invalid(&at, 0, "failed to allocate a nodePort: range is full")),
+            None => errors.add(FieldError::invalid(
+                &field_path,
+                0,
+                "failed to allocate a nodePort: range is full",
+            )),
         }
-    } else if let Some(why) = refusal(wanted, others, &own).filter(|_| wanted != had) {
-        let words = format!("failed to allocate requested HealthCheck NodePort {wanted}: {why}");
-        errors.add(FieldError::invalid(&at, wanted, words));
+    } else if let Some(reason) =
+        unavailable_reason(requested, others, &used).filter(|_| requested != previous)
+    {
+        let detail = format!("failed to allocate requested HealthCheck NodePort {requested}: {reason}");
+        errors.add(FieldError::invalid(&field_path, requested, detail));
     }
 }
 

@@ -12,25 +12,25 @@ use crate::print;
 use crate::value::text;
 
 /// A kind that is measured, and what it is measured of.
-pub struct Measurable {
+pub struct MetricsKind {
     /// Its names.
     pub kind: Kind,
     /// Whose figures they are.
-    pub of: Source,
+    pub source: MetricsSource,
 }
 
 /// What is looked at.
 #[derive(Clone, Copy)]
-pub enum Source {
+pub enum MetricsSource {
     /// What objects of this kind use.
     Usage(&'static Kind),
     /// How the parts of the control plane are.
     Components,
 }
 
-const fn measured(names: [&'static str; 3], scope: Scope, of: &'static Kind) -> Measurable {
+const fn metrics_kind(names: [&'static str; 3], scope: Scope, source: &'static Kind) -> MetricsKind {
     let kind = Kind { ephemeral: true, ..kind("metrics.k8s.io", "v1beta1", names, scope, &Unstored) };
-    Measurable { kind, of: Source::Usage(of) }
+    MetricsKind { kind, source: MetricsSource::Usage(source) }
 }
 
 /// Upstream has given it up, and serves it still.
@@ -41,10 +41,10 @@ const COMPONENT_STATUS: Kind = Kind {
 };
 
 /// Every kind that is measured and not stored.
-pub static MEASURED: &[Measurable] = &[
-    measured(["NodeMetrics", "nodes", ""], Scope::Cluster, &node::KIND),
-    measured(["PodMetrics", "pods", ""], Scope::Namespaced, &pod::KIND),
-    Measurable { kind: COMPONENT_STATUS, of: Source::Components },
+pub static METRICS_KINDS: &[MetricsKind] = &[
+    metrics_kind(["NodeMetrics", "nodes", ""], Scope::Cluster, &node::KIND),
+    metrics_kind(["PodMetrics", "pods", ""], Scope::Namespaced, &pod::KIND),
+    MetricsKind { kind: COMPONENT_STATUS, source: MetricsSource::Components },
 ];
 
 /// There are no rules for what is never stored.

@@ -10,44 +10,48 @@ use crate::tokens::POD_SECONDS;
 use crate::value::{is_empty, items, list_in, objects_mut, text};
 
 /// Every namespace has this one, soon after it was made.
-const DEFAULT: &str = "default";
+const DEFAULT_ACCOUNT: &str = "default";
 /// What the volume's name begins with.
-const VOLUME: &str = "kube-api-access-";
+const TOKEN_VOLUME_PREFIX: &str = "kube-api-access-";
 /// Where programs look for the token.
 const MOUNT_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
 /// The name of the pod's service account.
-pub(super) fn of(pod: &Value) -> String {
+pub(super) fn account_name(pod: &Value) -> String {
     text(&pod["spec"]["serviceAccountName"]).to_owned()
 }
 
 /// Completes a new pod by its service account; `suffix` makes the volume's name its own. `default` may be missing:
 /// it is made a moment after its namespace.
-pub(super) fn complete(pod: &mut Value, account: Option<&Value>, suffix: &str) -> Result<(), Status> {
-    let name = of(pod);
-    if account.is_none() && name != DEFAULT {
+pub(super) fn admit(pod: &mut Value, account: Option<&Value>, suffix: &str) -> Result<(), Status> {
+    let name = account_name(pod);
+    if account.is_none() && name != DEFAULT_ACCOUNT {
         let namespace = pod.namespace();
-        let why =
+        let message =
             format!("error looking up service account {namespace}/{name}: serviceaccount {name:?} not found");
-        return Err(Status::forbidden("pods", pod.name(), &why));
+        return Err(Status::forbidden("pods", pod.name(), &message));
     }
-    let said = |object: &Value| object["automountServiceAccountToken"].as_bool();
-    let wanted = said(&pod["spec"]).or_else(|| account.and_then(said)).unwrap_or(true);
+    let automount = |object: &Value| object["automountServiceAccountToken"].as_bool();
+    let should_mount = automount(&pod["spec"]).or_else(|| account.and_then(automount)).unwrap_or(true);
     let secrets = account.map_or(Value::Null, |account| account["imagePullSecrets"].clone());
     let Some(spec) = pod.get_mut("spec").and_then(Value::as_object_mut) else { return Ok(()) };
     if !is_empty(&secrets) && spec.get("imagePullSecrets").is_none_or(is_empty) {
         spec.insert("imagePullSecrets".to_owned(), secrets);
     }
-    if wanted {
-        mount(spec, suffix);
+    if should_mount {
+        mount_token(spec, suffix);
     }
     Ok(())
 }
 
-fn mount(spec: &mut Map<String, Value>, suffix: &str) {
-    let there = spec.get("volumes").map(items).unwrap_or_default();
-    let known = there.iter().map(|volume| text(&volume["name"])).find(|name| name.starts_with(VOLUME));
-    let (name, is_new) = known.map_or((format!("{VOLUME}{suffix}"), true), |name| (name.to_owned(), false));
+fn mount_token(spec: &mut Map<String, Value>, suffix: &str) {
+    let existing = spec.get("volumes").map(items).unwrap_or_default();
+    let existing_name = existing
+        .iter()
+        .map(|volume| text(&volume["name"]))
+        .find(|name| name.starts_with(TOKEN_VOLUME_PREFIX));
+    let (name, is_new) = existing_name
+        .map_or((format!("{TOKEN_VOLUME_PREFIX}{suffix}"), true), |name| (name.to_owned(), false));
     let mut used = false;
     for containers in ["initContainers", "containers"] {
         for container in objects_mut(spec, containers) {
@@ -62,11 +66,11 @@ fn mount(spec: &mut Map<String, Value>, suffix: &str) {
         && is_new
         && let Some(volumes) = list_in(spec, "volumes")
     {
-        volumes.push(volume(&name));
+        volumes.push(token_volume(&name));
     }
 }
 
-fn volume(name: &str) -> Value {
+fn token_volume(name: &str) -> Value {
     json!({"name": name, "projected": {"defaultMode": 0o644, "sources": [
         {"serviceAccountToken": {"expirationSeconds": POD_SECONDS, "path": "token"}},
         {"configMap": {"name": ROOT_CA, "items": [{"key": "ca.crt", "path": "ca.crt"}]}},

@@ -7,7 +7,7 @@ use std::cmp::Ordering;
 use apimachinery::field::Path;
 use serde_json::{Value, json};
 
-use crate::kinds::persistent_volume_claim::{compare, request};
+use crate::kinds::persistent_volume_claim::{compare_quantities, storage_request};
 use crate::value::{items, text};
 
 /// What is to be said of templates that ask for less than before.
@@ -15,24 +15,26 @@ pub(super) fn warnings(new: &Value, old: &Value) -> Vec<String> {
     let path = Path::new("spec").child("volumeClaimTemplates");
     let pairs = templates(&new["spec"]).iter().zip(templates(&old["spec"])).enumerate();
     let shrinks = pairs.filter(|(_, (after, before))| {
-        same_name(after, before) && compare(request(after), request(before)) == Some(Ordering::Less)
+        same_name(after, before)
+            && compare_quantities(storage_request(after), storage_request(before)) == Some(Ordering::Less)
     });
     shrinks
         .map(|(i, (after, before))| {
-            let at = path.index(i).child("spec").child("resources").child("requests").child("storage");
-            let (before, after) = (text(request(before)), text(request(after)));
-            format!("{at}: volumes do not shrink: claims of {before} stay, and only new ones ask for {after}")
+            let field_path = path.index(i).child("spec").child("resources").child("requests").child("storage");
+            let (before, after) = (text(storage_request(before)), text(storage_request(after)));
+            format!("{field_path}: volumes do not shrink: claims of {before} stay, and only new ones ask for {after}")
         })
         .collect()
 }
 
 /// Puts the sizes of `old` into the templates of `spec`, so that what else has changed can be seen.
-pub(super) fn take_sizes(spec: &mut Value, old: &Value) {
+pub(super) fn restore_storage_requests(spec: &mut Value, old: &Value) {
     let before = templates(&old["spec"]);
     let Some(after) = spec.get_mut("volumeClaimTemplates").and_then(Value::as_array_mut) else { return };
     for (after, before) in after.iter_mut().zip(before) {
-        if same_name(after, before) && !request(after).is_null() && !request(before).is_null() {
-            after["spec"]["resources"]["requests"]["storage"] = json!(request(before));
+        if same_name(after, before) && !storage_request(after).is_null() && !storage_request(before).is_null()
+        {
+            after["spec"]["resources"]["requests"]["storage"] = json!(storage_request(before));
         }
     }
 }
@@ -61,28 +63,30 @@ mod tests {
         json!({"metadata": {"name": "db"}, "spec": {"volumeClaimTemplates": templates}})
     }
 
-    fn refusals(new: &Value, old: &Value) -> Vec<String> {
+    fn update_errors(new: &Value, old: &Value) -> Vec<String> {
         Rules.validate_update(new, old).iter().map(ToString::to_string).collect()
     }
 
     #[test]
-    fn what_claims_ask_for_may_change_and_nothing_else() {
-        let (less, before) = (set(&["2Gi", "512Mi"]), set(&["1Gi", "1Gi"]));
-        for after in [set(&["2Gi", "1Gi"]), less.clone()] {
-            assert_eq!(refusals(&after, &before), [""; 0]);
+    fn only_storage_requests_are_mutable_in_pvc_templates() {
+        let (reduced, before) = (set(&["2Gi", "512Mi"]), set(&["1Gi", "1Gi"]));
+        for after in [set(&["2Gi", "1Gi"]), reduced.clone()] {
+            assert_eq!(update_errors(&after, &before), [""; 0]);
         }
         assert_eq!(
-            Rules.update_warnings(&less, &before),
+            Rules.update_warnings(&reduced, &before),
             [
                 "spec.volumeClaimTemplates[1].spec.resources.requests.storage: volumes do not shrink: claims of 1Gi stay, \
               and only new ones ask for 512Mi"
             ]
         );
         for other in [set(&["2Gi"]), set(&["1Gi", "1Gi", "1Gi"])] {
-            assert!(refusals(&other, &set(&["1Gi", "1Gi"]))[0].starts_with("spec: Forbidden: updates to"));
+            assert!(
+                update_errors(&other, &set(&["1Gi", "1Gi"]))[0].starts_with("spec: Forbidden: updates to")
+            );
         }
         let mut renamed = set(&["1Gi"]);
         renamed["spec"]["volumeClaimTemplates"][0]["spec"]["accessModes"] = json!(["ReadWriteMany"]);
-        assert!(refusals(&renamed, &set(&["1Gi"]))[0].starts_with("spec: Forbidden: updates to"));
+        assert!(update_errors(&renamed, &set(&["1Gi"]))[0].starts_with("spec: Forbidden: updates to"));
     }
 }

@@ -10,12 +10,12 @@ use crate::kind::{Kind, Scope, Subresource};
 use crate::semantics::Semantics;
 
 /// Kinds that nobody has, by their names.
-type Free = HashMap<Names, Vec<(&'static Kind, &'static Rules)>>;
-static FREE: LazyLock<Mutex<Free>> = LazyLock::new(Mutex::default);
+type KindPool = HashMap<KindNames, Vec<(&'static Kind, &'static Rules)>>;
+static POOL: LazyLock<Mutex<KindPool>> = LazyLock::new(Mutex::default);
 
 /// All that a kind says of itself.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Names {
+pub(super) struct KindNames {
     pub(super) group: &'static str,
     pub(super) version: &'static str,
     pub(super) kind: &'static str,
@@ -33,7 +33,7 @@ pub(super) struct Names {
 pub(super) struct Rules(RwLock<Option<Arc<CustomVersion>>>);
 
 impl Rules {
-    pub(super) fn now(&self) -> Option<Arc<CustomVersion>> {
+    pub(super) fn current(&self) -> Option<Arc<CustomVersion>> {
         self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
@@ -43,21 +43,21 @@ impl Rules {
 }
 
 /// A kind, for as long as its definition is known.
-pub(super) struct Lent {
-    names: Names,
+pub(super) struct PooledKind {
+    names: KindNames,
     kind: &'static Kind,
     rules: &'static Rules,
 }
 
-impl Lent {
-    pub(super) fn new(names: Names, version: CustomVersion) -> Self {
-        let known = FREE.lock().unwrap_or_else(PoisonError::into_inner).get_mut(&names).and_then(Vec::pop);
-        let (kind, rules) = known.unwrap_or_else(|| make(&names));
+impl PooledKind {
+    pub(super) fn new(names: KindNames, version: CustomVersion) -> Self {
+        let existing = POOL.lock().unwrap_or_else(PoisonError::into_inner).get_mut(&names).and_then(Vec::pop);
+        let (kind, rules) = existing.unwrap_or_else(|| allocate_kind(&names));
         rules.set(Some(Arc::new(version)));
         Self { names, kind, rules }
     }
 
-    pub(super) fn has(&self, names: &Names) -> bool {
+    pub(super) fn has_names(&self, names: &KindNames) -> bool {
         self.names == *names
     }
 
@@ -66,29 +66,29 @@ impl Lent {
     }
 
     /// Gives the kind other rules, unless they are the same.
-    pub(super) fn renew(&self, version: CustomVersion) {
-        if self.rules.now().is_none_or(|known| !known.says_the_same(&version)) {
+    pub(super) fn update_rules(&self, version: CustomVersion) {
+        if self.rules.current().is_none_or(|existing| !existing.is_equivalent(&version)) {
             self.rules.set(Some(Arc::new(version)));
         }
     }
 }
 
-impl Drop for Lent {
+impl Drop for PooledKind {
     fn drop(&mut self) {
         self.rules.set(None);
-        let mut free = FREE.lock().unwrap_or_else(PoisonError::into_inner);
-        free.entry(self.names.clone()).or_default().push((self.kind, self.rules));
+        let mut pool = POOL.lock().unwrap_or_else(PoisonError::into_inner);
+        pool.entry(self.names.clone()).or_default().push((self.kind, self.rules));
     }
 }
 
-impl std::fmt::Debug for Lent {
+impl std::fmt::Debug for PooledKind {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.names.fmt(f)
     }
 }
 
 /// A kind that there has never been.
-fn make(names: &Names) -> (&'static Kind, &'static Rules) {
+fn allocate_kind(names: &KindNames) -> (&'static Kind, &'static Rules) {
     let rules: &'static Rules = Box::leak(Box::default());
     let subresources: &[Subresource] = match (names.has_status, names.has_scale) {
         (true, true) => &[Subresource::Status, Subresource::Scale],
@@ -107,9 +107,9 @@ fn make(names: &Names) -> (&'static Kind, &'static Rules) {
         scope: if names.is_namespaced { Scope::Namespaced } else { Scope::Cluster },
         subresources,
         ephemeral: false,
-        late_status: false,
+        deferred_status_sync: false,
         has_generation: true,
-        semantics: Semantics { allows_unconditional_update: false, ..Semantics::USUAL },
+        semantics: Semantics { allows_unconditional_update: false, ..Semantics::DEFAULT },
         strategy: rules,
     };
     (Box::leak(Box::new(kind)), rules)
@@ -117,8 +117,8 @@ fn make(names: &Names) -> (&'static Kind, &'static Rules) {
 
 /// How many kinds wait for a definition of these names.
 #[cfg(test)]
-pub(super) fn free(plural: &str) -> usize {
-    let free = FREE.lock().unwrap_or_else(PoisonError::into_inner);
-    let kinds = free.iter().filter(|(names, _)| names.plural == plural);
+pub(super) fn pooled_count(plural: &str) -> usize {
+    let pool = POOL.lock().unwrap_or_else(PoisonError::into_inner);
+    let kinds = pool.iter().filter(|(names, _)| names.plural == plural);
     kinds.map(|(_, kinds)| kinds.len()).sum()
 }

@@ -5,7 +5,7 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 /// A pod's parts with a path of their own: `/ephemeralcontainers`, `/resize` and `/binding`.
-pub trait PodParts: Sync {
+pub trait PodSubresourceStrategy: Sync {
     /// What is wrong with changing the `spec.ephemeralContainers` of `old` to those of `new`. `validate(new)` runs
     /// as well.
     fn validate_ephemeral_containers(&self, _new: &Value, _old: &Value) -> Vec<FieldError> {
@@ -13,10 +13,10 @@ pub trait PodParts: Sync {
     }
 
     /// Takes over what a write of `/resize` may change.
-    fn resize(&self, _stored: &mut Value, _sent: &Value) {}
+    fn resize(&self, _stored: &mut Value, _submitted: &Value) {}
 
     /// What of a spec such a write speaks of.
-    fn resized(&self, _sent: &Value) -> Value {
+    fn resize_fields(&self, _submitted: &Value) -> Value {
         Value::Null
     }
 
@@ -39,22 +39,22 @@ pub trait PodParts: Sync {
 }
 
 /// How a namespace ends: it stays until somebody has emptied it, and says so through `/finalize`.
-pub trait Emptying: Sync {
+pub trait FinalizeStrategy: Sync {
     /// Called when a delete marks the object with a deletionTimestamp: a namespace turns `Terminating`.
     fn mark_terminating(&self, _object: &mut Value) {}
 
     /// Whether something besides `metadata.finalizers` keeps a terminating object: a namespace's
     /// `spec.finalizers`.
-    fn is_held(&self, _object: &Value) -> bool {
+    fn has_spec_finalizers(&self, _object: &Value) -> bool {
         false
     }
 
     /// Takes over what a put to `/finalize` may write.
-    fn finalize(&self, _stored: &mut Value, _sent: &Value) {}
+    fn finalize(&self, _stored: &mut Value, _submitted: &Value) {}
 }
 
 /// What all other kinds have.
-pub(crate) struct NoParts;
+pub(crate) struct NoSubresources;
 
-impl PodParts for NoParts {}
-impl Emptying for NoParts {}
+impl PodSubresourceStrategy for NoSubresources {}
+impl FinalizeStrategy for NoSubresources {}

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 /// A request as policies and the `matchConditions` of webhooks see it. All but the write is null where there is none.
 #[derive(Clone, Copy)]
-pub struct Seen<'a> {
+pub struct Activation<'a> {
     /// `admission.k8s.io/v1.AdmissionRequest`; its `object` and `oldObject` are not looked at.
     pub request: &'a Value,
     /// The object as it is to be.
@@ -23,27 +23,28 @@ pub struct Seen<'a> {
     pub authorizer: &'a dyn Authorizer,
 }
 
-impl<'a> Seen<'a> {
+impl<'a> Activation<'a> {
     /// The variables of expressions.
     pub(super) fn scope(&self) -> Scope<'a> {
-        let any = |value: &'a Value| Cel::from_json(value, &Type::Dyn);
-        let ask = |question| Cel::Opaque(Opaque::AuthzCheck(std::sync::Arc::new(question)));
-        let said = |pointer: &str| self.request.pointer(pointer).and_then(Value::as_str).unwrap_or_default();
-        let about = AuthzCheck::new(self.authorizer).for_resource(
-            said("/requestResource/group"),
-            said("/requestResource/resource"),
-            said("/requestSubResource"),
-            said("/namespace"),
-            said("/name"),
+        let dynamic = |value: &'a Value| Cel::from_json(value, &Type::Dyn);
+        let to_cel = |check| Cel::Opaque(Opaque::AuthzCheck(std::sync::Arc::new(check)));
+        let request_field =
+            |pointer: &str| self.request.pointer(pointer).and_then(Value::as_str).unwrap_or_default();
+        let resource_check = AuthzCheck::new(self.authorizer).for_resource(
+            request_field("/requestResource/group"),
+            request_field("/requestResource/resource"),
+            request_field("/requestSubResource"),
+            request_field("/namespace"),
+            request_field("/name"),
         );
         Scope::new([
-            ("object", any(self.object)),
-            ("oldObject", any(self.old_object)),
-            ("request", any(self.request)),
+            ("object", dynamic(self.object)),
+            ("oldObject", dynamic(self.old_object)),
+            ("request", dynamic(self.request)),
             ("namespaceObject", Cel::from_json(self.namespace, &namespace_type())),
-            ("params", any(self.params)),
-            ("authorizer", ask(AuthzCheck::new(self.authorizer))),
-            ("authorizer.requestResource", ask(about)),
+            ("params", dynamic(self.params)),
+            ("authorizer", to_cel(AuthzCheck::new(self.authorizer))),
+            ("authorizer.requestResource", to_cel(resource_check)),
         ])
     }
 }
