@@ -137,7 +137,7 @@ pub(crate) fn container_config(inputs: ContainerInputs<'_>) -> Result<ContainerC
         tty: container.tty.unwrap_or(false),
         stdin: container.stdin.unwrap_or(false),
         stdin_once: container.stdin_once.unwrap_or(false),
-        joins_processes_of: inputs.pid_namespace_target,
+        pid_namespace_target: inputs.pid_namespace_target,
         annotations: annotations.into_iter().map(|(key, value)| (key.to_owned(), value)).collect(),
     })
 }

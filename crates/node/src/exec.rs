@@ -112,7 +112,7 @@ fn spawn_command(
     });
     exec.exit = Box::pin(async move {
         running.await.unwrap_or_else(|error| {
-            Err(runtime::Error::System { doing: "exec".to_owned(), why: error.to_string() })
+            Err(runtime::Error::System { operation: "exec".to_owned(), cause: error.to_string() })
         })
     });
     Ok(exec)
@@ -169,7 +169,7 @@ pub(crate) async fn attach(
             });
         }
     }
-    let mut ended = attached.ended.map(move |()| drop(permit));
+    let mut ended = attached.exited.map(move |()| drop(permit));
     let stdin_stays_open = has_terminal || !stdio.stdin_once;
     let Some(input) = exec.stdin.take_if(|_| stdin_stays_open) else {
         exec.exit = Box::pin(ended.map(|()| Ok(0)));

@@ -101,7 +101,7 @@ pub(crate) async fn on_lease_renewed(host: &Host, sent: Duration, lease: &Value)
     if fence.is_armed.load(Ordering::Acquire) {
         return;
     }
-    match host.runtime.mind_fence().await {
+    match host.runtime.enforce_fence_deadline().await {
         Ok(unfenced_pods) if unfenced_pods.is_empty() => {
             fence.is_armed.store(true, Ordering::Release);
             // The lease is to say so.
@@ -121,7 +121,7 @@ async fn disarm(host: &Host) {
         return;
     }
     let _ = std::fs::remove_file(&host.fence.file);
-    if let Err(error) = host.runtime.mind_fence().await {
+    if let Err(error) = host.runtime.enforce_fence_deadline().await {
         tracing::warn!("shims have not heard that their pods may run on: {error}");
     }
 }

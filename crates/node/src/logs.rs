@@ -190,7 +190,7 @@ async fn tail_of_rotated(
 /// missed, and a place may be empty.
 async fn open_all(path: &Path) -> std::io::Result<Vec<(tokio::fs::File, Metadata)>> {
     let mut opened: Vec<(_, Metadata)> = Vec::new();
-    for path in std::iter::once(path.to_owned()).chain(runtime::shim::moved_aside(path)) {
+    for path in std::iter::once(path.to_owned()).chain(runtime::shim::rotated_paths(path)) {
         let file = match tokio::fs::File::open(path).await {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
             other => other?,
@@ -444,7 +444,7 @@ mod tests {
 
     /// As the shim does it: the full file gets another name, and a new one, with one line, its own.
     fn rotate(path: &Path, text: &str) {
-        let (rotated, new) = (runtime::shim::moved_aside(path), path.with_extension("new"));
+        let (rotated, new) = (runtime::shim::rotated_paths(path), path.with_extension("new"));
         for pair in rotated.windows(2).rev().filter(|pair| pair[0].exists()) {
             std::fs::rename(&pair[0], &pair[1]).unwrap();
         }

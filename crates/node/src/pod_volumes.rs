@@ -335,7 +335,7 @@ pub(crate) async fn remove_orphaned_dirs(host: &Arc<Host>, known: &HashSet<Strin
 /// Removes the log and the last words of a run that nobody asks for any more.
 pub(crate) async fn remove_run_files(host: &Host, uid: &str, id: &ContainerId) -> std::io::Result<()> {
     let log = log_path(host, uid, id);
-    let rotated = runtime::shim::moved_aside(&log);
+    let rotated = runtime::shim::rotated_paths(&log);
     for path in [log, message_path(host, uid, id)].into_iter().chain(rotated) {
         match tokio::fs::remove_file(path).await {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),

@@ -239,7 +239,7 @@ pub(crate) fn pod_resources(pod: &Pod) -> Resources {
         cpu_quota: cpu.and_then(|millis| quota(Some(Quantity::from_millis(millis)))),
         cpu_period: cpu.map(|_| QUOTA_PERIOD),
         memory_limit: memory,
-        pids_limit: Some(MAX_PIDS.min(runtime::machine_pids() / 4)),
+        pids_limit: Some(MAX_PIDS.min(runtime::host_pid_limit() / 4)),
         oom_score_adj: None,
         huge_page_limits: huge_pages::pod_limits(pod),
     }

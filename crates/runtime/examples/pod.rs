@@ -9,9 +9,10 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Instant;
 
-use runtime::oci::{Oci, OciConfig};
+use runtime::native::{NativeConfig, NativeRuntime};
 use runtime::{
-    ContainerConfig, ContainerState, ExecConfig, Processes, Resources, Runtime, SandboxConfig, Security,
+    ContainerConfig, ContainerState, ExecConfig, PidNamespaceMode, Resources, Runtime, SandboxConfig,
+    Security,
 };
 
 fn main() -> ExitCode {
@@ -21,9 +22,9 @@ fn main() -> ExitCode {
     }
     let dir = std::env::temp_dir().join(format!("stead-example-{}", std::process::id()));
     let tokio = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let done = tokio.map_err(Into::into).and_then(|tokio| tokio.block_on(show(&dir)));
+    let result = tokio.map_err(Into::into).and_then(|tokio| tokio.block_on(run(&dir)));
     let _ = fs::remove_dir_all(&dir);
-    match done {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(e) => {
             eprintln!("{e}");
@@ -32,12 +33,12 @@ fn main() -> ExitCode {
     }
 }
 
-async fn show(dir: &Path) -> Result<(), Box<dyn std::error::Error>> {
+async fn run(dir: &Path) -> Result<(), Box<dyn std::error::Error>> {
     let layer = dir.join("layer");
     fs::create_dir_all(layer.join("bin"))?;
     fs::copy("/bin/busybox", layer.join("bin/busybox"))?;
     symlink("busybox", layer.join("bin/sh"))?;
-    let runtime = Oci::new(OciConfig {
+    let runtime = NativeRuntime::new(NativeConfig {
         root: dir.join("pods"),
         run_dir: dir.join("run"),
         cgroup_root: format!("/stead-example-{}", std::process::id()),
@@ -47,8 +48,8 @@ async fn show(dir: &Path) -> Result<(), Box<dyn std::error::Error>> {
         let pod = format!("pod-{round}");
         let mut events = runtime.events();
         let mut last = Instant::now();
-        let mut step = |what: &str| {
-            println!("{:>8.1?}  {what}", last.elapsed());
+        let mut step = |label: &str| {
+            println!("{:>8.1?}  {label}", last.elapsed());
             last = Instant::now();
         };
         let pid = runtime.run_pod_sandbox(sandbox(&pod)).await?.pid.unwrap_or_default();
@@ -87,7 +88,7 @@ fn sandbox(id: &str) -> SandboxConfig {
         hostname: id.to_owned(),
         host_network: false,
         host_ipc: false,
-        processes: Processes::Container,
+        pid_namespace: PidNamespaceMode::Container,
         sysctls: BTreeMap::new(),
         cgroup_parent: format!("burstable/{id}"),
         resources: Resources::default(),
@@ -121,7 +122,7 @@ fn container(layer: &Path, log: &Path, script: &str) -> ContainerConfig {
         tty: false,
         stdin: false,
         stdin_once: false,
-        joins_processes_of: None,
+        pid_namespace_target: None,
         annotations: BTreeMap::new(),
     }
 }

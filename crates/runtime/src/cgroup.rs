@@ -11,7 +11,7 @@ mod limits;
 mod usage;
 
 pub use huge_pages::huge_page_pools;
-pub use limits::machine_pids;
+pub use limits::host_pid_limit;
 
 use std::fs;
 use std::io;
@@ -24,10 +24,10 @@ use serde::{Deserialize, Serialize};
 
 /// Controllers of version 1 that pods have groups of their own for. Java runs without its limits where it finds no
 /// `cpuset`.
-const OWN: [&str; 7] = ["cpu", "cpuacct", "cpuset", "devices", "hugetlb", "memory", "pids"];
+const PER_POD_CONTROLLERS: [&str; 7] = ["cpu", "cpuacct", "cpuset", "devices", "hugetlb", "memory", "pids"];
 
 /// How often a group is tried to be removed while the kernel still counts a dead process in it.
-const REMOVE_TRIES: u32 = 11;
+const MAX_REMOVE_ATTEMPTS: u32 = 11;
 
 /// One mounted v1 hierarchy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,8 +49,8 @@ impl V1 {
 
     /// Moves the calling process there.
     fn join(&self, path: &str) -> io::Result<()> {
-        let tasks = below(&self.mount, path).join("tasks");
-        fs::write(&tasks, "0").map_err(|e| at(&tasks, &e))
+        let tasks = cgroup_dir(&self.mount, path).join("tasks");
+        fs::write(&tasks, "0").map_err(|e| path_error(&tasks, &e))
     }
 }
 
@@ -66,29 +66,29 @@ pub(crate) struct Hierarchies {
 impl Hierarchies {
     /// Reads them from mountinfo.
     pub(crate) fn detect() -> io::Result<Self> {
-        let found = Self::parse(&fs::read_to_string("/proc/self/mountinfo")?);
-        if found.v1.is_empty() && found.v2.is_none() {
+        let hierarchies = Self::parse(&fs::read_to_string("/proc/self/mountinfo")?);
+        if hierarchies.v1.is_empty() && hierarchies.v2.is_none() {
             return Err(io::Error::new(io::ErrorKind::NotFound, "no cgroup file system is mounted"));
         }
-        Ok(found.share())
+        Ok(hierarchies.mark_shared())
     }
 
     /// Leaves pods without groups of their own where nobody needs them. Version 2 holds processes still and ends them
     /// wherever it is mounted.
-    fn share(mut self) -> Self {
-        let is_own = |hierarchy: &V1| {
-            OWN.iter().any(|controller| hierarchy.has(controller))
+    fn mark_shared(mut self) -> Self {
+        let is_per_pod = |hierarchy: &V1| {
+            PER_POD_CONTROLLERS.iter().any(|controller| hierarchy.has(controller))
                 || self.v2.is_none() && hierarchy.has("freezer")
         };
         for hierarchy in &mut self.v1 {
-            hierarchy.is_shared = !is_own(hierarchy);
+            hierarchy.is_shared = !is_per_pod(hierarchy);
         }
         self
     }
 
     /// See proc_pid_mountinfo(5): fields before ` - ` are positional, the type and super options follow it.
     fn parse(mountinfo: &str) -> Self {
-        let mut found = Self { v1: Vec::new(), v2: None };
+        let mut hierarchies = Self { v1: Vec::new(), v2: None };
         for line in mountinfo.lines() {
             let Some((left, right)) = line.split_once(" - ") else { continue };
             let (left, right) = (left.split(' ').collect::<Vec<_>>(), right.split(' ').collect::<Vec<_>>());
@@ -98,7 +98,7 @@ impl Hierarchies {
             // A mount of a part of a hierarchy (inside a container, say) is not the hierarchy, unless it is
             // the only one there is; the first mount of each wins.
             match *kind {
-                "cgroup2" if found.v2.is_none() => found.v2 = Some(PathBuf::from(mount)),
+                "cgroup2" if hierarchies.v2.is_none() => hierarchies.v2 = Some(PathBuf::from(mount)),
                 "cgroup" if !root.starts_with("/..") => {
                     let options = right.get(2).copied().unwrap_or_default();
                     let controllers: Vec<String> = options
@@ -107,14 +107,18 @@ impl Hierarchies {
                         .filter(|o| !o.starts_with("release_agent="))
                         .map(str::to_owned)
                         .collect();
-                    if !found.v1.iter().any(|h| h.controllers == controllers) {
-                        found.v1.push(V1 { mount: PathBuf::from(mount), controllers, is_shared: false });
+                    if !hierarchies.v1.iter().any(|h| h.controllers == controllers) {
+                        hierarchies.v1.push(V1 {
+                            mount: PathBuf::from(mount),
+                            controllers,
+                            is_shared: false,
+                        });
                     }
                 }
                 _ => {}
             }
         }
-        found
+        hierarchies
     }
 
     /// Version 2 alone, with the controllers in it.
@@ -128,17 +132,17 @@ impl Hierarchies {
 
     /// The folder of `path` in the v1 hierarchy that holds `controller`.
     pub(crate) fn v1_dir(&self, controller: &str, path: &str) -> Option<PathBuf> {
-        self.v1.iter().find(|h| h.has(controller)).map(|h| below(&h.mount, path))
+        self.v1.iter().find(|h| h.has(controller)).map(|h| cgroup_dir(&h.mount, path))
     }
 
     /// The folder of `path` in version 2.
     pub(crate) fn v2_dir(&self, path: &str) -> Option<PathBuf> {
-        self.v2.as_deref().map(|mount| below(mount, path))
+        self.v2.as_deref().map(|mount| cgroup_dir(mount, path))
     }
 
     /// Whether there may be processes in `path`. Where version 2 is mounted, each is born there, and that group is
     /// removed last.
-    pub(crate) fn may_have(&self, path: &str) -> bool {
+    pub(crate) fn may_have_processes(&self, path: &str) -> bool {
         self.v2_dir(path).is_none_or(|dir| dir.try_exists().unwrap_or(true))
     }
 
@@ -149,7 +153,7 @@ impl Hierarchies {
     }
 
     /// Those of version 1 in which pods have groups of their own.
-    pub(crate) fn own_v1(&self) -> impl Iterator<Item = &V1> {
+    pub(crate) fn per_pod_v1(&self) -> impl Iterator<Item = &V1> {
         self.v1.iter().filter(|hierarchy| !hierarchy.is_shared)
     }
 
@@ -159,25 +163,25 @@ impl Hierarchies {
     }
 
     /// Makes the group of a pod or a container, and what is above it, ready to be joined.
-    pub(crate) fn create_own(&self, path: &str) -> io::Result<()> {
-        self.create_in(self.own_v1(), path)
+    pub(crate) fn create_per_pod(&self, path: &str) -> io::Result<()> {
+        self.create_in(self.per_pod_v1(), path)
     }
 
     fn create_in<'a>(&self, v1: impl Iterator<Item = &'a V1>, path: &str) -> io::Result<()> {
         for hierarchy in v1 {
-            let dir = below(&hierarchy.mount, path);
-            fs::create_dir_all(&dir).map_err(|e| at(&dir, &e))?;
+            let dir = cgroup_dir(&hierarchy.mount, path);
+            fs::create_dir_all(&dir).map_err(|e| path_error(&dir, &e))?;
             if hierarchy.has("cpuset") {
-                fill_cpuset(&hierarchy.mount, path)?;
+                init_cpuset(&hierarchy.mount, path)?;
             }
         }
         let Some(mount) = &self.v2 else { return Ok(()) };
-        let dir = below(mount, path);
-        fs::create_dir_all(&dir).map_err(|e| at(&dir, &e))?;
+        let dir = cgroup_dir(mount, path);
+        fs::create_dir_all(&dir).map_err(|e| path_error(&dir, &e))?;
         if self.unified() {
             let mut level = mount.clone();
             for part in Path::new(path.trim_start_matches('/')).components() {
-                hand_down(&level)?;
+                enable_controllers(&level)?;
                 level.push(part);
             }
         }
@@ -190,62 +194,62 @@ impl Hierarchies {
         let Some(mount) = self.v2.as_deref().or_else(|| self.first_v1().map(|first| &*first.mount)) else {
             return Ok(());
         };
-        let dir = below(mount, path);
-        fs::create_dir_all(&dir).map_err(|e| at(&dir, &e))
+        let dir = cgroup_dir(mount, path);
+        fs::create_dir_all(&dir).map_err(|e| path_error(&dir, &e))
     }
 
     /// Moves the calling process, which must have one thread only, into `path`, which was made
     /// [for processes](Self::create_for_processes) alone, and otherwise into the group above it. In version 2 it is
     /// already.
     pub(crate) fn join_v1_for_processes(&self, path: &str) -> io::Result<()> {
-        let above = path.rsplit_once('/').map_or("", |(above, _)| above);
-        let own = self.first_v1().filter(|_| self.v2.is_none());
-        let group = |hierarchy: &V1| if own == Some(hierarchy) { path } else { above };
+        let parent = path.rsplit_once('/').map_or("", |(parent, _)| parent);
+        let tracking = self.first_v1().filter(|_| self.v2.is_none());
+        let group = |hierarchy: &V1| if tracking == Some(hierarchy) { path } else { parent };
         self.v1.iter().try_for_each(|hierarchy| hierarchy.join(group(hierarchy)))
     }
 
     /// One that can be joined as it was made.
     fn first_v1(&self) -> Option<&V1> {
-        self.own_v1().find(|hierarchy| !hierarchy.has("cpuset"))
+        self.per_pod_v1().find(|hierarchy| !hierarchy.has("cpuset"))
     }
 
     /// The v2 folder of `path`, open, for `clone3` to put a child into.
     pub(crate) fn open_v2(&self, path: &str) -> io::Result<Option<OwnedFd>> {
         let Some(dir) = self.v2_dir(path) else { return Ok(None) };
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        Ok(Some(rustix::fs::open(&dir, flags, Mode::empty()).map_err(|e| at(&dir, &e.into()))?))
+        Ok(Some(rustix::fs::open(&dir, flags, Mode::empty()).map_err(|e| path_error(&dir, &e.into()))?))
     }
 
     /// Moves the calling process, which must have one thread only, into the v1 groups of `path`, which are those of a
     /// container.
     pub(crate) fn join_v1(&self, path: &str) -> io::Result<()> {
-        self.own_v1().try_for_each(|hierarchy| hierarchy.join(path))
+        self.per_pod_v1().try_for_each(|hierarchy| hierarchy.join(path))
     }
 
     /// Removes `path` and all groups below it, everywhere. Nothing may run in them any more.
     pub(crate) fn remove(&self, path: &str) -> io::Result<()> {
-        self.mounts().try_for_each(|mount| remove_tree(&below(mount, path)))
+        self.mounts().try_for_each(|mount| remove_tree(&cgroup_dir(mount, path)))
     }
 }
 
-fn below(mount: &Path, path: &str) -> PathBuf {
+fn cgroup_dir(mount: &Path, path: &str) -> PathBuf {
     mount.join(path.trim_start_matches('/'))
 }
 
 /// An error that names the file: io::Error does not.
-pub(crate) fn at(path: &Path, error: &io::Error) -> io::Error {
+pub(crate) fn path_error(path: &Path, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
 /// Lets the groups below the v2 group `dir` have what it has itself of the controllers that we use.
-fn hand_down(dir: &Path) -> io::Result<()> {
-    let list = |file: &str| fs::read_to_string(dir.join(file)).map_err(|e| at(&dir.join(file), &e));
-    let (own, handed) = (list("cgroup.controllers")?, list("cgroup.subtree_control")?);
-    let there = |list: &str, name: &str| list.split_whitespace().any(|c| c == name);
+fn enable_controllers(dir: &Path) -> io::Result<()> {
+    let list = |file: &str| fs::read_to_string(dir.join(file)).map_err(|e| path_error(&dir.join(file), &e));
+    let (available, enabled) = (list("cgroup.controllers")?, list("cgroup.subtree_control")?);
+    let contains = |list: &str, name: &str| list.split_whitespace().any(|c| c == name);
     for controller in ["cpu", "cpuset", "io", "memory", "pids"] {
-        if there(&own, controller) && !there(&handed, controller) {
+        if contains(&available, controller) && !contains(&enabled, controller) {
             let file = dir.join("cgroup.subtree_control");
-            fs::write(&file, format!("+{controller}")).map_err(|e| at(&file, &e))?;
+            fs::write(&file, format!("+{controller}")).map_err(|e| path_error(&file, &e))?;
         }
     }
     Ok(())
@@ -253,10 +257,11 @@ fn hand_down(dir: &Path) -> io::Result<()> {
 
 /// A new v1 cpuset has no processors and no memory nodes, and cannot be joined before it has. Those below one that was
 /// filled here are filled by the kernel.
-fn fill_cpuset(mount: &Path, path: &str) -> io::Result<()> {
-    let is_full =
-        |file| fs::read_to_string(below(mount, path).join(file)).is_ok_and(|own| !own.trim().is_empty());
-    if ["cpuset.cpus", "cpuset.mems"].into_iter().all(is_full) {
+fn init_cpuset(mount: &Path, path: &str) -> io::Result<()> {
+    let is_set = |file| {
+        fs::read_to_string(cgroup_dir(mount, path).join(file)).is_ok_and(|setting| !setting.trim().is_empty())
+    };
+    if ["cpuset.cpus", "cpuset.mems"].into_iter().all(is_set) {
         return Ok(());
     }
     let mut level = mount.to_owned();
@@ -264,14 +269,14 @@ fn fill_cpuset(mount: &Path, path: &str) -> io::Result<()> {
         let parent = level.clone();
         level.push(part);
         for file in ["cpuset.cpus", "cpuset.mems"] {
-            let own = level.join(file);
-            if fs::read_to_string(&own).map_err(|e| at(&own, &e))?.trim().is_empty() {
-                let inherited = fs::read_to_string(parent.join(file)).map_err(|e| at(&parent, &e))?;
-                fs::write(&own, inherited).map_err(|e| at(&own, &e))?;
+            let setting = level.join(file);
+            if fs::read_to_string(&setting).map_err(|e| path_error(&setting, &e))?.trim().is_empty() {
+                let inherited = fs::read_to_string(parent.join(file)).map_err(|e| path_error(&parent, &e))?;
+                fs::write(&setting, inherited).map_err(|e| path_error(&setting, &e))?;
             }
         }
-        let hands_down = level.join("cgroup.clone_children");
-        fs::write(&hands_down, "1").map_err(|e| at(&hands_down, &e))?;
+        let clone_children = level.join("cgroup.clone_children");
+        fs::write(&clone_children, "1").map_err(|e| path_error(&clone_children, &e))?;
     }
     Ok(())
 }
@@ -279,7 +284,7 @@ fn fill_cpuset(mount: &Path, path: &str) -> io::Result<()> {
 fn remove_tree(dir: &Path) -> io::Result<()> {
     let entries = match fs::read_dir(dir) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
-        other => other.map_err(|e| at(dir, &e))?,
+        other => other.map_err(|e| path_error(dir, &e))?,
     };
     for entry in entries.flatten() {
         if entry.file_type().is_ok_and(|t| t.is_dir()) {
@@ -288,14 +293,14 @@ fn remove_tree(dir: &Path) -> io::Result<()> {
     }
     // Up to 2 s: the kernel lets go of a dead process some time after it told its parent, and says when only
     // on v2.
-    for attempt in 0..REMOVE_TRIES {
+    for attempt in 0..MAX_REMOVE_ATTEMPTS {
         match fs::remove_dir(dir) {
             Ok(()) => return Ok(()),
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
-            Err(e) if e.raw_os_error() == Some(libc::EBUSY) && attempt + 1 < REMOVE_TRIES => {
+            Err(e) if e.raw_os_error() == Some(libc::EBUSY) && attempt + 1 < MAX_REMOVE_ATTEMPTS => {
                 std::thread::sleep(Duration::from_millis(1 << attempt));
             }
-            Err(e) => return Err(at(dir, &e)),
+            Err(e) => return Err(path_error(dir, &e)),
         }
     }
     Ok(())
@@ -307,53 +312,63 @@ mod tests {
 
     #[test]
     fn hybrid_layout_is_read_from_mountinfo() {
-        let found = Hierarchies::parse(
+        let hierarchies = Hierarchies::parse(
             "31 23 0:28 / /sys/fs/cgroup rw,relatime - tmpfs tmpfs rw,mode=755\n\
              32 31 0:29 / /sys/fs/cgroup/cpu,cpuacct rw,relatime shared:9 - cgroup cgroup rw,cpu,cpuacct\n\
              40 31 0:37 / /sys/fs/cgroup/systemd rw - cgroup cgroup rw,xattr,name=systemd\n\
              41 31 0:38 / /sys/fs/cgroup/unified rw,relatime - cgroup2 cgroup2 rw\n\
              52 31 0:29 / /somewhere/else rw,relatime - cgroup cgroup rw,cpu,cpuacct\n",
         );
-        assert_eq!(found.v2.as_deref(), Some(Path::new("/sys/fs/cgroup/unified")));
-        assert_eq!(found.v1.len(), 2);
-        assert_eq!(found.v1_dir("cpuacct", "/a/b"), Some(PathBuf::from("/sys/fs/cgroup/cpu,cpuacct/a/b")));
-        assert_eq!(found.v1[1].controllers, ["name=systemd"]);
-        assert!(!found.unified());
-        let shared = |found: Hierarchies| found.share().v1.iter().map(|v1| v1.is_shared).collect::<Vec<_>>();
-        assert_eq!(shared(found.clone()), [false, true]);
+        assert_eq!(hierarchies.v2.as_deref(), Some(Path::new("/sys/fs/cgroup/unified")));
+        assert_eq!(hierarchies.v1.len(), 2);
+        assert_eq!(
+            hierarchies.v1_dir("cpuacct", "/a/b"),
+            Some(PathBuf::from("/sys/fs/cgroup/cpu,cpuacct/a/b"))
+        );
+        assert_eq!(hierarchies.v1[1].controllers, ["name=systemd"]);
+        assert!(!hierarchies.unified());
+        let shared = |hierarchies: Hierarchies| {
+            hierarchies.mark_shared().v1.iter().map(|v1| v1.is_shared).collect::<Vec<_>>()
+        };
+        assert_eq!(shared(hierarchies.clone()), [false, true]);
         let freezer = V1 { mount: "/f".into(), controllers: vec!["freezer".to_owned()], is_shared: false };
-        let found = Hierarchies { v1: vec![freezer], v2: found.v2 };
-        assert_eq!(shared(found.clone()), [true]);
-        assert_eq!(shared(Hierarchies { v2: None, ..found }), [false], "nothing else holds processes still");
+        let hierarchies = Hierarchies { v1: vec![freezer], v2: hierarchies.v2 };
+        assert_eq!(shared(hierarchies.clone()), [true]);
+        assert_eq!(
+            shared(Hierarchies { v2: None, ..hierarchies }),
+            [false],
+            "nothing else holds processes still"
+        );
     }
 
     #[test]
-    fn pods_of_earlier_steads_have_groups_everywhere() {
+    fn pods_from_older_releases_use_every_hierarchy() {
         let record = r#"{"v1":[{"mount":"/b","controllers":["blkio"]}],"v2":"/u"}"#;
-        let known: Hierarchies = serde_json::from_str(record).unwrap();
-        assert_eq!(known.own_v1().count(), 1);
-        assert_eq!(known.share().unshared().own_v1().count(), 1);
+        let hierarchies: Hierarchies = serde_json::from_str(record).unwrap();
+        assert_eq!(hierarchies.per_pod_v1().count(), 1);
+        assert_eq!(hierarchies.mark_shared().unshared().per_pod_v1().count(), 1);
     }
 
     #[test]
     fn unified_layout_is_read_from_mountinfo() {
-        let found = Hierarchies::parse("25 23 0:22 / /sys/fs/cgroup rw - cgroup2 cgroup2 rw,nsdelegate\n");
-        assert!(found.unified());
-        assert_eq!(found.v2_dir("/x"), Some(PathBuf::from("/sys/fs/cgroup/x")));
+        let hierarchies =
+            Hierarchies::parse("25 23 0:22 / /sys/fs/cgroup rw - cgroup2 cgroup2 rw,nsdelegate\n");
+        assert!(hierarchies.unified());
+        assert_eq!(hierarchies.v2_dir("/x"), Some(PathBuf::from("/sys/fs/cgroup/x")));
     }
 
     #[test]
-    fn groups_are_made_and_removed_in_every_hierarchy() {
-        let found = Hierarchies::detect().unwrap();
+    fn cgroups_are_created_and_removed_in_every_hierarchy() {
+        let hierarchies = Hierarchies::detect().unwrap();
         let top = format!("/stead-cgroup-test-{}", std::process::id());
         let path = format!("{top}/burstable/pod1");
-        found.create(&path).unwrap();
-        assert!(found.mounts().all(|m| below(m, &path).is_dir()));
+        hierarchies.create(&path).unwrap();
+        assert!(hierarchies.mounts().all(|m| cgroup_dir(m, &path).is_dir()));
         let shim = format!("{top}/shims/pod1");
-        found.create(&format!("{top}/shims")).unwrap();
-        found.create_for_processes(&shim).unwrap();
-        assert_eq!(found.mounts().filter(|m| below(m, &shim).is_dir()).count(), 1);
-        found.remove(&top).unwrap();
-        assert!(found.mounts().all(|m| !below(m, &top).exists()));
+        hierarchies.create(&format!("{top}/shims")).unwrap();
+        hierarchies.create_for_processes(&shim).unwrap();
+        assert_eq!(hierarchies.mounts().filter(|m| cgroup_dir(m, &shim).is_dir()).count(), 1);
+        hierarchies.remove(&top).unwrap();
+        assert!(hierarchies.mounts().all(|m| !cgroup_dir(m, &top).exists()));
     }
 }

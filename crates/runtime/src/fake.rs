@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use tokio::sync::broadcast;
 
 use crate::{
-    ContainerConfig, ContainerState, ContainerStatus, Error, ExecConfig, Frozen, PodUsage, Resources,
+    ContainerConfig, ContainerState, ContainerStatus, Error, ExecConfig, FreezeGuard, PodUsage, Resources,
     Runtime, RuntimeEvent, SandboxConfig, SandboxStatus,
 };
 
@@ -49,7 +49,7 @@ struct Inner {
     script: Arc<ScriptHandler>,
     exec: Arc<ExecHandler>,
     /// Why limits of containers cannot be changed, when they cannot.
-    refuse_limits: Option<String>,
+    fail_resize: Option<String>,
     /// What pods use, by sandbox; nothing where it is not said.
     usage: BTreeMap<String, PodUsage>,
     /// (sandbox, container, signal), in order.
@@ -73,7 +73,7 @@ impl Fake {
                 next_pid: 1000,
                 script: Arc::new(|_| Script::default()),
                 exec: Arc::new(|_, _| 0),
-                refuse_limits: None,
+                fail_resize: None,
                 usage: BTreeMap::new(),
                 signals: Vec::new(),
                 cpu_shares: BTreeMap::new(),
@@ -93,12 +93,12 @@ impl Fake {
     }
 
     /// Says from now on why limits of containers cannot be changed, or that they can.
-    pub fn refuse_limits(&self, why: Option<&str>) {
-        self.lock().refuse_limits = why.map(str::to_owned);
+    pub fn fail_resize(&self, cause: Option<&str>) {
+        self.lock().fail_resize = cause.map(str::to_owned);
     }
 
     /// Says what a pod uses from now on.
-    pub fn uses(&self, sandbox: &str, usage: PodUsage) {
+    pub fn set_usage(&self, sandbox: &str, usage: PodUsage) {
         self.lock().usage.insert(sandbox.to_owned(), usage);
     }
 
@@ -108,7 +108,7 @@ impl Fake {
     ///
     /// When there is no such container, or it does not run.
     pub fn exit(&self, sandbox: &str, container: &str, exit_code: i32) -> Result<(), Error> {
-        self.change(sandbox, container, |status| match status.state {
+        self.update_container(sandbox, container, |status| match status.state {
             ContainerState::Running { started_at, .. } => {
                 status.state = exited(started_at, exit_code, None, String::new());
                 Ok(())
@@ -119,10 +119,10 @@ impl Fake {
 
     /// Ends a sandbox as if its holder had been killed.
     pub fn kill_sandbox(&self, sandbox: &str) {
-        if let Some(found) = self.lock().sandboxes.get_mut(sandbox) {
-            end_all(found);
+        if let Some(entry) = self.lock().sandboxes.get_mut(sandbox) {
+            kill_all(entry);
         }
-        self.announce(sandbox);
+        self.notify(sandbox);
     }
 
     /// All signals sent so far, in order: sandbox, container, number.
@@ -141,31 +141,31 @@ impl Fake {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn announce(&self, sandbox: &str) {
+    fn notify(&self, sandbox: &str) {
         // Nobody may be listening.
         let _ = self.events.send(RuntimeEvent { sandbox: sandbox.to_owned() });
     }
 
-    fn change(
+    fn update_container(
         &self,
         sandbox: &str,
         container: &str,
         change: impl FnOnce(&mut ContainerStatus) -> Result<(), Error>,
     ) -> Result<(), Error> {
         change(self.lock().container(sandbox, container)?)?;
-        self.announce(sandbox);
+        self.notify(sandbox);
         Ok(())
     }
 }
 
 impl Inner {
     fn sandbox(&mut self, id: &str) -> Result<&mut FakeSandbox, Error> {
-        self.sandboxes.get_mut(id).ok_or_else(|| Error::NotFound { what: "sandbox", id: id.to_owned() })
+        self.sandboxes.get_mut(id).ok_or_else(|| Error::NotFound { kind: "sandbox", id: id.to_owned() })
     }
 
     fn container(&mut self, sandbox: &str, id: &str) -> Result<&mut ContainerStatus, Error> {
-        let found = self.sandbox(sandbox)?.containers.get_mut(id);
-        found.ok_or_else(|| Error::NotFound { what: "container", id: id.to_owned() })
+        let entry = self.sandbox(sandbox)?.containers.get_mut(id);
+        entry.ok_or_else(|| Error::NotFound { kind: "container", id: id.to_owned() })
     }
 
     fn pid(&mut self) -> u32 {
@@ -194,7 +194,7 @@ fn wrong_state(status: &ContainerStatus) -> Error {
     Error::WrongState { id: status.config.id.clone(), state: state.to_owned() }
 }
 
-fn end_all(sandbox: &mut FakeSandbox) {
+fn kill_all(sandbox: &mut FakeSandbox) {
     sandbox.status.pid = None;
     for status in sandbox.containers.values_mut() {
         let started_at = match status.state {
@@ -213,17 +213,17 @@ impl Runtime for Fake {
         let status = {
             let mut inner = self.lock();
             let pid = inner.pid();
-            let made = || FakeSandbox {
+            let create = || FakeSandbox {
                 status: SandboxStatus { config, pid: Some(pid), created_at: Timestamp::now() },
                 containers: BTreeMap::new(),
             };
-            inner.sandboxes.entry(id.clone()).or_insert_with(made).status.clone()
+            inner.sandboxes.entry(id.clone()).or_insert_with(create).status.clone()
         };
         if status.pid.is_none() {
-            let why = "one that has ended is to be removed first".to_owned();
-            return Err(Error::System { doing: format!("making sandbox {id}"), why });
+            let cause = "one that has ended is to be removed first".to_owned();
+            return Err(Error::System { operation: format!("making sandbox {id}"), cause });
         }
-        self.announce(&id);
+        self.notify(&id);
         Ok(status)
     }
 
@@ -234,7 +234,7 @@ impl Runtime for Fake {
 
     async fn remove_pod_sandbox(&self, sandbox: &str) -> Result<(), Error> {
         self.lock().sandboxes.remove(sandbox);
-        self.announce(sandbox);
+        self.notify(sandbox);
         Ok(())
     }
 
@@ -245,17 +245,17 @@ impl Runtime for Fake {
     async fn create_container(&self, sandbox: &str, config: ContainerConfig) -> Result<(), Error> {
         {
             let mut inner = self.lock();
-            let found = inner.sandbox(sandbox)?;
-            if found.status.pid.is_none() {
-                let doing = format!("using the sandbox of pod {sandbox}");
-                return Err(Error::System { doing, why: "it has ended".to_owned() });
+            let entry = inner.sandbox(sandbox)?;
+            if entry.status.pid.is_none() {
+                let operation = format!("using the sandbox of pod {sandbox}");
+                return Err(Error::System { operation, cause: "it has ended".to_owned() });
             }
             let id = config.id.clone();
-            let made =
+            let create =
                 || ContainerStatus { config, created_at: Timestamp::now(), state: ContainerState::Created };
-            found.containers.entry(id).or_insert_with(made);
+            entry.containers.entry(id).or_insert_with(create);
         }
-        self.announce(sandbox);
+        self.notify(sandbox);
         Ok(())
     }
 
@@ -265,8 +265,8 @@ impl Runtime for Fake {
             let script = Arc::clone(&inner.script);
             (script(&inner.container(sandbox, container)?.config.clone()), inner.pid())
         };
-        let refused = script.bad_command.clone();
-        self.change(sandbox, container, |status| {
+        let error = script.bad_command.clone();
+        self.update_container(sandbox, container, |status| {
             match status.state {
                 ContainerState::Created => {}
                 ContainerState::Running { .. } => return Ok(()),
@@ -274,13 +274,13 @@ impl Runtime for Fake {
             }
             let started_at = Timestamp::now();
             status.state = match (script.bad_command, script.exits_with) {
-                (Some(why), _) => exited(started_at, 128, None, why),
+                (Some(cause), _) => exited(started_at, 128, None, cause),
                 (None, Some(code)) => exited(started_at, code, None, String::new()),
                 (None, None) => ContainerState::Running { started_at, pid },
             };
             Ok(())
         })?;
-        refused.map_or(Ok(()), |why| Err(Error::BadCommand(why)))
+        error.map_or(Ok(()), |cause| Err(Error::BadCommand(cause)))
     }
 
     async fn signal_container(&self, sandbox: &str, container: &str, signal: i32) -> Result<(), Error> {
@@ -291,14 +291,14 @@ impl Runtime for Fake {
             inner.signals.push((sandbox.to_owned(), container.to_owned(), signal));
             script
         };
-        let ends = match signal {
+        let terminates = match signal {
             libc::SIGKILL => !script.ignores_sigkill,
             libc::SIGTERM => !script.ignores_sigterm && !script.ignores_sigkill,
             _ => false,
         };
-        self.change(sandbox, container, |status| {
+        self.update_container(sandbox, container, |status| {
             if let ContainerState::Running { started_at, .. } = status.state
-                && ends
+                && terminates
             {
                 status.state = exited(started_at, 128 + signal, Some(signal), String::new());
             }
@@ -309,15 +309,15 @@ impl Runtime for Fake {
     async fn remove_container(&self, sandbox: &str, container: &str) -> Result<(), Error> {
         {
             let mut inner = self.lock();
-            let Ok(found) = inner.sandbox(sandbox) else { return Ok(()) };
-            match found.containers.get(container) {
+            let Ok(entry) = inner.sandbox(sandbox) else { return Ok(()) };
+            match entry.containers.get(container) {
                 Some(status) if matches!(status.state, ContainerState::Running { .. }) => {
                     return Err(wrong_state(status));
                 }
-                _ => found.containers.remove(container),
+                _ => entry.containers.remove(container),
             };
         }
-        self.announce(sandbox);
+        self.notify(sandbox);
         Ok(())
     }
 
@@ -332,11 +332,11 @@ impl Runtime for Fake {
         resources: Resources,
         annotations: BTreeMap<String, String>,
     ) -> Result<(), Error> {
-        let refused = self.lock().refuse_limits.clone();
-        self.change(sandbox, container, |status| {
-            if let Some(why) = refused {
-                let doing = format!("resizing container {}", status.config.id);
-                return Err(Error::System { doing, why });
+        let error = self.lock().fail_resize.clone();
+        self.update_container(sandbox, container, |status| {
+            if let Some(cause) = error {
+                let operation = format!("resizing container {}", status.config.id);
+                return Err(Error::System { operation, cause });
             }
             status.config.update(&resources, annotations);
             Ok(())
@@ -359,8 +359,8 @@ impl Runtime for Fake {
         inner.sandbox(sandbox).map(|_| usage.unwrap_or_default())
     }
 
-    async fn freeze_pod_sandbox(&self, sandbox: &str) -> Result<Frozen, Error> {
-        self.lock().sandbox(sandbox).map(|_| Frozen { thawed: Box::pin(std::future::pending()) })
+    async fn freeze_pod_sandbox(&self, sandbox: &str) -> Result<FreezeGuard, Error> {
+        self.lock().sandbox(sandbox).map(|_| FreezeGuard { thawed: Box::pin(std::future::pending()) })
     }
 
     async fn exec(&self, sandbox: &str, container: &str, config: ExecConfig) -> Result<i32, Error> {

@@ -37,10 +37,10 @@ pub fn read(file: &Path) -> Option<Duration> {
 ///
 /// # Errors
 /// When the file cannot be written: what it said before holds.
-pub fn write(file: &Path, until: Duration) -> io::Result<()> {
+pub fn write(file: &Path, deadline: Duration) -> io::Result<()> {
     // The first promise comes before the first pod.
     file.parent().map_or(Ok(()), std::fs::create_dir_all)?;
-    let text = format!("{}.{:09}", until.as_secs(), until.subsec_nanos());
+    let text = format!("{}.{:09}", deadline.as_secs(), deadline.subsec_nanos());
     atomic_file::write_unsynced(file, text.as_bytes(), 0o644)
 }
 
@@ -53,22 +53,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_time_is_read_as_it_was_written_and_nonsense_as_none_left() {
+    fn deadline_round_trips_and_invalid_content_counts_as_expired() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join(FILE);
         assert_eq!(read(&file), None);
         write(&file, Duration::from_millis(12_500)).unwrap();
         assert_eq!(read(&file), Some(Duration::from_millis(12_500)));
-        for nonsense in ["", "soon", "-1", "NaN"] {
-            std::fs::write(&file, nonsense).unwrap();
-            assert_eq!(read(&file), Some(Duration::ZERO), "{nonsense:?}");
+        for invalid in ["", "soon", "-1", "NaN"] {
+            std::fs::write(&file, invalid).unwrap();
+            assert_eq!(read(&file), Some(Duration::ZERO), "{invalid:?}");
         }
     }
 
     #[test]
-    fn time_goes_on() {
-        let begun = uptime().unwrap();
-        assert!(!begun.is_zero());
-        assert!(uptime().unwrap() >= begun);
+    fn uptime_is_monotonic() {
+        let start = uptime().unwrap();
+        assert!(!start.is_zero());
+        assert!(uptime().unwrap() >= start);
     }
 }

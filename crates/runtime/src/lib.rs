@@ -1,16 +1,16 @@
 //! Pods as containers: the verbs of Kubernetes' CRI over backends.
 //!
-//! Backends: [`oci`] runs real containers, each pod under a shim process of its own that outlives stead;
-//! [`fake`] answers from memory, for tests of what stands above. Both pass the same contract tests. It is
-//! not a kubelet: it decides nothing. **Its one rule: what it says about processes is what the kernel said;
-//! a container is gone when its processes are.**
+//! Backends: [`native`] runs real containers, each pod under a shim process of its own that outlives stead; [`fake`]
+//! answers from memory, for tests of what stands above. Both pass the same contract tests. It is not a kubelet: it
+//! decides nothing. **Its one rule: what it says about processes is what the kernel said; a container is gone when its
+//! processes are.**
 
+mod binary_pages;
 mod cgroup;
 pub mod fake;
 pub mod fence;
 mod mountpoints;
-pub mod oci;
-mod program;
+pub mod native;
 mod record;
 mod rlimits;
 mod seccomp;
@@ -26,8 +26,8 @@ use futures::future::BoxFuture;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-pub use cgroup::{huge_page_pools, machine_pids};
-pub use program::unmap_program;
+pub use binary_pages::release_binary_pages;
+pub use cgroup::{host_pid_limit, huge_page_pools};
 pub use rlimits::raise_soft_limits;
 
 /// Limits for a cgroup, of a container or of a whole pod. `None` means no limit.
@@ -91,7 +91,8 @@ pub struct SandboxConfig {
     pub host_ipc: bool,
     /// Whose processes the containers see.
     #[serde(default)]
-    pub processes: Processes,
+    #[serde(rename = "processes")]
+    pub pid_namespace: PidNamespaceMode,
     /// `net.core.somaxconn` and so on.
     pub sysctls: BTreeMap<String, String>,
     /// The cgroup of the pod, relative to the runtime's own: `burstable/pod<uid>`.
@@ -104,7 +105,7 @@ pub struct SandboxConfig {
 
 /// Whose processes a container sees (CRI's `NamespaceMode` for pids).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Processes {
+pub enum PidNamespaceMode {
     /// Its own.
     #[default]
     Container,
@@ -231,7 +232,8 @@ pub struct ContainerConfig {
     /// The id of a container of the same sandbox: the two see each other's processes. When that one ends, this one's
     /// processes end with it.
     #[serde(default)]
-    pub joins_processes_of: Option<String>,
+    #[serde(rename = "joins_processes_of")]
+    pub pid_namespace_target: Option<String>,
     /// Anything that the caller wants back from [`Runtime::containers`] after a restart.
     pub annotations: BTreeMap<String, String>,
 }
@@ -327,17 +329,17 @@ pub struct AttachConfig {
     pub stderr: Option<OwnedFd>,
 }
 
-/// A container that is joined, until `ended` is dropped.
-pub struct Attached {
+/// A container that is joined, until `exited` is dropped.
+pub struct AttachSession {
     /// Its input: a pipe, or the near side of its terminal. Does not block. With a terminal it is there even when
     /// no input was asked for: it has the size.
     pub input: Option<OwnedFd>,
     /// Resolves when the container has ended.
-    pub ended: BoxFuture<'static, ()>,
+    pub exited: BoxFuture<'static, ()>,
 }
 
 /// A sandbox whose processes are held still. They go on when this is dropped, and also when whoever holds it dies.
-pub struct Frozen {
+pub struct FreezeGuard {
     /// Resolves if they go on before: the sandbox is being stopped.
     pub thawed: BoxFuture<'static, ()>,
 }
@@ -354,10 +356,10 @@ pub struct RuntimeEvent {
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// No such sandbox or container.
-    #[error("{what} {id} not found")]
+    #[error("{kind} {id} not found")]
     NotFound {
         /// `sandbox` or `container`.
-        what: &'static str,
+        kind: &'static str,
         /// Its id.
         id: String,
     },
@@ -373,12 +375,12 @@ pub enum Error {
     #[error("{0}")]
     BadCommand(String),
     /// The kernel, the disk or the shim refused.
-    #[error("{doing}: {why}")]
+    #[error("{operation}: {cause}")]
     System {
         /// What was being done.
-        doing: String,
+        operation: String,
         /// What went wrong.
-        why: String,
+        cause: String,
     },
 }
 
@@ -423,7 +425,7 @@ pub trait Runtime: Send + Sync + 'static {
     async fn update_pod_sandbox_resources(&self, sandbox: &str, resources: Resources) -> Result<(), Error>;
     /// Makes all sandboxes mind the time in [`fence::FILE`], which has been written. Those to come do anyway. Answers
     /// which pods cannot, because an older stead has started them. A backend without processes has nothing to end.
-    async fn mind_fence(&self) -> Result<Vec<String>, Error> {
+    async fn enforce_fence_deadline(&self) -> Result<Vec<String>, Error> {
         Ok(Vec::new())
     }
 
@@ -438,7 +440,7 @@ pub trait Runtime: Send + Sync + 'static {
     async fn pod_sandbox_stats(&self, sandbox: &str) -> Result<PodUsage, Error>;
 
     /// Holds all processes of a sandbox still; returns when none of them runs.
-    async fn freeze_pod_sandbox(&self, sandbox: &str) -> Result<Frozen, Error>;
+    async fn freeze_pod_sandbox(&self, sandbox: &str) -> Result<FreezeGuard, Error>;
 
     /// Where the containers of a sandbox write what lies in no volume, by id (CRI's `writable_layer`). A backend that
     /// keeps nothing on disk has none.
@@ -451,16 +453,21 @@ pub trait Runtime: Send + Sync + 'static {
     async fn exec(&self, sandbox: &str, container: &str, config: ExecConfig) -> Result<i32, Error>;
 
     /// Joins a running container: its output from now on, its input.
-    async fn attach(&self, sandbox: &str, container: &str, config: AttachConfig) -> Result<Attached, Error> {
+    async fn attach(
+        &self,
+        sandbox: &str,
+        container: &str,
+        config: AttachConfig,
+    ) -> Result<AttachSession, Error> {
         let _ = (sandbox, config);
-        let doing = format!("attaching to container {container}");
-        Err(Error::System { doing, why: "this backend runs nothing".to_owned() })
+        let operation = format!("attaching to container {container}");
+        Err(Error::System { operation, cause: "this backend runs nothing".to_owned() })
     }
 
     /// Connects to a port on the sandbox's own loopback (CRI's `PortForward`).
     async fn port_forward(&self, sandbox: &str, port: u16) -> Result<TcpStream, Error> {
-        let doing = format!("connecting to port {port} of {sandbox}");
-        Err(Error::System { doing, why: "this backend has no network".to_owned() })
+        let operation = format!("connecting to port {port} of {sandbox}");
+        Err(Error::System { operation, cause: "this backend has no network".to_owned() })
     }
 
     /// Hears of changes from now on.

@@ -9,30 +9,32 @@ use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use crate::cgroup::at;
+use crate::cgroup::path_error;
 
 const NAME: &str = ".mountpoints";
-const FOLDERS: [&str; 5] = ["", "dev", "etc", "proc", "sys"];
+const DIRECTORIES: [&str; 5] = ["", "dev", "etc", "proc", "sys"];
 const FILES: [&str; 3] = ["etc/hostname", "etc/hosts", "etc/resolv.conf"];
 
 /// Makes the layer below `root`, the folder of all sandboxes. No sandbox's id begins with a dot.
-pub(crate) fn make(root: &Path) -> io::Result<()> {
+pub(crate) fn create(root: &Path) -> io::Result<()> {
     let layer = root.join(NAME);
-    let put = |path: &Path, mode: u32, made: io::Result<()>| {
+    let set_mode = |path: &Path, mode: u32, created: io::Result<()>| {
         // Whatever our umask is: containers see this.
-        made.and_then(|()| fs::set_permissions(path, Permissions::from_mode(mode))).map_err(|e| at(path, &e))
+        created
+            .and_then(|()| fs::set_permissions(path, Permissions::from_mode(mode)))
+            .map_err(|e| path_error(path, &e))
     };
-    for folder in FOLDERS.map(|name| layer.join(name)) {
-        put(&folder, 0o755, fs::create_dir_all(&folder))?;
+    for dir in DIRECTORIES.map(|name| layer.join(name)) {
+        set_mode(&dir, 0o755, fs::create_dir_all(&dir))?;
     }
     for file in FILES.map(|name| layer.join(name)) {
-        put(&file, 0o644, File::options().create(true).append(true).open(&file).map(drop))?;
+        set_mode(&file, 0o644, File::options().create(true).append(true).open(&file).map(drop))?;
     }
     Ok(())
 }
 
 /// The layer for the container whose folder is `container`; none when nobody made it.
-pub(crate) fn below(container: &Path) -> Option<PathBuf> {
+pub(crate) fn layer_for(container: &Path) -> Option<PathBuf> {
     // <root>/<sandbox>/containers/<id>
     let layer = container.ancestors().nth(3)?.join(NAME);
     layer.is_dir().then_some(layer)
@@ -44,19 +46,19 @@ mod tests {
     use crate::record::container_dir;
 
     #[test]
-    fn containers_find_the_layer_that_was_made_and_it_holds_nothing() {
+    fn layer_is_found_and_has_only_empty_mount_points() {
         let root = tempfile::tempdir().unwrap();
         let container = container_dir(&root.path().join("pod"), "db.0");
-        assert_eq!(below(&container), None);
+        assert_eq!(layer_for(&container), None);
         for _ in 0..2 {
-            make(root.path()).unwrap();
+            create(root.path()).unwrap();
         }
-        let layer = below(&container).unwrap();
+        let layer = layer_for(&container).unwrap();
         for name in FILES {
             let meta = fs::metadata(layer.join(name)).unwrap();
             assert_eq!((meta.len(), meta.permissions().mode() & 0o777), (0, 0o644), "{name}");
         }
-        for name in FOLDERS {
+        for name in DIRECTORIES {
             assert_eq!(fs::metadata(layer.join(name)).unwrap().permissions().mode() & 0o777, 0o755, "{name}");
         }
     }

@@ -19,7 +19,7 @@ use jiff::Timestamp;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::cgroup::{Hierarchies, at};
+use crate::cgroup::{Hierarchies, path_error};
 use crate::{ContainerConfig, SandboxConfig};
 
 /// Contents of `sandbox.json`.
@@ -94,27 +94,27 @@ pub(crate) fn container_dir(sandbox: &Path, id: &str) -> PathBuf {
 /// Reads a record; `None` when there is none.
 pub(crate) fn read<T: DeserializeOwned>(file: &Path) -> io::Result<Option<T>> {
     match fs::read(file) {
-        Ok(bytes) => serde_json::from_slice(&bytes).map(Some).map_err(|e| at(file, &e.into())),
+        Ok(bytes) => serde_json::from_slice(&bytes).map(Some).map_err(|e| path_error(file, &e.into())),
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(e) => Err(at(file, &e)),
+        Err(e) => Err(path_error(file, &e)),
     }
 }
 
 /// Writes a record whole or not at all. It may be lost when the machine fails: then what it speaks of is gone
 /// too.
 pub(crate) fn write<T: Serialize>(file: &Path, record: &T) -> io::Result<()> {
-    atomic_file::write_unsynced(file, &serde_json::to_vec(record)?, 0o644).map_err(|e| at(file, &e))
+    atomic_file::write_unsynced(file, &serde_json::to_vec(record)?, 0o644).map_err(|e| path_error(file, &e))
 }
 
 /// Writes a record and returns when it will be found after a failure of the machine.
 pub(crate) fn write_durably<T: Serialize>(file: &Path, record: &T) -> io::Result<()> {
-    atomic_file::write(file, &serde_json::to_vec(record)?, 0o644).map_err(|e| at(file, &e))
+    atomic_file::write(file, &serde_json::to_vec(record)?, 0o644).map_err(|e| path_error(file, &e))
 }
 
 /// Whether `id` can be a file name and a cgroup's name.
 pub(crate) fn is_safe_id(id: &str) -> bool {
-    let good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
-    (1..=128).contains(&id.len()) && !id.starts_with('.') && id.chars().all(good)
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
+    (1..=128).contains(&id.len()) && !id.starts_with('.') && id.chars().all(is_allowed)
 }
 
 #[cfg(test)]
@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_that_lead_elsewhere_are_refused() {
+    fn unsafe_ids_are_rejected() {
         assert!(is_safe_id("postgres.0") && is_safe_id("0f9c4c5e-4a0e-4a39-8d7b-0d3f0b5d6a11"));
         for id in ["", ".", "..", "../x", "a/b", "a b", ".hidden"] {
             assert!(!is_safe_id(id), "{id:?}");

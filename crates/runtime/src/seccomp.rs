@@ -14,7 +14,7 @@ mod program;
 mod syscalls;
 
 pub(crate) use profile::profile;
-use program::{Answer, Argument, Table, program};
+use program::{Argument, SyscallAction, Table, program};
 
 /// Namespaces that `clone` may not make without CAP_SYS_ADMIN.
 const CLONE_NAMESPACES: i32 = libc::CLONE_NEWNS
@@ -30,30 +30,30 @@ const PERSONALITIES: &[u32] = &[0x0, 0x8, 0x2_0000, 0x2_0008, 0xffff_ffff];
 
 /// Address families whose sockets are refused: AF_ALG (38), the kernel's cryptography, of no use to containers and the
 /// way in of CVE-2026-31431; and AF_VSOCK (40), which leads to the host of a virtual machine.
-const FAMILIES: &[u32] = &[38, 40];
+const BLOCKED_FAMILIES: &[u32] = &[38, 40];
 
 /// How many system calls newer than this list are answered with "not implemented" instead of "not allowed":
 /// programs try new calls first and fall back on ENOSYS only.
-const FUTURE: u32 = 64;
+const FUTURE_SYSCALLS: u32 = 64;
 
 /// A kind of machine that there is a profile for.
-struct Machine {
+struct Architecture {
     /// As Rust calls it.
     name: &'static str,
     /// `AUDIT_ARCH_…` of linux/audit.h.
     architecture: u32,
     /// The same for the 32-bit programs that it runs as well, and the table of their calls.
-    of_32_bits: Option<(u32, &'static str)>,
+    compat: Option<(u32, &'static str)>,
 }
 
-const MACHINES: &[Machine] = &[
-    Machine { name: "x86_64", architecture: 0xc000_003e, of_32_bits: Some((0x4000_0003, compat::X86)) },
-    Machine { name: "aarch64", architecture: 0xc000_00b7, of_32_bits: Some((0x4000_0028, compat::ARM)) },
-    Machine { name: "riscv64", architecture: 0xc000_00f3, of_32_bits: None },
+const ARCHITECTURES: &[Architecture] = &[
+    Architecture { name: "x86_64", architecture: 0xc000_003e, compat: Some((0x4000_0003, compat::X86)) },
+    Architecture { name: "aarch64", architecture: 0xc000_00b7, compat: Some((0x4000_0028, compat::ARM)) },
+    Architecture { name: "riscv64", architecture: 0xc000_00f3, compat: None },
 ];
 
 /// The numbers of calls that are not simply allowed.
-struct Special {
+struct ConditionalSyscalls {
     clone: u32,
     clone3: u32,
     personality: u32,
@@ -66,100 +66,104 @@ struct Special {
 ///
 /// A sentence, on a machine of an architecture that there is no profile for.
 pub(crate) fn default_profile(capabilities: &[String]) -> Result<BpfProgram, String> {
-    let here = std::env::consts::ARCH;
-    let machine = MACHINES.iter().find(|machine| machine.name == here);
-    let machine = machine.ok_or_else(|| format!("no seccomp profile for {here}"))?;
-    let mut tables = vec![Table { architecture: machine.architecture, answers: native(capabilities) }];
+    let host_arch = std::env::consts::ARCH;
+    let arch = ARCHITECTURES.iter().find(|arch| arch.name == host_arch);
+    let arch = arch.ok_or_else(|| format!("no seccomp profile for {host_arch}"))?;
+    let mut tables = vec![Table { architecture: arch.architecture, actions: native_actions(capabilities) }];
     tables.extend(
-        machine
-            .of_32_bits
-            .map(|(architecture, calls)| Table { architecture, answers: of_32_bits(calls, capabilities) }),
+        arch.compat.map(|(architecture, calls)| Table {
+            architecture,
+            actions: compat_actions(calls, capabilities),
+        }),
     );
     Ok(program(&tables))
 }
 
 /// Returns a filter that allows only `calls`, or `None` on an architecture without a profile.
 pub(crate) fn allow_only(calls: &[libc::c_long]) -> Option<BpfProgram> {
-    let machine = MACHINES.iter().find(|machine| machine.name == std::env::consts::ARCH)?;
-    let answers = calls.iter().filter_map(|call| Some((u32::try_from(*call).ok()?, Answer::Allowed)));
-    Some(program(&[Table { architecture: machine.architecture, answers: answers.collect() }]))
+    let arch = ARCHITECTURES.iter().find(|arch| arch.name == std::env::consts::ARCH)?;
+    let actions = calls.iter().filter_map(|call| Some((u32::try_from(*call).ok()?, SyscallAction::Allowed)));
+    Some(program(&[Table { architecture: arch.architecture, actions: actions.collect() }]))
 }
 
 /// For programs of the machine's own architecture.
-fn native(capabilities: &[String]) -> BTreeMap<u32, Answer> {
-    let by_capability = syscalls::BY_CAPABILITY.iter().filter(|(name, _)| has(capabilities, name));
+fn native_actions(capabilities: &[String]) -> BTreeMap<u32, SyscallAction> {
+    let by_capability = syscalls::BY_CAPABILITY.iter().filter(|(name, _)| has_capability(capabilities, name));
     let calls = syscalls::ALWAYS.iter().chain(by_capability.flat_map(|(_, calls)| *calls));
     let number = |call: libc::c_long| u32::try_from(call).unwrap_or(u32::MAX);
-    let special = Special {
+    let special = ConditionalSyscalls {
         clone: number(libc::SYS_clone),
         clone3: number(libc::SYS_clone3),
         personality: number(libc::SYS_personality),
         socket: number(libc::SYS_socket),
     };
-    answers(calls.map(|call| number(*call)), &special, capabilities)
+    build_actions(calls.map(|call| number(*call)), &special, capabilities)
 }
 
 /// For the 32-bit programs whose calls are in the table.
-fn of_32_bits(table: &str, capabilities: &[String]) -> BTreeMap<u32, Answer> {
-    let named: BTreeMap<&str, u32> = compat::allowed(table, |section| section == "conditional").collect();
-    let number = |name| named.get(name).copied().unwrap_or(u32::MAX);
-    let special = Special {
+fn compat_actions(table: &str, capabilities: &[String]) -> BTreeMap<u32, SyscallAction> {
+    let by_name: BTreeMap<&str, u32> = compat::allowed(table, |section| section == "conditional").collect();
+    let number = |name| by_name.get(name).copied().unwrap_or(u32::MAX);
+    let special = ConditionalSyscalls {
         clone: number("clone"),
         clone3: number("clone3"),
         personality: number("personality"),
         socket: number("socket"),
     };
-    let calls = compat::allowed(table, |section| has(capabilities, section));
-    answers(calls.map(|(_, number)| number), &special, capabilities)
+    let calls = compat::allowed(table, |section| has_capability(capabilities, section));
+    build_actions(calls.map(|(_, number)| number), &special, capabilities)
 }
 
-fn has(capabilities: &[String], name: &str) -> bool {
-    capabilities.iter().any(|held| held == name)
+fn has_capability(capabilities: &[String], name: &str) -> bool {
+    capabilities.iter().any(|capability| capability == name)
 }
 
-fn answers(
+fn build_actions(
     allowed: impl Iterator<Item = u32>,
-    special: &Special,
+    special: &ConditionalSyscalls,
     capabilities: &[String],
-) -> BTreeMap<u32, Answer> {
-    let mut answers: BTreeMap<u32, Answer> = allowed.map(|call| (call, Answer::Allowed)).collect();
+) -> BTreeMap<u32, SyscallAction> {
+    let mut actions: BTreeMap<u32, SyscallAction> =
+        allowed.map(|call| (call, SyscallAction::Allowed)).collect();
     // All architectures have the same numbers for new calls.
-    answers.extend((1..=FUTURE).map(|more| (syscalls::NEWEST + more, Answer::Missing)));
-    answers.insert(special.personality, Answer::AllowedIf(0, Argument::OneOf(PERSONALITIES)));
-    answers.insert(special.socket, Answer::AllowedIf(0, Argument::NoneOf(FAMILIES)));
-    let (clone, clone3) = if has(capabilities, "CAP_SYS_ADMIN") {
-        (Answer::Allowed, Answer::Allowed)
+    actions.extend(
+        (1..=FUTURE_SYSCALLS).map(|offset| (syscalls::NEWEST + offset, SyscallAction::NotImplemented)),
+    );
+    actions.insert(special.personality, SyscallAction::AllowedIf(0, Argument::OneOf(PERSONALITIES)));
+    actions.insert(special.socket, SyscallAction::AllowedIf(0, Argument::NoneOf(BLOCKED_FAMILIES)));
+    let (clone, clone3) = if has_capability(capabilities, "CAP_SYS_ADMIN") {
+        (SyscallAction::Allowed, SyscallAction::Allowed)
     } else {
         // `clone3` hides its flags from a filter: it is "not there", and C libraries use `clone` instead.
         let namespaces = Argument::Without(CLONE_NAMESPACES.unsigned_abs());
-        (Answer::AllowedIf(0, namespaces), Answer::Missing)
+        (SyscallAction::AllowedIf(0, namespaces), SyscallAction::NotImplemented)
     };
-    answers.extend([(special.clone, clone), (special.clone3, clone3)]);
-    answers
+    actions.extend([(special.clone, clone), (special.clone3, clone3)]);
+    actions
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const X86_64: u32 = MACHINES[0].architecture;
+    const X86_64: u32 = ARCHITECTURES[0].architecture;
     const I386: u32 = 0x4000_0003;
 
     /// What a call comes to for a container with these capabilities: an errno, or 0.
     fn call(capabilities: &[&str], architecture: u32, number: u32, arguments: [u32; 2]) -> u32 {
         let capabilities: Vec<String> = capabilities.iter().map(|name| (*name).to_owned()).collect();
         let tables = [
-            Table { architecture: X86_64, answers: native(&capabilities) },
-            Table { architecture: I386, answers: of_32_bits(compat::X86, &capabilities) },
+            Table { architecture: X86_64, actions: native_actions(&capabilities) },
+            Table { architecture: I386, actions: compat_actions(compat::X86, &capabilities) },
         ];
         match program::run(&program(&tables), architecture, number, arguments) {
             libc::SECCOMP_RET_ALLOW => 0,
-            answer if answer & 0xffff_0000 == libc::SECCOMP_RET_ERRNO => answer & 0xffff,
+            action if action & 0xffff_0000 == libc::SECCOMP_RET_ERRNO => action & 0xffff,
             killed => panic!("{killed:#x}"),
         }
     }
 
-    fn here(capabilities: &[&str], number: libc::c_long, argument: i32) -> i32 {
+    fn native_call(capabilities: &[&str], number: libc::c_long, argument: i32) -> i32 {
         let number = u32::try_from(number).unwrap();
         call(capabilities, X86_64, number, [argument.cast_unsigned(), 0]).cast_signed()
     }
@@ -167,41 +171,45 @@ mod tests {
     #[test]
     fn mount_and_namespaces_need_sys_admin() {
         let admin = &["CAP_SYS_ADMIN"];
-        assert_eq!(here(&["CAP_CHOWN"], libc::SYS_mount, 0), libc::EPERM);
-        assert_eq!(here(admin, libc::SYS_mount, 0), 0);
-        assert_eq!(here(&[], libc::SYS_clone, libc::CLONE_VM | libc::SIGCHLD), 0);
-        assert_eq!(here(&[], libc::SYS_clone, libc::CLONE_NEWUSER), libc::EPERM);
-        assert_eq!(here(admin, libc::SYS_clone, libc::CLONE_NEWUSER), 0);
+        assert_eq!(native_call(&["CAP_CHOWN"], libc::SYS_mount, 0), libc::EPERM);
+        assert_eq!(native_call(admin, libc::SYS_mount, 0), 0);
+        assert_eq!(native_call(&[], libc::SYS_clone, libc::CLONE_VM | libc::SIGCHLD), 0);
+        assert_eq!(native_call(&[], libc::SYS_clone, libc::CLONE_NEWUSER), libc::EPERM);
+        assert_eq!(native_call(admin, libc::SYS_clone, libc::CLONE_NEWUSER), 0);
     }
 
     #[test]
-    fn clone3_and_what_is_yet_to_come_are_missing_rather_than_forbidden() {
-        assert_eq!(here(&[], libc::SYS_clone3, 0), libc::ENOSYS);
-        assert_eq!(here(&["CAP_SYS_ADMIN"], libc::SYS_clone3, 0), 0);
+    fn clone3_and_future_syscalls_return_enosys() {
+        assert_eq!(native_call(&[], libc::SYS_clone3, 0), libc::ENOSYS);
+        assert_eq!(native_call(&["CAP_SYS_ADMIN"], libc::SYS_clone3, 0), 0);
         let newest = libc::c_long::from(syscalls::NEWEST);
         assert_eq!(
-            [newest, newest + 1, newest + 64].map(|call| here(&[], call, 0)),
+            [newest, newest + 1, newest + 64].map(|call| native_call(&[], call, 0)),
             [0, libc::ENOSYS, libc::ENOSYS]
         );
-        assert_eq!(here(&[], 100_000, 0), libc::EPERM);
+        assert_eq!(native_call(&[], 100_000, 0), libc::EPERM);
     }
 
     #[test]
-    fn sockets_of_the_kernels_cryptography_and_of_virtual_machines_are_refused() {
-        let socket = |family| here(&["CAP_SYS_ADMIN"], libc::SYS_socket, family);
+    fn af_alg_and_af_vsock_sockets_are_denied() {
+        let socket = |family| native_call(&["CAP_SYS_ADMIN"], libc::SYS_socket, family);
         assert_eq!([libc::AF_ALG, libc::AF_VSOCK].map(socket), [libc::EPERM; 2]);
         assert_eq!([libc::AF_UNIX, libc::AF_INET6, 39, 41, 45].map(socket), [0; 5]);
-        assert_eq!([0x2_0008, -1, 1].map(|how| here(&[], libc::SYS_personality, how)), [0, 0, libc::EPERM]);
+        assert_eq!(
+            [0x2_0008, -1, 1].map(|persona| native_call(&[], libc::SYS_personality, persona)),
+            [0, 0, libc::EPERM]
+        );
     }
 
     #[test]
-    fn programs_of_32_bits_have_the_same_rights_by_their_own_numbers() {
-        let old = |capabilities: &[&str], number, argument| call(capabilities, I386, number, [argument, 0]);
+    fn compat_syscalls_have_the_same_permissions() {
+        let compat_call =
+            |capabilities: &[&str], number, argument| call(capabilities, I386, number, [argument, 0]);
         // exit, write, statmount; mount; socket; clone3.
-        assert_eq!([1, 4, 457].map(|number| old(&[], number, 0)), [0; 3]);
-        assert_eq!([old(&[], 21, 0), old(&["CAP_SYS_ADMIN"], 21, 0)], [1, 0]);
-        assert_eq!([old(&[], 359, 2), old(&[], 359, 38)], [0, 1]);
-        assert_eq!(old(&[], 435, 0), libc::ENOSYS.unsigned_abs());
+        assert_eq!([1, 4, 457].map(|number| compat_call(&[], number, 0)), [0; 3]);
+        assert_eq!([compat_call(&[], 21, 0), compat_call(&["CAP_SYS_ADMIN"], 21, 0)], [1, 0]);
+        assert_eq!([compat_call(&[], 359, 2), compat_call(&[], 359, 38)], [0, 1]);
+        assert_eq!(compat_call(&[], 435, 0), libc::ENOSYS.unsigned_abs());
         let all = |table| compat::allowed(table, |_| true).collect::<Vec<_>>();
         for table in [compat::X86, compat::ARM] {
             let numbers: BTreeMap<u32, &str> =

@@ -9,29 +9,30 @@ mod attach;
 pub(crate) mod channel;
 mod connection;
 mod container;
+mod default_mounts;
 mod devices;
-mod ending;
 mod environment;
 mod exec;
+mod exec_diagnosis;
 mod executor;
+mod exiting;
 mod fence;
 mod fork_server;
 mod freeze;
-mod inside;
 mod log;
+mod mount_diagnosis;
 mod mount_namespace;
-mod obstacle;
 mod overlay;
-mod own_program;
 mod pause;
 mod pid_namespace;
-mod place;
 mod proc_mounts;
 mod process_tree;
 pub(crate) mod protocol;
+mod read_only_binary;
 mod reaper;
 mod requests;
 mod rootfs;
+mod safe_path;
 mod server;
 mod setup;
 mod shared_memory;
@@ -39,7 +40,6 @@ mod supervisor;
 mod sys;
 mod terminal;
 mod title;
-mod unstartable;
 #[cfg(test)]
 mod versions;
 mod worker;
@@ -48,11 +48,11 @@ use std::ffi::OsString;
 use std::io::{self, Write};
 use std::process::ExitCode;
 
-pub use ending::is_ending;
-use fork_server::Newborn;
-pub use log::moved_aside;
-pub(crate) use own_program::OwnProgram;
-use title::Title;
+pub use exiting::is_exiting;
+use fork_server::ForkedShim;
+pub use log::rotated_paths;
+pub(crate) use read_only_binary::ReadOnlyBinary;
+use title::ProcessTitle;
 
 /// How many exec and attach sessions clients may have open in one pod. Each takes a connection to the shim, and the
 /// remaining connections are reserved for probes, hooks and control requests. This must fit released shims too.
@@ -68,32 +68,32 @@ pub fn main(args: &[OsString]) -> ExitCode {
         eprintln!("the shim is started by stead");
         return ExitCode::from(2);
     };
-    match fork_server::serve(&Title::of(last)) {
-        Ok(Some(newborn)) => live(newborn),
+    match fork_server::serve(&ProcessTitle::last_argument(last)) {
+        Ok(Some(forked)) => run_shim(forked),
         Ok(None) => ExitCode::SUCCESS,
         Err(e) => {
-            say(&format!("starting shims: {e}"));
+            log_line(&format!("starting shims: {e}"));
             ExitCode::FAILURE
         }
     }
 }
 
 /// The life of one shim.
-fn live(newborn: Newborn) -> ExitCode {
-    let Newborn { dir, record, hierarchies, empty, told } = newborn;
-    let surroundings = setup::set_up(&dir, record, hierarchies, empty);
-    let reported = setup::report(told, surroundings.as_ref().map(|_| ()));
-    let (Ok(surroundings), Ok(())) = (surroundings, reported) else { return ExitCode::FAILURE };
-    match server::Shim::new(&dir, surroundings).serve() {
+fn run_shim(forked: ForkedShim) -> ExitCode {
+    let ForkedShim { dir, record, hierarchies, empty_mounts, ready_pipe } = forked;
+    let context = setup::set_up(&dir, record, hierarchies, empty_mounts);
+    let reported = setup::report(ready_pipe, context.as_ref().map(|_| ()));
+    let (Ok(context), Ok(())) = (context, reported) else { return ExitCode::FAILURE };
+    match server::Shim::new(&dir, context).serve() {
         Ok(()) => ExitCode::SUCCESS,
         Err(e) => {
-            say(&e.to_string());
+            log_line(&e.to_string());
             ExitCode::FAILURE
         }
     }
 }
 
 /// Writes a line into the shim's log. `eprintln` would panic when the disk is full, and take the pod along.
-fn say(line: &str) {
+fn log_line(line: &str) {
     let _ = writeln!(io::stderr(), "{line}");
 }

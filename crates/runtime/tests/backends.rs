@@ -5,7 +5,7 @@ use std::sync::Arc;
 use runtime::fake::{Fake, Script};
 use runtime::{ContainerState, Error, ExecConfig, Runtime};
 
-use crate::common::{Machine, code, state, wait_exit};
+use crate::common::{TestHost, code, state, wait_exit};
 
 /// A fake that understands the few scripts below.
 fn fake() -> Arc<Fake> {
@@ -28,13 +28,13 @@ macro_rules! contract {
     ($($name:ident),* $(,)?) => {
         mod fake_backend {
             $(#[tokio::test] async fn $name() {
-                let machine = super::Machine::new();
+                let machine = super::TestHost::new();
                 super::$name(&machine, &*super::fake()).await;
             })*
         }
         mod oci_backend {
             $(#[tokio::test] async fn $name() {
-                let machine = super::Machine::new();
+                let machine = super::TestHost::new();
                 let runtime = machine.daemon();
                 super::$name(&machine, &*runtime).await;
                 for sandbox in super::Runtime::list_pod_sandboxes(&*runtime).await.unwrap() {
@@ -68,25 +68,25 @@ fn exec(script: &str) -> ExecConfig {
     ExecConfig { argv, stdin: None, stdout: None, stderr: None, tty: false }
 }
 
-async fn running(machine: &Machine, runtime: &dyn Runtime, script: &str) {
-    runtime.run_pod_sandbox(machine.sandbox("a")).await.unwrap();
-    runtime.create_container("a-uid", machine.shell("c.0", script)).await.unwrap();
+async fn running(host: &TestHost, runtime: &dyn Runtime, script: &str) {
+    runtime.run_pod_sandbox(host.sandbox("a")).await.unwrap();
+    runtime.create_container("a-uid", host.shell("c.0", script)).await.unwrap();
     runtime.start_container("a-uid", "c.0").await.unwrap();
 }
 
-async fn a_sandbox_is_listed_as_it_was_asked_for(machine: &Machine, runtime: &dyn Runtime) {
+async fn a_sandbox_is_listed_as_it_was_asked_for(host: &TestHost, runtime: &dyn Runtime) {
     assert!(runtime.list_pod_sandboxes().await.unwrap().is_empty());
-    let made = runtime.run_pod_sandbox(machine.sandbox("a")).await.unwrap();
-    assert!(made.pid.is_some());
-    assert_eq!(made.config, machine.sandbox("a"));
-    assert_eq!(runtime.list_pod_sandboxes().await.unwrap(), [made]);
+    let created = runtime.run_pod_sandbox(host.sandbox("a")).await.unwrap();
+    assert!(created.pid.is_some());
+    assert_eq!(created.config, host.sandbox("a"));
+    assert_eq!(runtime.list_pod_sandboxes().await.unwrap(), [created]);
 }
 
-async fn verbs_may_be_repeated(machine: &Machine, runtime: &dyn Runtime) {
-    let first = runtime.run_pod_sandbox(machine.sandbox("a")).await.unwrap();
-    assert_eq!(runtime.run_pod_sandbox(machine.sandbox("a")).await.unwrap(), first);
+async fn verbs_may_be_repeated(host: &TestHost, runtime: &dyn Runtime) {
+    let first = runtime.run_pod_sandbox(host.sandbox("a")).await.unwrap();
+    assert_eq!(runtime.run_pod_sandbox(host.sandbox("a")).await.unwrap(), first);
     for _ in 0..2 {
-        runtime.create_container("a-uid", machine.shell("c.0", FOREVER)).await.unwrap();
+        runtime.create_container("a-uid", host.shell("c.0", FOREVER)).await.unwrap();
     }
     for _ in 0..2 {
         runtime.start_container("a-uid", "c.0").await.unwrap();
@@ -108,17 +108,17 @@ async fn verbs_may_be_repeated(machine: &Machine, runtime: &dyn Runtime) {
     assert!(runtime.list_pod_sandboxes().await.unwrap().is_empty());
 }
 
-async fn what_is_not_there_is_not_found(machine: &Machine, runtime: &dyn Runtime) {
+async fn what_is_not_there_is_not_found(host: &TestHost, runtime: &dyn Runtime) {
     let missing = runtime.containers("nothing").await.unwrap_err();
     assert_eq!(missing.to_string(), "sandbox nothing not found");
-    runtime.run_pod_sandbox(machine.sandbox("a")).await.unwrap();
+    runtime.run_pod_sandbox(host.sandbox("a")).await.unwrap();
     let missing = runtime.start_container("a-uid", "c.0").await.unwrap_err();
     assert_eq!(missing.to_string(), "container c.0 not found");
 }
 
-async fn a_container_goes_from_created_to_running_to_exited(machine: &Machine, runtime: &dyn Runtime) {
-    runtime.run_pod_sandbox(machine.sandbox("a")).await.unwrap();
-    runtime.create_container("a-uid", machine.shell("c.0", FOREVER)).await.unwrap();
+async fn a_container_goes_from_created_to_running_to_exited(host: &TestHost, runtime: &dyn Runtime) {
+    runtime.run_pod_sandbox(host.sandbox("a")).await.unwrap();
+    runtime.create_container("a-uid", host.shell("c.0", FOREVER)).await.unwrap();
     assert_eq!(state(runtime, "a-uid", "c.0").await, ContainerState::Created);
     runtime.start_container("a-uid", "c.0").await.unwrap();
     let ContainerState::Running { started_at: since, pid } = state(runtime, "a-uid", "c.0").await else {
@@ -136,13 +136,13 @@ async fn a_container_goes_from_created_to_running_to_exited(machine: &Machine, r
     }
 }
 
-async fn a_container_that_ends_by_itself_keeps_its_code(machine: &Machine, runtime: &dyn Runtime) {
-    running(machine, runtime, "exit 42").await;
+async fn a_container_that_ends_by_itself_keeps_its_code(host: &TestHost, runtime: &dyn Runtime) {
+    running(host, runtime, "exit 42").await;
     assert_eq!(code(&wait_exit(runtime, "a-uid", "c.0").await), 42);
 }
 
-async fn an_exited_container_can_neither_start_nor_exec(machine: &Machine, runtime: &dyn Runtime) {
-    running(machine, runtime, "exit 0").await;
+async fn an_exited_container_can_neither_start_nor_exec(host: &TestHost, runtime: &dyn Runtime) {
+    running(host, runtime, "exit 0").await;
     wait_exit(runtime, "a-uid", "c.0").await;
     let again = runtime.start_container("a-uid", "c.0").await.unwrap_err();
     assert_eq!(again.to_string(), "container c.0 is exited");
@@ -151,48 +151,48 @@ async fn an_exited_container_can_neither_start_nor_exec(machine: &Machine, runti
     assert_eq!(exec.to_string(), "container c.0 is exited");
 }
 
-async fn a_running_container_is_not_removed(machine: &Machine, runtime: &dyn Runtime) {
-    running(machine, runtime, FOREVER).await;
-    let refused = runtime.remove_container("a-uid", "c.0").await.unwrap_err();
-    assert_eq!(refused.to_string(), "container c.0 is running");
+async fn a_running_container_is_not_removed(host: &TestHost, runtime: &dyn Runtime) {
+    running(host, runtime, FOREVER).await;
+    let error = runtime.remove_container("a-uid", "c.0").await.unwrap_err();
+    assert_eq!(error.to_string(), "container c.0 is running");
     assert!(matches!(state(runtime, "a-uid", "c.0").await, ContainerState::Running { .. }));
 }
 
-async fn a_command_that_does_not_exist_is_the_commands_fault(machine: &Machine, runtime: &dyn Runtime) {
-    runtime.run_pod_sandbox(machine.sandbox("a")).await.unwrap();
-    runtime.create_container("a-uid", machine.container("c.0", &["/no/such"])).await.unwrap();
-    let why = runtime.start_container("a-uid", "c.0").await.unwrap_err();
-    assert!(matches!(why, Error::BadCommand(_)));
-    assert_eq!(why.to_string(), r#"exec: "/no/such": stat /no/such: no such file or directory"#);
+async fn a_command_that_does_not_exist_is_the_commands_fault(host: &TestHost, runtime: &dyn Runtime) {
+    runtime.run_pod_sandbox(host.sandbox("a")).await.unwrap();
+    runtime.create_container("a-uid", host.container("c.0", &["/no/such"])).await.unwrap();
+    let error = runtime.start_container("a-uid", "c.0").await.unwrap_err();
+    assert!(matches!(error, Error::BadCommand(_)));
+    assert_eq!(error.to_string(), r#"exec: "/no/such": stat /no/such: no such file or directory"#);
     let ContainerState::Exited { exit_code, message, .. } = wait_exit(runtime, "a-uid", "c.0").await else {
         panic!("it has not ended");
     };
-    assert_eq!((exit_code, message), (128, why.to_string()));
+    assert_eq!((exit_code, message), (128, error.to_string()));
 }
 
-async fn exec_returns_the_commands_code(machine: &Machine, runtime: &dyn Runtime) {
-    running(machine, runtime, FOREVER).await;
+async fn exec_returns_the_commands_code(host: &TestHost, runtime: &dyn Runtime) {
+    running(host, runtime, FOREVER).await;
     assert_eq!(runtime.exec("a-uid", "c.0", exec("exit 5")).await.unwrap(), 5);
     assert_eq!(runtime.exec("a-uid", "c.0", exec("exit 0")).await.unwrap(), 0);
 }
 
 async fn a_stopped_sandbox_has_no_process_and_its_containers_have_ended(
-    machine: &Machine,
+    host: &TestHost,
     runtime: &dyn Runtime,
 ) {
-    running(machine, runtime, FOREVER).await;
-    runtime.create_container("a-uid", machine.shell("never.0", FOREVER)).await.unwrap();
+    running(host, runtime, FOREVER).await;
+    runtime.create_container("a-uid", host.shell("never.0", FOREVER)).await.unwrap();
     runtime.stop_pod_sandbox("a-uid").await.unwrap();
     assert_eq!(runtime.list_pod_sandboxes().await.unwrap()[0].pid, None);
     for id in ["c.0", "never.0"] {
         assert_eq!(code(&state(runtime, "a-uid", id).await), 137, "{id}");
     }
-    assert!(runtime.create_container("a-uid", machine.shell("late.0", FOREVER)).await.is_err());
-    assert!(runtime.run_pod_sandbox(machine.sandbox("a")).await.is_err(), "it is to be removed first");
+    assert!(runtime.create_container("a-uid", host.shell("late.0", FOREVER)).await.is_err());
+    assert!(runtime.run_pod_sandbox(host.sandbox("a")).await.is_err(), "it is to be removed first");
 }
 
-async fn a_change_is_heard(machine: &Machine, runtime: &dyn Runtime) {
-    running(machine, runtime, FOREVER).await;
+async fn a_change_is_heard(host: &TestHost, runtime: &dyn Runtime) {
+    running(host, runtime, FOREVER).await;
     let mut events = runtime.events();
     runtime.signal_container("a-uid", "c.0", libc::SIGKILL).await.unwrap();
     assert_eq!(events.recv().await.unwrap().sandbox, "a-uid");

@@ -5,59 +5,59 @@ use std::os::unix::fs::PermissionsExt;
 
 use runtime::{Mount, Runtime};
 
-use crate::common::{Machine, says, wait_exit};
+use crate::common::{TestHost, output_of, wait_exit};
 
-fn mount(machine: &Machine, source: &str, destination: &str, read_only: bool) -> Mount {
-    Mount { source: machine.path(source), destination: destination.into(), read_only, ..Mount::default() }
+fn mount(host: &TestHost, source: &str, destination: &str, read_only: bool) -> Mount {
+    Mount { source: host.path(source), destination: destination.into(), read_only, ..Mount::default() }
 }
 
 #[tokio::test]
 async fn the_root_can_be_read_only_and_volumes_are_mounted() {
-    let machine = Machine::new();
-    let runtime = machine.daemon();
-    fs::create_dir(machine.path("volume")).unwrap();
-    fs::write(machine.path("hosts"), "127.0.0.1 localhost\n").unwrap();
+    let host = TestHost::new();
+    let runtime = host.daemon();
+    fs::create_dir(host.path("volume")).unwrap();
+    fs::write(host.path("hosts"), "127.0.0.1 localhost\n").unwrap();
     let script = "touch /x 2>/dev/null || echo root is read-only; echo row > /data/deep/row && echo kept; \
                   touch /ro/x 2>/dev/null || echo volume is read-only; cat /etc/hosts";
-    let mut config = machine.shell("c.0", script);
+    let mut config = host.shell("c.0", script);
     config.security.read_only_root = true;
     config.mounts = vec![
-        mount(&machine, "volume", "/data/deep", false),
-        mount(&machine, "volume", "/ro", true),
-        mount(&machine, "hosts", "/etc/hosts", true),
+        mount(&host, "volume", "/data/deep", false),
+        mount(&host, "volume", "/ro", true),
+        mount(&host, "hosts", "/etc/hosts", true),
     ];
-    let said = says(&machine, &runtime, config).await;
-    assert_eq!(said, "root is read-only\nkept\nvolume is read-only\n127.0.0.1 localhost\n");
-    assert_eq!(fs::read_to_string(machine.path("volume/row")).unwrap(), "row\n");
+    let output = output_of(&host, &runtime, config).await;
+    assert_eq!(output, "root is read-only\nkept\nvolume is read-only\n127.0.0.1 localhost\n");
+    assert_eq!(fs::read_to_string(host.path("volume/row")).unwrap(), "row\n");
 }
 
 #[tokio::test]
-async fn what_an_image_calls_volumes_can_be_written_to_and_the_pods_own_go_first() {
-    let machine = Machine::new();
-    let runtime = machine.daemon();
-    fs::create_dir(machine.path("volume")).unwrap();
+async fn image_volume_dirs_are_writable_and_pod_volumes_take_precedence() {
+    let host = TestHost::new();
+    let runtime = host.daemon();
+    fs::create_dir(host.path("volume")).unwrap();
     let script = "touch /x 2>/dev/null || echo root is read-only; cat /etc/data; echo new > /etc/data && cat /etc/data; \
                   echo row > /new/row && echo written; echo kept > /var/lib/db/data/row; cat /data/row";
-    let mut config = machine.shell("c.0", script);
+    let mut config = host.shell("c.0", script);
     config.security.read_only_root = true;
     config.mounts =
-        vec![mount(&machine, "volume", "/var/lib/db", false), mount(&machine, "volume", "/data", false)];
+        vec![mount(&host, "volume", "/var/lib/db", false), mount(&host, "volume", "/data", false)];
     config.image_volumes = ["/etc", "/new", "/var/lib/db/data", "/data"].map(Into::into).into();
-    fs::create_dir(machine.path("volume/data")).unwrap();
-    fs::write(machine.path("volume/row"), "the pod's\n").unwrap();
-    let said = says(&machine, &runtime, config).await;
-    assert_eq!(said, "root is read-only\nnot a program\nnew\nwritten\nthe pod's\n");
-    assert_eq!(fs::read_to_string(machine.path("volume/data/row")).unwrap(), "kept\n");
+    fs::create_dir(host.path("volume/data")).unwrap();
+    fs::write(host.path("volume/row"), "the pod's\n").unwrap();
+    let output = output_of(&host, &runtime, config).await;
+    assert_eq!(output, "root is read-only\nnot a program\nnew\nwritten\nthe pod's\n");
+    assert_eq!(fs::read_to_string(host.path("volume/data/row")).unwrap(), "kept\n");
 }
 
 #[tokio::test]
-async fn what_cannot_be_mounted_is_named_with_the_cause() {
-    let machine = Machine::new();
-    let runtime = machine.daemon();
-    runtime.run_pod_sandbox(machine.sandbox("a")).await.unwrap();
-    fs::create_dir(machine.path("config")).unwrap();
-    fs::write(machine.path("file"), "").unwrap();
-    let nested = [mount(&machine, "config", "/tmp/my", true), mount(&machine, "config", "/tmp/my/tls", true)];
+async fn mount_error_names_path_and_cause() {
+    let host = TestHost::new();
+    let runtime = host.daemon();
+    runtime.run_pod_sandbox(host.sandbox("a")).await.unwrap();
+    fs::create_dir(host.path("config")).unwrap();
+    fs::write(host.path("file"), "").unwrap();
+    let nested = [mount(&host, "config", "/tmp/my", true), mount(&host, "config", "/tmp/my/tls", true)];
     let cases = [
         (
             nested.to_vec(),
@@ -65,53 +65,53 @@ async fn what_cannot_be_mounted_is_named_with_the_cause() {
              choose a mountPath outside of /tmp/my",
         ),
         (
-            vec![mount(&machine, "file", "/etc", true)],
+            vec![mount(&host, "file", "/etc", true)],
             "mounting a volume on /etc: that is a folder, and the volume has a file to put there (see subPath)",
         ),
     ];
     for (index, (mounts, expected)) in cases.into_iter().enumerate() {
-        let mut config = machine.shell(&format!("c.{index}"), "true");
+        let mut config = host.shell(&format!("c.{index}"), "true");
         config.mounts = mounts;
-        let refused = runtime.create_container("a-uid", config).await.unwrap_err();
-        assert_eq!(refused.to_string(), expected);
+        let error = runtime.create_container("a-uid", config).await.unwrap_err();
+        assert_eq!(error.to_string(), expected);
     }
     runtime.remove_pod_sandbox("a-uid").await.unwrap();
 }
 
 #[tokio::test]
-async fn a_script_with_the_line_ends_of_windows_says_so() {
-    let machine = Machine::new();
-    let runtime = machine.daemon();
-    runtime.run_pod_sandbox(machine.sandbox("a")).await.unwrap();
-    let script = machine.path("run.sh");
+async fn crlf_script_error_names_line_endings() {
+    let host = TestHost::new();
+    let runtime = host.daemon();
+    runtime.run_pod_sandbox(host.sandbox("a")).await.unwrap();
+    let script = host.path("run.sh");
     fs::write(&script, "#!/bin/sh\r\necho hello\r\n").unwrap();
     fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).unwrap();
-    let mut config = machine.container("c.0", &["/scripts/run.sh"]);
-    config.mounts = vec![mount(&machine, "run.sh", "/scripts/run.sh", true)];
+    let mut config = host.container("c.0", &["/scripts/run.sh"]);
+    config.mounts = vec![mount(&host, "run.sh", "/scripts/run.sh", true)];
     runtime.create_container("a-uid", config).await.unwrap();
-    let refused = runtime.start_container("a-uid", "c.0").await.unwrap_err().to_string();
+    let error = runtime.start_container("a-uid", "c.0").await.unwrap_err().to_string();
     let expected = "exec: \"/scripts/run.sh\": no such file or directory: its first line names the interpreter \"/bin/sh\" \
                     and ends as on Windows (CR LF)";
-    assert!(refused.starts_with(expected), "{refused}");
+    assert!(error.starts_with(expected), "{error}");
     runtime.remove_pod_sandbox("a-uid").await.unwrap();
 }
 
 #[tokio::test]
 async fn the_containers_of_a_pod_share_memory_and_those_of_others_do_not() {
-    let machine = Machine::new();
-    let runtime = machine.daemon();
+    let host = TestHost::new();
+    let runtime = host.daemon();
     for pod in ["a", "b"] {
-        runtime.run_pod_sandbox(machine.sandbox(pod)).await.unwrap();
+        runtime.run_pod_sandbox(host.sandbox(pod)).await.unwrap();
     }
-    let says = async |pod: &str, id: &str, script: &str| {
-        runtime.create_container(pod, machine.shell(id, script)).await.unwrap();
+    let run_script = async |pod: &str, id: &str, script: &str| {
+        runtime.create_container(pod, host.shell(id, script)).await.unwrap();
         runtime.start_container(pod, id).await.unwrap();
         wait_exit(&*runtime, pod, id).await;
-        machine.log(id)
+        host.log(id)
     };
-    says("a-uid", "first.0", "echo first > /dev/shm/x").await;
-    assert_eq!(says("a-uid", "second.0", "cat /dev/shm/x").await, "first\n");
-    assert_eq!(says("b-uid", "other.0", "ls /dev/shm").await, "");
+    run_script("a-uid", "first.0", "echo first > /dev/shm/x").await;
+    assert_eq!(run_script("a-uid", "second.0", "cat /dev/shm/x").await, "first\n");
+    assert_eq!(run_script("b-uid", "other.0", "ls /dev/shm").await, "");
     for pod in ["a-uid", "b-uid"] {
         runtime.remove_pod_sandbox(pod).await.unwrap();
     }
@@ -119,33 +119,33 @@ async fn the_containers_of_a_pod_share_memory_and_those_of_others_do_not() {
 
 #[tokio::test]
 async fn writes_to_the_root_do_not_reach_the_image() {
-    let machine = Machine::new();
-    let runtime = machine.daemon();
+    let host = TestHost::new();
+    let runtime = host.daemon();
     let script = "echo changed > /etc/data; rm /etc/passwd; cat /etc/data";
-    assert_eq!(says(&machine, &runtime, machine.shell("c.0", script)).await, "changed\n");
-    assert_eq!(says(&machine, &runtime, machine.shell("d.0", "cat /etc/data")).await, "not a program\n");
+    assert_eq!(output_of(&host, &runtime, host.shell("c.0", script)).await, "changed\n");
+    assert_eq!(output_of(&host, &runtime, host.shell("d.0", "cat /etc/data")).await, "not a program\n");
 }
 
 #[tokio::test]
-async fn nobody_waits_for_the_disk_on_behalf_of_a_root_that_goes_with_its_container() {
-    let machine = Machine::new();
-    let config = machine.shell(
+async fn root_overlay_is_volatile() {
+    let host = TestHost::new();
+    let config = host.shell(
         "c.0",
         "echo kept > /own && sync /own && cat /own; grep ' / / .* - overlay ' /proc/self/mountinfo",
     );
-    let said = says(&machine, &machine.daemon(), config).await;
-    assert!(said.starts_with("kept\n") && said.contains("volatile"), "{said}");
+    let output = output_of(&host, &host.daemon(), config).await;
+    assert!(output.starts_with("kept\n") && output.contains("volatile"), "{output}");
 }
 
 #[tokio::test]
-async fn an_ordinary_container_finds_these_mounts() {
-    let machine = Machine::new();
-    let runtime = machine.daemon();
-    fs::create_dir(machine.path("volume")).unwrap();
-    let mut config = machine.shell("c.0", "cat /proc/self/mountinfo");
-    config.mounts = vec![mount(&machine, "volume", "/data", true)];
-    let said = says(&machine, &runtime, config).await;
-    let found: std::collections::BTreeMap<&str, String> = said
+async fn unprivileged_container_has_default_mounts() {
+    let host = TestHost::new();
+    let runtime = host.daemon();
+    fs::create_dir(host.path("volume")).unwrap();
+    let mut config = host.shell("c.0", "cat /proc/self/mountinfo");
+    config.mounts = vec![mount(&host, "volume", "/data", true)];
+    let output = output_of(&host, &runtime, config).await;
+    let mounts: std::collections::BTreeMap<&str, String> = output
         .lines()
         .map(|line| {
             let (left, right) = line.split_once(" - ").unwrap();
@@ -155,41 +155,43 @@ async fn an_ordinary_container_finds_these_mounts() {
             (fields[4], format!("{} {}", right.split(' ').next().unwrap(), fields[5]))
         })
         .collect();
-    let inert = "nosuid,nodev,noexec,relatime";
-    for (place, expected) in [
+    let flags = "nosuid,nodev,noexec,relatime";
+    for (mount_point, expected) in [
         ("/", "overlay rw,relatime".to_owned()),
         ("/dev", "tmpfs rw,nosuid".to_owned()),
-        ("/dev/mqueue", format!("mqueue rw,{inert}")),
+        ("/dev/mqueue", format!("mqueue rw,{flags}")),
         ("/dev/pts", "devpts rw,nosuid,noexec,relatime".to_owned()),
-        ("/dev/shm", format!("tmpfs rw,{inert}")),
-        ("/proc", format!("proc rw,{inert}")),
-        ("/proc/sys", format!("proc ro,{inert}")),
+        ("/dev/shm", format!("tmpfs rw,{flags}")),
+        ("/proc", format!("proc rw,{flags}")),
+        ("/proc/sys", format!("proc ro,{flags}")),
         ("/proc/interrupts", "tmpfs rw,nosuid".to_owned()),
-        ("/sys", format!("sysfs ro,{inert}")),
+        ("/sys", format!("sysfs ro,{flags}")),
         ("/sys/firmware", "tmpfs ro,relatime".to_owned()),
     ] {
-        assert_eq!(found.get(place), Some(&expected), "{place}: {said}");
+        assert_eq!(mounts.get(mount_point), Some(&expected), "{mount_point}: {output}");
     }
-    assert!(found["/data"].contains(" ro,") && found["/sys/fs/cgroup"].contains(" ro,"), "{said}");
+    assert!(mounts["/data"].contains(" ro,") && mounts["/sys/fs/cgroup"].contains(" ro,"), "{output}");
     let known = ["/", "/data", "/dev", "/proc", "/sys"];
-    let below = ["/dev/", "/proc/", "/sys/"];
-    let is_known = |place: &str| known.contains(&place) || below.iter().any(|top| place.starts_with(top));
-    assert!(found.keys().all(|place| is_known(place)), "{said}");
+    let prefixes = ["/dev/", "/proc/", "/sys/"];
+    let is_known = |mount_point: &str| {
+        known.contains(&mount_point) || prefixes.iter().any(|top| mount_point.starts_with(top))
+    };
+    assert!(mounts.keys().all(|mount_point| is_known(mount_point)), "{output}");
 }
 
 #[tokio::test]
-async fn a_volume_takes_the_place_of_what_every_container_has() {
-    let machine = Machine::new();
-    let runtime = machine.daemon();
-    for folder in ["memory", "devices"] {
-        fs::create_dir(machine.path(folder)).unwrap();
+async fn volume_replaces_default_mount() {
+    let host = TestHost::new();
+    let runtime = host.daemon();
+    for dir in ["memory", "devices"] {
+        fs::create_dir(host.path(dir)).unwrap();
     }
-    fs::write(machine.path("devices/mine"), "").unwrap();
-    let mut config = machine.shell("c.0", "echo kept > /dev/shm/x; ls /dev/pts; cat /proc/interrupts");
-    config.mounts = vec![mount(&machine, "memory", "/dev/shm", false)];
-    assert_eq!(says(&machine, &runtime, config).await, "ptmx\n");
-    assert_eq!(fs::read_to_string(machine.path("memory/x")).unwrap(), "kept\n");
-    let mut config = machine.shell("d.0", "ls /dev; cat /proc/interrupts");
-    config.mounts = vec![mount(&machine, "devices", "/dev", true)];
-    assert_eq!(says(&machine, &runtime, config).await, "mine\n");
+    fs::write(host.path("devices/mine"), "").unwrap();
+    let mut config = host.shell("c.0", "echo kept > /dev/shm/x; ls /dev/pts; cat /proc/interrupts");
+    config.mounts = vec![mount(&host, "memory", "/dev/shm", false)];
+    assert_eq!(output_of(&host, &runtime, config).await, "ptmx\n");
+    assert_eq!(fs::read_to_string(host.path("memory/x")).unwrap(), "kept\n");
+    let mut config = host.shell("d.0", "ls /dev; cat /proc/interrupts");
+    config.mounts = vec![mount(&host, "devices", "/dev", true)];
+    assert_eq!(output_of(&host, &runtime, config).await, "mine\n");
 }

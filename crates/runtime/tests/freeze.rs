@@ -4,58 +4,58 @@ use std::fs;
 
 use runtime::Runtime;
 
-use crate::common::{Machine, until, wait_exit};
+use crate::common::{TestHost, wait_exit, wait_until};
 
 const COUNT: &str = "i=0; while true; do i=$((i+1)); echo $i > /flag/now; done";
 
 /// How far the container has counted.
-fn counted(machine: &Machine) -> String {
-    fs::read_to_string(machine.path("flag/now")).unwrap_or_default()
+fn counter(host: &TestHost) -> String {
+    fs::read_to_string(host.path("flag/now")).unwrap_or_default()
 }
 
-async fn counting(machine: &Machine, runtime: &runtime::oci::Oci) {
-    fs::create_dir(machine.path("flag")).unwrap();
-    let mut config = machine.shell("c.0", COUNT);
-    let (source, destination) = (machine.path("flag"), "/flag".into());
+async fn start_counter(host: &TestHost, runtime: &runtime::native::NativeRuntime) {
+    fs::create_dir(host.path("flag")).unwrap();
+    let mut config = host.shell("c.0", COUNT);
+    let (source, destination) = (host.path("flag"), "/flag".into());
     config.mounts = vec![runtime::Mount { source, destination, ..Default::default() }];
-    runtime.run_pod_sandbox(machine.sandbox("a")).await.unwrap();
+    runtime.run_pod_sandbox(host.sandbox("a")).await.unwrap();
     runtime.create_container("a-uid", config).await.unwrap();
     runtime.start_container("a-uid", "c.0").await.unwrap();
-    until("it counts", || !counted(machine).is_empty()).await;
+    wait_until("it counts", || !counter(host).is_empty()).await;
 }
 
-async fn goes_on(machine: &Machine) {
-    let before = counted(machine);
-    until("it goes on", || counted(machine) != before).await;
+async fn wait_for_progress(host: &TestHost) {
+    let before = counter(host);
+    wait_until("it goes on", || counter(host) != before).await;
 }
 
 #[tokio::test]
-async fn a_frozen_pod_writes_nothing_until_it_is_let_go() {
-    let machine = Machine::new();
-    let runtime = machine.daemon();
-    counting(&machine, &runtime).await;
+async fn frozen_pod_writes_nothing_until_thawed() {
+    let host = TestHost::new();
+    let runtime = host.daemon();
+    start_counter(&host, &runtime).await;
     let frozen = runtime.freeze_pod_sandbox("a-uid").await.unwrap();
-    let again = runtime.freeze_pod_sandbox("a-uid").await.unwrap();
-    let before = counted(&machine);
+    let second_guard = runtime.freeze_pod_sandbox("a-uid").await.unwrap();
+    let before = counter(&host);
     drop(frozen);
     // The shim answers, and one of the two still holds the pod.
     assert_eq!(runtime.containers("a-uid").await.unwrap().len(), 1);
-    assert_eq!(counted(&machine), before);
-    drop(again);
-    goes_on(&machine).await;
+    assert_eq!(counter(&host), before);
+    drop(second_guard);
+    wait_for_progress(&host).await;
     runtime.remove_pod_sandbox("a-uid").await.unwrap();
 }
 
 #[tokio::test]
-async fn a_frozen_pod_goes_on_when_who_froze_it_is_gone_and_ends_when_it_is_told() {
-    let machine = Machine::new();
-    let first = machine.daemon();
-    counting(&machine, &first).await;
+async fn frozen_pod_thaws_on_daemon_exit_and_on_stop() {
+    let host = TestHost::new();
+    let first = host.daemon();
+    start_counter(&host, &first).await;
     let frozen = first.freeze_pod_sandbox("a-uid").await.unwrap();
     // As when the daemon is killed: its connections end.
     drop((frozen, first));
-    goes_on(&machine).await;
-    let second = machine.daemon();
+    wait_for_progress(&host).await;
+    let second = host.daemon();
     let frozen = second.freeze_pod_sandbox("a-uid").await.unwrap();
     second.stop_pod_sandbox("a-uid").await.unwrap();
     frozen.thawed.await;

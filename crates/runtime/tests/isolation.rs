@@ -9,7 +9,7 @@ use nix::sys::stat::Mode;
 use nix::unistd::mkfifo;
 use runtime::{ContainerState, ExecConfig, Mount, Runtime};
 
-use crate::common::{Machine, says, state};
+use crate::common::{TestHost, output_of, state};
 
 fn mount(source: impl Into<PathBuf>, destination: &str) -> Mount {
     Mount { source: source.into(), destination: destination.into(), read_only: true, ..Mount::default() }
@@ -17,62 +17,62 @@ fn mount(source: impl Into<PathBuf>, destination: &str) -> Mount {
 
 #[tokio::test]
 async fn volumes_cannot_replace_proc_except_for_the_files_that_runc_allows() {
-    let machine = Machine::new();
-    let (dir, file) = (machine.path("dir"), machine.path("file"));
+    let host = TestHost::new();
+    let (dir, file) = (host.path("dir"), host.path("file"));
     fs::create_dir(&dir).unwrap();
     fs::write(&file, "replaced\n").unwrap();
-    symlink("/proc", machine.path("layers/base/link")).unwrap();
-    let runtime = machine.daemon();
-    runtime.run_pod_sandbox(machine.sandbox("a")).await.unwrap();
+    symlink("/proc", host.path("layers/base/link")).unwrap();
+    let runtime = host.daemon();
+    runtime.run_pod_sandbox(host.sandbox("a")).await.unwrap();
     let dirs = ["/proc", "proc", "/tmp/../proc/", "/link", "/proc/sys", "/link/self/fd", "/dev/fd"];
     let files = ["/proc/version", "/link/self/status"];
-    let refused = dirs.map(|to| mount(&dir, to)).into_iter().chain(files.map(|to| mount(&file, to)));
-    for (index, mount) in refused.enumerate() {
-        let mut config = machine.shell(&format!("c.{index}"), "true");
+    let rejected = dirs.map(|to| mount(&dir, to)).into_iter().chain(files.map(|to| mount(&file, to)));
+    for (index, mount) in rejected.enumerate() {
+        let mut config = host.shell(&format!("c.{index}"), "true");
         config.mounts = vec![mount.clone()];
         let error = runtime.create_container("a-uid", config).await.unwrap_err().to_string();
         assert!(error.contains("cannot be mounted on or inside /proc"), "{mount:?}: {error}");
     }
     runtime.remove_pod_sandbox("a-uid").await.unwrap();
 
-    let mut config = machine.shell("d.0", "cat /proc/meminfo /host/proc/version");
+    let mut config = host.shell("d.0", "cat /proc/meminfo /host/proc/version");
     config.mounts = vec![
         mount("/proc", "/proc"),
         mount(&file, "/proc/meminfo"),
         mount("/proc", "/host/proc"),
         mount(&file, "/host/proc/version"),
     ];
-    assert_eq!(says(&machine, &runtime, config).await, "replaced\nreplaced\n");
+    assert_eq!(output_of(&host, &runtime, config).await, "replaced\nreplaced\n");
 }
 
 #[tokio::test]
 async fn thermal_throttle_is_masked_for_every_cpu_unless_privileged() {
     // Virtual machines have no such counters, so a volume provides them.
-    let machine = Machine::new();
+    let host = TestHost::new();
     for cpu in ["cpu0", "cpu17"] {
-        fs::create_dir_all(machine.path(&format!("cpus/{cpu}/thermal_throttle/count"))).unwrap();
+        fs::create_dir_all(host.path(&format!("cpus/{cpu}/thermal_throttle/count"))).unwrap();
     }
-    let runtime = machine.daemon();
+    let runtime = host.daemon();
     for (id, privileged, expected) in [("c.0", false, "0\n"), ("c.1", true, "2\n")] {
-        let mut config = machine.shell(id, "ls -R /sys/devices/system/cpu | grep ^count | wc -l");
-        config.mounts = vec![mount(machine.path("cpus"), "/sys/devices/system/cpu")];
+        let mut config = host.shell(id, "ls -R /sys/devices/system/cpu | grep ^count | wc -l");
+        config.mounts = vec![mount(host.path("cpus"), "/sys/devices/system/cpu")];
         config.security.privileged = privileged;
-        assert_eq!(says(&machine, &runtime, config).await, expected);
+        assert_eq!(output_of(&host, &runtime, config).await, expected);
     }
 }
 
 #[tokio::test]
 async fn exec_is_invisible_in_the_container_while_it_has_the_hosts_mounts() {
-    let machine = Machine::new();
-    let runtime = machine.daemon();
-    runtime.run_pod_sandbox(machine.sandbox("a")).await.unwrap();
-    runtime.create_container("a-uid", machine.container("c.0", &["sleep", "1000"])).await.unwrap();
+    let host = TestHost::new();
+    let runtime = host.daemon();
+    runtime.run_pod_sandbox(host.sandbox("a")).await.unwrap();
+    runtime.create_container("a-uid", host.container("c.0", &["sleep", "1000"])).await.unwrap();
     runtime.start_container("a-uid", "c.0").await.unwrap();
     let ContainerState::Running { pid, .. } = state(&*runtime, "a-uid", "c.0").await else {
         panic!("the container is not running")
     };
     // The new process reads this file from the host: a FIFO pauses it there.
-    let path = machine.path("pods/a-uid/containers/c.0/container.json");
+    let path = host.path("pods/a-uid/containers/c.0/container.json");
     let record = fs::read(&path).unwrap();
     fs::remove_file(&path).unwrap();
     mkfifo(&path, Mode::S_IRWXU).unwrap();
@@ -96,11 +96,11 @@ async fn exec_is_invisible_in_the_container_while_it_has_the_hosts_mounts() {
 
 #[tokio::test]
 async fn a_fifo_as_the_command_fails_instead_of_blocking() {
-    let machine = Machine::new();
-    mkfifo(&machine.path("layers/base/fifo"), Mode::S_IRWXU).unwrap();
-    let runtime = machine.daemon();
-    runtime.run_pod_sandbox(machine.sandbox("a")).await.unwrap();
-    runtime.create_container("a-uid", machine.container("c.0", &["/fifo"])).await.unwrap();
+    let host = TestHost::new();
+    mkfifo(&host.path("layers/base/fifo"), Mode::S_IRWXU).unwrap();
+    let runtime = host.daemon();
+    runtime.run_pod_sandbox(host.sandbox("a")).await.unwrap();
+    runtime.create_container("a-uid", host.container("c.0", &["/fifo"])).await.unwrap();
     let error = runtime.start_container("a-uid", "c.0").await.unwrap_err().to_string();
     assert!(error.contains("it is not a regular file"), "{error}");
     runtime.remove_pod_sandbox("a-uid").await.unwrap();

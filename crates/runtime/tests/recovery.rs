@@ -4,17 +4,17 @@ use std::fs;
 use std::io::{Read, Write};
 use std::path::PathBuf;
 
-use runtime::oci::{Oci, has_sandboxes};
+use runtime::native::{NativeRuntime, has_sandboxes};
 use runtime::{ContainerState, ExecConfig, Runtime};
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::common::{Machine, code, state, until, wait, wait_exit};
+use crate::common::{TestHost, code, state, wait, wait_exit, wait_until};
 
 const FOREVER: &str = "while true; do sleep 1000; done";
 
-async fn running(machine: &Machine, runtime: &Oci, script: &str) -> u32 {
-    let status = runtime.run_pod_sandbox(machine.sandbox("a")).await.unwrap();
-    runtime.create_container("a-uid", machine.shell("c.0", script)).await.unwrap();
+async fn running(host: &TestHost, runtime: &NativeRuntime, script: &str) -> u32 {
+    let status = runtime.run_pod_sandbox(host.sandbox("a")).await.unwrap();
+    runtime.create_container("a-uid", host.shell("c.0", script)).await.unwrap();
     runtime.start_container("a-uid", "c.0").await.unwrap();
     status.pid.unwrap()
 }
@@ -23,19 +23,19 @@ fn kill(pid: u32, signal: Signal) {
     kill_process(Pid::from_raw(pid.cast_signed()).unwrap(), signal).unwrap();
 }
 
-fn processes(machine: &Machine) -> String {
-    let pods = machine.cgroups().into_iter().map(|dir| dir.join("burstable/poda-uid/c-c.0/cgroup.procs"));
+fn processes(host: &TestHost) -> String {
+    let pods = host.cgroups().into_iter().map(|dir| dir.join("burstable/poda-uid/c-c.0/cgroup.procs"));
     pods.map(|file| fs::read_to_string(file).unwrap_or_default()).collect()
 }
 
 #[tokio::test]
-async fn a_new_daemon_finds_what_runs() {
-    let machine = Machine::new();
-    let first = machine.daemon();
-    let shim = running(&machine, &first, FOREVER).await;
+async fn new_daemon_recovers_running_pods() {
+    let host = TestHost::new();
+    let first = host.daemon();
+    let shim = running(&host, &first, FOREVER).await;
     let before = (first.list_pod_sandboxes().await.unwrap(), first.containers("a-uid").await.unwrap());
     drop(first);
-    let second = machine.daemon();
+    let second = host.daemon();
     let after = (second.list_pod_sandboxes().await.unwrap(), second.containers("a-uid").await.unwrap());
     assert_eq!(after, before);
     assert_eq!(after.0[0].pid, Some(shim));
@@ -54,17 +54,17 @@ fn parent(pid: u32) -> u32 {
 }
 
 #[tokio::test]
-async fn shims_outlive_whoever_forked_them_and_that_ends_with_its_daemon() {
-    let machine = Machine::new();
-    let first = machine.daemon();
-    let start = async |name| first.run_pod_sandbox(machine.sandbox(name)).await.unwrap().pid.unwrap();
+async fn shims_outlive_fork_server_which_exits_with_daemon() {
+    let host = TestHost::new();
+    let first = host.daemon();
+    let start = async |name| first.run_pod_sandbox(host.sandbox(name)).await.unwrap().pid.unwrap();
     let forked_by = parent(start("a").await);
     kill(forked_by, Signal::KILL);
     let next = parent(start("b").await);
     assert_ne!(next, forked_by);
     drop(first);
     assert!(!PathBuf::from(format!("/proc/{next}")).exists());
-    let second = machine.daemon();
+    let second = host.daemon();
     for pod in ["a-uid", "b-uid"] {
         assert!(second.pod_sandbox_status(pod).await.unwrap().unwrap().pid.is_some(), "{pod}");
         second.remove_pod_sandbox(pod).await.unwrap();
@@ -72,97 +72,97 @@ async fn shims_outlive_whoever_forked_them_and_that_ends_with_its_daemon() {
 }
 
 #[tokio::test]
-async fn what_happens_while_no_daemon_runs_is_not_lost() {
-    let machine = Machine::new();
-    let first = machine.daemon();
-    fs::create_dir(machine.path("flag")).unwrap();
+async fn exit_and_logs_are_recorded_without_daemon() {
+    let host = TestHost::new();
+    let first = host.daemon();
+    fs::create_dir(host.path("flag")).unwrap();
     let mut config =
-        machine.shell("c.0", "until test -e /flag/go; do sleep 0.01; done; echo said alone; exit 9");
+        host.shell("c.0", "until test -e /flag/go; do sleep 0.01; done; echo said alone; exit 9");
     config.mounts = vec![runtime::Mount {
-        source: machine.path("flag"),
+        source: host.path("flag"),
         destination: "/flag".into(),
         read_only: true,
         ..Default::default()
     }];
-    first.run_pod_sandbox(machine.sandbox("a")).await.unwrap();
+    first.run_pod_sandbox(host.sandbox("a")).await.unwrap();
     first.create_container("a-uid", config).await.unwrap();
     first.start_container("a-uid", "c.0").await.unwrap();
     drop(first);
-    fs::write(machine.path("flag/go"), "").unwrap();
-    until("it has ended", || machine.path("pods/a-uid/containers/c.0/exit.json").exists()).await;
-    let second = machine.daemon();
-    let ended = state(&*second, "a-uid", "c.0").await;
-    assert_eq!(code(&ended), 9);
-    assert_eq!(machine.log("c.0"), "said alone\n");
+    fs::write(host.path("flag/go"), "").unwrap();
+    wait_until("it has ended", || host.path("pods/a-uid/containers/c.0/exit.json").exists()).await;
+    let second = host.daemon();
+    let exited = state(&*second, "a-uid", "c.0").await;
+    assert_eq!(code(&exited), 9);
+    assert_eq!(host.log("c.0"), "said alone\n");
     second.remove_pod_sandbox("a-uid").await.unwrap();
 }
 
 #[tokio::test]
-async fn a_killed_shim_takes_its_containers_along() {
-    let machine = Machine::new();
-    let runtime = machine.daemon();
-    let shim = running(&machine, &runtime, FOREVER).await;
-    runtime.create_container("a-uid", machine.shell("done.0", "exit 3")).await.unwrap();
+async fn containers_are_killed_when_shim_dies() {
+    let host = TestHost::new();
+    let runtime = host.daemon();
+    let shim = running(&host, &runtime, FOREVER).await;
+    runtime.create_container("a-uid", host.shell("done.0", "exit 3")).await.unwrap();
     runtime.start_container("a-uid", "done.0").await.unwrap();
     wait_exit(&*runtime, "a-uid", "done.0").await;
     kill(shim, Signal::KILL);
-    let ended = wait_exit(&*runtime, "a-uid", "c.0").await;
-    let ContainerState::Exited { exit_code, signal, message, .. } = ended else { unreachable!() };
+    let exited = wait_exit(&*runtime, "a-uid", "c.0").await;
+    let ContainerState::Exited { exit_code, signal, message, .. } = exited else { unreachable!() };
     assert_eq!((exit_code, signal), (137, Some(9)));
     assert_eq!(message, "the shim of the pod was killed, and its containers with it");
-    assert_eq!(processes(&machine), "");
+    assert_eq!(processes(&host), "");
     assert_eq!(code(&state(&*runtime, "a-uid", "done.0").await), 3, "what was recorded stays");
     assert_eq!(runtime.list_pod_sandboxes().await.unwrap()[0].pid, None);
     runtime.remove_pod_sandbox("a-uid").await.unwrap();
-    assert_eq!(machine.cgroups(), Vec::<std::path::PathBuf>::new());
+    assert_eq!(host.cgroups(), Vec::<std::path::PathBuf>::new());
 }
 
 #[tokio::test]
-async fn a_shim_killed_while_no_daemon_runs_is_found_out() {
-    let machine = Machine::new();
-    let first = machine.daemon();
-    let shim = running(&machine, &first, FOREVER).await;
+async fn shim_killed_without_daemon_is_detected() {
+    let host = TestHost::new();
+    let first = host.daemon();
+    let shim = running(&host, &first, FOREVER).await;
     let ContainerState::Running { started_at: since, .. } = state(&*first, "a-uid", "c.0").await else {
         panic!("it does not run");
     };
     drop(first);
     kill(shim, Signal::KILL);
-    assert_ne!(processes(&machine), "", "the container outlives its shim until somebody looks");
-    let second = machine.daemon();
+    assert_ne!(processes(&host), "", "the container outlives its shim until somebody looks");
+    let second = host.daemon();
     let ContainerState::Exited { exit_code, started_at, .. } = state(&*second, "a-uid", "c.0").await else {
         panic!("it is not said to have ended");
     };
     assert_eq!((exit_code, started_at), (137, since));
-    assert_eq!(processes(&machine), "");
+    assert_eq!(processes(&host), "");
     second.remove_pod_sandbox("a-uid").await.unwrap();
 }
 
 #[tokio::test]
-async fn a_shim_that_is_told_to_end_ends_its_containers_and_records_it() {
-    let machine = Machine::new();
-    let runtime = machine.daemon();
+async fn shim_forwards_sigterm_and_records_exits() {
+    let host = TestHost::new();
+    let runtime = host.daemon();
     let shim =
-        running(&machine, &runtime, "trap 'exit 4' TERM; echo ready; while true; do sleep 0.01; done").await;
-    until("the trap is set", || machine.log("c.0").contains("ready")).await;
+        running(&host, &runtime, "trap 'exit 4' TERM; echo ready; while true; do sleep 0.01; done").await;
+    wait_until("the trap is set", || host.log("c.0").contains("ready")).await;
     kill(shim, Signal::TERM);
     assert_eq!(code(&wait_exit(&*runtime, "a-uid", "c.0").await), 4);
-    until("the shim has ended", || machine.shims().is_empty()).await;
+    wait_until("the shim has ended", || host.shims().is_empty()).await;
     runtime.remove_pod_sandbox("a-uid").await.unwrap();
 }
 
 #[tokio::test]
-async fn after_a_reboot_all_have_ended() {
-    let machine = Machine::new();
-    let first = machine.daemon();
-    let shim = running(&machine, &first, FOREVER).await;
+async fn containers_are_exited_after_reboot() {
+    let host = TestHost::new();
+    let first = host.daemon();
+    let shim = running(&host, &first, FOREVER).await;
     drop(first);
     // A reboot, as far as the daemon can see one: no shim, and another boot id.
     kill(shim, Signal::KILL);
-    let file = machine.path("pods/a-uid/sandbox.json");
+    let file = host.path("pods/a-uid/sandbox.json");
     let record = fs::read_to_string(&file).unwrap();
     let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap();
     fs::write(&file, record.replace(boot.trim(), "another-boot")).unwrap();
-    let second = machine.daemon();
+    let second = host.daemon();
     assert_eq!(second.list_pod_sandboxes().await.unwrap()[0].pid, None);
     let ContainerState::Exited { exit_code, message, .. } = state(&*second, "a-uid", "c.0").await else {
         panic!("it is not said to have ended");
@@ -172,17 +172,17 @@ async fn after_a_reboot_all_have_ended() {
 }
 
 #[tokio::test]
-async fn a_container_that_the_shim_never_heard_of_is_forgotten() {
-    let machine = Machine::new();
-    let first = machine.daemon();
-    running(&machine, &first, FOREVER).await;
+async fn container_unknown_to_shim_is_discarded() {
+    let host = TestHost::new();
+    let first = host.daemon();
+    running(&host, &first, FOREVER).await;
     drop(first);
     // A daemon that died after it wrote the record, before it asked the shim.
-    let containers = machine.path("pods/a-uid/containers");
+    let containers = host.path("pods/a-uid/containers");
     fs::create_dir(containers.join("half.0")).unwrap();
     let record = fs::read_to_string(containers.join("c.0/container.json")).unwrap();
     fs::write(containers.join("half.0/container.json"), record.replace("c.0", "half.0")).unwrap();
-    let second = machine.daemon();
+    let second = host.daemon();
     let known: Vec<_> = second.containers("a-uid").await.unwrap().into_iter().map(|c| c.config.id).collect();
     assert_eq!(known, ["c.0"]);
     assert!(!containers.join("half.0").exists());
@@ -190,41 +190,41 @@ async fn a_container_that_the_shim_never_heard_of_is_forgotten() {
 }
 
 #[tokio::test]
-async fn stopping_and_removing_work_without_the_daemon_that_made_the_sandbox() {
-    let machine = Machine::new();
-    let first = machine.daemon();
-    running(&machine, &first, FOREVER).await;
+async fn stop_and_remove_work_after_daemon_restart() {
+    let host = TestHost::new();
+    let first = host.daemon();
+    running(&host, &first, FOREVER).await;
     drop(first);
-    let second = machine.daemon();
+    let second = host.daemon();
     second.stop_pod_sandbox("a-uid").await.unwrap();
     drop(second);
-    let third = machine.daemon();
+    let third = host.daemon();
     assert_eq!(code(&state(&*third, "a-uid", "c.0").await), 137);
     third.remove_pod_sandbox("a-uid").await.unwrap();
     assert!(third.list_pod_sandboxes().await.unwrap().is_empty());
-    assert_eq!(machine.cgroups(), Vec::<std::path::PathBuf>::new());
+    assert_eq!(host.cgroups(), Vec::<std::path::PathBuf>::new());
 }
 
 #[tokio::test]
-async fn other_peoples_files_in_the_pods_folder_stay() {
-    let machine = Machine::new();
-    let runtime = machine.daemon();
-    running(&machine, &runtime, FOREVER).await;
-    let volume = machine.path("pods/a-uid/volumes/data");
+async fn removal_keeps_unrelated_files_in_pod_dir() {
+    let host = TestHost::new();
+    let runtime = host.daemon();
+    running(&host, &runtime, FOREVER).await;
+    let volume = host.path("pods/a-uid/volumes/data");
     fs::create_dir_all(&volume).unwrap();
     wait(&*runtime, "a-uid", "c.0", |s| matches!(s, ContainerState::Running { .. })).await;
     runtime.remove_pod_sandbox("a-uid").await.unwrap();
     assert!(volume.exists());
-    assert!(machine.daemon().list_pod_sandboxes().await.unwrap().is_empty());
+    assert!(host.daemon().list_pod_sandboxes().await.unwrap().is_empty());
 }
 
 #[tokio::test]
-async fn a_shim_that_does_not_understand_is_not_taken_for_dead() {
-    let machine = Machine::new();
-    let runtime = machine.daemon();
-    let shim = running(&machine, &runtime, FOREVER).await;
+async fn shim_survives_invalid_request() {
+    let host = TestHost::new();
+    let runtime = host.daemon();
+    let shim = running(&host, &runtime, FOREVER).await;
     // What a daemon of another version might send: the shim hangs up, and goes on.
-    let mut socket = std::os::unix::net::UnixStream::connect(machine.path("run/a-uid.sock")).unwrap();
+    let mut socket = std::os::unix::net::UnixStream::connect(host.path("run/a-uid.sock")).unwrap();
     socket.write_all(b"\x04\0\0\0{{{{").unwrap();
     assert_eq!(socket.read(&mut [0]).unwrap(), 0);
     assert_eq!(runtime.list_pod_sandboxes().await.unwrap()[0].pid, Some(shim));
@@ -233,35 +233,35 @@ async fn a_shim_that_does_not_understand_is_not_taken_for_dead() {
 }
 
 #[tokio::test]
-async fn a_request_that_gets_no_answer_is_an_error_and_kills_nothing() {
-    let machine = Machine::new();
-    let runtime = machine.daemon();
-    running(&machine, &runtime, FOREVER).await;
+async fn missing_reply_is_an_error_and_kills_nothing() {
+    let host = TestHost::new();
+    let runtime = host.daemon();
+    running(&host, &runtime, FOREVER).await;
     // Somebody else answers at the shim's address, and hangs up on everybody.
-    let address = machine.path("run/a-uid.sock");
-    fs::rename(&address, machine.path("run/aside")).unwrap();
+    let address = host.path("run/a-uid.sock");
+    fs::rename(&address, host.path("run/aside")).unwrap();
     let other = std::os::unix::net::UnixListener::bind(&address).unwrap();
-    let answering = std::thread::spawn(move || drop(other.accept().unwrap()));
+    let server = std::thread::spawn(move || drop(other.accept().unwrap()));
     let error = runtime.containers("a-uid").await.unwrap_err();
     assert!(error.to_string().contains("closed the connection"), "{error}");
-    answering.join().unwrap();
-    fs::rename(machine.path("run/aside"), &address).unwrap();
+    server.join().unwrap();
+    fs::rename(host.path("run/aside"), &address).unwrap();
     assert!(matches!(state(&*runtime, "a-uid", "c.0").await, ContainerState::Running { .. }));
     runtime.remove_pod_sandbox("a-uid").await.unwrap();
 }
 
 #[tokio::test]
-async fn a_shim_that_cannot_be_reached_does_not_hold_up_the_others() {
-    let machine = Machine::new();
-    let first = machine.daemon();
-    let shim = running(&machine, &first, FOREVER).await;
-    first.run_pod_sandbox(machine.sandbox("b")).await.unwrap();
+async fn unreachable_shim_does_not_block_others() {
+    let host = TestHost::new();
+    let first = host.daemon();
+    let shim = running(&host, &first, FOREVER).await;
+    first.run_pod_sandbox(host.sandbox("b")).await.unwrap();
     drop(first);
     // A link to itself: connecting fails, for a reason that says nothing about the shim.
-    let address = machine.path("run/a-uid.sock");
-    fs::rename(&address, machine.path("run/aside")).unwrap();
+    let address = host.path("run/a-uid.sock");
+    fs::rename(&address, host.path("run/aside")).unwrap();
     std::os::unix::fs::symlink("a-uid.sock", &address).unwrap();
-    let second = machine.daemon();
+    let second = host.daemon();
     let pids = second.list_pod_sandboxes().await.unwrap().into_iter().map(|sandbox| sandbox.pid);
     let pids: Vec<_> = pids.collect();
     assert_eq!(pids[0], Some(shim), "it is not taken for dead");
@@ -269,80 +269,80 @@ async fn a_shim_that_cannot_be_reached_does_not_hold_up_the_others() {
     assert_eq!(second.containers("b-uid").await.unwrap(), []);
     let error = second.containers("a-uid").await.unwrap_err().to_string();
     assert!(error.starts_with("connecting to pod default/a: "), "{error}");
-    fs::rename(machine.path("run/aside"), &address).unwrap();
+    fs::rename(host.path("run/aside"), &address).unwrap();
     assert!(matches!(state(&*second, "a-uid", "c.0").await, ContainerState::Running { .. }));
     for sandbox in ["a-uid", "b-uid"] {
-        assert!(has_sandboxes(&machine.path("pods")));
+        assert!(has_sandboxes(&host.path("pods")));
         second.remove_pod_sandbox(sandbox).await.unwrap();
     }
-    assert!(!has_sandboxes(&machine.path("pods")));
+    assert!(!has_sandboxes(&host.path("pods")));
 }
 
 #[tokio::test]
-async fn a_shim_of_the_first_stead_is_known_and_one_of_a_newer_is_left_alone() {
-    let machine = Machine::new();
-    let first = machine.daemon();
-    let shim = running(&machine, &first, FOREVER).await;
+async fn v1_shim_is_supported_and_newer_shim_is_left_running() {
+    let host = TestHost::new();
+    let first = host.daemon();
+    let shim = running(&host, &first, FOREVER).await;
     drop(first);
-    let file = machine.path("pods/a-uid/sandbox.json");
+    let file = host.path("pods/a-uid/sandbox.json");
     let record = fs::read_to_string(&file).unwrap();
     // The first did not say which protocol it spoke.
-    let speaking = |protocol: Option<u32>| {
+    let set_protocol = |protocol: Option<u32>| {
         let mut record: serde_json::Value = serde_json::from_str(&record).unwrap();
-        let said = record.as_object_mut().unwrap();
-        assert!(said.remove("protocol").is_some());
-        said.extend(protocol.map(|version| ("protocol".to_owned(), version.into())));
+        let fields = record.as_object_mut().unwrap();
+        assert!(fields.remove("protocol").is_some());
+        fields.extend(protocol.map(|version| ("protocol".to_owned(), version.into())));
         fs::write(&file, record.to_string()).unwrap();
     };
-    speaking(None);
-    let second = machine.daemon();
+    set_protocol(None);
+    let second = host.daemon();
     assert!(matches!(state(&*second, "a-uid", "c.0").await, ContainerState::Running { .. }));
     drop(second);
-    speaking(Some(99));
-    let third = machine.daemon();
-    let found = third.list_pod_sandboxes().await.unwrap();
-    assert_eq!(found[0].pid, Some(shim), "who has not heard of it yet does not take it for dead");
+    set_protocol(Some(99));
+    let third = host.daemon();
+    let sandboxes = third.list_pod_sandboxes().await.unwrap();
+    assert_eq!(sandboxes[0].pid, Some(shim), "who has not heard of it yet does not take it for dead");
     let error = third.containers("a-uid").await.unwrap_err().to_string();
     assert!(error.contains("a newer stead has started it"), "{error}");
-    assert_ne!(processes(&machine), "", "it runs on");
+    assert_ne!(processes(&host), "", "it runs on");
     drop(third);
     fs::write(&file, record).unwrap();
-    let fourth = machine.daemon();
+    let fourth = host.daemon();
     assert_eq!(fourth.list_pod_sandboxes().await.unwrap()[0].pid, Some(shim));
     fourth.remove_pod_sandbox("a-uid").await.unwrap();
 }
 
 #[tokio::test]
-async fn what_runs_of_a_pod_without_a_record_ends_before_it_is_made_again() {
-    let machine = Machine::new();
-    let first = machine.daemon();
-    let shim = running(&machine, &first, FOREVER).await;
+async fn pod_with_corrupt_record_is_killed_before_recreation() {
+    let host = TestHost::new();
+    let first = host.daemon();
+    let shim = running(&host, &first, FOREVER).await;
     drop(first);
     // As after a failure of the machine that has cut it short.
-    let file = machine.path("pods/a-uid/sandbox.json");
+    let file = host.path("pods/a-uid/sandbox.json");
     fs::write(&file, "").unwrap();
-    let second = machine.daemon();
+    let second = host.daemon();
     assert_eq!(second.list_pod_sandboxes().await.unwrap(), []);
-    assert_ne!(processes(&machine), "");
-    let made = second.run_pod_sandbox(machine.sandbox("a")).await.unwrap();
-    assert_ne!(made.pid, Some(shim));
-    assert_eq!(processes(&machine), "");
+    assert_ne!(processes(&host), "");
+    let created = second.run_pod_sandbox(host.sandbox("a")).await.unwrap();
+    assert_ne!(created.pid, Some(shim));
+    assert_eq!(processes(&host), "");
     second.remove_pod_sandbox("a-uid").await.unwrap();
     // What cannot even be read may be of a pod that runs.
     fs::create_dir_all(&file).unwrap();
-    assert!(machine.daemon().list_pod_sandboxes().await.is_err());
+    assert!(host.daemon().list_pod_sandboxes().await.is_err());
     fs::remove_dir(&file).unwrap();
 }
 
 #[tokio::test]
-async fn a_shim_that_was_stopped_goes_on_and_its_containers_do_not_notice() {
-    let machine = Machine::new();
-    let runtime = machine.daemon();
-    let shim = running(&machine, &runtime, FOREVER).await;
+async fn stopped_shim_is_resumed_without_affecting_containers() {
+    let host = TestHost::new();
+    let runtime = host.daemon();
+    let shim = running(&host, &runtime, FOREVER).await;
     let before = state(&*runtime, "a-uid", "c.0").await;
     kill(shim, Signal::STOP);
     let stat = || fs::read_to_string(format!("/proc/{shim}/stat")).unwrap();
-    until("it is found out", || !stat().contains(") T ")).await;
+    wait_until("it is found out", || !stat().contains(") T ")).await;
     assert_eq!(state(&*runtime, "a-uid", "c.0").await, before);
     runtime.remove_pod_sandbox("a-uid").await.unwrap();
 }
@@ -371,20 +371,20 @@ impl Drop for SmallDisk {
 }
 
 #[tokio::test]
-async fn a_full_disk_ends_no_pod_and_keeps_none() {
-    let machine = Machine::new();
-    let disk = SmallDisk::mount(machine.path("pods"));
-    let runtime = machine.daemon();
-    let shim = running(&machine, &runtime, FOREVER).await;
-    runtime.create_container("a-uid", machine.shell("other.0", "exit 7")).await.unwrap();
+async fn full_disk_neither_kills_pods_nor_blocks_removal() {
+    let host = TestHost::new();
+    let disk = SmallDisk::mount(host.path("pods"));
+    let runtime = host.daemon();
+    let shim = running(&host, &runtime, FOREVER).await;
+    runtime.create_container("a-uid", host.shell("other.0", "exit 7")).await.unwrap();
     disk.fill();
     // Neither that it runs can be recorded, nor how it ended.
     runtime.start_container("a-uid", "other.0").await.unwrap();
     assert_eq!(code(&wait_exit(&*runtime, "a-uid", "other.0").await), 7);
-    assert!(!machine.path("pods/a-uid/containers/other.0/exit.json").exists());
+    assert!(!host.path("pods/a-uid/containers/other.0/exit.json").exists());
     assert!(matches!(state(&*runtime, "a-uid", "c.0").await, ContainerState::Running { .. }));
     assert_eq!(runtime.list_pod_sandboxes().await.unwrap()[0].pid, Some(shim));
     runtime.remove_pod_sandbox("a-uid").await.unwrap();
     assert_eq!(runtime.list_pod_sandboxes().await.unwrap(), []);
-    assert!(!machine.path("pods/a-uid").exists());
+    assert!(!host.path("pods/a-uid").exists());
 }

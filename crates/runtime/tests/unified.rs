@@ -5,7 +5,7 @@
 use std::process::Command;
 
 #[test]
-fn everything_works_on_version_2_alone() {
+fn tests_pass_with_only_cgroup_v2() {
     let script = "mount --make-rprivate / && umount -l /sys/fs/cgroup && \
                   mount -t cgroup2 cgroup2 /sys/fs/cgroup && exec \"$@\"";
     let output = Command::new("unshare")
@@ -14,7 +14,7 @@ fn everything_works_on_version_2_alone() {
         .args(["backends::", "namespaces::", "oci::", "recovery::", "--skip", "limits"])
         .output()
         .unwrap();
-    let said = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success(), "{said}\n{}", String::from_utf8_lossy(&output.stderr));
-    assert!(said.contains("test recovery::"), "{said}");
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{stdout}\n{}", String::from_utf8_lossy(&output.stderr));
+    assert!(stdout.contains("test recovery::"), "{stdout}");
 }

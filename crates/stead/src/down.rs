@@ -12,7 +12,7 @@ use anyhow::{Context, Result, bail};
 use network::Network;
 use node::shutdown::Order;
 use runtime::Runtime;
-use runtime::oci::Oci;
+use runtime::native::NativeRuntime;
 use volumes::Volumes;
 
 use crate::instance::Instance;
@@ -138,7 +138,7 @@ fn has_running_pods(instance: &Instance) -> bool {
 /// Stops the remaining pods, and removes everything of them but their data. A failure is reported and does not
 /// affect the other pods.
 async fn stop_pods(instance: &Instance, order: Order) -> Result<()> {
-    let oci: Arc<dyn Runtime> = Oci::new(instance.runtime());
+    let oci: Arc<dyn Runtime> = NativeRuntime::new(instance.runtime());
     let failures = AtomicUsize::new(0);
     let report = |pod: &str, stopped: Result<(), runtime::Error>| match stopped {
         Ok(()) => say!("stopped pod {pod}"),

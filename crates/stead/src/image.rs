@@ -105,7 +105,7 @@ pub(crate) fn run(image: Image, data_dir: &Path) -> Result<()> {
 
 /// What containers run from stays, whatever its name.
 fn in_use(instance: &Instance) -> Result<HashSet<PathBuf>> {
-    runtime::oci::layers_in_use(&instance.runtime().root).context("cannot tell which images are in use")
+    runtime::native::layers_in_use(&instance.runtime().root).context("cannot tell which images are in use")
 }
 
 fn import(store: &ImageStore, file: Option<&Path>, names: &[String]) -> Result<()> {

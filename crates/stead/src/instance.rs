@@ -11,7 +11,7 @@ use anyhow::{Context, Result, anyhow, bail};
 use apimachinery::hash::fnv1a_64;
 use network::Ipv4Cidr;
 use nix::fcntl::{Flock, FlockArg};
-use runtime::oci::OciConfig;
+use runtime::native::NativeConfig;
 
 use crate::{data_disk, files};
 
@@ -295,8 +295,8 @@ impl Instance {
     }
 
     /// Where containers run, and as whose children.
-    pub(crate) fn runtime(&self) -> OciConfig {
-        OciConfig {
+    pub(crate) fn runtime(&self) -> NativeConfig {
+        NativeConfig {
             root: self.dir.join("sandboxes"),
             run_dir: self.run_dir(),
             cgroup_root: self.cgroup_root(),
@@ -376,7 +376,7 @@ impl Instance {
 
     /// Whether pods run, or have left something that a start would find.
     pub(crate) fn has_sandboxes(&self) -> bool {
-        runtime::oci::has_sandboxes(&self.runtime().root)
+        runtime::native::has_sandboxes(&self.runtime().root)
     }
 
     /// How somebody runs `stead VERB` for this stead and no other.
@@ -471,7 +471,7 @@ impl Instance {
                 Err((file, _)) => file,
             };
             let holder = self.holder();
-            let is_gone = holder.is_none_or(runtime::shim::is_ending);
+            let is_gone = holder.is_none_or(runtime::shim::is_exiting);
             if !is_gone || !wait() {
                 bail!(
                     "another stead (process {}) uses the data directory {}: stop it, or choose another --data-dir",

@@ -11,7 +11,7 @@ use planner::snapshot::hooks::SnapshotHooks;
 use planner::volume_binder::inventory;
 use planner::world::object_ref;
 use planner::{EventType, ObjectRef};
-use runtime::{ContainerState, Frozen};
+use runtime::{ContainerState, FreezeGuard};
 use tokio::runtime::Handle;
 use tokio::sync::OwnedMutexGuard;
 use tokio_util::sync::CancellationToken;
@@ -46,7 +46,7 @@ pub(super) struct QuiesceState {
     /// Other copies whose pods have commands wait for this.
     guard: Option<OwnedMutexGuard<()>>,
     /// By uid.
-    frozen: Vec<(String, Frozen)>,
+    frozen: Vec<(String, FreezeGuard)>,
 }
 
 impl PodWriters {

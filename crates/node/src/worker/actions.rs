@@ -10,7 +10,7 @@ use network::PodRef;
 use planner::EventType;
 use planner::nodes::check_runtime_class;
 use planner::pod_actions::{ContainerId, PodAction, Volumes};
-use runtime::{Processes, SandboxConfig};
+use runtime::{PidNamespaceMode, SandboxConfig};
 
 use super::{RetryableError, SandboxPhase, Worker, lock};
 use crate::container_config::{DEFAULT_GRACE_SECONDS, annotation_keys, runtime_id};
@@ -149,7 +149,7 @@ impl Worker {
             hostname: etc_files::hostname(&pod, &host_name(), &self.host.config.cluster_domain)?,
             host_network: etc_files::is_on_host_network(&pod),
             host_ipc: spec.and_then(|s| s.host_ipc).unwrap_or(false),
-            processes: pid_namespace_mode(spec),
+            pid_namespace: pid_namespace_mode(spec),
             sysctls,
             cgroup_parent: resources::cgroup_parent(&pod),
             resources: resources::pod_resources(&pod),
@@ -254,12 +254,12 @@ impl Worker {
 }
 
 /// Whose processes the pod's containers see.
-fn pid_namespace_mode(spec: Option<&PodSpec>) -> Processes {
+fn pid_namespace_mode(spec: Option<&PodSpec>) -> PidNamespaceMode {
     let is_set = |flag: fn(&PodSpec) -> Option<bool>| spec.and_then(flag).unwrap_or(false);
     match (is_set(|s| s.host_pid), is_set(|s| s.share_process_namespace)) {
-        (true, _) => Processes::Host,
-        (false, true) => Processes::Pod,
-        (false, false) => Processes::Container,
+        (true, _) => PidNamespaceMode::Host,
+        (false, true) => PidNamespaceMode::Pod,
+        (false, false) => PidNamespaceMode::Container,
     }
 }
 

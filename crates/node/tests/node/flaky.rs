@@ -61,7 +61,7 @@ impl FlakyRuntime {
             return Ok(());
         }
         self.failed.send_modify(|count| *count += 1);
-        Err(Error::System { doing: format!("{fail_point:?}"), why: "the test says so".to_owned() })
+        Err(Error::System { operation: format!("{fail_point:?}"), cause: "the test says so".to_owned() })
     }
 }
 
@@ -136,7 +136,7 @@ impl Runtime for FlakyRuntime {
         self.fake.pod_sandbox_stats(sandbox).await
     }
 
-    async fn freeze_pod_sandbox(&self, sandbox: &str) -> Result<runtime::Frozen, Error> {
+    async fn freeze_pod_sandbox(&self, sandbox: &str) -> Result<runtime::FreezeGuard, Error> {
         self.fake.freeze_pod_sandbox(sandbox).await
     }
 

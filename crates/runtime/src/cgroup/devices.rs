@@ -8,7 +8,7 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::Path;
 
-use super::{Hierarchies, at};
+use super::{Hierarchies, path_error};
 use crate::Device;
 
 /// Character devices that may be read and written: major, and minor if not all of them.
@@ -29,7 +29,7 @@ impl Hierarchies {
     /// Closes all devices but the usual ones and `blocks` to the group at `path`. Nodes may still be made: a node
     /// alone opens nothing.
     pub(crate) fn restrict_devices(&self, path: &str, blocks: &[Device]) -> io::Result<()> {
-        let blocks = blocks.iter().map(Block::of).collect::<io::Result<Vec<_>>>()?;
+        let blocks = blocks.iter().map(BlockDevice::from_device).collect::<io::Result<Vec<_>>>()?;
         if self.unified() {
             let Some(group) = self.open_v2(path)? else { return Ok(()) };
             return bpf::attach(group.as_fd(), &program(&blocks));
@@ -40,37 +40,37 @@ impl Hierarchies {
 }
 
 /// A block device that may be opened.
-struct Block {
+struct BlockDevice {
     major: u32,
     minor: u32,
     read_only: bool,
 }
 
-impl Block {
-    fn of(device: &Device) -> io::Result<Self> {
-        let meta = fs::metadata(&device.source).map_err(|e| at(&device.source, &e))?;
+impl BlockDevice {
+    fn from_device(device: &Device) -> io::Result<Self> {
+        let meta = fs::metadata(&device.source).map_err(|e| path_error(&device.source, &e))?;
         if !meta.file_type().is_block_device() {
-            return Err(at(&device.source, &io::Error::other("is not a block device")));
+            return Err(path_error(&device.source, &io::Error::other("is not a block device")));
         }
         let (major, minor) = (rustix::fs::major(meta.rdev()), rustix::fs::minor(meta.rdev()));
         Ok(Self { major, minor, read_only: device.read_only })
     }
 }
 
-fn restrict_v1(dir: &Path, blocks: &[Block]) -> io::Result<()> {
+fn restrict_v1(dir: &Path, blocks: &[BlockDevice]) -> io::Result<()> {
     let (denied, allowed) = (dir.join("devices.deny"), dir.join("devices.allow"));
-    fs::write(&denied, "a").map_err(|e| at(&denied, &e))?;
-    let usual = ALLOWED.iter().map(|(major, minor)| {
+    fs::write(&denied, "a").map_err(|e| path_error(&denied, &e))?;
+    let defaults = ALLOWED.iter().map(|(major, minor)| {
         let minor = minor.map_or("*".to_owned(), |m| m.to_string());
         format!("c {major}:{minor} rwm")
     });
-    let blocks = blocks.iter().map(|Block { major, minor, read_only }| {
+    let blocks = blocks.iter().map(|BlockDevice { major, minor, read_only }| {
         format!("b {major}:{minor} {}", if *read_only { "rm" } else { "rwm" })
     });
-    let mut rules = ["c *:* m", "b *:* m"].map(str::to_owned).into_iter().chain(usual).chain(blocks);
+    let mut rules = ["c *:* m", "b *:* m"].map(str::to_owned).into_iter().chain(defaults).chain(blocks);
     // One rule a write.
     let allow = |mut file: File| rules.try_for_each(|rule| file.write_all(rule.as_bytes()));
-    File::create(&allowed).and_then(allow).map_err(|e| at(&allowed, &e))
+    File::create(&allowed).and_then(allow).map_err(|e| path_error(&allowed, &e))
 }
 
 /// One BPF instruction, as `struct bpf_insn` of linux/bpf.h lays it out.
@@ -96,7 +96,7 @@ const ACCESS_WRITE: u32 = 4; // BPF_DEVCG_ACC_WRITE
 
 /// The rules as a program of type BPF_PROG_TYPE_CGROUP_DEVICE. Its context (r1) is `bpf_cgroup_dev_ctx`:
 /// access above type, major, minor, 32 bits each.
-fn program(blocks: &[Block]) -> Vec<u64> {
+fn program(blocks: &[BlockDevice]) -> Vec<u64> {
     let mut code = vec![
         insn(LDX_W, 2, 1, 0, 0),
         insn(LDX_W, 4, 1, 4, 0),
@@ -109,7 +109,7 @@ fn program(blocks: &[Block]) -> Vec<u64> {
     let deny = [insn(MOV, 0, 0, 0, 0), insn(EXIT, 0, 0, 0, 0)];
     code.push(insn(JNE, 2, 0, 2, ACCESS_MKNOD));
     code.extend(allow);
-    for Block { major, minor, read_only } in blocks {
+    for BlockDevice { major, minor, read_only } in blocks {
         let checks = if *read_only { 1 } else { 0 };
         code.push(insn(JNE, 3, 0, 4 + checks, TYPE_BLOCK));
         code.push(insn(JNE, 4, 0, 3 + checks, *major));
@@ -193,9 +193,9 @@ mod bpf {
             attach_flags: ALLOW_MULTI,
         };
         // SAFETY: `attach` lives until the call returns and holds numbers only.
-        let done =
+        let result =
             unsafe { libc::syscall(libc::SYS_bpf, PROG_ATTACH, &raw const attach, size_of::<Attach>()) };
-        if done < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
+        if result < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
     }
 }
 
@@ -206,23 +206,23 @@ mod tests {
     #[test]
     fn v1_rules_deny_all_first() {
         let dir = tempfile::tempdir().unwrap();
-        let allowed = |blocks: &[Block]| {
+        let allowed = |blocks: &[BlockDevice]| {
             restrict_v1(dir.path(), blocks).unwrap();
             assert_eq!(fs::read_to_string(dir.path().join("devices.deny")).unwrap(), "a");
             fs::read_to_string(dir.path().join("devices.allow")).unwrap()
         };
         assert!(allowed(&[]).ends_with("c 10:200 rwm"));
-        assert!(allowed(&[Block { major: 7, minor: 3, read_only: true }]).ends_with("b 7:3 rm"));
+        assert!(allowed(&[BlockDevice { major: 7, minor: 3, read_only: true }]).ends_with("b 7:3 rm"));
     }
 
     #[test]
     fn the_kernel_accepts_the_v2_program() {
-        let found = Hierarchies::detect().unwrap();
+        let hierarchies = Hierarchies::detect().unwrap();
         let path = format!("/stead-devices-test-{}", std::process::id());
-        let dir = found.v2_dir(&path).expect("a cgroup2 mount");
+        let dir = hierarchies.v2_dir(&path).expect("a cgroup2 mount");
         fs::create_dir(&dir).unwrap();
-        let group = found.open_v2(&path).unwrap().unwrap();
-        let blocks = [true, false].map(|read_only| Block { major: 7, minor: 3, read_only });
+        let group = hierarchies.open_v2(&path).unwrap().unwrap();
+        let blocks = [true, false].map(|read_only| BlockDevice { major: 7, minor: 3, read_only });
         let attached = bpf::attach(group.as_fd(), &program(&blocks));
         fs::remove_dir(&dir).unwrap();
         attached.unwrap();

@@ -5,13 +5,13 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use super::{Hierarchies, at};
+use super::{Hierarchies, path_error};
 
 impl Hierarchies {
     /// Begins to hold the processes of `path` and of all groups below it, or lets them go on. The freezer of version 2
     /// is taken wherever that is mounted, also without controllers: frozen processes can be killed there.
     pub(crate) fn freeze(&self, path: &str, frozen: bool) -> io::Result<()> {
-        let write = |file: &Path, word: &str| fs::write(file, word).map_err(|e| at(file, &e));
+        let write = |file: &Path, value: &str| fs::write(file, value).map_err(|e| path_error(file, &e));
         if let Some(file) =
             self.v2_dir(path).map(|dir| dir.join("cgroup.freeze")).filter(|file| file.exists())
         {
@@ -25,24 +25,24 @@ impl Hierarchies {
     ///
     /// # Errors
     ///
-    /// When one of them still does after `patience`: it waits for a disk, say.
-    pub(crate) fn wait_frozen(&self, path: &str, patience: Duration) -> io::Result<()> {
-        let deadline = Instant::now() + patience;
-        let mut pause = Duration::from_micros(100);
+    /// When one of them still does after `timeout`: it waits for a disk, say.
+    pub(crate) fn wait_frozen(&self, path: &str, timeout: Duration) -> io::Result<()> {
+        let deadline = Instant::now() + timeout;
+        let mut backoff = Duration::from_micros(100);
         while !self.is_frozen(path)? {
             if Instant::now() >= deadline {
-                let words = format!("its processes do not stand still within {} s", patience.as_secs());
-                return Err(io::Error::new(io::ErrorKind::TimedOut, words));
+                let message = format!("its processes do not stand still within {} s", timeout.as_secs());
+                return Err(io::Error::new(io::ErrorKind::TimedOut, message));
             }
             // Only version 2 tells when they do.
-            std::thread::sleep(pause);
-            pause = (pause * 2).min(Duration::from_millis(10));
+            std::thread::sleep(backoff);
+            backoff = (backoff * 2).min(Duration::from_millis(10));
         }
         Ok(())
     }
 
     fn is_frozen(&self, path: &str) -> io::Result<bool> {
-        let read = |file: &Path| fs::read_to_string(file).map_err(|e| at(file, &e));
+        let read = |file: &Path| fs::read_to_string(file).map_err(|e| path_error(file, &e));
         if let Some(dir) = self.v2_dir(path).filter(|dir| dir.join("cgroup.freeze").exists()) {
             return Ok(read(&dir.join("cgroup.events"))?.lines().any(|line| line == "frozen 1"));
         }
@@ -62,43 +62,46 @@ mod tests {
     use super::*;
 
     /// The processor time of a process, in ticks.
-    fn used(pid: u32) -> u64 {
+    fn cpu_ticks(pid: u32) -> u64 {
         let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
         let fields: Vec<&str> = stat.rsplit_once(')').unwrap().1.split_whitespace().collect();
         fields[11].parse::<u64>().unwrap() + fields[12].parse::<u64>().unwrap()
     }
 
     #[test]
-    fn frozen_processes_do_nothing_until_they_are_thawed_by_either_version() {
-        let found = Hierarchies::detect().unwrap();
-        let mut versions = vec![found.clone()];
-        if found.v1_dir("freezer", "/").is_some() {
-            versions.push(Hierarchies { v2: None, ..found });
+    fn freeze_and_thaw_work_on_v1_and_v2() {
+        let hierarchies = Hierarchies::detect().unwrap();
+        let mut versions = vec![hierarchies.clone()];
+        if hierarchies.v1_dir("freezer", "/").is_some() {
+            versions.push(Hierarchies { v2: None, ..hierarchies });
         }
         for (number, version) in versions.into_iter().enumerate() {
             let path = format!("/stead-freeze-test-{}-{number}", std::process::id());
             version.create(&path).unwrap();
             let mut child = Command::new("sh").args(["-c", "while :; do :; done"]).spawn().unwrap();
             for mount in version.mounts() {
-                fs::write(super::super::below(mount, &path).join("cgroup.procs"), child.id().to_string())
-                    .unwrap();
+                fs::write(
+                    super::super::cgroup_dir(mount, &path).join("cgroup.procs"),
+                    child.id().to_string(),
+                )
+                .unwrap();
             }
             version.freeze(&path, true).unwrap();
             version.wait_frozen(&path, Duration::from_secs(10)).unwrap();
-            let before = used(child.id());
+            let before = cpu_ticks(child.id());
             version.freeze(&path, false).unwrap();
             let deadline = Instant::now() + Duration::from_secs(30);
-            while used(child.id()) == before {
+            while cpu_ticks(child.id()) == before {
                 assert!(Instant::now() < deadline, "it goes on");
                 std::thread::yield_now();
             }
             version.freeze(&path, true).unwrap();
             version.wait_frozen(&path, Duration::from_secs(10)).unwrap();
-            let frozen = used(child.id());
+            let frozen = cpu_ticks(child.id());
             // Another process gets as far as a clock tick meanwhile, and this one does not.
-            let own = used(std::process::id());
-            while used(std::process::id()) == own {}
-            assert_eq!(used(child.id()), frozen);
+            let own_ticks = cpu_ticks(std::process::id());
+            while cpu_ticks(std::process::id()) == own_ticks {}
+            assert_eq!(cpu_ticks(child.id()), frozen);
             version.freeze(&path, false).unwrap();
             child.kill().unwrap();
             child.wait().unwrap();

@@ -5,8 +5,8 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::limits::write_if_there;
-use super::{Hierarchies, at, below};
+use super::limits::write_if_exists;
+use super::{Hierarchies, cgroup_dir, path_error};
 use crate::Resources;
 
 /// Bytes by page size in bytes.
@@ -38,17 +38,17 @@ impl Hierarchies {
         if pools.values().chain(limits.values()).all(|bytes| *bytes == 0) {
             return Ok(());
         }
-        let (dir, file) = match self.own_v1().find(|hierarchy| hierarchy.has("hugetlb")) {
-            Some(v1) => (Some(below(&v1.mount, path)), "limit_in_bytes"),
+        let (dir, file) = match self.per_pod_v1().find(|hierarchy| hierarchy.has("hugetlb")) {
+            Some(v1) => (Some(cgroup_dir(&v1.mount, path)), "limit_in_bytes"),
             None => (self.enable_hugetlb(path)?, "max"),
         };
         let Some(dir) = dir else { return Ok(()) };
         for size in pools.keys() {
             let (name, limit) = (size_name(*size), limits.get(size).unwrap_or(&0).to_string());
-            write_if_there(&dir.join(format!("hugetlb.{name}.{file}")), &limit)?;
+            write_if_exists(&dir.join(format!("hugetlb.{name}.{file}")), &limit)?;
             // With a limit on reservations mmap fails, and PostgreSQL's `huge_pages=try` falls back to normal pages.
             // Without it the first access raises SIGBUS.
-            write_if_there(&dir.join(format!("hugetlb.{name}.rsvd.{file}")), &limit)?;
+            write_if_exists(&dir.join(format!("hugetlb.{name}.rsvd.{file}")), &limit)?;
         }
         Ok(())
     }
@@ -56,12 +56,13 @@ impl Hierarchies {
     /// Enables the v2 controller down to `path` and returns that directory. Hybrid hosts can have it in v2 too.
     fn enable_hugetlb(&self, path: &str) -> io::Result<Option<PathBuf>> {
         let Some(mut dir) = self.v2.clone() else { return Ok(None) };
-        let available = fs::read_to_string(dir.join("cgroup.controllers")).map_err(|e| at(&dir, &e))?;
+        let available =
+            fs::read_to_string(dir.join("cgroup.controllers")).map_err(|e| path_error(&dir, &e))?;
         if !available.split_whitespace().any(|name| name == "hugetlb") {
             return Ok(None);
         }
         for part in Path::new(path.trim_start_matches('/')).components() {
-            write_if_there(&dir.join("cgroup.subtree_control"), "+hugetlb")?;
+            write_if_exists(&dir.join("cgroup.subtree_control"), "+hugetlb")?;
             dir.push(part);
         }
         Ok(Some(dir))
@@ -93,8 +94,8 @@ mod tests {
                 fs::write(path, text).unwrap();
             };
             let read = |name: &str| fs::read_to_string(dir.path().join(name)).unwrap();
-            let mut found = Hierarchies::parse(&format!("1 1 0:1 / /x rw - {mounted}")).share();
-            let mounts = found.v1.iter_mut().map(|v1| &mut v1.mount).chain(&mut found.v2);
+            let mut hierarchies = Hierarchies::parse(&format!("1 1 0:1 / /x rw - {mounted}")).mark_shared();
+            let mounts = hierarchies.v1.iter_mut().map(|v1| &mut v1.mount).chain(&mut hierarchies.v2);
             mounts.for_each(|mount| *mount = dir.path().to_owned());
             let files = ["64KB", "2MB", "2MB.rsvd", "1GB"].map(|size| format!("pod/hugetlb.{size}.{suffix}"));
             files.iter().for_each(|file| write(file, "max"));
@@ -104,7 +105,7 @@ mod tests {
                 write(&format!("hugepages-{kib}kB/nr_hugepages"), "0\n");
             }
             let limit = |limits: BySize| {
-                found.limit_pools("/pod", &read_pools(dir.path()), &limits).unwrap();
+                hierarchies.limit_pools("/pod", &read_pools(dir.path()), &limits).unwrap();
                 files.each_ref().map(|file| read(file))
             };
             assert_eq!(limit(BySize::new()), ["max"; 4]);
@@ -112,7 +113,7 @@ mod tests {
             assert_eq!(read_pools(dir.path())[&(2 << 20)], 16 << 20);
             assert_eq!(limit(BySize::new()), ["0"; 4]);
             assert_eq!(limit([(2 << 20, 4 << 20)].into()), ["0", "4194304", "4194304", "0"]);
-            assert_eq!(read("cgroup.subtree_control"), if found.unified() { "+hugetlb" } else { "" });
+            assert_eq!(read("cgroup.subtree_control"), if hierarchies.unified() { "+hugetlb" } else { "" });
         }
     }
 }

@@ -10,18 +10,18 @@ use std::time::{Duration, Instant};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
-use super::{Hierarchies, at};
+use super::{Hierarchies, path_error};
 
 /// How many dying processes are waited for at a time, a descriptor each: a container may have more processes than
 /// its shim may open files. When these are dead the rest are looked at again.
-const WATCHED: usize = 64;
+const MAX_PIDFDS: usize = 64;
 
 impl Hierarchies {
     /// The processes of `path` and of the groups below it. Those that are dead but not yet waited for are not
     /// among them.
     pub(crate) fn processes(&self, path: &str) -> io::Result<BTreeSet<i32>> {
         let mut pids = BTreeSet::new();
-        for dir in self.mounts().map(|mount| super::below(mount, path)) {
+        for dir in self.mounts().map(|mount| super::cgroup_dir(mount, path)) {
             collect(&dir, &mut pids)?;
         }
         Ok(pids)
@@ -41,7 +41,7 @@ impl Hierarchies {
             match pidfd_open(pid, PidfdFlags::empty()) {
                 Ok(fd) => {
                     let _ = pidfd_send_signal(&fd, Signal::KILL);
-                    if alive.len() < WATCHED {
+                    if alive.len() < MAX_PIDFDS {
                         alive.push(fd);
                     }
                 }
@@ -56,17 +56,17 @@ impl Hierarchies {
     ///
     /// # Errors
     ///
-    /// When something is still alive after `patience` (a process in an uninterruptible wait).
-    pub(crate) fn kill_and_wait(&self, path: &str, patience: Duration) -> io::Result<()> {
-        let deadline = Instant::now() + patience;
+    /// When something is still alive after `timeout` (a process in an uninterruptible wait).
+    pub(crate) fn kill_and_wait(&self, path: &str, timeout: Duration) -> io::Result<()> {
+        let deadline = Instant::now() + timeout;
         loop {
             let alive = self.kill(path)?;
             if alive.is_empty() {
                 return Ok(());
             }
             for fd in &alive {
-                let left = deadline.saturating_duration_since(Instant::now());
-                let timeout = PollTimeout::try_from(left).unwrap_or(PollTimeout::MAX);
+                let remaining = deadline.saturating_duration_since(Instant::now());
+                let timeout = PollTimeout::try_from(remaining).unwrap_or(PollTimeout::MAX);
                 let mut fds = [PollFd::new(fd.as_fd(), PollFlags::POLLIN)];
                 while poll(&mut fds, timeout) == Err(nix::errno::Errno::EINTR) {}
             }
@@ -88,7 +88,7 @@ fn collect(dir: &Path, pids: &mut BTreeSet<i32>) -> io::Result<()> {
         Err(e) if e.kind() == io::ErrorKind::NotFound || e.raw_os_error() == Some(libc::ENODEV) => {
             return Ok(());
         }
-        Err(e) => return Err(at(dir, &e)),
+        Err(e) => return Err(path_error(dir, &e)),
     };
     pids.extend(procs.lines().filter_map(|line| line.parse::<i32>().ok()));
     for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
@@ -107,16 +107,16 @@ mod tests {
 
     #[test]
     fn many_processes_are_killed_with_few_descriptors() {
-        let found = Hierarchies::detect().unwrap();
-        if found.unified() {
+        let hierarchies = Hierarchies::detect().unwrap();
+        if hierarchies.unified() {
             // Version 2 kills all at once: none is left that would have to be watched.
             return;
         }
-        let found = Hierarchies { v2: None, ..found };
+        let hierarchies = Hierarchies { v2: None, ..hierarchies };
         let path = format!("/stead-kill-test-{}", std::process::id());
-        found.create(&path).unwrap();
-        let dirs: Vec<_> = found.mounts().map(|mount| super::super::below(mount, &path)).collect();
-        let children: Vec<Child> = (0..2 * WATCHED)
+        hierarchies.create(&path).unwrap();
+        let dirs: Vec<_> = hierarchies.mounts().map(|mount| super::super::cgroup_dir(mount, &path)).collect();
+        let children: Vec<Child> = (0..2 * MAX_PIDFDS)
             .map(|_| {
                 let child = Command::new("sleep").arg("1000").spawn().unwrap();
                 for dir in &dirs {
@@ -125,13 +125,13 @@ mod tests {
                 child
             })
             .collect();
-        assert_eq!(found.processes(&path).unwrap().len(), 2 * WATCHED);
+        assert_eq!(hierarchies.processes(&path).unwrap().len(), 2 * MAX_PIDFDS);
         let reaping =
             std::thread::spawn(move || children.into_iter().for_each(|mut child| drop(child.wait())));
-        assert_eq!(found.kill(&path).unwrap().len(), WATCHED);
-        found.kill_and_wait(&path, Duration::from_secs(60)).unwrap();
-        assert!(found.processes(&path).unwrap().is_empty());
+        assert_eq!(hierarchies.kill(&path).unwrap().len(), MAX_PIDFDS);
+        hierarchies.kill_and_wait(&path, Duration::from_secs(60)).unwrap();
+        assert!(hierarchies.processes(&path).unwrap().is_empty());
         reaping.join().unwrap();
-        found.remove(&path).unwrap();
+        hierarchies.remove(&path).unwrap();
     }
 }

@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 use std::sync::OnceLock;
 
-use super::{Hierarchies, at};
+use super::{Hierarchies, path_error};
 use crate::Resources;
 
 impl Hierarchies {
@@ -15,8 +15,9 @@ impl Hierarchies {
         if let Some(limit) = limits.memory_limit.and_then(|limit| u64::try_from(limit).ok()) {
             let used = self.usage(path)?.memory_working_set;
             if limit < used {
-                let why = format!("attempting to set a memory limit ({limit}) below what is in use ({used})");
-                return Err(io::Error::other(why));
+                let message =
+                    format!("attempting to set a memory limit ({limit}) below what is in use ({used})");
+                return Err(io::Error::other(message));
             }
         }
         self.apply(path, limits)
@@ -35,17 +36,17 @@ impl Hierarchies {
     }
 
     /// Gives the group at `path` its weight among those beside it, if there is such a group.
-    pub(crate) fn weigh(&self, path: &str, shares: u64) -> io::Result<()> {
+    pub(crate) fn set_cpu_shares(&self, path: &str, shares: u64) -> io::Result<()> {
         match self.apply(path, &Resources { cpu_shares: Some(shares), ..Resources::default() }) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
-            done => done,
+            result => result,
         }
     }
 
     /// Bounds how many processes the group at `path` and those below it have together, where cgroups count them.
-    pub(crate) fn bound_processes(&self, path: &str, most: i64) -> io::Result<()> {
+    pub(crate) fn set_pids_limit(&self, path: &str, limit: i64) -> io::Result<()> {
         let dir = if self.unified() { self.v2_dir(path) } else { self.v1_dir("pids", path) };
-        dir.map_or(Ok(()), |dir| write_if_there(&dir.join("pids.max"), &most.to_string()))
+        dir.map_or(Ok(()), |dir| write_if_exists(&dir.join("pids.max"), &limit.to_string()))
     }
 
     fn apply_v1(&self, path: &str, limits: &Resources) -> io::Result<()> {
@@ -70,9 +71,9 @@ impl Hierarchies {
     /// Makes the kernel, when it kills one process of the group at `path` for memory, kill all: a database without one
     /// of its processes is worse than none. For containers, as the kubelet does (`memory.oom.group`), and not for pods,
     /// whose other containers are to live. Version 1 has no such thing.
-    pub(crate) fn kill_as_one(&self, path: &str) -> io::Result<()> {
+    pub(crate) fn enable_oom_group(&self, path: &str) -> io::Result<()> {
         match self.v2_dir(path).filter(|_| self.unified()) {
-            Some(dir) => write_if_there(&dir.join("memory.oom.group"), "1"),
+            Some(dir) => write_if_exists(&dir.join("memory.oom.group"), "1"),
             None => Ok(()),
         }
     }
@@ -93,20 +94,20 @@ impl Hierarchies {
 }
 
 /// How many processes and threads there could be on the machine when that was first asked.
-pub fn machine_pids() -> i64 {
-    static MOST: OnceLock<i64> = OnceLock::new();
+pub fn host_pid_limit() -> i64 {
+    static LIMIT: OnceLock<i64> = OnceLock::new();
     let read =
         |name: &str| fs::read_to_string(Path::new("/proc/sys/kernel").join(name)).ok()?.trim().parse().ok();
     // What every kernel has at the least.
-    *MOST.get_or_init(|| ["pid_max", "threads-max"].into_iter().filter_map(read).min().unwrap_or(32_768))
+    *LIMIT.get_or_init(|| ["pid_max", "threads-max"].into_iter().filter_map(read).min().unwrap_or(32_768))
 }
 
 /// Memory, and memory and swap together: no swap, as containerd does. The second file is there only with swap
 /// accounting; the kernel refuses whatever would make it the lesser of the two.
 fn apply_v1_memory(dir: &Path, limit: i64) -> io::Result<()> {
     let files = ["memory.limit_in_bytes", "memory.memsw.limit_in_bytes"].map(|file| dir.join(file));
-    let Ok(both) = fs::read_to_string(&files[1]) else { return write(&files[0], &limit.to_string()) };
-    let grows = both.trim().parse::<i64>().is_ok_and(|both| limit > both);
+    let Ok(memsw) = fs::read_to_string(&files[1]) else { return write(&files[0], &limit.to_string()) };
+    let grows = memsw.trim().parse::<i64>().is_ok_and(|memsw| limit > memsw);
     let order = if grows { [&files[1], &files[0]] } else { [&files[0], &files[1]] };
     order.into_iter().try_for_each(|file| write(file, &limit.to_string()))
 }
@@ -121,7 +122,7 @@ fn apply_v2(dir: &Path, limits: &Resources) -> io::Result<()> {
     }
     if let Some(limit) = limits.memory_limit {
         write(&dir.join("memory.max"), &limit.to_string())?;
-        write_if_there(&dir.join("memory.swap.max"), "0")?;
+        write_if_exists(&dir.join("memory.swap.max"), "0")?;
     }
     if let Some(limit) = limits.pids_limit {
         write(&dir.join("pids.max"), &limit.to_string())?;
@@ -146,10 +147,11 @@ fn weight(shares: u64) -> u64 {
 }
 
 fn write(file: &Path, value: &str) -> io::Result<()> {
-    fs::write(file, value).map_err(|e| at(file, &io::Error::new(e.kind(), format!("writing {value}: {e}"))))
+    fs::write(file, value)
+        .map_err(|e| path_error(file, &io::Error::new(e.kind(), format!("writing {value}: {e}"))))
 }
 
-pub(super) fn write_if_there(file: &Path, value: &str) -> io::Result<()> {
+pub(super) fn write_if_exists(file: &Path, value: &str) -> io::Result<()> {
     if file.exists() { write(file, value) } else { Ok(()) }
 }
 
@@ -158,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shares_become_weights_as_runc_has_them() {
+    fn shares_convert_to_weights_like_runc() {
         assert_eq!(
             [0, 2, 3, 102, 1024, 262_143, 262_144, u64::MAX].map(weight),
             [1, 1, 2, 17, 100, 10_000, 10_000, 10_000]
@@ -166,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn v2_limits_are_written_in_v2_words() {
+    fn v2_limits_use_v2_files() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("memory.swap.max"), "").unwrap();
         let limits = Resources {
@@ -187,29 +189,29 @@ mod tests {
     }
 
     #[test]
-    fn for_memory_a_container_dies_as_one_and_a_pod_does_not() {
+    fn oom_group_is_set_for_containers_but_not_pods() {
         let dir = tempfile::tempdir().unwrap();
-        let found = Hierarchies { v1: Vec::new(), v2: Some(dir.path().to_owned()) };
+        let hierarchies = Hierarchies { v1: Vec::new(), v2: Some(dir.path().to_owned()) };
         let file = |group: &str| dir.path().join(group).join("memory.oom.group");
         for group in ["pod", "pod/c-main"] {
             fs::create_dir(dir.path().join(group)).unwrap();
             fs::write(file(group), "0").unwrap();
             let limits = Resources { memory_limit: Some(64 << 20), ..Resources::default() };
-            found.apply(group, &limits).unwrap();
+            hierarchies.apply(group, &limits).unwrap();
         }
-        found.kill_as_one("pod/c-main").unwrap();
+        hierarchies.enable_oom_group("pod/c-main").unwrap();
         assert_eq!(["pod", "pod/c-main"].map(|group| fs::read_to_string(file(group)).unwrap()), ["0", "1"]);
     }
 
     #[test]
     fn v1_limits_reach_the_kernel() {
-        let found = Hierarchies::detect().unwrap();
-        if found.unified() {
+        let hierarchies = Hierarchies::detect().unwrap();
+        if hierarchies.unified() {
             // The kernel has no v1 files to read back; the v2 test above speaks for such a machine.
             return;
         }
         let path = format!("/stead-limits-test-{}", std::process::id());
-        found.create(&path).unwrap();
+        hierarchies.create(&path).unwrap();
         let limits = Resources {
             cpu_shares: Some(512),
             cpu_quota: Some(20_000),
@@ -218,18 +220,21 @@ mod tests {
             pids_limit: Some(17),
             ..Resources::default()
         };
-        found.apply(&path, &limits).unwrap();
+        hierarchies.apply(&path, &limits).unwrap();
         let read = |controller: &str, file: &str| {
-            fs::read_to_string(found.v1_dir(controller, &path).unwrap().join(file)).unwrap().trim().to_owned()
+            fs::read_to_string(hierarchies.v1_dir(controller, &path).unwrap().join(file))
+                .unwrap()
+                .trim()
+                .to_owned()
         };
-        let seen = [
+        let actual = [
             read("cpu", "cpu.shares"),
             read("cpu", "cpu.cfs_quota_us"),
             read("cpu", "cpu.cfs_period_us"),
             read("memory", "memory.limit_in_bytes"),
             read("pids", "pids.max"),
         ];
-        found.remove(&path).unwrap();
-        assert_eq!(seen, ["512", "20000", "50000", "33554432", "17"]);
+        hierarchies.remove(&path).unwrap();
+        assert_eq!(actual, ["512", "20000", "50000", "33554432", "17"]);
     }
 }

@@ -4,7 +4,7 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use super::{Hierarchies, at};
+use super::{Hierarchies, path_error};
 use crate::Usage;
 
 impl Hierarchies {
@@ -17,29 +17,29 @@ impl Hierarchies {
         let dir =
             |controller: &'static str| self.v1_dir(controller, path).ok_or_else(|| not_mounted(controller));
         let memory = dir("memory")?;
-        let used = number(&memory.join("memory.usage_in_bytes"))?;
+        let used = read_u64(&memory.join("memory.usage_in_bytes"))?;
         let stat = read(&memory.join("memory.stat"))?;
         Ok(Usage {
-            cpu_nanoseconds: number(&dir("cpuacct")?.join("cpuacct.usage"))?,
+            cpu_nanoseconds: read_u64(&dir("cpuacct")?.join("cpuacct.usage"))?,
             memory: used,
-            memory_working_set: used.saturating_sub(entry(&stat, "total_inactive_file")),
-            pids: number(&dir("pids")?.join("pids.current"))?,
+            memory_working_set: used.saturating_sub(stat_value(&stat, "total_inactive_file")),
+            pids: read_u64(&dir("pids")?.join("pids.current"))?,
         })
     }
 }
 
 fn usage_v2(dir: &Path) -> io::Result<Usage> {
     // Without a controller its files are not there, and nothing is counted.
-    let optional = |file: &str| match number(&dir.join(file)) {
+    let optional = |file: &str| match read_u64(&dir.join(file)) {
         Err(e) if e.kind() == io::ErrorKind::NotFound && dir.exists() => Ok(0),
         other => other,
     };
     let used = optional("memory.current")?;
     let stat = fs::read_to_string(dir.join("memory.stat")).unwrap_or_default();
     Ok(Usage {
-        cpu_nanoseconds: entry(&read(&dir.join("cpu.stat"))?, "usage_usec") * 1000,
+        cpu_nanoseconds: stat_value(&read(&dir.join("cpu.stat"))?, "usage_usec") * 1000,
         memory: used,
-        memory_working_set: used.saturating_sub(entry(&stat, "inactive_file")),
+        memory_working_set: used.saturating_sub(stat_value(&stat, "inactive_file")),
         pids: optional("pids.current")?,
     })
 }
@@ -49,15 +49,15 @@ fn not_mounted(controller: &str) -> io::Error {
 }
 
 fn read(file: &Path) -> io::Result<String> {
-    fs::read_to_string(file).map_err(|e| at(file, &e))
+    fs::read_to_string(file).map_err(|e| path_error(file, &e))
 }
 
-fn number(file: &Path) -> io::Result<u64> {
-    read(file)?.trim().parse().map_err(|e| at(file, &io::Error::other(e)))
+fn read_u64(file: &Path) -> io::Result<u64> {
+    read(file)?.trim().parse().map_err(|e| path_error(file, &io::Error::other(e)))
 }
 
 /// The number behind `name` in a list of them; 0 when it is not there.
-fn entry(list: &str, name: &str) -> u64 {
+fn stat_value(list: &str, name: &str) -> u64 {
     let line = list.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
     line.and_then(|value| value.trim().parse().ok()).unwrap_or(0)
 }
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn version_2_is_counted_in_its_words() {
+    fn usage_is_read_from_v2_files() {
         let dir = tempfile::tempdir().unwrap();
         let files = [
             ("cpu.stat", "usage_usec 1500\nuser_usec 1000\n"),
@@ -87,12 +87,12 @@ mod tests {
     }
 
     #[test]
-    fn a_group_with_nothing_in_it_uses_nothing() {
-        let found = Hierarchies::detect().unwrap();
+    fn empty_cgroup_has_no_pids() {
+        let hierarchies = Hierarchies::detect().unwrap();
         let path = format!("/stead-usage-test-{}", std::process::id());
-        found.create(&path).unwrap();
-        let used = found.usage(&path);
-        found.remove(&path).unwrap();
+        hierarchies.create(&path).unwrap();
+        let used = hierarchies.usage(&path);
+        hierarchies.remove(&path).unwrap();
         assert_eq!(used.unwrap().pids, 0);
     }
 }

@@ -7,14 +7,17 @@ pub(super) const ARM: &str = include_str!("arm.txt");
 
 /// The calls of a table with their names and numbers: those that are allowed to every container and to who has the
 /// capabilities (`CAP_…`).
-pub(super) fn allowed(table: &str, has: impl Fn(&str) -> bool) -> impl Iterator<Item = (&str, u32)> {
-    let mut counts = false;
+pub(super) fn allowed(
+    table: &str,
+    includes_section: impl Fn(&str) -> bool,
+) -> impl Iterator<Item = (&str, u32)> {
+    let mut is_enabled = false;
     table.lines().filter(|line| !line.starts_with('#')).flat_map(move |line| {
         if let Some(section) = line.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
-            counts = section == "always" || has(section);
+            is_enabled = section == "always" || includes_section(section);
             return Vec::new();
         }
-        let calls = line.split_whitespace().filter(|_| counts).filter_map(|call| call.split_once('='));
+        let calls = line.split_whitespace().filter(|_| is_enabled).filter_map(|call| call.split_once('='));
         calls.filter_map(|(name, number)| Some((name, number.parse().ok()?))).collect()
     })
 }

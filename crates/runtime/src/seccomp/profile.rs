@@ -87,42 +87,43 @@ pub(crate) fn profile(text: &str) -> Result<Vec<BpfProgram>, String> {
     let profile: Profile =
         serde_json::from_str(text).map_err(|e| format!("the seccomp profile is not in OCI's format: {e}"))?;
     let arch = std::env::consts::ARCH.try_into().map_err(|e| format!("no seccomp filter here: {e}"))?;
-    let otherwise = action(profile.default_action, profile.default_errno_ret)?;
-    let mut known = Known { arch, names: BTreeMap::new() };
-    let mut spoken_of = Rules::default();
-    let mut by_answer: BTreeMap<String, (Value, Rules)> = BTreeMap::new();
+    let default_action = action(profile.default_action, profile.default_errno_ret)?;
+    let mut known = KnownSyscalls { arch, names: BTreeMap::new() };
+    let mut all_rules = Rules::default();
+    let mut by_action: BTreeMap<String, (Value, Rules)> = BTreeMap::new();
     for rule in profile.syscalls.iter().flatten() {
-        let answer = action(rule.action, rule.errno_ret)?;
-        let (_, rules) = by_answer.entry(answer.to_string()).or_insert_with(|| (answer, Rules::default()));
-        for name in rule.names.iter().filter(|name| known.knows(name)) {
+        let rule_action = action(rule.action, rule.errno_ret)?;
+        let (_, rules) =
+            by_action.entry(rule_action.to_string()).or_insert_with(|| (rule_action, Rules::default()));
+        for name in rule.names.iter().filter(|name| known.contains(name)) {
             rules.add(name, rule);
-            spoken_of.add(name, rule);
+            all_rules.add(name, rule);
         }
     }
     let mut filters = Vec::new();
     let allow = json!("allow");
-    if otherwise != allow {
-        filters.push(compile(arch, &otherwise, &allow, &spoken_of)?);
+    if default_action != allow {
+        filters.push(compile(arch, &default_action, &allow, &all_rules)?);
     }
-    for (answer, rules) in by_answer.into_values().filter(|(answer, _)| *answer != allow) {
-        filters.push(compile(arch, &allow, &answer, &rules)?);
+    for (rule_action, rules) in by_action.into_values().filter(|(rule_action, _)| *rule_action != allow) {
+        filters.push(compile(arch, &allow, &rule_action, &rules)?);
     }
     Ok(filters)
 }
 
 /// Which names are system calls of this machine: libseccomp passes over the others, and so do we.
-struct Known {
+struct KnownSyscalls {
     arch: TargetArch,
     names: BTreeMap<String, bool>,
 }
 
-impl Known {
-    fn knows(&mut self, name: &str) -> bool {
+impl KnownSyscalls {
+    fn contains(&mut self, name: &str) -> bool {
         if let Some(known) = self.names.get(name) {
             return *known;
         }
-        let only = json!({"only": {"mismatch_action": "allow", "match_action": "log", "filter": [{"syscall": name}]}});
-        let known = compile_from_json(only.to_string().as_bytes(), self.arch).is_ok();
+        let probe = json!({"only": {"mismatch_action": "allow", "match_action": "log", "filter": [{"syscall": name}]}});
+        let known = compile_from_json(probe.to_string().as_bytes(), self.arch).is_ok();
         self.names.insert(name.to_owned(), known);
         known
     }
@@ -132,7 +133,7 @@ impl Known {
 #[derive(Default)]
 struct Rules {
     always: BTreeSet<String>,
-    sometimes: Vec<(String, Vec<Value>)>,
+    conditional: Vec<(String, Vec<Value>)>,
 }
 
 impl Rules {
@@ -145,31 +146,30 @@ impl Rules {
         let indices: BTreeSet<usize> = conditions.iter().map(|condition| condition.index).collect();
         // Conditions on one argument that stand twice are alternatives (runc's `matchCall`).
         if indices.len() < conditions.len() {
-            let each = conditions.iter().map(|c| (name.to_owned(), vec![condition(c)]));
-            self.sometimes.extend(each);
+            let alternatives = conditions.iter().map(|c| (name.to_owned(), vec![condition(c)]));
+            self.conditional.extend(alternatives);
         } else {
-            self.sometimes.push((name.to_owned(), conditions.iter().map(condition).collect()));
+            self.conditional.push((name.to_owned(), conditions.iter().map(condition).collect()));
         }
     }
 
     fn to_json(&self) -> Vec<Value> {
         let always = self.always.iter().map(|name| json!({"syscall": name}));
-        let sometimes = self.sometimes.iter().filter(|(name, _)| !self.always.contains(name));
-        always.chain(sometimes.map(|(name, args)| json!({"syscall": name, "args": args}))).collect()
+        let conditional = self.conditional.iter().filter(|(name, _)| !self.always.contains(name));
+        always.chain(conditional.map(|(name, args)| json!({"syscall": name, "args": args}))).collect()
     }
 }
 
 fn compile(
     arch: TargetArch,
-    otherwise: &Value,
+    default_action: &Value,
     matched: &Value,
     rules: &Rules,
 ) -> Result<BpfProgram, String> {
-    let one =
-        json!({"one": {"mismatch_action": otherwise, "match_action": matched, "filter": rules.to_json()}});
-    let made = compile_from_json(one.to_string().as_bytes(), arch);
-    let mut made = made.map_err(|e| format!("making the seccomp filter: {e}"))?;
-    made.remove("one").ok_or_else(|| "making the seccomp filter: none came out".to_owned())
+    let filter = json!({"one": {"mismatch_action": default_action, "match_action": matched, "filter": rules.to_json()}});
+    let compiled = compile_from_json(filter.to_string().as_bytes(), arch);
+    let mut compiled = compiled.map_err(|e| format!("making the seccomp filter: {e}"))?;
+    compiled.remove("one").ok_or_else(|| "making the seccomp filter: none came out".to_owned())
 }
 
 fn condition(Condition { index, value, value_two, op }: &Condition) -> Value {
@@ -206,7 +206,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_answer_is_a_filter_and_unknown_calls_are_passed_over() {
+    fn each_action_becomes_a_filter_and_unknown_syscalls_are_skipped() {
         let text = json!({"defaultAction": "SCMP_ACT_ERRNO", "architectures": ["SCMP_ARCH_X86_64"], "syscalls": [
             {"names": ["read", "write", "no_such_call"], "action": "SCMP_ACT_ALLOW"},
             {"names": ["clone"], "action": "SCMP_ACT_ALLOW",
@@ -221,9 +221,9 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_profile_is_said() {
+    fn invalid_profile_is_rejected() {
         assert!(profile("{").unwrap_err().starts_with("the seccomp profile is not in OCI's format: "));
-        let listens = json!({"defaultAction": "SCMP_ACT_NOTIFY"});
-        assert!(profile(&listens.to_string()).unwrap_err().contains("SCMP_ACT_NOTIFY"));
+        let notify = json!({"defaultAction": "SCMP_ACT_NOTIFY"});
+        assert!(profile(&notify.to_string()).unwrap_err().contains("SCMP_ACT_NOTIFY"));
     }
 }

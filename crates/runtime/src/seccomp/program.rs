@@ -16,11 +16,11 @@ const ARGUMENTS: u32 = 16;
 
 /// What a program hears that makes a system call.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Answer {
+pub(super) enum SyscallAction {
     /// The call is made.
     Allowed,
     /// "Function not implemented": programs then try an older call.
-    Missing,
+    NotImplemented,
     /// The call is made if the lower half of this argument is as it should be.
     AllowedIf(u32, Argument),
 }
@@ -41,14 +41,14 @@ pub(super) struct Table {
     /// `AUDIT_ARCH_…` of linux/audit.h.
     pub(super) architecture: u32,
     /// By number.
-    pub(super) answers: BTreeMap<u32, Answer>,
+    pub(super) actions: BTreeMap<u32, SyscallAction>,
 }
 
 /// The program. Whoever calls the kernel as another architecture than these is killed.
 pub(super) fn program(tables: &[Table]) -> BpfProgram {
     let mut code = vec![load(ARCHITECTURE)];
     for table in tables {
-        let section = section(&table.answers);
+        let section = section(&table.actions);
         code.push(jump(BPF_JEQ, table.architecture, 1, 0));
         code.push(statement(BPF_JMP | BPF_JA, u32::try_from(section.len()).unwrap_or(u32::MAX)));
         code.extend(section);
@@ -57,85 +57,93 @@ pub(super) fn program(tables: &[Table]) -> BpfProgram {
     code
 }
 
-fn section(answers: &BTreeMap<u32, Answer>) -> Vec<sock_filter> {
-    let mut code = Backwards::default();
+fn section(actions: &BTreeMap<u32, SyscallAction>) -> Vec<sock_filter> {
+    let mut code = ReverseAssembler::default();
     // Its first comparison is written last.
-    code.search(&rows(answers));
+    code.search(&to_ranges(actions));
     code.0.push(load(NUMBER));
     code.0.reverse();
     code.0
 }
 
 /// Calls that follow each other and have the same answer, by the first of them. Without one they are not permitted.
-type Row<'a> = (u32, Option<&'a Answer>);
+type SyscallRange<'a> = (u32, Option<&'a SyscallAction>);
 
 /// The rows of all numbers that there are.
-fn rows(answers: &BTreeMap<u32, Answer>) -> Vec<Row<'_>> {
-    let mut rows: Vec<Row<'_>> = vec![(0, None)];
-    for (number, answer) in answers {
-        rows.pop_if(|(first, _)| first == number);
-        if rows.last().is_none_or(|(_, same)| *same != Some(answer)) {
-            rows.push((*number, Some(answer)));
+fn to_ranges(actions: &BTreeMap<u32, SyscallAction>) -> Vec<SyscallRange<'_>> {
+    let mut ranges: Vec<SyscallRange<'_>> = vec![(0, None)];
+    for (number, action) in actions {
+        ranges.pop_if(|(first, _)| first == number);
+        if ranges.last().is_none_or(|(_, same)| *same != Some(action)) {
+            ranges.push((*number, Some(action)));
         }
-        rows.extend(number.checked_add(1).map(|next| (next, None)));
+        ranges.extend(number.checked_add(1).map(|next| (next, None)));
     }
-    rows
+    ranges
 }
 
 /// Code that is written from its end, since jumps only go forward. Places in it are counted from there.
 #[derive(Default)]
-struct Backwards(Vec<sock_filter>);
+struct ReverseAssembler(Vec<sock_filter>);
 
-impl Backwards {
+impl ReverseAssembler {
     /// A binary search among the rows; answers with where it begins.
-    fn search(&mut self, rows: &[Row<'_>]) -> usize {
-        if let [(_, answer)] = rows {
-            return self.answer(*answer);
+    fn search(&mut self, ranges: &[SyscallRange<'_>]) -> usize {
+        if let [(_, action)] = ranges {
+            return self.emit_action(*action);
         }
-        let (low, high) = rows.split_at(rows.len() / 2);
-        let places = [self.search(high), self.search(low)].map(|place| self.within_reach(place));
-        let [if_high, if_low] = places.map(|place| length(&self.0[place + 1..]));
-        self.put([jump(BPF_JGE, high[0].0, if_high, if_low)])
+        let (low, high) = ranges.split_at(ranges.len() / 2);
+        let positions = [self.search(high), self.search(low)].map(|position| self.jump_target(position));
+        let [if_high, if_low] = positions.map(|position| length(&self.0[position + 1..]));
+        self.prepend([jump(BPF_JGE, high[0].0, if_high, if_low)])
     }
 
     /// Where a call gets its answer. One that does not look at arguments stands once.
-    fn answer(&mut self, answer: Option<&Answer>) -> usize {
-        let said = match answer {
-            Some(Answer::AllowedIf(argument, what)) => return self.put(check(*argument, what)),
-            Some(Answer::Allowed) => allow(),
-            Some(Answer::Missing) => refuse(libc::ENOSYS),
-            None => refuse(libc::EPERM),
+    fn emit_action(&mut self, action: Option<&SyscallAction>) -> usize {
+        let instruction = match action {
+            Some(SyscallAction::AllowedIf(argument, condition)) => {
+                return self.prepend(check(*argument, condition));
+            }
+            Some(SyscallAction::Allowed) => allow(),
+            Some(SyscallAction::NotImplemented) => deny(libc::ENOSYS),
+            None => deny(libc::EPERM),
         };
-        self.0.iter().rposition(|there| *there == said).unwrap_or_else(|| self.put([said]))
+        self.0
+            .iter()
+            .rposition(|existing| *existing == instruction)
+            .unwrap_or_else(|| self.prepend([instruction]))
     }
 
     /// A place that leads to this one, and that a comparison can jump to: also over one more of the kind.
-    fn within_reach(&mut self, place: usize) -> usize {
-        match self.0.len() - place - 1 {
-            near if near < usize::from(u8::MAX) => place,
-            far => self.put([statement(BPF_JMP | BPF_JA, u32::try_from(far).unwrap_or(u32::MAX))]),
+    fn jump_target(&mut self, position: usize) -> usize {
+        match self.0.len() - position - 1 {
+            near if near < usize::from(u8::MAX) => position,
+            far => self.prepend([statement(BPF_JMP | BPF_JA, u32::try_from(far).unwrap_or(u32::MAX))]),
         }
     }
 
     /// Puts code in front of what is there; answers with where it begins.
-    fn put(&mut self, code: impl IntoIterator<Item = sock_filter, IntoIter: DoubleEndedIterator>) -> usize {
+    fn prepend(
+        &mut self,
+        code: impl IntoIterator<Item = sock_filter, IntoIter: DoubleEndedIterator>,
+    ) -> usize {
         self.0.extend(code.into_iter().rev());
         self.0.len() - 1
     }
 }
 
-fn check(argument: u32, what: &Argument) -> Vec<sock_filter> {
+fn check(argument: u32, condition: &Argument) -> Vec<sock_filter> {
     // Of all machines that have a table the lower half comes first.
     let mut code = vec![load(ARGUMENTS + 8 * argument)];
-    let (found, else_) = match what {
-        Argument::OneOf(_) => (allow(), refuse(libc::EPERM)),
-        Argument::NoneOf(_) | Argument::Without(_) => (refuse(libc::EPERM), allow()),
+    let (on_match, else_) = match condition {
+        Argument::OneOf(_) => (allow(), deny(libc::EPERM)),
+        Argument::NoneOf(_) | Argument::Without(_) => (deny(libc::EPERM), allow()),
     };
-    let (test, values) = match what {
+    let (test, values) = match condition {
         Argument::OneOf(values) | Argument::NoneOf(values) => (BPF_JEQ, *values),
         Argument::Without(bits) => (BPF_JSET, std::slice::from_ref(bits)),
     };
-    code.extend(values.iter().flat_map(|value| [jump(test, *value, 0, 1), found.clone()]));
+    code.extend(values.iter().flat_map(|value| [jump(test, *value, 0, 1), on_match.clone()]));
     code.push(else_);
     code
 }
@@ -154,30 +162,30 @@ fn load(offset: u32) -> sock_filter {
 }
 
 /// Compares, and passes over so many instructions when that is true or false.
-fn jump(test: u32, with: u32, if_true: u8, if_false: u8) -> sock_filter {
-    sock_filter { jt: if_true, jf: if_false, ..statement(BPF_JMP | test | BPF_K, with) }
+fn jump(test: u32, operand: u32, if_true: u8, if_false: u8) -> sock_filter {
+    sock_filter { jt: if_true, jf: if_false, ..statement(BPF_JMP | test | BPF_K, operand) }
 }
 
 fn allow() -> sock_filter {
     statement(BPF_RET | BPF_K, libc::SECCOMP_RET_ALLOW)
 }
 
-fn refuse(errno: i32) -> sock_filter {
+fn deny(errno: i32) -> sock_filter {
     statement(BPF_RET | BPF_K, libc::SECCOMP_RET_ERRNO | errno.unsigned_abs())
 }
 
 /// What the kernel does with the program.
 #[cfg(test)]
 pub(super) fn run(program: &BpfProgram, architecture: u32, number: u32, arguments: [u32; 2]) -> u32 {
-    let (mut at, mut held) = (0, 0);
+    let (mut pc, mut accumulator) = (0, 0);
     loop {
-        let sock_filter { code, jt, jf, k } = program[at].clone();
+        let sock_filter { code, jt, jf, k } = program[pc].clone();
         let code = u32::from(code);
-        at += 1;
+        pc += 1;
         let is_true = match code {
             _ if code == BPF_RET | BPF_K => return k,
             _ if code == BPF_LD | BPF_W | BPF_ABS => {
-                held = match k {
+                accumulator = match k {
                     NUMBER => number,
                     ARCHITECTURE => architecture,
                     _ => arguments[(k - ARGUMENTS) as usize / 8],
@@ -185,15 +193,15 @@ pub(super) fn run(program: &BpfProgram, architecture: u32, number: u32, argument
                 continue;
             }
             _ if code == BPF_JMP | BPF_JA => {
-                at += k as usize;
+                pc += k as usize;
                 continue;
             }
-            _ if code == BPF_JMP | BPF_JEQ | BPF_K => held == k,
-            _ if code == BPF_JMP | BPF_JGE | BPF_K => held >= k,
-            _ if code == BPF_JMP | BPF_JSET | BPF_K => held & k != 0,
+            _ if code == BPF_JMP | BPF_JEQ | BPF_K => accumulator == k,
+            _ if code == BPF_JMP | BPF_JGE | BPF_K => accumulator >= k,
+            _ if code == BPF_JMP | BPF_JSET | BPF_K => accumulator & k != 0,
             _ => panic!("no such instruction: {code:#x}"),
         };
-        at += usize::from(if is_true { jt } else { jf });
+        pc += usize::from(if is_true { jt } else { jf });
     }
 }
 
@@ -205,34 +213,34 @@ mod tests {
 
     const ARCH: u32 = 7;
 
-    /// The answer to each call below 3,000 is drawn; `stays` in a hundred have that of the one before.
-    fn drawn(seed: u64, stays: u64) -> BTreeMap<u32, Answer> {
-        let checked = Answer::AllowedIf(1, Argument::OneOf(&[5]));
-        let kinds = [None, Some(Answer::Allowed), Some(Answer::Missing), Some(checked)];
+    /// The answer to each call below 3,000 is drawn; `repeat_percent` in a hundred have that of the one before.
+    fn random_actions(seed: u64, repeat_percent: u64) -> BTreeMap<u32, SyscallAction> {
+        let checked = SyscallAction::AllowedIf(1, Argument::OneOf(&[5]));
+        let kinds = [None, Some(SyscallAction::Allowed), Some(SyscallAction::NotImplemented), Some(checked)];
         let (random, mut kind) = (Random::seeded(seed), 0);
-        let answer = |number| {
-            if random.below(100) >= stays {
+        let action = |number| {
+            if random.below(100) >= repeat_percent {
                 kind = usize::try_from(random.below(4)).unwrap();
             }
             Some((number, kinds[kind].clone()?))
         };
-        (0..3000).chain([u32::MAX]).filter_map(answer).collect()
+        (0..3000).chain([u32::MAX]).filter_map(action).collect()
     }
 
     #[test]
-    fn each_call_gets_the_answer_of_the_table_however_far_the_jumps_are() {
-        for (seed, stays) in [(1, 0), (2, 50), (3, 80), (4, 90), (5, 99), (6, 100)] {
-            let answers = drawn(seed, stays);
-            let program = program(&[Table { architecture: ARCH, answers: answers.clone() }]);
+    fn program_matches_table_even_with_long_jumps() {
+        for (seed, repeat_percent) in [(1, 0), (2, 50), (3, 80), (4, 90), (5, 99), (6, 100)] {
+            let actions = random_actions(seed, repeat_percent);
+            let program = program(&[Table { architecture: ARCH, actions: actions.clone() }]);
             for number in (0..3010).chain([1 << 30, u32::MAX - 1, u32::MAX]) {
-                let wanted = match answers.get(&number) {
-                    Some(Answer::Allowed) => [allow(), allow()],
-                    Some(Answer::Missing) => [refuse(libc::ENOSYS), refuse(libc::ENOSYS)],
-                    Some(Answer::AllowedIf(..)) => [allow(), refuse(libc::EPERM)],
-                    None => [refuse(libc::EPERM), refuse(libc::EPERM)],
+                let expected = match actions.get(&number) {
+                    Some(SyscallAction::Allowed) => [allow(), allow()],
+                    Some(SyscallAction::NotImplemented) => [deny(libc::ENOSYS), deny(libc::ENOSYS)],
+                    Some(SyscallAction::AllowedIf(..)) => [allow(), deny(libc::EPERM)],
+                    None => [deny(libc::EPERM), deny(libc::EPERM)],
                 };
-                let found = [5, 6].map(|argument| run(&program, ARCH, number, [0, argument]));
-                assert_eq!(found, wanted.map(|answer| answer.k), "call {number} of seed {seed}");
+                let actual = [5, 6].map(|argument| run(&program, ARCH, number, [0, argument]));
+                assert_eq!(actual, expected.map(|action| action.k), "call {number} of seed {seed}");
             }
             assert_eq!(run(&program, ARCH + 1, 0, [0, 0]), libc::SECCOMP_RET_KILL_PROCESS);
         }

@@ -3,13 +3,13 @@
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 use super::container::Phase;
-use super::protocol::{Fault, Reply, STDIO};
+use super::protocol::{Reply, STDIO, ShimError};
 use super::server::Shim;
 
 /// Somebody who has joined a container.
 pub(super) struct Attachment {
     /// The connection.
-    by: u64,
+    connection_id: u64,
     /// The container's id.
     container: String,
 }
@@ -20,7 +20,7 @@ pub(super) struct Taps(Vec<Tap>);
 
 /// One copy of one stream.
 struct Tap {
-    by: u64,
+    connection_id: u64,
     container: String,
     /// `stdout` or `stderr`, as in the log.
     stream: &'static str,
@@ -33,7 +33,7 @@ struct Tap {
 
 impl Taps {
     /// Copies what has come out of a stream to those who listen.
-    pub(super) fn give(&mut self, container: &str, stream: &str, bytes: &[u8]) {
+    pub(super) fn broadcast(&mut self, container: &str, stream: &str, bytes: &[u8]) {
         for tap in self.0.iter_mut().filter(|tap| tap.container == container && tap.stream == stream) {
             tap.pending.extend_from_slice(bytes);
         }
@@ -52,13 +52,13 @@ impl Taps {
     }
 
     /// Whether somebody has yet to take what this stream said last.
-    pub(super) fn are_full(&self, container: &str, stream: &str) -> bool {
-        let of = |tap: &&Tap| tap.container == container && tap.stream == stream;
-        self.0.iter().filter(of).any(|tap| !tap.pending.is_empty())
+    pub(super) fn has_pending(&self, container: &str, stream: &str) -> bool {
+        let is_for_stream = |tap: &&Tap| tap.container == container && tap.stream == stream;
+        self.0.iter().filter(is_for_stream).any(|tap| !tap.pending.is_empty())
     }
 
     /// What to wait for, until it can be written to.
-    pub(super) fn full(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
+    pub(super) fn blocked_fds(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
         self.0.iter().filter(|tap| !tap.pending.is_empty()).map(|tap| tap.fd.as_fd())
     }
 }
@@ -82,43 +82,45 @@ impl Shim {
     /// Joins a running container: from now on its output is copied.
     pub(super) fn attach(
         &mut self,
-        by: u64,
+        connection_id: u64,
         id: &str,
         stdin: bool,
         [_, stdout, stderr]: [Option<OwnedFd>; STDIO],
-    ) -> Result<(), Fault> {
+    ) -> Result<(), ShimError> {
         let container = self.container(id)?;
         if !matches!(container.phase, Phase::Running(..)) {
             return Err(container.wrong_state());
         }
         let input =
-            container.input.join(stdin).map_err(|e| Fault::system("attaching to the container", e))?;
+            container.input.attach(stdin).map_err(|e| ShimError::system("attaching to the container", e))?;
         for (stream, fd) in [("stdout", stdout), ("stderr", stderr)] {
             let Some(fd) = fd else { continue };
             rustix::io::ioctl_fionbio(&fd, true)
-                .map_err(|e| Fault::system("attaching to the container", e))?;
+                .map_err(|e| ShimError::system("attaching to the container", e))?;
             let (container, pending, ended) = (id.to_owned(), Vec::new(), false);
-            self.taps.0.push(Tap { by, container, stream, fd, pending, ended });
+            self.taps.0.push(Tap { connection_id, container, stream, fd, pending, ended });
         }
-        self.attachments.push(Attachment { by, container: id.to_owned() });
-        let sent =
-            self.connections.get_mut(&by).is_some_and(|c| c.send_with(&Reply::Attached, input.as_ref()));
+        self.attachments.push(Attachment { connection_id, container: id.to_owned() });
+        let sent = self
+            .connections
+            .get_mut(&connection_id)
+            .is_some_and(|c| c.send_with(&Reply::Attached, input.as_ref()));
         if !sent {
-            self.connections.remove(&by);
-            self.detach(by);
+            self.connections.remove(&connection_id);
+            self.detach(connection_id);
         }
         Ok(())
     }
 
     /// Somebody has left.
-    pub(super) fn detach(&mut self, by: u64) {
-        self.taps.0.retain(|tap| tap.by != by);
-        self.attachments.retain(|attachment| attachment.by != by);
+    pub(super) fn detach(&mut self, connection_id: u64) {
+        self.taps.0.retain(|tap| tap.connection_id != connection_id);
+        self.attachments.retain(|attachment| attachment.connection_id != connection_id);
     }
 
     /// A container has ended: those who had joined it hear of it.
     pub(super) fn end_attachments(&mut self, id: &str) {
         let ended: Vec<Attachment> = self.attachments.extract_if(.., |a| a.container == id).collect();
-        ended.into_iter().for_each(|attachment| self.reply(attachment.by, &Reply::Done));
+        ended.into_iter().for_each(|attachment| self.reply(attachment.connection_id, &Reply::Done));
     }
 }

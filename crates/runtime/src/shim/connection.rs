@@ -20,7 +20,7 @@ pub(super) struct Connection {
 /// What came in.
 pub(super) enum Incoming {
     /// Nothing complete yet.
-    Nothing,
+    Incomplete,
     /// A request, with the descriptors that came with it.
     Request(Request, Vec<OwnedFd>),
     /// The other side is gone, or talks nonsense.
@@ -41,21 +41,21 @@ impl Connection {
 
     /// Takes what is there.
     pub(super) fn read(&mut self) -> Incoming {
-        let mut piece = [0; READ_SIZE];
-        match receive(&self.stream, &mut piece) {
+        let mut chunk = [0; READ_SIZE];
+        match receive(&self.stream, &mut chunk) {
             Ok((0, _)) => return Incoming::Closed,
             Ok((len, fds)) => {
-                self.buffer.extend_from_slice(&piece[..len]);
+                self.buffer.extend_from_slice(&chunk[..len]);
                 self.fds.extend(fds);
             }
             Err(e) if e.kind() == io::ErrorKind::WouldBlock || e.kind() == io::ErrorKind::Interrupted => {
-                return Incoming::Nothing;
+                return Incoming::Incomplete;
             }
             Err(_) => return Incoming::Closed,
         }
         match decode(&mut self.buffer) {
             Ok(Some(request)) => Incoming::Request(request, std::mem::take(&mut self.fds)),
-            Ok(None) => Incoming::Nothing,
+            Ok(None) => Incoming::Incomplete,
             Err(_) => Incoming::Closed,
         }
     }

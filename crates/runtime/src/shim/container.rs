@@ -9,7 +9,7 @@ use jiff::Timestamp;
 
 use super::attach::Taps;
 use super::log::Log;
-use super::protocol::Fault;
+use super::protocol::ShimError;
 use super::worker::{CreateFds, Worker};
 use crate::cgroup::Hierarchies;
 use crate::{ContainerState, record};
@@ -32,13 +32,13 @@ pub(super) struct Container {
     /// Where it is in its life.
     pub(super) phase: Phase,
     /// Connections that wait for what is going on (create, start, remove).
-    pub(super) waiting: Vec<u64>,
+    pub(super) waiters: Vec<u64>,
     /// It is to be removed as soon as it has ended.
     pub(super) removing: bool,
 }
 
 /// The gate and the status of a process that waits to run its program: see [`super::executor::Launcher`].
-pub(super) struct Gate {
+pub(super) struct StartGate {
     open: File,
     pub(super) status: OwnedFd,
 }
@@ -46,24 +46,24 @@ pub(super) struct Gate {
 /// Where a container is in its life.
 pub(super) enum Phase {
     /// A worker makes it.
-    Creating(Worker, Gate),
+    Creating(Worker, StartGate),
     /// Its first process waits at the gate.
-    Created(i32, Gate),
+    Created(i32, StartGate),
     /// The gate is open; whether the program runs is not known yet.
     Starting(i32, OwnedFd),
     /// The program could not be started, and its process is about to end.
-    Refused(i32, Fault),
+    StartFailed(i32, ShimError),
     /// The program runs.
     Running(i32, Timestamp),
     /// The first process has ended; others die.
-    Ending(Ended, Vec<OwnedFd>),
+    Exiting(ExitInfo, Vec<OwnedFd>),
     /// All of it has ended, and this is on disk.
     Exited(ContainerState),
 }
 
 /// How a first process ended.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Ended {
+pub(super) struct ExitInfo {
     /// Which process it was.
     pub(super) pid: i32,
     /// When it was started, if it was.
@@ -88,10 +88,10 @@ pub(super) struct Input {
 }
 
 /// The pipes of a container to be made: our ends, and its. One with a terminal needs none for its streams.
-pub(super) fn pipes(tty: bool, stdin: bool, log: &mut Log) -> io::Result<(Gate, CreateFds, Input)> {
+pub(super) fn pipes(tty: bool, stdin: bool, log: &mut Log) -> io::Result<(StartGate, CreateFds, Input)> {
     let pipe = || rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC);
     let (gate, open) = pipe()?;
-    let (status, told) = pipe()?;
+    let (status, status_writer) = pipe()?;
     let output = if tty {
         None
     } else {
@@ -102,20 +102,24 @@ pub(super) fn pipes(tty: bool, stdin: bool, log: &mut Log) -> io::Result<(Gate, 
         }
         Some([write_out, write_err])
     };
-    let mut ours = Input::default();
+    let mut shim_input = Input::default();
     let mut input = None;
     if stdin && !tty {
         let (read, write) = pipe()?;
         rustix::io::ioctl_fionbio(&write, true)?;
-        (input, ours.pipe) = (Some(read), Some(write));
+        (input, shim_input.pipe) = (Some(read), Some(write));
     }
-    Ok((Gate { open: open.into(), status }, CreateFds { input, output, gate, status: told }, ours))
+    Ok((
+        StartGate { open: open.into(), status },
+        CreateFds { input, output, gate, status: status_writer },
+        shim_input,
+    ))
 }
 
 impl Input {
     /// What somebody who attaches gets. A terminal has the size, also for those who do not write. A pipe that is for
     /// one is theirs from now on, and ends when they close it.
-    pub(super) fn join(&mut self, stdin: bool) -> io::Result<Option<OwnedFd>> {
+    pub(super) fn attach(&mut self, stdin: bool) -> io::Result<Option<OwnedFd>> {
         if let Some(terminal) = &self.terminal {
             return terminal.try_clone().map(Some);
         }
@@ -128,7 +132,7 @@ impl Input {
     }
 }
 
-impl Gate {
+impl StartGate {
     /// Lets the program start; what comes of it is told by the status.
     pub(super) fn open(mut self) -> io::Result<OwnedFd> {
         io::Write::write_all(&mut self.open, b"1")?;
@@ -142,9 +146,9 @@ impl Container {
         match self.phase {
             Phase::Created(pid, _)
             | Phase::Starting(pid, _)
-            | Phase::Refused(pid, _)
+            | Phase::StartFailed(pid, _)
             | Phase::Running(pid, _) => Some(pid),
-            Phase::Creating(..) | Phase::Ending(..) | Phase::Exited(_) => None,
+            Phase::Creating(..) | Phase::Exiting(..) | Phase::Exited(_) => None,
         }
     }
 
@@ -152,13 +156,15 @@ impl Container {
     pub(super) fn state(&self) -> Option<ContainerState> {
         match &self.phase {
             Phase::Creating(..) => None,
-            Phase::Created(..) | Phase::Starting(..) | Phase::Refused(..) => Some(ContainerState::Created),
+            Phase::Created(..) | Phase::Starting(..) | Phase::StartFailed(..) => {
+                Some(ContainerState::Created)
+            }
             Phase::Running(pid, started_at) => {
                 Some(ContainerState::Running { started_at: *started_at, pid: pid.unsigned_abs() })
             }
             // Its processes are not gone yet, so it is not said to have ended.
-            Phase::Ending(ended, _) => Some(match ended.started_at {
-                Some(started_at) => ContainerState::Running { started_at, pid: ended.pid.unsigned_abs() },
+            Phase::Exiting(exit, _) => Some(match exit.started_at {
+                Some(started_at) => ContainerState::Running { started_at, pid: exit.pid.unsigned_abs() },
                 None => ContainerState::Created,
             }),
             Phase::Exited(state) => Some(state.clone()),
@@ -166,23 +172,23 @@ impl Container {
     }
 
     /// The state in words.
-    pub(super) fn words(&self) -> &'static str {
+    pub(super) fn state_name(&self) -> &'static str {
         match self.phase {
             Phase::Creating(..) => "being made",
             Phase::Created(..) | Phase::Starting(..) => "created",
             Phase::Running(..) => "running",
-            Phase::Refused(..) | Phase::Ending(..) | Phase::Exited(_) => "exited",
+            Phase::StartFailed(..) | Phase::Exiting(..) | Phase::Exited(_) => "exited",
         }
     }
 
     /// The fault for a request that this state does not allow.
-    pub(super) fn wrong_state(&self) -> Fault {
-        Fault::WrongState { id: self.id.clone(), state: self.words().to_owned() }
+    pub(super) fn wrong_state(&self) -> ShimError {
+        ShimError::WrongState { id: self.id.clone(), state: self.state_name().to_owned() }
     }
 
     /// Opens the gate.
-    pub(super) fn start(&mut self) -> Result<(), Fault> {
-        let phase = std::mem::replace(&mut self.phase, Phase::Ending(Ended::default(), Vec::new()));
+    pub(super) fn start(&mut self) -> Result<(), ShimError> {
+        let phase = std::mem::replace(&mut self.phase, Phase::Exiting(ExitInfo::default(), Vec::new()));
         let Phase::Created(pid, gate) = phase else {
             self.phase = phase;
             return Err(self.wrong_state());
@@ -195,24 +201,24 @@ impl Container {
             // The process is dead, and its end will be told.
             Err(e) => {
                 self.phase = Phase::Running(pid, Timestamp::now());
-                Err(Fault::system("starting the container", e))
+                Err(ShimError::system("starting the container", e))
             }
         }
     }
 
     /// Reads whether the program runs; to be called when the status can be read. On a fault the process ends
     /// by itself.
-    pub(super) fn started(&mut self) -> Result<(), Fault> {
+    pub(super) fn read_start_result(&mut self) -> Result<(), ShimError> {
         let Phase::Starting(pid, status) = &self.phase else { return Ok(()) };
         let pid = *pid;
-        let said = status
+        let report = status
             .as_fd()
             .try_clone_to_owned()
             .and_then(|fd| io::read_to_string(File::from(fd)))
-            .map_err(|e| Fault::system("starting the container", e))?;
-        if !said.is_empty() {
-            let fault = serde_json::from_str(&said);
-            return Err(fault.unwrap_or_else(|_| Fault::system("starting the container", said)));
+            .map_err(|e| ShimError::system("starting the container", e))?;
+        if !report.is_empty() {
+            let fault = serde_json::from_str(&report);
+            return Err(fault.unwrap_or_else(|_| ShimError::system("starting the container", report)));
         }
         let started_at = Timestamp::now();
         self.phase = Phase::Running(pid, started_at);
@@ -224,57 +230,57 @@ impl Container {
     }
 
     /// The program cannot be started; its process ends, and this is why.
-    pub(super) fn refuse(&mut self, fault: Fault) {
+    pub(super) fn fail_start(&mut self, fault: ShimError) {
         if let Phase::Starting(pid, _) = self.phase {
-            self.phase = Phase::Refused(pid, fault);
+            self.phase = Phase::StartFailed(pid, fault);
         }
     }
 
     /// The first process has ended: kills what it left behind.
-    pub(super) fn end(&mut self, exit_code: i32, signal: Option<i32>, hierarchies: &Hierarchies) {
+    pub(super) fn on_exit(&mut self, exit_code: i32, signal: Option<i32>, hierarchies: &Hierarchies) {
         let pid = self.pid().unwrap_or_default();
-        let mut ended = Ended { pid, exit_code, signal, ..Ended::default() };
-        if let Phase::Refused(_, fault) = &self.phase {
-            (ended.exit_code, ended.signal) = (START_ERROR, None);
-            ended.message = Some(fault.clone().message());
+        let mut exit = ExitInfo { pid, exit_code, signal, ..ExitInfo::default() };
+        if let Phase::StartFailed(_, fault) = &self.phase {
+            (exit.exit_code, exit.signal) = (START_ERROR, None);
+            exit.message = Some(fault.clone().message());
         }
         if let Phase::Running(_, started_at) = self.phase {
-            ended.started_at = Some(started_at);
+            exit.started_at = Some(started_at);
         }
-        self.phase = Phase::Ending(ended, Vec::new());
-        self.sweep(hierarchies);
+        self.phase = Phase::Exiting(exit, Vec::new());
+        self.kill_remaining(hierarchies);
     }
 
     /// Kills what is left in the container's cgroup, and looks again whenever some of it has died.
-    pub(super) fn sweep(&mut self, hierarchies: &Hierarchies) {
-        let Phase::Ending(_, leftovers) = &mut self.phase else { return };
+    pub(super) fn kill_remaining(&mut self, hierarchies: &Hierarchies) {
+        let Phase::Exiting(_, leftovers) = &mut self.phase else { return };
         // A cgroup that cannot be read is one that is gone.
         *leftovers = hierarchies.kill(&self.cgroup).unwrap_or_default();
     }
 
     /// Whether all has ended but was not recorded yet.
-    pub(super) fn is_swept(&self) -> bool {
-        matches!(&self.phase, Phase::Ending(_, leftovers) if leftovers.is_empty())
+    pub(super) fn is_ready_to_finish(&self) -> bool {
+        matches!(&self.phase, Phase::Exiting(_, leftovers) if leftovers.is_empty())
     }
 
     /// Takes the last output and writes down how it ended.
     pub(super) fn finish(&mut self, hierarchies: &Hierarchies, taps: &mut Taps) {
-        let Phase::Ending(ended, _) = &self.phase else { return };
-        let ended = ended.clone();
-        self.log.read(true, &mut |name, bytes| taps.give(&self.id, name, bytes));
+        let Phase::Exiting(exit, _) = &self.phase else { return };
+        let exit = exit.clone();
+        self.log.read(true, &mut |name, bytes| taps.broadcast(&self.id, name, bytes));
         taps.end(&self.id);
         self.input = Input::default();
         let finished_at = Timestamp::now();
         let state = ContainerState::Exited {
-            started_at: ended.started_at.unwrap_or(finished_at),
+            started_at: exit.started_at.unwrap_or(finished_at),
             finished_at,
-            exit_code: ended.exit_code,
-            signal: ended.signal,
-            oom_killed: ended.exit_code != 0 && hierarchies.oom_kills(&self.cgroup) > 0,
-            message: ended.message.unwrap_or_default(),
+            exit_code: exit.exit_code,
+            signal: exit.signal,
+            oom_killed: exit.exit_code != 0 && hierarchies.oom_kills(&self.cgroup) > 0,
+            message: exit.message.unwrap_or_default(),
         };
         if let Err(e) = write_exit(&self.dir, &state) {
-            super::say(&format!("container {}: {e}", self.id));
+            super::log_line(&format!("container {}: {e}", self.id));
         }
         self.phase = Phase::Exited(state);
     }

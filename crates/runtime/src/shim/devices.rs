@@ -9,16 +9,16 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{AtFlags, Dev, FileType, Gid, Mode, Uid, chownat, makedev, mknodat};
 
-use super::place;
-use crate::cgroup::at;
+use super::safe_path;
+use crate::cgroup::path_error;
 use crate::{ContainerConfig, Device};
 
 /// What every container finds in `/dev` (runc's `AllowedDevices`): name, major, minor.
-const USUAL: [(&str, u32, u32); 6] =
+const DEFAULT_DEVICES: [(&str, u32, u32); 6] =
     [("null", 1, 3), ("zero", 1, 5), ("full", 1, 7), ("random", 1, 8), ("urandom", 1, 9), ("tty", 5, 0)];
 
 /// A device to be made.
-pub(super) struct Node {
+pub(super) struct DeviceNode {
     path: PathBuf,
     kind: FileType,
     device: Dev,
@@ -26,44 +26,49 @@ pub(super) struct Node {
     owner: Option<(Uid, Gid)>,
 }
 
-/// All devices of a container; `has_own` means that it brings a `/dev` of its own, with the usual ones.
-pub(super) fn nodes(config: &ContainerConfig, has_own: bool) -> io::Result<Vec<Node>> {
-    let asked = |asked: &Device| {
-        let meta = fs::metadata(&asked.source).map_err(|e| at(&asked.source, &e))?;
-        Ok(Node::like(&asked.destination, FileType::BlockDevice, &meta))
+/// All devices of a container; `has_dev_mount` means that it brings a `/dev` of its own, with the usual ones.
+pub(super) fn nodes(config: &ContainerConfig, has_dev_mount: bool) -> io::Result<Vec<DeviceNode>> {
+    let requested = |requested: &Device| {
+        let meta = fs::metadata(&requested.source).map_err(|e| path_error(&requested.source, &e))?;
+        Ok(DeviceNode::from_metadata(&requested.destination, FileType::BlockDevice, &meta))
     };
-    let mut nodes = config.devices.iter().map(asked).collect::<io::Result<Vec<_>>>()?;
-    if has_own {
+    let mut nodes = config.devices.iter().map(requested).collect::<io::Result<Vec<_>>>()?;
+    if has_dev_mount {
         return Ok(nodes);
     }
     if config.security.privileged {
-        nodes.extend(of_host());
+        nodes.extend(host_devices());
     }
-    let there: BTreeSet<PathBuf> = nodes.iter().map(|node| node.path.clone()).collect();
-    nodes.extend(USUAL.into_iter().map(Node::usual).filter(|node| !there.contains(&node.path)));
+    let existing: BTreeSet<PathBuf> = nodes.iter().map(|node| node.path.clone()).collect();
+    nodes.extend(
+        DEFAULT_DEVICES
+            .into_iter()
+            .map(DeviceNode::default_device)
+            .filter(|node| !existing.contains(&node.path)),
+    );
     Ok(nodes)
 }
 
 /// All devices of the machine (containerd's `WithHostDevices`), but those that each container has for itself.
-fn of_host() -> Vec<Node> {
+fn host_devices() -> Vec<DeviceNode> {
     let mut nodes = Vec::new();
-    let mut folders = vec![PathBuf::from("/dev")];
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+    let mut dirs = vec![PathBuf::from("/dev")];
+    while let Some(dir) = dirs.pop() {
+        for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
             let (path, Ok(meta)) = (entry.path(), entry.metadata()) else { continue };
-            let own =
+            let is_per_container =
                 ["pts", "ptmx", "shm", "mqueue", "fd", "console"].iter().any(|name| path.ends_with(name));
             let kind = meta.file_type();
-            if own || kind.is_symlink() {
+            if is_per_container || kind.is_symlink() {
                 continue;
             }
             if kind.is_dir() {
-                folders.push(path);
+                dirs.push(path);
                 continue;
             }
             match (kind.is_char_device(), kind.is_block_device()) {
-                (true, _) => nodes.push(Node::like(&path, FileType::CharacterDevice, &meta)),
-                (_, true) => nodes.push(Node::like(&path, FileType::BlockDevice, &meta)),
+                (true, _) => nodes.push(DeviceNode::from_metadata(&path, FileType::CharacterDevice, &meta)),
+                (_, true) => nodes.push(DeviceNode::from_metadata(&path, FileType::BlockDevice, &meta)),
                 _ => {}
             }
         }
@@ -71,35 +76,35 @@ fn of_host() -> Vec<Node> {
     nodes
 }
 
-impl Node {
+impl DeviceNode {
     /// A device under a name of the container's, as the machine has it.
-    fn like(path: &Path, kind: FileType, meta: &fs::Metadata) -> Self {
+    fn from_metadata(path: &Path, kind: FileType, meta: &fs::Metadata) -> Self {
         let owner = Some((Uid::from_raw(meta.uid()), Gid::from_raw(meta.gid())));
         let mode = Mode::from_raw_mode(meta.mode() & 0o7777);
         Self { path: path.to_owned(), kind, device: meta.rdev(), mode, owner }
     }
 
-    fn usual((name, major, minor): (&str, u32, u32)) -> Self {
+    fn default_device((name, major, minor): (&str, u32, u32)) -> Self {
         let (kind, device) = (FileType::CharacterDevice, makedev(major, minor));
         let mode = Mode::from_raw_mode(0o666);
         Self { path: Path::new("/dev").join(name), kind, device, mode, owner: None }
     }
 
     /// Makes it in the container with this root. The process must have no umask.
-    pub(super) fn make(&self, root: &OwnedFd) -> io::Result<()> {
-        let make = || -> io::Result<()> {
-            let (Some(folder), Some(name)) = (self.path.parent(), self.path.file_name()) else {
+    pub(super) fn create(&self, root: &OwnedFd) -> io::Result<()> {
+        let create = || -> io::Result<()> {
+            let (Some(dir), Some(name)) = (self.path.parent(), self.path.file_name()) else {
                 return Err(io::Error::other("is not the name of a device"));
             };
-            let folder = place::make_folder(root, folder)?;
-            mknodat(&folder, name, self.kind, self.mode, self.device)?;
+            let dir = safe_path::ensure_dir(root, dir)?;
+            mknodat(&dir, name, self.kind, self.mode, self.device)?;
             match self.owner {
                 Some((user, group)) => {
-                    Ok(chownat(&folder, name, Some(user), Some(group), AtFlags::SYMLINK_NOFOLLOW)?)
+                    Ok(chownat(&dir, name, Some(user), Some(group), AtFlags::SYMLINK_NOFOLLOW)?)
                 }
                 None => Ok(()),
             }
         };
-        make().map_err(|e| at(&self.path, &e))
+        create().map_err(|e| path_error(&self.path, &e))
     }
 }

@@ -4,19 +4,19 @@
 /// CRI's HOSTNAME, runc's HOME, TERM with a terminal.
 pub(super) fn complete_env(given: &[String], home: Option<&str>, hostname: &str, tty: bool) -> Vec<String> {
     let mut env = given.to_vec();
-    add_unless_there(&mut env, "PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin");
-    add_unless_there(&mut env, "HOSTNAME", hostname);
+    add_if_absent(&mut env, "PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin");
+    add_if_absent(&mut env, "HOSTNAME", hostname);
     if tty {
-        add_unless_there(&mut env, "TERM", "xterm");
+        add_if_absent(&mut env, "TERM", "xterm");
     }
-    add_unless_there(&mut env, "HOME", home.unwrap_or("/"));
+    add_if_absent(&mut env, "HOME", home.unwrap_or("/"));
     env
 }
 
 /// Adds `name=value` unless `name` is there.
-pub(super) fn add_unless_there(env: &mut Vec<String>, name: &str, value: &str) {
-    let there = env.iter().any(|e| e.split_once('=').is_some_and(|(n, _)| n == name));
-    if !there {
+pub(super) fn add_if_absent(env: &mut Vec<String>, name: &str, value: &str) {
+    let is_set = env.iter().any(|e| e.split_once('=').is_some_and(|(n, _)| n == name));
+    if !is_set {
         env.push(format!("{name}={value}"));
     }
 }
@@ -26,7 +26,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_environment_is_completed_but_never_overruled() {
+    fn defaults_do_not_override_given_variables() {
         let given = ["FOO=1".to_owned(), "HOME=/srv".to_owned()];
         assert_eq!(
             complete_env(&given, Some("/root"), "db-0", true),

@@ -17,7 +17,7 @@ const KILL_INTERVAL: Duration = Duration::from_millis(200);
 /// A command.
 pub(super) struct Exec {
     /// The connection.
-    pub(super) asked_by: u64,
+    pub(super) connection_id: u64,
     stage: Stage,
     abandoned: bool,
     tty: bool,
@@ -28,16 +28,16 @@ pub(super) struct Exec {
 }
 
 enum Stage {
-    Making(Worker),
+    Starting(Worker),
     Running(i32),
 }
 
 impl Exec {
     /// One that is being made.
-    pub(super) fn new(asked_by: u64, worker: Worker, status: OwnedFd, tty: bool) -> Self {
+    pub(super) fn new(connection_id: u64, worker: Worker, status: OwnedFd, tty: bool) -> Self {
         Self {
-            asked_by,
-            stage: Stage::Making(worker),
+            connection_id,
+            stage: Stage::Starting(worker),
             abandoned: false,
             tty,
             command: None,
@@ -48,7 +48,7 @@ impl Exec {
     /// What makes it, while it does.
     pub(super) fn worker(&self) -> Option<&Worker> {
         match &self.stage {
-            Stage::Making(worker) => Some(worker),
+            Stage::Starting(worker) => Some(worker),
             Stage::Running(_) => None,
         }
     }
@@ -56,7 +56,7 @@ impl Exec {
     /// The PID of the supervisor, once the command runs.
     pub(super) fn pid(&self) -> Option<i32> {
         match self.stage {
-            Stage::Making(_) => None,
+            Stage::Starting(_) => None,
             Stage::Running(pid) => Some(pid),
         }
     }
@@ -67,7 +67,7 @@ impl Exec {
     }
 
     /// It runs.
-    pub(super) fn made(&mut self, pid: i32) {
+    pub(super) fn set_running(&mut self, pid: i32) {
         self.stage = Stage::Running(pid);
         self.command = self.status.as_ref().and_then(read_number);
     }
@@ -81,13 +81,13 @@ fn read_number(pipe: &OwnedFd) -> Option<i32> {
 impl Shim {
     /// Reports the exit of a command whose background processes keep running.
     pub(super) fn read_exec_status(&mut self, connection: u64) {
-        let Some(at) = self.execs.iter().position(|exec| exec.asked_by == connection) else { return };
-        let exec = &mut self.execs[at];
+        let Some(index) = self.execs.iter().position(|exec| exec.connection_id == connection) else { return };
+        let exec = &mut self.execs[index];
         if exec.pid().is_some()
             && let Some(code) = exec.status.take().as_ref().and_then(read_number)
             && !exec.abandoned
         {
-            self.execs.remove(at);
+            self.execs.remove(index);
             self.reply(connection, &Reply::Exited(code));
         }
     }
@@ -95,7 +95,7 @@ impl Shim {
     /// Schedules the end of the command that a closed connection started, if it still runs.
     pub(super) fn abandon_exec(&mut self, connection: u64) {
         self.read_exec_status(connection);
-        if let Some(exec) = self.execs.iter_mut().find(|exec| exec.asked_by == connection) {
+        if let Some(exec) = self.execs.iter_mut().find(|exec| exec.connection_id == connection) {
             exec.abandoned = true;
             // Connections that close together share one scan of the processes.
             self.kill_timer = sys::timer(Duration::ZERO).ok();

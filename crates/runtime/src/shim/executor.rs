@@ -15,8 +15,8 @@ use rustix::thread::{
 };
 use seccompiler::BpfProgram;
 
-use super::protocol::Fault;
-use super::{sys, unstartable};
+use super::protocol::ShimError;
+use super::{exec_diagnosis, sys};
 use crate::Security;
 
 /// Starts the program of a container or of an exec.
@@ -39,37 +39,37 @@ pub(super) struct Program {
 
 impl Launcher {
     /// Makes this process the program. Comes back only when that cannot be started.
-    pub(super) fn run(&self, Program { argv, env }: &Program) -> Fault {
+    pub(super) fn run(&self, Program { argv, env }: &Program) -> ShimError {
         let path = env.iter().find_map(|e| e.strip_prefix("PATH=")).unwrap_or_default();
         let program = match argv.first() {
-            Some(name) => match look_up(name, path) {
+            Some(name) => match look_path(name, path) {
                 Ok(program) => program,
-                Err(why) => return Fault::BadCommand(why),
+                Err(reason) => return ShimError::BadCommand(reason),
             },
-            None => return Fault::BadCommand("exec: no command is given".to_owned()),
+            None => return ShimError::BadCommand("exec: no command is given".to_owned()),
         };
         if self.controlling_terminal
             && let Err(e) = rustix::process::ioctl_tiocsctty(rustix::stdio::stdin())
         {
-            return Fault::system("making the terminal the controlling one", e);
+            return ShimError::system("making the terminal the controlling one", e);
         }
         let strings =
             |list: &[String]| list.iter().map(|s| CString::new(s.as_bytes())).collect::<Result<Vec<_>, _>>();
         let (Ok(file), Ok(args), Ok(env)) = (CString::new(program.as_bytes()), strings(argv), strings(env))
         else {
-            return Fault::BadCommand("exec: the command or its environment contains a NUL".to_owned());
+            return ShimError::BadCommand("exec: the command or its environment contains a NUL".to_owned());
         };
         sys::reset_signals();
         // stead does without for itself, and for shims; what the machine allows is the container's. A kernel that has
         // none refuses.
         let _ = disable_transparent_huge_pages(false);
         if let Err(e) = self.confine() {
-            return Fault::system("giving up privileges", e);
+            return ShimError::system("giving up privileges", e);
         }
         let error = sys::exec(&file, &args, &env);
-        let why =
-            unstartable::reason(Path::new(&program), &error).map_or(String::new(), |why| format!(": {why}"));
-        Fault::BadCommand(format!("exec: {:?}: {}{why}", argv[0], words(&error)))
+        let reason = exec_diagnosis::reason(Path::new(&program), &error)
+            .map_or(String::new(), |reason| format!(": {reason}"));
+        ShimError::BadCommand(format!("exec: {:?}: {}{reason}", argv[0], errno_text(&error)))
     }
 
     fn confine(&self) -> io::Result<()> {
@@ -77,10 +77,10 @@ impl Launcher {
         if self.security.privileged {
             return Ok(());
         }
-        let wanted = capability_set(&self.security.capabilities);
+        let requested = capability_set(&self.security.capabilities);
         for number in 0..u64::BITS {
             let capability = CapabilitySet::from_bits_retain(1 << number);
-            if wanted.contains(capability) {
+            if requested.contains(capability) {
                 continue;
             }
             match remove_capability_from_bounding_set(capability) {
@@ -91,9 +91,10 @@ impl Launcher {
             }
         }
         clear_ambient_capability_set()?;
-        let held = capabilities(None)?.permitted & wanted;
+        let granted = capabilities(None)?.permitted & requested;
         // Inheritable stays empty: CVE-2022-24769.
-        let sets = CapabilitySets { effective: held, permitted: held, inheritable: CapabilitySet::empty() };
+        let sets =
+            CapabilitySets { effective: granted, permitted: granted, inheritable: CapabilitySet::empty() };
         Ok(set_capabilities(None, sets)?)
     }
 }
@@ -107,27 +108,27 @@ fn capability_set(names: &[String]) -> CapabilitySet {
 }
 
 /// Finds the program as runc does (Go's `exec.LookPath`), with its sentences.
-fn look_up(name: &str, path: &str) -> Result<String, String> {
+fn look_path(name: &str, path: &str) -> Result<String, String> {
     if name.contains('/') {
         return match executable(Path::new(name)) {
             Ok(()) => Ok(name.to_owned()),
             Err(e) if e.kind() == io::ErrorKind::NotFound => {
-                Err(format!("exec: {name:?}: stat {name}: {}", words(&e)))
+                Err(format!("exec: {name:?}: stat {name}: {}", errno_text(&e)))
             }
-            Err(e) => Err(format!("exec: {name:?}: {}", words(&e))),
+            Err(e) => Err(format!("exec: {name:?}: {}", errno_text(&e))),
         };
     }
-    let mut refused = None;
+    let mut denied = None;
     for dir in path.split(':') {
         let file = if dir.is_empty() { format!("./{name}") } else { format!("{dir}/{name}") };
         match executable(Path::new(&file)) {
             Ok(()) => return Ok(file),
-            Err(e) if e.kind() == io::ErrorKind::PermissionDenied => refused = Some(e),
+            Err(e) if e.kind() == io::ErrorKind::PermissionDenied => denied = Some(e),
             Err(_) => {}
         }
     }
-    match refused {
-        Some(e) => Err(format!("exec: {name:?}: {}", words(&e))),
+    match denied {
+        Some(e) => Err(format!("exec: {name:?}: {}", errno_text(&e))),
         None => Err(format!("exec: {name:?}: executable file not found in $PATH")),
     }
 }
@@ -144,7 +145,7 @@ fn executable(file: &Path) -> io::Result<()> {
 }
 
 /// The C library's words for an error, in lower case as Go has them and without Rust's number.
-fn words(error: &io::Error) -> String {
+fn errno_text(error: &io::Error) -> String {
     match error.raw_os_error() {
         Some(number) => nix::errno::Errno::from_raw(number).desc().to_lowercase(),
         None => error.to_string(),
@@ -158,35 +159,38 @@ mod tests {
     #[test]
     fn commands_are_looked_up_as_runc_does() {
         let dir = tempfile::tempdir().unwrap();
-        let at = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
-        let make = |name: &str, mode| {
-            std::fs::write(at(name), "").unwrap();
-            std::fs::set_permissions(at(name), std::fs::Permissions::from_mode(mode)).unwrap();
+        let path_of = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
+        let create = |name: &str, mode| {
+            std::fs::write(path_of(name), "").unwrap();
+            std::fs::set_permissions(path_of(name), std::fs::Permissions::from_mode(mode)).unwrap();
         };
-        make("good", 0o755);
-        make("data", 0o644);
+        create("good", 0o755);
+        create("data", 0o644);
         let path = format!("/nowhere:{}", dir.path().display());
-        assert_eq!(look_up("good", &path), Ok(at("good")));
-        assert_eq!(look_up("foo", &path).unwrap_err(), r#"exec: "foo": executable file not found in $PATH"#);
-        assert_eq!(look_up("data", &path).unwrap_err(), r#"exec: "data": permission denied"#);
+        assert_eq!(look_path("good", &path), Ok(path_of("good")));
         assert_eq!(
-            look_up("/no/such", &path).unwrap_err(),
+            look_path("foo", &path).unwrap_err(),
+            r#"exec: "foo": executable file not found in $PATH"#
+        );
+        assert_eq!(look_path("data", &path).unwrap_err(), r#"exec: "data": permission denied"#);
+        assert_eq!(
+            look_path("/no/such", &path).unwrap_err(),
             r#"exec: "/no/such": stat /no/such: no such file or directory"#
         );
-        assert_eq!(look_up("/", &path).unwrap_err(), r#"exec: "/": is a directory"#);
+        assert_eq!(look_path("/", &path).unwrap_err(), r#"exec: "/": is a directory"#);
     }
 
     #[test]
-    fn the_kernel_takes_the_default_profile() {
+    fn kernel_accepts_default_seccomp_profile() {
         use nix::sys::socket::{AddressFamily, SockFlag, SockType, socket};
         let filter = crate::seccomp::default_profile(&[]).unwrap();
         let open = |family| socket(family, SockType::SeqPacket, SockFlag::empty(), None).map(drop);
         // It holds for the thread that installs it, and ends with that.
-        let answers = std::thread::spawn(move || {
+        let results = std::thread::spawn(move || {
             sys::install_filter(&filter).unwrap();
             [open(AddressFamily::Unix), open(AddressFamily::Alg)]
         });
-        assert_eq!(answers.join().unwrap(), [Ok(()), Err(nix::errno::Errno::EPERM)]);
+        assert_eq!(results.join().unwrap(), [Ok(()), Err(nix::errno::Errno::EPERM)]);
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! Source: kubernetes design proposal `kubelet-cri-logging.md`; containerd `internal/cri/io/logger.go`.
 //!
 //! A file that is full is moved aside, to `<file>.1`, that one to `<file>.2`, and so on, and a new one begun: what a
-//! container says takes at most [`FILES`] such files, however long it runs.
+//! container says takes at most [`MAX_FILES`] such files, however long it runs.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -20,14 +20,14 @@ const LINE_LIMIT: usize = 16 << 10;
 const SIZE_LIMIT: u64 = 10 << 20;
 
 /// How many files there are at most: the kubelet's default for `containerLogMaxFiles`.
-const FILES: u32 = 5;
+const MAX_FILES: u32 = 5;
 
 /// How much is read from a pipe at once.
 const READ_SIZE: usize = 64 << 10;
 
 /// The most that a container can have left in a pipe when it ends (`fs.pipe-max-size`). Whoever else has hold of the
 /// pipe may go on to fill it.
-const LEFT_IN_PIPE: usize = 1 << 20;
+const MAX_DRAIN_BYTES: usize = 1 << 20;
 
 /// Where one container's output goes.
 pub(super) struct Log {
@@ -63,13 +63,13 @@ impl Log {
         self.streams.iter().map(|s| (s.name, s.fd.as_fd()))
     }
 
-    /// Takes what is there, and gives it to `tee` too, by the stream's name. With `last`, whatever was begun is
+    /// Takes what is there, and gives it to `tee` too, by the stream's name. With `is_final`, whatever was begun is
     /// finished and all streams end: for when nobody is left to write.
-    pub(super) fn read(&mut self, last: bool, tee: &mut dyn FnMut(&'static str, &[u8])) {
+    pub(super) fn read(&mut self, is_final: bool, tee: &mut dyn FnMut(&'static str, &[u8])) {
         let mut buffer = vec![0; READ_SIZE];
         let mut out = Vec::new();
         self.streams.retain_mut(|stream| {
-            let mut left = LEFT_IN_PIPE;
+            let mut budget = MAX_DRAIN_BYTES;
             loop {
                 match rustix::io::read(&stream.fd, &mut buffer) {
                     Ok(0) => break,
@@ -82,16 +82,16 @@ impl Log {
                             &mut stream.line,
                             &buffer[..n],
                         );
-                        if !last {
+                        if !is_final {
                             return true;
                         }
-                        left = left.saturating_sub(n);
-                        if left == 0 {
+                        budget = budget.saturating_sub(n);
+                        if budget == 0 {
                             break;
                         }
                     }
                     Err(rustix::io::Errno::INTR) => {}
-                    Err(rustix::io::Errno::AGAIN) if !last => return true,
+                    Err(rustix::io::Errno::AGAIN) if !is_final => return true,
                     // EIO is how a terminal says that its last user is gone.
                     Err(_) => break,
                 }
@@ -128,7 +128,7 @@ impl Log {
 
     /// Begins a new file. If that is not possible, the old one goes on, and it is tried again with the next line.
     fn rotate(&mut self) {
-        if let Ok(file) = begin_anew(&self.path) {
+        if let Ok(file) = rotate_files(&self.path) {
             (self.file, self.size) = (file, 0);
         }
     }
@@ -136,19 +136,19 @@ impl Log {
 
 /// Puts a new file in the place of a full one. There is one at any time: a reader who hears that the old one has
 /// another name (IN_ATTRIB) finds the new one.
-fn begin_anew(path: &Path) -> io::Result<File> {
-    let there = |result: io::Result<()>| match result {
+fn rotate_files(path: &Path) -> io::Result<File> {
+    let ignore_missing = |result: io::Result<()>| match result {
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
         other => other,
     };
-    let (asides, fresh) = (moved_aside(path), beside(path, "new"));
-    there(std::fs::remove_file(&fresh))?;
+    let (rotated, fresh) = (rotated_paths(path), with_suffix(path, "new"));
+    ignore_missing(std::fs::remove_file(&fresh))?;
     let file = open(&fresh)?;
     // The oldest goes, each other one takes the next place, and the first place is free.
-    for places in asides.windows(2).rev() {
-        there(std::fs::rename(&places[0], &places[1]))?;
+    for pair in rotated.windows(2).rev() {
+        ignore_missing(std::fs::rename(&pair[0], &pair[1]))?;
     }
-    std::fs::hard_link(path, &asides[0])?;
+    std::fs::hard_link(path, &rotated[0])?;
     std::fs::rename(&fresh, path)?;
     Ok(file)
 }
@@ -158,15 +158,15 @@ fn open(path: &Path) -> io::Result<File> {
 }
 
 /// Where a log goes when it is full, the youngest first. There are none before that.
-pub fn moved_aside(log: &Path) -> Vec<PathBuf> {
-    (1..FILES).map(|number| beside(log, &number.to_string())).collect()
+pub fn rotated_paths(log: &Path) -> Vec<PathBuf> {
+    (1..MAX_FILES).map(|number| with_suffix(log, &number.to_string())).collect()
 }
 
 /// `<path>.<more>`.
-fn beside(path: &Path, more: &str) -> PathBuf {
+fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(".");
-    name.push(more);
+    name.push(suffix);
     name.into()
 }
 
@@ -180,9 +180,9 @@ fn format_lines(out: &mut Vec<u8>, now: &Timestamp, stream: &str, line: &mut Vec
         line.extend_from_slice(piece);
         let mut rest = line.as_slice();
         while rest.len() > LINE_LIMIT {
-            let (part, more) = rest.split_at(LINE_LIMIT);
+            let (part, tail) = rest.split_at(LINE_LIMIT);
             write_line(out, now, stream, false, part);
-            rest = more;
+            rest = tail;
         }
         if complete {
             write_line(out, now, stream, true, rest);
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn who_goes_on_writing_into_the_pipe_of_an_ended_container_is_not_heard_out() {
+    fn final_drain_is_bounded_if_writer_continues() {
         let dir = tempfile::tempdir().unwrap();
         let (from, to) = rustix::pipe::pipe().unwrap();
         let mut log = Log::open(&dir.path().join("0.log")).unwrap();
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn what_ends_without_a_newline_is_marked_partial() {
+    fn final_line_without_newline_is_partial() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("0.log");
         let (from, to) = rustix::pipe::pipe().unwrap();
@@ -258,16 +258,16 @@ mod tests {
         log.add("stderr", from);
         rustix::io::write(&to, b"no newline").unwrap();
         drop(to);
-        let mut heard = Vec::new();
-        log.read(true, &mut |name, bytes| heard.push((name, bytes.to_vec())));
-        assert_eq!(heard, [("stderr", b"no newline".to_vec())]);
+        let mut received = Vec::new();
+        log.read(true, &mut |name, bytes| received.push((name, bytes.to_vec())));
+        assert_eq!(received, [("stderr", b"no newline".to_vec())]);
         assert_eq!(log.fds().count(), 0);
         let text = std::fs::read_to_string(path).unwrap();
         assert!(text.ends_with(" stderr P no newline\n"), "{text}");
     }
 
     #[test]
-    fn full_files_are_moved_aside_and_the_oldest_goes() {
+    fn rotation_deletes_oldest_file() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("0.log");
         let text = |path: &Path| std::fs::read_to_string(path).unwrap();
@@ -278,7 +278,7 @@ mod tests {
         log.write(b"four\n");
         log.write(b"five\n");
         let all = || -> Vec<String> {
-            let files = std::iter::once(path.clone()).chain(moved_aside(&path));
+            let files = std::iter::once(path.clone()).chain(rotated_paths(&path));
             files.filter(|file| file.exists()).map(|file| text(&file)).collect()
         };
         assert_eq!(all(), ["four\nfive\n", "one two three\n"]);
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_is_full_in_the_middle_of_a_line_keeps_no_half_of_it() {
+    fn full_disk_leaves_no_partial_line() {
         use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
         let dir = tempfile::tempdir().unwrap();
         mount("tmpfs", dir.path(), "tmpfs", MountFlags::empty(), Some(c"size=4k")).unwrap();
@@ -311,19 +311,19 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_moved_aside_goes_on() {
+    fn logging_continues_if_rotation_fails() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("0.log");
         let mut log = Log::open(&path).unwrap();
         log.size_limit = 10;
         log.write(b"one two three\n");
         // A folder that is not empty is in the way.
-        let place = &moved_aside(&path)[3];
-        std::fs::write(&moved_aside(&path)[2], "").unwrap();
-        std::fs::create_dir_all(place.join("mine")).unwrap();
+        let blocked_path = &rotated_paths(&path)[3];
+        std::fs::write(&rotated_paths(&path)[2], "").unwrap();
+        std::fs::create_dir_all(blocked_path.join("mine")).unwrap();
         log.write(b"four\n");
         assert_eq!(std::fs::read_to_string(&path).unwrap(), "one two three\nfour\n");
-        std::fs::remove_dir_all(place).unwrap();
+        std::fs::remove_dir_all(blocked_path).unwrap();
         log.write(b"five\n");
         assert_eq!(std::fs::read_to_string(&path).unwrap(), "five\n");
     }

@@ -13,7 +13,7 @@ use rustix::fs::{Mode, OFlags, openat};
 use rustix::mount::{MountFlags, MountPropagationFlags, UnmountFlags, mount, mount_change, unmount};
 
 /// The namespaces of this process, now.
-const OWN: &str = "/proc/thread-self/ns";
+const NAMESPACES_DIR: &str = "/proc/thread-self/ns";
 
 /// A mount namespace, which lasts while it is open.
 pub(super) struct MountNamespace(OwnedFd);
@@ -21,37 +21,37 @@ pub(super) struct MountNamespace(OwnedFd);
 impl MountNamespace {
     /// The one that this process is in.
     pub(super) fn current() -> io::Result<Self> {
-        Self::of(&File::open(OWN)?)
+        Self::open_at(&File::open(NAMESPACES_DIR)?)
     }
 
     /// The one that a process is in now, whose folder of namespaces was opened while there was a `/proc`.
-    fn of(namespaces: &File) -> io::Result<Self> {
+    fn open_at(namespaces: &File) -> io::Result<Self> {
         Ok(Self(openat(namespaces, "mnt", OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())?))
     }
 
     /// A new one, whose root is an empty folder that nobody can write to.
     pub(super) fn empty() -> io::Result<Self> {
         /// Where that is mounted before it becomes the root; any folder of the machine will do.
-        const PLACE: &str = "/proc";
+        const MOUNT_POINT: &str = "/proc";
         let flags = MountFlags::NODEV | MountFlags::NOSUID | MountFlags::NOEXEC | MountFlags::RDONLY;
         in_private_copy(|| {
-            let made = Self::current()?;
-            mount("tmpfs", PLACE, "tmpfs", flags, Some(c"size=4k,mode=555"))?;
-            std::env::set_current_dir(PLACE)?;
+            let namespace = Self::current()?;
+            mount("tmpfs", MOUNT_POINT, "tmpfs", flags, Some(c"size=4k,mode=555"))?;
+            std::env::set_current_dir(MOUNT_POINT)?;
             // See pivot_root(2): the old root lies over the new one for a moment.
             nix::unistd::pivot_root(".", ".")?;
             unmount(".", UnmountFlags::DETACH)?;
-            Ok(made)
+            Ok(namespace)
         })
     }
 
     /// A copy of it, in which `work` has been done.
     pub(super) fn copy_with(&self, work: impl FnOnce() -> io::Result<()>) -> io::Result<Self> {
-        let namespaces = File::open(OWN)?;
-        and_back(|| {
+        let namespaces = File::open(NAMESPACES_DIR)?;
+        with_namespace_restored(|| {
             self.enter_copy()?;
             work()?;
-            Self::of(&namespaces)
+            Self::open_at(&namespaces)
         })
     }
 
@@ -67,8 +67,8 @@ impl MountNamespace {
     }
 
     /// Does something there.
-    pub(super) fn visit<T>(&self, work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
-        and_back(|| self.enter().and_then(|()| work()))
+    pub(super) fn run_in<T>(&self, work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+        with_namespace_restored(|| self.enter().and_then(|()| work()))
     }
 }
 
@@ -80,7 +80,7 @@ impl AsRawFd for MountNamespace {
 
 /// Does something in a copy of the machine's mounts that nothing flows into or out of.
 pub(super) fn in_private_copy<T>(work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
-    and_back(|| {
+    with_namespace_restored(|| {
         unshare(CloneFlags::CLONE_NEWNS)?;
         mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)?;
         work()
@@ -88,9 +88,9 @@ pub(super) fn in_private_copy<T>(work: impl FnOnce() -> io::Result<T>) -> io::Re
 }
 
 /// Does something that leaves this process's mounts for others, and comes back.
-fn and_back<T>(work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
-    let home = MountNamespace::current()?;
-    let done = work();
-    home.enter()?;
-    done
+fn with_namespace_restored<T>(work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+    let original = MountNamespace::current()?;
+    let result = work();
+    original.enter()?;
+    result
 }

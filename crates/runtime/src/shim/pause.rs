@@ -17,23 +17,23 @@ pub(super) const NOBODY: u32 = 65535;
 
 /// Starts it in the shim's own cgroup; answers with its number. It ends with the shim.
 pub(super) fn start(empty: &MountNamespace) -> io::Result<i32> {
-    match sys::fork_into(None, sys::Family::New)? {
+    match sys::fork_into(None, sys::ForkPidNamespace::New)? {
         sys::Fork::Parent(pid) => Ok(pid),
-        sys::Fork::Child => match hold(empty) {
+        sys::Fork::Child => match confine(empty) {
             Ok(()) => loop {
                 nix::unistd::pause();
             },
             Err(e) => {
-                super::say(&format!("pause: {e}"));
+                super::log_line(&format!("pause: {e}"));
                 sys::exit_now(1)
             }
         },
     }
 }
 
-fn hold(empty: &MountNamespace) -> io::Result<()> {
+fn confine(empty: &MountNamespace) -> io::Result<()> {
     // Orphans of all containers are its children.
-    sys::ignore_children();
+    sys::ignore_sigchld();
     let null: OwnedFd = File::options().read(true).write(true).open("/dev/null")?.into();
     empty.enter_copy()?;
     (0..=2).try_for_each(|stream| sys::redirect(&null, stream))?;

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use rustix::fs::{AtFlags, OFlags, PROC_SUPER_MAGIC, StatxFlags, fstat, fstatfs, statx};
 
-use super::place;
+use super::safe_path;
 
 /// The files that runc lets a volume replace, mostly for lxcfs.
 const REPLACEABLE: [&str; 11] = [
@@ -32,16 +32,17 @@ pub(super) fn check(root: &OwnedFd, target: &OwnedFd, tree: &OwnedFd) -> io::Res
     if !is_procfs(target)? {
         return Ok(());
     }
-    let proc = place::find(root, Path::new("proc"), OFlags::PATH)?;
+    let proc = safe_path::open_in_root(root, Path::new("proc"), OFlags::PATH)?;
     let is_allowed = if mount_id(target)? != mount_id(&proc)? {
         // Another procfs, such as the host's at /host/proc.
         true
-    } else if place::is_same(target, &proc)? {
+    } else if safe_path::is_same_file(target, &proc)? {
         is_procfs(tree)? && fstat(tree)?.st_ino == PROC_ROOT_INODE
     } else {
-        let mut files =
-            REPLACEABLE.iter().filter_map(|name| place::find(&proc, Path::new(name), OFlags::PATH).ok());
-        files.any(|file| place::is_same(target, file).unwrap_or(false))
+        let mut files = REPLACEABLE
+            .iter()
+            .filter_map(|name| safe_path::open_in_root(&proc, Path::new(name), OFlags::PATH).ok());
+        files.any(|file| safe_path::is_same_file(target, file).unwrap_or(false))
     };
     if is_allowed {
         return Ok(());

@@ -59,12 +59,12 @@ impl ProcessTree {
 
     /// Removes and returns the descendants of `root`, parents first.
     pub(super) fn take_descendants(&mut self, root: i32) -> Vec<Process> {
-        let (mut found, mut parents) = (Vec::new(), vec![root]);
+        let (mut descendants, mut parents) = (Vec::new(), vec![root]);
         while let Some(parent) = parents.pop() {
             let children = self.0.remove(&parent).unwrap_or_default();
             parents.extend(children.iter().map(|child| child.pid));
-            found.extend(children);
+            descendants.extend(children);
         }
-        found
+        descendants
     }
 }

@@ -25,10 +25,10 @@ pub(crate) const MESSAGE_LIMIT: usize = 4 << 20;
 /// Standard streams of an exec.
 pub(crate) const STDIO: usize = 3;
 
-/// What the process that forks shims is asked for: it is always of the same version. The answer is a [`Fault`] or
+/// What the process that forks shims is asked for: it is always of the same version. The answer is a [`ShimError`] or
 /// `null`.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Order {
+pub(crate) struct ForkRequest {
     /// The sandbox's folder.
     pub(crate) dir: PathBuf,
     /// `<namespace>/<name>`, for the readers of process lists.
@@ -107,7 +107,7 @@ pub(crate) enum Request {
 
 impl Request {
     /// The version since which shims know it.
-    pub(crate) fn since(&self) -> u32 {
+    pub(crate) fn min_protocol(&self) -> u32 {
         match self {
             Self::Create { .. }
             | Self::Start { .. }
@@ -139,12 +139,12 @@ pub(crate) enum Reply {
     /// To `Freeze`: the containers are being held.
     Frozen,
     /// It is not done.
-    Failed(Fault),
+    Failed(ShimError),
 }
 
 /// [`Error`], as it travels.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Fault {
+pub(crate) enum ShimError {
     /// No such container.
     NotFound(String),
     /// The container is not in the state that the request needs.
@@ -165,11 +165,11 @@ pub(crate) enum Fault {
     },
 }
 
-impl Fault {
+impl ShimError {
     /// A fault of the machine.
     #[expect(clippy::needless_pass_by_value, reason = "errors come by value, out of map_err")]
-    pub(crate) fn system(doing: impl Into<String>, why: impl ToString) -> Self {
-        Self::System { doing: doing.into(), why: why.to_string() }
+    pub(crate) fn system(doing: impl Into<String>, cause: impl ToString) -> Self {
+        Self::System { doing: doing.into(), why: cause.to_string() }
     }
 
     /// The sentence for humans.
@@ -178,13 +178,13 @@ impl Fault {
     }
 }
 
-impl From<Fault> for Error {
-    fn from(fault: Fault) -> Self {
-        match fault {
-            Fault::NotFound(id) => Self::NotFound { what: "container", id },
-            Fault::WrongState { id, state } => Self::WrongState { id, state },
-            Fault::BadCommand(why) => Self::BadCommand(why),
-            Fault::System { doing, why } => Self::System { doing, why },
+impl From<ShimError> for Error {
+    fn from(error: ShimError) -> Self {
+        match error {
+            ShimError::NotFound(id) => Self::NotFound { kind: "container", id },
+            ShimError::WrongState { id, state } => Self::WrongState { id, state },
+            ShimError::BadCommand(cause) => Self::BadCommand(cause),
+            ShimError::System { doing: operation, why: cause } => Self::System { operation, cause },
         }
     }
 }
@@ -219,23 +219,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_are_found_in_any_pieces() {
+    fn messages_decode_from_partial_reads() {
         let mut wire = encode(&Reply::Exited(7)).unwrap();
         wire.extend(encode(&Reply::Changed).unwrap());
         let mut buffer = Vec::new();
-        let mut seen = Vec::new();
+        let mut decoded = Vec::new();
         for byte in wire {
             buffer.push(byte);
             while let Some(reply) = decode::<Reply>(&mut buffer).unwrap() {
-                seen.push(format!("{reply:?}"));
+                decoded.push(format!("{reply:?}"));
             }
         }
-        assert_eq!(seen, ["Exited(7)", "Changed"]);
+        assert_eq!(decoded, ["Exited(7)", "Changed"]);
         assert!(buffer.is_empty());
     }
 
     #[test]
-    fn a_length_out_of_bounds_is_refused_before_it_is_waited_for() {
+    fn oversized_length_is_rejected_before_reading_body() {
         let mut buffer = u32::MAX.to_le_bytes().to_vec();
         assert!(decode::<Reply>(&mut buffer).is_err());
     }

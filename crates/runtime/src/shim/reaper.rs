@@ -15,9 +15,9 @@ pub(super) struct Exit {
 
 /// Ends that nobody has asked for yet: a process can die before its worker has told its pid.
 #[derive(Default)]
-pub(super) struct Early(BTreeMap<i32, Exit>);
+pub(super) struct EarlyExits(BTreeMap<i32, Exit>);
 
-impl Early {
+impl EarlyExits {
     /// Remembers an end.
     pub(super) fn insert(&mut self, pid: i32, exit: Exit) {
         self.0.insert(pid, exit);
@@ -35,7 +35,7 @@ impl Early {
 }
 
 /// The next child that has ended, if any.
-pub(super) fn next() -> Option<(i32, Exit)> {
+pub(super) fn reap_next() -> Option<(i32, Exit)> {
     loop {
         match rustix::process::wait(WaitOptions::NOHANG) {
             Ok(Some((pid, status))) => {

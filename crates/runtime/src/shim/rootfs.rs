@@ -15,8 +15,8 @@ use rustix::mount::{
     fsconfig_set_flag, fsconfig_set_string, fsmount, fsopen, open_tree,
 };
 
-use super::{overlay, place, sys};
-use crate::cgroup::at;
+use super::{overlay, safe_path, sys};
+use crate::cgroup::path_error;
 use crate::{ContainerConfig, Mount, Propagation, mountpoints};
 
 /// The largest `/etc/passwd` that is read, in bytes.
@@ -31,7 +31,7 @@ pub(super) struct Volume {
 
 impl Volume {
     fn new(mount: Mount, tree: OwnedFd) -> Self {
-        let source = path_of(&tree);
+        let source = fd_path(&tree);
         Self { mount: Mount { source, ..mount }, tree }
     }
 }
@@ -40,9 +40,9 @@ impl Volume {
 pub(super) fn volumes(dir: &Path, mounts: &[Mount]) -> io::Result<Vec<Volume>> {
     let volume = |mount: &Mount| {
         let tree = match (mount.layers.as_slice(), mount.propagation) {
-            ([], Propagation::Private) => private_tree_at(&mount.source, OpenTreeFlags::AT_RECURSIVE)?,
-            ([], _) => tree_at(&mount.source, OpenTreeFlags::AT_RECURSIVE)?,
-            (layers, _) => overlay::part(&dir.join("image"), layers, &mount.source)?,
+            ([], Propagation::Private) => clone_private_tree(&mount.source, OpenTreeFlags::AT_RECURSIVE)?,
+            ([], _) => clone_tree(&mount.source, OpenTreeFlags::AT_RECURSIVE)?,
+            (layers, _) => overlay::read_only_subtree(&dir.join("image"), layers, &mount.source)?,
         };
         Ok(Volume::new(mount.clone(), tree))
     };
@@ -51,21 +51,21 @@ pub(super) fn volumes(dir: &Path, mounts: &[Mount]) -> io::Result<Vec<Volume>> {
 
 /// The root of the container in `dir`: its image, writable, above the common [`mountpoints`].
 pub(super) fn root(dir: &Path, config: &ContainerConfig) -> io::Result<OwnedFd> {
-    let lowest = mountpoints::below(dir);
+    let lowest = mountpoints::layer_for(dir);
     let layers: Vec<&Path> = config.layers.iter().rev().chain(&lowest).map(PathBuf::as_path).collect();
     overlay::writable(dir, &layers)
 }
 
 /// A copy of what is mounted at a path. Where the machine shares that, each hears what is mounted in the other.
-pub(super) fn tree_at(path: &Path, flags: OpenTreeFlags) -> io::Result<OwnedFd> {
+pub(super) fn clone_tree(path: &Path, flags: OpenTreeFlags) -> io::Result<OwnedFd> {
     let flags = flags | OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
-    open_tree(CWD, path, flags).map_err(|e| at(path, &e.into()))
+    open_tree(CWD, path, flags).map_err(|e| path_error(path, &e.into()))
 }
 
 /// The same, but nothing flows into it or out of it.
-pub(super) fn private_tree_at(path: &Path, flags: OpenTreeFlags) -> io::Result<OwnedFd> {
-    let tree = tree_at(path, flags)?;
-    sys::change_mount(&tree, true, MountAttrFlags::empty(), MountPropagationFlags::PRIVATE)?;
+pub(super) fn clone_private_tree(path: &Path, flags: OpenTreeFlags) -> io::Result<OwnedFd> {
+    let tree = clone_tree(path, flags)?;
+    sys::set_mount_attributes(&tree, true, MountAttrFlags::empty(), MountPropagationFlags::PRIVATE)?;
     Ok(tree)
 }
 
@@ -75,32 +75,32 @@ pub(super) fn file_system(
     options: &[(&str, &str)],
     attributes: MountAttrFlags,
 ) -> io::Result<OwnedFd> {
-    let make = || -> Result<OwnedFd, Errno> {
-        let system = fsopen(kind, FsOpenFlags::FSOPEN_CLOEXEC)?;
+    let create = || -> Result<OwnedFd, Errno> {
+        let fs_context = fsopen(kind, FsOpenFlags::FSOPEN_CLOEXEC)?;
         // What lists of mounts call it.
-        fsconfig_set_string(&system, "source", kind)?;
+        fsconfig_set_string(&fs_context, "source", kind)?;
         for (name, value) in options {
             match *value {
-                "" => fsconfig_set_flag(&system, *name)?,
-                value => fsconfig_set_string(&system, *name, value)?,
+                "" => fsconfig_set_flag(&fs_context, *name)?,
+                value => fsconfig_set_string(&fs_context, *name, value)?,
             }
         }
-        fsconfig_create(&system)?;
-        fsmount(&system, FsMountFlags::FSMOUNT_CLOEXEC, attributes)
+        fsconfig_create(&fs_context)?;
+        fsmount(&fs_context, FsMountFlags::FSMOUNT_CLOEXEC, attributes)
     };
-    make().map_err(|e| io::Error::new(io::Error::from(e).kind(), format!("mounting {kind}: {e}")))
+    create().map_err(|e| io::Error::new(io::Error::from(e).kind(), format!("mounting {kind}: {e}")))
 }
 
 /// A path to what is open, where `/proc` is mounted.
-pub(super) fn path_of(tree: &OwnedFd) -> PathBuf {
+pub(super) fn fd_path(tree: &OwnedFd) -> PathBuf {
     format!("/proc/self/fd/{}", tree.as_raw_fd()).into()
 }
 
 /// The home folder of `uid` in the container's own /etc/passwd, if it says so. Read here, because a C library
 /// that looks it up inside the container would load what it finds there.
-pub(super) fn home(root: &OwnedFd, uid: u32) -> Option<String> {
+pub(super) fn home_dir(root: &OwnedFd, uid: u32) -> Option<String> {
     let open = |flags| {
-        let file = fs::File::from(place::find(root, Path::new("etc/passwd"), flags).ok()?);
+        let file = fs::File::from(safe_path::open_in_root(root, Path::new("etc/passwd"), flags).ok()?);
         let metadata = file.metadata().ok().filter(|m| m.is_file() && m.len() <= MAX_PASSWD)?;
         // Files of procfs report a length of 0, so none of them is read with the shim's privileges.
         Some(file.take(metadata.len()))
@@ -109,15 +109,15 @@ pub(super) fn home(root: &OwnedFd, uid: u32) -> Option<String> {
     open(OFlags::PATH)?;
     let mut bytes = Vec::new();
     open(OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY)?.read_to_end(&mut bytes).ok()?;
-    home_in(&String::from_utf8_lossy(&bytes), uid)
+    parse_home_dir(&String::from_utf8_lossy(&bytes), uid)
 }
 
 /// See passwd(5).
-fn home_in(passwd: &str, uid: u32) -> Option<String> {
+fn parse_home_dir(passwd: &str, uid: u32) -> Option<String> {
     passwd.lines().find_map(|line| {
         let fields: Vec<&str> = line.splitn(7, ':').collect();
-        let own = fields.get(2)?.parse() == Ok(uid);
-        fields.get(5).filter(|home| own && !home.is_empty()).map(|home| (*home).to_owned())
+        let is_match = fields.get(2)?.parse() == Ok(uid);
+        fields.get(5).filter(|home| is_match && !home.is_empty()).map(|home| (*home).to_owned())
     })
 }
 
@@ -126,12 +126,12 @@ fn home_in(passwd: &str, uid: u32) -> Option<String> {
 /// mounts there, or above it, hides them: data that is meant to stay must not land in a container.
 pub(super) fn image_volumes(root: &OwnedFd, config: &ContainerConfig) -> io::Result<Vec<Volume>> {
     let mut volumes = Vec::new();
-    let is_hidden = |folder: &Path| config.mounts.iter().any(|mount| folder.starts_with(&mount.destination));
-    for destination in config.image_volumes.iter().filter(|folder| !is_hidden(folder)) {
-        let folder = place::make_folder(root, destination).map_err(|e| at(destination, &e))?;
+    let is_hidden = |dir: &Path| config.mounts.iter().any(|mount| dir.starts_with(&mount.destination));
+    for destination in config.image_volumes.iter().filter(|dir| !is_hidden(dir)) {
+        let dir = safe_path::ensure_dir(root, destination).map_err(|e| path_error(destination, &e))?;
         if config.security.read_only_root {
             let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
-            let tree = open_tree(&folder, "", flags | OpenTreeFlags::AT_EMPTY_PATH)?;
+            let tree = open_tree(&dir, "", flags | OpenTreeFlags::AT_EMPTY_PATH)?;
             let destination = destination.clone();
             volumes.push(Volume::new(Mount { destination, ..Mount::default() }, tree));
         }
@@ -146,9 +146,9 @@ mod tests {
     #[test]
     fn home_comes_from_the_images_passwd() {
         let passwd = "root:x:0:0:root:/root:/bin/sh\n# odd\npostgres:x:999:999::/var/lib/postgresql:\n";
-        assert_eq!(home_in(passwd, 999).as_deref(), Some("/var/lib/postgresql"));
-        assert_eq!(home_in(passwd, 0).as_deref(), Some("/root"));
-        assert_eq!(home_in(passwd, 5), None);
+        assert_eq!(parse_home_dir(passwd, 999).as_deref(), Some("/var/lib/postgresql"));
+        assert_eq!(parse_home_dir(passwd, 0).as_deref(), Some("/root"));
+        assert_eq!(parse_home_dir(passwd, 5), None);
     }
 
     #[test]
@@ -156,7 +156,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir(dir.path().join("etc")).unwrap();
         std::os::unix::fs::symlink("../../../../../../etc/passwd", dir.path().join("etc/passwd")).unwrap();
-        assert_eq!(home(&fs::File::open(dir.path()).unwrap().into(), 0), None);
+        assert_eq!(home_dir(&fs::File::open(dir.path()).unwrap().into(), 0), None);
     }
 
     #[test]
@@ -168,15 +168,15 @@ mod tests {
         let line = b"root:x:0:0::/root:\n";
         let open = || fs::File::options().read(true).write(true).open(&path).unwrap();
         fs::write(&path, line).unwrap();
-        assert_eq!(home(&root, 0).as_deref(), Some("/root"));
+        assert_eq!(home_dir(&root, 0).as_deref(), Some("/root"));
         open().set_len(MAX_PASSWD + 1).unwrap();
-        assert_eq!(home(&root, 0), None);
+        assert_eq!(home_dir(&root, 0), None);
 
         fs::remove_file(&path).unwrap();
         nix::unistd::mkfifo(&path, nix::sys::stat::Mode::S_IRWXU).unwrap();
         let mut fifo = open();
         fifo.write_all(line).unwrap();
-        assert_eq!(home(&root, 0), None);
+        assert_eq!(home_dir(&root, 0), None);
         assert_eq!(rustix::io::ioctl_fionread(&fifo), Ok(line.len() as u64));
     }
 }

@@ -17,8 +17,8 @@ use super::container::{Container, Phase};
 use super::exec::Exec;
 use super::mount_namespace::MountNamespace;
 use super::protocol::Reply;
-use super::reaper::{self, Early, Exit};
-use super::setup::Surroundings;
+use super::reaper::{self, EarlyExits, Exit};
+use super::setup::ShimContext;
 use super::shared_memory::SharedMemory;
 use super::worker::Worker;
 use crate::cgroup::Hierarchies;
@@ -28,7 +28,7 @@ use crate::record::SandboxRecord;
 pub(super) const CONNECTION_LIMIT: usize = 256;
 
 /// How long nothing happens before a shim gives back what it needed to start a container.
-pub(super) const REST: u16 = 1000;
+pub(super) const IDLE_TIMEOUT_MS: u16 = 1000;
 
 /// All of a shim.
 pub(super) struct Shim {
@@ -37,7 +37,7 @@ pub(super) struct Shim {
     pub(super) hierarchies: Hierarchies,
     pub(super) shared_memory: SharedMemory,
     /// What the mounts of its containers begin with.
-    pub(super) empty: MountNamespace,
+    pub(super) empty_mounts: MountNamespace,
     listener: UnixListener,
     signals: SignalFd,
     pub(super) connections: BTreeMap<u64, Connection>,
@@ -53,13 +53,13 @@ pub(super) struct Shim {
     pub(super) frozen_by: Vec<u64>,
     /// Connections that wait for all to end.
     pub(super) stopping: Option<Vec<u64>>,
-    early: Early,
+    early_exits: EarlyExits,
     /// The first process of what the pod's containers share, while there is one.
     pub(super) pause: Option<i32>,
     /// A container was started a moment ago.
     was_busy: bool,
     /// Told when the pod may not run any longer, where that has been promised.
-    pub(super) fence: Option<OwnedFd>,
+    pub(super) fence_timer: Option<OwnedFd>,
 }
 
 /// What poll(2) can tell.
@@ -68,27 +68,27 @@ enum Event {
     Signals,
     Connection(u64),
     Log(String),
-    Made(String),
+    Created(String),
     Started(String),
-    Swept(String),
-    ExecMade(u64),
+    LeftoverExited(String),
+    ExecStarted(u64),
     ExecStatus(u64),
     KillTimer,
     Taps,
     Fence,
-    Rest,
+    Idle,
 }
 
 impl Shim {
     /// A shim without containers.
-    pub(super) fn new(dir: &Path, surroundings: Surroundings) -> Self {
-        let Surroundings { record, hierarchies, listener, signals, shared_memory, empty } = surroundings;
+    pub(super) fn new(dir: &Path, context: ShimContext) -> Self {
+        let ShimContext { record, hierarchies, listener, signals, shared_memory, empty_mounts } = context;
         Self {
             dir: dir.to_owned(),
             record,
             hierarchies,
             shared_memory,
-            empty,
+            empty_mounts,
             listener,
             signals,
             connections: BTreeMap::new(),
@@ -101,21 +101,21 @@ impl Shim {
             taps: Taps::default(),
             frozen_by: Vec::new(),
             stopping: None,
-            early: Early::default(),
+            early_exits: EarlyExits::default(),
             pause: None,
             was_busy: false,
-            fence: None,
+            fence_timer: None,
         }
     }
 
     /// Serves until it is told to stop and everything has ended.
     pub(super) fn serve(mut self) -> io::Result<()> {
-        self.mind_fence();
+        self.enforce_fence_deadline();
         loop {
-            if let Some(waiting) = &self.stopping
+            if let Some(waiters) = &self.stopping
                 && self.containers.values().all(|c| matches!(c.phase, Phase::Exited(_)))
             {
-                for connection in waiting.clone() {
+                for connection in waiters.clone() {
                     self.reply(connection, &Reply::Done);
                 }
                 return std::fs::remove_file(&self.record.socket);
@@ -125,7 +125,7 @@ impl Shim {
             }
             // Exits of intermediate processes are never claimed, and their PIDs will be reused.
             if self.workers().next().is_none() {
-                self.early.clear();
+                self.early_exits.clear();
             }
         }
     }
@@ -135,40 +135,40 @@ impl Shim {
         if self.connections.len() < CONNECTION_LIMIT {
             watched.push((self.listener.as_fd(), Event::Connect));
         }
-        watched.extend(self.fence.iter().map(|timer| (timer.as_fd(), Event::Fence)));
+        watched.extend(self.fence_timer.iter().map(|timer| (timer.as_fd(), Event::Fence)));
         watched.extend(self.kill_timer.iter().map(|timer| (timer.as_fd(), Event::KillTimer)));
         for (id, connection) in &self.connections {
             watched.push((connection.fd(), Event::Connection(*id)));
         }
         for exec in &self.execs {
             if let Some(worker) = exec.worker() {
-                watched.push((worker.outcome.as_fd(), Event::ExecMade(exec.asked_by)));
+                watched.push((worker.outcome.as_fd(), Event::ExecStarted(exec.connection_id)));
             } else if let Some(status) = &exec.status {
-                watched.push((status.as_fd(), Event::ExecStatus(exec.asked_by)));
+                watched.push((status.as_fd(), Event::ExecStatus(exec.connection_id)));
             }
         }
         for container in self.containers.values() {
             let id = || container.id.clone();
             // Whoever is attached and does not read makes the container wait, as a pipe would.
-            let read = container.log.fds().filter(|(name, _)| !self.taps.are_full(&container.id, name));
+            let read = container.log.fds().filter(|(name, _)| !self.taps.has_pending(&container.id, name));
             watched.extend(read.map(|(_, fd)| (fd, Event::Log(id()))));
             match &container.phase {
-                Phase::Creating(worker, _) => watched.push((worker.outcome.as_fd(), Event::Made(id()))),
+                Phase::Creating(worker, _) => watched.push((worker.outcome.as_fd(), Event::Created(id()))),
                 Phase::Starting(_, status) => watched.push((status.as_fd(), Event::Started(id()))),
-                Phase::Ending(_, leftovers) => {
-                    watched.extend(leftovers.iter().map(|fd| (fd.as_fd(), Event::Swept(id()))));
+                Phase::Exiting(_, leftovers) => {
+                    watched.extend(leftovers.iter().map(|fd| (fd.as_fd(), Event::LeftoverExited(id()))));
                 }
-                Phase::Created(..) | Phase::Refused(..) | Phase::Running(..) | Phase::Exited(_) => {}
+                Phase::Created(..) | Phase::StartFailed(..) | Phase::Running(..) | Phase::Exited(_) => {}
             }
         }
         let mut fds: Vec<_> = watched.iter().map(|(fd, _)| PollFd::new(*fd, PollFlags::POLLIN)).collect();
-        for fd in self.taps.full() {
+        for fd in self.taps.blocked_fds() {
             fds.push(PollFd::new(fd, PollFlags::POLLOUT));
             watched.push((fd, Event::Taps));
         }
-        let patience = if self.was_busy { REST.into() } else { PollTimeout::NONE };
-        match poll(&mut fds, patience) {
-            Ok(0) => return Ok(vec![Event::Rest]),
+        let timeout = if self.was_busy { IDLE_TIMEOUT_MS.into() } else { PollTimeout::NONE };
+        match poll(&mut fds, timeout) {
+            Ok(0) => return Ok(vec![Event::Idle]),
             Ok(_) => {}
             Err(nix::errno::Errno::EINTR) => return Ok(Vec::new()),
             Err(e) => return Err(e.into()),
@@ -185,25 +185,25 @@ impl Shim {
             Event::Connection(id) => self.read_connection(id),
             Event::Log(id) => {
                 if let Some(container) = self.containers.get_mut(&id) {
-                    container.log.read(false, &mut |name, bytes| self.taps.give(&id, name, bytes));
+                    container.log.read(false, &mut |name, bytes| self.taps.broadcast(&id, name, bytes));
                 }
             }
-            Event::Made(id) => self.made(&id),
-            Event::Started(id) => self.started(&id),
-            Event::Swept(id) => {
+            Event::Created(id) => self.on_created(&id),
+            Event::Started(id) => self.on_started(&id),
+            Event::LeftoverExited(id) => {
                 if let Some(container) = self.containers.get_mut(&id) {
-                    container.sweep(&self.hierarchies);
+                    container.kill_remaining(&self.hierarchies);
                 }
                 self.finish(&id);
             }
-            Event::ExecMade(connection) => self.exec_made(connection),
+            Event::ExecStarted(connection) => self.on_exec_started(connection),
             Event::ExecStatus(connection) => self.read_exec_status(connection),
             Event::KillTimer => self.kill_abandoned_execs(),
             Event::Taps => self.taps.flush(),
-            Event::Fence => self.mind_fence(),
-            Event::Rest => {
+            Event::Fence => self.enforce_fence_deadline(),
+            Event::Idle => {
                 self.was_busy = false;
-                crate::unmap_program();
+                crate::release_binary_pages();
             }
         }
     }
@@ -213,19 +213,19 @@ impl Shim {
         if let Ok(connection) = Connection::new(stream) {
             self.next_connection += 1;
             self.connections.insert(self.next_connection, connection);
-            self.mind_fence();
+            self.enforce_fence_deadline();
         }
     }
 
     fn read_connection(&mut self, id: u64) {
         match self.connections.get_mut(&id).map(Connection::read) {
-            Some(Incoming::Request(request, fds)) => self.request(id, request, fds),
-            Some(Incoming::Closed) => self.hang_up(id),
-            Some(Incoming::Nothing) | None => {}
+            Some(Incoming::Request(request, fds)) => self.handle_request(id, request, fds),
+            Some(Incoming::Closed) => self.on_disconnect(id),
+            Some(Incoming::Incomplete) | None => {}
         }
     }
 
-    fn hang_up(&mut self, id: u64) {
+    fn on_disconnect(&mut self, id: u64) {
         self.connections.remove(&id);
         self.subscribers.retain(|c| *c != id);
         self.detach(id);
@@ -242,14 +242,14 @@ impl Shim {
     }
 
     /// Tells everybody that something is different now.
-    pub(super) fn changed(&mut self) {
+    pub(super) fn notify_subscribers(&mut self) {
         let connections = &mut self.connections;
         self.subscribers.retain(|id| {
-            let told = connections.get_mut(id).is_some_and(|c| c.send(&Reply::Changed));
-            if !told {
+            let sent = connections.get_mut(id).is_some_and(|c| c.send(&Reply::Changed));
+            if !sent {
                 connections.remove(id);
             }
-            told
+            sent
         });
     }
 
@@ -259,7 +259,7 @@ impl Shim {
                 self.terminate();
             }
         }
-        while let Some((pid, exit)) = reaper::next() {
+        while let Some((pid, exit)) = reaper::reap_next() {
             self.reap(pid, exit);
         }
     }
@@ -271,7 +271,7 @@ impl Shim {
         self.thaw_all();
         for container in self.containers.values() {
             match container.phase {
-                Phase::Running(pid, _) => send(pid, Signal::SIGTERM),
+                Phase::Running(pid, _) => send_signal(pid, Signal::SIGTERM),
                 _ => self.kill(container),
             }
         }
@@ -280,7 +280,7 @@ impl Shim {
     /// Kills whatever is there of a container, in any phase.
     pub(super) fn kill(&self, container: &Container) {
         if let Some(pid) = container.pid() {
-            send(pid, Signal::SIGKILL);
+            send_signal(pid, Signal::SIGKILL);
         }
         if matches!(container.phase, Phase::Creating(..)) {
             // Its worker and what that has made.
@@ -296,19 +296,19 @@ impl Shim {
         }
         if let Some(id) = self.containers.values().find(|c| c.pid() == Some(pid)).map(|c| c.id.clone()) {
             // The end may be heard of before the start; the answer to the start comes first.
-            self.started(&id);
+            self.on_started(&id);
             if let Some(container) = self.containers.get_mut(&id) {
-                container.end(exit.code, exit.signal, &self.hierarchies);
+                container.on_exit(exit.code, exit.signal, &self.hierarchies);
             }
             self.finish(&id);
             return;
         }
-        if let Some(at) = self.execs.iter().position(|e| e.pid() == Some(pid)) {
-            let exec = self.execs.remove(at);
-            self.reply(exec.asked_by, &Reply::Exited(exit.code));
+        if let Some(index) = self.execs.iter().position(|e| e.pid() == Some(pid)) {
+            let exec = self.execs.remove(index);
+            self.reply(exec.connection_id, &Reply::Exited(exit.code));
             return;
         }
-        self.early.insert(pid, exit);
+        self.early_exits.insert(pid, exit);
     }
 
     fn workers(&self) -> impl Iterator<Item = &Worker> {
@@ -319,7 +319,7 @@ impl Shim {
         creating.chain(self.execs.iter().filter_map(Exec::worker))
     }
 
-    fn made(&mut self, id: &str) {
+    fn on_created(&mut self, id: &str) {
         let Some(mut container) = self.containers.remove(id) else { return };
         let (worker, gate) = match container.phase {
             Phase::Creating(worker, gate) => (worker, gate),
@@ -329,7 +329,7 @@ impl Shim {
                 return;
             }
         };
-        let waiting = std::mem::take(&mut container.waiting);
+        let waiters = std::mem::take(&mut container.waiters);
         let pid = worker.take_pid();
         match worker.outcome() {
             Ok(terminal) => {
@@ -343,79 +343,79 @@ impl Shim {
                     self.kill(&container);
                 }
                 self.containers.insert(id.to_owned(), container);
-                waiting.into_iter().for_each(|connection| self.reply(connection, &Reply::Done));
-                if let Some(exit) = self.early.take(pid) {
+                waiters.into_iter().for_each(|connection| self.reply(connection, &Reply::Done));
+                if let Some(exit) = self.early_exits.take(pid) {
                     self.reap(pid, exit);
                 }
             }
-            Err(fault) => {
+            Err(error) => {
                 // What the worker had begun ends with it.
                 let _ = self.hierarchies.kill(&container.cgroup);
-                let failed = Reply::Failed(fault);
-                waiting.into_iter().for_each(|connection| self.reply(connection, &failed));
+                let failed = Reply::Failed(error);
+                waiters.into_iter().for_each(|connection| self.reply(connection, &failed));
             }
         }
-        self.changed();
+        self.notify_subscribers();
     }
 
-    fn exec_made(&mut self, connection: u64) {
-        let Some(at) = self.execs.iter().position(|e| e.asked_by == connection) else { return };
-        let Some(worker) = self.execs[at].worker() else { return };
+    fn on_exec_started(&mut self, connection: u64) {
+        let Some(index) = self.execs.iter().position(|e| e.connection_id == connection) else { return };
+        let Some(worker) = self.execs[index].worker() else { return };
         let pid = worker.take_pid();
         match worker.outcome() {
             Ok(_) => {
-                self.execs[at].made(pid);
-                if let Some(exit) = self.early.take(pid) {
+                self.execs[index].set_running(pid);
+                if let Some(exit) = self.early_exits.take(pid) {
                     self.reap(pid, exit);
                 }
             }
-            Err(fault) => {
-                self.execs.remove(at);
-                self.reply(connection, &Reply::Failed(fault));
+            Err(error) => {
+                self.execs.remove(index);
+                self.reply(connection, &Reply::Failed(error));
             }
         }
     }
 
-    fn started(&mut self, id: &str) {
+    fn on_started(&mut self, id: &str) {
         let Some(container) = self.containers.get_mut(id) else { return };
         if !matches!(container.phase, Phase::Starting(..)) {
             return;
         }
-        let reply = match container.started() {
+        let reply = match container.read_start_result() {
             Ok(()) => Reply::Done,
             // Its end, with the reason, comes with SIGCHLD; until then it stays as it is.
-            Err(fault) => {
-                let waiting = std::mem::take(&mut container.waiting);
-                container.refuse(fault.clone());
-                let failed = Reply::Failed(fault);
-                waiting.into_iter().for_each(|connection| self.reply(connection, &failed));
+            Err(error) => {
+                let waiters = std::mem::take(&mut container.waiters);
+                container.fail_start(error.clone());
+                let failed = Reply::Failed(error);
+                waiters.into_iter().for_each(|connection| self.reply(connection, &failed));
                 return;
             }
         };
-        let waiting = std::mem::take(&mut container.waiting);
-        waiting.into_iter().for_each(|connection| self.reply(connection, &reply));
-        self.changed();
+        let waiters = std::mem::take(&mut container.waiters);
+        waiters.into_iter().for_each(|connection| self.reply(connection, &reply));
+        self.notify_subscribers();
         self.was_busy = true;
     }
 
     /// Records the end of a container of which nothing is left, and tells it.
     pub(super) fn finish(&mut self, id: &str) {
         let Some(container) = self.containers.get_mut(id) else { return };
-        if !container.is_swept() {
+        if !container.is_ready_to_finish() {
             return;
         }
         container.finish(&self.hierarchies, &mut self.taps);
-        let waiting = std::mem::take(&mut container.waiting);
+        let waiters = std::mem::take(&mut container.waiters);
         if container.removing {
             self.containers.remove(id);
         }
         self.end_attachments(id);
-        waiting.into_iter().for_each(|connection| self.reply(connection, &Reply::Done));
-        self.changed();
+        waiters.into_iter().for_each(|connection| self.reply(connection, &Reply::Done));
+        self.notify_subscribers();
     }
 }
 
 /// Signals a process that is our child and not waited for yet, so that its number cannot be another's.
-pub(super) fn send(pid: i32, signal: Signal) {
+pub(super) fn send_signal(pid: i32, signal: Signal) {
     let _ = kill(Pid::from_raw(pid), signal);
 }

@@ -16,7 +16,7 @@ use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType
 use nix::unistd;
 
 use super::mount_namespace::MountNamespace;
-use super::protocol::Fault;
+use super::protocol::ShimError;
 use super::shared_memory::SharedMemory;
 use super::sys;
 use crate::SandboxConfig;
@@ -24,7 +24,7 @@ use crate::cgroup::Hierarchies;
 use crate::record::SandboxRecord;
 
 /// What a shim has when it is ready to serve.
-pub(super) struct Surroundings {
+pub(super) struct ShimContext {
     /// What the daemon asked for.
     pub(super) record: SandboxRecord,
     /// The machine's cgroups.
@@ -36,7 +36,7 @@ pub(super) struct Surroundings {
     /// The pod's.
     pub(super) shared_memory: SharedMemory,
     /// Mounts with nothing in them.
-    pub(super) empty: MountNamespace,
+    pub(super) empty_mounts: MountNamespace,
 }
 
 /// Makes this process the shim of the sandbox in `dir`.
@@ -44,42 +44,42 @@ pub(super) fn set_up(
     dir: &Path,
     record: SandboxRecord,
     hierarchies: Hierarchies,
-    empty: MountNamespace,
-) -> Result<Surroundings, Fault> {
-    let fault = |doing: &'static str| move |e: io::Error| Fault::system(doing, e);
-    match sys::leave_keyring() {
+    empty_mounts: MountNamespace,
+) -> Result<ShimContext, ShimError> {
+    let context = |operation: &'static str| move |e: io::Error| ShimError::system(operation, e);
+    match sys::join_new_keyring() {
         // A kernel without keyrings, or a container around stead that hides them.
         Err(error) if [libc::ENOSYS, libc::EPERM].contains(&error.raw_os_error().unwrap_or(0)) => {}
-        left => left.map_err(fault("leaving the keyring"))?,
+        result => result.map_err(context("leaving the keyring"))?,
     }
-    detach(&hierarchies, &record.shim_cgroup()).map_err(fault("leaving the daemon"))?;
+    detach(&hierarchies, &record.shim_cgroup()).map_err(context("leaving the daemon"))?;
     let log = OpenOptions::new().append(true).create(true).open(dir.join("shim.log"));
-    log.and_then(|log| sys::redirect(&log.into(), 2)).map_err(fault("opening the shim's log"))?;
+    log.and_then(|log| sys::redirect(&log.into(), 2)).map_err(context("opening the shim's log"))?;
     let mut mask = SigSet::empty();
     mask.add(Signal::SIGCHLD);
     mask.add(Signal::SIGTERM);
     let signals = mask
         .thread_block()
         .and_then(|()| SignalFd::with_flags(&mask, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK))
-        .map_err(|e| Fault::system("taking signals", e))?;
+        .map_err(|e| ShimError::system("taking signals", e))?;
     enter_namespaces(&record)?;
-    let shared_memory =
-        SharedMemory::new(&empty, record.config.host_ipc).map_err(fault("making the pod's shared memory"))?;
+    let shared_memory = SharedMemory::new(&empty_mounts, record.config.host_ipc)
+        .map_err(context("making the pod's shared memory"))?;
     // A leftover of a shim that died; the daemon made sure that it did.
     let _ = fs::remove_file(&record.socket);
     let listener = UnixListener::bind(&record.socket)
         .and_then(|listener| listener.set_nonblocking(true).map(|()| listener))
-        .map_err(|e| Fault::system(format!("listening on {}", record.socket.display()), e))?;
-    Ok(Surroundings { record, hierarchies, listener, signals, shared_memory, empty })
+        .map_err(|e| ShimError::system(format!("listening on {}", record.socket.display()), e))?;
+    Ok(ShimContext { record, hierarchies, listener, signals, shared_memory, empty_mounts })
 }
 
-/// Tells the daemon, which reads `told` to its end, how it went.
-pub(super) fn report(told: OwnedFd, result: Result<(), &Fault>) -> io::Result<()> {
-    File::from(told).write_all(&serde_json::to_vec(&result.err())?)
+/// Tells the daemon, which reads `ready_pipe` to its end, how it went.
+pub(super) fn report(ready_pipe: OwnedFd, result: Result<(), &ShimError>) -> io::Result<()> {
+    File::from(ready_pipe).write_all(&serde_json::to_vec(&result.err())?)
 }
 
 /// Has nothing to read, and nobody to write to but the log.
-pub(super) fn let_go_of_streams() -> io::Result<()> {
+pub(super) fn detach_stdio() -> io::Result<()> {
     let null: OwnedFd = File::options().read(true).write(true).open("/dev/null")?.into();
     sys::redirect(&null, 0)?;
     sys::redirect(&null, 1)
@@ -98,7 +98,7 @@ fn detach(hierarchies: &Hierarchies, cgroup: &str) -> io::Result<()> {
     Ok(())
 }
 
-fn enter_namespaces(record: &SandboxRecord) -> Result<(), Fault> {
+fn enter_namespaces(record: &SandboxRecord) -> Result<(), ShimError> {
     let config = &record.config;
     let mut flags = CloneFlags::CLONE_NEWUTS;
     if !config.host_ipc {
@@ -107,41 +107,41 @@ fn enter_namespaces(record: &SandboxRecord) -> Result<(), Fault> {
     if !config.host_network {
         flags |= CloneFlags::CLONE_NEWNET;
     }
-    nix::sched::unshare(flags).map_err(|e| Fault::system("making the pod's namespaces", e))?;
+    nix::sched::unshare(flags).map_err(|e| ShimError::system("making the pod's namespaces", e))?;
     unistd::sethostname(&config.hostname)
-        .map_err(|e| Fault::system(format!("setting the host name {:?}", config.hostname), e))?;
+        .map_err(|e| ShimError::system(format!("setting the host name {:?}", config.hostname), e))?;
     if !config.host_network {
-        bring_loopback_up().map_err(|e| Fault::system("bringing the loopback interface up", e))?;
+        bring_loopback_up().map_err(|e| ShimError::system("bringing the loopback interface up", e))?;
     }
     set_sysctls(&config.sysctls, config)
 }
 
 /// What every program may do in a pod's own network, whoever it runs as: listen on ports below 1024, and ping. So do
 /// containerd 2 (`enable_unprivileged_ports`, `enable_unprivileged_icmp`) and Docker.
-const UNPRIVILEGED: [(&str, &str); 2] =
+const DEFAULT_SYSCTLS: [(&str, &str); 2] =
     [("net.ipv4.ip_unprivileged_port_start", "0"), ("net.ipv4.ping_group_range", "0 2147483647")];
 
 /// Sets kernel parameters of the pod's own namespaces; those of the machine are refused.
-fn set_sysctls(sysctls: &BTreeMap<String, String>, config: &SandboxConfig) -> Result<(), Fault> {
-    let usual = UNPRIVILEGED.iter().filter(|_| !config.host_network).copied();
+fn set_sysctls(sysctls: &BTreeMap<String, String>, config: &SandboxConfig) -> Result<(), ShimError> {
+    let defaults = DEFAULT_SYSCTLS.iter().filter(|_| !config.host_network).copied();
     // The pod's own word comes last.
-    for (name, value) in usual.chain(sysctls.iter().map(|(name, value)| (&**name, &**value))) {
-        let doing = || format!("setting the sysctl {name}");
-        let file = own_sysctl(name, config.host_network, config.host_ipc)
-            .ok_or_else(|| Fault::system(doing(), "it belongs to the machine and not to the pod"))?;
-        fs::write(file, value).map_err(|e| Fault::system(doing(), e))?;
+    for (name, value) in defaults.chain(sysctls.iter().map(|(name, value)| (&**name, &**value))) {
+        let operation = || format!("setting the sysctl {name}");
+        let file = namespaced_sysctl_path(name, config.host_network, config.host_ipc)
+            .ok_or_else(|| ShimError::system(operation(), "it belongs to the machine and not to the pod"))?;
+        fs::write(file, value).map_err(|e| ShimError::system(operation(), e))?;
     }
     Ok(())
 }
 
 /// The file of a kernel parameter that the pod has for itself. The daemon has looked at the name before; this is the
 /// last place where it can be kept from leading elsewhere.
-fn own_sysctl(name: &str, host_network: bool, host_ipc: bool) -> Option<PathBuf> {
-    let is_own = match sysctl::namespace(name)? {
+fn namespaced_sysctl_path(name: &str, host_network: bool, host_ipc: bool) -> Option<PathBuf> {
+    let is_namespaced = match sysctl::namespace(name)? {
         Namespace::Network => !host_network,
         Namespace::Ipc => !host_ipc,
     };
-    is_own.then(|| sysctl::path(name)).flatten().map(|path| Path::new("/proc/sys").join(path))
+    is_namespaced.then(|| sysctl::path(name)).flatten().map(|path| Path::new("/proc/sys").join(path))
 }
 
 /// One RTM_NEWLINK message that sets IFF_UP on interface 1, which is `lo` in every network namespace
@@ -162,10 +162,10 @@ fn bring_loopback_up() -> io::Result<()> {
     message.extend(up.to_ne_bytes()); // the flags to change
     let fd = std::os::fd::AsRawFd::as_raw_fd(&socket);
     nix::sys::socket::send(fd, &message, MsgFlags::empty())?;
-    let mut answer = [0; 64];
-    let len = File::from(socket).read(&mut answer)?;
+    let mut response = [0; 64];
+    let len = File::from(socket).read(&mut response)?;
     // nlmsghdr (16 bytes), then nlmsgerr, whose first field is the negative error number, or 0.
-    match answer[..len].get(16..20).and_then(|b| b.try_into().ok()).map(i32::from_ne_bytes) {
+    match response[..len].get(16..20).and_then(|b| b.try_into().ok()).map(i32::from_ne_bytes) {
         Some(0) => Ok(()),
         Some(error) => Err(io::Error::from_raw_os_error(-error)),
         None => Err(io::Error::other("the kernel's answer is too short")),
@@ -178,7 +178,7 @@ mod tests {
 
     #[test]
     fn only_the_pod_s_own_sysctls_have_a_file() {
-        let file = |name| own_sysctl(name, false, false).map(|path| path.display().to_string());
+        let file = |name| namespaced_sysctl_path(name, false, false).map(|path| path.display().to_string());
         assert_eq!(file("net.core.somaxconn").unwrap(), "/proc/sys/net/core/somaxconn");
         assert_eq!(file("kernel/shmmax").unwrap(), "/proc/sys/kernel/shmmax");
         for name in
@@ -186,7 +186,7 @@ mod tests {
         {
             assert_eq!(file(name), None, "{name}");
         }
-        assert_eq!(own_sysctl("net.core.somaxconn", true, false), None);
-        assert_eq!(own_sysctl("kernel.shmmax", false, true), None);
+        assert_eq!(namespaced_sysctl_path("net.core.somaxconn", true, false), None);
+        assert_eq!(namespaced_sysctl_path("kernel.shmmax", false, true), None);
     }
 }

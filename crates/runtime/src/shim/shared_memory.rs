@@ -11,7 +11,7 @@ use std::path::Path;
 use rustix::mount::{MountFlags, OpenTreeFlags, mount};
 
 use super::mount_namespace::MountNamespace;
-use super::rootfs::private_tree_at;
+use super::rootfs::clone_private_tree;
 
 /// As large as Docker and containerd make it.
 const OPTIONS: &std::ffi::CStr = c"size=65536k,mode=1777";
@@ -19,35 +19,35 @@ const OPTIONS: &std::ffi::CStr = c"size=65536k,mode=1777";
 /// Where a pod's shared memory lies.
 pub(super) enum SharedMemory {
     /// At the root of these mounts.
-    Own(MountNamespace),
+    Private(MountNamespace),
     /// It is the machine's (`hostIPC`).
-    OfMachine,
+    Host,
 }
 
 impl SharedMemory {
     /// Makes it for a pod.
     pub(super) fn new(empty: &MountNamespace, host_ipc: bool) -> io::Result<Self> {
         if host_ipc {
-            return Ok(Self::OfMachine);
+            return Ok(Self::Host);
         }
         let flags = MountFlags::NODEV | MountFlags::NOSUID | MountFlags::NOEXEC;
-        empty.copy_with(|| Ok(mount("tmpfs", "/", "tmpfs", flags, Some(OPTIONS))?)).map(Self::Own)
+        empty.copy_with(|| Ok(mount("tmpfs", "/", "tmpfs", flags, Some(OPTIONS))?)).map(Self::Private)
     }
 
     /// A mount of it without a place, for a container.
     pub(super) fn tree(&self) -> io::Result<OwnedFd> {
-        let tree = |path| private_tree_at(Path::new(path), OpenTreeFlags::empty());
+        let tree = |path| clone_private_tree(Path::new(path), OpenTreeFlags::empty());
         match self {
-            Self::Own(mounts) => mounts.visit(|| tree("/")),
-            Self::OfMachine => tree("/dev/shm"),
+            Self::Private(mounts) => mounts.run_in(|| tree("/")),
+            Self::Host => tree("/dev/shm"),
         }
     }
 
     /// What must stay open for it.
     pub(super) fn fd(&self) -> Option<RawFd> {
         match self {
-            Self::Own(mounts) => Some(mounts.as_raw_fd()),
-            Self::OfMachine => None,
+            Self::Private(mounts) => Some(mounts.as_raw_fd()),
+            Self::Host => None,
         }
     }
 }

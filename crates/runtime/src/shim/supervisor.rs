@@ -14,8 +14,8 @@ use rustix::pipe::{PipeFlags, pipe_with};
 use rustix::process::{WaitOptions, wait};
 
 use super::pause::NOBODY;
-use super::sys::{self, Family, Fork};
-use super::title::Title;
+use super::sys::{self, Fork, ForkPidNamespace};
+use super::title::ProcessTitle;
 use crate::seccomp;
 
 /// The system calls that a supervisor makes once it is confined.
@@ -26,7 +26,7 @@ const SYSCALLS: [libc::c_long; 4] =
 /// `/proc`.
 pub(super) fn rename() -> io::Result<()> {
     let name = c"stead-exec";
-    Title::whole().set(&[name.to_bytes()]);
+    ProcessTitle::all_arguments().set(&[name.to_bytes()]);
     Ok(prctl::set_name(name)?)
 }
 
@@ -41,7 +41,7 @@ pub(super) fn fork(status: &OwnedFd) -> io::Result<()> {
     rustix::process::setsid()?;
     SigSet::all().thread_block()?;
     let (gate, release) = pipe_with(PipeFlags::CLOEXEC)?;
-    let Fork::Parent(command) = sys::fork_into(None, Family::Same)? else {
+    let Fork::Parent(command) = sys::fork_into(None, ForkPidNamespace::Same)? else {
         drop(release);
         if retry_on_intr(|| read(&gate, &mut [0])) != Ok(1) {
             sys::exit_now(1);

@@ -39,7 +39,7 @@ const CLONE_INTO_CGROUP: u64 = 0x2_0000_0000;
 
 /// Whose processes a new one sees.
 #[derive(Clone, Copy)]
-pub(super) enum Family {
+pub(super) enum ForkPidNamespace {
     /// Those that the calling one sees.
     Same,
     /// None but its own: it is the first.
@@ -49,10 +49,10 @@ pub(super) enum Family {
 /// Forks the process, straight into the v2 cgroup `group` if there is one.
 ///
 /// The caller must have one thread only; the shim never makes a second.
-pub(super) fn fork_into(group: Option<BorrowedFd<'_>>, family: Family) -> io::Result<Fork> {
-    match family {
-        Family::Same => fork(group, 0),
-        Family::New => fork(group, libc::CLONE_NEWPID as u64),
+pub(super) fn fork_into(group: Option<BorrowedFd<'_>>, pid_mode: ForkPidNamespace) -> io::Result<Fork> {
+    match pid_mode {
+        ForkPidNamespace::Same => fork(group, 0),
+        ForkPidNamespace::New => fork(group, libc::CLONE_NEWPID as u64),
     }
 }
 
@@ -127,13 +127,13 @@ pub(super) fn reset_signals() {
 }
 
 /// Lets the kernel clear away children that have ended: nobody waits for them.
-pub(super) fn ignore_children() {
+pub(super) fn ignore_sigchld() {
     // SAFETY: SIG_IGN is a valid disposition for SIGCHLD.
     unsafe { libc::signal(libc::SIGCHLD, libc::SIG_IGN) };
 }
 
 /// Takes that back.
-pub(super) fn heed_children() {
+pub(super) fn restore_sigchld() {
     // SAFETY: SIG_DFL is a valid disposition for SIGCHLD.
     unsafe { libc::signal(libc::SIGCHLD, libc::SIG_DFL) };
 }
@@ -142,24 +142,24 @@ pub(super) fn heed_children() {
 /// unless it is told to keep them.
 pub(super) fn become_user(user: u32, group: u32, groups: &[u32]) -> io::Result<()> {
     // SAFETY: the kernel reads as many groups as the list has, and nothing else.
-    let done = unsafe {
+    let result = unsafe {
         libc::setgroups(groups.len(), groups.as_ptr()) == 0
             && libc::setresgid(group, group, group) == 0
             && libc::setresuid(user, user, user) == 0
     };
-    if done { Ok(()) } else { Err(io::Error::last_os_error()) }
+    if result { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
 /// Lets all descriptors from 3 up end when the process becomes another program.
 pub(super) fn close_on_exec() -> io::Result<()> {
     // SAFETY: no descriptor is closed now, and no memory touched.
-    let done =
+    let result =
         unsafe { libc::syscall(libc::SYS_close_range, 3, libc::c_uint::MAX, libc::CLOSE_RANGE_CLOEXEC) };
-    if done != 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
+    if result != 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
 /// Adds attributes to a mount, with those below it if it is `recursive`, and says who hears of later ones.
-pub(super) fn change_mount(
+pub(super) fn set_mount_attributes(
     mount: &OwnedFd,
     recursive: bool,
     attributes: MountAttrFlags,
@@ -174,9 +174,9 @@ pub(super) fn change_mount(
     let flags = libc::AT_EMPTY_PATH | if recursive { libc::AT_RECURSIVE } else { 0 };
     let (fd, size) = (mount.as_raw_fd(), size_of::<libc::mount_attr>());
     // SAFETY: the path is an empty string, and `change` as long as is said; both outlive the call.
-    let done =
+    let result =
         unsafe { libc::syscall(libc::SYS_mount_setattr, fd, c"".as_ptr(), flags, &raw const change, size) };
-    if done != 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
+    if result != 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
 /// Installs a seccomp filter. Unlike `seccompiler::apply_filter` it does not set no_new_privs, and so needs
@@ -190,9 +190,9 @@ pub(super) fn install_filter(program: &BpfProgram) -> io::Result<()> {
     let len = libc::c_ushort::try_from(program.len()).map_err(io::Error::other)?;
     let fprog = SockFprog { len, filter: program.as_ptr() };
     // SAFETY: `fprog` and the program live until the call returns; the kernel copies and checks them.
-    let done =
+    let result =
         unsafe { libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, 0, &raw const fprog) };
-    if done != 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
+    if result != 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
 /// Replaces the process by `path`; returns only the reason why that failed.
@@ -214,7 +214,7 @@ pub(super) fn kill(pid: i32, signal: i32) -> io::Result<()> {
 
 /// Gives the process, and those that it makes, a session keyring of its own, in the place of that of whoever started
 /// stead.
-pub(super) fn leave_keyring() -> io::Result<()> {
+pub(super) fn join_new_keyring() -> io::Result<()> {
     /// `KEYCTL_JOIN_SESSION_KEYRING` of linux/keyctl.h.
     const JOIN: libc::c_long = 1;
     // SAFETY: without a name there is no pointer to read from.

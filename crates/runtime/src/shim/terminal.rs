@@ -8,7 +8,7 @@ use rustix::fs::{FsWord, OFlags, fstatfs};
 use rustix::mount::{OpenTreeFlags, open_tree};
 use rustix::pty::{OpenptFlags, ioctl_tiocgptpeer, unlockpt};
 
-use super::{place, sys};
+use super::{safe_path, sys};
 
 /// `DEVPTS_SUPER_MAGIC` of linux/magic.h.
 const DEVPTS: FsWord = 0x1cd1;
@@ -16,30 +16,32 @@ const DEVPTS: FsWord = 0x1cd1;
 /// Both ends of a terminal.
 pub(super) struct Terminal {
     /// The one for whoever talks to the container.
-    pub(super) near: OwnedFd,
+    pub(super) master: OwnedFd,
     /// The container's.
-    pub(super) far: OwnedFd,
+    pub(super) slave: OwnedFd,
 }
 
 impl Terminal {
     /// Makes one in the container with this root, where it is the console, too.
     pub(super) fn open(root: &OwnedFd) -> io::Result<Self> {
-        let near = place::find(root, Path::new("/dev/pts/ptmx"), OFlags::RDWR | OFlags::NOCTTY)?;
-        if fstatfs(&near)?.f_type != DEVPTS {
+        let master =
+            safe_path::open_in_root(root, Path::new("/dev/pts/ptmx"), OFlags::RDWR | OFlags::NOCTTY)?;
+        if fstatfs(&master)?.f_type != DEVPTS {
             // CVE-2025-52565.
             return Err(io::Error::other("/dev/pts/ptmx of the container makes no terminals"));
         }
-        unlockpt(&near)?;
-        let far = ioctl_tiocgptpeer(&near, OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC)?;
+        unlockpt(&master)?;
+        let slave =
+            ioctl_tiocgptpeer(&master, OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC)?;
         let clone =
             OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC | OpenTreeFlags::AT_EMPTY_PATH;
-        place::put(root, &open_tree(&far, "", clone)?, Path::new("/dev/console"))?;
-        Ok(Self { near, far })
+        safe_path::attach_at(root, &open_tree(&slave, "", clone)?, Path::new("/dev/console"))?;
+        Ok(Self { master, slave })
     }
 
     /// Makes it the three streams of this process, which leads a session, and what controls that.
-    pub(super) fn take(&self) -> io::Result<()> {
-        (0..=2).try_for_each(|stream| sys::redirect(&self.far, stream))?;
+    pub(super) fn make_controlling(&self) -> io::Result<()> {
+        (0..=2).try_for_each(|stream| sys::redirect(&self.slave, stream))?;
         Ok(rustix::process::ioctl_tiocsctty(rustix::stdio::stdin())?)
     }
 }

@@ -5,14 +5,14 @@
 use std::ffi::OsStr;
 
 /// Where the last argument lies.
-pub(super) struct Title {
+pub(super) struct ProcessTitle {
     start: usize,
     len: usize,
 }
 
-impl Title {
+impl ProcessTitle {
     /// The place of this program's last argument, which is `last`.
-    pub(super) fn of(last: &OsStr) -> Self {
+    pub(super) fn last_argument(last: &OsStr) -> Self {
         let (_, end) = arguments();
         // With its NUL.
         let len = last.len() + 1;
@@ -23,24 +23,24 @@ impl Title {
     }
 
     /// The place of all arguments.
-    pub(super) fn whole() -> Self {
+    pub(super) fn all_arguments() -> Self {
         let (start, end) = arguments();
         Self { start, len: end.saturating_sub(start) }
     }
 
     /// Puts these words there, each with a NUL behind it, as far as there is room.
-    pub(super) fn set(&self, words: &[&[u8]]) {
-        let mut text: Vec<u8> = words.iter().flat_map(|word| word.iter().copied().chain([0])).collect();
+    pub(super) fn set(&self, args: &[&[u8]]) {
+        let mut text: Vec<u8> = args.iter().flat_map(|arg| arg.iter().copied().chain([0])).collect();
         // The last byte stays a NUL: so the kernel knows the end, and whoever reads the arguments.
         text.resize(self.len, 0);
         if let Some(last) = text.last_mut() {
             *last = 0;
         }
-        let place = std::ptr::with_exposed_provenance_mut::<u8>(self.start);
+        let destination = std::ptr::with_exposed_provenance_mut::<u8>(self.start);
         // SAFETY: the kernel has put the arguments there, in memory of this process that can be written to and stays
         // for as long as it lives; the text is no longer than they are. There is one thread, and nobody holds a
         // reference to them: the standard library copies them whenever it is asked.
-        unsafe { std::ptr::copy_nonoverlapping(text.as_ptr(), place, self.len) };
+        unsafe { std::ptr::copy_nonoverlapping(text.as_ptr(), destination, self.len) };
     }
 }
 

@@ -20,49 +20,55 @@ fn golden(version: u32, name: &str) -> Value {
 }
 
 /// Reads what an older version wrote, and writes it again: all that it says must still be said, in the same words.
-fn understood<T: DeserializeOwned + Serialize>(version: u32, name: &str) -> T {
+fn round_trip<T: DeserializeOwned + Serialize>(version: u32, name: &str) -> T {
     let old = golden(version, name);
-    let read: T = serde_json::from_value(old.clone())
+    let parsed: T = serde_json::from_value(old.clone())
         .unwrap_or_else(|e| panic!("{name} of version {version} is not understood: {e}"));
-    let new = serde_json::to_value(&read).unwrap();
-    assert_eq!(lost(&old, &new, name), "", "version {version}: what older shims and steads read is gone");
-    read
+    let new = serde_json::to_value(&parsed).unwrap();
+    assert_eq!(
+        first_difference(&old, &new, name),
+        "",
+        "version {version}: what older shims and steads read is gone"
+    );
+    parsed
 }
 
 /// The first place where `new` does not say what `old` says; more may be in it.
-fn lost(old: &Value, new: &Value, place: &str) -> String {
+fn first_difference(old: &Value, new: &Value, path: &str) -> String {
     let parts: Vec<String> = match (old, new) {
         (Value::Object(old), Value::Object(new)) => {
-            let of = |key: &String| new.get(key).unwrap_or(&Value::Null);
-            old.iter().map(|(key, value)| lost(value, of(key), &format!("{place}.{key}"))).collect()
+            let new_field = |key: &String| new.get(key).unwrap_or(&Value::Null);
+            old.iter()
+                .map(|(key, value)| first_difference(value, new_field(key), &format!("{path}.{key}")))
+                .collect()
         }
         (Value::Array(old), Value::Array(new)) if old.len() == new.len() => {
-            let both = old.iter().zip(new).enumerate();
-            both.map(|(i, (old, new))| lost(old, new, &format!("{place}[{i}]"))).collect()
+            let pairs = old.iter().zip(new).enumerate();
+            pairs.map(|(i, (old, new))| first_difference(old, new, &format!("{path}[{i}]"))).collect()
         }
         _ if old == new => Vec::new(),
-        _ => vec![format!("{place}: {old} became {new}")],
+        _ => vec![format!("{path}: {old} became {new}")],
     };
     parts.into_iter().find(|part| !part.is_empty()).unwrap_or_default()
 }
 
 #[test]
-fn what_older_shims_and_steads_say_is_understood_and_said_to_them() {
+fn all_protocol_versions_round_trip() {
     for version in 1..=PROTOCOL {
-        let sandbox: SandboxRecord = understood(version, "sandbox");
+        let sandbox: SandboxRecord = round_trip(version, "sandbox");
         assert_eq!(sandbox.protocol, version);
-        let _: ContainerRecord = understood(version, "container");
-        let _: Vec<ContainerState> = understood(version, "states");
-        let _: Vec<Reply> = understood(version, "replies");
-        let requests: Vec<Request> = understood(version, "requests");
-        assert!(requests.iter().all(|request| request.since() <= version));
+        let _: ContainerRecord = round_trip(version, "container");
+        let _: Vec<ContainerState> = round_trip(version, "states");
+        let _: Vec<Reply> = round_trip(version, "replies");
+        let requests: Vec<Request> = round_trip(version, "requests");
+        assert!(requests.iter().all(|request| request.min_protocol() <= version));
     }
 }
 
 #[test]
-fn what_is_lost_is_found() {
+fn dropped_fields_are_detected() {
     use serde_json::json;
     let old = json!({"a": [1, {"b": 2}], "c": null});
-    assert_eq!(lost(&old, &json!({"a": [1, {"b": 2, "more": 1}]}), "x"), "");
-    assert_eq!(lost(&old, &json!({"a": [1, {"B": 2}]}), "x"), "x.a[1].b: 2 became null");
+    assert_eq!(first_difference(&old, &json!({"a": [1, {"b": 2, "more": 1}]}), "x"), "");
+    assert_eq!(first_difference(&old, &json!({"a": [1, {"B": 2}]}), "x"), "x.a[1].b: 2 became null");
 }

@@ -14,31 +14,31 @@ use nix::sys::prctl;
 use rustix::io::{read, retry_on_intr, write};
 
 use super::channel::{receive, send};
-use super::ending::is_ending;
-use super::environment::{add_unless_there, complete_env};
+use super::default_mounts::{self, HostResources, RootfsBuilder};
+use super::environment::{add_if_absent, complete_env};
 use super::executor::{Launcher, Program};
-use super::inside::{self, Inside, Supplies};
+use super::exiting::is_exiting;
+use super::mount_diagnosis::diagnose_mounts;
 use super::mount_namespace::MountNamespace;
-use super::obstacle::obstacle;
 use super::pid_namespace::{self, Join, JoinedPid};
-use super::protocol::{Fault, STDIO};
+use super::protocol::{STDIO, ShimError};
 use super::rootfs::{self, Volume};
 use super::shared_memory::SharedMemory;
 use super::supervisor;
-use super::sys::{self, Family};
+use super::sys::{self, ForkPidNamespace};
 use super::terminal::Terminal;
 use crate::cgroup::Hierarchies;
 use crate::record::{self, ContainerRecord};
 use crate::{ContainerConfig, Mount, seccomp};
 
 /// What an exec does, for whom it fails.
-const EXEC: &str = "running a command in the container";
+const EXEC_OPERATION: &str = "running a command in the container";
 
 /// What a first process says when it waits at its gate. A terminal's near end may come with it.
-const MADE: &[u8] = b"made";
+const CREATED: &[u8] = b"made";
 
 /// The longest fault, in bytes.
-const FAULT_LIMIT: usize = 64 << 10;
+const MAX_ERROR_BYTES: usize = 64 << 10;
 
 /// A process that is about to become what it has to be.
 pub(super) struct Worker {
@@ -49,22 +49,22 @@ pub(super) struct Worker {
     /// Readable when it has done so, or has failed.
     pub(super) outcome: OwnedFd,
     /// The container's first process, where it joins that one.
-    joins: Option<i32>,
+    target_pid: Option<i32>,
 }
 
 /// The process namespace of a container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Pids {
+pub(super) enum PidNamespace {
     /// One of its own.
-    Own,
+    Private,
     /// That of this process.
-    Of(i32),
+    SharedWith(i32),
     /// The machine's.
     Host,
 }
 
 /// What is common to all work.
-pub(super) struct Place<'a> {
+pub(super) struct WorkerContext<'a> {
     /// The machine's cgroups.
     pub(super) hierarchies: &'a Hierarchies,
     /// The container's cgroup.
@@ -76,7 +76,7 @@ pub(super) struct Place<'a> {
     /// The pod's.
     pub(super) shared_memory: &'a SharedMemory,
     /// What a container's mounts begin with.
-    pub(super) empty: &'a MountNamespace,
+    pub(super) empty_mounts: &'a MountNamespace,
 }
 
 /// The ends of a new container's descriptors that are its own.
@@ -87,12 +87,12 @@ pub(super) struct CreateFds {
     pub(super) output: Option<[OwnedFd; 2]>,
     /// Readable when the program is to start; ended without a byte when it is never to.
     pub(super) gate: OwnedFd,
-    /// Takes the [`Fault`] when the program cannot be started. It closes when it has been.
+    /// Takes the [`ShimError`] when the program cannot be started. It closes when it has been.
     pub(super) status: OwnedFd,
 }
 
 /// What an exec is.
-pub(super) struct ExecWork {
+pub(super) struct ExecParams {
     /// The command.
     pub(super) argv: Vec<String>,
     /// The three streams, in order.
@@ -113,45 +113,50 @@ impl Worker {
 
     /// What came of it, when that can be read: the process waits at its gate, or runs. With it comes the near end of
     /// its terminal, if it has one.
-    pub(super) fn outcome(&self) -> Result<Option<OwnedFd>, Fault> {
-        let doing = "making the process";
-        let mut buffer = vec![0; FAULT_LIMIT];
-        let (len, mut fds) = receive(&self.outcome, &mut buffer).map_err(|e| Fault::system(doing, e))?;
-        match (&buffer[..len], self.joins) {
-            (MADE, _) => Ok(fds.pop()),
+    pub(super) fn outcome(&self) -> Result<Option<OwnedFd>, ShimError> {
+        let operation = "making the process";
+        let mut buffer = vec![0; MAX_ERROR_BYTES];
+        let (len, mut fds) =
+            receive(&self.outcome, &mut buffer).map_err(|e| ShimError::system(operation, e))?;
+        match (&buffer[..len], self.target_pid) {
+            (CREATED, _) => Ok(fds.pop()),
             // Whatever went wrong: there was nothing left to join.
-            (_, Some(init)) if is_ending(init) => Err(Fault::system(EXEC, "the container has ended")),
+            (_, Some(init)) if is_exiting(init) => {
+                Err(ShimError::system(EXEC_OPERATION, "the container has ended"))
+            }
             // The descriptor ended as the process became the program.
             ([], Some(_)) => Ok(None),
-            ([], None) => Err(Fault::system(doing, "what was to make it was killed")),
-            (said, _) => Err(serde_json::from_slice(said).unwrap_or_else(|e| Fault::system(doing, e))),
+            ([], None) => Err(ShimError::system(operation, "what was to make it was killed")),
+            (bytes, _) => {
+                Err(serde_json::from_slice(bytes).unwrap_or_else(|e| ShimError::system(operation, e)))
+            }
         }
     }
 }
 
-/// Begins to make the container whose record is in `place`.
-pub(super) fn create(place: &Place<'_>, pids: Pids, fds: &CreateFds) -> io::Result<Worker> {
+/// Begins to make the container whose record is in `context`.
+pub(super) fn create(context: &WorkerContext<'_>, pids: PidNamespace, fds: &CreateFds) -> io::Result<Worker> {
     let streams = fds.output.iter().flatten().chain(&fds.input);
     let mut keep: Vec<_> = streams.map(AsRawFd::as_raw_fd).collect();
-    keep.extend([fds.gate.as_raw_fd(), fds.status.as_raw_fd(), place.empty.as_raw_fd()]);
-    keep.extend(place.shared_memory.fd());
-    let (family, target) = match pids {
-        Pids::Of(pid) => (Family::Same, Some(pid_namespace::open(pid)?)),
-        Pids::Host => (Family::Same, None),
-        Pids::Own => (Family::New, None),
+    keep.extend([fds.gate.as_raw_fd(), fds.status.as_raw_fd(), context.empty_mounts.as_raw_fd()]);
+    keep.extend(context.shared_memory.fd());
+    let (pid_mode, target) = match pids {
+        PidNamespace::SharedWith(pid) => (ForkPidNamespace::Same, Some(pid_namespace::open(pid)?)),
+        PidNamespace::Host => (ForkPidNamespace::Same, None),
+        PidNamespace::Private => (ForkPidNamespace::New, None),
     };
     let (join, joined) = target.unzip();
     keep.extend(join.iter().flat_map(Join::fds));
-    let (pid, outcome) = run(place, family, keep, |told| {
-        let (launcher, program, near) = match make_container(place, fds, join.as_ref()) {
-            Ok(made) => made,
-            Err(fault) => return fault,
+    let (pid, outcome) = spawn(context, pid_mode, keep, |outcome_socket| {
+        let (launcher, program, master) = match set_up_container(context, fds, join.as_ref()) {
+            Ok(prepared) => prepared,
+            Err(error) => return error,
         };
-        if send(told, MADE, near.as_ref()).is_err() {
+        if send(outcome_socket, CREATED, master.as_ref()).is_err() {
             // The shim is gone.
             sys::exit_now(1);
         }
-        drop(near);
+        drop(master);
         if retry_on_intr(|| read(&fds.gate, &mut [0])) == Ok(1)
             && let Ok(bytes) = serde_json::to_vec(&launcher.run(&program))
         {
@@ -160,166 +165,177 @@ pub(super) fn create(place: &Place<'_>, pids: Pids, fds: &CreateFds) -> io::Resu
         }
         sys::exit_now(1)
     })?;
-    Ok(Worker { pid, joined, outcome, joins: None })
+    Ok(Worker { pid, joined, outcome, target_pid: None })
 }
 
 /// Begins to run a command in a running container.
-pub(super) fn exec(place: &Place<'_>, work: &ExecWork) -> Result<Worker, Fault> {
+pub(super) fn exec(context: &WorkerContext<'_>, params: &ExecParams) -> Result<Worker, ShimError> {
     let begin = || {
-        let (init, joined) = pid_namespace::open(work.init)?;
-        let mut keep: Vec<_> = work.stdio.iter().map(AsRawFd::as_raw_fd).collect();
+        let (init, joined) = pid_namespace::open(params.init)?;
+        let mut keep: Vec<_> = params.stdio.iter().map(AsRawFd::as_raw_fd).collect();
         keep.extend(init.fds());
-        keep.push(work.status.as_raw_fd());
-        let (pid, outcome) = run(place, Family::Same, keep, |_| match make_exec(place, work, &init) {
-            Ok((launcher, program)) => launcher.run(&program),
-            Err(fault) => fault,
-        })?;
-        io::Result::Ok(Worker { pid, joined: Some(joined), outcome, joins: Some(work.init) })
+        keep.push(params.status.as_raw_fd());
+        let (pid, outcome) =
+            spawn(context, ForkPidNamespace::Same, keep, |_| match set_up_exec(context, params, &init) {
+                Ok((launcher, program)) => launcher.run(&program),
+                Err(error) => error,
+            })?;
+        io::Result::Ok(Worker { pid, joined: Some(joined), outcome, target_pid: Some(params.init) })
     };
     match begin() {
         Ok(worker) => Ok(worker),
-        Err(_) if is_ending(work.init) => Err(Fault::system(EXEC, "the container has ended")),
-        Err(e) => Err(Fault::system(EXEC, e)),
+        Err(_) if is_exiting(params.init) => {
+            Err(ShimError::system(EXEC_OPERATION, "the container has ended"))
+        }
+        Err(e) => Err(ShimError::system(EXEC_OPERATION, e)),
     }
 }
 
 /// Forks, and does `work` in the child with no descriptors but 0 to 2, `keep` and the one that tells the outcome. It
 /// only comes back when it fails.
-fn run(
-    place: &Place<'_>,
-    family: Family,
+fn spawn(
+    context: &WorkerContext<'_>,
+    pid_mode: ForkPidNamespace,
     mut keep: Vec<i32>,
-    work: impl FnOnce(&OwnedFd) -> Fault,
+    work: impl FnOnce(&OwnedFd) -> ShimError,
 ) -> io::Result<(i32, OwnedFd)> {
-    let (ours, theirs) = rustix::net::socketpair(
+    let (parent_socket, child_socket) = rustix::net::socketpair(
         rustix::net::AddressFamily::UNIX,
         rustix::net::SocketType::SEQPACKET,
         rustix::net::SocketFlags::CLOEXEC,
         None,
     )?;
-    let group = place.hierarchies.open_v2(place.cgroup)?;
+    let group = context.hierarchies.open_v2(context.cgroup)?;
     // Others may be among the processes that it is born to: they must not look into it.
     prctl::set_dumpable(false)?;
-    let forked = sys::fork_into(group.as_ref().map(AsFd::as_fd), family);
+    let forked = sys::fork_into(group.as_ref().map(AsFd::as_fd), pid_mode);
     if let Ok(sys::Fork::Child) = forked {
-        keep.push(theirs.as_raw_fd());
-        let joined = sys::close_others(&keep).and_then(|()| place.hierarchies.join_v1(place.cgroup));
-        let fault = match joined {
-            Ok(()) => work(&theirs),
-            Err(e) => Fault::system("joining the container's cgroup", e),
+        keep.push(child_socket.as_raw_fd());
+        let joined = sys::close_others(&keep).and_then(|()| context.hierarchies.join_v1(context.cgroup));
+        let error = match joined {
+            Ok(()) => work(&child_socket),
+            Err(e) => ShimError::system("joining the container's cgroup", e),
         };
-        let _ = write(&theirs, &serde_json::to_vec(&fault).unwrap_or_default());
+        let _ = write(&child_socket, &serde_json::to_vec(&error).unwrap_or_default());
         sys::exit_now(1);
     }
     prctl::set_dumpable(true)?;
     match forked? {
-        sys::Fork::Parent(pid) => Ok((pid, ours)),
+        sys::Fork::Parent(pid) => Ok((pid, parent_socket)),
         sys::Fork::Child => unreachable!("the child has ended above"),
     }
 }
 
 /// Makes this process the first of a container, but for its program.
-fn make_container(
-    place: &Place<'_>,
+fn set_up_container(
+    context: &WorkerContext<'_>,
     fds: &CreateFds,
     join: Option<&Join>,
-) -> Result<(Launcher, Program, Option<OwnedFd>), Fault> {
-    let config = load(place.dir)?;
+) -> Result<(Launcher, Program, Option<OwnedFd>), ShimError> {
+    let config = load(context.dir)?;
     adjust_oom_score(&config);
-    let fault = |doing: &'static str| move |e: io::Error| Fault::system(doing, e);
+    let error_context = |operation: &'static str| move |e: io::Error| ShimError::system(operation, e);
     let launcher = launcher(&config, false)?;
-    let root = mount(place, &config, join)?;
-    rustix::process::setsid().map_err(|e| Fault::system("leading a session", e))?;
+    let root = mount(context, &config, join)?;
+    rustix::process::setsid().map_err(|e| ShimError::system("leading a session", e))?;
     let terminal = config.tty.then(|| Terminal::open(&root)).transpose();
-    let terminal = terminal.map_err(fault("making a terminal"))?;
-    let home = rootfs::home(&root, config.security.uid);
-    let inside = Inside { root: &root, config: &config };
-    inside.enter().map_err(fault("entering the container's root file system"))?;
+    let terminal = terminal.map_err(error_context("making a terminal"))?;
+    let home = rootfs::home_dir(&root, config.security.uid);
+    let builder = RootfsBuilder { root: &root, config: &config };
+    builder.enter().map_err(error_context("entering the container's root file system"))?;
     drop(root);
-    if let Some(Terminal { far, .. }) = &terminal {
-        give(&config, far);
+    if let Some(Terminal { slave, .. }) = &terminal {
+        chown_stdio(&config, slave);
     }
     let streams = || -> io::Result<()> {
         if let Some(terminal) = &terminal {
-            return terminal.take();
+            return terminal.make_controlling();
         }
         let output = fds.output.iter().flatten();
         for (stream, to) in fds.input.iter().map(|input| (input, 0)).chain(output.zip(1..)) {
-            give(&config, stream);
+            chown_stdio(&config, stream);
             sys::redirect(stream, to)?;
         }
-        inside::reopen_null()
+        default_mounts::reopen_null()
     };
-    streams().map_err(fault("connecting the container's streams"))?;
+    streams().map_err(error_context("connecting the container's streams"))?;
     become_user(&config)?;
-    let env = complete_env(&config.env, home.as_deref(), place.hostname, config.tty);
+    let env = complete_env(&config.env, home.as_deref(), context.hostname, config.tty);
     let program = Program { argv: config.argv, env };
-    Ok((launcher, program, terminal.map(|terminal| terminal.near)))
+    Ok((launcher, program, terminal.map(|terminal| terminal.master)))
 }
 
 /// Mounts everything that the container sees, in mounts of its own; answers with its root.
-fn mount(place: &Place<'_>, config: &ContainerConfig, join: Option<&Join>) -> Result<OwnedFd, Fault> {
-    let mounting = |e: io::Error| Fault::system("mounting the container's root file system", e);
-    let prepare = || -> io::Result<(OwnedFd, Vec<Volume>, Supplies)> {
-        let mut volumes = rootfs::volumes(place.dir, &config.mounts)?;
-        let supplies = Supplies::take(config, place.hierarchies, place.cgroup, place.shared_memory)?;
-        let root = rootfs::root(place.dir, config)?;
-        place.empty.enter_copy()?;
-        if place.hierarchies.unified() {
+fn mount(
+    context: &WorkerContext<'_>,
+    config: &ContainerConfig,
+    join: Option<&Join>,
+) -> Result<OwnedFd, ShimError> {
+    let mount_error = |e: io::Error| ShimError::system("mounting the container's root file system", e);
+    let prepare = || -> io::Result<(OwnedFd, Vec<Volume>, HostResources)> {
+        let mut volumes = rootfs::volumes(context.dir, &config.mounts)?;
+        let host = HostResources::open(config, context.hierarchies, context.cgroup, context.shared_memory)?;
+        let root = rootfs::root(context.dir, config)?;
+        context.empty_mounts.enter_copy()?;
+        if context.hierarchies.unified() {
             nix::sched::unshare(CloneFlags::CLONE_NEWCGROUP)?;
         }
-        let inside = Inside { root: &root, config };
-        inside.place_root()?;
+        let builder = RootfsBuilder { root: &root, config };
+        builder.attach_root()?;
         volumes.extend(rootfs::image_volumes(&root, config)?);
         // A procfs shows the PID namespace of the process that mounts it.
         join.map(Join::enter).transpose()?;
-        inside.furnish(&supplies)?;
-        Ok((root, volumes, supplies))
+        builder.mount_defaults(&host)?;
+        Ok((root, volumes, host))
     };
-    let (root, volumes, supplies) = prepare().map_err(mounting)?;
-    let inside = Inside { root: &root, config };
-    inside.mount_volumes(&volumes).map_err(|e| {
+    let (root, volumes, host) = prepare().map_err(mount_error)?;
+    let builder = RootfsBuilder { root: &root, config };
+    builder.mount_volumes(&volumes).map_err(|e| {
         let mounts: Vec<Mount> = volumes.iter().map(|volume| volume.mount.clone()).collect();
         // No container comes of it: this process only says why, and ends.
-        let found = inside.enter().ok().and_then(|()| obstacle(&rootfs::path_of(&root), &mounts));
-        found.unwrap_or_else(|| mounting(e))
+        let diagnosis = builder.enter().ok().and_then(|()| diagnose_mounts(&rootfs::fd_path(&root), &mounts));
+        diagnosis.unwrap_or_else(|| mount_error(e))
     })?;
-    inside.finish(supplies).map_err(mounting)?;
+    builder.finish(host).map_err(mount_error)?;
     Ok(root)
 }
 
 /// Makes this process one of the container whose first one is `init`, but for its program.
-fn make_exec(place: &Place<'_>, work: &ExecWork, init: &Join) -> Result<(Launcher, Program), Fault> {
-    let config = load(place.dir)?;
+fn set_up_exec(
+    context: &WorkerContext<'_>,
+    params: &ExecParams,
+    init: &Join,
+) -> Result<(Launcher, Program), ShimError> {
+    let config = load(context.dir)?;
     adjust_oom_score(&config);
-    let launcher = launcher(&config, work.tty)?;
+    let launcher = launcher(&config, params.tty)?;
     let join = || -> io::Result<Option<String>> {
-        for (stream, to) in work.stdio.iter().zip(0..) {
-            give(&config, stream);
+        for (stream, to) in params.stdio.iter().zip(0..) {
+            chown_stdio(&config, stream);
             sys::redirect(stream, to)?;
         }
         supervisor::rename()?;
         setns(&init.target, CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWCGROUP)?;
         init.enter()?;
-        supervisor::fork(&work.status)?;
+        supervisor::fork(&params.status)?;
         rustix::process::setsid()?;
-        Ok(rootfs::home(&inside::root()?, config.security.uid))
+        Ok(rootfs::home_dir(&default_mounts::root()?, config.security.uid))
     };
-    let home = join().map_err(|e| Fault::system(EXEC, e))?;
+    let home = join().map_err(|e| ShimError::system(EXEC_OPERATION, e))?;
     become_user(&config)?;
-    let mut env = complete_env(&config.env, home.as_deref(), place.hostname, config.tty);
-    if work.tty {
-        add_unless_there(&mut env, "TERM", "xterm");
+    let mut env = complete_env(&config.env, home.as_deref(), context.hostname, config.tty);
+    if params.tty {
+        add_if_absent(&mut env, "TERM", "xterm");
     }
-    Ok((launcher, Program { argv: work.argv.clone(), env }))
+    Ok((launcher, Program { argv: params.argv.clone(), env }))
 }
 
 /// Gives this process the container's user, groups and working directory, and lets go of what it has open. It can still
 /// do what root can.
-fn become_user(config: &ContainerConfig) -> Result<(), Fault> {
+fn become_user(config: &ContainerConfig) -> Result<(), ShimError> {
     let security = &config.security;
-    let doing = || format!("changing to the working directory {}", config.cwd.display());
-    let entered = inside::enter_folder(&config.cwd);
+    let operation = || format!("changing to the working directory {}", config.cwd.display());
+    let entered = default_mounts::enter_dir(&config.cwd);
     let change = || -> io::Result<()> {
         prctl::set_keepcaps(true)?;
         sys::become_user(security.uid, security.gid, &security.additional_gids)?;
@@ -332,41 +348,41 @@ fn become_user(config: &ContainerConfig) -> Result<(), Fault> {
         }
         sys::close_on_exec()
     };
-    change().map_err(|e| Fault::system("becoming the container's user", e))?;
+    change().map_err(|e| ShimError::system("becoming the container's user", e))?;
     match entered {
         // Some file systems let in only whom a folder belongs to.
-        Err(e) if e.kind() == io::ErrorKind::PermissionDenied => inside::enter_folder(&config.cwd),
+        Err(e) if e.kind() == io::ErrorKind::PermissionDenied => default_mounts::enter_dir(&config.cwd),
         entered => entered,
     }
-    .map_err(|e| Fault::system(doing(), e))
+    .map_err(|e| ShimError::system(operation(), e))
 }
 
-fn load(dir: &Path) -> Result<ContainerConfig, Fault> {
+fn load(dir: &Path) -> Result<ContainerConfig, ShimError> {
     let loaded: io::Result<Option<ContainerRecord>> = record::read(&dir.join("container.json"));
     match loaded {
         Ok(Some(record)) => Ok(record.config),
-        Ok(None) => Err(Fault::system("reading the container's record", "there is none")),
-        Err(e) => Err(Fault::system("reading the container's record", e)),
+        Ok(None) => Err(ShimError::system("reading the container's record", "there is none")),
+        Err(e) => Err(ShimError::system("reading the container's record", e)),
     }
 }
 
-fn launcher(config: &ContainerConfig, controlling_terminal: bool) -> Result<Launcher, Fault> {
+fn launcher(config: &ContainerConfig, controlling_terminal: bool) -> Result<Launcher, ShimError> {
     let security = config.security.clone();
     let filters = match &security.seccomp_profile {
         _ if security.privileged => Ok(Vec::new()),
         Some(profile) => seccomp::profile(profile),
         None if security.seccomp_default => {
-            seccomp::default_profile(&security.capabilities).map(|one| vec![one])
+            seccomp::default_profile(&security.capabilities).map(|filter| vec![filter])
         }
         None => Ok(Vec::new()),
     };
-    let filters = filters.map_err(|e| Fault::system("confining the container", e))?;
+    let filters = filters.map_err(|e| ShimError::system("confining the container", e))?;
     Ok(Launcher { security, filters, controlling_terminal })
 }
 
 /// Programs that do not run as root open /dev/stdout again, which asks for permission (runc's
 /// fixStdioPermissions). /dev/null and files, which are not only theirs, stay as they are.
-fn give(config: &ContainerConfig, fd: &OwnedFd) {
+fn chown_stdio(config: &ContainerConfig, fd: &OwnedFd) {
     let Ok(stat) = rustix::fs::fstat(fd) else { return };
     let null = stat.st_rdev == rustix::fs::makedev(1, 3);
     let file = rustix::fs::FileType::from_raw_mode(stat.st_mode).is_file();

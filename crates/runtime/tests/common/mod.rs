@@ -9,33 +9,35 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use runtime::oci::{Oci, OciConfig};
-use runtime::{ContainerConfig, ContainerState, Processes, Resources, Runtime, SandboxConfig, Security};
+use runtime::native::{NativeConfig, NativeRuntime};
+use runtime::{
+    ContainerConfig, ContainerState, PidNamespaceMode, Resources, Runtime, SandboxConfig, Security,
+};
 
 static NEXT: AtomicU32 = AtomicU32::new(0);
 
 /// A machine of its own per test; everything is gone when it is dropped.
-pub struct Machine {
+pub struct TestHost {
     dir: tempfile::TempDir,
     number: u32,
 }
 
-impl Machine {
+impl TestHost {
     pub fn new() -> Self {
         let dir = tempfile::Builder::new().prefix("stead-rt-").tempdir().unwrap();
-        let machine = Self { dir, number: NEXT.fetch_add(1, Ordering::Relaxed) };
-        machine.make_image();
-        machine
+        let host = Self { dir, number: NEXT.fetch_add(1, Ordering::Relaxed) };
+        host.create_image();
+        host
     }
 
     /// A daemon over this machine; a second one is a restarted daemon.
-    pub fn daemon(&self) -> Arc<Oci> {
+    pub fn daemon(&self) -> Arc<NativeRuntime> {
         self.daemon_with(&[env!("CARGO_BIN_EXE_stead-shim")])
     }
 
     /// The same, whose shims are started by this command.
-    pub fn daemon_with(&self, shim_command: &[&str]) -> Arc<Oci> {
-        Oci::new(OciConfig {
+    pub fn daemon_with(&self, shim_command: &[&str]) -> Arc<NativeRuntime> {
+        NativeRuntime::new(NativeConfig {
             root: self.path("pods"),
             run_dir: self.path("run"),
             cgroup_root: self.cgroup_root(),
@@ -52,7 +54,7 @@ impl Machine {
     }
 
     /// Two layers: programs below, some files above.
-    fn make_image(&self) {
+    fn create_image(&self) {
         let bin = self.path("layers/base/bin");
         fs::create_dir_all(&bin).unwrap();
         fs::copy("/bin/busybox", bin.join("busybox"))
@@ -84,7 +86,7 @@ impl Machine {
             hostname: name.to_owned(),
             host_network: false,
             host_ipc: false,
-            processes: Processes::Container,
+            pid_namespace: PidNamespaceMode::Container,
             sysctls: BTreeMap::new(),
             cgroup_parent: format!("burstable/pod{name}-uid"),
             resources: Resources::default(),
@@ -123,7 +125,7 @@ impl Machine {
             tty: false,
             stdin: false,
             stdin_once: false,
-            joins_processes_of: None,
+            pid_namespace_target: None,
             annotations: BTreeMap::new(),
         }
     }
@@ -147,19 +149,19 @@ impl Machine {
 
     /// Pids of processes whose command line names this machine's folders: its shims.
     pub fn shims(&self) -> Vec<i32> {
-        let own = self.dir.path().to_str().unwrap().to_owned();
+        let root_dir = self.dir.path().to_str().unwrap().to_owned();
         let entries = fs::read_dir("/proc").unwrap().flatten();
         let pids = entries.filter_map(|e| e.file_name().to_str()?.parse::<i32>().ok());
         pids.filter(|pid| *pid != std::process::id().cast_signed())
             .filter(|pid| {
                 let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-                String::from_utf8_lossy(&line).contains(&own)
+                String::from_utf8_lossy(&line).contains(&root_dir)
             })
             .collect()
     }
 }
 
-impl Drop for Machine {
+impl Drop for TestHost {
     /// A test that failed may have left processes: they go with their cgroups.
     fn drop(&mut self) {
         for dir in self.cgroups() {
@@ -209,17 +211,17 @@ pub async fn state(runtime: &dyn Runtime, sandbox: &str, id: &str) -> ContainerS
     all.into_iter().find(|c| c.config.id == id).unwrap_or_else(|| panic!("no container {id}")).state
 }
 
-/// Waits, by events, until the container's state is as `until` wants it.
+/// Waits, by events, until the container's state is as `predicate` wants it.
 pub async fn wait(
     runtime: &dyn Runtime,
     sandbox: &str,
     id: &str,
-    until: impl Fn(&ContainerState) -> bool,
+    predicate: impl Fn(&ContainerState) -> bool,
 ) -> ContainerState {
     let mut events = runtime.events();
     loop {
         let state = state(runtime, sandbox, id).await;
-        if until(&state) {
+        if predicate(&state) {
             return state;
         }
         let _ = events.recv().await.unwrap();
@@ -232,14 +234,14 @@ pub async fn wait_exit(runtime: &dyn Runtime, sandbox: &str, id: &str) -> Contai
 }
 
 /// Waits until a condition that no event tells of is true, for instance what a program writes to a file.
-pub async fn until(what: &str, mut condition: impl FnMut() -> bool) {
+pub async fn wait_until(description: &str, mut condition: impl FnMut() -> bool) {
     let waited = async {
         while !condition() {
             tokio::time::sleep(std::time::Duration::from_millis(2)).await;
         }
     };
-    let long = std::time::Duration::from_secs(30);
-    assert!(tokio::time::timeout(long, waited).await.is_ok(), "never came: {what}");
+    let timeout = std::time::Duration::from_secs(30);
+    assert!(tokio::time::timeout(timeout, waited).await.is_ok(), "never came: {description}");
 }
 
 /// The exit code of an exited container.
@@ -251,20 +253,20 @@ pub fn code(state: &ContainerState) -> i32 {
 }
 
 /// Runs a container to its end in a sandbox of its own; its code and what it said.
-pub async fn run(machine: &Machine, runtime: &Oci, config: ContainerConfig) -> (i32, String) {
+pub async fn run(host: &TestHost, runtime: &NativeRuntime, config: ContainerConfig) -> (i32, String) {
     let id = config.id.clone();
     let pod = format!("{}-uid", id.replace('.', "-"));
-    runtime.run_pod_sandbox(machine.sandbox(&id.replace('.', "-"))).await.unwrap();
+    runtime.run_pod_sandbox(host.sandbox(&id.replace('.', "-"))).await.unwrap();
     runtime.create_container(&pod, config).await.unwrap();
     runtime.start_container(&pod, &id).await.unwrap();
-    let ended = wait_exit(runtime, &pod, &id).await;
+    let exited = wait_exit(runtime, &pod, &id).await;
     runtime.remove_pod_sandbox(&pod).await.unwrap();
-    (code(&ended), machine.log(&id))
+    (code(&exited), host.log(&id))
 }
 
 /// The same for a script that is to succeed.
-pub async fn says(machine: &Machine, runtime: &Oci, config: ContainerConfig) -> String {
-    let (code, said) = run(machine, runtime, config).await;
-    assert_eq!(code, 0, "{said}");
-    said
+pub async fn output_of(host: &TestHost, runtime: &NativeRuntime, config: ContainerConfig) -> String {
+    let (code, output) = run(host, runtime, config).await;
+    assert_eq!(code, 0, "{output}");
+    output
 }

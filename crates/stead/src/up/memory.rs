@@ -33,7 +33,7 @@ pub(super) async fn give_back() {
     loop {
         tokio::time::sleep(pause).await;
         ROUNDS.fetch_add(1, Ordering::Relaxed);
-        runtime::unmap_program();
+        runtime::release_binary_pages();
         pause = ROUND;
     }
 }

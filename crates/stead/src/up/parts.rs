@@ -14,7 +14,7 @@ use jiff::Timestamp;
 use kube::Client;
 use network::{Ipv4Cidr, Network, Protocol};
 use node::Node;
-use runtime::oci::Oci;
+use runtime::native::NativeRuntime;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -252,7 +252,7 @@ async fn start_node(
     let parts = node::Dependencies {
         clients,
         informers,
-        runtime: Oci::new(instance.runtime()),
+        runtime: NativeRuntime::new(instance.runtime()),
         network,
         volumes: Arc::new(Volumes::open(&volumes_dir)?),
         images,

@@ -15,11 +15,11 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType, socketpair};
 use rustix::pipe::{PipeFlags, pipe_with};
 
 use crate::Error;
-use crate::shim::protocol::{Fault, Order};
-use crate::shim::{OwnProgram, channel};
+use crate::shim::protocol::{ForkRequest, ShimError};
+use crate::shim::{ReadOnlyBinary, channel};
 
 /// How often a shim is asked for: whom it was asked of may just have been killed.
-const ATTEMPTS: usize = 3;
+const MAX_ATTEMPTS: usize = 3;
 
 /// Room for the words that differ in the command lines of shims, besides the folder of all sandboxes: an id, a
 /// namespace and a name.
@@ -27,93 +27,93 @@ const TITLE_BYTES: usize = 512;
 
 /// Who starts shims.
 #[derive(Default)]
-pub(super) struct ForkServer(Mutex<Option<Running>>);
+pub(super) struct ForkServer(Mutex<Option<ServerProcess>>);
 
-struct Running {
+struct ServerProcess {
     process: Child,
     /// Its end is the server's.
-    orders: Option<OwnedFd>,
+    socket: Option<OwnedFd>,
 }
 
 impl ForkServer {
     /// Starts the shim of the sandbox in `dir` and returns when it listens. `command` runs the server.
     pub(super) fn start(&self, command: &[OsString], dir: &Path, pod: &str) -> Result<(), Error> {
         let system =
-            |e: io::Error| Error::System { doing: "starting the shim".to_owned(), why: e.to_string() };
-        let order = Order { dir: dir.to_owned(), pod: pod.to_owned() };
-        let order = serde_json::to_vec(&order).map_err(|e| system(e.into()))?;
-        let mut answer = Ok(Vec::new());
-        for _ in 0..ATTEMPTS {
-            answer = self.ask(command, dir, &order);
-            if answer.as_ref().is_ok_and(|answer| !answer.is_empty()) {
+            |e: io::Error| Error::System { operation: "starting the shim".to_owned(), cause: e.to_string() };
+        let request = ForkRequest { dir: dir.to_owned(), pod: pod.to_owned() };
+        let request = serde_json::to_vec(&request).map_err(|e| system(e.into()))?;
+        let mut response = Ok(Vec::new());
+        for _ in 0..MAX_ATTEMPTS {
+            response = self.request_shim(command, dir, &request);
+            if response.as_ref().is_ok_and(|response| !response.is_empty()) {
                 break;
             }
         }
-        match serde_json::from_slice(&answer.map_err(system)?) {
+        match serde_json::from_slice(&response.map_err(system)?) {
             Ok(None) => Ok(()),
-            Ok(Some(fault)) => Err(Fault::into(fault)),
+            Ok(Some(fault)) => Err(ShimError::into(fault)),
             Err(_) => Err(system(io::Error::other("it ended before it was ready"))),
         }
     }
 
     /// What the shim says when it is ready or has failed; nothing when it, or the server, was killed.
-    fn ask(&self, command: &[OsString], dir: &Path, order: &[u8]) -> io::Result<Vec<u8>> {
-        let (answer, told) = pipe_with(PipeFlags::CLOEXEC)?;
+    fn request_shim(&self, command: &[OsString], dir: &Path, request: &[u8]) -> io::Result<Vec<u8>> {
+        let (response, write_end) = pipe_with(PipeFlags::CLOEXEC)?;
         {
-            let mut held = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-            if held.as_mut().is_some_and(Running::has_ended) {
-                *held = None;
+            let mut server = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            if server.as_mut().is_some_and(ServerProcess::has_exited) {
+                *server = None;
             }
-            let running = match &mut *held {
+            let running = match &mut *server {
                 Some(running) => running,
-                none => none.insert(Running::start(command, dir)?),
+                none => none.insert(ServerProcess::start(command, dir)?),
             };
-            let sent = running.orders.as_ref().map(|orders| channel::send(orders, order, Some(&told)));
+            let sent = running.socket.as_ref().map(|socket| channel::send(socket, request, Some(&write_end)));
             if let Some(Err(e)) = sent {
                 // It is ending, which is waited for: the next attempt starts another one.
-                *held = None;
+                *server = None;
                 return Err(e);
             }
         }
         // Ours must be closed for the end to be seen.
-        drop(told);
-        let mut said = Vec::new();
-        std::fs::File::from(answer).read_to_end(&mut said)?;
-        Ok(said)
+        drop(write_end);
+        let mut bytes = Vec::new();
+        std::fs::File::from(response).read_to_end(&mut bytes)?;
+        Ok(bytes)
     }
 }
 
-impl Running {
+impl ServerProcess {
     fn start(command: &[OsString], dir: &Path) -> io::Result<Self> {
         let Some((program, arguments)) = command.split_first() else {
             return Err(io::Error::other("no shim command is configured"));
         };
-        let (orders, theirs) =
+        let (socket, child_socket) =
             socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?;
-        let own = OwnProgram::open(program)?;
-        let room = dir.as_os_str().len() + TITLE_BYTES;
-        let process = Command::new(own.path())
+        let executable = ReadOnlyBinary::open(program)?;
+        let width = dir.as_os_str().len() + TITLE_BYTES;
+        let process = Command::new(executable.path())
             .arg0(program)
             .args(arguments)
-            .arg(format!("{:room$}", "(starts the others)"))
+            .arg(format!("{:width$}", "(starts the others)"))
             .env_clear()
-            .stdin(theirs)
+            .stdin(child_socket)
             .stdout(Stdio::null())
             .stderr(Stdio::inherit())
             // What a terminal tells stead is not for shims.
             .process_group(0)
             .spawn()?;
-        Ok(Self { process, orders: Some(orders) })
+        Ok(Self { process, socket: Some(socket) })
     }
 
-    fn has_ended(&mut self) -> bool {
+    fn has_exited(&mut self) -> bool {
         !matches!(self.process.try_wait(), Ok(None))
     }
 }
 
-impl Drop for Running {
+impl Drop for ServerProcess {
     fn drop(&mut self) {
-        self.orders = None;
+        self.socket = None;
         // It hears that at once.
         let _ = self.process.wait();
     }

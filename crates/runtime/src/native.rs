@@ -1,13 +1,13 @@
 //! Real containers, behind one [`crate::shim`] per pod.
 //!
-//! The daemon's part. It prepares folders and cgroups, starts shims, asks them, and keeps nothing that it
-//! could not find again: a new [`Oci`] over the same folders finds all sandboxes, connects to their shims,
-//! and proves of those without one that nothing of them runs.
+//! The daemon's part. It prepares folders and cgroups, starts shims, asks them, and keeps nothing that it could not
+//! find again: a new [`NativeRuntime`] over the same folders finds all sandboxes, connects to their shims, and proves
+//! of those without one that nothing of them runs.
 
+mod cleanup;
 mod client;
 mod dial;
 mod fork_server;
-mod launch;
 mod sandbox;
 mod shares;
 
@@ -24,34 +24,34 @@ use async_trait::async_trait;
 use jiff::Timestamp;
 use tokio::sync::{Mutex, OnceCell, OwnedMutexGuard, RwLock, broadcast};
 
-use crate::cgroup::{Hierarchies, machine_pids};
+use crate::cgroup::{Hierarchies, host_pid_limit};
 use crate::fence;
 use crate::mountpoints;
 use crate::record::{self, SandboxRecord, is_safe_id, sandbox_file};
 use crate::shim::protocol::PROTOCOL;
 use crate::{
-    AttachConfig, Attached, ContainerConfig, ContainerStatus, Error, ExecConfig, Frozen, PodUsage, Resources,
-    Runtime, RuntimeEvent, SandboxConfig, SandboxStatus,
+    AttachConfig, AttachSession, ContainerConfig, ContainerStatus, Error, ExecConfig, FreezeGuard, PodUsage,
+    Resources, Runtime, RuntimeEvent, SandboxConfig, SandboxStatus,
 };
 use fork_server::ForkServer;
-use sandbox::{Sandbox, blocking, system};
-use shares::Shares;
+use sandbox::{Sandbox, blocking, system_error};
+use shares::CpuShares;
 
 /// How many events a slow receiver may be behind before it has to look at everything.
 const EVENT_BACKLOG: usize = 1024;
 
 /// How long the first look at what ran before waits for shims that do not answer.
-const FIRST_LOOK: Duration = Duration::from_secs(5);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How often is looked whether shims are stopped: nobody tells.
-const CARE: Duration = Duration::from_secs(3);
+const SHIM_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The longest path of a unix socket: `sun_path`, less its NUL (unix(7)).
 const SOCKET_PATH_LIMIT: usize = 107;
 
 /// Where things are.
 #[derive(Clone, Debug)]
-pub struct OciConfig {
+pub struct NativeConfig {
     /// A folder per sandbox: `DIR/pods`.
     pub root: PathBuf,
     /// The shims' sockets: `/run/stead/<id>`. Short, see unix(7): with a pod's uid in it, under 108 bytes.
@@ -63,34 +63,34 @@ pub struct OciConfig {
 }
 
 /// The OCI backend.
-pub struct Oci {
+pub struct NativeRuntime {
     inner: Arc<Inner>,
 }
 
 struct Inner {
-    config: OciConfig,
+    config: NativeConfig,
     sandboxes: Mutex<BTreeMap<String, Arc<Sandbox>>>,
     /// Held while a sandbox is made or removed, by its id.
     locks: Mutex<BTreeMap<String, Weak<Mutex<()>>>>,
     loaded: OnceCell<Hierarchies>,
     /// Read while a sandbox is being made, written while shared cgroups are taken away.
     cgroup_tree: RwLock<()>,
-    shares: Shares,
+    shares: CpuShares,
     shims: ForkServer,
     events: broadcast::Sender<RuntimeEvent>,
 }
 
-impl Oci {
+impl NativeRuntime {
     /// A backend; it looks at the disk when it is first asked for something.
     #[must_use]
-    pub fn new(config: OciConfig) -> Arc<Self> {
+    pub fn new(config: NativeConfig) -> Arc<Self> {
         let inner = Inner {
             config,
             sandboxes: Mutex::new(BTreeMap::new()),
             locks: Mutex::new(BTreeMap::new()),
             loaded: OnceCell::new(),
             cgroup_tree: RwLock::new(()),
-            shares: Shares::default(),
+            shares: CpuShares::default(),
             shims: ForkServer::default(),
             events: broadcast::Sender::new(EVENT_BACKLOG),
         };
@@ -98,23 +98,23 @@ impl Oci {
     }
 
     /// Does what must not be left half done when the caller stops waiting for it.
-    async fn to_the_end<T, F>(&self, work: impl FnOnce(Arc<Inner>) -> F) -> Result<T, Error>
+    async fn run_to_completion<T, F>(&self, work: impl FnOnce(Arc<Inner>) -> F) -> Result<T, Error>
     where
         T: Send + 'static,
         F: Future<Output = Result<T, Error>> + Send + 'static,
     {
         match tokio::spawn(work(Arc::clone(&self.inner))).await {
             Ok(result) => result,
-            Err(e) => Err(system("running a task", e)),
+            Err(e) => Err(system_error("running a task", e)),
         }
     }
 }
 
 impl Inner {
-    async fn ready(self: &Arc<Self>) -> Result<&Hierarchies, Error> {
+    async fn ensure_loaded(self: &Arc<Self>) -> Result<&Hierarchies, Error> {
         let load = || async {
             let loaded = self.load().await?;
-            tokio::spawn(Self::care(Arc::downgrade(self)));
+            tokio::spawn(Self::monitor_shims(Arc::downgrade(self)));
             Ok(loaded)
         };
         self.loaded.get_or_try_init(load).await
@@ -122,26 +122,26 @@ impl Inner {
 
     async fn load(&self) -> Result<Hierarchies, Error> {
         let (root, run_dir) = (self.config.root.clone(), self.config.run_dir.clone());
-        let (hierarchies, found) = blocking(move || {
+        let (hierarchies, recovered) = blocking(move || {
             let find = || -> io::Result<_> {
                 fs::create_dir_all(&run_dir)?;
-                let found = find_sandboxes(&root)?;
-                mountpoints::make(&root)?;
-                Ok((Hierarchies::detect()?, found))
+                let recovered = find_sandboxes(&root)?;
+                mountpoints::create(&root)?;
+                Ok((Hierarchies::detect()?, recovered))
             };
-            find().map_err(|e| system("looking for sandboxes", e))
+            find().map_err(|e| system_error("looking for sandboxes", e))
         })
         .await?;
-        let found = found.into_iter().map(|(dir, record)| {
+        let recovered = recovered.into_iter().map(|(dir, record)| {
             // Its shim goes by these.
-            let known = record.hierarchies.clone().unwrap_or_else(|| hierarchies.clone().unshared());
-            Arc::new(Sandbox::new(dir, record, known, self.events.clone()))
+            let existing = record.hierarchies.clone().unwrap_or_else(|| hierarchies.clone().unshared());
+            Arc::new(Sandbox::new(dir, record, existing, self.events.clone()))
         });
-        let found: BTreeMap<_, _> = found.map(|sandbox| (sandbox.id().to_owned(), sandbox)).collect();
-        for sandbox in found.values() {
+        let recovered: BTreeMap<_, _> = recovered.map(|sandbox| (sandbox.id().to_owned(), sandbox)).collect();
+        for sandbox in recovered.values() {
             sandbox.find_shim().await?;
         }
-        let connecting = found.values().cloned().map(|sandbox| {
+        let connecting = recovered.values().cloned().map(|sandbox| {
             tokio::spawn(async move {
                 if let Err(e) = sandbox.connect().await {
                     tracing::error!("{e}; its pod is left alone until that succeeds");
@@ -149,18 +149,18 @@ impl Inner {
             })
         });
         // One that does not answer must not hold up the others: whoever asks for it connects again.
-        let _ = tokio::time::timeout(FIRST_LOOK, futures::future::join_all(connecting)).await;
-        self.sandboxes.lock().await.extend(found);
+        let _ = tokio::time::timeout(RECOVERY_TIMEOUT, futures::future::join_all(connecting)).await;
+        self.sandboxes.lock().await.extend(recovered);
         Ok(hierarchies)
     }
 
     /// Looks after all shims for as long as somebody has this backend.
-    async fn care(inner: Weak<Self>) {
+    async fn monitor_shims(inner: Weak<Self>) {
         loop {
-            tokio::time::sleep(CARE).await;
+            tokio::time::sleep(SHIM_CHECK_INTERVAL).await;
             let Some(inner) = inner.upgrade() else { return };
-            let all: Vec<_> = inner.sandboxes.lock().await.values().cloned().collect();
-            futures::future::join_all(all.iter().map(|sandbox| sandbox.look_after())).await;
+            let sandboxes: Vec<_> = inner.sandboxes.lock().await.values().cloned().collect();
+            futures::future::join_all(sandboxes.iter().map(|sandbox| sandbox.resume_if_stopped())).await;
         }
     }
 
@@ -173,9 +173,9 @@ impl Inner {
 
     /// A sandbox, whether or not its shim can be reached.
     async fn sandbox(self: &Arc<Self>, id: &str) -> Result<Arc<Sandbox>, Error> {
-        self.ready().await?;
-        let found = self.sandboxes.lock().await.get(id).cloned();
-        found.ok_or_else(|| Error::NotFound { what: "sandbox", id: id.to_owned() })
+        self.ensure_loaded().await?;
+        let entry = self.sandboxes.lock().await.get(id).cloned();
+        entry.ok_or_else(|| Error::NotFound { kind: "sandbox", id: id.to_owned() })
     }
 
     /// One at a time per sandbox.
@@ -183,8 +183,8 @@ impl Inner {
         let lock = {
             let mut locks = self.locks.lock().await;
             locks.retain(|_, lock| lock.strong_count() > 0);
-            let known = locks.get(id).and_then(Weak::upgrade);
-            known.unwrap_or_else(|| {
+            let existing = locks.get(id).and_then(Weak::upgrade);
+            existing.unwrap_or_else(|| {
                 let lock = Arc::default();
                 locks.insert(id.to_owned(), Arc::downgrade(&lock));
                 lock
@@ -194,35 +194,35 @@ impl Inner {
     }
 
     async fn run(self: &Arc<Self>, config: SandboxConfig) -> Result<SandboxStatus, Error> {
-        let _one_at_a_time = self.lock(&config.id).await;
-        if let Ok(there) = self.sandbox(&config.id).await {
-            let status = there.status();
-            let refuse = |why| Err(system(format!("making sandbox {}", config.id), why));
+        let _guard = self.lock(&config.id).await;
+        if let Ok(existing) = self.sandbox(&config.id).await {
+            let status = existing.status();
+            let reject = |cause| Err(system_error(format!("making sandbox {}", config.id), cause));
             return match status.pid {
                 Some(_) if status.config == config => Ok(status),
-                Some(_) => refuse("another one with this id is there"),
-                None => refuse("one that has ended is to be removed first"),
+                Some(_) => reject("another one with this id is there"),
+                None => reject("one that has ended is to be removed first"),
             };
         }
-        let hierarchies = self.ready().await?.clone();
+        let hierarchies = self.ensure_loaded().await?.clone();
         let record = SandboxRecord { hierarchies: Some(hierarchies.clone()), ..self.record(config)? };
         let dir = self.config.root.join(&record.config.id);
         let sandbox = Sandbox::new(dir, record, hierarchies.clone(), self.events.clone());
         let sandbox = Arc::new(sandbox);
         // Held until the sandbox is listed, or removing the last other sandbox would remove this one's cgroups.
         let keep_shared_cgroups = self.cgroup_tree.read().await;
-        let made = {
-            let (inner, made) = (Arc::clone(self), Arc::clone(&sandbox));
-            match blocking(move || inner.make(&made)).await {
+        let created = {
+            let (inner, created) = (Arc::clone(self), Arc::clone(&sandbox));
+            match blocking(move || inner.create_sandbox(&created)).await {
                 Ok(()) => sandbox.connect().await,
                 Err(e) => Err(e),
             }
         };
-        if let Err(e) = made {
+        if let Err(e) = created {
             drop(keep_shared_cgroups);
             // Somebody may have taken them away.
-            self.shares.forget();
-            self.dismantle(&sandbox).await?;
+            self.shares.invalidate();
+            self.tear_down(&sandbox).await?;
             return Err(e);
         }
         let status = sandbox.status();
@@ -232,27 +232,30 @@ impl Inner {
 
     /// Makes folders, cgroups and the shim. What may still run in the pod's cgroup ends first: there is one of each
     /// pod.
-    fn make(&self, sandbox: &Sandbox) -> Result<(), Error> {
+    fn create_sandbox(&self, sandbox: &Sandbox) -> Result<(), Error> {
         let Sandbox { dir, record, hierarchies, .. } = sandbox;
-        let doing = || format!("making the sandbox of pod {}", sandbox.pod());
-        if [record.shim_cgroup(), record.pod_cgroup()].iter().any(|cgroup| hierarchies.may_have(cgroup)) {
-            launch::end_processes(hierarchies, record)?;
+        let operation = || format!("making the sandbox of pod {}", sandbox.pod());
+        if [record.shim_cgroup(), record.pod_cgroup()]
+            .iter()
+            .any(|cgroup| hierarchies.may_have_processes(cgroup))
+        {
+            cleanup::kill_processes(hierarchies, record)?;
         }
         let prepare = || -> io::Result<()> {
             fs::create_dir_all(dir.join("containers"))?;
             record::write(&sandbox_file(dir), record)?;
-            hierarchies.create_own(&record.pod_cgroup())?;
+            hierarchies.create_per_pod(&record.pod_cgroup())?;
             self.shares.prepare(record.pod_cgroup(), || {
                 self.shares.apply(hierarchies, &record.cgroup_root)?;
                 // Whatever all pods do, others can still begin processes.
-                hierarchies.bound_processes(&record.cgroup_root, machine_pids() / 4 * 3)?;
+                hierarchies.set_pids_limit(&record.cgroup_root, host_pid_limit() / 4 * 3)?;
                 hierarchies.create(&record.shims_cgroup())
             })?;
             hierarchies.apply(&record.pod_cgroup(), &record.config.resources)?;
             hierarchies.limit_huge_pages(&record.pod_cgroup(), &record.config.resources)?;
             hierarchies.create_for_processes(&record.shim_cgroup())
         };
-        prepare().map_err(|e| system(doing(), e))?;
+        prepare().map_err(|e| system_error(operation(), e))?;
         self.shims.start(&self.config.shim_command, dir, &sandbox.pod())
     }
 
@@ -265,23 +268,23 @@ impl Inner {
     }
 
     async fn remove(self: &Arc<Self>, id: &str) -> Result<(), Error> {
-        let _one_at_a_time = self.lock(id).await;
+        let _guard = self.lock(id).await;
         let sandbox = match self.sandbox(id).await {
             Ok(sandbox) => sandbox,
             Err(Error::NotFound { .. }) => return Ok(()),
             Err(e) => return Err(e),
         };
         sandbox.stop().await?;
-        self.dismantle(&sandbox).await
+        self.tear_down(&sandbox).await
     }
 
     /// Ends whatever runs of a sandbox, removes all traces of it and forgets it.
-    async fn dismantle(self: &Arc<Self>, sandbox: &Sandbox) -> Result<(), Error> {
-        let hierarchies = self.ready().await?.clone();
+    async fn tear_down(self: &Arc<Self>, sandbox: &Sandbox) -> Result<(), Error> {
+        let hierarchies = self.ensure_loaded().await?.clone();
         let (tree, dir, record) = (hierarchies.clone(), sandbox.dir.clone(), sandbox.record.clone());
         blocking(move || {
-            launch::end_processes(&tree, &record)?;
-            unmake(&tree, &dir, &record)
+            cleanup::kill_processes(&tree, &record)?;
+            remove_sandbox_state(&tree, &dir, &record)
         })
         .await?;
         self.sandboxes.lock().await.remove(sandbox.id());
@@ -293,34 +296,36 @@ impl Inner {
         if !self.sandboxes.lock().await.is_empty() {
             return Ok(());
         }
-        let _nobody_makes_one = self.cgroup_tree.write().await;
+        let _tree_guard = self.cgroup_tree.write().await;
         if !self.sandboxes.lock().await.is_empty() {
             return Ok(());
         }
         let root = self.config.cgroup_root.clone();
-        self.shares.forget();
-        blocking(move || hierarchies.remove(&root).map_err(|e| system("removing the runtime's cgroup", e)))
-            .await
+        self.shares.invalidate();
+        blocking(move || {
+            hierarchies.remove(&root).map_err(|e| system_error("removing the runtime's cgroup", e))
+        })
+        .await
     }
 
     fn record(&self, config: SandboxConfig) -> Result<SandboxRecord, Error> {
-        let doing = || format!("making the sandbox of pod {}/{}", config.namespace, config.name);
-        let inside = |path: &str| {
+        let operation = || format!("making the sandbox of pod {}/{}", config.namespace, config.name);
+        let is_safe_relative = |path: &str| {
             !path.is_empty()
                 && Path::new(path).components().all(|c| matches!(c, std::path::Component::Normal(_)))
         };
         if !is_safe_id(&config.id) {
-            return Err(system(doing(), format!("{:?} cannot be an id", config.id)));
+            return Err(system_error(operation(), format!("{:?} cannot be an id", config.id)));
         }
-        if !inside(&config.cgroup_parent) {
-            return Err(system(doing(), format!("{:?} cannot be a cgroup", config.cgroup_parent)));
+        if !is_safe_relative(&config.cgroup_parent) {
+            return Err(system_error(operation(), format!("{:?} cannot be a cgroup", config.cgroup_parent)));
         }
         let socket = self.config.run_dir.join(format!("{}.sock", config.id));
         if socket.as_os_str().len() > SOCKET_PATH_LIMIT {
-            let why = format!("the path of its socket is too long: {}", socket.display());
-            return Err(system(doing(), why));
+            let cause = format!("the path of its socket is too long: {}", socket.display());
+            return Err(system_error(operation(), cause));
         }
-        let boot_id = launch::boot_id().map_err(|e| system("reading the boot's id", e))?;
+        let boot_id = cleanup::boot_id().map_err(|e| system_error("reading the boot's id", e))?;
         let (created_at, cgroup_root) = (Timestamp::now(), self.config.cgroup_root.clone());
         let (protocol, hierarchies) = (PROTOCOL, None);
         let fence = Some(self.config.run_dir.join(fence::FILE));
@@ -332,11 +337,11 @@ impl Inner {
 /// machine: nothing of it runs. One that cannot be read says nothing, and nobody may go on without it.
 fn find_sandboxes(root: &Path) -> io::Result<Vec<(PathBuf, SandboxRecord)>> {
     fs::create_dir_all(root)?;
-    let mut found = Vec::new();
+    let mut sandboxes = Vec::new();
     for entry in fs::read_dir(root)? {
         let dir = entry?.path();
         match record::read(&sandbox_file(&dir)) {
-            Ok(Some(record)) => found.push((dir, record)),
+            Ok(Some(record)) => sandboxes.push((dir, record)),
             Ok(None) => {}
             Err(e) if matches!(e.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof) => {
                 tracing::warn!("passing over a sandbox: {e}");
@@ -344,10 +349,10 @@ fn find_sandboxes(root: &Path) -> io::Result<Vec<(PathBuf, SandboxRecord)>> {
             Err(e) => return Err(e),
         }
     }
-    Ok(found)
+    Ok(sandboxes)
 }
 
-/// The layers of all containers that there are below an [`OciConfig::root`], ended ones included: what must
+/// The layers of all containers that there are below an [`NativeConfig::root`], ended ones included: what must
 /// stay when images are removed. Reads the disk alone, so it may be asked beside a running stead.
 ///
 /// # Errors
@@ -360,7 +365,7 @@ pub fn layers_in_use(root: &Path) -> io::Result<HashSet<PathBuf>> {
     };
     for sandbox in sandboxes {
         let sandbox = sandbox?.path();
-        for id in launch::container_ids(&sandbox) {
+        for id in cleanup::container_ids(&sandbox) {
             let file = record::container_dir(&sandbox, &id).join("container.json");
             let container: Option<record::ContainerRecord> = record::read(&file)?;
             layers.extend(container.iter().flat_map(|container| container.config.all_layers().cloned()));
@@ -369,8 +374,8 @@ pub fn layers_in_use(root: &Path) -> io::Result<HashSet<PathBuf>> {
     Ok(layers)
 }
 
-/// Whether there is any sandbox below an [`OciConfig::root`], running or ended: what the next start finds. Reads
-/// the disk alone, as [`layers_in_use`] does.
+/// Whether there is any sandbox below an [`NativeConfig::root`], running or ended: what the next start finds. Reads the
+/// disk alone, as [`layers_in_use`] does.
 pub fn has_sandboxes(root: &Path) -> bool {
     let entries = fs::read_dir(root).into_iter().flatten().flatten();
     entries.map(|entry| sandbox_file(&entry.path())).any(|file| file.exists())
@@ -378,58 +383,59 @@ pub fn has_sandboxes(root: &Path) -> bool {
 
 /// Removes all traces of a sandbox of which nothing runs. The record goes last: what is left of it is found
 /// again.
-fn unmake(hierarchies: &Hierarchies, dir: &Path, record: &SandboxRecord) -> Result<(), Error> {
-    let gone = |result: io::Result<()>| match result {
+fn remove_sandbox_state(hierarchies: &Hierarchies, dir: &Path, record: &SandboxRecord) -> Result<(), Error> {
+    let ignore_missing = |result: io::Result<()>| match result {
         Err(e) if e.kind() == ErrorKind::NotFound => Ok(()),
         other => other,
     };
     let remove = || -> io::Result<()> {
         hierarchies.remove(&record.pod_cgroup())?;
         hierarchies.remove(&record.shim_cgroup())?;
-        gone(fs::remove_file(&record.socket))?;
-        gone(fs::remove_dir_all(dir.join("containers")))?;
-        gone(fs::remove_file(dir.join("shim.log")))?;
-        gone(fs::remove_file(sandbox_file(dir)))
+        ignore_missing(fs::remove_file(&record.socket))?;
+        ignore_missing(fs::remove_dir_all(dir.join("containers")))?;
+        ignore_missing(fs::remove_file(dir.join("shim.log")))?;
+        ignore_missing(fs::remove_file(sandbox_file(dir)))
     };
-    let doing = || format!("removing the sandbox of pod {}/{}", record.config.namespace, record.config.name);
-    remove().map_err(|e| system(doing(), e))?;
+    let operation =
+        || format!("removing the sandbox of pod {}/{}", record.config.namespace, record.config.name);
+    remove().map_err(|e| system_error(operation(), e))?;
     // Logs and volumes beside ours are the caller's, and keep the folder.
     let _ = fs::remove_dir(dir);
     Ok(())
 }
 
 #[async_trait]
-impl Runtime for Oci {
+impl Runtime for NativeRuntime {
     async fn run_pod_sandbox(&self, config: SandboxConfig) -> Result<SandboxStatus, Error> {
-        self.to_the_end(|inner| async move { inner.run(config).await }).await
+        self.run_to_completion(|inner| async move { inner.run(config).await }).await
     }
 
     async fn stop_pod_sandbox(&self, sandbox: &str) -> Result<(), Error> {
         let id = sandbox.to_owned();
-        self.to_the_end(|inner| async move { inner.stop(&id).await }).await
+        self.run_to_completion(|inner| async move { inner.stop(&id).await }).await
     }
 
     async fn remove_pod_sandbox(&self, sandbox: &str) -> Result<(), Error> {
         let id = sandbox.to_owned();
-        self.to_the_end(|inner| async move { inner.remove(&id).await }).await
+        self.run_to_completion(|inner| async move { inner.remove(&id).await }).await
     }
 
     async fn list_pod_sandboxes(&self) -> Result<Vec<SandboxStatus>, Error> {
-        self.inner.ready().await?;
+        self.inner.ensure_loaded().await?;
         Ok(self.inner.sandboxes.lock().await.values().map(|sandbox| sandbox.status()).collect())
     }
 
     async fn pod_sandbox_status(&self, sandbox: &str) -> Result<Option<SandboxStatus>, Error> {
-        self.inner.ready().await?;
+        self.inner.ensure_loaded().await?;
         Ok(self.inner.sandboxes.lock().await.get(sandbox).map(|sandbox| sandbox.status()))
     }
 
     async fn create_container(&self, sandbox: &str, config: ContainerConfig) -> Result<(), Error> {
         if !is_safe_id(&config.id) {
-            return Err(system("making a container", format!("{:?} cannot be an id", config.id)));
+            return Err(system_error("making a container", format!("{:?} cannot be an id", config.id)));
         }
         let id = sandbox.to_owned();
-        self.to_the_end(|inner| async move { inner.connected(&id).await?.create(config).await }).await
+        self.run_to_completion(|inner| async move { inner.connected(&id).await?.create(config).await }).await
     }
 
     async fn start_container(&self, sandbox: &str, container: &str) -> Result<(), Error> {
@@ -442,7 +448,7 @@ impl Runtime for Oci {
 
     async fn remove_container(&self, sandbox: &str, container: &str) -> Result<(), Error> {
         let (id, container) = (sandbox.to_owned(), container.to_owned());
-        self.to_the_end(|inner| async move {
+        self.run_to_completion(|inner| async move {
             match inner.connected(&id).await {
                 Ok(sandbox) => sandbox.remove(&container).await,
                 Err(Error::NotFound { .. }) => Ok(()),
@@ -464,30 +470,36 @@ impl Runtime for Oci {
         annotations: BTreeMap<String, String>,
     ) -> Result<(), Error> {
         let (id, container) = (sandbox.to_owned(), container.to_owned());
-        self.to_the_end(|inner| async move {
+        self.run_to_completion(|inner| async move {
             inner.connected(&id).await?.update(&container, resources, annotations).await
         })
         .await
     }
 
     async fn update_pod_sandbox_resources(&self, sandbox: &str, resources: Resources) -> Result<(), Error> {
-        self.inner.connected(sandbox).await?.update_all(resources).await
+        self.inner.connected(sandbox).await?.update_pod(resources).await
     }
 
-    async fn mind_fence(&self) -> Result<Vec<String>, Error> {
-        self.inner.ready().await?;
-        let all: Vec<_> = self.inner.sandboxes.lock().await.values().cloned().collect();
-        let asked = futures::future::join_all(all.iter().map(|sandbox| sandbox.mind_fence())).await;
-        Ok(all.iter().zip(asked).filter(|(_, minds)| !minds).map(|(sandbox, _)| sandbox.pod()).collect())
+    async fn enforce_fence_deadline(&self) -> Result<Vec<String>, Error> {
+        self.inner.ensure_loaded().await?;
+        let sandboxes: Vec<_> = self.inner.sandboxes.lock().await.values().cloned().collect();
+        let results =
+            futures::future::join_all(sandboxes.iter().map(|sandbox| sandbox.enforce_fence_deadline())).await;
+        Ok(sandboxes
+            .iter()
+            .zip(results)
+            .filter(|(_, enforces)| !enforces)
+            .map(|(sandbox, _)| sandbox.pod())
+            .collect())
     }
 
     async fn set_cpu_shares(&self, groups: BTreeMap<String, u64>) -> Result<(), Error> {
-        let hierarchies = self.inner.ready().await?.clone();
+        let hierarchies = self.inner.ensure_loaded().await?.clone();
         let inner = Arc::clone(&self.inner);
         inner.shares.set(groups);
         blocking(move || {
             let applied = inner.shares.apply(&hierarchies, &inner.config.cgroup_root);
-            applied.map_err(|e| system("sharing out the processors", e))
+            applied.map_err(|e| system_error("sharing out the processors", e))
         })
         .await
     }
@@ -496,7 +508,7 @@ impl Runtime for Oci {
         self.inner.connected(sandbox).await?.usage().await
     }
 
-    async fn freeze_pod_sandbox(&self, sandbox: &str) -> Result<Frozen, Error> {
+    async fn freeze_pod_sandbox(&self, sandbox: &str) -> Result<FreezeGuard, Error> {
         self.inner.connected(sandbox).await?.freeze().await
     }
 
@@ -508,7 +520,12 @@ impl Runtime for Oci {
         self.inner.connected(sandbox).await?.exec(container, config).await
     }
 
-    async fn attach(&self, sandbox: &str, container: &str, config: AttachConfig) -> Result<Attached, Error> {
+    async fn attach(
+        &self,
+        sandbox: &str,
+        container: &str,
+        config: AttachConfig,
+    ) -> Result<AttachSession, Error> {
         self.inner.connected(sandbox).await?.attach(container, config).await
     }
 

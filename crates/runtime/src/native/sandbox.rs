@@ -1,7 +1,7 @@
 //! One sandbox, as the daemon sees it: what it asked for, and a shim to talk to while there is one.
 
-mod care;
 mod freeze;
+mod health;
 mod streams;
 
 use std::collections::BTreeMap;
@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use tokio::sync::broadcast;
 
-use super::client::{Client, Failure, Process, ask};
-use super::launch;
+use super::cleanup;
+use super::client::{Client, Process, RequestError, call};
 use crate::cgroup::Hierarchies;
 use crate::record::{self, ContainerRecord, SandboxRecord, container_dir};
 use crate::shim::protocol::{Reply, Request};
@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// How long a shim that has closed a connection may take to be dead, if that is why.
-const DYING: Duration = Duration::from_secs(2);
+const SHIM_EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A sandbox.
 pub(super) struct Sandbox {
@@ -37,7 +37,7 @@ pub(super) struct Sandbox {
     /// The shim's process; nothing once its end is proven.
     shim: Mutex<Option<Process>>,
     /// Held while the shim's end is being proven; true once it is.
-    burial: tokio::sync::Mutex<bool>,
+    cleaned_up: tokio::sync::Mutex<bool>,
     containers: Mutex<BTreeMap<String, ContainerRecord>>,
     events: broadcast::Sender<RuntimeEvent>,
 }
@@ -49,8 +49,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// An error of the machine.
 #[expect(clippy::needless_pass_by_value, reason = "errors come by value, out of map_err")]
-pub(super) fn system(doing: impl Into<String>, why: impl ToString) -> Error {
-    Error::System { doing: doing.into(), why: why.to_string() }
+pub(super) fn system_error(operation: impl Into<String>, cause: impl ToString) -> Error {
+    Error::System { operation: operation.into(), cause: cause.to_string() }
 }
 
 /// Runs what waits for the disk or the kernel where it may.
@@ -59,7 +59,7 @@ pub(super) async fn blocking<T: Send + 'static>(
 ) -> Result<T, Error> {
     match tokio::task::spawn_blocking(work).await {
         Ok(result) => result,
-        Err(e) => Err(system("running a blocking task", e)),
+        Err(e) => Err(system_error("running a blocking task", e)),
     }
 }
 
@@ -77,7 +77,7 @@ impl Sandbox {
             hierarchies,
             connected: tokio::sync::Mutex::new(false),
             shim: Mutex::new(None),
-            burial: tokio::sync::Mutex::new(false),
+            cleaned_up: tokio::sync::Mutex::new(false),
             containers: Mutex::new(BTreeMap::new()),
             events,
         }
@@ -101,19 +101,19 @@ impl Sandbox {
         if *connected {
             return Ok(());
         }
-        self.knows_its_shim()?;
+        self.check_protocol()?;
         self.load_containers();
         match self.subscribe().await {
             Ok(client) => {
-                self.forget_unknown().await?;
-                self.listen(client);
+                self.discard_orphans().await?;
+                self.forward_events(client);
             }
-            Err(Failure::NoListener) => self.bury().await?,
-            Err(e) if self.has_ended().await? => {
+            Err(RequestError::NoListener) => self.clean_up().await?,
+            Err(e) if self.has_shim_exited().await? => {
                 tracing::debug!(sandbox = self.id(), "{e}");
-                self.bury().await?;
+                self.clean_up().await?;
             }
-            Err(e) => return Err(system(format!("connecting to pod {}", self.pod()), e)),
+            Err(e) => return Err(system_error(format!("connecting to pod {}", self.pod()), e)),
         }
         *connected = true;
         Ok(())
@@ -123,23 +123,23 @@ impl Sandbox {
     /// to say anything.
     pub(super) async fn find_shim(&self) -> Result<(), Error> {
         let (hierarchies, cgroup) = (self.hierarchies.clone(), self.record.shim_cgroup());
-        let found = blocking(move || {
-            let found = hierarchies.processes(&cgroup).and_then(|pids| Process::leader(&pids));
-            found.map_err(|e| system("looking for a shim", e))
+        let leader = blocking(move || {
+            let leader = hierarchies.processes(&cgroup).and_then(|pids| Process::session_leader(&pids));
+            leader.map_err(|e| system_error("looking for a shim", e))
         });
-        *lock(&self.shim) = found.await?;
+        *lock(&self.shim) = leader.await?;
         Ok(())
     }
 
     /// Whether the shim is dead, where it did not answer: a connection that failed proves nothing.
-    async fn has_ended(&self) -> Result<bool, Error> {
+    async fn has_shim_exited(&self) -> Result<bool, Error> {
         if !self.is_alive() {
             self.find_shim().await?;
         }
         Ok(self.is_dead().await)
     }
 
-    async fn subscribe(&self) -> Result<Client, Failure> {
+    async fn subscribe(&self) -> Result<Client, RequestError> {
         let mut client = Client::connect(&self.record.socket).await?;
         *lock(&self.shim) = Some(client.process()?);
         client.send(&Request::Subscribe, &[]).await?;
@@ -147,24 +147,24 @@ impl Sandbox {
     }
 
     /// Passes on what the shim tells, until it dies.
-    fn listen(self: &Arc<Self>, mut client: Client) {
+    fn forward_events(self: &Arc<Self>, mut client: Client) {
         let sandbox = Arc::downgrade(self);
         tokio::spawn(async move {
             loop {
-                let heard = client.receive().await;
+                let received = client.receive().await;
                 let Some(sandbox) = sandbox.upgrade() else { return };
-                if heard.is_ok() {
-                    sandbox.announce();
+                if received.is_ok() {
+                    sandbox.notify();
                     continue;
                 }
-                match sandbox.listen_again().await {
-                    Ok(Some(again)) => client = again,
+                match sandbox.resubscribe().await {
+                    Ok(Some(subscription)) => client = subscription,
                     Ok(None) => return,
                     Err(e) => {
                         tracing::error!(sandbox = sandbox.id(), "{e}");
                         *sandbox.connected.lock().await = false;
                         // Who hears it asks, and that connects again.
-                        return sandbox.announce();
+                        return sandbox.notify();
                     }
                 }
             }
@@ -172,21 +172,21 @@ impl Sandbox {
     }
 
     /// The subscription has ended: the shim is dead and buried (`None`), or there is another one.
-    async fn listen_again(&self) -> Result<Option<Client>, Error> {
+    async fn resubscribe(&self) -> Result<Option<Client>, Error> {
         if self.is_dead().await {
-            return self.bury().await.map(|()| None);
+            return self.clean_up().await.map(|()| None);
         }
-        let again = self.subscribe().await;
+        let subscription = self.subscribe().await;
         // Something may have changed between the two.
-        self.announce();
-        again.map(Some).map_err(|e| system(format!("listening to pod {}", self.pod()), e))
+        self.notify();
+        subscription.map(Some).map_err(|e| system_error(format!("listening to pod {}", self.pod()), e))
     }
 
     /// Whether the shim's process is dead, or about to be.
     async fn is_dead(&self) -> bool {
         let shim = lock(&self.shim).clone();
         match shim {
-            Some(shim) => shim.dies_within(DYING).await,
+            Some(shim) => shim.exits_within(SHIM_EXIT_TIMEOUT).await,
             None => true,
         }
     }
@@ -195,20 +195,20 @@ impl Sandbox {
         format!("{}/{}", self.record.config.namespace, self.record.config.name)
     }
 
-    fn announce(&self) {
+    fn notify(&self) {
         // Nobody may be listening.
         let _ = self.events.send(RuntimeEvent { sandbox: self.id().to_owned() });
     }
 
     fn load_containers(&self) {
-        let ids = launch::container_ids(&self.dir);
+        let ids = cleanup::container_ids(&self.dir);
         let records =
-            ids.into_iter().filter_map(|id| Some((id.clone(), launch::container_record(&self.dir, &id)?)));
+            ids.into_iter().filter_map(|id| Some((id.clone(), cleanup::container_record(&self.dir, &id)?)));
         *lock(&self.containers) = records.collect();
     }
 
     /// Drops containers that the shim was never told of: a daemon died in the middle of making them.
-    async fn forget_unknown(&self) -> Result<(), Error> {
+    async fn discard_orphans(&self) -> Result<(), Error> {
         let known = self.states().await?;
         let unknown: Vec<String> =
             lock(&self.containers).keys().filter(|id| !known.contains_key(*id)).cloned().collect();
@@ -219,17 +219,17 @@ impl Sandbox {
     }
 
     /// Proves that nothing of the sandbox runs, records it, and tells.
-    async fn bury(&self) -> Result<(), Error> {
-        let mut buried = self.burial.lock().await;
-        if *buried {
+    async fn clean_up(&self) -> Result<(), Error> {
+        let mut cleaned_up = self.cleaned_up.lock().await;
+        if *cleaned_up {
             // What is on disk may be being removed already.
             return Ok(());
         }
         let (hierarchies, dir, record) = (self.hierarchies.clone(), self.dir.clone(), self.record.clone());
-        blocking(move || launch::bury(&hierarchies, &dir, &record)).await?;
-        *buried = true;
+        blocking(move || cleanup::clean_up_dead_sandbox(&hierarchies, &dir, &record)).await?;
+        *cleaned_up = true;
         *lock(&self.shim) = None;
-        self.announce();
+        self.notify();
         Ok(())
     }
 
@@ -238,49 +238,49 @@ impl Sandbox {
     }
 
     /// Asks the shim; `None` when there is none any more.
-    async fn ask(&self, request: &Request) -> Result<Option<Reply>, Error> {
+    async fn call_shim(&self, request: &Request) -> Result<Option<Reply>, Error> {
         if !self.is_alive() {
             return Ok(None);
         }
-        self.understands(request)?;
-        match ask(&self.record.socket, request).await {
+        self.check_supported(request)?;
+        match call(&self.record.socket, request).await {
             Ok(Reply::Failed(fault)) => Err(fault.into()),
             Ok(reply) => Ok(Some(reply)),
-            Err(Failure::NoListener | Failure::Closed) if self.is_dead().await => {
-                self.bury().await?;
+            Err(RequestError::NoListener | RequestError::Closed) if self.is_dead().await => {
+                self.clean_up().await?;
                 Ok(None)
             }
-            Err(e) => Err(system(format!("asking the shim of pod {}", self.pod()), e)),
+            Err(e) => Err(system_error(format!("asking the shim of pod {}", self.pod()), e)),
         }
     }
 
-    fn ended(&self) -> Error {
-        system(format!("using the sandbox of pod {}", self.pod()), "it has ended")
+    fn stopped_error(&self) -> Error {
+        system_error(format!("using the sandbox of pod {}", self.pod()), "it has ended")
     }
 
     /// Ends the sandbox and returns when nothing of it runs.
     pub(super) async fn stop(&self) -> Result<(), Error> {
-        if let Err(e) = self.ask(&Request::Stop).await {
+        if let Err(e) = self.call_shim(&Request::Stop).await {
             // It is killed, then.
             tracing::warn!(sandbox = self.id(), "{e}");
         }
-        match self.bury().await {
+        match self.clean_up().await {
             // How its containers ended can wait for room on the disk; that they are gone is what was asked for.
-            Err(e) if self.runs_nothing().await? => {
+            Err(e) if self.has_no_processes().await? => {
                 tracing::warn!(sandbox = self.id(), "{e}");
                 Ok(())
             }
-            buried => buried,
+            cleaned_up => cleaned_up,
         }
     }
 
     /// Whether there is no process of it, nor of its shim.
-    async fn runs_nothing(&self) -> Result<bool, Error> {
+    async fn has_no_processes(&self) -> Result<bool, Error> {
         let (hierarchies, record) = (self.hierarchies.clone(), self.record.clone());
         blocking(move || {
             let count = |cgroup: &str| {
                 let processes = hierarchies.processes(cgroup);
-                processes.map(|pids| pids.len()).map_err(|e| system("looking for processes", e))
+                processes.map(|pids| pids.len()).map_err(|e| system_error("looking for processes", e))
             };
             Ok(count(&record.pod_cgroup())? + count(&record.shim_cgroup())? == 0)
         })
@@ -290,16 +290,19 @@ impl Sandbox {
     /// Makes a container.
     pub(super) async fn create(&self, config: ContainerConfig) -> Result<(), Error> {
         let id = config.id.clone();
-        let there = lock(&self.containers).get(&id).map(|record| record.config == config);
-        match there {
+        let same_config = lock(&self.containers).get(&id).map(|record| record.config == config);
+        match same_config {
             Some(true) if self.states().await?.contains_key(&id) => return Ok(()),
             Some(false) => {
-                return Err(system(format!("making container {id}"), "another one with this id is there"));
+                return Err(system_error(
+                    format!("making container {id}"),
+                    "another one with this id is there",
+                ));
             }
             _ => {}
         }
         if !self.is_alive() {
-            return Err(self.ended());
+            return Err(self.stopped_error());
         }
         let record = ContainerRecord { config, created_at: jiff::Timestamp::now() };
         let request = Request::Create {
@@ -308,26 +311,29 @@ impl Sandbox {
             tty: record.config.tty,
             stdin: record.config.stdin,
             stdin_once: record.config.stdin_once,
-            joins: record.config.joins_processes_of.clone(),
+            joins: record.config.pid_namespace_target.clone(),
         };
         lock(&self.containers).insert(id.clone(), record.clone());
         let (hierarchies, cgroup) = (self.hierarchies.clone(), self.record.container_cgroup(&id));
-        let folder = container_dir(&self.dir, &id);
-        let made = blocking(move || prepare(&hierarchies, &cgroup, &folder, &record)).await;
-        let made = match made {
-            Ok(()) => self.ask(&request).await.and_then(|reply| reply.map(drop).ok_or_else(|| self.ended())),
+        let dir = container_dir(&self.dir, &id);
+        let created = blocking(move || prepare(&hierarchies, &cgroup, &dir, &record)).await;
+        let created = match created {
+            Ok(()) => self
+                .call_shim(&request)
+                .await
+                .and_then(|reply| reply.map(drop).ok_or_else(|| self.stopped_error())),
             Err(e) => Err(e),
         };
-        if made.is_err() {
+        if created.is_err() {
             self.discard(&id).await?;
         }
-        made
+        created
     }
 
     /// Starts a container.
     pub(super) async fn start(&self, id: &str) -> Result<(), Error> {
-        self.known(id)?;
-        match self.ask(&Request::Start { id: id.to_owned() }).await? {
+        self.require_container(id)?;
+        match self.call_shim(&Request::Start { id: id.to_owned() }).await? {
             Some(_) => Ok(()),
             None => Err(Error::WrongState { id: id.to_owned(), state: "exited".to_owned() }),
         }
@@ -335,16 +341,16 @@ impl Sandbox {
 
     /// Signals a container.
     pub(super) async fn signal(&self, id: &str, signal: i32) -> Result<(), Error> {
-        self.known(id)?;
-        self.ask(&Request::Signal { id: id.to_owned(), signal }).await.map(drop)
+        self.require_container(id)?;
+        self.call_shim(&Request::Signal { id: id.to_owned(), signal }).await.map(drop)
     }
 
     /// Removes a container.
     pub(super) async fn remove(&self, id: &str) -> Result<(), Error> {
-        if self.known(id).is_err() {
+        if self.require_container(id).is_err() {
             return Ok(());
         }
-        self.ask(&Request::Remove { id: id.to_owned() }).await?;
+        self.call_shim(&Request::Remove { id: id.to_owned() }).await?;
         self.discard(id).await
     }
 
@@ -355,28 +361,31 @@ impl Sandbox {
         resources: Resources,
         annotations: BTreeMap<String, String>,
     ) -> Result<(), Error> {
-        self.known(id)?;
+        self.require_container(id)?;
         let (hierarchies, cgroup) = (self.hierarchies.clone(), self.record.container_cgroup(id));
         let file = container_dir(&self.dir, id).join("container.json");
-        let Some(mut record) = lock(&self.containers).get(id).cloned() else { return self.known(id) };
+        let Some(mut record) = lock(&self.containers).get(id).cloned() else {
+            return self.require_container(id);
+        };
         record.config.update(&resources, annotations);
-        let doing = format!("resizing container {id}");
+        let operation = format!("resizing container {id}");
         let record = blocking(move || {
             let limits = &record.config.resources;
-            let done = hierarchies.update(&cgroup, limits).and_then(|()| record::write(&file, &record));
-            done.map(|()| record).map_err(|e| system(doing, e))
+            let result = hierarchies.update(&cgroup, limits).and_then(|()| record::write(&file, &record));
+            result.map(|()| record).map_err(|e| system_error(operation, e))
         })
         .await?;
         lock(&self.containers).insert(id.to_owned(), record);
-        self.announce();
+        self.notify();
         Ok(())
     }
 
     /// Gives the whole pod other limits.
-    pub(super) async fn update_all(&self, resources: Resources) -> Result<(), Error> {
+    pub(super) async fn update_pod(&self, resources: Resources) -> Result<(), Error> {
         let (hierarchies, cgroup) = (self.hierarchies.clone(), self.record.pod_cgroup());
-        let doing = format!("resizing pod {}", self.pod());
-        blocking(move || hierarchies.update(&cgroup, &resources).map_err(|e| system(doing, e))).await
+        let operation = format!("resizing pod {}", self.pod());
+        blocking(move || hierarchies.update(&cgroup, &resources).map_err(|e| system_error(operation, e)))
+            .await
     }
 
     /// What it and its running containers use.
@@ -384,24 +393,24 @@ impl Sandbox {
         let states = self.states().await?;
         let running = states.into_iter().filter(|(_, s)| matches!(s, ContainerState::Running { .. }));
         let cgroups: Vec<_> = running.map(|(id, _)| (self.record.container_cgroup(&id), id)).collect();
-        let (hierarchies, all) = (self.hierarchies.clone(), self.record.pod_cgroup());
-        let doing = format!("counting what pod {} uses", self.pod());
+        let (hierarchies, pod_cgroup) = (self.hierarchies.clone(), self.record.pod_cgroup());
+        let operation = format!("counting what pod {} uses", self.pod());
         blocking(move || {
-            let pod = hierarchies.usage(&all).map_err(|e| system(doing, e))?;
+            let pod = hierarchies.usage(&pod_cgroup).map_err(|e| system_error(operation, e))?;
             // One that has ended since has no figures any more.
-            let each =
+            let per_container =
                 cgroups.into_iter().filter_map(|(path, id)| Some((id, hierarchies.usage(&path).ok()?)));
-            Ok(PodUsage { pod, containers: each.collect() })
+            Ok(PodUsage { pod, containers: per_container.collect() })
         })
         .await
     }
 
     /// Whether it minds the fence, or nothing of it runs. Shims look at the file whenever they are asked something.
-    pub(super) async fn mind_fence(self: &Arc<Self>) -> bool {
+    pub(super) async fn enforce_fence_deadline(self: &Arc<Self>) -> bool {
         if self.connect().await.is_err() {
             return false;
         }
-        !self.is_alive() || (self.record.fence.is_some() && self.ask(&Request::State).await.is_ok())
+        !self.is_alive() || (self.record.fence.is_some() && self.call_shim(&Request::State).await.is_ok())
     }
 
     /// Where its containers write.
@@ -430,37 +439,37 @@ impl Sandbox {
         if lock(&self.containers).is_empty() {
             return Ok(BTreeMap::new());
         }
-        if let Some(Reply::State(states)) = self.ask(&Request::State).await? {
+        if let Some(Reply::State(states)) = self.call_shim(&Request::State).await? {
             return Ok(states);
         }
         let ids: Vec<String> = lock(&self.containers).keys().cloned().collect();
         let mut states = BTreeMap::new();
         for id in ids {
-            let exit = launch::exit_record(&self.dir, &id);
-            let exit = exit.map_err(|e| system(format!("reading how container {id} ended"), e))?;
+            let exit = cleanup::exit_record(&self.dir, &id);
+            let exit = exit.map_err(|e| system_error(format!("reading how container {id} ended"), e))?;
             states.extend(exit.map(|state| (id, state)));
         }
         Ok(states)
     }
 
-    fn known(&self, id: &str) -> Result<(), Error> {
+    fn require_container(&self, id: &str) -> Result<(), Error> {
         match lock(&self.containers).contains_key(id) {
             true => Ok(()),
-            false => Err(Error::NotFound { what: "container", id: id.to_owned() }),
+            false => Err(Error::NotFound { kind: "container", id: id.to_owned() }),
         }
     }
 
     /// Removes what is on disk and in cgroups of a container of which nothing runs.
     async fn discard(&self, id: &str) -> Result<(), Error> {
         let (hierarchies, cgroup) = (self.hierarchies.clone(), self.record.container_cgroup(id));
-        let folder = container_dir(&self.dir, id);
-        let doing = format!("removing container {id}");
+        let dir = container_dir(&self.dir, id);
+        let operation = format!("removing container {id}");
         blocking(move || {
             hierarchies
-                .kill_and_wait(&cgroup, launch::DEATH_PATIENCE)
+                .kill_and_wait(&cgroup, cleanup::KILL_TIMEOUT)
                 .and_then(|()| hierarchies.remove(&cgroup))
-                .and_then(|()| remove_folder(&folder))
-                .map_err(|e| system(doing, e))
+                .and_then(|()| remove_dir_if_exists(&dir))
+                .map_err(|e| system_error(operation, e))
         })
         .await?;
         lock(&self.containers).remove(id);
@@ -472,34 +481,34 @@ impl Sandbox {
 fn prepare(
     hierarchies: &Hierarchies,
     cgroup: &str,
-    folder: &std::path::Path,
+    dir: &std::path::Path,
     record: &ContainerRecord,
 ) -> Result<(), Error> {
     let config = &record.config;
-    let make = || -> io::Result<()> {
+    let create = || -> io::Result<()> {
         for part in ["upper", "work"] {
-            fs::create_dir_all(folder.join(part))?;
+            fs::create_dir_all(dir.join(part))?;
         }
         // The root folder of the container: everybody may look into it.
-        let open = std::os::unix::fs::PermissionsExt::from_mode(0o755);
-        fs::set_permissions(folder.join("upper"), open)?;
+        let permissions = std::os::unix::fs::PermissionsExt::from_mode(0o755);
+        fs::set_permissions(dir.join("upper"), permissions)?;
         if let Some(logs) = config.log_path.parent() {
             fs::create_dir_all(logs)?;
         }
-        record::write(&folder.join("container.json"), record)?;
-        hierarchies.create_own(cgroup)?;
+        record::write(&dir.join("container.json"), record)?;
+        hierarchies.create_per_pod(cgroup)?;
         if !config.security.privileged {
             hierarchies.restrict_devices(cgroup, &config.devices)?;
         }
-        hierarchies.kill_as_one(cgroup)?;
+        hierarchies.enable_oom_group(cgroup)?;
         hierarchies.limit_huge_pages(cgroup, &config.resources)?;
         hierarchies.apply(cgroup, &config.resources)
     };
-    make().map_err(|e| system(format!("preparing container {}", config.id), e))
+    create().map_err(|e| system_error(format!("preparing container {}", config.id), e))
 }
 
-fn remove_folder(folder: &std::path::Path) -> io::Result<()> {
-    match fs::remove_dir_all(folder) {
+fn remove_dir_if_exists(dir: &std::path::Path) -> io::Result<()> {
+    match fs::remove_dir_all(dir) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
         other => other,
     }

@@ -5,7 +5,7 @@ const EXITING: u64 = 0x4;
 
 /// Whether a process is on its way out, or gone. Nothing can join its namespaces any more, although its number is there
 /// until it has been waited for.
-pub fn is_ending(pid: i32) -> bool {
+pub fn is_exiting(pid: i32) -> bool {
     std::fs::read_to_string(format!("/proc/{pid}/stat")).map_or(true, |stat| has_flag(&stat, EXITING))
 }
 
@@ -21,10 +21,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_ends_is_told_by_the_kernels_flags() {
+    fn exiting_process_is_detected_by_pf_exiting() {
         assert!(has_flag("7 (a) b) S 1 7 7 0 -1 4194308 0 0", EXITING));
         assert!(!has_flag("7 (a) b) S 1 7 7 0 -1 4194304 0 0", EXITING));
-        assert!(!is_ending(std::process::id().cast_signed()));
-        assert!(is_ending(i32::MAX), "who is not there has ended");
+        assert!(!is_exiting(std::process::id().cast_signed()));
+        assert!(is_exiting(i32::MAX), "who is not there has ended");
     }
 }

@@ -4,15 +4,15 @@
 //! Forwarded ports are dialled from inside the pod's network namespace, so that what listens on 127.0.0.1 alone is
 //! reached.
 
-use super::{Client, Failure, Sandbox, lock, system};
-use crate::oci::dial;
+use super::{Client, RequestError, Sandbox, lock, system_error};
+use crate::native::dial;
 use crate::shim::protocol::{Reply, Request};
-use crate::{AttachConfig, Attached, Error, ExecConfig};
+use crate::{AttachConfig, AttachSession, Error, ExecConfig};
 
 impl Sandbox {
     /// Runs a command in a container.
-    pub(in crate::oci) async fn exec(&self, id: &str, config: ExecConfig) -> Result<i32, Error> {
-        self.known(id)?;
+    pub(in crate::native) async fn exec(&self, id: &str, config: ExecConfig) -> Result<i32, Error> {
+        self.require_container(id)?;
         let not_running = || Error::WrongState { id: id.to_owned(), state: "exited".to_owned() };
         if !self.is_alive() {
             return Err(not_running());
@@ -22,55 +22,59 @@ impl Sandbox {
         let stdio = [0, 1, 2].map(|i: usize| streams[i].is_some());
         let fds: Vec<_> = streams.into_iter().flatten().collect();
         let request = Request::Exec { id: id.to_owned(), argv, tty, stdio };
-        self.understands(&request)?;
-        let asked = async {
+        self.check_supported(&request)?;
+        let response = async {
             let mut client = Client::connect(&self.record.socket).await?;
             client.send(&request, &fds).await?;
             // Ours must be closed for the other ends to see the end.
             drop(fds);
             client.receive().await
         };
-        match asked.await {
+        match response.await {
             Ok(Reply::Exited(code)) => Ok(code),
             Ok(Reply::Failed(fault)) => Err(fault.into()),
-            Ok(reply) => Err(system("running a command", format!("the shim has said {reply:?}"))),
-            Err(Failure::NoListener | Failure::Closed) if self.is_dead().await => {
-                self.bury().await?;
+            Ok(reply) => Err(system_error("running a command", format!("the shim has said {reply:?}"))),
+            Err(RequestError::NoListener | RequestError::Closed) if self.is_dead().await => {
+                self.clean_up().await?;
                 Err(not_running())
             }
-            Err(e) => Err(system(format!("running a command in pod {}", self.pod()), e)),
+            Err(e) => Err(system_error(format!("running a command in pod {}", self.pod()), e)),
         }
     }
 
     /// Joins a running container.
-    pub(in crate::oci) async fn attach(&self, id: &str, config: AttachConfig) -> Result<Attached, Error> {
-        self.known(id)?;
-        let doing = || format!("attaching to container {id} of pod {}", self.pod());
+    pub(in crate::native) async fn attach(
+        &self,
+        id: &str,
+        config: AttachConfig,
+    ) -> Result<AttachSession, Error> {
+        self.require_container(id)?;
+        let operation = || format!("attaching to container {id} of pod {}", self.pod());
         let AttachConfig { stdin, stdout, stderr } = config;
         let stdio = [false, stdout.is_some(), stderr.is_some()];
         let fds: Vec<_> = [stdout, stderr].into_iter().flatten().collect();
         let request = Request::Attach { id: id.to_owned(), stdin, stdio };
-        self.understands(&request)?;
-        let asked = async {
+        self.check_supported(&request)?;
+        let response = async {
             let mut client = Client::connect(&self.record.socket).await?;
             client.send(&request, &fds).await?;
             drop(fds);
             let (reply, input) = client.receive_with_fd().await?;
-            Ok::<_, Failure>((client, reply, input))
+            Ok::<_, RequestError>((client, reply, input))
         };
-        match asked.await.map_err(|e| system(doing(), e))? {
+        match response.await.map_err(|e| system_error(operation(), e))? {
             (mut client, Reply::Attached, input) => {
                 // However it ends, the streams have ended.
-                let ended = Box::pin(async move { drop(client.receive().await) });
-                Ok(Attached { input, ended })
+                let exited = Box::pin(async move { drop(client.receive().await) });
+                Ok(AttachSession { input, exited })
             }
             (_, Reply::Failed(fault), _) => Err(fault.into()),
-            (_, reply, _) => Err(system(doing(), format!("the shim has said {reply:?}"))),
+            (_, reply, _) => Err(system_error(operation(), format!("the shim has said {reply:?}"))),
         }
     }
 
     /// Connects to a port on its loopback.
-    pub(in crate::oci) async fn port_forward(&self, port: u16) -> Result<std::net::TcpStream, Error> {
+    pub(in crate::native) async fn port_forward(&self, port: u16) -> Result<std::net::TcpStream, Error> {
         let shim = lock(&self.shim).clone();
         let shim =
             shim.ok_or_else(|| Error::WrongState { id: self.id().to_owned(), state: "exited".to_owned() })?;

@@ -18,14 +18,14 @@ use crate::shim::channel::receive;
 use crate::shim::protocol::{Reply, Request, STDIO, decode, encode};
 
 /// How long a shim may take to answer what it answers by itself. Making a container takes some 10 ms.
-const PATIENCE: Duration = Duration::from_secs(60);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How much is read at once.
 const READ_SIZE: usize = 16 << 10;
 
 /// Why there is no reply.
 #[derive(Debug)]
-pub(super) enum Failure {
+pub(super) enum RequestError {
     /// Nobody listens there.
     NoListener,
     /// The connection ended. That happens when a shim dies, but proves nothing: one of another version may
@@ -35,7 +35,7 @@ pub(super) enum Failure {
     Other(io::Error),
 }
 
-impl std::fmt::Display for Failure {
+impl std::fmt::Display for RequestError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::NoListener => f.write_str("its shim does not listen"),
@@ -45,7 +45,7 @@ impl std::fmt::Display for Failure {
     }
 }
 
-impl From<io::Error> for Failure {
+impl From<io::Error> for RequestError {
     fn from(error: io::Error) -> Self {
         match error.kind() {
             io::ErrorKind::ConnectionRefused | io::ErrorKind::NotFound => Self::NoListener,
@@ -66,9 +66,9 @@ pub(super) struct Process {
 
 impl Process {
     /// The one of these processes that leads a session, as shims do; `None` when none does or it is dead.
-    pub(super) fn leader(pids: &BTreeSet<i32>) -> io::Result<Option<Self>> {
-        let leads = |pid: &Pid| getsid(Some(*pid)).is_ok_and(|session| session == *pid);
-        let Some(pid) = pids.iter().filter_map(|pid| Pid::from_raw(*pid)).find(leads) else {
+    pub(super) fn session_leader(pids: &BTreeSet<i32>) -> io::Result<Option<Self>> {
+        let is_leader = |pid: &Pid| getsid(Some(*pid)).is_ok_and(|session| session == *pid);
+        let Some(pid) = pids.iter().filter_map(|pid| Pid::from_raw(*pid)).find(is_leader) else {
             return Ok(None);
         };
         match Self::open(pid) {
@@ -90,16 +90,16 @@ impl Process {
     }
 
     /// Lets it go on when it is stopped.
-    pub(super) fn go_on(&self) -> io::Result<()> {
+    pub(super) fn resume(&self) -> io::Result<()> {
         Ok(pidfd_send_signal(&*self.fd, Signal::CONT)?)
     }
 
-    /// Whether it is dead, or dies within `patience`.
-    pub(super) async fn dies_within(&self, patience: Duration) -> bool {
+    /// Whether it is dead, or dies within `timeout`.
+    pub(super) async fn exits_within(&self, timeout: Duration) -> bool {
         let fd = Arc::clone(&self.fd);
         let waited = tokio::task::spawn_blocking(move || {
             let mut fds = [PollFd::new(fd.as_fd(), PollFlags::POLLIN)];
-            poll(&mut fds, PollTimeout::try_from(patience).unwrap_or(PollTimeout::MAX))
+            poll(&mut fds, PollTimeout::try_from(timeout).unwrap_or(PollTimeout::MAX))
         });
         matches!(waited.await, Ok(Ok(ready)) if ready > 0)
     }
@@ -113,7 +113,7 @@ pub(super) struct Client {
 
 impl Client {
     /// Connects.
-    pub(super) async fn connect(socket: &Path) -> Result<Self, Failure> {
+    pub(super) async fn connect(socket: &Path) -> Result<Self, RequestError> {
         Ok(Self { stream: UnixStream::connect(socket).await?, buffer: Vec::new() })
     }
 
@@ -125,7 +125,7 @@ impl Client {
     }
 
     /// Sends a request, with descriptors.
-    pub(super) async fn send(&mut self, request: &Request, fds: &[OwnedFd]) -> Result<(), Failure> {
+    pub(super) async fn send(&mut self, request: &Request, fds: &[OwnedFd]) -> Result<(), RequestError> {
         let bytes = encode(request)?;
         let mut sent = 0;
         if !fds.is_empty() {
@@ -145,49 +145,49 @@ impl Client {
     }
 
     /// The next reply, however long it takes, with the descriptor that came with it.
-    pub(super) async fn receive_with_fd(&mut self) -> Result<(Reply, Option<OwnedFd>), Failure> {
+    pub(super) async fn receive_with_fd(&mut self) -> Result<(Reply, Option<OwnedFd>), RequestError> {
         let mut fd = None;
         loop {
             if let Some(reply) = decode(&mut self.buffer)? {
                 return Ok((reply, fd));
             }
-            let mut piece = vec![0; READ_SIZE];
-            let read = self.stream.async_io(Interest::READABLE, || receive(&self.stream, &mut piece)).await?;
+            let mut chunk = vec![0; READ_SIZE];
+            let read = self.stream.async_io(Interest::READABLE, || receive(&self.stream, &mut chunk)).await?;
             let (len, fds) = read;
             if len == 0 {
-                return Err(Failure::Closed);
+                return Err(RequestError::Closed);
             }
-            self.buffer.extend_from_slice(&piece[..len]);
+            self.buffer.extend_from_slice(&chunk[..len]);
             fd = fds.into_iter().next().or(fd);
         }
     }
 
     /// The next reply, however long it takes.
-    pub(super) async fn receive(&mut self) -> Result<Reply, Failure> {
+    pub(super) async fn receive(&mut self) -> Result<Reply, RequestError> {
         loop {
             if let Some(reply) = decode(&mut self.buffer)? {
                 return Ok(reply);
             }
             self.buffer.reserve(READ_SIZE);
             if self.stream.read_buf(&mut self.buffer).await? == 0 {
-                return Err(Failure::Closed);
+                return Err(RequestError::Closed);
             }
         }
     }
 }
 
 /// Asks, and waits for the answer as long as a healthy shim may take.
-pub(super) async fn ask(socket: &Path, request: &Request) -> Result<Reply, Failure> {
-    let asked = async {
+pub(super) async fn call(socket: &Path, request: &Request) -> Result<Reply, RequestError> {
+    let exchange = async {
         let mut client = Client::connect(socket).await?;
         client.send(request, &[]).await?;
         client.receive().await
     };
-    match tokio::time::timeout(PATIENCE, asked).await {
-        Ok(answer) => answer,
-        Err(_) => Err(Failure::Other(io::Error::new(
+    match tokio::time::timeout(REQUEST_TIMEOUT, exchange).await {
+        Ok(response) => response,
+        Err(_) => Err(RequestError::Other(io::Error::new(
             io::ErrorKind::TimedOut,
-            format!("the shim has not answered for {} s", PATIENCE.as_secs()),
+            format!("the shim has not answered for {} s", REQUEST_TIMEOUT.as_secs()),
         ))),
     }
 }

@@ -14,7 +14,7 @@ unsafe extern "C" {
 
 /// Gives back what the kernel keeps mapped of the program because it was needed once, and counts as this process's.
 /// Whoever needs a page again finds it in the page cache, or in the file.
-pub fn unmap_program() {
+pub fn release_binary_pages() {
     let (start, end) = (&raw const START, &raw const END);
     let length = end.addr().saturating_sub(start.addr());
     // SAFETY: from the first byte to the end of the code there are headers, constants and code, all mapped from the
@@ -31,14 +31,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_program_goes_on_without_them() {
+    fn releasing_pages_reduces_rss() {
         let mapped = || {
-            let all = std::fs::read_to_string("/proc/self/status").unwrap();
-            let line = all.lines().find_map(|line| line.strip_prefix("RssFile:")).unwrap();
+            let status = std::fs::read_to_string("/proc/self/status").unwrap();
+            let line = status.lines().find_map(|line| line.strip_prefix("RssFile:")).unwrap();
             line.trim().trim_end_matches(" kB").parse::<u64>().unwrap()
         };
         let before = mapped();
-        unmap_program();
+        release_binary_pages();
         assert!(mapped() < before, "{before} kB before");
     }
 }

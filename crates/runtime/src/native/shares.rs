@@ -9,31 +9,31 @@ use crate::cgroup::Hierarchies;
 /// By path below the runtime's own cgroup, in v1's unit. They are kept for cgroups yet to come: those go with the last
 /// sandbox, and come back with the next one.
 #[derive(Default)]
-pub(super) struct Shares {
+pub(super) struct CpuShares {
     groups: Mutex<BTreeMap<String, u64>>,
     /// The groups of pods that are there with all that goes with them.
-    ready: Mutex<BTreeSet<String>>,
+    initialized: Mutex<BTreeSet<String>>,
 }
 
-impl Shares {
+impl CpuShares {
     pub(super) fn set(&self, groups: BTreeMap<String, u64>) {
         *self.groups.lock().unwrap_or_else(PoisonError::into_inner) = groups;
     }
 
     /// Does what the first pod needs in the group that this pod's is in.
     pub(super) fn prepare(&self, mut pod: String, work: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
-        let ready = || self.ready.lock().unwrap_or_else(PoisonError::into_inner);
+        let initialized = || self.initialized.lock().unwrap_or_else(PoisonError::into_inner);
         pod.truncate(pod.rfind('/').unwrap_or_default());
-        if !ready().contains(&pod) {
+        if !initialized().contains(&pod) {
             work()?;
-            ready().insert(pod);
+            initialized().insert(pod);
         }
         Ok(())
     }
 
     /// What pods have in common may be gone.
-    pub(super) fn forget(&self) {
-        self.ready.lock().unwrap_or_else(PoisonError::into_inner).clear();
+    pub(super) fn invalidate(&self) {
+        self.initialized.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
 
     /// Gives those cgroups their weights that are there.
@@ -41,8 +41,8 @@ impl Shares {
         // Held until that is done, so that who reads them last also writes last.
         let groups = self.groups.lock().unwrap_or_else(PoisonError::into_inner);
         groups.iter().try_for_each(|(group, shares)| match group.as_str() {
-            "" => hierarchies.weigh(root, *shares),
-            group => hierarchies.weigh(&format!("{root}/{group}"), *shares),
+            "" => hierarchies.set_cpu_shares(root, *shares),
+            group => hierarchies.set_cpu_shares(&format!("{root}/{group}"), *shares),
         })
     }
 }

@@ -6,32 +6,35 @@ use std::path::Path;
 use rustix::fs::{FileType, Mode, OFlags, ResolveFlags, fstat, openat2};
 use rustix::io::Errno;
 
-use super::protocol::Fault;
+use super::protocol::ShimError;
 use crate::Mount;
 
 /// The first mount that has no place in the container, whose root is at `root` without any of them, and the cause.
-pub(super) fn obstacle(root: &Path, mounts: &[Mount]) -> Option<Fault> {
+pub(super) fn diagnose_mounts(root: &Path, mounts: &[Mount]) -> Option<ShimError> {
     let mut in_order: Vec<&Mount> = mounts.iter().collect();
     in_order.sort_by_key(|mount| mount.destination.components().count());
     in_order.into_iter().find_map(|mount| {
-        let why = what_is_wrong(root, mounts, mount)?;
-        Some(Fault::System { doing: format!("mounting a volume on {}", mount.destination.display()), why })
+        let cause = diagnose_mount(root, mounts, mount)?;
+        Some(ShimError::System {
+            doing: format!("mounting a volume on {}", mount.destination.display()),
+            why: cause,
+        })
     })
 }
 
-fn what_is_wrong(root: &Path, mounts: &[Mount], mount: &Mount) -> Option<String> {
-    let place = &mount.destination;
+fn diagnose_mount(root: &Path, mounts: &[Mount], mount: &Mount) -> Option<String> {
+    let target = &mount.destination;
     // What it is mounted into, where that is no part of the image.
-    let around =
-        mounts.iter().filter(|other| other.destination != *place && place.starts_with(&other.destination));
-    let around = around.max_by_key(|other| other.destination.components().count());
-    let (folder, below) = match around {
-        Some(around) => (around.source.as_path(), place.strip_prefix(&around.destination).ok()?),
-        None => (root, place.strip_prefix("/").ok()?),
+    let parent =
+        mounts.iter().filter(|other| other.destination != *target && target.starts_with(&other.destination));
+    let parent = parent.max_by_key(|other| other.destination.components().count());
+    let (base, relative) = match parent {
+        Some(parent) => (parent.source.as_path(), target.strip_prefix(&parent.destination).ok()?),
+        None => (root, target.strip_prefix("/").ok()?),
     };
-    let brings_folder = mount.source.is_dir();
-    match look(folder, below) {
-        Ok(there) => match (FileType::from_raw_mode(fstat(there).ok()?.st_mode), brings_folder) {
+    let source_is_dir = mount.source.is_dir();
+    match open_in_root(base, relative) {
+        Ok(existing) => match (FileType::from_raw_mode(fstat(existing).ok()?.st_mode), source_is_dir) {
             (FileType::Directory, false) => {
                 Some("that is a folder, and the volume has a file to put there (see subPath)".to_owned())
             }
@@ -42,23 +45,23 @@ fn what_is_wrong(root: &Path, mounts: &[Mount], mount: &Mount) -> Option<String>
         },
         Err(Errno::NOTDIR) => Some("a file is in the way".to_owned()),
         Err(Errno::NOENT) => {
-            let around = around.filter(|around| around.read_only)?;
-            let (within, missing) = (around.destination.display(), below.display());
+            let parent = parent.filter(|parent| parent.read_only)?;
+            let (parent_path, missing) = (parent.destination.display(), relative.display());
             Some(format!(
-                "{within} is a read-only volume in which there is no {missing} to mount it on; choose a mountPath \
-                 outside of {within}"
+                "{parent_path} is a read-only volume in which there is no {missing} to mount it on; choose a mountPath \
+                 outside of {parent_path}"
             ))
         }
         Err(_) => None,
     }
 }
 
-/// What is at a path below `folder`, with links as the container would follow them.
-fn look(folder: &Path, below: &Path) -> Result<OwnedFd, Errno> {
+/// What is at a path below `base`, with links as the container would follow them.
+fn open_in_root(base: &Path, relative: &Path) -> Result<OwnedFd, Errno> {
     let flags = OFlags::PATH | OFlags::CLOEXEC;
-    let folder = rustix::fs::open(folder, flags, Mode::empty())?;
-    let below = if below.as_os_str().is_empty() { Path::new(".") } else { below };
-    openat2(folder, below, flags, Mode::empty(), ResolveFlags::IN_ROOT)
+    let base = rustix::fs::open(base, flags, Mode::empty())?;
+    let relative = if relative.as_os_str().is_empty() { Path::new(".") } else { relative };
+    openat2(base, relative, flags, Mode::empty(), ResolveFlags::IN_ROOT)
 }
 
 #[cfg(test)]
@@ -68,26 +71,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_mount_is_named_and_the_cause() {
+    fn error_names_mount_and_cause() {
         let dir = tempfile::tempdir().unwrap();
         let path = |name: &str| dir.path().join(name);
-        for folder in ["root/etc/app", "config", "secret"] {
-            fs::create_dir_all(path(folder)).unwrap();
+        for base in ["root/etc/app", "config", "secret"] {
+            fs::create_dir_all(path(base)).unwrap();
         }
         for file in ["root/etc/hosts", "config/app.conf"] {
             fs::write(path(file), "").unwrap();
         }
-        let said = |mounts: &[(&str, &str, bool)]| {
+        let diagnose = |mounts: &[(&str, &str, bool)]| {
             let mounts = mounts.iter().map(|(source, destination, read_only)| Mount {
                 source: path(source),
                 destination: destination.into(),
                 read_only: *read_only,
                 ..Mount::default()
             });
-            obstacle(&path("root"), &mounts.collect::<Vec<_>>()).map(Fault::message)
+            diagnose_mounts(&path("root"), &mounts.collect::<Vec<_>>()).map(ShimError::message)
         };
-        assert_eq!(said(&[("secret", "/new/deep", true), ("config/app.conf", "/etc/hosts", true)]), None);
-        let nested = |read_only| said(&[("secret", "/tmp/my/tls", true), ("config", "/tmp/my", read_only)]);
+        assert_eq!(diagnose(&[("secret", "/new/deep", true), ("config/app.conf", "/etc/hosts", true)]), None);
+        let nested =
+            |read_only| diagnose(&[("secret", "/tmp/my/tls", true), ("config", "/tmp/my", read_only)]);
         assert_eq!(nested(false), None);
         assert_eq!(
             nested(true).unwrap(),
@@ -95,15 +99,15 @@ mod tests {
              on; choose a mountPath outside of /tmp/my"
         );
         assert_eq!(
-            said(&[("config/app.conf", "/etc/app", true)]).unwrap(),
+            diagnose(&[("config/app.conf", "/etc/app", true)]).unwrap(),
             "mounting a volume on /etc/app: that is a folder, and the volume has a file to put there (see subPath)"
         );
         assert_eq!(
-            said(&[("secret", "/etc/hosts", true)]).unwrap(),
+            diagnose(&[("secret", "/etc/hosts", true)]).unwrap(),
             "mounting a volume on /etc/hosts: that is a file, and the volume has a folder to put there (see subPath)"
         );
         assert_eq!(
-            said(&[("secret", "/etc/hosts/secret", true)]).unwrap(),
+            diagnose(&[("secret", "/etc/hosts/secret", true)]).unwrap(),
             "mounting a volume on /etc/hosts/secret: a file is in the way"
         );
     }

@@ -14,16 +14,16 @@ use rustix::mount::{MountAttrFlags, MountPropagationFlags, OpenTreeFlags};
 use super::{rootfs, sys};
 
 /// A program on a mount of its own, which is there for as long as somebody has it open or runs it.
-pub(crate) struct OwnProgram(OwnedFd);
+pub(crate) struct ReadOnlyBinary(OwnedFd);
 
-impl OwnProgram {
+impl ReadOnlyBinary {
     /// # Errors
     ///
     /// When there is no such program, or the kernel refuses.
     pub(crate) fn open(program: &OsStr) -> io::Result<Self> {
-        let tree = rootfs::tree_at(Path::new(program), OpenTreeFlags::empty())?;
-        let closed = MountAttrFlags::MOUNT_ATTR_RDONLY;
-        sys::change_mount(&tree, false, closed, MountPropagationFlags::empty())?;
+        let tree = rootfs::clone_tree(Path::new(program), OpenTreeFlags::empty())?;
+        let read_only = MountAttrFlags::MOUNT_ATTR_RDONLY;
+        sys::set_mount_attributes(&tree, false, read_only, MountPropagationFlags::empty())?;
         Ok(Self(tree))
     }
 

@@ -1,0 +1,40 @@
+//! A sandbox that is held still.
+
+use std::time::Duration;
+
+use super::{Sandbox, blocking, system_error};
+use crate::native::client::{Client, RequestError};
+use crate::shim::protocol::{Reply, Request};
+use crate::{Error, FreezeGuard};
+
+/// How long processes may take to stand still: those that wait for a disk do not before it answers.
+const FREEZE_TIMEOUT: Duration = Duration::from_secs(30);
+
+impl Sandbox {
+    /// Holds all its processes still. The shim lets them go when the connection ends, and so also when we do.
+    pub(in crate::native) async fn freeze(&self) -> Result<FreezeGuard, Error> {
+        self.check_supported(&Request::Freeze)?;
+        let operation = || format!("holding pod {} still", self.pod());
+        let response = async {
+            let mut client = Client::connect(&self.record.socket).await?;
+            client.send(&Request::Freeze, &[]).await?;
+            let reply = client.receive().await?;
+            Ok::<_, RequestError>((client, reply))
+        };
+        let response = tokio::time::timeout(FREEZE_TIMEOUT, response).await;
+        let response = response.map_err(|_| system_error(operation(), "its shim does not answer"))?;
+        let mut client = match response.map_err(|e| system_error(operation(), e))? {
+            (client, Reply::Frozen) => client,
+            (_, Reply::Failed(fault)) => return Err(fault.into()),
+            (_, reply) => return Err(system_error(operation(), format!("the shim has said {reply:?}"))),
+        };
+        let (hierarchies, cgroup, context) =
+            (self.hierarchies.clone(), self.record.pod_cgroup(), operation());
+        blocking(move || {
+            hierarchies.wait_frozen(&cgroup, FREEZE_TIMEOUT).map_err(|e| system_error(context, e))
+        })
+        .await?;
+        // However the connection ends, they go on.
+        Ok(FreezeGuard { thawed: Box::pin(async move { drop(client.receive().await) }) })
+    }
+}
