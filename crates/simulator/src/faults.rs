@@ -1,6 +1,6 @@
 //! What goes wrong in a run, and how often.
 
-use crate::dice::Dice;
+use crate::rng::SimRng;
 
 /// The kinds of faults. Their names are what summaries count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,7 +44,7 @@ pub(crate) enum Fault {
 }
 
 /// All kinds, with the highest share (in a thousand) at which each strikes when it can.
-const ALL: &[(Fault, u64)] = &[
+const MAX_RATES: &[(Fault, u64)] = &[
     (Fault::Refused, 100),
     (Fault::Conflicted, 60),
     (Fault::RequestLost, 60),
@@ -68,20 +68,20 @@ const ALL: &[(Fault, u64)] = &[
 /// How often each fault strikes in one run. Some never do: faults that are always there would hide what only
 /// happens in their absence ("swarm testing", Groce and others, 2012).
 #[derive(Clone, Debug)]
-pub(crate) struct Profile(Vec<u64>);
+pub(crate) struct FaultProfile(Vec<u64>);
 
-impl Profile {
-    pub(crate) fn draw(dice: &Dice) -> Self {
-        let calm = dice.hits(100);
-        let rate = |&(_, most): &(Fault, u64)| match !calm && dice.hits(500) {
-            true => dice.between(most / 10, most),
+impl FaultProfile {
+    pub(crate) fn random(rng: &SimRng) -> Self {
+        let fault_free = rng.with_probability(100);
+        let rate = |&(_, max_rate): &(Fault, u64)| match !fault_free && rng.with_probability(500) {
+            true => rng.between(max_rate / 10, max_rate),
             false => 0,
         };
-        Self(ALL.iter().map(rate).collect())
+        Self(MAX_RATES.iter().map(rate).collect())
     }
 
     /// In a thousand.
     pub(crate) fn rate(&self, fault: Fault) -> u64 {
-        ALL.iter().position(|(known, _)| *known == fault).map_or(0, |index| self.0[index])
+        MAX_RATES.iter().position(|(kind, _)| *kind == fault).map_or(0, |index| self.0[index])
     }
 }

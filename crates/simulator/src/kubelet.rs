@@ -24,13 +24,13 @@ use crate::sim::{Sim, lock};
 use crate::worker::{self, Worker};
 
 /// How often the lease is renewed.
-const RENEW: Duration = Duration::from_secs(10);
+const LEASE_RENEW_INTERVAL: Duration = Duration::from_secs(10);
 /// The pause after a failure.
-const RETRY: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Whose eyes the node uses.
-pub(crate) const LOOKING: &str = "system:kube-controller-manager";
+pub(crate) const INFORMER_USER: &str = "system:kube-controller-manager";
 /// Who makes volumes.
-const PROVISIONER: &str = "system:serviceaccount:kube-system:stead-provisioner";
+const PROVISIONER_USER: &str = "system:serviceaccount:kube-system:stead-provisioner";
 /// Where nodes renew their leases.
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
 
@@ -44,12 +44,12 @@ pub(crate) struct Kubelet {
     client: Client,
     /// By the pod's uid.
     workers: Mutex<BTreeMap<String, Arc<Worker>>>,
-    begun: AtomicU64,
+    next_worker: AtomicU64,
     storage_changed: Notify,
 }
 
 /// What a kubelet is told of.
-enum News {
+enum Notification {
     Pod(Key),
     Storage,
 }
@@ -58,48 +58,48 @@ enum News {
 pub(crate) async fn run(sim: Arc<Sim>, node: String) {
     loop {
         let process = Arc::new(Process::new(&node, Some(Fault::KubeletKilled)));
-        sim.note(&format!("{node} starts"));
+        sim.trace(&format!("{node} starts"));
         tokio::select! {
             biased;
-            () = process.death() => sleep(sim.dice.millis(10, 5_000)).await,
-            pause = absence(&sim) => {
+            () = process.wait_dead() => sleep(sim.rng.millis(10, 5_000)).await,
+            downtime = next_outage(&sim) => {
                 process.die();
-                sleep(pause).await;
+                sleep(downtime).await;
             }
-            () = live(Arc::clone(&sim), &process, &node) => {}
+            () = run_once(Arc::clone(&sim), &process, &node) => {}
         }
-        if sim.strikes(Fault::NodeCrashed) {
-            sim.note(&format!("the machine of {node} loses its power"));
+        if sim.should_inject(Fault::NodeCrashed) {
+            sim.trace(&format!("the machine of {node} loses its power"));
             let now = sim.now();
-            sim.machines().power_off(&node, now);
+            sim.hosts().power_off(&node, now);
         }
     }
 }
 
 /// Resolves when the node is to be away, with how long.
-async fn absence(sim: &Sim) -> Duration {
+async fn next_outage(sim: &Sim) -> Duration {
     loop {
-        sleep(sim.dice.millis(5_000, 120_000)).await;
-        if sim.strikes(Fault::NodeAway) {
-            return sim.dice.millis(1_000, 600_000);
+        sleep(sim.rng.millis(5_000, 120_000)).await;
+        if sim.should_inject(Fault::NodeAway) {
+            return sim.rng.millis(1_000, 600_000);
         }
     }
 }
 
-async fn live(sim: Arc<Sim>, process: &Arc<Process>, node: &str) {
+async fn run_once(sim: Arc<Sim>, process: &Arc<Process>, node: &str) {
     let client = sim.client(process, &format!("system:node:{node}"));
     // As in stead: what the node looks at is the process's, and what it writes is its own.
-    let informers = Informers::new(sim.client(process, LOOKING), sim.clock());
+    let informers = Informers::new(sim.client(process, INFORMER_USER), sim.clock());
     let recorder = Recorder::new(client.clone(), "kubelet", node, sim.clock());
-    let (sender, mut news) = mpsc::unbounded_channel();
+    let (sender, mut notification) = mpsc::unbounded_channel();
     informers.on_change(move |_, change| {
-        if let Some(news) = tell(change) {
-            let _ = sender.send(news);
+        if let Some(notification) = to_notification(change) {
+            let _ = sender.send(notification);
         }
     });
     let kubelet = Arc::new(Kubelet {
         provisioner: Executor::new(
-            sim.client(process, PROVISIONER),
+            sim.client(process, PROVISIONER_USER),
             Arc::clone(&informers),
             recorder.clone(),
         ),
@@ -109,30 +109,31 @@ async fn live(sim: Arc<Sim>, process: &Arc<Process>, node: &str) {
         informers: Arc::clone(&informers),
         client,
         workers: Mutex::default(),
-        begun: AtomicU64::default(),
+        next_worker: AtomicU64::default(),
         storage_changed: Notify::new(),
     });
     let mut tasks = JoinSet::new();
     tasks.spawn(Arc::clone(&informers).run(pending()));
     kubelet.register().await;
     informers.synced().await;
-    let (heart, provisioner, ear) = (Arc::clone(&kubelet), Arc::clone(&kubelet), Arc::clone(&kubelet));
-    tasks.spawn(async move { ear.listen_to_machine().await });
-    tasks.spawn(async move { heart.beat().await });
+    let (heartbeat, provisioner, watcher) =
+        (Arc::clone(&kubelet), Arc::clone(&kubelet), Arc::clone(&kubelet));
+    tasks.spawn(async move { watcher.watch_runtime().await });
+    tasks.spawn(async move { heartbeat.heartbeat().await });
     tasks.spawn(async move { provisioner.provision().await });
     // Former pods come first: a successor of the same name must know of them before it begins.
-    let sandboxes = kubelet.sim.machines().sandboxes_of(node);
+    let sandboxes = kubelet.sim.hosts().sandboxes_of(node);
     for (uid, key) in sandboxes.iter().filter(|(uid, key)| !kubelet.is_current(uid, key)) {
-        kubelet.begin(uid, key, &mut tasks);
+        kubelet.start_worker(uid, key, &mut tasks);
     }
     let known: Vec<Key> = informers.world().pods.iter().map(|pod| Key::from_meta(&pod.metadata)).collect();
     for key in known {
-        kubelet.look_at(&key, &mut tasks);
+        kubelet.sync_pod(&key, &mut tasks);
     }
-    while let Some(news) = news.recv().await {
-        match news {
-            News::Pod(key) => kubelet.look_at(&key, &mut tasks),
-            News::Storage => {
+    while let Some(notification) = notification.recv().await {
+        match notification {
+            Notification::Pod(key) => kubelet.sync_pod(&key, &mut tasks),
+            Notification::Storage => {
                 kubelet.storage_changed.notify_one();
                 lock(&kubelet.workers).values().for_each(|worker| worker.storage_changed());
             }
@@ -140,31 +141,31 @@ async fn live(sim: Arc<Sim>, process: &Arc<Process>, node: &str) {
     }
 }
 
-fn tell(change: &Change) -> Option<News> {
+fn to_notification(change: &Change) -> Option<Notification> {
     match change.new.as_ref().or(change.old.as_ref())? {
-        Object::Pod(pod) => Some(News::Pod(Key::from_meta(&pod.metadata))),
+        Object::Pod(pod) => Some(Notification::Pod(Key::from_meta(&pod.metadata))),
         Object::PersistentVolumeClaim(_)
         | Object::PersistentVolume(_)
         | Object::StorageClass(_)
-        | Object::Node(_) => Some(News::Storage),
+        | Object::Node(_) => Some(Notification::Storage),
         _ => None,
     }
 }
 
 impl Kubelet {
     /// Wakes whoever works on a pod of this name, and begins with one that is new.
-    fn look_at(self: &Arc<Self>, key: &Key, tasks: &mut JoinSet<()>) {
-        let ours = {
+    fn sync_pod(self: &Arc<Self>, key: &Key, tasks: &mut JoinSet<()>) {
+        let local = {
             let world = self.informers.world();
-            let held = world.pods.get(&key.namespace, &key.name);
-            let ours = held.filter(|pod| {
+            let cached = world.pods.get(&key.namespace, &key.name);
+            let local = cached.filter(|pod| {
                 pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref()) == Some(self.node.as_str())
             });
-            ours.and_then(|pod| pod.metadata.uid.clone())
+            local.and_then(|pod| pod.metadata.uid.clone())
         };
         lock(&self.workers).values().filter(|worker| worker.key == *key).for_each(|worker| worker.wake());
-        if let Some(uid) = ours {
-            self.begin(&uid, key, tasks);
+        if let Some(uid) = local {
+            self.start_worker(&uid, key, tasks);
         }
         // A change of a pod may free a volume that is to be deleted.
         self.storage_changed.notify_one();
@@ -173,16 +174,16 @@ impl Kubelet {
     /// Whether the API has this very pod.
     fn is_current(&self, uid: &str, key: &Key) -> bool {
         let world = self.informers.world();
-        let held = world.pods.get(&key.namespace, &key.name);
-        held.is_some_and(|pod| pod.metadata.uid.as_deref() == Some(uid))
+        let cached = world.pods.get(&key.namespace, &key.name);
+        cached.is_some_and(|pod| pod.metadata.uid.as_deref() == Some(uid))
     }
 
-    fn begin(self: &Arc<Self>, uid: &str, key: &Key, tasks: &mut JoinSet<()>) {
+    fn start_worker(self: &Arc<Self>, uid: &str, key: &Key, tasks: &mut JoinSet<()>) {
         let mut workers = lock(&self.workers);
         if workers.contains_key(uid) {
             return;
         }
-        let number = self.begun.fetch_add(1, Ordering::Relaxed);
+        let number = self.next_worker.fetch_add(1, Ordering::Relaxed);
         let worker = Arc::new(Worker::new(uid, key, number));
         workers.insert(uid.to_owned(), Arc::clone(&worker));
         drop(workers);
@@ -198,12 +199,12 @@ impl Kubelet {
     /// Whether a former pod of this name is still worked on.
     pub(crate) fn has_predecessor(&self, worker: &Worker) -> bool {
         let workers = lock(&self.workers);
-        workers.values().any(|other| other.key == worker.key && other.number < worker.number)
+        workers.values().any(|other| other.key == worker.key && other.sequence < worker.sequence)
     }
 
-    async fn listen_to_machine(&self) {
+    async fn watch_runtime(&self) {
         loop {
-            self.sim.struck.notified().await;
+            self.sim.host_changed.notified().await;
             lock(&self.workers).values().for_each(|worker| worker.wake());
         }
     }
@@ -217,27 +218,28 @@ impl Kubelet {
         });
         let resources = json!({"cpu": "8", "memory": "16Gi", "pods": "110", "ephemeral-storage": "100Gi"});
         let status = json!({"status": {"capacity": resources, "allocatable": resources}});
-        self.insist(Method::POST, "/api/v1/nodes", &node).await;
-        self.insist(Method::PATCH, &format!("/api/v1/nodes/{name}/status"), &status).await;
-        self.insist(Method::PATCH, &format!("/api/v1/nodes/{name}/status"), &self.well()).await;
+        self.send_with_retry(Method::POST, "/api/v1/nodes", &node).await;
+        self.send_with_retry(Method::PATCH, &format!("/api/v1/nodes/{name}/status"), &status).await;
+        self.send_with_retry(Method::PATCH, &format!("/api/v1/nodes/{name}/status"), &self.ready_status())
+            .await;
         let lease = json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease",
             "metadata": {"name": name, "namespace": "kube-node-lease"}, "spec": {"holderIdentity": name}});
-        self.insist(Method::POST, LEASES, &lease).await;
+        self.send_with_retry(Method::POST, LEASES, &lease).await;
     }
 
     /// Sends until it is done, or was done before.
-    async fn insist(&self, method: Method, path: &str, body: &serde_json::Value) {
+    async fn send_with_retry(&self, method: Method, path: &str, body: &serde_json::Value) {
         loop {
             match send_json(&self.client, method.clone(), path, body).await {
                 Ok(_) => return,
                 Err(kube::Error::Api(status)) if status.reason == "AlreadyExists" => return,
-                Err(_) => sleep(RETRY).await,
+                Err(_) => sleep(RETRY_DELAY).await,
             }
         }
     }
 
     /// What the node says of itself.
-    fn well(&self) -> serde_json::Value {
+    fn ready_status(&self) -> serde_json::Value {
         json!({"status": {"conditions": [{
             "type": "Ready", "status": "True", "reason": "KubeletReady", "message": "the simulated kubelet is well",
             "lastHeartbeatTime": apimachinery::time::format_seconds(self.sim.now()),
@@ -245,7 +247,7 @@ impl Kubelet {
     }
 
     /// Whether it is written of the node that it is not well.
-    fn is_doubted(&self) -> bool {
+    fn is_marked_not_ready(&self) -> bool {
         self.informers
             .world()
             .nodes
@@ -253,12 +255,12 @@ impl Kubelet {
             .is_some_and(|node| planner::nodes::is_marked_not_ready(node))
     }
 
-    async fn beat(&self) {
+    async fn heartbeat(&self) {
         loop {
-            sleep(RENEW).await;
-            if self.is_doubted() {
+            sleep(LEASE_RENEW_INTERVAL).await;
+            if self.is_marked_not_ready() {
                 let path = format!("/api/v1/nodes/{}/status", self.node);
-                let _ = send_json(&self.client, Method::PATCH, &path, &self.well()).await;
+                let _ = send_json(&self.client, Method::PATCH, &path, &self.ready_status()).await;
             }
             let at = apimachinery::time::format_micros(self.sim.now());
             let path = format!("{LEASES}/{}", self.node);
@@ -277,7 +279,7 @@ impl Kubelet {
             if is_done {
                 self.storage_changed.notified().await;
             } else {
-                sleep(RETRY).await;
+                sleep(RETRY_DELAY).await;
             }
         }
     }
@@ -287,21 +289,21 @@ impl Kubelet {
         let writes = match action {
             VolumeAction::ProvisionVolume { volume, .. } => {
                 let name = volume.metadata.name.clone().unwrap_or_default();
-                self.sim.machines().make_directory(&name);
+                self.sim.hosts().create_directory(&name);
                 vec![Action::Create(to_value(&*volume))]
             }
             VolumeAction::DeleteVolume { volume, .. } => {
                 let now = self.sim.now();
                 // A pod that was forced off the API may still write.
-                if self.sim.machines().user_of(&volume.name, now).is_some() {
+                if self.sim.hosts().user_of(&volume.name, now).is_some() {
                     return false;
                 }
-                let deleted = self.sim.machines().delete_directory(&volume.name, now);
-                deleted.unwrap_or_else(|wrong| self.sim.fail(wrong));
+                let deleted = self.sim.hosts().delete_directory(&volume.name, now);
+                deleted.unwrap_or_else(|violation| self.sim.fail(violation));
                 vec![Action::Delete { target: volume, resource_version: None, grace_period: None }]
             }
             // Directories have room for anything.
-            VolumeAction::Expand(growth) => growth.on_success,
+            VolumeAction::Expand(expansion) => expansion.on_success,
             // Nobody takes any here.
             VolumeAction::Snapshot(_) => Vec::new(),
         };

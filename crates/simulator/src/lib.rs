@@ -15,27 +15,27 @@
 //! ```
 
 mod chaos;
-mod dice;
+mod checked_planners;
+mod convergence;
 mod faults;
-mod goal;
-mod judge;
-mod judged;
+mod host;
+mod invariants;
 mod kubelet;
 mod log;
-mod machine;
 mod manifests;
 mod process;
+mod rng;
 mod run;
 mod sabotage;
 mod server;
 mod sim;
+mod transport;
 mod user;
 mod watch;
-mod wire;
 mod worker;
 
 pub use log::{Failure, Outcome};
-pub use run::{Extent, simulate, simulate_aloud, simulate_broken};
+pub use run::{RunLength, simulate, simulate_broken, simulate_verbose};
 pub use sabotage::Sabotage;
 
 /// As in stead: a run makes and drops many small objects.

@@ -7,16 +7,16 @@ use std::time::Duration;
 use apimachinery::hash::{FNV1A_64_OFFSET_BASIS, extend_fnv1a_64};
 
 use crate::faults::Fault;
-use crate::run::Extent;
+use crate::run::RunLength;
 
 /// How many lines of the trace a failure shows.
-const SHOWN: usize = 120;
+const MAX_TRACE_LINES: usize = 120;
 
 /// What was wrong.
 #[derive(Clone, Debug)]
 pub struct Failure {
     /// One sentence.
-    pub what: String,
+    pub message: String,
     /// The last lines of the trace, in plain words.
     pub lines: Vec<String>,
 }
@@ -27,7 +27,7 @@ pub struct Outcome {
     /// What it followed from.
     pub seed: u64,
     /// And how much was to happen.
-    pub extent: Extent,
+    pub extent: RunLength,
     /// Of every request, answer and event, in order: equal for equal runs.
     pub trace_hash: u64,
     /// How long it took on the fake clock.
@@ -50,8 +50,8 @@ impl fmt::Display for Outcome {
         for line in &failure.lines {
             writeln!(f, "{line}")?;
         }
-        writeln!(f, "seed {}: {}", self.seed, failure.what)?;
-        let brief = if self.extent == Extent::Brief { " --brief" } else { "" };
+        writeln!(f, "seed {}: {}", self.seed, failure.message)?;
+        let brief = if self.extent == RunLength::Brief { " --brief" } else { "" };
         write!(f, "once more: cargo xtask simulate --seed {}{brief}", self.seed)
     }
 }
@@ -85,9 +85,9 @@ impl Log {
     }
 
     /// Adds a line to the trace.
-    pub(crate) fn note(&mut self, line: String) {
+    pub(crate) fn trace(&mut self, line: String) {
         self.digest(line.as_bytes());
-        if self.lines.len() == SHOWN {
+        if self.lines.len() == MAX_TRACE_LINES {
             self.lines.pop_front();
         }
         self.lines.push_back(line);
@@ -98,9 +98,9 @@ impl Log {
     }
 
     /// Only the first counts: what comes after it may come of it.
-    pub(crate) fn fail(&mut self, what: String) {
+    pub(crate) fn fail(&mut self, message: String) {
         if self.failure.is_none() {
-            self.failure = Some(Failure { what, lines: self.lines.iter().cloned().collect() });
+            self.failure = Some(Failure { message, lines: self.lines.iter().cloned().collect() });
         }
     }
 
@@ -108,7 +108,7 @@ impl Log {
         self.failure.is_some()
     }
 
-    pub(crate) fn outcome(&self, seed: u64, extent: Extent, simulated: Duration) -> Outcome {
+    pub(crate) fn outcome(&self, seed: u64, extent: RunLength, simulated: Duration) -> Outcome {
         Outcome {
             seed,
             extent,

@@ -9,10 +9,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use simulator::{Extent, Outcome, simulate, simulate_aloud};
+use simulator::{Outcome, RunLength, simulate, simulate_verbose};
 
 /// How often progress is told.
-const TELL_EVERY: Duration = Duration::from_secs(10);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Run whole clusters from seeds, with faults.
 #[derive(Parser)]
@@ -34,7 +34,7 @@ struct Args {
 
 /// What all runs together came to.
 #[derive(Default)]
-struct Sum {
+struct Totals {
     runs: u64,
     simulated: Duration,
     requests: u64,
@@ -43,7 +43,7 @@ struct Sum {
     failures: Vec<Outcome>,
 }
 
-impl Sum {
+impl Totals {
     fn add(&mut self, outcome: Outcome) {
         self.runs += 1;
         self.simulated += outcome.simulated;
@@ -53,48 +53,48 @@ impl Sum {
             *self.faults.entry(fault.clone()).or_default() += count;
         }
         if let Some(failure) = &outcome.failure {
-            println!("seed {}: {}", outcome.seed, failure.what);
+            println!("seed {}: {}", outcome.seed, failure.message);
             self.failures.push(outcome);
         }
     }
 
-    fn tell(&self, begun: Instant) {
+    fn print_progress(&self, started: Instant) {
         println!(
             "{} seeds, {:.1} simulated hours, {} requests, {} writes, {:.0} s",
             self.runs,
             self.simulated.as_secs_f64() / 3600.0,
             self.requests,
             self.writes,
-            begun.elapsed().as_secs_f64(),
+            started.elapsed().as_secs_f64(),
         );
     }
 }
 
 fn main() -> ExitCode {
     let args = Args::parse();
-    let extent = if args.brief { Extent::Brief } else { Extent::Whole };
+    let extent = if args.brief { RunLength::Brief } else { RunLength::Full };
     if let Some(seed) = args.seed {
-        let outcome = simulate_aloud(seed, extent, |line| println!("{line}"));
+        let outcome = simulate_verbose(seed, extent, |line| println!("{line}"));
         println!(
             "trace {:016x}, {} requests, {} writes",
             outcome.trace_hash, outcome.requests, outcome.writes
         );
         match &outcome.failure {
-            Some(failure) => println!("seed {seed}: {}", failure.what),
+            Some(failure) => println!("seed {seed}: {}", failure.message),
             None => println!("{outcome}"),
         }
         return if outcome.failure.is_none() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
     }
-    let begun = Instant::now();
-    let sum = run_all(args.from..args.from + args.seeds, extent, begun);
-    sum.tell(begun);
-    for (fault, count) in &sum.faults {
+    let started = Instant::now();
+    let totals = run_all(args.from..args.from + args.seeds, extent, started);
+    totals.print_progress(started);
+    for (fault, count) in &totals.faults {
         println!("{count:>10} {fault}");
     }
-    for outcome in &sum.failures {
+    for outcome in &totals.failures {
         println!("\n{outcome}");
     }
-    let failed: Vec<String> = sum.failures.iter().map(|outcome| outcome.seed.to_string()).collect();
+    let failed: Vec<String> = totals.failures.iter().map(|outcome| outcome.seed.to_string()).collect();
     if failed.is_empty() {
         return ExitCode::SUCCESS;
     }
@@ -103,10 +103,10 @@ fn main() -> ExitCode {
 }
 
 /// One simulation per thread, and a thread for each core. After a few failures no more are begun.
-fn run_all(seeds: std::ops::Range<u64>, extent: Extent, begun: Instant) -> Sum {
-    const ENOUGH: usize = 5;
+fn run_all(seeds: std::ops::Range<u64>, extent: RunLength, started: Instant) -> Totals {
+    const MAX_FAILURES: usize = 5;
     let next = AtomicU64::new(seeds.start);
-    let sum = Mutex::new((Sum::default(), begun));
+    let totals = Mutex::new((Totals::default(), started));
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     std::thread::scope(|scope| {
         for _ in 0..cores {
@@ -117,19 +117,19 @@ fn run_all(seeds: std::ops::Range<u64>, extent: Extent, begun: Instant) -> Sum {
                         return;
                     }
                     let outcome = simulate(seed, extent);
-                    let mut held = sum.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-                    let (sum, told) = &mut *held;
-                    sum.add(outcome);
-                    if told.elapsed() >= TELL_EVERY {
-                        *told = Instant::now();
-                        sum.tell(begun);
+                    let mut guard = totals.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+                    let (totals, last_report) = &mut *guard;
+                    totals.add(outcome);
+                    if last_report.elapsed() >= PROGRESS_INTERVAL {
+                        *last_report = Instant::now();
+                        totals.print_progress(started);
                     }
-                    if sum.failures.len() >= ENOUGH {
+                    if totals.failures.len() >= MAX_FAILURES {
                         next.store(seeds.end, Ordering::Relaxed);
                     }
                 }
             });
         }
     });
-    sum.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner).0
+    totals.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner).0
 }

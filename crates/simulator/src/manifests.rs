@@ -2,59 +2,63 @@
 
 use serde_json::{Value, json};
 
-use crate::dice::Dice;
+use crate::rng::SimRng;
 
 /// Images that run.
-const GOOD: &[&str] = &["app:1", "app:2", "app:3"];
+const WORKING_IMAGES: &[&str] = &["app:1", "app:2", "app:3"];
 /// Images that cannot be had, or end at once.
-const BAD: &[&str] = &["missing:1", "crashing:1"];
+const BROKEN_IMAGES: &[&str] = &["missing:1", "crashing:1"];
 
 /// Which habits a user has in a run.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Habits {
+pub(crate) struct UserBehavior {
     /// Deletes claims, and lets policies delete them.
-    pub(crate) parts_with_data: bool,
+    pub(crate) deletes_claims: bool,
     /// Uses images that do not run.
-    pub(crate) errs: bool,
+    pub(crate) uses_broken_images: bool,
     /// Deletes pods without grace, and makes pods that have none.
-    pub(crate) forces: bool,
+    pub(crate) force_deletes: bool,
 }
 
-impl Habits {
+impl UserBehavior {
     /// Forcing is safe only where one node knows of all processes.
-    pub(crate) fn draw(dice: &Dice, nodes: u64) -> Self {
-        Self { parts_with_data: dice.hits(500), errs: dice.hits(500), forces: nodes == 1 && dice.hits(300) }
+    pub(crate) fn random(rng: &SimRng, nodes: u64) -> Self {
+        Self {
+            deletes_claims: rng.with_probability(500),
+            uses_broken_images: rng.with_probability(500),
+            force_deletes: nodes == 1 && rng.with_probability(300),
+        }
     }
 }
 
 /// A new set.
-pub(crate) fn set(dice: &Dice, habits: Habits, name: &str) -> Value {
-    let policy = if dice.hits(600) { "OrderedReady" } else { "Parallel" };
+pub(crate) fn stateful_set(rng: &SimRng, behavior: UserBehavior, name: &str) -> Value {
+    let policy = if rng.with_probability(600) { "OrderedReady" } else { "Parallel" };
     let mut set = json!({
         "apiVersion": "apps/v1", "kind": "StatefulSet",
         "metadata": {"name": name, "namespace": "default"},
         "spec": {
-            "replicas": dice.between(0, 4),
+            "replicas": rng.between(0, 4),
             "serviceName": name,
             "podManagementPolicy": policy,
             "selector": {"matchLabels": {"app": name}},
             "template": {
                 "metadata": {"labels": {"app": name}},
                 "spec": {
-                    "terminationGracePeriodSeconds": dice.between(u64::from(!habits.forces), 20),
-                    "containers": containers(dice, good_image(dice)),
+                    "terminationGracePeriodSeconds": rng.between(u64::from(!behavior.force_deletes), 20),
+                    "containers": containers(rng, good_image(rng)),
                 },
             },
-            "updateStrategy": strategy(dice),
-            "minReadySeconds": if dice.hits(300) { dice.between(1, 15) } else { 0 },
+            "updateStrategy": strategy(rng),
+            "minReadySeconds": if rng.with_probability(300) { rng.between(1, 15) } else { 0 },
         },
     });
-    if dice.hits(600) {
+    if rng.with_probability(600) {
         set["spec"]["volumeClaimTemplates"] = json!([{
             "metadata": {"name": "data"},
             "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}},
         }]);
-        set["spec"]["persistentVolumeClaimRetentionPolicy"] = retention(dice, habits);
+        set["spec"]["persistentVolumeClaimRetentionPolicy"] = retention(rng, behavior);
     }
     set
 }
@@ -68,73 +72,78 @@ pub(crate) fn service(name: &str) -> Value {
 }
 
 /// A budget for a set's pods.
-pub(crate) fn budget(dice: &Dice, name: &str) -> Value {
+pub(crate) fn budget(rng: &SimRng, name: &str) -> Value {
     json!({
         "apiVersion": "policy/v1", "kind": "PodDisruptionBudget",
         "metadata": {"name": name, "namespace": "default"},
-        "spec": {"selector": {"matchLabels": {"app": name}}, "maxUnavailable": dice.between(0, 2)},
+        "spec": {"selector": {"matchLabels": {"app": name}}, "maxUnavailable": rng.between(0, 2)},
     })
 }
 
-fn good_image(dice: &Dice) -> &'static str {
-    dice.pick(GOOD).copied().unwrap_or("app:1")
+fn good_image(rng: &SimRng) -> &'static str {
+    rng.pick(WORKING_IMAGES).copied().unwrap_or("app:1")
 }
 
-fn containers(dice: &Dice, image: &str) -> Value {
+fn containers(rng: &SimRng, image: &str) -> Value {
     let mut container = json!({"name": "app", "image": image});
-    if dice.hits(500) {
+    if rng.with_probability(500) {
         container["readinessProbe"] = json!({"tcpSocket": {"port": 80}});
     }
     json!([container])
 }
 
-fn strategy(dice: &Dice) -> Value {
-    if dice.hits(150) {
+fn strategy(rng: &SimRng) -> Value {
+    if rng.with_probability(150) {
         // In a merge patch, null takes the field away.
         return json!({"type": "OnDelete", "rollingUpdate": null});
     }
-    let partition = if dice.hits(300) { dice.between(0, 4) } else { 0 };
-    let max_unavailable = if dice.hits(300) { dice.between(1, 3) } else { 1 };
+    let partition = if rng.with_probability(300) { rng.between(0, 4) } else { 0 };
+    let max_unavailable = if rng.with_probability(300) { rng.between(1, 3) } else { 1 };
     json!({"type": "RollingUpdate",
         "rollingUpdate": {"partition": partition, "maxUnavailable": max_unavailable}})
 }
 
-fn retention(dice: &Dice, habits: Habits) -> Value {
-    let word = || if habits.parts_with_data && dice.hits(500) { "Delete" } else { "Retain" };
-    json!({"whenDeleted": word(), "whenScaled": word()})
+fn retention(rng: &SimRng, behavior: UserBehavior) -> Value {
+    let policy = || if behavior.deletes_claims && rng.with_probability(500) { "Delete" } else { "Retain" };
+    json!({"whenDeleted": policy(), "whenScaled": policy()})
 }
 
 /// A merge patch that changes what a set asks for; whether it may have made it one that cannot run.
-pub(crate) fn change(dice: &Dice, habits: Habits) -> (Value, bool) {
-    let patch = match dice.between(0, 8) {
-        0..=1 => json!({"spec": {"replicas": dice.between(0, 5)}}),
+pub(crate) fn random_patch(rng: &SimRng, behavior: UserBehavior) -> (Value, bool) {
+    let patch = match rng.between(0, 8) {
+        0..=1 => json!({"spec": {"replicas": rng.between(0, 5)}}),
         2..=3 => {
-            let errs = habits.errs && dice.hits(400);
-            let image = if errs { dice.pick(BAD).copied().unwrap_or("missing:1") } else { good_image(dice) };
-            return (template(dice, image), errs);
+            let is_broken = behavior.uses_broken_images && rng.with_probability(400);
+            let image = if is_broken {
+                rng.pick(BROKEN_IMAGES).copied().unwrap_or("missing:1")
+            } else {
+                good_image(rng)
+            };
+            return (template(rng, image), is_broken);
         }
-        4 => json!({"spec": {"updateStrategy": strategy(dice)}}),
-        5 => json!({"spec": {"persistentVolumeClaimRetentionPolicy": retention(dice, habits)}}),
-        6 => json!({"spec": {"ordinals": {"start": dice.between(0, 2)}}}),
+        4 => json!({"spec": {"updateStrategy": strategy(rng)}}),
+        5 => json!({"spec": {"persistentVolumeClaimRetentionPolicy": retention(rng, behavior)}}),
+        6 => json!({"spec": {"ordinals": {"start": rng.between(0, 2)}}}),
         7 => {
-            let reserved = if dice.hits(500) { json!(dice.between(0, 3).to_string()) } else { Value::Null };
+            let reserved =
+                if rng.with_probability(500) { json!(rng.between(0, 3).to_string()) } else { Value::Null };
             json!({"metadata": {"annotations": {"stead.dev/reserve-ordinals": reserved}}})
         }
         _ => {
-            let paused = if dice.hits(500) { json!("true") } else { Value::Null };
+            let paused = if rng.with_probability(500) { json!("true") } else { Value::Null };
             json!({"metadata": {"annotations": {"stead.dev/paused": paused}}})
         }
     };
     (patch, false)
 }
 
-fn template(dice: &Dice, image: &str) -> Value {
-    json!({"spec": {"template": {"spec": {"containers": containers(dice, image)}}}})
+fn template(rng: &SimRng, image: &str) -> Value {
+    json!({"spec": {"template": {"spec": {"containers": containers(rng, image)}}}})
 }
 
 /// A merge patch that makes a set one that can run, whatever was done to it.
-pub(crate) fn repair(dice: &Dice) -> Value {
-    let mut patch = template(dice, good_image(dice));
+pub(crate) fn repair(rng: &SimRng) -> Value {
+    let mut patch = template(rng, good_image(rng));
     patch["spec"]["updateStrategy"] =
         json!({"type": "RollingUpdate", "rollingUpdate": {"partition": 0, "maxUnavailable": 1}});
     patch["metadata"] = json!({"annotations": {"stead.dev/paused": null}});

@@ -11,45 +11,45 @@ use store::Store;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+use crate::checked_planners::{CHECKED_PLANNERS, SimGuard};
 use crate::faults::Fault;
-use crate::judged::{Bench, JUDGED};
 use crate::log::Outcome;
 use crate::process::Process;
 use crate::sabotage::Sabotage;
 use crate::sim::{CONTROLLERS, Options, Sim};
 use crate::user::User;
-use crate::{chaos, goal, judge, kubelet};
+use crate::{chaos, convergence, invariants, kubelet};
 
 /// How often the goal is looked for.
-const ROUND: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_secs(30);
 /// How many rounds it may take: two hours, more than all back-offs together.
-const ROUNDS: u32 = 240;
+const MAX_POLLS: u32 = 240;
 /// A cluster that has reached its goal may take this long to come to rest.
-const REST: Duration = Duration::from_secs(900);
+const SETTLE_PERIOD: Duration = Duration::from_secs(900);
 
 /// How much happens in a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Extent {
+pub enum RunLength {
     /// A user who does a dozen things at the most, and ten minutes without a write at the end: for every day.
     Brief,
     /// Up to thirty things, and an hour without a write: for the night.
-    Whole,
+    Full,
 }
 
-impl Extent {
+impl RunLength {
     /// How many things the user does: at the least, and at the most.
     pub(crate) fn steps(self) -> (u64, u64) {
         match self {
             Self::Brief => (4, 12),
-            Self::Whole => (8, 30),
+            Self::Full => (8, 30),
         }
     }
 
     /// Nobody writes for so long when all is done.
-    fn quiet(self) -> Duration {
+    fn quiet_period(self) -> Duration {
         match self {
             Self::Brief => Duration::from_secs(600),
-            Self::Whole => Duration::from_secs(3600),
+            Self::Full => Duration::from_secs(3600),
         }
     }
 }
@@ -58,7 +58,7 @@ impl Extent {
 ///
 /// # Panics
 /// When tokio cannot make a runtime.
-pub fn simulate(seed: u64, extent: Extent) -> Outcome {
+pub fn simulate(seed: u64, extent: RunLength) -> Outcome {
     start(seed, extent, Options::default())
 }
 
@@ -66,8 +66,12 @@ pub fn simulate(seed: u64, extent: Extent) -> Outcome {
 ///
 /// # Panics
 /// When tokio cannot make a runtime.
-pub fn simulate_aloud(seed: u64, extent: Extent, tell: impl Fn(&str) + Send + Sync + 'static) -> Outcome {
-    start(seed, extent, Options { aloud: Some(Box::new(tell)), ..Options::default() })
+pub fn simulate_verbose(
+    seed: u64,
+    extent: RunLength,
+    on_trace: impl Fn(&str) + Send + Sync + 'static,
+) -> Outcome {
+    start(seed, extent, Options { on_trace: Some(Box::new(on_trace)), ..Options::default() })
 }
 
 /// As [`simulate`], with a planner that is broken on purpose. With `checked`, every plan is looked at before it is
@@ -75,18 +79,18 @@ pub fn simulate_aloud(seed: u64, extent: Extent, tell: impl Fn(&str) + Send + Sy
 ///
 /// # Panics
 /// When tokio cannot make a runtime.
-pub fn simulate_broken(seed: u64, extent: Extent, sabotage: Sabotage, checked: bool) -> Outcome {
+pub fn simulate_broken(seed: u64, extent: RunLength, sabotage: Sabotage, checked: bool) -> Outcome {
     start(seed, extent, Options { sabotage: Some(sabotage), unchecked: !checked, ..Options::default() })
 }
 
-fn start(seed: u64, extent: Extent, options: Options) -> Outcome {
+fn start(seed: u64, extent: RunLength, options: Options) -> Outcome {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     runtime.expect("a runtime of one thread").block_on(run(seed, extent, options))
 }
 
-async fn run(seed: u64, extent: Extent, options: Options) -> Outcome {
+async fn run(seed: u64, extent: RunLength, options: Options) -> Outcome {
     let sim = Sim::new(seed, options);
-    let _bench = Bench::of(&sim);
+    let _guard = SimGuard::enter(&sim);
     let mut tasks = JoinSet::new();
     tasks.spawn(watch_all(Arc::clone(&sim)));
     if let Some(Err(status)) =
@@ -94,23 +98,23 @@ async fn run(seed: u64, extent: Extent, options: Options) -> Outcome {
     {
         sim.fail(format!("the first objects: {}", status.message));
     }
-    let nodes = if sim.dice.hits(300) { 2 } else { 1 };
+    let nodes = if sim.rng.with_probability(300) { 2 } else { 1 };
     for number in 1..=nodes {
         tasks.spawn(kubelet::run(Arc::clone(&sim), format!("node-{number}")));
     }
     tasks.spawn(controllers(Arc::clone(&sim)));
     tasks.spawn(chaos::run(Arc::clone(&sim)));
     let mut user = User::new(&sim, extent, nodes);
-    user.work().await;
-    sim.note("from here on nothing goes wrong any more");
-    sim.calm();
+    user.run().await;
+    sim.trace("from here on nothing goes wrong any more");
+    sim.stop_faults();
     user.repair().await;
-    reach_goal(&sim).await;
-    if let Some(revision) = sim.judge().strangers_changes() {
+    wait_for_convergence(&sim).await;
+    if let Some(revision) = sim.checker().first_non_user_spec_change() {
         sim.fail(format!("somebody other than the user changed a set's spec at revision {revision}"));
     }
     if !sim.has_failed() {
-        rest(&sim, extent.quiet()).await;
+        check_quiescence(&sim, extent.quiet_period()).await;
     }
     // What runs beside the user runs for ever.
     if let Some(ended) = tasks.try_join_next() {
@@ -123,7 +127,7 @@ async fn run(seed: u64, extent: Extent, options: Options) -> Outcome {
 async fn watch_all(sim: Arc<Sim>) {
     if let Ok(mut watch) = sim.store.watch("/", sim.store.revision()) {
         while let Some(Ok(event)) = watch.next().await {
-            judge::see(&sim, &event);
+            invariants::check_write(&sim, &event);
         }
     }
     sim.fail("the judge has lost the store's history");
@@ -136,8 +140,8 @@ async fn controllers(sim: Arc<Sim>) {
     loop {
         let process = Arc::new(Process::new(CONTROLLERS, Some(Fault::ControllersKilled)));
         sim.set_controllers(&process);
-        sim.note("the controllers start");
-        let newest = running.spawn(control(Arc::clone(&sim), Arc::clone(&process))).id();
+        sim.trace("the controllers start");
+        let newest = running.spawn(run_controllers_once(Arc::clone(&sim), Arc::clone(&process))).id();
         loop {
             let ended = tokio::select! {
                 biased;
@@ -153,52 +157,59 @@ async fn controllers(sim: Arc<Sim>) {
             tokio::select! {
                 biased;
                 () = sim.taken_over.notified() => break,
-                () = sleep(sim.dice.millis(10, 10_000)) => break,
+                () = sleep(sim.rng.millis(10, 10_000)) => break,
             }
         }
     }
 }
 
 /// One life of the controllers.
-async fn control(sim: Arc<Sim>, process: Arc<Process>) {
+async fn run_controllers_once(sim: Arc<Sim>, process: Arc<Process>) {
     let server = sim.server();
-    let informers = Informers::new(sim.client(&process, kubelet::LOOKING), sim.clock());
-    let (wires, of) = (Arc::clone(&sim), Arc::clone(&process));
-    let clients = Clients::new(move |user| wires.client(&of, user));
-    let listening = Arc::clone(&informers).run(pending());
-    let figures = Arc::default();
-    let planning =
-        controllers::run(&JUDGED, &clients, informers, "simulator", sim.clock(), &figures, pending());
+    let informers = Informers::new(sim.client(&process, kubelet::INFORMER_USER), sim.clock());
+    let (client_sim, client_process) = (Arc::clone(&sim), Arc::clone(&process));
+    let clients = Clients::new(move |user| client_sim.client(&client_process, user));
+    let watching = Arc::clone(&informers).run(pending());
+    let metrics = Arc::default();
+    let planning = controllers::run(
+        &CHECKED_PLANNERS,
+        &clients,
+        informers,
+        "simulator",
+        sim.clock(),
+        &metrics,
+        pending(),
+    );
     tokio::select! {
         biased;
-        () = process.death() => {}
-        () = server.over() => process.die(),
-        ((), ()) = async { tokio::join!(biased; listening, planning) } => {}
+        () = process.wait_dead() => {}
+        () = server.wait_step_down() => process.die(),
+        ((), ()) = async { tokio::join!(biased; watching, planning) } => {}
     }
 }
 
-async fn reach_goal(sim: &Sim) {
-    let mut missing = None;
-    for _ in 0..ROUNDS {
+async fn wait_for_convergence(sim: &Sim) {
+    let mut mismatch = None;
+    for _ in 0..MAX_POLLS {
         if sim.has_failed() {
             return;
         }
-        sleep(ROUND).await;
-        missing = goal::missing(sim).await;
-        if missing.is_none() {
+        sleep(POLL_INTERVAL).await;
+        mismatch = convergence::first_mismatch(sim).await;
+        if mismatch.is_none() {
             return;
         }
     }
-    sim.fail(format!("the goal is not reached: {}", missing.unwrap_or_default()));
+    sim.fail(format!("the goal is not reached: {}", mismatch.unwrap_or_default()));
 }
 
 /// When there is nothing left to do, nothing is done.
-async fn rest(sim: &Sim, quiet: Duration) {
-    sleep(REST).await;
-    let before = sim.judge().writes;
+async fn check_quiescence(sim: &Sim, quiet: Duration) {
+    sleep(SETTLE_PERIOD).await;
+    let before = sim.checker().writes;
     sleep(quiet).await;
     let (after, last) = {
-        let judge = sim.judge();
+        let judge = sim.checker();
         (judge.writes, judge.last_write.clone())
     };
     if after != before {
@@ -206,7 +217,7 @@ async fn rest(sim: &Sim, quiet: Duration) {
         sim.fail(format!(
             "{writes} writes in {minutes} minutes in which nothing happened, the last one to {last}"
         ));
-    } else if let Some(missing) = goal::missing(sim).await {
-        sim.fail(format!("the goal was left again: {missing}"));
+    } else if let Some(mismatch) = convergence::first_mismatch(sim).await {
+        sim.fail(format!("the goal was left again: {mismatch}"));
     }
 }

@@ -25,8 +25,8 @@ impl Sabotage {
         let mut world = world.clone();
         if self == Self::ForgetsTermination {
             let pods = std::mem::take(&mut world.pods);
-            let stay = pods.iter().filter(|pod| pod.metadata.deletion_timestamp.is_none());
-            stay.for_each(|pod| world.pods.insert((**pod).clone()));
+            let remaining = pods.iter().filter(|pod| pod.metadata.deletion_timestamp.is_none());
+            remaining.for_each(|pod| world.pods.insert((**pod).clone()));
         }
         let sets: Vec<StatefulSet> = world.stateful_sets.iter().map(|set| (**set).clone()).collect();
         for mut set in sets {

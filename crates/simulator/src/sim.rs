@@ -12,15 +12,15 @@ use store::Memory;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::dice::Dice;
-use crate::faults::{Fault, Profile};
-use crate::judge::Judge;
+use crate::faults::{Fault, FaultProfile};
+use crate::host::Hosts;
+use crate::invariants::InvariantChecker;
 use crate::log::Log;
-use crate::machine::Machines;
 use crate::process::Process;
+use crate::rng::SimRng;
 use crate::sabotage::Sabotage;
 use crate::server::Server;
-use crate::wire::Wire;
+use crate::transport::FaultyTransport;
 
 /// When every run begins, in seconds since 1970: a day in 2026.
 const EPOCH: i64 = 1_767_225_600;
@@ -29,12 +29,12 @@ const EPOCH: i64 = 1_767_225_600;
 pub(crate) const CONTROLLERS: &str = "controllers";
 
 /// Hears every line of the trace.
-pub(crate) type Aloud = Box<dyn Fn(&str) + Send + Sync>;
+pub(crate) type TraceCallback = Box<dyn Fn(&str) + Send + Sync>;
 
 /// What a run may differ in, beside its seed.
 #[derive(Default)]
 pub(crate) struct Options {
-    pub(crate) aloud: Option<Aloud>,
+    pub(crate) on_trace: Option<TraceCallback>,
     /// How the planner of sets is broken.
     pub(crate) sabotage: Option<Sabotage>,
     /// Plans are not looked at.
@@ -42,7 +42,7 @@ pub(crate) struct Options {
 }
 
 /// A server that believes that it leads.
-struct Former {
+struct DeposedLeader {
     number: u64,
     server: Arc<Server>,
     api: ApiServer,
@@ -50,25 +50,25 @@ struct Former {
 
 /// A run.
 pub(crate) struct Sim {
-    pub(crate) dice: Dice,
-    pub(crate) profile: Profile,
+    pub(crate) rng: SimRng,
+    pub(crate) profile: FaultProfile,
     pub(crate) store: Arc<Memory>,
-    machines: Mutex<Machines>,
+    hosts: Mutex<Hosts>,
     /// Something happened to a machine that its kubelet did not do.
-    pub(crate) struck: Notify,
-    judge: Mutex<Judge>,
+    pub(crate) host_changed: Notify,
+    checker: Mutex<InvariantChecker>,
     log: Mutex<Log>,
     /// Who leads.
     server: Mutex<(u64, Arc<Server>)>,
     /// `None` while it is being restarted.
     api: Mutex<Option<ApiServer>>,
     /// The server that led before, as long as it does not know that it leads no more.
-    former: Mutex<Option<Former>>,
+    former: Mutex<Option<DeposedLeader>>,
     /// Told when another server leads.
     pub(crate) taken_over: Notify,
     random: Random,
     clock: Clock,
-    begun: Instant,
+    started: Instant,
     faulty: AtomicBool,
     controllers: Mutex<Option<Arc<Process>>>,
     pub(crate) options: Options,
@@ -78,18 +78,18 @@ impl Sim {
     /// A cluster in which nothing runs yet. Needs a runtime with a paused clock around it.
     pub(crate) fn new(seed: u64, options: Options) -> Arc<Self> {
         let random = Random::seeded(seed);
-        let dice = Dice::new(random.clone());
-        let begun = Instant::now();
-        let clock = clock_from(begun);
+        let rng = SimRng::new(random.clone());
+        let started = Instant::now();
+        let clock = clock_from(started);
         let store = Arc::new(Memory::new());
         let server = Mutex::new((1, Server::new(&store)));
         let sim = Self {
-            profile: Profile::draw(&dice),
-            dice,
+            profile: FaultProfile::random(&rng),
+            rng,
             store,
-            machines: Mutex::default(),
-            struck: Notify::new(),
-            judge: Mutex::default(),
+            hosts: Mutex::default(),
+            host_changed: Notify::new(),
+            checker: Mutex::default(),
             log: Mutex::new(Log::new()),
             server,
             api: Mutex::default(),
@@ -97,7 +97,7 @@ impl Sim {
             taken_over: Notify::new(),
             random,
             clock,
-            begun,
+            started,
             faulty: AtomicBool::new(true),
             controllers: Mutex::default(),
             options,
@@ -114,11 +114,11 @@ impl Sim {
     /// The API that a process reaches. Those who have asked the former leader may be still with it, and its controllers
     /// are.
     pub(crate) fn api_for(&self, process: &Process) -> Option<ApiServer> {
-        let asked = process.server.load(Ordering::Relaxed);
+        let last_server = process.server.load(Ordering::Relaxed);
         if let Some(former) = &*lock(&self.former)
             && process.faulty
-            && former.number == asked
-            && (process.name == CONTROLLERS || self.dice.hits(500))
+            && former.number == last_server
+            && (process.name == CONTROLLERS || self.rng.with_probability(500))
         {
             return Some(former.api.clone());
         }
@@ -136,19 +136,19 @@ impl Sim {
         let Some(api) = lock(&self.api).take() else { return };
         {
             let mut leader = lock(&self.server);
-            leader.1.take();
+            leader.1.depose();
             let next = (leader.0 + 1, Server::new(&self.store));
             let (number, server) = std::mem::replace(&mut *leader, next);
-            *lock(&self.former) = Some(Former { number, server, api });
+            *lock(&self.former) = Some(DeposedLeader { number, server, api });
         }
         self.start_api();
         self.taken_over.notify_one();
     }
 
     /// The former leader finds out, and answers nobody any more.
-    pub(crate) fn tell_former(&self) {
+    pub(crate) fn step_down_former(&self) {
         if let Some(former) = lock(&self.former).take() {
-            former.server.find_out();
+            former.server.step_down();
             former.api.end_streams();
         }
     }
@@ -182,47 +182,47 @@ impl Sim {
     }
 
     pub(crate) fn elapsed(&self) -> Duration {
-        self.begun.elapsed()
+        self.started.elapsed()
     }
 
     /// A client of a user's, whose requests go over a wire of its process.
     pub(crate) fn client(self: &Arc<Self>, process: &Arc<Process>, user: &str) -> Client {
         let user = UserInfo::component(user);
-        Client::new(Wire::new(Arc::clone(self), Arc::clone(process), user), "default")
+        Client::new(FaultyTransport::new(Arc::clone(self), Arc::clone(process), user), "default")
     }
 
     /// A client that may do everything.
     pub(crate) fn admin(self: &Arc<Self>, process: &Arc<Process>) -> Client {
         let user = UserInfo::internal(&process.name);
-        Client::new(Wire::new(Arc::clone(self), Arc::clone(process), user), "default")
+        Client::new(FaultyTransport::new(Arc::clone(self), Arc::clone(process), user), "default")
     }
 
     pub(crate) fn log(&self) -> MutexGuard<'_, Log> {
         lock(&self.log)
     }
 
-    pub(crate) fn judge(&self) -> MutexGuard<'_, Judge> {
-        lock(&self.judge)
+    pub(crate) fn checker(&self) -> MutexGuard<'_, InvariantChecker> {
+        lock(&self.checker)
     }
 
-    pub(crate) fn machines(&self) -> MutexGuard<'_, Machines> {
-        lock(&self.machines)
+    pub(crate) fn hosts(&self) -> MutexGuard<'_, Hosts> {
+        lock(&self.hosts)
     }
 
     /// Adds a line to the trace, with the time.
-    pub(crate) fn note(&self, line: &str) {
+    pub(crate) fn trace(&self, line: &str) {
         let line = format!("{:>10.3} {line}", self.elapsed().as_secs_f64());
-        if let Some(aloud) = &self.options.aloud {
-            aloud(&line);
+        if let Some(on_trace) = &self.options.on_trace {
+            on_trace(&line);
         }
-        self.log().note(line);
+        self.log().trace(line);
     }
 
     /// Something is wrong that must never be.
-    pub(crate) fn fail(&self, what: impl Into<String>) {
-        let what = what.into();
-        self.note(&format!("WRONG: {what}"));
-        self.log().fail(what);
+    pub(crate) fn fail(&self, message: impl Into<String>) {
+        let message = message.into();
+        self.trace(&format!("WRONG: {message}"));
+        self.log().fail(message);
     }
 
     pub(crate) fn has_failed(&self) -> bool {
@@ -230,12 +230,12 @@ impl Sim {
     }
 
     /// Whether a fault strikes now; counted when it does.
-    pub(crate) fn strikes(&self, fault: Fault) -> bool {
-        let struck = self.is_faulty() && self.dice.hits(self.profile.rate(fault));
-        if struck {
+    pub(crate) fn should_inject(&self, fault: Fault) -> bool {
+        let injected = self.is_faulty() && self.rng.with_probability(self.profile.rate(fault));
+        if injected {
             self.log().count(fault);
         }
-        struck
+        injected
     }
 
     pub(crate) fn is_faulty(&self) -> bool {
@@ -243,7 +243,7 @@ impl Sim {
     }
 
     /// From now on nothing goes wrong any more.
-    pub(crate) fn calm(&self) {
+    pub(crate) fn stop_faults(&self) {
         self.faulty.store(false, Ordering::Relaxed);
     }
 
@@ -263,12 +263,12 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// The fake time of day. It never says the same moment twice, as a real one does not: tokio's fake clock moves
 /// by milliseconds.
-fn clock_from(begun: Instant) -> Clock {
+fn clock_from(started: Instant) -> Clock {
     let last = AtomicI64::new(0);
     Clock::new(move || {
-        let elapsed = i64::try_from(begun.elapsed().as_nanos()).unwrap_or(i64::MAX);
-        let told = last.fetch_max(elapsed, Ordering::Relaxed).max(elapsed - 1) + 1;
-        last.store(told, Ordering::Relaxed);
-        Timestamp::from_nanosecond(i128::from(EPOCH) * 1_000_000_000 + i128::from(told)).unwrap_or_default()
+        let elapsed = i64::try_from(started.elapsed().as_nanos()).unwrap_or(i64::MAX);
+        let nanos = last.fetch_max(elapsed, Ordering::Relaxed).max(elapsed - 1) + 1;
+        last.store(nanos, Ordering::Relaxed);
+        Timestamp::from_nanosecond(i128::from(EPOCH) * 1_000_000_000 + i128::from(nanos)).unwrap_or_default()
     })
 }

@@ -17,17 +17,17 @@ use crate::process::Process;
 use crate::sim::Sim;
 
 /// A watch that is to be cut lives at most so long, in milliseconds.
-const LONGEST_LIFE: u64 = 120_000;
+const MAX_LIFETIME_MS: u64 = 120_000;
 /// The longest that a watch tells late, in milliseconds.
-const LONGEST_LAG: u64 = 30_000;
+const MAX_LAG_MS: u64 = 30_000;
 /// For ever.
 const NEVER: Duration = Duration::from_secs(365 * 86_400);
 
 /// What is said of an event in the trace.
 #[derive(Deserialize)]
-struct Line {
+struct WatchEvent {
     #[serde(rename = "type")]
-    word: String,
+    event_type: String,
     object: Object,
 }
 
@@ -43,37 +43,37 @@ struct Metadata {
     resource_version: String,
 }
 
-struct Tap {
+struct FaultyWatch {
     sim: Arc<Sim>,
     process: Arc<Process>,
-    what: String,
+    resource: String,
     body: Body,
     /// The newest revision that the API has told here.
-    reached: u64,
+    last_revision: u64,
     cut: Pin<Box<Sleep>>,
-    is_over: bool,
+    is_closed: bool,
 }
 
 /// The body of a watch as it comes out of the wire.
-pub(crate) fn tap(sim: Arc<Sim>, process: Arc<Process>, asked: &str, body: Body) -> Body {
-    let is_cut = process.faulty && sim.strikes(Fault::WatchCut);
-    let life = if is_cut { sim.dice.millis(0, LONGEST_LIFE) } else { NEVER };
-    let path = asked.split('?').next().unwrap_or_default();
-    let what = path.rsplit('/').next().unwrap_or_default().to_owned();
-    let cut = Box::pin(sleep(life));
-    let tap = Tap { sim, process, what, body, reached: 0, cut, is_over: false };
+pub(crate) fn inject_faults(sim: Arc<Sim>, process: Arc<Process>, request: &str, body: Body) -> Body {
+    let is_cut = process.faulty && sim.should_inject(Fault::WatchCut);
+    let lifetime = if is_cut { sim.rng.millis(0, MAX_LIFETIME_MS) } else { NEVER };
+    let path = request.split('?').next().unwrap_or_default();
+    let resource = path.rsplit('/').next().unwrap_or_default().to_owned();
+    let cut = Box::pin(sleep(lifetime));
+    let watch = FaultyWatch { sim, process, resource, body, last_revision: 0, cut, is_closed: false };
     Body::stream(
-        stream::unfold(tap, |mut tap| async move {
-            let piece = tap.next().await?;
-            Some((piece, tap))
+        stream::unfold(watch, |mut watch| async move {
+            let chunk = watch.next().await?;
+            Some((chunk, watch))
         })
         .boxed(),
     )
 }
 
-impl Tap {
+impl FaultyWatch {
     async fn next(&mut self) -> Option<io::Result<Bytes>> {
-        if self.is_over {
+        if self.is_closed {
             return None;
         }
         let frame = tokio::select! {
@@ -81,72 +81,76 @@ impl Tap {
             () = &mut self.cut => return self.end(None),
             frame = self.body.frame() => frame?,
         };
-        let piece = frame.ok()?.into_data().ok()?;
-        self.check(&piece);
+        let chunk = frame.ok()?.into_data().ok()?;
+        self.check(&chunk);
         if !self.process.faulty {
-            return Some(Ok(piece));
+            return Some(Ok(chunk));
         }
-        if self.sim.strikes(Fault::WatchDelayed) {
-            let lag = self.sim.dice.millis(10, LONGEST_LAG);
-            self.sim.note(&format!(
+        if self.sim.should_inject(Fault::WatchDelayed) {
+            let lag = self.sim.rng.millis(10, MAX_LAG_MS);
+            self.sim.trace(&format!(
                 "{} hears of {} {} ms late",
                 self.process.name,
-                self.what,
+                self.resource,
                 lag.as_millis()
             ));
             sleep(lag).await;
         } else {
-            sleep(self.sim.dice.millis(0, 2)).await;
+            sleep(self.sim.rng.millis(0, 2)).await;
         }
-        if self.sim.strikes(Fault::WatchExpired) {
-            self.is_over = true;
-            self.sim.note(&format!("{}: the watch of {} expires", self.process.name, self.what));
+        if self.sim.should_inject(Fault::WatchExpired) {
+            self.is_closed = true;
+            self.sim.trace(&format!("{}: the watch of {} expires", self.process.name, self.resource));
             return Some(Ok(Bytes::from_static(EXPIRED)));
         }
-        if self.sim.strikes(Fault::WatchCut) {
-            return self.end(Some(piece));
+        if self.sim.should_inject(Fault::WatchCut) {
+            return self.end(Some(chunk));
         }
-        if self.sim.strikes(Fault::EventRepeated) {
-            return Some(Ok(with_last_line_twice(&piece)));
+        if self.sim.should_inject(Fault::EventRepeated) {
+            return Some(Ok(with_last_line_twice(&chunk)));
         }
-        Some(Ok(piece))
+        Some(Ok(chunk))
     }
 
     /// Cuts the watch: in good order, in the middle of a line, or with an error.
-    fn end(&mut self, piece: Option<Bytes>) -> Option<io::Result<Bytes>> {
-        self.is_over = true;
-        self.sim.note(&format!("{}: the watch of {} is cut", self.process.name, self.what));
-        match self.sim.dice.between(0, 2) {
+    fn end(&mut self, chunk: Option<Bytes>) -> Option<io::Result<Bytes>> {
+        self.is_closed = true;
+        self.sim.trace(&format!("{}: the watch of {} is cut", self.process.name, self.resource));
+        match self.sim.rng.between(0, 2) {
             0 => None,
             1 => Some(Err(io::Error::new(io::ErrorKind::ConnectionReset, "the wire broke"))),
-            _ => piece.map(|piece| Ok(piece.slice(..piece.len() / 2))),
+            _ => chunk.map(|chunk| Ok(chunk.slice(..chunk.len() / 2))),
         }
     }
 
     /// A watch never goes back.
-    fn check(&mut self, piece: &[u8]) {
-        for line in piece.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
-            let Ok(line) = serde_json::from_slice::<Line>(line) else { continue };
-            let (word, meta) = (line.word, line.object.metadata);
-            self.sim.log().digest(format!("{word} {} {}", meta.name, meta.resource_version).as_bytes());
+    fn check(&mut self, chunk: &[u8]) {
+        for line in chunk.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
+            let Ok(line) = serde_json::from_slice::<WatchEvent>(line) else { continue };
+            let (event_type, meta) = (line.event_type, line.object.metadata);
+            self.sim.log().digest(format!("{event_type} {} {}", meta.name, meta.resource_version).as_bytes());
             let Ok(revision) = meta.resource_version.parse::<u64>() else { continue };
-            let is_older =
-                if word == "BOOKMARK" { revision < self.reached } else { revision <= self.reached };
+            let is_older = if event_type == "BOOKMARK" {
+                revision < self.last_revision
+            } else {
+                revision <= self.last_revision
+            };
             if is_older {
-                let (what, reached) = (&self.what, self.reached);
-                self.sim.fail(format!("a watch of {what} told revision {revision} after {reached}"));
+                let (resource, last_revision) = (&self.resource, self.last_revision);
+                self.sim
+                    .fail(format!("a watch of {resource} told revision {revision} after {last_revision}"));
             }
-            self.reached = revision;
+            self.last_revision = revision;
         }
     }
 }
 
 const EXPIRED: &[u8] = b"{\"type\":\"ERROR\",\"object\":{\"kind\":\"Status\",\"apiVersion\":\"v1\",\"metadata\":{},\"status\":\"Failure\",\"message\":\"too old resource version\",\"reason\":\"Expired\",\"code\":410}}\n";
 
-fn with_last_line_twice(piece: &Bytes) -> Bytes {
-    let without_end = piece.strip_suffix(b"\n").unwrap_or(piece);
+fn with_last_line_twice(chunk: &Bytes) -> Bytes {
+    let without_end = chunk.strip_suffix(b"\n").unwrap_or(chunk);
     let start = without_end.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
-    let mut twice = BytesMut::from(&piece[..]);
-    twice.extend_from_slice(&piece[start..]);
+    let mut twice = BytesMut::from(&chunk[..]);
+    twice.extend_from_slice(&chunk[start..]);
     twice.freeze()
 }

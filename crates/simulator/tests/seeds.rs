@@ -3,20 +3,20 @@
 use std::num::NonZero;
 use std::thread;
 
-use simulator::{Extent, Sabotage, simulate, simulate_broken};
+use simulator::{RunLength, Sabotage, simulate, simulate_broken};
 
 /// How many seeds every test run tries; `cargo xtask simulate --seeds N` goes on with others for as long as one likes.
 const SEEDS: u64 = 60;
 
 #[test]
-fn whatever_goes_wrong_every_set_is_as_it_was_asked_for_when_it_is_over() {
+fn stateful_sets_converge_after_any_faults() {
     // Each run keeps to its thread.
     let threads = thread::available_parallelism().map_or(1, NonZero::get);
     thread::scope(|scope| {
         for first in 0..threads as u64 {
             scope.spawn(move || {
                 for seed in (first..SEEDS).step_by(threads) {
-                    let outcome = simulate(seed, Extent::Brief);
+                    let outcome = simulate(seed, RunLength::Brief);
                     assert!(outcome.failure.is_none(), "{outcome}");
                 }
             });
@@ -27,36 +27,36 @@ fn whatever_goes_wrong_every_set_is_as_it_was_asked_for_when_it_is_over() {
 #[test]
 fn a_seed_reproduces_a_run_exactly() {
     for seed in [1, 2, 3] {
-        let (first, second) = (simulate(seed, Extent::Brief), simulate(seed, Extent::Brief));
+        let (first, second) = (simulate(seed, RunLength::Brief), simulate(seed, RunLength::Brief));
         assert_eq!(first.trace_hash, second.trace_hash);
         assert_eq!((first.requests, first.writes), (second.requests, second.writes));
     }
 }
 
 /// What the first of some seeds that goes wrong says, with a planner broken on purpose.
-fn found(sabotage: Sabotage, checked: bool) -> String {
-    let outcomes = (0..60).map(|seed| simulate_broken(seed, Extent::Brief, sabotage, checked));
+fn first_failure(sabotage: Sabotage, checked: bool) -> String {
+    let outcomes = (0..60).map(|seed| simulate_broken(seed, RunLength::Brief, sabotage, checked));
     let failure = outcomes.into_iter().find_map(|outcome| outcome.failure);
-    failure.map_or_else(|| "nothing".to_owned(), |failure| failure.what)
+    failure.map_or_else(|| "nothing".to_owned(), |failure| failure.message)
 }
 
 #[test]
-fn a_plan_that_breaks_a_rule_is_seen_before_it_is_carried_out() {
+fn invalid_plan_is_detected_before_execution() {
     for sabotage in [Sabotage::ForgetsTermination, Sabotage::ForgetsPartition, Sabotage::ForgetsOrder] {
-        let what = found(sabotage, true);
-        assert!(what.starts_with("the statefulset-controller's plan for "), "{sabotage:?}: {what}");
+        let message = first_failure(sabotage, true);
+        assert!(message.starts_with("the statefulset-controller's plan for "), "{sabotage:?}: {message}");
     }
 }
 
 #[test]
-fn a_broken_rule_is_seen_by_what_comes_of_it() {
+fn planner_bug_is_detected_by_its_effects() {
     // Nothing comes of a second pod of one name (the API has one at the most), and little of a partition.
     for (sabotage, expected) in [
         (Sabotage::ForgetsOrder, "before those in front of it were ever Ready"),
         (Sabotage::ForgetsRetention, "neither the user nor a policy asked for it"),
         (Sabotage::ForgetsGrace, "gone from the API while its processes live"),
     ] {
-        let what = found(sabotage, false);
-        assert!(what.contains(expected), "{sabotage:?}: {what}");
+        let message = first_failure(sabotage, false);
+        assert!(message.contains(expected), "{sabotage:?}: {message}");
     }
 }

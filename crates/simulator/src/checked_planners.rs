@@ -17,30 +17,31 @@ thread_local! {
 }
 
 /// All planners, judged by the run of the thread that they are called on.
-pub(crate) static JUDGED: LazyLock<Vec<&'static dyn Planner>> = LazyLock::new(|| {
-    let judged = PLANNERS.iter().map(|planner| &*Box::leak(Box::new(Judged(*planner))) as &dyn Planner);
-    judged.collect()
+pub(crate) static CHECKED_PLANNERS: LazyLock<Vec<&'static dyn Planner>> = LazyLock::new(|| {
+    let checked =
+        PLANNERS.iter().map(|planner| &*Box::leak(Box::new(CheckedPlanner(*planner))) as &dyn Planner);
+    checked.collect()
 });
 
 /// The run that judges on this thread, for as long as this lives.
-pub(crate) struct Bench;
+pub(crate) struct SimGuard;
 
-impl Bench {
-    pub(crate) fn of(sim: &Arc<Sim>) -> Self {
+impl SimGuard {
+    pub(crate) fn enter(sim: &Arc<Sim>) -> Self {
         CURRENT.with(|current| *current.borrow_mut() = Some(Arc::clone(sim)));
         Self
     }
 }
 
-impl Drop for Bench {
+impl Drop for SimGuard {
     fn drop(&mut self) {
         CURRENT.with(|current| *current.borrow_mut() = None);
     }
 }
 
-struct Judged(&'static dyn Planner);
+struct CheckedPlanner(&'static dyn Planner);
 
-impl Planner for Judged {
+impl Planner for CheckedPlanner {
     fn name(&self) -> &'static str {
         self.0.name()
     }
@@ -59,34 +60,35 @@ impl Planner for Judged {
         };
         let name = self.name();
         if let Some(process) = sim.controllers() {
-            let judge = |place: &_, uid: &_| sim.judge().exists(place, uid);
-            for wrong in process.forgotten(world, judge) {
-                sim.fail(format!("the {name} has forgotten: {wrong}"));
+            let exists = |object_key: &_, uid: &_| sim.checker().exists(object_key, uid);
+            for violation in process.stale_reads(world, exists) {
+                sim.fail(format!("the {name} has forgotten: {violation}"));
             }
         }
-        let is_sets = name == "statefulset-controller";
-        if let Some(set) = world.stateful_sets.get(&key.namespace, &key.name).filter(|_| is_sets) {
+        let is_stateful_set = name == "statefulset-controller";
+        if let Some(set) = world.stateful_sets.get(&key.namespace, &key.name).filter(|_| is_stateful_set) {
             let revision = set.metadata.resource_version.as_deref().and_then(|v| v.parse().ok());
-            sim.judge().planned(&key.name, revision.unwrap_or(0));
+            sim.checker().record_plan(&key.name, revision.unwrap_or(0));
         }
-        let planned = catch_unwind(AssertUnwindSafe(|| match sim.options.sabotage.filter(|_| is_sets) {
-            Some(sabotage) => sabotage.plan(self.0.plan(&sabotage.world(world), key, now)),
-            None => self.0.plan(world, key, now),
-        }));
+        let planned =
+            catch_unwind(AssertUnwindSafe(|| match sim.options.sabotage.filter(|_| is_stateful_set) {
+                Some(sabotage) => sabotage.plan(self.0.plan(&sabotage.world(world), key, now)),
+                None => self.0.plan(world, key, now),
+            }));
         let plan = planned.unwrap_or_else(|panic| {
-            sim.fail(format!("the {name} panicked over {}: {}", key.name, said(&*panic)));
+            sim.fail(format!("the {name} panicked over {}: {}", key.name, panic_message(&*panic)));
             Plan::default()
         });
         if !sim.options.unchecked {
-            for wrong in self.0.violations(world, key, &plan, now) {
-                sim.fail(format!("the {name}'s plan for {}: {wrong}", key.name));
+            for violation in self.0.violations(world, key, &plan, now) {
+                sim.fail(format!("the {name}'s plan for {}: {violation}", key.name));
             }
         }
         plan
     }
 }
 
-fn said(panic: &(dyn Any + Send)) -> String {
+fn panic_message(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().cloned();
     text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned())).unwrap_or_default()
 }
@@ -98,27 +100,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_planner_writes_as_somebody_whom_roles_bind() {
+    fn every_planner_user_has_rbac_rules() {
         let mut policy = Policy::default();
         for object in defaults::objects() {
-            let said = |field: &str| object["metadata"][field].as_str().unwrap_or_default();
+            let meta_field = |field: &str| object["metadata"][field].as_str().unwrap_or_default();
             let plural = format!("{}s", object["kind"].as_str().unwrap_or_default().to_lowercase());
-            policy.apply(&plural, said("namespace"), said("name"), Some(&object));
+            policy.apply(&plural, meta_field("namespace"), meta_field("name"), Some(&object));
         }
         for planner in PLANNERS {
-            let who = Subject { name: planner.user(), groups: &[] };
-            let may = |verb, resource| {
-                let asked = Attributes { verb, resource, namespace: "default", ..Attributes::default() };
-                policy.decide(who, &asked).allowed
+            let user = Subject { name: planner.user(), groups: &[] };
+            let is_allowed = |verb, resource| {
+                let attributes = Attributes { verb, resource, namespace: "default", ..Attributes::default() };
+                policy.decide(user, &attributes).allowed
             };
             // Some are at work in one namespace alone.
-            let has_rules = |namespace| !policy.rules_for(who, namespace).rules.is_empty();
+            let has_rules = |namespace| !policy.rules_for(user, namespace).rules.is_empty();
             assert!(has_rules("default") || has_rules("kube-system"), "{}", planner.user());
             // Only who cleans up after others may touch all there is.
-            let cleans = ["generic-garbage-collector", "namespace-controller"];
-            let expected = cleans.iter().any(|name| planner.user().ends_with(name));
-            assert_eq!(may("delete", "secrets"), expected, "{}", planner.user());
-            assert!(!may("create", "secrets"), "{}", planner.user());
+            let collectors = ["generic-garbage-collector", "namespace-controller"];
+            let expected = collectors.iter().any(|name| planner.user().ends_with(name));
+            assert_eq!(is_allowed("delete", "secrets"), expected, "{}", planner.user());
+            assert!(!is_allowed("create", "secrets"), "{}", planner.user());
         }
     }
 }

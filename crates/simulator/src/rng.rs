@@ -6,15 +6,15 @@ use apimachinery::inject::Random;
 
 /// What everything that happens by chance is drawn from.
 #[derive(Clone, Debug)]
-pub(crate) struct Dice(Random);
+pub(crate) struct SimRng(Random);
 
-impl Dice {
+impl SimRng {
     pub(crate) fn new(random: Random) -> Self {
         Self(random)
     }
 
     /// Whether something happens that happens so many times in a thousand.
-    pub(crate) fn hits(&self, permille: u64) -> bool {
+    pub(crate) fn with_probability(&self, permille: u64) -> bool {
         // Nothing is drawn for what never happens: a run with a fault switched off has its own numbers anyway.
         permille > 0 && self.0.below(1000) < permille
     }
@@ -30,7 +30,7 @@ impl Dice {
     }
 
     /// One of these.
-    pub(crate) fn pick<'a, T>(&self, all: &'a [T]) -> Option<&'a T> {
-        all.get(usize::try_from(self.0.below(all.len() as u64)).unwrap_or(0))
+    pub(crate) fn pick<'a, T>(&self, items: &'a [T]) -> Option<&'a T> {
+        items.get(usize::try_from(self.0.below(items.len() as u64)).unwrap_or(0))
     }
 }

@@ -5,14 +5,14 @@ use apimachinery::meta::ObjectExt;
 use serde_json::Value;
 use store::Store;
 
-use crate::judge::{has_ready_condition, wanted_ordinals};
+use crate::invariants::{desired_ordinals, has_ready_condition};
 use crate::sim::Sim;
 
 /// What is not yet as it was asked for; `None` when all is.
-pub(crate) async fn missing(sim: &Sim) -> Option<String> {
-    let sets = all(sim, "apps/v1", "StatefulSet").await;
-    let pods = all(sim, "v1", "Pod").await;
-    let claims = all(sim, "v1", "PersistentVolumeClaim").await;
+pub(crate) async fn first_mismatch(sim: &Sim) -> Option<String> {
+    let sets = list_all(sim, "apps/v1", "StatefulSet").await;
+    let pods = list_all(sim, "v1", "Pod").await;
+    let claims = list_all(sim, "v1", "PersistentVolumeClaim").await;
     for pod in &pods {
         if pod.is_terminating() {
             return Some(format!("pod {} is still terminating", pod.name()));
@@ -33,16 +33,16 @@ fn current_state_mismatch(set: &Value, pods: &[Value], claims: &[Value]) -> Resu
     if set.is_terminating() {
         return Err(format!("set {set_name} is still terminating"));
     }
-    let wanted = wanted_ordinals(spec, set.annotation(RESERVE_ORDINALS).unwrap_or_default());
+    let desired = desired_ordinals(spec, set.annotation(RESERVE_ORDINALS).unwrap_or_default());
     let owned: Vec<&Value> = pods.iter().filter(|pod| set.uid() == pod.controller_uid()).collect();
     if let Some(extra) =
-        owned.iter().find(|pod| !wanted.iter().any(|o| pod.name() == format!("{set_name}-{o}")))
+        owned.iter().find(|pod| !desired.iter().any(|o| pod.name() == format!("{set_name}-{o}")))
     {
         return Err(format!("set {set_name} still has {}", extra.name()));
     }
     let rolling = spec["updateStrategy"]["type"] != "OnDelete" && set.annotation(PAUSED) != Some("true");
-    let kept = spec["updateStrategy"]["rollingUpdate"]["partition"].as_u64().unwrap_or(0);
-    for (index, ordinal) in (0_u64..).zip(&wanted) {
+    let partition = spec["updateStrategy"]["rollingUpdate"]["partition"].as_u64().unwrap_or(0);
+    for (index, ordinal) in (0_u64..).zip(&desired) {
         let pod_name = format!("{set_name}-{ordinal}");
         let pod = owned.iter().find(|pod| pod.name() == pod_name);
         let pod = pod.ok_or_else(|| format!("pod {pod_name} is missing"))?;
@@ -50,7 +50,7 @@ fn current_state_mismatch(set: &Value, pods: &[Value], claims: &[Value]) -> Resu
             return Err(format!("pod {pod_name} is not Ready"));
         }
         let revision = &pod["metadata"]["labels"]["controller-revision-hash"];
-        if rolling && index >= kept && *revision != status["updateRevision"] {
+        if rolling && index >= partition && *revision != status["updateRevision"] {
             return Err(format!("pod {pod_name} is at revision {revision} still"));
         }
         for template in spec["volumeClaimTemplates"].as_array().into_iter().flatten() {
@@ -62,9 +62,9 @@ fn current_state_mismatch(set: &Value, pods: &[Value], claims: &[Value]) -> Resu
         }
     }
     for count in ["replicas", "readyReplicas", "availableReplicas"] {
-        let told = status[count].as_u64().unwrap_or(0);
-        if told != wanted.len() as u64 {
-            return Err(format!("set {set_name} says {count}: {told}, and has {}", wanted.len()));
+        let reported = status[count].as_u64().unwrap_or(0);
+        if reported != desired.len() as u64 {
+            return Err(format!("set {set_name} says {count}: {reported}, and has {}", desired.len()));
         }
     }
     if status["observedGeneration"] != set["metadata"]["generation"] {
@@ -74,7 +74,7 @@ fn current_state_mismatch(set: &Value, pods: &[Value], claims: &[Value]) -> Resu
 }
 
 /// All objects of a kind.
-async fn all(sim: &Sim, api_version: &str, kind: &str) -> Vec<Value> {
+async fn list_all(sim: &Sim, api_version: &str, kind: &str) -> Vec<Value> {
     let kind = registry::by_gvk(api_version, kind).expect("a kind that there is");
     let page = sim.store.list(&registry::storage_prefix(kind), None, 0, None).await;
     let items = page.expect("the store answers").items;

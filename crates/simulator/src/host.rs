@@ -20,7 +20,7 @@ pub(crate) struct Script {
 }
 
 #[derive(Clone, Debug)]
-struct Run {
+struct ContainerRun {
     script: Script,
     backoff_step: u32,
     started_at: Timestamp,
@@ -30,12 +30,12 @@ struct Run {
     unready_until: Timestamp,
 }
 
-impl Run {
-    fn lives(&self, now: Timestamp) -> bool {
+impl ContainerRun {
+    fn is_running(&self, now: Timestamp) -> bool {
         self.end.is_none_or(|(at, _)| now < at)
     }
 
-    fn end_by(&mut self, at: Timestamp, code: i32) {
+    fn exit_by(&mut self, at: Timestamp, code: i32) {
         if self.end.is_none_or(|(earlier, _)| at < earlier) {
             self.end = Some((at, code));
         }
@@ -49,12 +49,12 @@ struct Sandbox {
     node: String,
     ip: String,
     alive: bool,
-    runs: BTreeMap<ContainerId, Run>,
+    runs: BTreeMap<ContainerId, ContainerRun>,
 }
 
 /// All machines.
 #[derive(Debug, Default)]
-pub(crate) struct Machines {
+pub(crate) struct Hosts {
     /// By the pod's uid.
     sandboxes: BTreeMap<String, Sandbox>,
     /// Volumes that are mounted, by the pod's uid.
@@ -64,13 +64,13 @@ pub(crate) struct Machines {
     /// Images that are there: node and name.
     images: BTreeSet<(String, String)>,
     /// Pods that their node is to throw out.
-    pub(crate) thrown_out: BTreeSet<String>,
+    pub(crate) evicted: BTreeSet<String>,
     addresses: u32,
 }
 
 /// What a kubelet sees of a pod.
 #[derive(Clone, Debug)]
-pub(crate) struct Sight {
+pub(crate) struct ObservedPod {
     /// `None` when there is no sandbox; else its address, when it lives.
     pub(crate) sandbox: Option<Option<String>>,
     pub(crate) records: Vec<Record>,
@@ -80,17 +80,17 @@ pub(crate) struct Sight {
     pub(crate) next_change: Option<Timestamp>,
 }
 
-impl Machines {
+impl Hosts {
     /// What there is of a pod.
-    pub(crate) fn look(&self, uid: &str, now: Timestamp) -> Sight {
-        let mut sight =
-            Sight { sandbox: None, records: Vec::new(), ready: BTreeMap::new(), next_change: None };
-        let Some(sandbox) = self.sandboxes.get(uid) else { return sight };
-        sight.sandbox = Some(sandbox.alive.then(|| sandbox.ip.clone()));
+    pub(crate) fn observe(&self, uid: &str, now: Timestamp) -> ObservedPod {
+        let mut observed =
+            ObservedPod { sandbox: None, records: Vec::new(), ready: BTreeMap::new(), next_change: None };
+        let Some(sandbox) = self.sandboxes.get(uid) else { return observed };
+        observed.sandbox = Some(sandbox.alive.then(|| sandbox.ip.clone()));
         let mut changes = Vec::new();
         for (id, run) in &sandbox.runs {
-            let lives = run.lives(now);
-            let state = match run.end.filter(|_| !lives) {
+            let is_running = run.is_running(now);
+            let state = match run.end.filter(|_| !is_running) {
                 None => RecordState::Running { started_at: run.started_at },
                 Some((finished_at, exit_code)) => RecordState::Exited {
                     started_at: run.started_at,
@@ -101,12 +101,12 @@ impl Machines {
                     message: String::new(),
                 },
             };
-            if lives {
-                sight.ready.insert(id.name.clone(), now >= run.unready_until);
+            if is_running {
+                observed.ready.insert(id.name.clone(), now >= run.unready_until);
                 changes.extend(run.end.map(|(at, _)| at));
                 changes.extend((now < run.unready_until).then_some(run.unready_until));
             }
-            sight.records.push(Record {
+            observed.records.push(Record {
                 id: id.clone(),
                 state,
                 backoff_step: run.backoff_step,
@@ -117,14 +117,14 @@ impl Machines {
                 resources: Default::default(),
             });
         }
-        sight.next_change = changes.into_iter().min();
-        sight
+        observed.next_change = changes.into_iter().min();
+        observed
     }
 
     /// Pods that have a sandbox on a node: uid and name.
     pub(crate) fn sandboxes_of(&self, node: &str) -> Vec<(String, Key)> {
-        let here = self.sandboxes.iter().filter(|(_, sandbox)| sandbox.node == node);
-        here.map(|(uid, sandbox)| (uid.clone(), sandbox.key.clone())).collect()
+        let on_node = self.sandboxes.iter().filter(|(_, sandbox)| sandbox.node == node);
+        on_node.map(|(uid, sandbox)| (uid.clone(), sandbox.key.clone())).collect()
     }
 
     pub(crate) fn run_sandbox(&mut self, uid: &str, key: &Key, node: &str) {
@@ -139,7 +139,7 @@ impl Machines {
     pub(crate) fn stop_sandbox(&mut self, uid: &str, now: Timestamp) {
         let Some(sandbox) = self.sandboxes.get_mut(uid) else { return };
         sandbox.alive = false;
-        sandbox.runs.values_mut().for_each(|run| run.end_by(now, 137));
+        sandbox.runs.values_mut().for_each(|run| run.exit_by(now, 137));
     }
 
     pub(crate) fn remove_sandbox(&mut self, uid: &str) {
@@ -162,45 +162,45 @@ impl Machines {
         let Some(sandbox) = self.sandboxes.get(uid) else { return Ok(()) };
         let key = &sandbox.key;
         let mounted = self.mounts.get(uid).map(Vec::as_slice).unwrap_or_default();
-        let twin = |(other, held): &(&String, &Sandbox)| {
-            *other != uid && held.key == *key && held.runs.values().any(|run| run.lives(now))
+        let is_duplicate = |(other, existing): &(&String, &Sandbox)| {
+            *other != uid && existing.key == *key && existing.runs.values().any(|run| run.is_running(now))
         };
-        let wrong = if let Some((other, held)) = self.sandboxes.iter().find(twin) {
+        let result = if let Some((other, existing)) = self.sandboxes.iter().find(is_duplicate) {
             Err(format!(
                 "two pods {} live at once: {other} on {} and {uid} on {}",
-                key.name, held.node, sandbox.node
+                key.name, existing.node, sandbox.node
             ))
         } else if let Some(lost) = mounted.iter().find(|volume| !self.directories.contains(*volume)) {
             Err(format!("pod {} starts without the data of volume {lost}", key.name))
         } else {
             Ok(())
         };
-        let after = |pause: Duration| now + SignedDuration::try_from(pause).unwrap_or_default();
-        let run = Run {
+        let after = |delay: Duration| now + SignedDuration::try_from(delay).unwrap_or_default();
+        let run = ContainerRun {
             backoff_step,
             started_at: now,
-            end: script.fails_after.map(|pause| (after(pause), 1)),
+            end: script.fails_after.map(|delay| (after(delay), 1)),
             unready_until: after(script.ready_after),
             script,
         };
         if let Some(sandbox) = self.sandboxes.get_mut(uid) {
             sandbox.runs.insert(id.clone(), run);
         }
-        wrong
+        result
     }
 
     /// Asks a run to end.
     pub(crate) fn terminate(&mut self, uid: &str, id: &ContainerId, now: Timestamp) {
         let Some(run) = self.run(uid, id) else { return };
-        if let Some(pause) = run.script.stops_after {
-            run.end_by(now + SignedDuration::try_from(pause).unwrap_or_default(), 0);
+        if let Some(delay) = run.script.stops_after {
+            run.exit_by(now + SignedDuration::try_from(delay).unwrap_or_default(), 0);
         }
     }
 
     /// Ends a run.
     pub(crate) fn kill(&mut self, uid: &str, id: &ContainerId, now: Timestamp) {
         if let Some(run) = self.run(uid, id) {
-            run.end_by(now, 137);
+            run.exit_by(now, 137);
         }
     }
 
@@ -210,25 +210,25 @@ impl Machines {
         }
     }
 
-    fn run(&mut self, uid: &str, id: &ContainerId) -> Option<&mut Run> {
+    fn run(&mut self, uid: &str, id: &ContainerId) -> Option<&mut ContainerRun> {
         self.sandboxes.get_mut(uid)?.runs.get_mut(id)
     }
 
     /// The runs that live now: pod and container.
-    pub(crate) fn living(&self, now: Timestamp) -> Vec<(String, ContainerId)> {
+    pub(crate) fn running_containers(&self, now: Timestamp) -> Vec<(String, ContainerId)> {
         let runs =
             self.sandboxes.iter().flat_map(|(uid, sandbox)| sandbox.runs.iter().map(move |run| (uid, run)));
-        let living = runs.filter(|(_, (_, run))| run.lives(now));
-        living.map(|(uid, (id, _))| (uid.clone(), id.clone())).collect()
+        let running = runs.filter(|(_, (_, run))| run.is_running(now));
+        running.map(|(uid, (id, _))| (uid.clone(), id.clone())).collect()
     }
 
-    pub(crate) fn lives(&self, uid: &str, now: Timestamp) -> bool {
-        self.sandboxes.get(uid).is_some_and(|sandbox| sandbox.runs.values().any(|run| run.lives(now)))
+    pub(crate) fn is_running(&self, uid: &str, now: Timestamp) -> bool {
+        self.sandboxes.get(uid).is_some_and(|sandbox| sandbox.runs.values().any(|run| run.is_running(now)))
     }
 
     pub(crate) fn crash(&mut self, uid: &str, id: &ContainerId, now: Timestamp) {
         if let Some(run) = self.run(uid, id) {
-            run.end_by(now, 1);
+            run.exit_by(now, 1);
         }
     }
 
@@ -242,7 +242,7 @@ impl Machines {
     pub(crate) fn power_off(&mut self, node: &str, now: Timestamp) {
         for sandbox in self.sandboxes.values_mut().filter(|sandbox| sandbox.node == node) {
             sandbox.alive = false;
-            sandbox.runs.values_mut().for_each(|run| run.end_by(now, 137));
+            sandbox.runs.values_mut().for_each(|run| run.exit_by(now, 137));
         }
     }
 
@@ -250,19 +250,19 @@ impl Machines {
         self.images.contains(&(node.to_owned(), image.to_owned()))
     }
 
-    pub(crate) fn take_image(&mut self, node: &str, image: &str) {
+    pub(crate) fn add_image(&mut self, node: &str, image: &str) {
         self.images.insert((node.to_owned(), image.to_owned()));
     }
 
-    pub(crate) fn make_directory(&mut self, volume: &str) {
+    pub(crate) fn create_directory(&mut self, volume: &str) {
         self.directories.insert(volume.to_owned());
     }
 
     /// The pod whose processes may write to a volume now.
     pub(crate) fn user_of(&self, volume: &str, now: Timestamp) -> Option<&str> {
         let mounted =
-            |uid: &String| self.mounts.get(uid).is_some_and(|held| held.iter().any(|v| v == volume));
-        let user = self.sandboxes.iter().find(|(uid, _)| mounted(uid) && self.lives(uid, now));
+            |uid: &String| self.mounts.get(uid).is_some_and(|existing| existing.iter().any(|v| v == volume));
+        let user = self.sandboxes.iter().find(|(uid, _)| mounted(uid) && self.is_running(uid, now));
         user.map(|(_, sandbox)| sandbox.key.name.as_str())
     }
 
